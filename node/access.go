@@ -15,7 +15,7 @@ func (n *Node) openAccess(c *config.Config, self *smtpclient.Identity) {
 	notifier := &notice.Port25Notifier{Hostname: n.hostname, Router: n.noticeRouter(), Cases: cl.Port25(),
 		Operator: func() mail.Address { return n.alarm.Operator() }, Commit: cl.SendPort25Notice,
 		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
-	n.access = enforcer.New(c.Access, enforcer.Deps{Host: n.opts.Host, Self: self, Reader: cl.Port25(), Directory: cl.Directory(), Relay: cl.Relay(),
+	n.access = enforcer.New(c.Port25, enforcer.Deps{Host: n.opts.Host, Self: self, Reader: cl.Port25(), Directory: cl.Directory(), Relay: cl.Relay(),
 		Ready: cl.SupportsPort25, Propose: cl.ChangePort25, SendNotice: notifier.Send, Sessions: replicated{cl}.sessionsOf, RecordLoginEvent: cl.Login, Blocklists: n.filter.LookupDNSBL,
 		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
 }

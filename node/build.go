@@ -107,7 +107,7 @@ func (n *Node) buildDesks(b *building) error {
 	n.figures = queuemetrics.New(cl.Spool, cl.Now, n.log, n.reg)
 	var err error
 	n.refusals = recorder.New(cl, n.log)
-	n.life.Store(int64(c.History.Life))
+	n.life.Store(int64(c.History.Retention))
 	n.filter, err = filter.New(c.Filter, filter.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, Directory: cl.Directory(), Limits: replicated{cl}.limits, Policy: cl.Policy(), Lists: cl.Lists(),
 		Learned: cl.Learned(), Proposer: cl, ReadBarrier: b.fresh, Version: cl.DirectoryVersion, Now: cl.Now, Self: &b.self, Sources: n.pusher.sources, RouteGuards: n.routeFence, Log: n.log, Metrics: n.reg,
@@ -118,7 +118,7 @@ func (n *Node) buildDesks(b *building) error {
 	b.failedLogins = &auth.FailureRecorder{Directory: cl.Directory(), Relay: cl.Relay(), Sessions: replicated{cl}.sessionsOf,
 		IsKnownAddress: func(login mail.Login, a netip.Addr) bool { return n.signin.IsKnownAddress(login, a) },
 		Record:         func(client relay.Client, r mail.Reply) { n.witness.ReportRejection(client, r, "", "") }}
-	n.signin = auth.New(c.SignIn, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Proposer: cl, CatchUp: b.fresh, OnWrongPassword: b.failedLogins.RecordWrongPassword, Log: n.log, Metrics: n.reg})
+	n.signin = auth.New(c.Auth, auth.Deps{Host: h, Hostname: n.hostname, Secrets: cl.Secrets(), Directory: cl.Directory(), Proposer: cl, CatchUp: b.fresh, OnWrongPassword: b.failedLogins.RecordWrongPassword, Log: n.log, Metrics: n.reg})
 	n.witness = reputation.NewCollector(cl, n.log, n.reg)
 	n.outbound = outbound.New(c.Relay.Config, outbound.Deps{Host: n.opts.Host, Hostname: n.hostname, Relay: cl.Relay(), Directory: cl.Directory(), Now: cl.Now,
 		ReportAbuse: n.witness.ReportAbuse, OutboundBlock: cl.Port25().OutboundBlock, Filter: n.filter, SourceIPs: n.exitsOf, Log: n.log, Metrics: n.reg,
@@ -173,7 +173,7 @@ func (n *Node) buildDoors(b *building) (err error) {
 // buildDelivery makes those that send mail and write letters.
 func (n *Node) buildDelivery(b *building) {
 	c, h, cl := b.c, n.opts.Host, n.cluster
-	patience := dispatch.ElectionTimeout(c.Node.Cluster.Election)
+	patience := dispatch.ElectionTimeout(c.Node.Cluster.ElectionTimeout)
 	var remote delivery.Remote
 	if client := cl.Client(); client != nil {
 		n.lines = dispatch.New(dispatch.Deps{Client: client, Peers: cl.PeerNames, SinceContact: cl.SinceContact, SelfFences: cl.StopsWhenLeaderless, ElectionTimeout: patience, Log: n.log})

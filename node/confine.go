@@ -35,5 +35,5 @@ func (n *Node) unseen() []string {
 	if c := n.confined.Load(); c == nil || !c.Landlock {
 		return nil
 	}
-	return append(n.opts.Config.Unseen(n.opts.Host.FS), host.ResolverFileWarnings(n.opts.Host.FS)...)
+	return append(n.opts.Config.SandboxWarnings(n.opts.Host.FS), host.ResolverFileWarnings(n.opts.Host.FS)...)
 }

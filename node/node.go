@@ -182,9 +182,9 @@ func (n *Node) openCluster() error {
 	}
 	n.cluster, err = cluster.Open(n.opts.Host, cluster.Options{
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
-		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.Election, NotReady: n.NotReady, Warnings: n.toldWarnings, SourceIPs: n.pusher.pushesFrom, IPPool: n.leavesFrom, SharedSettings: n.rules.get, Sandbox: n.confined.Load, RPCHandlers: n.calls(),
+		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.ElectionTimeout, NotReady: n.NotReady, Warnings: n.toldWarnings, SourceIPs: n.pusher.pushesFrom, IPPool: n.leavesFrom, SharedSettings: n.rules.get, Sandbox: n.confined.Load, RPCHandlers: n.calls(),
 		Settings: settings(c), ProviderDomains: c.Node.ProviderDomains, Keyring: given,
-		ApplyTimeout: c.Node.Raft.ApplyTimeout, Heartbeat: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.KeepBytes), MaxLogAge: c.Node.Raft.KeepTime,
+		ApplyTimeout: c.Node.Raft.ApplyTimeout, Heartbeat: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.RetainBytes), MaxLogAge: c.Node.Raft.Retention,
 		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), SimulatedTime: n.opts.Still, Wall: n.opts.Wall, OpenFiles: files,
 		Log: n.log, Registry: n.reg, OnEffects: n.effects, OnLeadership: n.leads.set, Screen: n.screenRecovered,
 		OnFatal: func(err error) { n.failed <- err },

@@ -35,7 +35,7 @@ func Init(h host.Host, c config.Node) (datadir.Identity, error) {
 
 // Join lets a member, at an address, admit this node: see bootstrap.Join.
 func Join(ctx context.Context, h host.Host, c config.Node, address, token, version string) (bootstrap.JoinResult, error) {
-	return bootstrap.Join(ctx, inData(h, c), bootstrap.JoinOptions{Dir: c.DataDir, Node: c.Name, Address: address, Token: token, Advertise: c.Cluster.Reached(),
+	return bootstrap.Join(ctx, inData(h, c), bootstrap.JoinOptions{Dir: c.DataDir, Node: c.Name, Address: address, Token: token, Advertise: c.Cluster.AdvertisedAddr(),
 		Site: c.Cluster.Site, Learner: c.Cluster.Learner, Version: version})
 }
 

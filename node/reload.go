@@ -40,7 +40,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.setDigests(c)
 	n.delivery.SetConfig(c.Delivery)
 	n.policies.SetConfig(travels(c))
-	n.life.Store(int64(c.History.Life))
+	n.life.Store(int64(c.History.Retention))
 	if err := n.filter.SetConfig(c.Filter); err != nil {
 		n.log.Error("cannot apply filter settings", "error", err)
 	}
@@ -52,11 +52,11 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.forward.SetNames(providerNames(c))
 	n.srsMX.SetHosts(c.API.MXHosts)
 	n.dns.SetConfig(c.DNSWatch, c.API.MXHosts)
-	n.signin.SetConfig(c.SignIn)
+	n.signin.SetConfig(c.Auth)
 	n.mailbox.SetConfig(collecting(c))
 	n.mirror.Load().SetConfig(c.Mirror)
 	n.exits.SetConfig(c.Relay.PoolConfig)
-	n.access.SetConfig(c.Access)
+	n.access.SetConfig(c.Port25)
 	if err := n.webhooks.SetConfig(c.Events); err != nil {
 		n.log.Error("cannot apply events settings", "error", err)
 	}

@@ -20,7 +20,7 @@ import (
 func TestDamagedHistoryDoesNotStopASingleNode(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
-	StoryOf(t, 1, func(c *config.Config) { c.History.Life = time.Hour }, func(w *World) {
+	StoryOf(t, 1, func(c *config.Config) { c.History.Retention = time.Hour }, func(w *World) {
 		const dropped = "damaged records were dropped; no mail is affected, but check the disk"
 		w.journal.excuse(dropped)
 		w.Account("jansen")

@@ -19,7 +19,7 @@ func TestARestartFromAnOldDiskImageLosesNoMail(t *testing.T) {
 	for _, seed := range worldSeeds(tier.Pick[uint64](1, 2, 100)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			ClusterOf(t, 3, seed, func(c *config.Config) { c.Node.Raft.SnapshotBytes, c.Node.Raft.KeepBytes = 1<<20, 1<<20 }, func(w *World) {
+			ClusterOf(t, 3, seed, func(c *config.Config) { c.Node.Raft.SnapshotBytes, c.Node.Raft.RetainBytes = 1<<20, 1<<20 }, func(w *World) {
 				rng := w.chance.stream("old disk image")
 				w.journal.excuse("diverged")
 				w.journal.excuse("restarted with old data")

@@ -95,7 +95,7 @@ func (n *Computer) TryEnter(door *Computer) error {
 	defer l.machine.Fail(false)
 	c := n.config()
 	_, err = bootstrap.Join(ctx, n.host(l), bootstrap.JoinOptions{Dir: dataDir, Node: c.Node.Name, Address: door.addr.String() + clusterPort, Token: token,
-		Advertise: c.Node.Cluster.Reached(), Learner: n.learner, Version: "simulated", Wall: n.wall})
+		Advertise: c.Node.Cluster.AdvertisedAddr(), Learner: n.learner, Version: "simulated", Wall: n.wall})
 	return err
 }
 

@@ -41,7 +41,7 @@ func TestMailToTheWorldDoesNotGoBackWhileItIsHeld(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			StoryOf(t, 1, func(c *config.Config) { c.Spool.OutLife = life }, func(w *World) {
+			StoryOf(t, 1, func(c *config.Config) { c.Spool.OutboundLifetime = life }, func(w *World) {
 				w.Account("jansen")
 				home := w.Elsewhere(worldDomain)
 				w.Net.Silence(home.addr, true)

@@ -219,7 +219,7 @@ func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
 	t.Parallel()
 	StoryOf(t, 1, func(c *config.Config) {
 		cheapPasswords(c)
-		c.Node.Raft.SnapshotBytes, c.Node.Raft.KeepBytes = 16<<20, 16<<20
+		c.Node.Raft.SnapshotBytes, c.Node.Raft.RetainBytes = 16<<20, 16<<20
 	}, func(w *World) {
 		where := func(letter int) (names []string) {
 			for name, text := range w.cluster.nodes[0].files(dataDir) {
@@ -268,7 +268,7 @@ func TestAPowerFailureWhileTheLogIsCutForItsAge(t *testing.T) {
 			t.Parallel()
 			StoryOf(t, uint64(steps), func(c *config.Config) {
 				cheapPasswords(c)
-				c.Node.Raft.KeepTime = 4 * time.Minute
+				c.Node.Raft.Retention = 4 * time.Minute
 			}, func(w *World) {
 				s := w.Account("jansen")
 				w.Offline("jansen")
@@ -297,7 +297,7 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 	t.Parallel()
 	ClusterOf(t, 3, 1, func(c *config.Config) {
 		cheapPasswords(c)
-		c.Node.Raft.KeepTime = 8 * time.Minute
+		c.Node.Raft.Retention = 8 * time.Minute
 	}, func(w *World) {
 		const old = "what he had at first"
 		s, away := w.Account("jansen"), w.cluster.nodes[2]

@@ -112,7 +112,7 @@ func TestMailToTheWorldHasAnEnd(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	life := time.Duration(lifeInDays) * 24 * time.Hour
-	StoryOf(t, 1, func(c *config.Config) { c.Spool.OutLife = life }, func(w *World) {
+	StoryOf(t, 1, func(c *config.Config) { c.Spool.OutboundLifetime = life }, func(w *World) {
 		w.Account("jansen")
 		home := w.Elsewhere(worldDomain)
 		w.Net.Silence(home.addr, true)

@@ -88,7 +88,7 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 func TestALetterOfOurOwnIsSuspendedAndDoesNotAgeOut(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()
-	StoryOf(t, 1, func(c *config.Config) { c.Spool.OutLife = time.Hour }, func(w *World) {
+	StoryOf(t, 1, func(c *config.Config) { c.Spool.OutboundLifetime = time.Hour }, func(w *World) {
 		const out = "out/" + worldDomain
 		w.Account("jansen")
 		w.Elsewhere(worldDomain)

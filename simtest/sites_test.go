@@ -135,8 +135,8 @@ func (o *sent) String() string {
 func TestASiteIsLost(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
-	election := config.Default().Node.Cluster.Election
-	ClusterOf(t, 5, 1, func(c *config.Config) { c.Node.Cluster.Election = election }, func(w *World) {
+	election := config.Default().Node.Cluster.ElectionTimeout
+	ClusterOf(t, 5, 1, func(c *config.Config) { c.Node.Cluster.ElectionTimeout = election }, func(w *World) {
 		w.AccountWith("jansen", func(a *wire.Account) { a.Quota = 1 << 30 })
 		w.Offline("jansen")
 		sites := w.sites(2, 2, 1)

@@ -177,12 +177,12 @@ func worldConfig() *config.Config {
 	// What a node does all the time though nobody asks it is what a simulated day
 	// costs. Here it does it less often.
 	c.Node.Raft.Heartbeat = 10 * time.Second
-	c.Node.Cluster.Election = electionTime
+	c.Node.Cluster.ElectionTimeout = electionTime
 	c.Node.LowSpace.CheckInterval = 20 * time.Second
 	c.Login.Files.RescanInterval = 10 * time.Minute
 	// So small that a power failure also meets snapshots, flushes and compactions.
 	c.Node.Raft.SnapshotBytes = 128 << 10
-	c.Node.Raft.KeepBytes = 512 << 10
+	c.Node.Raft.RetainBytes = 512 << 10
 	c.Node.Store.MemtableSize = 256 << 10
 	c.Node.Store.CacheSize = 1 << 20
 	c.SMTPD.Listen = []string{nodeAddr(1).String() + ":25"}

@@ -99,7 +99,7 @@ func worldsConfig(seed uint64) func(*config.Config) {
 	return func(c *config.Config) {
 		townConfig(seed)(c)
 		cheapPasswords(c)
-		c.Node.Raft.KeepTime = 20 * time.Minute
+		c.Node.Raft.Retention = 20 * time.Minute
 		if isEncrypted(seed) {
 			c.Node.Encryption.KeyFile = keyFile
 		}

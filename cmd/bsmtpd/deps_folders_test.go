@@ -47,7 +47,7 @@ func (m *checkedModule) checkDescription(folder string, members []*checkedPackag
 	}
 	for _, p := range members {
 		sub, ok := strings.CutPrefix(p.name, folder+"/")
-		if ok && !listed(testPackages, p.name) && !slices.Contains(words, sub) {
+		if ok && !isListed(testPackages, p.name) && !slices.Contains(words, sub) {
 			p.reportPackage("the %s of %s does not list %s", source, folder, sub)
 		}
 	}

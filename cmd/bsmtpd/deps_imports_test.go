@@ -9,7 +9,7 @@ import (
 
 // checkImports reports each import of file that breaks a rule.
 func (p *checkedPackage) checkImports(file *ast.File) {
-	if p.folder < 0 || listed(testPackages, p.name) {
+	if p.folder < 0 || isListed(testPackages, p.name) {
 		return
 	}
 	for _, spec := range file.Imports {
@@ -33,14 +33,14 @@ func (p *checkedPackage) checkImports(file *ast.File) {
 
 // rejectPackage returns why p may not import the named package of its own module, or "" if it may.
 func (p *checkedPackage) rejectPackage(name string) string {
-	if listed(testPackages, name) {
+	if isListed(testPackages, name) {
 		return "it is test code"
 	}
-	if topFolderIndex(name) > p.folder && !listed(sharedPackages, name) {
+	if topFolderIndex(name) > p.folder && !isListed(sharedPackages, name) {
 		return "its folder comes later in topFolders"
 	}
 	for _, r := range restrictedPackages {
-		if listed(r.packages, name) && !listed(r.importers, p.name) {
+		if isListed(r.packages, name) && !isListed(r.importers, p.name) {
 			return r.reason
 		}
 	}
@@ -62,8 +62,8 @@ func (p *checkedPackage) rejectByLimit(path string) string {
 	limit, limited := importLimits[p.name]
 	switch {
 	case p.module.allows("importLimits "+p.name, limit, path):
-	case listed(statePackages, p.name):
-		if !listed(statePackages, path) && !p.module.allows("stateLeaves", stateLeaves, path) {
+	case isListed(statePackages, p.name):
+		if !isListed(statePackages, path) && !p.module.allows("stateLeaves", stateLeaves, path) {
 			return "a state package imports only state packages and stateLeaves"
 		}
 	case limited:
@@ -83,8 +83,8 @@ func isThirdParty(path string) bool {
 	return strings.Contains(first, ".")
 }
 
-// listed reports whether an entry of list matches path.
-func listed(list, path string) bool {
+// isListed reports whether an entry of list matches path.
+func isListed(list, path string) bool {
 	return slices.ContainsFunc(strings.Fields(list), func(entry string) bool { return matchesEntry(entry, path) })
 }
 

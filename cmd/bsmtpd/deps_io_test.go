@@ -10,16 +10,16 @@ import (
 // checkIO reports uses of ioNames that ioExceptions does not allow.
 func (p *checkedPackage) checkIO(file *ast.File) {
 	p.eachImportedName(file, func(id *ast.Ident, path string) {
-		if listsName(ioNames, path, id.Name) && !p.mayUseIO(path, id.Name) {
+		if listsName(ioNames, path, id.Name) && !p.canUseIO(path, id.Name) {
 			p.report(id.Pos(), "only host may use %s.%s; go through a host.Host", path, id.Name)
 		}
 	})
 }
 
-func (p *checkedPackage) mayUseIO(path, name string) bool {
+func (p *checkedPackage) canUseIO(path, name string) bool {
 	for _, e := range ioExceptions {
 		for _, entry := range strings.Fields(e.names) {
-			if listed(e.packages, p.name) && (entry == "*" || entry == path+".*" || entry == path+"."+name) {
+			if isListed(e.packages, p.name) && (entry == "*" || entry == path+".*" || entry == path+"."+name) {
 				p.module.used[ruleEntry{"ioExceptions " + e.packages, entry}] = true
 				return true
 			}
@@ -31,7 +31,7 @@ func (p *checkedPackage) mayUseIO(path, name string) bool {
 // checkDeterminism reports code in a state package whose result can differ between runs: uses of
 // nondeterministicNames, concurrency, and iteration over a map.
 func (p *checkedPackage) checkDeterminism(file *ast.File) {
-	if !listed(statePackages, p.name) {
+	if !isListed(statePackages, p.name) {
 		return
 	}
 	p.eachImportedName(file, func(id *ast.Ident, path string) {
@@ -57,10 +57,10 @@ func (p *checkedPackage) checkDeterminism(file *ast.File) {
 				reportMapOrder(n)
 			}
 		case *ast.CallExpr:
-			if p.calls(n, "slices", "Sorted", "SortedFunc", "SortedStableFunc") {
+			if p.isCallTo(n, "slices", "Sorted", "SortedFunc", "SortedStableFunc") {
 				sorted[n.Args[0]] = true
 			}
-			if p.calls(n, "maps", "Keys", "Values", "All") && !sorted[n] {
+			if p.isCallTo(n, "maps", "Keys", "Values", "All") && !sorted[n] {
 				reportMapOrder(n)
 			}
 		}
@@ -115,8 +115,8 @@ func listsName(table map[string]string, path, name string) bool {
 	return table[path] == "*" || slices.Contains(strings.Fields(table[path]), name)
 }
 
-// calls reports whether call invokes one of the named functions of the package at path.
-func (p *checkedPackage) calls(call *ast.CallExpr, path string, names ...string) bool {
+// isCallTo reports whether call invokes one of the named functions of the package at path.
+func (p *checkedPackage) isCallTo(call *ast.CallExpr, path string, names ...string) bool {
 	fun := call.Fun
 	if index, ok := fun.(*ast.IndexExpr); ok {
 		fun = index.X

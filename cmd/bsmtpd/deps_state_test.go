@@ -12,7 +12,7 @@ import (
 // mutated (locks, atomics, channels), and variables that a function other than init modifies.
 // It does not detect changes made through a pointer or a method.
 func (p *checkedPackage) checkPackageState(file *ast.File) {
-	if listed(packageStateExceptions, p.name) {
+	if isListed(packageStateExceptions, p.name) {
 		return
 	}
 	for _, decl := range file.Decls {
@@ -80,7 +80,7 @@ func holdsState(t types.Type, depth int) bool {
 
 // checkAssignments reports where fn modifies a package variable or takes its address.
 func (p *checkedPackage) checkAssignments(fn *ast.FuncDecl) {
-	changed := func(e ast.Expr) {
+	checkTarget := func(e ast.Expr) {
 		if id := baseVariable(e); id != nil {
 			obj := p.TypesInfo.Uses[id]
 			if v, ok := obj.(*types.Var); ok && v.Parent() == p.Types.Scope() {
@@ -92,18 +92,18 @@ func (p *checkedPackage) checkAssignments(fn *ast.FuncDecl) {
 		switch n := n.(type) {
 		case *ast.AssignStmt:
 			for _, e := range n.Lhs {
-				changed(e)
+				checkTarget(e)
 			}
 		case *ast.IncDecStmt:
-			changed(n.X)
+			checkTarget(n.X)
 		case *ast.UnaryExpr:
 			if n.Op == token.AND {
-				changed(n.X)
+				checkTarget(n.X)
 			}
 		case *ast.CallExpr:
 			if id, ok := n.Fun.(*ast.Ident); ok && (id.Name == "delete" || id.Name == "clear") && len(n.Args) > 0 {
 				if _, builtin := p.TypesInfo.Uses[id].(*types.Builtin); builtin {
-					changed(n.Args[0])
+					checkTarget(n.Args[0])
 				}
 			}
 		}

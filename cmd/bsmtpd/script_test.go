@@ -26,7 +26,7 @@ import (
 var update = flag.Bool("update", false, "write what is printed into the scripts instead of comparing it")
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){"bsmtpd": main, "mailq": main, "sendmail": main, "letter": letter})
+	testscript.Main(m, map[string]func(){"bsmtpd": main, "mailq": main, "sendmail": main, "letter": smtpClientMain})
 }
 
 // TestScripts runs testdata/script/*.txtar: what is typed, what is printed, and
@@ -42,7 +42,7 @@ func TestScripts(t *testing.T) {
 			e.Vars = append(e.Vars, "TZ=UTC", "BSMTPD_DATA="+filepath.Join(e.WorkDir, "data"))
 			return os.Mkdir(filepath.Join(e.WorkDir, "data"), 0o700)
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"api": startAPI, "exit": wantExit, "said": wantSaid},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"api": startAPI, "exit": wantExit, "said": wantRequest},
 	})
 }
 
@@ -63,9 +63,9 @@ func wantExit(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// wantSaid looks for a call in the log of the API: "said METHOD PATH [TEXT]",
+// wantRequest looks for a call in the log of the API: "said METHOD PATH [TEXT]",
 // where TEXT is a part of the decoded query or body.
-func wantSaid(ts *testscript.TestScript, neg bool, args []string) {
+func wantRequest(ts *testscript.TestScript, neg bool, args []string) {
 	log := ts.ReadFile("calls")
 	found := false
 	for line := range strings.SplitSeq(log, "\n") {
@@ -83,7 +83,7 @@ func wantSaid(ts *testscript.TestScript, neg bool, args []string) {
 // startAPI listens on data/admin.sock, and with "api FILE tcp" on a TCP port that
 // $SERVER then names, where it wants the token "secret".
 func startAPI(ts *testscript.TestScript, neg bool, args []string) {
-	f := &fakeAPI{answers: parseAnswers(ts.ReadFile(args[0])), log: ts.MkAbs("calls")}
+	f := &fakeAPI{responses: parseResponses(ts.ReadFile(args[0])), logPath: ts.MkAbs("calls")}
 	network, address := "unix", ts.MkAbs("data/admin.sock")
 	if len(args) > 1 {
 		network, address, f.token = "tcp", "127.0.0.1:0", "secret"
@@ -113,37 +113,37 @@ func startAPI(ts *testscript.TestScript, neg bool, args []string) {
 // @3h12m30s@ in a body is the moment so long ago in RFC 3339, @unix 5m@ in unix
 // seconds, and @+5m@ a moment to come. A call that no section answers is 404.
 type fakeAPI struct {
-	answers map[string]answer
-	token   string
-	log     string
+	responses map[string]response
+	token     string
+	logPath   string
 
 	mu sync.Mutex // guards the log
 }
 
-type answer struct {
+type response struct {
 	status int
 	body   string
 }
 
 var sectionLine = regexp.MustCompile(`^(GET|POST|PUT|PATCH|DELETE) (/\S+)(?: (\d+))?$`)
 
-func parseAnswers(text string) map[string]answer {
-	out := map[string]answer{}
+func parseResponses(text string) map[string]response {
+	out := map[string]response{}
 	key := ""
 	lines := bufio.NewScanner(strings.NewReader(text))
 	for lines.Scan() {
 		if m := sectionLine.FindStringSubmatch(lines.Text()); m != nil {
 			key = m[1] + " " + m[2]
 			status, _ := strconv.Atoi(m[3])
-			out[key] = answer{status: max(status, 200)}
+			out[key] = response{status: max(status, 200)}
 			if m[3] != "" {
-				out[key] = answer{status: status}
+				out[key] = response{status: status}
 			}
 			continue
 		}
-		a := out[key]
-		a.body += lines.Text() + "\n"
-		out[key] = a
+		resp := out[key]
+		resp.body += lines.Text() + "\n"
+		out[key] = resp
 	}
 	return out
 }
@@ -151,33 +151,33 @@ func parseAnswers(text string) map[string]answer {
 func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	query, _ := url.QueryUnescape(r.URL.RawQuery)
-	f.note(fmt.Sprintf("%s %s ?%s %s", r.Method, r.URL.Path, query, strings.ReplaceAll(string(body), "\n", " ")))
-	a, ok := f.answers[r.Method+" "+r.URL.Path]
+	f.logRequest(fmt.Sprintf("%s %s ?%s %s", r.Method, r.URL.Path, query, strings.ReplaceAll(string(body), "\n", " ")))
+	resp, ok := f.responses[r.Method+" "+r.URL.Path]
 	switch {
 	case f.token != "" && r.Header.Get("Authorization") != "Bearer "+f.token:
-		a = answer{401, `{"title":"Unauthorized","status":401,"kind":"denied","detail":"the token is not known"}`}
+		resp = response{401, `{"title":"Unauthorized","status":401,"kind":"denied","detail":"the token is not known"}`}
 	case !ok:
-		a = answer{404, `{"title":"Not Found","status":404,"kind":"not-found","detail":"there is no such thing"}`}
+		resp = response{404, `{"title":"Not Found","status":404,"kind":"not-found","detail":"there is no such thing"}`}
 	}
-	kind := "application/json"
+	contentType := "application/json"
 	switch {
-	case a.status >= 400:
-		kind = "application/problem+json"
-	case strings.Count(a.body, "\n") > 1:
-		kind = "application/x-ndjson"
+	case resp.status >= 400:
+		contentType = "application/problem+json"
+	case strings.Count(resp.body, "\n") > 1:
+		contentType = "application/x-ndjson"
 	}
-	w.Header().Set("Content-Type", kind)
+	w.Header().Set("Content-Type", contentType)
 	if r.URL.Query().Get(wire.StaleParam) == "true" {
 		w.Header().Set(wire.AsOfHeader, wire.AsOf{Node: "n2", Index: 812, Time: time.Now(), Age: 3 * time.Second}.String())
 	}
-	w.WriteHeader(a.status)
-	io.WriteString(w, moments.ReplaceAllStringFunc(a.body, fill))
+	w.WriteHeader(resp.status)
+	io.WriteString(w, timePlaceholder.ReplaceAllStringFunc(resp.body, expandTime))
 }
 
-func (f *fakeAPI) note(line string) {
+func (f *fakeAPI) logRequest(line string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	file, err := os.OpenFile(f.log, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	file, err := os.OpenFile(f.logPath, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		panic(err)
 	}
@@ -185,10 +185,10 @@ func (f *fakeAPI) note(line string) {
 	fmt.Fprintln(file, line)
 }
 
-var moments = regexp.MustCompile(`@(unix )?(\+?)([0-9hms]+)@`)
+var timePlaceholder = regexp.MustCompile(`@(unix )?(\+?)([0-9hms]+)@`)
 
-func fill(s string) string {
-	m := moments.FindStringSubmatch(s)
+func expandTime(s string) string {
+	m := timePlaceholder.FindStringSubmatch(s)
 	d, err := time.ParseDuration(m[3])
 	if err != nil {
 		panic(err)

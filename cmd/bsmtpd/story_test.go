@@ -34,11 +34,11 @@ import (
 //	until TEXT COMMAND…        runs a command until it prints what the expression TEXT matches
 //	exec letter ADDR FROM TO…  sends a message, and prints the last reply; exit code 1: it was refused
 //
-//	endpoint                   starts a customer's web server at $HOOK: see events_test.go
+//	endpoint                   starts a customer's web server at $HOOK: see webhook_test.go
 //	arrived RECIPIENT          waits for a message of the server's to somebody, and puts it into the file got, with its envelope
 func TestStories(t *testing.T) {
 	tier.LongUnderRace(t)
-	documents, err := filepath.Abs("../../doc")
+	docDir, err := filepath.Abs("../../doc")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,61 +47,61 @@ func TestStories(t *testing.T) {
 		RequireExplicitExec: true,
 		UpdateScripts:       *update,
 		Setup: func(e *testscript.Env) error {
-			e.Vars = append(e.Vars, "TZ=UTC", "BSMTPD_DATA="+filepath.Join(e.WorkDir, "data"), "DOC="+documents, "AHEAD="+time.Now().UTC().AddDate(0, 0, 20).Format(time.DateOnly))
-			w := &world{zone: map[string][]dns.RR{}}
-			e.Values[worldKey{}] = w
-			e.Defer(w.end)
-			return w.begin()
+			e.Vars = append(e.Vars, "TZ=UTC", "BSMTPD_DATA="+filepath.Join(e.WorkDir, "data"), "DOC="+docDir, "AHEAD="+time.Now().UTC().AddDate(0, 0, 20).Format(time.DateOnly))
+			f := &fixture{zone: map[string][]dns.RR{}}
+			e.Values[fixtureKey{}] = f
+			e.Defer(f.close)
+			return f.start()
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"server": startServer, "reload": reloadServer, "halt": haltServer, "publish": publish, "until": waitUntil, "arrived": arrived, "exit": wantExit, "endpoint": endpoint},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"server": startServer, "reload": reloadServer, "halt": stopServer, "publish": publishRecords, "until": waitUntil, "arrived": waitForMessage, "exit": wantExit, "endpoint": startWebhookEndpoint},
 	})
 }
 
-type worldKey struct{}
+type fixtureKey struct{}
 
-// world is the rest of the internet, on loopback: its name server, and a mail server for everybody.
-type world struct {
-	names  *dns.Server
-	mail   net.Listener
-	server *harness.Process // that was started last
+// fixture is the rest of the internet, on loopback: its name server, and a mail server for everybody.
+type fixture struct {
+	dnsServer    *dns.Server
+	smtpListener net.Listener
+	server       *harness.Process // that was started last
 
-	mu      sync.Mutex // guards what follows
-	zone    map[string][]dns.RR
-	letters []string // that nobody has asked for yet
+	mu       sync.Mutex // guards what follows
+	zone     map[string][]dns.RR
+	messages []string // that nobody has asked for yet
 }
 
-func (w *world) begin() error {
+func (f *fixture) start() error {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	w.names = &dns.Server{PacketConn: conn, Handler: w}
-	go w.names.ActivateAndServe()
-	if w.mail, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+	f.dnsServer = &dns.Server{PacketConn: conn, Handler: f}
+	go f.dnsServer.ActivateAndServe()
+	if f.smtpListener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		return err
 	}
 	go func() {
 		for {
-			c, err := w.mail.Accept()
+			c, err := f.smtpListener.Accept()
 			if err != nil {
 				return
 			}
 			go func() {
 				defer c.Close()
-				(&harness.SMTPSink{RejectRcpt: refuses, OnMessage: w.take}).Serve(c)
+				(&harness.SMTPSink{RejectRcpt: rejectRcpt, OnMessage: f.addMessage}).Serve(c)
 			}()
 		}
 	}()
 	return nil
 }
 
-func (w *world) end() {
-	w.names.PacketConn.Close()
-	w.mail.Close()
+func (f *fixture) close() {
+	f.dnsServer.PacketConn.Close()
+	f.smtpListener.Close()
 }
 
-// refuses is what the world says to some recipients.
-func refuses(to string) string {
+// rejectRcpt is what the world says to some recipients.
+func rejectRcpt(to string) string {
 	switch to = strings.ToLower(to); {
 	case strings.Contains(to, "<full@"):
 		return "452 4.2.2 the mailbox is full"
@@ -111,33 +111,33 @@ func refuses(to string) string {
 	return ""
 }
 
-func (w *world) take(m harness.ReceivedMessage) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.letters = append(w.letters, fmt.Sprintf("MAIL %s\nRCPT %s\n\n%s", m.From, strings.Join(m.To, "\nRCPT "), strings.ReplaceAll(string(m.Body), "\r\n", "\n")))
+func (f *fixture) addMessage(m harness.ReceivedMessage) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.messages = append(f.messages, fmt.Sprintf("MAIL %s\nRCPT %s\n\n%s", m.From, strings.Join(m.To, "\nRCPT "), strings.ReplaceAll(string(m.Body), "\r\n", "\n")))
 }
 
-// given takes the first letter to somebody out of what has come; empty: there is none yet.
-func (w *world) given(to string) string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	i := slices.IndexFunc(w.letters, func(l string) bool { return strings.Contains(l, "\nRCPT TO:<"+to+">") })
+// popMessage takes the first letter to somebody out of what has come; empty: there is none yet.
+func (f *fixture) popMessage(to string) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	i := slices.IndexFunc(f.messages, func(msg string) bool { return strings.Contains(msg, "\nRCPT TO:<"+to+">") })
 	if i < 0 {
 		return ""
 	}
-	l := w.letters[i]
-	w.letters = slices.Delete(w.letters, i, i+1)
-	return l
+	msg := f.messages[i]
+	f.messages = slices.Delete(f.messages, i, i+1)
+	return msg
 }
 
-func arrived(ts *testscript.TestScript, neg bool, args []string) {
+func waitForMessage(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: arrived RECIPIENT")
 	}
-	w := ts.Value(worldKey{}).(*world)
+	f := ts.Value(fixtureKey{}).(*fixture)
 	var message string
 	ts.Check(harness.Poll(func() error {
-		if message = w.given(args[0]); message == "" {
+		if message = f.popMessage(args[0]); message == "" {
 			return errors.New("no message for " + args[0])
 		}
 		return nil
@@ -146,19 +146,19 @@ func arrived(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // ServeDNS answers from what was published. A name below which nothing stands does not exist.
-func (w *world) ServeDNS(c dns.ResponseWriter, q *dns.Msg) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (f *fixture) ServeDNS(c dns.ResponseWriter, q *dns.Msg) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	m := new(dns.Msg).SetReply(q)
 	m.RecursionAvailable = true
 	name := strings.ToLower(q.Question[0].Name)
 	m.Rcode = dns.RcodeNameError
-	for owner := range w.zone {
+	for owner := range f.zone {
 		if dns.IsSubDomain(name, owner) {
 			m.Rcode = dns.RcodeSuccess
 		}
 	}
-	for _, rr := range w.zone[name] {
+	for _, rr := range f.zone[name] {
 		if rr.Header().Rrtype == q.Question[0].Qtype {
 			m.Answer = append(m.Answer, rr)
 		}
@@ -166,44 +166,44 @@ func (w *world) ServeDNS(c dns.ResponseWriter, q *dns.Msg) {
 	c.WriteMsg(m)
 }
 
-// publish reads what a command has printed, or a file of the story: all lines that a name server
+// publishRecords reads what a command has printed, or a file of the story: all lines that a name server
 // would take. What stands there of the same name and type is replaced.
-func publish(ts *testscript.TestScript, neg bool, args []string) {
-	w := ts.Value(worldKey{}).(*world)
+func publishRecords(ts *testscript.TestScript, neg bool, args []string) {
+	f := ts.Value(fixtureKey{}).(*fixture)
 	records := regexp.MustCompile(`(?m)^\S+\. IN .*\n(?:\t.*\n)*`).FindAllString(ts.ReadFile(args[0]), -1)
 	if len(records) == 0 {
 		ts.Fatalf("%s has no records", args[0])
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	for _, text := range records {
 		rr, err := dns.NewRR(text)
 		ts.Check(err)
 		name := strings.ToLower(rr.Header().Name)
-		kept := w.zone[name][:0:0]
-		for _, old := range w.zone[name] {
+		kept := f.zone[name][:0:0]
+		for _, old := range f.zone[name] {
 			if old.Header().Rrtype != rr.Header().Rrtype {
 				kept = append(kept, old)
 			}
 		}
-		w.zone[name] = append(kept, rr)
+		f.zone[name] = append(kept, rr)
 	}
 }
 
 // startServer waits until the server is ready. It ends with the story.
 func startServer(ts *testscript.TestScript, neg bool, settings []string) {
-	w := ts.Value(worldKey{}).(*world)
-	names := w.names.PacketConn.LocalAddr().String()
-	ts.Setenv("WORLD", w.mail.Addr().String())
+	f := ts.Value(fixtureKey{}).(*fixture)
+	resolver := f.dnsServer.PacketConn.LocalAddr().String()
+	ts.Setenv("WORLD", f.smtpListener.Addr().String())
 	argv := []string{"bsmtpd", "serve"}
 	for _, s := range append([]string{"node.hostname=mx.provider.example", "node.provider_domains=provider.example",
 		"smtpd.listen=127.0.0.1:0", "relay.listen=localhost:0", "api.address=", "login.radius.listen=",
-		"delivery.resolver=" + names, "filter.ask.resolver=" + names, "delivery.smarthost=" + w.mail.Addr().String()}, settings...) {
+		"delivery.resolver=" + resolver, "filter.ask.resolver=" + resolver, "delivery.smarthost=" + f.smtpListener.Addr().String()}, settings...) {
 		argv = append(argv, "--set", s)
 	}
 	p, err := harness.Start(argv, "BSMTPD_DATA="+ts.Getenv("BSMTPD_DATA"), "TZ=UTC")
 	ts.Check(err)
-	w.server = p
+	f.server = p
 	ts.Defer(func() {
 		if err := p.Stop(harness.Timeout); err != nil {
 			ts.Logf("%v", err)
@@ -221,11 +221,11 @@ func startServer(ts *testscript.TestScript, neg bool, settings []string) {
 }
 
 func reloadServer(ts *testscript.TestScript, _ bool, _ []string) {
-	ts.Value(worldKey{}).(*world).server.Signal(syscall.SIGHUP)
+	ts.Value(fixtureKey{}).(*fixture).server.Signal(syscall.SIGHUP)
 }
 
-func haltServer(ts *testscript.TestScript, _ bool, _ []string) {
-	ts.Check(ts.Value(worldKey{}).(*world).server.Stop(harness.Timeout))
+func stopServer(ts *testscript.TestScript, _ bool, _ []string) {
+	ts.Check(ts.Value(fixtureKey{}).(*fixture).server.Stop(harness.Timeout))
 }
 
 // waitUntil runs a command again and again, for mail takes its time.
@@ -233,22 +233,22 @@ func waitUntil(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: until TEXT COMMAND...")
 	}
-	text := regexp.MustCompile("(?m)" + args[0])
+	pattern := regexp.MustCompile("(?m)" + args[0])
 	ts.Check(harness.Poll(func() error {
 		ts.Exec(args[1], args[2:]...) // its exit code is part of what it says
-		if stdout := ts.ReadFile("stdout"); !text.MatchString(stdout) {
+		if stdout := ts.ReadFile("stdout"); !pattern.MatchString(stdout) {
 			return fmt.Errorf("the output is still:\n%s%s", stdout, ts.ReadFile("stderr"))
 		}
 		return nil
 	}))
 }
 
-// letter is the program of that name: a mail program that prints what the server says.
-func letter() {
+// smtpClientMain is the program of that name: a mail program that prints what the server says.
+func smtpClientMain() {
 	addr, from, to := os.Args[1], os.Args[2], os.Args[3:]
-	say := func(err error) {
-		if no := (*textproto.Error)(nil); errors.As(err, &no) {
-			fmt.Println(no.Code, no.Msg)
+	check := func(err error) {
+		if reply := (*textproto.Error)(nil); errors.As(err, &reply) {
+			fmt.Println(reply.Code, reply.Msg)
 			os.Exit(1)
 		} else if err != nil {
 			fmt.Println(err)
@@ -256,14 +256,14 @@ func letter() {
 		}
 	}
 	c, err := smtp.Dial(addr)
-	say(err)
-	say(c.Mail(from))
-	for _, one := range to {
-		say(c.Rcpt(one))
+	check(err)
+	check(c.Mail(from))
+	for _, rcpt := range to {
+		check(c.Rcpt(rcpt))
 	}
-	w, err := c.Data()
-	say(err)
-	fmt.Fprintf(w, "From: %s\r\nTo: %s\r\nSubject: a letter\r\n\r\nHello\r\n", from, strings.Join(to, ", "))
-	say(w.Close())
+	data, err := c.Data()
+	check(err)
+	fmt.Fprintf(data, "From: %s\r\nTo: %s\r\nSubject: a letter\r\n\r\nHello\r\n", from, strings.Join(to, ", "))
+	check(data.Close())
 	fmt.Println("taken")
 }

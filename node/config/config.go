@@ -56,7 +56,7 @@ type Config struct {
 	Delivery delivery.Config    `key:"delivery" doc:"SMTP delivery to customers' servers (push) and to remote domains (outbound)."`
 	Mailbox  mailbox.Config     `key:"mailbox" doc:"POP3 and IMAP access to customers' mail. See doc/howto/customers.md."`
 	Mirror   mirror.Config      `key:"mirror" doc:"MailMirror keeps encrypted copies of a domain's mail for resending. See doc/howto/mirror.md."`
-	Access   enforcer.Config    `key:"access" doc:"Open relay tests of customers' servers, and port 25 filtering on dial-up lines. See doc/howto/port25.md."`
+	Port25   enforcer.Config    `key:"access" doc:"Open relay tests of customers' servers, and port 25 filtering on dial-up lines. See doc/howto/port25.md."`
 	Bounce   bounce.Config      `key:"bounce" doc:"Bounces and other delivery status notifications (DSN, RFC 3464)."`
 	API      api.Config         `key:"api" doc:"The HTTP API, which serves the command line, hooks, the portal and metrics. The admin socket in the data directory is always enabled."`
 
@@ -66,7 +66,7 @@ type Config struct {
 
 	Events webhook.Config `key:"events" doc:"Account event feeds and webhooks. Use the same settings on all nodes. See doc/reference/api.md."`
 
-	SignIn auth.Config `key:"signin" doc:"Customer authentication by username and password. Set passwords with \"bsmtpd account password\"."`
+	Auth auth.Config `key:"signin" doc:"Customer authentication by username and password. Set passwords with \"bsmtpd account password\"."`
 
 	Spool   Spool   `key:"spool" doc:"Retry schedules and queue lifetimes. In a cluster, the leader's settings apply to every node."`
 	History History `key:"history" doc:"The message history, which records the outcome of each message for \"bsmtpd history search\"."`
@@ -83,39 +83,39 @@ var configSchema = schemaOf(reflect.TypeFor[Config]())
 
 // Check finds what is wrong between the sections; each checks itself.
 func (c Config) Check() error {
-	var bad checks
-	bad.addresses("smtpd.listen", c.SMTPD.Listen, "api.address", c.API.Address, "node.cluster.listen", c.Node.Cluster.Listen)
-	var own []string
+	var errs validator
+	errs.uniqueAddresses("smtpd.listen", c.SMTPD.Listen, "api.address", c.API.Address, "node.cluster.listen", c.Node.Cluster.Listen)
+	var relayOnly []string
 	for _, a := range c.Relay.Listen {
 		if !slices.Contains(c.SMTPD.Listen, a) { // one address may serve both
-			own = append(own, a)
+			relayOnly = append(relayOnly, a)
 		}
 	}
-	bad.addresses("relay.listen", own, "api.address", c.API.Address, "node.cluster.listen", c.Node.Cluster.Listen)
-	bad.addresses("relay.listen_tls", c.Relay.ListenTLS)
+	errs.uniqueAddresses("relay.listen", relayOnly, "api.address", c.API.Address, "node.cluster.listen", c.Node.Cluster.Listen)
+	errs.uniqueAddresses("relay.listen_tls", c.Relay.ListenTLS)
 	for _, a := range c.Relay.ListenTLS {
-		bad.when(slices.Contains(c.SMTPD.Listen, a) || slices.Contains(own, a), "relay.listen_tls", "%q is already used by a listener without implicit TLS; choose another port, or remove one", a)
+		errs.failIf(slices.Contains(c.SMTPD.Listen, a) || slices.Contains(relayOnly, a), "relay.listen_tls", "%q is already used by a listener without implicit TLS; choose another port, or remove one", a)
 	}
-	taken := slices.Concat(c.SMTPD.Listen, own, c.Relay.ListenTLS)
-	for _, at := range []struct {
+	used := slices.Concat(c.SMTPD.Listen, relayOnly, c.Relay.ListenTLS)
+	for _, listener := range []struct {
 		key  string
 		list []string
 	}{{"relay.odmr.listen", c.Relay.ODMR.Listen}, {"relay.odmr.listen_tls", c.Relay.ODMR.ListenTLS}} {
-		bad.addresses(at.key, at.list, "api.address", c.API.Address, "node.cluster.listen", c.Node.Cluster.Listen)
-		for _, a := range at.list {
-			bad.when(slices.Contains(taken, a) && !strings.HasSuffix(a, ":0"), at.key, "%q is already used by an SMTP listener; choose another port", a)
+		errs.uniqueAddresses(listener.key, listener.list, "api.address", c.API.Address, "node.cluster.listen", c.Node.Cluster.Listen)
+		for _, a := range listener.list {
+			errs.failIf(slices.Contains(used, a) && !strings.HasSuffix(a, ":0"), listener.key, "%q is already used by an SMTP listener; choose another port", a)
 		}
-		taken = append(taken, at.list...)
+		used = append(used, listener.list...)
 	}
-	for _, at := range c.Mailbox.ListenSettings() {
-		bad.when(at.ImplicitTLS && len(at.Addresses) > 0 && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "", "mailbox."+at.Key,
+	for _, listener := range c.Mailbox.ListenSettings() {
+		errs.failIf(listener.ImplicitTLS && len(listener.Addresses) > 0 && c.Mailbox.TLSCert == "" && c.SMTPD.TLSCert == "", "mailbox."+listener.Key,
 			"no TLS certificate; set tls_cert and tls_key under mailbox or smtpd")
-		for _, a := range at.Addresses {
-			bad.when(slices.Contains(taken, a) && !strings.HasSuffix(a, ":0"), "mailbox."+at.Key, "%q is already used by another listener; choose another port", a)
-			taken = append(taken, a)
+		for _, a := range listener.Addresses {
+			errs.failIf(slices.Contains(used, a) && !strings.HasSuffix(a, ":0"), "mailbox."+listener.Key, "%q is already used by another listener; choose another port", a)
+			used = append(used, a)
 		}
 	}
-	return errors.Join(bad...)
+	return errors.Join(errs...)
 }
 
 // Relay is the settings of all that has a part in customers' outgoing mail.
@@ -149,7 +149,7 @@ type Node struct {
 	Name            string        `key:"name" default:"node1" doc:"Node name. It must be unique in the cluster and cannot be changed later."`
 	DataDir         string        `key:"data_dir" path:"write" default:"data" doc:"Directory for all of the node's data, created if missing. The node refuses to use the directory of another node or cluster."`
 	User            string        `key:"user" default:"" doc:"User name or UID to switch to when started as root. The server can still bind ports below 1024. This user must own the server's files. If empty, the user is not changed."`
-	Confine         Confine       `key:"confine" doc:"The sandbox, which restricts privileges, file access and system calls after startup. See doc/howto/install.md."`
+	Sandbox         Sandbox       `key:"confine" doc:"The sandbox, which restricts privileges, file access and system calls after startup. See doc/howto/install.md."`
 	Hostname        string        `key:"hostname" default:"" doc:"Fully qualified hostname used in greetings and headers. If empty, the system hostname is used."`
 	ProviderDomains []mail.Domain `key:"provider_domains" default:"" doc:"The provider's own mail domains. Mail to LOGIN@DOMAIN is delivered to the account's mailbox. If empty, logins and aliases are not email addresses, and mailboxes receive mail only through mailbox domains."`
 	StopTimeout     time.Duration `key:"stop_timeout" default:"30s" doc:"Timeout for each stage of shutdown: inbound mail and login events (smtpd.stop_timeout), then deliveries (delivery.stop_timeout), then the API. Unfinished work is abandoned, so make this the longest of the three timeouts."`
@@ -179,37 +179,37 @@ type LowSpace struct {
 
 // Cluster is how this node takes part in a cluster of several.
 type Cluster struct {
-	Listen    string        `key:"listen" default:"" doc:"HOST:PORT for cluster traffic. Raft replication, RPCs and joins share this port, using TLS with certificates from the cluster CA. If empty, the node runs standalone."`
-	Advertise string        `key:"advertise" default:"" doc:"HOST:PORT advertised to the other nodes, such as a hostname or a container's external address. Defaults to listen."`
-	Site      string        `key:"site" default:"" doc:"Free-form location label shown in node lists, such as a room or data center."`
-	Learner   bool          `key:"learner" doc:"Run as a non-voting member. The node has a full replica and can do all work, but its failure or a slow link does not delay the others. A change requires a restart."`
-	Election  time.Duration `key:"election" default:"750ms" doc:"Election timeout in a cluster. A node starts an election after one to two times this period without contact from a leader. Use several times the longest round-trip time between nodes, and the same value on all nodes."`
+	Listen          string        `key:"listen" default:"" doc:"HOST:PORT for cluster traffic. Raft replication, RPCs and joins share this port, using TLS with certificates from the cluster CA. If empty, the node runs standalone."`
+	Advertise       string        `key:"advertise" default:"" doc:"HOST:PORT advertised to the other nodes, such as a hostname or a container's external address. Defaults to listen."`
+	Site            string        `key:"site" default:"" doc:"Free-form location label shown in node lists, such as a room or data center."`
+	Learner         bool          `key:"learner" doc:"Run as a non-voting member. The node has a full replica and can do all work, but its failure or a slow link does not delay the others. A change requires a restart."`
+	ElectionTimeout time.Duration `key:"election" default:"750ms" doc:"Election timeout in a cluster. A node starts an election after one to two times this period without contact from a leader. Use several times the longest round-trip time between nodes, and the same value on all nodes."`
 }
 
-// Reached is the address that the other nodes are told.
-func (c Cluster) Reached() string { return cmp.Or(c.Advertise, c.Listen) }
+// AdvertisedAddr is the address that the other nodes are told.
+func (c Cluster) AdvertisedAddr() string { return cmp.Or(c.Advertise, c.Listen) }
 
-func (c Cluster) check(bad *checks) {
+func (c Cluster) check(errs *validator) {
 	if c.Listen != "" {
 		_, port, err := net.SplitHostPort(c.Listen)
 		_, perr := strconv.ParseUint(port, 10, 16)
-		bad.when(err != nil || perr != nil, "cluster.listen", "invalid address %q; use HOST:PORT", c.Listen)
+		errs.failIf(err != nil || perr != nil, "cluster.listen", "invalid address %q; use HOST:PORT", c.Listen)
 	}
 	switch {
 	case c.Advertise != "":
-		bad.when(c.Listen == "", "cluster.advertise", "%q has no effect without cluster.listen; set that too", c.Advertise)
+		errs.failIf(c.Listen == "", "cluster.advertise", "%q has no effect without cluster.listen; set that too", c.Advertise)
 		if err := pki.CheckAddress(c.Advertise); err != nil {
-			bad.when(true, "cluster.advertise", "%s", err)
+			errs.failIf(true, "cluster.advertise", "%s", err)
 		}
 	case c.Listen != "":
 		if err := pki.CheckAddress(c.Listen); err != nil {
-			bad.when(true, "cluster.advertise", "must be set, because the listen address cannot be advertised: %s", err)
+			errs.failIf(true, "cluster.advertise", "must be set, because the listen address cannot be advertised: %s", err)
 		}
 	}
 	if err := membership.CheckSite(c.Site); err != nil {
-		bad.when(true, "cluster.site", "invalid value %q; use a single line of at most %d bytes", c.Site, membership.MaxSiteBytes)
+		errs.failIf(true, "cluster.site", "invalid value %q; use a single line of at most %d bytes", c.Site, membership.MaxSiteBytes)
 	}
-	bad.between("cluster.election", c.Election, 50*time.Millisecond, time.Hour)
+	errs.durationRange("cluster.election", c.ElectionTimeout, 50*time.Millisecond, time.Hour)
 }
 
 // Raft is the settings of the replicated log.
@@ -217,8 +217,8 @@ type Raft struct {
 	ApplyTimeout  time.Duration `key:"apply_timeout" default:"10s" doc:"How long a write waits for a quorum. After this timeout, the client gets the temporary error 451 4.3.0."`
 	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" doc:"Election timeout of a standalone node, which becomes leader within one to two times this period after it starts."`
 	SnapshotBytes mail.Size     `key:"snapshot_bytes" default:"256MiB" doc:"Amount of Raft log after which the state is flushed to the state store, so that earlier entries can be truncated. About this much is replayed after a restart."`
-	KeepBytes     mail.Size     `key:"keep_bytes" default:"1GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still queued when their segment is deleted. When disk space is low, only the log needed for a restart is retained."`
-	KeepTime      time.Duration `key:"keep_time" default:"4h" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then receives a full snapshot."`
+	RetainBytes   mail.Size     `key:"keep_bytes" default:"1GiB" doc:"Amount of Raft log to retain, capped at one eighth of the file system. Messages are stored in the log, and are copied to the state store only if they are still queued when their segment is deleted. When disk space is low, only the log needed for a restart is retained."`
+	Retention     time.Duration `key:"keep_time" default:"4h" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then receives a full snapshot."`
 }
 
 // Store is the settings of the database.
@@ -233,91 +233,91 @@ const minHardBytes = mail.Size(128 << 20)
 
 // Check implements the check of a section.
 func (n Node) Check() error {
-	var bad checks
-	bad.when(pki.CheckNode(n.Name) != nil, "name", "invalid name %q; use 1 to 63 letters, digits, \"-\", \"_\" or \".\", starting with a letter or digit", n.Name)
-	bad.when(n.DataDir == "", "data_dir", "must not be empty; specify a directory")
+	var errs validator
+	errs.failIf(pki.CheckNode(n.Name) != nil, "name", "invalid name %q; use 1 to 63 letters, digits, \"-\", \"_\" or \".\", starting with a letter or digit", n.Name)
+	errs.failIf(n.DataDir == "", "data_dir", "must not be empty; specify a directory")
 	if n.Hostname != "" {
-		bad.domain("hostname", n.Hostname)
+		errs.domain("hostname", n.Hostname)
 	}
 	for i, d := range n.ProviderDomains {
-		bad.domain(fmt.Sprintf("provider_domains[%d]", i), string(d))
+		errs.domain(fmt.Sprintf("provider_domains[%d]", i), string(d))
 	}
-	n.Confine.check(&bad)
-	bad.between("stop_timeout", n.StopTimeout, time.Second, time.Hour)
+	n.Sandbox.check(&errs)
+	errs.durationRange("stop_timeout", n.StopTimeout, time.Second, time.Hour)
 	switch n.Log.Level {
 	case "debug", "info", "warn", "error":
 	default:
-		bad.when(true, "log.level", "invalid value %q; use debug, info, warn or error", n.Log.Level)
+		errs.failIf(true, "log.level", "invalid value %q; use debug, info, warn or error", n.Log.Level)
 	}
-	bad.when(n.Log.Format != "text" && n.Log.Format != "json", "log.format", "invalid value %q; use text or json", n.Log.Format)
-	bad.when(n.LowSpace.HardBytes > n.LowSpace.SoftBytes, "low_space.hard_bytes",
+	errs.failIf(n.Log.Format != "text" && n.Log.Format != "json", "log.format", "invalid value %q; use text or json", n.Log.Format)
+	errs.failIf(n.LowSpace.HardBytes > n.LowSpace.SoftBytes, "low_space.hard_bytes",
 		"%s must not exceed soft_bytes (%s)", n.LowSpace.HardBytes, n.LowSpace.SoftBytes)
-	bad.when(n.LowSpace.HardBytes > 0 && n.LowSpace.HardBytes < minHardBytes, "low_space.hard_bytes",
+	errs.failIf(n.LowSpace.HardBytes > 0 && n.LowSpace.HardBytes < minHardBytes, "low_space.hard_bytes",
 		"%s is too small, because the Raft log preallocates 64 MiB at a time; use at least %s, or 0 to disable the check", n.LowSpace.HardBytes, minHardBytes)
-	bad.when(n.LowSpace.SoftInodes < 0, "low_space.soft_inodes", "%d is out of range; use 0 or more", n.LowSpace.SoftInodes)
-	bad.when(n.LowSpace.HardInodes < 0, "low_space.hard_inodes", "%d is out of range; use 0 or more", n.LowSpace.HardInodes)
-	bad.when(n.LowSpace.HardInodes > n.LowSpace.SoftInodes, "low_space.hard_inodes",
+	errs.failIf(n.LowSpace.SoftInodes < 0, "low_space.soft_inodes", "%d is out of range; use 0 or more", n.LowSpace.SoftInodes)
+	errs.failIf(n.LowSpace.HardInodes < 0, "low_space.hard_inodes", "%d is out of range; use 0 or more", n.LowSpace.HardInodes)
+	errs.failIf(n.LowSpace.HardInodes > n.LowSpace.SoftInodes, "low_space.hard_inodes",
 		"%d must not exceed soft_inodes (%d)", n.LowSpace.HardInodes, n.LowSpace.SoftInodes)
-	bad.between("low_space.check_every", n.LowSpace.CheckInterval, 100*time.Millisecond, time.Minute)
-	n.Cluster.check(&bad)
-	n.Encryption.check(&bad)
-	bad.between("raft.apply_timeout", n.Raft.ApplyTimeout, time.Second, 5*time.Minute)
-	bad.between("raft.heartbeat", n.Raft.Heartbeat, 10*time.Millisecond, time.Hour)
-	bad.sizeBetween("raft.snapshot_bytes", n.Raft.SnapshotBytes, 1<<20, 1<<40)
-	bad.sizeBetween("raft.keep_bytes", n.Raft.KeepBytes, 256<<10, 64<<30)
-	bad.between("raft.keep_time", n.Raft.KeepTime, time.Minute, 30*24*time.Hour)
-	bad.sizeBetween("store.cache_size", n.Store.CacheSize, 1<<20, 1<<40)
-	bad.sizeBetween("store.memtable_size", n.Store.MemtableSize, 1<<20, 1<<30)
-	bad.when(n.GCPercent < 10 || n.GCPercent > 1000, "gc_percent", "%d is out of range; use 10 to 1000", n.GCPercent)
-	return errors.Join(bad...)
+	errs.durationRange("low_space.check_every", n.LowSpace.CheckInterval, 100*time.Millisecond, time.Minute)
+	n.Cluster.check(&errs)
+	n.Encryption.check(&errs)
+	errs.durationRange("raft.apply_timeout", n.Raft.ApplyTimeout, time.Second, 5*time.Minute)
+	errs.durationRange("raft.heartbeat", n.Raft.Heartbeat, 10*time.Millisecond, time.Hour)
+	errs.sizeRange("raft.snapshot_bytes", n.Raft.SnapshotBytes, 1<<20, 1<<40)
+	errs.sizeRange("raft.keep_bytes", n.Raft.RetainBytes, 256<<10, 64<<30)
+	errs.durationRange("raft.keep_time", n.Raft.Retention, time.Minute, 30*24*time.Hour)
+	errs.sizeRange("store.cache_size", n.Store.CacheSize, 1<<20, 1<<40)
+	errs.sizeRange("store.memtable_size", n.Store.MemtableSize, 1<<20, 1<<30)
+	errs.failIf(n.GCPercent < 10 || n.GCPercent > 1000, "gc_percent", "%d is out of range; use 10 to 1000", n.GCPercent)
+	return errors.Join(errs...)
 }
 
 // Spool is spool.Settings as the file writes it.
 type Spool struct {
-	Retry         time.Duration `key:"retry" default:"20m" reload:"yes" doc:"Retry interval after a failed delivery to a customer's server."`
-	Sweep         time.Duration `key:"sweep" default:"4h" reload:"yes" doc:"Interval at which all non-empty queues are scanned regardless of their retry timers, so that none is missed."`
-	LoginWindow   time.Duration `key:"login_window" default:"20m" reload:"yes" doc:"Minimum interval between login-triggered deliveries for an account. Logins within it are only recorded. With 0, every login triggers a delivery."`
-	OutRetryFirst time.Duration `key:"out_retry_first" default:"5m" reload:"yes" doc:"Initial retry interval for outbound mail. It doubles after each failed attempt."`
-	OutRetryMax   time.Duration `key:"out_retry_max" default:"4h" reload:"yes" doc:"Maximum retry interval for outbound mail."`
-	OutLife       time.Duration `key:"out_life" default:"5d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`
-	StageLife     time.Duration `key:"stage_life" default:"1h" reload:"yes" doc:"How long to keep the body of a message left incomplete by a node failure."`
-	TrashLife     time.Duration `key:"trash_life" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. With 0, it is destroyed immediately."`
+	Retry            time.Duration `key:"retry" default:"20m" reload:"yes" doc:"Retry interval after a failed delivery to a customer's server."`
+	SweepInterval    time.Duration `key:"sweep" default:"4h" reload:"yes" doc:"Interval at which all non-empty queues are scanned regardless of their retry timers, so that none is missed."`
+	LoginWindow      time.Duration `key:"login_window" default:"20m" reload:"yes" doc:"Minimum interval between login-triggered deliveries for an account. Logins within it are only recorded. With 0, every login triggers a delivery."`
+	OutboundRetryMin time.Duration `key:"out_retry_first" default:"5m" reload:"yes" doc:"Initial retry interval for outbound mail. It doubles after each failed attempt."`
+	OutboundRetryMax time.Duration `key:"out_retry_max" default:"4h" reload:"yes" doc:"Maximum retry interval for outbound mail."`
+	OutboundLifetime time.Duration `key:"out_life" default:"5d" reload:"yes" doc:"Queue lifetime of outbound mail, after which it bounces. It does not apply to mail queued for customers."`
+	StageTTL         time.Duration `key:"stage_life" default:"1h" reload:"yes" doc:"How long to keep the body of a message left incomplete by a node failure."`
+	TrashRetention   time.Duration `key:"trash_life" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. With 0, it is destroyed immediately."`
 }
 
 // History is how long the past is told.
 type History struct {
-	Life time.Duration `key:"life" default:"30d" reload:"yes" doc:"Retention period for history entries. In a cluster, the leader's setting applies."`
+	Retention time.Duration `key:"life" default:"30d" reload:"yes" doc:"Retention period for history entries. In a cluster, the leader's setting applies."`
 }
 
 // Check implements the check of a section.
 func (h History) Check() error {
-	var bad checks
-	bad.between("life", h.Life, time.Hour, 10*365*24*time.Hour)
-	return errors.Join(bad...)
+	var errs validator
+	errs.durationRange("life", h.Retention, time.Hour, 10*365*24*time.Hour)
+	return errors.Join(errs...)
 }
 
 // Settings are the values as the spool takes them.
 func (s Spool) Settings() spool.Settings {
 	return spool.Settings{
-		Retry: s.Retry, SweepInterval: s.Sweep, LoginWindow: s.LoginWindow,
-		OutboundRetryMin: s.OutRetryFirst, OutboundRetryMax: s.OutRetryMax, OutboundLifetime: s.OutLife,
-		StageTTL: s.StageLife, TrashRetention: s.TrashLife,
+		Retry: s.Retry, SweepInterval: s.SweepInterval, LoginWindow: s.LoginWindow,
+		OutboundRetryMin: s.OutboundRetryMin, OutboundRetryMax: s.OutboundRetryMax, OutboundLifetime: s.OutboundLifetime,
+		StageTTL: s.StageTTL, TrashRetention: s.TrashRetention,
 	}
 }
 
 // Check implements the check of a section.
 func (s Spool) Check() error {
 	const day = 24 * time.Hour
-	var bad checks
-	bad.between("retry", s.Retry, time.Second, 7*day)
-	bad.between("sweep", s.Sweep, time.Minute, 7*day)
-	bad.between("login_window", s.LoginWindow, 0, 7*day)
-	bad.between("out_retry_first", s.OutRetryFirst, time.Second, day)
-	bad.between("out_retry_max", s.OutRetryMax, s.OutRetryFirst, 7*day)
-	bad.between("out_life", s.OutLife, time.Minute, 365*day)
-	bad.between("stage_life", s.StageLife, time.Minute, 7*day)
-	bad.between("trash_life", s.TrashLife, 0, 365*day)
-	return errors.Join(bad...)
+	var errs validator
+	errs.durationRange("retry", s.Retry, time.Second, 7*day)
+	errs.durationRange("sweep", s.SweepInterval, time.Minute, 7*day)
+	errs.durationRange("login_window", s.LoginWindow, 0, 7*day)
+	errs.durationRange("out_retry_first", s.OutboundRetryMin, time.Second, day)
+	errs.durationRange("out_retry_max", s.OutboundRetryMax, s.OutboundRetryMin, 7*day)
+	errs.durationRange("out_life", s.OutboundLifetime, time.Minute, 365*day)
+	errs.durationRange("stage_life", s.StageTTL, time.Minute, 7*day)
+	errs.durationRange("trash_life", s.TrashRetention, 0, 365*day)
+	return errors.Join(errs...)
 }
 
 // Quota is the quotas of directory.Limits as the file writes them.
@@ -334,8 +334,8 @@ func (q Quota) Limits() directory.Limits {
 
 // Check implements the check of a section.
 func (q Quota) Check() error {
-	var bad checks
-	bad.sizeBetween("default", q.Default, 1, 1<<50)
-	bad.sizeBetween("filtered", q.Filtered, 1, 1<<50)
-	return errors.Join(bad...)
+	var errs validator
+	errs.sizeRange("default", q.Default, 1, 1<<50)
+	errs.sizeRange("filtered", q.Filtered, 1, 1<<50)
+	return errors.Join(errs...)
 }

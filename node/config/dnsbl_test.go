@@ -21,7 +21,7 @@ func TestTheKeyOfADNSListIsNeverShown(t *testing.T) {
 		"[ZONE]":                       false,
 		"ZONE":                         false,
 	} {
-		c, err := Load(Options{FS: host.System().FS, Flags: map[string]string{dnsListsKey: strings.ReplaceAll(value, "ZONE", key+".zen.dq.spamhaus.net")}})
+		c, err := Load(Options{FS: host.System().FS, Flags: map[string]string{dnsblKey: strings.ReplaceAll(value, "ZONE", key+".zen.dq.spamhaus.net")}})
 		if (err == nil) != valid {
 			t.Errorf("%s: %v", value, err)
 		}
@@ -36,7 +36,7 @@ func TestAnErrorInADNSListNamesItsFullKeyOnce(t *testing.T) {
 		"{zone: zen}":          "filter.ask.dnsbl[0].zone:",
 		"{zone_file: missing}": "filter.ask.dnsbl[0].zone_file:",
 	} {
-		_, err := loadText(t, "filter:\n  ask:\n    dnsbl: ["+list+"]\n")
+		_, err := loadYAML(t, "filter:\n  ask:\n    dnsbl: ["+list+"]\n")
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Count(err.Error(), "dnsbl[0]") != 1 {
 			t.Errorf("%s: %v; want one error for %s", list, err, want)
 		}

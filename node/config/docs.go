@@ -9,7 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-const docsHead = "# Configuration reference\n\n<!-- Generated from the code: go test ./node/config -run Docs -update -->\n\n" +
+const docsHeader = "# Configuration reference\n\n<!-- Generated from the code: go test ./node/config -run Docs -update -->\n\n" +
 	"Settings come from four sources. Later sources override earlier ones:\n\n" +
 	"1. The defaults listed below.\n2. The YAML file given with `--config FILE`.\n" +
 	"3. Environment variables.\n4. The flag `--set KEY=VALUE`, for example `--set smtpd.max_message=20MB`.\n\n" +
@@ -31,74 +31,74 @@ const docsHead = "# Configuration reference\n\n<!-- Generated from the code: go 
 // Docs is doc/reference/config.md: every key with its meaning.
 func Docs() string {
 	var b strings.Builder
-	b.WriteString(docsHead)
-	configSchema.docs(&b)
+	b.WriteString(docsHeader)
+	configSchema.writeDocs(&b)
 	return b.String()
 }
 
-func (s *schema) docs(b *strings.Builder) {
+func (s *schema) writeDocs(b *strings.Builder) {
 	for _, sec := range s.sections {
 		if sec.path == "" || len(sec.keys) == 0 && sec.doc == "" {
 			continue
 		}
 		depth := 2 + strings.Count(sec.path, ".")
 		fmt.Fprintf(b, "\n%s %s\n\n%s\n", strings.Repeat("#", depth), sec.path, linkPages(sec.doc))
-		keyTable(b, sec.keys, true)
+		writeKeyTable(b, sec.keys, true)
 		for _, k := range sec.keys {
 			if k.element == nil {
 				continue
 			}
 			fmt.Fprintf(b, "\nEach item in `%s` has these keys:\n", k.path)
 			for _, sub := range k.element.sections {
-				keyTable(b, sub.keys, false)
+				writeKeyTable(b, sub.keys, false)
 			}
 		}
 	}
 }
 
-func keyTable(b *strings.Builder, keys []*key, env bool) {
+func writeKeyTable(b *strings.Builder, keys []*key, withEnv bool) {
 	if len(keys) == 0 {
 		return
 	}
-	if env {
+	if withEnv {
 		b.WriteString("\n| Key | Type | Default | Reloadable | Environment variable | Description |\n| --- | --- | --- | --- | --- | --- |\n")
 	} else {
 		b.WriteString("\n| Key | Type | Default | Description |\n| --- | --- | --- | --- |\n")
 	}
 	for _, k := range keys {
-		std, live, meaning := defaultText(k), "", linkPages(k.doc)
-		if std != "" {
-			std = "`" + std + "`"
+		defaultValue, reloadable, description := defaultText(k), "", linkPages(k.doc)
+		if defaultValue != "" {
+			defaultValue = "`" + defaultValue + "`"
 		}
-		if k.reload {
-			live = "yes"
+		if k.reloadable {
+			reloadable = "yes"
 		}
 		if k.secret {
-			meaning += " This secret is never displayed."
+			description += " This secret is never displayed."
 		}
-		if env {
-			fmt.Fprintf(b, "| `%s` | %s | %s | %s | `%s` | %s |\n", k.name(), typeName(k.typ), cell(std), live, k.env, cell(meaning))
+		if withEnv {
+			fmt.Fprintf(b, "| `%s` | %s | %s | %s | `%s` | %s |\n", k.name(), typeName(k.typ), escapeCell(defaultValue), reloadable, k.env, escapeCell(description))
 		} else {
-			fmt.Fprintf(b, "| `%s` | %s | %s | %s |\n", k.path, typeName(k.typ), cell(std), cell(meaning))
+			fmt.Fprintf(b, "| `%s` | %s | %s | %s |\n", k.path, typeName(k.typ), escapeCell(defaultValue), escapeCell(description))
 		}
 	}
 }
 
-var manualPage = regexp.MustCompile(`\bdoc/([a-z0-9/-]+\.md)`)
+var manualPathPattern = regexp.MustCompile(`\bdoc/([a-z0-9/-]+\.md)`)
 
 // linkPages turns the paths of manual pages in text into links relative to doc/reference.
-func linkPages(text string) string { return manualPage.ReplaceAllString(text, "[$1](../$1)") }
+func linkPages(text string) string { return manualPathPattern.ReplaceAllString(text, "[$1](../$1)") }
 
-func cell(s string) string {
+func escapeCell(s string) string {
 	return strings.ReplaceAll(strings.Join(strings.Fields(s), " "), "|", "\\|")
 }
 
-// hidden stands where Dump would show a secret.
-const hidden = "(hidden)"
+// redacted stands where Dump would show a secret.
+const redacted = "(hidden)"
 
 // Dump writes the settings as a file that Load reads, secrets hidden.
 func Dump(c *Config) string {
-	n := configSchema.node(reflect.ValueOf(c).Elem())
+	n := configSchema.toYAML(reflect.ValueOf(c).Elem())
 	out, err := yaml.Marshal(n)
 	if err != nil {
 		panic("config: cannot encode the loaded settings: " + err.Error())
@@ -106,8 +106,8 @@ func Dump(c *Config) string {
 	return string(out)
 }
 
-// node is the mapping of a whole struct.
-func (s *schema) node(v reflect.Value) *yaml.Node {
+// toYAML is the mapping of a whole struct.
+func (s *schema) toYAML(v reflect.Value) *yaml.Node {
 	mappings := map[string]*yaml.Node{}
 	for _, sec := range s.sections {
 		m := &yaml.Node{Kind: yaml.MappingNode}
@@ -117,11 +117,11 @@ func (s *schema) node(v reflect.Value) *yaml.Node {
 			if dot := strings.LastIndexByte(sec.path, '.'); dot >= 0 {
 				parent, name = sec.path[:dot], sec.path[dot+1:]
 			}
-			up := mappings[parent]
-			up.Content = append(up.Content, scalar(name), m)
+			parentNode := mappings[parent]
+			parentNode.Content = append(parentNode.Content, scalarNode(name), m)
 		}
 		for _, k := range sec.keys {
-			m.Content = append(m.Content, scalar(k.name()), valueNode(k, v.FieldByIndex(k.index)))
+			m.Content = append(m.Content, scalarNode(k.name()), valueNode(k, v.FieldByIndex(k.index)))
 		}
 	}
 	return mappings[""]
@@ -129,10 +129,10 @@ func (s *schema) node(v reflect.Value) *yaml.Node {
 
 func valueNode(k *key, v reflect.Value) *yaml.Node {
 	if k.secret && !v.IsZero() {
-		return scalar(hidden)
+		return scalarNode(redacted)
 	}
-	if v.Kind() != reflect.Slice || isText(v.Type()) {
-		n := scalar(format(v))
+	if v.Kind() != reflect.Slice || isTextUnmarshaler(v.Type()) {
+		n := scalarNode(formatValue(v))
 		if v.Kind() == reflect.String { // quoted where it would be read as something else
 			n.SetString(v.String())
 		}
@@ -141,9 +141,9 @@ func valueNode(k *key, v reflect.Value) *yaml.Node {
 	list := &yaml.Node{Kind: yaml.SequenceNode}
 	for i := range v.Len() {
 		if k.element != nil {
-			list.Content = append(list.Content, k.element.node(v.Index(i)))
+			list.Content = append(list.Content, k.element.toYAML(v.Index(i)))
 		} else {
-			list.Content = append(list.Content, scalar(format(v.Index(i))))
+			list.Content = append(list.Content, scalarNode(formatValue(v.Index(i))))
 		}
 	}
 	if k.element == nil || v.Len() == 0 {
@@ -152,7 +152,7 @@ func valueNode(k *key, v reflect.Value) *yaml.Node {
 	return list
 }
 
-func scalar(s string) *yaml.Node {
+func scalarNode(s string) *yaml.Node {
 	n := new(yaml.Node)
 	if s == "" {
 		n.SetString(s)

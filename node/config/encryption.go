@@ -7,6 +7,6 @@ type Encryption struct {
 	Off        bool   `key:"off" reload:"yes" doc:"Decrypt existing data and stop encrypting. Keep the key configured until \"bsmtpd status\" no longer mentions encryption."`
 }
 
-func (e Encryption) check(bad *checks) {
-	bad.when(e.KeyFile != "" && e.KeyCommand != "", "encryption.key_command", "key_file is also set; use only one of them")
+func (e Encryption) check(errs *validator) {
+	errs.failIf(e.KeyFile != "" && e.KeyCommand != "", "encryption.key_command", "key_file is also set; use only one of them")
 }

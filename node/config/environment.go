@@ -7,55 +7,55 @@ import (
 	"strings"
 )
 
-// otherEnv are variables with our prefix that are not keys: the commands read
+// nonSettingEnv are variables with our prefix that are not keys: the commands read
 // them, tests set them, and Kubernetes makes them for a service named bsmtpd.
-var otherEnv = regexp.MustCompile(`^BSMTPD_(CONFIG|DATA|SERVER|TOKEN|TEST_.*|SERVICE_.*|PORT|PORT_.*)$`)
+var nonSettingEnv = regexp.MustCompile(`^BSMTPD_(CONFIG|DATA|SERVER|TOKEN|TEST_.*|SERVICE_.*|PORT|PORT_.*)$`)
 
-// environment puts the variables into a layer above the file.
-func (l *loading) environment() {
+// loadEnv puts the variables into a layer above the file.
+func (l *loader) loadEnv() {
 	tree := map[string]any{}
 	var names []string
 	for _, k := range l.schema.keys {
 		names = append(names, strings.ToLower(k.env))
 	}
 	slices.Sort(names)
-	env := slices.Clone(l.o.Environ)
+	env := slices.Clone(l.opts.Environ)
 	slices.Sort(env)
-	services := servicesIn(env)
+	services := findKubeServices(env)
 	for _, pair := range env {
-		name, text, _ := strings.Cut(pair, "=")
-		if !strings.HasPrefix(name, EnvPrefix) || otherEnv.MatchString(name) || services.made(name, text) {
+		name, value, _ := strings.Cut(pair, "=")
+		if !strings.HasPrefix(name, EnvPrefix) || nonSettingEnv.MatchString(name) || services.isServiceVar(name, value) {
 			continue
 		}
 		k := l.schema.byEnv[name]
 		if k == nil {
 			hint := "see doc/reference/config.md for valid names"
-			if best := nearest(name, names); best != "" {
+			if best := closestName(name, names); best != "" {
 				hint = "did you mean " + strings.ToUpper(best) + "?"
 			}
-			l.add("environment "+name, "", "unknown variable; "+hint)
+			l.addProblem("environment "+name, "", "unknown variable; "+hint)
 			continue
 		}
-		put(tree, k.path, l.loose(k, "environment "+name, text))
+		setPath(tree, k.path, l.parseString(k, "environment "+name, value))
 	}
-	if err := l.v.MergeConfigMap(tree); err != nil {
-		l.add("environment", "", err.Error())
+	if err := l.layers.MergeConfigMap(tree); err != nil {
+		l.addProblem("environment", "", err.Error())
 	}
 }
 
-// services are the beginnings of the variables that Kubernetes makes in every pod for
+// kubeServices are the beginnings of the variables that Kubernetes makes in every pod for
 // a service of its namespace: BSMTPD_MEMBERS for one named bsmtpd-members.
-type services []string
+type kubeServices []string
 
-const serviceHost = "_SERVICE_HOST"
+const serviceHostSuffix = "_SERVICE_HOST"
 
-// servicesIn finds them by the variable with the service's address, which all have.
-func servicesIn(env []string) services {
-	var found services
+// findKubeServices finds them by the variable with the service's address, which all have.
+func findKubeServices(env []string) kubeServices {
+	var found kubeServices
 	for _, pair := range env {
-		name, text, _ := strings.Cut(pair, "=")
-		if base, ok := strings.CutSuffix(name, serviceHost); ok && strings.HasPrefix(name, EnvPrefix) {
-			if _, err := netip.ParseAddr(text); err == nil {
+		name, value, _ := strings.Cut(pair, "=")
+		if base, ok := strings.CutSuffix(name, serviceHostSuffix); ok && strings.HasPrefix(name, EnvPrefix) {
+			if _, err := netip.ParseAddr(value); err == nil {
 				found = append(found, base)
 			}
 		}
@@ -64,19 +64,19 @@ func servicesIn(env []string) services {
 }
 
 var (
-	serviceNumber = regexp.MustCompile(`^(SERVICE_PORT(_[A-Z0-9_]+)?|PORT_[0-9]+_(TCP|UDP|SCTP)_PORT)$`)
-	serviceURL    = regexp.MustCompile(`^PORT(_[0-9]+_(TCP|UDP|SCTP))?$`)
-	serviceWord   = regexp.MustCompile(`^(SERVICE_HOST|PORT_[0-9]+_(TCP|UDP|SCTP)_(PROTO|ADDR))$`)
-	digits        = regexp.MustCompile(`^[0-9]+$`)
+	servicePortVar   = regexp.MustCompile(`^(SERVICE_PORT(_[A-Z0-9_]+)?|PORT_[0-9]+_(TCP|UDP|SCTP)_PORT)$`)
+	serviceURLVar    = regexp.MustCompile(`^PORT(_[0-9]+_(TCP|UDP|SCTP))?$`)
+	serviceStringVar = regexp.MustCompile(`^(SERVICE_HOST|PORT_[0-9]+_(TCP|UDP|SCTP)_(PROTO|ADDR))$`)
+	digits           = regexp.MustCompile(`^[0-9]+$`)
 )
 
-// made reports a variable that Kubernetes made. It may have the name of a key: for a
+// isServiceVar reports a variable that Kubernetes made. It may have the name of a key: for a
 // service named bsmtpd-delivery-out there is BSMTPD_DELIVERY_OUT_PORT=tcp://10.0.0.1:25.
-func (s services) made(name, text string) bool {
+func (s kubeServices) isServiceVar(name, value string) bool {
 	return slices.ContainsFunc(s, func(base string) bool {
 		rest, ok := strings.CutPrefix(name, base+"_")
-		return ok && (serviceWord.MatchString(rest) ||
-			serviceNumber.MatchString(rest) && digits.MatchString(text) ||
-			serviceURL.MatchString(rest) && strings.Contains(text, "://"))
+		return ok && (serviceStringVar.MatchString(rest) ||
+			servicePortVar.MatchString(rest) && digits.MatchString(value) ||
+			serviceURLVar.MatchString(rest) && strings.Contains(value, "://"))
 	})
 }

@@ -33,7 +33,7 @@ func TestAServiceOfAnyNameStopsNoPod(t *testing.T) {
 	}
 }
 
-func TestAUsersVariableIsHisBesideAServiceToo(t *testing.T) {
+func TestUserVariablesAreNotMistakenForServiceVariables(t *testing.T) {
 	env := append(serviceLinks("bsmtpd-delivery-out", "10.96.0.7"), serviceLinks("bsmtpd-members", "10.96.0.8")...)
 	for i, v := range env {
 		if strings.HasPrefix(v, "BSMTPD_DELIVERY_OUT_PORT=") {
@@ -44,7 +44,7 @@ func TestAUsersVariableIsHisBesideAServiceToo(t *testing.T) {
 	if err != nil || c.Delivery.OutboundPort != 2525 {
 		t.Errorf("the user's port is not taken: %v", err)
 	}
-	for mistyped, says := range map[string]string{
+	for mistyped, want := range map[string]string{
 		"BSMTPD_SMPTD_LISTEN=:25":      "unknown variable; did you mean BSMTPD_SMTPD_LISTEN?",
 		"BSMTPD_MEMBERS_PORTS=2600":    "unknown variable",
 		"BSMTPD_MEMBERS_PORT=2600":     "unknown variable", // no URL, as Kubernetes writes it
@@ -52,7 +52,7 @@ func TestAUsersVariableIsHisBesideAServiceToo(t *testing.T) {
 		"BSMTPD_SMTPD_SERVICE_PORT=25": "unknown variable", // no service has that name
 	} {
 		name, _, _ := strings.Cut(mistyped, "=")
-		if _, err := Load(Options{Environ: append([]string{mistyped}, env...)}); err == nil || !strings.Contains(err.Error(), name+": "+says) {
+		if _, err := Load(Options{Environ: append([]string{mistyped}, env...)}); err == nil || !strings.Contains(err.Error(), name+": "+want) {
 			t.Errorf("%s: %v", mistyped, err)
 		}
 	}

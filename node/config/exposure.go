@@ -16,48 +16,48 @@ const privateNetworks = "127.0.0.0/8 10.0.0.0/8 100.64.0.0/10 169.254.0.0/16 172
 // listens has the bound addresses by setting, as Node.Listens returns them.
 //
 // Submission and ODMR need no warning, because they never accept a password without TLS.
-func ExposureWarnings(c *Config, listens map[string][]string) (out []string) {
-	if where := publicListener(listens["api.address"]); where != "" {
+func ExposureWarnings(c *Config, listenAddrs map[string][]string) (warnings []string) {
+	if listener := publicListener(listenAddrs["api.address"]); listener != "" {
 		if !c.API.MetricsRequireToken {
-			out = append(out, fmt.Sprintf("/metrics needs no token on %s; set api.metrics_require_token, or set api.address to a private address", where))
+			warnings = append(warnings, fmt.Sprintf("/metrics needs no token on %s; set api.metrics_require_token, or set api.address to a private address", listener))
 		}
 		if c.API.TLSCert == "" {
-			what := "the API accepts"
+			subject := "the API accepts"
 			if c.Portal.Enabled {
-				what = "the API and the portal accept"
+				subject = "the API and the portal accept"
 			}
-			out = append(out, fmt.Sprintf("%s passwords and tokens without TLS on %s; set api.tls_cert and api.tls_key, or set api.address to a private address", what, where))
+			warnings = append(warnings, fmt.Sprintf("%s passwords and tokens without TLS on %s; set api.tls_cert and api.tls_key, or set api.address to a private address", subject, listener))
 		}
 	}
-	clearFrom, _ := mail.ParseNetworks(c.Mailbox.PlaintextFrom) // validated by Check
-	i := slices.IndexFunc(clearFrom, isPublic)
+	plaintextFrom, _ := mail.ParseNetworks(c.Mailbox.PlaintextFrom) // validated by Check
+	i := slices.IndexFunc(plaintextFrom, isPublic)
 	if i < 0 {
-		return out
+		return warnings
 	}
 	for _, protocol := range []string{"POP3", "IMAP"} {
-		addrs := listens["mailbox."+strings.ToLower(protocol)+".listen"]
-		where := publicListener(addrs)
-		if where == "" && len(addrs) > 0 && len(c.Mailbox.Proxies) > 0 {
-			where = "the load balancers in mailbox.proxies"
+		addrs := listenAddrs["mailbox."+strings.ToLower(protocol)+".listen"]
+		listener := publicListener(addrs)
+		if listener == "" && len(addrs) > 0 && len(c.Mailbox.Proxies) > 0 {
+			listener = "the load balancers in mailbox.proxies"
 		}
-		if where != "" {
-			out = append(out, fmt.Sprintf("%s accepts passwords without TLS from the public network %s on %s; remove that network from mailbox.clear_from", protocol, clearFrom[i], where))
+		if listener != "" {
+			warnings = append(warnings, fmt.Sprintf("%s accepts passwords without TLS from the public network %s on %s; remove that network from mailbox.clear_from", protocol, plaintextFrom[i], listener))
 		}
 	}
-	return out
+	return warnings
 }
 
 // publicListener describes the first public address, or returns "" if there is none. A wildcard
 // counts as public even on a host with only private addresses, because NAT may forward to it.
 func publicListener(addrs []string) string {
 	for _, text := range addrs {
-		at, err := netip.ParseAddrPort(text)
+		addrPort, err := netip.ParseAddrPort(text)
 		if err != nil { // the admin socket
 			continue
 		}
-		switch addr := at.Addr().Unmap(); {
+		switch addr := addrPort.Addr().Unmap(); {
 		case addr.IsUnspecified():
-			return fmt.Sprintf("port %d of all addresses", at.Port())
+			return fmt.Sprintf("port %d of all addresses", addrPort.Port())
 		case isPublic(netip.PrefixFrom(addr, addr.BitLen())):
 			return "the public address " + text
 		}

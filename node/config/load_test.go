@@ -21,8 +21,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files and doc/reference/config.md")
 
-// golden compares got with a file, or rewrites it.
-func golden(t *testing.T, file, got string) {
+// checkGolden compares got with a file, or rewrites it.
+func checkGolden(t *testing.T, file, got string) {
 	t.Helper()
 	if *update {
 		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
@@ -37,29 +37,29 @@ func golden(t *testing.T, file, got string) {
 	if got == string(want) {
 		return
 	}
-	has, wants := strings.Split(got, "\n"), strings.Split(string(want), "\n")
+	gotLines, wantLines := strings.Split(got, "\n"), strings.Split(string(want), "\n")
 	i := 0
-	for i < min(len(has), len(wants))-1 && has[i] == wants[i] {
+	for i < min(len(gotLines), len(wantLines))-1 && gotLines[i] == wantLines[i] {
 		i++
 	}
-	t.Errorf("%s differs from line %d on; if the change is meant: go test ./node/config -update\ngot:  %s\nwant: %s", file, i+1, has[i], wants[i])
+	t.Errorf("%s differs from line %d on; if the change is meant: go test ./node/config -update\ngot:  %s\nwant: %s", file, i+1, gotLines[i], wantLines[i])
 }
 
 // memFS is a disk in memory with one file.
 type memFS struct{ host.FS }
 
-func fsWith(t *testing.T, name, text string) host.FS {
+func fsWithFile(t *testing.T, name, text string) host.FS {
 	t.Helper()
-	fs := noWatch{memFS{host.MemFS(vfs.NewMem())}}
+	fs := unwatchableFS{memFS{host.MemFS(vfs.NewMem())}}
 	if err := host.WriteFile(fs, name, []byte(text)); err != nil {
 		t.Fatal(err)
 	}
 	return fs
 }
 
-func loadText(t *testing.T, text string) (*Config, error) {
+func loadYAML(t *testing.T, text string) (*Config, error) {
 	t.Helper()
-	return Load(Options{FS: fsWith(t, "bsmtpd.yaml", text), File: "bsmtpd.yaml"})
+	return Load(Options{FS: fsWithFile(t, "bsmtpd.yaml", text), File: "bsmtpd.yaml"})
 }
 
 func TestBadFilesGiveTheirMessages(t *testing.T) {
@@ -73,7 +73,7 @@ func TestBadFilesGiveTheirMessages(t *testing.T) {
 			if err == nil || c != nil {
 				t.Fatalf("%s was accepted", file)
 			}
-			golden(t, strings.TrimSuffix(file, ".yaml")+".err", err.Error()+"\n")
+			checkGolden(t, strings.TrimSuffix(file, ".yaml")+".err", err.Error()+"\n")
 		})
 	}
 }
@@ -91,9 +91,9 @@ func TestDefaultsAreAConfigurationThatWorks(t *testing.T) {
 	}
 }
 
-func TestTheLaterPlaceWins(t *testing.T) {
+func TestLaterSourceWins(t *testing.T) {
 	o := Options{
-		FS: fsWith(t, "c.yaml", "spool: {retry: 1m, sweep: 1h, login_window: 3m}\nnode: {name: file}\n"), File: "c.yaml",
+		FS: fsWithFile(t, "c.yaml", "spool: {retry: 1m, sweep: 1h, login_window: 3m}\nnode: {name: file}\n"), File: "c.yaml",
 		Environ: []string{"PATH=/bin", "BSMTPD_SPOOL_SWEEP=2h", "BSMTPD_SPOOL_LOGIN_WINDOW=4m", "BSMTPD_CONFIG=c.yaml",
 			"BSMTPD_NODE_PROVIDER_DOMAINS=one.example, two.example", "BSMTPD_PORT_25_TCP=tcp://10.0.0.1:25"},
 		Flags: map[string]string{"spool.login_window": "5m", "quota.default": "30MiB"},
@@ -104,7 +104,7 @@ func TestTheLaterPlaceWins(t *testing.T) {
 	}
 	want := *Default()
 	want.Node.Name = "file"
-	want.Spool.Retry, want.Spool.Sweep, want.Spool.LoginWindow = time.Minute, 2*time.Hour, 5*time.Minute
+	want.Spool.Retry, want.Spool.SweepInterval, want.Spool.LoginWindow = time.Minute, 2*time.Hour, 5*time.Minute
 	want.Node.ProviderDomains = []mail.Domain{"one.example", "two.example"}
 	want.Quota.Default = 30 << 20
 	if got := Dump(c); got != Dump(&want) {
@@ -112,7 +112,7 @@ func TestTheLaterPlaceWins(t *testing.T) {
 	}
 }
 
-func TestMistakesOutsideTheFileNameTheirPlace(t *testing.T) {
+func TestEnvAndFlagErrorsNameTheirSource(t *testing.T) {
 	_, err := Load(Options{
 		Environ: []string{"BSMTPD_SPOOL_RETRY=soon", "BSMTPD_SPOOL_RETYR=1m", "BSMTPD_QUOTA_DEFAULT=0"},
 		Flags:   map[string]string{"node.nmae": "a", "spol.retry": "1m", "spool.sweep": "1s"},
@@ -144,19 +144,19 @@ func TestTheDumpIsAFileThatGivesTheSame(t *testing.T) {
 	c.Node.Name = "123" // must stay a text
 	c.Node.ProviderDomains = []mail.Domain{"example.net"}
 	c.Quota.Default = 20<<20 + 1 // no round unit
-	c.Spool.OutLife = 100 * time.Hour
-	back, err := loadText(t, Dump(c))
+	c.Spool.OutboundLifetime = 100 * time.Hour
+	reloaded, err := loadYAML(t, Dump(c))
 	if err != nil {
 		t.Fatalf("%v in\n%s", err, Dump(c))
 	}
-	if Dump(back) != Dump(c) || back.Quota != c.Quota || back.Spool != c.Spool {
-		t.Errorf("got:\n%s\nwant:\n%s", Dump(back), Dump(c))
+	if Dump(reloaded) != Dump(c) || reloaded.Quota != c.Quota || reloaded.Spool != c.Spool {
+		t.Errorf("got:\n%s\nwant:\n%s", Dump(reloaded), Dump(c))
 	}
 }
 
 func TestFilesThatHoldNothingAreTheDefaults(t *testing.T) {
 	for _, text := range []string{"", "# nothing\n", "node:\n#  name: a\nspool:\n", "---\n"} {
-		c, err := loadText(t, text)
+		c, err := loadYAML(t, text)
 		if err != nil || Dump(c) != Dump(Default()) {
 			t.Errorf("%q: %v", text, err)
 		}
@@ -164,7 +164,7 @@ func TestFilesThatHoldNothingAreTheDefaults(t *testing.T) {
 }
 
 func TestAFileThatCannotBeReadIsNamed(t *testing.T) {
-	fs := fsWith(t, "big.yaml", strings.Repeat("# filler\n", maxFile/9+2))
+	fs := fsWithFile(t, "big.yaml", strings.Repeat("# filler\n", maxFileBytes/9+2))
 	for _, file := range []string{"missing.yaml", "big.yaml"} {
 		_, err := Load(Options{FS: fs, File: file})
 		if err == nil || !strings.Contains(err.Error(), file) {
@@ -173,11 +173,11 @@ func TestAFileThatCannotBeReadIsNamed(t *testing.T) {
 	}
 }
 
-func TestDocsAreUpToDate(t *testing.T) { golden(t, "../../doc/reference/config.md", Docs()) }
+func TestDocsAreUpToDate(t *testing.T) { checkGolden(t, "../../doc/reference/config.md", Docs()) }
 
 func TestEveryKeyIsDocumented(t *testing.T) {
-	var undocumented func(prefix string, s *schema)
-	undocumented = func(prefix string, s *schema) {
+	var check func(prefix string, s *schema)
+	check = func(prefix string, s *schema) {
 		for _, sec := range s.sections {
 			if sec.path != "" && sec.doc == "" {
 				t.Errorf("section %s%s has no doc tag", prefix, sec.path)
@@ -187,12 +187,12 @@ func TestEveryKeyIsDocumented(t *testing.T) {
 					t.Errorf("key %s%s has no doc tag", prefix, k.path)
 				}
 				if k.element != nil {
-					undocumented(prefix+k.path+"[].", k.element)
+					check(prefix+k.path+"[].", k.element)
 				}
 			}
 		}
 	}
-	undocumented("", configSchema)
+	check("", configSchema)
 }
 
 func FuzzFile(f *testing.F) {
@@ -204,7 +204,7 @@ func FuzzFile(f *testing.F) {
 	}
 	f.Add("a: &a [*a]\nnode: *a\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		c, err := loadText(t, text)
+		c, err := loadYAML(t, text)
 		if (c == nil) == (err == nil) {
 			t.Fatalf("configuration %v and error %v", c, err)
 		}
@@ -215,19 +215,19 @@ func FuzzFile(f *testing.F) {
 }
 
 // A secret that is missing is told of once, though a client without one is wrong, too.
-func TestTheSampleWantsASecretOfOnesOwn(t *testing.T) {
+func TestSampleConfigRequiresASecretFile(t *testing.T) {
 	sample, err := os.ReadFile("../../deploy/bsmtpd.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = loadText(t, string(sample))
+	_, err = loadYAML(t, string(sample))
 	if err == nil || strings.Count(err.Error(), "\n") != 0 || !strings.Contains(err.Error(), "bsmtpd.yaml:31: login.radius.clients[0].secret_file: stat") {
 		t.Errorf("without the file of the secret: %v", err)
 	}
 }
 
 func TestAnAddressIsListenedOnOnce(t *testing.T) {
-	_, err := loadText(t, "smtpd:\n  listen:\n    - 127.0.0.1:2525\n    - 127.0.0.1:0\n    - 127.0.0.1:0\n    - 127.0.0.1:2525\napi:\n  address: 127.0.0.1:2525\n")
+	_, err := loadYAML(t, "smtpd:\n  listen:\n    - 127.0.0.1:2525\n    - 127.0.0.1:0\n    - 127.0.0.1:0\n    - 127.0.0.1:2525\napi:\n  address: 127.0.0.1:2525\n")
 	want := `bsmtpd.yaml:6: smtpd.listen[3]: "127.0.0.1:2525" is already used by another listener; choose another port, or remove one
 bsmtpd.yaml:8: api.address: "127.0.0.1:2525" is already used by another listener; choose another port, or remove one`
 	if err == nil || err.Error() != want {
@@ -249,7 +249,7 @@ func TestExamplesInDocumentsCanBeUsed(t *testing.T) {
 		}
 		for _, example := range regexp.MustCompile("(?s)\n```yaml\n(.*?)```").FindAllStringSubmatch(string(text), -1) {
 			seen++
-			if _, err := loadText(t, certificates.ReplaceAllString(example[1], "")); err != nil {
+			if _, err := loadYAML(t, certificates.ReplaceAllString(example[1], "")); err != nil {
 				t.Errorf("%s: %v\n%s", doc, err, example[1])
 			}
 		}

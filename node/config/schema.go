@@ -17,10 +17,10 @@ const EnvPrefix = "BSMTPD_"
 // schema is what a configuration struct's tags say: its sections and keys in
 // the order of the fields.
 type schema struct {
-	sections []*section
-	keys     map[string]*key     // every key by its path
-	byEnv    map[string]*key     // and by its environment variable
-	known    map[string]*section // every section by its path, "" for the whole
+	sections      []*section
+	keys          map[string]*key     // every key by its path
+	byEnv         map[string]*key     // and by its environment variable
+	sectionByPath map[string]*section // every section by its path, "" for the whole
 }
 
 // section is a struct of keys: a mapping in the file.
@@ -35,57 +35,59 @@ type section struct {
 
 // key is one setting.
 type key struct {
-	path    string // "smtpd.tls.cert_file"
-	env     string
-	typ     reflect.Type
-	index   []int
-	std     string // the default as the tag writes it
-	doc     string
-	reload  bool
-	secret  bool
-	use     Use     // of a path
-	element *schema // of a list of sections
+	path       string // "smtpd.tls.cert_file"
+	env        string
+	typ        reflect.Type
+	index      []int
+	defaultTag string // the default as the tag writes it
+	doc        string
+	reloadable bool
+	secret     bool
+	access     PathAccess // of a path
+	element    *schema    // of a list of sections
 }
 
 // name is the last part of the path.
 func (k *key) name() string { return k.path[strings.LastIndexByte(k.path, '.')+1:] }
 
 var (
-	durationType = reflect.TypeFor[time.Duration]()
-	sizeType     = reflect.TypeFor[mail.Size]()
-	textType     = reflect.TypeFor[encoding.TextUnmarshaler]()
+	durationType        = reflect.TypeFor[time.Duration]()
+	sizeType            = reflect.TypeFor[mail.Size]()
+	textUnmarshalerType = reflect.TypeFor[encoding.TextUnmarshaler]()
 )
 
-func isText(t reflect.Type) bool { return reflect.PointerTo(t).Implements(textType) }
+func isTextUnmarshaler(t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(textUnmarshalerType)
+}
 
 // isSection reports a struct that is a mapping in the file.
-func isSection(t reflect.Type) bool { return t.Kind() == reflect.Struct && !isText(t) }
+func isSection(t reflect.Type) bool { return t.Kind() == reflect.Struct && !isTextUnmarshaler(t) }
 
-// isList reports a list of sections, such as the RADIUS clients.
-func isList(t reflect.Type) bool { return t.Kind() == reflect.Slice && isSection(t.Elem()) }
+// isSectionList reports a list of sections, such as the RADIUS clients.
+func isSectionList(t reflect.Type) bool { return t.Kind() == reflect.Slice && isSection(t.Elem()) }
 
 // schemaOf reads the tags of a struct type. It panics on a type or tag that the
 // documentation of Config does not allow: a mistake of whoever wrote the struct.
 func schemaOf(t reflect.Type) *schema {
-	s := &schema{keys: map[string]*key{}, byEnv: map[string]*key{}, known: map[string]*section{}}
-	s.add(&section{typ: t})
+	s := &schema{keys: map[string]*key{}, byEnv: map[string]*key{}, sectionByPath: map[string]*section{}}
+	s.addSection(&section{typ: t})
 	return s
 }
 
-func (s *schema) add(sec *section) {
+func (s *schema) addSection(sec *section) {
 	s.sections = append(s.sections, sec)
-	s.known[sec.path] = sec
-	s.fields(sec, sec.typ, sec.index)
+	s.sectionByPath[sec.path] = sec
+	s.addFields(sec, sec.typ, sec.index)
 }
 
-func (s *schema) fields(sec *section, t reflect.Type, index []int) {
+func (s *schema) addFields(sec *section, t reflect.Type, index []int) {
 	for i := range t.NumField() {
 		f := t.Field(i)
-		at := append(append([]int(nil), index...), i)
+		fieldIndex := append(append([]int(nil), index...), i)
 		name := f.Tag.Get("key")
 		switch {
 		case name == "" && f.Anonymous && isSection(f.Type):
-			s.fields(sec, f.Type, at)
+			s.addFields(sec, f.Type, fieldIndex)
 			continue
 		case name == "" || name == "-":
 			continue // not a setting: a dependency that node fills in
@@ -95,19 +97,19 @@ func (s *schema) fields(sec *section, t reflect.Type, index []int) {
 		path := strings.TrimPrefix(sec.path+"."+name, ".")
 		sec.names = append(sec.names, name)
 		if isSection(f.Type) {
-			s.add(&section{path: path, doc: f.Tag.Get("doc"), typ: f.Type, index: at})
+			s.addSection(&section{path: path, doc: f.Tag.Get("doc"), typ: f.Type, index: fieldIndex})
 			continue
 		}
 		s.addKey(sec, &key{
-			path: path, env: envName(path), typ: f.Type, index: at,
-			std: f.Tag.Get("default"), doc: f.Tag.Get("doc"),
-			reload: f.Tag.Get("reload") == "yes", secret: f.Tag.Get("secret") == "yes", use: Use(f.Tag.Get("path")),
+			path: path, env: envName(path), typ: f.Type, index: fieldIndex,
+			defaultTag: f.Tag.Get("default"), doc: f.Tag.Get("doc"),
+			reloadable: f.Tag.Get("reload") == "yes", secret: f.Tag.Get("secret") == "yes", access: PathAccess(f.Tag.Get("path")),
 		})
 	}
 }
 
 func (s *schema) addKey(sec *section, k *key) {
-	if isList(k.typ) {
+	if isSectionList(k.typ) {
 		k.element = schemaOf(k.typ.Elem())
 	}
 	if typeName(k.typ) == "" {
@@ -132,9 +134,9 @@ func typeName(t reflect.Type) string {
 		return "duration"
 	case t == sizeType:
 		return "size"
-	case isList(t):
+	case isSectionList(t):
 		return "list of sections"
-	case isText(t):
+	case isTextUnmarshaler(t):
 		return "string"
 	}
 	switch t.Kind() {

@@ -17,18 +17,18 @@ import (
 	"bsmtpd/mail"
 )
 
-// shop is a configuration with a field of every kind.
-type shop struct {
-	Till till `key:"till" doc:"Where money goes."`
+// testConfig is a configuration with a field of every kind.
+type testConfig struct {
+	Section testSection `key:"till" doc:"Where money goes."`
 }
 
-type till struct {
+type testSection struct {
 	Open    bool          `key:"open" default:"true" doc:"d"`
 	Drawers int           `key:"drawers" default:"3" doc:"d"`
 	Rate    float64       `key:"rate" default:"0.5" doc:"d"`
 	Port    uint16        `key:"port" doc:"d"`
 	Wait    time.Duration `key:"wait" default:"90m" doc:"d"`
-	Most    mail.Size     `key:"most" default:"1.5KiB" doc:"d"`
+	Size    mail.Size     `key:"most" default:"1.5KiB" doc:"d"`
 	Prefix  netip.Prefix  `key:"prefix" default:"10.0.0.0/8" doc:"d"`
 	Names   []string      `key:"names" default:"a,b" doc:"d"`
 	PIN     string        `key:"pin" secret:"yes" doc:"d"`
@@ -36,23 +36,23 @@ type till struct {
 	TLS     struct {
 		KeyFile string `key:"key_file" doc:"d"`
 	} `key:"tls" doc:"d"`
-	Keys []clerk `key:"clerks" default:"[{name: ann}]" doc:"d"`
-	Log  func()  // no setting
+	Items []testItem `key:"clerks" default:"[{name: ann}]" doc:"d"`
+	Log   func()     // no setting
 }
 
-type clerk struct {
-	Name   string `key:"name" doc:"d"`
-	Badge  string `key:"badge" secret:"yes" doc:"d"`
-	Bfile  string `key:"badge_file" doc:"d"`
-	Weekly int    `key:"weekly" default:"40" doc:"d"`
+type testItem struct {
+	Name      string `key:"name" doc:"d"`
+	Badge     string `key:"badge" secret:"yes" doc:"d"`
+	BadgeFile string `key:"badge_file" doc:"d"`
+	Weekly    int    `key:"weekly" default:"40" doc:"d"`
 }
 
-func (c till) Check() error {
+func (c testSection) Check() error {
 	var errs []error
 	if c.Drawers == 0 {
 		errs = append(errs, errors.New("drawers: 0 is not allowed; use 1 or more"))
 	}
-	for i, k := range c.Keys {
+	for i, k := range c.Items {
 		if k.Name == "" {
 			errs = append(errs, fmt.Errorf("clerks[%d].name: must not be empty", i))
 		}
@@ -60,16 +60,16 @@ func (c till) Check() error {
 	return errors.Join(errors.Join(errs...))
 }
 
-var shopSchema = schemaOf(reflect.TypeFor[shop]())
+var testSchema = schemaOf(reflect.TypeFor[testConfig]())
 
-func loadShop(t *testing.T, dir, text string) (shop, error) {
+func loadTestConfig(t *testing.T, dir, text string) (testConfig, error) {
 	t.Helper()
-	var s shop
+	var s testConfig
 	file := filepath.Join(dir, "shop.yaml")
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	err := newLoading(Options{FS: host.System().FS, File: file}, shopSchema).load(&s)
+	err := newLoader(Options{FS: host.System().FS, File: file}, testSchema).load(&s)
 	if err != nil {
 		err = errors.New(strings.ReplaceAll(err.Error(), dir+"/", ""))
 	}
@@ -77,30 +77,30 @@ func loadShop(t *testing.T, dir, text string) (shop, error) {
 }
 
 func TestEveryKindOfFieldHasItsDefault(t *testing.T) {
-	got, err := loadShop(t, t.TempDir(), "")
+	got, err := loadTestConfig(t, t.TempDir(), "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := shop{till{Open: true, Drawers: 3, Rate: 0.5, Wait: 90 * time.Minute, Most: 1536,
-		Prefix: netip.MustParsePrefix("10.0.0.0/8"), Names: []string{"a", "b"}, Keys: []clerk{{Name: "ann", Weekly: 40}}}}
+	want := testConfig{testSection{Open: true, Drawers: 3, Rate: 0.5, Wait: 90 * time.Minute, Size: 1536,
+		Prefix: netip.MustParsePrefix("10.0.0.0/8"), Names: []string{"a", "b"}, Items: []testItem{{Name: "ann", Weekly: 40}}}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 
 func TestListsOfSections(t *testing.T) {
-	got, err := loadShop(t, t.TempDir(), "till:\n  names: []\n  clerks:\n    - name: bob\n      badge: x\n    - {name: eve, weekly: 8}\n")
+	got, err := loadTestConfig(t, t.TempDir(), "till:\n  names: []\n  clerks:\n    - name: bob\n      badge: x\n    - {name: eve, weekly: 8}\n")
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []clerk{{Name: "bob", Badge: "x", Weekly: 40}, {Name: "eve", Weekly: 8}}
-	if !reflect.DeepEqual(got.Till.Keys, want) || len(got.Till.Names) != 0 {
-		t.Errorf("got %+v", got.Till)
+	want := []testItem{{Name: "bob", Badge: "x", Weekly: 40}, {Name: "eve", Weekly: 8}}
+	if !reflect.DeepEqual(got.Section.Items, want) || len(got.Section.Names) != 0 {
+		t.Errorf("got %+v", got.Section)
 	}
 }
 
 func TestMistakesInsideListsHaveTheirLine(t *testing.T) {
-	_, err := loadShop(t, t.TempDir(), `till:
+	_, err := loadTestConfig(t, t.TempDir(), `till:
   drawers: 0
   prefix: 10.0.0.0/99
   port: 70000
@@ -123,7 +123,7 @@ shop.yaml:2: till.drawers: 0 is not allowed; use 1 or more`
 }
 
 func TestACheckInsideAListHasItsLine(t *testing.T) {
-	_, err := loadShop(t, t.TempDir(), "till:\n  clerks:\n    - name: bob\n    - weekly: 3\n    - weekly: 4\n      name: ''\n")
+	_, err := loadTestConfig(t, t.TempDir(), "till:\n  clerks:\n    - name: bob\n    - weekly: 3\n    - weekly: 4\n      name: ''\n")
 	want := "shop.yaml:4: till.clerks[1].name: must not be empty\nshop.yaml:6: till.clerks[2].name: must not be empty"
 	if err == nil || err.Error() != want {
 		t.Errorf("got:\n%v\nwant:\n%s", err, want)
@@ -132,7 +132,7 @@ func TestACheckInsideAListHasItsLine(t *testing.T) {
 
 func TestSecretsComeFromFilesThatOthersCannotRead(t *testing.T) {
 	dir := t.TempDir()
-	secret := func(name, text string, mode os.FileMode) string {
+	writeSecret := func(name, text string, mode os.FileMode) string {
 		file := filepath.Join(dir, name)
 		if err := os.WriteFile(file, []byte(text), mode); err != nil {
 			t.Fatal(err)
@@ -142,26 +142,26 @@ func TestSecretsComeFromFilesThatOthersCannotRead(t *testing.T) {
 		}
 		return file
 	}
-	good, open, empty := secret("good", "s3cret\n", 0o640), secret("open", "s3cret\n", 0o644), secret("empty", "\n", 0o600)
+	good, worldReadable, empty := writeSecret("good", "s3cret\n", 0o640), writeSecret("open", "s3cret\n", 0o644), writeSecret("empty", "\n", 0o600)
 
-	got, err := loadShop(t, dir, "till:\n  pin_file: "+good+"\n  clerks: [{name: a, badge_file: "+good+"}]\n  tls: {key_file: "+good+"}\n")
-	if err != nil || got.Till.PIN != "s3cret" || got.Till.Keys[0].Badge != "s3cret" {
-		t.Errorf("%+v, %v", got.Till, err)
+	got, err := loadTestConfig(t, dir, "till:\n  pin_file: "+good+"\n  clerks: [{name: a, badge_file: "+good+"}]\n  tls: {key_file: "+good+"}\n")
+	if err != nil || got.Section.PIN != "s3cret" || got.Section.Items[0].Badge != "s3cret" {
+		t.Errorf("%+v, %v", got.Section, err)
 	}
-	dump, _ := yaml.Marshal(shopSchema.node(reflect.ValueOf(got)))
-	if strings.Contains(string(dump), "s3cret") || strings.Count(string(dump), hidden) != 2 {
+	dump, _ := yaml.Marshal(testSchema.toYAML(reflect.ValueOf(got)))
+	if strings.Contains(string(dump), "s3cret") || strings.Count(string(dump), redacted) != 2 {
 		t.Errorf("dump shows or does not mention the secrets:\n%s", dump)
 	}
 	for text, want := range map[string]string{
-		"pin_file: " + open:                       "shop.yaml:2: till.pin_file: open is world-readable or world-writable; run \"chmod o-rwx open\"",
-		"tls: {key_file: " + open + "}":           "shop.yaml:2: till.tls.key_file: open is world-readable or world-writable; run \"chmod o-rwx open\"",
+		"pin_file: " + worldReadable:              "shop.yaml:2: till.pin_file: open is world-readable or world-writable; run \"chmod o-rwx open\"",
+		"tls: {key_file: " + worldReadable + "}":  "shop.yaml:2: till.tls.key_file: open is world-readable or world-writable; run \"chmod o-rwx open\"",
 		"clerks: [{name: a, badge_file: /none}]":  "shop.yaml:2: till.clerks[0].badge_file: stat /none: no such file or directory",
 		"pin_file: " + empty:                      "shop.yaml:2: till.pin_file: empty is empty; it must contain the secret",
 		"pin_file: " + dir:                        "shop.yaml:2: till.pin_file: " + dir + " is a directory; specify a file",
 		"pin: x\n  pin_file: " + good:             "shop.yaml:3: till.pin_file: till.pin is also set; use only one of them",
 		"pin_file: " + filepath.Join(dir, "nono"): "shop.yaml:2: till.pin_file: stat nono: no such file or directory",
 	} {
-		if _, err := loadShop(t, dir, "till:\n  "+text+"\n"); err == nil || err.Error() != want {
+		if _, err := loadTestConfig(t, dir, "till:\n  "+text+"\n"); err == nil || err.Error() != want {
 			t.Errorf("%s:\ngot  %v\nwant %s", text, err, want)
 		}
 	}
@@ -176,8 +176,8 @@ func TestDurationsAreWrittenAsTheyAreRead(t *testing.T) {
 		if err != nil || d != want {
 			t.Errorf("%s: %v, %v", text, d, err)
 		}
-		if back, err := mail.ParseDuration(mail.FormatDuration(d)); err != nil || back != d {
-			t.Errorf("%s is written %s, which is read as %v, %v", text, mail.FormatDuration(d), back, err)
+		if parsed, err := mail.ParseDuration(mail.FormatDuration(d)); err != nil || parsed != d {
+			t.Errorf("%s is written %s, which is read as %v, %v", text, mail.FormatDuration(d), parsed, err)
 		}
 	}
 	for _, text := range []string{"", "20", "-1s", "d", "NaNd", "1e300d", "soon", "5 m"} {
@@ -200,7 +200,7 @@ func TestAStructThatCannotBeWrittenIsTheAuthorsBug(t *testing.T) {
 	type unwritable struct {
 		C chan int `key:"c"`
 	}
-	type same struct {
+	type envCollision struct {
 		A struct {
 			B int `key:"b"`
 		} `key:"a"`
@@ -210,7 +210,7 @@ func TestAStructThatCannotBeWrittenIsTheAuthorsBug(t *testing.T) {
 		N int `key:"n" default:"many"`
 	}
 	mustPanic(t, func() { schemaOf(reflect.TypeFor[unwritable]()) })
-	mustPanic(t, func() { schemaOf(reflect.TypeFor[same]()) })
+	mustPanic(t, func() { schemaOf(reflect.TypeFor[envCollision]()) })
 	mustPanic(t, func() {
 		schemaOf(reflect.TypeFor[badDefault]()).setDefaults(reflect.New(reflect.TypeFor[badDefault]()).Elem())
 	})

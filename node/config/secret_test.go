@@ -14,21 +14,21 @@ import (
 // A secret that everybody knows or can read is told of, and no server stops for it.
 func TestAnOperatorIsWarnedOfOpenSecrets(t *testing.T) {
 	const known, readable = "the secret testing123 is publicly known", "is world-readable"
-	own := "login: {radius: {clients: [{network: 127.0.0.1, secret: 5ecret}]}}\n"
+	customSecret := "login: {radius: {clients: [{network: 127.0.0.1, secret: 5ecret}]}}\n"
 	for _, c := range []struct {
-		story, text string
-		mode        os.FileMode
-		flags       map[string]string
-		want        []string
+		name, text string
+		mode       os.FileMode
+		flags      map[string]string
+		want       []string
 	}{
 		{"a configuration that leaves the secret out", "node: {name: mx1}\n", 0o644, nil, []string{known}},
-		{"one that writes it out", strings.ReplaceAll(own, "5ecret", "testing123"), 0o640, nil, []string{known}},
-		{"one with an own secret", own, 0o640, nil, nil},
-		{"an own secret that all can read", own, 0o644, nil, []string{readable}},
-		{"a secret that all know and can read", strings.ReplaceAll(own, "5ecret", "testing123"), 0o644, nil, []string{known, readable}},
-		{"a relay at which nobody can log in", own + "relay: {public: ['relay.provider.example:587']}\n", 0o640, nil, []string{"cannot log in at the advertised address without a TLS certificate"}},
-		{"POP3 at which nobody can", own + "mailbox: {pop3: {listen: [':110']}}\n", 0o640, nil, []string{"mailbox.pop3.listen: customers cannot log in"}},
-		{"POP3 for the provider's own lines", own + "mailbox: {pop3: {listen: [':110']}, clear_from: [192.0.2.0/24]}\n", 0o640, nil, nil},
+		{"one that writes it out", strings.ReplaceAll(customSecret, "5ecret", "testing123"), 0o640, nil, []string{known}},
+		{"one with an own secret", customSecret, 0o640, nil, nil},
+		{"an own secret that all can read", customSecret, 0o644, nil, []string{readable}},
+		{"a secret that all know and can read", strings.ReplaceAll(customSecret, "5ecret", "testing123"), 0o644, nil, []string{known, readable}},
+		{"a relay at which nobody can log in", customSecret + "relay: {public: ['relay.provider.example:587']}\n", 0o640, nil, []string{"cannot log in at the advertised address without a TLS certificate"}},
+		{"POP3 at which nobody can", customSecret + "mailbox: {pop3: {listen: [':110']}}\n", 0o640, nil, []string{"mailbox.pop3.listen: customers cannot log in"}},
+		{"POP3 for the provider's own lines", customSecret + "mailbox: {pop3: {listen: [':110']}, clear_from: [192.0.2.0/24]}\n", 0o640, nil, nil},
 		{"no RADIUS", "login: {radius: {listen: ''}}\n", 0o644, nil, nil},
 		{"no configuration", "", 0, nil, nil},
 		{"no file, and the secret said", "", 0, map[string]string{"login.radius.clients": "[{network: 127.0.0.1, secret: testing123}]"}, []string{known}},
@@ -45,7 +45,7 @@ func TestAnOperatorIsWarnedOfOpenSecrets(t *testing.T) {
 		}
 		conf, err := Load(o)
 		if err != nil {
-			t.Errorf("%s: %v", c.story, err)
+			t.Errorf("%s: %v", c.name, err)
 			continue
 		}
 		got := conf.Warnings()
@@ -54,33 +54,33 @@ func TestAnOperatorIsWarnedOfOpenSecrets(t *testing.T) {
 			ok = ok && strings.Contains(got[i], c.want[i])
 		}
 		if !ok {
-			t.Errorf("%s: %q, want %q", c.story, got, c.want)
+			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
 }
 
 func TestFilesAreReadAsWindowsSavesThem(t *testing.T) {
-	wide := func(text string) []byte { // as PowerShell writes what is ASCII
+	toUTF16 := func(text string) []byte { // as PowerShell writes what is ASCII
 		b := []byte{0xff, 0xfe}
 		for _, c := range []byte(strings.ReplaceAll(text, "\n", "\r\n")) {
 			b = append(b, c, 0)
 		}
 		return b
 	}
-	marked := func(text string) []byte { return []byte("\ufeff" + strings.ReplaceAll(text, "\n", " \r\n")) }
-	for form, save := range map[string]func(string) []byte{"PowerShell": wide, "Notepad": marked} {
+	withBOM := func(text string) []byte { return []byte("\ufeff" + strings.ReplaceAll(text, "\n", " \r\n")) }
+	for editor, encode := range map[string]func(string) []byte{"PowerShell": toUTF16, "Notepad": withBOM} {
 		dir := t.TempDir()
 		file, secret := filepath.Join(dir, "bsmtpd.yaml"), filepath.Join(dir, "secret")
 		text := "login:\n  radius:\n    clients:\n      - network: 192.0.2.1\n        secret_file: " + secret + "\n"
-		if err := errors.Join(os.WriteFile(file, save(text), 0o600), os.WriteFile(secret, save("a1 b2\n\n"), 0o600)); err != nil {
+		if err := errors.Join(os.WriteFile(file, encode(text), 0o600), os.WriteFile(secret, encode("a1 b2\n\n"), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 		c, err := Load(Options{FS: host.System().FS, File: file})
 		if err != nil || c.Login.Radius.Clients[0].Secret != "a1 b2" {
-			t.Errorf("%s: %v, %+v", form, err, c)
+			t.Errorf("%s: %v, %+v", editor, err, c)
 		}
 	}
-	if _, err := loadText(t, "node:\n  name: mx1 # K\xf6ln\n"); err == nil || !strings.HasPrefix(err.Error(), "bsmtpd.yaml:2: invalid UTF-8") {
+	if _, err := loadYAML(t, "node:\n  name: mx1 # K\xf6ln\n"); err == nil || !strings.HasPrefix(err.Error(), "bsmtpd.yaml:2: invalid UTF-8") {
 		t.Errorf("a code page: %v", err)
 	}
 }

@@ -14,67 +14,67 @@ import (
 	"bsmtpd/mail"
 )
 
-// report takes one problem at a node's line. path is relative to the value that
+// reportFunc takes one problem at a node's line. path is relative to the value that
 // is being read: "" for itself, "[2].secret" for a part of it.
-type report func(n *yaml.Node, path, text string)
+type reportFunc func(n *yaml.Node, path, text string)
 
-// setNode reads a value as the file writes it: texts and numbers as scalars,
+// decodeNode reads a value as the file writes it: texts and numbers as scalars,
 // lists as sequences, lists of sections as sequences of mappings.
-func setNode(dst reflect.Value, n *yaml.Node, k *key, bad report) {
-	n = resolve(n)
+func decodeNode(dst reflect.Value, n *yaml.Node, k *key, report reportFunc) {
+	n = resolveAlias(n)
 	if n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
-		bad(n, "", "missing value; set one, or omit the key to use the default")
+		report(n, "", "missing value; set one, or omit the key to use the default")
 		return
 	}
 	switch {
 	case k.element != nil:
-		setSections(dst, n, k.element, bad)
-	case dst.Kind() == reflect.Slice && !isText(dst.Type()):
+		decodeSections(dst, n, k.element, report)
+	case dst.Kind() == reflect.Slice && !isTextUnmarshaler(dst.Type()):
 		if n.Kind != yaml.SequenceNode {
-			bad(n, "", notAList(n, k))
+			report(n, "", notListMessage(n, k))
 			return
 		}
 		list := reflect.MakeSlice(dst.Type(), len(n.Content), len(n.Content))
 		for i, item := range n.Content {
-			setNode(list.Index(i), item, &key{}, func(n *yaml.Node, path, text string) {
-				bad(n, fmt.Sprintf("[%d]%s", i, path), text)
+			decodeNode(list.Index(i), item, &key{}, func(n *yaml.Node, path, text string) {
+				report(n, fmt.Sprintf("[%d]%s", i, path), text)
 			})
 		}
 		dst.Set(list)
 	case n.Kind != yaml.ScalarNode:
-		bad(n, "", fmt.Sprintf("%s is not allowed; %s", show(n), allowed(dst.Type())))
+		report(n, "", fmt.Sprintf("%s is not allowed; %s", describeNode(n), syntaxHint(dst.Type())))
 	default:
-		if err := setText(dst, n.Value); err != nil {
-			bad(n, "", err.Error())
+		if err := decodeScalar(dst, n.Value); err != nil {
+			report(n, "", err.Error())
 		}
 	}
 }
 
-func setSections(dst reflect.Value, n *yaml.Node, element *schema, bad report) {
+func decodeSections(dst reflect.Value, n *yaml.Node, element *schema, report reportFunc) {
 	if n.Kind != yaml.SequenceNode {
-		bad(n, "", fmt.Sprintf("%s is not a list of sections; begin each item with \"- \"", show(n)))
+		report(n, "", fmt.Sprintf("%s is not a list of sections; begin each item with \"- \"", describeNode(n)))
 		return
 	}
 	list := reflect.MakeSlice(dst.Type(), len(n.Content), len(n.Content))
 	for i, item := range n.Content {
 		element.setDefaults(list.Index(i))
 		element.walk(item, func(k *key, _, value *yaml.Node) {
-			setNode(list.Index(i).FieldByIndex(k.index), value, k, func(n *yaml.Node, path, text string) {
-				bad(n, fmt.Sprintf("[%d].%s%s", i, k.path, path), text)
+			decodeNode(list.Index(i).FieldByIndex(k.index), value, k, func(n *yaml.Node, path, text string) {
+				report(n, fmt.Sprintf("[%d].%s%s", i, k.path, path), text)
 			})
 		}, func(n *yaml.Node, path, text string) {
-			bad(n, strings.TrimSuffix(fmt.Sprintf("[%d].%s", i, path), "."), text)
+			report(n, strings.TrimSuffix(fmt.Sprintf("[%d].%s", i, path), "."), text)
 		})
 	}
 	dst.Set(list)
 }
 
-// setLoose reads a value as an environment variable, a flag or a default tag
+// decodeString reads a value as an environment variable, a flag or a default tag
 // writes it: as in the file, but a list may also be "one,another".
-func setLoose(dst reflect.Value, text string, k *key, bad report) {
-	if dst.Kind() != reflect.Slice || isText(dst.Type()) {
-		if err := setText(dst, text); err != nil {
-			bad(nil, "", err.Error())
+func decodeString(dst reflect.Value, text string, k *key, report reportFunc) {
+	if dst.Kind() != reflect.Slice || isTextUnmarshaler(dst.Type()) {
+		if err := decodeScalar(dst, text); err != nil {
+			report(nil, "", err.Error())
 		}
 		return
 	}
@@ -86,7 +86,7 @@ func setLoose(dst reflect.Value, text string, k *key, bad report) {
 	if k.element != nil || strings.HasPrefix(text, "[") {
 		var doc yaml.Node
 		if err := yaml.Unmarshal([]byte(text), &doc); err != nil || len(doc.Content) != 1 {
-			bad(nil, "", fmt.Sprintf("%q is not a list; use YAML syntax: [{key: value}, …]", text))
+			report(nil, "", fmt.Sprintf("%q is not a list; use YAML syntax: [{key: value}, …]", text))
 			return
 		}
 		n = doc.Content[0]
@@ -95,13 +95,13 @@ func setLoose(dst reflect.Value, text string, k *key, bad report) {
 			n.Content = append(n.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: strings.TrimSpace(item)})
 		}
 	}
-	setNode(dst, n, k, bad)
+	decodeNode(dst, n, k, report)
 }
 
-// setText reads a single value.
-func setText(dst reflect.Value, text string) error {
+// decodeScalar reads a single value.
+func decodeScalar(dst reflect.Value, text string) error {
 	t := dst.Type()
-	wrong := func() error { return fmt.Errorf("invalid value %q; %s", text, allowed(t)) }
+	invalid := func() error { return fmt.Errorf("invalid value %q; %s", text, syntaxHint(t)) }
 	switch {
 	case t == durationType:
 		d, err := mail.ParseDuration(text)
@@ -110,7 +110,7 @@ func setText(dst reflect.Value, text string) error {
 		}
 		dst.SetInt(int64(d))
 		return nil
-	case isText(t):
+	case isTextUnmarshaler(t):
 		if text == "" && t != sizeType {
 			dst.SetZero()
 			return nil
@@ -122,33 +122,33 @@ func setText(dst reflect.Value, text string) error {
 		dst.SetString(text)
 	case reflect.Bool:
 		if !strings.EqualFold(text, "true") && !strings.EqualFold(text, "false") {
-			return wrong()
+			return invalid()
 		}
 		dst.SetBool(strings.EqualFold(text, "true"))
 	case reflect.Float64:
 		f, err := strconv.ParseFloat(text, 64)
 		if err != nil || math.IsNaN(f) || math.IsInf(f, 0) {
-			return wrong()
+			return invalid()
 		}
 		dst.SetFloat(f)
 	case reflect.Uint, reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		u, err := strconv.ParseUint(text, 10, t.Bits())
 		if err != nil {
-			return wrong()
+			return invalid()
 		}
 		dst.SetUint(u)
 	default:
 		i, err := strconv.ParseInt(text, 10, t.Bits())
 		if err != nil {
-			return wrong()
+			return invalid()
 		}
 		dst.SetInt(i)
 	}
 	return nil
 }
 
-// allowed says how a value of the type is written.
-func allowed(t reflect.Type) string {
+// syntaxHint says how a value of the type is written.
+func syntaxHint(t reflect.Type) string {
 	switch {
 	case t == durationType:
 		return "use a duration such as 30s, 20m, 4h or 5d"
@@ -166,13 +166,13 @@ func allowed(t reflect.Type) string {
 	return "use a single value"
 }
 
-// format writes a value as setText reads it.
-func format(v reflect.Value) string {
+// formatValue writes a value as decodeScalar reads it.
+func formatValue(v reflect.Value) string {
 	switch x := v.Interface().(type) {
 	case time.Duration:
 		return mail.FormatDuration(x)
 	case mail.Size:
-		if back, err := mail.ParseSize(x.String()); err != nil || back != x {
+		if parsed, err := mail.ParseSize(x.String()); err != nil || parsed != x {
 			return strconv.FormatInt(int64(x), 10)
 		}
 		return x.String()
@@ -183,29 +183,29 @@ func format(v reflect.Value) string {
 	return fmt.Sprint(v.Interface())
 }
 
-func resolve(n *yaml.Node) *yaml.Node {
+func resolveAlias(n *yaml.Node) *yaml.Node {
 	for n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
 	return n
 }
 
-// notAList says what to write instead: the one value that a person forgot the brackets of.
-func notAList(n *yaml.Node, k *key) string {
+// notListMessage says what to write instead: the one value that a person forgot the brackets of.
+func notListMessage(n *yaml.Node, k *key) string {
 	if n.Kind == yaml.ScalarNode {
 		if n.Value == "" {
-			return show(n) + " is not a list; use [] for an empty list"
+			return describeNode(n) + " is not a list; use [] for an empty list"
 		}
 		if port, err := strconv.ParseUint(n.Value, 10, 16); err == nil && strings.HasPrefix(k.name(), "listen") {
-			return fmt.Sprintf("%s is not a list; to listen on this port on all addresses, use [\":%d\"]", show(n), port)
+			return fmt.Sprintf("%s is not a list; to listen on this port on all addresses, use [\":%d\"]", describeNode(n), port)
 		}
-		return fmt.Sprintf("%s is not a list; use [%s]", show(n), show(n))
+		return fmt.Sprintf("%s is not a list; use [%s]", describeNode(n), describeNode(n))
 	}
-	return show(n) + " is not a list; use [one, another]"
+	return describeNode(n) + " is not a list; use [one, another]"
 }
 
-// show names a node's value in an error.
-func show(n *yaml.Node) string {
+// describeNode names a node's value in an error.
+func describeNode(n *yaml.Node) string {
 	switch n.Kind {
 	case yaml.MappingNode:
 		return "a section"

@@ -18,30 +18,30 @@ import (
 
 // How the file is watched.
 const (
-	settle = 200 * time.Millisecond // an editor writes in several steps: wait until it is quiet
-	look   = time.Minute            // a hint of the file system can be lost
+	debounceDelay = 200 * time.Millisecond // an editor writes in several steps: wait until it is quiet
+	pollInterval  = time.Minute            // a hint of the file system can be lost
 )
 
 // Watcher reads the configuration again when it changes.
 type Watcher struct {
-	o       Options
-	log     *slog.Logger
-	running *Config // what the parts of the node work with
-	poke    chan struct{}
+	opts     Options
+	log      *slog.Logger
+	running  *Config // what the parts of the node work with
+	reloadCh chan struct{}
 
-	mu      sync.Mutex // guards the rest, which Watch alone changes
-	pending []string   // keys that need a restart
-	failed  string     // the last error, so that it is logged once
-	advice  []string   // Config.Warnings of what was read last
-	emptied bool       // failed, because nothing stands in the file any more
-	outside bool       // failed, because it names a file that the node is confined from
+	mu             sync.Mutex // guards the rest, which Watch alone changes
+	needRestart    []string   // keys that need a restart
+	lastError      string     // the last error, so that it is logged once
+	warnings       []string   // Config.Warnings of what was read last
+	fileEmptied    bool       // failed, because nothing stands in the file any more
+	outsideSandbox bool       // failed, because it names a file that the node is confined from
 
 	wasEmpty bool // the file that running came from
 }
 
 // NewWatcher watches what running was loaded from.
 func NewWatcher(o Options, running *Config, log *slog.Logger) *Watcher {
-	w := &Watcher{o: o, log: log, running: running, poke: make(chan struct{}, 1), advice: running.Warnings()}
+	w := &Watcher{opts: o, log: log, running: running, reloadCh: make(chan struct{}, 1), warnings: running.Warnings()}
 	w.wasEmpty = w.isEmpty()
 	return w
 }
@@ -50,7 +50,7 @@ func NewWatcher(o Options, running *Config, log *slog.Logger) *Watcher {
 // when nothing has changed: for SIGHUP. It does not wait.
 func (w *Watcher) Reload() {
 	select {
-	case w.poke <- struct{}{}:
+	case w.reloadCh <- struct{}{}:
 	default: // one is already on its way
 	}
 }
@@ -62,17 +62,17 @@ func (w *Watcher) Warnings() []string {
 	defer w.mu.Unlock()
 	var out []string
 	switch {
-	case w.emptied:
-		out = append(out, w.failed+"; the previous settings stay in effect, but a restart would lose them")
-	case w.outside:
-		out = append(out, "the new configuration was not applied, and the previous one stays in effect: "+w.failed)
-	case w.failed != "":
-		out = append(out, "the configuration is invalid; the previous one stays in effect, but a restart would fail: "+w.failed)
+	case w.fileEmptied:
+		out = append(out, w.lastError+"; the previous settings stay in effect, but a restart would lose them")
+	case w.outsideSandbox:
+		out = append(out, "the new configuration was not applied, and the previous one stays in effect: "+w.lastError)
+	case w.lastError != "":
+		out = append(out, "the configuration is invalid; the previous one stays in effect, but a restart would fail: "+w.lastError)
 	}
-	if len(w.pending) > 0 {
-		out = append(out, "changed settings that need a restart: "+strings.Join(w.pending, ", "))
+	if len(w.needRestart) > 0 {
+		out = append(out, "changed settings that need a restart: "+strings.Join(w.needRestart, ", "))
 	}
-	return append(out, w.advice...)
+	return append(out, w.warnings...)
 }
 
 // Watch calls onChange, one call at a time, when keys have another value than
@@ -86,20 +86,20 @@ func (w *Watcher) Warnings() []string {
 // configuration with mistakes is logged and changes nothing.
 func (w *Watcher) Watch(ctx context.Context, onChange func(new *Config, changed, needRestart []string)) error {
 	var changed <-chan struct{}
-	if w.o.File != "" {
-		hint, stop, err := w.o.FS.Watch(filepath.Dir(w.o.File))
+	if w.opts.File != "" {
+		events, closer, err := w.opts.FS.Watch(filepath.Dir(w.opts.File))
 		if err != nil {
-			w.log.Warn("cannot watch the configuration file; checking it every minute and on SIGHUP", "file", w.o.File, "error", err)
+			w.log.Warn("cannot watch the configuration file; checking it every minute and on SIGHUP", "file", w.opts.File, "error", err)
 		} else {
-			defer stop.Close()
-			changed = hint
+			defer closer.Close()
+			changed = events
 		}
 	}
-	timer := time.NewTimer(settle) // the file may have changed since it was loaded
+	timer := time.NewTimer(debounceDelay) // the file may have changed since it was loaded
 	defer timer.Stop()
-	settling := false // the timer runs for the sake of a hint; later hints do not put it off
+	debouncing := false // the timer runs for the sake of a hint; later hints do not put it off
 	for {
-		asked := false
+		requested := false
 		select {
 		case <-ctx.Done():
 			return nil
@@ -107,18 +107,18 @@ func (w *Watcher) Watch(ctx context.Context, onChange func(new *Config, changed,
 			if !ok {
 				changed = nil
 			}
-			if !settling {
-				settling = true
-				timer.Reset(settle)
+			if !debouncing {
+				debouncing = true
+				timer.Reset(debounceDelay)
 			}
 			continue
 		case <-timer.C:
-		case <-w.poke:
-			asked = true
+		case <-w.reloadCh:
+			requested = true
 		}
-		settling = false
-		timer.Reset(look)
-		w.again(asked, onChange)
+		debouncing = false
+		timer.Reset(pollInterval)
+		w.reload(requested, onChange)
 	}
 }
 
@@ -126,89 +126,89 @@ func (w *Watcher) Watch(ctx context.Context, onChange func(new *Config, changed,
 // of its work, leaves such a file, and a server that took it over would lose its filter, its
 // customers' logins and its limits at once.
 func (w *Watcher) isEmpty() bool {
-	if w.o.File == "" {
+	if w.opts.File == "" {
 		return false
 	}
-	text, err := host.ReadFile(w.o.FS, w.o.File, maxFile)
+	text, err := host.ReadFile(w.opts.FS, w.opts.File, maxFileBytes)
 	return err == nil && len(bytes.TrimSpace(text)) == 0
 }
 
-func (w *Watcher) again(asked bool, onChange func(*Config, []string, []string)) {
+func (w *Watcher) reload(requested bool, onChange func(*Config, []string, []string)) {
 	empty := w.isEmpty() // before and after: somebody may be writing it
-	fresh, err := Load(w.o)
+	loaded, err := Load(w.opts)
 	if err == nil {
-		err = fresh.outside(w.o.FS)
+		err = loaded.checkReloadablePaths(w.opts.FS)
 	}
 	empty = empty || w.isEmpty()
 	if empty = err == nil && empty && !w.wasEmpty; empty {
-		err = fmt.Errorf("%s is empty; restore its contents, or put {} in it to use all defaults", w.o.File)
+		err = fmt.Errorf("%s is empty; restore its contents, or put {} in it to use all defaults", w.opts.File)
 	}
 	w.mu.Lock()
-	w.emptied, w.outside = empty, errors.Is(err, host.ErrOutsideSandbox)
+	w.fileEmptied, w.outsideSandbox = empty, errors.Is(err, host.ErrOutsideSandbox)
 	w.mu.Unlock()
 	if err != nil {
-		if asked || err.Error() != w.failed {
-			w.note(err.Error(), w.pending)
-			what := "configuration is invalid"
-			if w.outside {
-				what = "configuration needs a restart"
+		if requested || err.Error() != w.lastError {
+			w.setStatus(err.Error(), w.needRestart)
+			msg := "configuration is invalid"
+			if w.outsideSandbox {
+				msg = "configuration needs a restart"
 			}
-			w.log.Error(what+"; the previous one stays in effect", "file", w.o.File, "error", err)
+			w.log.Error(msg+"; the previous one stays in effect", "file", w.opts.File, "error", err)
 		}
 		return
 	}
-	if w.failed != "" {
-		w.note("", w.pending)
-		w.log.Info("configuration is valid again", "file", w.o.File)
+	if w.lastError != "" {
+		w.setStatus("", w.needRestart)
+		w.log.Info("configuration is valid again", "file", w.opts.File)
 	}
 	w.mu.Lock()
-	w.advice = fresh.Warnings()
+	w.warnings = loaded.Warnings()
 	w.mu.Unlock()
 	w.wasEmpty = w.wasEmpty && w.isEmpty()
-	next, live, restart := merge(w.running, fresh)
+	next, applied, restart := mergeReloadable(w.running, loaded)
 	switch {
-	case len(live) > 0:
-		w.log.Info("configuration changed", "file", w.o.File, "changed", live)
-	case asked && len(restart) == 0:
-		w.log.Info("configuration reloaded with no changes", "file", w.o.File)
+	case len(applied) > 0:
+		w.log.Info("configuration changed", "file", w.opts.File, "changed", applied)
+	case requested && len(restart) == 0:
+		w.log.Info("configuration reloaded with no changes", "file", w.opts.File)
 	}
-	news := !slices.Equal(restart, w.pending)
-	if len(restart) > 0 && (asked || news) {
-		w.log.Warn("changed settings need a restart", "file", w.o.File, "keys", restart)
+	restartChanged := !slices.Equal(restart, w.needRestart)
+	if len(restart) > 0 && (requested || restartChanged) {
+		w.log.Warn("changed settings need a restart", "file", w.opts.File, "keys", restart)
 	}
-	w.note("", restart)
-	if len(live) > 0 {
+	w.setStatus("", restart)
+	if len(applied) > 0 {
 		w.running = next
 	}
-	if len(live) > 0 || news || asked {
-		onChange(next, live, restart)
+	if len(applied) > 0 || restartChanged || requested {
+		onChange(next, applied, restart)
 	}
 }
 
-func (w *Watcher) note(failed string, pending []string) {
+func (w *Watcher) setStatus(lastError string, needRestart []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.failed, w.pending = failed, pending
+	w.lastError, w.needRestart = lastError, needRestart
 }
 
-// merge is old with the live keys of fresh, and the paths of the keys that
+// mergeReloadable is old with the live keys of fresh, and the paths of the keys that
 // differ: taken over, and left.
-func merge(old, fresh *Config) (next *Config, live, restart []string) {
+func mergeReloadable(old, loaded *Config) (next *Config, applied, restart []string) {
 	c := *old
 	next = &c
-	from, to := reflect.ValueOf(fresh).Elem(), reflect.ValueOf(next).Elem()
+	src, dst := reflect.ValueOf(loaded).Elem(), reflect.ValueOf(next).Elem()
 	for _, sec := range configSchema.sections {
 		for _, k := range sec.keys {
-			a, b := to.FieldByIndex(k.index), from.FieldByIndex(k.index)
+			a, b := dst.FieldByIndex(k.index), src.FieldByIndex(k.index)
 			switch {
 			case reflect.DeepEqual(a.Interface(), b.Interface()):
-			case k.reload:
+			case k.reloadable:
 				a.Set(b)
-				live = append(live, k.path)
+				applied = append(applied, k.path)
 			default:
 				restart = append(restart, k.path)
 			}
 		}
 	}
-	return next, live, restart
+	return next, applied, restart
 }

@@ -14,45 +14,47 @@ import (
 	"bsmtpd/host"
 )
 
-// noWatch has no hints.
-type noWatch struct{ memFS }
+// unwatchableFS has no hints.
+type unwatchableFS struct{ memFS }
 
-func (noWatch) Watch(string) (<-chan struct{}, io.Closer, error) {
+func (unwatchableFS) Watch(string) (<-chan struct{}, io.Closer, error) {
 	return nil, nil, fmt.Errorf("not supported")
 }
 
-// hints lets a test say that the directory has changed.
-type hints struct {
+// notifyFS lets a test say that the directory has changed.
+type notifyFS struct {
 	memFS
-	c chan struct{}
+	events chan struct{}
 }
 
-func (h hints) Watch(string) (<-chan struct{}, io.Closer, error) { return h.c, io.NopCloser(nil), nil }
-
-// watching is a watcher at work, and what it told.
-type watching struct {
-	t    *testing.T
-	fs   hints
-	w    *Watcher
-	log  bytes.Buffer
-	told []string
-	last *Config
+func (f notifyFS) Watch(string) (<-chan struct{}, io.Closer, error) {
+	return f.events, io.NopCloser(nil), nil
 }
 
-func watchFile(t *testing.T, text string) *watching {
-	w := &watching{t: t, fs: hints{fsWith(t, "c.yaml", text).(noWatch).memFS, make(chan struct{}, 1)}}
+// watchFixture is a watcher at work, and what it told.
+type watchFixture struct {
+	t       *testing.T
+	fs      notifyFS
+	watcher *Watcher
+	log     bytes.Buffer
+	changes []string
+	last    *Config
+}
+
+func watchFile(t *testing.T, text string) *watchFixture {
+	w := &watchFixture{t: t, fs: notifyFS{fsWithFile(t, "c.yaml", text).(unwatchableFS).memFS, make(chan struct{}, 1)}}
 	o := Options{FS: w.fs, File: "c.yaml"}
 	running, err := Load(o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.w = NewWatcher(o, running, slog.New(slog.NewTextHandler(&w.log, nil)))
+	w.watcher = NewWatcher(o, running, slog.New(slog.NewTextHandler(&w.log, nil)))
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() {
-		done <- w.w.Watch(ctx, func(c *Config, changed, restart []string) {
+		done <- w.watcher.Watch(ctx, func(c *Config, changed, restart []string) {
 			w.last = c
-			w.told = append(w.told, fmt.Sprint(changed, restart))
+			w.changes = append(w.changes, fmt.Sprint(changed, restart))
 		})
 	}()
 	t.Cleanup(func() { stop(); <-done })
@@ -60,39 +62,39 @@ func watchFile(t *testing.T, text string) *watching {
 	return w
 }
 
-func (w *watching) write(text string) {
+func (w *watchFixture) write(text string) {
 	w.t.Helper()
 	if err := host.WriteFile(w.fs, "c.yaml", []byte(text)); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *watching) hint() { w.fs.c <- struct{}{} }
+func (w *watchFixture) notify() { w.fs.events <- struct{}{} }
 
-func (w *watching) settle() { time.Sleep(2 * settle) }
+func (w *watchFixture) waitDebounce() { time.Sleep(2 * debounceDelay) }
 
-func (w *watching) expect(told ...string) {
+func (w *watchFixture) expect(want ...string) {
 	w.t.Helper()
 	synctest.Wait()
-	if fmt.Sprint(w.told) != fmt.Sprint(told) {
-		w.t.Errorf("told %q, want %q\nlog:\n%s", w.told, told, w.log.String())
+	if fmt.Sprint(w.changes) != fmt.Sprint(want) {
+		w.t.Errorf("told %q, want %q\nlog:\n%s", w.changes, want, w.log.String())
 	}
-	w.told = nil
+	w.changes = nil
 }
 
 func TestAChangedFileTakesEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFile(t, "spool: {retry: 20m}\n")
 		w.write("spool: {retry: 10m}\nnode: {name: other}\n")
-		w.hint()
-		w.settle()
+		w.notify()
+		w.waitDebounce()
 		w.expect("[spool.retry] [node.name]")
 		if w.last.Spool.Retry != 10*time.Minute || w.last.Node.Name != "node1" {
 			t.Errorf("retry %v, name %s: want the new one of what is live, the old one of the rest", w.last.Spool.Retry, w.last.Node.Name)
 		}
 		w.write("spool: {retry: 10m}\nnode: {name: node1}\n")
-		w.hint()
-		w.settle()
+		w.notify()
+		w.waitDebounce()
 		w.expect("[] []") // no restart is needed any more
 	})
 }
@@ -102,19 +104,19 @@ func TestABadFileChangesNothingAndIsReportedOnce(t *testing.T) {
 		w := watchFile(t, "spool: {retry: 20m}\n")
 		w.write("spool: {retry: soon}\n")
 		for range 3 {
-			w.hint()
-			w.settle()
+			w.notify()
+			w.waitDebounce()
 		}
 		w.expect()
 		if n := strings.Count(w.log.String(), "c.yaml:1: spool.retry"); n != 1 {
 			t.Errorf("logged %d times:\n%s", n, w.log.String())
 		}
-		if got := w.w.Warnings(); len(got) == 0 || !strings.Contains(got[0], "a restart would fail: c.yaml:1: spool.retry") {
+		if got := w.watcher.Warnings(); len(got) == 0 || !strings.Contains(got[0], "a restart would fail: c.yaml:1: spool.retry") {
 			t.Errorf("an operator who looks is told %q", got)
 		}
 		w.write("spool: {retry: 5m}\n")
-		w.hint()
-		w.settle()
+		w.notify()
+		w.waitDebounce()
 		w.expect("[spool.retry] []")
 	})
 }
@@ -124,39 +126,39 @@ func TestAnEmptiedFileTakesNoSettingAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFile(t, "spool: {retry: 10m}\n")
 		w.write("\n")
-		w.hint()
-		w.settle()
+		w.notify()
+		w.waitDebounce()
 		w.expect()
-		if got := w.w.Warnings(); len(got) == 0 || !strings.Contains(got[0], "c.yaml is empty") || !strings.Contains(got[0], "a restart would lose them") {
+		if got := w.watcher.Warnings(); len(got) == 0 || !strings.Contains(got[0], "c.yaml is empty") || !strings.Contains(got[0], "a restart would lose them") {
 			t.Errorf("an operator who looks is told %q", got)
 		}
 		w.write("{}\n") // he means it
-		w.hint()
-		w.settle()
+		w.notify()
+		w.waitDebounce()
 		w.expect("[spool.retry] []")
-		if got := w.w.Warnings(); strings.Contains(strings.Join(got, " "), "is empty") {
+		if got := w.watcher.Warnings(); strings.Contains(strings.Join(got, " "), "is empty") {
 			t.Errorf("still told: %q", got)
 		}
 	})
 }
 
-func TestALostHintIsMadeUpForWithinAMinute(t *testing.T) {
+func TestPollingDetectsMissedFileEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFile(t, "")
-		w.settle()
+		w.waitDebounce()
 		w.write("quota: {default: 30MiB}\n")
-		time.Sleep(look + time.Second)
+		time.Sleep(pollInterval + time.Second)
 		w.expect("[quota.default] []")
 	})
 }
 
-func TestABusyDirectoryDoesNotPutTheReloadOff(t *testing.T) {
+func TestBusyDirectoryDoesNotDelayReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFile(t, "")
 		w.write("quota: {default: 30MiB}\n")
 		for range 10 {
-			w.hint()
-			time.Sleep(settle / 4)
+			w.notify()
+			time.Sleep(debounceDelay / 4)
 		}
 		w.expect("[quota.default] []")
 	})
@@ -165,7 +167,7 @@ func TestABusyDirectoryDoesNotPutTheReloadOff(t *testing.T) {
 func TestReloadOnRequestAlwaysAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFile(t, "")
-		w.w.Reload()
+		w.watcher.Reload()
 		synctest.Wait()
 		w.expect("[] []") // what keys name may have changed, as the token file
 		if !strings.Contains(w.log.String(), "with no changes") {
@@ -178,7 +180,7 @@ func TestAChangeBeforeTheWatchBeganIsSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFile(t, "smtpd: {max_message: 1MB}\n")
 		w.write("smtpd: {max_message: 2MB}\n") // and no hint comes
-		w.settle()
+		w.waitDebounce()
 		w.expect("[smtpd.max_message] []")
 	})
 }
@@ -186,14 +188,14 @@ func TestAChangeBeforeTheWatchBeganIsSeen(t *testing.T) {
 func TestAWarningEndsWithItsCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFile(t, "node: {name: node1}\n")
-		if got := w.w.Warnings(); len(got) != 1 || !strings.Contains(got[0], "testing123") {
+		if got := w.watcher.Warnings(); len(got) != 1 || !strings.Contains(got[0], "testing123") {
 			t.Errorf("warnings are %q", got)
 		}
 		w.write("login: {radius: {clients: [{network: 127.0.0.1, secret: a1b2}]}}\n")
-		w.hint()
-		w.settle()
+		w.notify()
+		w.waitDebounce()
 		w.expect("[login.radius.clients] []")
-		if got := w.w.Warnings(); len(got) != 0 {
+		if got := w.watcher.Warnings(); len(got) != 0 {
 			t.Errorf("warnings are still %q", got)
 		}
 	})

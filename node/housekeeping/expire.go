@@ -14,16 +14,16 @@ import (
 )
 
 // ExpireHistory drops what is older than it is to be kept.
-func ExpireHistory(ctx context.Context, cl *cluster.Node, life time.Duration) error {
-	if due, err := cl.History().HasExpired(cl.Now(), life); err != nil || !due {
+func ExpireHistory(ctx context.Context, cl *cluster.Node, retention time.Duration) error {
+	if due, err := cl.History().HasExpired(cl.Now(), retention); err != nil || !due {
 		return err
 	}
-	for c := (history.Expire{Retention: life, Limit: history.MaxExpireBatch}); ; {
-		done, err := command.Propose(ctx, cl, c)
-		if err != nil || !done.More {
+	for c := (history.Expire{Retention: retention, Limit: history.MaxExpireBatch}); ; {
+		result, err := command.Propose(ctx, cl, c)
+		if err != nil || !result.More {
 			return err
 		}
-		c.After = done.After
+		c.After = result.After
 	}
 }
 
@@ -35,16 +35,16 @@ func ExpireLists(ctx context.Context, cl *cluster.Node) error {
 		if err != nil || !due {
 			return err
 		}
-		if done, err := command.Propose(ctx, cl, lists.Expire{Limit: lists.MaxBatch}); err != nil || !done.More {
+		if result, err := command.Propose(ctx, cl, lists.Expire{Limit: lists.MaxBatch}); err != nil || !result.More {
 			return err
 		}
 	}
 }
 
 // ExpireSessions ends sessions that are over.
-func ExpireSessions(ctx context.Context, to *cluster.Node) error {
+func ExpireSessions(ctx context.Context, cl *cluster.Node) error {
 	for {
-		n, err := to.ExpireSessions(ctx, users.Expire{Limit: users.MaxExpireBatch})
+		n, err := cl.ExpireSessions(ctx, users.Expire{Limit: users.MaxExpireBatch})
 		if err != nil || n < users.MaxExpireBatch {
 			return err
 		}

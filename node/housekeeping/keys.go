@@ -21,25 +21,25 @@ type KeyRotator struct {
 // RotateFilterKey is for the summary header of messages.
 func (r KeyRotator) RotateFilterKey(ctx context.Context) error {
 	keys, err := r.Cluster.Policy().Keys()
-	return r.renew(keys, err, "filter key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, policy.PutKey(c)); return err })
+	return r.rotateIfDue(keys, err, "filter key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, policy.PutKey(c)); return err })
 }
 
 // RotateSRSKey is for the senders of forwarded mail.
 func (r KeyRotator) RotateSRSKey(ctx context.Context) error {
 	keys, err := r.Cluster.Relay().Keys()
-	return r.renew(keys, err, "forward key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, relay.PutKey(c)); return err })
+	return r.rotateIfDue(keys, err, "forward key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, relay.PutKey(c)); return err })
 }
 
-// renew puts a new key in front of these if the newest is old.
-func (r KeyRotator) renew(keys []keyring.Key, err error, what string, put func(keyring.Put) error) error {
-	after, due := keyring.NextRotation(keys, r.Cluster.Now())
+// rotateIfDue puts a new key in front of these if the newest is old.
+func (r KeyRotator) rotateIfDue(keys []keyring.Key, err error, purpose string, put func(keyring.Put) error) error {
+	prev, due := keyring.NextRotation(keys, r.Cluster.Now())
 	if err != nil || !due {
 		return err
 	}
-	c := keyring.Put{Secret: make([]byte, 32), PrevNumber: after}
-	chance := r.Host.Rand(what)
+	c := keyring.Put{Secret: make([]byte, 32), PrevNumber: prev}
+	rng := r.Host.Rand(purpose)
 	for i := range c.Secret {
-		c.Secret[i] = byte(chance.Uint32())
+		c.Secret[i] = byte(rng.Uint32())
 	}
 	if err = put(c); mail.KindOf(err) == mail.Conflict { // another leader was there before, or a member does not know such keys yet
 		return nil

@@ -23,7 +23,7 @@ type RouteMarker struct {
 // Mark is a housekeeping task. A write that conflicts with another change is repeated in the next pass.
 func (m *RouteMarker) Mark(ctx context.Context) error {
 	cl := m.Cluster
-	if level, err := cl.CommonProtocol(); m.done || err != nil || level < directory.RouteSettersVersion {
+	if version, err := cl.CommonProtocol(); m.done || err != nil || version < directory.RouteSettersVersion {
 		return err
 	}
 	m.done = true
@@ -33,33 +33,33 @@ func (m *RouteMarker) Mark(ctx context.Context) error {
 // markAs marks the routes of one kind of setter. It clears done if another pass is needed.
 func (m *RouteMarker) markAs(ctx context.Context, setter directory.RouteSetter) error {
 	cl := m.Cluster
-	accounts, domains, err := cl.Directory().UnmarkedRoutes(func(by string) bool { return m.setterOf(by) == setter })
+	accounts, domains, err := cl.Directory().UnmarkedRoutes(func(author string) bool { return m.setterOf(author) == setter })
 	if err != nil {
 		m.done = m.done && mail.KindOf(err) == mail.Broken // reading a damaged audit log again would not help
 		return err
 	}
 	m.done = m.done && len(accounts)+len(domains) == 0
-	by := "node " + m.Node
+	author := "node " + m.Node
 	for items := range slices.Chunk(accounts, directory.MaxBatch) {
-		_, perr := command.Propose(ctx, cl, directory.PutAccounts{Items: items, By: by, RouteBy: setter})
+		_, perr := command.Propose(ctx, cl, directory.PutAccounts{Items: items, By: author, RouteBy: setter})
 		err = errors.Join(err, perr)
 	}
 	for items := range slices.Chunk(domains, directory.MaxBatch) {
-		_, perr := command.Propose(ctx, cl, directory.PutDomains{Items: items, By: by, RouteBy: setter})
+		_, perr := command.Propose(ctx, cl, directory.PutDomains{Items: items, By: author, RouteBy: setter})
 		err = errors.Join(err, perr)
 	}
 	return err
 }
 
 // setterOf returns whether an author in the audit log is a customer or a partner. The name of a token does not show that.
-func (m *RouteMarker) setterOf(by string) directory.RouteSetter {
-	who := users.Principal(by)
-	if name := who.User(); name != "" {
+func (m *RouteMarker) setterOf(author string) directory.RouteSetter {
+	principal := users.Principal(author)
+	if name := principal.User(); name != "" {
 		if p, err := m.Cluster.Users().User(name); err == nil && p != nil && p.Role == users.Partner {
 			return directory.RouteByPartner
 		}
 	}
-	if who.Account() != "" {
+	if principal.Account() != "" {
 		return directory.RouteByCustomer
 	}
 	return directory.RouteUnstated

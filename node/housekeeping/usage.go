@@ -11,9 +11,9 @@ import (
 // What is kept of customers' outgoing mail is looked at in stretches, and then rests: nothing of it
 // has to go by the hour. No decision goes by what is past its life.
 const (
-	relayLook     = 20_000 // rows of a turn
-	relayCommands = 20     // that it may lead to
-	relayRest     = 6 * time.Hour
+	maxScanRecords   = 20_000 // rows of a turn
+	maxPruneCommands = 20     // that it may lead to
+	pruneInterval    = 6 * time.Hour
 )
 
 // UsagePruner deletes it on all nodes when it is past its life. Only the node that keeps house does so.
@@ -24,31 +24,31 @@ type UsagePruner struct {
 	}
 	Now func() mail.Time
 
-	after []byte // the row at which the last turn ended
-	rest  mail.Time
+	cursor   []byte // the row at which the last turn ended
+	nextScan mail.Time
 }
 
 // Prune is one turn. Where nothing is due, nothing is proposed.
-func (t *UsagePruner) Prune(ctx context.Context) error {
-	now := t.Now()
-	if now < t.rest {
+func (p *UsagePruner) Prune(ctx context.Context) error {
+	now := p.Now()
+	if now < p.nextScan {
 		return nil
 	}
-	for range relayCommands {
-		due, last, err := t.State.ExpiredKeys(t.after, now, relayLook)
+	for range maxPruneCommands {
+		expired, last, err := p.State.ExpiredKeys(p.cursor, now, maxScanRecords)
 		if err != nil {
 			return err
 		}
-		if len(due) > 0 {
-			if _, err := t.Cluster.ExpireRelay(ctx, relay.Expire{Keys: due}); err != nil {
+		if len(expired) > 0 {
+			if _, err := p.Cluster.ExpireRelay(ctx, relay.Expire{Keys: expired}); err != nil {
 				return err
 			}
 		}
-		if t.after = last; last == nil {
-			t.rest = now.Add(relayRest)
+		if p.cursor = last; last == nil {
+			p.nextScan = now.Add(pruneInterval)
 			return nil
 		}
-		if len(due) < relay.MaxExpire {
+		if len(expired) < relay.MaxExpire {
 			return nil
 		}
 	}

@@ -29,15 +29,15 @@ func New(cl *cluster.Node, rules *enforce.Enforcer, mirror func() *mirror.Servic
 }
 
 // StoreMessage stores new mail. It implements smtpd.Queue and pickup.Queue. body must also be an io.ReaderAt.
-func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (out spool.EnqueueResult, err error) {
-	began := time.Now()
+func (q *Queue) StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (result spool.EnqueueResult, err error) {
+	start := time.Now()
 	if m.Rules, err = q.rules.CheckMessage(ctx, m.Mail, m.History, body); err != nil {
-		return out, err
+		return result, err
 	}
 	m.MirrorCopies = q.mirror().StageCopies(ctx, m.Mail, body)
-	if end, ok := ctx.Deadline(); ok && len(m.MirrorCopies) > 0 { // copying does not count against the timeout
+	if deadline, ok := ctx.Deadline(); ok && len(m.MirrorCopies) > 0 { // copying does not count against the timeout
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), end.Sub(began))
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), deadline.Sub(start))
 		defer cancel()
 	}
 	return q.cluster.StoreMessage(ctx, m, body, func() (rulebook.Screening, error) {

@@ -26,9 +26,9 @@ func (q *Queue) Reassign(ctx context.Context, c spool.Reassign) (spool.ReassignR
 			continue
 		}
 		target := spool.Target{Queue: to, To: msg.ReassignableRecipients(c.Domain)}
-		for _, made := range q.mirror().StageForRelease(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes}}) {
-			made.Target = i
-			command.Copies = append(command.Copies, made)
+		for _, mirrorCopy := range q.mirror().StageForRelease(ctx, spool.Item{Queue: c.From, ID: id}, []spool.Target{target}, []spool.Copy{{PrependHeaders: msg.PrependHeaders, SkipBytes: msg.SkipBytes}}) {
+			mirrorCopy.Target = i
+			command.Copies = append(command.Copies, mirrorCopy)
 		}
 		msg.Queue, msg.To = to, nil
 		for _, r := range target.To {

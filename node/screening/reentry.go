@@ -25,16 +25,16 @@ func (q *Queue) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 		return q.cluster.Act(ctx, c)
 	}
 	return q.cluster.ScreenedRequeue(ctx, c, func() (rulebook.Screening, error) {
-		return q.rules.ScreenStored(len(c.Items), func(i int) (*spool.Message, error) { return q.requeued(c.Items[i]) })
+		return q.rules.ScreenStored(len(c.Items), func(i int) (*spool.Message, error) { return q.messageToRequeue(c.Items[i]) })
 	})
 }
 
-// requeued returns the removed message that a requeue will restore. It returns nil for a message that the customer
+// messageToRequeue returns the removed message that a requeue will restore. It returns nil for a message that the customer
 // already had in their mailbox, because rules leave stored mail alone.
-func (q *Queue) requeued(it spool.Item) (*spool.Message, error) {
-	all, err := q.cluster.Spool().TrashByID(it.ID)
-	for i := range all {
-		if msg := &all[i].Message; msg.Queue == it.Queue && (!it.Queue.RestoreTarget().IsMailbox() || msg.Hold != nil) {
+func (q *Queue) messageToRequeue(item spool.Item) (*spool.Message, error) {
+	trashed, err := q.cluster.Spool().TrashByID(item.ID)
+	for i := range trashed {
+		if msg := &trashed[i].Message; msg.Queue == item.Queue && (!item.Queue.RestoreTarget().IsMailbox() || msg.Hold != nil) {
 			return msg, err
 		}
 	}
@@ -50,23 +50,23 @@ const (
 // ReleaseQuarantine implements api.Node.
 func (q *Queue) ReleaseQuarantine(ctx context.Context, c spool.ReleaseQuarantine) (total spool.ActResult, err error) {
 	if !q.cluster.SupportsScreening() {
-		return q.letOutSeparately(ctx, c)
+		return q.releaseLegacy(ctx, c)
 	}
 	for rest := c.Items; len(rest) > 0 && err == nil; rest = rest[len(c.Items):] {
-		c.Items = nextRelease(rest)
-		var out spool.ActResult
-		out, err = q.letOut(ctx, c)
-		total.Done, total.Missing, total.Refused = total.Done+out.Done, total.Missing+out.Missing, append(total.Refused, out.Refused...)
+		c.Items = nextReleaseBatch(rest)
+		var result spool.ActResult
+		result, err = q.releaseBatch(ctx, c)
+		total.Done, total.Missing, total.Refused = total.Done+result.Done, total.Missing+result.Missing, append(total.Refused, result.Refused...)
 	}
 	return total, err
 }
 
-// nextRelease returns the first items, as many as fit into one command.
-func nextRelease(items []spool.ReleaseItem) []spool.ReleaseItem {
+// nextReleaseBatch returns the first items, as many as fit into one command.
+func nextReleaseBatch(items []spool.ReleaseItem) []spool.ReleaseItem {
 	size := 0
-	for i, it := range items {
-		size += len(it.PrependHeaders)
-		for _, t := range it.Targets {
+	for i, item := range items {
+		size += len(item.PrependHeaders)
+		for _, t := range item.Targets {
 			size += len(t.To) * recipientBytes
 		}
 		if i > 0 && size > maxReleaseBytes {
@@ -76,20 +76,20 @@ func nextRelease(items []spool.ReleaseItem) []spool.ReleaseItem {
 	return items
 }
 
-func (q *Queue) letOut(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
+func (q *Queue) releaseBatch(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
 	command := machine.MirroredRelease{Release: c}
 	var items []spool.Item // the quarantined message of each target
 	var targets []spool.Target
-	for _, it := range c.Items {
-		for _, made := range q.mirror().StageForRelease(ctx, it.Item, it.Targets, releasedCopies(&it)) {
-			made.Target += len(targets)
-			command.Copies = append(command.Copies, made)
+	for _, item := range c.Items {
+		for _, mirrorCopy := range q.mirror().StageForRelease(ctx, item.Item, item.Targets, releasedCopies(&item)) {
+			mirrorCopy.Target += len(targets)
+			command.Copies = append(command.Copies, mirrorCopy)
 		}
-		items, targets = append(items, slices.Repeat([]spool.Item{it.Item}, len(it.Targets))...), append(targets, it.Targets...)
+		items, targets = append(items, slices.Repeat([]spool.Item{item.Item}, len(item.Targets))...), append(targets, item.Targets...)
 	}
 	return q.cluster.ScreenedRelease(ctx, command, func() (rulebook.Screening, error) {
 		return q.rules.ScreenStored(len(items), func(i int) (*spool.Message, error) {
-			msg, err := q.quarantined(items[i])
+			msg, err := q.quarantinedMessage(items[i])
 			if msg != nil {
 				msg.Queue, msg.To = targets[i].Queue, nil
 				for _, to := range targets[i].To {
@@ -101,75 +101,75 @@ func (q *Queue) letOut(ctx context.Context, c spool.ReleaseQuarantine) (spool.Ac
 	})
 }
 
-// quarantined returns a message that is about to be released, or nil if it is missing or damaged, which the release reports.
-func (q *Queue) quarantined(it spool.Item) (*spool.Message, error) {
-	msg, ok, err := q.cluster.Spool().Message(it.Queue, it.ID)
+// quarantinedMessage returns a message that is about to be released, or nil if it is missing or damaged, which the release reports.
+func (q *Queue) quarantinedMessage(item spool.Item) (*spool.Message, error) {
+	msg, ok, err := q.cluster.Spool().Message(item.Queue, item.ID)
 	if rulebook.IsUndecodable(err) || err == nil && !ok {
 		return nil, nil
 	}
 	return &msg, err
 }
 
-func releasedCopies(it *spool.ReleaseItem) []spool.Copy {
-	return slices.Repeat([]spool.Copy{{PrependHeaders: it.PrependHeaders, SkipBytes: it.SkipBytes}}, len(it.Targets))
+func releasedCopies(item *spool.ReleaseItem) []spool.Copy {
+	return slices.Repeat([]spool.Copy{{PrependHeaders: item.PrependHeaders, SkipBytes: item.SkipBytes}}, len(item.Targets))
 }
 
-func (q *Queue) letOutSeparately(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
-	done := make([]func(mail.ID) bool, len(c.Items))
-	for i, it := range c.Items {
-		done[i] = q.mirror().StageForLegacyRelease(ctx, it.Item, it.Targets, releasedCopies(&it))
+func (q *Queue) releaseLegacy(ctx context.Context, c spool.ReleaseQuarantine) (spool.ActResult, error) {
+	commitCopies := make([]func(mail.ID) bool, len(c.Items))
+	for i, item := range c.Items {
+		commitCopies[i] = q.mirror().StageForLegacyRelease(ctx, item.Item, item.Targets, releasedCopies(&item))
 	}
-	out, err := q.cluster.ReleaseQuarantine(ctx, c)
-	for i, it := range c.Items {
-		if !done[i](it.Item.ID) { // without a leader each would wait for one
+	result, err := q.cluster.ReleaseQuarantine(ctx, c)
+	for i, item := range c.Items {
+		if !commitCopies[i](item.Item.ID) { // without a leader each would wait for one
 			break
 		}
 	}
-	return out, err
+	return result, err
 }
 
 // ForwardQuarantined implements api.Node.
 func (q *Queue) ForwardQuarantined(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
 	if !q.cluster.SupportsScreening() {
-		done := q.mirror().StageForLegacyRelease(ctx, c.Item, c.Targets, c.Copies)
-		out, err := q.cluster.ForwardQuarantined(ctx, c, h)
-		done(out.ID)
-		return out, err
+		commitCopies := q.mirror().StageForLegacyRelease(ctx, c.Item, c.Targets, c.Copies)
+		result, err := q.cluster.ForwardQuarantined(ctx, c, h)
+		commitCopies(result.ID)
+		return result, err
 	}
-	msg, err := q.quarantined(c.Item)
+	msg, err := q.quarantinedMessage(c.Item)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	a, header := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: c.Targets}}, []byte(nil)
+	enqueue, header := spool.EnqueueFiltered{Enqueue: spool.Enqueue{Targets: c.Targets}}, []byte(nil)
 	if msg != nil {
-		a.Enqueue.Envelope.From = msg.From
+		enqueue.Enqueue.Envelope.From = msg.From
 		if body, err := q.cluster.Spool().OpenBody(msg.Body); err == nil { // else the message has just left, or cannot be delivered either
 			header, _, _ = peekHeader(body)
 			body.Close()
 		}
 	}
 	command := machine.MirroredForward{Forward: machine.ForwardQuarantined{Release: c, History: h}, Copies: q.mirror().StageForRelease(ctx, c.Item, c.Targets, c.Copies)}
-	return q.cluster.ScreenedForward(ctx, command, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, h, header) })
+	return q.cluster.ScreenedForward(ctx, command, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(enqueue, h, header) })
 }
 
 // Resend implements mirror.Cluster.
-func (q *Queue) Resend(ctx context.Context, of catalog.MarkResent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
+func (q *Queue) Resend(ctx context.Context, mark catalog.MarkResent, enqueue spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
 	if !q.cluster.SupportsScreening() {
-		return q.cluster.Resend(ctx, of, a, body)
+		return q.cluster.Resend(ctx, mark, enqueue, body)
 	}
 	header, body, err := peekHeader(body)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	original, err := q.cluster.Mirrors().OriginalID(of.Ref, of.Copy)
+	original, err := q.cluster.Mirrors().OriginalID(mark.Ref, mark.Copy)
 	if err != nil {
 		return spool.EnqueueResult{}, err
 	}
-	var seen history.Arrival
-	if past, _ := q.cluster.History().Lookup(history.AttemptID{ID: original}, of.Ref.Login); len(past) > 0 { // else the client is no longer known
-		seen.Client, seen.Helo = past[0].Client, past[0].Helo
+	var arrival history.Arrival
+	if attempts, _ := q.cluster.History().Lookup(history.AttemptID{ID: original}, mark.Ref.Login); len(attempts) > 0 { // else the client is no longer known
+		arrival.Client, arrival.Helo = attempts[0].Client, attempts[0].Helo
 	}
-	return q.cluster.ScreenedResend(ctx, machine.Resend{Mark: of, Message: a}, body, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(a, seen, header) })
+	return q.cluster.ScreenedResend(ctx, machine.Resend{Mark: mark, Message: enqueue}, body, func() (rulebook.Screening, error) { return q.rules.ScreenAccepted(enqueue, arrival, header) })
 }
 
 // Enqueue implements session.Mailboxes.
@@ -187,7 +187,7 @@ func (q *Queue) Enqueue(ctx context.Context, c spool.Enqueue, body io.Reader) (s
 }
 
 // peekHeader returns the beginning of a message, which includes its header, and a reader of the whole message.
-func peekHeader(body io.Reader) (header []byte, whole io.Reader, err error) {
+func peekHeader(body io.Reader) (header []byte, full io.Reader, err error) {
 	if header, err = io.ReadAll(io.LimitReader(body, mimeparse.MaxHeaderBytes)); err != nil {
 		err = fmt.Errorf("read the message: %w", err)
 	}

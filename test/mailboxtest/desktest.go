@@ -94,7 +94,7 @@ func New(t testing.TB, with Options) *Office {
 	n := o.Node
 	deps := mailbox.Deps{Host: o.host, Hostname: Hostname, Node: "node1", TempDir: "tmp", Store: n, Spool: n.Spool(), Folders: n.Folders(), Directory: n.Directory(),
 		Quota: n.Quota(), Limits: func() directory.Limits { return n.Settings().Limits }, Log: log, Metrics: reg,
-		Auth: porter{auth.New(all.SignIn, auth.Deps{Host: o.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Proposer: n, Log: log, Metrics: reg})}}
+		Auth: porter{auth.New(all.Auth, auth.Deps{Host: o.host, Hostname: Hostname, Secrets: n.Secrets(), Directory: n.Directory(), Proposer: n, Log: log, Metrics: reg})}}
 	if with.Deps != nil {
 		with.Deps(&deps)
 	}

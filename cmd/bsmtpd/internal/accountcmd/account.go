@@ -21,7 +21,7 @@ import (
 func AccountCommand(a *cli.App) *cobra.Command {
 	return cli.Group("account", "Manage and troubleshoot customer accounts", "",
 		accountAdd(a), accountSet(a), accountRoute(a), accountPassword(a), accountList(a), accountFind(a), accountShow(a), accountRemove(a),
-		accountExplain(a), accountTrail(a), accountAdvice(a), accountImport(a), accountExport(a))
+		accountExplain(a), accountAudit(a), accountAdvice(a), accountImport(a), accountExport(a))
 }
 
 // accountFlags are the flags that describe an account.
@@ -34,7 +34,7 @@ type accountFlags struct {
 	active, filtered              bool
 }
 
-func (f *accountFlags) add(c *cobra.Command) {
+func (f *accountFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
 	s.StringArrayVar(&f.addresses, "address", nil, "the customer's fixed (static) IP address (repeatable)")
 	s.StringArrayVar(&f.aliases, "alias", nil, "extra email address at the provider's domains, given as the part before the @ (repeatable)")
@@ -100,26 +100,26 @@ func accountAdd(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			put, err := cl.AddAccount(c.Context(), wire.Account{Login: login, Addresses: f.addresses, Plan: f.plan, Quota: quota,
+			result, err := cl.AddAccount(c.Context(), wire.Account{Login: login, Addresses: f.addresses, Plan: f.plan, Quota: quota,
 				Contact: mail.Address(f.contact), Locale: f.locale, Access: f.access, Inactive: f.inactive, Route: f.route,
 				Aliases: f.aliases, Filtered: f.filtered})
 			if err != nil {
 				return err
 			}
-			if err := a.PrintResult(put, "account %s added", login); err != nil {
+			if err := a.PrintResult(result, "account %s added", login); err != nil {
 				return err
 			}
-			if put.Warning != "" && !a.JSON() {
-				a.Note("warning: %s", output.Sanitize(put.Warning))
+			if result.Warning != "" && !a.JSON() {
+				a.Note("warning: %s", output.Sanitize(result.Warning))
 			}
 			if f.route == "" {
 				return nil
 			}
-			lookAt(c.Context(), a, cl, login, f.route)
+			warnIfRouteFails(c.Context(), a, cl, login, f.route)
 			return nil
 		},
 	}
-	f.add(c)
+	f.addTo(c)
 	return c
 }
 
@@ -146,8 +146,8 @@ mail, but then prints a warning. To test a route before saving it, use
 			if err != nil {
 				return err
 			}
-			var alone bool
-			if patch.Filter, alone, err = settingsGiven(c); err != nil {
+			var filterOnly bool
+			if patch.Filter, filterOnly, err = parseFilterFlags(c); err != nil {
 				return err
 			}
 			cl, err := a.Client()
@@ -159,106 +159,106 @@ mail, but then prints a warning. To test a route before saving it, use
 				if err != nil {
 					return err
 				}
-				var put any
+				var result any
 				warning, noEffect := "", ""
-				if alone { // a customer may say this, too
-					var now wire.FilterInForce
-					now, err = cl.SetAccountFilter(c.Context(), login, patch.Filter)
-					put, noEffect = now, now.NoEffect
+				if filterOnly { // a customer may say this, too
+					var effective wire.FilterInForce
+					effective, err = cl.SetAccountFilter(c.Context(), login, patch.Filter)
+					result, noEffect = effective, effective.NoEffect
 				} else {
 					var changed wire.Put
 					changed, err = cl.SetAccount(c.Context(), login, patch)
-					put, warning, noEffect = changed, changed.Warning, changed.NoEffect
+					result, warning, noEffect = changed, changed.Warning, changed.NoEffect
 				}
 				if err != nil {
 					return err
 				}
-				if err := a.PrintResult(put, "account %s changed", login); err != nil {
+				if err := a.PrintResult(result, "account %s changed", login); err != nil {
 					return err
 				}
 				if warning != "" && !a.JSON() {
 					a.Note("warning: %s", output.Sanitize(warning))
 				}
 				warnNoEffect(a, noEffect)
-				if alone || noEffect == "" { // otherwise it covers empty lists too
-					wantsList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.AccountFilter(c.Context(), login) })
+				if filterOnly || noEffect == "" { // otherwise it covers empty lists too
+					warnNoRecipientList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.AccountFilter(c.Context(), login) })
 				}
 				if patch.Route != nil {
-					lookAt(c.Context(), a, cl, login, *patch.Route)
+					warnIfRouteFails(c.Context(), a, cl, login, *patch.Route)
 				}
 			}
 			return nil
 		},
 	}
-	f.add(c)
+	f.addTo(c)
 	s := c.Flags()
 	s.StringArrayVar(&f.addAddresses, "add-address", nil, "add a fixed IP address")
 	s.StringArrayVar(&f.removeAddresses, "remove-address", nil, "remove a fixed IP address")
 	s.StringArrayVar(&f.addAliases, "add-alias", nil, "add an alias")
 	s.StringArrayVar(&f.removeAliases, "remove-alias", nil, "remove an alias")
 	s.BoolVar(&f.active, "active", false, "enable the account and accept its mail again")
-	addSettings(c)
+	addFilterFlags(c)
 	return c
 }
 
 // patch holds the flags that were given.
 func (f *accountFlags) patch(c *cobra.Command) (wire.AccountPatch, error) {
-	p := wire.AccountPatch{AddAddresses: f.addAddresses, RemoveAddresses: f.removeAddresses,
+	patch := wire.AccountPatch{AddAddresses: f.addAddresses, RemoveAddresses: f.removeAddresses,
 		AddAliases: f.addAliases, RemoveAliases: f.removeAliases}
 	if err := f.check(); err != nil {
-		return p, err
+		return patch, err
 	}
-	given := c.Flags().Changed
-	if !anyGiven(c) {
-		return p, cli.Usagef("no changes specified; see \"%s --help\"", c.CommandPath())
+	changed := c.Flags().Changed
+	if !anyFlagChanged(c) {
+		return patch, cli.Usagef("no changes specified; see \"%s --help\"", c.CommandPath())
 	}
-	if f.active && given("inactive") {
-		return p, cli.Usagef("--active and --inactive are mutually exclusive")
+	if f.active && changed("inactive") {
+		return patch, cli.Usagef("--active and --inactive are mutually exclusive")
 	}
 	for flag, to := range map[string]struct {
 		from *string
 		to   **string
-	}{"plan": {&f.plan, &p.Plan}, "locale": {&f.locale, &p.Locale}, "access": {&f.access, &p.Access},
-		"route": {&f.route, &p.Route}, "inactive": {&f.inactive, &p.Inactive}} {
-		if given(flag) {
+	}{"plan": {&f.plan, &patch.Plan}, "locale": {&f.locale, &patch.Locale}, "access": {&f.access, &patch.Access},
+		"route": {&f.route, &patch.Route}, "inactive": {&f.inactive, &patch.Inactive}} {
+		if changed(flag) {
 			*to.to = to.from
 		}
 	}
 	if f.active {
-		p.Inactive = new(string)
+		patch.Inactive = new(string)
 	}
-	if given("address") {
-		p.Addresses = &f.addresses
+	if changed("address") {
+		patch.Addresses = &f.addresses
 	}
-	if given("alias") {
-		p.Aliases = &f.aliases
+	if changed("alias") {
+		patch.Aliases = &f.aliases
 	}
-	if given("contact") {
+	if changed("contact") {
 		contact := mail.Address(f.contact)
-		p.Contact = &contact
+		patch.Contact = &contact
 	}
-	if given("filtered") {
-		p.Filtered = &f.filtered
+	if changed("filtered") {
+		patch.Filtered = &f.filtered
 	}
-	if given("quota") {
+	if changed("quota") {
 		quota, err := parseQuota(f.quota)
 		if err != nil {
-			return p, err
+			return patch, err
 		}
-		p.Quota = &quota
+		patch.Quota = &quota
 	}
-	return p, nil
+	return patch, nil
 }
 
-// anyGiven reports whether a flag of the command itself was said.
-func anyGiven(c *cobra.Command) bool {
-	any := false
-	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { any = any || f.Changed })
-	return any
+// anyFlagChanged reports whether a flag of the command itself was said.
+func anyFlagChanged(c *cobra.Command) bool {
+	changed := false
+	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed })
+	return changed
 }
 
 func accountList(a *cli.App) *cobra.Command {
-	var logins bool
+	var namesOnly bool
 	c := &cobra.Command{
 		Use:   "list",
 		Short: "List accounts, sorted by login",
@@ -272,28 +272,28 @@ func accountList(a *cli.App) *cobra.Command {
 				},
 				Row: func(t *output.Table, acc wire.Account) {
 					t.Row(string(acc.Login), acc.Plan, acc.Access, strings.Join(acc.Addresses, " "), acc.Route,
-						quotaText(acc.Quota),
-						acc.Locale, output.YesNo(acc.Filtered), activeText(acc.Inactive))
+						formatQuota(acc.Quota),
+						acc.Locale, output.YesNo(acc.Filtered), formatActive(acc.Inactive))
 				},
 				Empty:     "there are no accounts; add one with \"bsmtpd account add LOGIN\"",
-				NamesOnly: logins,
+				NamesOnly: namesOnly,
 				Name:      func(acc wire.Account) string { return string(acc.Login) },
 			}
 			return list.Print(a, cl.Accounts(c.Context(), client.Page{}))
 		}),
 	}
-	c.Flags().BoolVarP(&logins, "quiet", "q", false, "print logins only")
+	c.Flags().BoolVarP(&namesOnly, "quiet", "q", false, "print logins only")
 	return c
 }
 
-func quotaText(bytes int64) string {
+func formatQuota(bytes int64) string {
 	if bytes == 0 {
 		return "default"
 	}
 	return output.Size(bytes)
 }
 
-func activeText(inactive string) string {
+func formatActive(inactive string) string {
 	if inactive == "" {
 		return "active"
 	}
@@ -308,7 +308,7 @@ func accountShow(a *cli.App) *cobra.Command {
 		Args:    cli.OneOrMoreArgs("LOGIN"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			for i, arg := range args {
-				login, err := whose(c.Context(), cl, arg)
+				login, err := resolveAccount(c.Context(), cl, arg)
 				if err != nil {
 					return err
 				}
@@ -325,7 +325,7 @@ func accountShow(a *cli.App) *cobra.Command {
 					err = showAccount(a, &info)
 					if f, ferr := cl.AccountFilter(c.Context(), login); err == nil && mail.KindOf(ferr) != mail.NotFound { // that is a server of an older build
 						if err = ferr; err == nil {
-							err = showSettings(a, chosen(&f))
+							err = showFilterSettings(a, omitInactiveDefaults(&f))
 						}
 					}
 				}
@@ -340,19 +340,19 @@ func accountShow(a *cli.App) *cobra.Command {
 
 func showAccount(a *cli.App, info *wire.AccountInfo) error {
 	now := time.Now()
-	p := a.Sheet()
-	p.Line("login", string(info.Login))
-	p.Line("state", activeText(info.Inactive))
-	p.Line("plan", info.Plan)
-	p.Line("access", info.Access)
-	p.Line("addresses", strings.Join(info.Addresses, " "))
-	p.Line("route", info.Route)
-	p.Line("aliases", strings.Join(info.Aliases, " "))
-	p.Line("contact", string(info.Contact))
-	p.Line("locale", info.Locale)
-	p.Line("filtered", output.YesNo(info.Filtered))
-	p.Line("quota", quotaText(info.Quota))
-	p.Line(a.Label("storage", "holds"), fmt.Sprintf("%s, %s of %s", output.Plural(info.Messages, "message"), output.Size(info.UsedBytes), output.Size(info.QuotaBytes)))
+	sheet := a.Sheet()
+	sheet.Line("login", string(info.Login))
+	sheet.Line("state", formatActive(info.Inactive))
+	sheet.Line("plan", info.Plan)
+	sheet.Line("access", info.Access)
+	sheet.Line("addresses", strings.Join(info.Addresses, " "))
+	sheet.Line("route", info.Route)
+	sheet.Line("aliases", strings.Join(info.Aliases, " "))
+	sheet.Line("contact", string(info.Contact))
+	sheet.Line("locale", info.Locale)
+	sheet.Line("filtered", output.YesNo(info.Filtered))
+	sheet.Line("quota", formatQuota(info.Quota))
+	sheet.Line(a.Label("storage", "holds"), fmt.Sprintf("%s, %s of %s", output.Plural(info.Messages, "message"), output.Size(info.UsedBytes), output.Size(info.QuotaBytes)))
 	for _, d := range info.Domains {
 		text := string(d.Name)
 		if d.Kind != "" {
@@ -360,11 +360,11 @@ func showAccount(a *cli.App, info *wire.AccountInfo) error {
 		} else if d.Route != "" {
 			text += " via " + d.Route
 		}
-		p.Line("domain", text)
+		sheet.Line("domain", text)
 	}
-	p.Line("created", output.Since(now, info.Created))
-	p.Line("changed", output.Since(now, info.Changed))
-	return p.End()
+	sheet.Line("created", output.Since(now, info.Created))
+	sheet.Line("changed", output.Since(now, info.Changed))
+	return sheet.End()
 }
 
 func accountRemove(a *cli.App) *cobra.Command {

@@ -59,12 +59,12 @@ incomplete, and the exit code is 1.`,
 	return c
 }
 
-const letterWidth = 76 // of what goes into a mail
+const adviceWidth = 76 // of what goes into a mail
 
 func showAdvice(a *cli.App, adv *wire.Advice) {
-	paragraph := func(text, left string) {
-		for _, line := range output.Wrap(output.Sanitize(text), letterWidth-len(left)) {
-			fmt.Fprintln(a.Out, left+line)
+	paragraph := func(text, indent string) {
+		for _, line := range output.Wrap(output.Sanitize(text), adviceWidth-len(indent)) {
+			fmt.Fprintln(a.Out, indent+line)
 		}
 	}
 	paragraph(adv.Text, "")

@@ -43,7 +43,7 @@ found.`,
 			if locale != "" && locale != "en" && locale != "nl" {
 				return cli.Usagef("--customer-text %s: use en or nl", locale)
 			}
-			login, err := whose(c.Context(), cl, args[0])
+			login, err := resolveAccount(c.Context(), cl, args[0])
 			if err != nil {
 				return err
 			}
@@ -61,17 +61,17 @@ found.`,
 			return ShowExplain(a, &e)
 		}),
 	}
-	c.Flags().StringVar(&locale, "customer-text", "", SayUsage)
+	c.Flags().StringVar(&locale, "customer-text", "", CustomerTextHelp)
 	c.Flags().BoolVar(&quick, "quick", false, "skip DNS lookups and do not connect to the customer's server")
 	return c
 }
 
-const SayUsage = "also print a nontechnical explanation for the customer, in this language: en or nl"
+const CustomerTextHelp = "also print a nontechnical explanation for the customer, in this language: en or nl"
 
-// whose finds the account that somebody means: by its login, or by an address or domain of it.
-func whose(ctx context.Context, cl *client.Client, word string) (mail.Login, error) {
-	login, err := cli.ParseLogin(word)
-	if err == nil && !strings.ContainsAny(word, ".@") {
+// resolveAccount finds the account that somebody means: by its login, or by an address or domain of it.
+func resolveAccount(ctx context.Context, cl *client.Client, query string) (mail.Login, error) {
+	login, err := cli.ParseLogin(query)
+	if err == nil && !strings.ContainsAny(query, ".@") {
 		return login, nil
 	}
 	if err == nil {
@@ -79,7 +79,7 @@ func whose(ctx context.Context, cl *client.Client, word string) (mail.Login, err
 			return login, err
 		}
 	}
-	found, ferr := cl.Find(ctx, word)
+	found, ferr := cl.Find(ctx, query)
 	if ferr != nil {
 		return "", err
 	}
@@ -91,36 +91,36 @@ func whose(ctx context.Context, cl *client.Client, word string) (mail.Login, err
 	}
 	switch len(logins) {
 	case 0:
-		return "", mail.Fail(mail.NotFound, fmt.Sprintf("no account matches the login, address or domain %s%s", word, removedBefore(ctx, cl, word)))
+		return "", mail.Fail(mail.NotFound, fmt.Sprintf("no account matches the login, address or domain %s%s", query, removedDomainHint(ctx, cl, query)))
 	case 1:
 		return mail.Login(logins[0]), nil
 	}
-	return "", cli.Usagef("%s belongs to several accounts: %s", word, strings.Join(logins, ", "))
+	return "", cli.Usagef("%s belongs to several accounts: %s", query, strings.Join(logins, ", "))
 }
 
-// removedBefore tells of a domain that was here: somebody may have removed it by mistake.
-func removedBefore(ctx context.Context, cl *client.Client, word string) string {
-	domain, err := mail.ParseDomain(idn.ToASCII(word[strings.LastIndexByte(word, '@')+1:]))
+// removedDomainHint tells of a domain that was here: somebody may have removed it by mistake.
+func removedDomainHint(ctx context.Context, cl *client.Client, query string) string {
+	domain, err := mail.ParseDomain(idn.ToASCII(query[strings.LastIndexByte(query, '@')+1:]))
 	if err != nil {
 		return ""
 	}
 	for r, err := range cl.Audit(ctx, client.AuditFilter{Object: "domain/" + string(domain)}, client.Page{Limit: 1}) {
-		var was struct {
+		var previous struct {
 			Account mail.Login `json:"account"`
 		}
-		if err != nil || r.Action != "domain remove" || json.Unmarshal([]byte(r.Before), &was) != nil || was.Account == "" {
+		if err != nil || r.Action != "domain remove" || json.Unmarshal([]byte(r.Before), &previous) != nil || previous.Account == "" {
 			break
 		}
-		return fmt.Sprintf("; %s was removed at %s by %s. To add it again, run: bsmtpd domain add %s --account %s", domain, output.Timestamp(r.At), output.Sanitize(r.By), domain, was.Account)
+		return fmt.Sprintf("; %s was removed at %s by %s. To add it again, run: bsmtpd domain add %s --account %s", domain, output.Timestamp(r.At), output.Sanitize(r.By), domain, previous.Account)
 	}
 	return ""
 }
 
-// marks are what a verdict looks like at the beginning of a line.
-var marks = map[wire.Verdict]string{wire.OK: "ok", wire.Warn: "WARN", wire.Bad: "BAD", wire.Skipped: "-"}
+// verdictLabels are what a verdict looks like at the beginning of a line.
+var verdictLabels = map[wire.Verdict]string{wire.OK: "ok", wire.Warn: "WARN", wire.Bad: "BAD", wire.Skipped: "-"}
 
-// badness is the order on the screen: what is wrong stands first.
-var badness = map[wire.Verdict]int{wire.Bad: 0, wire.Warn: 1, wire.OK: 2, wire.Skipped: 3}
+// verdictOrder is the order on the screen: what is wrong stands first.
+var verdictOrder = map[wire.Verdict]int{wire.Bad: 0, wire.Warn: 1, wire.OK: 2, wire.Skipped: 3}
 
 // ShowExplain says each thing once: the checks tell what the queue's and the
 // presence's own numbers would tell again. Those are in -o json.
@@ -133,49 +133,49 @@ func ShowExplain(a *cli.App, e *wire.Explain) error {
 		return t.End()
 	}
 	checks := slices.Clone(e.Checks)
-	slices.SortStableFunc(checks, func(x, y wire.Check) int { return badness[x.Verdict] - badness[y.Verdict] })
-	fmt.Fprintf(a.Out, "%s: %s\n\n", e.Login, headline(e, checks))
+	slices.SortStableFunc(checks, func(x, y wire.Check) int { return verdictOrder[x.Verdict] - verdictOrder[y.Verdict] })
+	fmt.Fprintf(a.Out, "%s: %s\n\n", e.Login, summarizeChecks(e, checks))
 	if e.Says != "" {
 		fmt.Fprintf(a.Out, "  “%s”\n\n", output.Sanitize(e.Says))
 	}
 	showChecks(a, checks)
 	for _, d := range e.Domains {
 		if len(e.Domains) > 1 && d.Verdict != wire.OK && d.Verdict != wire.Skipped {
-			fmt.Fprintf(a.Out, "\ndomain %s, %s\n", idn.Display(string(d.Domain)), domainWay(&d))
+			fmt.Fprintf(a.Out, "\ndomain %s, %s\n", idn.Display(string(d.Domain)), formatDestination(&d))
 			showChecks(a, d.Checks)
 		}
 	}
 	if p := e.Presence; p != nil && len(p.Sessions) > 0 {
 		fmt.Fprintln(a.Out)
 		s := a.Sheet()
-		for _, line := range p.Sessions {
-			s.Line("session", sessionText(line))
+		for _, session := range p.Sessions {
+			s.Line("session", formatSession(session))
 		}
 		return s.End()
 	}
 	return nil
 }
 
-// domainWay says where the mail of a domain goes.
-func domainWay(d *wire.DomainCheck) string {
+// formatDestination says where the mail of a domain goes.
+func formatDestination(d *wire.DomainCheck) string {
 	switch {
 	case d.Kind != "":
-		return output.Sanitize(cli.DomainKindNames.Of(d.Kind)) + " domain"
+		return output.Sanitize(cli.DomainKindNames.Name(d.Kind)) + " domain"
 	case d.Route == "":
 		return "no route"
 	}
 	return "delivered to " + idn.Display(output.Sanitize(d.Route))
 }
 
-// headline names the checks that are not well.
-func headline(e *wire.Explain, checks []wire.Check) string {
+// summarizeChecks names the checks that are not well.
+func summarizeChecks(e *wire.Explain, checks []wire.Check) string {
 	var bad, warn []string
 	for _, c := range checks {
 		switch c.Verdict {
 		case wire.Bad:
-			bad = append(bad, cli.CheckNames.Of(c.Name))
+			bad = append(bad, cli.CheckNames.Name(c.Name))
 		case wire.Warn:
-			warn = append(warn, cli.CheckNames.Of(c.Name))
+			warn = append(warn, cli.CheckNames.Name(c.Name))
 		}
 	}
 	bad, warn = slices.Compact(bad), slices.Compact(warn) // several checks may have one name
@@ -194,26 +194,26 @@ func headline(e *wire.Explain, checks []wire.Check) string {
 func showChecks(a *cli.App, checks []wire.Check) {
 	width := 0
 	for _, c := range checks {
-		width = max(width, len(cli.CheckNames.Of(c.Name)))
+		width = max(width, len(cli.CheckNames.Name(c.Name)))
 	}
-	left := len("  WARN  ") + width + len("  ")
-	room := a.TextWidth() - left
+	indent := len("  WARN  ") + width + len("  ")
+	textWidth := a.TextWidth() - indent
 	for _, c := range checks {
-		lines := output.Wrap(idn.Display(output.Sanitize(c.Found)), room)
-		fmt.Fprintf(a.Out, "  %-4s  %-*s  %s\n", marks[c.Verdict], width, cli.CheckNames.Of(c.Name), lines[0])
+		lines := output.Wrap(idn.Display(output.Sanitize(c.Found)), textWidth)
+		fmt.Fprintf(a.Out, "  %-4s  %-*s  %s\n", verdictLabels[c.Verdict], width, cli.CheckNames.Name(c.Name), lines[0])
 		lines = lines[1:]
 		if c.Advice != "" {
-			for i, line := range output.Wrap(output.Sanitize(c.Advice), room-len("-> ")) {
+			for i, line := range output.Wrap(output.Sanitize(c.Advice), textWidth-len("-> ")) {
 				lines = append(lines, [...]string{"-> ", "   "}[min(i, 1)]+line)
 			}
 		}
 		for _, line := range lines {
-			fmt.Fprintf(a.Out, "%*s%s\n", left, "", line)
+			fmt.Fprintf(a.Out, "%*s%s\n", indent, "", line)
 		}
 	}
 }
 
-func sessionText(s wire.Session) string {
+func formatSession(s wire.Session) string {
 	text := cmp.Or(s.Address, "unknown address")
 	if s.NAS != "" {
 		text += " via " + s.NAS

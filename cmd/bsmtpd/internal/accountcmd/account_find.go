@@ -25,21 +25,21 @@ fixed IP address. The exit code is 3 if nothing matches.`,
 		Args: cli.ExactArgs("TEXT"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
 			t := a.Table("LOGIN", "~DOMAINS", "~ADDRESSES", a.Label(">QUEUED", ">WAITING"), ">QUOTA", "STATE")
-			n, after := 0, ""
+			n, cursor := 0, ""
 			for n < limit {
-				page, err := cl.FindCustomers(c.Context(), args[0], client.Page{After: after, Limit: min(limit-n, 500)})
+				page, err := cl.FindCustomers(c.Context(), args[0], client.Page{After: cursor, Limit: min(limit-n, 500)})
 				if err != nil {
 					return err
 				}
-				for _, one := range page.Rows {
+				for _, customer := range page.Rows {
 					if n++; !a.JSON() {
-						t.Row(string(one.Login), domainsText(&one), strings.Join(one.Addresses, " "),
-							fmt.Sprint(one.Messages), fmt.Sprintf("%.1f%%", one.QuotaPercent), customerState(&one))
-					} else if err := a.PrintJSON(one); err != nil {
+						t.Row(string(customer.Login), formatDomains(&customer), strings.Join(customer.Addresses, " "),
+							fmt.Sprint(customer.Messages), fmt.Sprintf("%.1f%%", customer.QuotaPercent), customerState(&customer))
+					} else if err := a.PrintJSON(customer); err != nil {
 						return err
 					}
 				}
-				if after = page.Next; after == "" {
+				if cursor = page.Next; cursor == "" {
 					break
 				}
 			}
@@ -53,7 +53,7 @@ fixed IP address. The exit code is 3 if nothing matches.`,
 	return c
 }
 
-func domainsText(c *wire.Customer) string {
+func formatDomains(c *wire.Customer) string {
 	var names []string
 	for _, d := range c.Domains {
 		names = append(names, string(d))
@@ -67,7 +67,7 @@ func domainsText(c *wire.Customer) string {
 func customerState(c *wire.Customer) string {
 	switch {
 	case c.Inactive != "":
-		return activeText(c.Inactive)
+		return formatActive(c.Inactive)
 	case c.Held:
 		return "held"
 	case c.Refuses:

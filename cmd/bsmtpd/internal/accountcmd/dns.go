@@ -20,7 +20,7 @@ import (
 // DNSCommand returns "bsmtpd dns".
 func DNSCommand(a *cli.App) *cobra.Command {
 	return cli.Group("dns", "Monitor the DNS records of customer domains", "",
-		dnsStatus(a), dnsList(a), dnsCheck(a), dnsSend(a), dnsSkip(a), dnsRound(a))
+		dnsStatus(a), dnsList(a), dnsCheck(a), dnsSend(a), dnsSkip(a), dnsRecheck(a))
 }
 
 func dnsStatus(a *cli.App) *cobra.Command {
@@ -42,7 +42,7 @@ send" or "bsmtpd dns skip".`,
 				err = a.PrintJSON(s)
 			} else if s.Off == "" {
 				fmt.Fprintf(a.Out, "scan           %s\ndomains        %d wrong, %d unconfirmed, %d unknown\nnotifications  %d pending, %d sent in the last day, hold threshold %d\n",
-					roundWords(&s), s.Wrong, s.Doubted, s.Unknown, s.Waiting, s.Sent, s.Most)
+					formatScanProgress(&s), s.Wrong, s.Doubted, s.Unknown, s.Waiting, s.Sent, s.Most)
 			}
 			switch {
 			case s.Off != "" || s.Trouble != "":
@@ -55,7 +55,7 @@ send" or "bsmtpd dns skip".`,
 	}
 }
 
-func roundWords(s *wire.DNSStatus) string {
+func formatScanProgress(s *wire.DNSStatus) string {
 	switch {
 	case s.Began.IsZero():
 		return "starting soon"
@@ -101,7 +101,7 @@ func dnsList(a *cli.App) *cobra.Command {
 				Row: func(t *output.Table, d wire.DNSDomain) {
 					t.Row(string(d.Domain), string(d.Login), a.DisplayName(cli.DNSStateNames, d.State),
 						output.Timestamp(d.Since),
-						a.DisplayName(cli.DNSNoticeNames, letterWords(&d)), faultWords(&d))
+						a.DisplayName(cli.DNSNoticeNames, formatNoticeState(&d)), formatDNSFaults(&d))
 				},
 				Empty: `no matching domains; run "bsmtpd dns status" to check that monitoring is running`,
 			}
@@ -113,8 +113,8 @@ func dnsList(a *cli.App) *cobra.Command {
 	return c
 }
 
-// letterWords say what the customer has heard of a domain.
-func letterWords(d *wire.DNSDomain) string {
+// formatNoticeState say what the customer has heard of a domain.
+func formatNoticeState(d *wire.DNSDomain) string {
 	switch {
 	case d.News == "skipped":
 		return "dropped"
@@ -126,14 +126,14 @@ func letterWords(d *wire.DNSDomain) string {
 	return "sent " + output.Timestamp(d.Told)
 }
 
-func faultWords(d *wire.DNSDomain) string {
-	var all []string
+func formatDNSFaults(d *wire.DNSDomain) string {
+	var reasons []string
 	for _, f := range d.Faults {
-		if !slices.Contains(all, f.Why) {
-			all = append(all, f.Why)
+		if !slices.Contains(reasons, f.Why) {
+			reasons = append(reasons, f.Why)
 		}
 	}
-	return cmp.Or(strings.Join(all, "; "), "-")
+	return cmp.Or(strings.Join(reasons, "; "), "-")
 }
 
 func dnsCheck(a *cli.App) *cobra.Command {
@@ -155,15 +155,15 @@ incorrect or cannot be verified.`,
 			} else {
 				showDNS(a, &d)
 			}
-			has := func(state string) bool {
+			hasState := func(state string) bool {
 				return slices.ContainsFunc(d.Live, func(r wire.DNSRecord) bool { return r.State == state })
 			}
 			switch {
 			case len(d.Live) == 0:
 				return fmt.Errorf(`%s is not monitored: check that its account is active, and see "bsmtpd dns status"; you can still use "bsmtpd domain check"`, name)
-			case has("wrong"):
+			case hasState("wrong"):
 				return fmt.Errorf("the DNS records of %s are incorrect", name)
-			case has("unknown"):
+			case hasState("unknown"):
 				return fmt.Errorf("cannot verify all DNS records of %s; try again later", name)
 			}
 			return err
@@ -174,29 +174,29 @@ incorrect or cannot be verified.`,
 func showDNS(a *cli.App, d *wire.DNSDomain) {
 	fmt.Fprintf(a.Out, "%s (account %s)\n", idn.Display(string(d.Domain)), d.Login)
 	for _, r := range d.Live {
-		fmt.Fprintf(a.Out, "  %-7s  %-4s  %s\n", cli.DNSStateNames.Of(r.State), r.Topic, strings.TrimSuffix(output.Sanitize(r.Name+": "+r.Why), ": "))
-		values := func(title string, all []string) {
-			if len(all) == 0 && r.State == "wrong" {
-				all = []string{"(none)"}
+		fmt.Fprintf(a.Out, "  %-7s  %-4s  %s\n", cli.DNSStateNames.Name(r.State), r.Topic, strings.TrimSuffix(output.Sanitize(r.Name+": "+r.Why), ": "))
+		printValues := func(title string, values []string) {
+			if len(values) == 0 && r.State == "wrong" {
+				values = []string{"(none)"}
 			}
-			for _, v := range all {
+			for _, v := range values {
 				fmt.Fprintf(a.Out, "%17s%-9s  %s\n", "", title, output.Sanitize(v))
 				title = ""
 			}
 		}
-		values("found", r.Found)
-		values("expected", r.Wanted)
+		printValues("found", r.Found)
+		printValues("expected", r.Wanted)
 		if r.Topic == "mx" && len(r.Wanted) > 0 {
-			values("", []string{"(in a zone file, each name needs a trailing dot)"})
+			printValues("", []string{"(in a zone file, each name needs a trailing dot)"})
 		}
 	}
 	if !d.Since.IsZero() {
-		fmt.Fprintf(a.Out, "monitoring state: %s since %s; notification: %s\n", cli.DNSStateNames.Of(d.State), output.Timestamp(d.Since), cli.DNSNoticeNames.Of(letterWords(d)))
+		fmt.Fprintf(a.Out, "monitoring state: %s since %s; notification: %s\n", cli.DNSStateNames.Name(d.State), output.Timestamp(d.Since), cli.DNSNoticeNames.Name(formatNoticeState(d)))
 	}
 }
 
 func dnsSend(a *cli.App) *cobra.Command {
-	return dnsDecision(a, "send", "be sent", &cobra.Command{
+	return dnsNoticeCommand(a, "send", "be sent", &cobra.Command{
 		Short: "Release DNS notifications that are on hold",
 		Long: `Send all pending notifications about customers' DNS records. bsmtpd holds these
 notifications when their number exceeds the daily limit (dnswatch.most_letters), because
@@ -210,7 +210,7 @@ shows the number of notifications and asks for confirmation.`,
 }
 
 func dnsSkip(a *cli.App) *cobra.Command {
-	return dnsDecision(a, "skip", "be discarded", &cobra.Command{
+	return dnsNoticeCommand(a, "skip", "be discarded", &cobra.Command{
 		Short: "Discard pending DNS notifications",
 		Long: `Discard all pending notifications about customers' DNS records, including those released
 by "bsmtpd dns send" but not yet sent. The domains stay in "bsmtpd dns list", and an owner
@@ -220,35 +220,35 @@ for confirmation.`,
 	})
 }
 
-// dnsDecision makes c a command about the letters that wait.
-func dnsDecision(a *cli.App, action, will string, c *cobra.Command) *cobra.Command {
-	deed := wire.DNSDeed{Action: action}
+// dnsNoticeCommand makes c a command about the letters that wait.
+func dnsNoticeCommand(a *cli.App, action, outcome string, c *cobra.Command) *cobra.Command {
+	req := wire.DNSDeed{Action: action}
 	c.Use, c.Args = action, cli.ExactArgs()
-	c.Flags().StringVar(&deed.Reason, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit log")
 	c.RunE = a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 		s, err := cl.DNSStatus(c.Context())
 		if err != nil {
 			return err
 		}
-		letters := s.Waiting
+		notices := s.Waiting
 		if action == "skip" {
-			letters += s.Leaving
+			notices += s.Leaving
 		}
-		words := fmt.Sprintf("%s will %s", output.Plural(letters, "pending notification"), will)
+		summary := fmt.Sprintf("%s will %s", output.Plural(notices, "pending notification"), outcome)
 		if s.Off == "" && output.IsTerminal(a.In) {
-			if a.Note("%s", words); !a.Confirm() {
+			if a.Note("%s", summary); !a.Confirm() {
 				return a.NoMatch("canceled")
 			}
 		}
-		if err := cl.DecideDNS(c.Context(), deed); err != nil {
+		if err := cl.DecideDNS(c.Context(), req); err != nil {
 			return err
 		}
-		return a.PrintResult(map[string]any{"action": action, "letters": letters}, "%s", words)
+		return a.PrintResult(map[string]any{"action": action, "letters": notices}, "%s", summary)
 	})
 	return c
 }
 
-func dnsRound(a *cli.App) *cobra.Command {
+func dnsRecheck(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "recheck",
 		Short:   "Recheck all domains, for example after a configuration fix",

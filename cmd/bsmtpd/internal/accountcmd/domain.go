@@ -58,13 +58,13 @@ func domainAdd(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			put, err := cl.AddDomain(c.Context(), wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses})
+			result, err := cl.AddDomain(c.Context(), wire.Domain{Name: name, Login: login, Route: route, Kind: kind.kind, Addresses: kind.addresses})
 			if err != nil {
 				return err
 			}
-			defer noteWarning(a, put.Warning)
-			defer warnNoEffect(a, put.NoEffect)
-			return a.PrintResult(put, "domain %s added to account %s", name, login)
+			defer printWarning(a, result.Warning)
+			defer warnNoEffect(a, result.NoEffect)
+			return a.PrintResult(result, "domain %s added to account %s", name, login)
 		},
 	}
 	c.Flags().StringVar(&account, "account", "", "account that owns the domain")
@@ -90,7 +90,7 @@ Mail that is already queued stays with the former owner. To move it too, add
 
 Changing the kind affects only new mail. Existing mail is not moved.
 
-` + agesHelp
+` + lifetimesHelp
 
 const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.example
   bsmtpd domain set jansen.example --spam quarantine --greylist off
@@ -99,16 +99,16 @@ const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.
   bsmtpd domain set jansen.example --account devries
   bsmtpd domain set jansen.example --account devries --move-queued`
 
-// domainChange is what "domain set" is told.
-type domainChange struct {
+// domainSetFlags is what "domain set" is told.
+type domainSetFlags struct {
 	account, route string
 	moveQueued     bool
 	kind           kindFlags
-	ages           agesFlags
+	lifetimes      lifetimeFlags
 }
 
 func domainSet(a *cli.App) *cobra.Command {
-	var f domainChange
+	var f domainSetFlags
 	c := &cobra.Command{
 		Use:     "set DOMAIN",
 		Short:   "Change a domain's route, kind, queue lifetime, filter or account",
@@ -123,20 +123,20 @@ func domainSet(a *cli.App) *cobra.Command {
 	f.kind.addTo(c)
 	c.Flags().StringSliceVar(&f.kind.add, "add-address", nil, "add an address to a mailbox domain")
 	c.Flags().StringSliceVar(&f.kind.remove, "remove-address", nil, "remove an address from a mailbox domain")
-	f.ages.addTo(c)
-	addSettings(c)
+	f.lifetimes.addTo(c)
+	addFilterFlags(c)
 	return c
 }
 
-func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainChange) error {
+func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) error {
 	name, err := cli.ParseDomain(arg)
 	if err != nil {
 		return err
 	}
-	if !anyGiven(c) {
+	if !anyFlagChanged(c) {
 		return cli.Usagef("no changes specified: use --route, --account, --kind, --addresses, --delay-after, --max-age or a filter setting; see \"%s --help\"", c.CommandPath())
 	}
-	filter, alone, err := settingsGiven(c)
+	filter, filterOnly, err := parseFilterFlags(c)
 	if err != nil {
 		return err
 	}
@@ -159,83 +159,83 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainChange) error 
 	if err != nil {
 		return err
 	}
-	if alone { // a customer may say this, too
-		now, err := cl.SetDomainFilter(c.Context(), name, filter)
+	if filterOnly { // a customer may say this, too
+		effective, err := cl.SetDomainFilter(c.Context(), name, filter)
 		if err != nil {
 			return err
 		}
-		defer warnNoEffect(a, now.NoEffect)
-		defer wantsList(a, filter, func() (wire.FilterInForce, error) { return now, nil })
-		return a.PrintResult(now, "domain %s changed", name)
+		defer warnNoEffect(a, effective.NoEffect)
+		defer warnNoRecipientList(a, filter, func() (wire.FilterInForce, error) { return effective, nil })
+		return a.PrintResult(effective, "domain %s changed", name)
 	}
-	ages := f.ages.patch(c)
-	if ages == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
-		if err := changeDomain(c.Context(), a, cl, name, patch, f.ages.yes); err != nil || ages == nil {
+	lifetimes := f.lifetimes.patch(c)
+	if lifetimes == nil || len(filter) > 0 || slices.ContainsFunc([]string{"account", "route", "kind", "addresses", "add-address", "remove-address", "move-queued"}, c.Flags().Changed) {
+		if err := changeDomain(c.Context(), a, cl, name, patch, f.lifetimes.yes); err != nil || lifetimes == nil {
 			return err
 		}
 	}
-	return setAges(c.Context(), a, cl, name, *ages, f.ages.yes) // last: a domain that changes hands loses them
+	return setLifetimes(c.Context(), a, cl, name, *lifetimes, f.lifetimes.yes) // last: a domain that changes hands loses them
 }
 
 func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, patch wire.DomainPatch, yes bool) error {
-	var former mail.Login
+	var prevOwner mail.Login
 	var reportKept func()
 	if patch.Login != nil {
 		if d, err := cl.Domain(ctx, name); err == nil && d.Login != *patch.Login {
-			former = d.Login
-			if reportKept, err = previewDeparture(ctx, a, cl, name, yes); err != nil {
+			prevOwner = d.Login
+			if reportKept, err = previewDomainRemoval(ctx, a, cl, name, yes); err != nil {
 				return err
 			}
 		}
 	}
-	put, err := cl.SetDomain(ctx, name, patch)
+	result, err := cl.SetDomain(ctx, name, patch)
 	if err != nil {
 		return err
 	}
-	if former != "" {
+	if prevOwner != "" {
 		defer reportKept()
-		if put.Queued == nil || put.Queued.OverQuota == 0 {
-			defer noteUnmoved(ctx, a, cl, name, former, patch.MoveQueued)
+		if result.Queued == nil || result.Queued.OverQuota == 0 {
+			defer warnUnmovedMail(ctx, a, cl, name, prevOwner, patch.MoveQueued)
 		}
 	}
-	defer noteWarning(a, put.Warning)
-	defer warnNoEffect(a, put.NoEffect)
-	if put.NoEffect == "" { // otherwise it covers empty lists too
-		defer wantsList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
+	defer printWarning(a, result.Warning)
+	defer warnNoEffect(a, result.NoEffect)
+	if result.NoEffect == "" { // otherwise it covers empty lists too
+		defer warnNoRecipientList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
 	}
-	if put.Queued == nil {
-		return a.PrintResult(put, "domain %s changed", name)
+	if result.Queued == nil {
+		return a.PrintResult(result, "domain %s changed", name)
 	}
-	err = a.PrintResult(put, "domain %s changed; %s moved", name, output.Plural(int64(put.Queued.Moved), "queued message"))
-	if n := put.Queued.OverQuota; err == nil && n > 0 {
+	err = a.PrintResult(result, "domain %s changed; %s moved", name, output.Plural(int64(result.Queued.Moved), "queued message"))
+	if n := result.Queued.OverQuota; err == nil && n > 0 {
 		err = fmt.Errorf("%s not moved because the account that owns %s is full; raise its quota, then run: bsmtpd domain set %[2]s --move-queued", output.Plural(int64(n), "message"), name)
 	}
 	return err
 }
 
-func noteWarning(a *cli.App, warning string) {
+func printWarning(a *cli.App, warning string) {
 	if warning != "" {
 		a.Note("%s", output.Sanitize(warning))
 	}
 }
 
-// noteUnmoved reports a domain's mail that is still queued for its former owner. moved means that
+// warnUnmovedMail reports a domain's mail that is still queued for its former owner. moved means that
 // --move-queued was given.
-func noteUnmoved(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, former mail.Login, moved bool) {
-	left, err := cl.Act(ctx, wire.Action{Action: "retry", Filter: &wire.Filter{Domain: string(name), Queue: "account/" + string(former)}, DryRun: true}, nil)
-	if err != nil || left.Done == 0 {
+func warnUnmovedMail(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, prevOwner mail.Login, moveQueued bool) {
+	remaining, err := cl.Act(ctx, wire.Action{Action: "retry", Filter: &wire.Filter{Domain: string(name), Queue: "account/" + string(prevOwner)}, DryRun: true}, nil)
+	if err != nil || remaining.Done == 0 {
 		return
 	}
 	advice := fmt.Sprintf("to move it: bsmtpd domain set %s --move-queued", name)
-	if moved {
+	if moveQueued {
 		advice = "notifications generated by this server are not moved"
 	}
-	a.Note("mail queued for %s (%s) stays with account %s and will be delivered to its server; %s", name, output.Plural(left.Done, "message"), former, advice)
+	a.Note("mail queued for %s (%s) stays with account %s and will be delivered to its server; %s", name, output.Plural(remaining.Done, "message"), prevOwner, advice)
 }
 
 func domainList(a *cli.App) *cobra.Command {
 	var account string
-	var names bool
+	var namesOnly bool
 	c := &cobra.Command{
 		Use:     "list",
 		Short:   "List domains, sorted by name",
@@ -250,17 +250,17 @@ func domainList(a *cli.App) *cobra.Command {
 				Columns: []string{"DOMAIN", "ACCOUNT", "~ROUTE", "CHANGED", "KIND"},
 				Row: func(t *output.Table, d wire.Domain) {
 					t.Row(string(d.Name), string(d.Login), d.Route, output.Timestamp(d.Changed),
-						a.DisplayName(cli.DomainKindNames, kindOf(&d)))
+						a.DisplayName(cli.DomainKindNames, domainKind(&d)))
 				},
 				Empty:     "there are no domains; add one with \"bsmtpd domain add DOMAIN --account LOGIN\"",
-				NamesOnly: names,
+				NamesOnly: namesOnly,
 				Name:      func(d wire.Domain) string { return string(d.Name) },
 			}
 			return list.Print(a, cl.Domains(c.Context(), login, client.Page{}))
 		},
 	}
 	c.Flags().StringVar(&account, "account", "", "show only this account's domains")
-	c.Flags().BoolVarP(&names, "quiet", "q", false, "print names only")
+	c.Flags().BoolVarP(&namesOnly, "quiet", "q", false, "print names only")
 	return c
 }
 
@@ -279,19 +279,19 @@ func domainShow(a *cli.App) *cobra.Command {
 				return a.PrintJSON(d)
 			}
 			now := time.Now()
-			p := a.Sheet()
-			p.Line("domain", string(d.Name))
-			p.Line("account", string(d.Login))
-			p.Line("kind", a.DisplayName(cli.DomainKindNames, d.Kind))
+			sheet := a.Sheet()
+			sheet.Line("domain", string(d.Name))
+			sheet.Line("account", string(d.Login))
+			sheet.Line("kind", a.DisplayName(cli.DomainKindNames, d.Kind))
 			if d.Kind == string(directory.KindMailbox) {
-				p.Line("addresses", takenBy(&d))
+				sheet.Line("addresses", formatMailboxAddresses(&d))
 			}
-			p.Line("route", d.Route)
-			p.Line(a.Label("delay warning", "delay after"), d.DelayAfter)
-			p.Line(a.Label("queue lifetime", "max age"), d.MaxAge)
-			p.Line("created", output.Since(now, d.Created))
-			p.Line("changed", output.Since(now, d.Changed))
-			if err := p.End(); err != nil {
+			sheet.Line("route", d.Route)
+			sheet.Line(a.Label("delay warning", "delay after"), d.DelayAfter)
+			sheet.Line(a.Label("queue lifetime", "max age"), d.MaxAge)
+			sheet.Line("created", output.Since(now, d.Created))
+			sheet.Line("changed", output.Since(now, d.Changed))
+			if err := sheet.End(); err != nil {
 				return err
 			}
 			f, err := cl.DomainFilter(c.Context(), name)
@@ -301,7 +301,7 @@ func domainShow(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return showSettings(a, &f)
+			return showFilterSettings(a, &f)
 		}),
 	}
 }
@@ -315,7 +315,7 @@ delivered. The exit code is 1 if a check fails.`,
 		Example: "  bsmtpd domain check jansen.example",
 		Args:    cli.OneOrMoreArgs("DOMAIN"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			var bad []string
+			var failed []string
 			for _, arg := range args {
 				name, err := cli.ParseDomain(arg)
 				if err != nil {
@@ -326,7 +326,7 @@ delivered. The exit code is 1 if a check fails.`,
 					return err
 				}
 				if d.Verdict == wire.Bad {
-					bad = append(bad, string(name))
+					failed = append(failed, string(name))
 				}
 				if a.JSON() {
 					if err := a.PrintJSON(d); err != nil {
@@ -334,14 +334,14 @@ delivered. The exit code is 1 if a check fails.`,
 					}
 					continue
 				}
-				fmt.Fprintf(a.Out, "%s (account %s), %s\n", idn.Display(string(d.Domain)), d.Login, domainWay(&d))
+				fmt.Fprintf(a.Out, "%s (account %s), %s\n", idn.Display(string(d.Domain)), d.Login, formatDestination(&d))
 				for _, mx := range d.MX {
 					fmt.Fprintf(a.Out, "  MX %s\n", output.Sanitize(mx))
 				}
 				showChecks(a, d.Checks)
 			}
-			if len(bad) > 0 {
-				return fmt.Errorf("mail for %s does not reach this service or cannot be delivered", strings.Join(bad, ", "))
+			if len(failed) > 0 {
+				return fmt.Errorf("mail for %s does not reach this service or cannot be delivered", strings.Join(failed, ", "))
 			}
 			return nil
 		}),

@@ -48,18 +48,18 @@ func (f *kindFlags) patch(c *cobra.Command, p *wire.DomainPatch) {
 		p.Kind = &f.kind
 	}
 	if c.Flags().Changed("addresses") {
-		all := append([]string{}, f.addresses...) // none is a list, too
-		p.Addresses = &all
+		addresses := append([]string{}, f.addresses...) // none is a list, too
+		p.Addresses = &addresses
 	}
 }
 
-func kindOf(d *wire.Domain) string { return cmp.Or(d.Kind, directory.KindPush.String()) }
+func domainKind(d *wire.Domain) string { return cmp.Or(d.Kind, directory.KindPush.String()) }
 
-// takenBy says which addresses a box takes.
-func takenBy(d *wire.Domain) string {
-	const always = "the login and its aliases, postmaster, abuse and forwarded addresses"
+// formatMailboxAddresses says which addresses a box takes.
+func formatMailboxAddresses(d *wire.Domain) string {
+	const implicit = "the login and its aliases, postmaster, abuse and forwarded addresses"
 	if len(d.Addresses) == 0 {
-		return always
+		return implicit
 	}
-	return strings.Join(d.Addresses, " ") + "; also " + always
+	return strings.Join(d.Addresses, " ") + "; also " + implicit
 }

@@ -13,17 +13,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// previewDeparture is called before a domain leaves its account. It asks for confirmation if keys or mirror
+// previewDomainRemoval is called before a domain leaves its account. It asks for confirmation if keys or mirror
 // copies cannot be kept. It returns a function that reports afterwards what was kept or destroyed.
-func previewDeparture(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, yes bool) (report func(), err error) {
+func previewDomainRemoval(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, yes bool) (report func(), err error) {
 	d, err := cl.DomainRemoval(ctx, name)
 	switch {
 	case err != nil: // an older server, or a failure that the change itself will report
-		const lost = "the filter settings, recipient list, forwards, DKIM keys and mirror of %s"
+		const domainData = "the filter settings, recipient list, forwards, DKIM keys and mirror of %s"
 		if _, err := cl.Domain(ctx, name); err != nil {
 			return func() {}, nil
 		}
-		return func() { a.Note("this server may not have kept "+lost, name) }, a.ConfirmDestruction(yes, lost+", unless the server keeps them", name)
+		return func() { a.Note("this server may not have kept "+domainData, name) }, a.ConfirmDestruction(yes, domainData+", unless the server keeps them", name)
 	case d.Contents() == "":
 		return func() {}, nil
 	case d.KeptUntil.IsZero():
@@ -62,7 +62,7 @@ If DNS monitoring is enabled, the customer is notified a few minutes after the r
 				if err != nil {
 					return err
 				}
-				report, err := previewDeparture(c.Context(), a, cl, name, yes)
+				report, err := previewDomainRemoval(c.Context(), a, cl, name, yes)
 				if err != nil {
 					return err
 				}
@@ -138,27 +138,27 @@ that account's data is not affected.`,
 }
 
 func purgeDomain(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, name mail.Domain, yes bool) error {
-	var kept []wire.RemovedDomain
+	var retained []wire.RemovedDomain
 	for d, err := range cl.RemovedDomains(ctx, login) {
 		if err != nil {
 			return err
 		}
 		if d.Domain == name {
-			kept = append(kept, d)
+			retained = append(retained, d)
 		}
 	}
-	if len(kept) == 0 {
+	if len(retained) == 0 {
 		return a.NoMatch("nothing is kept for %s; see \"bsmtpd domain removed\"", name)
 	}
-	for _, d := range kept {
-		what := fmt.Sprintf("the data of %s kept for account %s: %s", name, d.Account, d.Contents())
-		if err := a.ConfirmDestruction(yes, "%s", what); err != nil {
+	for _, d := range retained {
+		description := fmt.Sprintf("the data of %s kept for account %s: %s", name, d.Account, d.Contents())
+		if err := a.ConfirmDestruction(yes, "%s", description); err != nil {
 			return err
 		}
 		if err := cl.PurgeDomain(ctx, d.Account, name); err != nil {
 			return err
 		}
-		if err := a.PrintResult(d, "destroyed %s", what); err != nil {
+		if err := a.PrintResult(d, "destroyed %s", description); err != nil {
 			return err
 		}
 	}
@@ -174,10 +174,10 @@ func previewAccountRemoval(ctx context.Context, a *cli.App, cl *client.Client, l
 			n++
 		}
 	}
-	const always = "the account's history and any restorable mail that the customer deleted"
+	const accountData = "the account's history and any restorable mail that the customer deleted"
 	if n == 0 {
-		return func() {}, a.ConfirmDestruction(yes, "account %s, including %s", login, always)
+		return func() {}, a.ConfirmDestruction(yes, "account %s, including %s", login, accountData)
 	}
-	what := fmt.Sprintf("the DKIM keys or mirror copies kept for %s of account %s", output.Plural(n, "removed domain"), login)
-	return func() { a.Note("destroyed %s", what) }, a.ConfirmDestruction(yes, "%s, as well as %s", what, always)
+	description := fmt.Sprintf("the DKIM keys or mirror copies kept for %s of account %s", output.Plural(n, "removed domain"), login)
+	return func() { a.Note("destroyed %s", description) }, a.ConfirmDestruction(yes, "%s, as well as %s", description, accountData)
 }

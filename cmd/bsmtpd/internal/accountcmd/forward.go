@@ -41,8 +41,8 @@ forwarded.`,
 				return err
 			}
 			f := wire.PutForward{Keep: keep}
-			for _, place := range to {
-				f.To = append(f.To, mail.Address(place))
+			for _, dest := range to {
+				f.To = append(f.To, mail.Address(dest))
 			}
 			warning, err := cl.Forward(c.Context(), args[0], f)
 			if err != nil {
@@ -51,11 +51,11 @@ forwarded.`,
 			if warning != "" {
 				a.Note("%s", output.Sanitize(warning))
 			}
-			also := ""
+			suffix := ""
 			if keep {
-				also = "; the customer keeps a copy"
+				suffix = "; the customer keeps a copy"
 			}
-			return a.PrintResult(map[string]any{"from": args[0], "to": to, "keep": keep}, "mail for %s is now forwarded to %s%s", args[0], strings.Join(to, ", "), also)
+			return a.PrintResult(map[string]any{"from": args[0], "to": to, "keep": keep}, "mail for %s is now forwarded to %s%s", args[0], strings.Join(to, ", "), suffix)
 		},
 	}
 	c.Flags().StringSliceVar(&to, "to", nil, "destination address, or @DOMAIN for the same local part at that domain (repeatable)")
@@ -77,11 +77,11 @@ func forwardList(a *cli.App) *cobra.Command {
 					for i := range to {
 						to[i] = string(f.To[i])
 					}
-					kept := "no"
+					keepCopy := "no"
 					if f.Keep {
-						kept = "yes"
+						keepCopy = "yes"
 					}
-					t.Row(string(f.From), strings.Join(to, ", "), kept, output.Timestamp(f.Added), f.By)
+					t.Row(string(f.From), strings.Join(to, ", "), keepCopy, output.Timestamp(f.Added), f.By)
 				},
 				Empty: fmt.Sprintf("account %s has no forwards; add one with \"bsmtpd forward add ADDRESS --to ADDRESS\"", login),
 			}

@@ -22,14 +22,14 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// formatOf chooses between csv and jsonl: what was said, else the file's name.
-func formatOf(said, file string) (string, error) {
+// importFormat chooses between csv and jsonl: what was said, else the file's name.
+func importFormat(flag, file string) (string, error) {
 	file = strings.ToLower(file)
 	switch {
-	case said == "csv" || said == "jsonl":
-		return said, nil
-	case said != "":
-		return "", cli.Usagef("--format %s: use csv or jsonl", said)
+	case flag == "csv" || flag == "jsonl":
+		return flag, nil
+	case flag != "":
+		return "", cli.Usagef("--format %s: use csv or jsonl", flag)
 	case strings.HasSuffix(file, ".jsonl"), strings.HasSuffix(file, ".ndjson"), strings.HasSuffix(file, ".json"):
 		return "jsonl", nil
 	case strings.HasSuffix(file, ".csv"), strings.HasSuffix(file, ".tsv"), strings.HasSuffix(file, ".txt"):
@@ -42,8 +42,8 @@ func formatOf(said, file string) (string, error) {
 }
 
 func accountImport(a *cli.App) *cobra.Command {
-	return importCommand(a, fileKind{
-		what: "account", long: `Add or update accounts and their domains from a file, or from standard input if FILE is
+	return importCommand(a, importSpec{
+		noun: "account", long: `Add or update accounts and their domains from a file, or from standard input if FILE is
 "-". A missing column leaves that field unchanged, and an empty cell clears it. Domains
 are added or moved but never removed; use "bsmtpd domain remove" for that.
 
@@ -75,12 +75,12 @@ domain keeps its kind.
 		example: `  bsmtpd account import customers.csv --dry-run
   bsmtpd account import customers.csv
   zcat customers.jsonl.gz | bsmtpd account import - --format jsonl`,
-		call: (*client.Client).UpdateAccounts})
+		upload: (*client.Client).UpdateAccounts})
 }
 
 func domainImport(a *cli.App) *cobra.Command {
-	return importCommand(a, fileKind{
-		what: "domain", long: `Add or update domains from a file, or from standard input if FILE is "-". The file is CSV
+	return importCommand(a, importSpec{
+		noun: "domain", long: `Add or update domains from a file, or from standard input if FILE is "-". The file is CSV
 or JSON Lines, as for "bsmtpd account import". The output of "bsmtpd domain list -o json"
 is accepted too. The columns are:
 
@@ -103,26 +103,26 @@ use "bsmtpd domain set".
 		example: `  bsmtpd domain export > domains.csv        # edit the file, then:
   bsmtpd domain import domains.csv --dry-run
   bsmtpd domain list -o json | sed s/old.example/new.example/ | bsmtpd domain import - --format jsonl`,
-		call: (*client.Client).UpdateDomains})
+		upload: (*client.Client).UpdateDomains})
 }
 
-// fileKind is what a file that is imported holds.
-type fileKind struct {
-	what, long, example string
-	call                func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error)
+// importSpec is what a file that is imported holds.
+type importSpec struct {
+	noun, long, example string
+	upload              func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error)
 }
 
-func importCommand(a *cli.App, kind fileKind) *cobra.Command {
+func importCommand(a *cli.App, spec importSpec) *cobra.Command {
 	var format string
 	var dryRun bool
 	c := &cobra.Command{
 		Use:     "import FILE|-",
-		Short:   "Add or update " + kind.what + "s from a file",
-		Long:    kind.long,
-		Example: kind.example,
+		Short:   "Add or update " + spec.noun + "s from a file",
+		Long:    spec.long,
+		Example: spec.example,
 		Args:    cli.ExactArgs("FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
-			form, err := formatOf(format, args[0])
+			fileFormat, err := importFormat(format, args[0])
 			if err != nil {
 				return err
 			}
@@ -135,7 +135,7 @@ func importCommand(a *cli.App, kind fileKind) *cobra.Command {
 			if name == "-" {
 				name = "stdin"
 			}
-			return importFile(a, c, kind, form, name, in, dryRun)
+			return importFile(a, c, spec, fileFormat, name, in, dryRun)
 		},
 	}
 	c.Flags().StringVar(&format, "format", "", "csv or jsonl (default: from the file extension)")
@@ -143,30 +143,30 @@ func importCommand(a *cli.App, kind fileKind) *cobra.Command {
 	return c
 }
 
-// counted counts the bytes that were read.
-type counted struct {
+// countingReader counts the bytes that were read.
+type countingReader struct {
 	r io.Reader
 	n atomic.Int64
 }
 
-func (c *counted) Read(b []byte) (int, error) {
+func (c *countingReader) Read(b []byte) (int, error) {
 	n, err := c.r.Read(b)
 	c.n.Add(int64(n))
 	return n, err
 }
 
-func importFile(a *cli.App, c *cobra.Command, kind fileKind, format, name string, in io.Reader, dryRun bool) error {
+func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name string, in io.Reader, dryRun bool) error {
 	total := fileSize(a, name)
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
-	body := &counted{r: in}
-	meter := a.Meter(kind.what + "s")
+	body := &countingReader{r: in}
+	meter := a.Meter(spec.noun + "s")
 	defer meter.Stop()
 	var last wire.Progress
 	var changes []wire.Change
-	_, err = kind.call(cl, c.Context(), body, format, name, dryRun, func(p wire.Progress) {
+	_, err = spec.upload(cl, c.Context(), body, format, name, dryRun, func(p wire.Progress) {
 		if len(p.Errors)+len(p.Changes) > 0 {
 			meter.Stop()
 		}
@@ -177,7 +177,7 @@ func importFile(a *cli.App, c *cobra.Command, kind fileKind, format, name string
 			changes = append(changes, p.Changes...)
 		} else {
 			for _, ch := range p.Changes {
-				fmt.Fprintln(a.Out, idn.Display(output.Sanitize(changeText(ch))))
+				fmt.Fprintln(a.Out, idn.Display(output.Sanitize(formatChange(ch))))
 			}
 		}
 		last = p
@@ -188,14 +188,14 @@ func importFile(a *cli.App, c *cobra.Command, kind fileKind, format, name string
 	case mail.KindOf(err) == mail.NotFound:
 		return fmt.Errorf("%s: the running server is an older version that does not support this import; restart it first (%w)", name, err)
 	case err != nil && c.Context().Err() != nil:
-		return fmt.Errorf("%s: interrupted after at least %s; run the import again to complete it", name, output.Plural(last.Done, kind.what))
+		return fmt.Errorf("%s: interrupted after at least %s; run the import again to complete it", name, output.Plural(last.Done, spec.noun))
 	case err != nil && last.Done > 0:
-		return fmt.Errorf("%s: after %s: %w; run the import again to complete it", name, output.Plural(last.Done, kind.what), err)
+		return fmt.Errorf("%s: after %s: %w; run the import again to complete it", name, output.Plural(last.Done, spec.noun), err)
 	case err != nil:
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	last.Errors, last.Changes = nil, changes
-	if err := a.PrintResult(last, "%s", cli.ImportSummary(kind.what, last)); err != nil {
+	if err := a.PrintResult(last, "%s", cli.ImportSummary(spec.noun, last)); err != nil {
 		return err
 	}
 	if last.NoEffectCount > 1 {
@@ -208,8 +208,8 @@ func importFile(a *cli.App, c *cobra.Command, kind fileKind, format, name string
 	return nil
 }
 
-// changeText says what becomes of one account or domain.
-func changeText(c wire.Change) string {
+// formatChange says what becomes of one account or domain.
+func formatChange(c wire.Change) string {
 	kind, name, _ := strings.Cut(c.Object, "/")
 	var parts []string
 	if c.New {
@@ -217,23 +217,23 @@ func changeText(c wire.Change) string {
 	}
 	for _, f := range c.Fields {
 		if c.New {
-			parts = append(parts, f.Name+" "+valueText(f.Name, f.New))
+			parts = append(parts, f.Name+" "+formatColumnValue(f.Name, f.New))
 			continue
 		}
-		parts = append(parts, fmt.Sprintf("%s %s → %s", f.Name, valueText(f.Name, f.Old), valueText(f.Name, f.New)))
+		parts = append(parts, fmt.Sprintf("%s %s → %s", f.Name, formatColumnValue(f.Name, f.Old), formatColumnValue(f.Name, f.New)))
 	}
 	return kind + " " + name + ": " + strings.Join(parts, ", ")
 }
 
-// valueText is a column's value as a person reads it.
-func valueText(column, value string) string {
+// formatColumnValue is a column's value as a person reads it.
+func formatColumnValue(column, value string) string {
 	if n, err := strconv.ParseInt(value, 10, 64); column == "quota" && err == nil {
-		return quotaText(n)
+		return formatQuota(n)
 	}
 	switch {
 	case value == "" && column == "inactive":
 		return "no"
-	case value == "" && isSetting(column):
+	case value == "" && isFilterSetting(column):
 		return "not set" // so it is as the account or the provider has it
 	case value == "":
 		return "none"
@@ -243,7 +243,7 @@ func valueText(column, value string) string {
 	return value
 }
 
-func isSetting(column string) bool {
+func isFilterSetting(column string) bool {
 	_, err := policy.LookupSetting(column)
 	return err == nil
 }
@@ -290,9 +290,9 @@ func domainExport(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd domain export > domains.csv",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			before, after := policy.Columns()
+			leading, trailing := policy.Columns()
 			out := textfile.NewWriter(a.Out)
-			row := slices.Concat([]string{"domain", "account", "route"}, before, []string{"kind", "addresses"}, after, []string{"delay_after", "max_age"})
+			row := slices.Concat([]string{"domain", "account", "route"}, leading, []string{"kind", "addresses"}, trailing, []string{"delay_after", "max_age"})
 			if err := out.Write(row); err != nil {
 				return err
 			}
@@ -301,11 +301,11 @@ func domainExport(a *cli.App) *cobra.Command {
 					return err
 				}
 				row = append(row[:0], string(d.Name), string(d.Login), d.Route)
-				for _, key := range before {
+				for _, key := range leading {
 					row = append(row, d.Filter[key])
 				}
-				row = append(row, kindOf(&d), strings.Join(d.Addresses, " "))
-				for _, key := range after {
+				row = append(row, domainKind(&d), strings.Join(d.Addresses, " "))
+				for _, key := range trailing {
 					row = append(row, d.Filter[key])
 				}
 				if err := out.Write(append(row, d.DelayAfter, d.MaxAge)); err != nil {

@@ -62,20 +62,20 @@ marks a plaintext password. If two lines refer to the same account, neither is i
 				}
 				return a.PrintResult(map[string]string{"removed": string(login)}, "password removed; account %s can no longer log in with it", login)
 			}
-			want := wire.SetPassword{Hash: f.hash, Scram: f.scram, ATRN: f.atrn}
+			req := wire.SetPassword{Hash: f.hash, Scram: f.scram, ATRN: f.atrn}
 			if !f.generate && !f.atrn && f.hash == "" {
-				if want.Password, err = a.AskSecret("password for account "+string(login), f.stdin); err != nil {
+				if req.Password, err = a.PromptNewPassword("password for account "+string(login), f.stdin); err != nil {
 					return err
 				}
 			}
-			set, err := cl.SetPassword(c.Context(), login, "", want)
+			result, err := cl.SetPassword(c.Context(), login, "", req)
 			if err != nil {
 				return err
 			}
 			if f.atrn {
-				return PrintPassword(a, set, "ATRN secret set for account "+string(login)+"; the account password is unchanged")
+				return PrintPassword(a, result, "ATRN secret set for account "+string(login)+"; the account password is unchanged")
 			}
-			return PrintPassword(a, set, "password set for account "+string(login))
+			return PrintPassword(a, result, "password set for account "+string(login))
 		},
 	}
 	s := c.Flags()
@@ -93,14 +93,14 @@ marks a plaintext password. If two lines refer to the same account, neither is i
 
 // check wants one way to say a password.
 func (f *passwordFlags) check(args []string) error {
-	ways := 0
-	for _, said := range []bool{f.generate, f.stdin, f.hash != "", f.remove, f.show, f.file != ""} {
-		if said {
-			ways++
+	modes := 0
+	for _, isSet := range []bool{f.generate, f.stdin, f.hash != "", f.remove, f.show, f.file != ""} {
+		if isSet {
+			modes++
 		}
 	}
 	switch {
-	case ways > 1:
+	case modes > 1:
 		return cli.Usagef("--generate, --stdin, --hash, --remove, --show and --import are mutually exclusive")
 	case f.file != "" && len(args) > 0:
 		return cli.Usagef("--import reads the logins from the file; omit %s", args[0])
@@ -117,15 +117,15 @@ func (f *passwordFlags) check(args []string) error {
 }
 
 // PrintPassword tells that one is set, and the one that was made up. Alone on its line it can be piped.
-func PrintPassword(a *cli.App, set wire.NewPassword, done string) error {
+func PrintPassword(a *cli.App, result wire.NewPassword, message string) error {
 	if a.JSON() {
-		return a.PrintJSON(set)
+		return a.PrintJSON(result)
 	}
-	if set.Secret == "" {
-		return a.PrintResult(set, "%s", done)
+	if result.Secret == "" {
+		return a.PrintResult(result, "%s", message)
 	}
-	a.Note("%s; log in as %s with this password, which is shown only once:", done, set.Name)
-	return a.PrintResult(set, "%s", set.Secret)
+	a.Note("%s; log in as %s with this password, which is shown only once:", message, result.Name)
+	return a.PrintResult(result, "%s", result.Secret)
 }
 
 func showPasswords(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login) error {
@@ -152,8 +152,8 @@ func importPasswords(a *cli.App, c *cobra.Command, name string, dryRun bool) err
 	if name == "-" {
 		name = "stdin"
 	}
-	kind := fileKind{what: "password", call: func(cl *client.Client, ctx context.Context, file io.Reader, _, name string, dryRun bool, told func(wire.Progress)) (wire.Progress, error) {
-		return cl.ImportPasswords(ctx, file, name, dryRun, told)
+	spec := importSpec{noun: "password", upload: func(cl *client.Client, ctx context.Context, file io.Reader, _, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
+		return cl.ImportPasswords(ctx, file, name, dryRun, onProgress)
 	}}
-	return importFile(a, c, kind, "", name, in, dryRun)
+	return importFile(a, c, spec, "", name, in, dryRun)
 }

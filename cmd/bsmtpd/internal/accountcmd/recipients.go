@@ -30,18 +30,18 @@ To reject all addresses that are not on the list, even if the spam filter is off
 }
 
 func recipientsList(a *cli.App) *cobra.Command {
-	var listed, names bool
+	var listedOnly, namesOnly bool
 	c := &cobra.Command{
 		Use:     "list DOMAIN",
 		Short:   "List a domain's listed and cached recipients",
 		Example: "  bsmtpd recipients list jansen.example",
 		Args:    cli.ExactArgs("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			return listRecipients(a, c, args[0], listed, names)
+			return listRecipients(a, c, args[0], listedOnly, namesOnly)
 		},
 	}
-	c.Flags().BoolVar(&listed, "listed", false, "show only addresses on the recipient list")
-	c.Flags().BoolVarP(&names, "quiet", "q", false, "print addresses only")
+	c.Flags().BoolVar(&listedOnly, "listed", false, "show only addresses on the recipient list")
+	c.Flags().BoolVarP(&namesOnly, "quiet", "q", false, "print addresses only")
 	return c
 }
 
@@ -56,7 +56,7 @@ func recipientsExport(a *cli.App) *cobra.Command {
 	}
 }
 
-func listRecipients(a *cli.App, c *cobra.Command, domain string, listed, names bool) error {
+func listRecipients(a *cli.App, c *cobra.Command, domain string, listedOnly, namesOnly bool) error {
 	name, cl, err := a.DomainClient(domain)
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func listRecipients(a *cli.App, c *cobra.Command, domain string, listed, names b
 	t := a.Table("ADDRESS", a.Label("STATUS", "KNOWN"), "LISTED", "SINCE", a.Label("CACHED UNTIL", "ASKED AGAIN"),
 		a.Label("SERVER REPLY", "THE SERVER'S WORDS"))
 	n := 0
-	for r, err := range cl.Recipients(c.Context(), name, listed, client.Page{}) {
+	for r, err := range cl.Recipients(c.Context(), name, listedOnly, client.Page{}) {
 		if err != nil {
 			return err
 		}
@@ -74,7 +74,7 @@ func listRecipients(a *cli.App, c *cobra.Command, domain string, listed, names b
 			if err := a.PrintJSON(r); err != nil {
 				return err
 			}
-		case names:
+		case namesOnly:
 			fmt.Fprintln(a.Out, r.Address)
 		default:
 			t.Row(string(r.Address), a.Label(strings.Replace(r.Standing, "unasked", "unverified", 1), r.Standing),
@@ -84,7 +84,7 @@ func listRecipients(a *cli.App, c *cobra.Command, domain string, listed, names b
 	if n == 0 && !a.JSON() {
 		a.Note("no listed or cached recipients for %s", name)
 	}
-	if names {
+	if namesOnly {
 		return nil
 	}
 	return t.End()
@@ -114,7 +114,7 @@ func recipientsShow(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return showRecipients(a, s)
+			return showRecipientSummary(a, s)
 		},
 	}
 }
@@ -133,7 +133,7 @@ func showRecipient(a *cli.App, r wire.KnownRecipient) error {
 	return p.End()
 }
 
-func showRecipients(a *cli.App, s wire.Recipients) error {
+func showRecipientSummary(a *cli.App, s wire.Recipients) error {
 	if a.JSON() {
 		return a.PrintJSON(s)
 	}
@@ -157,9 +157,9 @@ func showRecipients(a *cli.App, s wire.Recipients) error {
 	return p.End()
 }
 
-// withDomain puts the domain first where addresses are named alone: piet@jansen.example.
-func withDomain(args []string) []string {
-	if _, domain, whole := strings.Cut(args[0], "@"); whole {
+// prependDomain puts the domain first where addresses are named alone: piet@jansen.example.
+func prependDomain(args []string) []string {
+	if _, domain, hasDomain := strings.Cut(args[0], "@"); hasDomain {
 		return append([]string{domain}, args...)
 	}
 	return args
@@ -173,7 +173,7 @@ func recipientsAdd(a *cli.App) *cobra.Command {
   bsmtpd recipients add jansen.example piet info`,
 		Args: cli.OneOrMoreArgs("ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if args = withDomain(args); len(args) == 1 {
+			if args = prependDomain(args); len(args) == 1 {
 				return cli.Usagef("specify the addresses to add, or use \"bsmtpd recipients import\"")
 			}
 			return changeRecipients(a, c, args[0], wire.RecipientsPatch{Add: args[1:]})
@@ -190,7 +190,7 @@ func recipientsRemove(a *cli.App) *cobra.Command {
   bsmtpd recipients remove jansen.example --all`,
 		Args: cli.OneOrMoreArgs("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if args = withDomain(args); all != (len(args) == 1) {
+			if args = prependDomain(args); all != (len(args) == 1) {
 				return cli.Usagef("specify either the addresses to remove or --all")
 			}
 			if !all {
@@ -214,7 +214,7 @@ mailbox is still rejected. The recipient list is not changed.`,
   bsmtpd recipients reset jansen.example`,
 		Args: cli.OneOrMoreArgs("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			args = withDomain(args)
+			args = prependDomain(args)
 			return changeRecipients(a, c, args[0], wire.RecipientsPatch{Reset: args[1:], ResetAll: len(args) == 1})
 		},
 	}
@@ -225,35 +225,35 @@ func changeRecipients(a *cli.App, c *cobra.Command, domain string, p wire.Recipi
 	if err != nil {
 		return err
 	}
-	done, err := cl.ChangeRecipients(c.Context(), name, p)
+	result, err := cl.ChangeRecipients(c.Context(), name, p)
 	if err != nil {
 		return err
 	}
-	defer warnNoEffect(a, done.NoEffect)
+	defer warnNoEffect(a, result.NoEffect)
 	switch {
 	case p.ResetAll:
-		return a.PrintResult(done, "%s: cleared all cached verification results", name)
+		return a.PrintResult(result, "%s: cleared all cached verification results", name)
 	case len(p.Reset) > 0:
-		if done.Reset == 0 {
-			return a.PrintResult(done, "%s: no cached results to clear; addresses are verified when mail arrives", name)
+		if result.Reset == 0 {
+			return a.PrintResult(result, "%s: no cached results to clear; addresses are verified when mail arrives", name)
 		}
-		text := fmt.Sprintf("%s: cleared the cached result for %s", name, output.Plural(int64(done.Reset), "address"))
-		if unknown := len(p.Reset) - done.Reset; unknown > 0 {
-			text += fmt.Sprintf("; %s not cached", output.Plural(int64(unknown), "address"))
+		text := fmt.Sprintf("%s: cleared the cached result for %s", name, output.Plural(int64(result.Reset), "address"))
+		if uncached := len(p.Reset) - result.Reset; uncached > 0 {
+			text += fmt.Sprintf("; %s not cached", output.Plural(int64(uncached), "address"))
 		}
-		return a.PrintResult(done, "%s", text)
+		return a.PrintResult(result, "%s", text)
 	}
-	return sayListed(a, name, done)
+	return printListChange(a, name, result)
 }
 
 const emptyListEffect = "if the domain has recipients=listed, every address is accepted"
 
-func sayListed(a *cli.App, name mail.Domain, done wire.RecipientsChanged) error {
-	text := fmt.Sprintf("%s: %d added, %d removed, %d listed now", name, done.Added, done.Removed, done.Listed)
-	if done.Listed == 0 {
+func printListChange(a *cli.App, name mail.Domain, result wire.RecipientsChanged) error {
+	text := fmt.Sprintf("%s: %d added, %d removed, %d listed now", name, result.Added, result.Removed, result.Listed)
+	if result.Listed == 0 {
 		text += "; " + emptyListEffect
 	}
-	return a.PrintResult(done, "%s", text)
+	return a.PrintResult(result, "%s", text)
 }
 
 func replaceRecipients(a *cli.App, c *cobra.Command, domain string, addresses []string) error {
@@ -261,15 +261,15 @@ func replaceRecipients(a *cli.App, c *cobra.Command, domain string, addresses []
 	if err != nil {
 		return err
 	}
-	done, err := cl.PutRecipients(c.Context(), name, wire.RecipientsList{Addresses: append([]string{}, addresses...)})
+	result, err := cl.PutRecipients(c.Context(), name, wire.RecipientsList{Addresses: append([]string{}, addresses...)})
 	if err != nil {
 		return err
 	}
-	defer warnNoEffect(a, done.NoEffect)
+	defer warnNoEffect(a, result.NoEffect)
 	if len(addresses) == 0 {
-		return a.PrintResult(done, "%s: recipient list removed; %s", name, emptyListEffect)
+		return a.PrintResult(result, "%s: recipient list removed; %s", name, emptyListEffect)
 	}
-	return a.PrintResult(done, "%s: the list now has %s (previously %d)", name, output.Plural(int64(done.Listed), "address"), done.Removed)
+	return a.PrintResult(result, "%s: the list now has %s (previously %d)", name, output.Plural(int64(result.Listed), "address"), result.Removed)
 }
 
 func recipientsImport(a *cli.App) *cobra.Command {
@@ -295,29 +295,29 @@ the list is not changed.`,
 				return err
 			}
 			defer in.Close()
-			found, err := findRecipients(in, name)
-			for _, text := range found.notes {
+			parsed, err := parseRecipients(in, name)
+			for _, text := range parsed.notes {
 				a.Note("%s: %s", args[1], output.Sanitize(text))
 			}
-			if found.refused > 0 { // the notes name them
-				err = fmt.Errorf("%s rejected", output.Plural(int64(found.refused), "line"))
+			if parsed.rejected > 0 { // the notes name them
+				err = fmt.Errorf("%s rejected", output.Plural(int64(parsed.rejected), "line"))
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w; the list was not changed", args[1], err)
 			}
-			if found.elsewhere > 0 {
-				a.Note("skipped %s in other domains", output.Plural(int64(found.elsewhere), "address"))
+			if parsed.otherDomains > 0 {
+				a.Note("skipped %s in other domains", output.Plural(int64(parsed.otherDomains), "address"))
 			}
-			if found.without > 0 {
-				a.Note("%s without an address; the first is line %d", output.Plural(int64(found.without), "line"), found.first)
+			if parsed.noAddress > 0 {
+				a.Note("%s without an address; the first is line %d", output.Plural(int64(parsed.noAddress), "line"), parsed.firstNoAddress)
 			}
-			if len(found.addresses) == 0 {
+			if len(parsed.addresses) == 0 {
 				return fmt.Errorf("%s contains no addresses in %s; the list was not changed", args[1], name)
 			}
 			if dryRun {
-				return previewRecipients(c.Context(), a, name, found.addresses)
+				return previewRecipients(c.Context(), a, name, parsed.addresses)
 			}
-			return replaceRecipients(a, c, args[0], found.addresses)
+			return replaceRecipients(a, c, args[0], parsed.addresses)
 		},
 	}
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "show which addresses would be removed, without changing the list")

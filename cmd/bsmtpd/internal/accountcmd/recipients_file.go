@@ -21,77 +21,77 @@ const (
 	maxRecipientErrors = 100       // lines that are reported
 )
 
-// recipientsFound is what a file says about a domain's recipients.
-type recipientsFound struct {
-	domain    mail.Domain
-	addresses []string
-	elsewhere int // addresses at other domains
-	without   int // lines that name none
-	first     int // of these lines
+// recipientParser is what a file says about a domain's recipients.
+type recipientParser struct {
+	domain         mail.Domain
+	addresses      []string
+	otherDomains   int // addresses at other domains
+	noAddress      int // lines that name none
+	firstNoAddress int // of these lines
 
-	notes   []string // about ignored text, and refused lines
-	refused int      // lines
-	err     error    // about the first refused line
+	notes    []string // about ignored text, and refused lines
+	rejected int      // lines
+	err      error    // about the first refused line
 }
 
-// findRecipients reads a domain's addresses from a list, a Postfix table, a Dovecot passwd-file, LDIF or CSV.
+// parseRecipients reads a domain's addresses from a list, a Postfix table, a Dovecot passwd-file, LDIF or CSV.
 // It returns an error if any line is not understood: the result replaces the recipient list, so mail for
 // an overlooked address would bounce.
-func findRecipients(in io.Reader, domain mail.Domain) (recipientsFound, error) {
-	found := recipientsFound{domain: domain}
+func parseRecipients(in io.Reader, domain mail.Domain) (recipientParser, error) {
+	p := recipientParser{domain: domain}
 	data, err := io.ReadAll(io.LimitReader(textfile.NewDecoder(in), maxRecipientFile+1))
 	if err != nil {
-		return found, err
+		return p, err
 	}
 	switch text := string(data); {
 	case len(text) > maxRecipientFile:
-		return found, fmt.Errorf("the file is larger than %s; export only the addresses", mail.Size(maxRecipientFile))
+		return p, fmt.Errorf("the file is larger than %s; export only the addresses", mail.Size(maxRecipientFile))
 	case textfile.IsLDIF(text):
-		found.readLDIF(text)
+		p.readLDIF(text)
 	case hasRecipientHeader(text):
-		found.readTable(text)
+		p.readTable(text)
 	default:
-		found.readList(text)
+		p.readList(text)
 	}
-	return found, found.err
+	return p, p.err
 }
 
-// refuse records that a line is not understood. It does nothing if cause is nil.
-func (f *recipientsFound) refuse(line int, cause error) {
+// reject records that a line is not understood. It does nothing if cause is nil.
+func (p *recipientParser) reject(line int, cause error) {
 	if cause == nil {
 		return
 	}
-	bad := &textfile.Error{Line: line, Err: cause}
-	errors.As(cause, &bad)
-	if f.refused++; f.err == nil {
-		f.err = bad
+	lineErr := &textfile.Error{Line: line, Err: cause}
+	errors.As(cause, &lineErr)
+	if p.rejected++; p.err == nil {
+		p.err = lineErr
 	}
-	if f.refused <= maxRecipientErrors {
-		f.notes = append(f.notes, bad.Error())
+	if p.rejected <= maxRecipientErrors {
+		p.notes = append(p.notes, lineErr.Error())
 	}
 }
 
-func (f *recipientsFound) note(line int, text string) {
-	f.notes = append(f.notes, fmt.Sprintf("line %d: %s", line, text))
+func (p *recipientParser) addNote(line int, text string) {
+	p.notes = append(p.notes, fmt.Sprintf("line %d: %s", line, text))
 }
 
 // add records an address, or counts it if it belongs to another domain.
-func (f *recipientsFound) add(word string) error {
+func (p *recipientParser) add(word string) error {
 	at := strings.LastIndexByte(word, '@')
 	local := word[:at]
 	d, err := mail.ParseDomain(idn.ToASCII(word[at+1:]))
 	switch {
-	case err != nil, !strings.Contains(string(d), ".") && strings.HasPrefix(string(f.domain), string(d)+"."):
+	case err != nil, !strings.Contains(string(d), ".") && strings.HasPrefix(string(p.domain), string(d)+"."):
 		return errors.New("an address has an invalid or incomplete domain; correct it") // not quoted: it may be a password
-	case d != f.domain:
-		f.elsewhere++
+	case d != p.domain:
+		p.otherDomains++
 		return nil
 	case local == "" || local == "*":
 		return fmt.Errorf("%q is a catch-all, which a recipient list does not support; list each address, or use no list", word)
 	}
 	a, err := mail.ParseAddress(idn.AddressToASCII(word))
 	if err == nil {
-		f.addresses = append(f.addresses, string(a))
+		p.addresses = append(p.addresses, string(a))
 	}
 	return err
 }
@@ -100,16 +100,16 @@ func (f *recipientsFound) add(word string) error {
 var otherProxyAddress = regexp.MustCompile(`(?i)(^|[\s,;|{"])(sip|x500|x400|spo|eum):[^\s,;|}"]*`)
 
 // addAll records every address in text.
-func (f *recipientsFound) addAll(text string) error {
-	if isCutOff(text) {
+func (p *recipientParser) addAll(text string) error {
+	if isTruncated(text) {
 		return errors.New("the line is truncated or wrapped, so addresses are missing; in PowerShell, export with Export-Csv")
 	}
 	if _, err := mail.ParseAddress(text); err == nil && text[0] == '"' { // a quoted local part
-		return f.add(text)
+		return p.add(text)
 	}
-	for _, w := range addressWords(otherProxyAddress.ReplaceAllString(text, " ")) {
+	for _, w := range splitAddressTokens(otherProxyAddress.ReplaceAllString(text, " ")) {
 		if strings.Contains(w, "@") {
-			if err := f.add(w); err != nil {
+			if err := p.add(w); err != nil {
 				return err
 			}
 		}
@@ -117,7 +117,7 @@ func (f *recipientsFound) addAll(text string) error {
 	return nil
 }
 
-var errStrayWord = errors.New("found an incomplete address; complete or remove it, or write a display name as Name <address>")
+var errIncompleteAddress = errors.New("found an incomplete address; complete or remove it, or write a display name as Name <address>")
 
 // addressDecoration matches the text that may accompany the addresses in a cell.
 var addressDecoration = regexp.MustCompile(`(?i)` + strings.Join([]string{
@@ -128,36 +128,36 @@ var addressDecoration = regexp.MustCompile(`(?i)` + strings.Join([]string{
 	`"[^"]*"@`,                 // a quoted local part
 }, "|"))
 
-// hasStrayWord reports whether a cell has a word that addAll would skip, although it may be a local part or a piece of one.
-func hasStrayWord(cell string) bool {
+// hasIncompleteAddress reports whether a cell has a word that addAll would skip, although it may be a local part or a piece of one.
+func hasIncompleteAddress(cell string) bool {
 	cell = addressDecoration.ReplaceAllStringFunc(cell, func(s string) string {
 		if strings.HasSuffix(s, "@") {
 			return "@"
 		}
 		return " "
 	})
-	return slices.ContainsFunc(addressWords(otherProxyAddress.ReplaceAllString(cell, " ")), func(w string) bool { return !strings.Contains(w, "@") })
+	return slices.ContainsFunc(splitAddressTokens(otherProxyAddress.ReplaceAllString(cell, " ")), func(w string) bool { return !strings.Contains(w, "@") })
 }
 
 // addCell records the addresses in a value that must contain nothing else.
-func (f *recipientsFound) addCell(cell string) error {
-	err := f.addAll(cell)
-	if err == nil && hasStrayWord(cell) {
-		return errStrayWord
+func (p *recipientParser) addCell(cell string) error {
+	err := p.addAll(cell)
+	if err == nil && hasIncompleteAddress(cell) {
+		return errIncompleteAddress
 	}
 	return err
 }
 
 // readList reads lines of addresses, lines of local parts, a Postfix table or PowerShell's screen output.
-func (f *recipientsFound) readList(text string) {
+func (p *recipientParser) readList(text string) {
 	var lines []textfile.Line
 	hasAddresses := false
-	domains := map[string]bool{string(f.domain): true} // of the keys
+	domains := map[string]bool{string(p.domain): true} // of the keys
 	for line, err := range textfile.Lines(strings.NewReader(text), maxRecipientLine) {
-		f.refuse(0, err)
-		entry := withoutComment(line.Text)
-		if comment := line.Text[len(entry):]; strings.ContainsAny(entry, ",;|") && strings.ContainsAny(comment, ",;|") && f.mentionsDomain(comment) {
-			f.refuse(line.Number, errors.New("the text after # may be a comment or further cells; remove the comment, or add a header row"))
+		p.reject(0, err)
+		entry := stripComment(line.Text)
+		if comment := line.Text[len(entry):]; strings.ContainsAny(entry, ",;|") && strings.ContainsAny(comment, ",;|") && p.mentionsDomain(comment) {
+			p.reject(line.Number, errors.New("the text after # may be a comment or further cells; remove the comment, or add a header row"))
 			continue
 		}
 		if line.Text = entry; strings.Trim(line.Text, ",;|\" \t") != "" && !textfile.IsSepDirective(line.Text) {
@@ -172,25 +172,25 @@ func (f *recipientsFound) readList(text string) {
 	if len(lines) > 1 && isListHeading(lines[0].Text, hasAddresses && isUnderline(lines[1].Text)) {
 		heading = lines[0].Text
 		if !hasAddresses && strings.EqualFold(heading, "mail") {
-			f.refuse(lines[0].Number, errors.New(`"mail" may be a heading or a local part; remove the line, or move it down`))
+			p.reject(lines[0].Number, errors.New(`"mail" may be a heading or a local part; remove the line, or move it down`))
 		} else {
-			f.note(lines[0].Number, fmt.Sprintf("%q is read as a heading, not as a recipient", heading))
+			p.addNote(lines[0].Number, fmt.Sprintf("%q is read as a heading, not as a recipient", heading))
 		}
 	}
 	oneColumn := isListHeading(heading, false)
 	inEntry := false // an indented line continues a Postfix table entry
 	for _, line := range lines {
-		switch words := addressWords(line.Text); {
+		switch words := splitAddressTokens(line.Text); {
 		case strings.EqualFold(line.Text, heading) || isUnderline(line.Text):
 		case !line.Indented && domains[tableKey(line.Text)] && !strings.Contains(line.Text, "@"): // declares a virtual alias domain; see virtual(5)
 		case !hasAddresses && len(words) == 1 && words[0] == strings.Trim(line.Text, "\"',; \t"):
-			f.refuse(line.Number, f.add(words[0]+"@"+string(f.domain)))
-		case oneColumn && !isCutOff(line.Text) && strings.Contains(line.Text, "@") && hasStrayWord(line.Text):
-			f.refuse(line.Number, errStrayWord)
+			p.reject(line.Number, p.add(words[0]+"@"+string(p.domain)))
+		case oneColumn && !isTruncated(line.Text) && strings.Contains(line.Text, "@") && hasIncompleteAddress(line.Text):
+			p.reject(line.Number, errIncompleteAddress)
 		case line.Indented && inEntry && !passwdEntry.MatchString(line.Text):
-			f.refuse(line.Number, f.addResult(line.Text))
+			p.reject(line.Number, p.addResult(line.Text))
 		default:
-			f.refuse(line.Number, f.addEntry(line.Text, heading != ""))
+			p.reject(line.Number, p.addEntry(line.Text, heading != ""))
 			inEntry = strings.Contains(tableKey(line.Text), "@")
 		}
 	}
@@ -202,9 +202,9 @@ var (
 )
 
 // addEntry reads a line that is not a continuation. hasHeading is true below column names, where words are not keys.
-func (f *recipientsFound) addEntry(line string, hasHeading bool) error {
+func (p *recipientParser) addEntry(line string, hasHeading bool) error {
 	if m := passwdEntry.FindStringSubmatch(line); m != nil {
-		return f.add(m[1])
+		return p.add(m[1])
 	}
 	if m := aliasesEntry.FindStringSubmatch(line); m != nil && !slices.Contains([]string{"smtp", "mailto", "sip", "x500"}, strings.ToLower(m[1])) {
 		return errors.New("aliases and passwd files do not specify a domain; import only the names (cut -d: -f1)")
@@ -217,18 +217,18 @@ func (f *recipientsFound) addEntry(line string, hasHeading bool) error {
 	case key[0] == '!' || key[0] == '/':
 		return errors.New("negations and regular expressions are not supported; list each address")
 	case strings.Contains(key, "@") && key[0] != '"' && !strings.Contains(line, "{"):
-		if err := f.addAll(key); err != nil {
+		if err := p.addAll(key); err != nil {
 			return err
 		}
-		return f.addResult(result)
+		return p.addResult(result)
 	case !hasHeading && key == strings.ToLower(key) && !strings.ContainsAny(key, "@,;|\"") && !strings.Contains(result, "<") && !strings.HasPrefix(result, key+"@"):
 		return errors.New("the first word may be a name or a local part; write it as a complete address, or remove it")
 	}
-	return f.addAll(line)
+	return p.addAll(line)
 }
 
 // addResult reads the right-hand side of a Postfix table. The targets of a virtual alias are recipients too.
-func (f *recipientsFound) addResult(text string) error {
+func (p *recipientParser) addResult(text string) error {
 	for w := range strings.FieldsSeq(text) {
 		// A lower-case "info" or "hold" is more likely the local target of an alias than an action.
 		if textfile.IsAccessAction(w) && w == strings.ToUpper(w) || slices.Contains([]string{"reject", "discard", "defer"}, strings.ToLower(w)) ||
@@ -239,11 +239,11 @@ func (f *recipientsFound) addResult(text string) error {
 			break
 		}
 	}
-	return f.addAll(text)
+	return p.addAll(text)
 }
 
-// withoutComment removes a trailing comment. A # inside a word or a quoted string is part of an address or name.
-func withoutComment(line string) string {
+// stripComment removes a trailing comment. A # inside a word or a quoted string is part of an address or name.
+func stripComment(line string) string {
 	quoted := false
 	start := strings.IndexByte(line, '@') + 1 // a display name before the address may contain a #
 	for i := range len(line) {
@@ -267,8 +267,8 @@ func isListHeading(line string, underlined bool) bool {
 	return !strings.Contains(line, "@") && (underlined || isHeading(strings.Trim(line, `",;`)))
 }
 
-// addressWords parts a line where no address goes on. An apostrophe can be in one: o'brien@jansen.example.
-func addressWords(line string) (words []string) {
+// splitAddressTokens parts a line where no address goes on. An apostrophe can be in one: o'brien@jansen.example.
+func splitAddressTokens(line string) (words []string) {
 	for _, w := range strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(",;|<>()[]{}\":", r) }) {
 		if w = strings.Trim(textfile.Trim(w), "'"); w != "" {
 			words = append(words, w)
@@ -277,8 +277,8 @@ func addressWords(line string) (words []string) {
 	return words
 }
 
-// isCutOff reports a line of a table that was made for a screen: {SMTP:anna@jansen.example, smtp:a...}
-func isCutOff(line string) bool {
+// isTruncated reports a line of a table that was made for a screen: {SMTP:anna@jansen.example, smtp:a...}
+func isTruncated(line string) bool {
 	if strings.Count(line, "{") > strings.Count(line, "}") {
 		return true
 	}

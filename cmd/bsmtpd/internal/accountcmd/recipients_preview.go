@@ -34,14 +34,14 @@ func previewRecipients(ctx context.Context, a *cli.App, domain mail.Domain, addr
 	case len(listed) > learned.MaxListSize:
 		return fmt.Errorf("domain %s would list %d recipients, but the limit is %d; without a list, recipients are verified by callout", domain, len(listed), learned.MaxListSize)
 	}
-	done := wire.RecipientsChanged{Added: len(listed), Listed: len(listed)}
+	result := wire.RecipientsChanged{Added: len(listed), Listed: len(listed)}
 	for r, err := range cl.Recipients(ctx, domain, true, client.Page{}) {
 		if err != nil {
 			return err
 		}
-		if done.Removed++; !listed[learned.LocalPart(r.Address)] {
+		if result.Removed++; !listed[learned.LocalPart(r.Address)] {
 			a.Note("%s would be removed from the list", output.Sanitize(string(r.Address)))
 		}
 	}
-	return a.PrintResult(done, "%s: the list would have %s (currently %d); dry run, nothing was changed", domain, output.Plural(int64(done.Listed), "address"), done.Removed)
+	return a.PrintResult(result, "%s: the list would have %s (currently %d); dry run, nothing was changed", domain, output.Plural(int64(result.Listed), "address"), result.Removed)
 }

@@ -50,14 +50,14 @@ Plan prices are set in relay.plans. The exported price includes MailMirror charg
 			if err := checkMonths(&f); err != nil {
 				return err
 			}
-			to, err := newUsageWriter(a, format)
+			w, err := newUsageWriter(a, format)
 			if err != nil {
 				return err
 			}
-			if sheet, ok := to.(*usageSheet); ok {
-				sheet.mirrors = mirrors
+			if csv, ok := w.(*usageCSV); ok {
+				csv.mirrors = mirrors
 			}
-			return writeUsage(c.Context(), a, f, to)
+			return writeUsage(c.Context(), a, f, w)
 		},
 	}
 	s := c.Flags()
@@ -81,31 +81,31 @@ func usageShow(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			this := thisMonth()
-			f := wire.UsageFilter{From: this.AddDate(0, -12, 0).Format(monthForm), To: this.Format(monthForm), Account: string(login)}
+			current := currentMonth()
+			f := wire.UsageFilter{From: current.AddDate(0, -12, 0).Format(monthLayout), To: current.Format(monthLayout), Account: string(login)}
 			format := "table"
 			if a.JSON() {
 				format = "json"
 			}
-			to, err := newUsageWriter(a, format)
+			w, err := newUsageWriter(a, format)
 			if err != nil {
 				return err
 			}
-			return writeUsage(c.Context(), a, f, to)
+			return writeUsage(c.Context(), a, f, w)
 		},
 	}
 }
 
-const monthForm = "2006-01"
+const monthLayout = "2006-01"
 
-func thisMonth() time.Time {
+func currentMonth() time.Time {
 	now := time.Now().UTC()
 	return time.Date(now.Year(), now.Month(), 1, 0, 0, 0, 0, time.UTC)
 }
 
 func checkMonths(f *wire.UsageFilter) error {
 	for _, m := range []string{f.From, f.To} {
-		if _, err := time.Parse(monthForm, m); m != "" && err != nil {
+		if _, err := time.Parse(monthLayout, m); m != "" && err != nil {
 			return cli.Usagef("invalid month %q; use a form such as 2026-12", m)
 		}
 	}
@@ -113,9 +113,9 @@ func checkMonths(f *wire.UsageFilter) error {
 	return err
 }
 
-// monthsOf names the months that a filter chooses.
-func monthsOf(f *wire.UsageFilter) string {
-	to := cmp.Or(f.To, thisMonth().AddDate(0, -1, 0).Format(monthForm))
+// formatMonthRange names the months that a filter chooses.
+func formatMonthRange(f *wire.UsageFilter) string {
+	to := cmp.Or(f.To, currentMonth().AddDate(0, -1, 0).Format(monthLayout))
 	if from := cmp.Or(f.From, to); from < to {
 		return from + " to " + to
 	}
@@ -125,79 +125,79 @@ func monthsOf(f *wire.UsageFilter) string {
 // usageWriter writes usage in one of the forms.
 type usageWriter interface {
 	write(*wire.Usage) error
-	end() error
+	flush() error
 }
 
 func newUsageWriter(a *cli.App, format string) (usageWriter, error) {
 	switch {
 	case format == "" && a.JSON(), format == "json", format == "jsonl":
-		return usageLines{a}, nil
+		return usageJSON{a}, nil
 	case format == "table", format == "" && (a.Output == "table" || output.IsTerminal(a.RawOut)):
 		return &usageTable{a: a, t: a.Table("ACCOUNT", "MONTH", "PLAN", ">PRICE", "DOMAIN", a.Label(">RECEIVED", ">GOT"), ">>", ">SENT", ">>")}, nil
 	case format == "csv", format == "":
-		return &usageSheet{csv: textfile.NewWriter(a.Out)}, nil
+		return &usageCSV{csv: textfile.NewWriter(a.Out)}, nil
 	}
 	return nil, cli.Usagef("--format %s: use csv, json or table", format)
 }
 
-func writeUsage(ctx context.Context, a *cli.App, f wire.UsageFilter, to usageWriter) error {
+func writeUsage(ctx context.Context, a *cli.App, f wire.UsageFilter, w usageWriter) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
-	n, this, runs := 0, thisMonth().Format(monthForm), false
+	n, current, incomplete := 0, currentMonth().Format(monthLayout), false
 	for u, err := range cl.Usage(ctx, f) {
 		if err != nil {
 			return err
 		}
-		n, runs = n+1, runs || u.Month == this
-		if err := to.write(&u); err != nil {
+		n, incomplete = n+1, incomplete || u.Month == current
+		if err := w.write(&u); err != nil {
 			return err
 		}
 	}
-	if err := to.end(); err != nil {
+	if err := w.flush(); err != nil {
 		return err
 	}
 	if n == 0 {
-		a.Note("no usage to bill for %s", monthsOf(&f))
+		a.Note("no usage to bill for %s", formatMonthRange(&f))
 	}
-	if runs {
-		a.Note("%s has not ended, so its figures are incomplete", this)
+	if incomplete {
+		a.Note("%s has not ended, so its figures are incomplete", current)
 	}
 	return nil
 }
 
-type usageLines struct{ a *cli.App }
+type usageJSON struct{ a *cli.App }
 
-func (w usageLines) write(u *wire.Usage) error { return w.a.PrintJSON(u) }
-func (w usageLines) end() error                { return nil }
+func (w usageJSON) write(u *wire.Usage) error { return w.a.PrintJSON(u) }
+func (w usageJSON) flush() error              { return nil }
 
-type usageSheet struct {
-	csv    *textfile.Writer
-	headed bool
+type usageCSV struct {
+	csv         *textfile.Writer
+	wroteHeader bool
 
 	mirrors bool // programs that read the other columns may count them
 }
 
-// head waits for the first answer: a sheet with nothing but a head would say that nobody has sent.
-func (w *usageSheet) head() error {
-	if w.headed {
+// writeHeader waits for the first answer: a sheet with nothing but a head would say that nobody has sent.
+func (w *usageCSV) writeHeader() error {
+	if w.wroteHeader {
 		return nil
 	}
-	w.headed = true
-	head := []string{"account", "month", "plan", "price_cents", "currency", "domain", "messages_in", "bytes_in", "messages_out", "bytes_out"}
+	w.wroteHeader = true
+	header := []string{"account", "month", "plan", "price_cents", "currency", "domain", "messages_in", "bytes_in", "messages_out", "bytes_out"}
 	if w.mirrors {
-		head = append(head, "mirror_hours", "mirror_cents")
+		header = append(header, "mirror_hours", "mirror_cents")
 	}
-	return w.csv.Write(head)
+	return w.csv.Write(header)
 }
 
-func (w *usageSheet) write(u *wire.Usage) error {
-	if err := w.head(); err != nil {
+func (w *usageCSV) write(u *wire.Usage) error {
+	if err := w.writeHeader(); err != nil {
 		return err
 	}
 	price := strconv.FormatInt(u.PriceCents, 10)
-	for _, d := range domainsOf(u) {
+	for _, d := range usageDomains(u) {
 		row := []string{string(u.Account), u.Month, u.Plan, price, u.Currency, string(d.Domain)}
 		for _, n := range []int64{d.MessagesIn, d.BytesIn, d.MessagesOut, d.BytesOut} {
 			row = append(row, strconv.FormatInt(n, 10))
@@ -213,10 +213,10 @@ func (w *usageSheet) write(u *wire.Usage) error {
 	return nil
 }
 
-func (w *usageSheet) end() error { return errors.Join(w.head(), w.csv.Flush()) }
+func (w *usageCSV) flush() error { return errors.Join(w.writeHeader(), w.csv.Flush()) }
 
-// domainsOf has one at least, so that who pays without any mail has a line.
-func domainsOf(u *wire.Usage) []wire.DomainUsage {
+// usageDomains has one at least, so that who pays without any mail has a line.
+func usageDomains(u *wire.Usage) []wire.DomainUsage {
 	if len(u.Domains) == 0 {
 		return []wire.DomainUsage{{}}
 	}
@@ -225,16 +225,16 @@ func domainsOf(u *wire.Usage) []wire.DomainUsage {
 
 // usageTable is for people, with the sum of all prices below.
 type usageTable struct {
-	a        *cli.App
-	t        *output.Table
-	sum      int64
-	currency string
+	a          *cli.App
+	t          *output.Table
+	totalCents int64
+	currency   string
 }
 
 func (w *usageTable) write(u *wire.Usage) error {
-	w.sum, w.currency = w.sum+u.PriceCents, u.Currency
+	w.totalCents, w.currency = w.totalCents+u.PriceCents, u.Currency
 	account, month, plan, price := string(u.Account), u.Month, u.Plan, output.Money(u.PriceCents)
-	for _, d := range domainsOf(u) {
+	for _, d := range usageDomains(u) {
 		name := string(d.Domain)
 		if name == "" && d.MessagesOut > 0 {
 			name = "unknown senders"
@@ -242,21 +242,21 @@ func (w *usageTable) write(u *wire.Usage) error {
 		if m := d.Mirror; m != nil && m.PriceCents > 0 {
 			name += fmt.Sprintf(" (%s mirror: %s)", output.Hours(m.KeepHours), output.Money(m.PriceCents))
 		}
-		w.t.Row(account, month, plan, price, name, output.Nonzero(d.MessagesIn), volume(d.BytesIn), output.Nonzero(d.MessagesOut), volume(d.BytesOut))
+		w.t.Row(account, month, plan, price, name, output.Nonzero(d.MessagesIn), formatVolume(d.BytesIn), output.Nonzero(d.MessagesOut), formatVolume(d.BytesOut))
 		account, month, plan, price = "", "", "", ""
 	}
 	return w.t.Err
 }
 
-func (w *usageTable) end() error {
-	if w.sum > 0 {
-		w.t.Title(fmt.Sprintf("total %s %s", output.Money(w.sum), w.currency))
+func (w *usageTable) flush() error {
+	if w.totalCents > 0 {
+		w.t.Title(fmt.Sprintf("total %s %s", output.Money(w.totalCents), w.currency))
 	}
 	return w.t.End()
 }
 
-// volume is a size in the units of prices, which are powers of ten; empty for nothing.
-func volume(bytes int64) string {
+// formatVolume is a size in the units of prices, which are powers of ten; empty for nothing.
+func formatVolume(bytes int64) string {
 	switch {
 	case bytes == 0:
 		return ""

@@ -30,7 +30,7 @@ type App struct {
 	Environ []string // "NAME=value"
 	Args    []string // the command line, without the program
 
-	Data       string // --data
+	DataDir    string // --data
 	server     string // --server
 	tokenFile  string // --token-file
 	caFile     string // --ca

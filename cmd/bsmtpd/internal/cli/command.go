@@ -3,9 +3,9 @@ package cli
 import "github.com/spf13/cobra"
 
 // Group is a command that only has others below it.
-func Group(use, short, long string, below ...*cobra.Command) *cobra.Command {
+func Group(use, short, long string, subcommands ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{Use: use, Short: short, Long: long}
-	c.AddCommand(below...)
+	c.AddCommand(subcommands...)
 	return c
 }
 
@@ -42,13 +42,13 @@ func OptionalArgs(names ...string) cobra.PositionalArgs {
 	}
 }
 
-func (a *App) DataFlag(c *cobra.Command) {
-	c.PersistentFlags().StringVar(&a.Data, "data", "",
+func (a *App) AddDataFlag(c *cobra.Command) {
+	c.PersistentFlags().StringVar(&a.DataDir, "data", "",
 		"data directory of the local server (default $"+EnvData+" or $"+envDataDir+", then ./data, then the installed server's directory)")
 }
 
-// ServerFlags are for commands that ask a running server.
-func (a *App) ServerFlags(c *cobra.Command) {
+// AddServerFlags are for commands that ask a running server.
+func (a *App) AddServerFlags(c *cobra.Command) {
 	f := c.PersistentFlags()
 	f.StringVar(&a.server, "server", "", "API URL to use instead of the local socket (default $"+envServer+")")
 	f.StringVar(&a.tokenFile, "token-file", "", "file containing the API token for --server (default: the token in $"+EnvToken+")")
@@ -57,6 +57,6 @@ func (a *App) ServerFlags(c *cobra.Command) {
 	f.BoolVar(&a.plainToken, "plain-token", false, "allow sending the token to a remote host over unencrypted HTTP")
 }
 
-func (a *App) OutputFlag(c *cobra.Command) {
+func (a *App) AddOutputFlag(c *cobra.Command) {
 	c.PersistentFlags().StringVarP(&a.Output, "output", "o", "", "output format: table, json (JSON Lines) or csv")
 }

@@ -55,8 +55,8 @@ func (a *App) DomainClient(arg string) (mail.Domain, *client.Client, error) {
 	return name, cl, err
 }
 
-// tellAge says how old what was read with --stale is.
-func (a *App) tellAge() {
+// printStaleness says how old what was read with --stale is.
+func (a *App) printStaleness() {
 	switch {
 	case a.asOf == nil:
 	case a.asOf.Age < 0:
@@ -71,7 +71,7 @@ func (a *App) tellAge() {
 func (a *App) Connect() (*client.Client, error) {
 	server := a.serverURL()
 	if server == "" {
-		return client.Socket(a.Host.Net, filepath.Join(a.dataDir(), socketName)), nil
+		return client.Socket(a.Host.Net, filepath.Join(a.effectiveDataDir(), socketName)), nil
 	}
 	token, err := a.token()
 	if err != nil {
@@ -94,33 +94,35 @@ func (a *App) Connect() (*client.Client, error) {
 	return cl, nil
 }
 
-func (a *App) dataDir() string {
-	return cmp.Or(a.saidData(), a.DefaultDataDir())
+func (a *App) effectiveDataDir() string {
+	return cmp.Or(a.explicitDataDir(), a.DefaultDataDir())
 }
 
-func (a *App) saidData() string { return cmp.Or(a.Data, a.Getenv(EnvData), a.Getenv(envDataDir)) }
+func (a *App) explicitDataDir() string {
+	return cmp.Or(a.DataDir, a.Getenv(EnvData), a.Getenv(envDataDir))
+}
 
-// installed is the folder of a server that the system starts; its data is below it, or right there, as
+// installDir is the folder of a server that the system starts; its data is below it, or right there, as
 // older instructions had it.
-const installed = "/var/lib/bsmtpd"
+const installDir = "/var/lib/bsmtpd"
 
 // DefaultDataDir is the data of a server that was started here, or else of the installed one.
 func (a *App) DefaultDataDir() string {
-	there := func(path string) bool { _, err := a.Host.FS.Stat(path); return err == nil }
+	exists := func(path string) bool { _, err := a.Host.FS.Stat(path); return err == nil }
 	switch {
-	case there("data") || !there(installed):
+	case exists("data") || !exists(installDir):
 		return "data"
-	case there(installed + "/identity.json"):
-		return installed
+	case exists(installDir + "/identity.json"):
+		return installDir
 	}
-	return installed + "/data"
+	return installDir + "/data"
 }
 
 func (a *App) serverURL() string {
 	switch {
 	case a.server != "":
 		return a.server
-	case a.Data != "": // said on the command line, so it wins over the environment
+	case a.DataDir != "": // said on the command line, so it wins over the environment
 		return ""
 	}
 	return a.Getenv(envServer)
@@ -141,10 +143,10 @@ func (a *App) ReadTokenFile(file string) (string, error) {
 	if err == nil {
 		b, err = textfile.Decode(b)
 	}
-	var large *host.LimitError
+	var tooLarge *host.LimitError
 	switch {
-	case errors.As(err, &large):
-		return "", fmt.Errorf("token file %s is larger than %d bytes; it must contain only the token", file, large.Limit)
+	case errors.As(err, &tooLarge):
+		return "", fmt.Errorf("token file %s is larger than %d bytes; it must contain only the token", file, tooLarge.Limit)
 	case err != nil:
 		return "", fmt.Errorf("read the token: %w", err)
 	}
@@ -160,20 +162,20 @@ func (a *App) ReadTokenLine() (string, error) {
 	return strings.TrimSpace(line), nil
 }
 
-// hint is what to do about an error of the connection, on lines of its own.
-func (a *App) hint(err error) string {
+// connectionHint is what to do about an error of the connection, on lines of its own.
+func (a *App) connectionHint(err error) string {
 	server := a.serverURL()
-	var dial *net.OpError
-	failed := mail.KindOf(err) == mail.Unavailable && errors.As(err, &dial)
+	var opErr *net.OpError
+	dialFailed := mail.KindOf(err) == mail.Unavailable && errors.As(err, &opErr)
 	switch {
-	case server == "" && failed && errors.Is(err, os.ErrPermission):
-		return fmt.Sprintf("\nonly root and the server's user can access the socket in %s; use sudo", a.dataDir())
-	case server == "" && failed && a.saidData() == "" && a.DefaultDataDir() != "data":
+	case server == "" && dialFailed && errors.Is(err, os.ErrPermission):
+		return fmt.Sprintf("\nonly root and the server's user can access the socket in %s; use sudo", a.effectiveDataDir())
+	case server == "" && dialFailed && a.explicitDataDir() == "" && a.DefaultDataDir() != "data":
 		return "\nstart the server with \"systemctl start bsmtpd\", or select another with --data DIR or --server URL"
-	case server == "" && failed:
+	case server == "" && dialFailed:
 		return fmt.Sprintf("\nstart the server with \"bsmtpd serve --data %[1]s\", or select another with --data DIR (currently %[1]s) or --server URL",
-			a.dataDir())
-	case server != "" && failed:
+			a.effectiveDataDir())
+	case server != "" && dialFailed:
 		return fmt.Sprintf("\ncheck that %s is reachable from this host", server)
 	case server != "" && mail.KindOf(err) == mail.Denied && a.tokenFile == "" && a.Getenv(EnvToken) == "":
 		return "\nprovide a token with --token-file FILE or $" + EnvToken
@@ -181,5 +183,5 @@ func (a *App) hint(err error) string {
 	return ""
 }
 
-// quiet errors are those of a reader that went away ("bsmtpd queue list | head").
-func quiet(err error) bool { return errors.Is(err, syscall.EPIPE) }
+// isBrokenPipe errors are those of a reader that went away ("bsmtpd queue list | head").
+func isBrokenPipe(err error) bool { return errors.Is(err, syscall.EPIPE) }

@@ -17,10 +17,10 @@ var (
 	CheckNames = DisplayNames{"intake": "inbound", "returned": "bounced", "refused": "rejected", "double-login": "duplicate-login", "stranger": "unknown-client"}
 )
 
-func (n DisplayNames) Of(value string) string { return cmp.Or(n[value], value) }
+func (n DisplayNames) Name(value string) string { return cmp.Or(n[value], value) }
 
 // DisplayName returns the display name of a value, or the value itself for CSV output.
-func (a *App) DisplayName(n DisplayNames, value string) string { return a.Label(n.Of(value), value) }
+func (a *App) DisplayName(n DisplayNames, value string) string { return a.Label(n.Name(value), value) }
 
 // StateLabels maps the API's names for message states to the terms that the command line uses.
 var StateLabels = map[string]string{"waiting": "queued", "returned": "bounced", "refused": "rejected"}

@@ -12,12 +12,12 @@ import (
 
 // The exit codes, which scripts depend on.
 const (
-	exitDone    = 0
+	exitOK      = 0
 	exitFailed  = 1
 	exitUsage   = 2
-	exitNothing = 3 // nothing matched, or there is no such thing
+	exitNoMatch = 3 // nothing matched, or there is no such thing
 
-	ExitRefused = 2 // "spool verify": a server will refuse to start
+	ExitCannotStart = 2 // "spool verify": a server will refuse to start
 )
 
 // UsageError is a mistake in how a command was called.
@@ -42,16 +42,16 @@ func (e *ExitError) Unwrap() error { return e.Err }
 // exitCode says with which code a command ends.
 func (a *App) exitCode(err error) int {
 	var usage *UsageError
-	var sys *ExitError
+	var exitErr *ExitError
 	switch {
 	case err == nil:
-		return exitDone
-	case errors.As(err, &sys):
-		return sys.Code
+		return exitOK
+	case errors.As(err, &exitErr):
+		return exitErr.Code
 	case errors.As(err, &usage), !a.Started:
 		return exitUsage
 	case errors.Is(err, ErrNoMatch), mail.KindOf(err) == mail.NotFound:
-		return exitNothing
+		return exitNoMatch
 	}
 	return exitFailed
 }
@@ -59,12 +59,12 @@ func (a *App) exitCode(err error) int {
 // Finish writes what is left, says what went wrong and what to do about it, and
 // gives the exit code.
 func (a *App) Finish(err error) int {
-	if ferr := a.Out.Flush(); err == nil && ferr != nil && !quiet(ferr) {
+	if ferr := a.Out.Flush(); err == nil && ferr != nil && !isBrokenPipe(ferr) {
 		err = fmt.Errorf("write the output: %w", ferr)
 	}
-	a.tellAge()
+	a.printStaleness()
 	if err != nil && !errors.Is(err, ErrNoMatch) {
-		for line := range strings.SplitSeq(err.Error()+a.hint(err), "\n") {
+		for line := range strings.SplitSeq(err.Error()+a.connectionHint(err), "\n") {
 			if !strings.HasPrefix(line, "bsmtpd ") { // a mistake in the use of a command begins with its name
 				line = "bsmtpd: " + line
 			}

@@ -8,13 +8,13 @@ import (
 )
 
 // ImportSummary is the last line of an import.
-func ImportSummary(what string, p wire.Progress) string {
-	text := fmt.Sprintf("%s: %d added, %d changed, ", output.Plural(p.Seen, what), p.Created, p.Done-p.Created-p.Unchanged)
+func ImportSummary(noun string, p wire.Progress) string {
+	text := fmt.Sprintf("%s: %d added, %d changed, ", output.Plural(p.Seen, noun), p.Created, p.Done-p.Created-p.Unchanged)
 	if p.Unchanged > 0 {
 		text += fmt.Sprintf("%d unchanged, ", p.Unchanged)
 	}
 	text += fmt.Sprintf("%d failed", p.Failed)
-	if what == "account" && p.Domains > 0 {
+	if noun == "account" && p.Domains > 0 {
 		text += fmt.Sprintf("; %s added or changed", output.Plural(p.Domains, "domain"))
 	}
 	if p.Seen == 0 && p.Failed == 0 {

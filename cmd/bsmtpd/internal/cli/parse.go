@@ -27,8 +27,8 @@ func ParseDomain(s string) (mail.Domain, error) {
 	return d, nil
 }
 
-// CheckClient reads an address or network, as logs and headers have them: [192.0.2.1] too.
-func CheckClient(s string) (string, error) {
+// ParseClientAddress reads an address or network, as logs and headers have them: [192.0.2.1] too.
+func ParseClientAddress(s string) (string, error) {
 	text := strings.TrimPrefix(strings.Trim(s, "[]"), "IPv6:")
 	if _, err := mail.ParseNetworks([]string{text}); err != nil {
 		return "", Usagef("--client %s: expected an IP address or network, such as 192.0.2.1 or 192.0.2.0/24", s)
@@ -39,7 +39,7 @@ func CheckClient(s string) (string, error) {
 // BareAddress takes the address out of a field of a letter: "Anna de Vries" <anna@example.net>.
 func BareAddress(s string) string {
 	s = strings.TrimSpace(s)
-	if name, address, named := strings.Cut(s, "<"); named && name != "" && strings.HasSuffix(address, ">") {
+	if name, address, ok := strings.Cut(s, "<"); ok && name != "" && strings.HasSuffix(address, ">") {
 		return strings.TrimSuffix(address, ">")
 	}
 	return s

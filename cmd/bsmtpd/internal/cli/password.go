@@ -14,55 +14,55 @@ import (
 	"bsmtpd/internal/textfile"
 )
 
-// AskSecret reads a new password: twice from a person, who does not see it, or from a pipe.
-func (a *App) AskSecret(what string, stdin bool) (string, error) {
+// PromptNewPassword reads a new password: twice from a person, who does not see it, or from a pipe.
+func (a *App) PromptNewPassword(label string, stdin bool) (string, error) {
 	if stdin {
-		return ReadSecret(a.In)
+		return ReadPassword(a.In)
 	}
 	terminal, ok := a.In.(*os.File)
 	if !ok || !output.IsTerminal(a.In) {
 		return "", Usagef("cannot prompt for the password without a terminal; use --stdin or --generate")
 	}
-	var said [2]string
-	for i, prompt := range []string{what + ": ", "retype password: "} {
+	var entries [2]string
+	for i, prompt := range []string{label + ": ", "retype password: "} {
 		var err error
-		if said[i], err = a.ReadHidden(terminal, prompt); err != nil {
+		if entries[i], err = a.ReadHidden(terminal, prompt); err != nil {
 			return "", err
 		}
 	}
-	if said[0] != said[1] {
+	if entries[0] != entries[1] {
 		return "", errors.New("the passwords do not match; nothing was changed")
 	}
-	return said[0], nil
+	return entries[0], nil
 }
 
 // ReadHidden reads a line that the terminal does not show.
 func (a *App) ReadHidden(terminal *os.File, prompt string) (string, error) {
 	fd := int(terminal.Fd())
-	was, err := unix.IoctlGetTermios(fd, unix.TCGETS)
+	saved, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err != nil {
 		return "", err
 	}
-	dark := *was
-	dark.Lflag = dark.Lflag&^unix.ECHO | unix.ICANON | unix.ISIG
-	dark.Iflag |= unix.ICRNL
+	noEcho := *saved
+	noEcho.Lflag = noEcho.Lflag&^unix.ECHO | unix.ICANON | unix.ISIG
+	noEcho.Iflag |= unix.ICRNL
 	fmt.Fprint(a.Err, prompt)
-	if err := unix.IoctlSetTermios(fd, unix.TCSETS, &dark); err != nil {
+	if err := unix.IoctlSetTermios(fd, unix.TCSETS, &noEcho); err != nil {
 		return "", err
 	}
 	defer func() {
-		unix.IoctlSetTermios(fd, unix.TCSETS, was)
+		unix.IoctlSetTermios(fd, unix.TCSETS, saved)
 		fmt.Fprintln(a.Err)
 	}()
-	return ReadSecret(byteByByte{terminal})
+	return ReadPassword(oneByteReader{terminal})
 }
 
-// byteByByte leaves what follows a line to the next who reads.
-type byteByByte struct{ r io.Reader }
+// oneByteReader leaves what follows a line to the next who reads.
+type oneByteReader struct{ r io.Reader }
 
-func (b byteByByte) Read(p []byte) (int, error) { return b.r.Read(p[:min(1, len(p))]) }
+func (b oneByteReader) Read(p []byte) (int, error) { return b.r.Read(p[:min(1, len(p))]) }
 
-func ReadSecret(in io.Reader) (string, error) {
+func ReadPassword(in io.Reader) (string, error) {
 	line, err := bufio.NewReaderSize(io.LimitReader(in, 4096), 16).ReadString('\n')
 	line = textfile.ToUTF8(strings.TrimRight(line, "\r\n"))
 	if err != nil && !errors.Is(err, io.EOF) {

@@ -47,8 +47,8 @@ func (a *App) PrintResult(v any, format string, args ...any) error {
 	return err
 }
 
-// Width is that of a person's screen in characters; 0: the output is for a file or program.
-func (a *App) Width() int {
+// TerminalWidth is that of a person's screen in characters; 0: the output is for a file or program.
+func (a *App) TerminalWidth() int {
 	f, ok := a.RawOut.(*os.File)
 	if !ok {
 		return 0
@@ -62,7 +62,7 @@ func (a *App) Width() int {
 
 // TextWidth is where long texts are broken.
 func (a *App) TextWidth() int {
-	if w := a.Width(); w > output.MinTextWidth {
+	if w := a.TerminalWidth(); w > output.MinTextWidth {
 		return min(w, output.TextWidth)
 	}
 	return output.TextWidth
@@ -74,7 +74,7 @@ func (a *App) Table(columns ...string) *output.Table {
 		return output.NewCSVTable(a.Out, columns...)
 	}
 	t := output.NewTable(a.Out, columns...)
-	t.Width = a.Width()
+	t.Width = a.TerminalWidth()
 	return t
 }
 
@@ -86,8 +86,8 @@ func (a *App) Sheet() *output.Sheet {
 }
 
 // Meter begins one; what ends the sentence "1200 of 5000 ...".
-func (a *App) Meter(what string) *output.Meter {
-	return output.NewMeter(a.Err, what)
+func (a *App) Meter(label string) *output.Meter {
+	return output.NewMeter(a.Err, label)
 }
 
 // SafeOut is standard output; on a person's screen a stranger's bytes cannot do
@@ -123,8 +123,8 @@ func (a *App) Age(now, t time.Time) string {
 	return output.Age(now, t)
 }
 
-// When is for a table's cell: in a spreadsheet it is a moment.
-func (a *App) When(now, t time.Time) string {
+// Until is for a table's cell: in a spreadsheet it is a moment.
+func (a *App) Until(now, t time.Time) string {
 	if a.CSV() {
 		return output.Timestamp(t)
 	}
@@ -140,15 +140,15 @@ func (a *App) Ago(now, t time.Time) string {
 }
 
 // Recipients are all of them in a spreadsheet, where somebody looks for each.
-func (a *App) Recipients(all []string) string {
+func (a *App) Recipients(addresses []string) string {
 	if a.CSV() {
-		return strings.Join(all, " ")
+		return strings.Join(addresses, " ")
 	}
-	return output.FirstOf(all)
+	return output.FirstOf(addresses)
 }
 
-// KnownSize is empty where an attempt was refused before its message came.
-func (a *App) KnownSize(bytes int64) string {
+// OptionalSize is empty where an attempt was refused before its message came.
+func (a *App) OptionalSize(bytes int64) string {
 	if bytes == 0 {
 		return ""
 	}

@@ -25,12 +25,12 @@ import (
 )
 
 // RunFunc executes a bsmtpd command line in this process and returns its exit code.
-type RunFunc func(ctx context.Context, args []string, in io.Reader, out, errs io.Writer, environ []string) int
+type RunFunc func(ctx context.Context, args []string, in io.Reader, out, stderr io.Writer, environ []string) int
 
 // Command returns "bsmtpd demo". The demo calls run for the commands that it shows.
 func Command(a *cli.App, run RunFunc) *cobra.Command {
 	var keep bool
-	var pages string
+	var portalAddr string
 	c := &cobra.Command{
 		Use:   "demo",
 		Short: "Run a local demo with real messages",
@@ -45,55 +45,55 @@ and credentials, and runs until you press Ctrl-C.`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			if keep {
-				return runWithSampleData(c.Context(), a, run, pages)
+				return runWithSampleData(c.Context(), a, run, portalAddr)
 			}
 			return runWalkthrough(c.Context(), a, run)
 		},
 	}
 	c.Flags().BoolVar(&keep, "keep", false, "keep a server running with sample data and the portal")
-	c.Flags().StringVar(&pages, "portal", demoPages, "local HOST:PORT for the portal (with --keep)")
-	a.OutputFlag(c)
+	c.Flags().StringVar(&portalAddr, "portal", defaultPortalAddr, "local HOST:PORT for the portal (with --keep)")
+	a.AddOutputFlag(c)
 	return c
 }
 
-// demonstration is the state of one demo.
-type demonstration struct {
+// demo is the state of one demo.
+type demo struct {
 	*cli.App
-	run    RunFunc
-	ctx    context.Context
-	dir    string
-	listen map[string][]string
-	server customerServer
+	run         RunFunc
+	ctx         context.Context
+	dir         string
+	listenAddrs map[string][]string
+	server      customerServer
 }
 
-// demoLimit ends a demo that hangs.
-const demoLimit = 2 * time.Minute
+// walkthroughTimeout ends a demo that hangs.
+const walkthroughTimeout = 2 * time.Minute
 
 func runWalkthrough(ctx context.Context, a *cli.App, run RunFunc) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, demoLimit)
+	ctx, cancel := context.WithTimeout(ctx, walkthroughTimeout)
 	defer cancel()
 	dir, err := os.MkdirTemp("", "bsmtpd-demo-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	d := &demonstration{App: a, run: run, ctx: ctx, dir: filepath.Join(dir, "data")}
+	d := &demo{App: a, run: run, ctx: ctx, dir: filepath.Join(dir, "data")}
 	stop, err := d.start()
 	if err != nil {
 		return err
 	}
-	for _, act := range []func() error{d.customer, d.offline, d.online, d.full, d.partly} {
-		if err := act(); err != nil {
+	for _, step := range []func() error{d.addCustomers, d.showOfflineQueuing, d.showLoginDelivery, d.showOverQuota, d.showPartialAcceptance} {
+		if err := step(); err != nil {
 			stop()
 			return err
 		}
 	}
-	d.tell("The server stops. Queued mail would still be there after a restart.")
+	d.narrate("The server stops. Queued mail would still be there after a restart.")
 	return stop()
 }
 
 // start runs a node on free ports of loopback and waits until it is ready.
-func (d *demonstration) start() (stop func() error, err error) {
+func (d *demo) start() (stop func() error, err error) {
 	conf := config.Default()
 	conf.Node.DataDir = d.dir
 	conf.Node.Hostname = "mx.provider.example"
@@ -101,57 +101,57 @@ func (d *demonstration) start() (stop func() error, err error) {
 	conf.Login.Radius.Listen = "127.0.0.1:0"
 	conf.API.Address = "127.0.0.1:0"
 	h := d.Host
-	h.DNS = townDNS{}
+	h.DNS = fakeDNS{}
 	n, err := node.New(node.Options{Config: conf, Host: h, Log: slog.New(slog.DiscardHandler), Version: cli.Version()})
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(d.ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- n.Run(ctx) }()
-	d.listen = n.Listens()
-	d.tell("The server is listening for SMTP on %s and RADIUS on %s.", d.listen["smtpd.listen"][0], d.listen["login.radius.listen"][0])
-	return func() error { cancel(); return <-ended }, d.server.reserve(d.Host.Rand("demo"))
+	done := make(chan error, 1)
+	go func() { done <- n.Run(ctx) }()
+	d.listenAddrs = n.Listens()
+	d.narrate("The server is listening for SMTP on %s and RADIUS on %s.", d.listenAddrs["smtpd.listen"][0], d.listenAddrs["login.radius.listen"][0])
+	return func() error { cancel(); return <-done }, d.server.reservePort(d.Host.Rand("demo"))
 }
 
-// tell writes a sentence of the story.
-func (d *demonstration) tell(format string, args ...any) {
+// narrate writes a sentence of the story.
+func (d *demo) narrate(format string, args ...any) {
 	d.Out.Flush()
 	fmt.Fprintf(d.Out, "\n# "+format+"\n", args...)
 }
 
-// command runs one of our own commands and shows it as a person would type it.
-func (d *demonstration) command(args ...string) error {
+// runCommand runs one of our own commands and shows it as a person would type it.
+func (d *demo) runCommand(args ...string) error {
 	fmt.Fprintf(d.Out, "$ bsmtpd %s\n", strings.Join(args, " "))
 	d.Out.Flush()
-	var out, errs bytes.Buffer
+	var out, stderr bytes.Buffer
 	argv := append([]string{"bsmtpd", "--data", d.dir}, args...)
-	code := d.run(d.ctx, argv, strings.NewReader(""), &out, &errs, nil)
+	code := d.run(d.ctx, argv, strings.NewReader(""), &out, &stderr, nil)
 	d.Out.Write(out.Bytes())
-	d.Out.Write(errs.Bytes())
+	d.Out.Write(stderr.Bytes())
 	if code != 0 {
 		return fmt.Errorf("bsmtpd %s exited with code %d", strings.Join(args, " "), code)
 	}
 	return nil
 }
 
-func (d *demonstration) customer() error {
-	d.tell("Add two customers. Jansen runs a mail server on a fixed IP address.")
+func (d *demo) addCustomers() error {
+	d.narrate("Add two customers. Jansen runs a mail server on a fixed IP address.")
 	for _, args := range [][]string{
 		{"account", "add", "jansen", "--address", "127.0.0.1", "--route", d.server.addr, "--quota", "48KiB"},
 		{"domain", "add", "jansen.example", "--account", "jansen"},
 		{"account", "add", "pietersen", "--route", "127.0.0.1:9"},
 		{"domain", "add", "pietersen.example", "--account", "pietersen"},
 	} {
-		if err := d.command(args...); err != nil {
+		if err := d.runCommand(args...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d *demonstration) offline() error {
-	d.tell("Jansen's server is offline. Mail for it is accepted and queued.")
+func (d *demo) showOfflineQueuing() error {
+	d.narrate("Jansen's server is offline. Mail for it is accepted and queued.")
 	for i := range 3 {
 		reply, err := d.send("anna@pietersen.example", fmt.Sprintf("Message %d", i+1), 2000, "info@jansen.example")
 		if err != nil {
@@ -162,32 +162,32 @@ func (d *demonstration) offline() error {
 		}
 	}
 	if err := d.waitFor(func() (bool, error) {
-		q, ok, err := d.queue("jansen")
+		q, ok, err := d.queueStatus("jansen")
 		return ok && q.failing, err
 	}); err != nil {
 		return err
 	}
-	d.tell("The queue shows why delivery is delayed.")
-	if err := d.command("queue", "summary"); err != nil {
+	d.narrate("The queue shows why delivery is delayed.")
+	if err := d.runCommand("queue", "summary"); err != nil {
 		return err
 	}
-	return d.command("queue", "list", "--account", "jansen")
+	return d.runCommand("queue", "list", "--account", "jansen")
 }
 
-func (d *demonstration) online() error {
-	d.tell("Jansen's server comes online, and RADIUS reports the login.")
+func (d *demo) showLoginDelivery() error {
+	d.narrate("Jansen's server comes online, and RADIUS reports the login.")
 	if err := d.server.start(); err != nil {
 		return err
 	}
 	defer d.server.stop()
-	began := time.Now()
-	if err := d.radius("demo-1"); err != nil {
+	start := time.Now()
+	if err := d.sendRADIUSStart("demo-1"); err != nil {
 		return err
 	}
 	for i := range 3 {
 		select {
-		case got := <-d.server.mail:
-			fmt.Fprintf(d.Out, "%4d ms  Jansen's server received %q\n", time.Since(began).Milliseconds(), got)
+		case got := <-d.server.subjects:
+			fmt.Fprintf(d.Out, "%4d ms  Jansen's server received %q\n", time.Since(start).Milliseconds(), got)
 			if want := fmt.Sprintf("Message %d", i+1); got != want {
 				return fmt.Errorf("messages arrived out of order: got %q, expected %q", got, want)
 			}
@@ -196,21 +196,21 @@ func (d *demonstration) online() error {
 		}
 	}
 	if err := d.waitFor(func() (bool, error) {
-		q, ok, err := d.queue("jansen")
+		q, ok, err := d.queueStatus("jansen")
 		return ok && q.messages == 0 && !q.active, err
 	}); err != nil {
 		return err
 	}
-	d.tell("A second login within 20 minutes is recorded but does not trigger delivery.")
-	if err := d.command("login", "send", "jansen", "--address", "127.0.0.1"); err != nil {
+	d.narrate("A second login within 20 minutes is recorded but does not trigger delivery.")
+	if err := d.runCommand("login", "send", "jansen", "--address", "127.0.0.1"); err != nil {
 		return err
 	}
-	return d.command("login", "list")
+	return d.runCommand("login", "list")
 }
 
-func (d *demonstration) full() error {
-	d.tell("Jansen goes offline, and new mail fills the 48 KiB quota. Mail over the quota is rejected immediately.")
-	if err := d.command("login", "send", "jansen", "--event", "stop"); err != nil {
+func (d *demo) showOverQuota() error {
+	d.narrate("Jansen goes offline, and new mail fills the 48 KiB quota. Mail over the quota is rejected immediately.")
+	if err := d.runCommand("login", "send", "jansen", "--event", "stop"); err != nil {
 		return err
 	}
 	for i := range 20 {
@@ -225,8 +225,8 @@ func (d *demonstration) full() error {
 	return fmt.Errorf("the quota was never reached")
 }
 
-func (d *demonstration) partly() error {
-	d.tell("A message to both customers is queued for Pietersen only. The sender is notified that Jansen is over quota.")
+func (d *demo) showPartialAcceptance() error {
+	d.narrate("A message to both customers is queued for Pietersen only. The sender is notified that Jansen is over quota.")
 	reply, err := d.send("bert@pietersen.example", "To you both", 15_000, "info@jansen.example", "info@pietersen.example")
 	if err != nil {
 		return err
@@ -235,19 +235,19 @@ func (d *demonstration) partly() error {
 		return fmt.Errorf("unexpected reply: %s", reply)
 	}
 	if err := d.waitFor(func() (bool, error) {
-		q, ok, err := d.queue("pietersen")
+		q, ok, err := d.queueStatus("pietersen")
 		return ok && q.messages >= 2 && !q.active, err
 	}); err != nil {
 		return err
 	}
-	if err := d.command("queue", "list", "--account", "pietersen"); err != nil {
+	if err := d.runCommand("queue", "list", "--account", "pietersen"); err != nil {
 		return err
 	}
-	return d.command("account", "explain", "jansen", "--quick")
+	return d.runCommand("account", "explain", "jansen", "--quick")
 }
 
-// radius sends an accounting Start as an access server does.
-func (d *demonstration) radius(session string) error {
+// sendRADIUSStart sends an accounting Start as an access server does.
+func (d *demo) sendRADIUSStart(session string) error {
 	p := radius.New(radius.CodeAccountingRequest, []byte("testing123"))
 	for _, err := range []error{
 		rfc2866.AcctStatusType_Set(p, rfc2866.AcctStatusType_Value_Start),
@@ -260,7 +260,7 @@ func (d *demonstration) radius(session string) error {
 			return err
 		}
 	}
-	addr := d.listen["login.radius.listen"][0]
+	addr := d.listenAddrs["login.radius.listen"][0]
 	fmt.Fprintf(d.Out, "> Accounting-Request Start User-Name=jansen Framed-IP-Address=127.0.0.1\n")
 	d.Out.Flush()
 	reply, err := radius.Exchange(d.ctx, p, addr)
@@ -271,33 +271,33 @@ func (d *demonstration) radius(session string) error {
 	return nil
 }
 
-// demoQueue is what the demo looks for in a queue.
-type demoQueue struct {
+// queueStatus is what the demo looks for in a queue.
+type queueStatus struct {
 	messages int64
 	failing  bool
 	active   bool
 }
 
-// queue asks the server about an account's queue.
-func (d *demonstration) queue(login string) (demoQueue, bool, error) {
+// queueStatus asks the server about an account's queue.
+func (d *demo) queueStatus(login string) (queueStatus, bool, error) {
 	a := cli.NewApp(nil, io.Discard, io.Discard, nil)
-	a.Data = d.dir
+	a.DataDir = d.dir
 	c, err := a.Client()
 	if err != nil {
-		return demoQueue{}, false, err
+		return queueStatus{}, false, err
 	}
 	defer c.Close()
 	q, err := c.Queue(d.ctx, "account/"+login)
 	if mail.KindOf(err) == mail.NotFound {
-		return demoQueue{}, false, nil
+		return queueStatus{}, false, nil
 	}
-	return demoQueue{q.Messages, q.Failing, q.Active != ""}, err == nil, err
+	return queueStatus{q.Messages, q.Failing, q.Active != ""}, err == nil, err
 }
 
 // waitFor asks again until it is so, or the demo's time is over.
-func (d *demonstration) waitFor(so func() (bool, error)) error {
+func (d *demo) waitFor(cond func() (bool, error)) error {
 	for {
-		ok, err := so()
+		ok, err := cond()
 		if err != nil || ok {
 			return err
 		}
@@ -310,6 +310,6 @@ func (d *demonstration) waitFor(so func() (bool, error)) error {
 }
 
 // dial opens a connection to the demo's SMTP port.
-func (d *demonstration) dial() (net.Conn, error) {
-	return d.Host.Net.Dial(d.ctx, "tcp", netip.Addr{}, d.listen["smtpd.listen"][0])
+func (d *demo) dial() (net.Conn, error) {
+	return d.Host.Net.Dial(d.ctx, "tcp", netip.Addr{}, d.listenAddrs["smtpd.listen"][0])
 }

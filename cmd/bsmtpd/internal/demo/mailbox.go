@@ -14,9 +14,9 @@ import (
 	"github.com/emersion/go-smtp"
 )
 
-// demoOffer has what webmail can show: a layout, a picture of its own and a file. To fill in are the
+// htmlMessageTemplate has what webmail can show: a layout, a picture of its own and a file. To fill in are the
 // recipient, the date and the picture.
-const demoOffer = `From: "Anna Smit" <anna@dakwerk.example>
+const htmlMessageTemplate = `From: "Anna Smit" <anna@dakwerk.example>
 To: <%s>
 Cc: "Pieter de Wit" <pieter@dewit.example>
 Subject: Planning van de dakkapel
@@ -50,28 +50,28 @@ maandag,steiger
 --all--
 `
 
-// mailboxes brings mail that is kept for customers, and that they read on their pages.
-func (t *demoTown) mailboxes() error {
+// fillMailboxes brings mail that is kept for customers, and that they read on their pages.
+func (p *sampleProvider) fillMailboxes() error {
 	logo := image.NewRGBA(image.Rect(0, 0, 120, 24))
 	draw.Draw(logo, logo.Rect, image.NewUniform(color.RGBA{0xb4, 0x53, 0x1f, 0xff}), image.Point{}, draw.Src)
-	var picture bytes.Buffer
-	if err := png.Encode(&picture, logo); err != nil {
+	var logoPNG bytes.Buffer
+	if err := png.Encode(&logoPNG, logo); err != nil {
 		return err
 	}
-	conn, err := t.dial()
+	conn, err := p.dial()
 	if err != nil {
 		return err
 	}
 	c := smtp.NewClient(conn)
 	defer c.Close()
 	for _, to := range []string{"jansen@lijnwerk.example", "smith@lijnwerk.example"} {
-		for _, l := range demoLetters[2:5] {
-			if err := t.post(c, l, to); err != nil {
+		for _, msg := range hamMessages[2:5] {
+			if err := p.sendSample(c, msg, to); err != nil {
 				return err
 			}
 		}
-		text := fmt.Sprintf(demoOffer, to, t.clock.now().Format(time.RFC1123Z), base64.StdEncoding.EncodeToString(picture.Bytes()))
-		if err := c.SendMail("anna@dakwerk.example", []string{to}, strings.NewReader(text)); err != nil {
+		data := fmt.Sprintf(htmlMessageTemplate, to, p.clock.now().Format(time.RFC1123Z), base64.StdEncoding.EncodeToString(logoPNG.Bytes()))
+		if err := c.SendMail("anna@dakwerk.example", []string{to}, strings.NewReader(data)); err != nil {
 			return err
 		}
 	}

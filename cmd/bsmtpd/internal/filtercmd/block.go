@@ -195,7 +195,7 @@ func actOnMailOf(a *cli.App, c *cobra.Command, v queuecmd.Verb, e *wire.ListEntr
 		return nil
 	}
 	if err == nil && v.Name == queuecmd.HoldVerb.Name && !dryRun && !a.JSON() {
-		flag, _ := cli.CheckClient(e.Whom)
+		flag, _ := cli.ParseClientAddress(e.Whom)
 		switch {
 		case flag != "":
 			flag = "--client " + flag

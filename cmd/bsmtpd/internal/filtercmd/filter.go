@@ -137,7 +137,7 @@ func showTrial(a *cli.App, name string, t *wire.FilterTrial) error {
 		if s.Reply != "" {
 			found = append([]string{s.Reply}, found...)
 		}
-		table.Row(a.DisplayName(cli.StageNames, s.Name), fmt.Sprintf("%.1f ms", float64(s.Took)/float64(time.Millisecond)), a.KnownSize(s.Memory), score, strings.Join(found, "; "))
+		table.Row(a.DisplayName(cli.StageNames, s.Name), fmt.Sprintf("%.1f ms", float64(s.Took)/float64(time.Millisecond)), a.OptionalSize(s.Memory), score, strings.Join(found, "; "))
 	}
 	if err := table.End(); err != nil {
 		return err

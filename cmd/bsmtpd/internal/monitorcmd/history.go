@@ -211,7 +211,7 @@ func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) 
 	tell := func(all []wire.Told) error {
 		for _, r := range all {
 			t.Row(output.Timestamp(r.Time), r.ID, historySender(&r.HistoryRow), a.Recipients(r.Recipients),
-				a.KnownSize(r.Size), becameOf(a, &r))
+				a.OptionalSize(r.Size), becameOf(a, &r))
 		}
 		return t.Err // whoever read it has gone
 	}
@@ -341,7 +341,7 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 		p.Line("recipient", to)
 	}
 	p.Line(p.Label("client", "came from"), strings.TrimSpace(r.Client+" "+output.Bracket(r.Helo)))
-	p.Line("size", a.KnownSize(r.Size))
+	p.Line("size", a.OptionalSize(r.Size))
 	verdict := r.Verdict
 	if r.Score != 0 {
 		verdict += fmt.Sprintf(", score %.2f", r.Score)

@@ -168,7 +168,7 @@ func topOnce(ctx context.Context, a *cli.App, t *top) error {
 	if a.JSON() {
 		return a.PrintJSON(p)
 	}
-	for _, line := range p.lines(a.Width(), 0) {
+	for _, line := range p.lines(a.TerminalWidth(), 0) {
 		fmt.Fprintln(a.Out, line.Text)
 	}
 	return nil

@@ -18,7 +18,7 @@ var (
 
 // agesBeside are as many as the screen has room for beside the other columns.
 func agesBeside(a *cli.App, others int) ageGroups {
-	if a.Width() == 0 || a.CSV() {
+	if a.TerminalWidth() == 0 || a.CSV() {
 		return everyAge
 	}
 	for _, g := range []ageGroups{everyAge, fewAges} {
@@ -26,7 +26,7 @@ func agesBeside(a *cli.App, others int) ageGroups {
 		for _, c := range g.columns("")[2:] {
 			need += len(c) // ">>" is the room between two
 		}
-		if others+need <= a.Width()+len(">BYTES>OLDEST") {
+		if others+need <= a.TerminalWidth()+len(">BYTES>OLDEST") {
 			return g
 		}
 	}

@@ -74,7 +74,7 @@ func (f *FilterFlags) Filter() (wire.Filter, error) {
 		}
 	}
 	if f.client != "" {
-		if out.Whom, err = cli.CheckClient(f.client); err != nil {
+		if out.Whom, err = cli.ParseClientAddress(f.client); err != nil {
 			return out, err
 		}
 	}

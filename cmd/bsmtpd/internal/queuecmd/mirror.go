@@ -76,7 +76,7 @@ func setMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Dom
 	case f.generate:
 		f.Password = was.Offer.Password
 	case f.ask || f.stdin || was.State == wire.MirrorOff:
-		if f.Password, err = a.AskSecret("new mirror password for "+string(name), f.stdin); err != nil {
+		if f.Password, err = a.PromptNewPassword("new mirror password for "+string(name), f.stdin); err != nil {
 			return err
 		}
 	case f.Keep == "":

@@ -99,7 +99,7 @@ func sendMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Do
 
 func mirrorPassword(a *cli.App, name mail.Domain, stdin bool) (string, error) {
 	if stdin {
-		return cli.ReadSecret(a.In)
+		return cli.ReadPassword(a.In)
 	}
 	terminal, ok := a.In.(*os.File)
 	if !ok || !output.IsTerminal(a.In) {

@@ -239,7 +239,7 @@ func ruleList(a *cli.App) *cobra.Command {
 					if r.Ended {
 						ends = "ended"
 					} else if !r.Until.IsZero() {
-						ends = a.When(now, r.Until)
+						ends = a.Until(now, r.Until)
 					}
 					t.Row(fmt.Sprint(r.ID), a.Label(ruleAction(r.Does), r.Does), r.About,
 						fmt.Sprint(r.Matched+r.PutOff), last, fmt.Sprint(r.Held), ends, r.By, r.Reason)

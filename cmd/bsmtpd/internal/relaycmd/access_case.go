@@ -127,7 +127,7 @@ func accessShow(a *cli.App) *cobra.Command {
 				s.Wrapped("address", fmt.Sprintf("%s: port 25 is %s; %s", one.Address, map[bool]string{true: "open", false: "closed"}[one.Open], testText(one.Test)))
 			}
 			for _, x := range of.Exceptions {
-				text := fmt.Sprintf("%s (%s) is %s; requested by %s at %s: %s", x.Address, x.Ground, cli.ExceptionNames.Of(exceptionText(&x, of.Cases)), x.AskedBy, output.Timestamp(x.Asked), x.Why)
+				text := fmt.Sprintf("%s (%s) is %s; requested by %s at %s: %s", x.Address, x.Ground, cli.ExceptionNames.Name(exceptionText(&x, of.Cases)), x.AskedBy, output.Timestamp(x.Asked), x.Why)
 				if x.Reason != "" {
 					text += fmt.Sprintf("; decided by %s at %s: %s", x.DecidedBy, output.Timestamp(x.Decided), x.Reason)
 				}
@@ -170,7 +170,7 @@ func showCase(ctx context.Context, a *cli.App, cl *client.Client, login mail.Log
 		return err
 	}
 	for _, n := range c.Notes {
-		fmt.Fprintf(a.Out, "\n%s, %s, by %s\n", cli.CaseNoteNames.Of(n.Kind), output.Timestamp(n.At), output.Sanitize(n.By))
+		fmt.Fprintf(a.Out, "\n%s, %s, by %s\n", cli.CaseNoteNames.Name(n.Kind), output.Timestamp(n.At), output.Sanitize(n.By))
 		for line := range strings.Lines(n.Text) {
 			fmt.Fprintln(a.Out, "    "+output.Sanitize(strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "    ")))
 		}

@@ -135,7 +135,7 @@ func showKeys(a *cli.App, d *wire.DKIM) {
 			case "right":
 				fmt.Fprintf(a.Out, "  status published and correct\n")
 			default:
-				fmt.Fprintf(a.Out, "  status %s: %s\n", output.Sanitize(cli.DNSStateNames.Of(r.Live)), output.Sanitize(r.Found))
+				fmt.Fprintf(a.Out, "  status %s: %s\n", output.Sanitize(cli.DNSStateNames.Name(r.Live)), output.Sanitize(r.Found))
 			}
 			showText(a, &r)
 			fmt.Fprintf(a.Out, "\n  for a zone file:\n\n%s", r.Zone)

@@ -44,6 +44,6 @@ exit code is 0 even if problems are found.`,
 			return accountcmd.ShowExplain(a, &wire.Explain{Login: e.Account, Verdict: e.Verdict, Summary: e.Summary, Says: e.Says, Checks: e.Checks})
 		}),
 	}
-	c.Flags().StringVar(&locale, "customer-text", "", accountcmd.SayUsage)
+	c.Flags().StringVar(&locale, "customer-text", "", accountcmd.CustomerTextHelp)
 	return c
 }

@@ -12,7 +12,7 @@ import (
 
 // helpFits makes the help of all commands as wide as a person's screen.
 func helpFits(a *cli.App, root *cobra.Command) {
-	width := a.Width()
+	width := a.TerminalWidth()
 	if width <= output.MinTextWidth {
 		return
 	}

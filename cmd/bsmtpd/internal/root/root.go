@@ -94,16 +94,16 @@ func commands(a *cli.App) []*cobra.Command {
 		monitorcmd.WebhookCommand(a),
 	}
 	for _, c := range asking {
-		a.DataFlag(c)
-		a.ServerFlags(c)
-		a.OutputFlag(c)
+		a.AddDataFlag(c)
+		a.AddServerFlags(c)
+		a.AddOutputFlag(c)
 	}
 	together := servercmd.ClusterCommand(a)
 	serve, check, spool := servercmd.ServeCommand(a), servercmd.CheckConfigCommand(a), servercmd.SpoolCommand(a)
-	a.DataFlag(serve)
+	a.AddDataFlag(serve)
 	for _, c := range []*cobra.Command{check, spool} {
-		a.DataFlag(c)
-		a.OutputFlag(c)
+		a.AddDataFlag(c)
+		a.AddOutputFlag(c)
 	}
 	return append(asking, serve, check, spool, together, servercmd.KeyCommand(a), demo.Command(a, Run), textsCommand(a), versionCommand(a))
 }

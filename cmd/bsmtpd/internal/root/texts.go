@@ -29,7 +29,7 @@ func textsCommand(a *cli.App) *cobra.Command {
 				c.Root().GenFishCompletion(&fish, true)); err != nil {
 				return err
 			}
-			files := map[string][]byte{"bsmtpd.yaml": []byte(config.Commented()),
+			files := map[string][]byte{"bsmtpd.yaml": []byte(config.Template()),
 				"bsmtpd.bash": bash.Bytes(), "_bsmtpd": zsh.Bytes(), "bsmtpd.fish": fish.Bytes()}
 			manuals(c.Root(), files)
 			if err := a.Host.FS.MkdirAll(args[0], 0o755); err != nil {

@@ -17,6 +17,6 @@ func versionCommand(a *cli.App) *cobra.Command {
 			return a.PrintResult(map[string]string{"version": cli.Version()}, "bsmtpd version %s", cli.Version())
 		},
 	}
-	a.OutputFlag(c)
+	a.AddOutputFlag(c)
 	return c
 }

@@ -33,16 +33,16 @@ init, join, restore, rescue and resync operate on the data directory of a stoppe
 The other commands connect to any running node.`)
 	asking := []*cobra.Command{clusterStatus(a), clusterToken(a), clusterRemove(a), clusterLeave(a), clusterTransfer(a), clusterRotate(a), clusterSnapshot(a), clusterDowngrade(a), clusterBackup(a)}
 	for _, sub := range asking {
-		a.DataFlag(sub)
-		a.ServerFlags(sub)
+		a.AddDataFlag(sub)
+		a.AddServerFlags(sub)
 	}
 	offline := []*cobra.Command{clusterInit(a), clusterJoin(a), clusterRestore(a), clusterRescue(a), clusterResync(a)}
 	for _, sub := range offline {
-		a.DataFlag(sub)
+		a.AddDataFlag(sub)
 	}
 	c.AddCommand(asking...)
 	c.AddCommand(offline...)
-	a.OutputFlag(c)
+	a.AddOutputFlag(c)
 	return c
 }
 
@@ -138,7 +138,7 @@ func clusterTable(a *cli.App, s wire.Cluster, now time.Time) error {
 			ready = output.YesNo(m.Ready)
 		}
 		t.Row(m.Node, m.Role, m.Address, m.Site, contact, applied, lag, clock, disk, m.Version,
-			a.When(now, m.CertificateUntil), ready)
+			a.Until(now, m.CertificateUntil), ready)
 		for _, r := range m.Reasons {
 			if r != wire.NoAnswer { // the column says so
 				t.Note(a.Label("reason", "because"), r)

@@ -305,8 +305,8 @@ func (o *offline) serve(a *cli.App) string {
 	if o.file != "" && o.file != a.Getenv("BSMTPD_CONFIG") {
 		words = append(words, "--config", output.ShellQuote(o.file))
 	}
-	if a.Data != "" {
-		words = append(words, "--data", output.ShellQuote(a.Data))
+	if a.DataDir != "" {
+		words = append(words, "--data", output.ShellQuote(a.DataDir))
 	}
 	for _, s := range o.sets {
 		words = append(words, "--set", output.ShellQuote(s))

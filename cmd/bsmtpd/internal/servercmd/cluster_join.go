@@ -40,7 +40,7 @@ second, empty cluster by accident.`,
 			}
 			fmt.Fprintf(a.Out, "initialized %s for node %s, the first node of cluster %s\n", conf.Node.DataDir, id.Node, id.Cluster)
 			fmt.Fprintln(a.Out, "start the node:       "+o.serve(a))
-			at := conf.Node.Cluster.Reached()
+			at := conf.Node.Cluster.AdvertisedAddr()
 			if at == "" {
 				a.Note("node.cluster.listen is not set; set it to HOST:PORT so that other nodes can join")
 				return nil

@@ -42,18 +42,18 @@ func asUser(source config.Options, conf *config.Config, mayBeNew bool, first fun
 
 // confinement gives what confines this process when its node has been built.
 func confinement(source config.Options, conf *config.Config, handed *host.InheritedSockets) func() (host.SandboxStatus, error) {
-	want := conf.Node.Confine
+	want := conf.Node.Sandbox
 	plan := sandbox.Policy{Privileges: sandbox.Mode(want.Privileges), Landlock: sandbox.Mode(want.Landlock), Seccomp: sandbox.Mode(want.Seccomp)}
 	if source.File != "" {
 		plan.ReadPaths = append(plan.ReadPaths, source.File)
 	}
 	for _, p := range conf.Paths() {
-		switch p.Use {
-		case config.Reads:
+		switch p.Access {
+		case config.AccessRead:
 			plan.ReadPaths = append(plan.ReadPaths, p.Name)
-		case config.Writes:
+		case config.AccessWrite:
 			plan.WriteDirs = append(plan.WriteDirs, p.Name)
-		case config.Takes:
+		case config.AccessDropDir:
 			plan.DropDirs = append(plan.DropDirs, p.Name)
 		}
 	}

@@ -22,9 +22,9 @@ import (
 // KeyCommand returns "bsmtpd key".
 func KeyCommand(a *cli.App) *cobra.Command {
 	fresh, exchange := keyNew(a), keyExchange(a)
-	a.DataFlag(exchange)
-	a.ServerFlags(exchange)
-	a.OutputFlag(exchange)
+	a.AddDataFlag(exchange)
+	a.AddServerFlags(exchange)
+	a.AddOutputFlag(exchange)
 	return cli.Group("key", "Generate and rotate keys for encryption at rest",
 		`Generate and rotate the key that encrypts a node's mail, state store and backups
 (node.encryption). Each node is configured separately. "bsmtpd status" shows the progress

@@ -93,8 +93,8 @@ func source(a *cli.App, file string, sets []string) (config.Options, error) {
 		}
 		o.Flags[key] = value
 	}
-	if a.Data != "" {
-		o.Flags["node.data_dir"] = a.Data
+	if a.DataDir != "" {
+		o.Flags["node.data_dir"] = a.DataDir
 	}
 	// It says where the commands find the server. A file that names another directory
 	// is about another server, and must not be taken for this one.
@@ -113,7 +113,7 @@ func warnings(a *cli.App, conf *config.Config, file string) []string {
 	if conf.Node.Hostname != "" || file == "" || a.Host.Name == nil {
 		return out
 	}
-	if w := config.NoDomain(a.Host.Name()); w != "" {
+	if w := config.HostnameWarning(a.Host.Name()); w != "" {
 		out = append(slices.Clone(out), "node.hostname is not set, so the system hostname is used: "+w)
 	}
 	return out

@@ -126,7 +126,7 @@ func verified(a *cli.App, r *node.Report) error {
 	}
 	switch {
 	case r.BlocksStart():
-		return &cli.ExitError{Code: cli.ExitRefused, Err: fmt.Errorf("a server will refuse to start on %s", r.Dir)}
+		return &cli.ExitError{Code: cli.ExitCannotStart, Err: fmt.Errorf("a server will refuse to start on %s", r.Dir)}
 	case !r.OK():
 		return fmt.Errorf("%s has problems, but the server can still start", r.Dir)
 	}

@@ -12,9 +12,9 @@ import (
 	"bsmtpd/mail"
 )
 
-func accountTrail(a *cli.App) *cobra.Command {
+func accountAudit(a *cli.App) *cobra.Command {
 	var limit int
-	var values bool
+	var showValues bool
 	c := &cobra.Command{
 		Use:   "audit LOGIN",
 		Short: "Show an account's audit log",
@@ -28,18 +28,18 @@ in the portal.`,
 			t := a.Table(a.Label("TIME", "AT"), "BY", "ACTION", "~OBJECT", "REASON").WithNotes()
 			n := 0
 			for next, more := uint64(0), true; more && (limit == 0 || n < limit); {
-				part, err := cl.Trail(c.Context(), login, next, trailRows(limit-n))
+				page, err := cl.Trail(c.Context(), login, next, auditPageSize(limit-n))
 				if mail.KindOf(err) == mail.NotFound {
 					return fmt.Errorf("%w; if it was removed, \"bsmtpd audit list --object account/%s\" shows who removed it and its last settings", err, login)
 				}
 				if err != nil {
 					return err
 				}
-				for i := range part.Records {
+				for i := range page.Records {
 					if limit > 0 && n == limit {
 						break
 					}
-					r := &part.Records[i]
+					r := &page.Records[i]
 					if n++; a.JSON() {
 						if err := a.PrintJSON(r); err != nil {
 							return err
@@ -47,9 +47,9 @@ in the portal.`,
 						continue
 					}
 					t.Row(output.Timestamp(r.At), r.By, r.Action, monitorcmd.AuditObject(r), r.Reason)
-					monitorcmd.AddAuditChanges(t, r, values)
+					monitorcmd.AddAuditChanges(t, r, showValues)
 				}
-				next, more = part.Next, part.Next > 0
+				next, more = page.Next, page.Next > 0
 			}
 			if n == 0 && !a.JSON() {
 				a.Note("no audit records found")
@@ -58,14 +58,14 @@ in the portal.`,
 		}),
 	}
 	c.Flags().IntVar(&limit, "limit", 100, "maximum number of records (0 for all)")
-	c.Flags().BoolVar(&values, "values", false, "show the full old and new values instead of only the differences")
+	c.Flags().BoolVar(&showValues, "values", false, "show the full old and new values instead of only the differences")
 	return c
 }
 
-// trailRows are asked for at a time.
-func trailRows(left int) int {
-	if left <= 0 || left > 1000 {
+// auditPageSize are asked for at a time.
+func auditPageSize(remaining int) int {
+	if remaining <= 0 || remaining > 1000 {
 		return 1000
 	}
-	return left
+	return remaining
 }

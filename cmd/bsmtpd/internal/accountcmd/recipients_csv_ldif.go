@@ -56,10 +56,10 @@ const (
 )
 
 // readTable reads CSV. Addresses count in every column except passwords and remarks.
-func (f *recipientsFound) readTable(text string) {
+func (p *recipientParser) readTable(text string) {
 	t, err := textfile.NewReader(strings.NewReader(text), maxRecipientLine, isRecipientHeader)
 	if err != nil {
-		f.refuse(1, err)
+		p.reject(1, err)
 		return
 	}
 	t.HideValues()
@@ -74,35 +74,35 @@ func (f *recipientsFound) readTable(text string) {
 			t.Ignore(i)
 		}
 	}
-	t.WarnIgnored(f.note)
+	t.WarnIgnored(p.addNote)
 	for i, name := range t.Names() {
 		if !addressField.MatchString(name) {
 			t.Ignore(i) // display names need not be UTF-8
 		}
 	}
 	eachTableRow(t, func(line int, cells []string, err error) {
-		before := len(f.addresses) + f.elsewhere
+		before := len(p.addresses) + p.otherDomains
 		if err == nil {
-			err = f.addRow(t.Names(), kinds, cells)
+			err = p.addRow(t.Names(), kinds, cells)
 		}
-		f.refuse(line, err)
-		if err == nil && before == len(f.addresses)+f.elsewhere {
-			if f.without++; f.first == 0 {
-				f.first = line
+		p.reject(line, err)
+		if err == nil && before == len(p.addresses)+p.otherDomains {
+			if p.noAddress++; p.firstNoAddress == 0 {
+				p.firstNoAddress = line
 			}
 		}
 	})
 }
 
 // eachTableRow calls do with each row or error, up to the end of the table or a fatal error.
-func eachTableRow(t *textfile.Reader, do func(line int, cells []string, err error)) {
+func eachTableRow(t *textfile.Reader, fn func(line int, cells []string, err error)) {
 	for {
 		line, cells, err := t.Read()
 		if errors.Is(err, io.EOF) {
 			return
 		}
-		do(line, cells, err)
-		if bad := new(textfile.Error); errors.As(err, &bad) && bad.Fatal {
+		fn(line, cells, err)
+		if lineErr := new(textfile.Error); errors.As(err, &lineErr) && lineErr.Fatal {
 			return
 		}
 	}
@@ -129,16 +129,16 @@ func columnsWithAt(text string) map[int]bool {
 }
 
 // addRow records the addresses in a table row. It stops at the first cell that is not understood.
-func (f *recipientsFound) addRow(names []string, kinds []columnKind, cells []string) error {
-	before := len(f.addresses)
+func (p *recipientParser) addRow(names []string, kinds []columnKind, cells []string) error {
+	before := len(p.addresses)
 	for i, cell := range cells {
 		var err error
 		switch {
 		case !strings.Contains(cell, "@"):
 		case kinds[i] == addressColumn:
-			err = f.addCell(cell)
-		case kinds[i] == otherColumn && f.mentionsDomain(cell):
-			err = f.addAll(cell)
+			err = p.addCell(cell)
+		case kinds[i] == otherColumn && p.mentionsDomain(cell):
+			err = p.addAll(cell)
 		}
 		if err != nil {
 			return fmt.Errorf("column %q: %w", names[i], err)
@@ -146,8 +146,8 @@ func (f *recipientsFound) addRow(names []string, kinds []columnKind, cells []str
 	}
 	for i, cell := range cells {
 		// A cell may repeat the local part of one of the row's addresses.
-		repeats := func(address string) bool { return strings.EqualFold(address, cell+"@"+string(f.domain)) }
-		if kinds[i] == addressColumn && !strings.Contains(cell, "@") && hasStrayWord(cell) && !slices.ContainsFunc(f.addresses[before:], repeats) {
+		repeats := func(address string) bool { return strings.EqualFold(address, cell+"@"+string(p.domain)) }
+		if kinds[i] == addressColumn && !strings.Contains(cell, "@") && hasIncompleteAddress(cell) && !slices.ContainsFunc(p.addresses[before:], repeats) {
 			return fmt.Errorf("column %q has no complete address; add the domain to each address, or clear the cell", names[i])
 		}
 	}
@@ -155,16 +155,16 @@ func (f *recipientsFound) addRow(names []string, kinds []columnKind, cells []str
 }
 
 // mentionsDomain reports whether text contains an address at the domain.
-func (f *recipientsFound) mentionsDomain(text string) bool {
-	return slices.ContainsFunc(addressWords(text), func(w string) bool {
-		return strings.HasSuffix(strings.ToLower(idn.AddressToASCII(w)), "@"+string(f.domain))
+func (p *recipientParser) mentionsDomain(text string) bool {
+	return slices.ContainsFunc(splitAddressTokens(text), func(w string) bool {
+		return strings.HasSuffix(strings.ToLower(idn.AddressToASCII(w)), "@"+string(p.domain))
 	})
 }
 
 // readLDIF reads the mail attributes of an LDAP export (RFC 2849).
-func (f *recipientsFound) readLDIF(text string) {
+func (p *recipientParser) readLDIF(text string) {
 	for line, attribute := range unfoldLDIF(text) {
-		f.refuse(line, f.addAttribute(attribute))
+		p.reject(line, p.addAttribute(attribute))
 	}
 }
 
@@ -189,7 +189,7 @@ func unfoldLDIF(text string) iter.Seq2[int, string] {
 	}
 }
 
-func (f *recipientsFound) addAttribute(line string) error {
+func (p *recipientParser) addAttribute(line string) error {
 	name, value, ok := strings.Cut(line, ":")
 	name, _, _ = strings.Cut(strings.ToLower(name), ";") // options
 	switch {
@@ -215,9 +215,9 @@ func (f *recipientsFound) addAttribute(line string) error {
 	case required && !strings.Contains(value, "@"):
 		return fmt.Errorf("attribute %s has no complete address; correct or remove it", name)
 	case required:
-		return f.addCell(value)
-	case name == "proxyaddresses" || f.mentionsDomain(value):
-		return f.addAll(value)
+		return p.addCell(value)
+	case name == "proxyaddresses" || p.mentionsDomain(value):
+		return p.addAll(value)
 	}
 	return nil
 }

@@ -24,21 +24,21 @@ Their role determines their permissions:
              mailboxes or set their account passwords
 
 Customers log in with their account password and do not need a user.`,
-		personAdd(a), personSet(a), personList(a), personRemove(a), personSessions(a), personFactor(a), personPasskeys(a), personCustomer(a))
+		userAdd(a), userSet(a), userList(a), userRemove(a), userSessions(a), userReset2FA(a), userPasskeys(a), userAssign(a))
 }
 
-type personFlags struct {
-	role, mail string
-	stdin      bool
-	reason     string
+type userFlags struct {
+	role, email string
+	stdin       bool
+	reason      string
 }
 
-func (f *personFlags) put() wire.PutPerson {
-	return wire.PutPerson{Role: f.role, Mail: mail.Address(f.mail), Reason: f.reason}
+func (f *userFlags) request() wire.PutPerson {
+	return wire.PutPerson{Role: f.role, Mail: mail.Address(f.email), Reason: f.reason}
 }
 
-func personAdd(a *cli.App) *cobra.Command {
-	var f personFlags
+func userAdd(a *cli.App) *cobra.Command {
+	var f userFlags
 	c := &cobra.Command{
 		Use:   "add NAME",
 		Short: "Add a user and print a generated password",
@@ -50,23 +50,23 @@ func personAdd(a *cli.App) *cobra.Command {
 			if _, err := cl.Person(c.Context(), name); mail.KindOf(err) != mail.NotFound {
 				return cmp.Or(err, error(mail.Fail(mail.Exists, "user "+name+" already exists; use \"bsmtpd user set "+name+"\" to make changes")))
 			}
-			want := f.put()
-			want.Generate = true
-			set, err := cl.PutPerson(c.Context(), name, want)
+			req := f.request()
+			req.Generate = true
+			result, err := cl.PutPerson(c.Context(), name, req)
 			if err != nil {
 				return err
 			}
-			return PrintPassword(a, set, "user "+set.Name+" added with role "+f.role)
+			return PrintPassword(a, result, "user "+result.Name+" added with role "+f.role)
 		}),
 	}
 	c.Flags().StringVar(&f.role, "role", "operator", "role: operator, helpdesk or partner")
-	c.Flags().StringVar(&f.mail, "email", "", "email address")
+	c.Flags().StringVar(&f.email, "email", "", "email address")
 	return c
 }
 
-func personSet(a *cli.App) *cobra.Command {
-	var f personFlags
-	var closed, open, generate bool
+func userSet(a *cli.App) *cobra.Command {
+	var f userFlags
+	var disable, enable, generate bool
 	c := &cobra.Command{
 		Use:   "set NAME",
 		Short: "Change a user's role, email address, password or status",
@@ -75,42 +75,42 @@ func personSet(a *cli.App) *cobra.Command {
   bsmtpd user set anna --disable`,
 		Args: cli.ExactArgs("NAME"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if closed && open {
+			if disable && enable {
 				return cli.Usagef("--disable and --enable are mutually exclusive")
 			}
 			cl, err := a.Client()
 			if err != nil {
 				return err
 			}
-			want := f.put()
-			if closed || open {
-				want.Closed = &closed
+			req := f.request()
+			if disable || enable {
+				req.Closed = &disable
 			}
-			want.Generate = generate
+			req.Generate = generate
 			if f.stdin {
-				if want.Password, err = cli.ReadSecret(a.In); err != nil {
+				if req.Password, err = cli.ReadPassword(a.In); err != nil {
 					return err
 				}
 			}
-			set, err := cl.PutPerson(c.Context(), args[0], want)
+			result, err := cl.PutPerson(c.Context(), args[0], req)
 			if err != nil {
 				return err
 			}
-			return PrintPassword(a, set, "user "+args[0]+" changed")
+			return PrintPassword(a, result, "user "+args[0]+" changed")
 		},
 	}
 	s := c.Flags()
 	s.StringVar(&f.role, "role", "", "role: operator, helpdesk or partner")
-	s.StringVar(&f.mail, "email", "", "email address")
-	s.BoolVar(&closed, "disable", false, "disable the user and revoke their sessions")
-	s.BoolVar(&open, "enable", false, "enable the user")
+	s.StringVar(&f.email, "email", "", "email address")
+	s.BoolVar(&disable, "disable", false, "disable the user and revoke their sessions")
+	s.BoolVar(&enable, "enable", false, "enable the user")
 	s.BoolVar(&generate, "generate", false, "generate and print a new password")
 	s.StringVar(&f.reason, "reason", "", "reason to record in the audit log")
 	s.BoolVar(&f.stdin, "stdin", false, "read a new password from the first line of standard input")
 	return c
 }
 
-func personList(a *cli.App) *cobra.Command {
+func userList(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List users", Example: `  bsmtpd user list`, Args: cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
@@ -119,9 +119,9 @@ func personList(a *cli.App) *cobra.Command {
 					"NAME", "ROLE", a.Label("2FA", "SECOND FACTOR"), a.Label("EMAIL", "MAIL"), "PASSWORD SET",
 					a.Label("ENABLED", "MAY LOG IN"),
 				},
-				Row: func(t *output.Table, p wire.Person) {
-					t.Row(p.Name, p.Role, output.YesNo(p.Factor), string(p.Mail), output.Timestamp(p.Since),
-						output.YesNo(!p.Closed))
+				Row: func(t *output.Table, u wire.Person) {
+					t.Row(u.Name, u.Role, output.YesNo(u.Factor), string(u.Mail), output.Timestamp(u.Since),
+						output.YesNo(!u.Closed))
 				},
 				Empty:       "there are no users; add one with \"bsmtpd user add NAME\"",
 				FailIfEmpty: true,
@@ -131,7 +131,7 @@ func personList(a *cli.App) *cobra.Command {
 	}
 }
 
-func personRemove(a *cli.App) *cobra.Command {
+func userRemove(a *cli.App) *cobra.Command {
 	var reason string
 	c := &cobra.Command{
 		Use: "remove NAME", Short: "Remove a user and revoke their sessions", Example: `  bsmtpd user remove anna`, Args: cli.ExactArgs("NAME"),
@@ -146,9 +146,9 @@ func personRemove(a *cli.App) *cobra.Command {
 	return c
 }
 
-func personSessions(a *cli.App) *cobra.Command {
-	var who string
-	var end bool
+func userSessions(a *cli.App) *cobra.Command {
+	var principal string
+	var revoke bool
 	c := &cobra.Command{
 		Use: "sessions", Short: "List or revoke portal sessions",
 		Example: `  bsmtpd user sessions
@@ -156,14 +156,14 @@ func personSessions(a *cli.App) *cobra.Command {
   bsmtpd user sessions --user account/jansen`,
 		Args: cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			if end {
-				if who == "" {
+			if revoke {
+				if principal == "" {
 					return cli.Usagef("--revoke requires --user with person/NAME, account/LOGIN or reader/ADDRESS")
 				}
-				if err := cl.EndSessions(c.Context(), "", who); err != nil {
+				if err := cl.EndSessions(c.Context(), "", principal); err != nil {
 					return err
 				}
-				return a.PrintResult(map[string]string{"ended": who}, "sessions revoked for %s", who)
+				return a.PrintResult(map[string]string{"ended": principal}, "sessions revoked for %s", principal)
 			}
 			list := cli.List[wire.SessionInfo]{
 				Columns: []string{a.Label("USER", "WHO"), "SINCE", "UNTIL", "FROM"},
@@ -173,15 +173,15 @@ func personSessions(a *cli.App) *cobra.Command {
 				Empty:       "no active sessions",
 				FailIfEmpty: true,
 			}
-			return list.Print(a, cl.Sessions(c.Context(), who))
+			return list.Print(a, cl.Sessions(c.Context(), principal))
 		}),
 	}
-	c.Flags().StringVar(&who, "user", "", "select the sessions of person/NAME (staff or partner), account/LOGIN (customer) or reader/ADDRESS (quarantine user for one address)")
-	c.Flags().BoolVar(&end, "revoke", false, "revoke the selected sessions")
+	c.Flags().StringVar(&principal, "user", "", "select the sessions of person/NAME (staff or partner), account/LOGIN (customer) or reader/ADDRESS (quarantine user for one address)")
+	c.Flags().BoolVar(&revoke, "revoke", false, "revoke the selected sessions")
 	return c
 }
 
-func personFactor(a *cli.App) *cobra.Command {
+func userReset2FA(a *cli.App) *cobra.Command {
 	var reason string
 	c := &cobra.Command{
 		Use: "reset-2fa USER", Short: "Reset two-factor authentication (2FA)",
@@ -201,7 +201,7 @@ USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
 	return c
 }
 
-func personCustomer(a *cli.App) *cobra.Command {
+func userAssign(a *cli.App) *cobra.Command {
 	var none bool
 	c := &cobra.Command{
 		Use: "assign LOGIN [PARTNER]", Short: "Assign an account to a partner",

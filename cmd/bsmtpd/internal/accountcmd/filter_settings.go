@@ -15,76 +15,76 @@ import (
 	"bsmtpd/filter/policy"
 )
 
-// settingsHelp says once what the settings about files have in common.
-const settingsHelp = `
+// attachmentHelp says once what the settings about files have in common.
+const attachmentHelp = `
 
 The filter checks attachments for certain file types and macros, even inside archives and
 documents. Each type has a flag, such as --dos-programs, which can be off (accept the
 message), on (quarantine it) or strict (reject it, so the sender is informed).`
 
-// ofFiles reports whether a setting is about files or macros.
-func ofFiles(s policy.Setting) bool {
+// isAttachmentSetting reports whether a setting is about files or macros.
+func isAttachmentSetting(s policy.Setting) bool {
 	return s.Group == policy.GroupFiles || s.Group == policy.GroupMacros
 }
 
-// choice is the value of a flag whose help shows what there is to choose in few letters.
-type choice string
+// attachmentMode is the value of a flag whose help shows what there is to choose in few letters.
+type attachmentMode string
 
-func (c *choice) String() string     { return string(*c) }
-func (c *choice) Set(s string) error { *c = choice(s); return nil }
-func (c *choice) Type() string       { return "off|on|strict" }
+func (m *attachmentMode) String() string     { return string(*m) }
+func (m *attachmentMode) Set(s string) error { *m = attachmentMode(s); return nil }
+func (m *attachmentMode) Type() string       { return "off|on|strict" }
 
-// addSettings adds a flag for each setting of the spam filter.
-func addSettings(c *cobra.Command) {
-	c.Long += settingsHelp
+// addFilterFlags adds a flag for each setting of the spam filter.
+func addFilterFlags(c *cobra.Command) {
+	c.Long += attachmentHelp
 	for _, s := range policy.AllSettings() {
-		does := s.Description
-		if ofFiles(s) {
-			c.Flags().Var(new(choice), s.Key, does)
+		usage := s.Description
+		if isAttachmentSetting(s) {
+			c.Flags().Var(new(attachmentMode), s.Key, usage)
 			continue
 		}
-		if len(s.Values) > 0 && !strings.Contains(does, ": "+s.Values[0]+", ") { // some descriptions list their values
-			does += " (" + strings.Join(s.Values, ", ") + ")"
+		if len(s.Values) > 0 && !strings.Contains(usage, ": "+s.Values[0]+", ") { // some descriptions list their values
+			usage += " (" + strings.Join(s.Values, ", ") + ")"
 		}
-		c.Flags().String(s.Key, "", does)
+		c.Flags().String(s.Key, "", usage)
 	}
 }
 
-// settingsGiven are those that were said, and whether nothing else was. Mistakes are of usage.
-func settingsGiven(c *cobra.Command) (set wire.Filters, alone bool, err error) {
-	all := policy.AllSettings()
-	alone = true
+// parseFilterFlags are those that were said, and whether nothing else was. Mistakes are of usage.
+func parseFilterFlags(c *cobra.Command) (filters wire.Filters, filterOnly bool, err error) {
+	settings := policy.AllSettings()
+	filterOnly = true
 	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
 		if !f.Changed {
 			return
 		}
-		i := slices.IndexFunc(all, func(s policy.Setting) bool { return s.Key == f.Name })
+		i := slices.IndexFunc(settings, func(s policy.Setting) bool { return s.Key == f.Name })
 		if i < 0 {
-			alone = false
+			filterOnly = false
 			return
 		}
 		value := strings.TrimSpace(f.Value.String())
 		if value != "" && err == nil {
-			if value, err = all[i].ParseValue(value); err != nil {
+			if value, err = settings[i].ParseValue(value); err != nil {
 				err = cli.Usagef("--%v", err)
 			}
 		}
-		if set == nil {
-			set = wire.Filters{}
+		if filters == nil {
+			filters = wire.Filters{}
 		}
-		set[f.Name] = value
+		filters[f.Name] = value
 	})
-	return set, alone && len(set) > 0, err
+	return filters, filterOnly && len(filters) > 0, err
 }
 
-// wantsList warns who has just said that listed addresses alone get mail, and has no list: all do. The setting was
+// warnNoRecipientList warns who has just said that listed addresses alone get mail, and has no list: all do. The setting was
 // changed, so nothing here is an error.
-func wantsList(a *cli.App, set wire.Filters, inForce func() (wire.FilterInForce, error)) {
-	if set["recipients"] != policy.Listed {
+func warnNoRecipientList(a *cli.App, filters wire.Filters, getEffective func() (wire.FilterInForce, error)) {
+	if filters["recipients"] != policy.Listed {
 		return
 	}
-	now, _ := inForce()
-	for _, d := range now.Unlisted {
+	effective, _ := getEffective()
+	for _, d := range effective.Unlisted {
 		a.Note("warning: %s has no recipient list, so every address is accepted; to create one: bsmtpd recipients add %[1]s ADDRESS...", d)
 	}
 }
@@ -96,17 +96,17 @@ func warnNoEffect(a *cli.App, explanation string) {
 	}
 }
 
-// chosen leaves out, where the filter is off, what nobody has chosen for the account: the account itself
+// omitInactiveDefaults leaves out, where the filter is off, what nobody has chosen for the account: the account itself
 // would stand far above the screen.
-func chosen(f *wire.FilterInForce) *wire.FilterInForce {
+func omitInactiveDefaults(f *wire.FilterInForce) *wire.FilterInForce {
 	if !f.Filtered {
 		f.Settings = slices.DeleteFunc(f.Settings, func(s wire.FilterSetting) bool { return s.From == "provider" })
 	}
 	return f
 }
 
-// showSettings tells each setting in force, from whom it is and what it does.
-func showSettings(a *cli.App, f *wire.FilterInForce) error {
+// showFilterSettings tells each setting in force, from whom it is and what it does.
+func showFilterSettings(a *cli.App, f *wire.FilterInForce) error {
 	switch {
 	case a.CSV():
 	case f.Filtered:

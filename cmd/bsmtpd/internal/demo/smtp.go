@@ -17,17 +17,17 @@ import (
 // customerServer is the mail server behind Jansen's line. It keeps its port while
 // it is down: nobody else gets it, and connections are refused.
 type customerServer struct {
-	addr string
-	mail chan string // subjects, in the order in which they came
+	addr     string
+	subjects chan string // subjects, in the order in which they came
 
 	mu  sync.Mutex
 	srv *smtp.Server
 }
 
-// reserve chooses the port, below those that the system gives to clients (and above those of
+// reservePort chooses the port, below those that the system gives to clients (and above those of
 // the tests: test/harness): nobody may take it while the server is down.
-func (c *customerServer) reserve(rng *rand.Rand) error {
-	c.mail = make(chan string, 100)
+func (c *customerServer) reservePort(rng *rand.Rand) error {
+	c.subjects = make(chan string, 100)
 	var err error
 	for range 100 {
 		c.addr = fmt.Sprintf("127.0.0.1:%d", 32_000+rng.IntN(700))
@@ -75,22 +75,22 @@ func (s customerSession) Data(r io.Reader) error {
 	if _, err := io.Copy(io.Discard, m.Body); err != nil {
 		return err
 	}
-	s.c.mail <- m.Header.Get("Subject")
+	s.c.subjects <- m.Header.Get("Subject")
 	return nil
 }
 
 // send hands a message to the demo's server over SMTP and shows what it said.
-func (d *demonstration) send(from, subject string, size int, to ...string) (string, error) {
+func (d *demo) send(from, subject string, size int, to ...string) (string, error) {
 	conn, err := d.dial()
 	if err != nil {
 		return "", err
 	}
 	c := smtp.NewClient(conn)
 	defer c.Close()
-	reply, err := transfer(c, from, subject, size, to)
-	var refused *smtp.SMTPError
-	if errors.As(err, &refused) {
-		reply, err = fmt.Sprintf("%d %d.%d.%d %s", refused.Code, refused.EnhancedCode[0], refused.EnhancedCode[1], refused.EnhancedCode[2], refused.Message), nil
+	reply, err := sendMessage(c, from, subject, size, to)
+	var smtpErr *smtp.SMTPError
+	if errors.As(err, &smtpErr) {
+		reply, err = fmt.Sprintf("%d %d.%d.%d %s", smtpErr.Code, smtpErr.EnhancedCode[0], smtpErr.EnhancedCode[1], smtpErr.EnhancedCode[2], smtpErr.Message), nil
 	}
 	if err != nil {
 		return "", err
@@ -100,7 +100,7 @@ func (d *demonstration) send(from, subject string, size int, to ...string) (stri
 	return reply, nil
 }
 
-func transfer(c *smtp.Client, from, subject string, size int, to []string) (string, error) {
+func sendMessage(c *smtp.Client, from, subject string, size int, to []string) (string, error) {
 	if err := c.Mail(from, nil); err != nil {
 		return "", err
 	}
@@ -121,9 +121,9 @@ func transfer(c *smtp.Client, from, subject string, size int, to []string) (stri
 			return "", err
 		}
 	}
-	done, err := w.CloseWithResponse()
+	resp, err := w.CloseWithResponse()
 	if err != nil {
 		return "", err
 	}
-	return "250 " + done.StatusText, c.Quit()
+	return "250 " + resp.StatusText, c.Quit()
 }

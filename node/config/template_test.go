@@ -13,13 +13,13 @@ import (
 // TestTheCommentedFileSetsNothing: who installs the program and changes nothing has the defaults; and
 // a key whose # is taken away is read, with the default that stood there.
 func TestTheCommentedFileSetsNothing(t *testing.T) {
-	text := Commented()
+	text := Template()
 	key := regexp.MustCompile(`(?m)^( *)#([a-z_]+:)`)
-	all := key.ReplaceAllString(text, "$1$2")
+	uncommented := key.ReplaceAllString(text, "$1$2")
 	if n := len(key.FindAllString(text, -1)); n != len(configSchema.keys) {
 		t.Errorf("%d keys stand in the file; there are %d", n, len(configSchema.keys))
 	}
-	for name, text := range map[string]string{"as it is": text, "all keys set": all} {
+	for name, text := range map[string]string{"as it is": text, "all keys set": uncommented} {
 		file := filepath.Join(t.TempDir(), "bsmtpd.yaml")
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -30,7 +30,7 @@ func TestTheCommentedFileSetsNothing(t *testing.T) {
 			continue
 		}
 		if got, want := Dump(c), Dump(Default()); got != want {
-			t.Errorf("%s: the settings are not the defaults:\n%s", name, different(got, want))
+			t.Errorf("%s: the settings are not the defaults:\n%s", name, diffLines(got, want))
 		}
 	}
 	for line := range strings.SplitSeq(text, "\n") {
@@ -40,8 +40,8 @@ func TestTheCommentedFileSetsNothing(t *testing.T) {
 	}
 }
 
-// different gives the lines in which two texts differ.
-func different(got, want string) string {
+// diffLines gives the lines in which two texts differ.
+func diffLines(got, want string) string {
 	a, b := strings.Split(got, "\n"), strings.Split(want, "\n")
 	var out strings.Builder
 	for i := range min(len(a), len(b)) {

@@ -14,27 +14,27 @@ import (
 	"bsmtpd/mail"
 )
 
-const agesHelp = `By default, mail for a customer's server stays queued indefinitely and the sender is not
+const lifetimesHelp = `By default, mail for a customer's server stays queued indefinitely and the sender is not
 notified. --delay-after sets the message age at which the sender receives a single delay
 warning. --max-age sets the queue lifetime, after which mail bounces. The lifetime does
 not apply to mail that is on hold, suspended, marked as spam, quarantined or in a mailbox.
 If queued mail is older than a new --max-age, the command shows how much and asks for
 confirmation.`
 
-// agesFlags say how long a domain's mail waits.
-type agesFlags struct {
+// lifetimeFlags say how long a domain's mail waits.
+type lifetimeFlags struct {
 	delayAfter, maxAge string
 	yes                bool
 }
 
-func (f *agesFlags) addTo(c *cobra.Command) {
+func (f *lifetimeFlags) addTo(c *cobra.Command) {
 	c.Flags().StringVar(&f.delayAfter, "delay-after", "", "send one delay warning after this time in the queue: at least 1h, or none")
 	c.Flags().StringVar(&f.maxAge, "max-age", "", "queue lifetime, after which mail bounces: at least 1d, or none")
 	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask before --max-age bounces queued mail or --account destroys keys or mirror copies")
 }
 
 // patch is what was given; nil: nothing.
-func (f *agesFlags) patch(c *cobra.Command) *wire.AgesPatch {
+func (f *lifetimeFlags) patch(c *cobra.Command) *wire.AgesPatch {
 	var p wire.AgesPatch
 	if c.Flags().Changed("delay-after") {
 		p.DelayAfter = &f.delayAfter
@@ -48,15 +48,15 @@ func (f *agesFlags) patch(c *cobra.Command) *wire.AgesPatch {
 	return &p
 }
 
-// setAges asks before it returns mail.
-func setAges(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, p wire.AgesPatch, yes bool) error {
+// setLifetimes asks before it returns mail.
+func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, p wire.AgesPatch, yes bool) error {
 	p.DryRun = true
-	would, err := cl.SetAges(ctx, name, p)
+	preview, err := cl.SetAges(ctx, name, p)
 	if err != nil {
 		return err
 	}
-	if would.Returns > 0 {
-		a.Note("mail older than %s will bounce if one more delivery attempt fails: %s for %s, %s", would.MaxAge, output.Plural(would.Returns, "message"), name, output.Size(would.ReturnsBytes))
+	if preview.Returns > 0 {
+		a.Note("mail older than %s will bounce if one more delivery attempt fails: %s for %s, %s", preview.MaxAge, output.Plural(preview.Returns, "message"), name, output.Size(preview.ReturnsBytes))
 		switch {
 		case yes:
 		case !output.IsTerminal(a.In):
@@ -65,11 +65,11 @@ func setAges(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domai
 			return a.NoMatch("queue lifetime and delay warning of %s not changed", name)
 		}
 	}
-	p.DryRun, p.Returns, p.Counted = false, would.Returns, would.Counted
-	is, err := cl.SetAges(ctx, name, p)
+	p.DryRun, p.Returns, p.Counted = false, preview.Returns, preview.Counted
+	result, err := cl.SetAges(ctx, name, p)
 	if err != nil {
 		return err
 	}
-	defer warnNoEffect(a, is.NoEffect)
-	return a.PrintResult(is, "domain %s: delay warning %s, queue lifetime %s", name, cmp.Or(is.DelayAfter, "none"), cmp.Or(is.MaxAge, "none"))
+	defer warnNoEffect(a, result.NoEffect)
+	return a.PrintResult(result, "domain %s: delay warning %s, queue lifetime %s", name, cmp.Or(result.DelayAfter, "none"), cmp.Or(result.MaxAge, "none"))
 }

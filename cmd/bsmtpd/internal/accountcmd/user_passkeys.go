@@ -11,9 +11,9 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-func personPasskeys(a *cli.App) *cobra.Command {
+func userPasskeys(a *cli.App) *cobra.Command {
 	var reason string
-	var forget bool
+	var remove bool
 	c := &cobra.Command{
 		Use: "passkeys USER", Short: "List or remove a user's passkeys",
 		Long: `List a user's passkeys, which allow login without a password or 2FA code. Remove them if a
@@ -25,7 +25,7 @@ USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
   bsmtpd user passkeys account/jansen --remove`,
 		Args: cli.ExactArgs("USER"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			if forget {
+			if remove {
 				if err := cl.DropPasskeys(c.Context(), args[0], "", reason); err != nil {
 					return err
 				}
@@ -42,7 +42,7 @@ USER is person/NAME for staff and partners, or account/LOGIN for customers.`,
 			return list.Print(a, cl.Passkeys(c.Context(), args[0]))
 		}),
 	}
-	c.Flags().BoolVar(&forget, "remove", false, "remove all of the user's passkeys")
+	c.Flags().BoolVar(&remove, "remove", false, "remove all of the user's passkeys")
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }

@@ -10,33 +10,33 @@ import (
 )
 
 // A node does not see what a setting names unless its field has the tag path.
-func TestEveryKeyThatNamesAFileSaysWhatIsDoneThere(t *testing.T) {
+func TestEveryFileKeyHasAPathTag(t *testing.T) {
 	byName := regexp.MustCompile(`(^|[._])(files?|dirs?|directory|folders?|paths?|cert|ca|tls_key|command)$`)
 	byDoc := regexp.MustCompile(`^(A |The )?([Ff]ile|[Ff]older|[Dd]irectory|[Pp]ath)s? `)
-	var look func(s *schema)
-	look = func(s *schema) {
+	var check func(s *schema)
+	check = func(s *schema) {
 		for _, k := range s.keys {
-			text := k.typ.Kind() == reflect.String || k.typ.Kind() == reflect.Slice && k.typ.Elem().Kind() == reflect.String
+			isString := k.typ.Kind() == reflect.String || k.typ.Kind() == reflect.Slice && k.typ.Elem().Kind() == reflect.String
 			switch {
 			case k.element != nil:
-				look(k.element)
-			case k.use != "" && (!text || !slices.Contains([]Use{Reads, Writes, Takes, noUse}, k.use)):
-				t.Errorf("%s has path:%q; only texts have that tag, and it is read, write, drop or no", k.path, k.use)
-			case k.use == "" && text && (byName.MatchString(k.path) || byDoc.MatchString(k.doc)):
+				check(k.element)
+			case k.access != "" && (!isString || !slices.Contains([]PathAccess{AccessRead, AccessWrite, AccessDropDir, accessNone}, k.access)):
+				t.Errorf("%s has path:%q; only texts have that tag, and it is read, write, drop or no", k.path, k.access)
+			case k.access == "" && isString && (byName.MatchString(k.path) || byDoc.MatchString(k.doc)):
 				t.Errorf(`%s seems to name a file, which a confined node would not see: give it path:"read", "write" or "drop", or else "no"`, k.path)
 			}
 		}
 	}
-	look(configSchema)
+	check(configSchema)
 }
 
 func TestPathsAreFoundInListsAndBelowTheDataDirectory(t *testing.T) {
 	c := Default()
-	c.Node.DataDir, c.Node.Confine.Read, c.API.TokenFile = "/srv/mail", []string{"/a", "/b"}, "/etc/tokens"
+	c.Node.DataDir, c.Node.Sandbox.Read, c.API.TokenFile = "/srv/mail", []string{"/a", "/b"}, "/etc/tokens"
 	c.Login.Radius.Clients = []loginevents.Client{{}, {SecretFile: "/etc/nas"}}
 	var got [][3]string
 	for _, p := range c.Paths() {
-		got = append(got, [3]string{p.Key, p.Name, string(p.Use)})
+		got = append(got, [3]string{p.Key, p.Name, string(p.Access)})
 	}
 	want := [][3]string{
 		{"node.data_dir", "/srv/mail", "write"}, {"node.confine.read", "/a", "read"}, {"node.confine.read", "/b", "read"},

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-func TestAMomentIsReadAsPeopleWriteIt(t *testing.T) {
-	here := time.FixedZone("here", 3600)
-	now := time.Date(2026, 3, 1, 10, 30, 0, 0, here)
+func TestParseTime(t *testing.T) {
+	zone := time.FixedZone("here", 3600)
+	now := time.Date(2026, 3, 1, 10, 30, 0, 0, zone)
 	for _, c := range []struct{ text, begin, end string }{
 		{"2h", "2026-03-01 08:30:00", "2026-03-01 08:30:00"},
 		{"3d", "2026-02-26 10:30:00", "2026-02-26 10:30:00"},
@@ -37,7 +37,7 @@ func TestAMomentIsReadAsPeopleWriteIt(t *testing.T) {
 	} {
 		for end, want := range map[bool]string{false: c.begin, true: c.end} {
 			got, err := ParseTime("--since", c.text, now, end)
-			if text := got.In(here).Format("2006-01-02 15:04:05"); text != want || err != nil {
+			if text := got.In(zone).Format("2006-01-02 15:04:05"); text != want || err != nil {
 				t.Errorf("%q, end %v: %s, %v; want %s", c.text, end, text, err, want)
 			}
 		}

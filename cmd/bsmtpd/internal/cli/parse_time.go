@@ -9,13 +9,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// dayForms are the ways to write a day. Those without a year mean the last one.
-var dayForms = []string{"2006-01-02", "2006/01/02", "2-1-2006", "2.1.2006", "2 Jan 2006", "Jan 2 2006", "2 Jan", "Jan 2"}
+// dateLayouts are the ways to write a day. Those without a year mean the last one.
+var dateLayouts = []string{"2006-01-02", "2006/01/02", "2-1-2006", "2.1.2006", "2 Jan 2006", "Jan 2 2006", "2 Jan", "Jan 2"}
 
 // ParseTime reads a moment of the past by the clock of whoever writes it: an age as 2h, a date, a
 // time, both as they stand in a log or in a letter's header, or a word. end: of a day or minute the
 // end is meant, as in --until yesterday. Empty: the zero time.
-func ParseTime(flag, s string, now time.Time, end bool) (time.Time, error) {
+func ParseTime(flag, s string, now time.Time, roundUp bool) (time.Time, error) {
 	s = strings.TrimSpace(s)
 	if s == "" {
 		return time.Time{}, nil
@@ -27,7 +27,7 @@ func ParseTime(flag, s string, now time.Time, end bool) (time.Time, error) {
 		return t, nil
 	}
 	words := strings.Fields(strings.ReplaceAll(strings.ToLower(s), ",", " "))
-	if d, ok := ageOf(words); ok {
+	if d, ok := parseAge(words); ok {
 		return now.Add(-d), nil
 	}
 	if len(words) == 1 {
@@ -36,41 +36,41 @@ func ParseTime(flag, s string, now time.Time, end bool) (time.Time, error) {
 		}
 	}
 	words = slices.DeleteFunc(words, func(w string) bool { return w == "at" })
-	words, clock, span := clockOf(words)
-	day, ok := dayOf(words, now)
-	if !ok || len(words) == 0 && span == 0 {
+	words, clock, precision := cutTimeOfDay(words)
+	day, ok := parseDate(words, now)
+	if !ok || len(words) == 0 && precision == 0 {
 		return time.Time{}, Usagef("%s: invalid time %q; use a form such as 2h, 3d, yesterday, 14:30, 2026-12-24 or \"2026-12-24 14:30\"", flag, s)
 	}
-	at := func(day time.Time) time.Time {
+	onDay := func(day time.Time) time.Time {
 		return time.Date(day.Year(), day.Month(), day.Day(), 0, 0, int(clock/time.Second), 0, now.Location())
 	}
-	t := at(day)
+	t := onDay(day)
 	if len(words) == 0 && t.After(now) { // the last time it was so late
-		t = at(day.AddDate(0, 0, -1))
+		t = onDay(day.AddDate(0, 0, -1))
 	}
 	switch {
-	case end && span == 0:
+	case roundUp && precision == 0:
 		t = t.AddDate(0, 0, 1).Add(-time.Microsecond)
-	case end:
-		t = t.Add(span - time.Microsecond)
+	case roundUp:
+		t = t.Add(precision - time.Microsecond)
 	}
 	return t, nil
 }
 
-// clockOf takes the time of day out of words, since midnight, and how long it lasts; 0: there is none.
-func clockOf(words []string) (others []string, clock, span time.Duration) {
+// cutTimeOfDay takes the time of day out of words, since midnight, and how long it lasts; 0: there is none.
+func cutTimeOfDay(words []string) (rest []string, clock, precision time.Duration) {
 	for i, w := range words {
-		for form, span := range map[string]time.Duration{"15:04": time.Minute, "15:04:05": time.Second} {
-			if t, err := time.Parse(form, w); err == nil {
-				return slices.Delete(words, i, i+1), t.Sub(t.Truncate(24 * time.Hour)), span
+		for layout, precision := range map[string]time.Duration{"15:04": time.Minute, "15:04:05": time.Second} {
+			if t, err := time.Parse(layout, w); err == nil {
+				return slices.Delete(words, i, i+1), t.Sub(t.Truncate(24 * time.Hour)), precision
 			}
 		}
 	}
 	return words, 0, 0
 }
 
-// ageOf reads now, 2h, "2 hours" and "2 hours ago".
-func ageOf(words []string) (time.Duration, bool) {
+// parseAge reads now, 2h, "2 hours" and "2 hours ago".
+func parseAge(words []string) (time.Duration, bool) {
 	n := len(words)
 	if n == 1 && words[0] == "now" {
 		return 0, true
@@ -87,8 +87,8 @@ func ageOf(words []string) (time.Duration, bool) {
 	return d, err == nil
 }
 
-// dayOf reads a day; none at all is today.
-func dayOf(words []string, now time.Time) (time.Time, bool) {
+// parseDate reads a day; none at all is today.
+func parseDate(words []string, now time.Time) (time.Time, bool) {
 	text := strings.Join(words, " ")
 	switch text {
 	case "", "today":
@@ -96,8 +96,8 @@ func dayOf(words []string, now time.Time) (time.Time, bool) {
 	case "yesterday":
 		return now.AddDate(0, 0, -1), true
 	}
-	for back := range 7 {
-		day := now.AddDate(0, 0, -back)
+	for daysAgo := range 7 {
+		day := now.AddDate(0, 0, -daysAgo)
 		name := strings.ToLower(day.Weekday().String())
 		if text == name || text == name[:3] {
 			return day, true
@@ -107,12 +107,12 @@ func dayOf(words []string, now time.Time) (time.Time, bool) {
 			break
 		}
 	}
-	for _, form := range dayForms {
-		t, err := time.ParseInLocation(form, text, now.Location())
+	for _, layout := range dateLayouts {
+		t, err := time.ParseInLocation(layout, text, now.Location())
 		if err != nil {
 			continue
 		}
-		if !strings.Contains(form, "2006") {
+		if !strings.Contains(layout, "2006") {
 			if t = t.AddDate(now.Year(), 0, 0); t.After(now) {
 				t = t.AddDate(-1, 0, 0)
 			}

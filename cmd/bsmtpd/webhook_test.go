@@ -12,9 +12,9 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// endpoint starts a customer's web server on loopback, at $HOOK, whose certificate is in the file hook.pem. It answers
+// startWebhookEndpoint starts a customer's web server on loopback, at $HOOK, whose certificate is in the file hook.pem. It answers
 // with the status that the path names, and adds what it takes to the file calls.
-func endpoint(ts *testscript.TestScript, _ bool, _ []string) {
+func startWebhookEndpoint(ts *testscript.TestScript, _ bool, _ []string) {
 	calls, err := os.Create(ts.MkAbs("calls"))
 	ts.Check(err)
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
