@@ -17,15 +17,15 @@ import (
 
 // testServer is a node that speaks IMAP.
 type testServer struct {
-	*mailboxtest.Office
+	*mailboxtest.Fixture
 	t        *testing.T
 	protocol *imap.Protocol
 	stop     func()
 }
 
 func newTestServer(t *testing.T, opts mailboxtest.Options) *testServer {
-	s := &testServer{Office: mailboxtest.New(t, opts), t: t, protocol: imap.New()}
-	s.stop = s.Serve(s.Desk.IMAP(), s.protocol)
+	s := &testServer{Fixture: mailboxtest.New(t, opts), t: t, protocol: imap.New()}
+	s.stop = s.Serve(s.Service.IMAP(), s.protocol)
 	return s
 }
 
@@ -33,11 +33,11 @@ func crlf(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") }
 
 // deliver lets a message arrive in the mailbox of jansen, and queue in his queue.
 func (s *testServer) deliver(text string) {
-	s.Mail(spool.MailboxQueue("jansen"), crlf(text), "jansen@example.net")
+	s.Enqueue(spool.MailboxQueue("jansen"), crlf(text), "jansen@example.net")
 }
 
 func (s *testServer) enqueue(text string) {
-	s.Mail(spool.AccountQueue("jansen"), crlf(text), "info@jansen.example")
+	s.Enqueue(spool.AccountQueue("jansen"), crlf(text), "info@jansen.example")
 }
 
 type client struct {
@@ -48,7 +48,7 @@ type client struct {
 
 // dial connects; the greeting is not read.
 func (s *testServer) dial(secure bool) *client {
-	c := &client{t: s.t, conn: s.Dial(s.Desk.IMAP(), secure)}
+	c := &client{t: s.t, conn: s.Dial(s.Service.IMAP(), secure)}
 	if c.r = bufio.NewReader(c.conn); secure {
 		c.startTLS(s.TLS)
 	}

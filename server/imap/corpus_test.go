@@ -27,7 +27,7 @@ func TestRealMailComesBackAsItsStructureSays(t *testing.T) {
 			c.appendMessage("INBOX", messages[len(messages)-1])
 		}
 	}
-	reader := imapclient.New(s.Dial(s.Desk.IMAP(), false), nil)
+	reader := imapclient.New(s.Dial(s.Service.IMAP(), false), nil)
 	defer reader.Close()
 	reader.Login("jansen", mailboxtest.Password).Wait()
 	reader.Select("INBOX", nil).Wait()

@@ -113,7 +113,7 @@ func TestWhatDoesNotEndEndsTheConnection(t *testing.T) {
 
 func TestOverQuotaOrPartialAppendStoresNothing(t *testing.T) {
 	s := newTestServer(t, mailboxtest.Options{})
-	s.Account(directory.Account{Login: "jansen", Quota: 1 << 20})
+	s.PutAccount(directory.Account{Login: "jansen", Quota: 1 << 20})
 	c := s.login("INBOX")
 	c.want("APPEND INBOX {2000000}", "a NO [OVERQUOTA]")
 	c.want("APPEND INBOX {12}", "+ ")

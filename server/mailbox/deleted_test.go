@@ -10,7 +10,7 @@ import (
 )
 
 func TestDeletedMailIsKeptUntilItsAccountIsRemoved(t *testing.T) {
-	withFixture(t, func(t *testing.T, fx *mailboxtest.Office) {
+	withFixture(t, func(t *testing.T, fx *mailboxtest.Fixture) {
 		check := func(err error) {
 			t.Helper()
 			if err != nil {
@@ -29,7 +29,7 @@ func TestDeletedMailIsKeptUntilItsAccountIsRemoved(t *testing.T) {
 			}
 		}
 		for range 2 {
-			fx.Mail(spool.MailboxQueue("jansen"), "Subject: test\r\n\r\n", "jansen@example.net")
+			fx.Enqueue(spool.MailboxQueue("jansen"), "Subject: test\r\n\r\n", "jansen@example.net")
 		}
 		mbox := openMailbox(t, fx)
 		_, err := mbox.Delete(t.Context(), folders.Inbox, []folders.UID{1}, false) // as IMAP and webmail do

@@ -18,15 +18,15 @@ import (
 	"bsmtpd/test/mailboxtest"
 )
 
-func withFixture(t *testing.T, test func(*testing.T, *mailboxtest.Office)) {
+func withFixture(t *testing.T, test func(*testing.T, *mailboxtest.Fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		test(t, mailboxtest.New(t, mailboxtest.Options{Net: simtest.NewNet().Machine(netip.MustParseAddr("127.0.0.1"))}))
 	})
 }
 
-func openMailbox(t *testing.T, fx *mailboxtest.Office) *mailbox.Mailbox {
+func openMailbox(t *testing.T, fx *mailboxtest.Fixture) *mailbox.Mailbox {
 	t.Helper()
-	sess, err := fx.Desk.NewSession("jansen", "test")
+	sess, err := fx.Service.NewSession("jansen", "test")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,10 +38,10 @@ func openMailbox(t *testing.T, fx *mailboxtest.Office) *mailbox.Mailbox {
 }
 
 func TestALargeMailboxIsInItsFoldersBeforeItsCustomerComes(t *testing.T) {
-	withFixture(t, func(t *testing.T, fx *mailboxtest.Office) {
-		go fx.Desk.Run(t.Context())
+	withFixture(t, func(t *testing.T, fx *mailboxtest.Fixture) {
+		go fx.Service.Run(t.Context())
 		for range spool.MailboxGrowthStep {
-			fx.Mail(spool.MailboxQueue("jansen"), "Subject: one of many\r\n\r\n", "jansen@example.net")
+			fx.Enqueue(spool.MailboxQueue("jansen"), "Subject: one of many\r\n\r\n", "jansen@example.net")
 		}
 		synctest.Wait()
 		if f, err := fx.Node.Folders().Folder("jansen", folders.Inbox); err != nil || f.Messages != spool.MailboxGrowthStep {
@@ -51,7 +51,7 @@ func TestALargeMailboxIsInItsFoldersBeforeItsCustomerComes(t *testing.T) {
 }
 
 func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
-	withFixture(t, func(t *testing.T, fx *mailboxtest.Office) {
+	withFixture(t, func(t *testing.T, fx *mailboxtest.Fixture) {
 		b := openMailbox(t, fx)
 		// The ends of lines fall on each side of the end of a buffer.
 		for _, line := range []int{0, 4094, 4095, 4096, 300_000} {
@@ -81,11 +81,11 @@ func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
 }
 
 func TestCopyOverQuotaIsRolledBack(t *testing.T) {
-	withFixture(t, func(t *testing.T, fx *mailboxtest.Office) {
+	withFixture(t, func(t *testing.T, fx *mailboxtest.Fixture) {
 		const count, size = 3 * folders.MaxCopies, 1000
-		fx.Account(directory.Account{Login: "jansen", Quota: (count + 2*folders.MaxCopies + 1) * size})
+		fx.PutAccount(directory.Account{Login: "jansen", Quota: (count + 2*folders.MaxCopies + 1) * size})
 		for range count {
-			fx.Mail(spool.MailboxQueue("jansen"), strings.Repeat("x", size), "jansen@example.net")
+			fx.Enqueue(spool.MailboxQueue("jansen"), strings.Repeat("x", size), "jansen@example.net")
 		}
 		b := openMailbox(t, fx)
 		inbox, _ := b.Folder(folders.Inbox)
@@ -102,13 +102,13 @@ func TestCopyOverQuotaIsRolledBack(t *testing.T) {
 }
 
 func TestSessionEndsWhenAccountIsRecreated(t *testing.T) {
-	withFixture(t, func(t *testing.T, fx *mailboxtest.Office) {
+	withFixture(t, func(t *testing.T, fx *mailboxtest.Fixture) {
 		b := openMailbox(t, fx)
 		if err := fx.Node.RemoveAccount(t.Context(), directory.RemoveAccount{Login: "jansen", By: "test"}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		fx.Account(directory.Account{Login: "jansen"})
+		fx.PutAccount(directory.Account{Login: "jansen"})
 		if err := openMailbox(t, fx).Validate(); err != nil || mail.KindOf(b.Validate()) != mail.Denied {
 			t.Errorf("the new one hears %v, the old one %v", err, b.Validate())
 		}

@@ -27,7 +27,7 @@ const (
 
 // testServer is a node that speaks POP3, in a made-up network in which time takes none.
 type testServer struct {
-	*mailboxtest.Office
+	*mailboxtest.Fixture
 	t    *testing.T
 	stop func()
 }
@@ -35,8 +35,8 @@ type testServer struct {
 func withServer(t *testing.T, opts mailboxtest.Options, test func(s *testServer)) {
 	synctest.Test(t, func(t *testing.T) {
 		opts.Net = simtest.NewNet().Machine(netip.MustParseAddr("127.0.0.1"))
-		s := &testServer{Office: mailboxtest.New(t, opts), t: t}
-		s.stop = s.Serve(s.Desk.POP3(), pop3.Protocol{})
+		s := &testServer{Fixture: mailboxtest.New(t, opts), t: t}
+		s.stop = s.Serve(s.Service.POP3(), pop3.Protocol{})
 		test(s)
 	})
 }
@@ -92,7 +92,7 @@ type client struct {
 
 func (s *testServer) connect() *client {
 	s.t.Helper()
-	c := &client{Conn: s.Dial(s.Desk.POP3(), false), server: s}
+	c := &client{Conn: s.Dial(s.Service.POP3(), false), server: s}
 	c.r = bufio.NewReader(c.Conn)
 	c.expect("+OK")
 	return c

@@ -44,7 +44,7 @@ func (store *leaderlessStore) RenewLease(ctx context.Context, c folders.RenewLea
 func TestWhatCouldNotBeSentIsNotDeletedByCommandsSentAhead(t *testing.T) {
 	store := &leaderlessStore{}
 	withServer(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { store.Store, d.Store = d.Store, store }}, func(s *testServer) {
-		s.Mail(accountQueue, message("one"), "anna@jansen.example", "bob@jansen.example")
+		s.Enqueue(accountQueue, message("one"), "anna@jansen.example", "bob@jansen.example")
 		c := s.login()
 		store.down.Store(true)
 		time.Sleep(25 * time.Second)
@@ -68,18 +68,18 @@ func TestSmallMessagesForManyDoNotMakeAListWithoutEnd(t *testing.T) {
 			to = append(to, mail.Address(fmt.Sprint(i, "@a.example")))
 		}
 		for range 251 {
-			s.Mail(mailboxQueue, message("spam"), to...)
+			s.Enqueue(mailboxQueue, message("spam"), to...)
 		}
-		s.Mail(accountQueue, message("one"), "anna@jansen.example")
+		s.Enqueue(accountQueue, message("one"), "anna@jansen.example")
 		s.login().cmd("STAT", "+OK 250001 ")
 	})
 }
 
 func TestQuotaLimitsMessageCount(t *testing.T) {
 	withServer(t, mailboxtest.Options{}, func(s *testServer) {
-		s.Account(directory.Account{Login: "jansen", Quota: 1 << 20})
+		s.PutAccount(directory.Account{Login: "jansen", Quota: 1 << 20})
 		ctx := context.Background()
-		sess, err := s.Desk.NewSession("jansen", "test")
+		sess, err := s.Service.NewSession("jansen", "test")
 		if err != nil {
 			s.t.Fatal(err)
 		}

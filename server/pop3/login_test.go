@@ -35,7 +35,7 @@ func TestRemoteLoginRequiresTLS(t *testing.T) {
 		c.cmd(b64("\x00Jansen\x00"+mailboxtest.Password), "+OK 0 messages")
 		c.cmd("QUIT", "+OK")
 
-		c = &client{Conn: s.Dial(s.Desk.POP3(), true), server: s}
+		c = &client{Conn: s.Dial(s.Service.POP3(), true), server: s}
 		c.startTLS()
 		c.expect("+OK")
 		c.cmd("auth login", "+ "+b64("Username:"))
@@ -61,7 +61,7 @@ func TestLogExplainsMissingLogin(t *testing.T) {
 			{false, func(c net.Conn) { io.WriteString(c, "CAPA\r\nQUIT\r\n"); io.ReadAll(c) }, "mailbox.clear_from"},
 			{true, func(net.Conn) {}, ""},
 		} {
-			c := s.Dial(s.Desk.POP3(), tc.secure)
+			c := s.Dial(s.Service.POP3(), tc.secure)
 			tc.do(c)
 			c.Close()
 			time.Sleep(time.Second)
@@ -109,7 +109,7 @@ func TestInvalidCommandsDisconnect(t *testing.T) {
 		if s.connect().expectClosed(); time.Since(start) > 2*time.Minute {
 			t.Errorf("who says nothing stayed for %s", time.Since(start))
 		}
-		s.Mail(mailboxQueue, message("one"), "jansen@example.net")
+		s.Enqueue(mailboxQueue, message("one"), "jansen@example.net")
 		c = s.login()
 		for _, line := range []string{"RETR", "RETR 0", "RETR 2", "RETR -1", "RETR 99999999999999999999", "TOP 1", "TOP 1 -1", "DELE 1 1", "LIST x", "USER jansen"} {
 			c.cmd(line, "-ERR")
@@ -123,7 +123,7 @@ func TestOnlyUnauthenticatedClientsAreEvicted(t *testing.T) {
 		idle := s.connect()
 		c := s.login()
 		idle.expectClosed()
-		if response, _ := io.ReadAll(s.Dial(s.Desk.POP3(), false)); !strings.HasPrefix(string(response), "-ERR [SYS/TEMP]") {
+		if response, _ := io.ReadAll(s.Dial(s.Service.POP3(), false)); !strings.HasPrefix(string(response), "-ERR [SYS/TEMP]") {
 			t.Errorf("one too many hears %q", response)
 		}
 		c.cmd("QUIT", "+OK")
@@ -135,7 +135,7 @@ func TestOnlyUnauthenticatedClientsAreEvicted(t *testing.T) {
 func TestBehindALoadBalancerTheClientIsWhoItSays(t *testing.T) {
 	withServer(t, mailboxtest.Options{Config: func(c *mailbox.Config) { c.Proxies = []string{"127.0.0.1"} }}, func(s *testServer) {
 		for header, want := range map[string]string{"PROXY TCP4 192.0.2.9 127.0.0.1 4000 110\r\n": "-ERR login requires encryption", "PROXY TCP4 127.0.0.9 127.0.0.1 4000 110\r\n": "+OK send password", "": ""} {
-			c := s.Dial(s.Desk.POP3(), false)
+			c := s.Dial(s.Service.POP3(), false)
 			io.WriteString(c, header+"USER jansen\r\nQUIT\r\n")
 			if response, _ := io.ReadAll(c); !strings.Contains(string(response), want) || want == "" && len(response) > 0 {
 				t.Errorf("behind %q he hears %q", header, response)

@@ -22,10 +22,10 @@ import (
 
 func TestPerRecipientCopiesAreDeletedAtQuit(t *testing.T) {
 	withServer(t, mailboxtest.Options{}, func(s *testServer) {
-		s.Mail(accountQueue, message("two"), "anna@jansen.example", "bob@jansen.example", "anna@jansen.example")
-		s.Mail(mailboxQueue, message("own"), "jansen@example.net")
+		s.Enqueue(accountQueue, message("two"), "anna@jansen.example", "bob@jansen.example", "anna@jansen.example")
+		s.Enqueue(mailboxQueue, message("own"), "jansen@example.net")
 		c := s.login()
-		s.Mail(mailboxQueue, message("late"), "jansen@example.net")
+		s.Enqueue(mailboxQueue, message("late"), "jansen@example.net")
 		c.cmd("STAT", "+OK 3 ")
 		before := strings.Fields(c.cmdMultiline("UIDL"))
 		for i, to := range []string{"anna@jansen.example", "bob@jansen.example", "jansen@example.net"} {
@@ -85,14 +85,14 @@ func TestAbortedSessionDeletesNothing(t *testing.T) {
 		},
 		"is closed": func(s *testServer, c *client) {
 			time.Sleep(time.Second)
-			s.Account(directory.Account{Login: "jansen", Inactive: "unpaid"})
+			s.PutAccount(directory.Account{Login: "jansen", Inactive: "unpaid"})
 			c.cmd("STAT", "-ERR [AUTH]")
 		},
 		"only ever says hi": func(_ *testServer, c *client) { noopUntilClosed(c) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withServer(t, mailboxtest.Options{}, func(s *testServer) {
-				s.Mail(accountQueue, message("one"), "anna@jansen.example")
+				s.Enqueue(accountQueue, message("one"), "anna@jansen.example")
 				c := s.login()
 				c.cmd("DELE 1", "+OK")
 				end(s, c)
@@ -119,7 +119,7 @@ func noopUntilClosed(c *client) {
 
 func TestPushWaitsForLeaseRelease(t *testing.T) {
 	withServer(t, mailboxtest.Options{}, func(s *testServer) {
-		s.Mail(accountQueue, message("one"), "anna@jansen.example")
+		s.Enqueue(accountQueue, message("one"), "anna@jansen.example")
 		c := s.login()
 		for range 4 {
 			if res := s.startPush(); res.Denial != spool.Held {
@@ -138,7 +138,7 @@ func TestPushWaitsForLeaseRelease(t *testing.T) {
 func TestMailboxOnlyLeaseDoesNotBlockPush(t *testing.T) {
 	withServer(t, mailboxtest.Options{}, func(s *testServer) {
 		c := s.login()
-		s.Mail(accountQueue, message("one"), "anna@jansen.example")
+		s.Enqueue(accountQueue, message("one"), "anna@jansen.example")
 		if res := s.startPush(); res.Denial != spool.Granted {
 			t.Errorf("the push waits: %+v", res)
 		}
@@ -148,9 +148,9 @@ func TestMailboxOnlyLeaseDoesNotBlockPush(t *testing.T) {
 
 func TestTheClientWaitsForThePushOrDoesWithoutTheQueue(t *testing.T) {
 	withServer(t, mailboxtest.Options{}, func(s *testServer) {
-		first := s.Mail(accountQueue, message("one"), "anna@jansen.example")
-		s.Mail(accountQueue, message("two"), "anna@jansen.example")
-		s.Mail(mailboxQueue, message("own"), "jansen@example.net")
+		first := s.Enqueue(accountQueue, message("one"), "anna@jansen.example")
+		s.Enqueue(accountQueue, message("two"), "anna@jansen.example")
+		s.Enqueue(mailboxQueue, message("own"), "jansen@example.net")
 		push := s.startPush()
 		c := s.login()
 		if c.cmd("STAT", "+OK 1 "); !strings.Contains(c.cmdMultiline("RETR 1"), "own") {
@@ -168,7 +168,7 @@ func TestTheClientWaitsForThePushOrDoesWithoutTheQueue(t *testing.T) {
 
 func TestASecondClientWaitsUntilTheFirstHasBeenSilentForAMinute(t *testing.T) {
 	withServer(t, mailboxtest.Options{}, func(s *testServer) {
-		s.Mail(accountQueue, message("one"), "anna@jansen.example")
+		s.Enqueue(accountQueue, message("one"), "anna@jansen.example")
 		first := s.login()
 		time.Sleep(50 * time.Second)
 		second := s.connect()
@@ -187,7 +187,7 @@ func TestASecondClientWaitsUntilTheFirstHasBeenSilentForAMinute(t *testing.T) {
 
 func TestLostLeaseClosesIdleConnection(t *testing.T) {
 	withServer(t, mailboxtest.Options{}, func(s *testServer) {
-		s.Mail(accountQueue, message("one"), "anna@jansen.example")
+		s.Enqueue(accountQueue, message("one"), "anna@jansen.example")
 		first := s.login()
 		time.Sleep(65 * time.Second)
 		s.login()
@@ -239,7 +239,7 @@ func (s partitionedStore) ReleaseLease(ctx context.Context, c folders.ReleaseLea
 func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t *testing.T) {
 	var partitioned atomic.Bool
 	withServer(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { d.Store = partitionedStore{d.Store, &partitioned} }}, func(s *testServer) {
-		s.Mail(accountQueue, message("one"), "anna@jansen.example")
+		s.Enqueue(accountQueue, message("one"), "anna@jansen.example")
 		c := s.login()
 		partitioned.Store(true)
 		time.Sleep(folders.LeaseTTL)
@@ -267,9 +267,9 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 func TestWhatIsFiledOrHeldIsNotHandedOutAndWhatWasRemovedIsSaidToBeGone(t *testing.T) {
 	withServer(t, mailboxtest.Options{}, func(s *testServer) {
 		ctx := s.t.Context()
-		s.Mail(mailboxQueue, message("filed"), "jansen@example.net")
-		held, removed := s.Mail(accountQueue, message("held"), "anna@jansen.example"), s.Mail(accountQueue, message("removed"), "anna@jansen.example")
-		sess, _ := s.Desk.NewSession("jansen", "test")
+		s.Enqueue(mailboxQueue, message("filed"), "jansen@example.net")
+		held, removed := s.Enqueue(accountQueue, message("held"), "anna@jansen.example"), s.Enqueue(accountQueue, message("removed"), "anna@jansen.example")
+		sess, _ := s.Service.NewSession("jansen", "test")
 		b, err := sess.OpenMailbox(ctx)
 		if err != nil {
 			t.Fatal(err)
@@ -297,7 +297,7 @@ func TestEnvelopeHeadersAndBodyAreSanitized(t *testing.T) {
 	withServer(t, mailboxtest.Options{}, func(s *testServer) {
 		long := "X-Long: " + strings.Repeat("x", 1016) + "Delivered-To: stays\r\n"
 		body := ".\r\n..\r\nzero \x00\r\nDelivered-To: stays\r\n" + strings.Repeat(".line\r\n", 80_000)
-		s.Mail(accountQueue, "delivered-to : boss@jansen.example\r\nX-Envelope-To:\r\n boss@jansen.example\r\n"+long+"Return-Path: <a@example.com>\r\n\r\n"+body, "anna@jansen.example")
+		s.Enqueue(accountQueue, "delivered-to : boss@jansen.example\r\nX-Envelope-To:\r\n boss@jansen.example\r\n"+long+"Return-Path: <a@example.com>\r\n\r\n"+body, "anna@jansen.example")
 		c := s.login()
 		msg := c.cmdMultiline("RETR 1")
 		header := "Return-Path: <sender@example.com>\r\nDelivered-To: anna@jansen.example\r\nX-Original-To: anna@jansen.example\r\nX-Envelope-To: anna@jansen.example\r\n" +
@@ -327,7 +327,7 @@ func (r missingChunkReader) Get(key []byte) ([]byte, error) {
 
 func TestTruncatedMessageNeverAppearsComplete(t *testing.T) {
 	withServer(t, mailboxtest.Options{Deps: func(d *mailbox.Deps) { d.Spool.R = missingChunkReader{d.Spool.R} }}, func(s *testServer) {
-		s.Mail(accountQueue, message("large")+strings.Repeat("line\r\n", 60_000), "anna@jansen.example")
+		s.Enqueue(accountQueue, message("large")+strings.Repeat("line\r\n", 60_000), "anna@jansen.example")
 		c := s.login()
 		io.WriteString(c, "RETR 1\r\nDELE 1\r\nQUIT\r\n")
 		if rest, _ := io.ReadAll(c.r); strings.Contains(string(rest), "\r\n.\r\n") {

@@ -84,7 +84,7 @@ func (fx *fixture) waitApplied() {
 func (fx *fixture) partitionAll() {
 	for _, a := range fx.nodes {
 		for _, b := range fx.nodes[:a.id-1] {
-			fx.net.Both(a.id, b.id, cutLink)
+			fx.net.SetBoth(a.id, b.id, cutLink)
 		}
 	}
 }

@@ -65,7 +65,7 @@ func newFixture(t testing.TB, nodes, customers int) *fixture {
 		if nodes > 1 {
 			extra["node.cluster.listen"] = fmt.Sprintf("%s:%d", netns.Addr(n), peerPort)
 		}
-		fx.nodes = append(fx.nodes, newNode(t, n, network.Room(n), extra))
+		fx.nodes = append(fx.nodes, newNode(t, n, network.Namespace(n), extra))
 	}
 	fx.formCluster()
 	for i := range customers {

@@ -48,23 +48,23 @@ func (fx *fixture) peersOf(target *node) (out []int) {
 }
 
 // setLinks sets what becomes of packets to v, from, and in the other direction, to.
-func (fx *fixture) setLinks(target *node, peers []int, in, out netns.Line) {
+func (fx *fixture) setLinks(target *node, peers []int, in, out netns.Link) {
 	for _, p := range peers {
-		fx.net.Set(p, target.id, in)
-		fx.net.Set(target.id, p, out)
+		fx.net.SetLink(p, target.id, in)
+		fx.net.SetLink(target.id, p, out)
 	}
 }
 
-var cutLink = netns.Line{Cut: true}
+var cutLink = netns.Link{Cut: true}
 
 const ballastFile = "ballast"
 
 // faultTypes is what the nemesis knows.
 func faultTypes() []faultType {
 	noop := func(*fixture, *node) {}
-	heal := func(fx *fixture, target *node) { fx.setLinks(target, fx.peersOf(target), netns.Line{}, netns.Line{}) }
+	heal := func(fx *fixture, target *node) { fx.setLinks(target, fx.peersOf(target), netns.Link{}, netns.Link{}) }
 	resume := func(_ *fixture, target *node) { target.Process().Signal(syscall.SIGCONT) }
-	setLink := func(in, out netns.Line) func(*fixture, *node, *rand.Rand) {
+	setLink := func(in, out netns.Link) func(*fixture, *node, *rand.Rand) {
 		return func(fx *fixture, target *node, _ *rand.Rand) { fx.setLinks(target, fx.peersOf(target), in, out) }
 	}
 	all := []faultType{
@@ -78,8 +78,8 @@ func faultTypes() []faultType {
 		{"stop", 1, 2 * time.Second, func(_ *fixture, target *node, _ *rand.Rand) { target.stop() }, noop, false},
 		{"pause", 1, 12 * time.Second, func(_ *fixture, target *node, _ *rand.Rand) { target.Process().Signal(syscall.SIGSTOP) }, resume, false},
 		{"cut off", 1, 12 * time.Second, setLink(cutLink, cutLink), heal, false},
-		{"deaf", 1, 10 * time.Second, setLink(cutLink, netns.Line{}), heal, false},
-		{"mute", 1, 10 * time.Second, setLink(netns.Line{}, cutLink), heal, false},
+		{"deaf", 1, 10 * time.Second, setLink(cutLink, netns.Link{}), heal, false},
+		{"mute", 1, 10 * time.Second, setLink(netns.Link{}, cutLink), heal, false},
 		{"without the world", 1, 10 * time.Second, func(fx *fixture, target *node, _ *rand.Rand) { fx.setLinks(target, []int{0}, cutLink, cutLink) }, heal, false},
 		{"without the others", 3, 12 * time.Second, func(fx *fixture, target *node, _ *rand.Rand) {
 			fx.setLinks(target, fx.peersOf(target)[1:], cutLink, cutLink)
@@ -89,20 +89,20 @@ func faultTypes() []faultType {
 			fx.setLinks(target, []int{peers[r.IntN(len(peers))]}, cutLink, cutLink)
 		}, heal, false},
 		{"slow", 1, 8 * time.Second, func(fx *fixture, target *node, r *rand.Rand) {
-			l := netns.Line{Delay: time.Duration(5+r.IntN(150)) * time.Millisecond}
+			l := netns.Link{Delay: time.Duration(5+r.IntN(150)) * time.Millisecond}
 			fx.setLinks(target, fx.peersOf(target), l, l)
 		}, heal, false},
 		{"lossy", 1, 8 * time.Second, func(fx *fixture, target *node, r *rand.Rand) {
-			l := netns.Line{Loss: 0.02 + r.Float64()/4}
+			l := netns.Link{Loss: 0.02 + r.Float64()/4}
 			fx.setLinks(target, fx.peersOf(target), l, l)
 		}, heal, false},
 		{"full disk", 1, 6 * time.Second, func(fx *fixture, target *node, r *rand.Rand) {
-			if err := netns.Fill(target.disk, ballastFile, int64(r.IntN(2<<20))); err != nil {
+			if err := netns.FillDisk(target.disk, ballastFile, int64(r.IntN(2<<20))); err != nil {
 				fx.t.Error(err)
 			}
 		}, func(_ *fixture, target *node) { os.Remove(filepath.Join(target.disk, ballastFile)) }, false},
 		{"killed on a full disk", 1, 3 * time.Second, func(fx *fixture, target *node, r *rand.Rand) {
-			if err := netns.Fill(target.disk, ballastFile, int64(r.IntN(8<<20))); err != nil {
+			if err := netns.FillDisk(target.disk, ballastFile, int64(r.IntN(8<<20))); err != nil {
 				fx.t.Error(err)
 			}
 			time.Sleep(time.Duration(r.IntN(2000)) * time.Millisecond)

@@ -19,15 +19,15 @@ const diskSize = 640 << 20
 type node struct {
 	*harness.Server
 	id   int // 1 and on
-	ns   *netns.Room
+	ns   *netns.Namespace
 	disk string // where its file system is mounted
 }
 
-func newNode(t testing.TB, n int, ns *netns.Room, extra harness.Settings) *node {
+func newNode(t testing.TB, n int, ns *netns.Namespace, extra harness.Settings) *node {
 	t.Helper()
 	name := fmt.Sprintf("n%d", n)
 	s := &node{id: n, ns: ns, disk: filepath.Join(harness.Scratch(), name)}
-	if err := netns.Disk(s.disk, diskSize); err != nil {
+	if err := netns.MountDisk(s.disk, diskSize); err != nil {
 		t.Fatal(err)
 	}
 	s.Server = harness.NewServer(t, harness.Isolated().With(harness.Settings{

@@ -63,8 +63,8 @@ func TestAProgramIsFoundInWhatArchiversMake(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "letters"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	write(t, filepath.Join(dir, "letters/readme.txt"), strings.Repeat("All work and no play makes Jack a dull boy.\n", 2000))
-	write(t, filepath.Join(dir, "letters/holiday.jpg"), windowsProgram())
+	writeFile(t, filepath.Join(dir, "letters/readme.txt"), strings.Repeat("All work and no play makes Jack a dull boy.\n", 2000))
+	writeFile(t, filepath.Join(dir, "letters/holiday.jpg"), windowsProgram())
 	for _, a := range archivers {
 		t.Run(a.name, func(t *testing.T) {
 			program, _, _ := strings.Cut(a.command, " ")
@@ -78,11 +78,11 @@ func TestAProgramIsFoundInWhatArchiversMake(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			found := lookedAt(a.name, content)
-			if !slices.Equal(classesOf(found), []attachment.Class{a.want}) || found[0].Path[0] != a.name {
-				t.Fatalf("found %+v, and not %s", found, a.want)
+			findings := inspectAttachment(a.name, content)
+			if !slices.Equal(classesOf(findings), []attachment.Class{a.want}) || findings[0].Path[0] != a.name {
+				t.Fatalf("found %+v, and not %s", findings, a.want)
 			}
-			last := strings.ToLower(found[0].Path[len(found[0].Path)-1])
+			last := strings.ToLower(findings[0].Path[len(findings[0].Path)-1])
 			if a.want == attachment.WindowsRenamed && !strings.HasPrefix(last[strings.LastIndexAny(last, `/\`)+1:], "holiday.jpg") { // genisoimage adds a version
 				t.Errorf("the program is called %q", last)
 			}

@@ -18,44 +18,44 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// routed is a directory in which all mail goes to one server.
-type routed string
+// fixedRouteDirectory is a directory in which all mail goes to one server.
+type fixedRouteDirectory string
 
-func (r routed) Account(login mail.Login) (*directory.Account, error) {
-	route, err := directory.ParseRoute(string(r))
+func (d fixedRouteDirectory) Account(login mail.Login) (*directory.Account, error) {
+	route, err := directory.ParseRoute(string(d))
 	return &directory.Account{Login: login, Route: route}, err
 }
 
-func (r routed) Domain(name mail.Domain) (*directory.Domain, error) {
+func (d fixedRouteDirectory) Domain(name mail.Domain) (*directory.Domain, error) {
 	return &directory.Domain{Name: name, Login: "jansen"}, nil
 }
 
-func (routed) RecordRecipient(mail.Login, mail.Address, probe.Result) {}
-func (routed) RecordServer(mail.Login, mail.Domain, probe.Result)     {}
-func (routed) KnownRecipient(mail.Login, mail.Domain) mail.Address    { return "" }
+func (fixedRouteDirectory) RecordRecipient(mail.Login, mail.Address, probe.Result) {}
+func (fixedRouteDirectory) RecordServer(mail.Login, mail.Domain, probe.Result)     {}
+func (fixedRouteDirectory) KnownRecipient(mail.Login, mail.Domain) mail.Address    { return "" }
 
-// asked asks a server about recipients, as the filter does.
-func asked(t *testing.T, route string, want map[string]probe.Outcome) {
+// checkCallouts asks a server about recipients, as the filter does.
+func checkCallouts(t *testing.T, route string, want map[string]probe.Outcome) {
 	t.Helper()
-	r := probe.NewVerifier(probe.CalloutConfig{Wait: harness.Timeout, PerMinute: 100}, probe.VerifierDeps{
-		Host: host.System(), Directory: routed(route), Recorder: routed(route), Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
+	verifier := probe.NewVerifier(probe.CalloutConfig{Wait: harness.Timeout, PerMinute: 100}, probe.VerifierDeps{
+		Host: host.System(), Directory: fixedRouteDirectory(route), Recorder: fixedRouteDirectory(route), Log: slog.New(slog.DiscardHandler), Metrics: metric.New(),
 		Self: &smtpclient.Identity{Hostname: "mx1.provider.example", ListenAddrs: func() []netip.AddrPort { return nil }}})
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan struct{})
-	go func() { r.Run(ctx); close(ended) }()
+	done := make(chan struct{})
+	go func() { verifier.Run(ctx); close(done) }()
 	for to, outcome := range want {
-		f := r.Verify(ctx, "jansen", mail.Address(to))
-		if f.Outcome != outcome {
-			t.Errorf("%s: %s (%s), want %s", to, f.Outcome, f.Reply, outcome)
+		result := verifier.Verify(ctx, "jansen", mail.Address(to))
+		if result.Outcome != outcome {
+			t.Errorf("%s: %s (%s), want %s", to, result.Outcome, result.Reply, outcome)
 		}
-		t.Logf("%s: %s, and the sender hears %q", to, f.Reply, f.PublicText)
+		t.Logf("%s: %s, and the sender hears %q", to, result.Reply, result.PublicText)
 	}
 	cancel()
-	<-ended
+	<-done
 }
 
 // A gateway that has a list of the users behind it refuses the others at RCPT.
-func TestPostfixIsAskedAboutRecipients(t *testing.T) {
+func TestCalloutToPostfix(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	p := newPostfix(t)
@@ -64,17 +64,17 @@ func TestPostfixIsAskedAboutRecipients(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	write(t, main, strings.Replace(string(text), "virtual_mailbox_domains = static:all", "virtual_mailbox_domains = all.example\nrelay_domains = jansen.example\n"+
+	writeFile(t, main, strings.Replace(string(text), "virtual_mailbox_domains = static:all", "virtual_mailbox_domains = all.example\nrelay_domains = jansen.example\n"+
 		"relay_recipient_maps = inline:{anna@jansen.example=x, postmaster@jansen.example=x}", 1))
 	p.start()
-	asked(t, p.route("bdat"), map[string]probe.Outcome{"anna@jansen.example": probe.Exists, "piet@jansen.example": probe.NoSuchUser,
+	checkCallouts(t, p.route("bdat"), map[string]probe.Outcome{"anna@jansen.example": probe.Exists, "piet@jansen.example": probe.NoSuchUser,
 		"klaas@jansen.example": probe.NoSuchUser, "anybody@all.example": probe.CatchAll})
 }
 
-func TestEximIsAskedAboutRecipients(t *testing.T) {
+func TestCalloutToExim(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	e := newExim(t, "acl_smtp_rcpt = everything", "acl_smtp_rcpt = users", "begin acl\n", "begin acl\nusers:\n  require verify = recipient\n  accept\n",
 		"  driver = accept\n", "  driver = accept\n  local_parts = anna : postmaster\n")
-	asked(t, e.route("bdat"), map[string]probe.Outcome{"anna@jansen.example": probe.Exists, "piet@jansen.example": probe.NoSuchUser})
+	checkCallouts(t, e.route("bdat"), map[string]probe.Outcome{"anna@jansen.example": probe.Exists, "piet@jansen.example": probe.NoSuchUser})
 }

@@ -6,8 +6,8 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// selfSigned writes cert.pem and key.pem for a host into a directory.
-func selfSigned(t *testing.T, dir, host string) (cert, key string) {
+// writeSelfSignedCert writes cert.pem and key.pem for a host into a directory.
+func writeSelfSignedCert(t *testing.T, dir, host string) (cert, key string) {
 	t.Helper()
 	cert, key, err := harness.WriteSelfSignedCert(dir, host)
 	if err != nil {

@@ -21,7 +21,7 @@ type sample struct {
 	body []byte
 }
 
-func corpus(t *testing.T) []sample {
+func loadCorpus(t *testing.T) []sample {
 	t.Helper()
 	corpusDir := external.Path(t, "corpus")
 	var out []sample
@@ -32,7 +32,7 @@ func corpus(t *testing.T) []sample {
 			}
 			b, err := os.ReadFile(path)
 			name, _ := filepath.Rel(corpusDir, path)
-			out = append(out, sample{name, canonical(b)})
+			out = append(out, sample{name, toCRLF(b)})
 			return err
 		})
 		if err != nil {
@@ -42,9 +42,9 @@ func corpus(t *testing.T) []sample {
 	return out
 }
 
-// canonical ends every line in CRLF, the last one too, as a client does that
+// toCRLF ends every line in CRLF, the last one too, as a client does that
 // reads its messages from Unix files.
-func canonical(b []byte) []byte {
+func toCRLF(b []byte) []byte {
 	b = bytes.ReplaceAll(b, []byte("\r\n"), []byte("\n"))
 	if !bytes.HasSuffix(b, []byte("\n")) {
 		b = append(bytes.Clone(b), '\n')
@@ -52,32 +52,32 @@ func canonical(b []byte) []byte {
 	return bytes.ReplaceAll(b, []byte("\n"), []byte("\r\n"))
 }
 
-// refused are messages of the corpus that must not be taken, and the reply. The
+// rejectedSamples are messages of the corpus that must not be taken, and the reply. The
 // corpus of today has none: no NUL, no bare CR, no line of 10 KB.
-var refused = map[string]string{}
+var rejectedSamples = map[string]string{}
 
-// altered are messages that come out otherwise than they went in, and how. All of them
+// expectedChanges are messages that come out otherwise than they went in, and how. All of them
 // lack what RFC 5322 wants.
-type altered map[string]func([]byte) []byte
+type expectedChanges map[string]func([]byte) []byte
 
-// folded have a header line that is too long for SMTP. It is broken where white space does
+// refoldedSamples have a header line that is too long for SMTP. It is broken where white space does
 // not count.
-var folded = []string{"mime-rspamd/dkim_large_hlist.eml"}
+var refoldedSamples = []string{"mime-rspamd/dkim_large_hlist.eml"}
 
-// mboxes begin with the "From " line of a Unix mailbox.
-var mboxes = []string{"ham/016", "ham/cjk/gb2312.2", "ham/cjk/iso-2022-jp.1", "ham/dkim/MultipleReceived_08", "ham/mailman_message.txt",
+// mboxSamples begin with the "From " line of a Unix mailbox.
+var mboxSamples = []string{"ham/016", "ham/cjk/gb2312.2", "ham/cjk/iso-2022-jp.1", "ham/dkim/MultipleReceived_08", "ham/mailman_message.txt",
 	"ham/mime2", "ham/mime4", "ham/mime8", "spam/002", "spam/005", "spam/007", "spam/009", "spam/016", "spam/dnsbl_domsonly.eml", "spam/unicode1"}
 
-// altering makes the list of a server: what we mend for all of them, and more.
-func altering(more altered) altered {
-	all := altered{
+// withCommonChanges makes the list of a server: what we mend for all of them, and more.
+func withCommonChanges(extra expectedChanges) expectedChanges {
+	all := expectedChanges{
 		"spam/bsmtp": func(b []byte) []byte { return append([]byte("\r\n"), b...) }, // SMTP commands in front
 		"mime-enmime/qp-utf8-header-no-break.raw": insertBefore("This is a multi-part message"),
 	}
-	for _, name := range mboxes {
+	for _, name := range mboxSamples {
 		all[name] = func(b []byte) []byte { return append([]byte("X-Mailbox-Line: "), b...) }
 	}
-	for name, change := range more {
+	for name, change := range extra {
 		all[name] = change
 	}
 	return all
@@ -90,142 +90,142 @@ func insertBefore(text string) func([]byte) []byte {
 }
 
 var (
-	byPostfix = altering(altered{
+	postfixChanges = withCommonChanges(expectedChanges{
 		// "From : <admin@legitimate.com>"
 		"mime-rspamd/phish_sender3.eml": func(b []byte) []byte { return bytes.Replace(b, []byte("\nFrom :"), []byte("\nFrom:"), 1) },
 	})
-	byExim = altering(altered{"ham/no_body": emptyLineLast, "mime-rspamd/rcvd7.eml": emptyLineLast}) // a header without a body
+	eximChanges = withCommonChanges(expectedChanges{"ham/no_body": appendEmptyLine, "mime-rspamd/rcvd7.eml": appendEmptyLine}) // a header without a body
 )
 
-func emptyLineLast(b []byte) []byte { return append(bytes.Clone(b), "\r\n"...) }
+func appendEmptyLine(b []byte) []byte { return append(bytes.Clone(b), "\r\n"...) }
 
 func TestEveryMessageArrivesAtPostfixAsItWasSent(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	p := newPostfix(t)
 	p.start()
-	exchangeCorpus(t, map[string]string{"bdat": p.route("bdat"), "data": p.route("data")}, p.box, byPostfix)
+	relayCorpus(t, map[string]string{"bdat": p.route("bdat"), "data": p.route("data")}, p.delivered, postfixChanges)
 }
 
 func TestEveryMessageArrivesAtEximAsItWasSent(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	e := newExim(t)
-	exchangeCorpus(t, map[string]string{"bdat": e.route("bdat"), "data": e.route("data")}, e.box, byExim)
+	relayCorpus(t, map[string]string{"bdat": e.route("bdat"), "data": e.route("data")}, e.delivered, eximChanges)
 }
 
 func TestEveryMessageArrivesAtASinkAsItWasSent(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	bdat, data, slow := newSink(t), newSink(t, "PIPELINING", "8BITMIME", "SMTPUTF8"), newSink(t, "8BITMIME", "SMTPUTF8")
-	box := map[string][]string{}
-	open := func(local string) []string {
-		for _, k := range []*sink{bdat, data, slow} {
-			for len(k.got) > 0 {
-				d := <-k.got
+	delivered := map[string][]string{}
+	messagesFor := func(local string) []string {
+		for _, dest := range []*sink{bdat, data, slow} {
+			for len(dest.received) > 0 {
+				d := <-dest.received
 				to, _, _ := strings.Cut(strings.TrimPrefix(d.To[0], "TO:<"), "@")
-				box[to] = append(box[to], string(d.Body))
+				delivered[to] = append(delivered[to], string(d.Body))
 			}
 		}
-		return box[local]
+		return delivered[local]
 	}
-	exchangeCorpus(t, map[string]string{"bdat": bdat.addr, "data": data.addr, "slow": slow.addr}, open, altering(nil))
+	relayCorpus(t, map[string]string{"bdat": bdat.addr, "data": data.addr, "slow": slow.addr}, messagesFor, withCommonChanges(nil))
 }
 
-// exchangeCorpus sends the corpus by DATA and by BDAT to a customer for each
+// relayCorpus sends the corpus by DATA and by BDAT to a customer for each
 // route and looks into the boxes of the server behind the routes. The local part
 // of a recipient says which message, how it went in, and to whom: "12.data.bdat".
-func exchangeCorpus(t *testing.T, routes map[string]string, box func(local string) []string, altered altered) {
+func relayCorpus(t *testing.T, routes map[string]string, delivered func(local string) []string, changes expectedChanges) {
 	t.Helper()
-	samples := corpus(t)
-	s := serve(t, harness.Settings{"quota.default": "1GiB"})
+	samples := loadCorpus(t)
+	s := startServer(t, harness.Settings{"quota.default": "1GiB"})
 	for name, route := range routes {
-		s.customer(name, route)
+		s.addCustomer(name, route)
 	}
-	for way, put := range map[string]func(*caller, letter) string{"data": (*caller).data, "bdat": (*caller).bdat} {
-		c := call(t, s.SMTP()).hello()
+	for method, send := range map[string]func(*smtpClient, message) string{"data": (*smtpClient).sendData, "bdat": (*smtpClient).sendBDAT} {
+		c := connect(t, s.SMTP()).hello()
 		for i, m := range samples {
-			l := letter{from: "anna@pietersen.example", body: m.body}
+			msg := message{from: "anna@pietersen.example", body: m.body}
 			if bytes.ContainsFunc(m.body, func(r rune) bool { return r > 0x7f }) {
-				l.params = " BODY=8BITMIME"
+				msg.params = " BODY=8BITMIME"
 			}
 			for name := range routes {
-				l.to = append(l.to, fmt.Sprintf("%d.%s.%s@%s.example", i, way, name, name))
+				msg.to = append(msg.to, fmt.Sprintf("%d.%s.%s@%s.example", i, method, name, name))
 			}
-			got := put(c, l)
-			if want, bad := refused[m.name]; bad {
+			got := send(c, msg)
+			if want, rejected := rejectedSamples[m.name]; rejected {
 				if !strings.HasPrefix(got, want) {
-					t.Errorf("%s by %s: %q, want %s", m.name, way, got, want)
+					t.Errorf("%s by %s: %q, want %s", m.name, method, got, want)
 				}
 				continue
 			}
-			taken(t, got)
+			expectQueued(t, got)
 		}
 	}
 	for name := range routes {
 		s.WaitEmpty(name)
 	}
 	for i, m := range samples {
-		if _, bad := refused[m.name]; bad {
+		if _, rejected := rejectedSamples[m.name]; rejected {
 			continue
 		}
 		want := m.body
-		if change := altered[m.name]; change != nil {
+		if change := changes[m.name]; change != nil {
 			if want = change(m.body); bytes.Equal(want, m.body) {
 				t.Fatalf("%s: nothing is altered", m.name)
 			}
 		}
 		for name := range routes {
-			for _, way := range []string{"data", "bdat"} {
-				compare(t, m.name+" by "+way+" to "+name, fmt.Sprintf("%d.%s.%s", i, way, name), box, want)
+			for _, method := range []string{"data", "bdat"} {
+				checkDelivered(t, m.name+" by "+method+" to "+name, fmt.Sprintf("%d.%s.%s", i, method, name), delivered, want)
 			}
 		}
 	}
 	t.Logf("%d messages, in by DATA and BDAT, out to %d customers", len(samples), len(routes))
 }
 
-// compare checks that one message is in a box, and that it is the one that was
+// checkDelivered checks that one message is in a box, and that it is the one that was
 // sent but for header fields in front.
-func compare(t *testing.T, what, local string, box func(string) []string, want []byte) {
+func checkDelivered(t *testing.T, label, local string, delivered func(string) []string, want []byte) {
 	t.Helper()
 	var got []string
-	harness.Until(t, what+" is in its box", func() bool { got = box(local); return len(got) > 0 })
+	harness.Until(t, label+" is in its box", func() bool { got = delivered(local); return len(got) > 0 })
 	if len(got) != 1 {
-		t.Errorf("%s came %d times", what, len(got))
+		t.Errorf("%s came %d times", label, len(got))
 	}
-	if name, _, _ := strings.Cut(what, " "); slices.Contains(folded, name) {
-		if white := strings.NewReplacer("\r", "", "\n", "", "\t", "", " ", ""); !strings.HasSuffix(white.Replace(got[0]), white.Replace(string(want))) {
-			t.Errorf("%s came changed:\n%s", what, difference(got[0], string(want)))
+	if name, _, _ := strings.Cut(label, " "); slices.Contains(refoldedSamples, name) {
+		if stripSpace := strings.NewReplacer("\r", "", "\n", "", "\t", "", " ", ""); !strings.HasSuffix(stripSpace.Replace(got[0]), stripSpace.Replace(string(want))) {
+			t.Errorf("%s came changed:\n%s", label, describeDiff(got[0], string(want)))
 		}
 		return
 	}
 	added, ok := strings.CutSuffix(got[0], string(want))
 	if !ok {
-		t.Errorf("%s came changed:\n%s", what, difference(got[0], string(want)))
+		t.Errorf("%s came changed:\n%s", label, describeDiff(got[0], string(want)))
 		return
 	}
 	if !strings.Contains(added, "\tby mx.provider.example with ESMTP;\r\n") && !strings.Contains(added, "\tby mx.provider.example with ESMTP\r\n\tfor <") {
-		t.Errorf("%s lacks our Received field: %q", what, added)
+		t.Errorf("%s lacks our Received field: %q", label, added)
 	}
 	for line := range strings.Lines(added) {
 		name, _, _ := strings.Cut(line, ":")
-		if line[0] != '\t' && line[0] != ' ' && !slices.Contains(addedFields, strings.ToLower(name)) {
-			t.Errorf("%s has %q in front", what, line)
+		if line[0] != '\t' && line[0] != ' ' && !slices.Contains(addedHeaders, strings.ToLower(name)) {
+			t.Errorf("%s has %q in front", label, line)
 		}
 	}
 }
 
-// addedFields may stand in front of a message that has passed two servers.
-var addedFields = []string{"received", "return-path", "delivered-to", "x-original-to", "envelope-to", "delivery-date"}
+// addedHeaders may stand in front of a message that has passed two servers.
+var addedHeaders = []string{"received", "return-path", "delivered-to", "x-original-to", "envelope-to", "delivery-date"}
 
-// difference shows where a message that should end in want differs first.
-func difference(got, want string) string {
+// describeDiff shows where a message that should end in want differs first.
+func describeDiff(got, want string) string {
 	first, _, _ := strings.Cut(want, "\r\n")
-	at := strings.Index(got, first)
-	if at < 0 {
+	offset := strings.Index(got, first)
+	if offset < 0 {
 		return fmt.Sprintf("%q is not in it: %.300q", first, got)
 	}
-	got = got[at:]
+	got = got[offset:]
 	n := 0
 	for n < len(got) && n < len(want) && got[n] == want[n] {
 		n++

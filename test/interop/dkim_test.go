@@ -27,8 +27,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// dkimSigned is messages of example.net as they leave, and the records of its keys by name.
-func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]string) {
+// signWithDKIM is messages of example.net as they leave, and the records of its keys by name.
+func signWithDKIM(t *testing.T, messages []string) (out []string, keys map[string]string) {
 	t.Helper()
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
@@ -58,46 +58,46 @@ func dkimSigned(t *testing.T, texts []string) (out []string, keys map[string]str
 	if err != nil {
 		t.Fatal(err)
 	}
-	rows := relay.Reader{R: db}
-	d, err := rows.DKIM("anna", "example.net")
+	reader := relay.Reader{R: db}
+	d, err := reader.DKIM("anna", "example.net")
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, err := dnsrecords.DKIMRecords("example.net", d.ActiveKey())
+	records, err := dnsrecords.DKIMRecords("example.net", d.ActiveKey())
 	if err != nil {
 		t.Fatal(err)
 	}
 	keys = map[string]string{}
-	for _, r := range all {
+	for _, r := range records {
 		keys[r.Name] = r.Text
 	}
-	desk := outbound.New(outbound.Config{MaxServers: 1}, outbound.Deps{Host: host.System(), Hostname: "relay.provider.example", Relay: rows,
+	checker := outbound.New(outbound.Config{MaxServers: 1}, outbound.Deps{Host: host.System(), Hostname: "relay.provider.example", Relay: reader,
 		Directory: directory.Reader{R: db}, Now: now, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Metrics: metric.New()})
-	letter := relay.Envelope{Client: relay.Client{Login: "anna"}, From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}
-	for _, text := range texts {
-		text = "Received: from pc by relay.provider.example; now\r\n" + text
-		leaving, err := desk.CheckMessage(t.Context(), letter, policy.Message{Open: func() io.Reader { return strings.NewReader(text) }, Size: int64(len(text)), OwnHeaders: 1})
+	envelope := relay.Envelope{Client: relay.Client{Login: "anna"}, From: "anna@example.net", To: []mail.Address{"info@jansen.example"}}
+	for _, msg := range messages {
+		msg = "Received: from pc by relay.provider.example; now\r\n" + msg
+		result, err := checker.CheckMessage(t.Context(), envelope, policy.Message{Open: func() io.Reader { return strings.NewReader(msg) }, Size: int64(len(msg)), OwnHeaders: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
-		out = append(out, leaving.PrependHeaders+text)
+		out = append(out, result.PrependHeaders+msg)
 	}
 	return out, keys
 }
 
-// dkimTexts are letters in which something is odd for whoever signs.
-func dkimTexts() []string {
+// dkimMessages are letters in which something is odd for whoever signs.
+func dkimMessages() []string {
 	return []string{
-		plainLetter,
+		plainMessage,
 		"from:Anna   <anna@example.net>\r\nSUBJECT: =?utf-8?q?caf=C3=A9?=\r\n\tin   two\r\n lines\r\nTo: info@jansen.example,\r\n\tbob@jansen.example\r\n\r\nno end",
 		"From: anna@example.net\r\nContent-Type: text/plain; charset=utf-8\r\n\r\nJ\u00f3e\t tab  \r\n \r\n\r\n\r\n",
 		"From: anna@example.net\r\nList-Unsubscribe: <https://example.net/u>\r\nList-Unsubscribe-Post: List-Unsubscribe=One-Click\r\n\r\n",
-		letterHead + "\r\n" + strings.Repeat("a line of text, with a dot at its end.\r\n", 10_000) + ".\r\n\r\n\r\n",
+		sampleHeaders + "\r\n" + strings.Repeat("a line of text, with a dot at its end.\r\n", 10_000) + ".\r\n\r\n\r\n",
 	}
 }
 
-// dkimpy checks every signature of a message.
-const dkimpy = `
+// dkimpyScript checks every signature of a message.
+const dkimpyScript = `
 import dkim, json, sys
 keys = json.loads(sys.argv[1])
 def txt(name, timeout=5):
@@ -119,25 +119,25 @@ func TestDkimpyAcceptsOurSignatures(t *testing.T) {
 	if err := exec.Command(python, "-c", "import dkim, nacl").Run(); err != nil {
 		t.Skipf("dkimpy is not installed: apt-get install python3-dkim python3-nacl (%v)", err)
 	}
-	signed, keys := dkimSigned(t, dkimTexts())
-	known, err := json.Marshal(keys)
+	signed, keys := signWithDKIM(t, dkimMessages())
+	keysJSON, err := json.Marshal(keys)
 	if err != nil {
 		t.Fatal(err)
 	}
-	check := func(text string) string {
+	check := func(msg string) string {
 		ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 		defer cancel()
-		c := exec.CommandContext(ctx, python, "-c", dkimpy, string(known))
-		c.Stdin = strings.NewReader(text)
+		c := exec.CommandContext(ctx, python, "-c", dkimpyScript, string(keysJSON))
+		c.Stdin = strings.NewReader(msg)
 		out, err := c.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 		return strings.TrimSpace(string(out))
 	}
-	for _, text := range signed {
-		if got := check(text); got != "True True" {
-			t.Errorf("by RSA and Ed25519: %s, for\n%.2000s", got, text)
+	for _, msg := range signed {
+		if got := check(msg); got != "True True" {
+			t.Errorf("by RSA and Ed25519: %s, for\n%.2000s", got, msg)
 		}
 	}
 	if got := check(strings.Replace(signed[0], "ten boxes", "two boxes", 1)); got != "False False" {
@@ -150,20 +150,20 @@ func TestOpenDKIMAcceptsOurSignatures(t *testing.T) {
 	t.Parallel()
 	binary := harness.Need(t, "opendkim", "opendkim")
 	harness.NeedRoot(t, "OpenDKIM in a network of its own")
-	signed, keys := dkimSigned(t, dkimTexts())
-	dir := openDir(t)
+	signed, keys := signWithDKIM(t, dkimMessages())
+	dir := publicTempDir(t)
 	var dns strings.Builder
 	for name, text := range keys {
 		fmt.Fprintf(&dns, "%s %s\n", name, text)
 	}
-	write(t, dir+"/dns", dns.String())
+	writeFile(t, dir+"/dns", dns.String())
 	socket := dir + "/opendkim.sock"
-	config := write(t, dir+"/opendkim.conf", fmt.Sprintf("Socket local:%s\nMode v\nTestDNSData file:%s/dns\nAlwaysAddARHeader yes\nSyslog no\n", socket, dir))
-	alone(t, socket, dir+"/none", binary, "-f", "-x", config)
-	e := newEngine(t, scanner.Config{Milters: []scanner.MilterConfig{asMilter("opendkim", usual(socket))}})
+	config := writeFile(t, dir+"/opendkim.conf", fmt.Sprintf("Socket local:%s\nMode v\nTestDNSData file:%s/dns\nAlwaysAddARHeader yes\nSyslog no\n", socket, dir))
+	startIsolated(t, socket, dir+"/none", binary, "-f", "-x", config)
+	sc := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("opendkim", scannerConfig(socket))}})
 	for _, text := range signed {
 		text = strings.TrimSuffix(text, "\r\n") + "\r\n" // as DATA ends it: what has no line end there is not looked at
-		if r := ask(t, e, text); len(r.Headers) != 1 || strings.Count(r.Headers[0].Value, "dkim=pass") != 2 {
+		if r := scan(t, sc, text); len(r.Headers) != 1 || strings.Count(r.Headers[0].Value, "dkim=pass") != 2 {
 			t.Errorf("by RSA and Ed25519: %+v, for\n%.2000s", r.Headers, text)
 		}
 	}

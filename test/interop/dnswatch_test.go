@@ -16,21 +16,21 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// zones is Knot with the zone example., and two Unbounds that ask it.
-type zones struct {
+// zoneServer is Knot with the zone example., and two Unbounds that ask it.
+type zoneServer struct {
 	t         *testing.T
 	dir, conf string
 	serial    int
 	resolvers []string
 }
 
-func newZones(t *testing.T, records string) *zones {
+func newZoneServer(t *testing.T, records string) *zoneServer {
 	t.Helper()
 	knotd, unbound := harness.Need(t, "knotd", "knot"), harness.Need(t, "unbound", "unbound")
-	z, master := &zones{t: t, dir: openDir(t)}, harness.FreePort(t)
+	z, primaryPort := &zoneServer{t: t, dir: publicTempDir(t)}, harness.FreePort(t)
 	z.write(records)
-	fill := strings.NewReplacer("DIR", z.dir, "MASTER", master)
-	z.conf = write(t, z.dir+"/knot.conf", fill.Replace(`server:
+	replacer := strings.NewReplacer("DIR", z.dir, "MASTER", primaryPort)
+	z.conf = writeFile(t, z.dir+"/knot.conf", replacer.Replace(`server:
     rundir: DIR
     listen: 127.0.0.1@MASTER
 database:
@@ -40,11 +40,11 @@ zone:
     file: DIR/example.zone
     journal-content: none
 `))
-	tlsDaemon(t, knotd, "-c", z.conf)
-	reachable(t, "127.0.0.1:"+master)
+	startDaemon(t, knotd, "-c", z.conf)
+	waitListening(t, "127.0.0.1:"+primaryPort)
 	for range 2 {
 		port := harness.FreePort(t)
-		tlsDaemon(t, unbound, "-d", "-c", write(t, z.dir+"/unbound"+port+".conf", fill.Replace(`server:
+		startDaemon(t, unbound, "-d", "-c", writeFile(t, z.dir+"/unbound"+port+".conf", replacer.Replace(`server:
     interface: 127.0.0.1@`+port+`
     username: ""
     chroot: ""
@@ -63,20 +63,20 @@ stub-zone:
     name: "example."
     stub-addr: 127.0.0.1@MASTER
 `)))
-		reachable(t, "127.0.0.1:"+port)
+		waitListening(t, "127.0.0.1:"+port)
 		z.resolvers = append(z.resolvers, "127.0.0.1:"+port)
 	}
 	return z
 }
 
-func (z *zones) write(records string) {
+func (z *zoneServer) write(records string) {
 	z.serial++
-	write(z.t, z.dir+"/example.zone", fmt.Sprintf("$ORIGIN example.\n$TTL 0\n@ SOA ns hostmaster %d 3600 600 86400 0\n@ NS ns\nns A 127.0.0.1\n", z.serial)+
+	writeFile(z.t, z.dir+"/example.zone", fmt.Sprintf("$ORIGIN example.\n$TTL 0\n@ SOA ns hostmaster %d 3600 600 86400 0\n@ NS ns\nns A 127.0.0.1\n", z.serial)+
 		"mx1.provider A 203.0.113.1\nmx2.provider A 203.0.113.2\noffice MX 10 ns\n"+records)
 }
 
-// change replaces the customers' records.
-func (z *zones) change(records string) {
+// update replaces the customers' records.
+func (z *zoneServer) update(records string) {
 	z.t.Helper()
 	z.write(records)
 	if r := harness.Run(z.t, "", harness.Need(z.t, "knotc", "knot"), "-c", z.conf, "-b", "zone-reload", "example."); r.Code != 0 {
@@ -84,17 +84,17 @@ func (z *zones) change(records string) {
 	}
 }
 
-func pointsHere(name string) string {
+func providerMX(name string) string {
 	return name + " MX 10 MX1.provider\n" + name + " MX 20 mx2.provider\n"
 }
 
-// reads takes the next letter, which must be for somebody and have these words, however its lines are broken.
-func (k *sink) reads(to string, words ...string) {
-	k.t.Helper()
-	got := k.next()
+// expectNotice takes the next letter, which must be for somebody and have these words, however its lines are broken.
+func (s *sink) expectNotice(to string, wants ...string) {
+	s.t.Helper()
+	got := s.next()
 	m, err := netmail.ReadMessage(bytes.NewReader(got.Body))
 	if err != nil {
-		k.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	if m.Header.Get("Content-Transfer-Encoding") == "quoted-printable" {
 		m.Body = quotedprintable.NewReader(m.Body)
@@ -102,38 +102,38 @@ func (k *sink) reads(to string, words ...string) {
 	subject, _ := new(mime.WordDecoder).DecodeHeader(m.Header.Get("Subject"))
 	body, _ := io.ReadAll(m.Body)
 	if harness.Verbose() {
-		k.t.Logf("%s\n\n%s", subject, body)
+		s.t.Logf("%s\n\n%s", subject, body)
 	}
 	text := strings.Join(strings.Fields(strings.Join(got.To, " ")+" "+subject+" "+string(body)), " ")
-	for _, w := range append(words, "<"+to+">") {
+	for _, w := range append(wants, "<"+to+">") {
 		if !strings.Contains(text, w) {
-			k.t.Fatalf("the letter lacks %q: %s", w, text)
+			s.t.Fatalf("the letter lacks %q: %s", w, text)
 		}
 	}
 }
 
 // Jansen's contact reads his mail elsewhere. Müller has none, so his postmaster hears it, on his own server.
-func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
+func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	const mueller = "xn--mller-kva"
-	others := pointsHere("shop") + "alias CNAME shop\n"
-	z := newZones(t, pointsHere("jansen")+pointsHere(mueller)+others)
-	world, his := newSink(t), newSink(t)
-	s := serve(t, harness.Settings{"api.mx_hosts": []string{"mx1.provider.example", "mx2.provider.example"}, "delivery.smarthost": world.addr, "delivery.resolver": z.resolvers,
+	others := providerMX("shop") + "alias CNAME shop\n"
+	z := newZoneServer(t, providerMX("jansen")+providerMX(mueller)+others)
+	remote, customerSink := newSink(t), newSink(t)
+	s := startServer(t, harness.Settings{"api.mx_hosts": []string{"mx1.provider.example", "mx2.provider.example"}, "delivery.smarthost": remote.addr, "delivery.resolver": z.resolvers,
 		"filter.ask.resolver": z.resolvers, "dnswatch.every": "1s", "dnswatch.again": "200ms", "dnswatch.grace": "0s", "dnswatch.remind": "0s"})
-	s.customer("jansen", his.addr, "--contact", "it@office.example", "--address", "192.0.2.10")
+	s.addCustomer("jansen", customerSink.addr, "--contact", "it@office.example", "--address", "192.0.2.10")
 	s.CLI("domain", "add", "alias.example", "--account", "jansen")
-	s.CLI("account", "add", "mueller", "--route", his.addr, "--locale", "nl")
+	s.CLI("account", "add", "mueller", "--route", customerSink.addr, "--locale", "nl")
 	s.CLI("domain", "add", "müller.example", "--account", "mueller")
 	harness.Until(t, "a domain that is an alias is right", func() bool { return s.Try("dns", "check", "alias.example").Code == 0 })
 
-	wrong := pointsHere("jansen") + "jansen MX 20 old.other\nmail.jansen CNAME server.jansen\nserver.jansen A 192.0.2.10\n" + others
-	z.change(wrong + pointsHere(mueller))
+	wrong := providerMX("jansen") + "jansen MX 20 old.other\nmail.jansen CNAME server.jansen\nserver.jansen A 192.0.2.10\n" + others
+	z.update(wrong + providerMX(mueller))
 	harness.Until(t, "both faults are told", func() bool { // a look may fall between two zones, but not two alike
 		return strings.Contains(s.CLI("dns", "list", "--state", "wrong"), " sent ")
 	})
-	world.reads("it@office.example", "Please update the DNS records for jansen.example", "Current value: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example Required value: 10 mx1.provider.example 20 mx2.provider.example",
+	remote.expectNotice("it@office.example", "Please update the DNS records for jansen.example", "Current value: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example Required value: 10 mx1.provider.example 20 mx2.provider.example",
 		"A/AAAA mail.jansen.example", "Current value: 192.0.2.10")
 	if r := s.Try("dns", "check", "jansen.example"); r.Code != 1 || !strings.Contains(r.Stdout, "expected   10 mx1.provider.example") {
 		t.Errorf("%+v", r)
@@ -148,39 +148,39 @@ func TestCustomersHearWhatChangesInTheirZones(t *testing.T) {
 	s.Kill() // whoever comes next knows who was told
 	s.Start()
 	s.Reload(harness.Settings{"dnswatch.remind": "1s"})
-	world.reads("it@office.example", "Reminder: ")
+	remote.expectNotice("it@office.example", "Reminder: ")
 	s.Reload(nil)
 
-	z.change(pointsHere("jansen") + others)
-	world.reads("it@office.example", "jansen.example are now correct")
-	his.reads("postmaster@"+mueller+".example", "Het domein müller.example is niet gevonden in DNS", "Vereiste waarde: 10 mx1.provider.example")
+	z.update(providerMX("jansen") + others)
+	remote.expectNotice("it@office.example", "jansen.example are now correct")
+	customerSink.expectNotice("postmaster@"+mueller+".example", "Het domein müller.example is niet gevonden in DNS", "Vereiste waarde: 10 mx1.provider.example")
 
 	s.CLI("account", "set", "jansen", "--contact", "boss@jansen.example")
 	s.CLI("domain", "remove", "jansen.example")
-	his.reads("boss@jansen.example", "jansen.example was removed from your account", "still point to us")
+	customerSink.expectNotice("boss@jansen.example", "jansen.example was removed from your account", "still point to us")
 
-	kept := 0
+	count := 0
 	for m, err := range s.API.Messages(t.Context(), wire.Filter{Queue: "mailbox/jansen"}, client.Page{}) {
 		if err != nil {
 			t.Fatal(m, err)
 		}
-		kept++
+		count++
 	}
-	if kept != 3 {
-		t.Errorf("his mailbox has %d letters; it must be the fault, the reminder and the repair", kept)
+	if count != 3 {
+		t.Errorf("his mailbox has %d letters; it must be the fault, the reminder and the repair", count)
 	}
-	world.none()
-	his.none()
+	remote.expectNone()
+	customerSink.expectNone()
 }
 
-func TestManyLettersAboutDNSWaitForTheOperator(t *testing.T) {
+func TestMassDNSNoticesWaitForOperator(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	z, world := newZones(t, "a MX 0 .\nb MX 0 .\n"), newSink(t)
-	s := serve(t, harness.Settings{"delivery.smarthost": world.addr, "delivery.resolver": z.resolvers, "filter.ask.resolver": z.resolvers,
+	z, remote := newZoneServer(t, "a MX 0 .\nb MX 0 .\n"), newSink(t)
+	s := startServer(t, harness.Settings{"delivery.smarthost": remote.addr, "delivery.resolver": z.resolvers, "filter.ask.resolver": z.resolvers,
 		"dnswatch.again": "200ms", "dnswatch.grace": "0s", "dnswatch.most_letters": 1})
 	for _, login := range []string{"a", "b"} {
-		s.customer(login, "127.0.0.1:1", "--contact", "it@office.example")
+		s.addCustomer(login, "127.0.0.1:1", "--contact", "it@office.example")
 	}
 	if r := s.Try("dns", "status"); r.Code != 1 || !strings.Contains(r.Stderr, "set api.mx_hosts") {
 		t.Errorf("%+v", r)
@@ -198,7 +198,7 @@ func TestManyLettersAboutDNSWaitForTheOperator(t *testing.T) {
 	}
 	s.CLI("dns", "send", "--reason", "it is their fault")
 	for range 2 {
-		world.reads("it@office.example", "does not accept mail", "Current value: 0 .")
+		remote.expectNotice("it@office.example", "does not accept mail", "Current value: 0 .")
 	}
 	if audit := s.CLI("audit", "list", "-o", "json"); !strings.Contains(audit, "dns send") || !strings.Contains(audit, "it is their fault") {
 		t.Error(audit)

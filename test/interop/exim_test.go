@@ -18,8 +18,8 @@ type exim struct {
 	dir   string
 	ports map[string]string // "bdat", "data"
 
-	read map[string]bool     // files of the box
-	mail map[string][]string // by local part
+	seen     map[string]bool     // files of the box
+	messages map[string][]string // by local part
 }
 
 const eximConfig = `exim_path = BINARY
@@ -84,16 +84,16 @@ file:
 `
 
 // newExim starts one. change replaces parts of its configuration.
-func newExim(t *testing.T, change ...string) *exim {
+func newExim(t *testing.T, replacements ...string) *exim {
 	t.Helper()
 	binary := external.Path(t, "exim")
 	if err := exec.Command(binary, "-C", "/dev/null", "-bV").Run(); err != nil {
 		t.Skipf("the Exim at %s does not run (%v): run test/scripts/peers.sh", binary, err)
 	}
 	harness.NeedRoot(t, "Exim")
-	e := &exim{t: t, dir: openDir(t), ports: map[string]string{"bdat": harness.FreePort(t), "data": harness.FreePort(t)},
-		read: map[string]bool{}, mail: map[string][]string{}}
-	config := strings.NewReplacer("DIR", e.dir, "BINARY", binary).Replace(strings.NewReplacer(change...).Replace(eximConfig))
+	e := &exim{t: t, dir: publicTempDir(t), ports: map[string]string{"bdat": harness.FreePort(t), "data": harness.FreePort(t)},
+		seen: map[string]bool{}, messages: map[string][]string{}}
+	config := strings.NewReplacer("DIR", e.dir, "BINARY", binary).Replace(strings.NewReplacer(replacements...).Replace(eximConfig))
 	for kind, port := range e.ports {
 		config = strings.ReplaceAll(config, strings.ToUpper(kind), port)
 	}
@@ -105,7 +105,7 @@ func newExim(t *testing.T, change ...string) *exim {
 	if out, err := exec.Command("chown", "Debian-exim:Debian-exim", e.dir+"/spool", e.dir+"/log", e.dir+"/box").CombinedOutput(); err != nil {
 		t.Fatalf("%s", out)
 	}
-	e.run(binary, write(t, e.dir+"/exim.conf", config))
+	e.run(binary, writeFile(t, e.dir+"/exim.conf", config))
 	return e
 }
 
@@ -125,31 +125,31 @@ func (e *exim) run(binary, config string) {
 		}
 	})
 	for _, port := range e.ports {
-		reachable(e.t, "127.0.0.1:"+port)
+		waitListening(e.t, "127.0.0.1:"+port)
 	}
 }
 
 func (e *exim) route(kind string) string { return "127.0.0.1:" + e.ports[kind] }
 
-// box gives the messages that came for LOCAL.
-func (e *exim) box(local string) []string {
+// delivered gives the messages that came for LOCAL.
+func (e *exim) delivered(local string) []string {
 	e.t.Helper()
 	names, err := filepath.Glob(filepath.Join(e.dir, "box", "new", "*"))
 	if err != nil {
 		e.t.Fatal(err)
 	}
 	for _, name := range names {
-		if e.read[name] {
+		if e.seen[name] {
 			continue
 		}
-		e.read[name] = true
+		e.seen[name] = true
 		b, err := os.ReadFile(name)
 		if err != nil {
 			e.t.Fatal(err)
 		}
 		_, to, _ := strings.Cut(string(b), "\nEnvelope-to: ")
 		to, _, _ = strings.Cut(to, "@")
-		e.mail[to] = append(e.mail[to], strings.ReplaceAll(string(b), "\n", "\r\n"))
+		e.messages[to] = append(e.messages[to], strings.ReplaceAll(string(b), "\n", "\r\n"))
 	}
-	return e.mail[local]
+	return e.messages[local]
 }

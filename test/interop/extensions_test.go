@@ -17,44 +17,44 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 	t.Parallel()
 	p := newPostfix(t)
 	p.start()
-	s := serve(t, nil)
-	s.customer("jansen", p.route("bdat"))
-	s.customer("devries", p.route("ascii"))
-	s.customer("bakker", p.route("tls"))
-	s.customer("smit", p.route("data")+"/require")
-	s.customer("pietersen", "127.0.0.1:1")
+	s := startServer(t, nil)
+	s.addCustomer("jansen", p.route("bdat"))
+	s.addCustomer("devries", p.route("ascii"))
+	s.addCustomer("bakker", p.route("tls"))
+	s.addCustomer("smit", p.route("data")+"/require")
+	s.addCustomer("pietersen", "127.0.0.1:1")
 
-	c := call(t, s.SMTP()).hello()
-	taken(t, c.data(text("by TLS", "tls@bakker.example")))
-	taken(t, c.data(text("no TLS there", "info@smit.example")))
+	c := connect(t, s.SMTP()).hello()
+	expectQueued(t, c.sendData(newMessage("by TLS", "tls@bakker.example")))
+	expectQueued(t, c.sendData(newMessage("no TLS there", "info@smit.example")))
 	for _, login := range []string{"jansen", "devries"} {
-		l := text("Grüße", "jörg@"+login+".example")
-		l.params = " BODY=8BITMIME SMTPUTF8"
-		taken(t, c.bdat(l))
+		m := newMessage("Grüße", "jörg@"+login+".example")
+		m.params = " BODY=8BITMIME SMTPUTF8"
+		expectQueued(t, c.sendBDAT(m))
 	}
 	s.WaitEmpty("jansen")
 	s.WaitEmpty("devries")
 	s.WaitEmpty("bakker")
 
-	one := func(local string) string {
+	onlyMessage := func(local string) string {
 		var got []string
-		harness.Until(t, local+" has mail", func() bool { got = p.box(local); return len(got) > 0 })
+		harness.Until(t, local+" has mail", func() bool { got = p.delivered(local); return len(got) > 0 })
 		if len(got) != 1 {
 			t.Errorf("%d messages for %s", len(got), local)
 		}
 		return got[0]
 	}
-	if got := one("tls"); !strings.Contains(got, "(Postfix) with ESMTPS id ") {
+	if got := onlyMessage("tls"); !strings.Contains(got, "(Postfix) with ESMTPS id ") {
 		t.Errorf("bakker's server requires TLS and got\n%s", got)
 	}
-	if got := one("jörg"); !strings.Contains(got, "(Postfix) with UTF8SMTP id ") || !strings.Contains(got, "Delivered-To: jörg@jansen.example\r\n") ||
+	if got := onlyMessage("jörg"); !strings.Contains(got, "(Postfix) with UTF8SMTP id ") || !strings.Contains(got, "Delivered-To: jörg@jansen.example\r\n") ||
 		!strings.Contains(got, "\r\nSubject: Grüße\r\n") {
 		t.Errorf("jansen's server knows SMTPUTF8 and got\n%s", got)
 	}
 
 	// devries' server does not know SMTPUTF8: the sender is told.
 	s.WaitDeferred("pietersen", 1)
-	dsn := s.body(s.rows("pietersen")[0].QueueID)
+	dsn := s.body(s.queuedMessages("pietersen")[0].QueueID)
 	for _, want := range []string{"5.6.7", "Action: failed", "Content-Type: message/global-delivery-status", "Final-Recipient: utf-8;jörg@devries.example"} {
 		if !strings.Contains(dsn, want) {
 			t.Errorf("the notification lacks %q:\n%s", want, dsn)
@@ -66,7 +66,7 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 	if q := s.Queue("smit"); !strings.Contains(q.LastWords, "TLS") {
 		t.Errorf("smit's queue waits because of %q", q.LastWords)
 	}
-	if got := p.box("info"); len(got) != 0 {
+	if got := p.delivered("info"); len(got) != 0 {
 		t.Errorf("mail that must travel by TLS came without:\n%s", got)
 	}
 }
@@ -74,19 +74,19 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 func TestEightBitMailIsConvertedForAServerThatTakesSevenBits(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	k := newSink(t, "PIPELINING")
-	s := serve(t, nil)
-	s.customer("jansen", k.addr)
+	dest := newSink(t, "PIPELINING")
+	s := startServer(t, nil)
+	s.addCustomer("jansen", dest.addr)
 	for subject, want := range map[string]string{"Grüße": "Subject: =?utf-8?q?Gr=C3=BC=C3=9Fe?=\r\n", "greetings": "Subject: greetings\r\n"} {
-		l := text(subject, "info@jansen.example")
+		m := newMessage(subject, "info@jansen.example")
 		if subject != "greetings" {
-			l.params = " BODY=8BITMIME"
+			m.params = " BODY=8BITMIME"
 		}
-		taken(t, s.send(l))
+		expectQueued(t, s.send(m))
 		s.WaitEmpty("jansen")
-		mentions(t, string(k.next().Body), want)
+		expectContains(t, string(dest.next().Body), want)
 	}
-	k.none()
+	dest.expectNone()
 }
 
 // With BDAT a message can end within a line. That is kept as it is where it can
@@ -95,13 +95,13 @@ func TestALastLineWithoutAnEnd(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	bdat, data := newSink(t), newSink(t, "PIPELINING")
-	s := serve(t, nil)
-	s.customer("jansen", bdat.addr)
-	s.customer("devries", data.addr)
+	s := startServer(t, nil)
+	s.addCustomer("jansen", bdat.addr)
+	s.addCustomer("devries", data.addr)
 	for _, body := range []string{"Subject: x\r\n\r\nno end", "Subject: x\r\n\r\n.", "Subject: x\r\n\r\n.\r\n", "Subject: x\r\n\r\n..", "Subject: x"} {
-		l := text("", "info@jansen.example", "info@devries.example")
-		l.body = []byte(body)
-		taken(t, call(t, s.SMTP()).hello().bdat(l))
+		m := newMessage("", "info@jansen.example", "info@devries.example")
+		m.body = []byte(body)
+		expectQueued(t, connect(t, s.SMTP()).hello().sendBDAT(m))
 		if got := string(bdat.next().Body); !strings.HasSuffix(got, "\r\n"+body) {
 			t.Errorf("%q came by BDAT as %q", body, got)
 		}
@@ -116,7 +116,7 @@ func TestALastLineWithoutAnEnd(t *testing.T) {
 func TestAServerBehindAPIXGetsItsMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	dir, addr := openDir(t), harness.FreeAddr(t, "127.0.0.1")
+	dir, addr := publicTempDir(t), harness.FreeAddr(t, "127.0.0.1")
 	args := []string{"-P", "-d", filepath.Join(dir, "mail."), addr, "10"}
 	if os.Getuid() == 0 {
 		args = append([]string{"-u", "nobody"}, args...)
@@ -129,11 +129,11 @@ func TestAServerBehindAPIXGetsItsMail(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(sink.Kill)
-	reachable(t, addr)
-	s := serve(t, nil)
-	s.customer("jansen", addr)
-	l := text("by way of a PIX", "info@jansen.example")
-	taken(t, s.send(l))
+	waitListening(t, addr)
+	s := startServer(t, nil)
+	s.addCustomer("jansen", addr)
+	m := newMessage("by way of a PIX", "info@jansen.example")
+	expectQueued(t, s.send(m))
 	s.WaitEmpty("jansen")
 	if q := s.Queue("jansen"); !strings.Contains(q.LastBanner, "****") {
 		t.Errorf("the banner was %q", q.LastBanner)
@@ -147,8 +147,8 @@ func TestAServerBehindAPIXGetsItsMail(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := strings.ReplaceAll(string(b), "\n", "\r\n")
-	mentions(t, got, "X-Client-Proto: SMTP\r\n", "X-Helo-Args: mx.provider.example\r\n")
-	if !strings.HasSuffix(got, "\r\n"+string(l.body)+"\r\n") { // the dump ends in an empty line
+	expectContains(t, got, "X-Client-Proto: SMTP\r\n", "X-Helo-Args: mx.provider.example\r\n")
+	if !strings.HasSuffix(got, "\r\n"+string(m.body)+"\r\n") { // the dump ends in an empty line
 		t.Errorf("it came as %q", got)
 	}
 }

@@ -10,28 +10,28 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// forwarder is a provider with one customer, who has all his mail forwarded. All that leaves goes to
+// startForwarder is a provider with one customer, who has all his mail forwarded. All that leaves goes to
 // a server that stands for the world.
-func forwarder(t *testing.T, domain, customer, to, world, dns string) *server {
+func startForwarder(t *testing.T, domain, customer, to, smarthost, dns string) *server {
 	t.Helper()
-	s := serve(t, harness.Settings{"node.hostname": "mx." + domain, "node.provider_domains": []string{domain}, "delivery.smarthost": world,
+	s := startServer(t, harness.Settings{"node.hostname": "mx." + domain, "node.provider_domains": []string{domain}, "delivery.smarthost": smarthost,
 		"filter.ask.resolver": []string{dns}, "smtpd.greet_wait": 0})
-	s.customer(customer, "127.0.0.1:1")
+	s.addCustomer(customer, "127.0.0.1:1")
 	s.CLI("forward", "add", "@"+customer+".example", "--to", to)
 	return s
 }
 
-// forwardKey gives a provider's domain a key that signs, and its record.
-func (s *server) forwardKey(domain string) (record string) {
+// addDKIMKey gives a provider's domain a key that signs, and its record.
+func (s *server) addDKIMKey(domain string) (record string) {
 	s.t.Helper()
 	s.CLI("dkim", "add", domain)
 	keys, err := s.API.DKIM(s.t.Context(), domain)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	k := keys.Keys[0]
-	s.CLI("dkim", "sign", domain, k.Selector, "--force")
-	return k.Records[0].Name + " TXT " + k.Records[0].Text + "\n"
+	key := keys.Keys[0]
+	s.CLI("dkim", "sign", domain, key.Selector, "--force")
+	return key.Records[0].Name + " TXT " + key.Records[0].Text + "\n"
 }
 
 // A letter goes to a customer of one provider, from there to a customer of another one, and on to
@@ -43,32 +43,32 @@ func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	world := &sink{t: t, got: make(chan harness.ReceivedMessage, 100)}
-	smtp := harness.SMTPSink{Extensions: []string{"PIPELINING", "8BITMIME"}, OnMessage: func(m harness.ReceivedMessage) { world.got <- m }, RejectRcpt: func(to string) string {
+	remote := &sink{t: t, received: make(chan harness.ReceivedMessage, 100)}
+	smtp := harness.SMTPSink{Extensions: []string{"PIPELINING", "8BITMIME"}, OnMessage: func(m harness.ReceivedMessage) { remote.received <- m }, RejectRcpt: func(to string) string {
 		if strings.Contains(to, "<nobody@end.example>") {
 			return "550 5.1.1 user unknown"
 		}
 		return ""
 	}}
-	world.addr = listen(t, "127.0.0.1:0", smtp.Serve)
-	first := forwarder(t, "provider.example", "jansen", "piet@bakker.example", world.addr, c.LocalAddr().String())
-	second := forwarder(t, "second.example", "bakker", "nobody@end.example", world.addr, c.LocalAddr().String())
+	remote.addr = listen(t, "127.0.0.1:0", smtp.Serve)
+	first := startForwarder(t, "provider.example", "jansen", "piet@bakker.example", remote.addr, c.LocalAddr().String())
+	second := startForwarder(t, "second.example", "bakker", "nobody@end.example", remote.addr, c.LocalAddr().String())
 	records := "pietersen.example TXT v=spf1 ip4:127.0.0.1 -all\nprovider.example TXT v=spf1 ip4:127.0.0.1 -all\n" +
-		first.forwardKey("provider.example") + second.forwardKey("second.example")
-	answer(t, readZone(t, write(t, filepath.Join(t.TempDir(), "zone"), records)), c)
+		first.addDKIMKey("provider.example") + second.addDKIMKey("second.example")
+	serveDNS(t, readZone(t, writeFile(t, filepath.Join(t.TempDir(), "zone"), records)), c)
 
-	letter := text("a long way", "info@jansen.example")
-	taken(t, call(t, first.SMTP()).hello().data(letter))
-	at := map[string]*server{"bakker.example": second, "provider.example": first, "second.example": second}
-	var way []string
+	msg := newMessage("a long way", "info@jansen.example")
+	expectQueued(t, connect(t, first.SMTP()).hello().sendData(msg))
+	serverByDomain := map[string]*server{"bakker.example": second, "provider.example": first, "second.example": second}
+	var hops []string
 	for {
-		m := world.next()
-		from, to := inBrackets(m.From), inBrackets(m.To[0])
+		m := remote.next()
+		from, to := angleAddr(m.From), angleAddr(m.To[0])
 		domain := to[strings.LastIndexByte(to, '@')+1:]
-		way = append(way, domain)
+		hops = append(hops, domain)
 		if domain == "bakker.example" {
 			body := string(m.Body)
-			if !strings.HasSuffix(body, string(letter.body)) || !strings.Contains(body, "ARC-Seal: i=1;") || !strings.HasPrefix(from, "SRS0=") {
+			if !strings.HasSuffix(body, string(msg.body)) || !strings.Contains(body, "ARC-Seal: i=1;") || !strings.HasPrefix(from, "SRS0=") {
 				t.Errorf("the first provider sends on behalf of %s\n%s", from, body)
 			}
 		}
@@ -78,15 +78,15 @@ func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 			}
 			break
 		}
-		if at[domain] == nil {
+		if serverByDomain[domain] == nil {
 			t.Fatalf("mail goes to %s", to)
 		}
-		answer := call(t, at[domain].SMTP()).hello().data(letterOf(from, to, m.Body))
-		if !strings.HasPrefix(answer, "250 ") {
-			t.Fatalf("from <%s> to <%s>: %s", from, to, answer)
+		reply := connect(t, serverByDomain[domain].SMTP()).hello().sendData(rawMessage(from, to, m.Body))
+		if !strings.HasPrefix(reply, "250 ") {
+			t.Fatalf("from <%s> to <%s>: %s", from, to, reply)
 		}
 	}
-	if got := strings.Join(way, " "); got != "bakker.example provider.example pietersen.example" {
+	if got := strings.Join(hops, " "); got != "bakker.example provider.example pietersen.example" {
 		t.Errorf("the way is %s", got)
 	}
 	if got := first.CLI("history", "search", "--to", "info@jansen.example"); !strings.Contains(got, "delivered") {
@@ -97,6 +97,6 @@ func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 	}
 }
 
-func letterOf(from, to string, body []byte) letter {
-	return letter{from: from, to: []string{to}, body: body}
+func rawMessage(from, to string, body []byte) message {
+	return message{from: from, to: []string{to}, body: body}
 }

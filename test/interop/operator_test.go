@@ -15,23 +15,23 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// says checks how a command ends and that it prints a text, to either stream.
-func (s *server) says(code int, want string, args ...string) string {
+// expectCLI checks how a command ends and that it prints a text, to either stream.
+func (s *server) expectCLI(code int, want string, args ...string) string {
 	s.t.Helper()
-	return s.saysOf("", code, want, args...)
+	return s.expectCLIWithInput("", code, want, args...)
 }
 
-func (s *server) saysOf(in string, code int, want string, args ...string) string {
+func (s *server) expectCLIWithInput(stdin string, code int, want string, args ...string) string {
 	s.t.Helper()
-	r := s.TryInput(in, args...)
+	r := s.TryInput(stdin, args...)
 	if r.Code != code || !strings.Contains(r.Output(), want) {
 		s.t.Errorf("bsmtpd %s: exit code %d, want %d and %q\n%s%s", strings.Join(args, " "), r.Code, code, want, r.Stdout, r.Stderr)
 	}
 	return r.Stdout
 }
 
-// states counts the messages of an account by state, with all that were removed.
-func (s *server) states(login string) map[string]int {
+// countByState counts the messages of an account by state, with all that were removed.
+func (s *server) countByState(login string) map[string]int {
 	s.t.Helper()
 	n := map[string]int{}
 	for _, state := range []string{"", "trash"} {
@@ -50,91 +50,91 @@ func (s *server) states(login string) map[string]int {
 	return n
 }
 
-func (s *server) inStates(login, want string) {
+func (s *server) waitForStates(login, want string) {
 	s.t.Helper()
 	harness.Retry(s.t, "the messages of "+login+" have the expected states", func() error {
-		if got := fmt.Sprint(s.states(login)); got != "map["+want+"]" {
+		if got := fmt.Sprint(s.countByState(login)); got != "map["+want+"]" {
 			return fmt.Errorf("got %s, want %s", got, want)
 		}
 		return nil
 	})
 }
 
-func TestAnOperatorLooksAfterTheQueue(t *testing.T) {
+func TestOperatorManagesQueue(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	k := newSink(t)
-	s := serve(t, nil)
-	s.says(0, "account jansen added", "account", "add", "jansen", "--address", "192.0.2.10", "--route", "127.0.0.1:1", "--quota", "1MiB",
+	dest := newSink(t)
+	s := startServer(t, nil)
+	s.expectCLI(0, "account jansen added", "account", "add", "jansen", "--address", "192.0.2.10", "--route", "127.0.0.1:1", "--quota", "1MiB",
 		"--plan", "paid", "--access", "isdn", "--contact", "jan@elsewhere.example", "--locale", "nl")
-	s.says(0, "domain jansen.example added to account jansen", "domain", "add", "jansen.example", "--account", "jansen")
-	s.customer("pietersen", k.addr)
+	s.expectCLI(0, "domain jansen.example added to account jansen", "domain", "add", "jansen.example", "--account", "jansen")
+	s.addCustomer("pietersen", dest.addr)
 	var ids []string
-	c := call(t, s.SMTP()).hello()
+	c := connect(t, s.SMTP()).hello()
 	for i := range 6 {
-		l := text(fmt.Sprintf("letter %d", i), fmt.Sprintf("info%d@jansen.example", i))
-		l.body = append(l.body, strings.Repeat("more\r\n", 100*i)...)
-		ids = append(ids, taken(t, c.data(l)))
+		m := newMessage(fmt.Sprintf("letter %d", i), fmt.Sprintf("info%d@jansen.example", i))
+		m.body = append(m.body, strings.Repeat("more\r\n", 100*i)...)
+		ids = append(ids, expectQueued(t, c.sendData(m)))
 	}
 	s.WaitDeferred("jansen", 6)
 
-	s.says(0, ids[5], "queue", "list")
-	s.says(0, "connection refused", "queue", "list", "--account", "jansen")
-	s.says(0, "account/jansen", "queue", "summary")
-	s.says(0, ids[3], "queue", "search", "--recipient", "info3@jansen.example")
-	s.says(0, ids[5], "queue", "search", "--larger", "2KiB", "-q")
-	s.says(3, "no matching messages", "queue", "search", "--older", "3d")
-	s.says(0, "info2@jansen.example", "queue", "show", ids[2])
+	s.expectCLI(0, ids[5], "queue", "list")
+	s.expectCLI(0, "connection refused", "queue", "list", "--account", "jansen")
+	s.expectCLI(0, "account/jansen", "queue", "summary")
+	s.expectCLI(0, ids[3], "queue", "search", "--recipient", "info3@jansen.example")
+	s.expectCLI(0, ids[5], "queue", "search", "--larger", "2KiB", "-q")
+	s.expectCLI(3, "no matching messages", "queue", "search", "--older", "3d")
+	s.expectCLI(0, "info2@jansen.example", "queue", "show", ids[2])
 
 	// Held mail is not tried; it is found, and let go.
-	s.says(0, "2 messages held", "queue", "hold", ids[0], ids[1], "--reason", "a question")
-	s.inStates("jansen", "deferred:4 hold:2")
-	s.says(0, "a question", "queue", "show", ids[0])
-	s.says(2, "add ALL to confirm", "queue", "release", "--state", "hold")
-	s.says(0, "2 messages would be released", "queue", "release", "--state", "hold", "ALL", "--dry-run")
+	s.expectCLI(0, "2 messages held", "queue", "hold", ids[0], ids[1], "--reason", "a question")
+	s.waitForStates("jansen", "deferred:4 hold:2")
+	s.expectCLI(0, "a question", "queue", "show", ids[0])
+	s.expectCLI(2, "add ALL to confirm", "queue", "release", "--state", "hold")
+	s.expectCLI(0, "2 messages would be released", "queue", "release", "--state", "hold", "ALL", "--dry-run")
 	found := s.CLI("queue", "search", "--state", "hold", "-q")
-	s.saysOf(found, 0, "2 messages released", "queue", "release", "-")
-	s.inStates("jansen", "deferred:6")
+	s.expectCLIWithInput(found, 0, "2 messages released", "queue", "release", "-")
+	s.waitForStates("jansen", "deferred:6")
 
 	// What was removed can be brought back.
-	s.says(0, "1 message removed", "queue", "remove", ids[2])
-	s.says(3, "0 messages removed; 1 not found", "queue", "remove", ids[2])
-	s.inStates("jansen", "deferred:5 trash:1")
-	s.says(0, "1 message restored", "queue", "requeue", ids[2])
-	s.inStates("jansen", "deferred:6")
+	s.expectCLI(0, "1 message removed", "queue", "remove", ids[2])
+	s.expectCLI(3, "0 messages removed; 1 not found", "queue", "remove", ids[2])
+	s.waitForStates("jansen", "deferred:5 trash:1")
+	s.expectCLI(0, "1 message restored", "queue", "requeue", ids[2])
+	s.waitForStates("jansen", "deferred:6")
 
 	// What is given up goes back to its sender.
-	s.says(0, "1 message bounced", "queue", "bounce", "--recipient", "info4@jansen.example")
-	if got := string(k.next().Body); !strings.Contains(got, "info4@jansen.example") || !strings.Contains(got, "Action: failed") {
+	s.expectCLI(0, "1 message bounced", "queue", "bounce", "--recipient", "info4@jansen.example")
+	if got := string(dest.next().Body); !strings.Contains(got, "info4@jansen.example") || !strings.Contains(got, "Action: failed") {
 		t.Errorf("pietersen was not told: %s", got)
 	}
 
 	s.WaitEmpty("pietersen")
 
 	// Everything at once needs the word.
-	s.says(2, "ALL for all messages", "queue", "remove")
-	s.says(0, "5 messages would be removed", "queue", "remove", "ALL", "--dry-run")
+	s.expectCLI(2, "ALL for all messages", "queue", "remove")
+	s.expectCLI(0, "5 messages would be removed", "queue", "remove", "ALL", "--dry-run")
 
-	s.suspended(k, c)
-	s.audited()
+	s.checkSuspendResume(dest, c)
+	s.checkAuditLog()
 }
 
-// suspended delivery: mail is taken and kept, whatever is asked for, and pushed in
+// checkSuspendResume delivery: mail is taken and kept, whatever is asked for, and pushed in
 // order of arrival when it is resumed.
-func (s *server) suspended(k *sink, c *caller) {
+func (s *server) checkSuspendResume(dest *sink, c *smtpClient) {
 	s.t.Helper()
-	s.says(0, "delivery suspended for account/jansen", "delivery", "suspend", "--account", "jansen", "--reason", "moving house")
-	s.says(0, "moving house", "delivery", "list")
-	s.says(0, "account jansen changed", "account", "set", "jansen", "--route", k.addr)
-	taken(s.t, c.data(text("letter 6", "info6@jansen.example")))
-	s.says(0, "", "queue", "retry", "--account", "jansen")
-	s.inStates("jansen", "hold:6 trash:1") // what was bounced can be brought back
-	k.none()
-	s.says(0, "delivery resumed for account/jansen", "delivery", "resume", "account/jansen")
+	s.expectCLI(0, "delivery suspended for account/jansen", "delivery", "suspend", "--account", "jansen", "--reason", "moving house")
+	s.expectCLI(0, "moving house", "delivery", "list")
+	s.expectCLI(0, "account jansen changed", "account", "set", "jansen", "--route", dest.addr)
+	expectQueued(s.t, c.sendData(newMessage("letter 6", "info6@jansen.example")))
+	s.expectCLI(0, "", "queue", "retry", "--account", "jansen")
+	s.waitForStates("jansen", "hold:6 trash:1") // what was bounced can be brought back
+	dest.expectNone()
+	s.expectCLI(0, "delivery resumed for account/jansen", "delivery", "resume", "account/jansen")
 	s.CLI("queue", "retry", "account/jansen")
 	var got []string
 	for range 6 {
-		_, subject, _ := strings.Cut(string(k.next().Body), "\r\nSubject: ")
+		_, subject, _ := strings.Cut(string(dest.next().Body), "\r\nSubject: ")
 		subject, _, _ = strings.Cut(subject, "\r\n")
 		got = append(got, subject)
 	}
@@ -142,17 +142,17 @@ func (s *server) suspended(k *sink, c *caller) {
 		s.t.Errorf("delivered %q, want %q", got, want)
 	}
 	s.WaitEmpty("jansen")
-	s.says(0, "no queued messages", "queue", "list")
+	s.expectCLI(0, "no queued messages", "queue", "list")
 }
 
-// audited checks that what an operator did can be read.
-func (s *server) audited() {
+// checkAuditLog checks that what an operator did can be read.
+func (s *server) checkAuditLog() {
 	s.t.Helper()
-	all := s.CLI("audit", "list", "--limit", "0", "--values")
+	auditLog := s.CLI("audit", "list", "--limit", "0", "--values")
 	for _, want := range []string{"account add", "domain add", "account set", "queue hold", "queue release", "queue remove", "queue requeue", "queue bounce",
 		"delivery suspend", "delivery resume", "a question", "moving house"} {
-		if !strings.Contains(all, want) {
-			s.t.Errorf("the audit lacks %q:\n%s", want, all)
+		if !strings.Contains(auditLog, want) {
+			s.t.Errorf("the audit lacks %q:\n%s", want, auditLog)
 		}
 	}
 	set := s.CLI("audit", "list", "--object", "account/jansen", "--action", "account set", "-o", "json")
@@ -163,18 +163,18 @@ func (s *server) audited() {
 }
 
 // Old habits: the program called by other names.
-func TestOldHabitsWork(t *testing.T) {
+func TestMailqAndSendmailCommands(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, nil)
-	const off = "127.0.7.1:2525" // nobody listens there yet, and no other test does
-	s.customer("jansen", off)
-	s.customer("devries", off)
+	s := startServer(t, nil)
+	const offlineAddr = "127.0.7.1:2525" // nobody listens there yet, and no other test does
+	s.addCustomer("jansen", offlineAddr)
+	s.addCustomer("devries", offlineAddr)
 	bin := t.TempDir()
 	for _, name := range []string{"bsmtpd", "mailq", "sendmail"} {
-		surely(t, os.Symlink(harness.Program(t), filepath.Join(bin, name)))
+		requireNoError(t, os.Symlink(harness.Program(t), filepath.Join(bin, name)))
 	}
-	as := func(name string, args ...string) harness.Result {
+	runAs := func(name string, args ...string) harness.Result {
 		t.Helper()
 		r := harness.Run(t, "", append([]string{"/usr/bin/env", "BSMTPD_DATA=" + s.Data, filepath.Join(bin, name)}, args...)...)
 		if r.Code != 0 {
@@ -182,33 +182,33 @@ func TestOldHabitsWork(t *testing.T) {
 		}
 		return r
 	}
-	if got := as("mailq").Stdout; got != "Mail queue is empty\n" {
+	if got := runAs("mailq").Stdout; got != "Mail queue is empty\n" {
 		t.Errorf("mailq of nothing: %q", got)
 	}
-	one := taken(t, s.send(text("one", "info@jansen.example", "sales@jansen.example")))
-	two := taken(t, s.send(text("two", "info@devries.example")))
+	one := expectQueued(t, s.send(newMessage("one", "info@jansen.example", "sales@jansen.example")))
+	two := expectQueued(t, s.send(newMessage("two", "info@devries.example")))
 	s.WaitDeferred("jansen", 1)
 	s.WaitDeferred("devries", 1)
-	got := as("mailq").Stdout
+	got := runAs("mailq").Stdout
 	for _, want := range []string{"----Queue ID-----", one, two, "anna@pietersen.example\n", " sales@jansen.example\n", "connection refused)", " Kbytes in 2 Requests.\n"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("mailq lacks %q:\n%s", want, got)
 		}
 	}
-	if again := as("sendmail", "-bp").Stdout; again != got {
+	if again := runAs("sendmail", "-bp").Stdout; again != got {
 		t.Errorf("sendmail -bp differs from mailq:\n%s", again)
 	}
-	postqueueNames(t, as("mailq", "-j").Stdout, one)
+	checkPostqueueJSON(t, runAs("mailq", "-j").Stdout, one)
 
-	k := newSinkAt(t, off)
-	as("sendmail", "-qRdevries.example")
-	if d := k.next(); !strings.Contains(string(d.Body), "Subject: two\r\n") {
+	dest := newSinkAt(t, offlineAddr)
+	runAs("sendmail", "-qRdevries.example")
+	if d := dest.next(); !strings.Contains(string(d.Body), "Subject: two\r\n") {
 		t.Errorf("-qR pushed %q", d.Body)
 	}
 	s.WaitEmpty("devries")
-	k.none()
-	as("sendmail", "-q")
-	if d := k.next(); len(d.To) != 2 {
+	dest.expectNone()
+	runAs("sendmail", "-q")
+	if d := dest.next(); len(d.To) != 2 {
 		t.Errorf("-q pushed for %q: several recipients of one message go in one transaction", d.To)
 	}
 	s.WaitEmpty("jansen")
@@ -218,8 +218,8 @@ func TestOldHabitsWork(t *testing.T) {
 	}
 }
 
-// postqueueNames checks that a row has what "postqueue -j" has, by name and type.
-func postqueueNames(t *testing.T, lines, id string) {
+// checkPostqueueJSON checks that a row has what "postqueue -j" has, by name and type.
+func checkPostqueueJSON(t *testing.T, lines, id string) {
 	t.Helper()
 	line := ""
 	for l := range strings.Lines(lines) {
@@ -236,26 +236,26 @@ func postqueueNames(t *testing.T, lines, id string) {
 		t.Fatalf("recipients in %s", line)
 	}
 	first, _ := to[0].(map[string]any)
-	for what, ok := range map[string]bool{
+	for field, ok := range map[string]bool{
 		"queue_name":              row["queue_name"] == "deferred",
 		"queue_id":                row["queue_id"] == id,
-		"arrival_time":            number(row["arrival_time"]) > float64(time.Now().Add(-time.Hour).Unix()),
-		"message_size":            number(row["message_size"]) > 100,
+		"arrival_time":            asFloat(row["arrival_time"]) > float64(time.Now().Add(-time.Hour).Unix()),
+		"message_size":            asFloat(row["message_size"]) > 100,
 		"sender":                  row["sender"] == "anna@pietersen.example",
 		"recipients.address":      first["address"] == "info@jansen.example",
 		"recipients.delay_reason": strings.Contains(fmt.Sprint(first["delay_reason"]), "refused"),
 		"account (ours)":          row["account"] == "jansen",
 		"attempts (ours)":         row["attempts"] != nil,
-		"next_attempt (ours)":     number(row["next_attempt"]) > float64(time.Now().Unix()),
+		"next_attempt (ours)":     asFloat(row["next_attempt"]) > float64(time.Now().Unix()),
 		"no name that Go made up": row["QueueID"] == nil,
 	} {
 		if !ok {
-			t.Errorf("%s is not as postqueue -j has it: %s", what, line)
+			t.Errorf("%s is not as postqueue -j has it: %s", field, line)
 		}
 	}
 }
 
-func number(v any) float64 {
+func asFloat(v any) float64 {
 	f, _ := v.(float64)
 	return f
 }
@@ -263,8 +263,8 @@ func number(v any) float64 {
 func TestExitCodesSayWhatHappened(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, nil)
-	s.customer("jansen", "127.0.0.1:1")
+	s := startServer(t, nil)
+	s.addCustomer("jansen", "127.0.0.1:1")
 	for _, c := range []struct {
 		code int
 		want string
@@ -294,11 +294,11 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 		{3, "", "queue show 00000000VV000"},
 		{0, "devries is offline", "login send devries --event stop"},
 	} {
-		s.says(c.code, c.want, strings.Fields(c.args)...)
+		s.expectCLI(c.code, c.want, strings.Fields(c.args)...)
 	}
 	s.Stop()
-	s.says(1, "start the server with \"bsmtpd serve --data", "queue", "list")
-	s.says(1, "", "login", "send", "jansen")
+	s.expectCLI(1, "start the server with \"bsmtpd serve --data", "queue", "list")
+	s.expectCLI(1, "", "login", "send", "jansen")
 	s.Start()
-	s.works()
+	s.checkHealthy()
 }

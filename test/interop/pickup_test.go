@@ -12,22 +12,22 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// local calls the program as sendmail, by a user who may do nothing.
-func (s *server) local(in string, command ...string) {
+// runUnprivileged calls the program as sendmail, by a user who may do nothing.
+func (s *server) runUnprivileged(stdin string, command ...string) {
 	s.t.Helper()
 	c := exec.Command("setpriv", append([]string{"--reuid=65534", "--regid=65534", "--clear-groups"}, command...)...)
 	c.Env = append(os.Environ(), "BSMTPD_RELAY_PICKUP_DIR="+s.Settings["relay.pickup.dir"].(string))
-	c.Stdin = strings.NewReader(in)
+	c.Stdin = strings.NewReader(stdin)
 	if out, err := c.CombinedOutput(); err != nil {
 		s.t.Fatalf("%q: %v\n%s", command, err, out)
 	}
 }
 
-// newDrop makes a server that takes mail of local programs, and the name by which they call it.
-func newDrop(t *testing.T) (s *server, sendmail string) {
+// newPickupServer makes a server that takes mail of local programs, and the name by which they call it.
+func newPickupServer(t *testing.T) (s *server, sendmail string) {
 	t.Helper()
 	harness.NeedRoot(t, "mail comes from other users")
-	dir := openDir(t)
+	dir := publicTempDir(t)
 	sendmail = filepath.Join(dir, "sendmail")
 	b, err := os.ReadFile(harness.Program(t))
 	if err == nil {
@@ -42,22 +42,22 @@ func newDrop(t *testing.T) (s *server, sendmail string) {
 func TestLocalMailArrivesOnceThoughTheServerIsKilled(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s, sendmail := newDrop(t)
+	s, sendmail := newPickupServer(t)
 	s.Start()
 	s.CLI("account", "add", "jansen", "--quota", "1GiB")
 	const kills = 6
 	messages := tier.Pick(48, 48, 120)
 	for n := range messages {
-		s.local(fmt.Sprintf("Subject: number %d.\n\nhi\n", n), sendmail, "jansen@provider.example")
+		s.runUnprivileged(fmt.Sprintf("Subject: number %d.\n\nhi\n", n), sendmail, "jansen@provider.example")
 		if n%(messages/kills) == messages/kills-1 {
 			s.Kill()
-			s.local(fmt.Sprintf("Subject: while it is down %d.\n\nhi\n", n), sendmail, "jansen@provider.example")
+			s.runUnprivileged(fmt.Sprintf("Subject: while it is down %d.\n\nhi\n", n), sendmail, "jansen@provider.example")
 			s.Start()
 		}
 	}
 	harness.Until(t, "all files are taken", func() bool {
-		left, err := os.ReadDir(s.Settings["relay.pickup.dir"].(string))
-		return err == nil && len(left) == 0
+		remaining, err := os.ReadDir(s.Settings["relay.pickup.dir"].(string))
+		return err == nil && len(remaining) == 0
 	})
 	if got := strings.Count(s.CLI("mailbox", "list", "jansen", "-o", "json"), `"mailbox"`); got != messages+kills {
 		t.Errorf("%d messages have arrived, want %d", got, messages+kills)
@@ -68,12 +68,12 @@ func TestPHPSendsMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	php := harness.Need(t, "php", "php-cli")
-	s, sendmail := newDrop(t)
+	s, sendmail := newPickupServer(t)
 	s.Start()
-	s.customer("jansen", "127.0.0.1:1")
-	s.local("", php, "-d", "sendmail_path="+sendmail+" -t -i", "-r", `exit(mail("info@jansen.example", "Hello", "a\n.\nb", "Bcc: secret@jansen.example") ? 0 : 1);`)
-	harness.Until(t, "the message is there", func() bool { return len(s.rows("jansen")) == 1 })
-	row := s.rows("jansen")[0]
+	s.addCustomer("jansen", "127.0.0.1:1")
+	s.runUnprivileged("", php, "-d", "sendmail_path="+sendmail+" -t -i", "-r", `exit(mail("info@jansen.example", "Hello", "a\n.\nb", "Bcc: secret@jansen.example") ? 0 : 1);`)
+	harness.Until(t, "the message is there", func() bool { return len(s.queuedMessages("jansen")) == 1 })
+	row := s.queuedMessages("jansen")[0]
 	if len(row.Recipients) != 2 || row.Sender != "nobody@mx.provider.example" {
 		t.Errorf("%+v", row)
 	}

@@ -91,7 +91,7 @@ func newPostfix(t *testing.T) *postfix {
 	t.Helper()
 	harness.Need(t, "postfix", "postfix")
 	harness.NeedRoot(t, "Postfix")
-	p := &postfix{t: t, dir: openDir(t), ports: map[string]string{}}
+	p := &postfix{t: t, dir: publicTempDir(t), ports: map[string]string{}}
 	master := postfixMaster
 	for _, kind := range []string{"bdat", "data", "ascii", "tls"} {
 		p.ports[kind] = harness.FreePort(t)
@@ -108,11 +108,11 @@ func newPostfix(t *testing.T) *postfix {
 	if err := os.Chmod(filepath.Join(p.dir, "box"), 0o777); err != nil {
 		t.Fatal(err)
 	}
-	selfSigned(t, p.dir, "customer.example")
-	write(t, p.dir+"/keep", "cat >"+p.dir+"/box/.$1.$2 && mv "+p.dir+"/box/.$1.$2 "+p.dir+"/box/$1.$2\n")
-	write(t, p.dir+"/etc/main.cf", strings.ReplaceAll(postfixMain, "DIR", p.dir))
-	write(t, p.dir+"/etc/master.cf", strings.ReplaceAll(master, "DIR", p.dir))
-	atEnd(t, "/usr/sbin/postfix", "-c", p.dir+"/etc", "stop")
+	writeSelfSignedCert(t, p.dir, "customer.example")
+	writeFile(t, p.dir+"/keep", "cat >"+p.dir+"/box/.$1.$2 && mv "+p.dir+"/box/.$1.$2 "+p.dir+"/box/$1.$2\n")
+	writeFile(t, p.dir+"/etc/main.cf", strings.ReplaceAll(postfixMain, "DIR", p.dir))
+	writeFile(t, p.dir+"/etc/master.cf", strings.ReplaceAll(master, "DIR", p.dir))
+	runAtExit(t, "/usr/sbin/postfix", "-c", p.dir+"/etc", "stop")
 	t.Cleanup(func() {
 		if log, _ := os.ReadFile(p.dir + "/log"); t.Failed() || harness.Verbose() {
 			t.Logf("Postfix said:\n%s", harness.Tail(string(log), 60))
@@ -128,7 +128,7 @@ func (p *postfix) start() {
 		p.t.Fatalf("postfix start: %s%s\n%s", r.Stdout, r.Stderr, log)
 	}
 	for _, port := range p.ports {
-		reachable(p.t, "127.0.0.1:"+port)
+		waitListening(p.t, "127.0.0.1:"+port)
 	}
 }
 
@@ -141,8 +141,8 @@ func (p *postfix) stop() {
 
 func (p *postfix) route(kind string) string { return "127.0.0.1:" + p.ports[kind] }
 
-// box gives the messages that came for LOCAL.
-func (p *postfix) box(local string) []string {
+// delivered gives the messages that came for LOCAL.
+func (p *postfix) delivered(local string) []string {
 	p.t.Helper()
 	names, err := filepath.Glob(filepath.Join(p.dir, "box", local+".*"))
 	if err != nil {
@@ -159,11 +159,11 @@ func (p *postfix) box(local string) []string {
 	return out
 }
 
-// inOrder are the messages for LOCAL in the order in which Postfix took them: its
+// deliveredInOrder are the messages for LOCAL in the order in which Postfix took them: its
 // long queue IDs grow with time.
-func (p *postfix) inOrder(local string) []string {
+func (p *postfix) deliveredInOrder(local string) []string {
 	p.t.Helper()
-	got := p.box(local)
+	got := p.delivered(local)
 	id := func(m string) string { // "by customer.example (Postfix) with ESMTP id 4jYFmZ0Q4xz1SHc1"
 		_, rest, ok := strings.Cut(m, "(Postfix) with ")
 		_, rest, _ = strings.Cut(rest, " id ")
@@ -182,9 +182,9 @@ func (p *postfix) inOrder(local string) []string {
 func TestSmtpSourceIsServed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	k := newSink(t)
-	s := serve(t, nil)
-	s.customer("jansen", k.addr)
+	dest := newSink(t)
+	s := startServer(t, nil)
+	s.addCustomer("jansen", dest.addr)
 	const messages = 500
 	r := harness.Run(t, "", harness.Need(t, "smtp-source", "postfix"), "-s", "8", "-m", fmt.Sprint(messages), "-l", "5000", "-d",
 		"-f", "anna@pietersen.example", "-t", "info@jansen.example", "-M", "sender.pietersen.example", s.SMTP())
@@ -192,11 +192,11 @@ func TestSmtpSourceIsServed(t *testing.T) {
 		t.Fatalf("smtp-source: %s%s", r.Stdout, r.Stderr)
 	}
 	s.WaitEmpty("jansen")
-	if n := len(k.got); n != messages {
+	if n := len(dest.received); n != messages {
 		t.Errorf("%d messages arrived, want %d", n, messages)
 	}
-	for len(k.got) > 0 {
-		if d := <-k.got; len(d.Body) < 5000 {
+	for len(dest.received) > 0 {
+		if d := <-dest.received; len(d.Body) < 5000 {
 			t.Fatalf("a message of %d octets, want at least 5000: %q", len(d.Body), d.Body)
 		}
 	}

@@ -17,8 +17,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// accounting is a Start as an access server sends it.
-func accounting(login, session, secret string) []byte {
+// accountingStart is a Start as an access server sends it.
+func accountingStart(login, session, secret string) []byte {
 	p := radius.New(radius.CodeAccountingRequest, []byte(secret))
 	rfc2866.AcctStatusType_Set(p, rfc2866.AcctStatusType_Value_Start)
 	rfc2865.UserName_SetString(p, login)
@@ -32,8 +32,8 @@ func accounting(login, session, secret string) []byte {
 	return b
 }
 
-// shower sends datagrams to the RADIUS port and gives what comes back.
-func (s *server) shower(packets [][]byte) (answers int) {
+// sendPackets sends datagrams to the RADIUS port and gives what comes back.
+func (s *server) sendPackets(packets [][]byte) (responses int) {
 	s.t.Helper()
 	c, err := net.Dial("udp", s.RADIUS())
 	if err != nil {
@@ -44,9 +44,9 @@ func (s *server) shower(packets [][]byte) (answers int) {
 		c.Write(p)
 	}
 	c.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
-	for b := make([]byte, 4096); ; answers++ {
+	for b := make([]byte, 4096); ; responses++ {
 		if _, err := c.Read(b); err != nil {
-			return answers
+			return responses
 		}
 	}
 }
@@ -55,37 +55,37 @@ func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	harness.Need(t, "radclient", "freeradius-utils")
-	s := serve(t, nil)
-	s.customer("jansen", "127.0.0.1:1")
-	good := accounting("jansen", "s1", "testing123")
-	bent := func(change func(b []byte)) []byte {
-		b := append([]byte(nil), good...)
+	s := startServer(t, nil)
+	s.addCustomer("jansen", "127.0.0.1:1")
+	valid := accountingStart("jansen", "s1", "testing123")
+	mutate := func(change func(b []byte)) []byte {
+		b := append([]byte(nil), valid...)
 		change(b)
 		return b
 	}
 	garbage := map[string][]byte{
 		"empty":                 {},
 		"one octet":             {4},
-		"a header only":         good[:20],
-		"cut short":             good[:len(good)-5],
-		"a length that lies":    bent(func(b []byte) { b[2], b[3] = 0xff, 0xff }),
-		"an attribute of none":  bent(func(b []byte) { b[21] = 0 }),
-		"an attribute too long": bent(func(b []byte) { b[21] = 255 }),
-		"a wrong authenticator": bent(func(b []byte) { b[10] ^= 1 }),
-		"another code":          bent(func(b []byte) { b[0] = 1 }),
-		"a wrong secret":        accounting("jansen", "s1", "guess"),
+		"a header only":         valid[:20],
+		"cut short":             valid[:len(valid)-5],
+		"a length that lies":    mutate(func(b []byte) { b[2], b[3] = 0xff, 0xff }),
+		"an attribute of none":  mutate(func(b []byte) { b[21] = 0 }),
+		"an attribute too long": mutate(func(b []byte) { b[21] = 255 }),
+		"a wrong authenticator": mutate(func(b []byte) { b[10] ^= 1 }),
+		"another code":          mutate(func(b []byte) { b[0] = 1 }),
+		"a wrong secret":        accountingStart("jansen", "s1", "guess"),
 		"the largest packet":    make([]byte, 60_000),
 	}
 	for name, packet := range garbage {
-		if n := s.shower([][]byte{packet}); n != 0 {
+		if n := s.sendPackets([][]byte{packet}); n != 0 {
 			t.Errorf("%s: %d answers", name, n)
 		}
 	}
-	var chance [][]byte
+	var randomPackets [][]byte
 	for i := range 2000 {
-		chance = append(chance, harness.RandomBytes(uint64(i), i%1000))
+		randomPackets = append(randomPackets, harness.RandomBytes(uint64(i), i%1000))
 	}
-	if n := s.shower(chance); n != 0 {
+	if n := s.sendPackets(randomPackets); n != 0 {
 		t.Errorf("octets of chance: %d answers", n)
 	}
 	r := s.Try("login", "list", "jansen")
@@ -95,11 +95,11 @@ func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
 	if s.radclient(1, "guess", "Acct-Status-Type=Start,User-Name=jansen,Acct-Session-Id=s1") {
 		t.Error("a wrong secret was answered")
 	}
-	s.online("jansen", "s1")
+	s.sendRADIUSStart("jansen", "s1")
 	if got := s.CLI("login", "list", "--online"); !strings.Contains(got, "jansen") {
 		t.Errorf("login list: %s", got)
 	}
-	s.works()
+	s.checkHealthy()
 }
 
 // A flood of logins, right ones and unknown ones, costs what has its place in the
@@ -108,12 +108,12 @@ func TestARADIUSFloodIsSurvived(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	harness.Need(t, "radclient", "freeradius-utils")
-	k := newSink(t)
-	s := serve(t, harness.Settings{"login.radius.queue": 100})
-	s.customer("jansen", "127.0.0.1:1")
-	taken(t, s.send(text("kept", "info@jansen.example")))
+	dest := newSink(t)
+	s := startServer(t, harness.Settings{"login.radius.queue": 100})
+	s.addCustomer("jansen", "127.0.0.1:1")
+	expectQueued(t, s.send(newMessage("kept", "info@jansen.example")))
 	s.WaitDeferred("jansen", 1)
-	s.CLI("account", "set", "jansen", "--route", k.addr)
+	s.CLI("account", "set", "jansen", "--route", dest.addr)
 	done := make(chan int)
 	for sender := range 4 {
 		go func() {
@@ -123,31 +123,31 @@ func TestARADIUSFloodIsSurvived(t *testing.T) {
 				if i%10 == 0 {
 					login = "jansen"
 				}
-				packets = append(packets, accounting(login, fmt.Sprintf("f%d-%d", sender, i), "testing123"))
+				packets = append(packets, accountingStart(login, fmt.Sprintf("f%d-%d", sender, i), "testing123"))
 			}
-			done <- s.shower(packets)
+			done <- s.sendPackets(packets)
 		}()
 	}
-	taken(t, s.send(text("meanwhile", "info@jansen.example")))
-	answers := 0
+	expectQueued(t, s.send(newMessage("meanwhile", "info@jansen.example")))
+	responses := 0
 	for range 4 {
-		answers += <-done
+		responses += <-done
 	}
 	for _, want := range []string{"kept", "meanwhile"} {
-		if got := string(k.next().Body); !strings.Contains(got, "Subject: "+want+"\r\n") {
+		if got := string(dest.next().Body); !strings.Contains(got, "Subject: "+want+"\r\n") {
 			t.Errorf("got %q, want %s", got, want)
 		}
 	}
 	s.WaitEmpty("jansen")
-	k.none()
+	dest.expectNone()
 	harness.Until(t, "RADIUS is answered after the flood", func() bool {
 		return s.radclient(1, "testing123", "Acct-Status-Type=Stop,NAS-Identifier=nas1,User-Name=jansen,Acct-Session-Id=last")
 	})
-	t.Logf("%d of 20000 were answered; the server had %d MiB at most", answers, s.memory())
+	t.Logf("%d of 20000 were answered; the server had %d MiB at most", responses, s.peakMemoryMiB())
 	for p, err := range s.API.Logins(context.Background(), false, false, client.Page{}) {
 		if err != nil || p.Login != "jansen" {
 			t.Errorf("login %q is known, %v", p.Login, err)
 		}
 	}
-	s.works()
+	s.checkHealthy()
 }

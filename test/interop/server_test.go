@@ -17,22 +17,22 @@ type server struct {
 }
 
 // newServer writes the configuration; the server is not started.
-func newServer(t *testing.T, more harness.Settings) *server {
+func newServer(t *testing.T, extra harness.Settings) *server {
 	t.Helper()
-	all := harness.Isolated().With(harness.Settings{"node.provider_domains": []string{"provider.example"}}).With(more)
-	return &server{harness.NewServer(t, all), t}
+	settings := harness.Isolated().With(harness.Settings{"node.provider_domains": []string{"provider.example"}}).With(extra)
+	return &server{harness.NewServer(t, settings), t}
 }
 
-// serve starts a server.
-func serve(t *testing.T, more harness.Settings) *server {
+// startServer starts a server.
+func startServer(t *testing.T, extra harness.Settings) *server {
 	t.Helper()
-	s := newServer(t, more)
+	s := newServer(t, extra)
 	s.Start()
 	return s
 }
 
-// refuses starts a server that must not start, and gives what it says.
-func (s *server) refuses(args ...string) string {
+// expectStartFailure starts a server that must not start, and gives what it says.
+func (s *server) expectStartFailure(args ...string) string {
 	s.t.Helper()
 	if s.TryStart(args...) {
 		s.t.Fatal("the server started")
@@ -43,16 +43,16 @@ func (s *server) refuses(args ...string) string {
 	return s.Log().String()
 }
 
-// customer adds an account with the domain LOGIN.example, pushed to route. More
+// addCustomer adds an account with the domain LOGIN.example, pushed to route. More
 // are further flags of "account add".
-func (s *server) customer(login, route string, more ...string) {
+func (s *server) addCustomer(login, route string, flags ...string) {
 	s.t.Helper()
-	s.CLI(append([]string{"account", "add", login, "--route", route}, more...)...)
+	s.CLI(append([]string{"account", "add", login, "--route", route}, flags...)...)
 	s.CLI("domain", "add", login+".example", "--account", login)
 }
 
-// rows are the messages of an account's queue.
-func (s *server) rows(login string) []wire.QueueRow {
+// queuedMessages are the messages of an account's queue.
+func (s *server) queuedMessages(login string) []wire.QueueRow {
 	s.t.Helper()
 	var out []wire.QueueRow
 	for r, err := range s.API.Messages(context.Background(), wire.Filter{Queue: "account/" + login}, client.Page{}) {
@@ -74,43 +74,43 @@ func (s *server) body(id string) string {
 	return b.String()
 }
 
-// works checks that the server still takes mail and pushes it, whatever happened
+// checkHealthy checks that the server still takes mail and pushes it, whatever happened
 // before.
-func (s *server) works() {
+func (s *server) checkHealthy() {
 	s.t.Helper()
 	if !s.Alive() {
 		s.t.Fatalf("the server has ended:\n%s", s.Log().Tail(60))
 	}
 	s.t.Run("and it still works", func(t *testing.T) {
-		was := s.t
+		prev := s.t
 		s.t, s.T = t, t
-		defer func() { s.t, s.T = was, was }()
-		k := newSink(t)
-		s.customer("witness", k.addr)
-		taken(t, call(t, s.SMTP()).hello().data(text("still here", "info@witness.example")))
-		if got := k.next(); !strings.Contains(string(got.Body), "Subject: still here\r\n") {
+		defer func() { s.t, s.T = prev, prev }()
+		dest := newSink(t)
+		s.addCustomer("witness", dest.addr)
+		expectQueued(t, connect(t, s.SMTP()).hello().sendData(newMessage("still here", "info@witness.example")))
+		if got := dest.next(); !strings.Contains(string(got.Body), "Subject: still here\r\n") {
 			t.Errorf("got %q", got.Body)
 		}
 	})
 }
 
 // send hands over one letter on a connection of its own and gives the reply.
-func (s *server) send(l letter) string {
+func (s *server) send(m message) string {
 	s.t.Helper()
-	c := call(s.t, s.SMTP()).hello()
+	c := connect(s.t, s.SMTP()).hello()
 	defer c.conn.Close()
-	return c.data(l)
+	return c.sendData(m)
 }
 
 // radclient sends one accounting request, every 2 seconds so often, and reports whether it
 // was answered.
-func (s *server) radclient(often int, secret, request string) bool {
+func (s *server) radclient(attempts int, secret, request string) bool {
 	s.t.Helper()
-	return harness.Radclient(s.t, often, s.RADIUS(), secret, request)
+	return harness.Radclient(s.t, attempts, s.RADIUS(), secret, request)
 }
 
-// online tells a login by RADIUS as an access server does.
-func (s *server) online(login, session string) {
+// sendRADIUSStart tells a login by RADIUS as an access server does.
+func (s *server) sendRADIUSStart(login, session string) {
 	s.t.Helper()
 	if !s.radclient(30, "testing123", "Acct-Status-Type=Start,NAS-Identifier=nas1,Framed-IP-Address=127.0.0.1,User-Name="+login+",Acct-Session-Id="+session) {
 		s.t.Fatal("RADIUS was not answered")

@@ -12,9 +12,9 @@ import (
 
 // sink is a customer's server that keeps what it gets and changes nothing.
 type sink struct {
-	t    *testing.T
-	addr string
-	got  chan harness.ReceivedMessage
+	t        *testing.T
+	addr     string
+	received chan harness.ReceivedMessage
 }
 
 // newSink starts a sink; without extensions it offers PIPELINING, CHUNKING,
@@ -29,10 +29,10 @@ func newSinkAt(t *testing.T, addr string, extensions ...string) *sink {
 	if len(extensions) == 0 {
 		extensions = []string{"PIPELINING", "CHUNKING", "8BITMIME", "SMTPUTF8"}
 	}
-	k := &sink{t: t, got: make(chan harness.ReceivedMessage, 10_000)}
-	smtp := harness.SMTPSink{Extensions: extensions, OnMessage: func(m harness.ReceivedMessage) { k.got <- m }}
-	k.addr = listen(t, addr, smtp.Serve)
-	return k
+	s := &sink{t: t, received: make(chan harness.ReceivedMessage, 10_000)}
+	smtp := harness.SMTPSink{Extensions: extensions, OnMessage: func(m harness.ReceivedMessage) { s.received <- m }}
+	s.addr = listen(t, addr, smtp.Serve)
+	return s
 }
 
 // listen serves connections until the test ends, each by handle; it gives the
@@ -45,7 +45,7 @@ func listen(t *testing.T, addr string, handle func(net.Conn)) string {
 	}
 	var wg sync.WaitGroup
 	var mu sync.Mutex
-	open := map[net.Conn]bool{}
+	conns := map[net.Conn]bool{}
 	wg.Go(func() {
 		for {
 			c, err := l.Accept()
@@ -53,7 +53,7 @@ func listen(t *testing.T, addr string, handle func(net.Conn)) string {
 				return
 			}
 			mu.Lock()
-			open[c] = true
+			conns[c] = true
 			mu.Unlock()
 			wg.Go(func() {
 				defer c.Close()
@@ -64,7 +64,7 @@ func listen(t *testing.T, addr string, handle func(net.Conn)) string {
 	t.Cleanup(func() {
 		l.Close()
 		mu.Lock()
-		for c := range open {
+		for c := range conns {
 			c.Close()
 		}
 		mu.Unlock()
@@ -74,28 +74,28 @@ func listen(t *testing.T, addr string, handle func(net.Conn)) string {
 }
 
 // next is the next message that comes.
-func (k *sink) next() harness.ReceivedMessage {
-	k.t.Helper()
+func (s *sink) next() harness.ReceivedMessage {
+	s.t.Helper()
 	select {
-	case d := <-k.got:
-		return d
+	case m := <-s.received:
+		return m
 	case <-time.After(harness.Timeout):
-		k.t.Fatal("no mail came")
+		s.t.Fatal("no mail came")
 		return harness.ReceivedMessage{}
 	}
 }
 
-// none checks that no message is there.
-func (k *sink) none() {
-	k.t.Helper()
+// expectNone checks that no message is there.
+func (s *sink) expectNone() {
+	s.t.Helper()
 	select {
-	case d := <-k.got:
-		k.t.Fatalf("mail came that should not: %q", d.Body)
+	case m := <-s.received:
+		s.t.Fatalf("mail came that should not: %q", m.Body)
 	default:
 	}
 }
 
-func inBrackets(s string) string {
+func angleAddr(s string) string {
 	_, s, _ = strings.Cut(s, "<")
 	s, _, _ = strings.Cut(s, ">")
 	return s

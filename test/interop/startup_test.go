@@ -11,8 +11,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// mentions checks that a message has all these parts.
-func mentions(t *testing.T, message string, parts ...string) {
+// expectContains checks that a message has all these parts.
+func expectContains(t *testing.T, message string, parts ...string) {
 	t.Helper()
 	for _, p := range parts {
 		if !strings.Contains(message, p) {
@@ -33,45 +33,45 @@ func TestAForeignDataDirectoryIsRefused(t *testing.T) {
 		}
 	}
 	must(os.Mkdir(s.Data, 0o700))
-	mentions(t, s.refuses(), "data directory "+s.Data+" exists but is empty", "check that its disk is mounted", "--init")
-	write(t, filepath.Join(s.Data, "letter.doc"), "dear all")
-	mentions(t, s.refuses(), "has no identity.json but contains other files (letter.doc)", "--data")
-	mentions(t, s.refuses("--init"), "has no identity.json but contains other files (letter.doc)")
+	expectContains(t, s.expectStartFailure(), "data directory "+s.Data+" exists but is empty", "check that its disk is mounted", "--init")
+	writeFile(t, filepath.Join(s.Data, "letter.doc"), "dear all")
+	expectContains(t, s.expectStartFailure(), "has no identity.json but contains other files (letter.doc)", "--data")
+	expectContains(t, s.expectStartFailure("--init"), "has no identity.json but contains other files (letter.doc)")
 	must(os.Remove(filepath.Join(s.Data, "letter.doc")))
 	if !s.TryStart("--init") {
 		t.Fatalf("--init does not make an empty directory ours:\n%s", s.Log())
 	}
 	s.Restart()
-	s.customer("jansen", "127.0.0.1:1")
-	taken(t, s.send(text("kept", "info@jansen.example")))
+	s.addCustomer("jansen", "127.0.0.1:1")
+	expectQueued(t, s.send(newMessage("kept", "info@jansen.example")))
 	s.WaitDeferred("jansen", 1)
 	s.Stop()
 
-	mentions(t, s.refuses("--set", "node.name=node7"), `belongs to node "node1", but this is node "node7"`)
+	expectContains(t, s.expectStartFailure("--set", "node.name=node7"), `belongs to node "node1", but this is node "node7"`)
 	moved := filepath.Join(filepath.Dir(s.Data), "log-elsewhere")
 	must(os.Rename(filepath.Join(s.Data, "log"), moved))
-	mentions(t, s.refuses(), "lacks the subdirectory log", "restore it from a backup")
+	expectContains(t, s.expectStartFailure(), "lacks the subdirectory log", "restore it from a backup")
 	must(os.Rename(moved, filepath.Join(s.Data, "log")))
 	identity, err := os.ReadFile(filepath.Join(s.Data, "identity.json"))
 	must(err)
 	must(os.WriteFile(filepath.Join(s.Data, "identity.json"), identity[:len(identity)/2], 0o600))
-	mentions(t, s.refuses(), "identity.json is damaged", "backup")
+	expectContains(t, s.expectStartFailure(), "identity.json is damaged", "backup")
 	must(os.WriteFile(filepath.Join(s.Data, "identity.json"), identity, 0o600))
 
 	s.Start()
-	if got := s.body(s.rows("jansen")[0].QueueID); !strings.Contains(got, "Subject: kept\r\n") {
+	if got := s.body(s.queuedMessages("jansen")[0].QueueID); !strings.Contains(got, "Subject: kept\r\n") {
 		t.Errorf("after all that the mail is %q", got)
 	}
-	s.works()
+	s.checkHealthy()
 }
 
 func TestTwoServersDoNotShareADataDirectory(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, nil)
-	twin := newServer(t, s.Settings)
-	mentions(t, twin.refuses(), s.Data, "is in use by another bsmtpd")
-	s.works()
+	s := startServer(t, nil)
+	second := newServer(t, s.Settings)
+	expectContains(t, second.expectStartFailure(), s.Data, "is in use by another bsmtpd")
+	s.checkHealthy()
 }
 
 func TestAPortInUseIsNamed(t *testing.T) {
@@ -89,14 +89,14 @@ func TestAPortInUseIsNamed(t *testing.T) {
 	defer u.Close()
 	tcp, udp := l.Addr().String(), u.LocalAddr().String()
 	s := newServer(t, nil)
-	mentions(t, s.refuses("--set", "smtpd.listen="+tcp), tcp, "in use", "smtpd.listen")
-	mentions(t, s.refuses("--set", "api.address="+tcp), tcp, "in use", "api.address")
-	mentions(t, s.refuses("--set", "login.radius.listen="+udp), udp, "in use", "login.radius.listen")
+	expectContains(t, s.expectStartFailure("--set", "smtpd.listen="+tcp), tcp, "in use", "smtpd.listen")
+	expectContains(t, s.expectStartFailure("--set", "api.address="+tcp), tcp, "in use", "api.address")
+	expectContains(t, s.expectStartFailure("--set", "login.radius.listen="+udp), udp, "in use", "login.radius.listen")
 	// All that is wrong is said at once, and nothing is left behind.
-	mentions(t, s.refuses("--set", "smtpd.listen="+tcp, "--set", "login.radius.listen="+udp), "smtpd.listen", "login.radius.listen")
-	mentions(t, s.refuses("--set", "smtpd.listen=192.0.2.1:25"), "192.0.2.1:25", "smtpd.listen")
+	expectContains(t, s.expectStartFailure("--set", "smtpd.listen="+tcp, "--set", "login.radius.listen="+udp), "smtpd.listen", "login.radius.listen")
+	expectContains(t, s.expectStartFailure("--set", "smtpd.listen=192.0.2.1:25"), "192.0.2.1:25", "smtpd.listen")
 	s.Start()
-	s.works()
+	s.checkHealthy()
 }
 
 func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
@@ -117,8 +117,8 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 		{"smtpd: [\n", []string{s.Config}},
 		{"one: 1\ntwo: 2\nnode:\n  log: {level: loud}\n", []string{s.Config + ":1", "one: unknown key", s.Config + ":2", "two: unknown key", "node.log.level", "debug, info, warn"}},
 	} {
-		write(t, s.Config, c.file)
-		mentions(t, s.refuses("--data", s.Data), c.want...)
+		writeFile(t, s.Config, c.file)
+		expectContains(t, s.expectStartFailure("--data", s.Data), c.want...)
 		if strings.Contains(c.file, "/does/not/exist") {
 			continue // it is read at the start only
 		}
@@ -126,7 +126,7 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 		if r.Code != 1 {
 			t.Errorf("check-config of %q: exit code %d", c.file, r.Code)
 		}
-		mentions(t, r.Output(), c.want...)
+		expectContains(t, r.Output(), c.want...)
 	}
 	if _, err := os.Stat(s.Data); err == nil {
 		t.Errorf("%s was made for a configuration that is wrong", s.Data)
@@ -144,17 +144,17 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 func TestAMistakeWhileRunningIsLogged(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, nil)
+	s := startServer(t, nil)
 	s.Expected = []string{"configuration is invalid"}
-	good, err := os.ReadFile(s.Config)
+	valid, err := os.ReadFile(s.Config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	write(t, s.Config, strings.Replace(string(good), `"listen"`, `"lisen"`, 1))
+	writeFile(t, s.Config, strings.Replace(string(valid), `"listen"`, `"lisen"`, 1))
 	harness.Until(t, "the mistake is in the log", func() bool { return strings.Contains(s.Log().String(), "unknown key") })
-	s.works()
-	write(t, s.Config, strings.Replace(string(good), `"smtpd": {`, `"smtpd": {"max_message": "1MB",`, 1))
+	s.checkHealthy()
+	writeFile(t, s.Config, strings.Replace(string(valid), `"smtpd": {`, `"smtpd": {"max_message": "1MB",`, 1))
 	harness.Until(t, "the new limit counts", func() bool {
-		return strings.Contains(call(t, s.SMTP()).say("EHLO sender.example")+"\n", "SIZE 1000000\n")
+		return strings.Contains(connect(t, s.SMTP()).command("EHLO sender.example")+"\n", "SIZE 1000000\n")
 	})
 }

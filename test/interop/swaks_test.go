@@ -19,9 +19,9 @@ func (s *server) swaks(args ...string) harness.Result {
 		"--ehlo", "sender.pietersen.example", "--from", "anna@pietersen.example"}, args...)...)
 }
 
-// said checks that swaks was told something by the server: "<** " stands before
+// expectSwaksReply checks that swaks was told something by the server: "<** " stands before
 // refusals, "<- " and "<~ " before other replies, the latter within TLS.
-func said(t *testing.T, r harness.Result, want string) {
+func expectSwaksReply(t *testing.T, r harness.Result, want string) {
 	t.Helper()
 	if !strings.Contains(r.Stdout, want) {
 		t.Errorf("swaks was not told %q:\n%s%s", want, r.Stdout, r.Stderr)
@@ -31,11 +31,11 @@ func said(t *testing.T, r harness.Result, want string) {
 func TestSwaksSendsThroughSTARTTLS(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	k := newSink(t)
+	dest := newSink(t)
 	dir := t.TempDir()
-	cert, key := selfSigned(t, dir, "mx.provider.example")
-	s := serve(t, harness.Settings{"smtpd.tls_cert": cert, "smtpd.tls_key": key})
-	s.customer("jansen", k.addr)
+	cert, key := writeSelfSignedCert(t, dir, "mx.provider.example")
+	s := startServer(t, harness.Settings{"smtpd.tls_cert": cert, "smtpd.tls_key": key})
+	s.addCustomer("jansen", dest.addr)
 	file := filepath.Join(dir, "letter")
 	if err := os.WriteFile(file, []byte("From: anna@pietersen.example\nSubject: by TLS\n\n.\n.. dots\nend\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -44,30 +44,30 @@ func TestSwaksSendsThroughSTARTTLS(t *testing.T) {
 		t.Skip("swaks has no TLS here: apt-get install libnet-ssleay-perl")
 	}
 	r := s.swaks("--tls", "--to", "info@jansen.example", "--data", "@"+file)
-	said(t, r, "<~  250 2.0.0 queued as ")
+	expectSwaksReply(t, r, "<~  250 2.0.0 queued as ")
 	if r.Code != 0 {
 		t.Errorf("exit code %d", r.Code)
 	}
-	d := k.next()
+	d := dest.next()
 	if got := string(d.Body); !strings.Contains(got, " with ESMTPS (version=TLS1.3 cipher=") ||
 		!strings.HasSuffix(got, "\r\nSubject: by TLS\r\n\r\n.\r\n.. dots\r\nend\r\n\r\n") { // swaks adds an empty line
 		t.Errorf("got %q", got)
 	}
 
 	// A new certificate is used without a restart.
-	selfSigned(t, dir, "new.provider.example")
+	writeSelfSignedCert(t, dir, "new.provider.example")
 	harness.Until(t, "the new certificate is shown", func() bool {
 		r := s.swaks("--tls", "--quit-after", "EHLO", "--to", "info@jansen.example")
 		return strings.Contains(r.Stdout, "new.provider.example")
 	})
 }
 
-func TestSwaksIsToldWhyMailIsRefused(t *testing.T) {
+func TestSwaksGetsRejectionReasons(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	s := serve(t, nil)
-	s.customer("jansen", "127.0.0.1:1", "--quota", "64KiB")
-	s.customer("devries", "127.0.0.1:1")
+	s := startServer(t, nil)
+	s.addCustomer("jansen", "127.0.0.1:1", "--quota", "64KiB")
+	s.addCustomer("devries", "127.0.0.1:1")
 	s.CLI("account", "set", "devries", "--inactive", "bill not paid")
 	large := filepath.Join(t.TempDir(), "large")
 	if err := os.WriteFile(large, []byte("Subject: large\n\n"+strings.Repeat("0123456789 0123456789 0123456789\n", 1000)), 0o600); err != nil {
@@ -80,43 +80,43 @@ func TestSwaksIsToldWhyMailIsRefused(t *testing.T) {
 		{"no such mailbox", "nobody@provider.example", "<** 550 5.1.1 <nobody@provider.example>: no such mailbox"},
 	} {
 		r := s.swaks("--to", c.to)
-		said(t, r, c.want)
+		expectSwaksReply(t, r, c.want)
 		if r.Code == 0 {
 			t.Errorf("%s: swaks is content", c.name)
 		}
 	}
-	said(t, s.swaks("--to", "info@jansen.example", "--data", "@"+large), "<-  250 2.0.0 queued as ")
+	expectSwaksReply(t, s.swaks("--to", "info@jansen.example", "--data", "@"+large), "<-  250 2.0.0 queued as ")
 	// It has room for one, not for two.
-	said(t, s.swaks("--to", "info@jansen.example", "--data", "@"+large), "<** 552 5.2.2 mailbox full")
+	expectSwaksReply(t, s.swaks("--to", "info@jansen.example", "--data", "@"+large), "<** 552 5.2.2 mailbox full")
 	// Full to the last byte: refused at RCPT.
 	s.CLI("account", "set", "jansen", "--quota", "20KiB")
 	r := s.swaks("--to", "info@jansen.example", "--data", "@"+large)
-	said(t, r, "<** 552 5.2.2 <info@jansen.example>: mailbox full")
+	expectSwaksReply(t, r, "<** 552 5.2.2 <info@jansen.example>: mailbox full")
 	if strings.Contains(r.Stdout, " -> DATA") {
 		t.Error("a message for a full account was taken over the line")
 	}
-	s.works()
+	s.checkHealthy()
 }
 
 // Two recipients, one of whom is full: the message is taken, and its sender, who
 // is a customer too, gets a notification.
-func TestTheSenderIsToldOfTheRecipientWhoIsFull(t *testing.T) {
+func TestSenderGetsDSNForOverQuotaRecipient(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	k, anna := newSink(t), newSink(t)
-	s := serve(t, nil)
-	s.customer("jansen", k.addr)
-	s.customer("devries", "127.0.0.1:1", "--quota", "4KiB")
-	s.customer("pietersen", "127.0.0.1:1", "--locale", "nl")
-	l := text("to you both", "info@jansen.example", "info@devries.example")
-	l.body = append(l.body, strings.Repeat("and so on, and so on\r\n", 300)...)
-	l.params = " RET=HDRS ENVID=abc+2B1"
-	id := taken(t, s.send(l))
-	if got := k.next(); !strings.Contains(string(got.Body), "Subject: to you both\r\n") || fmt.Sprint(got.To) != "[TO:<info@jansen.example>]" {
+	dest, anna := newSink(t), newSink(t)
+	s := startServer(t, nil)
+	s.addCustomer("jansen", dest.addr)
+	s.addCustomer("devries", "127.0.0.1:1", "--quota", "4KiB")
+	s.addCustomer("pietersen", "127.0.0.1:1", "--locale", "nl")
+	m := newMessage("to you both", "info@jansen.example", "info@devries.example")
+	m.body = append(m.body, strings.Repeat("and so on, and so on\r\n", 300)...)
+	m.params = " RET=HDRS ENVID=abc+2B1"
+	id := expectQueued(t, s.send(m))
+	if got := dest.next(); !strings.Contains(string(got.Body), "Subject: to you both\r\n") || fmt.Sprint(got.To) != "[TO:<info@jansen.example>]" {
 		t.Errorf("jansen got %q for %v", got.Body, got.To)
 	}
 	s.WaitDeferred("pietersen", 1)
-	row := s.rows("pietersen")[0]
+	row := s.queuedMessages("pietersen")[0]
 	if row.Sender != "MAILER-DAEMON" || row.Recipients[0].Address != "anna@pietersen.example" {
 		t.Errorf("the notification's row: %+v", row)
 	}

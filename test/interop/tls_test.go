@@ -36,78 +36,78 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// tlsAuthority is one that only the test trusts.
-type tlsAuthority struct {
+// testCA is one that only the test trusts.
+type testCA struct {
 	t    *testing.T
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-func newTLSAuthority(t *testing.T) *tlsAuthority {
-	a := &tlsAuthority{t: t}
-	made := a.sign(&x509.Certificate{Subject: pkix.Name{CommonName: "the test's authority"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, time.Hour)
-	a.cert, a.key = made.Leaf, made.PrivateKey.(*ecdsa.PrivateKey)
-	return a
+func newTestCA(t *testing.T) *testCA {
+	ca := &testCA{t: t}
+	cert := ca.sign(&x509.Certificate{Subject: pkix.Name{CommonName: "the test's authority"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, time.Hour)
+	ca.cert, ca.key = cert.Leaf, cert.PrivateKey.(*ecdsa.PrivateKey)
+	return ca
 }
 
-func (a *tlsAuthority) sign(c *x509.Certificate, life time.Duration) tls.Certificate {
-	a.t.Helper()
+func (ca *testCA) sign(c *x509.Certificate, lifetime time.Duration) tls.Certificate {
+	ca.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		a.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
-	c.SerialNumber, c.NotBefore, c.NotAfter = big.NewInt(time.Now().UnixNano()), time.Now().Add(-48*time.Hour), time.Now().Add(life)
-	parent, by := a.cert, a.key
+	c.SerialNumber, c.NotBefore, c.NotAfter = big.NewInt(time.Now().UnixNano()), time.Now().Add(-48*time.Hour), time.Now().Add(lifetime)
+	parent, signer := ca.cert, ca.key
 	if parent == nil {
-		parent, by = c, key
+		parent, signer = c, key
 	}
-	der, err := x509.CreateCertificate(rand.Reader, c, parent, &key.PublicKey, by)
+	der, err := x509.CreateCertificate(rand.Reader, c, parent, &key.PublicKey, signer)
 	if err != nil {
-		a.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
-		a.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
 	out := tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
-	if a.cert != nil {
-		out.Certificate = append(out.Certificate, a.cert.Raw)
+	if ca.cert != nil {
+		out.Certificate = append(out.Certificate, ca.cert.Raw)
 	}
 	return out
 }
 
 // tlsPostfix is a Postfix with a certificate for some names. It gives its port that speaks TLS.
-func (a *tlsAuthority) postfix(life time.Duration, names ...string) (port string, leaf *x509.Certificate) {
-	a.t.Helper()
-	p := newPostfix(a.t)
-	made := a.sign(&x509.Certificate{DNSNames: names}, life)
+func (ca *testCA) startPostfix(lifetime time.Duration, names ...string) (port string, leaf *x509.Certificate) {
+	ca.t.Helper()
+	p := newPostfix(ca.t)
+	cert := ca.sign(&x509.Certificate{DNSNames: names}, lifetime)
 	var chain strings.Builder
-	for _, der := range made.Certificate {
+	for _, der := range cert.Certificate {
 		pem.Encode(&chain, &pem.Block{Type: "CERTIFICATE", Bytes: der})
 	}
-	secret, err := x509.MarshalPKCS8PrivateKey(made.PrivateKey)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
 	if err != nil {
-		a.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
-	write(a.t, p.dir+"/cert.pem", chain.String())
-	write(a.t, p.dir+"/key.pem", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})))
+	writeFile(ca.t, p.dir+"/cert.pem", chain.String())
+	writeFile(ca.t, p.dir+"/key.pem", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})))
 	p.start()
-	return p.ports["tls"], made.Leaf
+	return p.ports["tls"], cert.Leaf
 }
 
-func tlsDigest(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
+func sha256Hex(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
 
-// tlsNames lets Knot sign the zone "example" and serve "plain" as it is, and Unbound check that.
+// startDNSSEC lets Knot sign the zone "example" and serve "plain" as it is, and Unbound check that.
 // Neither asks anybody else: all of the world's names are Knot's.
-func tlsNames(t *testing.T, signed, plain string) host.DNS {
+func startDNSSEC(t *testing.T, signed, plain string) host.DNS {
 	t.Helper()
 	knotd, keymgr, unbound := harness.Need(t, "knotd", "knot"), harness.Need(t, "keymgr", "knot"), harness.Need(t, "unbound", "unbound")
-	dir := openDir(t)
-	master, resolver := harness.FreePort(t), harness.FreePort(t)
+	dir := publicTempDir(t)
+	primaryPort, resolver := harness.FreePort(t), harness.FreePort(t)
 	const head = "$TTL 300\n@ SOA ns hostmaster 1 3600 600 86400 300\n@ NS ns\nns A 127.0.0.1\n"
-	write(t, dir+"/example.zone", "$ORIGIN example.\n"+head+signed)
-	write(t, dir+"/plain.zone", "$ORIGIN plain.\n"+head+plain)
-	conf := write(t, dir+"/knot.conf", strings.NewReplacer("DIR", dir, "PORT", master).Replace(`server:
+	writeFile(t, dir+"/example.zone", "$ORIGIN example.\n"+head+signed)
+	writeFile(t, dir+"/plain.zone", "$ORIGIN plain.\n"+head+plain)
+	conf := writeFile(t, dir+"/knot.conf", strings.NewReplacer("DIR", dir, "PORT", primaryPort).Replace(`server:
     rundir: DIR
     listen: 127.0.0.1@PORT
 database:
@@ -127,15 +127,15 @@ zone:
   - domain: plain.
     file: DIR/plain.zone
 `))
-	tlsDaemon(t, knotd, "-c", conf)
-	reachable(t, "127.0.0.1:"+master)
+	startDaemon(t, knotd, "-c", conf)
+	waitListening(t, "127.0.0.1:"+primaryPort)
 	var anchor string
 	harness.Until(t, "Knot has a key", func() bool {
 		r := harness.Run(t, "", keymgr, "-c", conf, "example.", "ds")
 		anchor, _, _ = strings.Cut(r.Stdout, "\n")
 		return r.Code == 0 && strings.Contains(anchor, " DS ")
 	})
-	conf = write(t, dir+"/unbound.conf", strings.NewReplacer("DIR", dir, "MASTER", master, "PORT", resolver, "ANCHOR", anchor).Replace(`server:
+	conf = writeFile(t, dir+"/unbound.conf", strings.NewReplacer("DIR", dir, "MASTER", primaryPort, "PORT", resolver, "ANCHOR", anchor).Replace(`server:
     interface: 127.0.0.1
     port: PORT
     do-daemonize: no
@@ -161,8 +161,8 @@ stub-zone:
     name: "plain."
     stub-addr: 127.0.0.1@MASTER
 `))
-	tlsDaemon(t, unbound, "-d", "-c", conf)
-	reachable(t, "127.0.0.1:"+resolver)
+	startDaemon(t, unbound, "-d", "-c", conf)
+	waitListening(t, "127.0.0.1:"+resolver)
 	dns := host.NewDNS([]netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:" + resolver)})
 	harness.Until(t, "the zone is signed", func() bool {
 		_, signed, err := dns.Addrs(t.Context(), "ns.example")
@@ -171,48 +171,48 @@ stub-zone:
 	return dns
 }
 
-// tlsDaemon runs a program until the test ends.
-func tlsDaemon(t *testing.T, argv ...string) {
+// startDaemon runs a program until the test ends.
+func startDaemon(t *testing.T, argv ...string) {
 	t.Helper()
-	said, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	logFile, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Stdout, cmd.Stderr = said, said
+	cmd.Stdout, cmd.Stderr = logFile, logFile
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		cmd.Process.Kill()
 		cmd.Wait()
-		if text, _ := os.ReadFile(said.Name()); t.Failed() || harness.Verbose() {
+		if text, _ := os.ReadFile(logFile.Name()); t.Failed() || harness.Verbose() {
 			t.Logf("%s said:\n%s", filepath.Base(argv[0]), text)
 		}
 	})
 }
 
-// tlsNet has a web server of the test's own at port 443 of every address.
-type tlsNet struct {
+// httpsRedirectNet has a web server of the test's own at port 443 of every address.
+type httpsRedirectNet struct {
 	host.Net
-	web string
+	httpsAddr string
 }
 
-func (n tlsNet) Dial(ctx context.Context, network string, local netip.Addr, address string) (net.Conn, error) {
+func (n httpsRedirectNet) Dial(ctx context.Context, network string, local netip.Addr, address string) (net.Conn, error) {
 	if strings.HasSuffix(address, ":443") {
-		address = n.web
+		address = n.httpsAddr
 	}
 	return n.Net.Dial(ctx, network, local, address)
 }
 
-// serveWeb answers with one text, for some names.
-func (a *tlsAuthority) serveWeb(text string, names ...string) string {
-	a.t.Helper()
+// serveMTASTS answers with one text, for some names.
+func (ca *testCA) serveMTASTS(text string, names ...string) string {
+	ca.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		a.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
-	s := &http.Server{ErrorLog: log.New(io.Discard, "", 0), TLSConfig: &tls.Config{Certificates: []tls.Certificate{a.sign(&x509.Certificate{DNSNames: names}, time.Hour)}},
+	s := &http.Server{ErrorLog: log.New(io.Discard, "", 0), TLSConfig: &tls.Config{Certificates: []tls.Certificate{ca.sign(&x509.Certificate{DNSNames: names}, time.Hour)}},
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/.well-known/mta-sts.txt" {
 				http.NotFound(w, r)
@@ -221,18 +221,18 @@ func (a *tlsAuthority) serveWeb(text string, names ...string) string {
 			io.WriteString(w, text)
 		})}
 	go s.ServeTLS(l, "", "")
-	a.t.Cleanup(func() { s.Close() })
+	ca.t.Cleanup(func() { s.Close() })
 	return l.Addr().String()
 }
 
 // Mail meets name servers, mail servers and a web server that are not ours.
-func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
+func TestDeliveryEnforcesDANEAndMTASTS(t *testing.T) {
 	tier.Integration(t)
 	harness.NeedRoot(t, "Postfix")
-	a := newTLSAuthority(t)
-	port, good := a.postfix(time.Hour, "mx.good.example", "mx.sts.plain")
-	oldPort, old := a.postfix(-time.Hour, "mx.old.example")
-	key := tlsDigest(good.RawSubjectPublicKeyInfo)
+	ca := newTestCA(t)
+	port, good := ca.startPostfix(time.Hour, "mx.good.example", "mx.sts.plain")
+	oldPort, old := ca.startPostfix(-time.Hour, "mx.old.example")
+	key := sha256Hex(good.RawSubjectPublicKeyInfo)
 	var signed, plain strings.Builder
 	domain := func(b *strings.Builder, name, port, tlsa string) {
 		fmt.Fprintf(b, "%s MX 10 mx.%s\nmx.%s A 127.0.0.1\n", name, name, name)
@@ -241,29 +241,29 @@ func TestMailTravelsAsSignedZonesAndPoliciesWant(t *testing.T) {
 		}
 	}
 	domain(&signed, "good", port, "3 1 1 "+key)
-	domain(&signed, "renewed", port, "3 1 1 "+tlsDigest(nil))
-	domain(&signed, "authority", port, "2 0 1 "+tlsDigest(a.cert.Raw)) // and a certificate for another name
-	domain(&signed, "old", oldPort, "3 1 1 "+tlsDigest(old.RawSubjectPublicKeyInfo))
+	domain(&signed, "renewed", port, "3 1 1 "+sha256Hex(nil))
+	domain(&signed, "authority", port, "2 0 1 "+sha256Hex(ca.cert.Raw)) // and a certificate for another name
+	domain(&signed, "old", oldPort, "3 1 1 "+sha256Hex(old.RawSubjectPublicKeyInfo))
 	domain(&signed, "without", port, "")
 	signed.WriteString("alias MX 10 mail.alias\nmail.alias CNAME mx.good\n")
-	domain(&plain, "unsigned", port, "3 1 1 "+tlsDigest(nil))
+	domain(&plain, "unsigned", port, "3 1 1 "+sha256Hex(nil))
 	domain(&plain, "sts", port, "")
 	domain(&plain, "moved", port, "")
 	for _, d := range []string{"sts", "moved"} {
 		fmt.Fprintf(&plain, "_mta-sts.%s TXT \"v=STSv1; id=1;\"\nmta-sts.%s A 127.0.0.1\n", d, d)
 	}
 	h := host.System()
-	h.DNS = tlsNames(t, signed.String(), plain.String())
-	h.Net = tlsNet{h.Net, a.serveWeb("version: STSv1\r\nmode: enforce\r\nmx: mx.sts.plain\r\nmax_age: 86400\r\n", "mta-sts.sts.plain", "mta-sts.moved.plain")}
+	h.DNS = startDNSSEC(t, signed.String(), plain.String())
+	h.Net = httpsRedirectNet{h.Net, ca.serveMTASTS("version: STSv1\r\nmode: enforce\r\nmx: mx.sts.plain\r\nmax_age: 86400\r\n", "mta-sts.sts.plain", "mta-sts.moved.plain")}
 	roots := x509.NewCertPool()
-	roots.AddCert(a.cert)
-	own := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	book := resolver.New(resolver.Config{OwnNetworks: own}, resolver.Deps{Host: h, Roots: roots, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
-	ctx, end := context.WithCancel(t.Context())
-	ended := make(chan struct{})
-	go func() { book.Run(ctx); close(ended) }()
-	defer func() { end(); <-ended }()
-	c := smtpclient.Client{Host: h, Self: &smtpclient.Identity{Hostname: "relay.provider.invalid", Roots: roots}, OwnNetworks: own, Policies: book, Rand: smtpclient.NewLockedRand(mrand.New(mrand.NewPCG(1, 2))),
+	roots.AddCert(ca.cert)
+	ownNetworks := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	policies := resolver.New(resolver.Config{OwnNetworks: ownNetworks}, resolver.Deps{Host: h, Roots: roots, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() { policies.Run(ctx); close(done) }()
+	defer func() { cancel(); <-done }()
+	c := smtpclient.Client{Host: h, Self: &smtpclient.Identity{Hostname: "relay.provider.invalid", Roots: roots}, OwnNetworks: ownNetworks, Policies: policies, Rand: smtpclient.NewLockedRand(mrand.New(mrand.NewPCG(1, 2))),
 		ConnectTimeout: harness.Timeout, GreetingTimeout: harness.Timeout, ConnContext: t.Context()}
 	for _, m := range []struct{ domain, port, policy, problem string }{
 		{"good.example", port, "tlsa", ""},

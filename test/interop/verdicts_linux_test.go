@@ -27,55 +27,55 @@ import (
 var update = flag.Bool("update", false, "write the table of verdicts")
 
 const (
-	verdictsFile = "testdata/verdicts.txt"
-	verdictsHead = `# What becomes of each message of the corpus that a stranger brings to an account with
+	verdictsFile   = "testdata/verdicts.txt"
+	verdictsHeader = `# What becomes of each message of the corpus that a stranger brings to an account with
 # "filtered" and default settings: by what is built in, and with Rspamd. Greylisting is off.
 # "BSMTPD_TEST_TIER=integration go test ./test/interop -run Verdict -update" writes this; ham may be marked for a reason that the test tells, and no more.
 `
 )
 
-// marked is ham that default settings mark, and why. The classifier is in doubt, which counts
+// taggedHam is ham that default settings mark, and why. The classifier is in doubt, which counts
 // against a message: it has next to nothing to go by.
-var marked = map[string]string{
+var taggedHam = map[string]string{
 	"ham/016":               "a notification of a few words that shout",
 	"ham/cjk/big5-base64.1": "an advertisement in Chinese, HTML alone",
 }
 
-// judgements are the verdicts on one message.
-type judgements struct{ builtin, rspamd string }
+// verdicts are the verdicts on one message.
+type verdicts struct{ builtin, rspamd string }
 
 func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	samples := corpus(t)
+	samples := loadCorpus(t)
 	z := readZone(t, "testdata/corpus.zone")
 	for _, m := range samples {
-		has(z, envelopeOf(m.body))
+		addSenderRecords(z, originOf(m.body))
 	}
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	// The proxy's word lets each message come from where it once came from: loopback is trusted.
-	set := harness.Settings{"smtpd.proxies": []string{"127.0.0.1"}, "filter.ask.resolver": []string{answer(t, z, c)}, "filter.defaults": []string{"greylist=off"}, "smtpd.greet_wait": 0}
+	settings := harness.Settings{"smtpd.proxies": []string{"127.0.0.1"}, "filter.ask.resolver": []string{serveDNS(t, z, c)}, "filter.defaults": []string{"greylist=off"}, "smtpd.greet_wait": 0}
 	want := readVerdicts(t)
-	got := map[string]judgements{}
+	got := map[string]verdicts{}
 	t.Run("built in", func(t *testing.T) {
-		for name, r := range judged(t, set, samples) {
-			got[name] = judgements{r.Verdict, want[name].rspamd}
+		for name, r := range collectVerdicts(t, settings, samples) {
+			got[name] = verdicts{r.Verdict, want[name].rspamd}
 			if !strings.HasPrefix(name, "ham/") || r.Verdict == "accept" {
 				continue
 			}
 			t.Logf("%s: %s, score %.1f: %s", name, r.Verdict, r.Score, r.Reason)
-			if r.Verdict != "tag" || marked[name] == "" {
+			if r.Verdict != "tag" || taggedHam[name] == "" {
 				t.Errorf("%s is wanted, and default settings say %s", name, r.Verdict)
 			}
 		}
 	})
 	t.Run("with Rspamd", func(t *testing.T) {
 		r := newRspamd(t, z)
-		for name, r := range judged(t, set.With(harness.Settings{"filter.rspamd.address": r.scan, "filter.rspamd.timeout": "3m"}), samples) {
-			got[name] = judgements{got[name].builtin, r.Verdict}
+		for name, r := range collectVerdicts(t, settings.With(harness.Settings{"filter.rspamd.address": r.scan, "filter.rspamd.timeout": "3m"}), samples) {
+			got[name] = verdicts{got[name].builtin, r.Verdict}
 		}
 	})
 	for _, m := range samples {
@@ -88,24 +88,24 @@ func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
 	}
 }
 
-// senders bring mail at the same time: Rspamd waits for much.
-const senders = 16
+// concurrentSenders bring mail at the same time: Rspamd waits for much.
+const concurrentSenders = 16
 
-// judged sends all messages to a server and gives what its history tells of each.
-func judged(t *testing.T, set harness.Settings, samples []sample) map[string]wire.HistoryRow {
+// collectVerdicts sends all messages to a server and gives what its history tells of each.
+func collectVerdicts(t *testing.T, settings harness.Settings, samples []sample) map[string]wire.HistoryRow {
 	t.Helper()
-	s := serve(t, set)
-	s.customer("jansen", "127.0.0.1:1", "--filtered", "--quota", "1GiB")
+	s := startServer(t, settings)
+	s.addCustomer("jansen", "127.0.0.1:1", "--filtered", "--quota", "1GiB")
 	rows := make([]wire.HistoryRow, len(samples))
-	var all sync.WaitGroup
-	for first := range senders {
-		all.Go(func() {
-			for i := first; i < len(samples); i += senders {
+	var wg sync.WaitGroup
+	for first := range concurrentSenders {
+		wg.Go(func() {
+			for i := first; i < len(samples); i += concurrentSenders {
 				rows[i] = s.verdict(fmt.Sprintf("m%d@jansen.example", i), samples[i].body)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	out := map[string]wire.HistoryRow{}
 	for i, m := range samples {
 		if out[m.name] = rows[i]; rows[i].Verdict == "" {
@@ -117,7 +117,7 @@ func judged(t *testing.T, set harness.Settings, samples []sample) map[string]wir
 
 // verdict brings a message and gives what became of it; without a verdict Reason says why.
 func (s *server) verdict(to string, body []byte) (out wire.HistoryRow) {
-	o := envelopeOf(body)
+	o := originOf(body)
 	conn, err := net.Dial("tcp", s.SMTP())
 	if err != nil {
 		return wire.HistoryRow{Reason: err.Error()}
@@ -130,18 +130,18 @@ func (s *server) verdict(to string, body []byte) (out wire.HistoryRow) {
 	conn.SetDeadline(time.Now().Add(harness.Timeout))
 	r := textproto.NewConn(conn)
 	for _, step := range []struct {
-		code int
-		say  string
+		code    int
+		command string
 	}{
 		{220, fmt.Sprintf("PROXY %s %s %s 4711 25", family, o.client, o.client)}, {250, "EHLO " + o.helo},
-		{250, "MAIL FROM:<" + o.from + "> BODY=8BITMIME"}, {250, "RCPT TO:<" + to + ">"}, {354, "DATA"}, {250, string(stuffed(body)) + "."},
+		{250, "MAIL FROM:<" + o.from + "> BODY=8BITMIME"}, {250, "RCPT TO:<" + to + ">"}, {354, "DATA"}, {250, string(dotStuff(body)) + "."},
 	} {
-		if err = r.PrintfLine("%s", step.say); err == nil {
+		if err = r.PrintfLine("%s", step.command); err == nil {
 			_, _, err = r.ReadResponse(step.code)
 		}
-		var refusal *textproto.Error
-		if errors.As(err, &refusal) && refusal.Code/100 == 5 && step.code == 250 {
-			return wire.HistoryRow{Verdict: "reject", Reason: refusal.Error()}
+		var rejection *textproto.Error
+		if errors.As(err, &rejection) && rejection.Code/100 == 5 && step.code == 250 {
+			return wire.HistoryRow{Verdict: "reject", Reason: rejection.Error()}
 		}
 		if err != nil {
 			return wire.HistoryRow{Reason: err.Error()}
@@ -162,23 +162,23 @@ type origin struct {
 	helo, from string
 }
 
-var came = regexp.MustCompile(`(?i)^from\s+([a-z0-9.-]+\.[a-z]+)\s[^\[]*\[(?:ipv6:)?([0-9a-f.:]+)\]`)
+var receivedFromRE = regexp.MustCompile(`(?i)^from\s+([a-z0-9.-]+\.[a-z]+)\s[^\[]*\[(?:ipv6:)?([0-9a-f.:]+)\]`)
 
-func envelopeOf(body []byte) origin {
+func originOf(body []byte) origin {
 	o := origin{netip.MustParseAddr("203.0.113.5"), "mail.sender.example", "somebody@sender.example"}
 	m, err := mail.ReadMessage(bufio.NewReader(bytes.NewReader(body)))
 	if err != nil {
 		return o
 	}
-	for _, field := range []string{"Return-Path", "From"} {
-		a, err := mail.ParseAddress(strings.TrimSpace(m.Header.Get(field)))
+	for _, header := range []string{"Return-Path", "From"} {
+		a, err := mail.ParseAddress(strings.TrimSpace(m.Header.Get(header)))
 		if err == nil && !strings.ContainsFunc(a.Address, func(r rune) bool { return r <= ' ' || r > '~' || r == '"' }) {
 			o.from = a.Address
 			break
 		}
 	}
 	for _, r := range m.Header["Received"] {
-		if f := came.FindStringSubmatch(r); f != nil {
+		if f := receivedFromRE.FindStringSubmatch(r); f != nil {
 			if a, err := netip.ParseAddr(f[2]); err == nil && a.IsGlobalUnicast() && !a.IsPrivate() {
 				o.client, o.helo = a, f[1]
 				break
@@ -188,28 +188,28 @@ func envelopeOf(body []byte) origin {
 	return o
 }
 
-func readVerdicts(t *testing.T) map[string]judgements {
+func readVerdicts(t *testing.T) map[string]verdicts {
 	t.Helper()
 	text, err := os.ReadFile(verdictsFile)
 	if err != nil && !*update {
 		t.Fatal(err)
 	}
-	out := map[string]judgements{}
+	out := map[string]verdicts{}
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) == 3 && f[0] != "#" {
-			out[f[0]] = judgements{f[1], f[2]}
+			out[f[0]] = verdicts{f[1], f[2]}
 		}
 	}
 	return out
 }
 
-func writeVerdicts(t *testing.T, samples []sample, got map[string]judgements) {
+func writeVerdicts(t *testing.T, samples []sample, got map[string]verdicts) {
 	t.Helper()
 	var b strings.Builder
-	b.WriteString(verdictsHead)
+	b.WriteString(verdictsHeader)
 	fmt.Fprintf(&b, "#%-59s %-11s %s\n", " message", "built in", "with Rspamd")
 	for _, m := range samples {
 		fmt.Fprintf(&b, "%-60s %-11s %s\n", m.name, got[m.name].builtin, got[m.name].rspamd)
 	}
-	write(t, verdictsFile, b.String())
+	writeFile(t, verdictsFile, b.String())
 }

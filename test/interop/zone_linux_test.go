@@ -44,8 +44,8 @@ func readZone(t *testing.T, file string) *harness.DNSServer {
 	return z
 }
 
-// has adds what is true of every sender's server, where the zone does not say it otherwise.
-func has(z *harness.DNSServer, o origin) {
+// addSenderRecords adds what is true of every sender's server, where the zone does not say it otherwise.
+func addSenderRecords(z *harness.DNSServer, o origin) {
 	_, domain, _ := strings.Cut(strings.ToLower(o.from), "@")
 	reverse, _ := dns.ReverseAddr(o.client.String())
 	kind, helo := "A", strings.ToLower(o.helo)+"."
@@ -59,33 +59,33 @@ func has(z *harness.DNSServer, o origin) {
 	}
 }
 
-// answer lets a name server answer on a socket until the test ends.
-func answer(t *testing.T, z *harness.DNSServer, c net.PacketConn) string {
+// serveDNS lets a name server answer on a socket until the test ends.
+func serveDNS(t *testing.T, z *harness.DNSServer, c net.PacketConn) string {
 	t.Cleanup(z.Serve(c))
 	return c.LocalAddr().String()
 }
 
-// listenIn opens a UDP socket in the network of a process.
-func listenIn(pid int, addr string) (c net.PacketConn, err error) {
-	home, err := os.Open("/proc/thread-self/ns/net")
+// listenInNetns opens a UDP socket in the network of a process.
+func listenInNetns(pid int, addr string) (c net.PacketConn, err error) {
+	origNS, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {
 		return nil, err
 	}
-	defer home.Close()
-	away, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
+	defer origNS.Close()
+	targetNS, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {
 		return nil, err
 	}
-	defer away.Close()
+	defer targetNS.Close()
 	// The thread goes home again: were it to end, so would each program that it has started.
 	runtime.LockOSThread()
-	if err := unix.Setns(int(away.Fd()), unix.CLONE_NEWNET); err != nil {
+	if err := unix.Setns(int(targetNS.Fd()), unix.CLONE_NEWNET); err != nil {
 		runtime.UnlockOSThread()
 		return nil, err
 	}
 	c, err = net.ListenPacket("udp", addr)
-	if back := unix.Setns(int(home.Fd()), unix.CLONE_NEWNET); back != nil {
-		return c, back // still locked: nobody else may run on this thread
+	if restoreErr := unix.Setns(int(origNS.Fd()), unix.CLONE_NEWNET); restoreErr != nil {
+		return c, restoreErr // still locked: nobody else may run on this thread
 	}
 	runtime.UnlockOSThread()
 	return c, err

@@ -19,7 +19,7 @@ func matches(pattern *regexp.Regexp, text string) (groups []string) {
 	return groups
 }
 
-func read(t *testing.T, name string) string {
+func readFile(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, name))
 	if err != nil {
@@ -31,7 +31,7 @@ func read(t *testing.T, name string) string {
 func TestLinksResolve(t *testing.T) { CheckLinks(t, root) }
 
 func TestTheREADMEListsEveryPage(t *testing.T) {
-	readme := read(t, "README.md")
+	readme := readFile(t, "README.md")
 	for name := range Pages(t, root+"/doc") {
 		if !strings.Contains(readme, "(doc/"+name+")") {
 			t.Errorf("README.md does not link to doc/%s", name)
@@ -40,9 +40,9 @@ func TestTheREADMEListsEveryPage(t *testing.T) {
 }
 
 func TestPagesNameFilesThatExist(t *testing.T) {
-	named := regexp.MustCompile("`([a-z]+/[a-z0-9_/]+\\.(?:go|md|yaml|yml|service|sh))`")
+	fileRE := regexp.MustCompile("`([a-z]+/[a-z0-9_/]+\\.(?:go|md|yaml|yml|service|sh))`")
 	for name, page := range Pages(t, root) {
-		for _, file := range matches(named, page) {
+		for _, file := range matches(fileRE, page) {
 			_, fromRoot := os.Stat(filepath.Join(root, file))
 			_, fromPage := os.Stat(filepath.Join(root, filepath.Dir(name), file))
 			if fromRoot != nil && fromPage != nil {
@@ -81,8 +81,8 @@ func TestSourcesCitePagesAndGuaranteesThatExist(t *testing.T) {
 
 func TestDependencyListMatchesGoMod(t *testing.T) {
 	const page = "doc/reference/dependencies.md"
-	direct := matches(regexp.MustCompile(`(?m)^(?:\t|require )(\S+) v\S+$`), read(t, "go.mod"))
-	listed := matches(regexp.MustCompile("`(\\w+\\.[\\w.]+/[^` ]+)`"), read(t, page))
+	direct := matches(regexp.MustCompile(`(?m)^(?:\t|require )(\S+) v\S+$`), readFile(t, "go.mod"))
+	listed := matches(regexp.MustCompile("`(\\w+\\.[\\w.]+/[^` ]+)`"), readFile(t, page))
 	for _, module := range direct {
 		if !slices.Contains(listed, module) {
 			t.Errorf("%s does not list %s", page, module)

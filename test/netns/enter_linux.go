@@ -15,11 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inside says in the environment that this process is in namespaces of its own.
-const inside = "TEST_LAB_INSIDE"
+// insideEnv says in the environment that this process is in namespaces of its own.
+const insideEnv = "TEST_LAB_INSIDE"
 
-// firstDoor is the file descriptor of the first door; the others follow it.
-const firstDoor = 3
+// firstListenerFD is the file descriptor of the first door; the others follow it.
+const firstListenerFD = 3
 
 // Enter brings this program into new namespaces for network and mounts, by running
 // it once more with the same arguments: in the process that called it, it returns
@@ -31,18 +31,18 @@ const firstDoor = 3
 // reach with their browser what runs in there.
 //
 // It belongs at the start of TestMain.
-func Enter(doors ...string) (code int, run bool, err error) {
-	if os.Getenv(inside) != "" {
-		return 0, true, settle()
+func Enter(hostAddrs ...string) (code int, run bool, err error) {
+	if os.Getenv(insideEnv) != "" {
+		return 0, true, setUpNamespace()
 	}
 	// The child ends with the thread that made it.
 	runtime.LockOSThread()
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0] = os.Args[0]
-	cmd.Env = append(os.Environ(), inside+"=1")
+	cmd.Env = append(os.Environ(), insideEnv+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	for _, addr := range doors {
-		f, err := doorway(addr)
+	for _, addr := range hostAddrs {
+		f, err := listenOnHost(addr)
 		if err != nil {
 			return 0, true, err
 		}
@@ -59,10 +59,10 @@ func Enter(doors ...string) (code int, run bool, err error) {
 		return 0, true, fmt.Errorf("no namespaces can be made here: %w", err)
 	}
 	// What ends the other is for it to say: it tidies up, and reports.
-	hush := make(chan os.Signal, 1)
-	signal.Notify(hush, os.Interrupt, unix.SIGTERM, unix.SIGQUIT)
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, os.Interrupt, unix.SIGTERM, unix.SIGQUIT)
 	go func() {
-		for s := range hush {
+		for s := range signals {
 			cmd.Process.Signal(s)
 		}
 	}()
@@ -77,8 +77,8 @@ func Enter(doors ...string) (code int, run bool, err error) {
 	return 0, false, nil
 }
 
-// doorway listens outside. A socket stays in the network in which it was made, whoever has it.
-func doorway(addr string) (*os.File, error) {
+// listenOnHost listens outside. A socket stays in the network in which it was made, whoever has it.
+func listenOnHost(addr string) (*os.File, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen outside the namespace: %w", err)
@@ -87,9 +87,9 @@ func doorway(addr string) (*os.File, error) {
 	return l.(*net.TCPListener).File()
 }
 
-// Door is the listener of a door that was named to Enter, by its place there.
-func Door(i int) (net.Listener, error) {
-	fd, err := unix.Dup(firstDoor + i)
+// HostListener is the listener of a door that was named to Enter, by its place there.
+func HostListener(i int) (net.Listener, error) {
+	fd, err := unix.Dup(firstListenerFD + i)
 	if err != nil {
 		return nil, fmt.Errorf("there is no outside listener %d: %w", i, err)
 	}
@@ -98,25 +98,25 @@ func Door(i int) (net.Listener, error) {
 	return net.FileListener(f)
 }
 
-// Sweep ends all other processes in this network: servers leave children behind, and these would keep it.
+// KillOthers ends all other processes in this network: servers leave children behind, and these would keep it.
 // It does nothing outside of Enter's.
-func Sweep() {
-	own, err := os.Readlink("/proc/thread-self/ns/net") // the first thread may have become a room
-	if os.Getenv(inside) == "" || err != nil {
+func KillOthers() {
+	ownNS, err := os.Readlink("/proc/thread-self/ns/net") // the first thread may have become a room
+	if os.Getenv(insideEnv) == "" || err != nil {
 		return
 	}
-	all, _ := filepath.Glob("/proc/[0-9]*")
-	for _, dir := range all {
+	procDirs, _ := filepath.Glob("/proc/[0-9]*")
+	for _, dir := range procDirs {
 		pid, err := strconv.Atoi(filepath.Base(dir))
-		if at, gone := os.Readlink(dir + "/ns/net"); err == nil && gone == nil && at == own && pid != os.Getpid() {
+		if ns, linkErr := os.Readlink(dir + "/ns/net"); err == nil && linkErr == nil && ns == ownNS && pid != os.Getpid() {
 			syscall.Kill(pid, syscall.SIGKILL)
 		}
 	}
 }
 
-// settle keeps what is mounted from now on to these namespaces, and finds out
+// setUpNamespace keeps what is mounted from now on to these namespaces, and finds out
 // whether there can be network devices.
-func settle() error {
+func setUpNamespace() error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("no mounts of its own: %w", err)
 	}
@@ -127,9 +127,9 @@ func settle() error {
 	return unix.Close(fd)
 }
 
-// Disk mounts a file system in memory of so many bytes at dir, which only this
+// MountDisk mounts a file system in memory of so many bytes at dir, which only this
 // process and its children see.
-func Disk(dir string, bytes int64) error {
+func MountDisk(dir string, bytes int64) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -142,22 +142,22 @@ func Disk(dir string, bytes int64) error {
 // Unmount takes away what Disk has mounted.
 func Unmount(dir string) error { return unix.Unmount(dir, unix.MNT_DETACH) }
 
-// Free is the room that is left on the file system of dir, in bytes.
-func Free(dir string) (int64, error) {
+// FreeSpace is the room that is left on the file system of dir, in bytes.
+func FreeSpace(dir string) (int64, error) {
 	var st unix.Statfs_t
 	err := unix.Statfs(dir, &st)
 	return int64(st.Bavail) * st.Bsize, err
 }
 
-// Fill takes all room on the file system of dir but so many bytes, with one file
+// FillDisk takes all room on the file system of dir but so many bytes, with one file
 // of that name in it.
-func Fill(dir, name string, leave int64) error {
+func FillDisk(dir, name string, leave int64) error {
 	f, err := os.OpenFile(dir+"/"+name, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	free, err := Free(dir)
+	free, err := FreeSpace(dir)
 	if err != nil || free <= leave {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 // The servers of some customers are real programs. What Postfix or Exim has taken for its users goes on
 // to the sink, which enters it in the book; what its users write to the world goes to our relay.
 
-const sink = "10.77.1.5:24"
+const sinkAddr = "10.77.1.5:24"
 
 const postfixMain = `compatibility_level = 3.6
 queue_directory = DIR/queue
@@ -64,15 +64,15 @@ postlog   unix-dgram n - n - 1 postlogd
 `
 
 // startPostfix starts a customer's own Postfix at his address.
-func (h *house) startPostfix(c *customer) error {
+func (pr *provider) startPostfix(c *customer) error {
 	dir := filepath.Join(harness.Scratch(), c.login)
 	for _, d := range []string{"etc", "queue", "data"} {
 		if err := os.MkdirAll(filepath.Join(dir, d), 0o755); err != nil {
 			return err
 		}
 	}
-	fill := strings.NewReplacer("DIR", dir, "NAME", c.login, "ADDR", c.addr.String())
-	for name, text := range map[string]string{"main.cf": fill.Replace(postfixMain), "master.cf": fill.Replace(postfixMaster)} {
+	replacer := strings.NewReplacer("DIR", dir, "NAME", c.login, "ADDR", c.addr.String())
+	for name, text := range map[string]string{"main.cf": replacer.Replace(postfixMain), "master.cf": replacer.Replace(postfixMaster)} {
 		if err := os.WriteFile(filepath.Join(dir, "etc", name), []byte(text), 0o644); err != nil {
 			return err
 		}
@@ -83,8 +83,8 @@ func (h *house) startPostfix(c *customer) error {
 	if out, err := exec.Command("/usr/sbin/postfix", "-c", dir+"/etc", "start").CombinedOutput(); err != nil {
 		return fmt.Errorf("the Postfix of %s does not start: %w\n%s", c.login, err, out)
 	}
-	h.last(func() { exec.Command("/usr/sbin/postfix", "-c", dir+"/etc", "stop").Run() })
-	c.world = c.addr.String() + ":25"
+	pr.addCleanup(func() { exec.Command("/usr/sbin/postfix", "-c", dir+"/etc", "stop").Run() })
+	c.submitAddr = c.addr.String() + ":25"
 	return nil
 }
 
@@ -147,8 +147,8 @@ begin retry
 `
 
 // startExim starts a customer's own Exim at his address.
-func (h *house) startExim(c *customer) error {
-	binary := external.Path(h.t, "exim")
+func (pr *provider) startExim(c *customer) error {
+	binary := external.Path(pr.t, "exim")
 	dir := filepath.Join(harness.Scratch(), c.login)
 	for _, d := range []string{"spool", "log"} {
 		if err := os.MkdirAll(filepath.Join(dir, d), 0o755); err != nil {
@@ -162,19 +162,19 @@ func (h *house) startExim(c *customer) error {
 	if out, err := exec.Command("chown", "Debian-exim:Debian-exim", dir+"/spool", dir+"/log").CombinedOutput(); err != nil {
 		return fmt.Errorf("chown: %s", out)
 	}
-	c.world = c.addr.String() + ":25"
-	return h.program(c.login+"'s Exim", c.world, []string{binary, "-C", dir + "/exim.conf", "-bdf", "-q2s"})
+	c.submitAddr = c.addr.String() + ":25"
+	return pr.startProgram(c.login+"'s Exim", c.submitAddr, []string{binary, "-C", dir + "/exim.conf", "-bdf", "-q2s"})
 }
 
-// startEngines starts Rspamd and clamd, which all nodes ask.
-func (h *house) startEngines() error {
-	patterns, err := filepath.Abs("../../.cache/rspamd")
+// startScanners starts Rspamd and clamd, which all nodes ask.
+func (pr *provider) startScanners() error {
+	cacheDir, err := filepath.Abs("../../.cache/rspamd")
 	if err != nil {
 		return err
 	}
-	argv, err := harness.Rspamd{CacheDir: patterns, Nameserver: nameserver, ScanAddr: rspamdAddr}.Write(harness.Scratch()+"/rspamd", "rspamd")
+	argv, err := harness.Rspamd{CacheDir: cacheDir, Nameserver: nameserver, ScanAddr: rspamdAddr}.Write(harness.Scratch()+"/rspamd", "rspamd")
 	if err == nil {
-		err = h.program("Rspamd", rspamdAddr, argv)
+		err = pr.startProgram("Rspamd", rspamdAddr, argv)
 	}
 	if err != nil {
 		return err
@@ -184,28 +184,28 @@ func (h *house) startEngines() error {
 	if err != nil {
 		return err
 	}
-	return h.program("clamd", clamdAddr, []string{"clamd", "-c", config})
+	return pr.startProgram("clamd", clamdAddr, []string{"clamd", "-c", config})
 }
 
 // startRadius starts FreeRADIUS, which hears of logins and tells them to the nodes.
-func (h *house) startRadius() error {
-	servers, names := "", ""
-	for i := range h.nodes {
+func (pr *provider) startRadius() error {
+	servers, poolMembers := "", ""
+	for i := range pr.nodes {
 		servers += fmt.Sprintf("home_server bsmtpd%d {\n\ttype = acct\n\tipaddr = %s\n\tport = 1813\n\tsecret = %s\n\tresponse_window = 6\n\tzombie_period = 20\n\tstatus_check = status-server\n\tcheck_interval = 6\n\tnum_answers_to_alive = 1\n}\n",
-			i+1, h.nodes[i].room.Addr, secret)
-		names += fmt.Sprintf("\thome_server = bsmtpd%d\n", i+1)
+			i+1, pr.nodes[i].ns.Addr, radiusSecret)
+		poolMembers += fmt.Sprintf("\thome_server = bsmtpd%d\n", i+1)
 	}
-	etc, err := harness.FreeRADIUS{SourceDir: "../../deploy/freeradius", Policy: "bsmtpd_stream", Listen: radiusAddr, Clients: "10.77.0.0/16", Secret: secret,
+	etc, err := harness.FreeRADIUS{SourceDir: "../../deploy/freeradius", Policy: "bsmtpd_stream", Listen: radiusAddr, Clients: "10.77.0.0/16", Secret: radiusSecret,
 		Files: []string{"mods-available/bsmtpd_detail", "sites-available/bsmtpd-stream", "policy.d/bsmtpd"},
-		Edits: map[string]string{"home_server_pool bsmtpd {": servers + "home_server_pool bsmtpd {", "\thome_server = bsmtpd\n": names, "CHANGE-ME": secret}}.Write(harness.Scratch() + "/radius")
+		Edits: map[string]string{"home_server_pool bsmtpd {": servers + "home_server_pool bsmtpd {", "\thome_server = bsmtpd\n": poolMembers, "CHANGE-ME": radiusSecret}}.Write(harness.Scratch() + "/radius")
 	if err != nil {
 		return err
 	}
-	if err := h.program("FreeRADIUS", "", []string{"freeradius", "-f", "-l", "stdout", "-d", etc}); err != nil {
+	if err := pr.startProgram("FreeRADIUS", "", []string{"freeradius", "-f", "-l", "stdout", "-d", etc}); err != nil {
 		return err
 	}
-	h.mu.Lock()
-	p := h.programs["FreeRADIUS"]
-	h.mu.Unlock()
+	pr.mu.Lock()
+	p := pr.programs["FreeRADIUS"]
+	pr.mu.Unlock()
 	return p.WaitForLog("Ready to process requests")
 }

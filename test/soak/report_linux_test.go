@@ -19,8 +19,8 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// missingHere skips where a program that lives in the box is not installed.
-func missingHere(t *testing.T) {
+// requirePrograms skips where a program that lives in the box is not installed.
+func requirePrograms(t *testing.T) {
 	for _, program := range []string{"postfix", "freeradius", "rspamd", "clamd"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skipf("%s is not installed: run test/scripts/peers.sh, and have /usr/sbin in PATH", program)
@@ -40,15 +40,15 @@ type summary struct {
 	Took      time.Duration
 	Messages  int
 	Fates     []string
-	Kinds     []row // what each kind of mail became
-	Customers []row
-	Refusals  []refusal
+	Kinds     []summaryRow // what each kind of mail became
+	Customers []summaryRow
+	Refusals  []rejectionCount
 	Events    []string
 	Faults    []string
 }
 
-// row counts what became of some messages.
-type row struct {
+// summaryRow counts what became of some messages.
+type summaryRow struct {
 	Name   string
 	All    int
 	Fates  map[string]int
@@ -58,97 +58,97 @@ type row struct {
 	Line   string
 }
 
-// refusal is one answer that senders got, and how often.
-type refusal struct {
+// rejectionCount is one answer that senders got, and how often.
+type rejectionCount struct {
 	Reply string
 	Kinds string
 	Times int
 }
 
 // report compares the book with what the provider knows.
-func (h *house) report() (*summary, error) {
-	states, err := h.states()
+func (pr *provider) report() (*summary, error) {
+	states, err := pr.historyByID()
 	if err != nil {
 		return nil, err
 	}
-	s := &summary{Seed: harness.Seed(), Took: h.pace.took, Fates: []string{arrived, quarantined, refused, returned, kept, waits, missing}}
-	h.book.with(func() {
-		s.Messages, s.Faults, s.Events = len(h.book.items), h.book.faults, h.book.events
-		kinds, customers, refusals := map[string]*tally{}, map[string]*tally{}, map[string]map[string]int{}
-		for _, i := range h.book.items {
-			state := states[i.id].State
-			became := fate(i, state)
-			if f := judge(i, became, state); f != "" {
-				s.Faults = append(s.Faults, f)
+	s := &summary{Seed: harness.Seed(), Took: pr.clock.weekDuration, Fates: []string{outcomeDelivered, outcomeQuarantined, outcomeRejected, outcomeBounced, outcomeNotSubmitted, outcomeQueued, outcomeMissing}}
+	pr.ledger.withLock(func() {
+		s.Messages, s.Faults, s.Events = len(pr.ledger.entries), pr.ledger.violations, pr.ledger.events
+		kinds, customers, rejections := map[string]*tally{}, map[string]*tally{}, map[string]map[string]int{}
+		for _, e := range pr.ledger.entries {
+			state := states[e.id].State
+			outcome := outcomeOf(e, state)
+			if violation := checkOutcome(e, outcome, state); violation != "" {
+				s.Faults = append(s.Faults, violation)
 			}
-			of(kinds, i.kind.name).add(i, became)
-			if slices.Contains(fromWorld, i.kind) {
-				of(customers, i.customer.login).add(i, became)
+			tallyFor(kinds, e.kind.name).add(e, outcome)
+			if slices.Contains(inboundKinds, e.kind) {
+				tallyFor(customers, e.customer.login).add(e, outcome)
 			}
-			if became == refused {
-				reply := plain(i)
-				if refusals[reply] == nil {
-					refusals[reply] = map[string]int{}
+			if outcome == outcomeRejected {
+				reply := normalizeRejection(e)
+				if rejections[reply] == nil {
+					rejections[reply] = map[string]int{}
 				}
-				refusals[reply][i.kind.name]++
+				rejections[reply][e.kind.name]++
 			}
 		}
-		for _, k := range slices.Concat(fromWorld, fromCustomers, []*kind{outbreak}) {
-			s.Kinds = append(s.Kinds, of(kinds, k.name).row(k.name))
+		for _, k := range slices.Concat(inboundKinds, outboundKinds, []*messageKind{outbreakKind}) {
+			s.Kinds = append(s.Kinds, tallyFor(kinds, k.name).row(k.name))
 		}
-		for _, c := range h.customers {
-			r := of(customers, c.login).row(c.login)
-			r.Server, r.Line = c.server, c.line
+		for _, c := range pr.customers {
+			r := tallyFor(customers, c.login).row(c.login)
+			r.Server, r.Line = c.serverKind, c.access
 			s.Customers = append(s.Customers, r)
 		}
-		s.Refusals = sorted(refusals)
+		s.Refusals = sortRejections(rejections)
 	})
 	return s, nil
 }
 
 // tally collects what becomes a row.
 type tally struct {
-	all, twice int
-	fates      map[string]int
-	waits      []time.Duration
+	total, duplicates int
+	outcomes          map[string]int
+	latencies         []time.Duration
 }
 
-func of(all map[string]*tally, name string) *tally {
-	if all[name] == nil {
-		all[name] = &tally{fates: map[string]int{}}
+func tallyFor(tallies map[string]*tally, name string) *tally {
+	if tallies[name] == nil {
+		tallies[name] = &tally{outcomes: map[string]int{}}
 	}
-	return all[name]
+	return tallies[name]
 }
 
-func (t *tally) add(i *item, became string) {
-	t.all++
-	t.fates[became]++
-	if len(i.came) > 0 && !i.taken.IsZero() {
-		t.waits = append(t.waits, max(0, i.came[0].Sub(i.taken)))
-		t.twice += len(i.came) - 1
+func (t *tally) add(e *entry, outcome string) {
+	t.total++
+	t.outcomes[outcome]++
+	if len(e.arrivals) > 0 && !e.acceptedAt.IsZero() {
+		t.latencies = append(t.latencies, max(0, e.arrivals[0].Sub(e.acceptedAt)))
+		t.duplicates += len(e.arrivals) - 1
 	}
 }
 
-func (t *tally) row(name string) row {
-	return row{Name: name, All: t.all, Fates: t.fates, Wait: median(t.waits), Twice: t.twice}
+func (t *tally) row(name string) summaryRow {
+	return summaryRow{Name: name, All: t.total, Fates: t.outcomes, Wait: median(t.latencies), Twice: t.duplicates}
 }
 
-var varies = regexp.MustCompile(`[0-9a-z]{12,}|\b\d+\.\d+\.\d+\.\d+(:\d+)?\b`)
+var variablePartRE = regexp.MustCompile(`[0-9a-z]{12,}|\b\d+\.\d+\.\d+\.\d+(:\d+)?\b`)
 
-// plain is a refusal without what differs between two messages.
-func plain(i *item) string {
-	return varies.ReplaceAllString(strings.NewReplacer(i.to, "TO", i.from, "FROM", i.customer.domain(), "DOMAIN").Replace(i.refusal), "…")
+// normalizeRejection is a refusal without what differs between two messages.
+func normalizeRejection(e *entry) string {
+	return variablePartRE.ReplaceAllString(strings.NewReplacer(e.to, "TO", e.from, "FROM", e.customer.domain(), "DOMAIN").Replace(e.rejection), "…")
 }
 
-func sorted(refusals map[string]map[string]int) (out []refusal) {
-	for reply, kinds := range refusals {
-		r := refusal{Reply: reply, Kinds: strings.Join(slices.Sorted(maps.Keys(kinds)), ", ")}
+func sortRejections(rejections map[string]map[string]int) (out []rejectionCount) {
+	for reply, kinds := range rejections {
+		r := rejectionCount{Reply: reply, Kinds: strings.Join(slices.Sorted(maps.Keys(kinds)), ", ")}
 		for _, n := range kinds {
 			r.Times += n
 		}
 		out = append(out, r)
 	}
-	slices.SortFunc(out, func(a, b refusal) int {
+	slices.SortFunc(out, func(a, b rejectionCount) int {
 		return cmp.Or(cmp.Compare(b.Times, a.Times), cmp.Compare(a.Reply, b.Reply))
 	})
 	return out
@@ -168,7 +168,7 @@ func (s *summary) String() string {
 }
 
 //go:embed week.html
-var page string
+var reportTemplate string
 
 // write writes the page; an empty name: nobody wants it.
 func (s *summary) write(file string) error {
@@ -176,15 +176,15 @@ func (s *summary) write(file string) error {
 		return nil
 	}
 	var b bytes.Buffer
-	if err := template.Must(template.New("week").Parse(page)).Execute(&b, s); err != nil {
+	if err := template.Must(template.New("week").Parse(reportTemplate)).Execute(&b, s); err != nil {
 		return err
 	}
-	say("the page about the week is %s", file)
+	logf("the page about the week is %s", file)
 	return os.WriteFile(file, b.Bytes(), 0o644)
 }
 
 // Waited is the wait for people.
-func (r row) Waited() string {
+func (r summaryRow) Waited() string {
 	switch {
 	case r.Wait == 0:
 		return ""

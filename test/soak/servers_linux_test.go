@@ -11,38 +11,38 @@ import (
 
 // times says when in the week something is the matter with some servers.
 var (
-	mended = 38 * time.Hour // Tuesday 14:00: the misconfigured servers are set right
-	filled = 60 * time.Hour // Wednesday 12:00: disks of customers are full
-	freed  = 84 * time.Hour // Thursday 12:00: no longer
+	misconfigFixedAt = 38 * time.Hour // Tuesday 14:00: the misconfigured servers are set right
+	diskFullAt       = 60 * time.Hour // Wednesday 12:00: disks of customers are full
+	diskFreedAt      = 84 * time.Hour // Thursday 12:00: no longer
 )
 
 // mailboxes are the recipients that customers have.
 var mailboxes = []string{"info", "verkoop", "jan"}
 
-// slowly lets each answer take a while.
-type slowly struct{ net.Conn }
+// slowConn lets each answer take a while.
+type slowConn struct{ net.Conn }
 
-func (c slowly) Write(b []byte) (int, error) {
+func (c slowConn) Write(b []byte) (int, error) {
 	time.Sleep(50 * time.Millisecond)
 	return c.Conn.Write(b)
 }
 
-// played is the behaviour of one server that is not a real program.
-type played struct {
+// fakeServer is the behaviour of one server that is not a real program.
+type fakeServer struct {
 	harness.SMTPSink
 	wrap func(net.Conn) net.Conn
 }
 
-func (s *played) hold(c net.Conn) {
+func (s *fakeServer) handle(c net.Conn) {
 	if s.wrap != nil {
 		c = s.wrap(c)
 	}
 	s.Serve(c)
 }
 
-// serverOf gives the server of a customer; now is the time of the story.
-func serverOf(kind string, now func() time.Duration) *played {
-	s := &played{}
+// newCustomerServer gives the server of a customer; now is the time of the story.
+func newCustomerServer(kind string, now func() time.Duration) *fakeServer {
+	s := &fakeServer{}
 	s.Extensions = []string{"PIPELINING", "8BITMIME", "SIZE 104857600"}
 	switch kind {
 	case "modern":
@@ -50,17 +50,17 @@ func serverOf(kind string, now func() time.Duration) *played {
 	case "old":
 		s.HELOOnly = true
 	case "slow":
-		s.wrap = func(c net.Conn) net.Conn { return slowly{c} }
+		s.wrap = func(c net.Conn) net.Conn { return slowConn{c} }
 	case "strict":
 		s.RejectRcpt = func(to string) string {
-			if exists(to) {
+			if mailboxExists(to) {
 				return ""
 			}
 			return "550 5.1.1 no such user here"
 		}
 	case "full":
 		s.RejectMessage = func(harness.ReceivedMessage) string {
-			if t := now(); t < filled || t > freed {
+			if t := now(); t < diskFullAt || t > diskFreedAt {
 				return ""
 			}
 			return "452 4.3.1 insufficient system storage"
@@ -69,15 +69,15 @@ func serverOf(kind string, now func() time.Duration) *played {
 		s.RejectRcpt = greylist()
 	case "misconfigured":
 		s.RejectRcpt = func(string) string {
-			if now() > mended {
+			if now() > misconfigFixedAt {
 				return ""
 			}
 			return "554 5.7.1 relay access denied"
 		}
 	case "moody":
 		var mu sync.Mutex
-		asked := 0
-		s.ShuttingDown = func() bool { mu.Lock(); defer mu.Unlock(); asked++; return asked%4 == 0 }
+		transactions := 0
+		s.ShuttingDown = func() bool { mu.Lock(); defer mu.Unlock(); transactions++; return transactions%4 == 0 }
 	}
 	return s
 }
@@ -85,19 +85,19 @@ func serverOf(kind string, now func() time.Duration) *played {
 // greylist asks each recipient's first client to come again.
 func greylist() func(to string) string {
 	var mu sync.Mutex
-	met := map[string]int{}
+	attempts := map[string]int{}
 	return func(to string) string {
 		mu.Lock()
 		defer mu.Unlock()
-		if met[to]++; met[to] <= 2 {
+		if attempts[to]++; attempts[to] <= 2 {
 			return "451 4.7.1 greylisted, please come again"
 		}
 		return ""
 	}
 }
 
-// exists reports whether the argument of a RCPT names one of the mailboxes.
-func exists(to string) bool {
+// mailboxExists reports whether the argument of a RCPT names one of the mailboxes.
+func mailboxExists(to string) bool {
 	for _, m := range mailboxes {
 		if strings.HasPrefix(strings.ToLower(to), "to:<"+m+"@") {
 			return true
@@ -107,7 +107,7 @@ func exists(to string) bool {
 }
 
 // listen takes connections at an address until it is closed.
-func listen(addr string, hold func(net.Conn)) (net.Listener, error) {
+func listen(addr string, handle func(net.Conn)) (net.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func listen(addr string, hold func(net.Conn)) (net.Listener, error) {
 			if err != nil {
 				return
 			}
-			go func() { defer c.Close(); hold(c) }()
+			go func() { defer c.Close(); handle(c) }()
 		}
 	}()
 	return l, nil

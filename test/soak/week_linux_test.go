@@ -15,48 +15,48 @@ import (
 // that was wanted was refused or returned, and what nobody wants stayed outside.
 func TestAWeekAtASmallProvider(t *testing.T) {
 	tier.Long(t)
-	if none != nil {
-		t.Skip(none)
+	if netnsErr != nil {
+		t.Skip(netnsErr)
 	}
-	missingHere(t)
-	took := time.Duration(*minutes * float64(time.Minute))
-	say("seed %d; a week in %s", harness.Seed(), took)
-	h, err := build(t, pace{time.Now(), took})
+	requirePrograms(t)
+	duration := time.Duration(*minutes * float64(time.Minute))
+	logf("seed %d; a week in %s", harness.Seed(), duration)
+	pr, err := newProvider(t, scaledClock{time.Now(), duration})
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.pace.began = time.Now()
-	if err := h.live(); err != nil {
+	pr.clock.start = time.Now()
+	if err := pr.runWeek(); err != nil {
 		t.Error(err)
 	}
-	r, err := h.report()
+	r, err := pr.report()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := r.write(*report); err != nil {
+	if err := r.write(*reportFile); err != nil {
 		t.Error(err)
 	}
 	for _, f := range r.Faults[:min(20, len(r.Faults))] {
 		t.Error(f)
 	}
-	say("%s", r)
-	if *stay {
-		if err := h.stay(); err != nil {
+	logf("%s", r)
+	if *interactive {
+		if err := pr.runInteractive(); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-// states is what the provider's history says became of each message, by its ID.
-func (h *house) states() (map[string]wire.HistoryRow, error) {
+// historyByID is what the provider's history says became of each message, by its ID.
+func (pr *provider) historyByID() (map[string]wire.HistoryRow, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
-	all := map[string]wire.HistoryRow{}
-	for row, err := range h.nodes[0].API.History(ctx, wire.HistoryFilter{}, client.Page{}) {
+	byID := map[string]wire.HistoryRow{}
+	for row, err := range pr.nodes[0].API.History(ctx, wire.HistoryFilter{}, client.Page{}) {
 		if err != nil {
 			return nil, err
 		}
-		all[row.ID] = row
+		byID[row.ID] = row
 	}
-	return all, nil
+	return byID, nil
 }

@@ -12,9 +12,9 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// operator does what operators do to queued messages, until stop is closed. What
+// simulateOperator does what operators do to queued messages, until stop is closed. What
 // he is told goes into the ledger.
-func operator(s *server, l *harness.Ledger, r *rand.Rand, stop chan struct{}) {
+func simulateOperator(s *server, l *harness.Ledger, r *rand.Rand, stop chan struct{}) {
 	act := func(action, id string) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
 		defer cancel()
@@ -51,8 +51,8 @@ func operator(s *server, l *harness.Ledger, r *rand.Rand, stop chan struct{}) {
 	}
 }
 
-// access tells logins until stop is closed.
-func access(s *server, customers []*harness.Customer, r *rand.Rand, stop chan struct{}) {
+// simulateLogins tells logins until stop is closed.
+func simulateLogins(s *server, customers []*harness.Customer, r *rand.Rand, stop chan struct{}) {
 	for n := 0; ; n++ {
 		select {
 		case <-stop:
@@ -66,8 +66,8 @@ func access(s *server, customers []*harness.Customer, r *rand.Rand, stop chan st
 	}
 }
 
-// release lifts every hold that the operator has made or may have made.
-func release(t testing.TB, s *server, l *harness.Ledger) {
+// releaseAll lifts every hold that the operator has made or may have made.
+func releaseAll(t testing.TB, s *server, l *harness.Ledger) {
 	t.Helper()
 	l.ReleaseAll()
 	if _, err := s.API.Act(context.Background(), wire.Action{Action: "release", Filter: &wire.Filter{State: "hold"}, All: true}, nil); err != nil {
@@ -75,29 +75,29 @@ func release(t testing.TB, s *server, l *harness.Ledger) {
 	}
 }
 
-// TestKilledAgainAndAgainItKeepsEveryPromise takes the server away at moments of
+// TestKilledRepeatedlyLosesNoMail takes the server away at moments of
 // chance, mostly with kill -9, now and then with SIGTERM, now and then while it
 // starts.
-func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
+func TestKilledRepeatedlyLosesNoMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
 	s.Expected = append(s.Expected, "cannot store message") // when it stops
 	s.Start()
-	led, r := harness.NewLedger(), harness.Rand(1)
-	customers := newCustomers(t, s, led, 6)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
-	in.Start(6)
+	ledger, r := harness.NewLedger(), harness.Rand(1)
+	customers := newCustomers(t, s, ledger, 6)
+	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	load.Start(6)
 	stop := make(chan struct{})
 	done := make(chan struct{}, 3)
-	for _, part := range []func(){
-		func() { live(t, customers, harness.Rand(2), stop) },
-		func() { operator(s, led, harness.Rand(3), stop) },
-		func() { access(s, customers, harness.Rand(4), stop) },
+	for _, task := range []func(){
+		func() { toggleCustomers(t, customers, harness.Rand(2), stop) },
+		func() { simulateOperator(s, ledger, harness.Rand(3), stop) },
+		func() { simulateLogins(s, customers, harness.Rand(4), stop) },
 	} {
-		go func() { part(); done <- struct{}{} }()
+		go func() { task(); done <- struct{}{} }()
 	}
-	terms, early, n := 0, 0, 0
+	terms, startupKills, n := 0, 0, 0
 	for n < *kills {
 		time.Sleep(time.Duration(100+r.IntN(1000)) * time.Millisecond)
 		switch k := r.IntN(10); {
@@ -109,27 +109,27 @@ func TestKilledAgainAndAgainItKeepsEveryPromise(t *testing.T) {
 			s.Launch()
 			time.Sleep(time.Duration(r.IntN(250)) * time.Millisecond)
 			s.Kill()
-			early++
+			startupKills++
 			n += 2
 		default:
 			s.Kill()
 			n++
 		}
 		s.Start()
-		harness.Until(t, "there is load", func() bool { return led.Acked() >= 20*n })
+		harness.Until(t, "there is load", func() bool { return ledger.Acked() >= 20*n })
 	}
 	time.Sleep(time.Second)
-	in.Stop()
+	load.Stop()
 	close(stop)
 	for range cap(done) {
 		<-done
 	}
 	for _, c := range customers {
-		on(t, c)
+		startCustomer(t, c)
 	}
-	release(t, s, led)
+	releaseAll(t, s, ledger)
 	s.drain()
 	s.Stop()
-	t.Logf("%d kills, %d of them during a start; %d times asked to stop", n, early, terms)
-	audit(t, led, s)
+	t.Logf("%d kills, %d of them during a start; %d times asked to stop", n, startupKills, terms)
+	audit(t, ledger, s)
 }

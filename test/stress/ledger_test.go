@@ -24,55 +24,55 @@ func newCustomers(t testing.TB, s *server, l *harness.Ledger, n int) []*harness.
 	return out
 }
 
-func on(t testing.TB, c *harness.Customer) {
+func startCustomer(t testing.TB, c *harness.Customer) {
 	t.Helper()
 	if err := c.Start(); err != nil {
 		t.Error(err)
 	}
 }
 
-func live(t testing.TB, customers []*harness.Customer, r *rand.Rand, stop chan struct{}) {
+func toggleCustomers(t testing.TB, customers []*harness.Customer, r *rand.Rand, stop chan struct{}) {
 	if err := harness.ToggleCustomers(customers, r, stop); err != nil {
 		t.Error(err)
 	}
 }
 
-// more waits until n messages more are acknowledged.
-func more(t testing.TB, l *harness.Ledger, n int, when string) {
+// waitForMoreAcks waits until n messages more are acknowledged.
+func waitForMoreAcks(t testing.TB, l *harness.Ledger, n int, phase string) {
 	t.Helper()
 	n += l.Acked()
-	harness.Until(t, "mail is taken in "+when, func() bool { return l.Acked() >= n })
+	harness.Until(t, "mail is taken in "+phase, func() bool { return l.Acked() >= n })
 }
 
-// givenUp is how long a session tries to have its results recorded
+// reportTimeout is how long a session tries to have its results recorded
 // (delivery/session/reporter.go, reportPatience).
-const givenUp = time.Minute
+const reportTimeout = time.Minute
 
-// why explains a copy too many: the server ended before it had recorded that the first
+// explainDuplicate explains a copy too many: the server ended before it had recorded that the first
 // one was sent. That takes a moment; on a full disk the result waits for room, until the
 // server ends or gives it up.
-func (s *server) why(c, next harness.Delivery) string {
+func (s *server) explainDuplicate(c, next harness.Delivery) string {
 	last := next.At
-	if !s.full && c.RecordedAt.Before(last) {
+	if !s.diskFull && c.RecordedAt.Before(last) {
 		last = c.RecordedAt
 	}
-	for _, end := range s.ends {
+	for _, exitedAt := range s.exitTimes {
 		// Not before the connection began: what was sent before an end may be read after it.
-		if !end.Before(c.Conn.OpenedAt) && !end.After(last) {
+		if !exitedAt.Before(c.Conn.OpenedAt) && !exitedAt.After(last) {
 			return "the server ended"
 		}
 	}
-	if s.full && next.At.Sub(c.At) > givenUp {
+	if s.diskFull && next.At.Sub(c.At) > reportTimeout {
 		return "no room for the result"
 	}
 	return ""
 }
 
-func TestACopyTooManyNeedsAReason(t *testing.T) {
+func TestDuplicateNeedsAReason(t *testing.T) {
 	for name, c := range map[string]struct {
-		full        bool
-		ended, next time.Duration // after the first copy
-		why         string
+		diskFull     bool
+		exited, next time.Duration // after the first copy
+		reason       string
 	}{
 		"killed at once":                     {false, time.Second, 2 * time.Second, "the server ended"},
 		"killed when it was read":            {false, -time.Second, 2 * time.Second, "the server ended"},
@@ -83,18 +83,18 @@ func TestACopyTooManyNeedsAReason(t *testing.T) {
 		"given up":                           {true, time.Hour, 70 * time.Second, "no room for the result"},
 	} {
 		at := time.Now()
-		s := &server{full: c.full, ends: []time.Time{at.Add(-time.Hour), at.Add(c.ended)}}
-		visit := &harness.CustomerConn{OpenedAt: at.Add(-time.Minute)}
-		if why := s.why(harness.Delivery{At: at, Conn: visit, RecordedAt: at.Add(harness.SettleWindow)}, harness.Delivery{At: at.Add(c.next)}); why != c.why {
-			t.Errorf("%s: %q, want %q", name, why, c.why)
+		s := &server{diskFull: c.diskFull, exitTimes: []time.Time{at.Add(-time.Hour), at.Add(c.exited)}}
+		conn := &harness.CustomerConn{OpenedAt: at.Add(-time.Minute)}
+		if reason := s.explainDuplicate(harness.Delivery{At: at, Conn: conn, RecordedAt: at.Add(harness.SettleWindow)}, harness.Delivery{At: at.Add(c.next)}); reason != c.reason {
+			t.Errorf("%s: %q, want %q", name, reason, c.reason)
 		}
 	}
 }
 
-// story is what the server said of the messages whose IDs a fault names in brackets.
-func (s *server) story(fault string) string {
+// logLinesFor is what the server said of the messages whose IDs a fault names in brackets.
+func (s *server) logLinesFor(violation string) string {
 	var b strings.Builder
-	for _, id := range regexp.MustCompile(`\(([0-9A-Z]{13})\)`).FindAllStringSubmatch(fault, -1) {
+	for _, id := range regexp.MustCompile(`\(([0-9A-Z]{13})\)`).FindAllStringSubmatch(violation, -1) {
 		for line := range strings.Lines(s.FullLog()) {
 			if strings.Contains(line, id[1]) {
 				b.WriteString(line)
@@ -109,12 +109,12 @@ func audit(t testing.TB, l *harness.Ledger, s *server) {
 	t.Helper()
 	for _, p := range s.Processes() {
 		if at := p.FailedAt(); !at.IsZero() {
-			s.ends = append(s.ends, at)
+			s.exitTimes = append(s.exitTimes, at)
 		}
 	}
-	a := l.Audit(s.why)
+	a := l.Audit(s.explainDuplicate)
 	for _, f := range a.Violations[:min(20, len(a.Violations))] {
-		t.Errorf("%s\n%s", f, s.story(f))
+		t.Errorf("%s\n%s", f, s.logLinesFor(f))
 	}
 	if len(a.Violations) > 20 {
 		t.Errorf("and %d faults more", len(a.Violations)-20)

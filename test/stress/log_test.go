@@ -14,9 +14,9 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// TestAServerOutlivesWhoeverReadsItsLog closes the other end of the pipe that a server writes its log to, as a journal
+// TestServerSurvivesClosedLogPipe closes the other end of the pipe that a server writes its log to, as a journal
 // does that is restarted.
-func TestAServerOutlivesWhoeverReadsItsLog(t *testing.T) {
+func TestServerSurvivesClosedLogPipe(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, nil)
@@ -34,7 +34,7 @@ func TestAServerOutlivesWhoeverReadsItsLog(t *testing.T) {
 	}
 	read.Close()
 
-	told := func() bool {
+	hasWarning := func() bool {
 		if err := s.Process().UnexpectedExit(); err != nil {
 			t.Fatalf("it went with its log: %v", err)
 		}
@@ -42,7 +42,7 @@ func TestAServerOutlivesWhoeverReadsItsLog(t *testing.T) {
 		status, err := s.API.Status(context.Background())
 		return err == nil && slices.ContainsFunc(status.Warnings, func(w string) bool { return strings.Contains(w, "this node is dropping log messages") })
 	}
-	harness.Until(t, "the status tells that the log is lost", told)
+	harness.Until(t, "the status tells that the log is lost", hasWarning)
 	s.Process().Signal(syscall.SIGINT)
 	if code := s.Wait(); code != 0 {
 		t.Errorf("exit code %d, want 0", code)

@@ -14,11 +14,11 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// cage is a control group with little memory; the test skips where none can be made.
-func cage(t testing.TB, bytes int64) (procs string) {
+// newMemoryCgroup is a control group with little memory; the test skips where none can be made.
+func newMemoryCgroup(t testing.TB, bytes int64) (procs string) {
 	t.Helper()
 	name := fmt.Sprintf("bsmtpd-ordeal-%d", os.Getpid())
-	own := func(controller string) string {
+	ownCgroup := func(controller string) string {
 		b, _ := os.ReadFile("/proc/self/cgroup")
 		for line := range strings.Lines(string(b)) {
 			if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && f[1] == controller {
@@ -28,8 +28,8 @@ func cage(t testing.TB, bytes int64) (procs string) {
 		return "/"
 	}
 	for _, v := range []struct{ dir, limit string }{
-		{"/sys/fs/cgroup/memory" + own("memory"), "memory.limit_in_bytes"},
-		{"/sys/fs/cgroup" + own(""), "memory.max"},
+		{"/sys/fs/cgroup/memory" + ownCgroup("memory"), "memory.limit_in_bytes"},
+		{"/sys/fs/cgroup" + ownCgroup(""), "memory.max"},
 	} {
 		dir := filepath.Join(v.dir, name)
 		if os.Mkdir(dir, 0o755) != nil {
@@ -51,14 +51,14 @@ func cage(t testing.TB, bytes int64) (procs string) {
 	return ""
 }
 
-// TestWithLittleMemoryItRefusesAndGoesOn has many large messages come in at once, with
+// TestLowMemoryDefersMailAndRecovers has many large messages come in at once, with
 // mail queued, and less memory than the settings would use.
-func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
+func TestLowMemoryDefersMailAndRecovers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	const large = 5 << 20
-	queued, crowd := tier.Pick(300, 300, 1000), tier.Pick(60, 60, 100) // the crowd's messages exceed the memory limit
-	procs := cage(t, 256<<20)
+	queued, senders := tier.Pick(300, 300, 1000), tier.Pick(60, 60, 100) // the crowd's messages exceed the memory limit
+	procs := newMemoryCgroup(t, 256<<20)
 	s := newServer(t, harness.Settings{"smtpd.max_body_memory": "24MiB", "node.store.cache_size": "16MiB",
 		"node.store.memtable_size": "8MiB", "node.raft.snapshot_bytes": "64MiB", "node.log.level": "warn",
 		"smtpd.idle_timeout": "1h", "smtpd.data_grace": "1h"}) // a crowd is slow on a busy machine
@@ -66,61 +66,61 @@ func TestWithLittleMemoryItRefusesAndGoesOn(t *testing.T) {
 	s.Env = []string{"GOMEMLIMIT=96MiB"}
 	s.Expected = append(s.Expected, "cannot store message")
 	s.Start()
-	led := harness.NewLedger()
-	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: func(r *rand.Rand) int { return 1 << 10 }}
-	in.Start(6)
-	harness.Until(t, "much mail is queued", func() bool { return led.Acked() >= queued })
-	in.Stop()
-	now, most, _ := s.Process().Memory()
-	t.Logf("%d queued; memory %d MiB, at most %d", led.Acked(), now>>20, most>>20)
+	ledger := harness.NewLedger()
+	customers := newCustomers(t, s, ledger, 4)
+	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: func(r *rand.Rand) int { return 1 << 10 }}
+	load.Start(6)
+	harness.Until(t, "much mail is queued", func() bool { return ledger.Acked() >= queued })
+	load.Stop()
+	current, peak, _ := s.Process().Memory()
+	t.Logf("%d queued; memory %d MiB, at most %d", ledger.Acked(), current>>20, peak>>20)
 
 	// All at once, each in slow pieces, so that all are under way together.
 	var wg sync.WaitGroup
-	for i := range crowd {
+	for i := range senders {
 		r := harness.Rand(uint64(2000 + i))
 		wg.Go(func() {
-			m := &harness.Message{N: in.NextNumber(), To: []string{fmt.Sprintf("info@c%d.example", i%4)}}
-			m.Body = led.Compose(r, m.N, large, m.To)
+			m := &harness.Message{N: load.NextNumber(), To: []string{fmt.Sprintf("info@c%d.example", i%4)}}
+			m.Body = ledger.Compose(r, m.N, large, m.To)
 			conn, _ := harness.DialSMTP(s.SMTP(), harness.Timeout)
 			if conn == nil {
-				led.RecordReply(m.N, "")
+				ledger.RecordReply(m.N, "")
 				return
 			}
 			defer conn.Close()
-			slowly(conn, led, m)
+			sendSlowly(conn, ledger, m)
 		})
 	}
 	wg.Wait()
-	now, most, _ = s.Process().Memory()
-	t.Logf("after %d times %d MiB: memory %d MiB, at most %d, %v", crowd, large>>20, now>>20, most>>20, led.Replies())
+	current, peak, _ = s.Process().Memory()
+	t.Logf("after %d times %d MiB: memory %d MiB, at most %d, %v", senders, large>>20, current>>20, peak>>20, ledger.Replies())
 	if !s.Alive() {
 		t.Fatalf("the server has ended:\n%s", s.Log().Tail(30))
 	}
-	for code, n := range led.Replies() {
+	for code, n := range ledger.Replies() {
 		if n > 0 && code != "250 2.0.0" && code != "452 4.3.1" && code != "451 4.3.0" && code != "451 4.3.2" {
 			t.Errorf("%d messages were answered %q", n, code)
 		}
 	}
 	for _, c := range customers {
-		on(t, c)
+		startCustomer(t, c)
 	}
-	in.Start(3)
-	more(t, led, 100, "when the crowd has gone")
-	in.Stop()
+	load.Start(3)
+	waitForMoreAcks(t, ledger, 100, "when the crowd has gone")
+	load.Stop()
 	s.drain()
-	now, most, _ = s.Process().Memory()
-	t.Logf("drained: memory %d MiB, at most %d", now>>20, most>>20)
+	current, peak, _ = s.Process().Memory()
+	t.Logf("drained: memory %d MiB, at most %d", current>>20, peak>>20)
 	s.Stop()
-	audit(t, led, s)
+	audit(t, ledger, s)
 }
 
-// slowly sends one message in pieces with pauses.
-func slowly(c *harness.SMTPClient, led *harness.Ledger, m *harness.Message) {
+// sendSlowly sends one message in pieces with pauses.
+func sendSlowly(c *harness.SMTPClient, ledger *harness.Ledger, m *harness.Message) {
 	for _, line := range []string{"MAIL FROM:<anna@pietersen.example>\r\n", "RCPT TO:<" + m.To[0] + ">\r\n", "DATA\r\n"} {
 		c.Send(line)
 		if got := c.ReadReply(); !strings.HasPrefix(got, "2") && !strings.HasPrefix(got, "354") {
-			led.RecordReply(m.N, got)
+			ledger.RecordReply(m.N, got)
 			return
 		}
 	}
@@ -133,5 +133,5 @@ func slowly(c *harness.SMTPClient, led *harness.Ledger, m *harness.Message) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	c.Send(".\r\n")
-	led.RecordReply(m.N, c.ReadReply())
+	ledger.RecordReply(m.N, c.ReadReply())
 }

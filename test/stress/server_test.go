@@ -11,24 +11,24 @@ import (
 // server is a harness.Server whose SMTP port stays the same across restarts, so that senders find it again.
 type server struct {
 	*harness.Server
-	full bool        // the disk may have no room at all: results wait for it, for longer than a moment
-	ends []time.Time // when it was killed or gave up; set by audit
+	diskFull  bool        // the disk may have no room at all: results wait for it, for longer than a moment
+	exitTimes []time.Time // when it was killed or gave up; set by audit
 }
 
-// busy is in errors of a server whose disk or processor others had for many seconds. What
+// commitTimeoutText is in errors of a server whose disk or processor others had for many seconds. What
 // becomes of the mail then is in the ledger.
-const busy = "not committed within"
+const commitTimeoutText = "not committed within"
 
 // newServer writes the configuration; the server is not started.
-func newServer(t testing.TB, more harness.Settings) *server {
+func newServer(t testing.TB, extra harness.Settings) *server {
 	t.Helper()
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
 		"smtpd.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "smtpd.max_per_address": 1000, "login.radius.listen": "", "api.address": "",
 		"delivery.connect_timeout": "2s", "delivery.stop_timeout": "10s",
 		"node.log.level": "info", "spool.retry": "1s", "spool.login_window": "0s", "quota.default": "1TiB",
-	}).With(more))
+	}).With(extra))
 	s.Ready = s.CheckSMTP // some tests do not log at the info level
-	s.Expected = []string{busy}
+	s.Expected = []string{commitTimeoutText}
 	return &server{Server: s}
 }
 

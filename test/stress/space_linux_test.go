@@ -20,19 +20,19 @@ import (
 // smallDisk is a file system in memory that only the server and this test see: it
 // is mounted in a mount namespace of its own and goes away with it.
 type smallDisk struct {
-	t     testing.TB
-	dir   string   // as the server sees it
-	here  string   // as this process sees it
-	enter []string // a program in front that brings another to it
+	t       testing.TB
+	dir     string   // as the server sees it
+	hostDir string   // as this process sees it
+	nsenter []string // a program in front that brings another to it
 }
 
 func newSmallDisk(t testing.TB, options string) *smallDisk {
 	t.Helper()
-	return mounted(t, "tmpfs", options)
+	return mountDisk(t, "tmpfs", options)
 }
 
-// mounted makes a disk of a kind of file system that lives in memory.
-func mounted(t testing.TB, kind, options string) *smallDisk {
+// mountDisk makes a disk of a kind of file system that lives in memory.
+func mountDisk(t testing.TB, fsType, options string) *smallDisk {
 	t.Helper()
 	harness.NeedRoot(t, "it mounts a file system")
 	harness.Need(t, "unshare", "util-linux")
@@ -42,45 +42,45 @@ func mounted(t testing.TB, kind, options string) *smallDisk {
 	if err != nil {
 		t.Fatal(err)
 	}
-	holder := exec.Command("unshare", "-m", "sh", "-c", `mount -t "$1" -o "$2" "$1" "$3" && echo mounted && exec cat`, "sh", kind, options, dir)
-	line, _ := holder.StdinPipe() // it ends with this process
+	holder := exec.Command("unshare", "-m", "sh", "-c", `mount -t "$1" -o "$2" "$1" "$3" && echo mounted && exec cat`, "sh", fsType, options, dir)
+	stdin, _ := holder.StdinPipe() // it ends with this process
 	out, _ := holder.StdoutPipe()
 	if err := holder.Start(); err != nil {
 		t.Skipf("no mount namespace: %v", err)
 	}
-	t.Cleanup(func() { line.Close(); holder.Wait() })
-	if said, _ := bufio.NewReader(out).ReadString('\n'); said != "mounted\n" {
+	t.Cleanup(func() { stdin.Close(); holder.Wait() })
+	if output, _ := bufio.NewReader(out).ReadString('\n'); output != "mounted\n" {
 		t.Skip("a small file system cannot be mounted here")
 	}
 	pid := fmt.Sprint(holder.Process.Pid)
-	return &smallDisk{t: t, dir: dir, here: "/proc/" + pid + "/root" + dir, enter: []string{"nsenter", "-t", pid, "-m"}}
+	return &smallDisk{t: t, dir: dir, hostDir: "/proc/" + pid + "/root" + dir, nsenter: []string{"nsenter", "-t", pid, "-m"}}
 }
 
-// server makes one that keeps its data there, with a log in files of 4 MiB: little mail
+// newServer makes one that keeps its data there, with a log in files of 4 MiB: little mail
 // must do to fill the disk, for a machine that is busy takes in little.
-func (d *smallDisk) server(more harness.Settings) *server {
+func (d *smallDisk) newServer(extra harness.Settings) *server {
 	d.t.Helper()
-	all := harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.raft.keep_bytes": "32MiB", "node.store.memtable_size": "4MiB", "node.low_space.check_every": "100ms", "node.raft.apply_timeout": "3s", "node.log.level": "warn"}
-	all["node.data_dir"] = filepath.Join(d.dir, "data")
-	s := newServer(d.t, all.With(more))
-	s.API = client.Socket(host.System().Net, filepath.Join(d.here, "data", "admin.sock"))
-	s.Wrap = d.enter
+	settings := harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.raft.keep_bytes": "32MiB", "node.store.memtable_size": "4MiB", "node.low_space.check_every": "100ms", "node.raft.apply_timeout": "3s", "node.log.level": "warn"}
+	settings["node.data_dir"] = filepath.Join(d.dir, "data")
+	s := newServer(d.t, settings.With(extra))
+	s.API = client.Socket(host.System().Net, filepath.Join(d.hostDir, "data", "admin.sock"))
+	s.Wrap = d.nsenter
 	return s
 }
 
 func (d *smallDisk) free() (bytes, inodes int64) {
 	d.t.Helper()
 	var st syscall.Statfs_t
-	if err := syscall.Statfs(d.here, &st); err != nil {
+	if err := syscall.Statfs(d.hostDir, &st); err != nil {
 		d.t.Fatal(err)
 	}
 	return int64(st.Bavail) * st.Bsize, int64(st.Ffree)
 }
 
-// ballast takes all room but so many bytes.
-func (d *smallDisk) ballast(leave int64) {
+// fillBytes takes all room but so many bytes.
+func (d *smallDisk) fillBytes(leave int64) {
 	d.t.Helper()
-	f, err := os.OpenFile(filepath.Join(d.here, "ballast"), os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := os.OpenFile(filepath.Join(d.hostDir, "ballast"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -94,13 +94,13 @@ func (d *smallDisk) ballast(leave int64) {
 	}
 }
 
-// clutter takes all inodes but so many.
-func (d *smallDisk) clutter(leave int64) {
+// fillInodes takes all inodes but so many.
+func (d *smallDisk) fillInodes(leave int64) {
 	d.t.Helper()
-	os.MkdirAll(filepath.Join(d.here, "clutter"), 0o700)
+	os.MkdirAll(filepath.Join(d.hostDir, "clutter"), 0o700)
 	_, free := d.free()
 	for i := range max(0, free-leave-1) {
-		if os.WriteFile(filepath.Join(d.here, "clutter", fmt.Sprint(i)), nil, 0o600) != nil {
+		if os.WriteFile(filepath.Join(d.hostDir, "clutter", fmt.Sprint(i)), nil, 0o600) != nil {
 			return
 		}
 	}
@@ -109,28 +109,28 @@ func (d *smallDisk) clutter(leave int64) {
 // grow makes the disk larger, as an operator does where mail itself fills it.
 func (d *smallDisk) grow(size string) {
 	d.t.Helper()
-	argv := append(d.enter[1:len(d.enter):len(d.enter)], "mount", "-o", "remount,size="+size, d.dir)
-	if out, err := exec.Command(d.enter[0], argv...).CombinedOutput(); err != nil {
+	argv := append(d.nsenter[1:len(d.nsenter):len(d.nsenter)], "mount", "-o", "remount,size="+size, d.dir)
+	if out, err := exec.Command(d.nsenter[0], argv...).CombinedOutput(); err != nil {
 		d.t.Fatalf("the disk does not grow: %v %s", err, out)
 	}
 }
 
 // clear gives back what ballast and clutter took.
 func (d *smallDisk) clear() {
-	os.Remove(filepath.Join(d.here, "ballast"))
-	os.RemoveAll(filepath.Join(d.here, "clutter"))
+	os.Remove(filepath.Join(d.hostDir, "ballast"))
+	os.RemoveAll(filepath.Join(d.hostDir, "clutter"))
 }
 
-// whileMailComes is until for what mail does to the disk: however slowly it is taken in,
+// waitWhileAccepting is until for what mail does to the disk: however slowly it is taken in,
 // only when none is any more something is wrong.
-func whileMailComes(t testing.TB, led *harness.Ledger, what string, so func() bool) {
+func waitWhileAccepting(t testing.TB, ledger *harness.Ledger, what string, cond func() bool) {
 	t.Helper()
-	for at, taken := time.Now(), led.Acked(); !so(); time.Sleep(20 * time.Millisecond) {
-		if n := led.Acked(); n != taken {
-			at, taken = time.Now(), n
+	for lastProgress, acked := time.Now(), ledger.Acked(); !cond(); time.Sleep(20 * time.Millisecond) {
+		if n := ledger.Acked(); n != acked {
+			lastProgress, acked = time.Now(), n
 		}
-		if time.Since(at) > harness.Timeout {
-			t.Fatalf("for %s no mail was taken in, and not yet: %s; %v", harness.Timeout, what, led.Replies())
+		if time.Since(lastProgress) > harness.Timeout {
+			t.Fatalf("for %s no mail was taken in, and not yet: %s; %v", harness.Timeout, what, ledger.Replies())
 		}
 	}
 }
@@ -141,76 +141,76 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	d := newSmallDisk(t, "size=380m")
-	s := d.server(harness.Settings{"node.low_space.soft_bytes": "336MiB", "node.low_space.hard_bytes": "128MiB"})
+	s := d.newServer(harness.Settings{"node.low_space.soft_bytes": "336MiB", "node.low_space.hard_bytes": "128MiB"})
 	s.Expected = append(s.Expected, "low disk space")
 	s.Start()
-	led := harness.NewLedger()
-	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: func(r *rand.Rand) int { return harness.RandomMessageSize(r) * 2 }}
-	in.Start(6)
-	whileMailComes(t, led, "mail is refused because it has filled the disk", func() bool { return led.ReplyCount("452 4.3.1") > 20 })
+	ledger := harness.NewLedger()
+	customers := newCustomers(t, s, ledger, 4)
+	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: func(r *rand.Rand) int { return harness.RandomMessageSize(r) * 2 }}
+	load.Start(6)
+	waitWhileAccepting(t, ledger, "mail is refused because it has filled the disk", func() bool { return ledger.ReplyCount("452 4.3.1") > 20 })
 	free, _ := d.free()
-	t.Logf("full with %d messages; %d MiB are left", led.Acked(), free>>20)
+	t.Logf("full with %d messages; %d MiB are left", ledger.Acked(), free>>20)
 	for _, c := range customers {
-		on(t, c)
+		startCustomer(t, c)
 	}
-	more(t, led, 100, "after the queues have drained") // without any help
-	was := led.ReplyCount("452 4.3.1")
+	waitForMoreAcks(t, ledger, 100, "after the queues have drained") // without any help
+	before := ledger.ReplyCount("452 4.3.1")
 	harness.Until(t, "mail is refused again", func() bool {
-		d.ballast(160 << 20) // again where the log gives room back
-		return led.ReplyCount("452 4.3.1") > was+20
+		d.fillBytes(160 << 20) // again where the log gives room back
+		return ledger.ReplyCount("452 4.3.1") > before+20
 	})
 	s.Kill()
 	s.Start()
-	in.Stop()
+	load.Stop()
 	harness.Drain(t, func() {}, s.Server) // by itself; what goes out makes room, and new mail would come in for ever
 	d.clear()
-	in.Start(6)
-	more(t, led, 100, "when there is room again")
+	load.Start(6)
+	waitForMoreAcks(t, ledger, 100, "when there is room again")
 
-	d.ballast(8 << 20)
-	was = led.ReplyCount("421 4.3.2")
+	d.fillBytes(8 << 20)
+	before = ledger.ReplyCount("421 4.3.2")
 	harness.Until(t, "the node does nothing below the hard mark", func() bool {
-		d.ballast(100 << 20) // again where the log gives room back
-		return led.ReplyCount("421 4.3.2") > was+5
+		d.fillBytes(100 << 20) // again where the log gives room back
+		return ledger.ReplyCount("421 4.3.2") > before+5
 	})
 	s.Kill()
 	s.Start()
 	d.clear()
-	more(t, led, 100, "when there is room again")
-	in.Stop()
+	waitForMoreAcks(t, ledger, 100, "when there is room again")
+	load.Stop()
 	s.drain()
 	s.Stop()
-	audit(t, led, s)
+	audit(t, ledger, s)
 }
 
-// TestADiskWithoutAnyRoomLosesNothing has no marks: the log and the database meet
+// TestCompletelyFullDiskLosesNothing has no marks: the log and the database meet
 // the end of the disk themselves, and wait. A start may fail there and is tried again.
-func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
+func TestCompletelyFullDiskLosesNothing(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	d := newSmallDisk(t, "size=200m")
-	s := d.server(nil)
-	s.full = true
+	s := d.newServer(nil)
+	s.diskFull = true
 	s.Expected = append(s.Expected, "") // whatever it says about its disk
 	s.Start()
-	led, r := harness.NewLedger(), harness.Rand(5)
-	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(20) }}
-	in.Start(6)
+	ledger, r := harness.NewLedger(), harness.Rand(5)
+	customers := newCustomers(t, s, ledger, 4)
+	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(20) }}
+	load.Start(6)
 	stop := s.supervise()
 	short := []int{0, 1, 4} // one round of each kind
 	for _, round := range tier.Pick(short, short, []int{0, 1, 2, 3, 4, 5}) {
-		more(t, led, 50, "with room")
+		waitForMoreAcks(t, ledger, 50, "with room")
 		leave := int64(0) // the last block: what the log has begun it may not be able to end
 		if round%2 == 1 {
 			leave = int64(r.IntN(10 << 20)) // some more files of the log, which mail fills
 		}
-		d.ballast(leave)
-		was, run := led.ReplyCount("421 4.3.2"), s.Process()
-		whileMailComes(t, led, "the disk is full", func() bool {
-			d.ballast(leave) // again where the log gives room back
-			return led.ReplyCount("421 4.3.2") > was+20 || !run.Alive()
+		d.fillBytes(leave)
+		before, proc := ledger.ReplyCount("421 4.3.2"), s.Process()
+		waitWhileAccepting(t, ledger, "the disk is full", func() bool {
+			d.fillBytes(leave) // again where the log gives room back
+			return ledger.ReplyCount("421 4.3.2") > before+20 || !proc.Alive()
 		})
 		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 		if round > 3 {
@@ -218,31 +218,31 @@ func TestADiskWithoutAnyRoomLosesNothing(t *testing.T) {
 			time.Sleep(time.Duration(r.IntN(1000)) * time.Millisecond)
 		}
 		for _, c := range customers {
-			on(t, c)
+			startCustomer(t, c)
 		}
-		t.Logf("round %d: %d acknowledged, %v", round, led.Acked(), led.Replies())
+		t.Logf("round %d: %d acknowledged, %v", round, ledger.Acked(), ledger.Replies())
 		d.clear()
 		d.grow(fmt.Sprintf("%dm", 300+100*round)) // most of the room is mail's own
-		more(t, led, 20, "when there is room again")
-		if round <= 3 && !run.Alive() {
-			t.Errorf("round %d: the server has ended instead of waiting for room:\n%s", round, run.Log.Tail(20))
+		waitForMoreAcks(t, ledger, 20, "when there is room again")
+		if round <= 3 && !proc.Alive() {
+			t.Errorf("round %d: the server has ended instead of waiting for room:\n%s", round, proc.Log.Tail(20))
 		}
 		for _, c := range customers {
 			c.Stop(true)
 		}
 	}
-	in.Stop()
+	load.Stop()
 	starts := stop()
 	if !s.Alive() {
 		s.Start()
 	}
 	for _, c := range customers {
-		on(t, c)
+		startCustomer(t, c)
 	}
 	s.drain()
 	s.Stop()
 	t.Logf("the service manager had to start it %d times, including the starts after kills", starts)
-	audit(t, led, s)
+	audit(t, ledger, s)
 }
 
 // TestADiskWithoutInodesRefusesMailAndRecovers is about small files of others.
@@ -250,64 +250,64 @@ func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	d := newSmallDisk(t, "size=400m,nr_inodes=2000")
-	s := d.server(harness.Settings{"node.low_space.soft_inodes": 300, "node.low_space.hard_inodes": 100})
+	s := d.newServer(harness.Settings{"node.low_space.soft_inodes": 300, "node.low_space.hard_inodes": 100})
 	s.Expected = append(s.Expected, "")
 	s.Start()
-	led := harness.NewLedger()
-	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
-	in.Start(6)
+	ledger := harness.NewLedger()
+	customers := newCustomers(t, s, ledger, 4)
+	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize, Pause: func(r *rand.Rand) int { return r.IntN(60) }}
+	load.Start(6)
 	stop := s.supervise()
 	for _, leave := range []int64{200, 50, 1} {
-		more(t, led, 50, "with inodes")
-		d.clutter(leave)
+		waitForMoreAcks(t, ledger, 50, "with inodes")
+		d.fillInodes(leave)
 		code := "452 4.3.1"
 		if leave < 100 {
 			code = "421 4.3.2"
 		}
-		was := led.ReplyCount(code)
-		harness.Until(t, "mail is refused with "+code, func() bool { return led.ReplyCount(code) > was+5 })
+		before := ledger.ReplyCount(code)
+		harness.Until(t, "mail is refused with "+code, func() bool { return ledger.ReplyCount(code) > before+5 })
 		if leave == 50 {
 			s.Kill()
 			time.Sleep(500 * time.Millisecond)
 		}
 		for _, c := range customers {
-			on(t, c)
+			startCustomer(t, c)
 		}
 		time.Sleep(time.Second)
 		d.clear()
-		more(t, led, 50, "when there are inodes again")
+		waitForMoreAcks(t, ledger, 50, "when there are inodes again")
 	}
-	in.Stop()
+	load.Stop()
 	if starts := stop(); starts > 1 {
 		t.Errorf("the server had to be started %d times", starts)
 	}
 	s.drain()
 	s.Stop()
-	audit(t, led, s)
+	audit(t, ledger, s)
 }
 
-// TestAFileSystemThatCannotSetRoomAsideWillDo is about ramfs, which also says that it has
+// TestFileSystemWithoutFallocateWorks is about ramfs, which also says that it has
 // no room at all; NFS answers fallocate in the same way.
-func TestAFileSystemThatCannotSetRoomAsideWillDo(t *testing.T) {
+func TestFileSystemWithoutFallocateWorks(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	d := mounted(t, "ramfs", "mode=700")
-	s := d.server(harness.Settings{"node.low_space.soft_bytes": "1GiB", "node.low_space.hard_bytes": "256MiB"})
+	d := mountDisk(t, "ramfs", "mode=700")
+	s := d.newServer(harness.Settings{"node.low_space.soft_bytes": "1GiB", "node.low_space.hard_bytes": "256MiB"})
 	s.Start()
-	led := harness.NewLedger()
-	customers := newCustomers(t, s, led, 4)
-	in := &harness.Load{Ledger: led, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize}
-	in.Start(6)
-	more(t, led, 100, "on ramfs")
+	ledger := harness.NewLedger()
+	customers := newCustomers(t, s, ledger, 4)
+	load := &harness.Load{Ledger: ledger, Addrs: []string{s.SMTP()}, NewRand: harness.Rand, Accounts: len(customers), Size: harness.RandomMessageSize}
+	load.Start(6)
+	waitForMoreAcks(t, ledger, 100, "on ramfs")
 	s.Kill()
 	s.Start()
-	more(t, led, 100, "after a kill")
-	in.Stop()
+	waitForMoreAcks(t, ledger, 100, "after a kill")
+	load.Stop()
 	for _, c := range customers {
-		on(t, c)
+		startCustomer(t, c)
 	}
 	s.drain()
 	s.Stop()
-	audit(t, led, s)
+	audit(t, ledger, s)
 }

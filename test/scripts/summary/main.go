@@ -21,10 +21,10 @@ func main() {
 	var err error
 	switch {
 	case len(os.Args) == 3 && os.Args[1] == "read":
-		err = read(os.Stdin, os.Stdout, os.Args[2])
+		err = readEvents(os.Stdin, os.Stdout, os.Args[2])
 	case len(os.Args) == 4 && os.Args[1] == "total":
 		var failed bool
-		if failed, err = total(os.Stdout, os.Args[2], os.Args[3]); failed {
+		if failed, err = printTotals(os.Stdout, os.Args[2], os.Args[3]); failed {
 			os.Exit(1)
 		}
 	default:
@@ -58,28 +58,28 @@ type event struct {
 	FailedBuild string
 }
 
-// reading is the state of read.
-type reading struct {
+// reader is the state of read.
+type reader struct {
 	results
 	out     io.Writer
 	output  map[string][]string // of tests that have not ended
 	failing map[string]bool     // packages with a failed test
 }
 
-// read follows go test: one line for each package, the output of what fails.
-func read(in io.Reader, out io.Writer, file string) error {
-	r := &reading{results: results{Why: map[string][]string{}}, out: out, output: map[string][]string{}, failing: map[string]bool{}}
-	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, 16<<20)
-	for lines.Scan() {
+// readEvents follows go test: one line for each package, the output of what fails.
+func readEvents(in io.Reader, out io.Writer, file string) error {
+	r := &reader{results: results{Why: map[string][]string{}}, out: out, output: map[string][]string{}, failing: map[string]bool{}}
+	scanner := bufio.NewScanner(in)
+	scanner.Buffer(nil, 16<<20)
+	for scanner.Scan() {
 		var e event
-		if json.Unmarshal(lines.Bytes(), &e) != nil {
-			fmt.Fprintln(out, lines.Text()) // not from a test: go's own words
+		if json.Unmarshal(scanner.Bytes(), &e) != nil {
+			fmt.Fprintln(out, scanner.Text()) // not from a test: go's own words
 			continue
 		}
-		r.event(e)
+		r.handleEvent(e)
 	}
-	if err := lines.Err(); err != nil {
+	if err := scanner.Err(); err != nil {
 		return fmt.Errorf("read the output of go test: %w", err)
 	}
 	text, err := json.Marshal(r.results)
@@ -89,7 +89,7 @@ func read(in io.Reader, out io.Writer, file string) error {
 	return os.WriteFile(file, text, 0o644)
 }
 
-func (r *reading) event(e event) {
+func (r *reader) handleEvent(e event) {
 	name := strings.TrimSuffix(e.Package+"."+e.Test, ".")
 	switch e.Action {
 	case "output":
@@ -106,25 +106,25 @@ func (r *reading) event(e event) {
 	}
 }
 
-func (r *reading) testEnd(e event, name string) {
+func (r *reader) testEnd(e event, name string) {
 	switch e.Action {
 	case "pass":
 		r.Passed++
 	case "skip":
-		if why := reason(r.output[name]); strings.HasPrefix(why, tier.SkipPrefix) {
+		if reason := skipReason(r.output[name]); strings.HasPrefix(reason, tier.SkipPrefix) {
 			r.OtherTier++
 		} else {
-			r.Skipped = append(r.Skipped, name+": "+why)
+			r.Skipped = append(r.Skipped, name+": "+reason)
 		}
 	case "fail":
 		r.Failed = append(r.Failed, name)
 		r.failing[e.Package] = true
-		r.Why[name] = said(r.output[name])
+		r.Why[name] = firstLogLines(r.output[name])
 		fmt.Fprint(r.out, strings.Join(r.output[name], ""))
 	}
 }
 
-func (r *reading) packageEnd(e event, name string) {
+func (r *reader) packageEnd(e event, name string) {
 	r.Packages++
 	r.Seconds += e.Elapsed
 	switch {
@@ -146,23 +146,23 @@ func (r *reading) packageEnd(e event, name string) {
 	}
 }
 
-// word is the first line of what a test itself said: "    file_test.go:12: text".
-var word = regexp.MustCompile(`^\s+[\w.]+\.go:\d+: `)
+// logLineRE is the first line of what a test itself said: "    file_test.go:12: text".
+var logLineRE = regexp.MustCompile(`^\s+[\w.]+\.go:\d+: `)
 
-// said is the first that a failed test said, without the logs that may follow: it stands
+// firstLogLines is the first that a failed test said, without the logs that may follow: it stands
 // again below everything, where it is found.
-func said(output []string) []string {
+func firstLogLines(output []string) []string {
 	var out []string
 	for _, line := range output {
-		if word.MatchString(line) && len(out) < 10 {
+		if logLineRE.MatchString(line) && len(out) < 10 {
 			out = append(out, fmt.Sprintf("%.400s", strings.TrimSpace(line)))
 		}
 	}
 	return out
 }
 
-// reason is what a skipped test said last.
-func reason(output []string) string {
+// skipReason is what a skipped test said last.
+func skipReason(output []string) string {
 	for _, line := range slices.Backward(output) {
 		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "---") || strings.HasPrefix(line, "===") {
@@ -178,9 +178,9 @@ func reason(output []string) string {
 	return "no reason given"
 }
 
-// total prints what ran, what was left out, and the count. A step counts like a
+// printTotals prints what ran, what was left out, and the count. A step counts like a
 // test. It reports whether anything failed.
-func total(out io.Writer, testsFile, stepsFile string) (bool, error) {
+func printTotals(out io.Writer, testsFile, stepsFile string) (bool, error) {
 	var r results
 	text, err := os.ReadFile(testsFile)
 	if err == nil {
@@ -194,14 +194,14 @@ func total(out io.Writer, testsFile, stepsFile string) (bool, error) {
 		return true, err
 	}
 	passed, skipped := r.Passed, len(r.Skipped)
-	failed, left := r.Failed, r.Skipped
+	failed, omitted := r.Failed, r.Skipped
 	var ran []string
 	fuzzed := 0
 	for line := range strings.Lines(string(steps)) {
 		kind, name, _ := strings.Cut(strings.TrimSpace(line), " ")
 		switch {
 		case kind == "out":
-			left = append(left, name)
+			omitted = append(omitted, name)
 		case kind == "failed":
 			failed = append(failed, name)
 		case strings.HasPrefix(name, "fuzz "):
@@ -219,10 +219,10 @@ func total(out io.Writer, testsFile, stepsFile string) (bool, error) {
 	if r.OtherTier > 0 {
 		fmt.Fprintf(out, "not in this tier: %d tests\n", r.OtherTier)
 	}
-	for _, name := range left {
+	for _, name := range omitted {
 		fmt.Fprintln(out, "left out:", name)
 	}
-	if len(left) == 0 {
+	if len(omitted) == 0 {
 		fmt.Fprintln(out, "left out: nothing")
 	}
 	for _, name := range failed {

@@ -10,9 +10,9 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// run is what go test -json says of a good, a bad and a skipped test, and of two
+// sampleRun is what go test -json says of a good, a bad and a skipped test, and of two
 // packages that fail without a test to blame.
-const run = `{"Action":"start","Package":"m/a"}
+const sampleRun = `{"Action":"start","Package":"m/a"}
 {"Action":"run","Package":"m/a","Test":"TestGood"}
 {"Action":"output","Package":"m/a","Test":"TestGood","Output":"quiet\n"}
 {"Action":"pass","Package":"m/a","Test":"TestGood","Elapsed":0.1}
@@ -30,10 +30,10 @@ const run = `{"Action":"start","Package":"m/a"}
 go: downloading something
 `
 
-func TestReadTellsWhatFailsAndKeepsQuietAboutTheRest(t *testing.T) {
+func TestReadPrintsOnlyFailures(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "tests")
 	var out bytes.Buffer
-	if err := read(strings.NewReader(run), &out, file); err != nil {
+	if err := readEvents(strings.NewReader(sampleRun), &out, file); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"it is wrong", "undefined: x", "test timed out", "FAILED  m/a (1.5s)", "go: downloading"} {
@@ -62,7 +62,7 @@ func TestTotalCountsStepsLikeTests(t *testing.T) {
 	write(tests, `{"Passed":40,"Skipped":["m/a.TestSkip: no exim here"],"Packages":3,"Seconds":9}`)
 	write(steps, "ok gofmt\nok fuzz ./a FuzzA\nout swaks: not here\n")
 	var out bytes.Buffer
-	failed, err := total(&out, tests, steps)
+	failed, err := printTotals(&out, tests, steps)
 	want := `ran: gofmt, 40 tests in 3 packages (9 s of testing), fuzz of 1 targets
 left out: m/a.TestSkip: no exim here
 left out: swaks: not here
@@ -74,18 +74,18 @@ left out: swaks: not here
 
 	write(tests, `{"Passed":40,"Failed":["m/a.TestBad"],"Why":{"m/a.TestBad":["a_test.go:5: it is wrong"]}}`)
 	out.Reset()
-	if failed, _ := total(&out, tests, steps); !failed || !strings.Contains(out.String(), "FAILED: m/a.TestBad\n    a_test.go:5: it is wrong\n") {
+	if failed, _ := printTotals(&out, tests, steps); !failed || !strings.Contains(out.String(), "FAILED: m/a.TestBad\n    a_test.go:5: it is wrong\n") {
 		t.Errorf("failed %v, got:\n%s", failed, &out)
 	}
 
 	write(tests, `{"Passed":40,"Skipped":["m/a.TestSkip: no exim here"]}`)
 	write(steps, "failed vet\n")
 	out.Reset()
-	if failed, _ := total(&out, tests, steps); !failed || !strings.HasSuffix(out.String(), "FAILED: vet\n40 passed, 1 failed, 1 skipped\n") {
+	if failed, _ := printTotals(&out, tests, steps); !failed || !strings.HasSuffix(out.String(), "FAILED: vet\n40 passed, 1 failed, 1 skipped\n") {
 		t.Errorf("failed %v, got:\n%s", failed, &out)
 	}
 	out.Reset()
-	if failed, _ := total(&out, filepath.Join(dir, "none"), steps); !failed {
+	if failed, _ := printTotals(&out, filepath.Join(dir, "none"), steps); !failed {
 		t.Errorf("no results were taken for good ones:\n%s", &out)
 	}
 }
@@ -97,10 +97,10 @@ func TestATestOfALaterTierIsNotReportedAsSkipped(t *testing.T) {
 `
 	file := filepath.Join(t.TempDir(), "tests")
 	var out bytes.Buffer
-	if err := read(strings.NewReader(events), &out, file); err != nil {
+	if err := readEvents(strings.NewReader(events), &out, file); err != nil {
 		t.Fatal(err)
 	}
-	failed, err := total(&out, file, os.DevNull)
+	failed, err := printTotals(&out, file, os.DevNull)
 	if want := "not in this tier: 1 tests\nleft out: nothing\n1 passed, 0 failed, 0 skipped\n"; failed || err != nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("failed %v, %v, got:\n%s", failed, err, &out)
 	}

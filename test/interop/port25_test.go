@@ -1,0 +1,231 @@
+package interop
+
+import (
+	"bytes"
+	"context"
+	"crypto/hmac"
+	"crypto/md5"
+	"fmt"
+	"net"
+	"net/smtp"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"layeh.com/radius"
+	"layeh.com/radius/rfc2865"
+	"layeh.com/radius/rfc2866"
+	"layeh.com/radius/rfc2869"
+	"layeh.com/radius/rfc3576"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
+)
+
+// waitForNotice waits for a message in a mailbox that has some words, and gives it.
+func (s *server) waitForNotice(login, substr string) (msg string) {
+	s.t.Helper()
+	harness.Until(s.t, login+" has a letter with "+substr, func() bool {
+		for r, err := range s.API.Messages(context.Background(), wire.Filter{Queue: "mailbox/" + login}, client.Page{}) {
+			if err != nil {
+				return false
+			}
+			if msg = s.body(r.QueueID); strings.Contains(msg, substr) {
+				return true
+			}
+		}
+		return false
+	})
+	return msg
+}
+
+// noDNS keeps a server from the system's resolver.
+func noDNS() harness.Settings {
+	return harness.Settings{"delivery.resolver": []string{"127.0.0.1:1"}, "filter.ask.resolver": []string{"127.0.0.1:1"}}
+}
+
+func checkContains(t *testing.T, text string, wants ...string) {
+	t.Helper()
+	for _, want := range wants {
+		if !strings.Contains(text, want) {
+			t.Errorf("no %q in\n%s", want, text)
+		}
+	}
+}
+
+// A customer's Postfix trusts too many, and hands all to our relay. It is found out and loses the relay, still gets
+// its mail, is mended, and is let off.
+func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	p := newPostfix(t)
+	s := startServer(t, noDNS().With(harness.Settings{"relay.listen": []string{harness.FreeAddr(t, "127.0.0.1")}, "access.test.domain": "test.provider.example", "access.test.networks": []string{"127.0.0.1/32"},
+		"access.test.port": p.ports["data"], "access.test.pause": "20ms", "access.test.every": "0s",
+		"delivery.resolver": []string{startMXResolver(t, map[string]string{"world.example": "127.0.4.1"})}, "delivery.own_networks": []string{"127.0.0.0/8"}}))
+	configure := func(lines ...string) {
+		if r := harness.Run(t, "", append([]string{"/usr/sbin/postconf", "-c", p.dir + "/etc", "-e"}, lines...)...); r.Code != 0 {
+			t.Fatal(r.Stderr)
+		}
+	}
+	configure("virtual_mailbox_domains = jansen.example", "relayhost = "+strings.Replace(s.relayAddr(), "127.0.0.1", "[127.0.0.1]", 1), "smtpd_error_sleep_time = 0",
+		"smtpd_relay_restrictions = permit_mynetworks, defer_unauth_destination")
+	p.start()
+	s.addCustomer("jansen", p.route("data"), "--access", "adsl")
+	s.CLI("relay", "server", "add", "jansen", "127.0.0.1")
+	if r := s.Try("access", "test", "jansen", "127.0.0.2"); r.Code != 1 || !strings.Contains(r.Stderr, "outside the provider's networks") {
+		t.Errorf("a server elsewhere: %+v", r)
+	}
+	s.CLI("access", "test", "jansen", "127.0.0.1", "--no-wait")
+	checkContains(t, s.waitForNotice("jansen", "is an open relay"), "-> RCPT TO:<relaytest-", "!!! <- 250 2.1.5 Ok", "We do not accept outbound mail from your server", "from your server's queue")
+	checkContains(t, s.Try("account", "explain", "jansen").Stdout, "case 1 is open: 127.0.0.1 is an open relay")
+	send := func() error {
+		return smtp.SendMail(s.relayAddr(), nil, "jan@jansen.example", []string{"anna@world.example"}, []byte("Subject: hello\r\n\r\n"))
+	}
+	if err := send(); err == nil || !strings.HasPrefix(err.Error(), "450") || !strings.Contains(err.Error(), "case 1 is open") {
+		t.Errorf("his mail to the world hears %v", err)
+	}
+	expectQueued(t, s.send(newMessage("for him", "info@jansen.example")))
+	harness.Until(t, "his mail is pushed all the same", func() bool { return len(p.delivered("info")) == 1 })
+
+	// The proof gets past the block: a server that is as open as before is not taken for closed.
+	s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied", "--no-wait")
+	harness.Until(t, "it is found open again", func() bool { return strings.Count(s.CLI("access", "show", "jansen", "1"), "\ntest result, ") == 2 })
+
+	p.stop()
+	configure("mynetworks = 192.0.2.0/24")
+	p.start()
+	checkContains(t, s.CLI("access", "test", "jansen", "127.0.0.1"), "<- 454 4.7.1", ": not an open relay", "case 1 is open")
+	checkContains(t, s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), ": not an open relay")
+	s.waitForNotice("jansen", "has been lifted (case 1)")
+	if err := send(); err != nil {
+		t.Errorf("the block is lifted, and his mail hears %v", err)
+	}
+}
+
+// accessServer takes requests that are signed as they should be, and knows the sessions that begin with "s".
+type accessServer struct {
+	addr string
+
+	mu       sync.Mutex // guards heard
+	requests []string
+}
+
+const nasSecret = "of the access server"
+
+func newAccessServer(t *testing.T) *accessServer {
+	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	nas := &accessServer{addr: conn.LocalAddr().String()}
+	go func() {
+		for b := make([]byte, radius.MaxPacketLength); ; {
+			n, from, err := conn.ReadFrom(b)
+			if err != nil {
+				return
+			}
+			if resp := nas.handle(b[:n]); resp != nil {
+				conn.WriteTo(resp, from)
+			}
+		}
+	}()
+	return nas
+}
+
+func (nas *accessServer) handle(b []byte) []byte {
+	p, err := radius.Parse(b, []byte(nasSecret))
+	if err != nil || len(b) < 38 || !radius.IsAuthenticRequest(b, p.Secret) || radius.Type(b[20]) != rfc2869.MessageAuthenticator_Type {
+		return nil
+	}
+	mac := hmac.New(md5.New, p.Secret)
+	mac.Write(slices.Concat(b[:4], make([]byte, 16), b[20:22], make([]byte, 16), b[38:]))
+	if !bytes.Equal(mac.Sum(nil), b[22:38]) {
+		return nil
+	}
+	session := rfc2866.AcctSessionID_GetString(p)
+	nas.mu.Lock()
+	nas.requests = append(nas.requests, strings.TrimSpace(fmt.Sprint(p.Code, " ", rfc2865.NASIdentifier_GetString(p), " ", session, " ", rfc2865.FilterID_GetString(p))))
+	nas.mu.Unlock()
+	resp := p.Response(p.Code + 1)
+	if !strings.HasPrefix(session, "s") {
+		resp.Code++
+		rfc3576.ErrorCause_Set(resp, rfc3576.ErrorCause_Value_SessionContextNotFound)
+	}
+	out, _ := resp.Encode()
+	return out
+}
+
+func (nas *accessServer) waitForRequest(t *testing.T, want string) {
+	t.Helper()
+	harness.Until(t, "the access server hears "+want, func() bool {
+		nas.mu.Lock()
+		defer nas.mu.Unlock()
+		return slices.Contains(nas.requests, want)
+	})
+}
+
+// startAuthRADIUS starts a FreeRADIUS that lets everybody in, and gives what it answers for a name.
+func startAuthRADIUS(t *testing.T, s *server) func(name string) string {
+	token, err := os.ReadFile(filepath.Join(s.Data, "api-token"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	api := s.Addr("api.address")
+	addr := harness.FreeAddr(t, "127.0.0.1")
+	etc, err := harness.FreeRADIUS{SourceDir: "../../deploy/freeradius", Files: []string{"mods-available/bsmtpd_line", "policy.d/bsmtpd_filter"}, Policy: "ok", AuthAddr: addr, Listen: harness.FreeAddr(t, "127.0.0.1"),
+		Edits: map[string]string{"CHANGE-ME": strings.TrimSpace(string(token)), "127.0.0.1:8025": api, "timeout = 2.0": "timeout = 25.0", "timeout = 1.0": "timeout = 25.0"}}.Write(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	harness.StartFreeRADIUS(t, etc)
+	return func(name string) string {
+		t.Helper()
+		r := harness.Run(t, "User-Password=x,User-Name="+name, harness.Need(t, "radclient", "freeradius-utils"), "-x", "-r", "15", "-t", "2", addr, "auth", "testing123")
+		_, resp, ok := strings.Cut(r.Stdout, "Received Access-Accept")
+		if !ok {
+			t.Fatalf("%s cannot dial in: %s", name, r.Output())
+		}
+		return resp
+	}
+}
+
+// After a complaint the session of a dial-up line gets its filter by CoA, and the next one with its Access-Accept.
+func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	harness.NeedRoot(t, "FreeRADIUS")
+	if _, err := os.Stat("/usr/lib/freeradius/rlm_rest.so"); err != nil {
+		t.Skip("apt-get install freeradius-rest")
+	}
+	nas := newAccessServer(t)
+	s := startServer(t, noDNS().With(harness.Settings{"access.radius.open": "all-open", "access.radius.servers": []map[string]any{{"name": "nas1", "address": nas.addr, "secret": nasSecret}}}))
+	authenticate := startAuthRADIUS(t, s)
+	hasFilter := func(name string) bool { return strings.Contains(authenticate(name), `Filter-Id = "mail-closed"`) }
+	s.addCustomer("jansen", "127.0.0.1:1", "--access", "dialup")
+	s.sendRADIUSStart("jansen", "s1")
+	if hasFilter("jansen") {
+		t.Error("he has the filter for nothing")
+	}
+	checkContains(t, s.TryInput("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").Stdout, "port 25 closed, line filtered, outbound mail deferred")
+	nas.waitForRequest(t, "CoA-Request nas1 s1 mail-closed")
+	if !hasFilter("Jansen@provider.example") || hasFilter("bakker") || hasFilter(`"no&login=jansen"`) {
+		t.Error("the filter is not in his Access-Accept, or in that of others")
+	}
+	checkContains(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 disconnected session s1")
+	s.sendRADIUSStart("jansen", "gone")
+	checkContains(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 did not find session gone")
+	s.sendRADIUSStart("jansen", "s2")
+	s.CLI("access", "close", "jansen", "1", "--reason", "the virus is gone")
+	nas.waitForRequest(t, "CoA-Request nas1 s2 all-open")
+	if hasFilter("jansen") {
+		t.Error("the case is closed, and he gets the filter")
+	}
+	s.Stop()
+	authenticate("jansen") // nobody is kept out because bsmtpd is away
+}

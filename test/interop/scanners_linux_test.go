@@ -1,0 +1,313 @@
+package interop
+
+import (
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"bsmtpd/filter/scanner"
+	"bsmtpd/host"
+	"bsmtpd/internal/metric"
+	"bsmtpd/mail"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
+)
+
+// startIsolated starts an engine in a network of its own, which has not even loopback: engines ask the
+// world for lists and names. They are reached through a socket in the file system.
+func startIsolated(t *testing.T, socket, log string, argv ...string) (pid int) {
+	t.Helper()
+	if r := harness.Run(t, "", "unshare", "--net", "true"); r.Code != 0 {
+		t.Skipf("no network of its own can be made here for %s: %s", argv[0], r.Stderr)
+	}
+	p, err := harness.Start(append([]string{"unshare", "--net"}, argv...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		p.Stop(harness.Timeout)
+		if t.Failed() || harness.Verbose() {
+			output, _ := os.ReadFile(log)
+			t.Logf("%s said:\n%s%s", argv[0], &p.Log, harness.Tail(string(output), 40))
+		}
+	})
+	// Rspamd compiles its patterns before it listens, and shares the CPU with all other tests.
+	err = harness.PollFor(4*harness.Timeout, func() error {
+		c, err := host.System().Net.Dial(t.Context(), "unix", netip.Addr{}, socket)
+		if err == nil {
+			c.Close()
+		} else if !p.Alive() {
+			t.Fatal(argv[0] + " has ended")
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatalf("waiting until %s listens on %s: %v", argv[0], socket, err)
+	}
+	return p.PID()
+}
+
+// scannerConfig are the settings of the engines here.
+func scannerConfig(socket string) scanner.RspamdConfig {
+	return scanner.RspamdConfig{Address: socket, Timeout: harness.Timeout, MaxMessage: 100 << 20,
+		WhenDown: "defer", WhenTooLarge: "pass", Connections: 4, MaxWaiting: 4}
+}
+
+func newScanner(t *testing.T, c scanner.Config) *scanner.Scanner {
+	t.Helper()
+	manager := scanner.NewManager(host.System().Net, slog.New(slog.NewTextHandler(t.Output(), nil)), metric.New())
+	if err := manager.SetConfig(c); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(manager.Close)
+	return manager.Scanners()[0]
+}
+
+// scan shows a message to an engine.
+func scan(t *testing.T, sc *scanner.Scanner, msg string) scanner.Result {
+	t.Helper()
+	r := sc.Scan(t.Context(), scanEnvelope(), scanMessage(msg))
+	t.Logf("%+v", r)
+	return r
+}
+
+// scanCorpus shows it what people have sent: broken mail, too, must get an answer.
+func scanCorpus(t *testing.T, sc *scanner.Scanner) {
+	t.Helper()
+	t.Run("corpus", func(t *testing.T) { // a missing corpus skips only this part
+		for _, m := range loadCorpus(t) {
+			if r := sc.Scan(t.Context(), scanEnvelope(), scanMessage(string(m.body))); r.Failure != "" {
+				t.Errorf("%s has no answer to %s: %s", sc.Name(), m.name, r.FailureText)
+			}
+		}
+	})
+}
+
+func scanMessage(msg string) scanner.Message {
+	return scanner.Message{Open: func() io.Reader { return strings.NewReader(msg) }, Size: int64(len(msg))}
+}
+
+func scanEnvelope() *scanner.Envelope {
+	return &scanner.Envelope{
+		ID: "3x7k", Hostname: "mx.provider.example", Client: netip.MustParseAddrPort("203.0.113.5:4711"), ClientName: "mail.example.net",
+		Helo: "mail.example.net", TLS: "TLSv1.3", Cipher: "TLS_AES_128_GCM_SHA256",
+		From: "anna@example.net", To: []mail.Address{"info@jansen.example", "sales@jansen.example"},
+	}
+}
+
+const sampleHeaders = "From: Anna <anna@example.net>\r\nTo: info@jansen.example\r\nSubject: the order\r\n" +
+	"Date: Thu, 17 Dec 2026 10:00:00 +0100\r\nMessage-ID: <1@example.net>\r\n"
+
+const plainMessage = sampleHeaders + "\r\nHello,\r\nplease send ten boxes of the blue ones.\r\nAnna\r\n"
+
+// rspamd is one that runs.
+type rspamd struct {
+	scan, milter string // the sockets of its normal worker and of its milter
+	pid          int    // its network has loopback, on whose port 53 it asks for names
+}
+
+func newRspamd(t *testing.T, dns *harness.DNSServer) (r rspamd) {
+	t.Helper()
+	binary, redis := harness.Need(t, "rspamd", "rspamd"), harness.Need(t, "redis-server", "redis-server")
+	harness.NeedRoot(t, "Rspamd in a network of its own")
+	dir := publicTempDir(t)
+	// The first start compiles Rspamd's patterns, for the better part of a minute.
+	cacheDir, err := filepath.Abs("../../.cache/rspamd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.scan, r.milter = dir+"/run/scan.sock", dir+"/run/milter.sock"
+	redisSocket := dir + "/run/redis.sock" // with a Redis it greylists by itself
+	argv, err := harness.Rspamd{CacheDir: cacheDir, Nameserver: "127.0.0.1:53", ScanAddr: r.scan + " mode=0666", MilterAddr: r.milter + " mode=0666", Redis: redisSocket}.Write(dir, binary)
+	if err != nil {
+		t.Fatal(err)
+	}
+	startIsolated(t, redisSocket, dir+"/log/redis.log", redis, "--port", "0", "--unixsocket", redisSocket, "--dir", dir+"/db", "--save", "", "--logfile", dir+"/log/redis.log")
+	r.pid = startIsolated(t, r.scan, dir+"/log/rspamd.log", append([]string{"sh", "-c", `ip link set lo up; exec "$0" "$@"`}, argv...)...)
+	// Without answers it waits for eight seconds at each message.
+	dnsConn, err := listenInNetns(r.pid, "127.0.0.1:53")
+	if err != nil {
+		t.Fatal(err)
+	}
+	serveDNS(t, dns, dnsConn)
+	return r
+}
+
+func TestRspamdScansMail(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	filter := newRspamd(t, &harness.DNSServer{})
+	sc := newScanner(t, scanner.Config{Rspamd: scannerConfig(filter.scan)})
+	if r := scan(t, sc, plainMessage); r.Failure != "" || !r.Scored || r.Action != scanner.None || r.Threshold != 15 || len(r.Reasons) == 0 {
+		t.Errorf("a plain letter: %+v", r)
+	}
+	if r := scan(t, sc, sampleHeaders+"\r\n"+harness.GTUBE+"\r\n"); r.Action != scanner.Reject || !r.Forced || r.Reply.Code != 550 {
+		t.Errorf("what every filter refuses: %+v", r)
+	}
+	big := sampleHeaders + "\r\n" + strings.Repeat(strings.Repeat("x", 76)+"\r\n", 53<<20/78)
+	if r := scan(t, sc, big); r.Failure != scanner.TooLarge || r.Action != scanner.None {
+		t.Errorf("a message of %d bytes: %+v", len(big), r)
+	}
+	if r := scan(t, sc, plainMessage); r.Failure != "" {
+		t.Errorf("after that: %+v", r)
+	}
+	scanCorpus(t, sc)
+	// This one it would greylist, had we not asked it not to.
+	borderline := "From: anna@example.net\r\nSubject: hi\r\n\r\nHello there.\r\n"
+	if r := scan(t, sc, borderline); r.Failure != "" || r.Score < 4 || r.Action == scanner.Defer {
+		t.Errorf("a doubtful letter: %+v", r)
+	}
+	milter := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("rspamd-milter", scannerConfig(filter.milter))}})
+	if r := scan(t, milter, plainMessage); r.Failure != "" || r.Action != scanner.Defer { // of a sender who is not in DNS
+		t.Errorf("a plain letter, by its milter: %+v", r)
+	}
+	if r := scan(t, milter, sampleHeaders+"\r\n"+harness.GTUBE+"\r\n"); r.Action != scanner.Reject || r.Reply.Code != 554 {
+		t.Errorf("what every filter refuses, by its milter: %+v", r)
+	}
+	scanCorpus(t, milter)
+	// A milter cannot be asked.
+	if r := scan(t, milter, borderline); r.Action != scanner.Defer || r.Reply.Text != "Try again later" {
+		t.Errorf("a doubtful letter, by its milter: %+v", r)
+	}
+}
+
+func milterConfig(name string, c scanner.RspamdConfig) scanner.MilterConfig {
+	return scanner.MilterConfig{Name: name, Address: c.Address, Timeout: c.Timeout, MaxMessage: c.MaxMessage,
+		WhenDown: c.WhenDown, WhenTooLarge: c.WhenTooLarge, Connections: c.Connections, MaxWaiting: c.MaxWaiting}
+}
+
+// clamdMaxStream is what clamd takes as a stream here, and what it looks at.
+const (
+	clamdMaxStream   = 3 << 20
+	clamdMaxFileSize = 2 << 20
+)
+
+// newClamd gives the socket of clamd and the folder of its signatures.
+func newClamd(t *testing.T) (socket, signatures string, start func()) {
+	t.Helper()
+	binary := harness.Need(t, "clamd", "clamav-daemon")
+	harness.NeedRoot(t, "clamd in a network of its own")
+	dir := publicTempDir(t)
+	signatures, socket = dir+"/signatures", dir+"/clamd.sock"
+	config, err := harness.WriteClamdConfig(dir, "LocalSocket "+socket, fmt.Sprintf("StreamMaxLength %d", clamdMaxStream), fmt.Sprintf("MaxFileSize %d", clamdMaxFileSize), "MaxScanSize 100M", "AlertEncrypted yes")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return socket, signatures, func() { startIsolated(t, socket, dir+"/log", binary, "-c", config) }
+}
+
+// withAttachment is a letter with a file.
+func withAttachment(name string, file []byte) string {
+	return sampleHeaders + "MIME-Version: 1.0\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nSee the file.\r\n" +
+		"--b\r\nContent-Type: application/octet-stream; name=" + name + "\r\nContent-Transfer-Encoding: base64\r\n\r\n" +
+		strings.ReplaceAll(base64.StdEncoding.EncodeToString(file), "\n", "\r\n") + "\r\n--b--\r\n"
+}
+
+func TestClamdScansMail(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	socket, signatures, start := newClamd(t)
+	sc := newScanner(t, scanner.Config{Clamd: scanner.ClamdConfig(scannerConfig(socket))})
+	if r := scan(t, sc, plainMessage); r.Failure != scanner.Down || r.Action != scanner.Defer {
+		t.Errorf("before its start: %+v", r)
+	}
+	start()
+	if r := scan(t, sc, plainMessage); r.Failure != "" || r.Virus != "" {
+		t.Errorf("a plain letter: %+v", r)
+	}
+	if r := scan(t, sc, withAttachment("game.com", []byte(harness.EICAR))); r.Virus != "Test.Eicar.UNOFFICIAL" {
+		t.Errorf("a virus: %+v", r)
+	}
+	scanCorpus(t, sc)
+	for _, size := range []int{clamdMaxFileSize + 1000, clamdMaxStream + 1000, 8 * clamdMaxStream} {
+		long := sampleHeaders + "\r\n" + strings.Repeat("0123456789abcde\n", size/16)
+		if r := scan(t, sc, long); r.Failure != scanner.TooLarge || r.Virus != "" || r.Heuristic != "" || r.Action != scanner.None {
+			t.Errorf("a message of %d bytes: %+v", len(long), r)
+		}
+	}
+
+	// It reads its signatures again while it looks at mail.
+	writeFile(t, signatures+"/own.ndb", "Test.Marker:0:*:"+hex.EncodeToString([]byte("ten boxes of the blue ones"))+"\n"+
+		"PUA.Test.Offer:0:*:"+hex.EncodeToString([]byte("a very special offer"))+"\n")
+	c, err := host.System().Net.Dial(t.Context(), "unix", netip.Addr{}, socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprint(c, "zRELOAD\x00")
+	harness.Until(t, "clamd knows its new signatures", func() bool {
+		r := sc.Scan(t.Context(), scanEnvelope(), scanMessage(plainMessage))
+		if r.Failure != "" {
+			t.Fatalf("while it reads its signatures: %+v", r)
+		}
+		return r.Virus == "Test.Marker.UNOFFICIAL"
+	})
+	c.Close()
+	if r := scan(t, sc, sampleHeaders+"\r\nThis is a very special offer.\r\n"); r.Virus != "" || r.Heuristic != "PUA.Test.Offer.UNOFFICIAL" {
+		t.Errorf("what some do not want: %+v", r)
+	}
+}
+
+func TestOpenDKIMSignsAndVerifies(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	binary := harness.Need(t, "opendkim", "opendkim")
+	harness.NeedRoot(t, "OpenDKIM in a network of its own")
+	dir := publicTempDir(t)
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	if err != nil {
+		t.Fatal(err)
+	}
+	public, err := x509.MarshalPKIXPublicKey(&key.PublicKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})
+	if err := os.WriteFile(dir+"/key", keyPEM, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, dir+"/dns", "s1._domainkey.example.net v=DKIM1; k=rsa; p="+base64.StdEncoding.EncodeToString(public)+"\n")
+	writeFile(t, dir+"/inside", "198.51.100.7\n")
+	socket := dir + "/opendkim.sock"
+	// "simple" forgives nothing: one blank more or less, and the signature is void.
+	config := writeFile(t, dir+"/opendkim.conf", fmt.Sprintf("Socket local:%s\nMode sv\nDomain example.net\nSelector s1\nKeyFile %s/key\n"+
+		"InternalHosts file:%s/inside\nTestDNSData file:%s/dns\nCanonicalization simple/simple\nAlwaysAddARHeader yes\nSyslog no\nRequireSafeKeys no\n", socket, dir, dir, dir))
+	startIsolated(t, socket, dir+"/none", binary, "-f", "-x", config)
+
+	sc := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("opendkim", scannerConfig(socket))}})
+	data := "From: Anna <anna@example.net>\r\nTo:info@jansen.example\r\nSubject: the order  \r\n\tof ten boxes\r\n    in blue\r\nDate:   Thu, 17 Dec 2026 10:00:00 +0100\r\n\r\n" +
+		strings.Repeat("a line of text, with a dot at its end.\r\n", 10_000) + ".\r\n\r\n\r\n"
+	internal := scanEnvelope()
+	internal.Client = netip.MustParseAddrPort("198.51.100.7:2525")
+	signed := sc.Scan(t.Context(), internal, scanMessage(data))
+	if len(signed.Headers) != 1 || signed.Headers[0].Name != "DKIM-Signature" {
+		t.Fatalf("a letter from inside: %+v", signed)
+	}
+	data = signed.Headers[0].String() + data
+	authResults := func(msg string) string {
+		r := scan(t, sc, msg)
+		if len(r.Headers) != 1 || r.Headers[0].Name != "Authentication-Results" || r.Action != scanner.None {
+			t.Fatalf("a letter from outside: %+v", r)
+		}
+		return r.Headers[0].Value
+	}
+	if got := authResults(data); !strings.HasPrefix(got, "mx.provider.example;") || !strings.Contains(got, "dkim=pass") {
+		t.Errorf("the signed letter: %s", got)
+	}
+	for old, replacement := range map[string]string{"To:info": "To: info", "order  \r\n": "order\r\n", "Date:   ": "Date: ", "with a dot": "with no dot"} {
+		if got := authResults(strings.Replace(data, old, replacement, 1)); !strings.Contains(got, "dkim=fail") {
+			t.Errorf("the letter with %q for %q: %s", replacement, old, got)
+		}
+	}
+	scanCorpus(t, sc)
+}
