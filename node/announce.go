@@ -7,8 +7,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// announcer makes who tells customers from where they will get their mail.
-func (n *Node) announcer() *notice.Announcer {
+// newAnnouncer makes who tells customers from where they will get their mail.
+func (n *Node) newAnnouncer() *notice.Announcer {
 	cl := n.cluster
 	return &notice.Announcer{Hostname: n.hostname, Directory: cl.Directory, Commit: cl.SendAnnouncement, Expire: cl.ExpireAnnouncements, Now: cl.Now, Log: n.log,
 		Contact: func(login mail.Login) notice.Recipients { return n.noticeRouter().Contacts("", login) },

@@ -15,8 +15,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// watchDNS makes who looks after the DNS of customers' domains.
-func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
+// newDNSWatcher makes who looks after the DNS of customers' domains.
+func (n *Node) newDNSWatcher(c *config.Config) *dnswatch.Watcher {
 	cl := n.cluster
 	return dnswatch.New(c.DNSWatch, c.API.MXHosts, dnswatch.Deps{
 		Findings: cl.DNSFindings(), Directory: cl.Directory(), Relay: cl.Relay(), Store: cl, DNS: n.opts.Host.DNS, SPF: n.outbound.SPF,
@@ -24,34 +24,34 @@ func (n *Node) watchDNS(c *config.Config) *dnswatch.Watcher {
 			addrs, missing, _, err := n.api.Topology().OutboundSources(ctx)
 			return addrs, err == nil && len(missing) == 0
 		},
-		ComposeNotice: func(about findings.Notice) (spool.Enqueue, []byte, error) {
-			who, err := n.noticeRouter().ForDNS(&about)
+		ComposeNotice: func(report findings.Notice) (spool.Enqueue, []byte, error) {
+			recipients, err := n.noticeRouter().ForDNS(&report)
 			if err != nil {
 				return spool.Enqueue{}, nil, err
 			}
-			return notice.ComposeDNS(about, who, n.hostname, *n.portalURL.Load(), cl.Now())
+			return notice.ComposeDNS(report, recipients, n.hostname, *n.portalURL.Load(), cl.Now())
 		},
 		Now: cl.Now, Log: n.log, Metrics: n.reg, StartAsFollower: cl.Client() != nil,
 	})
 }
 
-// dnsWatch is the watcher with its rows, as the API wants them.
-type dnsWatch struct {
+// dnsMonitorAdapter is the watcher with its rows, as the API wants them.
+type dnsMonitorAdapter struct {
 	*dnswatch.Watcher
 	node *cluster.Node
 }
 
-var _ domaindns.Monitor = dnsWatch{}
+var _ domaindns.Monitor = dnsMonitorAdapter{}
 
 // Findings implements domaindns.Monitor.
-func (d dnsWatch) Findings() findings.Reader { return d.node.DNSFindings() }
+func (d dnsMonitorAdapter) Findings() findings.Reader { return d.node.DNSFindings() }
 
 // Decide implements domaindns.Monitor.
-func (d dnsWatch) Decide(ctx context.Context, c findings.Decide) error {
+func (d dnsMonitorAdapter) Decide(ctx context.Context, c findings.Decide) error {
 	return command.Do(ctx, d.node, c)
 }
 
 // RemoveDomain implements domaindns.Monitor.
-func (d dnsWatch) RemoveDomain(ctx context.Context, c directory.RemoveDomain) error {
+func (d dnsMonitorAdapter) RemoveDomain(ctx context.Context, c directory.RemoveDomain) error {
 	return d.node.RemoveWatchedDomain(ctx, c)
 }

@@ -12,30 +12,30 @@ import (
 )
 
 // The account LOGIN loses LOGIN.example, and may keep LOGIN.test.
-func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
-	n, add := provider(t, "postmaster@provider.example")
-	push, box := &directory.Domain{}, &directory.Domain{Kind: directory.KindMailbox, Addresses: []string{"postmaster"}}
+func TestRecipientsOfADomainRemovalNotice(t *testing.T) {
+	n, add := startNode(t, "postmaster@provider.example")
+	push, mailboxDomain := &directory.Domain{}, &directory.Domain{Kind: directory.KindMailbox, Addresses: []string{"postmaster"}}
 	for login, c := range map[mail.Login]struct {
-		contact mail.Address
-		route   string // of the removed domain
-		mx      findings.Verdict
-		keeps   *directory.Domain
-		want    string
+		contact   mail.Address
+		route     string // of the removed domain
+		mx        findings.Verdict
+		remaining *directory.Domain
+		want      string
 	}{
 		"last":     {mx: findings.OK},
 		"inside":   {contact: "it@inside.example", mx: findings.OK},
 		"outside":  {contact: "it@office.example", mx: findings.OK, want: "out/office.example it@office.example"},
 		"moved":    {contact: "it@moved.example", mx: findings.MXElsewhere, want: "out/moved.example it@moved.example"},
 		"stranger": {mx: findings.MXElsewhere},
-		"pushed":   {contact: "it@pushed.example", mx: findings.OK, keeps: push, want: "account/pushed it@pushed.example"},
-		"routed":   {contact: "it@routed.example", route: "127.0.0.2", mx: findings.OK, keeps: push, want: "account/routed postmaster@routed.test"},
-		"collects": {contact: "it@office.example", mx: findings.OK, keeps: box, want: "out/office.example it@office.example, mailbox/collects collects@provider.example"},
+		"pushed":   {contact: "it@pushed.example", mx: findings.OK, remaining: push, want: "account/pushed it@pushed.example"},
+		"routed":   {contact: "it@routed.example", route: "127.0.0.2", mx: findings.OK, remaining: push, want: "account/routed postmaster@routed.test"},
+		"collects": {contact: "it@office.example", mx: findings.OK, remaining: mailboxDomain, want: "out/office.example it@office.example, mailbox/collects collects@provider.example"},
 	} {
 		add(directory.Account{Login: login, Contact: c.contact})
 		k := findings.Key{Login: login, Domain: mail.Domain(login) + ".example"}
 		put := directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: k.Domain, Login: login, Route: directory.Route{Host: c.route}}}}}
-		if c.keeps != nil {
-			d := *c.keeps
+		if c.remaining != nil {
+			d := *c.remaining
 			d.Name, d.Login = mail.Domain(login)+".test", login
 			put.Items = append(put.Items, directory.PutDomain{Domain: d})
 		}
@@ -49,9 +49,9 @@ func TestWhereTheLetterAboutARemovedDomainGoes(t *testing.T) {
 		if err != nil || row.Added == 0 {
 			t.Errorf("%+v, %v", row, err)
 		}
-		who, err := n.noticeRouter().ForDNS(&findings.Notice{Kind: findings.NoticeRemoval, Status: row, MX: findings.Finding{Verdict: c.mx}})
+		recipients, err := n.noticeRouter().ForDNS(&findings.Notice{Kind: findings.NoticeRemoval, Status: row, MX: findings.Finding{Verdict: c.mx}})
 		var got []string
-		for _, to := range who.To {
+		for _, to := range recipients.To {
 			got = append(got, fmt.Sprintf("%s %s", to.Queue, to.To[0].Address))
 		}
 		if err != nil || strings.Join(got, ", ") != c.want {

@@ -27,25 +27,25 @@ func keyConfig(c config.Node) keysource.Config {
 	return keysource.Config{DataDir: c.DataDir, KeyFile: e.KeyFile, KeyCommand: e.KeyCommand, DecryptOnly: e.Off}
 }
 
-// exchangeKey is the operator's call.
-func (n *Node) exchangeKey() (wire.Encryption, error) {
+// rotateKey is the operator's call.
+func (n *Node) rotateKey() (wire.Encryption, error) {
 	if err := n.keySource.Reload(true); err != nil {
 		return wire.Encryption{}, fmt.Errorf("key rotation failed: %w", err)
 	}
 	return wire.Encryption(n.cluster.Encryption()), nil
 }
 
-func (n *Node) encryption() *wire.Encryption { return encryptionOf(n.cluster.Encryption()) }
+func (n *Node) encryptionStatus() *wire.Encryption { return encryptionToWire(n.cluster.Encryption()) }
 
-func encryptionOf(e cluster.EncryptionStatus) *wire.Encryption {
+func encryptionToWire(e cluster.EncryptionStatus) *wire.Encryption {
 	if e.Key == "" {
 		return nil
 	}
 	return (*wire.Encryption)(&e)
 }
 
-// withScratch is the host for the edge, which keeps large messages in temporary files.
-func (n *Node) withScratch(dir string) host.Host {
+// hostWithTempFS is the host for the edge, which keeps large messages in temporary files.
+func (n *Node) hostWithTempFS(dir string) host.Host {
 	h := n.opts.Host
 	h.FS = n.cluster.TempFS(dir)
 	return h

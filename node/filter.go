@@ -14,16 +14,18 @@ import (
 	"bsmtpd/server/smtpd"
 )
 
-// sieve is the filter as the edge wants to see it.
-type sieve struct{ *filter.Filter }
+// filterAdapter is the filter as the edge wants to see it.
+type filterAdapter struct{ *filter.Filter }
 
-var _ smtpd.Filter = sieve{}
+var _ smtpd.Filter = filterAdapter{}
 
 // Begin implements smtpd.Filter.
-func (s sieve) Begin(by policy.Client) smtpd.FilterTransaction { return s.Filter.Begin(by) }
+func (a filterAdapter) Begin(client policy.Client) smtpd.FilterTransaction {
+	return a.Filter.Begin(client)
+}
 
-// setDigests says when customers hear of their quarantines, and whom they can ask.
-func (n *Node) setDigests(c *config.Config) {
+// configureDigests says when customers hear of their quarantines, and whom they can ask.
+func (n *Node) configureDigests(c *config.Config) {
 	at, err := c.Filter.DigestTime()
 	if err != nil { // Check has seen it
 		n.log.Error("cannot apply filter.digest_at", "error", err)
@@ -33,8 +35,8 @@ func (n *Node) setDigests(c *config.Config) {
 	n.digester.SetOperator(c.SMTPD.Postmaster)
 }
 
-// routeFence implements smtpclient.RouteGuardFunc. It is a method because the API is built after its users.
-func (n *Node) routeFence(ctx context.Context, login mail.Login) (*smtpclient.RouteGuard, error) {
+// routeGuard implements smtpclient.RouteGuardFunc. It is a method because the API is built after its users.
+func (n *Node) routeGuard(ctx context.Context, login mail.Login) (*smtpclient.RouteGuard, error) {
 	return n.api.Topology().RouteGuard(ctx, login)
 }
 
@@ -52,8 +54,8 @@ func (r *pusherRef) sources() *smtpclient.Sources {
 	return nil
 }
 
-// pushesFrom is the same for other nodes; nil: this one is starting.
-func (r *pusherRef) pushesFrom() []netip.Addr {
+// sourceIPs is the same for other nodes; nil: this one is starting.
+func (r *pusherRef) sourceIPs() []netip.Addr {
 	if p := r.Load(); p != nil {
 		return append([]netip.Addr{}, p.Sources()...)
 	}

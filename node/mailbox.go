@@ -14,18 +14,18 @@ import (
 	"bsmtpd/server/pop3"
 )
 
-// openMailbox makes the desk for customers who collect their mail.
-func (n *Node) openMailbox(c *config.Config, fresh func(context.Context) error) *mailbox.Service {
+// newMailboxService makes the desk for customers who collect their mail.
+func (n *Node) newMailboxService(c *config.Config, readBarrier func(context.Context) error) *mailbox.Service {
 	h, cl := n.opts.Host, n.cluster
-	return mailbox.New(collecting(c), mailbox.Deps{
+	return mailbox.New(mailboxConfig(c), mailbox.Deps{
 		Host: h, Hostname: n.hostname, Node: c.Node.Name, TempDir: h.FS.PathJoin(c.Node.DataDir, "tmp"),
-		Store: cl, Spool: cl.Spool(), Folders: cl.Folders(), Directory: cl.Directory(), Quota: cl.Quota(), Limits: replicated{cl}.limits,
-		Auth: porter{n.signin}, Admit: n.admit, Barrier: fresh, Log: n.log, Metrics: n.reg,
+		Store: cl, Spool: cl.Spool(), Folders: cl.Folders(), Directory: cl.Directory(), Quota: cl.Quota(), Limits: stateAdapter{cl}.limits,
+		Auth: mailboxAuth{n.auth}, Admit: n.admit, Barrier: readBarrier, Log: n.log, Metrics: n.reg,
 	})
 }
 
-// collecting are its settings, with the edge's certificate where it has none of its own.
-func collecting(c *config.Config) mailbox.Config {
+// mailboxConfig are its settings, with the edge's certificate where it has none of its own.
+func mailboxConfig(c *config.Config) mailbox.Config {
 	m := c.Mailbox
 	if m.TLSCert == "" {
 		m.TLSCert, m.TLSKey = c.SMTPD.TLSCert, c.SMTPD.TLSKey
@@ -41,16 +41,16 @@ func (n *Node) serveIMAP(ctx context.Context) error {
 	return n.mailbox.IMAP().Run(ctx, imap.New())
 }
 
-// mailboxCertificate is what an operator has to do about one that is not the edge's.
-func (n *Node) mailboxCertificate() []string {
+// mailboxCertWarnings is what an operator has to do about one that is not the edge's.
+func (n *Node) mailboxCertWarnings() []string {
 	if w := n.mailbox.CertWarning(); w != "" && n.opts.Config.Mailbox.TLSCert != "" {
 		return []string{"mailbox.tls_cert: " + w}
 	}
 	return nil
 }
 
-// leapUIDs sees to it that new mail gets no number in a folder that mail had which a backup does not know.
-func (n *Node) leapUIDs(ctx context.Context) error {
+// advanceUIDs sees to it that new mail gets no number in a folder that mail had which a backup does not know.
+func (n *Node) advanceUIDs(ctx context.Context) error {
 	for {
 		err := n.cluster.SetFoldersCluster(ctx)
 		if mail.KindOf(err) == mail.Broken {
@@ -63,12 +63,12 @@ func (n *Node) leapUIDs(ctx context.Context) error {
 	}
 }
 
-// porter signs in those who come.
-type porter struct{ *auth.Authenticator }
+// mailboxAuth signs in those who come.
+type mailboxAuth struct{ *auth.Authenticator }
 
-var _ mailbox.Authenticator = porter{}
+var _ mailbox.Authenticator = mailboxAuth{}
 
 // Begin implements mailbox.Authenticator.
-func (c porter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.SASLExchange, error) {
-	return c.Authenticator.Begin(ctx, mechanism, from)
+func (a mailboxAuth) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.SASLExchange, error) {
+	return a.Authenticator.Begin(ctx, mechanism, from)
 }

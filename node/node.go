@@ -62,20 +62,20 @@ import (
 
 // Options say what a node is made of.
 type Options struct {
-	Config  *config.Config
-	Source  config.Options // where Config came from, to read it again; FS nil: it is not watched
-	Host    host.Host
-	Log     *slog.Logger
-	Level   *slog.LevelVar // changed by a reload; nil: not
-	Version string
-	Init    bool             // an empty data directory is meant
-	Still   bool             // for simulated time: avoids periodic work while idle
-	Wall    func() time.Time // see cluster.Options
+	Config        *config.Config
+	Source        config.Options // where Config came from, to read it again; FS nil: it is not watched
+	Host          host.Host
+	Log           *slog.Logger
+	Level         *slog.LevelVar // changed by a reload; nil: not
+	Version       string
+	Init          bool             // an empty data directory is meant
+	SimulatedTime bool             // for simulated time: avoids periodic work while idle
+	Wall          func() time.Time // see cluster.Options
 
-	Unlogged func() error // why the last lines of the log were lost; nil: nobody asks
+	LogError func() error // why the last lines of the log were lost; nil: nobody asks
 
-	// Confine is called when the ports are bound and the folders made; nil: the process is not the node's alone.
-	Confine func() (host.SandboxStatus, error)
+	// EnterSandbox is called when the ports are bound and the folders made; nil: the process is not the node's alone.
+	EnterSandbox func() (host.SandboxStatus, error)
 }
 
 // Node is one server: everything between the network and the disk.
@@ -83,71 +83,71 @@ type Node struct {
 	opts     Options
 	log      *slog.Logger
 	reg      *metric.Registry
-	board    *smtptrace.Registry
+	traces   *smtptrace.Registry
 	hostname string
 
-	cluster   *cluster.Node
-	space     *fulldisk.Monitor
-	figures   *queuemetrics.Collector
-	filter    *filter.Filter
-	refusals  *recorder.Recorder
-	life      atomic.Int64 // of the history
-	outbound  *outbound.Checker
-	signin    *auth.Authenticator
-	exits     *monitor.Monitor
-	srsMX     *forward.MXChecker
-	servers   *monitor.CustomerMonitor
-	records   *outbound.SPFMonitor
-	dns       *dnswatch.Watcher
-	pickup    *pickup.Collector
-	turn      *etrn.Service
-	mailbox   *mailbox.Service
-	mirror    atomic.Pointer[mirror.Service] // other nodes call while it is built
-	forward   *forward.Forwarder
-	witness   *reputation.Collector // of what customers' servers do
-	warden    *reputation.Enforcer
-	enforce   *enforce.Enforcer
-	accuser   *notice.AbuseNotifier
-	access    *enforcer.Enforcer
-	webhooks  *webhook.Sender
-	smtpd     *smtpd.Server
-	login     *loginevents.Server
-	policies  *resolver.Resolver
-	delivery  *delivery.Pusher
-	house     *delivery.Housekeeper
-	bounce    *bounce.Server
-	alarm     *notice.ProblemNotifier
-	digester  *notice.Digester
-	warner    *notice.QuotaNotifier
-	api       *api.Server
-	portal    *portal.Server
-	watcher   *config.Watcher
-	rules     advertisedSettings
-	leads     leads
-	keySource *keysource.Watcher
-	lines     *dispatch.Dispatcher // nil: this node is alone
-	pusher    pusherRef            // delivery, for calls that come while it is built
+	cluster          *cluster.Node
+	diskSpace        *fulldisk.Monitor
+	queueMetrics     *queuemetrics.Collector
+	filter           *filter.Filter
+	refusalRecorder  *recorder.Recorder
+	historyRetention atomic.Int64 // of the history
+	outbound         *outbound.Checker
+	auth             *auth.Authenticator
+	ipMonitor        *monitor.Monitor
+	srsMX            *forward.MXChecker
+	customerMonitor  *monitor.CustomerMonitor
+	spfMonitor       *outbound.SPFMonitor
+	dnsWatcher       *dnswatch.Watcher
+	pickup           *pickup.Collector
+	etrn             *etrn.Service
+	mailbox          *mailbox.Service
+	mirror           atomic.Pointer[mirror.Service] // other nodes call while it is built
+	forward          *forward.Forwarder
+	abuseCollector   *reputation.Collector // of what customers' servers do
+	reputation       *reputation.Enforcer
+	ruleEnforcer     *enforce.Enforcer
+	abuseNotifier    *notice.AbuseNotifier
+	port25           *enforcer.Enforcer
+	webhooks         *webhook.Sender
+	smtpd            *smtpd.Server
+	loginEvents      *loginevents.Server
+	tlsPolicies      *resolver.Resolver
+	delivery         *delivery.Pusher
+	housekeeper      *delivery.Housekeeper
+	bounce           *bounce.Server
+	problemNotifier  *notice.ProblemNotifier
+	digester         *notice.Digester
+	quotaNotifier    *notice.QuotaNotifier
+	api              *api.Server
+	portal           *portal.Server
+	configWatcher    *config.Watcher
+	sharedSettings   advertisedSettings
+	leadership       leaderNotifier
+	keySource        *keysource.Watcher
+	dispatcher       *dispatch.Dispatcher // nil: this node is alone
+	pusher           pusherRef            // delivery, for calls that come while it is built
 
-	postmaster *postmaster.Mailbox
-	shelf      atomic.Pointer[shelf]
-	portalURL  atomic.Pointer[string]        // the portal's public URL
-	applied    atomic.Pointer[config.Config] // the configuration as of the last reload
-	needFactor atomic.Bool                   // the provider's people must have a second factor
-	issuer     *oidc.Issuer                  // who knows them elsewhere
+	postmaster    *postmaster.Mailbox
+	catalog       atomic.Pointer[offerCatalog]
+	portalURL     atomic.Pointer[string]        // the portal's public URL
+	appliedConfig atomic.Pointer[config.Config] // the configuration as of the last reload
+	require2FA    atomic.Bool                   // the provider's people must have a second factor
+	oidc          *oidc.Issuer                  // who knows them elsewhere
 
-	confined atomic.Pointer[host.SandboxStatus] // nil: nothing is known
+	sandbox atomic.Pointer[host.SandboxStatus] // nil: nothing is known
 
 	ready    atomic.Bool
-	begin    chan struct{} // closed when ready is set
+	readyCh  chan struct{} // closed when ready is set
 	stopping atomic.Bool
-	failed   chan error // 1 deep: the disk cannot be trusted
+	fatalErr chan error // 1 deep: the disk cannot be trusted
 }
 
 // New opens the data directory, builds every part and binds every port. It
 // serves nobody before Run.
 func New(o Options) (*Node, error) {
-	o.Host = o.Config.Delivery.WithResolver(inData(o.Host, o.Config.Node))
-	n := &Node{opts: o, log: o.Log, reg: metric.New(), board: smtptrace.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, failed: make(chan error, 1), begin: make(chan struct{})}
+	o.Host = o.Config.Delivery.WithResolver(withDataDirOwner(o.Host, o.Config.Node))
+	n := &Node{opts: o, log: o.Log, reg: metric.New(), traces: smtptrace.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, fatalErr: make(chan error, 1), readyCh: make(chan struct{})}
 	if n.hostname == "" && o.Host.Name != nil {
 		n.hostname = o.Host.Name()
 	}
@@ -161,50 +161,50 @@ func New(o Options) (*Node, error) {
 	}
 	err := n.listen()
 	if err == nil {
-		err = n.confine()
+		err = n.enterSandbox()
 	}
 	if err != nil {
-		return nil, errors.Join(err, n.close(), n.cluster.Close())
+		return nil, errors.Join(err, n.closeListeners(), n.cluster.Close())
 	}
 	return n, nil
 }
 
 func (n *Node) openCluster() error {
 	c := n.opts.Config
-	n.rules.set(c)
-	_, files, _, err := config.FitFileLimit(*c, n.opts.openFiles())
+	n.sharedSettings.set(c)
+	_, files, _, err := config.FitFileLimit(*c, n.opts.maxOpenFiles())
 	if err != nil {
 		return err
 	}
-	given, err := keysource.LoadDurable(n.opts.Host, keyConfig(c.Node))
+	keyring, err := keysource.LoadDurable(n.opts.Host, keyConfig(c.Node))
 	if err != nil {
 		return err
 	}
 	n.cluster, err = cluster.Open(n.opts.Host, cluster.Options{
 		Dir: c.Node.DataDir, Node: c.Node.Name, Init: n.opts.Init, Version: n.opts.Version,
-		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.ElectionTimeout, NotReady: n.NotReady, Warnings: n.toldWarnings, SourceIPs: n.pusher.pushesFrom, IPPool: n.leavesFrom, SharedSettings: n.rules.get, Sandbox: n.confined.Load, RPCHandlers: n.calls(),
-		Settings: settings(c), ProviderDomains: c.Node.ProviderDomains, Keyring: given,
+		Listen: c.Node.Cluster.Listen, Advertise: c.Node.Cluster.Advertise, Site: c.Node.Cluster.Site, Learner: c.Node.Cluster.Learner, ElectionTimeout: c.Node.Cluster.ElectionTimeout, NotReady: n.NotReady, Warnings: n.advertisedWarnings, SourceIPs: n.pusher.sourceIPs, IPPool: n.ipPoolStatus, SharedSettings: n.sharedSettings.get, Sandbox: n.sandbox.Load, RPCHandlers: n.rpcHandlers(),
+		Settings: clusterSettings(c), ProviderDomains: c.Node.ProviderDomains, Keyring: keyring,
 		ApplyTimeout: c.Node.Raft.ApplyTimeout, Heartbeat: c.Node.Raft.Heartbeat, SnapshotBytes: int64(c.Node.Raft.SnapshotBytes), LogBytes: int64(c.Node.Raft.RetainBytes), MaxLogAge: c.Node.Raft.Retention,
-		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), SimulatedTime: n.opts.Still, Wall: n.opts.Wall, OpenFiles: files,
-		Log: n.log, Registry: n.reg, OnEffects: n.effects, OnLeadership: n.leads.set, Screen: n.screenRecovered,
-		OnFatal: func(err error) { n.failed <- err },
+		CacheBytes: int64(c.Node.Store.CacheSize), MemTableBytes: uint64(c.Node.Store.MemtableSize), SimulatedTime: n.opts.SimulatedTime, Wall: n.opts.Wall, OpenFiles: files,
+		Log: n.log, Registry: n.reg, OnEffects: n.dispatchEffects, OnLeadership: n.leadership.set, Screen: n.screenRecovered,
+		OnFatal: func(err error) { n.fatalErr <- err },
 	})
 	return err
 }
 
-func settings(c *config.Config) machine.Settings {
+func clusterSettings(c *config.Config) machine.Settings {
 	limits := c.Quota.Limits()
 	limits.SessionLifetime = c.Login.SessionTTL
 	return machine.Settings{Spool: c.Spool.Settings(), Limits: limits}
 }
 
 func (n *Node) listen() error {
-	return errors.Join(n.smtpd.Listen(), n.mailbox.Listen(), n.login.Listen(), n.api.Listen())
+	return errors.Join(n.smtpd.Listen(), n.mailbox.Listen(), n.loginEvents.Listen(), n.api.Listen())
 }
 
-// close gives up the ports of a node that never ran.
-func (n *Node) close() error {
-	return errors.Join(n.smtpd.Close(), n.mailbox.Close(), n.login.Close(), n.api.Close())
+// closeListeners gives up the ports of a node that never ran.
+func (n *Node) closeListeners() error {
+	return errors.Join(n.smtpd.Close(), n.mailbox.Close(), n.loginEvents.Close(), n.api.Close())
 }
 
 // Run serves until ctx ends or the node must stop; an error says why it must.
@@ -212,38 +212,38 @@ func (n *Node) close() error {
 func (n *Node) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go n.obey(ctx, cancel)
-	n.space.Check()
+	go n.cancelOnFatal(ctx, cancel)
+	n.diskSpace.Check()
 	err := runTiers(ctx, n.log, n.opts.Config.Node.StopTimeout,
-		tier{{"lead", n.retire}},
-		tier{{"smtpd", n.when(n.smtpd.Run)}, {"login", n.when(n.login.Run)}, {"pickup", n.when(n.pickup.Run)}, {"pop3", n.when(n.servePOP3)}, {"imap", n.when(n.serveIMAP)}},
+		tier{{"lead", n.resignOnStop}},
+		tier{{"smtpd", n.whenReady(n.smtpd.Run)}, {"login", n.whenReady(n.loginEvents.Run)}, {"pickup", n.whenReady(n.pickup.Run)}, {"pop3", n.whenReady(n.servePOP3)}, {"imap", n.whenReady(n.serveIMAP)}},
 		tier{
 			{"start", n.start},
-			{"delivery", n.when(n.delivery.Run)},
-			{"policies", n.policies.Run},
-			{"lines", n.when(n.lines.Run)},
-			{"house", n.when(n.house.Run)},
-			{"filter", n.when(n.filter.Run)},
-			{"outbound", n.when(n.outbound.Run)},
-			{"exits", n.when(n.exits.Run)},
-			{"customers on lists", n.when(n.servers.Run)},
-			{"customers' records", n.when(n.records.Run)},
-			{"customers' DNS", n.when(n.dns.Run)},
-			{"access", n.when(n.access.Run)},
-			{"webhooks", n.when(n.webhooks.Run)},
-			{"refusals", n.when(n.refusals.Run)},
-			{"watch", n.when(n.witness.Run)},
-			{"warden", n.when(n.warden.Run)},
-			{"rules", n.when(n.enforce.Run)},
-			{"bounce", n.when(n.bounce.Run)},
-			{"folders", n.when(n.mailbox.Run)},
-			{"mirrors", func(ctx context.Context) error { return n.mirror.Load().Run(ctx, n.begin) }},
-			{"alarm", n.when(n.alarm.Run)},
-			{"quotas", n.when(n.warner.Run)},
-			{"digests", n.when(n.digester.Run)},
-			{"space", n.when(n.space.Run)},
-			{"figures", n.when(n.figures.Run)},
-			{"config", n.when(n.watch)},
+			{"delivery", n.whenReady(n.delivery.Run)},
+			{"policies", n.tlsPolicies.Run},
+			{"lines", n.whenReady(n.dispatcher.Run)},
+			{"house", n.whenReady(n.housekeeper.Run)},
+			{"filter", n.whenReady(n.filter.Run)},
+			{"outbound", n.whenReady(n.outbound.Run)},
+			{"exits", n.whenReady(n.ipMonitor.Run)},
+			{"customers on lists", n.whenReady(n.customerMonitor.Run)},
+			{"customers' records", n.whenReady(n.spfMonitor.Run)},
+			{"customers' DNS", n.whenReady(n.dnsWatcher.Run)},
+			{"access", n.whenReady(n.port25.Run)},
+			{"webhooks", n.whenReady(n.webhooks.Run)},
+			{"refusals", n.whenReady(n.refusalRecorder.Run)},
+			{"watch", n.whenReady(n.abuseCollector.Run)},
+			{"warden", n.whenReady(n.reputation.Run)},
+			{"rules", n.whenReady(n.ruleEnforcer.Run)},
+			{"bounce", n.whenReady(n.bounce.Run)},
+			{"folders", n.whenReady(n.mailbox.Run)},
+			{"mirrors", func(ctx context.Context) error { return n.mirror.Load().Run(ctx, n.readyCh) }},
+			{"alarm", n.whenReady(n.problemNotifier.Run)},
+			{"quotas", n.whenReady(n.quotaNotifier.Run)},
+			{"digests", n.whenReady(n.digester.Run)},
+			{"space", n.whenReady(n.diskSpace.Run)},
+			{"figures", n.whenReady(n.queueMetrics.Run)},
+			{"config", n.whenReady(n.watchConfig)},
 			{"key", n.keySource.Run},
 		},
 		tier{{"api", n.api.Run}},
@@ -251,7 +251,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.ready.Swap(false) {
 		n.log.Info("stopped", "node", n.opts.Config.Node.Name)
 	} else {
-		err = errors.Join(err, n.smtpd.Close(), n.mailbox.Close(), n.login.Close())
+		err = errors.Join(err, n.smtpd.Close(), n.mailbox.Close(), n.loginEvents.Close())
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) && (err == nil || errors.Is(err, context.Canceled)) {
 		err = cause // also of a start that it has ended: the caller must not take that for a stop that was asked for
@@ -265,22 +265,22 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.cluster.WaitReady(ctx); err != nil {
 		return err
 	}
-	if err := n.leapUIDs(ctx); err != nil {
+	if err := n.advanceUIDs(ctx); err != nil {
 		return err
 	}
 	n.mirror.Load().ReconcileAtStartup(ctx)
 	n.ready.Store(true)
 	n.mirror.Load().Wake() // what has changed since was told to nobody
-	close(n.begin)
-	n.log.Info("ready", "node", n.opts.Config.Node.Name, "version", n.opts.Version, "listens", n.Listens())
+	close(n.readyCh)
+	n.log.Info("ready", "node", n.opts.Config.Node.Name, "version", n.opts.Version, "listens", n.ListenAddrs())
 	return nil
 }
 
-// when is a part that begins when the node is ready.
-func (n *Node) when(run func(context.Context) error) func(context.Context) error {
+// whenReady is a part that begins when the node is ready.
+func (n *Node) whenReady(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		select {
-		case <-n.begin:
+		case <-n.readyCh:
 			return run(ctx)
 		case <-ctx.Done():
 			return nil
@@ -288,31 +288,31 @@ func (n *Node) when(run func(context.Context) error) func(context.Context) error
 	}
 }
 
-// retire is what a stop begins with: no new traffic is to come, and another node leads
+// resignOnStop is what a stop begins with: no new traffic is to come, and another node leads
 // while this one still serves those who are connected to it.
-func (n *Node) retire(ctx context.Context) error {
+func (n *Node) resignOnStop(ctx context.Context) error {
 	<-ctx.Done()
 	n.stopping.Store(true)
 	n.cluster.Resign(context.WithoutCancel(ctx))
 	return nil
 }
 
-// obey ends ctx when the disk has failed.
-func (n *Node) obey(ctx context.Context, cancel context.CancelCauseFunc) {
+// cancelOnFatal ends ctx when the disk has failed.
+func (n *Node) cancelOnFatal(ctx context.Context, cancel context.CancelCauseFunc) {
 	select {
-	case err := <-n.failed:
+	case err := <-n.fatalErr:
 		cancel(fmt.Errorf("the node had to stop: %w", err))
 	case <-ctx.Done():
 	}
 }
 
-// effects passes on what the rows ask for. It is called while the log waits, so
+// dispatchEffects passes on what the rows ask for. It is called while the log waits, so
 // nothing here may block.
-func (n *Node) effects(effects []spool.Effect) {
+func (n *Node) dispatchEffects(effects []spool.Effect) {
 	if !n.ready.Load() {
 		return // the parts look at the rows when they begin
 	}
-	owed := false
+	pendingDSN := false
 	for _, e := range effects {
 		switch e.Kind {
 		case spool.EffectDue:
@@ -320,13 +320,13 @@ func (n *Node) effects(effects []spool.Effect) {
 		case spool.EffectStop:
 			n.delivery.Stop(e.Queue)
 		case spool.EffectResumed:
-			n.house.NotifyResumed()
+			n.housekeeper.NotifyResumed()
 		case spool.EffectPendingDSN:
-			owed = true
+			pendingDSN = true
 		case spool.EffectReputation:
-			n.warden.StatusChanged(relay.Client{Login: e.Login, Server: e.Text})
+			n.reputation.StatusChanged(relay.Client{Login: e.Login, Server: e.Text})
 		case spool.EffectPort25:
-			n.access.Wake()
+			n.port25.Wake()
 		case spool.EffectEvents:
 			n.webhooks.Notify(e.Login)
 		case spool.EffectFolders:
@@ -334,18 +334,18 @@ func (n *Node) effects(effects []spool.Effect) {
 		case spool.EffectMirror:
 			n.mirror.Load().Wake()
 		case spool.EffectRules:
-			n.enforce.RulesChanged()
+			n.ruleEnforcer.RulesChanged()
 		case spool.EffectMailboxGrowth:
 			n.mailbox.ScheduleIndex(e.Login)
 		}
 	}
-	if owed {
+	if pendingDSN {
 		n.bounce.Wake()
 	}
 }
 
-// Listens says what is bound where, by setting.
-func (n *Node) Listens() map[string][]string {
+// ListenAddrs says what is bound where, by setting.
+func (n *Node) ListenAddrs() map[string][]string {
 	out := map[string][]string{}
 	add := func(key string, addrs []net.Addr) {
 		for _, a := range addrs {
@@ -359,7 +359,7 @@ func (n *Node) Listens() map[string][]string {
 	add("mailbox.pop3.listen_tls", n.mailbox.POP3().Addrs(true))
 	add("mailbox.imap.listen", n.mailbox.IMAP().Addrs(false))
 	add("mailbox.imap.listen_tls", n.mailbox.IMAP().Addrs(true))
-	add("login.radius.listen", n.login.Addrs())
+	add("login.radius.listen", n.loginEvents.Addrs())
 	add("api.address", n.api.Addrs())
 	if a := n.cluster.Addr(); a != nil {
 		add("node.cluster.listen", []net.Addr{a})
@@ -367,8 +367,8 @@ func (n *Node) Listens() map[string][]string {
 	return out
 }
 
-// listens are the SMTP addresses of this node, so that a push cannot come back.
-func (n *Node) listens() []netip.AddrPort {
+// smtpAddrs are the SMTP addresses of this node, so that a push cannot come back.
+func (n *Node) smtpAddrs() []netip.AddrPort {
 	var out []netip.AddrPort
 	for _, a := range n.smtpd.Addrs() {
 		if ap, err := netip.ParseAddrPort(a.String()); err == nil {

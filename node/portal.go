@@ -21,96 +21,96 @@ import (
 	"bsmtpd/spool"
 )
 
-// setPortal takes settings of the pages that other parts go by.
-func (n *Node) setPortal(c *portal.Config) {
+// applyPortalConfig takes settings of the pages that other parts go by.
+func (n *Node) applyPortalConfig(c *portal.Config) {
 	n.portalURL.Store(&c.URL)
-	n.needFactor.Store(c.Require2FA)
-	back := strings.TrimRight(c.URL, "/") + login.IssuerPath
+	n.require2FA.Store(c.Require2FA)
+	redirectURL := strings.TrimRight(c.URL, "/") + login.OIDCCallbackPath
 	if !c.Enabled {
 		c.OIDC.Issuer = ""
 	}
-	n.issuer.SetConfig(oidc.Config{Issuer: c.OIDC.Issuer, ClientID: c.OIDC.ClientID, ClientSecret: c.OIDC.Secret, RedirectURL: back,
+	n.oidc.SetConfig(oidc.Config{Issuer: c.OIDC.Issuer, ClientID: c.OIDC.ClientID, ClientSecret: c.OIDC.Secret, RedirectURL: redirectURL,
 		GroupsClaim: c.OIDC.Claim, OperatorGroups: c.OIDC.Operators, HelpdeskGroups: c.OIDC.Helpdesk})
 }
 
-// voucher is the server that knows the provider's people, as the API asks it.
-type voucher struct{ *oidc.Issuer }
+// oidcAdapter is the server that knows the provider's people, as the API asks it.
+type oidcAdapter struct{ *oidc.Issuer }
 
-var _ identity.OIDCProvider = voucher{}
+var _ identity.OIDCProvider = oidcAdapter{}
 
 // BeginLogin implements identity.OIDCProvider.
-func (v voucher) BeginLogin(ctx context.Context, a wire.Ask) (out wire.Asked, err error) {
-	out.URL, out.Keep, err = v.Issuer.AuthURL(ctx, a.Again)
+func (s oidcAdapter) BeginLogin(ctx context.Context, a wire.Ask) (out wire.Asked, err error) {
+	out.URL, out.Keep, err = s.Issuer.AuthURL(ctx, a.Again)
 	return out, err
 }
 
 // Redeem implements identity.OIDCProvider.
-func (v voucher) Redeem(ctx context.Context, a wire.Issued) (identity.OIDCIdentity, error) {
-	p, err := v.Issuer.Redeem(ctx, a.Keep, a.State, a.Code)
-	out := identity.OIDCIdentity{Issuer: p.Issuer, Subject: p.Subject, Name: p.Name, AuthTime: p.AuthTime}
+func (o oidcAdapter) Redeem(ctx context.Context, resp wire.Issued) (identity.OIDCIdentity, error) {
+	claims, err := o.Issuer.Redeem(ctx, resp.Keep, resp.State, resp.Code)
+	out := identity.OIDCIdentity{Issuer: claims.Issuer, Subject: claims.Subject, Name: claims.Name, AuthTime: claims.AuthTime}
 	switch {
-	case p.Operator:
+	case claims.Operator:
 		out.Role = users.Operator
-	case p.Helpdesk:
+	case claims.Helpdesk:
 		out.Role = users.Helpdesk
 	}
 	return out, err
 }
 
-// openPortal puts the pages beside the API, through which they do everything.
-func (n *Node) openPortal(c *config.Config) {
+// buildPortal puts the pages beside the API, through which they do everything.
+func (n *Node) buildPortal(c *config.Config) {
 	n.portal = portal.New(c.Portal, portal.Deps{API: n.api.LocalHandler(), Node: c.Node.Name, Hostname: n.hostname, Version: n.opts.Version, Log: n.log, Metrics: n.reg})
 	if c.Portal.Enabled {
 		n.api.SetPortal(n.portal)
 	}
 }
 
-// visitors are who may look at the pages, as the API wants to know them.
-type visitors struct {
+// userStore are who may look at the pages, as the API wants to know them.
+type userStore struct {
 	*cluster.Node
-	of *Node
+	owner *Node
 }
 
-var _ identity.UserStore = visitors{}
+var _ identity.UserStore = userStore{}
 
 // Ready implements identity.UserStore. Strangers read it, too: it names no node.
-func (v visitors) Ready() error {
-	if err := v.CheckSessionSupport(); err != nil {
-		v.of.log.Warn("portal login is unavailable", "error", err)
+func (s userStore) Ready() error {
+	if err := s.CheckSessionSupport(); err != nil {
+		s.owner.log.Warn("portal login is unavailable", "error", err)
 		return mail.Fail(mail.Unavailable, "login is unavailable while a cluster node runs an older version; upgrade that node first (bsmtpd cluster status)")
 	}
 	return nil
 }
 
 // CheckLoginLinks implements identity.UserStore.
-func (v visitors) CheckLoginLinks() error {
-	if *v.of.portalURL.Load() == "" {
+func (s userStore) CheckLoginLinks() error {
+	if *s.owner.portalURL.Load() == "" {
 		return mail.Fail(mail.Conflict, "cannot send links by email because portal.url is not set")
 	}
 	return nil
 }
 
 // MailLoginLink implements identity.UserStore.
-func (v visitors) MailLoginLink(ctx context.Context, e users.StartSession, login mail.Login, to mail.Address, locale, link string) error {
-	if err := v.CheckLoginLinks(); err != nil {
+func (s userStore) MailLoginLink(ctx context.Context, start users.StartSession, login mail.Login, to mail.Address, locale, link string) error {
+	if err := s.CheckLoginLinks(); err != nil {
 		return err
 	}
-	who, err := v.of.noticeRouter().ForAddress(to)
+	recipients, err := s.owner.noticeRouter().ForAddress(to)
 	if err != nil {
 		return err
 	}
-	who.Locale = mailgen.Locale(locale)
-	w := notice.PortalComposer{Hostname: v.of.hostname, Now: v.Now}
-	var letter spool.Enqueue
+	recipients.Locale = mailgen.Locale(locale)
+	composer := notice.PortalComposer{Hostname: s.owner.hostname, Now: s.Now}
+	var msg spool.Enqueue
 	var body []byte
 	if link == "" {
-		letter, body, err = w.LinkWithheld(who, login)
+		msg, body, err = composer.LinkWithheld(recipients, login)
 	} else {
-		letter, body, err = w.LoginLink(who, strings.TrimRight(*v.of.portalURL.Load(), "/")+link, strconv.Itoa(int(e.Lifetime/time.Minute)))
+		msg, body, err = composer.LoginLink(recipients, strings.TrimRight(*s.owner.portalURL.Load(), "/")+link, strconv.Itoa(int(start.Lifetime/time.Minute)))
 	}
 	if err != nil {
 		return err
 	}
-	_, err = v.Node.SendLoginLink(ctx, machine.SendLoginLink{Start: e, Notice: letter}, body)
+	_, err = s.Node.SendLoginLink(ctx, machine.SendLoginLink{Start: start, Notice: msg}, body)
 	return err
 }

@@ -15,8 +15,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// provider is a node with such an smtpd.postmaster, and what adds accounts there.
-func provider(t *testing.T, postmaster string) (*Node, func(directory.Account)) {
+// startNode is a node with such an smtpd.postmaster, and what adds accounts there.
+func startNode(t *testing.T, postmaster string) (*Node, func(directory.Account)) {
 	t.Helper()
 	h := host.System()
 	conf, err := config.Load(config.Options{FS: h.FS, DataDir: t.TempDir(), Flags: map[string]string{"smtpd.listen": "127.0.0.1:0", "api.address": "", "login.radius.listen": "",
@@ -38,7 +38,7 @@ func provider(t *testing.T, postmaster string) (*Node, func(directory.Account)) 
 		}
 	})
 	select {
-	case <-n.begin:
+	case <-n.readyCh:
 	case <-time.After(time.Minute):
 		t.Fatal("the node does not begin")
 	}
@@ -52,8 +52,8 @@ func provider(t *testing.T, postmaster string) (*Node, func(directory.Account)) 
 
 // A first configuration names an address for the postmaster that nobody has. The operator hears of it before he misses
 // a letter, and nothing more once somebody reads it.
-func TestAPostmasterWhomNobodyIsIsToldOf(t *testing.T) {
-	n, add := provider(t, "postmaster@provider.example")
+func TestAnUnownedPostmasterAddressCausesAWarning(t *testing.T) {
+	n, add := startNode(t, "postmaster@provider.example")
 	add(directory.Account{Login: "jansen"})
 	if w := n.postmaster.Warnings(); len(w) != 1 || !strings.Contains(w[0], "no account has that address") || !strings.Contains(w[0], "--alias postmaster") {
 		t.Errorf("%q", w)
@@ -66,8 +66,8 @@ func TestAPostmasterWhomNobodyIsIsToldOf(t *testing.T) {
 
 // Complaints came before anybody had the address, and have made the account postmaster, which keeps what comes for its
 // name. They must not lie there unread when the address is somebody's.
-func TestThePostmastersEarlierMailIsToldOf(t *testing.T) {
-	n, add := provider(t, "office@provider.example")
+func TestEarlierPostmasterMailCausesAWarning(t *testing.T) {
+	n, add := startNode(t, "office@provider.example")
 	add(directory.Account{Login: "jansen"})
 	if _, err := n.postmaster.EnsureAccount(t.Context()); err != nil {
 		t.Fatal(err)

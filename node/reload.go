@@ -12,35 +12,35 @@ import (
 
 // Reload reads the configuration again: SIGHUP.
 func (n *Node) Reload() {
-	if n.watcher != nil {
-		n.watcher.Reload()
+	if n.configWatcher != nil {
+		n.configWatcher.Reload()
 	}
 }
 
-// watch takes over what changes in the configuration until ctx ends.
-func (n *Node) watch(ctx context.Context) error {
-	if n.watcher == nil {
+// watchConfig takes over what changes in the configuration until ctx ends.
+func (n *Node) watchConfig(ctx context.Context) error {
+	if n.configWatcher == nil {
 		<-ctx.Done()
 		return nil
 	}
-	return n.watcher.Watch(ctx, func(c *config.Config, changed, needRestart []string) { n.reload(ctx, c, changed, needRestart) })
+	return n.configWatcher.Watch(ctx, func(c *config.Config, changed, needRestart []string) { n.reload(ctx, c, changed, needRestart) })
 }
 
 func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestart []string) {
 	if n.opts.Level != nil {
 		setLevel(n.opts.Level, c.Node.Log.Level)
 	}
-	c = n.opts.fitted(c)
-	n.rules.set(c)
-	n.space.SetThresholds(fulldisk.Thresholds(c.Node.LowSpace))
-	n.login.SetConfig(c.Login)
+	c = n.opts.fitToFileLimit(c)
+	n.sharedSettings.set(c)
+	n.diskSpace.SetThresholds(fulldisk.Thresholds(c.Node.LowSpace))
+	n.loginEvents.SetConfig(c.Login)
 	n.bounce.SetConfig(c.Bounce)
-	n.alarm.SetOperator(c.SMTPD.Postmaster)
-	n.accuser.SetOperator(c.SMTPD.Postmaster)
-	n.setDigests(c)
+	n.problemNotifier.SetOperator(c.SMTPD.Postmaster)
+	n.abuseNotifier.SetOperator(c.SMTPD.Postmaster)
+	n.configureDigests(c)
 	n.delivery.SetConfig(c.Delivery)
-	n.policies.SetConfig(travels(c))
-	n.life.Store(int64(c.History.Retention))
+	n.tlsPolicies.SetConfig(tlsPolicyConfig(c))
+	n.historyRetention.Store(int64(c.History.Retention))
 	if err := n.filter.SetConfig(c.Filter); err != nil {
 		n.log.Error("cannot apply filter settings", "error", err)
 	}
@@ -51,12 +51,12 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.forward.SetConfig(c.Relay.Forwarding)
 	n.forward.SetNames(providerNames(c))
 	n.srsMX.SetHosts(c.API.MXHosts)
-	n.dns.SetConfig(c.DNSWatch, c.API.MXHosts)
-	n.signin.SetConfig(c.Auth)
-	n.mailbox.SetConfig(collecting(c))
+	n.dnsWatcher.SetConfig(c.DNSWatch, c.API.MXHosts)
+	n.auth.SetConfig(c.Auth)
+	n.mailbox.SetConfig(mailboxConfig(c))
 	n.mirror.Load().SetConfig(c.Mirror)
-	n.exits.SetConfig(c.Relay.PoolConfig)
-	n.access.SetConfig(c.Port25)
+	n.ipMonitor.SetConfig(c.Relay.PoolConfig)
+	n.port25.SetConfig(c.Port25)
 	if err := n.webhooks.SetConfig(c.Events); err != nil {
 		n.log.Error("cannot apply events settings", "error", err)
 	}
@@ -65,9 +65,9 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 		n.log.Error("cannot apply relay settings", "error", err)
 	}
 	n.portal.SetConfig(c.Portal)
-	n.setPortal(&c.Portal)
-	n.setShelf(c)
-	n.applied.Store(c)
+	n.applyPortalConfig(&c.Portal)
+	n.setCatalog(c)
+	n.appliedConfig.Store(c)
 	if err := n.api.SetConfig(c.API); err != nil {
 		n.log.Error("cannot apply api settings", "error", err)
 	}
@@ -85,8 +85,8 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 
 // putSettings proposes the settings that belong to the cluster, if they differ.
 func (n *Node) putSettings(ctx context.Context, c *config.Config) error {
-	for tries := 3; n.cluster.Settings() != settings(c); tries-- {
-		err := command.Do(ctx, n.cluster, settings(c))
+	for tries := 3; n.cluster.Settings() != clusterSettings(c); tries-- {
+		err := command.Do(ctx, n.cluster, clusterSettings(c))
 		if err != nil && (tries == 0 || mail.KindOf(err) != mail.Unavailable || host.Sleep(ctx, n.opts.Config.Node.Raft.ApplyTimeout) != nil) {
 			return err
 		}
@@ -94,9 +94,9 @@ func (n *Node) putSettings(ctx context.Context, c *config.Config) error {
 	return nil
 }
 
-// fitted is c as far as the system allows it. New has looked at the limit before.
-func (o *Options) fitted(c *config.Config) *config.Config {
-	limit := o.openFiles()
+// fitToFileLimit is c as far as the system allows it. New has looked at the limit before.
+func (o *Options) fitToFileLimit(c *config.Config) *config.Config {
+	limit := o.maxOpenFiles()
 	out, _, lowered, err := config.FitFileLimit(*c, limit)
 	if err != nil {
 		return c
@@ -108,7 +108,7 @@ func (o *Options) fitted(c *config.Config) *config.Config {
 	return &out
 }
 
-func (o *Options) openFiles() uint64 {
+func (o *Options) maxOpenFiles() uint64 {
 	if o.Host.MaxOpenFiles == nil {
 		return 0
 	}

@@ -34,11 +34,11 @@ func TestTheSettingsOfTheClusterStayWhereNothingHasChanged(t *testing.T) {
 		}
 	}()
 	select {
-	case <-n.begin:
+	case <-n.readyCh:
 	case <-time.After(time.Minute):
 		t.Fatal("the node does not begin")
 	}
-	newer := settings(conf)
+	newer := clusterSettings(conf)
 	newer.Limits.Quota *= 2
 	if err := command.Do(ctx, n.cluster, newer); err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestTheSettingsOfTheClusterStayWhereNothingHasChanged(t *testing.T) {
 		t.Error("the settings of before are in force")
 	}
 	n.reload(ctx, conf, []string{"quota.default"}, nil)
-	if n.cluster.Settings() != settings(conf) {
+	if n.cluster.Settings() != clusterSettings(conf) {
 		t.Error("a change was not taken over")
 	}
 }

@@ -23,10 +23,10 @@ type holdFixture struct {
 }
 
 func newHoldFixture(t *testing.T) holdFixture {
-	n, add := provider(t, "office@jansen.example")
+	n, add := startNode(t, "office@jansen.example")
 	add(directory.Account{Login: "jansen"})
 	addDomains(t, n, directory.Domain{Name: "jansen.example", Login: "jansen", Kind: directory.KindCatchAll})
-	f := holdFixture{screenedCluster{replicated{n.cluster}, screening.New(n.cluster, n.enforce, n.mirror.Load)}, t}
+	f := holdFixture{screenedCluster{stateAdapter{n.cluster}, screening.New(n.cluster, n.ruleEnforcer, n.mirror.Load)}, t}
 	f.check(f.Suspend(t.Context(), spool.Suspend{Scope: spool.ScopeAll, By: "op"}))
 	return f
 }
@@ -54,10 +54,10 @@ func (f holdFixture) act(action spool.Action, items ...spool.Item) {
 	f.check(err)
 }
 
-func (f holdFixture) wantHeld(what string, q spool.QueueName, id mail.ID, want bool) {
+func (f holdFixture) wantHeld(name string, q spool.QueueName, id mail.ID, want bool) {
 	f.t.Helper()
 	if msg, ok, err := f.Spool().Message(q, id); !ok || err != nil || (msg.Hold != nil) != want {
-		f.t.Errorf("%s: queued %v, hold %+v, %v; want held: %v", what, ok, msg.Hold, err, want)
+		f.t.Errorf("%s: queued %v, hold %+v, %v; want held: %v", name, ok, msg.Hold, err, want)
 	}
 }
 

@@ -8,45 +8,45 @@ import (
 	"time"
 )
 
-// part is something that runs until its context ends.
-type part struct {
+// component is something that runs until its context ends.
+type component struct {
 	name string
 	run  func(context.Context) error
 }
 
 // tier is parts that begin and end together.
-type tier []part
+type tier []component
 
 // runTiers runs all tiers until ctx ends or a part fails, and then ends them one
 // after the other, the first tier first: mail stops coming in before it stops
 // going out, and what answers questions stops last. A tier that does not end
 // within patience is left behind and named.
-func runTiers(ctx context.Context, log *slog.Logger, patience time.Duration, tiers ...tier) error {
+func runTiers(ctx context.Context, log *slog.Logger, stopTimeout time.Duration, tiers ...tier) error {
 	failed := make(chan error, 1)
-	ends := make([]func(), len(tiers))
+	stops := make([]func(), len(tiers))
 	for i, t := range tiers {
 		tctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		var wg sync.WaitGroup
-		for _, p := range t {
+		for _, c := range t {
 			wg.Go(func() {
-				if err := p.run(tctx); err != nil && tctx.Err() == nil {
+				if err := c.run(tctx); err != nil && tctx.Err() == nil {
 					select {
-					case failed <- fmt.Errorf("%s: %w", p.name, err):
+					case failed <- fmt.Errorf("%s: %w", c.name, err):
 					default: // another one failed first
 					}
 				}
 			})
 		}
-		ends[i] = func() {
+		stops[i] = func() {
 			cancel()
 			done := make(chan struct{})
 			go func() { wg.Wait(); close(done) }()
-			late := time.NewTimer(patience)
-			defer late.Stop()
+			timer := time.NewTimer(stopTimeout)
+			defer timer.Stop()
 			select {
 			case <-done:
-			case <-late.C:
-				log.Error("timed out waiting for components to stop; continuing shutdown", "tier", i, "waited", patience)
+			case <-timer.C:
+				log.Error("timed out waiting for components to stop; continuing shutdown", "tier", i, "waited", stopTimeout)
 			}
 		}
 	}
@@ -55,9 +55,9 @@ func runTiers(ctx context.Context, log *slog.Logger, patience time.Duration, tie
 	case <-ctx.Done():
 	case err = <-failed:
 	}
-	log.Info("stopping: waiting for sessions to finish", "patience", patience)
-	for _, end := range ends {
-		end()
+	log.Info("stopping: waiting for sessions to finish", "patience", stopTimeout)
+	for _, stop := range stops {
+		stop()
 	}
 	return err
 }

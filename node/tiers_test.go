@@ -14,8 +14,8 @@ import (
 func TestTiersEndOneAfterTheOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ended []string
-		slow := func(name string) part {
-			return part{name, func(ctx context.Context) error {
+		slow := func(name string) component {
+			return component{name, func(ctx context.Context) error {
 				<-ctx.Done()
 				time.Sleep(time.Second)
 				ended = append(ended, name)

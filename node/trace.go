@@ -10,19 +10,19 @@ import (
 	"bsmtpd/mail/smtptrace"
 )
 
-// onlooker shows the sessions of all nodes to the API.
-type onlooker struct {
+// clusterTracer shows the sessions of all nodes to the API.
+type clusterTracer struct {
 	smtptrace.Cluster
 	cluster *cluster.Node
 }
 
-var _ nodes.Tracer = onlooker{}
+var _ nodes.Tracer = clusterTracer{}
 
-func (n *Node) onlooker() onlooker {
-	return onlooker{smtptrace.Cluster{Local: n.board, Client: n.cluster.Client(), Peers: n.cluster.PeerNames}, n.cluster}
+func (n *Node) newTracer() clusterTracer {
+	return clusterTracer{smtptrace.Cluster{Local: n.traces, Client: n.cluster.Client(), Peers: n.cluster.PeerNames}, n.cluster}
 }
 
 // Audit implements nodes.Tracer.
-func (o onlooker) Audit(ctx context.Context, by string, w smtptrace.Filter) error {
-	return command.Do(ctx, o.cluster, machine.AuditTrace{By: by, Account: w.Account, Description: w.String()})
+func (t clusterTracer) Audit(ctx context.Context, by string, filter smtptrace.Filter) error {
+	return command.Do(ctx, t.cluster, machine.AuditTrace{By: by, Account: filter.Account, Description: filter.String()})
 }

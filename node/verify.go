@@ -15,24 +15,24 @@ type Report = datadir.Report
 
 // Verify looks at every byte of a stopped node's data directory and changes
 // nothing: see datadir.Verify.
-func Verify(h host.Host, c config.Node, progress func(what string, done int64)) (*Report, error) {
-	given, err := keysource.Load(h, keyConfig(c))
+func Verify(h host.Host, c config.Node, progress func(phase string, done int64)) (*Report, error) {
+	keyring, err := keysource.Load(h, keyConfig(c))
 	if err != nil {
 		return nil, err
 	}
-	return datadir.Verify(inData(h, c), c.DataDir, c.Name, given, progress)
+	return datadir.Verify(withDataDirOwner(h, c), c.DataDir, c.Name, keyring, progress)
 }
 
-// Salvaged is the result of Salvage.
-type Salvaged = datadir.SalvageResult
+// SalvageResult is the result of Salvage.
+type SalvageResult = datadir.SalvageResult
 
 // Salvage copies everything readable from a stopped node's data directory into a new one: see datadir.Salvage.
-func Salvage(h host.Host, c config.Node, to string, progress func(what string, done int64)) (*Salvaged, error) {
-	given, err := keysource.LoadDurable(h, keyConfig(c))
+func Salvage(h host.Host, c config.Node, to string, progress func(phase string, done int64)) (*SalvageResult, error) {
+	keyring, err := keysource.LoadDurable(h, keyConfig(c))
 	if err != nil {
 		return nil, err
 	}
-	h = inData(h, c)
+	h = withDataDirOwner(h, c)
 	h.FS = host.InheritOwner(h.FS, to)
-	return datadir.Salvage(h, datadir.SalvageOptions{From: c.DataDir, To: to, Node: c.Name, Now: mail.At(time.Now()), Keyring: given, Progress: progress})
+	return datadir.Salvage(h, datadir.SalvageOptions{From: c.DataDir, To: to, Node: c.Name, Now: mail.At(time.Now()), Keyring: keyring, Progress: progress})
 }

@@ -53,5 +53,5 @@ func TestACustomerMirrorsAndResendsMail(t *testing.T) {
 // sendMailTo brings a short message to the edge.
 func (fx *nodeFixture) sendMailTo(to string) {
 	fx.t.Helper()
-	fx.must(nil, smtp.SendMail(fx.node.Listens()["smtpd.listen"][0], nil, "anna@else.example", []string{to}, []byte("Subject: hello\r\n\r\nHello\r\n")))
+	fx.must(nil, smtp.SendMail(fx.node.ListenAddrs()["smtpd.listen"][0], nil, "anna@else.example", []string{to}, []byte("Subject: hello\r\n\r\nHello\r\n")))
 }

@@ -71,7 +71,7 @@ func startNode(t *testing.T, overrides map[string]string) *nodeFixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fx.node, fx.addr = n, n.Listens()["api.address"][1]
+	fx.node, fx.addr = n, n.ListenAddrs()["api.address"][1]
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- n.Run(ctx) }()

@@ -64,7 +64,7 @@ func (n *Computer) boot() error {
 		l.disk.failAfter(n.fuse, func() { l.die(percent) })
 		n.fuse = 0
 	}
-	made, err := node.New(node.Options{Config: n.config(), Host: n.host(l), Version: "simulated", Still: true, Wall: n.wall,
+	made, err := node.New(node.Options{Config: n.config(), Host: n.host(l), Version: "simulated", SimulatedTime: true, Wall: n.wall,
 		Log: slog.New(&pen{j: w.journal, who: n.called(l.number), dead: &l.dead})})
 	if err != nil {
 		cancel()

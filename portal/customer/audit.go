@@ -124,7 +124,7 @@ const maxAuditRequests = 5
 
 func showAudit(req *web.Request) error {
 	p := &auditPage{Frame: web.Frame{Title: req.Text("trail.title"), Current: "settings"}}
-	after := uint64(web.Int64Of(req.Query("after")))
+	after := uint64(web.ToInt64(req.Query("after")))
 	for range maxAuditRequests {
 		batch, err := req.API.Trail(req.Ctx, req.Login(), after, 50)
 		if err != nil {

@@ -107,9 +107,9 @@ func showTimeline(req *web.Request) error {
 	arrival := timelineStep{At: row.Time, Name: "came", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {
 	case row.PutOff():
-		arrival.Name, arrival.Said = "put-off", req.LocalReply(row.Reply)
+		arrival.Name, arrival.Said = "put-off", req.TranslateReply(row.Reply)
 	case row.State == "refused":
-		arrival.Name, arrival.Said, arrival.Wrong = "refused", req.LocalReply(row.Reply), true
+		arrival.Name, arrival.Said, arrival.Wrong = "refused", req.TranslateReply(row.Reply), true
 		if row.Times > 1 {
 			arrival.Name = "refused-often"
 		}
@@ -118,7 +118,7 @@ func showTimeline(req *web.Request) error {
 	}
 	for _, t := range row.Tries {
 		if t.What == "put-off" {
-			p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "put-off-before", Said: req.LocalReply(t.Words), Times: t.Times})
+			p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "put-off-before", Said: req.TranslateReply(t.Words), Times: t.Times})
 		}
 	}
 	p.Steps = append(p.Steps, arrival)
@@ -155,7 +155,7 @@ func showTimeline(req *web.Request) error {
 		}
 		for _, t := range row.Tries {
 			if t.What == "tried" {
-				p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "tried", Said: req.Diagnostic(t.Words), Times: t.Times, Wrong: true})
+				p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "tried", Said: req.TranslateDiagnostic(t.Words), Times: t.Times, Wrong: true})
 			}
 		}
 		p.Steps = append(p.Steps, next)

@@ -77,7 +77,7 @@ func showHome(req *web.Request) error {
 	for i := range p.Told {
 		p.Told[i].Fix = inboundFix(req, p.Told[i].Name)
 		if name := p.Told[i].Name; name == "forwards" || name == "last-attempt" {
-			p.Told[i].Said = req.Diagnostic(p.Told[i].Said)
+			p.Told[i].Said = req.TranslateDiagnostic(p.Told[i].Said)
 		}
 	}
 	if p.Told, err = appendOutboundWarnings(req, p.Told); err != nil {

@@ -14,7 +14,7 @@ var routeErrorPattern = regexp.MustCompile(`^(.*?) \(technische melding: (.*)\)$
 // translateRouteResult translates the network error in a route test result.
 func translateRouteResult(req *web.Request, found string) string {
 	if m := routeErrorPattern.FindStringSubmatch(found); m != nil {
-		return m[1] + ": " + req.Diagnostic(m[2])
+		return m[1] + ": " + req.TranslateDiagnostic(m[2])
 	}
 	return found
 }
@@ -23,9 +23,9 @@ func translateRouteResult(req *web.Request, found string) string {
 func translateOutbound(req *web.Request, c wire.Check) wire.Check {
 	switch c.Name {
 	case "refused":
-		c.Said = req.LocalReply(c.Said)
+		c.Said = req.TranslateReply(c.Said)
 	case "queue":
-		c.Said = req.Diagnostic(c.Said)
+		c.Said = req.TranslateDiagnostic(c.Said)
 	}
 	return c
 }
@@ -51,10 +51,10 @@ func eventText(req *web.Request, e *wire.HistoryEvent) string {
 	case "delivered":
 		return e.Words
 	case "tried":
-		return req.Diagnostic(e.Words)
+		return req.TranslateDiagnostic(e.Words)
 	case "returned":
 		if e.By == "" {
-			return req.Diagnostic(e.Words)
+			return req.TranslateDiagnostic(e.Words)
 		}
 		return e.Words // a remote reply or an operator's reason
 	case "forwarded", "copied", "collected", "deleted":

@@ -18,18 +18,18 @@ func TestServerTextIsTranslated(t *testing.T) {
 		return eventText(req, &wire.HistoryEvent{What: what, By: by, Words: text})
 	}
 	for _, c := range [][2]string{
-		{req.Diagnostic(""), ""},
-		{req.Diagnostic("example.com"), "example.com"},
-		{req.Diagnostic("example.com: 451 4.3.0 busy"), "example.com: 451 4.3.0 busy"},
-		{req.Diagnostic("connect to 192.0.2.1:465: connection refused"), nl["diagnostic.refused"]},
-		{req.Diagnostic("could not connect to 192.0.2.1:25 within 30s"), nl["diagnostic.timeout"]},
-		{req.Diagnostic("no response within the time limit"), nl["diagnostic.timeout"]},
-		{req.Diagnostic("no answer in time"), nl["diagnostic.timeout"]},                 // stored by older versions
-		{req.Diagnostic("the other side closed the connection"), nl["diagnostic.lost"]}, // likewise
-		{req.Diagnostic("look up a.example: the name does not exist in DNS"), nl["diagnostic.no-name"]},
+		{req.TranslateDiagnostic(""), ""},
+		{req.TranslateDiagnostic("example.com"), "example.com"},
+		{req.TranslateDiagnostic("example.com: 451 4.3.0 busy"), "example.com: 451 4.3.0 busy"},
+		{req.TranslateDiagnostic("connect to 192.0.2.1:465: connection refused"), nl["diagnostic.refused"]},
+		{req.TranslateDiagnostic("could not connect to 192.0.2.1:25 within 30s"), nl["diagnostic.timeout"]},
+		{req.TranslateDiagnostic("no response within the time limit"), nl["diagnostic.timeout"]},
+		{req.TranslateDiagnostic("no answer in time"), nl["diagnostic.timeout"]},                 // stored by older versions
+		{req.TranslateDiagnostic("the other side closed the connection"), nl["diagnostic.lost"]}, // likewise
+		{req.TranslateDiagnostic("look up a.example: the name does not exist in DNS"), nl["diagnostic.no-name"]},
 		{event("held", "admin.sock", "op verzoek"), "op verzoek"},
-		{req.Diagnostic("an unknown failure"), nl["diagnostic.other"]},
-		{req.LocalReply("a@example.com: 552 5.3.4 too large"), "a@example.com: SMTP-code 552 5.3.4. " + i18n.Causes(web.Dutch)["too-large"]},
+		{req.TranslateDiagnostic("an unknown failure"), nl["diagnostic.other"]},
+		{req.TranslateReply("a@example.com: 552 5.3.4 too large"), "a@example.com: SMTP-code 552 5.3.4. " + i18n.Causes(web.Dutch)["too-large"]},
 		{event("collected", "IMAP from 2001:db8::1", "moved to folder Werk"), "verplaatst naar map Werk"},
 		{event("held", "person/anna", "op verzoek"), "op verzoek"},
 		{event("held", "salvage", "disk damage"), nl["diagnostic.other"]},

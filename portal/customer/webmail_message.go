@@ -199,7 +199,7 @@ func attributionLine(req *web.Request, msg *wire.LetterHead) string {
 	}
 	arrived := msg.Arrived.In(req.Site.Zone)
 	day := fmt.Sprintf("%d %s %d", arrived.Day(), web.Months[req.Lang][arrived.Month()-1], arrived.Year())
-	return req.Text("write.wrote", "day", day, "hour", arrived.Format("15:04"), "who", web.Plain(author))
+	return req.Text("write.wrote", "day", day, "hour", arrived.Format("15:04"), "who", web.Sanitize(author))
 }
 
 // sendMessage gives the form back as it was typed, whatever keeps the message from leaving.
@@ -210,8 +210,8 @@ func sendMessage(req *web.Request) error {
 	if err != nil {
 		kind := mail.KindOf(err)
 		p := &composePage{Draft: d, Wrong: req.Text("write.later"), Said: req.EnglishOr(req.PublicErrorText(kind, err), web.ErrorKeys[kind.String()])}
-		if kind != mail.Other && kind != mail.Broken && web.SMTPReply.MatchString(err.Error()) {
-			p.Said = req.LocalReply(err.Error())
+		if kind != mail.Other && kind != mail.Broken && web.SMTPReplyPattern.MatchString(err.Error()) {
+			p.Said = req.TranslateReply(err.Error())
 		}
 		switch field, _, _ := strings.Cut(err.Error(), ": "); {
 		case kind == mail.Invalid && (field == "from" || field == "to" || field == "cc"):

@@ -30,61 +30,61 @@ type loginPage struct {
 	Wait  time.Duration // until there is another try when none is left
 }
 
-// few is when somebody is told how many tries he has: before, it would only make him nervous.
-const few = 5
+// maxAttemptsShown is when somebody is told how many tries he has: before, it would only make him nervous.
+const maxAttemptsShown = 5
 
-func logInPage(v *web.Request) error {
-	p := &loginPage{Next: web.LocalPath(v.Query("next")), Ended: v.Query("ended") != "", Sent: v.Query("sent") != ""}
-	if v.Query("again") != "" && v.Cookie(web.SessionCookie) != "" {
-		if me, err := v.API.Me(v.Ctx); err == nil {
+func showLogin(req *web.Request) error {
+	p := &loginPage{Next: web.LocalPath(req.Query("next")), Ended: req.Query("ended") != "", Sent: req.Query("sent") != ""}
+	if req.Query("again") != "" && req.Cookie(web.SessionCookie) != "" {
+		if me, err := req.API.Me(req.Ctx); err == nil {
 			if p.Again, p.ByLink = true, me.Letter; me.Own {
-				p.Login = web.NameOf(me.Name)
+				p.Login = web.DisplayName(me.Name)
 			}
 		}
 	}
-	return showLogIn(v, http.StatusOK, p)
+	return renderLogin(req, http.StatusOK, p)
 }
 
-func showLogIn(v *web.Request, status int, p *loginPage) error {
-	set := v.Site.Settings()
-	p.Title, p.Links, p.Issuer, p.Origin = v.Text("login.title"), set.URL != "", set.SSO.Name, passkeyOrigin(v)
-	if p.Wrong != "denied" || p.Left > few {
+func renderLogin(req *web.Request, status int, p *loginPage) error {
+	settings := req.Site.Settings()
+	p.Title, p.Links, p.Issuer, p.Origin = req.Text("login.title"), settings.URL != "", settings.SSO.Name, passkeyOrigin(req)
+	if p.Wrong != "denied" || p.Left > maxAttemptsShown {
 		p.Left = -1
 	}
-	return v.RenderStatus("login", status, p)
+	return req.RenderStatus("login", status, p)
 }
 
-func logIn(v *web.Request) error {
-	p := &loginPage{Login: v.Form("login"), Next: web.LocalPath(v.Form("next"))}
-	in, err := v.API.LogIn(v.Ctx, wire.LogIn{Name: p.Login, Password: v.HTTP.PostFormValue("password")})
+func logIn(req *web.Request) error {
+	p := &loginPage{Login: req.Form("login"), Next: web.LocalPath(req.Form("next"))}
+	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Name: p.Login, Password: req.HTTP.PostFormValue("password")})
 	if err != nil {
-		return refused(v, p, err)
+		return renderLoginError(req, p, err)
 	}
-	if in.Link != "" {
-		v.SetCookie(web.PendingLoginCookie, in.Link, codeTime)
-		return v.Redirect("/login/code?" + url.Values{"next": {p.Next}}.Encode())
+	if result.Link != "" {
+		req.SetCookie(web.PendingLoginCookie, result.Link, codeCookieTTL)
+		return req.Redirect("/login/code?" + url.Values{"next": {p.Next}}.Encode())
 	}
-	return enter(v, in, p.Next)
+	return startSession(req, result, p.Next)
 }
 
 // How long a browser keeps what a log-in that was begun needs.
 const (
-	codeTime = 5 * time.Minute
-	linkTime = 30 * time.Minute
+	codeCookieTTL = 5 * time.Minute
+	linkCookieTTL = 30 * time.Minute
 )
 
-// enter keeps a session with the browser. The old one, if there is one, ends.
-func enter(v *web.Request, in wire.LoggedIn, next string) error {
-	if v.Cookie(web.SessionCookie) != "" {
-		v.API.LogOut(v.Ctx) // it may have ended
+// startSession keeps a session with the browser. The old one, if there is one, ends.
+func startSession(req *web.Request, result wire.LoggedIn, next string) error {
+	if req.Cookie(web.SessionCookie) != "" {
+		req.API.LogOut(req.Ctx) // it may have ended
 	}
-	v.SetCookie(web.SessionCookie, in.Token, time.Until(in.Until))
-	v.SetCookie(web.PendingLoginCookie, "", 0)
-	return v.Redirect(next)
+	req.SetCookie(web.SessionCookie, result.Token, time.Until(result.Until))
+	req.SetCookie(web.PendingLoginCookie, "", 0)
+	return req.Redirect(next)
 }
 
-// refused shows the log-in again, with what is wrong.
-func refused(v *web.Request, p *loginPage, err error) error {
+// renderLoginError shows the log-in again, with what is wrong.
+func renderLoginError(req *web.Request, p *loginPage, err error) error {
 	kind := mail.KindOf(err)
 	switch kind {
 	case mail.Denied:
@@ -101,11 +101,11 @@ func refused(v *web.Request, p *loginPage, err error) error {
 	default:
 		return err
 	}
-	var wrong *wire.WrongLogIn
-	if errors.As(err, &wrong) {
-		p.Left, p.Wait = wrong.Tries.Left, time.Duration(wrong.Tries.Wait)*time.Second
+	var loginErr *wire.WrongLogIn
+	if errors.As(err, &loginErr) {
+		p.Left, p.Wait = loginErr.Tries.Left, time.Duration(loginErr.Tries.Wait)*time.Second
 	}
-	return showLogIn(v, wire.StatusOf(kind), p)
+	return renderLogin(req, wire.StatusOf(kind), p)
 }
 
 // isDisabled reports whether a login was denied because the account or user is disabled. Older nodes say "closed".
@@ -114,39 +114,39 @@ func isDisabled(err error) bool {
 	return strings.Contains(text, "is disabled") || strings.Contains(text, "is inactive") || strings.Contains(text, "is closed")
 }
 
-type codeForm struct {
+type codePage struct {
 	web.Frame
 	Next, Wrong string
 }
 
-func codePage(v *web.Request) error {
-	if v.Cookie(web.PendingLoginCookie) == "" {
-		return v.Redirect("/login")
+func showCodeForm(req *web.Request) error {
+	if req.Cookie(web.PendingLoginCookie) == "" {
+		return req.Redirect("/login")
 	}
-	return v.Render("code", &codeForm{Frame: web.Frame{Title: v.Text("code.title")}, Next: web.LocalPath(v.Query("next"))})
+	return req.Render("code", &codePage{Frame: web.Frame{Title: req.Text("code.title")}, Next: web.LocalPath(req.Query("next"))})
 }
 
-func code(v *web.Request) error {
-	p := &codeForm{Frame: web.Frame{Title: v.Text("code.title")}, Next: web.LocalPath(v.Form("next"))}
-	in, err := v.API.LogIn(v.Ctx, wire.LogIn{Link: v.Cookie(web.PendingLoginCookie), Code: v.Form("code")})
+func submitCode(req *web.Request) error {
+	p := &codePage{Frame: web.Frame{Title: req.Text("code.title")}, Next: web.LocalPath(req.Form("next"))}
+	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Link: req.Cookie(web.PendingLoginCookie), Code: req.Form("code")})
 	switch kind := mail.KindOf(err); {
 	case err == nil:
-		return enter(v, in, p.Next)
+		return startSession(req, result, p.Next)
 	case kind == mail.Denied && strings.Contains(err.Error(), "link"):
-		v.SetCookie(web.PendingLoginCookie, "", 0)
-		return v.Redirect("/login?ended=1")
+		req.SetCookie(web.PendingLoginCookie, "", 0)
+		return req.Redirect("/login?ended=1")
 	case kind == mail.Denied, kind == mail.Invalid:
 		p.Wrong = "wrong"
-		return v.RenderStatus("code", wire.StatusOf(kind), p)
+		return req.RenderStatus("code", wire.StatusOf(kind), p)
 	case kind == mail.Limit:
-		p.Wrong = codeLimit(err)
-		return v.RenderStatus("code", wire.StatusOf(kind), p)
+		p.Wrong = codeLimitKind(err)
+		return req.RenderStatus("code", wire.StatusOf(kind), p)
 	}
 	return err
 }
 
-// codeLimit names the limit that rejected a code: "limit" is the user's, and "throttled" that of the client's address.
-func codeLimit(err error) string {
+// codeLimitKind names the limit that rejected a code: "limit" is the user's, and "throttled" that of the client's address.
+func codeLimitKind(err error) string {
 	if strings.Contains(err.Error(), "codes were wrong") {
 		return "limit"
 	}
@@ -154,82 +154,82 @@ func codeLimit(err error) string {
 }
 
 // endAllSessions logs a customer out everywhere. A link gives no recent login while an old session can read it.
-func endAllSessions(v *web.Request) error {
-	me, err := v.API.Me(v.Ctx)
+func endAllSessions(req *web.Request) error {
+	me, err := req.API.Me(req.Ctx)
 	if mail.KindOf(err) == mail.Denied || err == nil && me.Role != "customer" {
 		return nil
 	}
 	if err == nil {
-		err = v.API.EndOwnSessions(v.Ctx, "")
+		err = req.API.EndOwnSessions(req.Ctx, "")
 	}
 	if err == nil {
-		v.SetCookie(web.SessionCookie, "", 0)
-		err = v.API.LogOut(v.Ctx)
+		req.SetCookie(web.SessionCookie, "", 0)
+		err = req.API.LogOut(req.Ctx)
 	}
 	return err
 }
 
-func sendLink(v *web.Request) error {
-	if v.Form("again") != "" {
-		if err := endAllSessions(v); err != nil {
+func sendLink(req *web.Request) error {
+	if req.Form("again") != "" {
+		if err := endAllSessions(req); err != nil {
 			return err
 		}
 	}
-	if err := v.API.SendLink(v.Ctx, wire.Link{To: v.Form("mail"), Locale: v.Lang}); err != nil {
-		return refused(v, &loginPage{Next: "/"}, err)
+	if err := req.API.SendLink(req.Ctx, wire.Link{To: req.Form("mail"), Locale: req.Lang}); err != nil {
+		return renderLoginError(req, &loginPage{Next: "/"}, err)
 	}
-	v.SetCookie(web.NextCookie, url.QueryEscape(v.Form("next")), linkTime)
-	return v.Redirect("/login?sent=1")
+	req.SetCookie(web.NextCookie, url.QueryEscape(req.Form("next")), linkCookieTTL)
+	return req.Redirect("/login?sent=1")
 }
 
-type linkForm struct {
+type linkPage struct {
 	web.Frame
 	Next  string
 	Wrong bool
 }
 
-// linkPage shows a button: programs that open all links of a letter use up nothing. What the link has
+// showLinkForm shows a button: programs that open all links of a letter use up nothing. What the link has
 // goes into a cookie first, so that it stands neither in the page nor in the browser's history.
-func linkPage(v *web.Request) error {
-	next := web.LocalPath(v.Query("next"))
-	if token := v.Query("t"); token != "" {
-		if kept, err := url.QueryUnescape(v.Cookie(web.NextCookie)); err == nil && kept != "" && next == "/" {
-			next = web.LocalPath(kept)
-			v.SetCookie(web.NextCookie, "", 0)
+func showLinkForm(req *web.Request) error {
+	next := web.LocalPath(req.Query("next"))
+	if token := req.Query("t"); token != "" {
+		if saved, err := url.QueryUnescape(req.Cookie(web.NextCookie)); err == nil && saved != "" && next == "/" {
+			next = web.LocalPath(saved)
+			req.SetCookie(web.NextCookie, "", 0)
 		}
-		v.SetCookie(web.PendingLoginCookie, token, linkTime)
-		return v.Redirect("/link?" + url.Values{"next": {next}}.Encode())
+		req.SetCookie(web.PendingLoginCookie, token, linkCookieTTL)
+		return req.Redirect("/link?" + url.Values{"next": {next}}.Encode())
 	}
-	return v.Render("link", &linkForm{Frame: web.Frame{Title: v.Text("login.title")}, Next: next, Wrong: v.Cookie(web.PendingLoginCookie) == ""})
+	return req.Render("link", &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Next: next, Wrong: req.Cookie(web.PendingLoginCookie) == ""})
 }
 
-func link(v *web.Request) error {
-	next := web.LocalPath(v.Form("next"))
-	in, err := v.API.LogIn(v.Ctx, wire.LogIn{Link: v.Cookie(web.PendingLoginCookie)})
+func redeemLink(req *web.Request) error {
+	next := web.LocalPath(req.Form("next"))
+	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Link: req.Cookie(web.PendingLoginCookie)})
 	switch kind := mail.KindOf(err); {
 	case err == nil:
-		return enter(v, in, next)
-	case kind == mail.Invalid && v.Cookie(web.PendingLoginCookie) != "": // he has a second factor
-		return v.Redirect("/login/code?" + url.Values{"next": {next}}.Encode())
+		return startSession(req, result, next)
+	case kind == mail.Invalid && req.Cookie(web.PendingLoginCookie) != "": // he has a second factor
+		return req.Redirect("/login/code?" + url.Values{"next": {next}}.Encode())
 	case kind == mail.Denied, kind == mail.Invalid:
-		v.SetCookie(web.PendingLoginCookie, "", 0)
-		return v.RenderStatus("link", wire.StatusOf(kind), &linkForm{Frame: web.Frame{Title: v.Text("login.title")}, Wrong: true})
+		req.SetCookie(web.PendingLoginCookie, "", 0)
+		return req.RenderStatus("link", wire.StatusOf(kind), &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Wrong: true})
 	}
 	return err
 }
 
-func logOut(v *web.Request) error {
-	err := v.API.LogOut(v.Ctx)
-	v.SetCookie(web.SessionCookie, "", 0)
+func logOut(req *web.Request) error {
+	err := req.API.LogOut(req.Ctx)
+	req.SetCookie(web.SessionCookie, "", 0)
 	if err != nil && mail.KindOf(err) != mail.Denied {
 		return err
 	}
-	return v.Redirect("/login")
+	return req.Redirect("/login")
 }
 
-func chooseLanguage(v *web.Request) error {
-	if to := v.Query("to"); to == web.English || to == web.Dutch {
-		v.SetCookie(web.LangCookie, to, 365*24*time.Hour)
+func setLanguage(req *web.Request) error {
+	if lang := req.Query("to"); lang == web.English || lang == web.Dutch {
+		req.SetCookie(web.LangCookie, lang, 365*24*time.Hour)
 	}
-	return v.Redirect(web.LocalPath(v.Query("back")))
+	return req.Redirect(web.LocalPath(req.Query("back")))
 }

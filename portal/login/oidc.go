@@ -11,52 +11,52 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// IssuerPath is where browsers come back to from the server that vouches for the provider's people.
-const IssuerPath = "/login/issuer"
+// OIDCCallbackPath is where browsers come back to from the server that vouches for the provider's people.
+const OIDCCallbackPath = "/login/issuer"
 
-// issuerTime is how long somebody may take there.
-const issuerTime = 15 * time.Minute
+// oidcCookieTTL is how long somebody may take there.
+const oidcCookieTTL = 15 * time.Minute
 
-// askIssuer leads there. It is a link and no form, for a form may lead nowhere else (see policy).
-func askIssuer(v *web.Request) error {
-	again := v.Query("again") != ""
-	ask, err := v.API.AskIssuer(v.Ctx, wire.Ask{Again: again})
+// startOIDC leads there. It is a link and no form, for a form may lead nowhere else (see policy).
+func startOIDC(req *web.Request) error {
+	reauth := req.Query("again") != ""
+	auth, err := req.API.AskIssuer(req.Ctx, wire.Ask{Again: reauth})
 	if err != nil {
-		return notVouched(v, "/", err)
+		return renderOIDCError(req, "/", err)
 	}
-	v.SetCookie(web.IssuerCookie, url.Values{"keep": {ask.Keep}, "again": {v.Query("again")}, "next": {web.LocalPath(v.Query("next"))}}.Encode(), issuerTime)
-	return v.Redirect(ask.URL)
+	req.SetCookie(web.OIDCCookie, url.Values{"keep": {auth.Keep}, "again": {req.Query("again")}, "next": {web.LocalPath(req.Query("next"))}}.Encode(), oidcCookieTTL)
+	return req.Redirect(auth.URL)
 }
 
-// fromIssuer takes the answer. Another node may have asked.
-func fromIssuer(v *web.Request) error {
-	kept, err := url.ParseQuery(v.Cookie(web.IssuerCookie))
-	v.SetCookie(web.IssuerCookie, "", 0)
-	next := web.LocalPath(kept.Get("next"))
-	if what := v.Query("error"); what != "" || err != nil {
-		return notVouched(v, next, mail.Fail(mail.Denied, web.Plain(what+" "+v.Query("error_description"))))
+// finishOIDC takes the answer. Another node may have asked.
+func finishOIDC(req *web.Request) error {
+	saved, err := url.ParseQuery(req.Cookie(web.OIDCCookie))
+	req.SetCookie(web.OIDCCookie, "", 0)
+	next := web.LocalPath(saved.Get("next"))
+	if errorCode := req.Query("error"); errorCode != "" || err != nil {
+		return renderOIDCError(req, next, mail.Fail(mail.Denied, web.Sanitize(errorCode+" "+req.Query("error_description"))))
 	}
-	in, err := v.API.LogIn(v.Ctx, wire.LogIn{Issued: &wire.Issued{Keep: kept.Get("keep"), State: v.Query("state"), Code: v.Query("code")}})
+	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Issued: &wire.Issued{Keep: saved.Get("keep"), State: req.Query("state"), Code: req.Query("code")}})
 	if err != nil {
-		return notVouched(v, next, err)
+		return renderOIDCError(req, next, err)
 	}
-	if kept.Get("again") != "" {
+	if saved.Get("again") != "" {
 		// Without this check, next would send the user back to the login page with no explanation.
-		session := client.Local(v.Site.API, in.Token, v.ClientIP)
-		if me, err := session.Me(v.Ctx); err == nil && time.Until(me.RecentUntil) <= web.FormTime {
-			session.LogOut(v.Ctx) // if this fails, the unused session expires
-			return showLogIn(v, http.StatusForbidden, &loginPage{Next: next, Again: true, Wrong: "stale"})
+		session := client.Local(req.Site.API, result.Token, req.ClientIP)
+		if me, err := session.Me(req.Ctx); err == nil && time.Until(me.RecentUntil) <= web.FormGracePeriod {
+			session.LogOut(req.Ctx) // if this fails, the unused session expires
+			return renderLogin(req, http.StatusForbidden, &loginPage{Next: next, Again: true, Wrong: "stale"})
 		}
 	}
-	return enter(v, in, next)
+	return startSession(req, result, next)
 }
 
-func notVouched(v *web.Request, next string, err error) error {
+func renderOIDCError(req *web.Request, next string, err error) error {
 	switch kind := mail.KindOf(err); kind {
 	case mail.Denied, mail.Unavailable:
-		return showLogIn(v, wire.StatusOf(kind), &loginPage{Next: next, Wrong: "issuer", Says: err.Error()})
+		return renderLogin(req, wire.StatusOf(kind), &loginPage{Next: next, Wrong: "issuer", Says: err.Error()})
 	case mail.NotFound:
-		return showLogIn(v, http.StatusNotFound, &loginPage{Next: next})
+		return renderLogin(req, http.StatusNotFound, &loginPage{Next: next})
 	}
 	return err
 }

@@ -15,46 +15,46 @@ import (
 // show only where that works.
 
 // passkeyOrigin is where passkeys are good; empty: nowhere.
-func passkeyOrigin(v *web.Request) string {
-	origin, _ := wire.PasskeySite(v.Site.Settings().URL)
+func passkeyOrigin(req *web.Request) string {
+	origin, _ := wire.PasskeySite(req.Site.Settings().URL)
 	return origin
 }
 
-// tellScript answers a script of the page.
-func tellScript(v *web.Request, what any, err error) error {
+// writeJSON answers a script of the page.
+func writeJSON(req *web.Request, value any, err error) error {
 	if err != nil {
 		return err
 	}
-	v.Writer.Header().Set("Content-Type", "application/json")
-	return json.NewEncoder(v.Writer).Encode(what)
+	req.Writer.Header().Set("Content-Type", "application/json")
+	return json.NewEncoder(req.Writer).Encode(value)
 }
 
 // formBytes is a value of a form that a script has filled in.
-func formBytes(v *web.Request, name string) []byte {
-	b, _ := base64.StdEncoding.DecodeString(v.Form(name)) // the call refuses what is no answer
+func formBytes(req *web.Request, name string) []byte {
+	b, _ := base64.StdEncoding.DecodeString(req.Form(name)) // the call refuses what is no answer
 	return b
 }
 
-func askPasskey(v *web.Request) error {
-	q, err := v.API.AskPasskey(v.Ctx)
-	return tellScript(v, q, err)
+func passkeyLoginOptions(req *web.Request) error {
+	options, err := req.API.AskPasskey(req.Ctx)
+	return writeJSON(req, options, err)
 }
 
-func byPasskey(v *web.Request) error {
-	p := &loginPage{Next: web.LocalPath(v.Form("next"))}
-	in, err := v.API.LogIn(v.Ctx, wire.LogIn{Passkey: &wire.PasskeyAnswer{ID: formBytes(v, "id"), ClientData: formBytes(v, "client_data"),
-		Authenticator: formBytes(v, "authenticator_data"), Signature: formBytes(v, "signature"), User: formBytes(v, "user")}})
+func logInWithPasskey(req *web.Request) error {
+	p := &loginPage{Next: web.LocalPath(req.Form("next"))}
+	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Passkey: &wire.PasskeyAnswer{ID: formBytes(req, "id"), ClientData: formBytes(req, "client_data"),
+		Authenticator: formBytes(req, "authenticator_data"), Signature: formBytes(req, "signature"), User: formBytes(req, "user")}})
 	switch {
 	case err == nil:
-		return enter(v, in, p.Next)
+		return startSession(req, result, p.Next)
 	case mail.KindOf(err) == mail.Denied && !isDisabled(err):
 		p.Wrong, p.Says = "passkey", err.Error()
-		return showLogIn(v, http.StatusForbidden, p)
+		return renderLogin(req, http.StatusForbidden, p)
 	}
-	return refused(v, p, err)
+	return renderLoginError(req, p, err)
 }
 
-type passkeyForm struct {
+type passkeyPage struct {
 	web.Frame
 	Origin string
 	Name   string
@@ -63,30 +63,30 @@ type passkeyForm struct {
 	Says   string // in the API's words, where they help
 }
 
-func passkeyPage(v *web.Request) error {
-	return v.RequireRecentLogin(func(v *web.Request) error { return showPasskey(v, http.StatusOK, &passkeyForm{}) })
+func showPasskeyForm(req *web.Request) error {
+	return req.RequireRecentLogin(func(req *web.Request) error { return renderPasskeyForm(req, http.StatusOK, &passkeyPage{}) })
 }
 
-func showPasskey(v *web.Request, status int, p *passkeyForm) error {
-	if p.Origin = passkeyOrigin(v); p.Origin == "" || !v.Me.Own {
+func renderPasskeyForm(req *web.Request, status int, p *passkeyPage) error {
+	if p.Origin = passkeyOrigin(req); p.Origin == "" || !req.Me.Own {
 		return web.NotFound()
 	}
-	p.Title, p.Most = v.Text("passkey.title"), wire.MostPasskeyName
-	return v.RenderStatus("passkey", status, p)
+	p.Title, p.Most = req.Text("passkey.title"), wire.MostPasskeyName
+	return req.RenderStatus("passkey", status, p)
 }
 
-func newPasskey(v *web.Request) error {
-	q, err := v.API.NewPasskey(v.Ctx)
-	return tellScript(v, q, err)
+func passkeyCreationOptions(req *web.Request) error {
+	options, err := req.API.NewPasskey(req.Ctx)
+	return writeJSON(req, options, err)
 }
 
-func addPasskey(v *web.Request) error {
-	p := &passkeyForm{Name: v.Form("name")}
-	err := v.API.PutPasskey(v.Ctx, wire.PutPasskey{Name: p.Name, ClientData: formBytes(v, "client_data"), Authenticator: formBytes(v, "authenticator_data"), Key: formBytes(v, "public_key")})
+func addPasskey(req *web.Request) error {
+	p := &passkeyPage{Name: req.Form("name")}
+	err := req.API.PutPasskey(req.Ctx, wire.PutPasskey{Name: p.Name, ClientData: formBytes(req, "client_data"), Authenticator: formBytes(req, "authenticator_data"), Key: formBytes(req, "public_key")})
 	kind := mail.KindOf(err)
 	switch {
 	case err == nil:
-		return v.RedirectWithNote("/me", web.Note{Kind: "ok", Text: v.Text("passkey.added", "name", p.Name)})
+		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("passkey.added", "name", p.Name)})
 	case kind == mail.Invalid:
 		p.Wrong = "name"
 	case kind == mail.Exists:
@@ -98,12 +98,12 @@ func addPasskey(v *web.Request) error {
 	default:
 		return err
 	}
-	return showPasskey(v, wire.StatusOf(kind), p)
+	return renderPasskeyForm(req, wire.StatusOf(kind), p)
 }
 
-func removePasskey(v *web.Request) error {
-	if err := v.API.RemovePasskey(v.Ctx, v.Form("id")); err != nil && mail.KindOf(err) != mail.NotFound { // the page was sent twice
+func removePasskey(req *web.Request) error {
+	if err := req.API.RemovePasskey(req.Ctx, req.Form("id")); err != nil && mail.KindOf(err) != mail.NotFound { // the page was sent twice
 		return err
 	}
-	return v.RedirectWithNote("/me", web.Note{Kind: "ok", Text: v.Text("passkey.removed")})
+	return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("passkey.removed")})
 }

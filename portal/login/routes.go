@@ -6,18 +6,18 @@ import "bsmtpd/portal/web"
 
 // Register adds the login pages and the pages under /me.
 func Register(s *web.Site) {
-	s.Mux.HandleFunc("GET /login", s.Public(logInPage))
+	s.Mux.HandleFunc("GET /login", s.Public(showLogin))
 	s.Mux.HandleFunc("POST /login", s.Public(logIn))
-	s.Mux.HandleFunc("GET /login/code", s.Public(codePage))
-	s.Mux.HandleFunc("POST /login/code", s.Public(code))
+	s.Mux.HandleFunc("GET /login/code", s.Public(showCodeForm))
+	s.Mux.HandleFunc("POST /login/code", s.Public(submitCode))
 	s.Mux.HandleFunc("POST /login/link", s.Public(sendLink))
-	s.Mux.HandleFunc("GET /link", s.Public(linkPage))
-	s.Mux.HandleFunc("POST /link", s.Public(link))
-	s.Mux.HandleFunc("POST /login/passkey/ask", s.Public(askPasskey))
-	s.Mux.HandleFunc("POST /login/passkey", s.Public(byPasskey))
-	s.Mux.HandleFunc("GET /login/staff", s.Public(askIssuer))
-	s.Mux.HandleFunc("GET "+IssuerPath, s.Public(fromIssuer))
+	s.Mux.HandleFunc("GET /link", s.Public(showLinkForm))
+	s.Mux.HandleFunc("POST /link", s.Public(redeemLink))
+	s.Mux.HandleFunc("POST /login/passkey/ask", s.Public(passkeyLoginOptions))
+	s.Mux.HandleFunc("POST /login/passkey", s.Public(logInWithPasskey))
+	s.Mux.HandleFunc("GET /login/staff", s.Public(startOIDC))
+	s.Mux.HandleFunc("GET "+OIDCCallbackPath, s.Public(finishOIDC))
 	s.Mux.HandleFunc("POST /logout", s.Public(logOut)) // also works while the rate limit rejects pages
-	s.Mux.HandleFunc("GET /language", s.Public(chooseLanguage))
-	ownPages(s)
+	s.Mux.HandleFunc("GET /language", s.Public(setLanguage))
+	registerProfile(s)
 }

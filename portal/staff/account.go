@@ -11,20 +11,20 @@ import (
 	"bsmtpd/portal/web"
 )
 
-func accountPages(s *web.Site) {
+func registerAccount(s *web.Site) {
 	s.HandleStaff("GET /customers/{login}", showAccount)
-	s.HandleStaff("POST /customers/{login}/try", tryNow)
-	s.HandleOperatorForm("/customers/{login}/hold", holdPage, hold)
-	s.HandleOperatorForm("/customers/{login}/release", nil, release)
-	s.HandleOperatorForm("/customers/{login}/change", changeAccountPage, changeAccount)
-	s.HandleOperatorForm("/customers/{login}/filter", filterPage, changeFilter)
-	s.HandleOperatorForm("/customers/{login}/route", routePage, changeRoute)
-	s.HandleStaff("GET /customers/{login}/trail", trailPage)
+	s.HandleStaff("POST /customers/{login}/try", retryAccount)
+	s.HandleOperatorForm("/customers/{login}/hold", showHoldAccount, holdAccount)
+	s.HandleOperatorForm("/customers/{login}/release", nil, releaseAccount)
+	s.HandleOperatorForm("/customers/{login}/change", showAccountForm, updateAccount)
+	s.HandleOperatorForm("/customers/{login}/filter", showFilter, updateFilter)
+	s.HandleOperatorForm("/customers/{login}/route", showRouteForm, updateRoute)
+	s.HandleStaff("GET /customers/{login}/trail", showAccountAudit)
 }
 
 // loadAccount is the one that the address names.
-func loadAccount(v *web.Request) (wire.AccountInfo, error) {
-	return v.API.Account(v.Ctx, mail.Login(v.HTTP.PathValue("login")))
+func loadAccount(req *web.Request) (wire.AccountInfo, error) {
+	return req.API.Account(req.Ctx, mail.Login(req.HTTP.PathValue("login")))
 }
 
 type accountPage struct {
@@ -40,7 +40,7 @@ type accountPage struct {
 	Usage   []wire.Usage
 	Kept    wire.QueueSummary // in quarantine
 	Speaks  string            // his language
-	Trail   []Changed
+	Trail   []AuditRow
 }
 
 // Used is how much of his room is taken, in percent.
@@ -76,18 +76,18 @@ func (p *accountPage) Fixed(address string) bool {
 	return false
 }
 
-func showAccount(v *web.Request) error {
-	a, err := loadAccount(v)
+func showAccount(req *web.Request) error {
+	a, err := loadAccount(req)
 	if err != nil {
 		return err
 	}
 	p := &accountPage{fixFrame: fixFrame{web.Frame{Title: string(a.Login), Current: "customers"}}, Account: a}
 	// What is known here is shown at once. The browser keeps it on the screen until the page has come
 	// that waits for DNS and the customer's server. What was just done is told by this page alone.
-	p.Live = v.Query("live") != ""
-	p.Asking = !p.Live && v.Cookie(web.NoteCookie) == "" && v.AsOf == nil
+	p.Live = req.Query("live") != ""
+	p.Asking = !p.Live && req.Cookie(web.NoteCookie) == "" && req.AsOf == nil
 	p.Speaks = cmp.Or(a.Locale, web.English)
-	if p.Look, err = v.API.ExplainTo(v.Ctx, a.Login, p.Speaks, p.Live, p.Live); err != nil {
+	if p.Look, err = req.API.ExplainTo(req.Ctx, a.Login, p.Speaks, p.Live, p.Live); err != nil {
 		return err
 	}
 	for _, verdict := range []wire.Verdict{wire.Bad, wire.Warn} {
@@ -102,53 +102,53 @@ func showAccount(v *web.Request) error {
 			p.Fine = append(p.Fine, c)
 		}
 	}
-	if err := p.readMore(v); err != nil {
+	if err := p.loadPanels(req); err != nil {
 		return err
 	}
 	if p.Asking {
-		v.Writer.Header().Set("Refresh", "0; url="+customerPath(a.Login)+"?live=1")
+		req.Writer.Header().Set("Refresh", "0; url="+customerPath(a.Login)+"?live=1")
 	}
-	return v.Render("account", p)
+	return req.Render("account", p)
 }
 
-// readMore fills the panels beside the answer.
-func (p *accountPage) readMore(v *web.Request) (err error) {
+// loadPanels fills the panels beside the answer.
+func (p *accountPage) loadPanels(req *web.Request) (err error) {
 	login := p.Account.Login
-	if p.Send, err = web.Optional(v.API.ExplainRelayTo(v.Ctx, string(login), p.Speaks)); err != nil {
+	if p.Send, err = web.Optional(req.API.ExplainRelayTo(req.Ctx, string(login), p.Speaks)); err != nil {
 		return err
 	}
-	if p.Servers, _, err = web.Collect(v.API.RelayServers(v.Ctx, login, client.Page{Limit: 20}), 20); err != nil {
+	if p.Servers, _, err = web.Collect(req.API.RelayServers(req.Ctx, login, client.Page{Limit: 20}), 20); err != nil {
 		return err
 	}
 	month := time.Now().UTC()
-	p.Usage, _, err = web.Collect(v.API.Usage(v.Ctx, wire.UsageFilter{Account: string(login), From: month.AddDate(0, -2, 1-month.Day()).Format("2006-01"), To: month.Format("2006-01")}), 3)
+	p.Usage, _, err = web.Collect(req.API.Usage(req.Ctx, wire.UsageFilter{Account: string(login), From: month.AddDate(0, -2, 1-month.Day()).Format("2006-01"), To: month.Format("2006-01")}), 3)
 	if err != nil {
 		return err
 	}
-	if p.Kept, err = web.Optional(v.API.Queue(v.Ctx, "quarantine/"+string(login))); err != nil {
+	if p.Kept, err = web.Optional(req.API.Queue(req.Ctx, "quarantine/"+string(login))); err != nil {
 		return err
 	}
-	t, err := v.API.Trail(v.Ctx, login, 0, 4)
-	for _, r := range t.Records {
-		p.Trail = append(p.Trail, changed(r))
+	audit, err := req.API.Trail(req.Ctx, login, 0, 4)
+	for _, r := range audit.Records {
+		p.Trail = append(p.Trail, newAuditRow(r))
 	}
 	return err
 }
 
-func tryNow(v *web.Request) error {
-	login := mail.Login(v.HTTP.PathValue("login"))
-	t, err := v.API.RetryQueue(v.Ctx, "account/"+string(login))
+func retryAccount(req *web.Request) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	result, err := req.API.RetryQueue(req.Ctx, "account/"+string(login))
 	if err != nil {
 		return err
 	}
-	n := web.Note{Kind: "ok", Text: "Retrying " + plural(v, int(t.Messages), "message") + ". Refresh in a moment to see the result."}
-	switch t.State {
+	n := web.Note{Kind: "ok", Text: "Retrying " + plural(req, int(result.Messages), "message") + ". Refresh in a moment to see the result."}
+	switch result.State {
 	case "busy":
-		n.Text = "Delivery is already in progress on " + t.Node + ". Any remaining mail is retried right afterward."
+		n.Text = "Delivery is already in progress on " + result.Node + ". Any remaining mail is retried right afterward."
 	case "empty":
 		n.Text = "The queue is empty."
 	case "held":
 		n = web.Note{Kind: "look", Text: "Cannot retry mail that is on hold. Release it first."}
 	}
-	return v.RedirectWithNote(customerPath(login), n)
+	return req.RedirectWithNote(customerPath(login), n)
 }

@@ -7,11 +7,11 @@ import (
 )
 
 func TestTheAuditSaysWhatDiffers(t *testing.T) {
-	c := changed(wire.AuditRecord{Object: "account/jansen", Action: "account set", Before: `{"login":"jansen","quota":20971520,"version":1,"addresses":["192.0.2.1"]}`, After: `{"login":"jansen","quota":1073741824,"version":2,"addresses":["192.0.2.1"],"filtered":true}`})
+	c := newAuditRow(wire.AuditRecord{Object: "account/jansen", Action: "account set", Before: `{"login":"jansen","quota":20971520,"version":1,"addresses":["192.0.2.1"]}`, After: `{"login":"jansen","quota":1073741824,"version":2,"addresses":["192.0.2.1"],"filtered":true}`})
 	if got := c.Short(); got != "filtered none → yes; quota 20MiB → 1GiB" || c.Link != "/customers/jansen" {
 		t.Errorf("%q %q", got, c.Link)
 	}
-	if c = changed(wire.AuditRecord{Before: "acme", After: "netwerkhulp"}); c.Short() != "acme → netwerkhulp" {
+	if c = newAuditRow(wire.AuditRecord{Before: "acme", After: "netwerkhulp"}); c.Short() != "acme → netwerkhulp" {
 		t.Errorf("%q", c.Short())
 	}
 }

@@ -13,10 +13,10 @@ import (
 // chart is mail in and out as SVG: two lines, and the figures below them. Where nothing was counted
 // there is no line.
 type chart struct {
-	Over  string      // "24 hours"
-	Lines []chartLine // of the grid, from the top
-	Marks []chartMark // times below it
-	Spots []chartSpot
+	Over  string     // "24 hours"
+	Lines []gridLine // of the grid, from the top
+	Marks []axisTick // times below it
+	Spots []hoverArea
 	Rows  []chartRow
 	Width string // of a spot
 
@@ -26,17 +26,17 @@ type chart struct {
 	Gap                          time.Time // nothing is known before this moment; zero: all is
 }
 
-type chartLine struct {
+type gridLine struct {
 	Y    int
 	Text int64
 }
 
-type chartMark struct {
+type axisTick struct {
 	X, Text string
 	Last    bool
 }
 
-type chartSpot struct {
+type hoverArea struct {
 	X        string
 	From, To time.Time
 	In, Out  int64 // a minute
@@ -49,129 +49,131 @@ type chartRow struct {
 }
 
 const (
-	chartWide   = 1430
-	chartHigh   = 400
-	chartTop    = 20 // of the lines, in pixels, as the style sheet has it
-	chartPixels = 168
-	nowMinutes  = 5 // that "now" is the mean of
+	chartWidth         = 1430
+	chartHeight        = 400
+	chartTop           = 20 // of the lines, in pixels, as the style sheet has it
+	chartPixels        = 168
+	currentRateMinutes = 5 // that "now" is the mean of
 )
 
-// span is what a chart is about, all in minutes. A node that has just begun to count shows its first
+// chartRange is what a chart is about, all in minutes. A node that has just begun to count shows its first
 // two hours: over a day they would be a dot.
-type span struct {
-	name                         string
-	all, point, spot, row, marks int
+type chartRange struct {
+	name                                         string
+	minutes, perPoint, perHover, perRow, perTick int
 }
 
-var spans = []span{{"2 hours", 120, 1, 5, 10, 30}, {"24 hours", 24 * 60, 10, 60, 120, 240}}
+var chartRanges = []chartRange{{"2 hours", 120, 1, 5, 10, 30}, {"24 hours", 24 * 60, 10, 60, 120, 240}}
 
-// flowed is the flow of a whole span; known says from which minute on.
-type flowed struct {
-	span
-	from    time.Time
-	known   int
-	in, out []int64
+// flowSeries is the flow of a whole span; known says from which minute on.
+type flowSeries struct {
+	chartRange
+	start      time.Time
+	firstKnown int
+	in, out    []int64
 }
 
-func flowOf(f *wire.Flow) (d flowed) {
+func newFlowSeries(f *wire.Flow) (s flowSeries) {
 	n := min(len(f.In), len(f.Out))
-	d.span = spans[0]
-	if n > d.all {
-		d.span = spans[1]
+	s.chartRange = chartRanges[0]
+	if n > s.minutes {
+		s.chartRange = chartRanges[1]
 	}
-	d.in, d.out = make([]int64, d.all), make([]int64, d.all)
-	n = min(n, d.all)
-	d.known = d.all - n
-	copy(d.in[d.known:], f.In[len(f.In)-n:])
-	copy(d.out[d.known:], f.Out[len(f.Out)-n:])
-	d.from = f.From.Add(time.Duration(len(f.In)-d.all) * time.Minute)
-	return d
+	s.in, s.out = make([]int64, s.minutes), make([]int64, s.minutes)
+	n = min(n, s.minutes)
+	s.firstKnown = s.minutes - n
+	copy(s.in[s.firstKnown:], f.In[len(f.In)-n:])
+	copy(s.out[s.firstKnown:], f.Out[len(f.Out)-n:])
+	s.start = f.From.Add(time.Duration(len(f.In)-s.minutes) * time.Minute)
+	return s
 }
 
-func (d *flowed) sum(from, to int) (in, out, mostIn, mostOut int64) {
+func (s *flowSeries) sum(from, to int) (in, out, maxIn, maxOut int64) {
 	for i := from; i < to; i++ {
-		in, out = in+d.in[i], out+d.out[i]
-		mostIn, mostOut = max(mostIn, d.in[i]), max(mostOut, d.out[i])
+		in, out = in+s.in[i], out+s.out[i]
+		maxIn, maxOut = max(maxIn, s.in[i]), max(maxOut, s.out[i])
 	}
-	return in, out, mostIn, mostOut
+	return in, out, maxIn, maxOut
 }
 
-func (d *flowed) at(minute int) time.Time { return d.from.Add(time.Duration(minute) * time.Minute) }
+func (s *flowSeries) timeAt(minute int) time.Time {
+	return s.start.Add(time.Duration(minute) * time.Minute)
+}
 
 func newChart(f *wire.Flow, zone *time.Location) *chart {
-	d := flowOf(f)
-	c := &chart{Over: d.name, Width: web.Percent(int64(d.spot), int64(d.all))}
-	if d.known > 0 && len(f.In) > 0 {
+	s := newFlowSeries(f)
+	c := &chart{Over: s.name, Width: web.Percent(int64(s.perHover), int64(s.minutes))}
+	if s.firstKnown > 0 && len(f.In) > 0 {
 		c.Gap = f.From
 	}
-	c.AllIn, c.AllOut, _, _ = d.sum(0, d.all)
-	c.NowIn, c.NowOut, _, _ = d.sum(d.all-1-nowMinutes, d.all-1) // the last minute is not over
-	c.NowIn, c.NowOut = (c.NowIn+nowMinutes/2)/nowMinutes, (c.NowOut+nowMinutes/2)/nowMinutes
-	c.draw(&d)
-	for from := (d.known + d.spot - 1) / d.spot * d.spot; from < d.all; from += d.spot {
-		in, out, _, _ := d.sum(from, from+d.spot)
-		n := int64(d.spot)
-		c.Spots = append(c.Spots, chartSpot{web.Percent(int64(from), int64(d.all)), d.at(from), d.at(from + d.spot), (in + n/2) / n, (out + n/2) / n})
+	c.AllIn, c.AllOut, _, _ = s.sum(0, s.minutes)
+	c.NowIn, c.NowOut, _, _ = s.sum(s.minutes-1-currentRateMinutes, s.minutes-1) // the last minute is not over
+	c.NowIn, c.NowOut = (c.NowIn+currentRateMinutes/2)/currentRateMinutes, (c.NowOut+currentRateMinutes/2)/currentRateMinutes
+	c.draw(&s)
+	for from := (s.firstKnown + s.perHover - 1) / s.perHover * s.perHover; from < s.minutes; from += s.perHover {
+		in, out, _, _ := s.sum(from, from+s.perHover)
+		n := int64(s.perHover)
+		c.Spots = append(c.Spots, hoverArea{web.Percent(int64(from), int64(s.minutes)), s.timeAt(from), s.timeAt(from + s.perHover), (in + n/2) / n, (out + n/2) / n})
 	}
-	for from := d.known / d.row * d.row; from < d.all; from += d.row {
-		r := chartRow{From: d.at(from), To: d.at(from + d.row), Part: from < d.known}
-		r.In, r.Out, r.MostIn, r.MostOut = d.sum(from, from+d.row)
+	for from := s.firstKnown / s.perRow * s.perRow; from < s.minutes; from += s.perRow {
+		r := chartRow{From: s.timeAt(from), To: s.timeAt(from + s.perRow), Part: from < s.firstKnown}
+		r.In, r.Out, r.MostIn, r.MostOut = s.sum(from, from+s.perRow)
 		c.Rows = append(c.Rows, r)
 	}
-	for i := d.all / 30; i < d.all; i++ {
-		t := d.at(i).In(zone)
-		if (60*t.Hour()+t.Minute()+d.marks/2)%d.marks == 0 {
-			c.Marks = append(c.Marks, chartMark{web.Percent(int64(i), int64(d.all)), t.Format("15:04"), i > d.all-d.all/30})
+	for i := s.minutes / 30; i < s.minutes; i++ {
+		t := s.timeAt(i).In(zone)
+		if (60*t.Hour()+t.Minute()+s.perTick/2)%s.perTick == 0 {
+			c.Marks = append(c.Marks, axisTick{web.Percent(int64(i), int64(s.minutes)), t.Format("15:04"), i > s.minutes-s.minutes/30})
 		}
 	}
 	return c
 }
 
 // draw makes the lines, of points that are known as a whole.
-func (c *chart) draw(d *flowed) {
-	points := d.all / d.point
-	first := (d.known + d.point - 1) / d.point
+func (c *chart) draw(s *flowSeries) {
+	points := s.minutes / s.perPoint
+	first := (s.firstKnown + s.perPoint - 1) / s.perPoint
 	in, out := make([]float64, points), make([]float64, points)
-	most := 0.0
+	peak := 0.0
 	for i := first; i < points; i++ {
-		a, b, _, _ := d.sum(i*d.point, (i+1)*d.point)
-		in[i], out[i] = float64(a)/float64(d.point), float64(b)/float64(d.point)
-		most = max(most, in[i], out[i])
+		a, b, _, _ := s.sum(i*s.perPoint, (i+1)*s.perPoint)
+		in[i], out[i] = float64(a)/float64(s.perPoint), float64(b)/float64(s.perPoint)
+		peak = max(peak, in[i], out[i])
 	}
-	step, steps := stepOf(most)
+	step, steps := gridStep(peak)
 	top := int64(steps) * step
 	for i := range steps + 1 {
-		c.Lines = append(c.Lines, chartLine{chartTop + i*chartPixels/steps, int64(steps-i) * step})
+		c.Lines = append(c.Lines, gridLine{chartTop + i*chartPixels/steps, int64(steps-i) * step})
 	}
 	if first >= points-1 {
 		return
 	}
-	c.In, c.Out = line(in, first, top), line(out, first, top)
-	c.Area = fmt.Sprintf("M%d,%d L%s L%d,%dZ", first*chartWide/(points-1), chartHigh, c.In[1:], chartWide, chartHigh)
+	c.In, c.Out = svgPath(in, first, top), svgPath(out, first, top)
+	c.Area = fmt.Sprintf("M%d,%d L%s L%d,%dZ", first*chartWidth/(points-1), chartHeight, c.In[1:], chartWidth, chartHeight)
 }
 
-// stepOf is a round number, and how many of it are as much as the most: four, or fewer of one message.
-func stepOf(most float64) (step int64, steps int) {
-	if most <= 2 {
-		return 1, int(max(1, math.Ceil(most)))
+// gridStep is a round number, and how many of it are as much as the most: four, or fewer of one message.
+func gridStep(peak float64) (step int64, steps int) {
+	if peak <= 2 {
+		return 1, int(max(1, math.Ceil(peak)))
 	}
 	for unit := int64(1); ; unit *= 10 {
 		for _, n := range [...]int64{1, 2, 5} {
-			if float64(4*n*unit) >= most {
+			if float64(4*n*unit) >= peak {
 				return n * unit, 4
 			}
 		}
 	}
 }
 
-func line(values []float64, first int, top int64) string {
+func svgPath(values []float64, first int, top int64) string {
 	var b strings.Builder
-	for i, v := range values[first:] {
+	for i, value := range values[first:] {
 		sep := " "
 		if i == 0 {
 			sep = "M"
 		}
-		fmt.Fprintf(&b, "%s%d,%d", sep, (first+i)*chartWide/(len(values)-1), chartHigh-int(v*chartHigh/float64(top)))
+		fmt.Fprintf(&b, "%s%d,%d", sep, (first+i)*chartWidth/(len(values)-1), chartHeight-int(value*chartHeight/float64(top)))
 	}
 	return b.String()
 }

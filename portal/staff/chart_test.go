@@ -8,7 +8,7 @@ import (
 	"bsmtpd/api/wire"
 )
 
-func flowing(minutes int, in, out int64) *wire.Flow {
+func constantFlow(minutes int, in, out int64) *wire.Flow {
 	f := &wire.Flow{From: time.Date(2026, 12, 20, 14, 30, 0, 0, time.UTC)}
 	for range minutes {
 		f.In, f.Out = append(f.In, in), append(f.Out, out)
@@ -17,7 +17,7 @@ func flowing(minutes int, in, out int64) *wire.Flow {
 }
 
 func TestTheChartOfADay(t *testing.T) {
-	c := newChart(flowing(24*60, 230, 0), time.UTC)
+	c := newChart(constantFlow(24*60, 230, 0), time.UTC)
 	if !c.Gap.IsZero() || c.Lines[0].Text != 400 || c.NowIn != 230 || c.AllIn != 230*24*60 || len(c.Spots) != 24 || len(c.Rows) != 12 || c.Over != "24 hours" {
 		t.Errorf("%+v", c)
 	}
@@ -28,29 +28,29 @@ func TestTheChartOfADay(t *testing.T) {
 
 // What nobody has counted is no zero: the line begins where something is known.
 func TestAGapIsNoZero(t *testing.T) {
-	c := newChart(flowing(12*60, 5, 5), time.UTC)
+	c := newChart(constantFlow(12*60, 5, 5), time.UTC)
 	if c.Gap.IsZero() || !strings.HasPrefix(c.In, "M720,") || len(c.Spots) != 12 || c.Rows[0].Part {
 		t.Errorf("%+v", c)
 	}
-	c = newChart(flowing(7, 1, 1), time.UTC)
+	c = newChart(constantFlow(7, 1, 1), time.UTC)
 	if c.Over != "2 hours" || c.Gap.IsZero() || c.In == "" || !c.Rows[0].Part && len(c.Rows) != 1 {
 		t.Errorf("%+v", c)
 	}
 	for _, n := range []int{0, 1} {
-		if c := newChart(flowing(n, 1, 1), time.UTC); c.In != "" || c.Area != "" || len(c.Lines) != 2 {
+		if c := newChart(constantFlow(n, 1, 1), time.UTC); c.In != "" || c.Area != "" || len(c.Lines) != 2 {
 			t.Errorf("of %d minutes: %+v", n, c)
 		}
 	}
 }
 
-func TestHowAllIsInASentence(t *testing.T) {
+func TestHealthSummary(t *testing.T) {
 	for _, c := range []struct {
-		bad, look int
-		want      string
+		errs, warnings int
+		want           string
 	}{{0, 0, "All checks passed"}, {1, 2, "1 error, 2 warnings"}, {2, 1, "2 errors, 1 warning"},
 		{0, 1, "Mail is flowing, 1 warning"}, {13, 0, "13 errors"}} {
-		if got := verdictOf(c.bad, c.look); got != c.want {
-			t.Errorf("%d and %d: %s; want %s", c.bad, c.look, got, c.want)
+		if got := healthSummary(c.errs, c.warnings); got != c.want {
+			t.Errorf("%d and %d: %s; want %s", c.errs, c.warnings, got, c.want)
 		}
 	}
 }

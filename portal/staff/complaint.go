@@ -18,39 +18,41 @@ type complaintPage struct {
 	Told  *wire.Retold // what the text quotes without its header; nil: nothing
 }
 
-func newComplaint(v *web.Request, text string) *complaintPage {
+func newComplaintPage(req *web.Request, text string) *complaintPage {
 	return &complaintPage{Frame: web.Frame{Title: "Trace an abuse complaint", Current: "history"}, Text: text}
 }
 
-func complaint(v *web.Request) error { return v.Render("complaint", newComplaint(v, "")) }
+func showComplaintForm(req *web.Request) error {
+	return req.Render("complaint", newComplaintPage(req, ""))
+}
 
-func judgeComplaint(v *web.Request) error {
-	p := newComplaint(v, v.Form("header"))
+func traceComplaint(req *web.Request) error {
+	p := newComplaintPage(req, req.Form("header"))
 	text := wire.HeaderLines(p.Text)
-	received := receivedIn(text)
-	p.Told = wire.RetoldIn(quotedIn(text))
+	received := receivedHeaders(text)
+	p.Told = wire.RetoldIn(quotedText(text))
 	if len(received) == 0 {
 		p.Wrong = "No Received header found. In the mail client, look for “View source” or “Internet headers”."
-		return v.RenderStatus("complaint", http.StatusUnprocessableEntity, p)
+		return req.RenderStatus("complaint", http.StatusUnprocessableEntity, p)
 	}
-	var is wire.HeaderCheck
-	for _, one := range append(enclosedIn(text), received) {
+	var result wire.HeaderCheck
+	for _, headers := range append(receivedByBlock(text), received) {
 		var err error
-		if is, err = v.API.CheckHeader(v.Ctx, wire.HeaderFields{Summary: []string{}, Received: one}); err != nil {
+		if result, err = req.API.CheckHeader(req.Ctx, wire.HeaderFields{Summary: []string{}, Received: headers}); err != nil {
 			return err
 		}
-		if is.Message != nil {
+		if result.Message != nil {
 			break
 		}
 	}
-	is.Means, is.Advice = capital(is.Means), capital(is.Advice)
-	p.Found = &is
-	return v.Render("complaint", p)
+	result.Means, result.Advice = capitalize(result.Means), capitalize(result.Advice)
+	p.Found = &result
+	return req.Render("complaint", p)
 }
 
-// quotedIn is what stands behind a header: its own sender and recipient are those of the complaint.
-func quotedIn(text string) string {
-	if head, quoted, ok := strings.Cut(strings.ReplaceAll(text, "\r", ""), "\n\n"); ok && len(receivedIn(head)) > 0 {
+// quotedText is what stands behind a header: its own sender and recipient are those of the complaint.
+func quotedText(text string) string {
+	if head, quoted, ok := strings.Cut(strings.ReplaceAll(text, "\r", ""), "\n\n"); ok && len(receivedHeaders(head)) > 0 {
 		return quoted
 	}
 	return text
@@ -59,55 +61,55 @@ func quotedIn(text string) string {
 // maxReceived is how many Received fields the API takes.
 const maxReceived = 30
 
-// maxEnclosed is how many headers of one text are asked about.
-const maxEnclosed = 5
+// maxHeaderBlocks is how many headers of one text are asked about.
+const maxHeaderBlocks = 5
 
-// enclosedIn gives the Received fields of each header in the source of a complaint, the last first: the spam
+// receivedByBlock gives the Received fields of each header in the source of a complaint, the last first: the spam
 // stands behind the complaint's own header, which came through here, too. Of one header alone there is none.
-func enclosedIn(text string) (all [][]string) {
+func receivedByBlock(text string) (blocks [][]string) {
 	var block strings.Builder
-	end := func() {
-		if fields := receivedIn(block.String()); len(fields) > 0 {
-			all = append(all, fields)
+	flush := func() {
+		if fields := receivedHeaders(block.String()); len(fields) > 0 {
+			blocks = append(blocks, fields)
 		}
 		block.Reset()
 	}
 	for line := range strings.Lines(text) {
 		if strings.Trim(line, ">| \t\r\n") == "" {
-			end()
+			flush()
 		}
 		block.WriteString(line)
 	}
-	end()
-	if len(all) < 2 {
+	flush()
+	if len(blocks) < 2 {
 		return nil
 	}
-	slices.Reverse(all)
-	return all[:min(len(all), maxEnclosed)]
+	slices.Reverse(blocks)
+	return blocks[:min(len(blocks), maxHeaderBlocks)]
 }
 
-// receivedIn gives the Received fields of a header that somebody has pasted, quoted or not.
-func receivedIn(text string) (all []string) {
+// receivedHeaders gives the Received fields of a header that somebody has pasted, quoted or not.
+func receivedHeaders(text string) (values []string) {
 	const name = "received:"
-	open := false
+	inReceived := false
 	for line := range strings.Lines(text) {
 		line = strings.TrimRight(strings.TrimLeft(line, ">| "), "\r\n")
 		switch {
 		case len(line) >= len(name) && strings.EqualFold(line[:len(name)], name):
-			if open = len(all) < maxReceived; open {
-				all = append(all, line[len(name):])
+			if inReceived = len(values) < maxReceived; inReceived {
+				values = append(values, line[len(name):])
 			}
-		case open && !fieldBegins(line) && line != "":
-			all[len(all)-1] += " " + line
+		case inReceived && !isFieldStart(line) && line != "":
+			values[len(values)-1] += " " + line
 		default:
-			open = false
+			inReceived = false
 		}
 	}
-	return all
+	return values
 }
 
-// fieldBegins tells a new field from the rest of the one before, which pasting may have moved to the left.
-func fieldBegins(line string) bool {
+// isFieldStart tells a new field from the rest of the one before, which pasting may have moved to the left.
+func isFieldStart(line string) bool {
 	name, _, ok := strings.Cut(line, ":")
 	return ok && name != "" && !strings.ContainsAny(name, " \t,;([<")
 }

@@ -5,8 +5,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// surePage asks before something is done that is not undone with a click.
-type surePage struct {
+// confirmationPage asks before something is done that is not undone with a click.
+type confirmationPage struct {
 	web.Frame
 	Head   string
 	What   []string // what will happen
@@ -21,20 +21,20 @@ type surePage struct {
 	Fields web.Fields
 }
 
-// askConfirmation shows the page, and once more if err says that something is wrong.
-func askConfirmation(v *web.Request, p *surePage, err error) error {
+// renderConfirmation shows the page, and once more if err says that something is wrong.
+func renderConfirmation(req *web.Request, p *confirmationPage, err error) error {
 	p.Title = p.Head
-	if p.Fields = v.PostedFields(); err == nil {
-		return v.Render("sure", p)
+	if p.Fields = req.PostedFields(); err == nil {
+		return req.Render("sure", p)
 	}
-	return v.RenderFormError("sure", p, &p.Fields, err)
+	return req.RenderFormError("sure", p, &p.Fields, err)
 }
 
 // reasonField is why somebody does something. Where one is needed and there is none, the error says so.
-func reasonField(v *web.Request, need bool) (string, error) {
-	why := v.Form("reason")
-	if need && why == "" {
+func reasonField(req *web.Request, required bool) (string, error) {
+	reason := req.Form("reason")
+	if required && reason == "" {
 		return "", mail.Fail(mail.Invalid, "enter a reason for the audit log")
 	}
-	return why, nil
+	return reason, nil
 }

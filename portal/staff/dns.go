@@ -6,17 +6,17 @@ import (
 )
 
 // The watch over customers' DNS: the operator's list, and what a customer reads of it.
-func dnsPages(s *web.Site) {
-	s.HandleStaff("GET /dns", dnsPage)
-	s.HandleOperatorForm("/dns/send", func(v *web.Request) error { return askDNS(v, "send", nil) }, func(v *web.Request) error { return decideDNS(v, "send") })
-	s.HandleOperatorForm("/dns/skip", func(v *web.Request) error { return askDNS(v, "skip", nil) }, func(v *web.Request) error { return decideDNS(v, "skip") })
-	s.HandleOperatorForm("/dns/round", nil, func(v *web.Request) error { return decideDNS(v, "round") })
+func registerDNS(s *web.Site) {
+	s.HandleStaff("GET /dns", showDNS)
+	s.HandleOperatorForm("/dns/send", func(req *web.Request) error { return confirmDNSAction(req, "send", nil) }, func(req *web.Request) error { return applyDNSAction(req, "send") })
+	s.HandleOperatorForm("/dns/skip", func(req *web.Request) error { return confirmDNSAction(req, "skip", nil) }, func(req *web.Request) error { return applyDNSAction(req, "skip") })
+	s.HandleOperatorForm("/dns/round", nil, func(req *web.Request) error { return applyDNSAction(req, "round") })
 }
 
-// watchedShown are on one page of the list.
-const watchedShown = 50
+// dnsPageSize are on one page of the list.
+const dnsPageSize = 50
 
-type dnsPageData struct {
+type dnsPage struct {
 	web.Frame
 	Status  wire.DNSStatus
 	State   string
@@ -24,49 +24,49 @@ type dnsPageData struct {
 	More    string
 }
 
-func dnsPage(v *web.Request) (err error) {
-	p := &dnsPageData{Frame: web.Frame{Title: "DNS monitoring", Current: "customers"}, State: v.Query("state")}
-	if p.Status, err = v.API.DNSStatus(v.Ctx); err != nil {
+func showDNS(req *web.Request) (err error) {
+	p := &dnsPage{Frame: web.Frame{Title: "DNS monitoring", Current: "customers"}, State: req.Query("state")}
+	if p.Status, err = req.API.DNSStatus(req.Ctx); err != nil {
 		return err
 	}
 	var more bool
-	if p.Domains, more, err = web.Collect(v.API.DNSDomains(v.Ctx, "", p.State, web.ClientPage(v.Query("after"), watchedShown+1)), watchedShown); err != nil {
+	if p.Domains, more, err = web.Collect(req.API.DNSDomains(req.Ctx, "", p.State, web.ClientPage(req.Query("after"), dnsPageSize+1)), dnsPageSize); err != nil {
 		return err
 	}
 	if more {
-		last := &p.Domains[watchedShown-1]
-		p.More = urlWith(v, "after", string(last.Login)+"/"+string(last.Domain))
+		last := &p.Domains[dnsPageSize-1]
+		p.More = urlWith(req, "after", string(last.Login)+"/"+string(last.Domain))
 	}
-	return v.Render("dns", p)
+	return req.Render("dns", p)
 }
 
-func askDNS(v *web.Request, action string, wrong error) error {
-	s, err := v.API.DNSStatus(v.Ctx)
+func confirmDNSAction(req *web.Request, action string, formErr error) error {
+	s, err := req.API.DNSStatus(req.Ctx)
 	if err != nil {
 		return err
 	}
 	if action == "skip" {
 		s.Waiting += s.Leaving
 	}
-	letters := web.Formatter{Lang: web.English}.Number(s.Waiting) + " notifications"
+	notices := web.Formatter{Lang: web.English}.Number(s.Waiting) + " notifications"
 	if s.Waiting == 1 {
-		letters = "1 notification"
+		notices = "1 notification"
 	}
-	p := &surePage{Frame: web.Frame{Current: "customers"}, Head: "Send " + letters + "?", To: "/dns/" + action, Back: "/dns", Reason: "Reason", Word: "Send " + letters,
+	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Send " + notices + "?", To: "/dns/" + action, Back: "/dns", Reason: "Reason", Word: "Send " + notices,
 		What: []string{"Each affected domain owner receives the current and the expected DNS records.", "Each domain is rechecked first. About one notification is sent per second."},
 		Undo: "Discard the remaining notifications. Those already sent cannot be recalled."}
 	if action == "skip" {
-		p.Head, p.Word, p.Danger, p.Undo = "Discard "+letters+"?", "Discard "+letters, true, ""
+		p.Head, p.Word, p.Danger, p.Undo = "Discard "+notices+"?", "Discard "+notices, true, ""
 		p.What = []string{"No notifications or reminders are sent for the problems found so far.", "The domains stay in the list, and their owners are notified of the next change."}
 	}
-	return askConfirmation(v, p, wrong)
+	return renderConfirmation(req, p, formErr)
 }
 
-func decideDNS(v *web.Request, action string) error {
-	if err := v.API.DecideDNS(v.Ctx, wire.DNSDeed{Action: action, Reason: v.Form("reason")}); err != nil && action == "round" {
+func applyDNSAction(req *web.Request, action string) error {
+	if err := req.API.DecideDNS(req.Ctx, wire.DNSDeed{Action: action, Reason: req.Form("reason")}); err != nil && action == "round" {
 		return err
 	} else if err != nil {
-		return askDNS(v, action, err)
+		return confirmDNSAction(req, action, err)
 	}
-	return v.RedirectWithNote("/dns", web.Note{Kind: "ok", Text: map[string]string{"send": "Sending notifications.", "skip": "Notifications discarded.", "round": "A recheck of all domains starts within a few minutes."}[action]})
+	return req.RedirectWithNote("/dns", web.Note{Kind: "ok", Text: map[string]string{"send": "Sending notifications.", "skip": "Notifications discarded.", "round": "A recheck of all domains starts within a few minutes."}[action]})
 }

@@ -10,48 +10,48 @@ import (
 )
 
 // The domains of a customer, with what stands in DNS, known recipients and keys.
-func domainPages(s *web.Site) {
-	s.HandleOperatorForm("/customers/{login}/domains/new", newDomainPage, addDomain)
-	s.HandleStaff("GET /customers/{login}/domains/{domain}", domainPage)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/kind", domainKindPage, setDomainKind)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/ages", domainAgesPage, setDomainAges)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/remove", removeDomainPage, removeDomain)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/recipients", nil, changeRecipients)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim", nil, addKey)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim/sign", signPage, signKey)
-	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim/remove", removeKeyPage, removeKey)
+func registerDomains(s *web.Site) {
+	s.HandleOperatorForm("/customers/{login}/domains/new", showAddDomain, addDomain)
+	s.HandleStaff("GET /customers/{login}/domains/{domain}", showDomain)
+	s.HandleOperatorForm("/customers/{login}/domains/{domain}/kind", showDomainKindForm, setDomainKind)
+	s.HandleOperatorForm("/customers/{login}/domains/{domain}/ages", showLifetimesForm, setDomainLifetimes)
+	s.HandleOperatorForm("/customers/{login}/domains/{domain}/remove", showRemoveDomain, removeDomain)
+	s.HandleOperatorForm("/customers/{login}/domains/{domain}/recipients", nil, updateRecipients)
+	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim", nil, addDKIMKey)
+	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim/sign", showActivateDKIMKey, activateDKIMKey)
+	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim/remove", showRemoveDKIMKey, removeDKIMKey)
 }
 
-type newDomainForm struct {
+type addDomainForm struct {
 	web.Frame
 	Login  mail.Login
 	Fields web.Fields
 }
 
-func newDomainPage(v *web.Request) error {
-	a, err := loadAccount(v)
+func showAddDomain(req *web.Request) error {
+	a, err := loadAccount(req)
 	if err != nil {
 		return err
 	}
-	return v.Render("domain-new", &newDomainForm{Frame: web.Frame{Title: "Add domain", Current: "customers"}, Login: a.Login, Fields: web.NewFields()})
+	return req.Render("domain-new", &addDomainForm{Frame: web.Frame{Title: "Add domain", Current: "customers"}, Login: a.Login, Fields: web.NewFields()})
 }
 
-func addDomain(v *web.Request) error {
-	login := mail.Login(v.HTTP.PathValue("login"))
-	p := &newDomainForm{Frame: web.Frame{Title: "Add domain", Current: "customers"}, Login: login, Fields: v.PostedFields()}
-	d := mail.Domain(v.Form("domain"))
-	put, err := v.API.AddDomain(v.Ctx, wire.Domain{Name: d, Login: login, Route: v.Form("route"), Kind: v.Form("kind"), Addresses: boxAddresses(v)})
+func addDomain(req *web.Request) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	p := &addDomainForm{Frame: web.Frame{Title: "Add domain", Current: "customers"}, Login: login, Fields: req.PostedFields()}
+	d := mail.Domain(req.Form("domain"))
+	put, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: d, Login: login, Route: req.Form("route"), Kind: req.Form("kind"), Addresses: mailboxAddresses(req)})
 	if err != nil {
-		return v.RenderFormError("domain-new", p, &p.Fields, err, "route", "route", "addresses", "address", "domain", "domain")
+		return req.RenderFormError("domain-new", p, &p.Fields, err, "route", "route", "addresses", "address", "domain", "domain")
 	}
 	text := "Domain added. Check its DNS status below."
 	if put.Warning != "" {
 		text += " (" + put.Warning + ")"
 	}
-	return v.RedirectWithNote(customerPath(login)+"/domains/"+url.PathEscape(string(d)), web.Note{Kind: "ok", Text: text})
+	return req.RedirectWithNote(customerPath(login)+"/domains/"+url.PathEscape(string(d)), web.Note{Kind: "ok", Text: text})
 }
 
-type domainPageData struct {
+type domainPage struct {
 	fixFrame
 	Mirror   *wire.Mirror
 	Login    mail.Login
@@ -72,181 +72,181 @@ func domainPath(login mail.Login, d mail.Domain) string {
 }
 
 // loadDomain is the one that the address names, of the customer that it names.
-func loadDomain(v *web.Request) (wire.Domain, error) {
-	d, err := v.API.Domain(v.Ctx, mail.Domain(v.HTTP.PathValue("domain")))
-	if err == nil && string(d.Login) != v.HTTP.PathValue("login") {
+func loadDomain(req *web.Request) (wire.Domain, error) {
+	d, err := req.API.Domain(req.Ctx, mail.Domain(req.HTTP.PathValue("domain")))
+	if err == nil && string(d.Login) != req.HTTP.PathValue("login") {
 		err = mail.Fail(mail.NotFound, "domain "+string(d.Name)+" now belongs to customer "+string(d.Login))
 	}
 	return d, err
 }
 
-func newDomain(v *web.Request) (*domainPageData, error) {
-	d, err := loadDomain(v)
+func loadDomainPage(req *web.Request) (*domainPage, error) {
+	d, err := loadDomain(req)
 	if err != nil {
 		return nil, err
 	}
-	p := &domainPageData{fixFrame: fixFrame{web.Frame{Title: string(d.Name), Current: "customers"}}, Login: d.Login, Domain: d, Fields: web.NewFields(), Ask: v.Query("recipient")}
-	if m, err := v.API.Mirror(v.Ctx, d.Name); err == nil { // the page is for other things, too
+	p := &domainPage{fixFrame: fixFrame{web.Frame{Title: string(d.Name), Current: "customers"}}, Login: d.Login, Domain: d, Fields: web.NewFields(), Ask: req.Query("recipient")}
+	if m, err := req.API.Mirror(req.Ctx, d.Name); err == nil { // the page is for other things, too
 		p.Mirror = &m
 	}
-	if p.Check, err = v.API.CheckDomain(v.Ctx, d.Name); err != nil {
+	if p.Check, err = req.API.CheckDomain(req.Ctx, d.Name); err != nil {
 		return nil, err
 	}
-	if p.Known, err = web.Optional(v.API.RecipientsSummary(v.Ctx, d.Name)); err != nil {
+	if p.Known, err = web.Optional(req.API.RecipientsSummary(req.Ctx, d.Name)); err != nil {
 		return nil, err
 	}
-	if p.Keys, err = web.Optional(v.API.DKIM(v.Ctx, string(d.Name))); err != nil {
+	if p.Keys, err = web.Optional(req.API.DKIM(req.Ctx, string(d.Name))); err != nil {
 		return nil, err
 	}
-	if p.Watch, err = web.Optional(v.API.DNSDomain(v.Ctx, d.Name, false)); err != nil {
+	if p.Watch, err = web.Optional(req.API.DNSDomain(req.Ctx, d.Name, false)); err != nil {
 		return nil, err
 	}
-	if spf, serr := v.API.SPF(v.Ctx, string(d.Name)); serr == nil {
+	if spf, serr := req.API.SPF(req.Ctx, string(d.Name)); serr == nil {
 		p.SPF = &spf
 	}
-	for one, err := range v.API.Recipients(v.Ctx, d.Name, false, client.Page{Limit: 200}) {
+	for rcpt, err := range req.API.Recipients(req.Ctx, d.Name, false, client.Page{Limit: 200}) {
 		if err != nil {
 			return nil, err
 		}
-		if one.Standing == "unknown" && len(p.Unknown) < 10 {
-			p.Unknown = append(p.Unknown, one)
+		if rcpt.Standing == "unknown" && len(p.Unknown) < 10 {
+			p.Unknown = append(p.Unknown, rcpt)
 		}
 	}
 	if p.Ask != "" {
-		one, err := v.API.Recipient(v.Ctx, d.Name, p.Ask)
+		rcpt, err := req.API.Recipient(req.Ctx, d.Name, p.Ask)
 		if err != nil {
 			p.Fields.Wrong, p.Fields.At = err.Error(), "recipient"
 		} else {
-			p.Answered = &one
+			p.Answered = &rcpt
 		}
 	}
 	return p, nil
 }
 
-func domainPage(v *web.Request) error {
-	p, err := newDomain(v)
+func showDomain(req *web.Request) error {
+	p, err := loadDomainPage(req)
 	if err != nil {
 		return err
 	}
-	return v.Render("domain", p)
+	return req.Render("domain", p)
 }
 
-func askRemoveDomain(v *web.Request, wrong error) error {
-	d, err := loadDomain(v)
+func confirmRemoveDomain(req *web.Request, formErr error) error {
+	d, err := loadDomain(req)
 	if err != nil {
 		return err
 	}
-	kept, err := v.API.DomainRemoval(v.Ctx, d.Name)
+	retained, err := req.API.DomainRemoval(req.Ctx, d.Name)
 	if err != nil {
 		return err
 	}
 	undo := "Add the domain again."
 	switch {
-	case kept.Contents() == "":
-	case kept.KeptUntil.IsZero():
-		undo = "You can add the domain again, but the following is permanently deleted: " + kept.Contents() + "."
+	case retained.Contents() == "":
+	case retained.KeptUntil.IsZero():
+		undo = "You can add the domain again, but the following is permanently deleted: " + retained.Contents() + "."
 	default:
-		undo = "Add the domain to the same customer again by " + v.Site.Formatter(v.Lang).Clock(kept.KeptUntil) + " to restore the following: " + kept.Contents() + "."
+		undo = "Add the domain to the same customer again by " + req.Site.Formatter(req.Lang).Timestamp(retained.KeptUntil) + " to restore the following: " + retained.Contents() + "."
 	}
-	return askConfirmation(v, &surePage{Frame: web.Frame{Current: "customers"}, Head: "Remove " + string(d.Name) + "?", To: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
-		What: []string{"New mail for this domain is rejected immediately.", "Mail already queued for " + string(d.Login) + " is still delivered.", "If DNS monitoring is enabled, the customer is notified a few minutes later."}, Undo: undo, Word: "Remove domain", Danger: true}, wrong)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Remove " + string(d.Name) + "?", To: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
+		What: []string{"New mail for this domain is rejected immediately.", "Mail already queued for " + string(d.Login) + " is still delivered.", "If DNS monitoring is enabled, the customer is notified a few minutes later."}, Undo: undo, Word: "Remove domain", Danger: true}, formErr)
 }
 
-func removeDomainPage(v *web.Request) error { return askRemoveDomain(v, nil) }
+func showRemoveDomain(req *web.Request) error { return confirmRemoveDomain(req, nil) }
 
-func removeDomain(v *web.Request) error {
-	d, err := loadDomain(v)
+func removeDomain(req *web.Request) error {
+	d, err := loadDomain(req)
 	if err != nil {
 		return err
 	}
-	if err := v.API.RemoveDomain(v.Ctx, d.Name); err != nil {
-		return askRemoveDomain(v, err)
+	if err := req.API.RemoveDomain(req.Ctx, d.Name); err != nil {
+		return confirmRemoveDomain(req, err)
 	}
-	return v.RedirectWithNote(customerPath(d.Login), web.Note{Kind: "ok", Text: "Domain " + string(d.Name) + " removed."})
+	return req.RedirectWithNote(customerPath(d.Login), web.Note{Kind: "ok", Text: "Domain " + string(d.Name) + " removed."})
 }
 
-// changeRecipients forgets what his server has said of recipients, or changes his own list.
-func changeRecipients(v *web.Request) error {
-	d, err := loadDomain(v)
+// updateRecipients forgets what his server has said of recipients, or changes his own list.
+func updateRecipients(req *web.Request) error {
+	d, err := loadDomain(req)
 	if err != nil {
 		return err
 	}
 	patch, text := wire.RecipientsPatch{ResetAll: true}, "Recipient verification cache cleared."
-	switch who := words(v.Form("who")); v.Form("do") {
+	switch addresses := splitList(req.Form("who")); req.Form("do") {
 	case "forget":
-		patch, text = wire.RecipientsPatch{Reset: who}, "Recipient verification cache cleared for "+v.Form("who")+"."
+		patch, text = wire.RecipientsPatch{Reset: addresses}, "Recipient verification cache cleared for "+req.Form("who")+"."
 	case "add":
-		patch, text = wire.RecipientsPatch{Add: who}, "Added "+v.Form("who")+" to the recipient list."
+		patch, text = wire.RecipientsPatch{Add: addresses}, "Added "+req.Form("who")+" to the recipient list."
 	case "remove":
-		patch, text = wire.RecipientsPatch{Remove: who}, "Removed "+v.Form("who")+" from the recipient list."
+		patch, text = wire.RecipientsPatch{Remove: addresses}, "Removed "+req.Form("who")+" from the recipient list."
 	}
-	done, err := v.API.ChangeRecipients(v.Ctx, d.Name, patch)
+	result, err := req.API.ChangeRecipients(req.Ctx, d.Name, patch)
 	if err != nil {
-		return domainAgain(v, err, "who")
+		return renderDomainError(req, err, "who")
 	}
-	if done.NoEffect != "" {
-		return v.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "look", Text: text,
-			Undo: customerPath(d.Login) + "/filter?domain=" + url.QueryEscape(string(d.Name)), Word: "Review filter settings", Advice: "Warning: " + done.NoEffect + "."})
+	if result.NoEffect != "" {
+		return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "look", Text: text,
+			Undo: customerPath(d.Login) + "/filter?domain=" + url.QueryEscape(string(d.Name)), Word: "Review filter settings", Advice: "Warning: " + result.NoEffect + "."})
 	}
-	return v.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "ok", Text: text})
+	return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "ok", Text: text})
 }
 
-func domainAgain(v *web.Request, wrong error, field string) error {
-	p, err := newDomain(v)
+func renderDomainError(req *web.Request, formErr error, field string) error {
+	p, err := loadDomainPage(req)
 	if err != nil {
 		return err
 	}
-	p.Fields = v.PostedFields()
-	return v.RenderFormError("domain", p, &p.Fields, wrong, field, "")
+	p.Fields = req.PostedFields()
+	return req.RenderFormError("domain", p, &p.Fields, formErr, field, "")
 }
 
-func addKey(v *web.Request) error {
-	d, err := loadDomain(v)
+func addDKIMKey(req *web.Request) error {
+	d, err := loadDomain(req)
 	if err != nil {
 		return err
 	}
-	if _, err := v.API.AddDKIM(v.Ctx, string(d.Name), wire.AddDKIM{Ed25519: v.Form("ed25519") != ""}); err != nil {
-		return domainAgain(v, err, "dkim")
+	if _, err := req.API.AddDKIM(req.Ctx, string(d.Name), wire.AddDKIM{Ed25519: req.Form("ed25519") != ""}); err != nil {
+		return renderDomainError(req, err, "dkim")
 	}
-	return v.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key created. It becomes active once its DNS records are published."})
+	return req.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key created. It becomes active once its DNS records are published."})
 }
 
-func askKey(v *web.Request, wrong error, remove bool) error {
-	d, err := loadDomain(v)
+func confirmDKIMChange(req *web.Request, formErr error, remove bool) error {
+	d, err := loadDomain(req)
 	if err != nil {
 		return err
 	}
-	selector := v.HTTP.FormValue("selector")
-	p := &surePage{Frame: web.Frame{Current: "customers"}, Head: "Activate DKIM key " + selector + " now?", To: domainPath(d.Login, d.Name) + "/dkim/sign", Back: domainPath(d.Login, d.Name), Word: "Activate key", Hidden: [][2]string{{"selector", selector}},
+	selector := req.HTTP.FormValue("selector")
+	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Activate DKIM key " + selector + " now?", To: domainPath(d.Login, d.Name) + "/dkim/sign", Back: domainPath(d.Login, d.Name), Word: "Activate key", Hidden: [][2]string{{"selector", selector}},
 		What: []string{"The key is used even if its DNS records are not published. Without them, signatures fail verification."}, Undo: "Activate another key."}
 	if remove {
 		p.Head, p.To, p.Word, p.Danger, p.Undo = "Remove DKIM key "+selector+"?", domainPath(d.Login, d.Name)+"/dkim/remove", "Remove key", true, ""
 		p.What = []string{"Keep its DNS records for a few days so that signed mail in transit can still be verified."}
 	}
-	return askConfirmation(v, p, wrong)
+	return renderConfirmation(req, p, formErr)
 }
 
-func signPage(v *web.Request) error      { return askKey(v, nil, false) }
-func removeKeyPage(v *web.Request) error { return askKey(v, nil, true) }
+func showActivateDKIMKey(req *web.Request) error { return confirmDKIMChange(req, nil, false) }
+func showRemoveDKIMKey(req *web.Request) error   { return confirmDKIMChange(req, nil, true) }
 
-func signKey(v *web.Request) error {
-	d, err := loadDomain(v)
+func activateDKIMKey(req *web.Request) error {
+	d, err := loadDomain(req)
 	if err != nil {
 		return err
 	}
-	if err := v.API.SignDKIM(v.Ctx, string(d.Name), v.Form("selector"), true); err != nil {
-		return askKey(v, err, false)
+	if err := req.API.SignDKIM(req.Ctx, string(d.Name), req.Form("selector"), true); err != nil {
+		return confirmDKIMChange(req, err, false)
 	}
-	return v.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key " + v.Form("selector") + " activated."})
+	return req.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key " + req.Form("selector") + " activated."})
 }
 
-func removeKey(v *web.Request) error {
-	d, err := loadDomain(v)
+func removeDKIMKey(req *web.Request) error {
+	d, err := loadDomain(req)
 	if err != nil {
 		return err
 	}
-	if err := v.API.RemoveDKIM(v.Ctx, string(d.Name), v.Form("selector")); err != nil {
-		return askKey(v, err, true)
+	if err := req.API.RemoveDKIM(req.Ctx, string(d.Name), req.Form("selector")); err != nil {
+		return confirmDKIMChange(req, err, true)
 	}
-	return v.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key removed."})
+	return req.RedirectWithNote(domainPath(d.Login, d.Name)+"#dkim", web.Note{Kind: "ok", Text: "DKIM key removed."})
 }

@@ -9,11 +9,11 @@ import (
 	"bsmtpd/portal/web"
 )
 
-func historyPages(s *web.Site) { s.HandleStaff("GET /history", historyPage) }
+func registerHistory(s *web.Site) { s.HandleStaff("GET /history", showHistory) }
 
-const historyShown = 50 // on a page
+const historyPageSize = 50 // on a page
 
-type historyPageData struct {
+type historyPage struct {
 	web.Frame
 	Fields web.Fields // of the filter
 	Rows   []wire.Told
@@ -25,57 +25,57 @@ type historyPageData struct {
 	Within []string // his domains: what he has sent to other customers stands with them
 }
 
-// times are the stretches that can be chosen, in hours.
-var times = map[string]time.Duration{"1": time.Hour, "24": 24 * time.Hour, "168": 7 * 24 * time.Hour, "720": 30 * 24 * time.Hour}
+// periodsByHours are the stretches that can be chosen, in hours.
+var periodsByHours = map[string]time.Duration{"1": time.Hour, "24": 24 * time.Hour, "168": 7 * 24 * time.Hour, "720": 30 * 24 * time.Hour}
 
-// maxWithin bounds them.
-const maxWithin = 10
+// maxSenderDomains bounds them.
+const maxSenderDomains = 10
 
-func historyPage(v *web.Request) error {
-	p := &historyPageData{Frame: web.Frame{Title: "History", Current: "history"}, Fields: web.Fields{Values: v.HTTP.URL.Query()}}
-	f := wire.HistoryFilter{Account: mail.Login(v.Query("account")), To: v.Query("to"), From: v.Query("from"), Client: v.Query("client"), State: v.Query("state"), Way: v.Query("way")}
-	if verdict := v.Query("verdict"); verdict != "" {
+func showHistory(req *web.Request) error {
+	p := &historyPage{Frame: web.Frame{Title: "History", Current: "history"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}}
+	f := wire.HistoryFilter{Account: mail.Login(req.Query("account")), To: req.Query("to"), From: req.Query("from"), Client: req.Query("client"), State: req.Query("state"), Way: req.Query("way")}
+	if verdict := req.Query("verdict"); verdict != "" {
 		f.Verdict = []string{verdict}
 	}
-	if v.Query("hours") == "" && f.Account == "" {
+	if req.Query("hours") == "" && f.Account == "" {
 		p.Fields.Values.Set("hours", "24")
-	} else if f.Account != "" && v.Query("hours") == "" {
+	} else if f.Account != "" && req.Query("hours") == "" {
 		p.Fields.Values.Set("hours", "all")
 	}
-	if d, ok := times[p.Fields.Of("hours")]; ok {
+	if d, ok := periodsByHours[p.Fields.Of("hours")]; ok {
 		f.Since = time.Now().Add(-d)
 	}
-	if day, err := time.ParseInLocation("2006-01-02", v.Query("day"), v.Site.Zone); err == nil {
+	if day, err := time.ParseInLocation("2006-01-02", req.Query("day"), req.Site.Zone); err == nil {
 		f.Since, f.Until = day, day.AddDate(0, 0, 1)
 	}
 	for name, values := range p.Fields.Values {
 		p.Any = p.Any || name != "after" && name != "hours" && values[0] != ""
 	}
 	if f.Way == "sent" && f.Account != "" {
-		if a, err := v.API.Account(v.Ctx, f.Account); err == nil {
-			for _, d := range a.Domains[:min(len(a.Domains), maxWithin)] {
+		if a, err := req.API.Account(req.Ctx, f.Account); err == nil {
+			for _, d := range a.Domains[:min(len(a.Domains), maxSenderDomains)] {
 				p.Within = append(p.Within, string(d.Name))
 			}
 		}
 	}
 	next := ""
-	rows, more, part, err := within(v, func(v *web.Request) ([]wire.Told, bool, error) {
-		found, err := v.API.HistoryTold(v.Ctx, f, v.Query("after"), historyShown)
+	rows, more, partial, err := searchWithTimeout(req, func(req *web.Request) ([]wire.Told, bool, error) {
+		found, err := req.API.HistoryTold(req.Ctx, f, req.Query("after"), historyPageSize)
 		next = found.Next
 		return found.Rows, next != "", err
 	})
 	if kind := mail.KindOf(err); err != nil && (kind == mail.Invalid || kind == mail.NotFound) {
 		p.Wrong = err.Error()
-		return v.RenderStatus("history", wire.StatusOf(mail.Invalid), p)
+		return req.RenderStatus("history", wire.StatusOf(mail.Invalid), p)
 	}
 	if err != nil {
 		return err
 	}
-	if p.Rows, p.Part = rows, part; more {
-		p.More = urlWith(v) + mark(urlWith(v)) + url.Values{"after": {next}}.Encode()
+	if p.Rows, p.Part = rows, partial; more {
+		p.More = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {next}}.Encode()
 	}
-	if v.Query("after") != "" {
-		p.First = urlWith(v)
+	if req.Query("after") != "" {
+		p.First = urlWith(req)
 	}
-	return v.Render("history", p)
+	return req.Render("history", p)
 }

@@ -14,7 +14,7 @@ func TestOneQueuesHoldDoesNotOfferToReleaseOtherQueuesCopies(t *testing.T) {
 	rows := []wire.MessageInfo{held("account/jansen"), held("account/bakker")}
 	for n := 1; n <= len(rows); n++ {
 		p := messagePage{Message: &wire.Message{Rows: rows[:n]}, May: true}
-		p.waiting(&rows[0], nil, "")
+		p.addDeliverySteps(&rows[0], nil, "")
 		if offered := len(p.Way[0].Fixes) > 1 || p.Way[0].Advice != ""; offered != (n == 1) {
 			t.Errorf("message in %d queues: %+v", n, p.Way[0])
 		}

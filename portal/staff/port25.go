@@ -9,26 +9,26 @@ import (
 )
 
 // Who may be reached on port 25, and cases about servers that relay for strangers.
-func port25Pages(s *web.Site) {
-	const at = "/customers/{login}/port25"
-	s.HandleStaff("GET /port25", port25List)
-	s.HandleOperatorForm("/port25/accept", acceptExportPage, acceptExport)
-	s.HandleStaff("GET "+at, port25Page)
-	s.HandleOperatorForm(at+"/request", nil, port25Form(requestPort))
-	s.HandleOperatorForm(at+"/line", nil, port25Form(setLine))
-	s.HandleOperatorForm(at+"/decide", decidePage, decide)
-	s.HandleOperatorForm(at+"/complaint", nil, fileComplaint)
-	s.HandleStaff("POST "+at+"/test", port25Form(testServer))
-	s.HandleStaff("GET "+at+"/disconnect", disconnectPage)
-	s.HandleStaff("POST "+at+"/disconnect", disconnect)
-	s.HandleStaff("GET "+at+"/cases/{case}", casePage)
-	s.HandleStaff("POST "+at+"/cases/{case}", writeInCase)
-	s.HandleOperatorForm(at+"/cases/{case}/close", nil, closeCase)
+func registerPort25(s *web.Site) {
+	const base = "/customers/{login}/port25"
+	s.HandleStaff("GET /port25", showPort25List)
+	s.HandleOperatorForm("/port25/accept", showAcceptExport, acceptExport)
+	s.HandleStaff("GET "+base, showPort25)
+	s.HandleOperatorForm(base+"/request", nil, port25Handler(requestException))
+	s.HandleOperatorForm(base+"/line", nil, port25Handler(setLineType))
+	s.HandleOperatorForm(base+"/decide", showDecision, decideException)
+	s.HandleOperatorForm(base+"/complaint", nil, fileComplaint)
+	s.HandleStaff("POST "+base+"/test", port25Handler(startRelayTest))
+	s.HandleStaff("GET "+base+"/disconnect", showDisconnect)
+	s.HandleStaff("POST "+base+"/disconnect", disconnect)
+	s.HandleStaff("GET "+base+"/cases/{case}", showCase)
+	s.HandleStaff("POST "+base+"/cases/{case}", commentOnCase)
+	s.HandleOperatorForm(base+"/cases/{case}/close", nil, closeCase)
 }
 
-const port25Shown = 100 // accounts on a page
+const port25PageSize = 100 // accounts on a page
 
-type port25ListData struct {
+type port25ListPage struct {
 	web.Frame
 	Export   wire.AccessSummary
 	Accounts []wire.Access
@@ -36,13 +36,13 @@ type port25ListData struct {
 	Next     string
 }
 
-func port25List(v *web.Request) (err error) {
-	p := &port25ListData{Frame: web.Frame{Title: "Port 25", Current: "port25"}, All: v.Query("all") != ""}
-	if p.Export, err = v.API.AccessSummary(v.Ctx); err != nil {
+func showPort25List(req *web.Request) (err error) {
+	p := &port25ListPage{Frame: web.Frame{Title: "Port 25", Current: "port25"}, All: req.Query("all") != ""}
+	if p.Export, err = req.API.AccessSummary(req.Ctx); err != nil {
 		return err
 	}
 	more := false
-	p.Accounts, more, err = web.Collect(v.API.Accesses(v.Ctx, !p.All, web.ClientPage(v.Query("after"), port25Shown+1)), port25Shown)
+	p.Accounts, more, err = web.Collect(req.API.Accesses(req.Ctx, !p.All, web.ClientPage(req.Query("after"), port25PageSize+1)), port25PageSize)
 	if mail.KindOf(err) == mail.Broken { // the others are there
 		p.Note, err = &web.Note{Kind: "wrong", Text: err.Error()}, nil
 	}
@@ -50,166 +50,166 @@ func port25List(v *web.Request) (err error) {
 		return err
 	}
 	if more {
-		p.Next = urlWith(v, "after", string(p.Accounts[port25Shown-1].Account))
+		p.Next = urlWith(req, "after", string(p.Accounts[port25PageSize-1].Account))
 	}
-	return v.Render("port25", p)
+	return req.Render("port25", p)
 }
 
-func acceptExportPage(v *web.Request) error {
-	s, err := v.API.AccessSummary(v.Ctx)
+func showAcceptExport(req *web.Request) error {
+	s, err := req.API.AccessSummary(req.Ctx)
 	if err != nil {
 		return err
 	}
-	return askConfirmation(v, &surePage{Frame: web.Frame{Current: "port25"}, Head: "Publish this list to the firewalls?", To: "/port25/accept", Back: "/port25?all=1",
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Head: "Publish this list to the firewalls?", To: "/port25/accept", Back: "/port25?all=1",
 		What: []string{fmt.Sprintf("Open addresses: %d.", s.Open), "Firewalls that fetch the list block port 25 for all other addresses."},
 		Undo: "Grant the exceptions again. They are recorded in the audit log.", Word: "Publish list", Danger: true}, nil)
 }
 
-func acceptExport(v *web.Request) error {
-	if err := v.API.AcceptExport(v.Ctx); err != nil {
+func acceptExport(req *web.Request) error {
+	if err := req.API.AcceptExport(req.Ctx); err != nil {
 		return err
 	}
-	return v.RedirectWithNote("/port25", web.Note{Kind: "ok", Text: "The list is available to firewalls again."})
+	return req.RedirectWithNote("/port25", web.Note{Kind: "ok", Text: "The list is available to firewalls again."})
 }
 
-func named25(v *web.Request) (login mail.Login, path string) {
-	login = mail.Login(v.HTTP.PathValue("login"))
+func port25Target(req *web.Request) (login mail.Login, path string) {
+	login = mail.Login(req.HTTP.PathValue("login"))
 	return login, customerPath(login) + "/port25"
 }
 
-func newPort25(v *web.Request) (p *web.Port25Page, err error) {
-	login, at := named25(v)
-	p = &web.Port25Page{Frame: web.Frame{Title: "Port 25 for " + string(login), Current: "port25"}, Here: at, Fields: web.NewFields()}
-	p.Access, err = v.API.Access(v.Ctx, login)
+func loadPort25Page(req *web.Request) (p *web.Port25Page, err error) {
+	login, base := port25Target(req)
+	p = &web.Port25Page{Frame: web.Frame{Title: "Port 25 for " + string(login), Current: "port25"}, Here: base, Fields: web.NewFields()}
+	p.Access, err = req.API.Access(req.Ctx, login)
 	return p, err
 }
 
-func port25Page(v *web.Request) error {
-	p, err := newPort25(v)
+func showPort25(req *web.Request) error {
+	p, err := loadPort25Page(req)
 	if err != nil {
 		return err
 	}
-	return v.Render("account-port25", p)
+	return req.Render("account-port25", p)
 }
 
-func port25Again(v *web.Request, wrong error) error {
-	p, err := newPort25(v)
+func renderPort25Error(req *web.Request, formErr error) error {
+	p, err := loadPort25Page(req)
 	if err != nil {
 		return err
 	}
-	p.Fields = v.PostedFields()
-	return v.RenderFormError("account-port25", p, &p.Fields, wrong)
+	p.Fields = req.PostedFields()
+	return req.RenderFormError("account-port25", p, &p.Fields, formErr)
 }
 
-// port25Form is one that stands on that page, and leads back there with what it says.
-func port25Form(do func(*web.Request, mail.Login) (string, error)) web.Handler {
-	return func(v *web.Request) error {
-		login, at := named25(v)
-		says, err := do(v, login)
+// port25Handler is one that stands on that page, and leads back there with what it says.
+func port25Handler(apply func(*web.Request, mail.Login) (string, error)) web.Handler {
+	return func(req *web.Request) error {
+		login, base := port25Target(req)
+		text, err := apply(req, login)
 		if err != nil {
-			return port25Again(v, err)
+			return renderPort25Error(req, err)
 		}
-		return v.RedirectWithNote(at, web.Note{Kind: "ok", Text: says})
+		return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: text})
 	}
 }
 
-func requestPort(v *web.Request, login mail.Login) (string, error) {
-	return "Exception requested. The port stays closed until the request is granted.", v.API.RequestAccess(v.Ctx, login, web.Port25RequestForm(v))
+func requestException(req *web.Request, login mail.Login) (string, error) {
+	return "Exception requested. The port stays closed until the request is granted.", req.API.RequestAccess(req.Ctx, login, web.Port25RequestForm(req))
 }
 
-func setLine(v *web.Request, login mail.Login) (string, error) {
-	return "Line type saved.", v.API.SetAccessLine(v.Ctx, login, v.Form("home") != "")
+func setLineType(req *web.Request, login mail.Login) (string, error) {
+	return "Line type saved.", req.API.SetAccessLine(req.Ctx, login, req.Form("home") != "")
 }
 
-func testServer(v *web.Request, login mail.Login) (string, error) {
-	return "Open relay test started. Refresh this page in a minute.", v.API.TestRelay(v.Ctx, login, web.RelayTestForm(v))
+func startRelayTest(req *web.Request, login mail.Login) (string, error) {
+	return "Open relay test started. Refresh this page in a minute.", req.API.TestRelay(req.Ctx, login, web.RelayTestForm(req))
 }
 
-// portDecisions are the question, what follows, and the button of each.
-var portDecisions = map[string][3]string{
+// decisionTexts are the question, what follows, and the button of each.
+var decisionTexts = map[string][3]string{
 	"grant":    {"Open port 25 for %s?", "Once the firewalls fetch the list, internet hosts can connect directly, bypassing your filter.", "Grant exception"},
 	"refuse":   {"Deny the port 25 exception for %s?", "The customer’s mail continues to pass through your servers.", "Deny request"},
 	"withdraw": {"Revoke the port 25 exception for %s?", "Mail sent directly to this address will no longer arrive. Make sure the customer’s MX records point to your servers.", "Revoke exception"},
 }
 
-func askDecision(v *web.Request, wrong error) error {
-	address, decision := v.HTTP.FormValue("address"), v.HTTP.FormValue("decision")
-	words, ok := portDecisions[decision]
+func confirmDecision(req *web.Request, formErr error) error {
+	address, decision := req.HTTP.FormValue("address"), req.HTTP.FormValue("decision")
+	texts, ok := decisionTexts[decision]
 	if !ok {
 		return web.NotFound()
 	}
-	_, at := named25(v)
-	return askConfirmation(v, &surePage{Frame: web.Frame{Current: "port25"}, Head: fmt.Sprintf(words[0], address), To: at + "/decide", Back: at, Hidden: [][2]string{{"address", address}, {"decision", decision}},
-		What: []string{words[1], "The customer is notified by email."}, Undo: "A granted exception can be revoked. A denied or revoked exception can be requested again.",
-		Reason: "Reason (visible to the customer)", Need: true, Word: words[2], Danger: decision == "withdraw"}, wrong)
+	_, base := port25Target(req)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Head: fmt.Sprintf(texts[0], address), To: base + "/decide", Back: base, Hidden: [][2]string{{"address", address}, {"decision", decision}},
+		What: []string{texts[1], "The customer is notified by email."}, Undo: "A granted exception can be revoked. A denied or revoked exception can be requested again.",
+		Reason: "Reason (visible to the customer)", Need: true, Word: texts[2], Danger: decision == "withdraw"}, formErr)
 }
 
-func decidePage(v *web.Request) error { return askDecision(v, nil) }
+func showDecision(req *web.Request) error { return confirmDecision(req, nil) }
 
-func decide(v *web.Request) error {
-	login, at := named25(v)
-	if err := v.API.DecideAccess(v.Ctx, login, wire.PutAccessDecision{Address: v.Form("address"), Decision: v.Form("decision"), Reason: v.Form("reason")}); err != nil {
-		return askDecision(v, err)
+func decideException(req *web.Request) error {
+	login, base := port25Target(req)
+	if err := req.API.DecideAccess(req.Ctx, login, wire.PutAccessDecision{Address: req.Form("address"), Decision: req.Form("decision"), Reason: req.Form("reason")}); err != nil {
+		return confirmDecision(req, err)
 	}
-	return v.RedirectWithNote(at, web.Note{Kind: "ok", Text: "Decision saved. The customer will be notified."})
+	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Decision saved. The customer will be notified."})
 }
 
-func fileComplaint(v *web.Request) error {
-	login, at := named25(v)
-	c, err := v.API.Complain(v.Ctx, login, wire.PutAccessComplaint{Address: v.Form("address"), Text: v.Form("complaint")})
+func fileComplaint(req *web.Request) error {
+	login, base := port25Target(req)
+	c, err := req.API.Complain(req.Ctx, login, wire.PutAccessComplaint{Address: req.Form("address"), Text: req.Form("complaint")})
 	if err != nil {
-		return port25Again(v, err)
+		return renderPort25Error(req, err)
 	}
-	says := "The blocks are in effect until you close this case."
+	text := "The blocks are in effect until you close this case."
 	if c.Cut() {
-		says += " The complaint was too long and has been truncated."
+		text += " The complaint was too long and has been truncated."
 	}
-	return v.RedirectWithNote(fmt.Sprint(at, "/cases/", c.Number), web.Note{Kind: "ok", Text: says})
+	return req.RedirectWithNote(fmt.Sprint(base, "/cases/", c.Number), web.Note{Kind: "ok", Text: text})
 }
 
-func askDisconnect(v *web.Request, wrong error) error {
-	nas, session := v.HTTP.FormValue("nas"), v.HTTP.FormValue("session")
-	_, at := named25(v)
-	return askConfirmation(v, &surePage{Frame: web.Frame{Current: "port25"}, Head: "Disconnect session " + session + "?", To: at + "/disconnect", Back: at, Hidden: [][2]string{{"nas", nas}, {"session", session}},
-		What: []string{"NAS " + nas + " disconnects the customer, interrupting all traffic on the line."}, Undo: "The customer can reconnect.", Reason: "Reason", Need: true, Word: "Disconnect", Danger: true}, wrong)
+func confirmDisconnect(req *web.Request, formErr error) error {
+	nas, session := req.HTTP.FormValue("nas"), req.HTTP.FormValue("session")
+	_, base := port25Target(req)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Head: "Disconnect session " + session + "?", To: base + "/disconnect", Back: base, Hidden: [][2]string{{"nas", nas}, {"session", session}},
+		What: []string{"NAS " + nas + " disconnects the customer, interrupting all traffic on the line."}, Undo: "The customer can reconnect.", Reason: "Reason", Need: true, Word: "Disconnect", Danger: true}, formErr)
 }
 
-func disconnectPage(v *web.Request) error { return askDisconnect(v, nil) }
+func showDisconnect(req *web.Request) error { return confirmDisconnect(req, nil) }
 
-func disconnect(v *web.Request) error {
-	login, at := named25(v)
-	if _, err := v.API.Disconnect(v.Ctx, login, wire.Disconnect{NAS: v.Form("nas"), Session: v.Form("session"), Reason: v.Form("reason")}); err != nil {
-		return askDisconnect(v, err)
+func disconnect(req *web.Request) error {
+	login, base := port25Target(req)
+	if _, err := req.API.Disconnect(req.Ctx, login, wire.Disconnect{NAS: req.Form("nas"), Session: req.Form("session"), Reason: req.Form("reason")}); err != nil {
+		return confirmDisconnect(req, err)
 	}
-	return v.RedirectWithNote(at, web.Note{Kind: "ok", Text: "Session disconnected."})
+	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Session disconnected."})
 }
 
-func showCase(v *web.Request, wrong error) (err error) {
-	login, at := named25(v)
-	p := &web.CasePage{Frame: web.Frame{Title: fmt.Sprintf("Abuse case %d for %s", web.CaseNumber(v), login), Current: "port25"}, Login: login, Back: at, Fields: v.PostedFields()}
-	if p.AccessCase, err = v.API.Case(v.Ctx, login, web.CaseNumber(v)); err != nil {
+func renderCase(req *web.Request, formErr error) (err error) {
+	login, base := port25Target(req)
+	p := &web.CasePage{Frame: web.Frame{Title: fmt.Sprintf("Abuse case %d for %s", web.CaseNumber(req), login), Current: "port25"}, Login: login, Back: base, Fields: req.PostedFields()}
+	if p.AccessCase, err = req.API.Case(req.Ctx, login, web.CaseNumber(req)); err != nil {
 		return err
 	}
-	if wrong != nil {
-		return v.RenderFormError("case", p, &p.Fields, wrong)
+	if formErr != nil {
+		return req.RenderFormError("case", p, &p.Fields, formErr)
 	}
-	return v.Render("case", p)
+	return req.Render("case", p)
 }
 
-func casePage(v *web.Request) error { return showCase(v, nil) }
+func showCase(req *web.Request) error { return renderCase(req, nil) }
 
-func writeInCase(v *web.Request) error {
-	login, at := named25(v)
-	if err := v.API.WriteInCase(v.Ctx, login, web.CaseNumber(v), wire.PutAccessNote{Text: v.Form("text"), Customer: v.Form("answer") != ""}); err != nil {
-		return showCase(v, err)
+func commentOnCase(req *web.Request) error {
+	login, base := port25Target(req)
+	if err := req.API.WriteInCase(req.Ctx, login, web.CaseNumber(req), wire.PutAccessNote{Text: req.Form("text"), Customer: req.Form("answer") != ""}); err != nil {
+		return renderCase(req, err)
 	}
-	return v.RedirectWithNote(fmt.Sprint(at, "/cases/", web.CaseNumber(v)), web.Note{Kind: "ok", Text: "Comment added."})
+	return req.RedirectWithNote(fmt.Sprint(base, "/cases/", web.CaseNumber(req)), web.Note{Kind: "ok", Text: "Comment added."})
 }
 
-func closeCase(v *web.Request) error {
-	login, at := named25(v)
-	if err := v.API.CloseCase(v.Ctx, login, web.CaseNumber(v), wire.CloseAccessCase{Reason: v.Form("reason"), Anyway: v.Form("anyway") != ""}); err != nil {
-		return showCase(v, err)
+func closeCase(req *web.Request) error {
+	login, base := port25Target(req)
+	if err := req.API.CloseCase(req.Ctx, login, web.CaseNumber(req), wire.CloseAccessCase{Reason: req.Form("reason"), Anyway: req.Form("anyway") != ""}); err != nil {
+		return renderCase(req, err)
 	}
-	return v.RedirectWithNote(at, web.Note{Kind: "ok", Text: "Case closed and blocks lifted."})
+	return req.RedirectWithNote(base, web.Note{Kind: "ok", Text: "Case closed and blocks lifted."})
 }

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// rowsOnPage is how many rows a list of mail shows.
-const rowsOnPage = 50
+// queuePageSize is how many rows a list of mail shows.
+const queuePageSize = 50
 
 // queueFilter is what the address of the page of queues says.
 type queueFilter struct {
@@ -24,16 +24,16 @@ type queueFilter struct {
 	Queue, Sender, To, Client, Younger, State, Rule string // of messages
 }
 
-func requestedQueueFilter(v *web.Request) queueFilter {
-	f := queueFilterOf(v.Query)
+func requestedQueueFilter(req *web.Request) queueFilter {
+	f := parseQueueFilter(req.Query)
 	if f.By != "sender" && f.By != "client" && f.By != "message" {
 		f.By = "queue"
 	}
 	return f
 }
 
-// queueFilterOf reads all of it, for the page and for what is done to the mail that it shows.
-func queueFilterOf(value func(name string) string) queueFilter {
+// parseQueueFilter reads all of it, for the page and for what is done to the mail that it shows.
+func parseQueueFilter(value func(name string) string) queueFilter {
 	return queueFilter{By: value("by"), Name: value("name"), Why: value("why"), Older: value("older"), Words: value("words"), Sort: value("sort"),
 		Queue: value("queue"), Sender: value("sender"), To: value("to"), Client: value("client"), Younger: value("younger"), State: value("state"), Rule: value("rule")}
 }
@@ -50,8 +50,8 @@ func (f *queueFilter) values() url.Values {
 	return q
 }
 
-// messages is the filter as calls have it.
-func (f *queueFilter) messages() wire.Filter {
+// messageFilter is the filter as calls have it.
+func (f *queueFilter) messageFilter() wire.Filter {
 	rule, err := strconv.ParseUint(f.Rule, 10, 64)
 	if f.Rule != "" && (err != nil || rule == 0) {
 		rule = math.MaxInt32 // what is no rule holds nothing; 0 would be all mail
@@ -67,20 +67,20 @@ type queuesPage struct {
 	Mail   []mailRow
 	Next   string // address of the next page
 	Ages   []string
-	Why    []choiceOf
+	Why    []selectOption
 	Hidden url.Values // of the form that acts on rows
 	May    bool       // he may do more than try again
 	Wrong  string
 }
 
-type choiceOf struct{ Value, Text string }
+type selectOption struct{ Value, Text string }
 
 // queueRow is a queue, a sender's domain or a client.
 type queueRow struct {
 	wire.QueueAge
 	Short, Link string
-	State       state
-	Quota       state
+	State       badge
+	Quota       badge
 }
 
 // mailRow is one message in one queue.
@@ -89,43 +89,43 @@ type mailRow struct {
 	To      []string
 	Reason  string
 	Arrived time.Time
-	State   state
+	State   badge
 }
 
-// whyStates are the words of why a queue waits.
-var whyStates = map[string]state{
+// reasonBadges are the words of why a queue waits.
+var reasonBadges = map[string]badge{
 	wire.WaitsHeld: {"on hold", "hold"}, wire.WaitsRefused: {"rejecting all mail", "wrong"}, wire.WaitsOffline: {"offline", ""}, wire.WaitsTimeout: {"failing", "wrong"},
 	wire.WaitsClosed: {"failing", "wrong"}, wire.WaitsLater: {"deferred", "look"}, wire.WaitsDenied: {"rejected", "wrong"}, wire.WaitsFailing: {"failing", "wrong"},
 	wire.WaitsPushing: {"delivering", "busy"}, wire.WaitsMailbox: {"mailbox", ""}, wire.WaitsTurn: {"due", ""},
 }
 
-var whyOrder = []string{wire.WaitsOffline, wire.WaitsTimeout, wire.WaitsClosed, wire.WaitsFailing, wire.WaitsLater, wire.WaitsDenied, wire.WaitsRefused, wire.WaitsHeld, wire.WaitsPushing, wire.WaitsMailbox, wire.WaitsTurn}
+var reasonOrder = []string{wire.WaitsOffline, wire.WaitsTimeout, wire.WaitsClosed, wire.WaitsFailing, wire.WaitsLater, wire.WaitsDenied, wire.WaitsRefused, wire.WaitsHeld, wire.WaitsPushing, wire.WaitsMailbox, wire.WaitsTurn}
 
 func queueLink(name string) string {
 	kind, rest, _ := strings.Cut(name, "/")
 	return "/queues/" + url.PathEscape(kind) + "/" + url.PathEscape(rest)
 }
 
-func queues(v *web.Request) error {
-	p := &queuesPage{Frame: web.Frame{Title: "Queues", Current: "queues"}, Filter: requestedQueueFilter(v), May: v.Me.Role == "operator"}
-	for _, why := range whyOrder {
-		p.Why = append(p.Why, choiceOf{why, whyWords[why]})
+func showQueues(req *web.Request) error {
+	p := &queuesPage{Frame: web.Frame{Title: "Queues", Current: "queues"}, Filter: requestedQueueFilter(req), May: req.Me.Role == "operator"}
+	for _, reason := range reasonOrder {
+		p.Why = append(p.Why, selectOption{reason, reasonLabels[reason]})
 	}
 	p.Hidden = p.Filter.values()
 	var err error
 	if p.Filter.By == "message" {
-		err = p.listMail(v)
+		err = p.listMail(req)
 	} else {
-		err = p.listQueues(v)
+		err = p.listQueues(req)
 	}
 	if err != nil && mail.KindOf(err) == mail.Invalid {
 		p.Wrong = err.Error()
-		return v.RenderStatus("queues", wire.StatusOf(mail.Invalid), p)
+		return req.RenderStatus("queues", wire.StatusOf(mail.Invalid), p)
 	}
 	if err != nil {
 		return err
 	}
-	return v.Render("queues", p)
+	return req.Render("queues", p)
 }
 
 // Sorted is the address of the same rows in another order.
@@ -143,15 +143,15 @@ func (p *queuesPage) Unfiltered() bool {
 // Stored reports whether the page lists mailboxes instead of queues.
 func (p *queuesPage) Stored() bool { return len(p.Rows) > 0 && p.Rows[0].Why == wire.WaitsMailbox }
 
-func (p *queuesPage) listQueues(v *web.Request) (err error) {
+func (p *queuesPage) listQueues(req *web.Request) (err error) {
 	f := &p.Filter
-	p.Page, err = v.API.Waiting(v.Ctx, wire.QueuesView{By: f.By, Name: f.Name, Why: f.Why, Older: f.Older, Words: f.Words, Sort: f.Sort, After: v.Query("after"), Limit: rowsOnPage})
+	p.Page, err = req.API.Waiting(req.Ctx, wire.QueuesView{By: f.By, Name: f.Name, Why: f.Why, Older: f.Older, Words: f.Words, Sort: f.Sort, After: req.Query("after"), Limit: queuePageSize})
 	if err != nil {
 		return err
 	}
 	p.At = p.Page.At
 	for _, r := range p.Page.Rows {
-		row := queueRow{QueueAge: r, Short: r.Name, State: whyStates[r.Why]}
+		row := queueRow{QueueAge: r, Short: r.Name, State: reasonBadges[r.Why]}
 		if r.Trying {
 			row.State.Word = "retrying after failure"
 		}
@@ -188,28 +188,28 @@ func (p *queuesPage) listQueues(v *web.Request) (err error) {
 	return nil
 }
 
-func (p *queuesPage) listMail(v *web.Request) (err error) {
-	var last string
-	p.Mail, last, err = loadMailRows(v, p.Filter.messages(), v.Query("after"))
-	if last != "" {
+func (p *queuesPage) listMail(req *web.Request) (err error) {
+	var cursor string
+	p.Mail, cursor, err = loadMailRows(req, p.Filter.messageFilter(), req.Query("after"))
+	if cursor != "" {
 		q := p.Filter.values()
-		q.Set("after", last)
+		q.Set("after", cursor)
 		p.Next = "/queues?" + q.Encode()
 	}
 	return err
 }
 
 // loadMailRows reads a page of messages. last is the cursor for the next; empty: there is none.
-func loadMailRows(v *web.Request, f wire.Filter, after string) (out []mailRow, last string, err error) {
-	for r, err := range v.API.Messages(v.Ctx, f, client.Page{After: after, Limit: rowsOnPage + 1}) {
+func loadMailRows(req *web.Request, f wire.Filter, after string) (out []mailRow, cursor string, err error) {
+	for r, err := range req.API.Messages(req.Ctx, f, client.Page{After: after, Limit: queuePageSize + 1}) {
 		if err != nil {
 			return out, "", err
 		}
-		if len(out) == rowsOnPage {
-			end := &out[rowsOnPage-1]
+		if len(out) == queuePageSize {
+			end := &out[queuePageSize-1]
 			return out, end.Queue + ":" + end.QueueID, nil
 		}
-		row := mailRow{QueueRow: r, Arrived: time.Unix(r.ArrivalTime, 0), State: stateWords[r.QueueName]}
+		row := mailRow{QueueRow: r, Arrived: time.Unix(r.ArrivalTime, 0), State: stateBadges[r.QueueName]}
 		for _, to := range r.Recipients {
 			row.To = append(row.To, to.Address)
 			row.Reason = cmp.Or(row.Reason, to.DelayReason)
@@ -229,7 +229,7 @@ type queuePage struct {
 	Short   string
 	Queue   wire.QueueSummary
 	Empty   bool
-	State   state
+	State   badge
 	Mail    []mailRow
 	Next    string
 	May     bool
@@ -238,36 +238,36 @@ type queuePage struct {
 	Command string
 }
 
-func queue(v *web.Request) error {
-	kind, short := v.HTTP.PathValue("kind"), v.HTTP.PathValue("name")
+func showQueue(req *web.Request) error {
+	kind, short := req.HTTP.PathValue("kind"), req.HTTP.PathValue("name")
 	if kind == "quarantine" {
-		return v.Redirect("/quarantine?" + url.Values{"account": {short}}.Encode())
+		return req.Redirect("/quarantine?" + url.Values{"account": {short}}.Encode())
 	}
-	p := &queuePage{Frame: web.Frame{Title: short, Current: "queues"}, Name: kind + "/" + short, Short: short, May: v.Me.Role == "operator", Pushed: kind != "mailbox"}
+	p := &queuePage{Frame: web.Frame{Title: short, Current: "queues"}, Name: kind + "/" + short, Short: short, May: req.Me.Role == "operator", Pushed: kind != "mailbox"}
 	var err error
-	p.Queue, err = v.API.Queue(v.Ctx, p.Name)
+	p.Queue, err = req.API.Queue(req.Ctx, p.Name)
 	if mail.KindOf(err) == mail.NotFound && err != nil {
-		if _, aerr := v.API.Account(v.Ctx, mail.Login(short)); kind == "out" || aerr != nil {
+		if _, aerr := req.API.Account(req.Ctx, mail.Login(short)); kind == "out" || aerr != nil {
 			return err
 		}
 		p.Empty = true
-		return v.Render("queue", p)
+		return req.Render("queue", p)
 	}
 	if err != nil {
 		return err
 	}
-	if p.Rules, err = web.Optional(v.API.Rules(v.Ctx, p.Name)); err != nil {
+	if p.Rules, err = web.Optional(req.API.Rules(req.Ctx, p.Name)); err != nil {
 		return err
 	}
-	var last string
-	p.Mail, last, err = loadMailRows(v, wire.Filter{Queue: p.Name}, v.Query("after"))
+	var cursor string
+	p.Mail, cursor, err = loadMailRows(req, wire.Filter{Queue: p.Name}, req.Query("after"))
 	for i := range p.Mail {
 		if m := &p.Mail[i]; m.Reason == p.Queue.LastWords { // it stands beside them
 			m.Reason, m.Failures = "", 0
 		}
 	}
-	if last != "" {
-		p.Next = queueLink(p.Name) + "?" + url.Values{"after": {last}}.Encode()
+	if cursor != "" {
+		p.Next = queueLink(p.Name) + "?" + url.Values{"after": {cursor}}.Encode()
 	}
-	return cmp.Or(err, v.Render("queue", p))
+	return cmp.Or(err, req.Render("queue", p))
 }

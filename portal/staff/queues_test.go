@@ -30,10 +30,10 @@ func TestLinksToQueuesSayWhatTheListUnderstands(t *testing.T) {
 		}
 		for _, m := range link.FindAllStringSubmatch(action.ReplaceAllString(string(text), "x"), -1) {
 			links++
-			asked, err := url.ParseQuery(strings.ReplaceAll(m[1], "&amp;", "&"))
-			v := &web.Request{HTTP: httptest.NewRequest("GET", "/queues?"+asked.Encode(), nil)}
-			f := requestedQueueFilter(v)
-			for param := range asked {
+			query, err := url.ParseQuery(strings.ReplaceAll(m[1], "&amp;", "&"))
+			req := &web.Request{HTTP: httptest.NewRequest("GET", "/queues?"+query.Encode(), nil)}
+			f := requestedQueueFilter(req)
+			for param := range query {
 				if err != nil || !f.values().Has(param) {
 					t.Errorf("%s leads to /queues?%s, and nobody there reads %s", name, m[1], param)
 				}
@@ -49,14 +49,14 @@ func TestLinksToQueuesSayWhatTheListUnderstands(t *testing.T) {
 // address and the forms, or somebody would hold everybody's mail.
 func TestAFilterIsWholeAgainAfterTheForm(t *testing.T) {
 	var f queueFilter
-	v := reflect.ValueOf(&f).Elem()
-	for i := range v.NumField() {
-		v.Field(i).SetString("value of " + v.Type().Field(i).Name)
+	value := reflect.ValueOf(&f).Elem()
+	for i := range value.NumField() {
+		value.Field(i).SetString("value of " + value.Type().Field(i).Name)
 	}
-	if got := queueFilterOf(f.values().Get); got != f {
+	if got := parseQueueFilter(f.values().Get); got != f {
 		t.Errorf("it came back as %+v", got)
 	}
-	if all := (&queueFilter{Client: "192.0.2.1"}).messages(); all.Whom != "192.0.2.1" {
+	if all := (&queueFilter{Client: "192.0.2.1"}).messageFilter(); all.Whom != "192.0.2.1" {
 		t.Errorf("mail of one client is asked for as %+v", all)
 	}
 }
@@ -68,7 +68,7 @@ func TestTheCommandHasTheWholeFilter(t *testing.T) {
 		"queue": {Filter: queueFilter{Queue: "account/jansen"}}, "older": {Filter: queueFilter{Older: "4h"}}, "younger": {Filter: queueFilter{Younger: "4h"}}, "state": {Filter: queueFilter{State: "hold"}},
 	} {
 		s.Do, s.All, s.Filter.By = "remove", true, "message"
-		if text, command := s.words(); strings.HasSuffix(command, " ALL") || !strings.Contains(command, " --") || strings.Contains(text, "all mail") {
+		if text, command := s.describe(); strings.HasSuffix(command, " ALL") || !strings.Contains(command, " --") || strings.Contains(text, "all mail") {
 			t.Errorf("%s: %q is %q", field, text, command)
 		}
 	}

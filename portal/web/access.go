@@ -9,124 +9,124 @@ import (
 )
 
 // Public is for pages that everybody sees.
-func (s *Site) Public(p Handler) http.HandlerFunc {
+func (s *Site) Public(h Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, MaxPublicFormBytes)
-		v := s.begin(w, r)
-		if err := p(v); err != nil {
-			v.fail(err)
+		req := s.newRequest(w, r)
+		if err := h(req); err != nil {
+			req.renderError(err)
 		}
 	}
 }
 
 // RequireLogin is for pages of people who have logged in.
-func (s *Site) RequireLogin(p Handler) http.HandlerFunc {
+func (s *Site) RequireLogin(h Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, MaxFormBytes)
-		v := s.begin(w, r)
-		if v.Cookie(SessionCookie) == "" {
-			v.toLogIn("")
+		req := s.newRequest(w, r)
+		if req.Cookie(SessionCookie) == "" {
+			req.redirectToLogin("")
 			return
 		}
-		v.serve(func(v *Request) error {
-			me, err := v.API.Me(v.Ctx)
+		req.serve(func(req *Request) error {
+			me, err := req.API.Me(req.Ctx)
 			if err != nil {
 				return err
 			}
-			v.Me = me
-			if v.IsStaff() && !strings.HasPrefix(r.URL.Path, "/as/") {
-				v.Lang = English // these pages have no other
+			req.Me = me
+			if req.IsStaff() && !strings.HasPrefix(r.URL.Path, "/as/") {
+				req.Lang = English // these pages have no other
 			}
 			if me.Need && !strings.HasPrefix(r.URL.Path, "/me") {
-				return v.Redirect("/me/factor")
+				return req.Redirect("/me/factor")
 			}
-			return p(v)
+			return h(req)
 		})
 	}
 }
 
 // RequireStaff is for pages of the provider's people.
-func (s *Site) RequireStaff(p Handler) http.HandlerFunc {
-	return s.RequireLogin(func(v *Request) error {
-		if !v.IsStaff() {
+func (s *Site) RequireStaff(h Handler) http.HandlerFunc {
+	return s.RequireLogin(func(req *Request) error {
+		if !req.IsStaff() {
 			return NotFound()
 		}
-		return p(v)
+		return h(req)
 	})
 }
 
 // HandleStaff adds a page of the provider's people.
-func (s *Site) HandleStaff(pattern string, p Handler) { s.Mux.HandleFunc(pattern, s.RequireStaff(p)) }
+func (s *Site) HandleStaff(pattern string, h Handler) { s.Mux.HandleFunc(pattern, s.RequireStaff(h)) }
 
 // HandleOperatorForm adds a page with a form that changes something, and what the form does. Who may only look
 // does not get to see the form.
-func (s *Site) HandleOperatorForm(path string, show, do Handler) {
-	operators := func(p Handler) Handler {
-		return func(v *Request) error {
-			if v.Me.Role != "operator" {
-				return mail.Fail(mail.Denied, NameOf(v.Me.Name)+" does not have the operator role; ask an operator to make this change")
+func (s *Site) HandleOperatorForm(path string, show, submit Handler) {
+	requireOperator := func(h Handler) Handler {
+		return func(req *Request) error {
+			if req.Me.Role != "operator" {
+				return mail.Fail(mail.Denied, DisplayName(req.Me.Name)+" does not have the operator role; ask an operator to make this change")
 			}
-			return p(v)
+			return h(req)
 		}
 	}
 	if show != nil {
-		s.HandleStaff("GET "+path, operators(show))
+		s.HandleStaff("GET "+path, requireOperator(show))
 	}
-	s.HandleStaff("POST "+path, operators(do))
+	s.HandleStaff("POST "+path, requireOperator(submit))
 }
 
 // HandleCustomer adds a page about one account: under /my for its customer, and under /as/LOGIN for a partner
 // who brought him, and for the provider's people, who see what he sees.
-func (s *Site) HandleCustomer(pattern string, p Handler) {
-	method, path := cut(pattern)
-	s.Mux.HandleFunc(method+" /my"+path, s.RequireLogin(func(v *Request) error {
-		if v.Me.Account == "" {
+func (s *Site) HandleCustomer(pattern string, h Handler) {
+	method, path := splitPattern(pattern)
+	s.Mux.HandleFunc(method+" /my"+path, s.RequireLogin(func(req *Request) error {
+		if req.Me.Account == "" {
 			return NotFound()
 		}
-		v.Base = "/my"
-		return p(v)
+		req.Base = "/my"
+		return h(req)
 	}))
-	s.Mux.HandleFunc(method+" /as/{account}"+path, s.RequireLogin(func(v *Request) error { return s.onBehalf(v, p) }))
+	s.Mux.HandleFunc(method+" /as/{account}"+path, s.RequireLogin(func(req *Request) error { return s.serveOnBehalf(req, h) }))
 }
 
 // HandleOwner adds a customer's page that whoever reads a single address of his does not see.
-func (s *Site) HandleOwner(pattern string, p Handler) {
-	s.HandleCustomer(pattern, func(v *Request) error {
-		if v.Me.Role == "reader" {
-			if v.HTTP.Method != http.MethodGet {
+func (s *Site) HandleOwner(pattern string, h Handler) {
+	s.HandleCustomer(pattern, func(req *Request) error {
+		if req.Me.Role == "reader" {
+			if req.HTTP.Method != http.MethodGet {
 				return NotFound()
 			}
-			return v.Redirect(v.Base + "/quarantine")
+			return req.Redirect(req.Base + "/quarantine")
 		}
-		return p(v)
+		return h(req)
 	})
 }
 
-// onBehalf shows a customer's page to somebody else.
-func (s *Site) onBehalf(v *Request, p Handler) error {
-	login, err := mail.ParseLogin(v.HTTP.PathValue("account"))
+// serveOnBehalf shows a customer's page to somebody else.
+func (s *Site) serveOnBehalf(req *Request, h Handler) error {
+	login, err := mail.ParseLogin(req.HTTP.PathValue("account"))
 	if err != nil {
 		return NotFound()
 	}
-	v.Base = "/as/" + string(login)
-	all := v.API
-	v.API = all.For(login)
-	me, err := v.API.Me(v.Ctx)
-	if mail.KindOf(err) == mail.Denied && v.IsStaff() {
-		v.Base, v.API = "", all
-		if v.HTTP.Method != http.MethodGet {
+	req.Base = "/as/" + string(login)
+	ownAPI := req.API
+	req.API = ownAPI.For(login)
+	me, err := req.API.Me(req.Ctx)
+	if mail.KindOf(err) == mail.Denied && req.IsStaff() {
+		req.Base, req.API = "", ownAPI
+		if req.HTTP.Method != http.MethodGet {
 			return err
 		}
-		return v.Render("visit", &ViewAsCustomerPage{Frame: Frame{Title: string(login), Current: "customers"}, Login: login})
+		return req.Render("visit", &ViewAsCustomerPage{Frame: Frame{Title: string(login), Current: "customers"}, Login: login})
 	}
 	if err != nil {
 		return err
 	}
-	v.Me.Account = me.Account
-	return p(v)
+	req.Me.Account = me.Account
+	return h(req)
 }
 
-func cut(pattern string) (method, path string) {
+func splitPattern(pattern string) (method, path string) {
 	method, path, _ = strings.Cut(pattern, " ")
 	return method, path
 }
@@ -146,17 +146,17 @@ const (
 	MaxFormBytes       = 10 << 20
 )
 
-// FormTime is how long a login must still be recent when a form is shown, to leave time to fill it in.
-const FormTime = 5 * time.Minute
+// FormGracePeriod is how long a login must still be recent when a form is shown, to leave time to fill it in.
+const FormGracePeriod = 5 * time.Minute
 
-// HasRecentLogin reports whether the login will still count as recent after FormTime.
-func (v *Request) HasRecentLogin() bool { return time.Until(v.Me.RecentUntil) > FormTime }
+// HasRecentLogin reports whether the login will still count as recent after FormGracePeriod.
+func (req *Request) HasRecentLogin() bool { return time.Until(req.Me.RecentUntil) > FormGracePeriod }
 
 // RequireRecentLogin asks for the password again before a page whose form needs a new log-in.
-func (v *Request) RequireRecentLogin(p Handler) error {
-	if v.Me.Session != "" && !v.HasRecentLogin() {
-		v.toLogIn("again")
+func (req *Request) RequireRecentLogin(h Handler) error {
+	if req.Me.Session != "" && !req.HasRecentLogin() {
+		req.redirectToLogin("again")
 		return nil
 	}
-	return p(v)
+	return h(req)
 }

@@ -16,14 +16,14 @@ func ShellQuote(s string) string {
 // advicePart is prose and the command that follows it, if any. Both are plain text, which the template escapes.
 type advicePart struct{ Text, Command string }
 
-// commandInText matches a command that is quoted, or that is introduced as one and runs to the end of its clause.
-var commandInText = regexp.MustCompile(`"(bsmtpd [^"]+)"|'(bsmtpd [^']+)'|\((bsmtpd [^)]+)\)` +
+// commandPattern matches a command that is quoted, or that is introduced as one and runs to the end of its clause.
+var commandPattern = regexp.MustCompile(`"(bsmtpd [^"]+)"|'(bsmtpd [^']+)'|\((bsmtpd [^)]+)\)` +
 	`|(?:^|: |\b(?:run|with|or|see) )((?:bsmtpd [a-z]|journalctl -|du -)(?:\([^)]*\)|[^(])*?)(?:[;,] |\)| \(|\.(?: |$)| or |$)`)
 
 // SplitCommands separates the commands in advice from the prose around them.
 func SplitCommands(text string) (parts []advicePart) {
 	for {
-		m := commandInText.FindStringSubmatchIndex(text)
+		m := commandPattern.FindStringSubmatchIndex(text)
 		if m == nil {
 			return append(parts, advicePart{Text: text})
 		}

@@ -40,31 +40,31 @@ func NewFields(pairs ...string) Fields {
 }
 
 // PostedFields are the fields as somebody has sent them.
-func (v *Request) PostedFields() Fields {
-	v.HTTP.ParseForm()
-	return Fields{Values: v.HTTP.PostForm}
+func (req *Request) PostedFields() Fields {
+	req.HTTP.ParseForm()
+	return Fields{Values: req.HTTP.PostForm}
 }
 
 // RenderFormError shows a form once more after an error that who filled it in can mend. at are names of fields,
 // each with a word by which errors about it are known: one that begins with it, or the first that has it.
-func (v *Request) RenderFormError(name string, p View, f *Fields, err error, at ...string) error {
+func (req *Request) RenderFormError(name string, p View, f *Fields, err error, fieldHints ...string) error {
 	switch mail.KindOf(err) {
 	case mail.Invalid, mail.Exists, mail.Conflict, mail.NotFound, mail.Limit, mail.OverQuota:
 	default:
 		return err
 	}
 	f.Wrong = err.Error()
-	for i := len(at) - 2; i >= 0; i -= 2 {
-		if strings.Contains(strings.ToLower(f.Wrong), at[i+1]) {
-			f.At = at[i]
+	for i := len(fieldHints) - 2; i >= 0; i -= 2 {
+		if strings.Contains(strings.ToLower(f.Wrong), fieldHints[i+1]) {
+			f.At = fieldHints[i]
 		}
 	}
 	if field, _, ok := strings.Cut(f.Wrong, ":"); ok {
-		if i := slices.Index(at, field); i >= 0 && i%2 == 0 {
+		if i := slices.Index(fieldHints, field); i >= 0 && i%2 == 0 {
 			f.At = field
 		}
 	}
-	return v.RenderStatus(name, http.StatusUnprocessableEntity, p)
+	return req.RenderStatus(name, http.StatusUnprocessableEntity, p)
 }
 
 // IsFieldError reports an error of the API about a field.

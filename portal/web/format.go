@@ -21,9 +21,9 @@ const (
 
 // Formatter writes numbers, sizes and times as people of a language read them.
 type Formatter struct {
-	Lang string
-	zone *time.Location
-	book i18n.Catalog
+	Lang    string
+	zone    *time.Location
+	catalog i18n.Catalog
 }
 
 // Formatter returns the formatter for a language, in the portal's time zone.
@@ -31,43 +31,43 @@ func (s *Site) Formatter(lang string) Formatter { return Formatter{lang, s.Zone,
 
 func (f Formatter) funcs() template.FuncMap {
 	return template.FuncMap{
-		"t": f.say, "label": Label, "commands": SplitCommands, "cause": f.cause, "program": f.program, "num": f.Number, "size": f.size, "age": f.Age, "ago": f.ago, "when": f.when, "clock": f.Clock, "hour": f.hour, "stamp": stamp,
-		"dec": f.decimal, "day": f.Day, "plain": func(v any) string { return idn.Display(Plain(fmt.Sprint(v))) }, "exact": func(v any) string { return Plain(fmt.Sprint(v)) }, "zone": f.zoneName, "percent": Percent, "join": strings.Join, "lines": strings.Lines, "name": NameOf, "word": func(v any) string { return ShellQuote(Plain(fmt.Sprint(v))) }, "list": func(all ...any) []any { return all },
+		"t": f.translate, "label": Label, "commands": SplitCommands, "cause": f.causeText, "program": f.programLabel, "num": f.Number, "size": f.size, "age": f.Age, "ago": f.ago, "when": f.timeElement, "clock": f.Timestamp, "hour": f.timeOfDay, "stamp": rfc3339,
+		"dec": f.decimal, "day": f.Day, "plain": func(value any) string { return idn.Display(Sanitize(fmt.Sprint(value))) }, "exact": func(value any) string { return Sanitize(fmt.Sprint(value)) }, "zone": f.zoneName, "percent": Percent, "join": strings.Join, "lines": strings.Lines, "name": DisplayName, "word": func(value any) string { return ShellQuote(Sanitize(fmt.Sprint(value))) }, "list": func(items ...any) []any { return items },
 	}
 }
 
-// program names what a snippet is for. One that has no sentence of its own is called as the API does.
-func (f Formatter) program(name string) string {
+// programLabel names what a snippet is for. One that has no sentence of its own is called as the API does.
+func (f Formatter) programLabel(name string) string {
 	key := strings.ToLower(strings.ReplaceAll(strings.ReplaceAll(name, ",", ""), " ", "-"))
-	if text, ok := f.book.Translate("setup." + key); ok {
+	if text, ok := f.catalog.Translate("setup." + key); ok {
 		return text
 	}
-	return Plain(name)
+	return Sanitize(name)
 }
 
-// cause says why the filter or the edge did not simply take a message. Empty: its words as a whole were the reason.
-func (f Formatter) cause(name string) string {
+// causeText says why the filter or the edge did not simply take a message. Empty: its words as a whole were the reason.
+func (f Formatter) causeText(name string) string {
 	return i18n.Causes(f.Lang)[name]
 }
 
-// say is a sentence of the language's file. What is put in may be of any type; numbers are written as
+// translate is a sentence of the language's file. What is put in may be of any type; numbers are written as
 // the language has them, and count chooses between one and many.
-func (f Formatter) say(name string, with ...any) (string, error) {
+func (f Formatter) translate(name string, args ...any) (string, error) {
 	var texts []string
-	for i, w := range with {
-		switch x := w.(type) {
+	for i, arg := range args {
+		switch x := arg.(type) {
 		case int:
 			texts = append(texts, f.Number(int64(x)))
 		case int64:
 			texts = append(texts, f.Number(x))
 		default:
-			texts = append(texts, idn.Display(Plain(fmt.Sprint(w))))
+			texts = append(texts, idn.Display(Sanitize(fmt.Sprint(arg))))
 		}
 		if i%2 == 0 && texts[i] == "" {
 			return "", fmt.Errorf("translation %s: argument %d has no name", name, i)
 		}
 	}
-	s, ok := f.book.Translate(name, texts...)
+	s, ok := f.catalog.Translate(name, texts...)
 	if !ok {
 		return "", fmt.Errorf("missing translation %q for language %s", name, f.Lang)
 	}
@@ -93,8 +93,8 @@ func (f Formatter) Number(n any) string {
 		digits, sign = digits[1:], "−"
 	}
 	thousands, _ := f.Separators()
-	for at := len(digits) - 3; at > 0; at -= 3 {
-		digits = digits[:at] + thousands + digits[at:]
+	for pos := len(digits) - 3; pos > 0; pos -= 3 {
+		digits = digits[:pos] + thousands + digits[pos:]
 	}
 	return sign + digits
 }
@@ -108,7 +108,7 @@ func (f Formatter) decimal(x float64) string {
 // size is a number of bytes: 2.4 MiB.
 func (f Formatter) size(bytes any) string {
 	var n int64
-	fmt.Sscan(fmt.Sprint(Int64Of(bytes)), &n)
+	fmt.Sscan(fmt.Sprint(ToInt64(bytes)), &n)
 	if n < 1024 {
 		return f.Number(n) + " B"
 	}
@@ -124,9 +124,9 @@ func (f Formatter) size(bytes any) string {
 	return f.decimal(x) + " " + unit
 }
 
-// Int64Of converts a number or a decimal string to an int64. It returns 0 if v is neither.
-func Int64Of(v any) int64 {
-	switch x := v.(type) {
+// ToInt64 converts a number or a decimal string to an int64. It returns 0 if v is neither.
+func ToInt64(value any) int64 {
+	switch x := value.(type) {
 	case int64:
 		return x
 	case int:
@@ -134,7 +134,7 @@ func Int64Of(v any) int64 {
 	case float64:
 		return int64(x)
 	}
-	n, _ := strconv.ParseInt(fmt.Sprint(v), 10, 64)
+	n, _ := strconv.ParseInt(fmt.Sprint(value), 10, 64)
 	return n
 }
 
@@ -165,8 +165,8 @@ var Months = map[string][]string{
 
 var yesterday = map[string]string{English: "yesterday ", Dutch: "gisteren "}
 
-// Clock is a moment as people say it: 14:32, yesterday 17:52, 3 Nov 10:05, 3 Nov 2025.
-func (f Formatter) Clock(t time.Time) string {
+// Timestamp is a moment as people say it: 14:32, yesterday 17:52, 3 Nov 10:05, 3 Nov 2025.
+func (f Formatter) Timestamp(t time.Time) string {
 	if t.IsZero() {
 		return "–"
 	}
@@ -184,42 +184,42 @@ func (f Formatter) Clock(t time.Time) string {
 	return month + t.Format(" 2006")
 }
 
-// hour is the time of day alone, for a moment of which the day was told.
-func (f Formatter) hour(t time.Time) string { return t.In(f.zone).Format("15:04") }
+// timeOfDay is the time of day alone, for a moment of which the day was told.
+func (f Formatter) timeOfDay(t time.Time) string { return t.In(f.zone).Format("15:04") }
 
-// when is the same as an element, with the whole time for programs and for who points at it.
-func (f Formatter) when(t time.Time) template.HTML {
+// timeElement is the same as an element, with the whole time for programs and for who points at it.
+func (f Formatter) timeElement(t time.Time) template.HTML {
 	if t.IsZero() {
 		return "–"
 	}
 	t = t.In(f.zone)
-	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04:05 MST") + `">` + f.Clock(t) + `</time>`) // digits and words of this file
+	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04:05 MST") + `">` + f.Timestamp(t) + `</time>`) // digits and words of this file
 }
 
-// NameOf is how people call whom the audit calls person/marloes.
-func NameOf(who string) string {
-	if _, name, ok := strings.Cut(who, "/"); ok {
-		return Plain(name)
+// DisplayName is how people call whom the audit calls person/marloes.
+func DisplayName(actor string) string {
+	if _, name, ok := strings.Cut(actor, "/"); ok {
+		return Sanitize(name)
 	}
-	return Plain(who)
+	return Sanitize(actor)
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func rfc3339(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // zoneName is how the zone is called just now: CET.
 func (f Formatter) zoneName() string { return time.Now().In(f.zone).Format("MST") }
 
 // Percent formats part/of as a percentage, capped at 100.
-func Percent(part, of int64) string {
-	if of <= 0 {
+func Percent(part, total int64) string {
+	if total <= 0 {
 		return "0%"
 	}
-	return strconv.FormatFloat(min(100, 100*float64(part)/float64(of)), 'f', 1, 64) + "%"
+	return strconv.FormatFloat(min(100, 100*float64(part)/float64(total)), 'f', 1, 64) + "%"
 }
 
-// Plain makes strangers' text one that shows what it is: without control characters, and without those
+// Sanitize makes strangers' text one that shows what it is: without control characters, and without those
 // that turn the line around or hide between letters.
-func Plain(s string) string {
+func Sanitize(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\n' || r == '\t':
@@ -235,7 +235,7 @@ func Plain(s string) string {
 func (f Formatter) Day(text string) string {
 	t, err := time.Parse(time.DateOnly, text)
 	if err != nil {
-		return Plain(text)
+		return Sanitize(text)
 	}
 	return i18n.FormatDate(f.Lang, t)
 }

@@ -26,7 +26,7 @@ var labels = map[string]map[string]string{
 
 // Label returns the display name of an API value, or the value itself if it has none.
 func Label(field, value string) string {
-	return cmp.Or(labels[field][value], Plain(value))
+	return cmp.Or(labels[field][value], Sanitize(value))
 }
 
 // CheckLabel returns the display name of a dashboard check.

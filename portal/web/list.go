@@ -15,12 +15,12 @@ import (
 func ClientPage(after string, limit int) client.Page { return client.Page{After: after, Limit: limit} }
 
 // Collect gathers the rows of a list up to a bound; more: there are others.
-func Collect[T any](seq func(func(T, error) bool), most int) (out []T, more bool, err error) {
+func Collect[T any](seq func(func(T, error) bool), limit int) (out []T, more bool, err error) {
 	for row, rerr := range seq {
 		if rerr != nil {
 			return out, false, rerr
 		}
-		if len(out) == most {
+		if len(out) == limit {
 			return out, true, nil
 		}
 		out = append(out, row)

@@ -24,10 +24,10 @@ func (p *Port25Page) Lifts(address string) bool {
 // Askable are the addresses for which an exception can be asked.
 func (p *Port25Page) Askable() (out []string) {
 	for _, s := range p.Servers {
-		stands := func(x wire.AccessException) bool {
+		isActive := func(x wire.AccessException) bool {
 			return x.Address == s.Address && (x.State == "asked" || x.State == "granted")
 		}
-		if !p.Home && !slices.ContainsFunc(p.Exceptions, stands) {
+		if !p.Home && !slices.ContainsFunc(p.Exceptions, isActive) {
 			out = append(out, s.Address)
 		}
 	}
@@ -44,17 +44,17 @@ type CasePage struct {
 }
 
 // CaseNumber is that of the path; one that is none finds no case.
-func CaseNumber(v *Request) int {
-	n, _ := strconv.Atoi(v.HTTP.PathValue("case"))
+func CaseNumber(req *Request) int {
+	n, _ := strconv.Atoi(req.HTTP.PathValue("case"))
 	return n
 }
 
 // Port25RequestForm reads the posted request for a port 25 exception.
-func Port25RequestForm(v *Request) wire.PutAccessRequest {
-	return wire.PutAccessRequest{Address: v.Form("address"), Ground: v.Form("ground"), Why: v.Form("why")}
+func Port25RequestForm(req *Request) wire.PutAccessRequest {
+	return wire.PutAccessRequest{Address: req.Form("address"), Ground: req.Form("ground"), Why: req.Form("why")}
 }
 
 // RelayTestForm reads the posted request for an open relay test.
-func RelayTestForm(v *Request) wire.PutAccessTest {
-	return wire.PutAccessTest{Address: v.Form("address"), QueueEmptied: v.Form("emptied") != ""}
+func RelayTestForm(req *Request) wire.PutAccessTest {
+	return wire.PutAccessTest{Address: req.Form("address"), QueueEmptied: req.Form("emptied") != ""}
 }

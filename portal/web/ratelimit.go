@@ -13,10 +13,10 @@ type rateLimitPage struct {
 
 // showRateLimit replaces a page that the API's rate limit has rejected. The limit applies to a
 // page's first API call, so a submitted form has had no effect.
-func (v *Request) showRateLimit(wait time.Duration) {
-	v.Writer.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)))
-	title := v.Text("rate-limit.title")
-	if err := v.RenderStatus("rate-limit", http.StatusTooManyRequests, &rateLimitPage{Frame: Frame{Title: title}, Wait: wait}); err != nil {
-		http.Error(v.Writer, title, http.StatusTooManyRequests)
+func (req *Request) showRateLimit(wait time.Duration) {
+	req.Writer.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)))
+	title := req.Text("rate-limit.title")
+	if err := req.RenderStatus("rate-limit", http.StatusTooManyRequests, &rateLimitPage{Frame: Frame{Title: title}, Wait: wait}); err != nil {
+		http.Error(req.Writer, title, http.StatusTooManyRequests)
 	}
 }

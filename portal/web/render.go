@@ -16,29 +16,29 @@ import (
 // ParseTemplates loads the directory "pages" of sources for each language. staticURLs maps the names of static files
 // to their URL paths. It panics if a template is invalid.
 func (s *Site) ParseTemplates(sources fs.FS, staticURLs map[string]string) {
-	s.pages = map[string]*template.Template{}
+	s.templates = map[string]*template.Template{}
 	for lang := range s.Catalogs {
-		s.pages[lang] = s.parse(lang, sources, staticURLs)
+		s.templates[lang] = s.parseLanguage(lang, sources, staticURLs)
 	}
 }
 
-// parse reads the templates of a language. Each page is what its file defines as "main", and is known by the name of
+// parseLanguage reads the templates of a language. Each page is what its file defines as "main", and is known by the name of
 // that file. layout.html has what stands around it, and blocks*.html parts that several use. All are one set: a copy of
 // those for each page takes 25 MiB.
 //
 // html/template escapes by context, so users' text stays text wherever a template puts it: none may turn a string
 // into HTML.
-func (s *Site) parse(lang string, sources fs.FS, staticURLs map[string]string) *template.Template {
+func (s *Site) parseLanguage(lang string, sources fs.FS, staticURLs map[string]string) *template.Template {
 	set := template.New("").Funcs(s.Formatter(lang).funcs()).Funcs(template.FuncMap{
 		"file": func(name string) string { return staticURLs[name] },
 	})
-	all, err := fs.ReadDir(sources, "pages")
+	entries, err := fs.ReadDir(sources, "pages")
 	if err != nil {
 		panic("portal: " + err.Error()) // they are in the program
 	}
-	for _, one := range all {
-		template.Must(set.ParseFS(sources, "pages/"+one.Name()))
-		if name := strings.TrimSuffix(one.Name(), path.Ext(one.Name())); name != "layout" && !strings.HasPrefix(name, "blocks") {
+	for _, entry := range entries {
+		template.Must(set.ParseFS(sources, "pages/"+entry.Name()))
+		if name := strings.TrimSuffix(entry.Name(), path.Ext(entry.Name())); name != "layout" && !strings.HasPrefix(name, "blocks") {
 			template.Must(set.AddParseTree(pagePrefix+name, set.Lookup("main").Tree))
 		}
 	}
@@ -75,37 +75,39 @@ func (f *Frame) frame() *Frame { return f }
 type View interface{ frame() *Frame }
 
 // Render answers with a page.
-func (v *Request) Render(name string, p View) error { return v.RenderStatus(name, http.StatusOK, p) }
+func (req *Request) Render(name string, p View) error {
+	return req.RenderStatus(name, http.StatusOK, p)
+}
 
 // RenderStatus is show with a status, as 422 for a form that has to be corrected. The page is made before
 // any of it is sent: one that breaks off half-way would look like a whole one.
-func (v *Request) RenderStatus(name string, status int, p View) error {
-	set := v.Site.Settings()
+func (req *Request) RenderStatus(name string, status int, p View) error {
+	settings := req.Site.Settings()
 	f := p.frame()
-	f.Lang, f.Provider, f.Me, f.Staff, f.Base, f.Path = v.Lang, set.Name, v.Me, v.IsStaff() && v.Base == "", v.Base, v.HTTP.URL.RequestURI()
+	f.Lang, f.Provider, f.Me, f.Staff, f.Base, f.Path = req.Lang, settings.Name, req.Me, req.IsStaff() && req.Base == "", req.Base, req.HTTP.URL.RequestURI()
 	f.Template = name
-	f.Looking = v.IsStaff() && v.Base != ""
-	f.Node, f.Version, f.Stale = v.Site.Node, v.Site.Version, v.AsOf
+	f.Looking = req.IsStaff() && req.Base != ""
+	f.Node, f.Version, f.Stale = req.Site.Node, req.Site.Version, req.AsOf
 	if f.At.IsZero() {
 		f.At = time.Now()
 	}
-	if f.Help = set.Help; v.Lang == Dutch && set.HelpNL != "" {
-		f.Help = set.HelpNL
+	if f.Help = settings.Help; req.Lang == Dutch && settings.HelpNL != "" {
+		f.Help = settings.HelpNL
 	}
 	if f.Note == nil {
-		f.Note = v.note()
+		f.Note = req.takeNote()
 	}
 	var b bytes.Buffer
 	for _, part := range []string{"above", pagePrefix + name, "below"} {
-		if err := v.Site.pages[v.Lang].ExecuteTemplate(&b, part, p); err != nil {
+		if err := req.Site.templates[req.Lang].ExecuteTemplate(&b, part, p); err != nil {
 			return fmt.Errorf("page %s: %w", name, err)
 		}
 	}
-	v.Writer.Header().Set("Content-Type", "text/html; charset=utf-8")
-	v.Writer.WriteHeader(status)
-	_, err := v.Writer.Write(b.Bytes())
+	req.Writer.Header().Set("Content-Type", "text/html; charset=utf-8")
+	req.Writer.WriteHeader(status)
+	_, err := req.Writer.Write(b.Bytes())
 	if err != nil {
-		v.Site.Log.Debug("cannot write portal response", "error", err)
+		req.Site.Log.Debug("cannot write portal response", "error", err)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ type Site struct {
 	Catalogs map[string]i18n.Catalog // by language
 	Settings func() *Settings        // returns the current settings, which a reload replaces
 
-	pages map[string]*template.Template // by language
+	templates map[string]*template.Template // by language
 }
 
 // Settings is the part of the portal's configuration that pages use.

@@ -21,21 +21,21 @@ var ErrorKeys = map[string]string{
 func (p *errorPage) CatalogKey() string { return ErrorKeys[p.Kind] }
 
 // EnglishOr returns text on an English page, and the catalog entry for key on any other.
-func (v *Request) EnglishOr(text, key string) string {
-	if v.Lang == English {
+func (req *Request) EnglishOr(text, key string) string {
+	if req.Lang == English {
 		return text
 	}
-	return v.Text(key)
+	return req.Text(key)
 }
 
 // ErrorText describes an API error in the page's language.
-func (v *Request) ErrorText(err error) string {
-	return v.EnglishOr(err.Error(), ErrorKeys[mail.KindOf(err).String()])
+func (req *Request) ErrorText(err error) string {
+	return req.EnglishOr(err.Error(), ErrorKeys[mail.KindOf(err).String()])
 }
 
-// SMTPReply matches an SMTP error reply at the start of a text or after a colon. Its groups are the whole reply,
+// SMTPReplyPattern matches an SMTP error reply at the start of a text or after a colon. Its groups are the whole reply,
 // its codes, and the enhanced status code alone.
-var SMTPReply = regexp.MustCompile(`(?:^|: )(([45]\d\d(?: ([45]\.\d+\.\d+))?)(?: .*|$))`)
+var SMTPReplyPattern = regexp.MustCompile(`(?:^|: )(([45]\d\d(?: ([45]\.\d+\.\d+))?)(?: .*|$))`)
 
 // subjectPrefix matches the domain or address that a diagnostic starts with, and its colon.
 var subjectPrefix = regexp.MustCompile(`^[^\s:]+\.[^\s:]+(?:: |$)`)
@@ -45,20 +45,20 @@ var statusCauses = map[string]string{
 	"4.1.2": "no-domain", "5.1.10": "no-domain", "5.2.3": "too-large", "5.3.4": "too-large", "5.4.6": "loop",
 }
 
-// LocalReply translates an SMTP reply of this server, keeping its codes and the recipient that precedes it.
-func (v *Request) LocalReply(text string) string {
-	if v.Lang == English || text == "" {
+// TranslateReply translates an SMTP reply of this server, keeping its codes and the recipient that precedes it.
+func (req *Request) TranslateReply(text string) string {
+	if req.Lang == English || text == "" {
 		return text
 	}
-	why := v.Text("diagnostic.other")
-	m := SMTPReply.FindStringSubmatch(text)
+	reason := req.Text("diagnostic.other")
+	m := SMTPReplyPattern.FindStringSubmatch(text)
 	if m == nil {
-		return why
+		return reason
 	}
 	if cause, ok := statusCauses[m[3]]; ok {
-		why = v.Site.Formatter(v.Lang).cause(cause)
+		reason = req.Site.Formatter(req.Lang).causeText(cause)
 	}
-	return subjectPrefix.FindString(text) + v.Text("diagnostic.code", "code", m[2]) + ". " + why
+	return subjectPrefix.FindString(text) + req.Text("diagnostic.code", "code", m[2]) + ". " + reason
 }
 
 // networkErrors classifies connection errors. The first match applies.
@@ -75,19 +75,19 @@ var networkErrors = []struct {
 	{regexp.MustCompile(`connection (reset|lost|closed)|lost connection|closed the connection|hung up|broken pipe|\bEOF\b`), "diagnostic.lost"},
 }
 
-// Diagnostic translates the result of a connection to a remote server. That server's own reply is kept.
-func (v *Request) Diagnostic(text string) string {
+// TranslateDiagnostic translates the result of a connection to a remote server. That server's own reply is kept.
+func (req *Request) TranslateDiagnostic(text string) string {
 	subject := subjectPrefix.FindString(text)
-	if v.Lang == English || text == subject {
+	if req.Lang == English || text == subject {
 		return text
 	}
-	if m := SMTPReply.FindStringSubmatch(text); m != nil {
+	if m := SMTPReplyPattern.FindStringSubmatch(text); m != nil {
 		return subject + m[1]
 	}
 	for _, e := range networkErrors {
 		if e.pattern.MatchString(text[len(subject):]) {
-			return subject + v.Text(e.key)
+			return subject + req.Text(e.key)
 		}
 	}
-	return subject + v.Text("diagnostic.other")
+	return subject + req.Text("diagnostic.other")
 }

@@ -14,28 +14,28 @@ import (
 
 // Register adds the pages of an account under both the customer and the staff paths, and the list of all webhooks.
 func Register(s *web.Site) {
-	const his, hook = "/customers/{login}", "/events/webhooks/{webhook}"
+	const staffPrefix, hookPath = "/customers/{login}", "/events/webhooks/{webhook}"
 	for path, show := range map[string]web.Handler{
-		"/events": func(v *web.Request) error { return showEvents(v, &eventsPage{}, nil) },
-		hook:      func(v *web.Request) error { return showWebhook(v, &webhookPage{}, nil) },
+		"/events": func(req *web.Request) error { return renderEvents(req, &eventsPage{}, nil) },
+		hookPath:  func(req *web.Request) error { return renderWebhook(req, &webhookPage{}, nil) },
 	} {
 		s.HandleOwner("GET "+path, show)
-		s.HandleStaff("GET "+his+path, show)
+		s.HandleStaff("GET "+staffPrefix+path, show)
 	}
-	for path, do := range map[string]web.Handler{"/events": switchFeed, "/events/webhooks": addWebhook,
-		hook + "/call": callWebhook, hook + "/resume": resumeWebhook, hook + "/rotate": rotateWebhook, hook + "/remove": removeWebhook} {
-		s.HandleOwner("POST "+path, do)
-		s.HandleOperatorForm(his+path, nil, do)
+	for path, submit := range map[string]web.Handler{"/events": setFeed, "/events/webhooks": addWebhook,
+		hookPath + "/call": deliverWebhook, hookPath + "/resume": resumeWebhook, hookPath + "/rotate": rotateWebhook, hookPath + "/remove": removeWebhook} {
+		s.HandleOwner("POST "+path, submit)
+		s.HandleOperatorForm(staffPrefix+path, nil, submit)
 	}
-	s.HandleStaff("GET /webhooks", allWebhooks)
-	s.HandleOperatorForm("/webhooks", nil, switchFeeds)
+	s.HandleStaff("GET /webhooks", showAllWebhooks)
+	s.HandleOperatorForm("/webhooks", nil, setAllFeeds)
 	s.HandleOperatorForm("/webhooks/resume", nil, resumeFeeds)
 }
 
 // Bounds of what a page lists.
 const (
-	shownEvents   = 25
-	shownWebhooks = 500
+	maxEvents   = 25
+	maxWebhooks = 500
 )
 
 // eventsFrame is what the pages about an account's events share.
@@ -47,35 +47,35 @@ type eventsFrame struct {
 	Fields  web.Fields
 }
 
-func newEventsFrame(v *web.Request) eventsFrame {
-	f := eventsFrame{Frame: web.Frame{Title: v.Text("events.title"), Current: "settings"}, Login: v.Login(), Here: v.Base + "/events", Changes: v.Me.Role == "customer"}
-	if v.Base == "" {
-		f.Login = mail.Login(v.HTTP.PathValue("login"))
-		f.Current, f.Here, f.Changes = "customers", "/customers/"+string(f.Login)+"/events", v.Me.Role == "operator"
+func newEventsFrame(req *web.Request) eventsFrame {
+	f := eventsFrame{Frame: web.Frame{Title: req.Text("events.title"), Current: "settings"}, Login: req.Login(), Here: req.Base + "/events", Changes: req.Me.Role == "customer"}
+	if req.Base == "" {
+		f.Login = mail.Login(req.HTTP.PathValue("login"))
+		f.Current, f.Here, f.Changes = "customers", "/customers/"+string(f.Login)+"/events", req.Me.Role == "operator"
 	}
 	return f
 }
 
-func webhookNumber(v *web.Request) int64 { return web.Int64Of(v.HTTP.PathValue("webhook")) }
+func webhookNumber(req *web.Request) int64 { return web.ToInt64(req.HTTP.PathValue("webhook")) }
 
-func webhookPath(v *web.Request) string {
-	return fmt.Sprintf("%s/webhooks/%d", newEventsFrame(v).Here, webhookNumber(v))
+func webhookPath(req *web.Request) string {
+	return fmt.Sprintf("%s/webhooks/%d", newEventsFrame(req).Here, webhookNumber(req))
 }
 
-// showOrAgain shows a page; after a form that was refused, with what was typed and why.
-func showOrAgain(v *web.Request, name string, p web.View, f *web.Fields, refused error) error {
-	if refused == nil {
-		return v.Render(name, p)
+// renderForm shows a page; after a form that was refused, with what was typed and why.
+func renderForm(req *web.Request, name string, p web.View, f *web.Fields, formErr error) error {
+	if formErr == nil {
+		return req.Render(name, p)
 	}
-	*f = v.PostedFields()
-	if web.IsFieldError(refused, "url") && !v.IsStaff() {
-		f.Wrong = v.Text("events.no-url")
-		return v.RenderStatus(name, http.StatusUnprocessableEntity, p)
+	*f = req.PostedFields()
+	if web.IsFieldError(formErr, "url") && !req.IsStaff() {
+		f.Wrong = req.Text("events.no-url")
+		return req.RenderStatus(name, http.StatusUnprocessableEntity, p)
 	}
-	if kind := mail.KindOf(refused); v.Lang != web.English && kind != mail.Denied && kind != mail.Other && kind != mail.Broken {
-		refused = mail.Fail(kind, v.ErrorText(refused))
+	if kind := mail.KindOf(formErr); req.Lang != web.English && kind != mail.Denied && kind != mail.Other && kind != mail.Broken {
+		formErr = mail.Fail(kind, req.ErrorText(formErr))
 	}
-	return v.RenderFormError(name, p, f, refused)
+	return req.RenderFormError(name, p, f, formErr)
 }
 
 type eventsPage struct {
@@ -85,31 +85,31 @@ type eventsPage struct {
 	Events []wire.Event // the newest first
 }
 
-func showEvents(v *web.Request, p *eventsPage, refused error) (err error) {
-	p.eventsFrame = newEventsFrame(v)
-	if p.Feed, err = v.API.Feed(v.Ctx, p.Login); err != nil {
+func renderEvents(req *web.Request, p *eventsPage, formErr error) (err error) {
+	p.eventsFrame = newEventsFrame(req)
+	if p.Feed, err = req.API.Feed(req.Ctx, p.Login); err != nil {
 		return err
 	}
-	if p.Hooks, _, err = web.Collect(v.API.Webhooks(v.Ctx, p.Login), shownWebhooks); err != nil {
+	if p.Hooks, _, err = web.Collect(req.API.Webhooks(req.Ctx, p.Login), maxWebhooks); err != nil {
 		return err
 	}
 	if p.Feed.Kept > 0 {
-		latest, err := v.API.Events(v.Ctx, p.Login, client.EventQuery{Last: shownEvents, Limit: shownEvents})
+		latest, err := req.API.Events(req.Ctx, p.Login, client.EventQuery{Last: maxEvents, Limit: maxEvents})
 		if err != nil {
 			return err
 		}
 		p.Events = latest.Events
 		slices.Reverse(p.Events)
 	}
-	return showOrAgain(v, "events", p, &p.Fields, refused)
+	return renderForm(req, "events", p, &p.Fields, formErr)
 }
 
-func switchFeed(v *web.Request) error {
-	f := newEventsFrame(v)
-	if _, err := v.API.SetFeed(v.Ctx, f.Login, v.Form("on") != ""); err != nil {
-		return showEvents(v, &eventsPage{}, err)
+func setFeed(req *web.Request) error {
+	f := newEventsFrame(req)
+	if _, err := req.API.SetFeed(req.Ctx, f.Login, req.Form("on") != ""); err != nil {
+		return renderEvents(req, &eventsPage{}, err)
 	}
-	return v.Redirect(f.Here)
+	return req.Redirect(f.Here)
 }
 
 // webhookPage has the secret where one was just made. It is shown by the form's own answer: no cookie or address holds it.
@@ -118,69 +118,69 @@ type webhookPage struct {
 	Hook wire.Webhook
 }
 
-func showWebhook(v *web.Request, p *webhookPage, refused error) (err error) {
-	p.eventsFrame = newEventsFrame(v)
+func renderWebhook(req *web.Request, p *webhookPage, formErr error) (err error) {
+	p.eventsFrame = newEventsFrame(req)
 	if p.Hook.Secret == "" {
-		if p.Hook, err = v.API.Webhook(v.Ctx, p.Login, webhookNumber(v)); err != nil {
+		if p.Hook, err = req.API.Webhook(req.Ctx, p.Login, webhookNumber(req)); err != nil {
 			return err
 		}
 	}
 	for i, c := range p.Hook.Calls {
 		if c.Status == 0 {
-			p.Hook.Calls[i].Words = v.Diagnostic(c.Words)
+			p.Hook.Calls[i].Words = req.TranslateDiagnostic(c.Words)
 		}
 	}
-	p.Title = v.Text("events.hook", "number", p.Hook.Number)
-	return showOrAgain(v, "webhook", p, &p.Fields, refused)
+	p.Title = req.Text("events.hook", "number", p.Hook.Number)
+	return renderForm(req, "webhook", p, &p.Fields, formErr)
 }
 
-func addWebhook(v *web.Request) error {
-	made, err := v.API.AddWebhook(v.Ctx, newEventsFrame(v).Login, wire.AddWebhook{URL: v.Form("url"), Types: v.PostedFields().Values["type"]})
-	if mail.KindOf(err) == mail.Conflict && v.Lang != web.English {
-		return v.RedirectWithNote(newEventsFrame(v).Here, web.Note{Kind: "wrong", Text: v.Text("events.too-many")})
+func addWebhook(req *web.Request) error {
+	hook, err := req.API.AddWebhook(req.Ctx, newEventsFrame(req).Login, wire.AddWebhook{URL: req.Form("url"), Types: req.PostedFields().Values["type"]})
+	if mail.KindOf(err) == mail.Conflict && req.Lang != web.English {
+		return req.RedirectWithNote(newEventsFrame(req).Here, web.Note{Kind: "wrong", Text: req.Text("events.too-many")})
 	}
 	if err != nil {
-		return showEvents(v, &eventsPage{}, err)
+		return renderEvents(req, &eventsPage{}, err)
 	}
-	return showWebhook(v, &webhookPage{Hook: made}, nil)
+	return renderWebhook(req, &webhookPage{Hook: hook}, nil)
 }
 
-func rotateWebhook(v *web.Request) error {
-	made, err := v.API.RotateWebhook(v.Ctx, newEventsFrame(v).Login, webhookNumber(v), v.Form("overlap"))
-	return showWebhook(v, &webhookPage{Hook: made}, err)
+func rotateWebhook(req *web.Request) error {
+	hook, err := req.API.RotateWebhook(req.Ctx, newEventsFrame(req).Login, webhookNumber(req), req.Form("overlap"))
+	return renderWebhook(req, &webhookPage{Hook: hook}, err)
 }
 
-func callWebhook(v *web.Request) error {
-	c, err := v.API.TryWebhook(v.Ctx, newEventsFrame(v).Login, webhookNumber(v), v.Form("event"))
+func deliverWebhook(req *web.Request) error {
+	c, err := req.API.TryWebhook(req.Ctx, newEventsFrame(req).Login, webhookNumber(req), req.Form("event"))
 	switch {
-	case mail.KindOf(err) == mail.NotFound && v.Form("event") != "":
-		return v.RedirectWithNote(webhookPath(v), web.Note{Kind: "look", Text: v.Text("events.not-kept")})
+	case mail.KindOf(err) == mail.NotFound && req.Form("event") != "":
+		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.not-kept")})
 	case mail.KindOf(err) == mail.Limit:
-		return v.RedirectWithNote(webhookPath(v), web.Note{Kind: "look", Text: v.Text("events.too-often")})
+		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.too-often")})
 	case err != nil:
-		return showWebhook(v, &webhookPage{}, err)
+		return renderWebhook(req, &webhookPage{}, err)
 	case c.Taken:
-		return v.RedirectWithNote(webhookPath(v), web.Note{Kind: "ok", Text: v.Text("events.was-taken")})
+		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "ok", Text: req.Text("events.was-taken")})
 	}
-	return v.RedirectWithNote(webhookPath(v), web.Note{Kind: "wrong", Text: v.Text("events.was-not-taken")})
+	return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "wrong", Text: req.Text("events.was-not-taken")})
 }
 
-func resumeWebhook(v *web.Request) error {
-	if _, err := v.API.ResumeWebhook(v.Ctx, newEventsFrame(v).Login, webhookNumber(v), wire.ResumeWebhook{URL: v.Form("url"), After: v.Form("after")}); err != nil {
-		return showWebhook(v, &webhookPage{}, err)
+func resumeWebhook(req *web.Request) error {
+	if _, err := req.API.ResumeWebhook(req.Ctx, newEventsFrame(req).Login, webhookNumber(req), wire.ResumeWebhook{URL: req.Form("url"), After: req.Form("after")}); err != nil {
+		return renderWebhook(req, &webhookPage{}, err)
 	}
-	return v.RedirectWithNote(webhookPath(v), web.Note{Kind: "ok", Text: v.Text("events.resumed")})
+	return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "ok", Text: req.Text("events.resumed")})
 }
 
-func removeWebhook(v *web.Request) error {
-	f := newEventsFrame(v)
-	if v.Form("sure") == "" {
-		return v.RedirectWithNote(webhookPath(v), web.Note{Kind: "look", Text: v.Text("events.tick")})
+func removeWebhook(req *web.Request) error {
+	f := newEventsFrame(req)
+	if req.Form("sure") == "" {
+		return req.RedirectWithNote(webhookPath(req), web.Note{Kind: "look", Text: req.Text("events.tick")})
 	}
-	if err := v.API.RemoveWebhook(v.Ctx, f.Login, webhookNumber(v)); err != nil && mail.KindOf(err) != mail.NotFound {
+	if err := req.API.RemoveWebhook(req.Ctx, f.Login, webhookNumber(req)); err != nil && mail.KindOf(err) != mail.NotFound {
 		return err
 	}
-	return v.RedirectWithNote(f.Here, web.Note{Kind: "ok", Text: v.Text("events.removed")})
+	return req.RedirectWithNote(f.Here, web.Note{Kind: "ok", Text: req.Text("events.removed")})
 }
 
 type webhooksPage struct {
@@ -190,27 +190,27 @@ type webhooksPage struct {
 	More  bool
 }
 
-func allWebhooks(v *web.Request) (err error) {
+func showAllWebhooks(req *web.Request) (err error) {
 	p := &webhooksPage{Frame: web.Frame{Title: "Webhooks", Current: "customers"}}
-	if p.Feeds, err = v.API.Feed(v.Ctx, ""); err != nil {
+	if p.Feeds, err = req.API.Feed(req.Ctx, ""); err != nil {
 		return err
 	}
-	if p.Hooks, p.More, err = web.Collect(v.API.Webhooks(v.Ctx, ""), shownWebhooks); err != nil {
+	if p.Hooks, p.More, err = web.Collect(req.API.Webhooks(req.Ctx, ""), maxWebhooks); err != nil {
 		return err
 	}
-	return v.Render("webhooks", p)
+	return req.Render("webhooks", p)
 }
 
-func switchFeeds(v *web.Request) error {
-	if _, err := v.API.SetFeed(v.Ctx, "", v.Form("on") != ""); err != nil {
+func setAllFeeds(req *web.Request) error {
+	if _, err := req.API.SetFeed(req.Ctx, "", req.Form("on") != ""); err != nil {
 		return err
 	}
-	return v.Redirect("/webhooks")
+	return req.Redirect("/webhooks")
 }
 
-func resumeFeeds(v *web.Request) error {
-	if _, err := v.API.PauseFeeds(v.Ctx, false); err != nil {
+func resumeFeeds(req *web.Request) error {
+	if _, err := req.API.PauseFeeds(req.Ctx, false); err != nil {
 		return err
 	}
-	return v.Redirect("/webhooks")
+	return req.Redirect("/webhooks")
 }

@@ -109,7 +109,7 @@ func (d *demo) start() (stop func() error, err error) {
 	ctx, cancel := context.WithCancel(d.ctx)
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()
-	d.listenAddrs = n.Listens()
+	d.listenAddrs = n.ListenAddrs()
 	d.narrate("The server is listening for SMTP on %s and RADIUS on %s.", d.listenAddrs["smtpd.listen"][0], d.listenAddrs["login.radius.listen"][0])
 	return func() error { cancel(); return <-done }, d.server.reservePort(d.Host.Rand("demo"))
 }

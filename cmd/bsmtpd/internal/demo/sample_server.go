@@ -130,7 +130,7 @@ func (p *sampleProvider) open(address string) error {
 	ctx, stop := context.WithCancel(context.WithoutCancel(p.ctx))
 	p.stop, p.done = stop, make(chan error, 1)
 	go func() { p.done <- n.Run(ctx) }()
-	p.listenAddrs = n.Listens()
+	p.listenAddrs = n.ListenAddrs()
 	p.App.DataDir = p.dir
 	p.client, err = p.App.Client()
 	return err

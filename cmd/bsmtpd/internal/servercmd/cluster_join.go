@@ -130,7 +130,7 @@ func join(ctx context.Context, a *cli.App, conf *config.Config, member string, t
 		}
 		return err
 	}
-	j, err := node.JoinPatiently(ctx, a.Host, conf.Node, member, text, cli.Version(), func(err error) {
+	j, err := node.JoinWithRetry(ctx, a.Host, conf.Node, member, text, cli.Version(), func(err error) {
 		a.Note("bsmtpd: %s; retrying", output.Sanitize(err.Error()))
 	})
 	if err == nil && !j.AlreadyMember {

@@ -68,7 +68,7 @@ sockets are used for the configured addresses.`,
 			}
 			return serve(c.Context(), a, source, member != "", func(conf *config.Config) error {
 				if member == "" {
-					return node.MustExist(a.Host, conf.Node)
+					return node.CheckDataDirExists(a.Host, conf.Node)
 				}
 				return join(c.Context(), a, conf, member, token)
 			}, init)
@@ -155,12 +155,12 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joins bool, f
 	for _, w := range warnings(a, conf, source.File) {
 		log.Warn("configuration warning", "why", w)
 	}
-	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.Host, Log: log, Level: level, Unlogged: lines.Err, Version: cli.Version(), Init: init || made,
-		Confine: confinement(source, conf, handed)})
+	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.Host, Log: log, Level: level, LogError: lines.Err, Version: cli.Version(), Init: init || made,
+		EnterSandbox: confinement(source, conf, handed)})
 	if err != nil {
 		return err
 	}
-	listens := n.Listens()
+	listens := n.ListenAddrs()
 	for _, key := range slices.Sorted(maps.Keys(listens)) {
 		fmt.Fprintf(a.Err, "%-20s %s\n", key, strings.Join(listens[key], ", "))
 	}

@@ -60,7 +60,7 @@ on standard error).`,
 var formerState = regexp.MustCompile(`^(damaged|diverged)-[0-9]+$`)
 
 // salvaged writes the result, and returns an error if mail was lost.
-func salvaged(a *cli.App, s *node.Salvaged) error {
+func salvaged(a *cli.App, s *node.SalvageResult) error {
 	if !a.JSON() && len(s.Findings) > 0 {
 		t := a.Table("KIND", "ID", "QUEUE", a.Label("DETAILS", "WHAT"))
 		for _, f := range s.Findings {

@@ -1,0 +1,75 @@
+package node
+
+import (
+	"context"
+	"io"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/relay"
+	"bsmtpd/api/diagnose"
+	"bsmtpd/api/endpoint"
+	"bsmtpd/api/wire"
+	"bsmtpd/cluster"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/delivery/notice"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// stateAdapter is the cluster as the API wants to see it.
+type stateAdapter struct{ *cluster.Node }
+
+// Settings are those in force.
+func (a stateAdapter) Settings() (spool.Settings, directory.Limits) {
+	s := a.Node.Settings()
+	return s.Spool, s.Limits
+}
+
+// noticeRouter returns the router for generated mail. It may be called before n.forward is set.
+func (n *Node) noticeRouter() notice.Router {
+	return notice.Router{Directory: n.cluster.Directory(), Users: n.cluster.Users(),
+		ReverseSRS: func(a mail.Address) (mail.Address, error) { return n.forward.ReverseSRS(a) }}
+}
+
+func (a stateAdapter) commitAbuseNotice(ctx context.Context, c relay.Client, since mail.Time, msg spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return a.Node.SendAbuseNotice(ctx, machine.SendAbuseNotice{Client: c, Since: since, Notice: msg}, body)
+}
+
+// accountQuota is an account's quota; 0: there is none.
+func (a stateAdapter) accountQuota(login mail.Login) int64 {
+	acct, err := a.Node.Directory().Account(login)
+	if err != nil || acct == nil {
+		return 0
+	}
+	return a.Node.Settings().Limits.QuotaOf(acct)
+}
+
+func (a stateAdapter) commitQuotaWarning(ctx context.Context, login mail.Login, threshold int, msg spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
+	return a.Node.SendQuotaWarning(ctx, machine.SendQuotaWarning{Login: login, Threshold: threshold, Notice: msg}, body)
+}
+
+func (a stateAdapter) limits() directory.Limits { return a.Node.Settings().Limits }
+
+func (a stateAdapter) spoolSettings() spool.Settings { return a.Node.Settings().Spool }
+
+// replicaAdapter is how up to date this node is, as the API wants to know it.
+type replicaAdapter struct{ *cluster.Node }
+
+var _ endpoint.Replica = replicaAdapter{}
+
+// AsOf implements endpoint.Replica.
+func (a replicaAdapter) AsOf() wire.AsOf {
+	f := a.Freshness()
+	return wire.AsOf{Node: a.Identity().Node, Index: f.Index, Time: f.At.Std(), Age: f.Age}
+}
+
+// composeBounce writes the notification about mail that was never queued.
+func (n *Node) composeBounce(pending spool.PendingDSN, original io.Reader) ([]byte, error) {
+	dsn, err := n.bounce.ComposeUnqueued(pending, original)
+	return dsn.Body, err
+}
+
+func (n *Node) diskUsage() (diagnose.Disk, error) {
+	usage, err := n.diskSpace.Usage()
+	return diagnose.Disk(usage), err
+}

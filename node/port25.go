@@ -1,0 +1,26 @@
+package node
+
+import (
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25/enforcer"
+	"bsmtpd/delivery/notice"
+	"bsmtpd/mail"
+	"bsmtpd/mail/smtpclient"
+	"bsmtpd/node/config"
+)
+
+// buildPort25 makes who looks after port 25 and open relays.
+func (n *Node) buildPort25(c *config.Config, self *smtpclient.Identity) {
+	cl := n.cluster
+	notifier := &notice.Port25Notifier{Hostname: n.hostname, Router: n.noticeRouter(), Cases: cl.Port25(),
+		Operator: func() mail.Address { return n.problemNotifier.Operator() }, Commit: cl.SendPort25Notice,
+		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
+	n.port25 = enforcer.New(c.Port25, enforcer.Deps{Host: n.opts.Host, Self: self, Reader: cl.Port25(), Directory: cl.Directory(), Relay: cl.Relay(),
+		Ready: cl.SupportsPort25, Propose: cl.ChangePort25, SendNotice: notifier.Send, Sessions: stateAdapter{cl}.onlineSessions, RecordLoginEvent: cl.Login, Blocklists: n.filter.LookupDNSBL,
+		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
+}
+
+func (a stateAdapter) onlineSessions(login mail.Login) ([]directory.Session, error) {
+	p, err := a.Directory().Presence(login, a.Now(), a.limits().SessionLifetime)
+	return p.Sessions, err
+}

@@ -1,0 +1,39 @@
+package node
+
+import (
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+)
+
+// enterSandbox lets the process give up what only the start needed: the ports are bound, and the
+// folders are made.
+func (n *Node) enterSandbox() error {
+	if n.opts.EnterSandbox == nil {
+		return nil
+	}
+	n.pickup.MakeDir() // its Run says what is wrong
+	status, err := n.opts.EnterSandbox()
+	if err != nil {
+		return err
+	}
+	n.sandbox.Store(&status)
+	gauge := n.reg.GaugeVec("confined", "1 if the sandbox layer is active: dropped privileges, file access restrictions (landlock) or system call filter (seccomp). "+
+		"If 0, see bsmtpd status.", "by")
+	for layer, active := range map[string]bool{"privileges": status.Unprivileged, "landlock": status.Landlock, "seccomp": status.Seccomp} {
+		if g := gauge.WithLabelValues(layer); active {
+			g.Set(1)
+		}
+	}
+	n.log.Info("confinement", "is", sandboxToWire(&status).String(), "reads", status.Reads, "writes", status.Writes)
+	return nil
+}
+
+func sandboxToWire(status *host.SandboxStatus) *wire.Confinement { return (*wire.Confinement)(status) }
+
+// sandboxWarnings are warnings about files that the confinement has come to hide.
+func (n *Node) sandboxWarnings() []string {
+	if status := n.sandbox.Load(); status == nil || !status.Landlock {
+		return nil
+	}
+	return append(n.opts.Config.SandboxWarnings(n.opts.Host.FS), host.ResolverFileWarnings(n.opts.Host.FS)...)
+}

@@ -1,0 +1,47 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"bsmtpd/node/config"
+)
+
+// sharedSettings are the settings that say what becomes of people's mail, and that each node has for itself:
+// those of the spool belong to the cluster. Where they differ, it hangs on the node that a sender
+// happens to reach whether he is refused; nodes tell each other, and whoever looks at all is told.
+func sharedSettings(c *config.Config) map[string]string {
+	domains := make([]string, 0, len(c.Node.ProviderDomains))
+	for _, d := range c.Node.ProviderDomains {
+		domains = append(domains, string(d))
+	}
+	return map[string]string{
+		"filter.defaults":       joinSorted(c.Filter.Defaults),
+		"node.provider_domains": joinSorted(domains),
+		"smtpd.max_message":     fmt.Sprint(c.SMTPD.MaxMessage),
+		"smtpd.postmaster":      c.SMTPD.Postmaster,
+	}
+}
+
+func joinSorted(values []string) string {
+	return strings.Join(slices.Sorted(slices.Values(values)), " ")
+}
+
+// advertisedSettings holds the settings that this node reports to the others for comparison; see rules.
+type advertisedSettings struct {
+	current atomic.Pointer[map[string]string]
+}
+
+func (s *advertisedSettings) get() map[string]string {
+	if settings := s.current.Load(); settings != nil {
+		return *settings
+	}
+	return nil
+}
+
+func (s *advertisedSettings) set(c *config.Config) {
+	settings := sharedSettings(c)
+	s.current.Store(&settings)
+}

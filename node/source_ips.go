@@ -1,0 +1,46 @@
+package node
+
+import (
+	"net/netip"
+
+	"bsmtpd/delivery/ippool"
+	"bsmtpd/delivery/ippool/monitor"
+	"bsmtpd/delivery/notice"
+	"bsmtpd/filter/outbound"
+	"bsmtpd/node/config"
+)
+
+// buildMonitors makes those who look after the addresses that mail to the world leaves from, this
+// node's and those of customers' servers.
+func (n *Node) buildMonitors(c *config.Config) {
+	cl := n.cluster
+	notifier := notice.NewDeliverabilityNotifier(notice.DeliverabilityDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, CommitListings: cl.RecordListings, CommitSPFStatus: cl.RecordSPFStatus, Now: cl.Now,
+		Operator: func() notice.Recipients { return n.noticeRouter().ForQueue(n.problemNotifier.Operator(), "") }})
+	n.ipMonitor = monitor.New(c.Relay.PoolConfig, monitor.Deps{Host: n.opts.Host, Dir: c.Node.DataDir, DNS: n.filter.DNS, Blocklists: n.filter.LookupDNSBL,
+		DefaultAddrs: n.pusher.sourceIPs, Notify: notifier.NotifySourceBlock, Log: n.log, Metrics: n.reg})
+	n.customerMonitor = monitor.NewCustomerMonitor(monitor.CustomerDeps{Relay: cl.Relay(), Blocklists: n.filter.LookupDNSBL, RecordAbuse: n.outbound.ReportAbuse,
+		RecordListings: notifier.NotifyListings,
+		Now:            cl.Now, Log: n.log, Clustered: cl.Client() != nil})
+	n.dnsWatcher = n.newDNSWatcher(c)
+	n.spfMonitor = n.outbound.NewSPFMonitor(outbound.SPFMonitorDeps{Relay: cl.Relay(), Directory: cl.Directory(), RecordStatus: notifier.NotifySPFStatus, Now: cl.Now, Log: n.log, Clustered: cl.Client() != nil,
+		DNSWatchEnabled: n.dnsWatcher.IsMonitoring})
+}
+
+// ipPoolStatus tells other nodes of the addresses; nil: this node is starting.
+func (n *Node) ipPoolStatus() []ippool.Status {
+	if n.pusher.Load() != nil { // made after the keeper
+		return n.ipMonitor.Addresses()
+	}
+	return nil
+}
+
+// outboundSourceIPs are the addresses alone, which SPF records have to allow; none: the system chooses.
+func (n *Node) outboundSourceIPs() (out []netip.Addr) {
+	for _, s := range n.ipPoolStatus() {
+		out = append(out, s.Address)
+	}
+	if len(out) == 0 {
+		out = n.pusher.sourceIPs()
+	}
+	return out
+}

@@ -1,0 +1,31 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+
+	"bsmtpd/account/events"
+	"bsmtpd/account/events/webhook"
+	"bsmtpd/delivery/notice"
+	"bsmtpd/mail"
+)
+
+// buildWebhooks makes who calls them.
+func (n *Node) buildWebhooks(b *buildState) (err error) {
+	cl := n.cluster
+	notifier := &notice.WebhookNotifier{Hostname: n.hostname, Router: n.noticeRouter(),
+		Commit:    cl.SendWebhookNotice,
+		PortalURL: func() string { return *n.portalURL.Load() }, Now: cl.Now, Log: n.log}
+	n.webhooks, err = webhook.New(b.cfg.Events, webhook.Deps{Host: n.opts.Host, Reader: cl.Events(), Ready: cl.CheckEventsAvailable, Propose: cl.ChangeEvents, NotifyStopped: notifier.Send,
+		EncodeEvent: func(login mail.Login, e *events.Event) []byte { return n.api.Events().EventJSON(login, e) }, ClusterAddrs: n.ownAddresses,
+		Now: cl.Now, Log: n.log, Metrics: n.reg, Clustered: cl.Client() != nil})
+	return err
+}
+
+func (n *Node) ownAddresses(ctx context.Context) ([]netip.Addr, error) {
+	addrs, err := n.api.Topology().OwnAddresses(ctx)
+	for _, listenAddr := range n.smtpAddrs() {
+		addrs = append(addrs, listenAddr.Addr())
+	}
+	return addrs, err
+}

@@ -1,0 +1,263 @@
+package login
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/boombuler/barcode/qr"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// registerProfile registers the pages for the user's own credentials and sessions.
+func registerProfile(s *web.Site) {
+	handle := func(pattern string, h web.Handler) {
+		s.Mux.HandleFunc(pattern, s.RequireLogin(func(req *web.Request) error {
+			if req.Me.Role == "customer" || req.Me.Role == "reader" {
+				req.Base = "/my" // for the menu
+			}
+			return h(req)
+		}))
+	}
+	handle("GET /me", showProfile)
+	handle("POST /me/password", changePassword)
+	handle("POST /me/sessions", endSessions)
+	handle("GET /me/factor", showTOTPSetup)
+	handle("POST /me/factor", enableTOTP)
+	handle("POST /me/factor/remove", disableTOTP)
+	handle("GET /me/passkey", showPasskeyForm)
+	handle("POST /me/passkey/ask", passkeyCreationOptions)
+	handle("POST /me/passkey", addPasskey)
+	handle("POST /me/passkey/remove", removePasskey)
+}
+
+type profilePage struct {
+	web.Frame
+	Sessions []wire.SessionInfo
+	Passkeys []wire.Passkey
+	Origin   string // where passkeys are good; empty: nowhere
+	NoOld    bool   // he came by a letter, and need not know the old password
+
+	Old, New, Code string // what is wrong with these fields
+}
+
+// maxSessions that a page shows; there are at most fifty of one person.
+const maxSessions = 50
+
+func showProfile(req *web.Request) error { return renderProfile(req, http.StatusOK, &profilePage{}) }
+
+func renderProfile(req *web.Request, status int, p *profilePage) error {
+	p.Title = req.Text("me.title")
+	if req.Me.Session != "" {
+		for item, err := range req.API.OwnSessions(req.Ctx) {
+			if err != nil {
+				return err
+			}
+			if len(p.Sessions) == maxSessions {
+				break
+			}
+			p.Sessions = append(p.Sessions, item)
+		}
+	}
+	slices.SortFunc(p.Sessions, func(a, b wire.SessionInfo) int { return b.Since.Compare(a.Since) })
+	if req.Me.Own {
+		p.Origin = passkeyOrigin(req)
+		for item, err := range req.API.OwnPasskeys(req.Ctx) {
+			if err != nil {
+				return err
+			}
+			p.Passkeys = append(p.Passkeys, item)
+		}
+	}
+	p.NoOld = req.Me.Letter && req.HasRecentLogin()
+	return req.RenderStatus("me", status, p)
+}
+
+func changePassword(req *web.Request) error {
+	p, oldPassword, newPassword := &profilePage{}, req.HTTP.PostFormValue("old"), req.HTTP.PostFormValue("new")
+	if newPassword != req.HTTP.PostFormValue("again") {
+		p.New = req.Text("me.password-differs")
+		return renderProfile(req, http.StatusUnprocessableEntity, p)
+	}
+	var err error
+	if req.Me.Role == "customer" {
+		if newPassword == "" { // one would be made up
+			newPassword = " "
+		}
+		_, err = req.API.SetPassword(req.Ctx, req.Me.Account, "", wire.SetPassword{Old: oldPassword, Password: newPassword})
+	} else {
+		err = req.API.ChangePassword(req.Ctx, wire.OwnPassword{Old: oldPassword, New: newPassword})
+	}
+	switch kind := mail.KindOf(err); {
+	case err == nil:
+	case kind == mail.Invalid && strings.Contains(err.Error(), wire.WrongOld):
+		p.Old = req.Text("me.password-old-wrong")
+	case kind == mail.Invalid:
+		p.New = req.Text("me.password-weak", "count", minPasswordLength(req))
+	case kind == mail.Limit:
+		p.Old = req.Text("login.limit")
+	default:
+		return err
+	}
+	if err != nil {
+		return renderProfile(req, wire.StatusOf(mail.KindOf(err)), p)
+	}
+	// All sessions have ended, this one too; he has just shown who he is.
+	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Name: web.DisplayName(req.Me.Name), Password: newPassword})
+	req.SetNote(web.Note{Kind: "ok", Text: req.Text("me.password-changed")})
+	if err != nil {
+		req.SetCookie(web.SessionCookie, "", 0)
+		return req.Redirect("/login?next=/me")
+	}
+	if result.Link != "" {
+		req.SetCookie(web.SessionCookie, "", 0)
+		req.SetCookie(web.PendingLoginCookie, result.Link, codeCookieTTL)
+		return req.Redirect("/login/code?next=/me")
+	}
+	req.SetCookie(web.SessionCookie, result.Token, time.Until(result.Until))
+	return req.Redirect("/me")
+}
+
+// minPasswordLength is how many characters a password of his must have.
+func minPasswordLength(req *web.Request) int {
+	if req.Me.Role == "customer" {
+		return wire.LeastPassword
+	}
+	return wire.LeastOwnPassword
+}
+
+func endSessions(req *web.Request) error {
+	err := req.API.EndOwnSessions(req.Ctx, req.Form("id"))
+	if err != nil && mail.KindOf(err) != mail.NotFound { // it has ended by itself
+		return err
+	}
+	if req.Form("id") == req.Me.Session && req.Me.Session != "" {
+		req.SetCookie(web.SessionCookie, "", 0)
+		return req.Redirect("/login")
+	}
+	return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("me.ended")})
+}
+
+type totpPage struct {
+	web.Frame
+	Secret, Groups string
+	Picture        string // of the QR code: the path of an SVG
+	Size           int
+	Wrong          bool
+	Codes          []string // spare ones, shown this once
+}
+
+func showTOTPSetup(req *web.Request) error {
+	if req.Me.Factor {
+		return req.Redirect("/me")
+	}
+	return req.RequireRecentLogin(func(req *web.Request) error {
+		f, err := req.API.NewFactor(req.Ctx)
+		if err != nil {
+			return err
+		}
+		return renderTOTPSetup(req, http.StatusOK, &totpPage{Secret: f.Secret})
+	})
+}
+
+// renderTOTPSetup draws the code for a telephone. The secret stands in the page because the telephone needs
+// it; nothing is kept of it before a code has shown that it has arrived.
+func renderTOTPSetup(req *web.Request, status int, p *totpPage) error {
+	p.Title = req.Text("factor.title")
+	if len(p.Codes) == 0 {
+		var err error
+		if p.Picture, p.Size, err = qrCodeSVG(wire.FactorURL(req.Site.Settings().Name, web.DisplayName(req.Me.Name), p.Secret)); err != nil {
+			return err
+		}
+		p.Groups = groupChars(p.Secret, 4)
+	}
+	return req.RenderStatus("factor", status, p)
+}
+
+func enableTOTP(req *web.Request) error {
+	p := &totpPage{Secret: req.Form("secret")}
+	recovery, err := req.API.PutFactor(req.Ctx, wire.PutFactor{Secret: p.Secret, Code: req.Form("code")})
+	switch mail.KindOf(err) {
+	case mail.Invalid:
+		p.Wrong = true
+		return renderTOTPSetup(req, http.StatusUnprocessableEntity, p)
+	case mail.Exists: // the page was sent twice
+		return req.Redirect("/me")
+	}
+	if err != nil {
+		return err
+	}
+	for _, code := range recovery.Codes {
+		p.Codes = append(p.Codes, groupChars(code, 5))
+	}
+	req.Me.Need = false
+	return renderTOTPSetup(req, http.StatusOK, p)
+}
+
+func disableTOTP(req *web.Request) error {
+	err := req.API.RemoveFactor(req.Ctx, req.Form("code"))
+	switch kind := mail.KindOf(err); {
+	case err == nil || kind == mail.NotFound:
+		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("me.factor-removed")})
+	case kind == mail.Denied:
+		return renderProfile(req, http.StatusUnprocessableEntity, &profilePage{Code: req.Text("code.wrong")})
+	case kind == mail.Limit && codeLimitKind(err) == "limit":
+		return renderProfile(req, http.StatusTooManyRequests, &profilePage{Code: req.Text("code.limit")})
+	case kind == mail.Limit:
+		return renderProfile(req, http.StatusTooManyRequests, &profilePage{Code: req.Text("code.throttled")})
+	}
+	return err
+}
+
+// groupChars makes a long word one that people can copy.
+func groupChars(s string, n int) string {
+	var out strings.Builder
+	for i, r := range s {
+		if i > 0 && i%n == 0 {
+			out.WriteByte(' ')
+		}
+		out.WriteRune(r)
+	}
+	return out.String()
+}
+
+// qrQuietZone is the white around a QR code, in modules: ISO/IEC 18004 asks for four.
+const qrQuietZone = 4
+
+// qrCodeSVG is a QR code as the path of an SVG, and its width: a row of dark modules is one stroke.
+func qrCodeSVG(text string) (path string, size int, err error) {
+	if !utf8.ValidString(text) {
+		return "", 0, fmt.Errorf("cannot render %q as a QR code", text)
+	}
+	code, err := qr.Encode(text, qr.M, qr.Auto)
+	if err != nil {
+		return "", 0, err
+	}
+	var out strings.Builder
+	bounds := code.Bounds()
+	isDark := func(x, y int) bool {
+		if x == bounds.Max.X {
+			return false
+		}
+		r, _, _, _ := code.At(x, y).RGBA()
+		return r == 0
+	}
+	for y := bounds.Min.Y; y < bounds.Max.Y; y++ {
+		for x := bounds.Min.X; x < bounds.Max.X; x++ {
+			start := x
+			for isDark(x, y) {
+				x++
+			}
+			if x > start {
+				fmt.Fprintf(&out, "M%d %dh%dv1h-%dz", start+qrQuietZone, y+qrQuietZone, x-start, x-start)
+			}
+		}
+	}
+	return out.String(), bounds.Dx() + 2*qrQuietZone, nil
+}

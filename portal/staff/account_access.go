@@ -1,0 +1,219 @@
+package staff
+
+import (
+	"net/url"
+	"slices"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// Who gets in as a customer: passwords, log-ins, a second factor, a partner.
+func registerAccess(s *web.Site) {
+	s.HandleStaff("GET /customers/{login}/access", showAccess)
+	s.HandleOperatorForm("/customers/{login}/password", nil, setPassword)
+	s.HandleOperatorForm("/customers/{login}/password/remove", showRemovePassword, removePassword)
+	s.HandleOperatorForm("/customers/{login}/sessions/end", nil, endCustomerSessions)
+	s.HandleOperatorForm("/customers/{login}/factor", showReset2FA, reset2FA)
+	s.HandleOperatorForm("/customers/{login}/partner", nil, setPartner)
+	s.HandleStaff("GET /customers/{login}/forwards", showForwards)
+	s.HandleOperatorForm("/customers/{login}/forwards/set", nil, putForward)
+	s.HandleOperatorForm("/customers/{login}/forwards/remove", showRemoveForward, removeForward)
+}
+
+type accessPage struct {
+	web.Frame
+	Login     mail.Login
+	Passwords []wire.PasswordInfo
+	Sessions  []wire.SessionInfo
+	Partners  []string
+	Partner   string
+	Factor    bool
+	Fields    web.Fields
+	Made      *wire.NewPassword // a password that was made up: it is shown this once
+}
+
+func loadAccessPage(req *web.Request) (*accessPage, error) {
+	a, err := loadAccount(req)
+	if err != nil {
+		return nil, err
+	}
+	p := &accessPage{Frame: web.Frame{Title: "Login and security for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(), Partner: a.Partner, Factor: a.Factor}
+	if p.Passwords, _, err = web.Collect(req.API.Passwords(req.Ctx, a.Login), 200); err != nil {
+		return nil, err
+	}
+	if p.Sessions, _, err = web.Collect(req.API.Sessions(req.Ctx, "account/"+string(a.Login)), 50); err != nil {
+		return nil, err
+	}
+	users, _, err := web.Collect(req.API.People(req.Ctx, client.Page{}), 1000)
+	for _, user := range users {
+		if user.Role == "partner" {
+			p.Partners = append(p.Partners, user.Name)
+		}
+	}
+	return p, err
+}
+
+func showAccess(req *web.Request) error {
+	p, err := loadAccessPage(req)
+	if err != nil {
+		return err
+	}
+	return req.Render("access", p)
+}
+
+// setPassword shows a password that was made up on the page that answers the form, and nowhere else:
+// behind a redirect it would have to be kept.
+func setPassword(req *web.Request) error {
+	login, server := mail.Login(req.HTTP.PathValue("login")), req.Form("server")
+	created, err := req.API.SetPassword(req.Ctx, login, server, wire.SetPassword{Password: req.HTTP.PostFormValue("password"), Scram: req.Form("scram") != "", ATRN: req.Form("for") == "atrn"})
+	p, perr := loadAccessPage(req)
+	if perr != nil {
+		return perr
+	}
+	if p.Fields = req.PostedFields(); err != nil {
+		p.Fields.Values.Del("password")
+		return req.RenderFormError("access", p, &p.Fields, err, "server", "server", "password", "password")
+	}
+	p.Fields = web.NewFields()
+	if created.Secret == "" {
+		return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Password changed for " + created.Name + "."})
+	}
+	p.Made = &created
+	return req.Render("access", p)
+}
+
+func confirmRemovePassword(req *web.Request, formErr error) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Remove the password for " + string(login) + "?", To: customerPath(login) + "/password/remove", Back: customerPath(login) + "/access",
+		What: []string{"The customer can no longer use this password to log in to the portal or send mail.", "Inbound mail is not affected."}, Undo: "The password cannot be restored, but you can set a new one.", Word: "Remove", Danger: true}
+	if req.HTTP.FormValue("for") == "atrn" {
+		p.Head, p.What = "Remove the ATRN secret?", []string{"The customer’s server can no longer fetch mail with ATRN. The mail stays queued."}
+		p.Hidden = [][2]string{{"for", "atrn"}}
+	}
+	return renderConfirmation(req, p, formErr)
+}
+
+func showRemovePassword(req *web.Request) error { return confirmRemovePassword(req, nil) }
+
+func removePassword(req *web.Request) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	if err := req.API.RemovePassword(req.Ctx, login, req.Form("for") == "atrn"); err != nil {
+		return confirmRemovePassword(req, err)
+	}
+	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Password removed."})
+}
+
+func endCustomerSessions(req *web.Request) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	principal := "account/" + string(login)
+	id := req.Form("id")
+	if id != "" { // of this customer alone, whatever the form says
+		sessions, _, err := web.Collect(req.API.Sessions(req.Ctx, principal), 1000)
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(sessions, func(s wire.SessionInfo) bool { return s.ID == id }) {
+			return mail.Fail(mail.NotFound, "this session has already ended")
+		}
+		principal = ""
+	}
+	if err := req.API.EndSessions(req.Ctx, id, principal); err != nil && mail.KindOf(err) != mail.NotFound {
+		return err
+	}
+	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Session revoked."})
+}
+
+func confirmReset2FA(req *web.Request, formErr error) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Reset two-factor authentication for " + string(login) + "?", To: customerPath(login) + "/factor", Back: customerPath(login) + "/access",
+		What: []string{"Anyone with the password will be able to log in without a code.", "Verify the request first: call the customer back on a number you have on file."}, Undo: "The customer can set up 2FA again in the portal.", Word: "Reset 2FA", Danger: true}, formErr)
+}
+
+func showReset2FA(req *web.Request) error { return confirmReset2FA(req, nil) }
+
+func reset2FA(req *web.Request) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	if err := req.API.DropFactor(req.Ctx, "account/"+string(login), req.Form("reason")); err != nil {
+		return confirmReset2FA(req, err)
+	}
+	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Two-factor authentication reset."})
+}
+
+func setPartner(req *web.Request) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	if err := req.API.SetPartner(req.Ctx, login, req.Form("partner")); err != nil {
+		p, perr := loadAccessPage(req)
+		if perr != nil {
+			return perr
+		}
+		p.Fields = req.PostedFields()
+		return req.RenderFormError("access", p, &p.Fields, err, "partner", "partner")
+	}
+	text := "The customer is not assigned to a partner now."
+	if req.Form("partner") != "" {
+		text = req.Form("partner") + " now has access to this customer’s portal."
+	}
+	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: text})
+}
+
+type forwardsPage struct {
+	web.Frame
+	Login    mail.Login
+	Forwards []wire.Forward
+	Fields   web.Fields
+}
+
+const maxForwards = 1000 // a customer has no more
+
+func loadForwardsPage(req *web.Request) (*forwardsPage, error) {
+	a, err := loadAccount(req)
+	if err != nil {
+		return nil, err
+	}
+	p := &forwardsPage{Frame: web.Frame{Title: "Forwarding for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields()}
+	p.Forwards, _, err = web.Collect(req.API.Forwards(req.Ctx, a.Login, client.Page{}), maxForwards)
+	return p, err
+}
+
+func showForwards(req *web.Request) error {
+	p, err := loadForwardsPage(req)
+	if err != nil {
+		return err
+	}
+	return req.Render("forwards", p)
+}
+
+func putForward(req *web.Request) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	f := wire.PutForward{Keep: req.Form("keep") != ""}
+	for _, to := range splitList(req.Form("to")) {
+		f.To = append(f.To, mail.Address(to))
+	}
+	if err := req.API.PutForward(req.Ctx, req.Form("from"), f); err != nil {
+		p, perr := loadForwardsPage(req)
+		if perr != nil {
+			return perr
+		}
+		p.Fields = req.PostedFields()
+		return req.RenderFormError("forwards", p, &p.Fields, err)
+	}
+	return req.RedirectWithNote(customerPath(login)+"/forwards", web.Note{Kind: "ok", Text: "Mail for " + req.Form("from") + " is now forwarded to " + req.Form("to") + "."})
+}
+
+func confirmRemoveForward(req *web.Request, formErr error) error {
+	login, from := mail.Login(req.HTTP.PathValue("login")), req.HTTP.FormValue("from")
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Stop forwarding mail for " + from + "?", To: customerPath(login) + "/forwards/remove", Back: customerPath(login) + "/forwards",
+		What: []string{"Mail for this address will be delivered to the customer again."}, Hidden: [][2]string{{"from", from}}, Undo: "Add the forward again.", Word: "Stop forwarding"}, formErr)
+}
+
+func showRemoveForward(req *web.Request) error { return confirmRemoveForward(req, nil) }
+
+func removeForward(req *web.Request) error {
+	if err := req.API.RemoveForward(req.Ctx, req.Form("from")); err != nil {
+		return confirmRemoveForward(req, err)
+	}
+	return req.RedirectWithNote("/customers/"+url.PathEscape(req.HTTP.PathValue("login"))+"/forwards", web.Note{Kind: "ok", Text: "Forward removed."})
+}

@@ -1,0 +1,243 @@
+package staff
+
+import (
+	"cmp"
+	"net/http"
+	"strings"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+func showHoldAccount(req *web.Request) error { return confirmHoldAccount(req, nil) }
+
+func confirmHoldAccount(req *web.Request, formErr error) error {
+	a, err := loadAccount(req)
+	if err != nil {
+		return err
+	}
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Hold all mail for " + string(a.Login) + "?", To: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
+		What: []string{"Mail is still accepted, but is not delivered until you release it.", "This applies to the " + plural(req, int(a.Messages), "message") + " already here and to all new mail."},
+		Undo: "Choose “Release mail” on the customer’s page.", Reason: "Reason (visible to the customer)", Need: true, Word: "Hold mail"}, formErr)
+}
+
+func holdAccount(req *web.Request) error {
+	reason, err := reasonField(req, true)
+	if err == nil {
+		err = req.API.HoldQueue(req.Ctx, "account/"+req.HTTP.PathValue("login"), wire.QueueHold{Reason: reason})
+	}
+	if err != nil {
+		return confirmHoldAccount(req, err)
+	}
+	login := mail.Login(req.HTTP.PathValue("login"))
+	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Mail is on hold until you release it."})
+}
+
+func releaseAccount(req *web.Request) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	if err := req.API.ReleaseQueue(req.Ctx, "account/"+string(login)); err != nil {
+		return err
+	}
+	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Mail released for the next delivery attempt."})
+}
+
+type accountForm struct {
+	web.Frame
+	Login  mail.Login
+	Fields web.Fields
+}
+
+func showAccountForm(req *web.Request) error {
+	a, err := loadAccount(req)
+	if err != nil {
+		return err
+	}
+	p := &accountForm{Frame: web.Frame{Title: "Edit " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(
+		"contact", string(a.Contact), "locale", cmp.Or(a.Locale, "en"), "plan", cmp.Or(a.Plan, "free"), "access", a.Access, "address", strings.Join(a.Addresses, " "),
+		"alias", strings.Join(a.Aliases, " "), "inactive", a.Inactive)}
+	if a.Quota != 0 {
+		p.Fields.Values.Set("quota", mail.Size(a.Quota).Exact())
+	}
+	if a.Filtered {
+		p.Fields.Values.Set("filtered", "yes")
+	}
+	return req.Render("account-change", p)
+}
+
+func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+
+func updateAccount(req *web.Request) error {
+	login := mail.Login(req.HTTP.PathValue("login"))
+	p := &accountForm{Frame: web.Frame{Title: "Edit " + string(login), Current: "customers"}, Login: login, Fields: req.PostedFields()}
+	contact, locale, plan, access, inactive := mail.Address(req.Form("contact")), req.Form("locale"), req.Form("plan"), req.Form("access"), req.Form("inactive")
+	addresses, aliases, filtered := splitList(req.Form("address")), splitList(req.Form("alias")), req.Form("filtered") != ""
+	quota, err := parseQuota(req.Form("quota"))
+	var put wire.Put
+	if err == nil {
+		put, err = req.API.SetAccount(req.Ctx, login, wire.AccountPatch{Contact: &contact, Locale: &locale, Plan: &plan, Access: &access, Inactive: &inactive,
+			Addresses: &addresses, Aliases: &aliases, Filtered: &filtered, Quota: &quota})
+	}
+	if err != nil {
+		return req.RenderFormError("account-change", p, &p.Fields, err, "quota", "quota", "alias", "alias", "alias", "local part", "contact", "contact", "address", "address")
+	}
+	if put.Warning != "" {
+		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: "Customer updated, but " + put.Warning + "."})
+	}
+	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Customer updated."})
+}
+
+type filterPage struct {
+	web.Frame
+	Login  mail.Login
+	Domain mail.Domain // empty: the account's own
+	Groups []settingGroup
+	On     bool
+	Fields web.Fields
+	Others []wire.Domain
+
+	Unlisted []mail.Domain // at which every address gets mail, and only listed ones should
+}
+
+type settingGroup struct {
+	Name     string
+	Settings []wire.FilterSetting
+}
+
+func showFilter(req *web.Request) error { return renderFilter(req, nil) }
+
+func loadFilter(req *web.Request, login mail.Login, domain mail.Domain) (wire.FilterInForce, error) {
+	if domain != "" {
+		return req.API.DomainFilter(req.Ctx, domain)
+	}
+	return req.API.AccountFilter(req.Ctx, login)
+}
+
+func renderFilter(req *web.Request, formErr error) error {
+	a, err := loadAccount(req)
+	if err != nil {
+		return err
+	}
+	p := &filterPage{Frame: web.Frame{Title: "Filter settings for " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), Others: a.Domains, Fields: req.PostedFields()}
+	f, err := loadFilter(req, a.Login, p.Domain)
+	if err != nil {
+		return err
+	}
+	p.On, p.Unlisted = f.Filtered, f.Unlisted
+	for _, s := range f.Settings {
+		if len(p.Groups) == 0 || p.Groups[len(p.Groups)-1].Name != s.Group {
+			p.Groups = append(p.Groups, settingGroup{Name: s.Group})
+		}
+		g := &p.Groups[len(p.Groups)-1]
+		g.Settings = append(g.Settings, s)
+	}
+	if formErr != nil {
+		return req.RenderFormError("account-filter", p, &p.Fields, formErr)
+	}
+	return req.Render("account-filter", p)
+}
+
+// updateFilter sends what differs from what is in force: the rest follows whoever has chosen it. An
+// empty value is his.
+func updateFilter(req *web.Request) error {
+	login, domain := mail.Login(req.HTTP.PathValue("login")), mail.Domain(req.Form("domain"))
+	current, err := loadFilter(req, login, domain)
+	if err != nil {
+		return err
+	}
+	scope := "account"
+	if domain != "" {
+		scope = "domain"
+	}
+	changes := wire.Filters{}
+	for _, s := range current.Settings {
+		value, posted := req.Form("set-"+s.Key), req.HTTP.PostForm.Has("set-"+s.Key)
+		switch {
+		case !posted:
+		case value == "" && s.From == scope:
+			changes[s.Key] = ""
+		case value != "" && (value != s.Value || s.From != scope):
+			changes[s.Key] = value
+		}
+	}
+	if len(changes) == 0 {
+		return req.RedirectWithNote(customerPath(login)+"/filter", web.Note{Text: "No changes to save."})
+	}
+	if domain != "" {
+		current, err = req.API.SetDomainFilter(req.Ctx, domain, changes)
+	} else {
+		current, err = req.API.SetAccountFilter(req.Ctx, login, changes)
+	}
+	if err != nil {
+		return renderFilter(req, err)
+	}
+	if current.NoEffect != "" {
+		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: plural(req, len(changes), "setting") + " saved.",
+			Undo: req.Referrer(customerPath(login) + "/filter"), Word: "Review filter settings", Advice: "Warning: " + current.NoEffect + "."})
+	}
+	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Filter updated: " + plural(req, len(changes), "setting") + " saved."})
+}
+
+type routeForm struct {
+	web.Frame
+	Login   mail.Login
+	Domain  mail.Domain // empty: the account's
+	Now     string
+	Fields  web.Fields
+	Trial   *wire.RouteTrial
+	Domains []wire.Domain
+}
+
+func loadRouteForm(req *web.Request) (*routeForm, error) {
+	a, err := loadAccount(req)
+	if err != nil {
+		return nil, err
+	}
+	p := &routeForm{Frame: web.Frame{Title: "Route for " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), Now: a.Route}
+	for _, d := range a.Domains {
+		if d.Name == p.Domain {
+			p.Now = d.Route
+		}
+		if d.Route != "" {
+			p.Domains = append(p.Domains, d)
+		}
+	}
+	return p, nil
+}
+
+func showRouteForm(req *web.Request) error {
+	p, err := loadRouteForm(req)
+	if err != nil {
+		return err
+	}
+	p.Fields = web.NewFields("route", p.Now)
+	return req.Render("account-route", p)
+}
+
+func updateRoute(req *web.Request) error {
+	p, err := loadRouteForm(req)
+	if err != nil {
+		return err
+	}
+	p.Fields = req.PostedFields()
+	change := wire.RouteOrder{Route: req.Form("route"), DryRun: req.Form("do") == "try", Anyway: req.Form("do") == "anyway"}
+	var result wire.RouteTrial
+	if p.Domain != "" {
+		result, err = req.API.SetDomainRoute(req.Ctx, p.Domain, change)
+	} else {
+		result, err = req.API.SetAccountRoute(req.Ctx, p.Login, change)
+	}
+	if err != nil {
+		return req.RenderFormError("account-route", p, &p.Fields, err, "route", "route")
+	}
+	if result.Taken {
+		return req.RedirectWithNote(customerPath(p.Login), web.Note{Kind: "ok", Text: "Route changed to " + result.Route + ". Queued mail is being delivered there now."})
+	}
+	p.Trial, p.At = &result, time.Now()
+	status := http.StatusOK
+	if !change.DryRun {
+		status = http.StatusUnprocessableEntity
+	}
+	return req.RenderStatus("account-route", status, p)
+}

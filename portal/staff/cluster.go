@@ -1,0 +1,222 @@
+package staff
+
+import (
+	"fmt"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// The nodes together: who leads, who is behind, who may join, and what to do when one is lost.
+func registerCluster(s *web.Site) {
+	s.HandleStaff("GET /cluster", showCluster)
+	s.HandleOperatorForm("/cluster/tokens", nil, createToken)
+	s.HandleOperatorForm("/cluster/tokens/drop", nil, revokeToken)
+	s.HandleOperatorForm("/cluster/transfer", showTransfer, transferLeadership)
+	s.HandleOperatorForm("/cluster/nodes/{node}/remove", showRemoveNode, removeNode)
+	s.HandleOperatorForm("/cluster/rotate", showRotateCA, rotateCA)
+}
+
+type clusterPage struct {
+	fixFrame
+	Cluster wire.Cluster
+	Alone   string // why there is no cluster; empty: there is one
+	Nodes   []nodeRow
+	Wrong   int // nodes with something wrong
+	Tokens  []wire.ClusterToken
+	Made    *wire.ClusterToken // it is shown this once
+	Fields  web.Fields
+}
+
+// nodeRow is a member with what is wrong with it.
+type nodeRow struct {
+	wire.ClusterMember
+	Bad  []string
+	Look []string
+
+	LowDisk bool
+}
+
+// From what on a node is worth a look.
+const (
+	maxLag          = 10_000 // entries of the log
+	maxClockSkew    = 500 * time.Millisecond
+	minFreeSpace    = 5 << 30 // bytes
+	minCertValidity = 7 * 24 * time.Hour
+	maxBackupAge    = 36 * time.Hour
+)
+
+func newNodeRow(m wire.ClusterMember) nodeRow {
+	r := nodeRow{ClusterMember: m, Look: m.Warnings}
+	if !m.Reachable {
+		r.Bad = append(r.Bad, "Not responding.")
+		return r
+	}
+	r.Bad = append(r.Bad, m.Reasons...)
+	if m.Lag > maxLag {
+		r.Look = append(r.Look, fmt.Sprintf("%d Raft log entries behind. The node catches up automatically.", m.Lag))
+	}
+	if skew := time.Duration(m.ClockOffMS) * time.Millisecond; skew > maxClockSkew || skew < -maxClockSkew {
+		r.Look = append(r.Look, "The clock is off by "+skew.String()+". Check time synchronization (NTP).")
+	}
+	if m.DiskFree > 0 && m.DiskFree < minFreeSpace {
+		r.LowDisk = true
+		r.Look = append(r.Look, "The disk is nearly full. New mail is deferred before space runs out.")
+	}
+	if left := time.Until(m.CertificateUntil); !m.CertificateUntil.IsZero() && left < minCertValidity {
+		r.Look = append(r.Look, "The certificate expires soon and was not renewed automatically. Restart the node.")
+	}
+	return r
+}
+
+func loadClusterPage(req *web.Request) (*clusterPage, error) {
+	p := &clusterPage{fixFrame: fixFrame{web.Frame{Title: "Cluster", Current: "cluster"}}, Fields: web.NewFields()}
+	var err error
+	p.Cluster, err = req.API.Cluster(req.Ctx)
+	if mail.KindOf(err) == mail.NotFound || mail.KindOf(err) == mail.Invalid || mail.KindOf(err) == mail.Conflict {
+		p.Alone = err.Error()
+		return p, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range p.Cluster.Members {
+		row := newNodeRow(m)
+		if len(row.Bad) > 0 {
+			p.Wrong++
+		}
+		p.Nodes = append(p.Nodes, row)
+	}
+	if req.Me.Role == "operator" && req.AsOf == nil {
+		p.Tokens, err = req.API.ClusterTokens(req.Ctx)
+	}
+	return p, err
+}
+
+// Spare is how many nodes may still be lost before mail is refused.
+func (p *clusterPage) Spare() int {
+	voters, reachable := 0, 0
+	for _, m := range p.Nodes {
+		if m.Role == wire.RoleLeader || m.Role == wire.RoleVoter {
+			if voters++; m.Reachable {
+				reachable++
+			}
+		}
+	}
+	return reachable - (voters/2 + 1)
+}
+
+// Address is where others reach the leader; empty: nowhere.
+func (p *clusterPage) Address() string {
+	for _, m := range p.Nodes {
+		if m.Node == p.Cluster.Leader {
+			return m.ClusterMember.Address
+		}
+	}
+	return ""
+}
+
+// OldBackup reports that nobody has made a backup since yesterday.
+func (p *clusterPage) OldBackup() bool {
+	return p.Cluster.Backup != nil && time.Since(p.Cluster.Backup.At) > maxBackupAge
+}
+
+func showCluster(req *web.Request) error {
+	p, err := loadClusterPage(req)
+	if err != nil {
+		return err
+	}
+	return req.Render("cluster", p)
+}
+
+func renderClusterError(req *web.Request, formErr error) error {
+	p, err := loadClusterPage(req)
+	if err != nil {
+		return err
+	}
+	p.Fields = req.PostedFields()
+	return req.RenderFormError("cluster", p, &p.Fields, formErr)
+}
+
+func createToken(req *web.Request) error {
+	uses := 1
+	fmt.Sscan(req.Form("uses"), &uses)
+	created, err := req.API.MakeClusterToken(req.Ctx, wire.ClusterTokenOrder{Uses: uses})
+	if err != nil {
+		return renderClusterError(req, err)
+	}
+	p, err := loadClusterPage(req)
+	if err != nil {
+		return err
+	}
+	p.Made = &created
+	return req.Render("cluster", p)
+}
+
+func revokeToken(req *web.Request) error {
+	if err := req.API.DropClusterToken(req.Ctx, req.Form("id")); err != nil {
+		return renderClusterError(req, err)
+	}
+	return req.RedirectWithNote("/cluster", web.Note{Kind: "ok", Text: "Token revoked."})
+}
+
+func confirmTransfer(req *web.Request, formErr error) error {
+	to := req.HTTP.FormValue("to")
+	target := to
+	if to == "" {
+		target = "the most up-to-date node"
+	}
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Transfer leadership to " + target + "?", To: "/cluster/transfer", Back: "/cluster", Hidden: [][2]string{{"to", to}},
+		What: []string{"New mail is deferred for about a second, and senders retry. No mail is lost, and deliveries in progress continue."}, Undo: "Transfer leadership back.", Word: "Transfer leadership"}, formErr)
+}
+
+func showTransfer(req *web.Request) error { return confirmTransfer(req, nil) }
+
+func transferLeadership(req *web.Request) error {
+	l, err := req.API.Transfer(req.Ctx, req.Form("to"))
+	if err != nil {
+		return confirmTransfer(req, err)
+	}
+	return req.RedirectWithNote("/cluster", web.Note{Kind: "ok", Text: l.Leader + " is now the leader."})
+}
+
+func confirmRemoveNode(req *web.Request, formErr error) error {
+	node := req.HTTP.PathValue("node")
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Remove node " + node + " from the cluster?", To: "/cluster/nodes/" + node + "/remove", Back: "/cluster",
+		What: []string{"Replication to the node stops, and it cannot rejoin with its current data.", "All accepted mail is stored on the other nodes.", "Do not remove a node that is only temporarily down. It catches up automatically."},
+		Undo: "Removal is permanent. To add the node again, move its data directory aside and join with a new token.", Reason: "Reason", Need: true, Word: "Remove " + node, Danger: true}, formErr)
+}
+
+func showRemoveNode(req *web.Request) error { return confirmRemoveNode(req, nil) }
+
+func removeNode(req *web.Request) error {
+	reason, err := reasonField(req, true)
+	if err == nil {
+		_, err = req.API.RemoveMember(req.Ctx, req.HTTP.PathValue("node"), reason)
+	}
+	if err != nil {
+		return confirmRemoveNode(req, err)
+	}
+	return req.RedirectWithNote("/cluster", web.Note{Kind: "ok", Text: req.HTTP.PathValue("node") + " was removed from the cluster."})
+}
+
+func confirmRotateCA(req *web.Request, formErr error) error {
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Rotate the cluster CA and all node keys?", To: "/cluster/rotate", Back: "/cluster",
+		What: []string{"Stolen node keys and old backups of a data directory no longer give access to the cluster.", "Unused join tokens are revoked. Offline nodes get a new certificate when they reconnect."},
+		Undo: "Not needed.", Reason: "Reason", Need: true, Word: "Rotate keys"}, formErr)
+}
+
+func showRotateCA(req *web.Request) error { return confirmRotateCA(req, nil) }
+
+func rotateCA(req *web.Request) error {
+	reason, err := reasonField(req, true)
+	if err == nil {
+		_, err = req.API.Rotate(req.Ctx, reason)
+	}
+	if err != nil {
+		return confirmRotateCA(req, err)
+	}
+	return req.RedirectWithNote("/cluster", web.Note{Kind: "ok", Text: "Cluster keys rotated."})
+}

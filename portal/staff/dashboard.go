@@ -1,0 +1,183 @@
+package staff
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/portal/web"
+)
+
+// registerMail are those about mail: how all is, where a message is, what waits.
+func registerMail(s *web.Site) {
+	s.HandleStaff("GET /find", showSearch)
+	s.HandleStaff("GET /complaint", showComplaintForm)
+	s.HandleStaff("POST /complaint", traceComplaint)
+	s.HandleStaff("GET /queues", showQueues)
+	s.HandleStaff("GET /queues/{kind}/{name}", showQueue)
+	s.HandleStaff("GET /queues/hold", showQueueHold)
+	s.HandleStaff("POST /queues/hold", holdQueue)
+	s.HandleStaff("POST /queues/release", releaseQueue)
+	s.HandleStaff("GET /messages/{id}", showMessage)
+	s.HandleStaff("GET /messages/{id}/text", confirmOpenContent)
+	s.HandleStaff("POST /messages/{id}/text", showContent)
+	s.HandleStaff("GET /confirm", showAction)
+	s.HandleStaff("POST /confirm", applyAction)
+	s.HandleStaff("POST /retry", retrySelection)
+}
+
+type dashboardPage struct {
+	fixFrame
+	Overview wire.Overview
+	Verdict  string
+	Bad      []wire.Finding
+	Fine     []string
+	Ages     []ageBar
+	Reasons  []reasonRow
+	Chart    *chart
+	Nodes    string
+	Spare    string
+}
+
+// ageBar is how much waits for so long.
+type ageBar struct {
+	Name, Link, Width string
+	Messages          int64
+}
+
+type reasonRow struct {
+	wire.Reason
+	Means string
+}
+
+// Dashboard serves the staff home page.
+func Dashboard(req *web.Request) error {
+	o, err := req.API.Overview(req.Ctx)
+	if err != nil {
+		return err
+	}
+	p := &dashboardPage{fixFrame: fixFrame{web.Frame{Title: "Dashboard", Current: "today", At: o.At}}, Overview: o, Ages: ageBars(o.Waiting.Ages), Chart: newChart(&o.Flow, req.Site.Zone)}
+	errs, warnings := 0, 0
+	for _, f := range o.Checks {
+		switch f.Verdict {
+		case wire.Bad:
+			errs++
+		case wire.Warn:
+			warnings++
+		default:
+			p.Fine = append(p.Fine, web.CheckLabel(f.Name))
+			continue
+		}
+		p.Bad = append(p.Bad, f)
+	}
+	p.Verdict = healthSummary(errs, warnings)
+	for _, r := range o.Reasons {
+		p.Reasons = append(p.Reasons, reasonRow{r, reasonLabels[r.Name]})
+	}
+	p.Nodes, p.Spare = clusterSummary(o.Members)
+	return req.Render("today", p)
+}
+
+// reasonLabels say why mail waits.
+var reasonLabels = map[string]string{
+	wire.WaitsHeld:    "On hold or suspended",
+	wire.WaitsRefused: "Server rejects all mail",
+	wire.WaitsOffline: "Customer offline",
+	wire.WaitsTimeout: "Connection timed out",
+	wire.WaitsClosed:  "Connection refused",
+	wire.WaitsLater:   "Deferred by server (4xx)",
+	wire.WaitsDenied:  "Rejected by server (5xx)",
+	wire.WaitsFailing: "Server unreachable",
+	wire.WaitsPushing: "Delivery in progress",
+	wire.WaitsMailbox: "Stored in mailbox",
+	wire.WaitsTurn:    "Next attempt due",
+}
+
+var numberWords = []string{"no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"}
+
+// spellNumber writes a small number as a word.
+func spellNumber(n int) string {
+	if n < len(numberWords) {
+		return numberWords[n]
+	}
+	return fmt.Sprint(n)
+}
+
+func capitalize(s string) string { return strings.ToUpper(s[:min(len(s), 1)]) + s[min(len(s), 1):] }
+
+func healthSummary(errs, warnings int) string {
+	pluralize := func(n int, noun string) string {
+		if n != 1 {
+			noun += "s"
+		}
+		return fmt.Sprintf("%d %s", n, noun)
+	}
+	switch {
+	case errs > 0 && warnings > 0:
+		return pluralize(errs, "error") + ", " + pluralize(warnings, "warning")
+	case errs > 0:
+		return pluralize(errs, "error")
+	case warnings > 0:
+		return "Mail is flowing, " + pluralize(warnings, "warning")
+	}
+	return "All checks passed"
+}
+
+// ageBars draws how long mail has waited; the longest bar is that with the most.
+func ageBars(ages wire.Buckets) (out []ageBar) {
+	peak := int64(1)
+	for _, n := range ages {
+		peak = max(peak, n)
+	}
+	from := ""
+	for i, n := range ages {
+		bar := ageBar{Name: "older", Messages: n, Width: web.Percent(n, peak)}
+		q := url.Values{"by": {"message"}}
+		if from != "" {
+			q.Set("older", from)
+		}
+		if i < len(wire.Ages) {
+			d := time.Duration(wire.Ages[i]) * time.Minute
+			bar.Name = "up to " + web.Formatter{}.Age(d)
+			from = fmt.Sprintf("%dm", wire.Ages[i])
+			q.Set("younger", from)
+		}
+		bar.Link = "/queues?" + q.Encode()
+		out = append(out, bar)
+	}
+	return out
+}
+
+// clusterSummary says in a sentence how the nodes are, and how many may fail.
+func clusterSummary(members []wire.ClusterMember) (status, tolerance string) {
+	ready, voters, reachable := 0, 0, 0
+	for _, m := range members {
+		if m.Ready {
+			ready++
+		}
+		if m.Role == wire.RoleLeader || m.Role == wire.RoleVoter {
+			voters++
+			if m.Reachable {
+				reachable++
+			}
+		}
+	}
+	text := fmt.Sprint(len(members)) + " nodes, "
+	switch {
+	case len(members) == 1 && ready == 1:
+		return "One node, accepting mail", "No failover: senders retry while it is down"
+	case len(members) == 1:
+		return "One node, not accepting mail", ""
+	case ready == len(members):
+		text += "all accepting mail"
+	default:
+		text += fmt.Sprint(ready) + " accepting mail"
+	}
+	if tolerated := reachable - (voters/2 + 1); tolerated > 0 {
+		return text, cmp.Or(map[int]string{1: "Tolerates 1 node failure", 2: "Tolerates 2 node failures"}[tolerated], fmt.Sprintf("Tolerates %d node failures", tolerated))
+	}
+	return text, "Cannot tolerate a node failure"
+}

@@ -1,0 +1,54 @@
+package staff
+
+import (
+	"fmt"
+	"strconv"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// How long a domain's mail waits.
+
+func newLifetimesForm(d wire.Domain, f web.Fields) *domainForm {
+	return &domainForm{Frame: web.Frame{Title: "Queue lifetime for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
+}
+
+func showLifetimesForm(req *web.Request) error {
+	d, err := loadDomain(req)
+	if err != nil {
+		return err
+	}
+	return req.Render("domain-ages", newLifetimesForm(d, web.NewFields("delay_after", d.DelayAfter, "max_age", d.MaxAge)))
+}
+
+// setDomainLifetimes asks first where mail goes back, and again if the answer comes very late.
+func setDomainLifetimes(req *web.Request) error {
+	d, err := loadDomain(req)
+	if err != nil {
+		return err
+	}
+	delayAfter, maxAge, path := req.Form("delay_after"), req.Form("max_age"), domainPath(d.Login, d.Name)
+	confirmedBounces, _ := strconv.ParseInt(req.Form("returns"), 10, 64)
+	countedAt, _ := time.Parse(time.RFC3339Nano, req.Form("counted"))
+	patch := wire.AgesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: confirmedBounces, Counted: countedAt, DryRun: true}
+	preview, err := req.API.SetAges(req.Ctx, d.Name, patch)
+	if err == nil && preview.Returns > confirmedBounces {
+		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Bounce queued mail for " + string(d.Name) + "?", To: path + "/ages", Back: path,
+			Hidden: [][2]string{{"delay_after", delayAfter}, {"max_age", maxAge}, {"returns", strconv.FormatInt(preview.Returns, 10)},
+				{"counted", preview.Counted.Format(time.RFC3339Nano)}},
+			What: []string{fmt.Sprintf("Messages older than %s: %d (%s).", preview.MaxAge, preview.Returns, mail.Size(preview.ReturnsBytes)),
+				"They bounce if one more delivery attempt fails, unless they are on hold or tagged as spam."},
+			Undo: "You can restore the messages for a limited time, but the bounces will already have been sent.", Word: "Save and bounce", Danger: true}, nil)
+	}
+	if patch.DryRun, patch.Counted = false, preview.Counted; err == nil {
+		_, err = req.API.SetAges(req.Ctx, d.Name, patch)
+	}
+	if err != nil {
+		p := newLifetimesForm(d, req.PostedFields())
+		return req.RenderFormError("domain-ages", p, &p.Fields, err, "delay_after", "delay_after", "max_age", "max_age")
+	}
+	return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Saved. The change also applies to mail already queued."})
+}

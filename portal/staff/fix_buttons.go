@@ -1,0 +1,253 @@
+package staff
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// fixButton is a button that a warning on a staff page offers before its advice and command.
+type fixButton struct {
+	Label, Path  string
+	Post         bool // submits a form instead of opening a page
+	operatorOnly bool
+}
+
+func staffLink(label, path string) fixButton { return fixButton{Label: label, Path: path} }
+
+func operatorLink(label, path string) fixButton {
+	return fixButton{Label: label, Path: path, operatorOnly: true}
+}
+
+func resumeLink(scope string) fixButton {
+	return operatorLink("Resume delivery…", "/rules/resume?scope="+url.QueryEscape(scope))
+}
+
+var (
+	rulesLink       = staffLink("View rules", "/rules#rulebook")
+	suspensionsLink = staffLink("View suspensions", "/rules#paused")
+	clusterLink     = staffLink("View cluster", "/cluster")
+	poolLink        = staffLink("View IP pool", "/cluster/pool")
+	sendersLink     = staffLink("View top senders", "/senders")
+	purgeLink       = operatorLink("Purge removed mail…", "/confirm?do=purge&by=message&all=1&state="+wire.StateTrash)
+)
+
+// fixFrame is the frame of a page that shows warnings. Templates call its methods to get the buttons for them.
+type fixFrame struct{ web.Frame }
+
+// permitted returns the fixes that the user's role allows.
+func (f *fixFrame) permitted(fixes ...fixButton) []fixButton {
+	return slices.DeleteFunc(slices.Clone(fixes), func(x fixButton) bool { return x.operatorOnly && !f.Operates() })
+}
+
+func isProblem(c wire.Check) bool { return c.Verdict == wire.Warn || c.Verdict == wire.Bad }
+
+// Fixes returns the buttons for a dashboard finding. Names that include a node or an address are identified by About.
+func (p *dashboardPage) Fixes(f wire.Finding) []fixButton {
+	switch f.Name {
+	case "leader", "votes", "versions", "sweep":
+		return p.permitted(clusterLink)
+	case "mail that is left":
+		return p.permitted(staffLink("View queues", "/queues?older=12h"))
+	case "delivery":
+		return p.permitted(resumeLink("all"), suspensionsLink)
+	case "warning":
+		if fixes := p.NodeFixes(f.Why); len(fixes) > 0 {
+			return fixes
+		}
+	}
+	switch kind, name, _ := strings.Cut(f.About, "/"); kind {
+	case "account":
+		return p.permitted(staffLink("View customer", customerPath(mail.Login(name))))
+	case "member":
+		return p.permitted(clusterLink)
+	case "address":
+		return p.permitted(poolLink, sendersLink)
+	case "reason":
+		return p.permitted(staffLink("View queues", "/queues?why="+url.QueryEscape(name)))
+	case "logins":
+		return p.permitted(staffLink("View queues", "/queues?why="+wire.WaitsOffline))
+	case "rules":
+		return p.permitted(rulesLink)
+	case "senders":
+		return p.permitted(sendersLink)
+	case "removed":
+		return p.DiskFixes()
+	}
+	return nil
+}
+
+// DiskFixes returns the buttons for a low disk space warning.
+func (f *fixFrame) DiskFixes() []fixButton {
+	return f.permitted(purgeLink, staffLink("View queues", "/queues"))
+}
+
+// CommandPages maps commands to the pages that do the same.
+var CommandPages = []struct {
+	Command string
+	Fix     fixButton
+}{
+	{"bsmtpd account add", operatorLink("Add customer…", "/customers/new")},
+	{"bsmtpd account import", operatorLink("Add customer…", "/customers/new")},
+	{"bsmtpd dns list", staffLink("DNS monitoring", "/dns")},
+	{"bsmtpd events", staffLink("Events and webhooks", "/webhooks")},
+	{"bsmtpd port25 export --accept", operatorLink("Publish list…", "/port25/accept")},
+	{"bsmtpd port25 list", staffLink("View port 25 status", "/port25")},
+	{"bsmtpd recipients list", staffLink("View customers", "/customers")},
+}
+
+// NodeFixes returns the buttons for a node's warning. These warnings have no check name, so the command that they
+// recommend selects the page.
+func (f *fixFrame) NodeFixes(warning string) (fixes []fixButton) {
+	for _, p := range CommandPages {
+		if strings.Contains(warning, p.Command) {
+			fixes = append(fixes, p.Fix)
+		}
+	}
+	return f.permitted(fixes...)
+}
+
+// SplitWarning divides a node's warning at the clause with the first command, so that buttons fit between the
+// problem and the advice.
+func (*fixFrame) SplitWarning(warning string) wire.Check {
+	first := web.SplitCommands(warning)[0]
+	if first.Command == "" {
+		return wire.Check{Found: warning}
+	}
+	i := strings.LastIndex(first.Text, "; ")
+	if i < 0 {
+		i = strings.LastIndex(first.Text, ": ")
+	}
+	if i < 0 {
+		return wire.Check{Advice: warning}
+	}
+	return wire.Check{Found: warning[:i], Advice: warning[i+2:]}
+}
+
+// Fixes returns the buttons for a failed inbound check of an account.
+func (p *accountPage) Fixes(c wire.Check) []fixButton {
+	login := p.Account.Login
+	base, queue := customerPath(login), "account/"+string(login)
+	history := "/history?hours=all&way=received&account=" + url.QueryEscape(string(login))
+	retry, route := fixButton{Label: "Retry now", Path: base + "/try", Post: true}, operatorLink("Change route…", base+"/route")
+	switch c.Name {
+	case "account":
+		return p.permitted(operatorLink("Enable account…", base+"/change#inactive"))
+	case "intake":
+		return p.permitted(staffLink("View dashboard", "/"))
+	case "domains", "spf", "mirror", "recipient":
+		return p.domainFixes(c.Name)
+	case "quota":
+		return p.permitted(operatorLink("Change quota…", base+"/change#quota"))
+	case "hold":
+		return p.holdFixes()
+	case "rule":
+		return p.permitted(rulesLink)
+	case "route":
+		return p.permitted(route)
+	case "server", "port25":
+		return p.permitted(route, retry, staffLink("View source IPs", "/cluster/sources"))
+	case "last-attempt", "debounce":
+		return p.permitted(retry)
+	case "next-attempt":
+		if c.Verdict == wire.Bad { // a warning means a hold or a POP3 lock, which a retry does not override
+			return p.permitted(retry)
+		}
+	case "queue":
+		return p.permitted(staffLink("View queue", queueLink(queue)))
+	case "open-relay", "complaint":
+		return p.permitted(staffLink("View abuse cases", base+"/port25"))
+	case "double-login":
+		return p.permitted(staffLink("View sessions", base+"/port25"))
+	case "forwards":
+		return p.permitted(staffLink("View forwarding", base+"/forwards"))
+	case "refused":
+		return p.permitted(staffLink("View rejected mail", history+"&state=refused"))
+	case "returned":
+		return p.permitted(operatorLink("Restore bounced mail…", "/confirm?do=requeue&by=message&all=1&state="+wire.StateReturned+"&queue="+url.QueryEscape(queue)),
+			staffLink("View bounced mail", history+"&state=returned"))
+	}
+	return nil
+}
+
+func (p *accountPage) holdFixes() []fixButton {
+	switch q, login := p.Look.Queue, p.Account.Login; {
+	case q != nil && q.Hold != nil:
+		return p.permitted(fixButton{Label: "Release mail", Path: customerPath(login) + "/release", Post: true, operatorOnly: true})
+	case q != nil && q.Suspended != "":
+		return p.permitted(resumeLink(q.Suspended), suspensionsLink)
+	case q != nil && q.HeldMessages > 0:
+		return p.permitted(staffLink("View held mail", "/queues?by=message&state=hold&queue="+url.QueryEscape("account/"+string(login))))
+	}
+	return p.permitted(suspensionsLink)
+}
+
+// maxDomainFixes limits the domain buttons of one warning.
+const maxDomainFixes = 3
+
+// domainFixes links to the domains that failed a check, or to the list if the result does not identify them.
+func (p *accountPage) domainFixes(check string) (fixes []fixButton) {
+	login, domains := p.Account.Login, p.Look.Domains
+	if len(domains) == 0 {
+		return p.permitted(operatorLink("Add domain…", customerPath(login)+"/domains/new"))
+	}
+	if check == "domains" {
+		check = "mx"
+	}
+	for _, d := range domains {
+		if len(domains) == 1 || slices.ContainsFunc(d.Checks, func(c wire.Check) bool { return c.Name == check && isProblem(c) }) {
+			fixes = append(fixes, staffLink("View "+string(d.Domain), domainPath(login, d.Domain)))
+		}
+	}
+	if len(fixes) == 0 || len(fixes) > maxDomainFixes {
+		return p.permitted(staffLink("View domains", customerPath(login)+"#routes"))
+	}
+	return fixes
+}
+
+// OutboundFixes returns the buttons for an outbound check of an account.
+func (f *fixFrame) OutboundFixes(login mail.Login, c wire.Check) []fixButton {
+	if !isProblem(c) {
+		return nil
+	}
+	base := customerPath(login)
+	sent := "/history?hours=all&way=sent&account=" + url.QueryEscape(string(login))
+	servers := staffLink("View servers", base+"/relay#servers")
+	switch c.Name {
+	case "account":
+		return f.permitted(operatorLink("Enable account…", base+"/change#inactive"))
+	case "case":
+		return f.permitted(staffLink("View abuse cases", base+"/port25"))
+	case "rule":
+		return f.permitted(rulesLink)
+	case "server":
+		return f.permitted(servers, staffLink("View sent mail", sent))
+	case "limit":
+		return f.permitted(operatorLink("Change plan…", base+"/change#plan"), staffLink("View limits", base+"/relay#limits"))
+	case "refused":
+		return f.permitted(servers, staffLink("Login and security", base+"/access"))
+	case "stranger", "sender":
+		return f.permitted(operatorLink("Register server…", base+"/relay#server"))
+	case "queue", "message":
+		return f.permitted(staffLink("View queued mail", sent+"&state=waiting"))
+	}
+	return nil
+}
+
+// Fixes returns the buttons for a check of a domain.
+func (p *domainPage) Fixes(c wire.Check) []fixButton {
+	switch {
+	case !isProblem(c):
+	case c.Name == "route":
+		return p.permitted(operatorLink("Change route…", customerPath(p.Login)+"/route?domain="+url.QueryEscape(string(p.Domain.Name))))
+	case c.Name == "spf" && p.SPF != nil:
+		return p.permitted(staffLink("View SPF record", domainPath(p.Login, p.Domain.Name)+"#spf"))
+	case c.Name == "mx":
+		return p.permitted(staffLink("Check again", domainPath(p.Login, p.Domain.Name)))
+	}
+	return nil
+}

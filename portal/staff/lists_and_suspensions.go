@@ -1,0 +1,200 @@
+package staff
+
+import (
+	"net/netip"
+	"net/url"
+	"strings"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// Whom the provider and customers block and allow, and where delivery is suspended.
+func registerListsAndSuspensions(s *web.Site) {
+	s.HandleStaff("GET /rules", showRules)
+	s.HandleOperatorForm("/rules/add", nil, addListEntry)
+	s.HandleOperatorForm("/rules/remove", showRemoveListEntry, removeListEntry)
+	s.HandleOperatorForm("/rules/suspend", nil, suspendDelivery)
+	s.HandleOperatorForm("/rules/resume", showResume, resumeDelivery)
+}
+
+const maxListEntries = 500 // entries on a page; a filter finds the others
+
+type rulesPage struct {
+	web.Frame
+	Whose   mail.Login
+	Whom    string
+	List    string
+	Entries []wire.ListEntry
+	More    bool
+	Paused  []wire.Suspension
+	Rules   []wire.Rule
+	Fields  web.Fields
+	Form    string // the one that is wrong: add or suspend
+	Sure    bool   // the API asks whether it is meant
+}
+
+func loadRulesPage(req *web.Request) (*rulesPage, error) {
+	q := req.HTTP.URL.Query()
+	p := &rulesPage{Frame: web.Frame{Title: "Rules", Current: "rules"}, Whose: mail.Login(q.Get("account")), Whom: req.Query("whom"), List: req.Query("list"), Fields: web.NewFields("account", q.Get("account"))}
+	var err error
+	p.Entries, p.More, err = web.Collect(req.API.Entries(req.Ctx, client.ListFilter{Account: string(p.Whose), Whom: p.Whom, List: p.List, All: q.Get("all") != ""}), maxListEntries)
+	if err != nil {
+		return nil, err
+	}
+	if p.Rules, err = req.API.Rules(req.Ctx, ""); err != nil {
+		return nil, err
+	}
+	p.Paused, err = req.API.Suspensions(req.Ctx)
+	return p, err
+}
+
+// All reports that entries of all customers are shown.
+func (p *rulesPage) All() bool {
+	u, err := url.Parse(p.Path)
+	return err == nil && u.Query().Get("all") != ""
+}
+
+func showRules(req *web.Request) error {
+	p, err := loadRulesPage(req)
+	if err != nil {
+		return err
+	}
+	return req.Render("rules", p)
+}
+
+func renderRulesError(req *web.Request, form string, formErr error) error {
+	p, err := loadRulesPage(req)
+	if err != nil {
+		return err
+	}
+	p.Fields, p.Form = req.PostedFields(), form
+	if p.Sure = mail.KindOf(formErr) == mail.Conflict; p.Sure {
+		formErr = mail.Fail(mail.Conflict, strings.NewReplacer(" (--force)", "", " (--sure)", "").Replace(formErr.Error())) // here it is a box to tick
+	}
+	return req.RenderFormError("rules", p, &p.Fields, formErr)
+}
+
+// formExpiry is the end that a form gives: days from now, or none.
+func formExpiry(req *web.Request) time.Time {
+	if d, ok := periodsByHours[req.Form("hours")]; ok {
+		return time.Now().Add(d).UTC().Truncate(time.Second)
+	}
+	return time.Time{}
+}
+
+func addListEntry(req *web.Request) error {
+	e := wire.ListPut{Sure: req.Form("sure") != "", ListEntry: wire.ListEntry{Whom: req.Form("whom"), List: req.Form("list"), Account: mail.Login(req.Form("account")), Final: req.Form("final") != "", Until: formExpiry(req)}}
+	var err error
+	if e.Reason, err = reasonField(req, true); err == nil {
+		_, err = req.API.PutEntry(req.Ctx, e)
+	}
+	if err != nil {
+		return renderRulesError(req, "add", err)
+	}
+	path := "/rules"
+	if e.Account != "" {
+		path += "?" + url.Values{"account": {string(e.Account)}}.Encode()
+	}
+	suffix := " is now blocked"
+	if e.List == wire.ListAllow {
+		suffix = " is now allowed"
+	}
+	n := web.Note{Kind: "ok", Text: e.Whom + suffix + ".", Undo: "/rules/remove?" + url.Values{"whom": {e.Whom}, "account": {string(e.Account)}}.Encode(), Word: "Undo…"}
+	if e.List != wire.ListAllow {
+		warnAboutQueuedMail(req, &e.ListEntry, &n)
+	}
+	return req.RedirectWithNote(path, n)
+}
+
+// warnAboutQueuedMail tells who has blocked somebody that his mail in the queues goes out all the same, and leads there.
+func warnAboutQueuedMail(req *web.Request, e *wire.ListEntry, n *web.Note) {
+	f := wire.Filter{Whom: e.Whom, Account: e.Account}
+	preview, err := req.API.Act(req.Ctx, wire.Action{Action: "hold", Filter: &f, DryRun: true}, nil)
+	if err != nil || preview.Done == 0 {
+		return // it is blocked, and that is what was asked for
+	}
+	q := url.Values{"by": {"message"}}
+	switch {
+	case strings.Contains(e.Whom, "@"):
+		q.Set("sender", e.Whom)
+	case isNetwork(e.Whom):
+		q.Set("client", e.Whom)
+	default:
+		q.Set("sender", "@"+e.Whom)
+	}
+	if e.Account != "" {
+		q.Set("queue", "account/"+string(e.Account))
+	}
+	verb := " are"
+	if preview.Done == 1 {
+		verb = " is"
+	}
+	n.Kind, n.Text = "look", n.Text+" "+countMessages(preview.Done)+" from this sender"+verb+" already queued and will still be delivered."
+	n.Undo, n.Word = "/queues?"+q.Encode(), "Hold or remove…"
+}
+
+func isNetwork(s string) bool {
+	_, aerr := netip.ParseAddr(s)
+	_, perr := netip.ParsePrefix(s)
+	return aerr == nil || perr == nil
+}
+
+func confirmRemoveListEntry(req *web.Request, formErr error) error {
+	pattern, account, domain := req.HTTP.FormValue("whom"), req.HTTP.FormValue("account"), req.HTTP.FormValue("domain")
+	scope := "to all customers"
+	if account != "" {
+		scope = "to " + account
+	}
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Head: "Remove the entry for " + pattern + "?", To: "/rules/remove", Back: "/rules", Hidden: [][2]string{{"whom", pattern}, {"account", account}, {"domain", domain}},
+		What: []string{"This entry applies " + scope + ". Without it, mail from this sender is filtered normally."}, Undo: "Add the entry again.", Reason: "Reason", Word: "Remove entry"}, formErr)
+}
+
+func showRemoveListEntry(req *web.Request) error { return confirmRemoveListEntry(req, nil) }
+
+func removeListEntry(req *web.Request) error {
+	if _, err := req.API.RemoveEntry(req.Ctx, client.ListFilter{Whom: req.Form("whom"), Account: req.Form("account"), Domain: req.Form("domain")}, req.Form("reason")); err != nil {
+		return confirmRemoveListEntry(req, err)
+	}
+	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: "Entry for " + req.Form("whom") + " removed."})
+}
+
+func suspendDelivery(req *web.Request) error {
+	scope, kind := req.Form("scope"), req.Form("kind")
+	switch {
+	case kind == "all":
+		scope = kind
+	case kind != "" && !strings.Contains(scope, "/"):
+		scope = kind + "/" + scope
+	}
+	reason, err := reasonField(req, true)
+	if err == nil && scope == "all" && req.Form("sure") == "" {
+		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Head: "Suspend all delivery?", To: "/rules/suspend", Back: "/rules", Hidden: [][2]string{{"scope", scope}, {"hours", req.Form("hours")}, {"sure", "yes"}},
+			What: []string{"Inbound and outbound delivery stops on all nodes.", "Mail is still accepted and queued."}, Undo: "Resume delivery on the Rules page.", Reason: "Reason", Need: true, Word: "Suspend delivery", Danger: true}, nil)
+	}
+	if err == nil {
+		err = req.API.Suspend(req.Ctx, wire.Suspension{Scope: scope, Reason: reason, Until: formExpiry(req)})
+	}
+	if err != nil {
+		return renderRulesError(req, "suspend", err)
+	}
+	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: "Delivery to " + scope + " suspended. Mail is still accepted.", Undo: "/rules/resume?" + url.Values{"scope": {scope}}.Encode(), Word: "Resume…"})
+}
+
+func confirmResume(req *web.Request, formErr error) error {
+	scope := req.HTTP.FormValue("scope")
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Head: "Resume delivery to " + scope + "?", To: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
+		What: []string{"Queued mail is delivered, oldest first."}, Undo: "Suspend delivery again.", Word: "Resume delivery"}, formErr)
+}
+
+func showResume(req *web.Request) error { return confirmResume(req, nil) }
+
+func resumeDelivery(req *web.Request) error {
+	if err := req.API.Resume(req.Ctx, req.Form("scope")); err != nil {
+		return confirmResume(req, err)
+	}
+	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: "Delivery to " + req.Form("scope") + " resumed."})
+}

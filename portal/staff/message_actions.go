@@ -1,0 +1,435 @@
+package staff
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// messageAction is what can be done to messages, and what follows from it.
+type messageAction struct {
+	Do         string
+	Verb       string // "Remove"
+	Done       string // "removed"
+	Danger     bool
+	Removed    bool // it is about removed mail
+	Customer   string
+	Sender     string
+	Mistake    string
+	undoAction string // what takes it back
+}
+
+var messageActions = map[string]messageAction{
+	"hold": {Verb: "Hold", Done: "put on hold", undoAction: "release", Customer: "These messages are not delivered until released. Other mail is not affected.",
+		Sender: "Not notified now. Senders of outbound mail still get delay warnings.", Mistake: "You can release the messages at any time."},
+	"release": {Verb: "Release", Done: "released", Customer: "Delivery is attempted immediately. A hold on a whole queue stays in place.",
+		Sender: "Not notified.", Mistake: "You can hold the messages again while they are still queued."},
+	"bounce": {Verb: "Bounce", Done: "bounced", Danger: true, undoAction: "requeue", Customer: "These messages will not be delivered.",
+		Sender: "Notified that delivery failed. Bounces cannot be recalled.", Mistake: "You can restore the messages within {time}, but the bounces will already have been sent."},
+	"remove": {Verb: "Remove", Done: "removed", Danger: true, undoAction: "requeue", Customer: "These messages will not be delivered.",
+		Sender: "Not notified. To notify them, bounce the messages instead.", Mistake: "You can restore the messages within {time}. They use disk space until then."},
+	"requeue": {Verb: "Restore", Done: "restored", Removed: true, Customer: "Delivery is attempted immediately. Held messages stay on hold, and stored mail returns to its folder.",
+		Sender: "Not notified, even if they received a bounce earlier.", Mistake: "You can remove the messages again while they are still queued."},
+	"purge": {Verb: "Purge", Done: "purged", Danger: true, Removed: true, Customer: "These messages will never be delivered.",
+		Sender: "Not notified.", Mistake: "Purged messages cannot be restored. Removed messages are purged automatically after {time}."},
+}
+
+// undoHint tells what can be done about one, where removed mail is kept for some time.
+func (a *messageAction) undoHint(retention time.Duration) string {
+	if retention == 0 && a.undoAction == "requeue" {
+		return "The messages cannot be restored, because removed mail is not retained (spool.trash_life)."
+	}
+	return strings.ReplaceAll(a.Mistake, "{time}", fmt.Sprintf("%.4g hours", retention.Hours()))
+}
+
+// selection is what somebody has chosen. The page that asks keeps it as it was then: mail that comes
+// later is not among it.
+type selection struct {
+	Do       string
+	IDs      []string
+	Queues   []string
+	All      bool
+	Filter   queueFilter
+	At       time.Time
+	Excluded []string
+	Undo     *wire.Deed
+}
+
+// Names of fields in which it travels, beside those of queueFilter.
+const (
+	fieldAt, fieldQueues, fieldWithout, fieldUndo = "at", "queues", "without", "undo"
+)
+
+const maxSelectedQueues = 10_000
+
+var errNoSelection = mail.Fail(mail.Invalid, "nothing is selected; select some rows, or \"Select all matches\"")
+
+// parseSelection reads what the address or a form says.
+func parseSelection(req *web.Request, form url.Values) (selection, error) {
+	s := selection{Do: form.Get("do"), IDs: form["id"], Queues: form["pick"], All: form.Get("all") != "", Excluded: strings.Fields(form.Get(fieldWithout))}
+	s.Queues = append(s.Queues, strings.Fields(form.Get(fieldQueues))...)
+	s.Filter = parseQueueFilter(form.Get)
+	s.Filter.Sort = ""
+	if _, known := messageActions[s.Do]; !known {
+		return s, mail.Fail(mail.Invalid, fmt.Sprintf("unknown message action %q", s.Do))
+	}
+	if text := form.Get(fieldAt); text != "" {
+		at, err := time.Parse(time.RFC3339Nano, text)
+		if err != nil {
+			return s, mail.Fail(mail.Invalid, "invalid form data; select the messages again")
+		}
+		s.At = at
+	}
+	if text := form.Get(fieldUndo); text != "" {
+		undo, err := parseUndo(text)
+		if err != nil {
+			return s, err
+		}
+		s.Undo = undo
+	}
+	if s.All {
+		s.IDs = nil
+		if s.Filter.By != "message" && len(s.Queues) <= queuePageSize && s.At.IsZero() {
+			var err error
+			if s.Queues, err = matchingQueues(req, &s.Filter); err != nil {
+				return s, err
+			}
+		}
+	}
+	if !s.All && len(s.IDs)+len(s.Queues) == 0 && s.Undo == nil {
+		return s, errNoSelection
+	}
+	return s, nil
+}
+
+// matchingQueues are the names of all queues that a filter finds.
+func matchingQueues(req *web.Request, f *queueFilter) (names []string, err error) {
+	view := wire.QueuesView{Name: f.Name, Why: f.Why, Older: f.Older, Words: f.Words, Limit: 1000}
+	for {
+		p, err := req.API.Waiting(req.Ctx, view)
+		if err != nil {
+			return nil, err
+		}
+		for _, r := range p.Rows {
+			names = append(names, r.Name)
+		}
+		if len(names) > maxSelectedQueues {
+			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("more than %d queues match; narrow the selection or use the command line", maxSelectedQueues))
+		}
+		if view.After = p.Next; p.Next == "" {
+			break
+		}
+	}
+	if len(names) == 0 {
+		err = mail.Fail(mail.Invalid, "no matching queues remain")
+	}
+	return names, err
+}
+
+// action is the selection as a call has it.
+func (s *selection) action(reason string) wire.Action {
+	a := wire.Action{Action: s.Do, Reason: reason}
+	if len(s.IDs) > 0 {
+		a.IDs = s.IDs
+		return a
+	}
+	f := wire.Filter{}
+	if s.Filter.By == "message" && s.All {
+		f = s.Filter.messageFilter()
+	}
+	if messageActions[s.Do].Removed && f.State == "" {
+		f.State = wire.StateTrash
+	}
+	a.Filter, a.At, a.Queues, a.Without, a.Undo = &f, s.At, s.Queues, s.Excluded, s.Undo
+	a.All = s.All && len(s.Queues) == 0
+	return a
+}
+
+// hiddenFields are the selection as hidden fields.
+func (s *selection) hiddenFields() url.Values {
+	q := url.Values{}
+	if s.Filter.By == "message" && s.All {
+		q = s.Filter.values()
+	}
+	q.Set("do", s.Do)
+	if len(s.IDs) > 0 {
+		q["id"] = s.IDs
+	}
+	if len(s.Queues) > 0 {
+		q.Set(fieldQueues, strings.Join(s.Queues, " "))
+	}
+	if s.All {
+		q.Set("all", "1")
+	}
+	if len(s.Excluded) > 0 {
+		q.Set(fieldWithout, strings.Join(s.Excluded, " "))
+	}
+	if s.Undo != nil {
+		q.Set(fieldUndo, formatUndo(s.Undo))
+	}
+	if !s.At.IsZero() {
+		q.Set(fieldAt, s.At.Format(time.RFC3339Nano))
+	}
+	return q
+}
+
+// A deed that is to be undone travels as SINCE,UNTIL,BY in microseconds.
+
+func formatUndo(undo *wire.Deed) string {
+	return fmt.Sprintf("%d,%d,%s", undo.Since.UnixMicro(), undo.Until.UnixMicro(), undo.By)
+}
+
+func parseUndo(text string) (*wire.Deed, error) {
+	since, rest, _ := strings.Cut(text, ",")
+	until, by, _ := strings.Cut(rest, ",")
+	a, aerr := strconv.ParseInt(since, 10, 64)
+	b, berr := strconv.ParseInt(until, 10, 64)
+	if aerr != nil || berr != nil || by == "" {
+		return nil, mail.Fail(mail.Invalid, "cannot identify the action to undo; check the removed messages")
+	}
+	return &wire.Deed{By: by, Since: time.UnixMicro(a), Until: time.UnixMicro(b)}, nil
+}
+
+type actionPage struct {
+	web.Frame
+	messageAction
+	Selection wire.Selection
+	Chose     string
+	Hidden    url.Values
+	Subjects  []subjectRow
+	ByID      bool
+	Customers int64
+	Reason    string
+	Wrong     string // beside the reason
+	Changed   bool   // the selection is another than was shown
+	Back      string
+	Command   string
+}
+
+// subjectRow is a subject that can be left out, if it is that of one message.
+type subjectRow struct {
+	wire.Subject
+	One bool
+}
+
+func showAction(req *web.Request) error {
+	s, err := parseSelection(req, req.HTTP.URL.Query())
+	if errors.Is(err, errNoSelection) {
+		return redirectNoSelection(req)
+	}
+	if err != nil {
+		return err
+	}
+	return confirmAction(req, s, &actionPage{Back: req.HTTP.Referer()}, http.StatusOK)
+}
+
+// redirectNoSelection leads back to the rows.
+func redirectNoSelection(req *web.Request) error {
+	return req.RedirectWithNote(req.Referrer("/queues"), web.Note{Kind: "look", Text: "Nothing is selected. Select some rows, or “Select all matches”."})
+}
+
+// confirmAction shows what will happen, and to what.
+func confirmAction(req *web.Request, s selection, p *actionPage, status int) error {
+	sel, err := req.API.Select(req.Ctx, s.action(""))
+	if err != nil {
+		return err
+	}
+	s.At = sel.At
+	p.messageAction, p.Selection, p.Hidden, p.ByID = messageActions[s.Do], sel, s.hiddenFields(), len(s.IDs) > 0
+	p.Do, p.Mistake = s.Do, p.undoHint(time.Duration(sel.Kept)*time.Second)
+	p.Title, p.Current = p.Verb+"?", "queues"
+	p.Chose, p.Command = s.describe()
+	if u, err := url.Parse(p.Back); err != nil || u.Path == "" || u.Path == "/confirm" {
+		p.Back = "/queues"
+	} else {
+		p.Back = web.LocalPath(u.RequestURI())
+	}
+	for _, subject := range sel.Subjects {
+		p.Subjects = append(p.Subjects, subjectRow{subject, subject.Messages == 1})
+	}
+	const maxSubjects = 12
+	if n := len(p.Subjects); n > maxSubjects { // the most frequent, and the rarest: among them is what was not meant
+		p.Subjects = slices.Concat(p.Subjects[:maxSubjects/2], p.Subjects[n-maxSubjects/2:])
+	}
+	return req.RenderStatus("confirm", status, p)
+}
+
+// describe say what was chosen, and how a command does the same.
+func (s *selection) describe() (text, command string) {
+	command = "bsmtpd queue " + s.Do
+	switch {
+	case s.Undo != nil:
+		return "messages changed by " + web.DisplayName(s.Undo.By) + " at " + s.Undo.Since.UTC().Format("15:04") + " UTC", ""
+	case len(s.IDs) > 0:
+		if len(s.IDs) > 3 {
+			return "individual messages", ""
+		}
+		return "individual messages", command + " " + strings.Join(s.IDs, " ")
+	case s.Filter.By != "message":
+		if len(s.Queues) == 1 {
+			return "all mail in " + s.Queues[0], command + " --queue " + s.Queues[0]
+		}
+		return "all mail in these queues", ""
+	}
+	f := s.Filter.messageFilter()
+	var parts []string
+	for _, w := range [][3]string{{"in ", f.Queue, " --queue "}, {"from ", f.Sender, " --sender "}, {"from client ", f.Whom, " --client "}, {"to ", f.Recipient, " --recipient "}, {"older than ", f.MinAge, " --older "},
+		{"newer than ", f.MaxAge, " --newer "}, {"in state ", f.State, " --state "}, {"held by rule ", s.Filter.Rule, " --rule "}} {
+		if w[1] != "" {
+			parts = append(parts, w[0]+w[1])
+			command += w[2] + web.ShellQuote(w[1])
+		}
+	}
+	if len(parts) == 0 {
+		return "all mail", command + " ALL"
+	}
+	return "mail " + strings.Join(parts, ", "), command
+}
+
+// maxReason is how many characters the forms take.
+const maxReason = 200
+
+// applyAction does what was shown, if it is still that.
+func applyAction(req *web.Request) error {
+	if err := req.HTTP.ParseForm(); err != nil {
+		return mail.Fail(mail.Invalid, "invalid form data: "+err.Error())
+	}
+	s, err := parseSelection(req, req.HTTP.PostForm)
+	if err != nil {
+		return err
+	}
+	p := &actionPage{Reason: req.Form("reason"), Back: req.Form("back")}
+	if id := req.Form("leave"); id != "" {
+		if s.IDs = slices.DeleteFunc(s.IDs, func(other string) bool { return other == id }); len(s.IDs) == 0 && req.HTTP.PostForm["id"] != nil {
+			return req.Redirect(web.LocalPath(p.Back))
+		}
+		if len(s.IDs) == 0 {
+			s.Excluded = append(s.Excluded, id)
+		}
+		return confirmAction(req, s, p, http.StatusOK)
+	}
+	if p.Reason == "" || utf8.RuneCountInString(p.Reason) > maxReason {
+		p.Wrong = cmp.Or(map[bool]string{true: "Enter a reason for the audit log."}[p.Reason == ""], fmt.Sprintf("At most %d characters.", maxReason))
+		return confirmAction(req, s, p, http.StatusUnprocessableEntity)
+	}
+	a := s.action(p.Reason)
+	shown, _ := strconv.ParseInt(req.Form("messages"), 10, 64)
+	a.DryRun = true
+	if preview, err := req.API.Act(req.Ctx, a, nil); err != nil || preview.Seen > shown {
+		if err != nil {
+			return err
+		}
+		p.Changed = true // a hold that has ended, a session that has: more match than were shown
+		return confirmAction(req, s, p, http.StatusConflict)
+	}
+	a.DryRun = false
+	result, err := req.API.Act(req.Ctx, a, nil)
+	if err != nil {
+		return err
+	}
+	return req.RedirectWithNote(web.LocalPath(p.Back), s.resultNote(&result))
+}
+
+// resultNote tells what was done, and leads to its undoing.
+func (s *selection) resultNote(result *wire.Progress) web.Note {
+	action := messageActions[s.Do]
+	n := web.Note{Kind: "ok", Text: fmt.Sprintf("%s %s.", countMessages(result.Done), action.Done)}
+	if result.Done > 0 && s.Filter.By != "message" && len(s.IDs) == 0 {
+		n.Text += " Queue statistics update within 10 seconds."
+	}
+	if result.InMailboxes > 0 {
+		n.Text += fmt.Sprintf(" This includes %s stored in mailboxes.", web.Formatter{Lang: web.English}.Number(result.InMailboxes))
+	}
+	if result.Missing > 0 {
+		n.Text += fmt.Sprintf(" %s had already left the queue.", countMessages(result.Missing))
+	}
+	if result.Failed > 0 {
+		n.Kind = "look"
+		n.Text += fmt.Sprintf(" %s could not be changed, possibly because delivery is in progress. Try again in a minute.", countMessages(result.Failed))
+	}
+	if result.Undo != nil && action.undoAction != "" {
+		q := url.Values{"do": {action.undoAction}, fieldUndo: {formatUndo(result.Undo)}}
+		n.Undo, n.Word = "/confirm?"+q.Encode(), map[string]string{"requeue": "Restore…", "release": "Release…"}[action.undoAction]
+	}
+	return n
+}
+
+func countMessages(n int64) string {
+	if n == 1 {
+		return "1 message"
+	}
+	return web.Formatter{Lang: web.English}.Number(n) + " messages"
+}
+
+// retrySelection tries mail now, without a question: nothing can go wrong by it.
+func retrySelection(req *web.Request) error {
+	if err := req.HTTP.ParseForm(); err != nil {
+		return mail.Fail(mail.Invalid, "invalid form data: "+err.Error())
+	}
+	form := req.HTTP.PostForm
+	form.Set("do", "release") // any that is about mail that waits
+	s, err := parseSelection(req, form)
+	if errors.Is(err, errNoSelection) {
+		return redirectNoSelection(req)
+	}
+	if err != nil {
+		return err
+	}
+	names := map[string]bool{}
+	for _, q := range s.Queues {
+		names[q] = true
+	}
+	for _, id := range s.IDs {
+		m, err := req.API.Message(req.Ctx, id)
+		if err != nil && mail.KindOf(err) != mail.NotFound {
+			return err
+		}
+		for _, q := range m.Queues {
+			names[q.Queue] = true
+		}
+	}
+	if s.All && s.Filter.By == "message" {
+		if s.Filter.Queue == "" {
+			return mail.Fail(mail.Invalid, "retries apply to whole queues: select individual messages or customer queues")
+		}
+		names[s.Filter.Queue] = true
+	}
+	returnURL := req.Referrer("/queues")
+	queues := make([]string, 0, len(names))
+	for q := range names {
+		if !strings.HasPrefix(q, "mailbox/") && !strings.HasPrefix(q, "quarantine/") {
+			queues = append(queues, q)
+		}
+	}
+	if len(queues) == 0 {
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: "Nothing to retry: the selected mail is not awaiting delivery."})
+	}
+	slices.Sort(queues)
+	result, err := req.API.RetryQueues(req.Ctx, wire.QueueRetry{Queues: queues}, nil)
+	if err != nil {
+		return err
+	}
+	n := web.Note{Kind: "ok", Text: "Retry started. Refresh in a moment to see the result."}
+	if result.Done > 1 {
+		n.Text = fmt.Sprintf("Retrying %s queues. Refresh in a moment to see the result.", web.Formatter{Lang: web.English}.Number(result.Done))
+	}
+	if result.Failed > 0 {
+		n.Kind = "look"
+		n.Text += fmt.Sprintf(" Queues on hold: %d. Release them first.", result.Failed)
+	}
+	if result.Done == 0 && result.Failed == 0 {
+		n = web.Note{Kind: "look", Text: "No queued mail is left to retry."}
+	}
+	return req.RedirectWithNote(returnURL, n)
+}

@@ -1,0 +1,126 @@
+package staff
+
+import (
+	"fmt"
+	"strconv"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// Rules that hold, suspend, refuse or limit. Their list stands on the page of rules.
+func registerOperatorRules(s *web.Site) {
+	s.HandleOperatorForm("/rules/new", showAddRule, addRule)
+	s.HandleStaff("GET /rules/{rule}", showRule)
+	s.HandleOperatorForm("/rules/{rule}/extend", nil, extendRule)
+	s.HandleOperatorForm("/rules/{rule}/end", func(req *web.Request) error { return confirmEndRule(req, nil) }, endRule)
+}
+
+type addRulePage struct {
+	web.Frame
+	Fields web.Fields
+	Trial  *wire.RuleTrial
+	Tried  string // what the trial is of
+}
+
+func showAddRule(req *web.Request) error {
+	return req.Render("rule-new", &addRulePage{Frame: web.Frame{Title: "Add rule", Current: "rules"}, Fields: web.NewFields("account", req.Query("account"), "for", "1d")})
+}
+
+// addRule makes a rule only as it was shown with its dry run: whoever changes a field sees another one first.
+func addRule(req *web.Request) error {
+	p := &addRulePage{Frame: web.Frame{Title: "Add rule", Current: "rules"}, Fields: req.PostedFields()}
+	r := wire.NewRule{Reason: req.Form("reason"), For: req.Form("for"), All: req.Form("all") != "", RuleTerms: wire.RuleTerms{Action: req.Form("action"),
+		Account: mail.Login(req.Form("account")), Way: req.Form("way"), Domain: req.Form("domain"), Recipient: req.Form("recipient"), Route: req.Form("route"),
+		Sender: req.Form("sender"), Client: req.Form("client"), Helo: req.Form("helo"), Subject: req.Form("subject"), Reply: req.Form("reply"), Rate: req.Form("rate")}}
+	if r.Action == "reject" {
+		r.Action, r.Permanent = "refuse", true
+	}
+	renderError := func(err error) error {
+		var fieldHints []string
+		for _, name := range []string{"account", "domain", "recipient", "route", "sender", "client", "helo", "subject", "reply", "rate", "reason"} {
+			fieldHints = append(fieldHints, name, name+":")
+		}
+		return req.RenderFormError("rule-new", p, &p.Fields, err, fieldHints...)
+	}
+	fingerprint := fmt.Sprintf("%x", fmt.Sprintf("%#v", r.RuleTerms))
+	if req.Form("do") == "add" && req.Form("tried") == fingerprint {
+		created, err := req.API.AddRule(req.Ctx, r)
+		if err != nil {
+			p.Tried = fingerprint
+			return renderError(err)
+		}
+		return req.RedirectWithNote(ruleLink(created.ID), web.Note{Kind: "ok", Text: fmt.Sprintf("Rule %d is active.", created.ID), Undo: ruleLink(created.ID) + "/end", Word: "End rule…"})
+	}
+	dryRun, err := req.API.TryRule(req.Ctx, r)
+	if err != nil {
+		return renderError(err)
+	}
+	p.Trial, p.Tried = &dryRun, fingerprint
+	return req.Render("rule-new", p)
+}
+
+func ruleLink(id uint64) string { return fmt.Sprint("/rules/", id) }
+
+func loadRule(req *web.Request) (wire.Rule, error) {
+	id, err := strconv.ParseUint(req.HTTP.PathValue("rule"), 10, 64)
+	if err != nil {
+		return wire.Rule{}, mail.Fail(mail.NotFound, "rule not found")
+	}
+	return req.API.Rule(req.Ctx, id)
+}
+
+type rulePage struct {
+	web.Frame
+	Rule wire.Rule
+}
+
+func showRule(req *web.Request) error {
+	r, err := loadRule(req)
+	if err != nil {
+		return err
+	}
+	return req.Render("rule", &rulePage{web.Frame{Title: fmt.Sprint("Rule ", r.ID), Current: "rules"}, r})
+}
+
+func extendRule(req *web.Request) error {
+	r, err := loadRule(req)
+	if err == nil {
+		_, err = req.API.ExtendRule(req.Ctx, r.ID, req.Form("for"))
+	}
+	if err != nil {
+		return err
+	}
+	return req.RedirectWithNote(ruleLink(r.ID), web.Note{Kind: "ok", Text: "Rule expiration updated."})
+}
+
+func confirmEndRule(req *web.Request, formErr error) error {
+	r, err := loadRule(req)
+	if err != nil {
+		return err
+	}
+	p := &confirmationPage{Frame: web.Frame{Current: "rules"}, Head: fmt.Sprintf("End rule %d?", r.ID), To: ruleLink(r.ID) + "/end", Back: ruleLink(r.ID), Reason: "Reason", Word: "End rule",
+		What: []string{"Action: " + web.Label("rule", r.Does) + ". Applies to: " + r.About + "."}, Undo: "Create the rule again."}
+	switch {
+	case r.Held > 0 && r.Action == "hold":
+		p.What = append(p.What, "Held mail ("+countMessages(r.Held)+") stays on hold until you release or remove it.")
+	case r.Held > 0:
+		p.What = append(p.What, "Delivery of suspended mail ("+countMessages(r.Held)+") resumes.")
+	}
+	return renderConfirmation(req, p, formErr)
+}
+
+func endRule(req *web.Request) error {
+	r, err := loadRule(req)
+	if err != nil {
+		return err
+	}
+	if r, err = req.API.RemoveRule(req.Ctx, r.ID, req.Form("reason")); err != nil {
+		return confirmEndRule(req, err)
+	}
+	if r.Action == "hold" && r.Forgotten() {
+		return req.RedirectWithNote(ruleLink(r.ID), web.Note{Kind: "look", Text: "The rule has ended. Held mail stays on hold until you release or remove it."})
+	}
+	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: fmt.Sprintf("Rule %d has ended.", r.ID)})
+}

@@ -1,0 +1,142 @@
+package staff
+
+import (
+	"net/url"
+	"strings"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// Quarantine of all customers together.
+func registerQuarantine(s *web.Site) {
+	s.HandleStaff("GET /quarantine", showQuarantine)
+	s.HandleOperatorForm("/quarantine/act", showQuarantineAction, actOnQuarantine)
+}
+
+const quarantinePageSize = 25 // on a page: each is opened for its subject
+
+type quarantinePage struct {
+	web.Frame
+	Fields web.Fields
+	Rows   []wire.Quarantined
+	More   string
+	First  string
+	Wrong  string
+	Any    bool
+	Query  url.Values // the filter, for "all that match"
+}
+
+// quarantineFilter is what the address or a form asks for.
+func quarantineFilter(req *web.Request) wire.Filter {
+	value := func(name string) string { return strings.TrimSpace(req.HTTP.FormValue(name)) }
+	return wire.Filter{Account: mail.Login(value("account")), Domain: value("domain"), Sender: web.AddressPattern(value("sender")), Recipient: web.AddressPattern(value("recipient"))}
+}
+
+var quarantineFilterFields = []string{"account", "domain", "sender", "recipient"}
+
+func showQuarantine(req *web.Request) error {
+	p := &quarantinePage{Frame: web.Frame{Title: "Quarantine", Current: "quarantine"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}, Query: url.Values{}}
+	for _, name := range quarantineFilterFields {
+		if value := req.Query(name); value != "" {
+			p.Query.Set(name, value)
+			p.Any = true
+		}
+	}
+	rows, more, err := web.Collect(req.API.QuarantineRead(req.Ctx, quarantineFilter(req), client.Page{After: req.Query("after"), Limit: quarantinePageSize + 1}), quarantinePageSize)
+	if kind := mail.KindOf(err); err != nil && (kind == mail.Invalid || kind == mail.NotFound) {
+		p.Wrong = err.Error()
+		return req.RenderStatus("quarantine", wire.StatusOf(mail.Invalid), p)
+	}
+	if err != nil {
+		return err
+	}
+	if p.Rows = rows; more {
+		last := rows[len(rows)-1]
+		p.More = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {"quarantine/" + string(last.Account) + ":" + last.QueueID}}.Encode()
+	}
+	if req.Query("after") != "" {
+		p.First = urlWith(req)
+	}
+	return req.Render("quarantine", p)
+}
+
+func showQuarantineAction(req *web.Request) error { return confirmQuarantineAction(req, nil) }
+
+// parseQuarantineAction is what a form or an address asks for.
+func parseQuarantineAction(req *web.Request) wire.Action {
+	req.HTTP.ParseForm()
+	a := wire.Action{Action: req.HTTP.FormValue("do"), IDs: req.HTTP.Form["id"], Learn: req.HTTP.FormValue("learn") != ""}
+	if req.HTTP.FormValue("all") != "" {
+		f := quarantineFilter(req)
+		a.IDs, a.Filter, a.All = nil, &f, f == (wire.Filter{})
+		a.At, _ = time.Parse(time.RFC3339Nano, req.HTTP.FormValue(fieldAt)) // nobody has seen what came later
+	}
+	return a
+}
+
+// confirmQuarantineAction counts what would be done, and says so.
+func confirmQuarantineAction(req *web.Request, formErr error) error {
+	a := parseQuarantineAction(req)
+	if len(a.IDs) == 0 && a.Filter == nil {
+		return req.RedirectWithNote("/quarantine", web.Note{Kind: "look", Text: "Select messages first, or choose all matching messages."})
+	}
+	if a.Action != "release" && a.Action != "remove" {
+		return web.NotFound()
+	}
+	if a.Filter != nil && a.At.IsZero() {
+		a.At = time.Now()
+	}
+	a.DryRun = true
+	result, err := req.API.ActOnQuarantine(req.Ctx, a, nil)
+	if err != nil {
+		return err
+	}
+	count := plural(req, int(result.Seen), "message")
+	p := &confirmationPage{Frame: web.Frame{Current: "quarantine"}, Head: "Release " + count + "?", To: "/quarantine/act", Back: "/quarantine", Word: "Release " + count, Reason: "Reason",
+		What: []string{"The messages will be delivered to their original recipients.", "The spam classifier will not be trained."}, Undo: "Not possible. Delivered messages cannot be recalled."}
+	if a.Action == "remove" {
+		p.Head, p.Word, p.Danger = "Remove "+count+"?", "Remove "+count, true
+		p.What[0], p.Undo = "The messages will not be delivered, and the senders will not be notified.", "You can restore a message from History while it is still in the trash."
+	}
+	if a.Learn {
+		p.What[1] = map[string]string{"release": "These customers’ classifiers will be trained to treat similar mail as legitimate.", "remove": "These customers’ classifiers will be trained to treat similar mail as spam."}[a.Action]
+	}
+	if result.Seen == 0 {
+		return req.RedirectWithNote("/quarantine", web.Note{Kind: "look", Text: "The selected messages are no longer in quarantine."})
+	}
+	req.HTTP.ParseForm()
+	for _, name := range append([]string{"do", "learn", "all", "id"}, quarantineFilterFields...) {
+		for _, value := range req.HTTP.Form[name] {
+			p.Hidden = append(p.Hidden, [2]string{name, value})
+		}
+	}
+	if !a.At.IsZero() {
+		p.Hidden = append(p.Hidden, [2]string{fieldAt, a.At.UTC().Format(time.RFC3339Nano)})
+	}
+	return renderConfirmation(req, p, formErr)
+}
+
+func actOnQuarantine(req *web.Request) error {
+	a := parseQuarantineAction(req)
+	a.Reason = req.Form("reason")
+	result, err := req.API.ActOnQuarantine(req.Ctx, a, nil)
+	if err != nil {
+		return confirmQuarantineAction(req, err)
+	}
+	verb := map[string]string{"release": " released.", "remove": " removed."}[a.Action]
+	note := web.Note{Kind: "ok", Text: plural(req, int(result.Done), "message") + verb}
+	if skipped := result.Seen - result.Done; skipped > 0 {
+		note.Kind, note.Text = "look", note.Text+" "+plural(req, int(skipped), "message")+" skipped: "
+		for i, e := range result.Errors {
+			if i == 3 {
+				break
+			}
+			note.Text += e + ". "
+		}
+	}
+	return req.RedirectWithNote("/quarantine", note)
+}

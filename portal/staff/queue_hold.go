@@ -1,0 +1,66 @@
+package staff
+
+import (
+	"net/http"
+	"strings"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+type queueHoldPage struct {
+	web.Frame
+	Name, Short string
+	Waits       int64
+	Reason, For string
+	Wrong       string
+}
+
+// holdDurations are for how long a queue can be held.
+var holdDurations = map[string]time.Duration{"": 0, "1d": 24 * time.Hour, "7d": 7 * 24 * time.Hour, "14d": 14 * 24 * time.Hour}
+
+// showQueueHold asks before a whole queue is held: that is about mail still to come, as no other action is.
+func showQueueHold(req *web.Request) error {
+	if req.Query("pick") == "" {
+		return req.Redirect("/queues")
+	}
+	return renderQueueHold(req, &queueHoldPage{Name: req.Query("pick")}, http.StatusOK)
+}
+
+func renderQueueHold(req *web.Request, p *queueHoldPage, status int) error {
+	q, err := req.API.Queue(req.Ctx, p.Name)
+	if err != nil && mail.KindOf(err) != mail.NotFound {
+		return err
+	}
+	p.Waits = q.Messages
+	_, p.Short, _ = strings.Cut(p.Name, "/")
+	p.Title, p.Current = "Hold the queue for "+p.Short+"?", "queues"
+	return req.RenderStatus("hold", status, p)
+}
+
+func holdQueue(req *web.Request) error {
+	p := &queueHoldPage{Name: req.Form("pick"), Reason: req.Form("reason"), For: req.Form("for")}
+	if p.Reason == "" {
+		p.Wrong = "Enter a reason for the audit log."
+		return renderQueueHold(req, p, http.StatusUnprocessableEntity)
+	}
+	h := wire.QueueHold{Reason: p.Reason}
+	if d := holdDurations[p.For]; d > 0 {
+		h.Until = time.Now().Add(d)
+	}
+	if err := req.API.HoldQueue(req.Ctx, p.Name, h); err != nil {
+		return err
+	}
+	return req.RedirectWithNote(queueLink(p.Name), web.Note{Kind: "ok", Text: "The queue is on hold, including new mail."})
+}
+
+// releaseQueue ends the hold of a whole queue.
+func releaseQueue(req *web.Request) error {
+	name := req.Form("pick")
+	if err := req.API.ReleaseQueue(req.Ctx, name); err != nil {
+		return err
+	}
+	return req.RedirectWithNote(queueLink(name), web.Note{Kind: "ok", Text: "Queue released. Individually held messages stay on hold."})
+}

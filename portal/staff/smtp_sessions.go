@@ -1,0 +1,96 @@
+package staff
+
+import (
+	"slices"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/portal/web"
+)
+
+// The SMTP sessions that are open, and what is said in some of them.
+func registerSMTPSessions(s *web.Site) {
+	s.HandleStaff("GET /sessions", showSessions)
+	s.HandleOperatorForm("/sessions/trace", showTraceForm, traceSessions)
+}
+
+// maxTraceLines are shown on a page; then the trace ends.
+const maxTraceLines = 2000
+
+// traceDurations can be chosen: a browser waits that long for the page.
+var traceDurations = []string{"5s", "10s", "20s"}
+
+type sessionsPage struct {
+	web.Frame
+	Live     wire.Live
+	Sessions []wire.LiveSession
+	Open     int
+}
+
+func showSessions(req *web.Request) error {
+	live, err := req.API.Live(req.Ctx)
+	if err != nil {
+		return err
+	}
+	p := &sessionsPage{Frame: web.Frame{Title: "Sessions", Current: "cluster"}, Live: live}
+	for _, n := range live.Nodes {
+		p.Sessions, p.Open = append(p.Sessions, n.Sessions...), p.Open+n.In+n.Out
+	}
+	slices.SortStableFunc(p.Sessions, func(a, b wire.LiveSession) int { return a.Since.Compare(b.Since) })
+	return req.Render("sessions", p)
+}
+
+type tracePage struct {
+	web.Frame
+	Fields   web.Fields
+	Times    []string
+	Done     bool
+	Notes    []wire.TraceLine   // about nodes, and lines that were dropped
+	Sessions [][]wire.TraceLine // each begins with its first line that was seen
+	Cut      bool
+}
+
+func newTracePage(f web.Fields) *tracePage {
+	return &tracePage{Frame: web.Frame{Title: "Trace sessions", Current: "cluster"}, Fields: f, Times: traceDurations}
+}
+
+func showTraceForm(req *web.Request) error {
+	return req.Render("trace", newTracePage(web.NewFields("account", req.Query("account"), "client", req.Query("client"), "address", req.Query("address"), "for", "10s")))
+}
+
+func traceSessions(req *web.Request) error {
+	p := newTracePage(req.PostedFields())
+	q := wire.TraceQuery{Account: req.Form("account"), Client: req.Form("client"), Address: req.Form("address"), For: req.Form("for")}
+	if !slices.Contains(traceDurations, q.For) {
+		q.For = traceDurations[0]
+	}
+	n := 0
+	for l, err := range req.API.Trace(req.Ctx, q) {
+		if err == nil && n == 0 && q.Account != "" && req.Form("try") != "" { // the trace has begun
+			_, err = req.API.RetryQueue(req.Ctx, "account/"+q.Account)
+		}
+		if err != nil {
+			return req.RenderFormError("trace", p, &p.Fields, err, "client", "client:", "address", "address:", "account", "no account")
+		}
+		if n++; n > maxTraceLines {
+			p.Cut = true
+			break
+		}
+		p.add(l)
+	}
+	p.Done = true
+	return req.Render("trace", p)
+}
+
+// add puts a line to those of its session.
+func (p *tracePage) add(l wire.TraceLine) {
+	i := slices.IndexFunc(p.Sessions, func(s []wire.TraceLine) bool { return s[0].Node == l.Node && s[0].Session == l.Session })
+	switch {
+	case l.Kind == wire.TraceEnd:
+	case l.Session == 0:
+		p.Notes = append(p.Notes, l)
+	case i < 0:
+		p.Sessions = append(p.Sessions, []wire.TraceLine{l})
+	default:
+		p.Sessions[i] = append(p.Sessions[i], l)
+	}
+}

@@ -1,0 +1,120 @@
+package staff
+
+import (
+	"net/netip"
+	"net/url"
+	"strings"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// From where customers get their mail, and letters to them before that changes.
+func registerSourceIPs(s *web.Site) {
+	s.HandleStaff("GET /cluster/sources", showSourceIPs)
+	s.HandleOperatorForm("/cluster/sources/announce", confirmAnnouncement, announce)
+	s.HandleOperatorForm("/cluster/sources/withdraw", showWithdrawal, withdrawAnnouncement)
+}
+
+type sourceIPsPage struct {
+	web.Frame
+	Sources wire.Sources
+	Told    []wire.Announcement
+	Fields  web.Fields
+}
+
+func loadSourceIPsPage(req *web.Request) (*sourceIPsPage, error) {
+	p := &sourceIPsPage{Frame: web.Frame{Title: "Delivery source IPs", Current: "cluster"}, Fields: web.NewFields()}
+	var err error
+	if p.Sources, err = req.API.Sources(req.Ctx); err != nil {
+		return nil, err
+	}
+	p.Told, err = req.API.Announcements(req.Ctx)
+	return p, err
+}
+
+func showSourceIPs(req *web.Request) error {
+	p, err := loadSourceIPsPage(req)
+	if err != nil {
+		return err
+	}
+	return req.Render("sources", p)
+}
+
+func renderSourceIPsError(req *web.Request, formErr error) error {
+	p, err := loadSourceIPsPage(req)
+	if err != nil {
+		return err
+	}
+	req.HTTP.ParseForm()
+	p.Fields = web.Fields{Values: req.HTTP.Form}
+	if text := formErr.Error(); strings.Contains(text, "use --force") {
+		formErr = mail.Fail(mail.KindOf(formErr), strings.Replace(text, "use --force", "select “Allow less than two weeks’ notice”", 1))
+	}
+	return req.RenderFormError("sources", p, &p.Fields, formErr)
+}
+
+// parseAnnouncement is what the form asks for.
+func parseAnnouncement(req *web.Request) wire.PutAnnouncement {
+	return wire.PutAnnouncement{Addresses: strings.FieldsFunc(req.HTTP.FormValue("addresses"), func(r rune) bool { return r == ' ' || r == ',' || r == '\n' || r == '\r' }),
+		From: strings.TrimSpace(req.HTTP.FormValue("from")), Soon: req.HTTP.FormValue("soon") != "", Reason: req.Form("reason")}
+}
+
+// confirmAnnouncement says how many get a letter before any leaves.
+func confirmAnnouncement(req *web.Request) error {
+	put := parseAnnouncement(req)
+	put.DryRun = true
+	a, err := req.API.Announce(req.Ctx, put)
+	if err != nil {
+		return renderSourceIPsError(req, err)
+	}
+	f := web.Formatter{Lang: web.English}
+	recipients := countCustomers(a.Customers)
+	day, addrs := f.Day(a.From), strings.Join(a.Addresses, " and ")
+	p := &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Notify " + recipients + "?", To: "/cluster/sources/announce", Back: "/cluster/sources",
+		Hidden: [][2]string{{"addresses", strings.Join(a.Addresses, " ")}, {"from", a.From}, {"soon", req.HTTP.FormValue("soon")}},
+		What: []string{"The notification says that starting " + day + ", mail is also delivered from " + addrs + ", and asks the customer to update their firewall.",
+			"Notifications are sent gradually, a few thousand per hour.", "The customer portal and its firewall snippets are updated immediately."},
+		Undo: "Withdraw the announcement to stop further notifications. Those already sent cannot be recalled.", Reason: "Reason", Word: "Notify " + recipients}
+	if a.Silent+a.Closed > 0 {
+		p.What = append(p.What, "Not notified: "+countCustomers(a.Silent)+" without a contact address and "+countCustomers(a.Closed)+" with a disabled account.")
+	}
+	return renderConfirmation(req, p, nil)
+}
+
+func announce(req *web.Request) error {
+	a, err := req.API.Announce(req.Ctx, parseAnnouncement(req))
+	if err != nil {
+		return renderSourceIPsError(req, err)
+	}
+	return req.RedirectWithNote("/cluster/sources", web.Note{Kind: "ok", Text: "Notifying " + countCustomers(a.Customers) + ". Progress is shown below.",
+		Undo: "/cluster/sources/withdraw?" + url.Values{"address": a.Addresses[:min(1, len(a.Addresses))]}.Encode(), Word: "Withdraw…"})
+}
+
+func confirmWithdrawal(req *web.Request, formErr error) error {
+	address := req.HTTP.FormValue("address")
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Withdraw the announcement of " + address + "?", To: "/cluster/sources/withdraw", Back: "/cluster/sources", Hidden: [][2]string{{"address", address}},
+		What: []string{"No further notifications are sent, and the address is removed from the customer portal.", "Customers already notified get no follow-up. The extra firewall entry is harmless as long as you own the address."},
+		Undo: "Announce the address again. This notifies all customers, including those already notified.", Reason: "Reason", Word: "Withdraw"}, formErr)
+}
+
+func showWithdrawal(req *web.Request) error { return confirmWithdrawal(req, nil) }
+
+func withdrawAnnouncement(req *web.Request) error {
+	address := req.Form("address")
+	if _, err := netip.ParseAddr(address); err != nil {
+		return confirmWithdrawal(req, mail.Fail(mail.Invalid, "invalid IP address"))
+	}
+	if err := req.API.Withdraw(req.Ctx, address, req.Form("reason")); err != nil {
+		return confirmWithdrawal(req, err)
+	}
+	return req.RedirectWithNote("/cluster/sources", web.Note{Kind: "ok", Text: "Announcement of " + address + " withdrawn."})
+}
+
+func countCustomers(n int64) string {
+	if n == 1 {
+		return "1 customer"
+	}
+	return web.Formatter{Lang: web.English}.Number(n) + " customers"
+}

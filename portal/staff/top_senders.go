@@ -1,0 +1,46 @@
+package staff
+
+import (
+	"strconv"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/portal/web"
+)
+
+type sendersPage struct {
+	web.Frame
+	Ranking wire.RelaySenders
+	Minutes int
+	Spans   []rankingPeriod
+}
+
+// rankingPeriod is a time over which senders are counted.
+type rankingPeriod struct {
+	Minutes int
+	Name    string
+}
+
+var rankingPeriods = []rankingPeriod{{10, "10 minutes"}, {60, "hour"}, {24 * 60, "day"}}
+
+// showTopSenders answers "who sends too much now?".
+func showTopSenders(req *web.Request) error {
+	p := &sendersPage{Frame: web.Frame{Title: "Top senders", Current: "today"}, Minutes: 60, Spans: rankingPeriods}
+	if n, err := strconv.Atoi(req.HTTP.FormValue("since")); err == nil && n > 0 && n <= 7*24*60 {
+		p.Minutes = n
+	}
+	var err error
+	if p.Ranking, err = req.API.RelaySenders(req.Ctx, time.Now().Add(-time.Duration(p.Minutes)*time.Minute), 50); err != nil {
+		return err
+	}
+	p.At = p.Ranking.At
+	return req.Render("senders", p)
+}
+
+// Server is the one that a link can be about; empty: there are several.
+func (p *sendersPage) Server(s wire.RelaySender) string {
+	if len(s.Servers) == 1 {
+		return s.Servers[0]
+	}
+	return ""
+}

@@ -1,0 +1,296 @@
+package staff
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/portal/web"
+)
+
+// registerUsers are those about who else may log in. The help desk sees them, operators change something.
+func registerUsers(s *web.Site) {
+	s.HandleStaff("GET /people", showUsers)
+	s.HandleStaff("POST /people/sessions", endSession)
+	s.Mux.HandleFunc("GET /people/add", requireRecentOperator(s, showAddUser))
+	s.Mux.HandleFunc("POST /people/add", requireRecentOperator(s, addUser))
+	s.HandleStaff("GET /people/{name}", showUser)
+	s.Mux.HandleFunc("GET /people/{name}/{do}", requireRecentOperator(s, confirmUserAction))
+	s.Mux.HandleFunc("POST /people/{name}/{do}", requireRecentOperator(s, updateUser))
+}
+
+// requireRecentOperator is for pages that change who may log in: they want a new log-in before a form is filled in.
+func requireRecentOperator(s *web.Site, h web.Handler) http.HandlerFunc {
+	return s.RequireStaff(func(req *web.Request) error {
+		if req.Me.Role != "operator" {
+			return mail.Fail(mail.Denied, "only operators can manage users")
+		}
+		return req.RequireRecentLogin(h)
+	})
+}
+
+// Rows that a page shows at a time.
+const (
+	usersPageSize            = 100
+	maxSessions              = 100
+	partnerCustomersPageSize = 50
+)
+
+type usersPage struct {
+	web.Frame
+	People   []wire.Person
+	Next     string // after this name there are more
+	After    string
+	Sessions []wire.SessionInfo // of the provider's people and partners
+	Issuer   string
+	Groups   web.SSO
+}
+
+// collectUpTo takes at most so many rows, and says whether there are more.
+func collectUpTo[T any](seq func(func(T, error) bool), limit int) (out []T, more bool, err error) {
+	for item, err := range seq {
+		if err != nil {
+			return nil, false, err
+		}
+		if len(out) == limit {
+			return out, true, nil
+		}
+		out = append(out, item)
+	}
+	return out, false, nil
+}
+
+func showUsers(req *web.Request) error {
+	p := &usersPage{Frame: web.Frame{Title: "Users", Current: "people"}, After: req.Query("after")}
+	more := false
+	var err error
+	if p.People, more, err = collectUpTo(req.API.People(req.Ctx, client.Page{After: p.After, Limit: usersPageSize + 1}), usersPageSize); err != nil {
+		return err
+	}
+	if more {
+		p.Next = p.People[usersPageSize-1].Name
+	}
+	for _, kind := range []string{"person/", "oidc/"} {
+		sessions, _, err := collectUpTo(req.API.Sessions(req.Ctx, kind), maxSessions)
+		if err != nil {
+			return err
+		}
+		p.Sessions = append(p.Sessions, sessions...)
+	}
+	p.Groups = req.Site.Settings().SSO
+	p.Issuer = p.Groups.Name
+	return req.Render("people", p)
+}
+
+func endSession(req *web.Request) error {
+	err := req.API.EndSessions(req.Ctx, req.Form("id"), "")
+	if err != nil && mail.KindOf(err) != mail.NotFound { // it has ended by itself
+		return err
+	}
+	if req.Form("id") == req.Me.Session {
+		return req.Redirect("/")
+	}
+	return req.RedirectWithNote(web.LocalPath(req.Form("back")), web.Note{Kind: "ok", Text: "Session revoked."})
+}
+
+type addUserPage struct {
+	web.Frame
+	Name, Role, Mail string
+	Wrong, WrongMail string
+}
+
+func showAddUser(req *web.Request) error {
+	return req.Render("person-add", &addUserPage{Frame: web.Frame{Title: "Add user", Current: "people"}, Role: "helpdesk"})
+}
+
+// newPasswordPage shows a password that was made up: this once, and nowhere else.
+type newPasswordPage struct {
+	web.Frame
+	Person   wire.Person
+	Password string
+	URL      string
+}
+
+func addUser(req *web.Request) error {
+	p := &addUserPage{Frame: web.Frame{Title: "Add user", Current: "people"}, Name: strings.ToLower(req.Form("name")), Role: req.Form("role"), Mail: req.Form("mail")}
+	_, err := req.API.Person(req.Ctx, p.Name)
+	switch kind := mail.KindOf(err); {
+	case err == nil && p.Name != "":
+		p.Wrong = "User " + p.Name + " already exists."
+	case p.Name == "":
+		p.Wrong = "Enter a username."
+	case kind != mail.NotFound:
+		return err
+	}
+	if _, err := mail.ParseAddress(p.Mail); err != nil && p.Mail != "" {
+		p.WrongMail = "Enter a valid email address."
+	}
+	if p.Wrong+p.WrongMail != "" {
+		return req.RenderStatus("person-add", http.StatusUnprocessableEntity, p)
+	}
+	generated, err := req.API.PutPerson(req.Ctx, p.Name, wire.PutPerson{Role: p.Role, Mail: mail.Address(p.Mail), Generate: true})
+	if mail.KindOf(err) == mail.Invalid {
+		p.Wrong = web.Sanitize(err.Error())
+		return req.RenderStatus("person-add", http.StatusUnprocessableEntity, p)
+	}
+	if err != nil {
+		return err
+	}
+	return renderNewPassword(req, generated)
+}
+
+func renderNewPassword(req *web.Request, generated wire.NewPassword) error {
+	user, err := req.API.Person(req.Ctx, generated.Name)
+	if err != nil {
+		return err
+	}
+	portalURL := req.Site.Settings().URL
+	return req.Render("person-new", &newPasswordPage{Frame: web.Frame{Title: user.Name, Current: "people"}, Person: user, Password: generated.Secret, URL: portalURL})
+}
+
+type userPage struct {
+	web.Frame
+	Person    wire.Person
+	Sessions  []wire.SessionInfo
+	Passkeys  []wire.Passkey
+	Customers []mail.Login
+	Next      mail.Login // after this one there are more
+	May       bool       // the visitor may change something
+	Oneself   bool
+	Wrong     string // about the customer that he is to get
+	Login     string
+}
+
+func showUser(req *web.Request) error { return renderUser(req, http.StatusOK, &userPage{}) }
+
+func renderUser(req *web.Request, status int, p *userPage) (err error) {
+	name := req.HTTP.PathValue("name")
+	if p.Person, err = req.API.Person(req.Ctx, name); err != nil {
+		return err
+	}
+	p.Title, p.Current = name, "people"
+	p.May, p.Oneself = req.Me.Role == "operator", req.Me.Name == "person/"+name
+	if p.Sessions, _, err = collectUpTo(req.API.Sessions(req.Ctx, "person/"+name), maxSessions); err != nil {
+		return err
+	}
+	if p.Passkeys, _, err = collectUpTo(req.API.Passkeys(req.Ctx, "person/"+name), maxSessions); err != nil {
+		return err
+	}
+	if p.Person.Role == "partner" {
+		customers, more, err := collectUpTo(req.API.Customers(req.Ctx, name, client.Page{After: req.Query("after"), Limit: partnerCustomersPageSize + 1}), partnerCustomersPageSize)
+		if err != nil {
+			return err
+		}
+		for _, c := range customers {
+			p.Customers = append(p.Customers, c.Login)
+		}
+		if more {
+			p.Next = p.Customers[partnerCustomersPageSize-1]
+		}
+	}
+	return req.RenderStatus("person", status, p)
+}
+
+// userActionPage asks before something is done to somebody.
+type userActionPage struct {
+	web.Frame
+	Person    wire.Person
+	Do        string
+	Sessions  int
+	Passkeys  int
+	Customers int
+	More      bool // customers than these
+}
+
+func confirmUserAction(req *web.Request) error {
+	p := &userActionPage{Frame: web.Frame{Title: req.HTTP.PathValue("name"), Current: "people"}, Do: req.HTTP.PathValue("do")}
+	var err error
+	if p.Person, err = req.API.Person(req.Ctx, p.Title); err != nil {
+		return err
+	}
+	switch p.Do {
+	case "close", "remove", "password", "factor", "passkeys", "role":
+	default:
+		return web.NotFound()
+	}
+	sessions, _, err := collectUpTo(req.API.Sessions(req.Ctx, "person/"+p.Title), maxSessions)
+	if err != nil {
+		return err
+	}
+	passkeys, _, err := collectUpTo(req.API.Passkeys(req.Ctx, "person/"+p.Title), maxSessions)
+	if err != nil {
+		return err
+	}
+	customers, more, err := collectUpTo(req.API.Customers(req.Ctx, p.Title, client.Page{Limit: partnerCustomersPageSize + 1}), partnerCustomersPageSize)
+	if err != nil {
+		return err
+	}
+	p.Sessions, p.Passkeys, p.Customers, p.More = len(sessions), len(passkeys), len(customers), more
+	return req.Render("person-ask", p)
+}
+
+func updateUser(req *web.Request) error {
+	name, reason := req.HTTP.PathValue("name"), req.Form("reason")
+	returnURL, yes, no := "/people/"+url.PathEscape(name), true, false
+	put := wire.PutPerson{Reason: reason}
+	note := web.Note{Kind: "ok"}
+	switch req.HTTP.PathValue("do") {
+	case "close":
+		put.Closed, note.Text = &yes, "User "+name+" disabled."
+	case "open":
+		put.Closed, note.Text = &no, "User "+name+" enabled."
+	case "role":
+		put.Role, note.Text = req.Form("role"), "Role changed. "+name+" must log in again."
+	case "password":
+		put.Generate = true
+	case "remove":
+		if err := req.API.RemovePerson(req.Ctx, name, reason); err != nil {
+			return err
+		}
+		return req.RedirectWithNote("/people", web.Note{Kind: "ok", Text: "User " + name + " removed."})
+	case "factor":
+		if err := req.API.DropFactor(req.Ctx, "person/"+name, reason); err != nil && mail.KindOf(err) != mail.NotFound {
+			return err
+		}
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "ok", Text: "Two-factor authentication reset for " + name + "."})
+	case "passkeys":
+		if err := req.API.DropPasskeys(req.Ctx, "person/"+name, "", reason); err != nil && mail.KindOf(err) != mail.NotFound {
+			return err
+		}
+		return req.RedirectWithNote(returnURL, web.Note{Kind: "ok", Text: "Passkeys removed for " + name + "."})
+	case "customers":
+		return assignCustomer(req, name, returnURL)
+	default:
+		return web.NotFound()
+	}
+	if _, err := req.API.Person(req.Ctx, name); err != nil { // or he would be added
+		return err
+	}
+	generated, err := req.API.PutPerson(req.Ctx, name, put)
+	if err != nil {
+		return err
+	}
+	if put.Generate {
+		return renderNewPassword(req, generated)
+	}
+	return req.RedirectWithNote(returnURL, note)
+}
+
+// assignCustomer gives a partner an account, or takes one.
+func assignCustomer(req *web.Request, name, returnURL string) error {
+	login, partner, suffix := req.Form("login"), name, " is now assigned to "+name+"."
+	if req.Form("take") != "" {
+		login, partner, suffix = req.Form("take"), "", " is no longer assigned to a partner."
+	}
+	err := req.API.SetPartner(req.Ctx, mail.Login(login), partner)
+	if kind := mail.KindOf(err); login == "" || kind == mail.NotFound || kind == mail.Invalid {
+		return renderUser(req, http.StatusUnprocessableEntity, &userPage{Login: login, Wrong: "Account not found."})
+	}
+	if err != nil {
+		return err
+	}
+	return req.RedirectWithNote(returnURL, web.Note{Kind: "ok", Text: login + suffix})
+}
