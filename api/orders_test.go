@@ -13,16 +13,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeShop sells one thing in a town, as long as somebody has less.
-type fakeShop struct{ fx *fixture }
+// fakeOrders sells one thing in a town, as long as somebody has less.
+type fakeOrders struct{ fx *fixture }
 
-var _ accounts.OrderService = fakeShop{}
+var _ accounts.OrderService = fakeOrders{}
 
-func (fakeShop) Offers() []wire.Offer {
+func (fakeOrders) Offers() []wire.Offer {
 	return []wire.Offer{{Name: "More room", Price: "2.50", PriceNL: "2,50", Quota: 1 << 30, Plan: "paid"}}
 }
 
-func (s fakeShop) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
+func (s fakeOrders) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
 	s.fx.links = append(s.fx.links, offer+" "+price)
 	puts, err := s.fx.PutAccounts(ctx, put)
 	if err == nil {
@@ -53,17 +53,17 @@ func TestACustomerOrdersAtTheDisplayedPrice(t *testing.T) {
 	}
 }
 
-// slowShop needs a while to sell something.
-type slowShop struct {
-	fakeShop
+// slowOrders needs a while to sell something.
+type slowOrders struct {
+	fakeOrders
 	delay time.Duration
 }
 
-func (s slowShop) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
+func (s slowOrders) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
 	if err := host.Sleep(ctx, s.delay); err != nil {
 		return err
 	}
-	return s.fakeShop.Order(ctx, put, offer, price)
+	return s.fakeOrders.Order(ctx, put, offer, price)
 }
 
 // How long a caller may take to send a call says nothing of how long it may be at work.
@@ -74,7 +74,7 @@ func TestACallThatTakesLongIsNotCutOff(t *testing.T) {
 	c := testConfig()
 	c.ReadTimeout = 100 * time.Millisecond
 	fx.server.cfg.Store(&c)
-	fx.setDeps(func(d *Deps) { d.Shop = slowShop{fakeShop{fx}, 5500 * time.Millisecond} }) // huma gives a body five seconds
+	fx.setDeps(func(d *Deps) { d.Orders = slowOrders{fakeOrders{fx}, 5500 * time.Millisecond} }) // huma gives a body five seconds
 	if err := fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"}); err != nil {
 		t.Error(err)
 	}

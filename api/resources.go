@@ -91,7 +91,7 @@ func (s *Server) connectResources() {
 		Node: d.Node, Sessions: d.Tracer, Log: s.log, NodeName: d.Name, Stopping: s.stopping, Streams: &r.streams,
 	}
 	r.accounts = accounts.Handler{
-		Node: d.Node, UserStore: d.Users, Orders: d.Shop, Host: d.Host, Log: s.log, Settings: &r.settings,
+		Node: d.Node, UserStore: d.Users, Orders: d.Orders, Host: d.Host, Log: s.log, Settings: &r.settings,
 		Streams: &r.streams, Suspensions: &r.suspensions,
 	}
 	r.domains = accounts.DomainHandler{

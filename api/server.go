@@ -95,7 +95,7 @@ type Deps struct {
 	Port25     access.Enforcer         // port 25 and open relays
 	OIDC       identity.OIDCProvider   // knows some of them; nil: nobody does
 	Require2FA func() bool             // the provider's people must have a second factor; nil: they need none
-	Shop       accounts.OrderService   // nil: customers can order nothing
+	Orders     accounts.OrderService   // nil: customers can order nothing
 	PortalURL  func() string           // where people reach the pages; nil, or empty: nobody has said it
 	Mailbox    *mailbox.Service        // customers' folders; nil: there is no webmail
 	Mirror     mirrors.Service         // encrypted copies of their mail

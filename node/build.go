@@ -256,7 +256,7 @@ func (n *Node) buildAPI(b *buildState) {
 		Events: n.webhooks, ClusterID: cl.Identity().Cluster,
 		Rules: cl, DryRunRule: n.ruleEnforcer.DryRun, WouldHold: n.ruleEnforcer.WouldHold,
 		Mailbox: n.mailbox, Submit: n.smtpd.Submit, Tracer: n.newTracer(),
-		Shop: orderService{n}, OIDC: oidcAdapter{n.oidc}, Require2FA: n.require2FA.Load, PortalURL: func() string { return *n.portalURL.Load() },
+		Orders: orderService{n}, OIDC: oidcAdapter{n.oidc}, Require2FA: n.require2FA.Load, PortalURL: func() string { return *n.portalURL.Load() },
 		Host: n.opts.Host, Log: n.log, MailLog: b.mailLog, Metrics: n.reg, DataDir: c.Node.DataDir, Name: c.Node.Name,
 		Version: n.opts.Version, Hostname: n.hostname, NotReady: n.NotReady, Warnings: n.warnings, Admit: n.admit, Disk: n.diskUsage,
 		Proxies:      func() []netip.Prefix { return n.portal.Proxies() },
