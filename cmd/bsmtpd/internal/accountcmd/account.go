@@ -364,7 +364,7 @@ func showAccount(a *cli.App, info *wire.AccountInfo) error {
 	}
 	sheet.Line("created", output.Since(now, info.Created))
 	sheet.Line("changed", output.Since(now, info.Changed))
-	return sheet.End()
+	return sheet.Flush()
 }
 
 func accountRemove(a *cli.App) *cobra.Command {

@@ -54,7 +54,7 @@ in the portal.`,
 			if n == 0 && !a.JSON() {
 				a.Note("no audit records found")
 			}
-			return t.End()
+			return t.Flush()
 		}),
 	}
 	c.Flags().IntVar(&limit, "limit", 100, "maximum number of records (0 for all)")

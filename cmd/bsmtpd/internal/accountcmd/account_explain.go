@@ -130,7 +130,7 @@ func ShowExplain(a *cli.App, e *wire.Explain) error {
 		for _, c := range e.Checks {
 			t.Row(string(c.Verdict), c.Name, c.Found, c.Advice)
 		}
-		return t.End()
+		return t.Flush()
 	}
 	checks := slices.Clone(e.Checks)
 	slices.SortStableFunc(checks, func(x, y wire.Check) int { return verdictOrder[x.Verdict] - verdictOrder[y.Verdict] })
@@ -151,7 +151,7 @@ func ShowExplain(a *cli.App, e *wire.Explain) error {
 		for _, session := range p.Sessions {
 			s.Line("session", formatSession(session))
 		}
-		return s.End()
+		return s.Flush()
 	}
 	return nil
 }

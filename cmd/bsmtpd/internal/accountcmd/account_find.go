@@ -46,7 +46,7 @@ fixed IP address. The exit code is 3 if nothing matches.`,
 			if n == 0 {
 				return a.NoMatch("no account has %q in its login, contact, domains or addresses", args[0])
 			}
-			return t.End()
+			return t.Flush()
 		}),
 	}
 	c.Flags().IntVar(&limit, "limit", 100, "maximum number of results")

@@ -291,7 +291,7 @@ func domainShow(a *cli.App) *cobra.Command {
 			sheet.Line(a.Label("queue lifetime", "max age"), d.MaxAge)
 			sheet.Line("created", output.Since(now, d.Created))
 			sheet.Line("changed", output.Since(now, d.Changed))
-			if err := sheet.End(); err != nil {
+			if err := sheet.Flush(); err != nil {
 				return err
 			}
 			f, err := cl.DomainFilter(c.Context(), name)

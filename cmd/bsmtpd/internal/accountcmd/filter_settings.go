@@ -131,5 +131,5 @@ func showFilterSettings(a *cli.App, f *wire.FilterInForce) error {
 		}
 		t.Row(s.Key, cmp.Or(s.Value, "none"), s.From, s.Does)
 	}
-	return t.End()
+	return t.Flush()
 }

@@ -181,7 +181,7 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 			}
 		}
 		last = p
-		meter.Part(p.Done, body.n.Load(), total)
+		meter.ShowFraction(p.Done, body.n.Load(), total)
 	})
 	meter.Stop()
 	switch {

@@ -87,7 +87,7 @@ func listRecipients(a *cli.App, c *cobra.Command, domain string, listedOnly, nam
 	if namesOnly {
 		return nil
 	}
-	return t.End()
+	return t.Flush()
 }
 
 func recipientsShow(a *cli.App) *cobra.Command {
@@ -130,7 +130,7 @@ func showRecipient(a *cli.App, r wire.KnownRecipient) error {
 	p.Line("since", output.Since(now, r.Since))
 	p.Line(p.Label("cached until", "asked again"), output.Timestamp(r.Until))
 	p.Line(p.Label("server reply", "the server's words"), r.Words)
-	return p.End()
+	return p.Flush()
 }
 
 func showRecipientSummary(a *cli.App, s wire.Recipients) error {
@@ -154,7 +154,7 @@ func showRecipientSummary(a *cli.App, s wire.Recipients) error {
 	p.Line("since", output.Since(now, s.Since))
 	p.Line(p.Label("cached until", "asked again"), output.Timestamp(s.Until))
 	p.Line(p.Label("server reply", "its words"), s.Words)
-	return p.End()
+	return p.Flush()
 }
 
 // prependDomain puts the domain first where addresses are named alone: piet@jansen.example.

@@ -252,7 +252,7 @@ func (w *usageTable) flush() error {
 	if w.totalCents > 0 {
 		w.t.Title(fmt.Sprintf("total %s %s", output.Money(w.totalCents), w.currency))
 	}
-	return w.t.End()
+	return w.t.Flush()
 }
 
 // formatVolume is a size in the units of prices, which are powers of ten; empty for nothing.

@@ -35,7 +35,7 @@ func (l List[T]) Print(a *App, items iter.Seq2[T, error]) error {
 		}
 		if err != nil {
 			if l.FlushOnError {
-				t.End()
+				t.Flush()
 			}
 			return err
 		}
@@ -46,7 +46,7 @@ func (l List[T]) Print(a *App, items iter.Seq2[T, error]) error {
 	if empty && !a.JSON() && !l.NamesOnly {
 		a.Note("%s", l.Empty)
 	}
-	return t.End()
+	return t.Flush()
 }
 
 // PrintSlice is like Print for items that have already been read.

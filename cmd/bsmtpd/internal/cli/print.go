@@ -128,7 +128,7 @@ func (a *App) Until(now, t time.Time) string {
 	if a.CSV() {
 		return output.Timestamp(t)
 	}
-	return output.In(now, t)
+	return output.TimeLeft(now, t)
 }
 
 // Ago is likewise how long ago something was.
@@ -144,7 +144,7 @@ func (a *App) Recipients(addresses []string) string {
 	if a.CSV() {
 		return strings.Join(addresses, " ")
 	}
-	return output.FirstOf(addresses)
+	return output.AbbreviateList(addresses)
 }
 
 // OptionalSize is empty where an attempt was refused before its message came.

@@ -191,7 +191,7 @@ func (p *sampleProvider) printCredentials() error {
 	for _, c := range credentials {
 		table.Row(c.Role, c.Name, c.Password)
 	}
-	err := table.End()
+	err := table.Flush()
 	fmt.Fprintf(p.Out, "\nThe MailMirror password for jansen is %q.\n", mirrorPassword)
 	fmt.Fprintf(p.Out, "\nYou can also run commands: bsmtpd queue summary --data %s\nPress Ctrl-C to stop the demo and delete its data.\n", p.dir)
 	p.Out.Flush()

@@ -21,10 +21,10 @@ import (
 // FilterCommand returns "bsmtpd filter".
 func FilterCommand(a *cli.App) *cobra.Command {
 	return cli.Group("filter", "Test and train the spam filter", `The filter checks inbound mail before it is queued for a customer. For its settings, see
-doc/howto/filter.md.`, filterTry(a), filterTeach(a))
+doc/howto/filter.md.`, filterTest(a), filterTrain(a))
 }
 
-func filterTry(a *cli.App) *cobra.Command {
+func filterTest(a *cli.App) *cobra.Command {
 	var q client.FilterTry
 	c := &cobra.Command{
 		Use:   "test FILE|-...",
@@ -57,7 +57,7 @@ includes other mail.`,
 				return err
 			}
 			for i, name := range args {
-				if err := tryFile(a, c, cl, name, q, i > 0); err != nil {
+				if err := testFile(a, c, cl, name, q, i > 0); err != nil {
 					return fmt.Errorf("%s: %w", name, err)
 				}
 			}
@@ -73,7 +73,7 @@ includes other mail.`,
 	return c
 }
 
-func tryFile(a *cli.App, c *cobra.Command, cl *client.Client, name string, q client.FilterTry, more bool) error {
+func testFile(a *cli.App, c *cobra.Command, cl *client.Client, name string, q client.FilterTry, needSeparator bool) error {
 	in, err := a.Open(name)
 	if err != nil {
 		return err
@@ -89,37 +89,37 @@ func tryFile(a *cli.App, c *cobra.Command, cl *client.Client, name string, q cli
 			}
 			continue
 		}
-		if more {
+		if needSeparator {
 			fmt.Fprintln(a.Out)
 		}
-		more = true
-		if err := showTrial(a, name, &t); err != nil {
+		needSeparator = true
+		if err := showTestResult(a, name, &t); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func showTrial(a *cli.App, name string, t *wire.FilterTrial) error {
-	star := func(what, value string) string {
-		if value != "" && slices.Contains(t.Guessed, what) {
+func showTestResult(a *cli.App, name string, t *wire.FilterTrial) error {
+	markGuessed := func(field, value string) string {
+		if value != "" && slices.Contains(t.Guessed, field) {
 			return value + " *"
 		}
 		return value
 	}
-	for _, line := range output.Wrap(output.Sanitize(name+": "+trialText(t)), a.TextWidth()) {
+	for _, line := range output.Wrap(output.Sanitize(name+": "+summarizeTest(t)), a.TextWidth()) {
 		fmt.Fprintln(a.Out, line)
 	}
 	fmt.Fprintln(a.Out)
 	p := a.Sheet()
-	p.Line("from", star("from", t.From))
-	p.Line("to", star("to", t.To)+", account "+string(t.Account))
+	p.Line("from", markGuessed("from", t.From))
+	p.Line("to", markGuessed("to", t.To)+", account "+string(t.Account))
 	if t.Client == "" {
 		p.Line("client", "unknown, so SPF and DNSBL checks are skipped; set it with --client")
 	}
-	p.Line("client", star("client", t.Client))
-	p.Line("helo", star("helo", t.Helo))
-	if err := p.End(); err != nil {
+	p.Line("client", markGuessed("client", t.Client))
+	p.Line("helo", markGuessed("helo", t.Helo))
+	if err := p.Flush(); err != nil {
 		return err
 	}
 	if len(t.Guessed) > 0 {
@@ -133,13 +133,13 @@ func showTrial(a *cli.App, name string, t *wire.FilterTrial) error {
 		if s.Score != 0 {
 			score = strconv.FormatFloat(s.Score, 'f', 1, 64)
 		}
-		found := s.Found
+		findings := s.Found
 		if s.Reply != "" {
-			found = append([]string{s.Reply}, found...)
+			findings = append([]string{s.Reply}, findings...)
 		}
-		table.Row(a.DisplayName(cli.StageNames, s.Name), fmt.Sprintf("%.1f ms", float64(s.Took)/float64(time.Millisecond)), a.OptionalSize(s.Memory), score, strings.Join(found, "; "))
+		table.Row(a.DisplayName(cli.StageNames, s.Name), fmt.Sprintf("%.1f ms", float64(s.Took)/float64(time.Millisecond)), a.OptionalSize(s.Memory), score, strings.Join(findings, "; "))
 	}
-	if err := table.End(); err != nil {
+	if err := table.Flush(); err != nil {
 		return err
 	}
 	if t.Fields != "" && t.Verdict != "reject" && t.Verdict != "defer" {
@@ -151,35 +151,35 @@ func showTrial(a *cli.App, name string, t *wire.FilterTrial) error {
 	return nil
 }
 
-// trialText is the answer in one line.
-func trialText(t *wire.FilterTrial) string {
-	what := map[string]string{"accept": "would be accepted", "tag": "would be accepted and tagged as spam", "quarantine": "would be quarantined", "reject": "would be rejected", "defer": "would be deferred"}[t.Verdict]
+// summarizeTest is the answer in one line.
+func summarizeTest(t *wire.FilterTrial) string {
+	summary := map[string]string{"accept": "would be accepted", "tag": "would be accepted and tagged as spam", "quarantine": "would be quarantined", "reject": "would be rejected", "defer": "would be deferred"}[t.Verdict]
 	if !t.Filtered {
-		what = fmt.Sprintf(`would not be checked, because the filter is off for account %s; enable it with "bsmtpd account set %[1]s --filtered", and check that "filtering" is on for the domain`, t.Account)
+		summary = fmt.Sprintf(`would not be checked, because the filter is off for account %s; enable it with "bsmtpd account set %[1]s --filtered", and check that "filtering" is on for the domain`, t.Account)
 	} else {
-		what += fmt.Sprintf(", score %.1f", t.Score)
+		summary += fmt.Sprintf(", score %.1f", t.Score)
 	}
-	if why := cmp.Or(t.Answer, t.Why); why != "" {
-		what += ": " + why
+	if reason := cmp.Or(t.Answer, t.Why); reason != "" {
+		summary += ": " + reason
 	}
 	if t.Reply != "" {
-		return "the client would get the reply " + t.Reply + ". Otherwise the message " + what
+		return "the client would get the reply " + t.Reply + ". Otherwise the message " + summary
 	}
-	return what
+	return summary
 }
 
-// wanted says in words what a lesson is.
-var wanted = map[string]string{wire.Spam: "spam", wire.Ham: "legitimate mail"}
+// classLabels says in words what a lesson is.
+var classLabels = map[string]string{wire.Spam: "spam", wire.Ham: "legitimate mail"}
 
-// lessonFlags say what messages were.
-type lessonFlags struct{ spam, ham bool }
+// trainFlags say what messages were.
+type trainFlags struct{ spam, ham bool }
 
-func (f *lessonFlags) add(c *cobra.Command) {
-	c.Flags().BoolVar(&f.spam, wire.Spam, false, "train the messages as "+wanted[wire.Spam])
-	c.Flags().BoolVar(&f.ham, wire.Ham, false, "train the messages as "+wanted[wire.Ham])
+func (f *trainFlags) addTo(c *cobra.Command) {
+	c.Flags().BoolVar(&f.spam, wire.Spam, false, "train the messages as "+classLabels[wire.Spam])
+	c.Flags().BoolVar(&f.ham, wire.Ham, false, "train the messages as "+classLabels[wire.Ham])
 }
 
-func (f *lessonFlags) lesson() (client.Lesson, error) {
+func (f *trainFlags) request() (client.Lesson, error) {
 	switch {
 	case f.spam == f.ham:
 		return client.Lesson{}, cli.Usagef("specify either --spam or --ham")
@@ -189,9 +189,9 @@ func (f *lessonFlags) lesson() (client.Lesson, error) {
 	return client.Lesson{As: wire.Ham}, nil
 }
 
-func filterTeach(a *cli.App) *cobra.Command {
-	var as lessonFlags
-	var back bool
+func filterTrain(a *cli.App) *cobra.Command {
+	var class trainFlags
+	var undo bool
 	var ids []string
 	var account string
 	c := &cobra.Command{
@@ -214,94 +214,94 @@ Exit code 3 means that there was nothing to train or undo.`,
   bsmtpd filter train --spam --undo newsletter.eml`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(c *cobra.Command, args []string) error {
-			l, err := as.lesson()
+			req, err := class.request()
 			if err != nil {
 				return err
 			}
 			if len(args)+len(ids) == 0 {
 				return cli.Usagef("specify message files, or stored messages with --id")
 			}
-			l.Back = back
-			if l.Account, err = cli.ParseLogin(account); err != nil {
+			req.Back = undo
+			if req.Account, err = cli.ParseLogin(account); err != nil {
 				return err
 			}
 			cl, err := a.Client()
 			if err != nil {
 				return err
 			}
-			return teach(a, c, cl, l, args, ids, func(id string, l client.Lesson) error { return cl.TeachMessage(c.Context(), id, l) })
+			return train(a, c, cl, req, args, ids, func(id string, req client.Lesson) error { return cl.TeachMessage(c.Context(), id, req) })
 		},
 	}
-	as.add(c)
+	class.addTo(c)
 	f := c.Flags()
-	f.BoolVar(&back, "undo", false, "undo earlier training with these messages")
+	f.BoolVar(&undo, "undo", false, "undo earlier training with these messages")
 	f.StringSliceVar(&ids, "id", nil, "queue IDs of stored messages, separated by commas")
 	f.StringVar(&account, "account", "", "train for this account only")
 	return c
 }
 
-// teach teaches messages in files, and those with an ID by a call of their own. What is not there
+// train teaches messages in files, and those with an ID by a call of their own. What is not there
 // stops nothing.
-func teach(a *cli.App, c *cobra.Command, cl *client.Client, l client.Lesson, files, ids []string, byID func(id string, l client.Lesson) error) error {
-	var sum wire.Progress
+func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.Lesson, files, ids []string, trainByID func(id string, req client.Lesson) error) error {
+	var total wire.Progress
 	for _, id := range ids {
-		sum.Seen++
-		switch err := byID(id, l); {
+		total.Seen++
+		switch err := trainByID(id, req); {
 		case err == nil:
-			sum.Done++
+			total.Done++
 		case mail.KindOf(err) == mail.NotFound:
-			sum.Missing++
+			total.Missing++
 			a.Note("%s: %s", output.Sanitize(id), output.Sanitize(err.Error()))
 		default:
-			return fmt.Errorf("%s: %w", id, errors.Join(err, taughtSoFar(a, sum)))
+			return fmt.Errorf("%s: %w", id, errors.Join(err, partialTrainingError(a, total)))
 		}
 	}
 	for _, name := range files {
 		in, err := a.Open(name)
 		if err != nil {
-			return errors.Join(err, taughtSoFar(a, sum))
+			return errors.Join(err, partialTrainingError(a, total))
 		}
-		p, err := cl.TeachFilter(c.Context(), in, name, l, func(p wire.Progress) {
+		p, err := cl.TeachFilter(c.Context(), in, name, req, func(p wire.Progress) {
 			for _, text := range p.Errors {
 				a.Note("%s: %s", output.Sanitize(name), output.Sanitize(text))
 			}
 		})
 		in.Close()
-		sum.Seen, sum.Done, sum.Failed, sum.Missing = sum.Seen+p.Seen, sum.Done+p.Done, sum.Failed+p.Failed, sum.Missing+p.Missing
+		total.Seen, total.Done, total.Failed, total.Missing = total.Seen+p.Seen, total.Done+p.Done, total.Failed+p.Failed, total.Missing+p.Missing
 		if err != nil {
-			return fmt.Errorf("%s: %w", name, errors.Join(err, taughtSoFar(a, sum)))
+			return fmt.Errorf("%s: %w", name, errors.Join(err, partialTrainingError(a, total)))
 		}
 	}
-	return taught(a, l, &sum)
+	return printTrainResult(a, req, &total)
 }
 
-// taught tells the sum and makes the exit code.
-func taught(a *cli.App, l client.Lesson, sum *wire.Progress) error {
-	sum.Final = true
-	text := output.Plural(sum.Done, "message") + " trained as " + l.As
-	if l.Back {
-		text = l.As + " training undone for " + output.Plural(sum.Done, "message")
+// printTrainResult tells the sum and makes the exit code.
+func printTrainResult(a *cli.App, req client.Lesson, total *wire.Progress) error {
+	total.Final = true
+	text := output.Plural(total.Done, "message") + " trained as " + req.As
+	if req.Back {
+		text = req.As + " training undone for " + output.Plural(total.Done, "message")
 	}
 	switch {
-	case sum.Missing > 0 && l.Back:
-		text += fmt.Sprintf("; %d not previously trained", sum.Missing)
-	case sum.Missing > 0:
-		text += fmt.Sprintf("; %d not found", sum.Missing)
+	case total.Missing > 0 && req.Back:
+		text += fmt.Sprintf("; %d not previously trained", total.Missing)
+	case total.Missing > 0:
+		text += fmt.Sprintf("; %d not found", total.Missing)
 	}
-	if err := a.PrintResult(sum, "%s", text); err != nil {
+	if err := a.PrintResult(total, "%s", text); err != nil {
 		return err
 	}
 	switch {
-	case sum.Failed > 0:
-		return fmt.Errorf("training failed for %s", output.Plural(sum.Failed, "message"))
-	case sum.Done == 0:
+	case total.Failed > 0:
+		return fmt.Errorf("training failed for %s", output.Plural(total.Failed, "message"))
+	case total.Done == 0:
 		return cli.ErrNoMatch
 	}
 	return nil
 }
 
-// taughtSoFar says what need not be taught again; nil: nothing.
-func taughtSoFar(a *cli.App, p wire.Progress) error {
+// partialTrainingError says what need not be taught again; nil: nothing.
+func partialTrainingError(a *cli.App, p wire.Progress) error {
 	if p.Done == 0 {
 		return nil
 	}

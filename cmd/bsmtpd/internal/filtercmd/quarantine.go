@@ -21,12 +21,12 @@ func QuarantineCommand(a *cli.App) *cobra.Command {
 		`Suspected spam and mail with blocked attachments are quarantined according to the
 customer's settings (see "bsmtpd domain show"). The customer receives a daily digest.
 Messages are deleted when their retention period ends.`,
-		quarantineList(a), quarantineShow(a), quarantineAct(a, queuecmd.QuarantineReleaseVerb, wire.Ham), quarantineAct(a, queuecmd.QuarantineRemoveVerb, wire.Spam), quarantineLearn(a))
+		quarantineList(a), quarantineShow(a), quarantineAction(a, queuecmd.QuarantineReleaseAction, wire.Ham), quarantineAction(a, queuecmd.QuarantineRemoveAction, wire.Spam), quarantineLearn(a))
 }
 
 func quarantineList(a *cli.App) *cobra.Command {
 	var f queuecmd.FilterFlags
-	var ids bool
+	var idsOnly bool
 	var limit int
 	c := &cobra.Command{
 		Use:   "list",
@@ -54,7 +54,7 @@ code 3 means that nothing matched the flags.`,
 				}
 				n++
 				switch {
-				case ids:
+				case idsOnly:
 					fmt.Fprintln(a.Out, q.QueueID)
 				case a.JSON():
 					err = a.PrintJSON(q)
@@ -74,14 +74,14 @@ code 3 means that nothing matched the flags.`,
 			switch {
 			case n == 0 && f != (queuecmd.FilterFlags{}):
 				return a.NoMatch("no matching messages in quarantine")
-			case n == 0 && !a.JSON() && !ids:
+			case n == 0 && !a.JSON() && !idsOnly:
 				a.Note("the quarantine is empty")
 			}
-			return t.End()
+			return t.Flush()
 		},
 	}
-	f.AddPlain(c)
-	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
+	f.AddMessageFlags(c)
+	c.Flags().BoolVarP(&idsOnly, "quiet", "q", false, "print queue IDs only")
 	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
 	return c
 }
@@ -99,15 +99,15 @@ token. To print the whole message, use "bsmtpd mailbox show ID".`,
 				if _, err := mail.ParseID(id); err != nil {
 					return cli.Usagef("%v", err)
 				}
-				rows, err := cl.Quarantined(c.Context(), id)
+				messages, err := cl.Quarantined(c.Context(), id)
 				if err != nil {
 					return err
 				}
-				for j := range rows {
+				for j := range messages {
 					if i+j > 0 && !a.JSON() {
 						fmt.Fprintln(a.Out)
 					}
-					if err := showQuarantined(a, &rows[j]); err != nil {
+					if err := showQuarantined(a, &messages[j]); err != nil {
 						return err
 					}
 				}
@@ -132,37 +132,37 @@ func showQuarantined(a *cli.App, q *wire.Quarantined) error {
 	}
 	p.Line("arrived", output.Since(now, q.Arrived))
 	p.Line("size", output.Size(q.Size))
-	p.Wrapped(p.Label("reason", "why"), strings.TrimSpace(q.Reason+" "+output.Bracket("score "+output.Score(q.Score))))
+	p.WrappedLine(p.Label("reason", "why"), strings.TrimSpace(q.Reason+" "+output.Parenthesize("score "+output.Score(q.Score))))
 	p.Line(p.Label("expires", "deleted"), output.Until(now, q.Expires))
 	p.Line("subject", q.Subject)
-	p.Wrapped(p.Label("preview", "text"), q.Words)
+	p.WrappedLine(p.Label("preview", "text"), q.Words)
 	if q.Barred == "" {
 		p.Line("release", "bsmtpd quarantine release "+q.QueueID)
 	}
-	p.Wrapped("release", strings.TrimSuffix("not permitted: "+q.Barred, "not permitted: "))
-	return p.End()
+	p.WrappedLine("release", strings.TrimSuffix("not permitted: "+q.Barred, "not permitted: "))
+	return p.Flush()
 }
 
-// quarantineAct does one thing to messages. as is what the filter learns that they were, if asked.
-func quarantineAct(a *cli.App, v queuecmd.Verb, as string) *cobra.Command {
+// quarantineAction does one thing to messages. as is what the filter learns that they were, if asked.
+func quarantineAction(a *cli.App, action queuecmd.Action, class string) *cobra.Command {
 	var f queuecmd.FilterFlags
 	var dryRun, learn bool
-	var why string
+	var reason string
 	c := &cobra.Command{
-		Use:   v.Name + " {ID... | - | --account LOGIN | --sender SENDER | ... | " + queuecmd.AllWord + "}",
-		Short: v.Short,
-		Long: v.Short + ".\n\n" + v.Long + `
+		Use:   action.Name + " {ID... | - | --account LOGIN | --sender SENDER | ... | " + queuecmd.AllKeyword + "}",
+		Short: action.Short,
+		Long: action.Short + ".\n\n" + action.Long + `
 
 Select messages by ID, or with the flags of "bsmtpd quarantine list" (all must match).
-Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllWord + ` for all quarantined mail.
+Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllKeyword + ` for all quarantined mail.
 --dry-run only counts the messages. Exit code 3 means that nothing matched.
 
-` + v.Note + `--` + as + ` also trains the classifier, like "bsmtpd quarantine learn".`,
+` + action.ExtraHelp + `--` + class + ` also trains the classifier, like "bsmtpd quarantine learn".`,
 		Example: fmt.Sprintf(`  bsmtpd quarantine %[1]s 000000000S002
   bsmtpd quarantine %[1]s 000000000S002 --%[2]s
-  bsmtpd quarantine %[1]s --account jansen --sender @friend.example --dry-run`, v.Name, as),
+  bsmtpd quarantine %[1]s --account jansen --sender @friend.example --dry-run`, action.Name, class),
 		RunE: func(c *cobra.Command, args []string) error {
-			act := wire.Action{Action: v.Name, DryRun: dryRun, Reason: why, Learn: learn}
+			req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: reason, Learn: learn}
 			filter, err := f.Filter()
 			switch byFilter := f != (queuecmd.FilterFlags{}); {
 			case err != nil:
@@ -170,34 +170,34 @@ Use "-" to read IDs from standard input (one per line), or ` + queuecmd.AllWord 
 			case byFilter && len(args) > 0:
 				return cli.Usagef("select messages by ID or with flags, not both")
 			case byFilter:
-				act.Filter = &filter
-			case len(args) == 1 && args[0] == queuecmd.AllWord:
-				act.All = true
+				req.Filter = &filter
+			case len(args) == 1 && args[0] == queuecmd.AllKeyword:
+				req.All = true
 			case len(args) == 0:
-				return cli.Usagef("no messages selected; give IDs, -, flags such as --account LOGIN or --sender SENDER, or %s for all quarantined mail", queuecmd.AllWord)
+				return cli.Usagef("no messages selected; give IDs, -, flags such as --account LOGIN or --sender SENDER, or %s for all quarantined mail", queuecmd.AllKeyword)
 			default:
-				return queuecmd.ActOnArgs(a, c, v, act, args)
+				return queuecmd.ActOnArgs(a, c, action, req, args)
 			}
-			expected, err := queuecmd.CountSelected(a, c, v, act)
+			expected, err := queuecmd.CountSelected(a, c, action, req)
 			if err != nil {
 				return err
 			}
 			var total wire.Progress
-			if err := queuecmd.Act(a, c, v, act, &total, expected); err != nil {
+			if err := queuecmd.RunAction(a, c, action, req, &total, expected); err != nil {
 				return err
 			}
-			return queuecmd.PrintActionResult(a, v, &total, dryRun)
+			return queuecmd.PrintActionResult(a, action, &total, dryRun)
 		},
 	}
-	f.AddPlain(c)
+	f.AddMessageFlags(c)
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
-	c.Flags().BoolVar(&learn, as, false, "also train the messages as "+wanted[as])
-	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().BoolVar(&learn, class, false, "also train the messages as "+classLabels[class])
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }
 
 func quarantineLearn(a *cli.App) *cobra.Command {
-	var as lessonFlags
+	var class trainFlags
 	c := &cobra.Command{
 		Use:   "learn ID... --spam|--ham",
 		Short: "Train the classifier with messages, leaving them in quarantine",
@@ -212,7 +212,7 @@ remove, use "bsmtpd quarantine remove ID --spam".`,
   bsmtpd quarantine learn 000000000S002 000000000S004 --spam`,
 		Args: cli.OneOrMoreArgs("ID"),
 		RunE: func(c *cobra.Command, args []string) error {
-			l, err := as.lesson()
+			req, err := class.request()
 			if err != nil {
 				return err
 			}
@@ -220,16 +220,16 @@ remove, use "bsmtpd quarantine remove ID --spam".`,
 			if err != nil {
 				return err
 			}
-			return teach(a, c, cl, l, nil, args, func(id string, l client.Lesson) error {
-				rows, err := cl.Quarantined(c.Context(), id)
-				for i := 0; i < len(rows) && err == nil; i++ {
-					l.Account = rows[i].Account
-					err = cl.TeachMessage(c.Context(), id, l)
+			return train(a, c, cl, req, nil, args, func(id string, req client.Lesson) error {
+				messages, err := cl.Quarantined(c.Context(), id)
+				for i := 0; i < len(messages) && err == nil; i++ {
+					req.Account = messages[i].Account
+					err = cl.TeachMessage(c.Context(), id, req)
 				}
 				return err
 			})
 		},
 	}
-	as.add(c)
+	class.addTo(c)
 	return c
 }

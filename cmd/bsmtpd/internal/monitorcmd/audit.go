@@ -22,9 +22,9 @@ func AuditCommand(a *cli.App) *cobra.Command {
 }
 
 func auditList(a *cli.App) *cobra.Command {
-	var object, by, action, younger string
+	var object, by, action, newer string
 	var limit int
-	var values bool
+	var showValues bool
 	c := &cobra.Command{
 		Use:   "list",
 		Short: "List audit records, newest first",
@@ -34,13 +34,13 @@ func auditList(a *cli.App) *cobra.Command {
   bsmtpd audit list --newer 1d -o json`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			var after time.Time
-			if younger != "" {
-				d, err := mail.ParseDuration(younger)
+			var cutoff time.Time
+			if newer != "" {
+				d, err := mail.ParseDuration(newer)
 				if err != nil {
 					return cli.Usagef("--newer: %v", err)
 				}
-				after = time.Now().Add(-d)
+				cutoff = time.Now().Add(-d)
 			}
 			cl, err := a.Client()
 			if err != nil {
@@ -52,7 +52,7 @@ func auditList(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if r.At.Before(after) {
+				if r.At.Before(cutoff) {
 					break // the newest come first
 				}
 				if n++; a.JSON() {
@@ -61,7 +61,7 @@ func auditList(a *cli.App) *cobra.Command {
 					}
 				} else {
 					t.Row(fmt.Sprint(r.Seq), output.Timestamp(r.At), r.By, r.Action, AuditObject(&r), r.Reason)
-					AddAuditChanges(t, &r, values)
+					AddAuditChanges(t, &r, showValues)
 				}
 				if n == limit {
 					break
@@ -70,36 +70,36 @@ func auditList(a *cli.App) *cobra.Command {
 			if n == 0 && !a.JSON() {
 				a.Note("no audit records found")
 			}
-			return t.End()
+			return t.Flush()
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&object, "object", "", "filter by object: account/LOGIN, domain/NAME or a queue name")
 	f.StringVar(&by, "by", "", "filter by the user or program that made the change")
 	f.StringVar(&action, "action", "", "filter by action prefix, such as queue or \"account set\"")
-	f.StringVar(&younger, "newer", "", "show only records newer than this, such as 1h or 7d")
+	f.StringVar(&newer, "newer", "", "show only records newer than this, such as 1h or 7d")
 	f.IntVar(&limit, "limit", 100, "maximum number of records (0 for all)")
-	f.BoolVar(&values, "values", false, "show the full old and new values instead of only the differences")
+	f.BoolVar(&showValues, "values", false, "show the full old and new values instead of only the differences")
 	return c
 }
 
 // AuditObject is what was changed: of an account's servers and forwards, also which of them.
 func AuditObject(r *wire.AuditRecord) string {
-	var part struct{ Server, From string }
-	about := strings.HasPrefix(r.Action, "relay server ") || strings.HasPrefix(r.Action, "forward ")
-	if !about || json.Unmarshal([]byte(cmp.Or(r.After, r.Before)), &part) != nil {
+	var detail struct{ Server, From string }
+	hasDetail := strings.HasPrefix(r.Action, "relay server ") || strings.HasPrefix(r.Action, "forward ")
+	if !hasDetail || json.Unmarshal([]byte(cmp.Or(r.After, r.Before)), &detail) != nil {
 		return r.Object
 	}
 	login := strings.TrimPrefix(r.Object, "account/")
-	if part.Server == login { // the account itself, by its password
-		part.Server = "-"
+	if detail.Server == login { // the account itself, by its password
+		detail.Server = "-"
 	}
-	return r.Object + " " + cmp.Or(strings.TrimPrefix(part.Server, login+"/"), part.From)
+	return r.Object + " " + cmp.Or(strings.TrimPrefix(detail.Server, login+"/"), detail.From)
 }
 
 // AddAuditChanges shows below a change what is another now; with whole all that was there and is.
-func AddAuditChanges(t *output.Table, r *wire.AuditRecord, whole bool) {
-	if whole {
+func AddAuditChanges(t *output.Table, r *wire.AuditRecord, showValues bool) {
+	if showValues {
 		t.Note("before", r.Before)
 		t.Note("after", r.After)
 		return

@@ -18,15 +18,15 @@ import (
 )
 
 const (
-	followWait  = 25 * time.Second // of one call
-	followPause = 2 * time.Second  // after one that found no node
+	longPollTimeout  = 25 * time.Second // of one call
+	followRetryDelay = 2 * time.Second  // after one that found no node
 )
 
 // EventsCommand returns "bsmtpd events".
 func EventsCommand(a *cli.App) *cobra.Command {
 	var q client.EventQuery
 	var follow, all bool
-	var turn feedSwitch
+	var feed feedFlags
 	c := &cobra.Command{
 		Use:   "events LOGIN",
 		Short: "Read, enable or disable an account's event feed",
@@ -49,10 +49,10 @@ before you read them or because recording was paused.`,
 		},
 		RunE: func(c *cobra.Command, args []string) error {
 			q.Types = apiEventTypes(q.Types)
-			switch reads := follow || q.After != "" || q.Last != 0 || q.Types != nil; {
-			case turn.count() > 1, reads && (all || turn.count() > 0):
+			switch hasReadFlags := follow || q.After != "" || q.Last != 0 || q.Types != nil; {
+			case feed.count() > 1, hasReadFlags && (all || feed.count() > 0):
 				return cli.Usagef("--on, --off, --pause and --resume are mutually exclusive, and neither they nor --all can be combined with flags that read events")
-			case !all && (turn.pause || turn.resume):
+			case !all && (feed.pause || feed.resume):
 				return cli.Usagef("--pause and --resume apply to all accounts; use --all instead of %s", args[0])
 			case q.After != "" && q.Last != 0, q.Last < 0:
 				return cli.Usagef("use either --after CURSOR or --last with a positive number")
@@ -63,14 +63,14 @@ before you read them or because recording was paused.`,
 				if err != nil {
 					return err
 				}
-				return switchFeed(c.Context(), a, cl, "", turn)
+				return updateFeed(c.Context(), a, cl, "", feed)
 			}
 			login, cl, err := a.AccountClient(args[0])
 			if err != nil {
 				return err
 			}
-			if turn.count() > 0 {
-				return switchFeed(c.Context(), a, cl, login, turn)
+			if feed.count() > 0 {
+				return updateFeed(c.Context(), a, cl, login, feed)
 			}
 			return readEvents(c.Context(), a, cl, login, q, follow)
 		},
@@ -80,19 +80,19 @@ before you read them or because recording was paused.`,
 	f.IntVar(&q.Last, "last", 0, "start with the last N events")
 	f.StringSliceVar(&q.Types, "type", nil, "filter by event type, such as accepted, delivered, rejected, bounced, quarantined, login or status (in the output, rejected is \"refused\" and bounced is \"returned\")")
 	f.BoolVarP(&follow, "follow", "f", false, "keep printing new events until interrupted")
-	f.BoolVar(&turn.on, "on", false, "enable the event feed")
-	f.BoolVar(&turn.off, "off", false, "disable the event feed")
+	f.BoolVar(&feed.on, "on", false, "enable the event feed")
+	f.BoolVar(&feed.off, "off", false, "disable the event feed")
 	f.BoolVar(&all, "all", false, "apply to all current and future accounts instead of LOGIN")
-	f.BoolVar(&turn.pause, "pause", false, "pause all feeds and webhooks until --resume (requires --all)")
-	f.BoolVar(&turn.resume, "resume", false, "resume all feeds and webhooks (requires --all)")
+	f.BoolVar(&feed.pause, "pause", false, "pause all feeds and webhooks until --resume (requires --all)")
+	f.BoolVar(&feed.resume, "resume", false, "resume all feeds and webhooks (requires --all)")
 	return c
 }
 
-// feedSwitch is what the flags ask for.
-type feedSwitch struct{ on, off, pause, resume bool }
+// feedFlags is what the flags ask for.
+type feedFlags struct{ on, off, pause, resume bool }
 
-func (s feedSwitch) count() (n int) {
-	for _, set := range []bool{s.on, s.off, s.pause, s.resume} {
+func (f feedFlags) count() (n int) {
+	for _, set := range []bool{f.on, f.off, f.pause, f.resume} {
 		if set {
 			n++
 		}
@@ -100,14 +100,14 @@ func (s feedSwitch) count() (n int) {
 	return n
 }
 
-// switchFeed tells how it is where nothing is asked for.
-func switchFeed(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, turn feedSwitch) (err error) {
+// updateFeed tells how it is where nothing is asked for.
+func updateFeed(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, feed feedFlags) (err error) {
 	var f wire.Feed
 	switch {
-	case turn.on || turn.off:
-		f, err = cl.SetFeed(ctx, login, turn.on)
-	case turn.pause || turn.resume:
-		f, err = cl.PauseFeeds(ctx, turn.pause)
+	case feed.on || feed.off:
+		f, err = cl.SetFeed(ctx, login, feed.on)
+	case feed.pause || feed.resume:
+		f, err = cl.PauseFeeds(ctx, feed.pause)
 	default:
 		f, err = cl.Feed(ctx, login)
 	}
@@ -116,7 +116,7 @@ func switchFeed(ctx context.Context, a *cli.App, cl *client.Client, login mail.L
 		return err
 	case f.Paused:
 		return a.PrintResult(f, "events and webhooks are paused until all nodes run this build and any manual pause is ended with: bsmtpd events --all --resume")
-	case f.All && login != "" && turn.off:
+	case f.All && login != "" && feed.off:
 		return a.PrintResult(f, "events are still recorded for %s because they are enabled for all accounts; see \"bsmtpd events --all --off\"", login)
 	case login == "" && f.On:
 		return a.PrintResult(f, "events are enabled for all accounts")
@@ -133,30 +133,30 @@ func switchFeed(ctx context.Context, a *cli.App, cl *client.Client, login mail.L
 func readEvents(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, q client.EventQuery, follow bool) error {
 	t := a.Table("TIME", "TYPE", a.Label("~DETAILS", "~WHAT"), "ID")
 	q.Limit = 1000
-	for seen, lost := 0, false; ; {
+	for count, disconnected := 0, false; ; {
 		page, err := cl.Events(ctx, login, q)
 		if kind := mail.KindOf(err); q.Wait > 0 && (kind == mail.Unavailable || kind == mail.Limit) { // the cursor is good when it is back
-			if !lost && ctx.Err() == nil {
+			if !disconnected && ctx.Err() == nil {
 				a.Note("%v; retrying", err)
 			}
-			if lost = true; host.Sleep(ctx, followPause) != nil {
+			if disconnected = true; host.Sleep(ctx, followRetryDelay) != nil {
 				return nil
 			}
 			continue
 		}
-		if lost = false; mail.KindOf(err) == mail.Conflict && seen > 0 && !follow { // it is off, and that was all
-			return t.End()
+		if disconnected = false; mail.KindOf(err) == mail.Conflict && count > 0 && !follow { // it is off, and that was all
+			return t.Flush()
 		} else if err != nil {
 			return err
 		}
 		for _, e := range page.Events {
-			switch seen++; {
+			switch count++; {
 			case a.JSON():
 				err = a.PrintJSON(e)
 			case follow: // a table would wait for its longest line
-				_, err = fmt.Fprintf(a.Out, "%s  %-11s  %s  %s\n", output.Timestamp(e.Timestamp), output.Sanitize(e.Type), output.Sanitize(eventWords(&e)), output.Sanitize(e.ID))
+				_, err = fmt.Fprintf(a.Out, "%s  %-11s  %s  %s\n", output.Timestamp(e.Timestamp), output.Sanitize(e.Type), output.Sanitize(formatEvent(&e)), output.Sanitize(e.ID))
 			default:
-				t.Row(output.Timestamp(e.Timestamp), e.Type, eventWords(&e), e.ID)
+				t.Row(output.Timestamp(e.Timestamp), e.Type, formatEvent(&e), e.ID)
 			}
 			if err != nil {
 				return err
@@ -165,41 +165,41 @@ func readEvents(ctx context.Context, a *cli.App, cl *client.Client, login mail.L
 		switch q.After = page.Next; {
 		case page.More:
 		case follow:
-			q.Wait = followWait
+			q.Wait = longPollTimeout
 			if err := a.Out.Flush(); err != nil {
 				return err
 			}
-		case seen == 0 && !a.JSON():
+		case count == 0 && !a.JSON():
 			a.Note("no events for %s yet; to continue from this point, use --after %s", login, output.Sanitize(page.Next))
 			fallthrough
 		default:
-			return t.End()
+			return t.Flush()
 		}
 	}
 }
 
-// gapWords say why events are missing.
-var gapWords = map[string]string{
+// gapDescriptions say why events are missing.
+var gapDescriptions = map[string]string{
 	"dropped":  "events were dropped because they exceeded the age or count limit",
 	"restored": "the server was restored from a backup that predates the last events you read",
 	"paused":   "event recording was paused",
 }
 
-// eventWords is an event in a line for people.
-func eventWords(e *wire.Event) string {
+// formatEvent is an event in a line for people.
+func formatEvent(e *wire.Event) string {
 	d := &e.Data
-	var words []string
-	add := func(before, text string) {
+	var parts []string
+	add := func(prefix, text string) {
 		if text != "" {
-			words = append(words, before+text)
+			parts = append(parts, prefix+text)
 		}
 	}
 	if d.Times > 0 {
 		add("", fmt.Sprintf("%d ×", d.Times))
 	}
 	if e.Type == "gap" {
-		add("", cmp.Or(gapWords[d.State], d.State))
-		return strings.Join(words, " ")
+		add("", cmp.Or(gapDescriptions[d.State], d.State))
+		return strings.Join(parts, " ")
 	}
 	add("", d.Message)
 	add("from ", cmp.Or(d.Sender, d.Client))
@@ -208,10 +208,10 @@ func eventWords(e *wire.Event) string {
 	add("", strings.TrimSpace(d.Of+" "+d.Name))
 	add("is ", d.State)
 	add("until ", output.Timestamp(d.Until))
-	if why := cmp.Or(d.Reason, d.Reply); why != "" {
-		return strings.Join(words, " ") + ": " + why
+	if reason := cmp.Or(d.Reason, d.Reply); reason != "" {
+		return strings.Join(parts, " ") + ": " + reason
 	}
-	return strings.Join(words, " ")
+	return strings.Join(parts, " ")
 }
 
 // apiEventTypes replaces the aliases among the values of --type with the API's names, in place, and returns types.

@@ -29,7 +29,7 @@ func FindCommand(a *cli.App) *cobra.Command {
 			if a.JSON() {
 				err = a.PrintJSON(f)
 			} else {
-				err = tellFound(a, &f)
+				err = showFindResults(a, &f)
 			}
 			if err == nil && len(f.Hits) == 0 && !f.Ours {
 				return cli.ErrNoMatch
@@ -39,7 +39,7 @@ func FindCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-func tellFound(a *cli.App, f *wire.Found) error {
+func showFindResults(a *cli.App, f *wire.Found) error {
 	if f.Ours {
 		a.Note("%s is one of this system's source IPs", output.Sanitize(f.Query))
 		for _, text := range f.Else {
@@ -58,15 +58,15 @@ func tellFound(a *cli.App, f *wire.Found) error {
 	}
 	t := a.Table(a.Label("TYPE", "WHAT"), "NAME", a.Label("TIME", "WHEN"), "~FROM", "~TO", "STATE", "NOTE")
 	for _, h := range f.Hits {
-		when := ""
+		timestamp := ""
 		if !h.Time.IsZero() {
-			when = output.Timestamp(h.Time)
+			timestamp = output.Timestamp(h.Time)
 		}
 		state := a.StateLabel(h.State)
 		if h.PutOff() {
 			state = a.Label("deferred", "put off")
 		}
-		t.Row(h.Kind, h.Name, when, h.Sender, strings.Join(h.Recipients, " "), state, h.Text)
+		t.Row(h.Kind, h.Name, timestamp, h.Sender, strings.Join(h.Recipients, " "), state, h.Text)
 	}
-	return t.End()
+	return t.Flush()
 }

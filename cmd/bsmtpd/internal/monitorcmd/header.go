@@ -54,7 +54,7 @@ Exit codes: 0 genuine or found in the history; 1 neither; 2 the input is not a m
 				return err
 			}
 			defer in.Close()
-			letter, err := ReadSavedMessage(in)
+			msg, err := ReadSavedMessage(in)
 			if err != nil {
 				return cli.Usagef("%s: %v", args[0], err)
 			}
@@ -62,14 +62,14 @@ Exit codes: 0 genuine or found in the history; 1 neither; 2 the input is not a m
 			if err != nil {
 				return err
 			}
-			is, err := letter.Verify(func(f wire.HeaderFields) (wire.HeaderCheck, error) { return cl.CheckHeader(c.Context(), f) })
+			result, err := msg.Verify(func(f wire.HeaderFields) (wire.HeaderCheck, error) { return cl.CheckHeader(c.Context(), f) })
 			if err != nil {
 				return err
 			}
-			if err := showHeader(a, &is); err != nil {
+			if err := showHeaderResult(a, &result); err != nil {
 				return err
 			}
-			if !is.found() {
+			if !result.isRecognized() {
 				return errNotGenuine
 			}
 			return nil
@@ -80,115 +80,115 @@ Exit codes: 0 genuine or found in the history; 1 neither; 2 the input is not a m
 // errNotGenuine ends a check that has said what it found.
 var errNotGenuine = errors.New("the message has no genuine " + policy.SummaryHeader + " header")
 
-func showHeader(a *cli.App, is *judgement) error {
+func showHeaderResult(a *cli.App, result *verifyResult) error {
 	if a.JSON() {
-		return a.PrintJSON(is)
+		return a.PrintJSON(result)
 	}
 	p := a.Sheet()
-	if is.Judged != "" {
-		p.Wrapped(p.Label("checked", "judged"), is.Judged)
+	if result.CheckedHeader != "" {
+		p.WrappedLine(p.Label("checked", "judged"), result.CheckedHeader)
 	}
-	p.Line(p.Label("header", "field"), is.Result)
-	if is.Verdict != "" {
-		p.Line("verdict", is.Verdict)
-		p.Line("score", output.Score(is.Score))
-		p.Line("node", is.Node)
-		p.Line("time", output.Timestamp(is.Time))
+	p.Line(p.Label("header", "field"), result.Result)
+	if result.Verdict != "" {
+		p.Line("verdict", result.Verdict)
+		p.Line("score", output.Score(result.Score))
+		p.Line("node", result.Node)
+		p.Line("time", output.Timestamp(result.Time))
 	}
-	if m := is.Message; m != nil {
+	if m := result.Message; m != nil {
 		p.Line("message", m.ID)
 		p.Line(p.Label("received", "taken"), output.Timestamp(m.Time))
 		p.Line("sender", m.Sender)
 		p.Line("recipient", strings.Join(m.Recipients, " "))
 		p.Line("state", a.StateLabel(m.State))
 	}
-	p.Wrapped(p.Label("explanation", "means"), is.Means)
-	p.Wrapped(p.Label("next step", "what to do"), is.Advice)
-	if is.Sender != "" && !a.CSV() {
-		p.Wrapped("complaint", fmt.Sprintf("to block and notify the customer and open an abuse case: bsmtpd port25 complaint %s FILE", is.Sender))
+	p.WrappedLine(p.Label("explanation", "means"), result.Means)
+	p.WrappedLine(p.Label("next step", "what to do"), result.Advice)
+	if result.Sender != "" && !a.CSV() {
+		p.WrappedLine("complaint", fmt.Sprintf("to block and notify the customer and open an abuse case: bsmtpd port25 complaint %s FILE", result.Sender))
 	}
-	if is.around != "" {
-		p.Wrapped(p.Label("outer message", "around it"), is.around)
+	if result.outerExplanation != "" {
+		p.WrappedLine(p.Label("outer message", "around it"), result.outerExplanation)
 	}
-	if t := is.told; t != nil {
-		p.Wrapped(p.Label("quoted message", "quoted in it"), fmt.Sprintf("a message from %s to %s, without headers. To search for it: bsmtpd history search --from %[1]s --to %[2]s", output.Sanitize(t.From), output.Sanitize(t.To)))
+	if t := result.quotedAddrs; t != nil {
+		p.WrappedLine(p.Label("quoted message", "quoted in it"), fmt.Sprintf("a message from %s to %s, without headers. To search for it: bsmtpd history search --from %[1]s --to %[2]s", output.Sanitize(t.From), output.Sanitize(t.To)))
 	}
-	return p.End()
+	return p.Flush()
 }
 
 // Bounds of what is read of a saved message, and sent of each field.
 const (
-	MaxSavedBytes = 1 << 20
-	maxValue      = 8 << 10
-	maxSums       = 20
-	maxHops       = 30
+	MaxSavedBytes       = 1 << 20
+	maxHeaderValueBytes = 8 << 10
+	maxSummaryHeaders   = 20
+	maxReceivedHeaders  = 30
 )
 
 // ReadSavedMessage reads a message as people save it: with whatever ends of lines, in UTF-16, behind empty
 // lines or the "From " line of a mailbox.
-func ReadSavedMessage(r io.Reader) (l SavedMessage, err error) {
+func ReadSavedMessage(r io.Reader) (msg SavedMessage, err error) {
 	in := bufio.NewReader(r)
 	if b, _ := in.Peek(4); bytes.Equal(b, []byte{0xd0, 0xcf, 0x11, 0xe0}) {
-		return l, errors.New("the Outlook .msg format is not supported; open the message in Outlook and copy its \"Internet headers\" (File > Properties) into a text file")
+		return msg, errors.New("the Outlook .msg format is not supported; open the message in Outlook and copy its \"Internet headers\" (File > Properties) into a text file")
 	}
-	saved, err := io.ReadAll(io.LimitReader(textfile.NewDecoder(in), MaxSavedBytes))
+	data, err := io.ReadAll(io.LimitReader(textfile.NewDecoder(in), MaxSavedBytes))
 	if err != nil {
-		return l, err
+		return msg, err
 	}
-	text := wire.HeaderLines(strings.TrimLeft(string(saved), "\r\n"))
+	text := wire.HeaderLines(strings.TrimLeft(string(data), "\r\n"))
 	m := mimeparse.Open(strings.NewReader(text), mimeparse.Primary)
-	if m.Err() == nil && !hasFields(m.Header) { // somebody wrote some words, and pasted it behind them
-		m = mimeparse.Open(strings.NewReader(pastedHeader(text)), mimeparse.Primary)
+	if m.Err() == nil && !hasHeaderFields(m.Header) { // somebody wrote some words, and pasted it behind them
+		m = mimeparse.Open(strings.NewReader(extractQuotedHeader(text)), mimeparse.Primary)
 	}
 	if m.Err() != nil {
-		return l, m.Err()
+		return msg, m.Err()
 	}
-	if !hasFields(m.Header) {
-		return l, fmt.Errorf("no headers found; save the whole message, or copy its source from your mail client")
+	if !hasHeaderFields(m.Header) {
+		return msg, fmt.Errorf("no headers found; save the whole message, or copy its source from your mail client")
 	}
-	l.outer = fieldsOf(m.Header)
-	if l.lookInside(m); len(l.outer.Received)+len(l.outer.Summary)+len(l.inside) == 0 {
+	msg.outer = extractHeaderFields(m.Header)
+	if msg.findEmbedded(m); len(msg.outer.Received)+len(msg.outer.Summary)+len(msg.embedded) == 0 {
 		// Copied from a page that moves all lines to the right, they are one field.
-		l.enclose(mimeparse.Open(strings.NewReader(pastedHeader(text)), mimeparse.Primary).Header, true, 0)
+		msg.addEmbedded(mimeparse.Open(strings.NewReader(extractQuotedHeader(text)), mimeparse.Primary).Header, true, 0)
 	}
-	return l, nil
+	return msg, nil
 }
 
-// fieldsOf takes from a header what the server compares.
-func fieldsOf(h mimeparse.Header) wire.HeaderFields {
+// extractHeaderFields takes from a header what the server compares.
+func extractHeaderFields(h mimeparse.Header) wire.HeaderFields {
 	id := policy.IdentityOf(h.Get)
-	out := wire.HeaderFields{Summary: []string{}, MessageID: bounded(id.MessageID), Date: bounded(id.Date), From: bounded(id.From)}
+	out := wire.HeaderFields{Summary: []string{}, MessageID: truncateValue(id.MessageID), Date: truncateValue(id.Date), From: truncateValue(id.From)}
 	for _, v := range h.All(policy.SummaryHeader) {
-		if len(out.Summary) < maxSums {
-			out.Summary = append(out.Summary, bounded(v))
+		if len(out.Summary) < maxSummaryHeaders {
+			out.Summary = append(out.Summary, truncateValue(v))
 		}
 	}
 	for _, v := range h.All("Received") {
-		if len(out.Received) < maxHops {
-			out.Received = append(out.Received, bounded(v))
+		if len(out.Received) < maxReceivedHeaders {
+			out.Received = append(out.Received, truncateValue(v))
 		}
 	}
 	return out
 }
 
-func hasFields(h mimeparse.Header) bool {
+func hasHeaderFields(h mimeparse.Header) bool {
 	return slices.ContainsFunc(h, func(f mimeparse.Field) bool { return f.Name != "" })
 }
 
-// pastedHeader is a text from its first Received field on, or that of the filter, without what marks lines
+// extractQuotedHeader is a text from its first Received field on, or that of the filter, without what marks lines
 // as quoted. Mail programs break long lines anew: what begins no field belongs to the one before.
-func pastedHeader(text string) string {
+func extractQuotedHeader(text string) string {
 	var b strings.Builder
-	mark, found := "", false
+	quotePrefix, found := "", false
 	for line := range strings.Lines(text) {
 		if !found {
 			field := strings.TrimLeft(line, "> \t|")
 			if name, _, _ := strings.Cut(field, ":"); !strings.EqualFold(name, "Received") && !strings.EqualFold(name, policy.SummaryHeader) {
 				continue
 			}
-			mark, found = line[:len(line)-len(field)], true
+			quotePrefix, found = line[:len(line)-len(field)], true
 		}
-		if line = strings.TrimPrefix(line, mark); strings.Trim(line, "> \t|\r\n") == "" {
+		if line = strings.TrimPrefix(line, quotePrefix); strings.Trim(line, "> \t|\r\n") == "" {
 			break
 		}
 		if name, _, ok := strings.Cut(line, ":"); !ok || strings.ContainsAny(name, " \t,;([<") {
@@ -199,4 +199,6 @@ func pastedHeader(text string) string {
 	return b.String()
 }
 
-func bounded(value string) string { return strings.ToValidUTF8(value[:min(len(value), maxValue)], "?") }
+func truncateValue(value string) string {
+	return strings.ToValidUTF8(value[:min(len(value), maxHeaderValueBytes)], "?")
+}

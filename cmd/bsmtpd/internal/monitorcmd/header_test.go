@@ -23,8 +23,8 @@ func TestASavedMessageIsReadHoweverItWasSaved(t *testing.T) {
 		"mbox": "From jorg@else.example Mon Nov  2 10:00:00 2026\n" + text, "pasted": "\n\r\n" + text,
 		"refolded": strings.Replace(text, "1.0;\n\t", "1.0;\n        ", 1), "header alone": text[:strings.Index(text, "\n\n")],
 	} {
-		letter, err := ReadSavedMessage(strings.NewReader(file))
-		got := letter.outer
+		msg, err := ReadSavedMessage(strings.NewReader(file))
+		got := msg.outer
 		if err != nil || len(got.Summary) != 1 || strings.Join(strings.Fields(got.Summary[0]), " ") != "verdict=accept; score=1.0; key=1; sig=abc" ||
 			got.MessageID != "<1@else.example>" || !strings.HasSuffix(got.From, "<jorg@else.example>") || got.Date == "" {
 			t.Errorf("%s: %+v, %v", name, got, err)

@@ -42,7 +42,7 @@ type historyFlags struct {
 	verdict                   []string
 }
 
-func (f *historyFlags) add(c *cobra.Command) {
+func (f *historyFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.to, "to", "", "match this recipient: an address, @DOMAIN or part of an address")
 	s.StringVar(&f.from, "from", "", "match this sender (same syntax as --to), or <> for the null sender")
@@ -69,10 +69,10 @@ func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
 		out.Way = "received"
 	}
 	var err error
-	if out.To, err = addressFlag("--to", f.to); err != nil {
+	if out.To, err = parseAddressFlag("--to", f.to); err != nil {
 		return out, err
 	}
-	if out.From, err = addressFlag("--from", f.from); err != nil {
+	if out.From, err = parseAddressFlag("--from", f.from); err != nil {
 		return out, err
 	}
 	if out.Account, err = cli.ParseLogin(f.account); err != nil {
@@ -102,8 +102,8 @@ func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
 	return out, nil
 }
 
-// addressFlag reads a whole address or a part of one.
-func addressFlag(flag, s string) (string, error) {
+// parseAddressFlag reads a whole address or a part of one.
+func parseAddressFlag(flag, s string) (string, error) {
 	if s = cli.BareAddress(s); strings.Contains(s, " ") {
 		return "", cli.Usagef("%s %q: the history records addresses, not display names; use part of the address", flag, s)
 	}
@@ -131,50 +131,50 @@ account with --account.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			n, err := searchHistory(c.Context(), a, &f, limit)
 			if err == nil && f.sent && f.account != "" && !a.JSON() && !a.CSV() {
-				noteOurs(c.Context(), a, f.account)
+				printLocalMailHint(c.Context(), a, f.account)
 			}
 			if err == nil && n == 0 {
-				return a.NoMatch("no matching history entries%s%s", nobodysDomain(c.Context(), a, &f), f.byAService())
+				return a.NoMatch("no matching history entries%s%s", unknownDomainHint(c.Context(), a, &f), f.mailingServiceHint())
 			}
 			return err
 		},
 	}
-	f.add(c)
+	f.addTo(c)
 	c.Flags().IntVar(&limit, "limit", 50, "maximum number of results (0 for all)")
 	return c
 }
 
-// maxNotes is for how many of a customer's domains there is a line below the table.
-const maxNotes = 3
+// maxDomainHints is for how many of a customer's domains there is a line below the table.
+const maxDomainHints = 3
 
-// noteOurs tells where the other half is: a message from one customer to another stands with who gets it.
-func noteOurs(ctx context.Context, a *cli.App, account string) {
+// printLocalMailHint tells where the other half is: a message from one customer to another stands with who gets it.
+func printLocalMailHint(ctx context.Context, a *cli.App, account string) {
 	login, err := cli.ParseLogin(account)
 	if err != nil {
 		return
 	}
 	if cl, err := a.Client(); err == nil {
-		if who, err := cl.Account(ctx, login); err == nil {
-			for _, d := range who.Domains[:min(len(who.Domains), maxNotes)] {
+		if info, err := cl.Account(ctx, login); err == nil {
+			for _, d := range info.Domains[:min(len(info.Domains), maxDomainHints)] {
 				a.Note("for mail sent to other customers: bsmtpd history search --received --from @%s", d.Name)
 			}
-			if n := len(who.Domains) - maxNotes; n > 0 {
+			if n := len(info.Domains) - maxDomainHints; n > 0 {
 				a.Note("repeat this for the account's other domains (%d)", n)
 			}
 		}
 	}
 }
 
-// byAService says why somebody's mail may be here all the same: he who asks knows the name that people see.
-func (f *historyFlags) byAService() string {
+// mailingServiceHint says why somebody's mail may be here all the same: he who asks knows the name that people see.
+func (f *historyFlags) mailingServiceHint() string {
 	if f.from == "" || f.from == "<>" || f.sent {
 		return ""
 	}
 	return "; invoices and newsletters are often recorded under a mailing service's address, so try searching by recipient and date without --from"
 }
 
-// nobodysDomain says that no customer has the domain that was looked for: people write it wrongly.
-func nobodysDomain(ctx context.Context, a *cli.App, f *historyFlags) string {
+// unknownDomainHint says that no customer has the domain that was looked for: people write it wrongly.
+func unknownDomainHint(ctx context.Context, a *cli.App, f *historyFlags) string {
 	_, name, _ := strings.Cut(f.to, "@")
 	d, err := mail.ParseDomain(idn.ToASCII(strings.Trim(cmp.Or(f.domain, name), "@<> ")))
 	if err != nil {
@@ -190,8 +190,8 @@ func nobodysDomain(ctx context.Context, a *cli.App, f *historyFlags) string {
 	return ""
 }
 
-// historyRows are read before they are shown: the attempts at one message become one row.
-const historyRows = 1000
+// historyBatchSize are read before they are shown: the attempts at one message become one row.
+const historyBatchSize = 1000
 
 func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) (n int, err error) {
 	filter, err := f.filter(time.Now())
@@ -202,44 +202,44 @@ func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) 
 	if err != nil {
 		return 0, err
 	}
-	more := 0
+	extra := 0
 	var newest time.Time
 	if limit > 0 && !a.JSON() {
-		more = 1 // to know whether there are any
+		extra = 1 // to know whether there are any
 	}
 	t := a.Table(a.Label("TIME", "AT"), "ID", "~FROM", "~TO", ">SIZE", a.Label("OUTCOME", "WHAT BECAME OF IT"))
-	tell := func(all []wire.Told) error {
-		for _, r := range all {
+	addRows := func(groups []wire.Told) error {
+		for _, r := range groups {
 			t.Row(output.Timestamp(r.Time), r.ID, historySender(&r.HistoryRow), a.Recipients(r.Recipients),
-				a.OptionalSize(r.Size), becameOf(a, &r))
+				a.OptionalSize(r.Size), formatGroupOutcome(a, &r))
 		}
 		return t.Err // whoever read it has gone
 	}
 	if limit > 0 && !a.JSON() && !a.CSV() {
-		found, err := cl.HistoryTold(ctx, filter, "", limit)
-		if err = cmp.Or(tell(found.Rows), err, t.End()); err == nil && found.Next != "" && len(found.Rows) > 0 {
-			goesOn(a, found.Rows[0].Time, found.Until)
+		page, err := cl.HistoryTold(ctx, filter, "", limit)
+		if err = cmp.Or(addRows(page.Rows), err, t.Flush()); err == nil && page.Next != "" && len(page.Rows) > 0 {
+			printNextPageHint(a, page.Rows[0].Time, page.Until)
 		}
-		return len(found.Rows), err
+		return len(page.Rows), err
 	}
 	var rows []wire.HistoryRow
-	show := func() error {
-		all := folded(a, rows)
+	flush := func() error {
+		groups := groupAttempts(a, rows)
 		rows = rows[:0]
-		return tell(all)
+		return addRows(groups)
 	}
-	for r, err := range cl.History(ctx, filter, client.Page{Limit: max(0, limit) + more}) {
+	for r, err := range cl.History(ctx, filter, client.Page{Limit: max(0, limit) + extra}) {
 		if err != nil {
-			return n, cmp.Or(show(), err)
+			return n, cmp.Or(flush(), err)
 		}
 		if n++; n == 1 {
 			newest = r.Time
 		}
 		if limit > 0 && n > limit {
-			if err := cmp.Or(show(), t.End()); err != nil {
+			if err := cmp.Or(flush(), t.Flush()); err != nil {
 				return n, err
 			}
-			goesOn(a, newest, r.Time)
+			printNextPageHint(a, newest, r.Time)
 			return n, nil
 		}
 		if a.JSON() {
@@ -248,17 +248,17 @@ func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) 
 			}
 			continue
 		}
-		if rows = append(rows, r); len(rows) == historyRows {
-			if err := show(); err != nil {
+		if rows = append(rows, r); len(rows) == historyBatchSize {
+			if err := flush(); err != nil {
 				return n, err
 			}
 		}
 	}
-	return n, cmp.Or(show(), t.End())
+	return n, cmp.Or(flush(), t.Flush())
 }
 
-// goesOn says how to see the rows after these. In a flood all may be of one second, which --until would show again.
-func goesOn(a *cli.App, newest, until time.Time) {
+// printNextPageHint says how to see the rows after these. In a flood all may be of one second, which --until would show again.
+func printNextPageHint(a *cli.App, newest, until time.Time) {
 	if output.Timestamp(newest) == output.Timestamp(until) {
 		a.Note("more results exist, including some in the same second; use --limit 0 to show all")
 		return
@@ -266,8 +266,8 @@ func goesOn(a *cli.App, newest, until time.Time) {
 	a.Note("more results exist; use --limit 0 to show all, or --until %q for the next page", output.Timestamp(until))
 }
 
-// folded are the rows as people read them; programs that read CSV get each attempt.
-func folded(a *cli.App, rows []wire.HistoryRow) (out []wire.Told) {
+// groupAttempts are the rows as people read them; programs that read CSV get each attempt.
+func groupAttempts(a *cli.App, rows []wire.HistoryRow) (out []wire.Told) {
 	if !a.CSV() {
 		return wire.Fold(rows)
 	}
@@ -277,16 +277,16 @@ func folded(a *cli.App, rows []wire.HistoryRow) (out []wire.Told) {
 	return out
 }
 
-// becameOf is became, with how often the message was put off before.
-func becameOf(a *cli.App, r *wire.Told) string {
-	before := r.PutOffs
+// formatGroupOutcome is became, with how often the message was put off before.
+func formatGroupOutcome(a *cli.App, r *wire.Told) string {
+	earlierDeferrals := r.PutOffs
 	if r.PutOff() {
-		before--
+		earlierDeferrals--
 	}
-	if before <= 0 {
-		return became(a, &r.HistoryRow)
+	if earlierDeferrals <= 0 {
+		return formatOutcome(a, &r.HistoryRow)
 	}
-	return fmt.Sprintf("deferred %s since %s; %s", output.Plural(int64(r.PutOffs), "time"), output.Timestamp(r.Since), became(a, &r.HistoryRow))
+	return fmt.Sprintf("deferred %s since %s; %s", output.Plural(int64(r.PutOffs), "time"), output.Timestamp(r.Since), formatOutcome(a, &r.HistoryRow))
 }
 
 // historySender is who sent it; of many attempts, where they came from.
@@ -305,18 +305,18 @@ func historyShow(a *cli.App) *cobra.Command {
 		Args:    cli.OneOrMoreArgs("ID"),
 		RunE: a.WithClient(func(c *cobra.Command, ids []string, cl *client.Client) error {
 			for i, id := range ids {
-				way, err := cl.Way(c.Context(), id)
+				details, err := cl.Way(c.Context(), id)
 				if err != nil {
 					return err
 				}
-				for j := range way.Rows {
+				for j := range details.Rows {
 					if a.JSON() {
-						err = a.PrintJSON(way.Rows[j])
+						err = a.PrintJSON(details.Rows[j])
 					} else {
 						if i+j > 0 {
 							fmt.Fprintln(a.Out)
 						}
-						err = showAttempt(c.Context(), a, cl, &way.Rows[j])
+						err = showAttempt(c.Context(), a, cl, &details.Rows[j])
 					}
 					if err != nil {
 						return err
@@ -340,16 +340,16 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 	for _, to := range r.Recipients {
 		p.Line("recipient", to)
 	}
-	p.Line(p.Label("client", "came from"), strings.TrimSpace(r.Client+" "+output.Bracket(r.Helo)))
+	p.Line(p.Label("client", "came from"), strings.TrimSpace(r.Client+" "+output.Parenthesize(r.Helo)))
 	p.Line("size", a.OptionalSize(r.Size))
 	verdict := r.Verdict
 	if r.Score != 0 {
 		verdict += fmt.Sprintf(", score %.2f", r.Score)
 	}
 	p.Line("verdict", verdict)
-	p.Wrapped("  reason", r.Reason)
-	p.Wrapped(p.Label("  SMTP reply", "  sender was told"), r.Reply)
-	if err := p.End(); err != nil {
+	p.WrappedLine("  reason", r.Reason)
+	p.WrappedLine(p.Label("  SMTP reply", "  sender was told"), r.Reply)
+	if err := p.Flush(); err != nil {
 		return err
 	}
 	fmt.Fprintln(a.Out)
@@ -358,46 +358,46 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 		columns = append(columns, "TO")
 	}
 	t := a.Table(columns...)
-	row := func(cells ...string) { t.Row(cells[:len(columns)]...) }
-	first := "accepted"
+	addRow := func(cells ...string) { t.Row(cells[:len(columns)]...) }
+	firstEvent := "accepted"
 	if r.State == "refused" {
-		first = "rejected"
+		firstEvent = "rejected"
 		if r.Verdict == "defer" {
-			first = "deferred"
+			firstEvent = "deferred"
 		}
 	} else if r.Verdict == "quarantine" {
-		first = "accepted and quarantined"
+		firstEvent = "accepted and quarantined"
 	}
-	events := slices.Concat([]wire.HistoryEvent{{Time: r.Time, What: first}}, r.Events, r.Holds, r.Tries)
+	events := slices.Concat([]wire.HistoryEvent{{Time: r.Time, What: firstEvent}}, r.Events, r.Holds, r.Tries)
 	slices.SortStableFunc(events, func(a, b wire.HistoryEvent) int { return a.Time.Compare(b.Time) })
 	for _, e := range events {
 		to := ""
 		if len(e.Recipients) > 0 && len(e.Recipients) < len(r.Recipients) {
 			to = strings.Join(e.Recipients, " ")
 		}
-		row(output.Timestamp(e.Time), happened(&e), to)
+		addRow(output.Timestamp(e.Time), formatHistoryEvent(&e), to)
 	}
-	if err := t.End(); err != nil {
+	if err := t.Flush(); err != nil {
 		return err
 	}
 	if next := nextStep(r); next != "" {
 		fmt.Fprintln(a.Out, next)
 	}
-	if all := wayIn(ctx, cl, r); len(all) > 0 {
+	if commands := allowAttachmentCommands(ctx, cl, r); len(commands) > 0 {
 		fmt.Fprintln(a.Out, "To allow this type of attachment from all senders:")
-		for _, command := range all {
+		for _, command := range commands {
 			fmt.Fprintln(a.Out, "  "+command)
 		}
 	}
 	return nil
 }
 
-// maxWaysIn bounds the commands for a message to many domains.
-const maxWaysIn = 5
+// maxAllowCommands bounds the commands for a message to many domains.
+const maxAllowCommands = 5
 
-// wayIn are the commands by which its recipients would get files of the kind for which the message was
+// allowAttachmentCommands are the commands by which its recipients would get files of the kind for which the message was
 // kept or refused.
-func wayIn(ctx context.Context, cl *client.Client, r *wire.HistoryRow) (out []string) {
+func allowAttachmentCommands(ctx context.Context, cl *client.Client, r *wire.HistoryRow) (out []string) {
 	if len(r.Settings) == 0 || r.State != "quarantined" && r.State != "refused" {
 		return nil
 	}
@@ -411,7 +411,7 @@ func wayIn(ctx context.Context, cl *client.Client, r *wire.HistoryRow) (out []st
 		if _, err := cl.Domain(ctx, domain); err != nil { // the provider's own, where the customer has a mailbox
 			command = "bsmtpd account set " + string(r.Account) + flags
 		}
-		if !slices.Contains(out, command) && len(out) < maxWaysIn {
+		if !slices.Contains(out, command) && len(out) < maxAllowCommands {
 			out = append(out, command)
 		}
 	}

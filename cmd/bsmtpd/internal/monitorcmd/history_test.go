@@ -10,7 +10,7 @@ import (
 )
 
 // One of three does not exist. The list must not say that of whoever got his mail last.
-func TestWhoseMailWentBackIsNamed(t *testing.T) {
+func TestOutcomeNamesBouncedRecipients(t *testing.T) {
 	r := wire.HistoryRow{State: "returned", Recipients: []string{"info@jansen.example", "nobody@jansen.example", "piet@jansen.example"}}
 	for i, to := range r.Recipients {
 		e := wire.HistoryEvent{Time: time.Unix(int64(i), 0), What: "delivered", Recipients: []string{to}, Words: "250 taken"}
@@ -19,24 +19,24 @@ func TestWhoseMailWentBackIsNamed(t *testing.T) {
 		}
 		r.Events = append(r.Events, e)
 	}
-	table, sheet := &cli.App{}, &cli.App{Output: "csv"}
-	if got, want := became(table, &r), "BOUNCED for nobody@jansen.example: 550 who?"; got != want {
+	tableApp, csvApp := &cli.App{}, &cli.App{Output: "csv"}
+	if got, want := formatOutcome(tableApp, &r), "BOUNCED for nobody@jansen.example: 550 who?"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	// Another domain had nobody of the name, too: each server's answer is an event of its own.
-	why := "550 5.1.1 there is nobody of this name here, and has never been one, as far as anybody can remember"
+	reason := "550 5.1.1 there is nobody of this name here, and has never been one, as far as anybody can remember"
 	r.Recipients = append(r.Recipients, "els@else.example")
-	r.Events = append(r.Events, wire.HistoryEvent{What: "returned", Recipients: r.Recipients[3:], Words: why})
-	if got := became(table, &r); !strings.HasPrefix(got, "BOUNCED for nobody@jansen.example +1: 550 5.1.1") || !strings.HasSuffix(got, "…") {
+	r.Events = append(r.Events, wire.HistoryEvent{What: "returned", Recipients: r.Recipients[3:], Words: reason})
+	if got := formatOutcome(tableApp, &r); !strings.HasPrefix(got, "BOUNCED for nobody@jansen.example +1: 550 5.1.1") || !strings.HasSuffix(got, "…") {
 		t.Error(got)
 	}
-	if got, want := became(sheet, &r), "BOUNCED for nobody@jansen.example els@else.example: "+why; got != want {
+	if got, want := formatOutcome(csvApp, &r), "BOUNCED for nobody@jansen.example els@else.example: "+reason; got != want {
 		t.Errorf("a spreadsheet has %s, not %s", got, want)
 	}
 }
 
 // Neither his server nor an operator had a part in it.
-func TestWhatACustomerDidHimselfIsToldAsThat(t *testing.T) {
+func TestFetchAndDeleteAreAttributedToTheCustomer(t *testing.T) {
 	for state, c := range map[string]struct {
 		event      wire.HistoryEvent
 		list, show string
@@ -45,8 +45,8 @@ func TestWhatACustomerDidHimselfIsToldAsThat(t *testing.T) {
 		"removed": {wire.HistoryEvent{What: "deleted", By: "IMAP from 192.0.2.1", Words: "from folder Trash"},
 			"deleted by the customer: from folder Trash", "deleted by the customer (IMAP from 192.0.2.1): from folder Trash"},
 	} {
-		list := became(&cli.App{}, &wire.HistoryRow{State: state, Events: []wire.HistoryEvent{c.event}})
-		if show := happened(&c.event); !strings.HasPrefix(list, c.list) || show != c.show {
+		list := formatOutcome(&cli.App{}, &wire.HistoryRow{State: state, Events: []wire.HistoryEvent{c.event}})
+		if show := formatHistoryEvent(&c.event); !strings.HasPrefix(list, c.list) || show != c.show {
 			t.Errorf("the list says %q, and the whole story %q", list, show)
 		}
 	}

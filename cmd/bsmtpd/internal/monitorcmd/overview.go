@@ -12,17 +12,17 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
 )
 
-// reasonWords say why mail waits.
-var reasonWords = map[string]string{
+// delayReasonLabels say why mail waits.
+var delayReasonLabels = map[string]string{
 	wire.WaitsHeld: "on hold or suspended", wire.WaitsRefused: "server rejects all mail", wire.WaitsOffline: "customer offline",
 	wire.WaitsTimeout: "connection timed out", wire.WaitsClosed: "connection refused", wire.WaitsLater: "deferred by the server (4xx)",
 	wire.WaitsDenied: "rejected by the server (5xx)", wire.WaitsFailing: "server unreachable", wire.WaitsPushing: "delivery in progress",
 	wire.WaitsMailbox: "stored in mailboxes", wire.WaitsTurn: "awaiting the next attempt",
 }
 
-// overview tells how all is, as the first page does. It fails where something is wrong, so that a
+// runOverview tells how all is, as the first page does. It fails where something is wrong, so that a
 // script need not read it.
-func overview(ctx context.Context, a *cli.App) error {
+func runOverview(ctx context.Context, a *cli.App) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
@@ -34,32 +34,32 @@ func overview(ctx context.Context, a *cli.App) error {
 	if a.JSON() {
 		err = a.PrintJSON(o)
 	} else {
-		err = tellOverview(a, &o, time.Now())
+		err = showOverview(a, &o, time.Now())
 	}
-	var wrong []string
+	var problems []string
 	for _, f := range o.Checks {
 		if f.Verdict == wire.Bad {
-			wrong = append(wrong, f.Found)
+			problems = append(problems, f.Found)
 		}
 	}
-	if err == nil && len(wrong) > 0 {
-		return fmt.Errorf("problems found: %s", strings.Join(wrong, "; "))
+	if err == nil && len(problems) > 0 {
+		return fmt.Errorf("problems found: %s", strings.Join(problems, "; "))
 	}
 	return err
 }
 
-func tellOverview(a *cli.App, o *wire.Overview, now time.Time) error {
-	fine := 0
+func showOverview(a *cli.App, o *wire.Overview, now time.Time) error {
+	passed := 0
 	for _, f := range o.Checks {
 		if f.Verdict == wire.OK {
-			fine++
+			passed++
 			continue
 		}
-		mark := "WARN "
+		label := "WARN "
 		if f.Verdict == wire.Bad {
-			mark = "ERROR"
+			label = "ERROR"
 		}
-		fmt.Fprintf(a.Out, "%s  %s\n", mark, output.Sanitize(f.Found))
+		fmt.Fprintf(a.Out, "%s  %s\n", label, output.Sanitize(f.Found))
 		for _, text := range []string{f.Why, f.Advice} {
 			if text == "" {
 				continue
@@ -69,7 +69,7 @@ func tellOverview(a *cli.App, o *wire.Overview, now time.Time) error {
 			}
 		}
 	}
-	fmt.Fprintf(a.Out, "OK     %s\n\n", output.Plural(int64(fine), "check"))
+	fmt.Fprintf(a.Out, "OK     %s\n\n", output.Plural(int64(passed), "check"))
 
 	w, n := &o.Waiting, len(o.Flow.In)
 	p := a.Sheet()
@@ -80,7 +80,7 @@ func tellOverview(a *cli.App, o *wire.Overview, now time.Time) error {
 	if w.OldestQueue != "" {
 		p.Line("oldest", output.Since(now, w.Oldest)+" in "+w.OldestQueue)
 		if w.OldestFails != nil {
-			p.Wrapped(p.Label("  status", "  which"), queuecmd.FailureText(w.OldestFails))
+			p.WrappedLine(p.Label("  status", "  which"), queuecmd.FormatFailure(w.OldestFails))
 		}
 	}
 	p.Line("quarantine", output.Plural(o.Kept, "message"))
@@ -93,15 +93,15 @@ func tellOverview(a *cli.App, o *wire.Overview, now time.Time) error {
 		p.Line("since "+output.Timestamp(o.Flow.From), fmt.Sprintf("%d in, %d out, %d rejected", in, out, o.Flow.Refused))
 	}
 	p.Line(p.Label("updated", "counted"), output.Since(now, o.At))
-	if err := p.End(); err != nil {
+	if err := p.Flush(); err != nil {
 		return err
 	}
 	fmt.Fprintln(a.Out)
 	t := a.Table(a.Label("REASON", "WHY IT WAITS"), ">QUEUES", ">MESSAGES")
 	for _, r := range o.Reasons {
-		t.Row(reasonWords[r.Name], fmt.Sprint(r.Queues), fmt.Sprint(r.Messages))
+		t.Row(delayReasonLabels[r.Name], fmt.Sprint(r.Queues), fmt.Sprint(r.Messages))
 	}
-	if err := t.End(); err != nil {
+	if err := t.Flush(); err != nil {
 		return err
 	}
 	if len(o.Reasons) > 0 {
@@ -109,11 +109,11 @@ func tellOverview(a *cli.App, o *wire.Overview, now time.Time) error {
 	}
 	t = a.Table("NODE", "ROLE", a.Label(">LAG", ">BEHIND"), ">DISK FREE", "READY")
 	for _, m := range o.Members {
-		behind, free := "-", "-" // as of one that does not answer
+		lag, free := "-", "-" // as of one that does not answer
 		if m.DiskFree >= 0 {
-			behind, free = fmt.Sprint(m.Lag), a.Size(m.DiskFree)
+			lag, free = fmt.Sprint(m.Lag), a.Size(m.DiskFree)
 		}
-		t.Row(m.Node, m.Role, behind, free, output.YesNo(m.Ready))
+		t.Row(m.Node, m.Role, lag, free, output.YesNo(m.Ready))
 	}
-	return t.End()
+	return t.Flush()
 }

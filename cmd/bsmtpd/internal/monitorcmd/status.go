@@ -31,7 +31,7 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
 			if all {
-				return overview(c.Context(), a)
+				return runOverview(c.Context(), a)
 			}
 			cl, err := a.Client()
 			if err != nil {
@@ -57,22 +57,22 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 				for _, w := range s.Warnings {
 					p.Line("WARNING", w)
 				}
-				p.Line("WARNING", silentNodes(c.Context(), a, cl))
-				tellConfinement(p, s.Confinement)
-				p.Line(p.Label("queued", "waiting"), waitingLine(&s))
-				p.Line("in mailboxes", mailboxLine(&s))
+				p.Line("WARNING", unhealthyNodesWarning(c.Context(), a, cl))
+				showSandbox(p, s.Confinement)
+				p.Line(p.Label("queued", "waiting"), formatQueued(&s))
+				p.Line("in mailboxes", formatStored(&s))
 				p.Line(p.Label("active", "at work"), fmt.Sprint(s.Active))
 				p.Line("failing", fmt.Sprint(s.Failing))
 				if s.Refused > 0 {
 					p.Line(p.Label("rejecting", "refused"), output.Plural(s.Refused, "queue")+` whose server rejects all mail; see "bsmtpd queue summary"`)
 				}
-				p.Line("held", heldLine(&s))
+				p.Line("held", formatHeld(&s))
 				for i := range s.Rules {
-					p.Wrapped(fmt.Sprint("rule ", s.Rules[i].ID), queuecmd.RuleLine(&s.Rules[i]))
+					p.WrappedLine(fmt.Sprint("rule ", s.Rules[i].ID), queuecmd.FormatRule(&s.Rules[i]))
 				}
 				p.Line("last sweep", output.Since(now, s.Sweep))
 				p.Line("encryption", s.Encryption.String())
-				err = p.End()
+				err = p.Flush()
 			}
 			if err == nil && !s.Ready {
 				return fmt.Errorf("the server is not ready: %s", strings.Join(s.Reasons, "; "))
@@ -84,38 +84,38 @@ Exit code 1 means that the server is not ready or, with --all, that a problem wa
 	return c
 }
 
-func tellConfinement(p *output.Sheet, c *wire.Confinement) {
+func showSandbox(p *output.Sheet, c *wire.Confinement) {
 	if c == nil {
 		p.Line(p.Label("sandbox", "confined"), c.Word())
 		return
 	}
 	p.Line(p.Label("sandbox", "confined"), c.Word()+": "+c.Has())
-	for _, lack := range c.Lacks() {
-		p.Line(p.Label("  warning", "  but"), lack)
+	for _, warning := range c.Lacks() {
+		p.Line(p.Label("  warning", "  but"), warning)
 	}
 }
 
-// silentNodes names the members of the cluster that do not answer or take no mail, the one that was asked
+// unhealthyNodesWarning names the members of the cluster that do not answer or take no mail, the one that was asked
 // excepted; empty: there is none, or nobody can tell.
-func silentNodes(ctx context.Context, a *cli.App, cl *client.Client) string {
+func unhealthyNodesWarning(ctx context.Context, a *cli.App, cl *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	s, err := cl.Cluster(ctx)
 	if err != nil {
 		return ""
 	}
-	var silent, unready []string
+	var unreachable, unready []string
 	for _, m := range s.Members {
 		switch {
 		case !m.Reachable:
-			silent = append(silent, m.Node)
+			unreachable = append(unreachable, m.Node)
 		case !m.Ready && m.Node != s.Node:
 			unready = append(unready, m.Node)
 		}
 	}
 	var out []string
-	if len(silent) > 0 {
-		out = append(out, "no response from "+strings.Join(silent, ", "))
+	if len(unreachable) > 0 {
+		out = append(out, "no response from "+strings.Join(unreachable, ", "))
 	}
 	if len(unready) > 0 {
 		out = append(out, "not accepting mail on "+strings.Join(unready, ", "))
@@ -126,21 +126,21 @@ func silentNodes(ctx context.Context, a *cli.App, cl *client.Client) string {
 	return strings.Join(out, "; ") + `; see "bsmtpd status --all"`
 }
 
-// waitingLine counts what is still to be handed on.
-func waitingLine(s *wire.Status) string {
+// formatQueued counts what is still to be handed on.
+func formatQueued(s *wire.Status) string {
 	return fmt.Sprintf("%s in %s, %s", output.Plural(s.Messages-s.MailboxMessages, "message"), output.Plural(s.Queues-s.Mailboxes, "queue"), output.Size(s.Bytes-s.MailboxBytes))
 }
 
-// mailboxLine counts what has arrived, and stays until its customers delete it; empty: nothing.
-func mailboxLine(s *wire.Status) string {
+// formatStored counts what has arrived, and stays until its customers delete it; empty: nothing.
+func formatStored(s *wire.Status) string {
 	if s.Mailboxes == 0 {
 		return ""
 	}
 	return fmt.Sprintf("%s in %s, %s", output.Plural(s.MailboxMessages, "message"), output.Plural(s.Mailboxes, "account"), output.Size(s.MailboxBytes))
 }
 
-// heldLine counts what is held as "bsmtpd queue summary" shows it.
-func heldLine(s *wire.Status) string {
+// formatHeld counts what is held as "bsmtpd queue summary" shows it.
+func formatHeld(s *wire.Status) string {
 	text := output.Plural(s.HeldMessages, "message")
 	if s.Held > 0 {
 		text += ", " + output.Plural(s.Held, "whole queue")

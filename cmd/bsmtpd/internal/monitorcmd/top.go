@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	topQueues  = 20               // the deepest
-	topCounted = 10 * time.Second // between two questions about queues: the server counts no more often
-	topTimeout = 10 * time.Second // of one question
+	maxTopQueues      = 20               // the deepest
+	queuePollInterval = 10 * time.Second // between two questions about queues: the server counts no more often
+	livePollTimeout   = 10 * time.Second // of one question
 )
 
 // TopCommand returns "bsmtpd top".
 func TopCommand(a *cli.App) *cobra.Command {
-	once, every := false, "2s"
+	once, intervalFlag := false, "2s"
 	c := &cobra.Command{
 		Use:   "top",
 		Short: "Show live cluster activity",
@@ -49,9 +49,9 @@ measured over one second.`,
   bsmtpd top -o json | jq .rates`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			pause, err := mail.ParseDuration(every)
-			if err != nil || pause < time.Second/2 {
-				return cli.Usagef("--interval %s: use a duration of at least 500ms, such as 1s or 5s", every)
+			interval, err := mail.ParseDuration(intervalFlag)
+			if err != nil || interval < time.Second/2 {
+				return cli.Usagef("--interval %s: use a duration of at least 500ms, such as 1s or 5s", intervalFlag)
 			}
 			if a.CSV() {
 				return cli.Usagef("-o csv is not supported by this command; use -o json")
@@ -60,141 +60,141 @@ measured over one second.`,
 			if err != nil {
 				return err
 			}
-			t := &top{cl: cl}
-			if err := t.askLive(c.Context()); err != nil {
+			t := &topPoller{cl: cl}
+			if err := t.pollLive(c.Context()); err != nil {
 				return err
 			}
 			if screen, ok := a.RawOut.(*os.File); ok && !once && !a.JSON() && output.IsTerminal(screen) && a.Getenv("TERM") != "dumb" {
-				return topLive(c.Context(), a, t, screen, pause)
+				return topLive(c.Context(), a, t, screen, interval)
 			}
 			return topOnce(c.Context(), a, t)
 		},
 	}
 	c.Flags().BoolVar(&once, "once", false, "print the view once and exit")
-	c.Flags().StringVar(&every, "interval", every, "refresh interval")
+	c.Flags().StringVar(&intervalFlag, "interval", intervalFlag, "refresh interval")
 	return c
 }
 
-// picture is all that top shows.
-type picture struct {
+// topView is all that top shows.
+type topView struct {
 	wire.Live
-	Rates    rates            `json:"rates"`
-	ByNode   map[string]rates `json:"rates_by_node"` // of those that have answered twice
-	Overview *wire.Overview   `json:"overview"`      // nil: not counted yet
-	Deepest  []wire.QueueAge  `json:"deepest"`
+	Rates         rates            `json:"rates"`
+	ByNode        map[string]rates `json:"rates_by_node"` // of those that have answered twice
+	Overview      *wire.Overview   `json:"overview"`      // nil: not counted yet
+	LargestQueues []wire.QueueAge  `json:"deepest"`
 
-	lost, uncounted error // why the sessions, and the queues, are of an earlier time
+	liveErr, queuesErr error // why the sessions, and the queues, are of an earlier time
 }
 
 // rates are wire.LiveCounts in a second.
 type rates struct {
 	In       float64 `json:"in"`
 	Out      float64 `json:"out"`
-	Refused  float64 `json:"refused"`
+	Rejected float64 `json:"refused"`
 	Deferred float64 `json:"deferred"`
 }
 
-// follow takes what the nodes do now. One that has started anew has no rates.
-func (p *picture) follow(now wire.Live) {
-	p.Rates, p.ByNode = rates{}, map[string]rates{}
-	for _, n := range now.Nodes {
-		i := slices.IndexFunc(p.Nodes, func(o wire.LiveNode) bool { return o.Node == n.Node && o.Started.Equal(n.Started) && o.At.Before(n.At) })
+// update takes what the nodes do now. One that has started anew has no rates.
+func (v *topView) update(live wire.Live) {
+	v.Rates, v.ByNode = rates{}, map[string]rates{}
+	for _, n := range live.Nodes {
+		i := slices.IndexFunc(v.Nodes, func(o wire.LiveNode) bool { return o.Node == n.Node && o.Started.Equal(n.Started) && o.At.Before(n.At) })
 		if i < 0 {
 			continue
 		}
-		was, seconds := p.Nodes[i].Counts, n.At.Sub(p.Nodes[i].At).Seconds()
-		r := rates{float64(n.Counts.In-was.In) / seconds, float64(n.Counts.Out-was.Out) / seconds,
-			float64(n.Counts.Refused-was.Refused) / seconds, float64(n.Counts.Deferred-was.Deferred) / seconds}
-		p.ByNode[n.Node] = r
-		p.Rates = rates{p.Rates.In + r.In, p.Rates.Out + r.Out, p.Rates.Refused + r.Refused, p.Rates.Deferred + r.Deferred}
+		prev, seconds := v.Nodes[i].Counts, n.At.Sub(v.Nodes[i].At).Seconds()
+		r := rates{float64(n.Counts.In-prev.In) / seconds, float64(n.Counts.Out-prev.Out) / seconds,
+			float64(n.Counts.Refused-prev.Refused) / seconds, float64(n.Counts.Deferred-prev.Deferred) / seconds}
+		v.ByNode[n.Node] = r
+		v.Rates = rates{v.Rates.In + r.In, v.Rates.Out + r.Out, v.Rates.Rejected + r.Rejected, v.Rates.Deferred + r.Deferred}
 	}
-	p.Live = now
+	v.Live = live
 }
 
-// top asks the server, for sessions and queues each at their own pace.
-type top struct {
+// topPoller asks the server, for sessions and queues each at their own pace.
+type topPoller struct {
 	cl *client.Client
 
-	mu sync.Mutex // guards p
-	p  picture
+	mu   sync.Mutex // guards p
+	view topView
 }
 
-func (t *top) picture() picture {
+func (t *topPoller) snapshot() topView {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.p
+	return t.view
 }
 
-func (t *top) askLive(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, topTimeout)
+func (t *topPoller) pollLive(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, livePollTimeout)
 	defer cancel()
 	live, err := t.cl.Live(ctx)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.p.lost = err; err == nil {
-		t.p.follow(live)
+	if t.view.liveErr = err; err == nil {
+		t.view.update(live)
 	}
 	return err
 }
 
-func (t *top) askQueues(ctx context.Context) error {
+func (t *topPoller) pollQueues(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute) // the first count of a large spool
 	defer cancel()
 	o, err := t.cl.Overview(ctx)
-	var deepest wire.QueuesPage
+	var largest wire.QueuesPage
 	if err == nil {
-		deepest, err = t.cl.Waiting(ctx, wire.QueuesView{Limit: topQueues})
+		largest, err = t.cl.Waiting(ctx, wire.QueuesView{Limit: maxTopQueues})
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.p.uncounted = err; err == nil {
-		t.p.Overview, t.p.Deepest = &o, deepest.Rows
+	if t.view.queuesErr = err; err == nil {
+		t.view.Overview, t.view.LargestQueues = &o, largest.Rows
 	}
 	return err
 }
 
-func topOnce(ctx context.Context, a *cli.App, t *top) error {
-	err := t.askQueues(ctx)
+func topOnce(ctx context.Context, a *cli.App, t *topPoller) error {
+	err := t.pollQueues(ctx)
 	if err == nil {
 		err = host.Sleep(ctx, time.Second)
 	}
 	if err == nil {
-		err = t.askLive(ctx)
+		err = t.pollLive(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	p := t.picture()
+	v := t.snapshot()
 	if a.JSON() {
-		return a.PrintJSON(p)
+		return a.PrintJSON(v)
 	}
-	for _, line := range p.lines(a.TerminalWidth(), 0) {
+	for _, line := range v.render(a.TerminalWidth(), 0) {
 		fmt.Fprintln(a.Out, line.Text)
 	}
 	return nil
 }
 
-func topLive(ctx context.Context, a *cli.App, t *top, out *os.File, pause time.Duration) error {
-	var asking sync.WaitGroup
-	defer asking.Wait()
+func topLive(ctx context.Context, a *cli.App, t *topPoller, out *os.File, interval time.Duration) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	news := make(chan struct{}, 1)
-	again := func(ask func(context.Context) error, first, then time.Duration) {
-		for wait := first; host.Sleep(ctx, wait) == nil; {
-			if wait = then; ask(ctx) != nil {
-				wait = min(then, pause)
+	updated := make(chan struct{}, 1)
+	pollLoop := func(poll func(context.Context) error, initialDelay, period time.Duration) {
+		for wait := initialDelay; host.Sleep(ctx, wait) == nil; {
+			if wait = period; poll(ctx) != nil {
+				wait = min(period, interval)
 			}
 			select {
-			case news <- struct{}{}:
+			case updated <- struct{}{}:
 			default:
 			}
 		}
 	}
-	asking.Go(func() { again(t.askLive, min(pause, time.Second), pause) })
-	asking.Go(func() { again(t.askQueues, 0, topCounted) })
-	return output.ShowScreen(ctx, a.In, out, news, func(width, height int) []output.ScreenLine {
-		p := t.picture()
-		return p.lines(width, height)
+	wg.Go(func() { pollLoop(t.pollLive, min(interval, time.Second), interval) })
+	wg.Go(func() { pollLoop(t.pollQueues, 0, queuePollInterval) })
+	return output.ShowScreen(ctx, a.In, out, updated, func(width, height int) []output.ScreenLine {
+		v := t.snapshot()
+		return v.render(width, height)
 	})
 }

@@ -9,24 +9,24 @@ import (
 )
 
 func TestTopFitsEveryScreenAndHasNoRatesOfANodeThatStartedAnew(t *testing.T) {
-	began := time.Now()
+	start := time.Now()
 	live := func(after time.Duration, started time.Time, in int64) wire.Live {
-		n := wire.LiveNode{Node: "n1", At: began.Add(after), Started: started, Counts: wire.LiveCounts{In: in}, In: 500}
+		n := wire.LiveNode{Node: "n1", At: start.Add(after), Started: started, Counts: wire.LiveCounts{In: in}, In: 500}
 		for range 200 {
-			n.Sessions = append(n.Sessions, wire.LiveSession{Node: "n1", Out: true, Via: "out/\x1b[2J" + strings.Repeat("x", 200), Since: began})
+			n.Sessions = append(n.Sessions, wire.LiveSession{Node: "n1", Out: true, Via: "out/\x1b[2J" + strings.Repeat("x", 200), Since: start})
 		}
 		return wire.Live{Node: "n1", Nodes: []wire.LiveNode{n, {Node: "n2", Unseen: "it does not answer"}}}
 	}
-	p := picture{Overview: &wire.Overview{}, Deepest: make([]wire.QueueAge, topQueues)}
-	p.follow(live(0, began, 100))
-	if p.follow(live(2*time.Second, began, 110)); p.Rates.In != 5 {
+	p := topView{Overview: &wire.Overview{}, LargestQueues: make([]wire.QueueAge, maxTopQueues)}
+	p.update(live(0, start, 100))
+	if p.update(live(2*time.Second, start, 110)); p.Rates.In != 5 {
 		t.Errorf("%+v of 10 messages in 2 s", p.Rates)
 	}
-	if p.follow(live(4*time.Second, began.Add(time.Second), 1)); p.Rates.In != 0 {
+	if p.update(live(4*time.Second, start.Add(time.Second), 1)); p.Rates.In != 0 {
 		t.Errorf("%+v over a restart", p.Rates)
 	}
 	for height := 1; height < 30; height++ {
-		lines := p.lines(80, height)
+		lines := p.render(80, height)
 		for _, l := range lines {
 			if len(lines) > height || len([]rune(l.Text)) > 80 || strings.Contains(l.Text, "\x1b") {
 				t.Fatalf("%d lines for %d, with %q", len(lines), height, l.Text)

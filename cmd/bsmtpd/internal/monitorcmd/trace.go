@@ -42,7 +42,7 @@ session matched.`,
 			case a.CSV():
 				return cli.Usagef("-o csv is not supported by this command; use -o json")
 			}
-			return trace(c.Context(), a, q)
+			return runTrace(c.Context(), a, q)
 		},
 	}
 	c.Flags().StringVar(&q.Client, "client", "", "match this IP address or network of the remote client or server")
@@ -53,41 +53,41 @@ session matched.`,
 	return c
 }
 
-func trace(ctx context.Context, a *cli.App, q wire.TraceQuery) error {
+func runTrace(ctx context.Context, a *cli.App, q wire.TraceQuery) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
-	seen := false
+	matched := false
 	for l, err := range cl.Trace(ctx, q) {
 		if ctx.Err() != nil { // Ctrl-C is how it usually ends
 			break
 		}
 		if err == nil {
-			err = traceLine(a, &l)
+			err = printTraceLine(a, &l)
 		}
 		if err != nil {
 			return err
 		}
-		seen = seen || l.Session != 0
+		matched = matched || l.Session != 0
 	}
-	if !seen {
+	if !matched {
 		return a.NoMatch("no matching sessions")
 	}
 	return nil
 }
 
-func traceLine(a *cli.App, l *wire.TraceLine) error {
+func printTraceLine(a *cli.App, l *wire.TraceLine) error {
 	if a.JSON() {
 		if err := a.PrintJSON(l); err != nil {
 			return err
 		}
 		return a.Out.Flush()
 	}
-	who := l.Node
+	source := l.Node
 	if l.Session != 0 {
-		who = fmt.Sprintf("%s/%d", l.Node, l.Session)
+		source = fmt.Sprintf("%s/%d", l.Node, l.Session)
 	}
-	fmt.Fprintf(a.Out, "%s %s %s %s\n", l.At.Local().Format("15:04:05.000"), output.Sanitize(who), l.Mark(), output.Sanitize(l.Text))
+	fmt.Fprintf(a.Out, "%s %s %s %s\n", l.At.Local().Format("15:04:05.000"), output.Sanitize(source), l.Mark(), output.Sanitize(l.Text))
 	return a.Out.Flush()
 }

@@ -25,8 +25,8 @@ doc/reference/api.md.`,
 		webhookAdd(a), webhookList(a), webhookShow(a), webhookTest(a), webhookRotate(a), webhookResume(a), webhookRemove(a))
 }
 
-// aboutWebhook gives a command the arguments LOGIN NUMBER.
-func aboutWebhook(a *cli.App, c *cobra.Command, do func(context.Context, *client.Client, mail.Login, int64) error) *cobra.Command {
+// withWebhookArgs gives a command the arguments LOGIN NUMBER.
+func withWebhookArgs(a *cli.App, c *cobra.Command, run func(context.Context, *client.Client, mail.Login, int64) error) *cobra.Command {
 	c.Args = cli.ExactArgs("LOGIN", "NUMBER")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		number, err := strconv.ParseInt(args[1], 10, 64)
@@ -37,7 +37,7 @@ func aboutWebhook(a *cli.App, c *cobra.Command, do func(context.Context, *client
 		if err != nil {
 			return err
 		}
-		return do(c.Context(), cl, login, number)
+		return run(c.Context(), cl, login, number)
 	}
 	return c
 }
@@ -55,17 +55,17 @@ func webhookAdd(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.PrintResult(w, "webhook %d added for %s: %s\nsigning secret (shown only once): %s\nto test it: bsmtpd webhook test %[2]s %[1]d", w.Number, login, typeWords(w.Types), w.Secret)
+			return a.PrintResult(w, "webhook %d added for %s: %s\nsigning secret (shown only once): %s\nto test it: bsmtpd webhook test %[2]s %[1]d", w.Number, login, formatEventTypes(w.Types), w.Secret)
 		}),
 	}
 	c.Flags().StringSliceVar(&types, "type", nil, "send only these event types, such as accepted,delivered,rejected,bounced,quarantined,login,status (in payloads, rejected is \"refused\" and bounced is \"returned\")")
 	return c
 }
 
-func typeWords(types []string) string { return cmp.Or(strings.Join(types, ", "), "all events") }
+func formatEventTypes(types []string) string { return cmp.Or(strings.Join(types, ", "), "all events") }
 
-// callWords says how a call went.
-func callWords(c wire.WebhookCall) string {
+// formatWebhookResponse says how a call went.
+func formatWebhookResponse(c wire.WebhookCall) string {
 	if c.Status == 0 {
 		return c.Words
 	}
@@ -97,7 +97,7 @@ func webhookList(a *cli.App) *cobra.Command {
 				Row: func(t *output.Table, w wire.Webhook) {
 					last := ""
 					if len(w.Calls) > 0 {
-						last = callWords(w.Calls[0])
+						last = formatWebhookResponse(w.Calls[0])
 					}
 					t.Row(string(w.Account), fmt.Sprint(w.Number), w.State, fmt.Sprint(w.Behind), w.URL, last)
 				},
@@ -111,7 +111,7 @@ func webhookList(a *cli.App) *cobra.Command {
 
 func webhookShow(a *cli.App) *cobra.Command {
 	c := &cobra.Command{Use: "show LOGIN NUMBER", Short: "Show a webhook's status and its last 50 deliveries", Example: "  bsmtpd webhook show jansen 1"}
-	return aboutWebhook(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
+	return withWebhookArgs(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
 		w, err := cl.Webhook(ctx, login, number)
 		if err != nil {
 			return err
@@ -120,7 +120,7 @@ func webhookShow(a *cli.App) *cobra.Command {
 			return a.PrintJSON(w)
 		}
 		if !a.CSV() {
-			fmt.Fprintf(a.Out, "url      %s\nevents   %s\nstate    %s\npending  %d\n", output.Sanitize(w.URL), output.Sanitize(typeWords(w.Types)), webhookState(&w), w.Behind)
+			fmt.Fprintf(a.Out, "url      %s\nevents   %s\nstate    %s\npending  %d\n", output.Sanitize(w.URL), output.Sanitize(formatEventTypes(w.Types)), webhookState(&w), w.Behind)
 			if !w.OldUntil.IsZero() {
 				fmt.Fprintf(a.Out, "secret   the old secret remains valid until %s\n", output.Timestamp(w.OldUntil))
 			}
@@ -130,10 +130,10 @@ func webhookShow(a *cli.App) *cobra.Command {
 			fmt.Fprintln(a.Out)
 		}
 		t := a.Table("TIME", "TYPE", "MS", a.Label("~RESPONSE", "~ANSWER"), "BY", "EVENT")
-		for _, call := range w.Calls {
-			t.Row(output.Timestamp(call.Time), call.Type, fmt.Sprint(call.Millis), callWords(call), call.By, call.Event)
+		for _, attempt := range w.Calls {
+			t.Row(output.Timestamp(attempt.Time), attempt.Type, fmt.Sprint(attempt.Millis), formatWebhookResponse(attempt), attempt.By, attempt.Event)
 		}
-		return t.End()
+		return t.Flush()
 	})
 }
 
@@ -158,25 +158,25 @@ func webhookTest(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd webhook test jansen 1\n  bsmtpd webhook test jansen 1 --event ev_…",
 	}
 	c.Flags().StringVar(&event, "event", "", "ID of the event to resend")
-	return aboutWebhook(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
-		call, err := cl.TryWebhook(ctx, login, number, event)
+	return withWebhookArgs(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
+		attempt, err := cl.TryWebhook(ctx, login, number, event)
 		if err != nil {
 			return err
 		}
-		if call.Taken {
-			return a.PrintResult(call, "delivered: HTTP %d in %d ms", call.Status, call.Millis)
+		if attempt.Taken {
+			return a.PrintResult(attempt, "delivered: HTTP %d in %d ms", attempt.Status, attempt.Millis)
 		}
 		if a.JSON() {
-			err = a.PrintJSON(call)
+			err = a.PrintJSON(attempt)
 		}
-		why := output.Sanitize(callWords(call))
+		reason := output.Sanitize(formatWebhookResponse(attempt))
 		switch {
-		case strings.Contains(why, "is not public"):
-			why += "; the operator can allow it in events.networks"
-		case strings.Contains(why, "unknown authority"):
-			why += "; the operator can add the CA to events.ca_file"
+		case strings.Contains(reason, "is not public"):
+			reason += "; the operator can allow it in events.networks"
+		case strings.Contains(reason, "unknown authority"):
+			reason += "; the operator can add the CA to events.ca_file"
 		}
-		return cmp.Or(err, fmt.Errorf("webhook delivery failed: %s", why))
+		return cmp.Or(err, fmt.Errorf("webhook delivery failed: %s", reason))
 	})
 }
 
@@ -188,21 +188,21 @@ func webhookRotate(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd webhook rotate jansen 1\n  bsmtpd webhook rotate jansen 1 --overlap 0",
 	}
 	c.Flags().StringVar(&overlap, "overlap", "24h", "how long to keep signing with the old secret too (at most 30d)")
-	return aboutWebhook(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
+	return withWebhookArgs(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
 		w, err := cl.RotateWebhook(ctx, login, number, overlap)
 		if err != nil {
 			return err
 		}
-		old := "is no longer valid"
+		oldStatus := "is no longer valid"
 		if !w.OldUntil.IsZero() {
-			old = "remains valid until " + output.Timestamp(w.OldUntil)
+			oldStatus = "remains valid until " + output.Timestamp(w.OldUntil)
 		}
-		return a.PrintResult(w, "new signing secret (shown only once): %s\nthe old secret %s", w.Secret, old)
+		return a.PrintResult(w, "new signing secret (shown only once): %s\nthe old secret %s", w.Secret, oldStatus)
 	})
 }
 
 func webhookResume(a *cli.App) *cobra.Command {
-	var how wire.ResumeWebhook
+	var req wire.ResumeWebhook
 	c := &cobra.Command{
 		Use:   "resume LOGIN NUMBER",
 		Short: "Resume a webhook where it stopped",
@@ -210,10 +210,10 @@ func webhookResume(a *cli.App) *cobra.Command {
   bsmtpd webhook resume jansen 1 --url https://new.jansen.example/mail-events
   bsmtpd webhook resume jansen 1 --after now`,
 	}
-	c.Flags().StringVar(&how.URL, "url", "", "new endpoint URL")
-	c.Flags().StringVar(&how.After, "after", "", `resume after the event with this ID, or "now" to skip all pending events`)
-	return aboutWebhook(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
-		w, err := cl.ResumeWebhook(ctx, login, number, how)
+	c.Flags().StringVar(&req.URL, "url", "", "new endpoint URL")
+	c.Flags().StringVar(&req.After, "after", "", `resume after the event with this ID, or "now" to skip all pending events`)
+	return withWebhookArgs(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
+		w, err := cl.ResumeWebhook(ctx, login, number, req)
 		if err != nil {
 			return err
 		}
@@ -223,7 +223,7 @@ func webhookResume(a *cli.App) *cobra.Command {
 
 func webhookRemove(a *cli.App) *cobra.Command {
 	c := &cobra.Command{Use: "remove LOGIN NUMBER", Short: "Remove a webhook", Example: "  bsmtpd webhook remove jansen 1"}
-	return aboutWebhook(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
+	return withWebhookArgs(a, c, func(ctx context.Context, cl *client.Client, login mail.Login, number int64) error {
 		if err := cl.RemoveWebhook(ctx, login, number); err != nil {
 			return err
 		}

@@ -29,22 +29,22 @@ func Duration(d time.Duration) string {
 	case s < 60:
 		return strconv.FormatInt(s, 10) + "s"
 	case s < 3600:
-		return twoUnits(s/60, 'm', s%60, 's')
+		return formatTwoUnits(s/60, 'm', s%60, 's')
 	case s < 86400:
-		return twoUnits(s/3600, 'h', s/60%60, 'm')
+		return formatTwoUnits(s/3600, 'h', s/60%60, 'm')
 	default:
-		return twoUnits(s/86400, 'd', s/3600%24, 'h')
+		return formatTwoUnits(s/86400, 'd', s/3600%24, 'h')
 	}
 }
 
-// twoUnits writes 3h05m; a list of a million messages has a million of them.
-func twoUnits(large int64, unit byte, small int64, smallUnit byte) string {
+// formatTwoUnits writes 3h05m; a list of a million messages has a million of them.
+func formatTwoUnits(large int64, unit byte, small int64, smallUnit byte) string {
 	b := append(strconv.AppendInt(make([]byte, 0, 16), large, 10), unit, byte('0'+small/10), byte('0'+small%10), smallUnit)
 	return string(b)
 }
 
-// In is how far off t is: "in 4m10s", "now" for what is due, empty for never.
-func In(now, t time.Time) string {
+// TimeLeft is how far off t is: "in 4m10s", "now" for what is due, empty for never.
+func TimeLeft(now, t time.Time) string {
 	switch {
 	case t.IsZero():
 		return ""
@@ -89,10 +89,10 @@ func Until(now, t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
-	return fmt.Sprintf("%s (%s)", Timestamp(t), In(now, t))
+	return fmt.Sprintf("%s (%s)", Timestamp(t), TimeLeft(now, t))
 }
 
-func Bracket(s string) string {
+func Parenthesize(s string) string {
 	if s == "" {
 		return ""
 	}
@@ -106,17 +106,17 @@ func Nonzero(n int64) string {
 	return fmt.Sprint(n)
 }
 
-func Plural(n int64, what string) string {
+func Plural(n int64, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	if stem, ok := strings.CutSuffix(what, "y"); ok && !strings.ContainsAny(stem[len(stem)-1:], "aeo") { // entries, and days
+	if stem, ok := strings.CutSuffix(noun, "y"); ok && !strings.ContainsAny(stem[len(stem)-1:], "aeo") { // entries, and days
 		return fmt.Sprintf("%d %sies", n, stem)
 	}
-	if strings.HasSuffix(what, "s") {
-		what += "e"
+	if strings.HasSuffix(noun, "s") {
+		noun += "e"
 	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // Hours is a time as --keep takes it.
@@ -141,13 +141,13 @@ func ShellQuote(word string) string {
 	return "'" + strings.ReplaceAll(Sanitize(word), "'", `'\''`) + "'"
 }
 
-// FirstOf is the first one, and how many more there are.
-func FirstOf(all []string) string {
-	switch len(all) {
+// AbbreviateList is the first one, and how many more there are.
+func AbbreviateList(items []string) string {
+	switch len(items) {
 	case 0:
 		return ""
 	case 1:
-		return all[0]
+		return items[0]
 	}
-	return fmt.Sprintf("%s +%d", all[0], len(all)-1)
+	return fmt.Sprintf("%s +%d", items[0], len(items)-1)
 }

@@ -13,14 +13,14 @@ import (
 
 // What terminals are told (ECMA-48, and xterm's private modes).
 const (
-	screenBegin = "\x1b[?1049h\x1b[?25l\x1b[?7l" // a screen of our own, without cursor, whose lines do not wrap
-	screenEnd   = "\x1b[?7h\x1b[?25h\x1b[?1049l"
-	screenHome  = "\x1b[H"
-	clearLine   = "\x1b[2K"
-	clearBelow  = "\x1b[J"
-	bold        = "\x1b[1m"
-	boldRed     = "\x1b[1;31m"
-	normal      = "\x1b[m"
+	enterAltScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l" // a screen of our own, without cursor, whose lines do not wrap
+	exitAltScreen  = "\x1b[?7h\x1b[?25h\x1b[?1049l"
+	cursorHome     = "\x1b[H"
+	clearLine      = "\x1b[2K"
+	clearBelow     = "\x1b[J"
+	bold           = "\x1b[1m"
+	boldRed        = "\x1b[1;31m"
+	resetStyle     = "\x1b[m"
 )
 
 // ScreenLine is a line of a picture. Its text has no control characters.
@@ -31,30 +31,30 @@ type ScreenLine struct {
 
 // screen is a terminal that shows one picture after another.
 type screen struct {
-	out  *os.File
-	keys *os.File      // nil: nobody types
-	was  *unix.Termios // of keys
+	out          *os.File
+	in           *os.File      // nil: nobody types
+	savedTermios *unix.Termios // of keys
 }
 
 // ShowScreen draws whenever there is news or the window changes, until ctx ends or somebody types q. It
 // leaves the terminal as it was.
-func ShowScreen(ctx context.Context, in io.Reader, out *os.File, news <-chan struct{}, draw func(width, height int) []ScreenLine) error {
+func ShowScreen(ctx context.Context, in io.Reader, out *os.File, updated <-chan struct{}, draw func(width, height int) []ScreenLine) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, unix.SIGWINCH, unix.SIGTSTP, unix.SIGCONT, unix.SIGHUP, unix.SIGQUIT)
 	defer signal.Stop(signals)
 	s, quit := &screen{out: out}, make(chan struct{})
 	if f, ok := in.(*os.File); ok {
-		if was, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
-			s.keys, s.was = f, was
+		if saved, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
+			s.in, s.savedTermios = f, saved
 		}
 	}
-	s.begin()
-	defer s.end()
-	if s.keys != nil {
-		go s.awaitQ(quit)
+	s.enter()
+	defer s.restore()
+	if s.in != nil {
+		go s.waitForQuitKey(quit)
 	}
 	for {
-		if err := s.show(draw); err != nil {
+		if err := s.redraw(draw); err != nil {
 			return err
 		}
 		select {
@@ -62,59 +62,59 @@ func ShowScreen(ctx context.Context, in io.Reader, out *os.File, news <-chan str
 			return nil
 		case <-quit:
 			return nil
-		case <-news:
+		case <-updated:
 		case sig := <-signals:
 			switch sig {
 			case unix.SIGHUP, unix.SIGQUIT:
 				return nil
 			case unix.SIGTSTP:
-				s.end()
+				s.restore()
 				unix.Kill(unix.Getpid(), unix.SIGSTOP)
 				for sig != unix.SIGCONT { // this thread may run on for a moment
 					sig = <-signals
 				}
-				s.begin()
+				s.enter()
 			}
 		}
 	}
 }
 
-// begin lets keys come one by one and unseen. Ctrl-C and Ctrl-Z stay what they are.
-func (s *screen) begin() {
-	if s.keys != nil {
-		t := *s.was
+// enter lets keys come one by one and unseen. Ctrl-C and Ctrl-Z stay what they are.
+func (s *screen) enter() {
+	if s.in != nil {
+		t := *s.savedTermios
 		t.Lflag &^= unix.ECHO | unix.ICANON
 		t.Cc[unix.VMIN], t.Cc[unix.VTIME] = 1, 0
-		unix.IoctlSetTermios(int(s.keys.Fd()), unix.TCSETS, &t)
+		unix.IoctlSetTermios(int(s.in.Fd()), unix.TCSETS, &t)
 	}
-	s.out.WriteString(screenBegin)
+	s.out.WriteString(enterAltScreen)
 }
 
-func (s *screen) end() {
-	s.out.WriteString(screenEnd)
-	if s.keys != nil {
-		unix.IoctlSetTermios(int(s.keys.Fd()), unix.TCSETS, s.was)
+func (s *screen) restore() {
+	s.out.WriteString(exitAltScreen)
+	if s.in != nil {
+		unix.IoctlSetTermios(int(s.in.Fd()), unix.TCSETS, s.savedTermios)
 	}
 }
 
-// awaitQ may be left reading: the process ends with the screen.
-func (s *screen) awaitQ(quit chan<- struct{}) {
+// waitForQuitKey may be left reading: the process ends with the screen.
+func (s *screen) waitForQuitKey(quit chan<- struct{}) {
 	defer close(quit)
 	for key := make([]byte, 1); key[0] != 'q' && key[0] != 'Q'; {
-		if _, err := s.keys.Read(key); err != nil {
+		if _, err := s.in.Read(key); err != nil {
 			return
 		}
 	}
 }
 
-func (s *screen) show(draw func(width, height int) []ScreenLine) error {
+func (s *screen) redraw(draw func(width, height int) []ScreenLine) error {
 	size, err := unix.IoctlGetWinsize(int(s.out.Fd()), unix.TIOCGWINSZ)
 	if err != nil {
 		return err
 	}
 	height := cmp.Or(int(size.Row), 24)
 	lines := draw(cmp.Or(int(size.Col), 80), height)
-	b := bytes.NewBufferString(screenHome)
+	b := bytes.NewBufferString(cursorHome)
 	for i, l := range lines {
 		b.WriteString(clearLine)
 		switch {
@@ -123,7 +123,7 @@ func (s *screen) show(draw func(width, height int) []ScreenLine) error {
 		case l.Heading:
 			b.WriteString(bold)
 		}
-		if b.WriteString(l.Text + normal); i+1 < height {
+		if b.WriteString(l.Text + resetStyle); i+1 < height {
 			b.WriteString("\r\n")
 		}
 	}

@@ -10,20 +10,20 @@ import (
 // Sheet writes names and values of one thing below each other. What has no value
 // is left out.
 type Sheet struct {
-	w      io.Writer
-	screen int // where long texts are broken
-	lines  []sheetLine
-	width  int
-	csv    *csvTable // instead, for a spreadsheet
+	w         io.Writer
+	maxWidth  int // where long texts are broken
+	lines     []sheetLine
+	nameWidth int
+	csv       *csvTable // instead, for a spreadsheet
 }
 
 type sheetLine struct {
 	name, value string
-	long        bool
+	wrap        bool
 }
 
 // NewSheet returns a sheet that wraps long values to fit lines of width characters.
-func NewSheet(w io.Writer, width int) *Sheet { return &Sheet{w: w, screen: width} }
+func NewSheet(w io.Writer, width int) *Sheet { return &Sheet{w: w, maxWidth: width} }
 
 // NewCSVSheet returns a sheet that writes CSV with the columns name and value.
 func NewCSVSheet(w io.Writer) *Sheet { return &Sheet{csv: newCSV(w, []string{"NAME", "VALUE"})} }
@@ -38,34 +38,34 @@ func (s *Sheet) Label(text, csvName string) string {
 	return text
 }
 
-// Wrapped adds a long text, on lines below each other.
-func (s *Sheet) Wrapped(name, value string) { s.add(name, value, true) }
+// WrappedLine adds a long text, on lines below each other.
+func (s *Sheet) WrappedLine(name, value string) { s.add(name, value, true) }
 
-func (s *Sheet) add(name, value string, long bool) {
+func (s *Sheet) add(name, value string, wrap bool) {
 	if value == "" {
 		return
 	}
 	if s.csv != nil {
-		s.csv.row([]string{name, Sanitize(value)})
+		s.csv.addRow([]string{name, Sanitize(value)})
 		return
 	}
-	s.lines = append(s.lines, sheetLine{name, idn.Display(Sanitize(value)), long})
-	s.width = max(s.width, len(name))
+	s.lines = append(s.lines, sheetLine{name, idn.Display(Sanitize(value)), wrap})
+	s.nameWidth = max(s.nameWidth, len(name))
 }
 
-func (s *Sheet) End() error {
+func (s *Sheet) Flush() error {
 	if s.csv != nil {
-		return s.csv.end()
+		return s.csv.finish()
 	}
-	left := s.width + len(":  ")
+	indent := s.nameWidth + len(":  ")
 	for _, l := range s.lines {
-		texts := []string{l.value}
-		if l.long {
-			texts = Wrap(l.value, max(s.screen-left, MinTextWidth))
+		lines := []string{l.value}
+		if l.wrap {
+			lines = Wrap(l.value, max(s.maxWidth-indent, MinTextWidth))
 		}
 		name := l.name + ":"
-		for _, text := range texts {
-			if _, err := fmt.Fprintf(s.w, "%-*s%s\n", left, name, text); err != nil {
+		for _, text := range lines {
+			if _, err := fmt.Fprintf(s.w, "%-*s%s\n", indent, name, text); err != nil {
 				return err
 			}
 			name = ""

@@ -16,20 +16,20 @@ const TableLookahead = 500
 
 // Table writes aligned columns for people.
 type Table struct {
-	w      io.Writer
-	Width  int    // width of the screen; 0: there is none, and each row is one line
-	left   int    // where the texts of the last column begin, if they are folded
-	most   []int  // characters that a cell of a column may have; 0: any
-	short  bool   // a cell was cut
-	right  []bool // one for each column
-	near   []bool // one space before it is enough
-	long   []bool // its cells may be cut
-	widths []int
-	rows   [][]string // not written yet
-	line   []byte     // of one row, used again
-	fixed  bool
-	count  int
-	Err    error
+	w           io.Writer
+	Width       int    // width of the screen; 0: there is none, and each row is one line
+	wrapIndent  int    // where the texts of the last column begin, if they are folded
+	maxWidths   []int  // characters that a cell of a column may have; 0: any
+	truncated   bool   // a cell was cut
+	alignRight  []bool // one for each column
+	narrowGap   []bool // one space before it is enough
+	canTruncate []bool // its cells may be cut
+	widths      []int
+	rows        [][]string // not written yet
+	buf         []byte     // of one row, used again
+	widthsFixed bool
+	rowCount    int
+	Err         error
 
 	csv *csvTable // instead of columns for people
 }
@@ -39,32 +39,32 @@ type Table struct {
 // and the like, of which the middle may be left out on a narrow screen. The
 // header is written before the first row only.
 func NewTable(w io.Writer, columns ...string) *Table {
-	t := &Table{w: w, right: make([]bool, len(columns)), near: make([]bool, len(columns)), long: make([]bool, len(columns)), widths: make([]int, len(columns))}
-	head := make([]string, len(columns))
+	t := &Table{w: w, alignRight: make([]bool, len(columns)), narrowGap: make([]bool, len(columns)), canTruncate: make([]bool, len(columns)), widths: make([]int, len(columns))}
+	header := make([]string, len(columns))
 	for i, c := range columns {
-		head[i], t.right[i] = strings.CutPrefix(c, ">")
-		head[i], t.near[i] = strings.CutPrefix(head[i], ">")
-		head[i], t.long[i] = strings.CutPrefix(head[i], "~")
+		header[i], t.alignRight[i] = strings.CutPrefix(c, ">")
+		header[i], t.narrowGap[i] = strings.CutPrefix(header[i], ">")
+		header[i], t.canTruncate[i] = strings.CutPrefix(header[i], "~")
 	}
-	t.rows = append(t.rows, head)
+	t.rows = append(t.rows, header)
 	return t
 }
 
 // Row adds a row. Cells are made harmless: they carry words of strangers.
 func (t *Table) Row(cells ...string) {
-	t.count++
+	t.rowCount++
 	for i := range cells {
 		if cells[i] = Sanitize(cells[i]); t.csv == nil {
 			cells[i] = idn.Display(cells[i])
 		}
 	}
 	if t.csv != nil {
-		t.csv.row(cells)
+		t.csv.addRow(cells)
 		return
 	}
 	t.rows = append(t.rows, cells)
-	if t.fixed || len(t.rows) > TableLookahead {
-		t.write()
+	if t.widthsFixed || len(t.rows) > TableLookahead {
+		t.writeRows()
 	}
 }
 
@@ -73,7 +73,7 @@ func (t *Table) Note(name, value string) {
 	switch {
 	case value == "":
 	case t.csv != nil:
-		t.csv.note(name, value)
+		t.csv.addNote(name, value)
 	default:
 		t.Title("    " + name + ": " + value)
 	}
@@ -82,28 +82,28 @@ func (t *Table) Note(name, value string) {
 // Title adds a line of its own that has no part in the columns.
 func (t *Table) Title(text string) {
 	if t.csv != nil {
-		t.csv.under = Sanitize(text)
+		t.csv.title = Sanitize(text)
 		return
 	}
 	t.rows = append(t.rows, []string{idn.Display(Sanitize(text))})
 }
 
-// End writes what is left; a table without rows writes nothing at all.
-func (t *Table) End() error {
+// Flush writes what is left; a table without rows writes nothing at all.
+func (t *Table) Flush() error {
 	if t.csv != nil {
-		return t.csv.end()
+		return t.csv.finish()
 	}
-	if t.count > 0 {
-		t.write()
+	if t.rowCount > 0 {
+		t.writeRows()
 	}
-	if t.short && t.Err == nil {
+	if t.truncated && t.Err == nil {
 		_, t.Err = io.WriteString(t.w, "(… marks truncated text; use a wider terminal or -o json)\n")
 	}
 	return t.Err
 }
 
-func (t *Table) write() {
-	if !t.fixed {
+func (t *Table) writeRows() {
+	if !t.widthsFixed {
 		for _, r := range t.rows {
 			if len(r) < len(t.widths) {
 				continue // a title
@@ -112,12 +112,12 @@ func (t *Table) write() {
 				t.widths[i] = max(t.widths[i], utf8.RuneCountInString(c))
 			}
 		}
-		t.fixed = true
-		t.fit()
+		t.widthsFixed = true
+		t.fitToWidth()
 	}
 	for _, r := range t.rows {
-		t.line = t.format(t.line[:0], r)
-		if _, err := t.w.Write(t.line); err != nil && t.Err == nil {
+		t.buf = t.appendRow(t.buf[:0], r)
+		if _, err := t.w.Write(t.buf); err != nil && t.Err == nil {
 			t.Err = err
 		}
 	}
@@ -129,49 +129,49 @@ func (t *Table) gap(column int) string {
 	switch {
 	case column == 0:
 		return ""
-	case t.near[column]:
+	case t.narrowGap[column]:
 		return " "
 	}
 	return "  "
 }
 
-// format appends a row as a line of text, or as several where the last column is folded.
-func (t *Table) format(b []byte, row []string) []byte {
+// appendRow appends a row as a line of text, or as several where the last column is folded.
+func (t *Table) appendRow(b []byte, row []string) []byte {
 	if len(row) < len(t.widths) { // a title
 		return append(bytes.TrimRight(append(b, strings.Join(row, "")...), " "), '\n')
 	}
 	last := len(row) - 1
-	if t.left == 0 || row[last] == "" {
-		return append(bytes.TrimRight(t.cells(b, row), " "), '\n')
+	if t.wrapIndent == 0 || row[last] == "" {
+		return append(bytes.TrimRight(t.appendCells(b, row), " "), '\n')
 	}
-	begin := len(b)
-	b = bytes.TrimRight(t.cells(b, row[:last]), " ")
-	texts := Wrap(row[last], t.Width-t.left)
-	if used := utf8.RuneCount(b[begin:]); used < t.left && t.left > len("    ") {
-		b = append(spaces(b, t.left-used), texts[0]...)
-		texts = texts[1:]
+	start := len(b)
+	b = bytes.TrimRight(t.appendCells(b, row[:last]), " ")
+	lines := Wrap(row[last], t.Width-t.wrapIndent)
+	if used := utf8.RuneCount(b[start:]); used < t.wrapIndent && t.wrapIndent > len("    ") {
+		b = append(appendSpaces(b, t.wrapIndent-used), lines[0]...)
+		lines = lines[1:]
 	}
-	for _, text := range texts {
-		b = append(spaces(append(b, '\n'), t.left), text...)
+	for _, text := range lines {
+		b = append(appendSpaces(append(b, '\n'), t.wrapIndent), text...)
 	}
 	return append(b, '\n')
 }
 
-func (t *Table) cells(b []byte, row []string) []byte {
+func (t *Table) appendCells(b []byte, row []string) []byte {
 	for i, c := range row {
-		c = t.cut(i, c)
+		c = t.truncateCell(i, c)
 		b = append(b, t.gap(i)...)
 		pad := max(0, t.widths[i]-utf8.RuneCountInString(c))
-		if t.right[i] {
-			b = append(spaces(b, pad), c...)
+		if t.alignRight[i] {
+			b = append(appendSpaces(b, pad), c...)
 		} else {
-			b = spaces(append(b, c...), pad)
+			b = appendSpaces(append(b, c...), pad)
 		}
 	}
 	return b
 }
 
-func spaces(b []byte, n int) []byte {
+func appendSpaces(b []byte, n int) []byte {
 	for range n {
 		b = append(b, ' ')
 	}

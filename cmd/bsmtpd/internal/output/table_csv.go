@@ -10,14 +10,14 @@ import (
 // csvTable is a table for a spreadsheet: the same rows, numbers where people read "3h12m", and domains
 // as DNS has them, for programs compare them.
 type csvTable struct {
-	w     *textfile.Writer
-	head  []string
-	under string // the title above the rows to come
+	w      *textfile.Writer
+	header []string
+	title  string // the title above the rows to come
 
-	titled, noted bool     // there are columns for these
-	last          []string // the row before, which may get notes
-	notes         []string
-	err           error
+	hasTitle, hasNotes bool     // there are columns for these
+	pending            []string // the row before, which may get notes
+	notes              []string
+	err                error
 }
 
 // NewCSVTable returns a table that writes CSV. It takes the same column names as NewTable.
@@ -30,7 +30,7 @@ func NewCSVTable(w io.Writer, columns ...string) *Table {
 func newCSV(w io.Writer, columns []string) *csvTable {
 	t := &csvTable{w: textfile.NewWriter(w)}
 	for _, c := range columns {
-		t.head = append(t.head, strings.ReplaceAll(strings.ToLower(strings.TrimLeft(c, ">~")), " ", "_"))
+		t.header = append(t.header, strings.ReplaceAll(strings.ToLower(strings.TrimLeft(c, ">~")), " ", "_"))
 	}
 	return t
 }
@@ -38,39 +38,39 @@ func newCSV(w io.Writer, columns []string) *csvTable {
 // WithNotes says that rows may have notes: in a spreadsheet they need a column.
 func (t *Table) WithNotes() *Table {
 	if t.csv != nil {
-		t.csv.noted = true
+		t.csv.hasNotes = true
 	}
 	return t
 }
 
-func (t *csvTable) row(cells []string) {
-	if t.head != nil {
-		if t.titled = t.under != ""; t.titled {
-			t.head = append(t.head, "under")
+func (t *csvTable) addRow(cells []string) {
+	if t.header != nil {
+		if t.hasTitle = t.title != ""; t.hasTitle {
+			t.header = append(t.header, "under")
 		}
-		if t.noted {
-			t.head = append(t.head, "notes")
+		if t.hasNotes {
+			t.header = append(t.header, "notes")
 		}
-		t.write(t.head)
-		t.head = nil
+		t.write(t.header)
+		t.header = nil
 	}
-	t.flush()
-	if t.last = append(t.last, cells...); t.titled {
-		t.last = append(t.last, t.under)
+	t.writePending()
+	if t.pending = append(t.pending, cells...); t.hasTitle {
+		t.pending = append(t.pending, t.title)
 	}
 }
 
-func (t *csvTable) note(name, value string) { t.notes = append(t.notes, name+": "+Sanitize(value)) }
+func (t *csvTable) addNote(name, value string) { t.notes = append(t.notes, name+": "+Sanitize(value)) }
 
-func (t *csvTable) flush() {
-	if t.last == nil {
+func (t *csvTable) writePending() {
+	if t.pending == nil {
 		return
 	}
-	if t.noted {
-		t.last = append(t.last, strings.Join(t.notes, "; "))
+	if t.hasNotes {
+		t.pending = append(t.pending, strings.Join(t.notes, "; "))
 	}
-	t.write(t.last)
-	t.last, t.notes = nil, nil
+	t.write(t.pending)
+	t.pending, t.notes = nil, nil
 }
 
 func (t *csvTable) write(cells []string) {
@@ -79,8 +79,8 @@ func (t *csvTable) write(cells []string) {
 	}
 }
 
-func (t *csvTable) end() error {
-	t.flush()
+func (t *csvTable) finish() error {
+	t.writePending()
 	if err := t.w.Flush(); t.err == nil {
 		t.err = err
 	}

@@ -15,7 +15,7 @@ func TestATableIsAlignedByItsWidestCells(t *testing.T) {
 	tab := NewTable(&b, "NAME", ">SIZE", "WORDS")
 	tab.Row("jansen", "1", "é")
 	tab.Row("a", "20MiB", "two words")
-	if err := tab.End(); err != nil {
+	if err := tab.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	want := "NAME     SIZE  WORDS\njansen      1  é\na       20MiB  two words\n"
@@ -32,7 +32,7 @@ func TestNotesBetweenRowsDoNotDisturbTheColumns(t *testing.T) {
 	tab.Note("before", "")
 	tab.Row("n2", "learner", "yes")
 	tab.Note("because", "it is well")
-	if err := tab.End(); err != nil {
+	if err := tab.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	want := "NODE  ROLE     READY\nn1    voter    no\n    because: it is off\nn2    learner  yes\n    because: it is well\n"
@@ -43,7 +43,7 @@ func TestNotesBetweenRowsDoNotDisturbTheColumns(t *testing.T) {
 
 // Who looks at a table on a narrow screen can still tell its columns apart.
 func TestTheLastColumnIsFoldedToTheScreen(t *testing.T) {
-	for screen, want := range map[int]string{
+	for width, want := range map[int]string{
 		0:   "ID  FROM    WHY\n1   jansen  a server that nobody knows, and which comes again\n2   anna    é\n3   bert\n",
 		200: "ID  FROM    WHY\n1   jansen  a server that nobody knows, and which comes again\n2   anna    é\n3   bert\n",
 		50:  "ID  FROM    WHY\n1   jansen  a server that nobody knows, and which\n            comes again\n2   anna    é\n3   bert\n",
@@ -52,43 +52,43 @@ func TestTheLastColumnIsFoldedToTheScreen(t *testing.T) {
 	} {
 		var b bytes.Buffer
 		tab := NewTable(&b, "ID", "FROM", "WHY")
-		tab.Width = screen
+		tab.Width = width
 		tab.Row("1", "jansen", "a server that nobody knows, and which comes again")
 		tab.Row("2", "anna", "é")
 		tab.Row("3", "bert", "")
-		if err := tab.End(); err != nil || b.String() != want {
-			t.Errorf("screen of %d: %v, got\n%swant\n%s", screen, err, &b, want)
+		if err := tab.Flush(); err != nil || b.String() != want {
+			t.Errorf("screen of %d: %v, got\n%swant\n%s", width, err, &b, want)
 		}
 	}
 }
 
 // On a narrow screen each row stays one line, and of a cut address both ends are there.
-func TestLongAddressesGiveWayOnANarrowScreen(t *testing.T) {
+func TestLongAddressesAreTruncatedOnANarrowScreen(t *testing.T) {
 	rows := [][]string{
 		{"000000001O000", "newsletter-of-the-month@mailing.some-company.example", "info@jansen.example", "in 19m50s"},
 		{"000000002S000", "anna@example.net", "b@c.example", "now"},
 	}
-	for screen := 60; screen < 130; screen++ {
+	for width := 60; width < 130; width++ {
 		var b bytes.Buffer
 		tab := NewTable(&b, "ID", "~SENDER", "~RECIPIENT", ">NEXT")
-		tab.Width = screen
+		tab.Width = width
 		for _, r := range rows {
 			tab.Row(slices.Clone(r)...)
 		}
-		if err := tab.End(); err != nil {
+		if err := tab.Flush(); err != nil {
 			t.Fatal(err)
 		}
 		lines := strings.Split(strings.TrimSpace(b.String()), "\n")
 		for _, line := range lines[:3] {
-			if n := utf8.RuneCountInString(line); n > screen {
-				t.Errorf("%d characters on a screen of %d: %s", n, screen, line)
+			if n := utf8.RuneCountInString(line); n > width {
+				t.Errorf("%d characters on a screen of %d: %s", n, width, line)
 			}
 		}
 		if !strings.Contains(lines[1], "newsl") || !strings.Contains(lines[1], "mple ") || !strings.Contains(lines[1], rows[0][0]) {
-			t.Errorf("screen of %d: who is that? %s", screen, lines[1])
+			t.Errorf("screen of %d: who is that? %s", width, lines[1])
 		}
 		if cut := strings.Contains(b.String(), "…"); cut != (len(lines) == 4) {
-			t.Errorf("screen of %d: a cut that is not told, or told without one:\n%s", screen, &b)
+			t.Errorf("screen of %d: a cut that is not told, or told without one:\n%s", width, &b)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func TestATableForASpreadsheet(t *testing.T) {
 	tab.Note("and", "late")
 	tab.Title("account piet")
 	tab.Row("2", "a, b")
-	if err := tab.End(); err != nil {
+	if err := tab.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	want := "number,last_said,under,notes\n1,'=1+1,account jansen,because: it is off; and: late\n2,\"a, b\",account piet,\n"
@@ -116,7 +116,7 @@ func TestATableForASpreadsheet(t *testing.T) {
 
 func TestATableWithoutRowsIsEmpty(t *testing.T) {
 	var b bytes.Buffer
-	if err := NewTable(&b, "NAME").End(); err != nil || b.Len() != 0 {
+	if err := NewTable(&b, "NAME").Flush(); err != nil || b.Len() != 0 {
 		t.Errorf("%v, %q", err, &b)
 	}
 }
@@ -130,14 +130,14 @@ func TestALongTableStreamsAndKeepsItsColumns(t *testing.T) {
 			t.Fatalf("%d rows are held back", len(tab.rows))
 		}
 	}
-	tab.End()
+	tab.Flush()
 	lines := strings.Split(strings.TrimSpace(b.String()), "\n")
 	if len(lines) != 3*TableLookahead+1 || lines[1] != "0    x" || lines[len(lines)-1] != "1499  x" {
 		t.Errorf("%d lines, first %q, last %q", len(lines), lines[1], lines[len(lines)-1])
 	}
 }
 
-func TestWordsOfStrangersCannotMoveTheCursor(t *testing.T) {
+func TestUntrustedTextCannotMoveTheCursor(t *testing.T) {
 	for in, want := range map[string]string{
 		"550 no\r\nsuch\tuser": "550 no  such user",
 		"\x1b[2Jgone":          "?[2Jgone",
@@ -165,16 +165,16 @@ func TestTimesAreShownInTheirTwoLargestUnits(t *testing.T) {
 		}
 	}
 	now := time.Now()
-	if In(now, time.Time{}) != "" || In(now, now) != "now" || In(now, now.Add(time.Hour)) != "in 1h00m" || Age(now, time.Time{}) != "" {
+	if TimeLeft(now, time.Time{}) != "" || TimeLeft(now, now) != "now" || TimeLeft(now, now.Add(time.Hour)) != "in 1h00m" || Age(now, time.Time{}) != "" {
 		t.Error("never, now and later are told wrongly")
 	}
 }
 
 func TestAMeterDrawsOnOneLineAndWipesIt(t *testing.T) {
 	var b bytes.Buffer
-	m := &Meter{w: &b, what: "held", began: time.Now().Add(time.Hour)}
+	m := &Meter{w: &b, label: "held", start: time.Now().Add(time.Hour)}
 	m.Show(5, 10)
-	m.last = time.Time{}
+	m.lastDraw = time.Time{}
 	m.Show(7, 0)
 	m.Stop()
 	want := "\r[###############...............] 5 of 10 held" + "\r7 held" + strings.Repeat(" ", 39) + "\r" + strings.Repeat(" ", 45) + "\r"
@@ -184,7 +184,7 @@ func TestAMeterDrawsOnOneLineAndWipesIt(t *testing.T) {
 	quiet := NewMeter(&b, "held")
 	b.Reset()
 	quiet.Show(1, 2)
-	quiet.Part(1, 1, 2)
+	quiet.ShowFraction(1, 1, 2)
 	quiet.Stop()
 	if b.Len() != 0 {
 		t.Errorf("a meter that nobody looks at wrote %q", &b)
@@ -192,7 +192,7 @@ func TestAMeterDrawsOnOneLineAndWipesIt(t *testing.T) {
 }
 
 // What is to be typed is copied from the screen: no line ends in the middle of it.
-func TestLongTextsAreFoldedBesideCommands(t *testing.T) {
+func TestWrapKeepsCommandsOnOneLine(t *testing.T) {
 	got := Wrap(`to try at once: "bsmtpd queue retry --account jansen"; a-word-that-is-longer-than-a-line stays whole`, 30)
 	want := []string{"to try at once:", `"bsmtpd queue retry --account jansen";`, "a-word-that-is-longer-than-a-line", "stays whole"}
 	if !slices.Equal(got, want) {

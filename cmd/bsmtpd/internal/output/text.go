@@ -39,11 +39,11 @@ func Wrap(text string, width int) []string {
 
 // Sanitize keeps a stranger's words from moving the cursor or hiding text.
 func Sanitize(s string) string {
-	plain := true
+	printable := true
 	for i := range len(s) {
-		plain = plain && ' ' <= s[i] && s[i] <= '~'
+		printable = printable && ' ' <= s[i] && s[i] <= '~'
 	}
-	if plain { // mostly
+	if printable { // mostly
 		return s
 	}
 	return strings.Map(func(r rune) rune {
@@ -60,7 +60,7 @@ func Sanitize(s string) string {
 // SafeWriter passes on lines and tabs, and every other control character as "?".
 type SafeWriter struct{ W io.Writer }
 
-func (d SafeWriter) Write(b []byte) (int, error) {
+func (w SafeWriter) Write(b []byte) (int, error) {
 	safe := bytes.Map(func(r rune) rune {
 		switch {
 		case r == '\n' || r == '\t':
@@ -72,7 +72,7 @@ func (d SafeWriter) Write(b []byte) (int, error) {
 		}
 		return r
 	}, b)
-	if _, err := d.W.Write(safe); err != nil {
+	if _, err := w.W.Write(safe); err != nil {
 		return 0, err
 	}
 	return len(b), nil

@@ -13,11 +13,11 @@ import (
 
 // Two people work at once, and one of them takes back what he did. Nothing of the other's comes with it, nor
 // what he has done himself a moment before or after.
-func TestOnlyOneDeedIsUndone(t *testing.T) {
+func TestOnlyOneOperationIsUndone(t *testing.T) {
 	const at = `"at":"2026-01-02T03:04:0`
 	for name, c := range map[string]struct {
-		rows string // from the third line on; the second is undone
-		last uint64
+		records string // from the third line on; the second is undone
+		last    uint64
 	}{
 		"a long deed goes on":       {`5Z","by":"anna","action":"queue remove","object":"500 messages of sender=@x"`, 3},
 		"another filter":            {`5Z","by":"anna","action":"queue remove","object":"500 messages of sender=@y"`, 2},
@@ -26,9 +26,9 @@ func TestOnlyOneDeedIsUndone(t *testing.T) {
 		"an account is changed":     {`5Z","by":"anna","action":"account change","object":"jansen"`, 4},
 	} {
 		first := `{"seq":2,` + at + `4Z","by":"anna","action":"queue remove","object":"500 messages of sender=@x"}`
-		then := `{"seq":3,` + at + c.rows + "}\n" + `{"seq":4,` + at + `6Z","by":"anna","action":"queue remove","object":"9 messages of sender=@x"}`
+		following := `{"seq":3,` + at + c.records + "}\n" + `{"seq":4,` + at + `6Z","by":"anna","action":"queue remove","object":"9 messages of sender=@x"}`
 		if c.last == 3 {
-			then = then[:strings.IndexByte(then, '\n')]
+			following = following[:strings.IndexByte(following, '\n')]
 		}
 		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "application/jsonl")
@@ -36,25 +36,25 @@ func TestOnlyOneDeedIsUndone(t *testing.T) {
 			case q.Get("order") == "oldest" && q.Get("after") == "1":
 				w.Write([]byte(first + "\n"))
 			case q.Get("order") == "oldest":
-				w.Write([]byte(then + "\n"))
+				w.Write([]byte(following + "\n"))
 			}
 		}))
 		cl, err := client.URL(host.System().Net, srv.URL, "token")
 		if err != nil {
 			t.Fatal(err)
 		}
-		rec, err := auditLine(t.Context(), cl, 2)
+		rec, err := getAuditRecord(t.Context(), cl, 2)
 		if err != nil {
 			t.Fatal(err)
 		}
-		begin, end, err := wholeDeed(t.Context(), cl, &rec)
+		begin, end, err := operationRange(t.Context(), cl, &rec)
 		if err != nil || begin.Seq != 2 || end.Seq != c.last {
 			t.Errorf("%s: lines %d to %d, %v; want 2 to %d", name, begin.Seq, end.Seq, err, c.last)
 		}
 		srv.Close()
 	}
 	for _, object := range []string{"2 messages", "account/jansen 000000000S002"} {
-		if deedOf(&wire.AuditRecord{Object: object, Action: "queue remove"}) != "" {
+		if operationKey(&wire.AuditRecord{Object: object, Action: "queue remove"}) != "" {
 			t.Errorf("%q is taken together with others like it", object)
 		}
 	}

@@ -24,27 +24,27 @@ func DeliveryCommand(a *cli.App) *cobra.Command {
 // scopeFlags say what a suspension covers.
 type scopeFlags struct{ account, domain string }
 
-func (f *scopeFlags) add(c *cobra.Command) {
+func (f *scopeFlags) addTo(c *cobra.Command) {
 	c.Flags().StringVar(&f.account, "account", "", "apply to deliveries to this account")
 	c.Flags().StringVar(&f.domain, "domain", "", "apply to outbound mail to this domain")
 }
 
 // scope is what was said: "all", a queue's name, or the flags' queue.
 func (f *scopeFlags) scope(args []string) (string, error) {
-	var said []string
+	var scopes []string
 	if f.account != "" {
 		login, err := cli.ParseLogin(f.account)
 		if err != nil {
 			return "", err
 		}
-		said = append(said, "account/"+string(login))
+		scopes = append(scopes, "account/"+string(login))
 	}
 	if f.domain != "" {
 		d, err := cli.ParseDomain(f.domain)
 		if err != nil {
 			return "", err
 		}
-		said = append(said, "out/"+string(d))
+		scopes = append(scopes, "out/"+string(d))
 	}
 	for _, arg := range args {
 		if !strings.EqualFold(arg, "all") && !strings.HasPrefix(arg, "account/") && !strings.HasPrefix(arg, "out/") {
@@ -53,17 +53,17 @@ func (f *scopeFlags) scope(args []string) (string, error) {
 		if strings.EqualFold(arg, "all") {
 			arg = "all"
 		}
-		said = append(said, arg)
+		scopes = append(scopes, arg)
 	}
-	if len(said) != 1 {
+	if len(scopes) != 1 {
 		return "", cli.Usagef("specify exactly one of all, account/LOGIN, out/DOMAIN, --account LOGIN or --domain DOMAIN")
 	}
-	return said[0], nil
+	return scopes[0], nil
 }
 
 func deliverySuspend(a *cli.App) *cobra.Command {
 	var f scopeFlags
-	var why, during string
+	var reason, duration string
 	c := &cobra.Command{
 		Use:   "suspend {all | account/LOGIN | out/DOMAIN}",
 		Short: "Suspend delivery while still accepting mail",
@@ -78,9 +78,9 @@ suspension, run "bsmtpd delivery resume".`,
 			if err != nil {
 				return err
 			}
-			s := wire.Suspension{Scope: scope, Reason: why}
-			if during != "" {
-				d, err := mail.ParseDuration(during)
+			s := wire.Suspension{Scope: scope, Reason: reason}
+			if duration != "" {
+				d, err := mail.ParseDuration(duration)
 				if err != nil {
 					return cli.Usagef("--for: %v", err)
 				}
@@ -96,9 +96,9 @@ suspension, run "bsmtpd delivery resume".`,
 			return a.PrintResult(s, "delivery suspended for %s; to resume, run \"bsmtpd delivery resume %s\"", scope, scope)
 		},
 	}
-	f.add(c)
-	c.Flags().StringVar(&why, "reason", "", "reason, visible to anyone who can view the suspension")
-	c.Flags().StringVar(&during, "for", "", "resume automatically after this duration, such as 30m, 2h or 1d (default: never)")
+	f.addTo(c)
+	c.Flags().StringVar(&reason, "reason", "", "reason, visible to anyone who can view the suspension")
+	c.Flags().StringVar(&duration, "for", "", "resume automatically after this duration, such as 30m, 2h or 1d (default: never)")
 	return c
 }
 
@@ -124,7 +124,7 @@ func deliveryResume(a *cli.App) *cobra.Command {
 			return a.PrintResult(map[string]string{"resumed": scope}, "delivery resumed for %s", scope)
 		},
 	}
-	f.add(c)
+	f.addTo(c)
 	return c
 }
 
@@ -135,7 +135,7 @@ func deliveryList(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd delivery list",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			rules, err := cl.Suspensions(c.Context())
+			suspensions, err := cl.Suspensions(c.Context())
 			if err != nil {
 				return err
 			}
@@ -146,7 +146,7 @@ func deliveryList(a *cli.App) *cobra.Command {
 				},
 				Empty: "nothing is suspended",
 			}
-			return list.PrintSlice(a, rules)
+			return list.PrintSlice(a, suspensions)
 		}),
 	}
 }
@@ -169,32 +169,32 @@ postfix, exim, exchange or nftables.`,
 			if len(s.Missing) > 0 {
 				a.Note("incomplete list: the source IPs of node %s are unknown; set delivery.source_addresses on it, or retry when it is reachable", output.Sanitize(strings.Join(s.Missing, ", ")))
 			}
-			none := len(s.Addresses) == 0
-			const chosen = "no source addresses are configured (delivery.source_addresses), so the operating system selects one"
+			noSources := len(s.Addresses) == 0
+			const noSourcesNote = "no source addresses are configured (delivery.source_addresses), so the operating system selects one"
 			if len(args) == 1 {
-				if none {
-					return a.NoMatch(chosen)
+				if noSources {
+					return a.NoMatch(noSourcesNote)
 				}
-				var known []string
+				var available []string
 				for _, sn := range s.Snippets {
 					if sn.For == args[0] {
 						return a.PrintResult(sn, "%s", strings.TrimRight(sn.Text, "\n"))
 					}
-					known = append(known, sn.For)
+					available = append(available, sn.For)
 				}
-				return a.NoMatch("no configuration example for %q; available: %s", args[0], strings.Join(known, ", "))
+				return a.NoMatch("no configuration example for %q; available: %s", args[0], strings.Join(available, ", "))
 			}
 			if a.JSON() {
 				return a.PrintJSON(s)
 			}
-			if none {
-				a.Note(chosen)
+			if noSources {
+				a.Note(noSourcesNote)
 			}
 			for _, addr := range s.Addresses {
 				fmt.Fprintln(a.Out, addr)
 			}
-			for _, ahead := range s.Ahead {
-				fmt.Fprintf(a.Out, "%s from %s\n", ahead.Address, ahead.From)
+			for _, announced := range s.Ahead {
+				fmt.Fprintf(a.Out, "%s from %s\n", announced.Address, announced.From)
 			}
 			for _, sn := range s.Snippets {
 				fmt.Fprintf(a.Out, "\n--- %s ---\n%s\n", sn.For, strings.TrimRight(sn.Text, "\n"))

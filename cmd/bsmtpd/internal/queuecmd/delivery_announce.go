@@ -15,7 +15,7 @@ import (
 )
 
 func deliveryAnnounce(a *cli.App) *cobra.Command {
-	var put wire.PutAnnouncement
+	var req wire.PutAnnouncement
 	c := &cobra.Command{
 		Use:   "announce ADDRESS... --from DATE",
 		Short: "Notify all customers of additional source IPs",
@@ -38,58 +38,58 @@ them.`,
 					return cli.Usagef("%q is not an IP address", text)
 				}
 			}
-			if _, err := time.Parse(time.DateOnly, put.From); err != nil {
+			if _, err := time.Parse(time.DateOnly, req.From); err != nil {
 				return cli.Usagef("--from: specify the start date for the new addresses, such as 2027-01-15")
 			}
-			put.Addresses = args
-			return announce(a, c, put)
+			req.Addresses = args
+			return announce(a, c, req)
 		},
 	}
-	c.Flags().StringVar(&put.From, "from", "", "start date for the new addresses, such as 2027-01-15")
-	c.Flags().BoolVar(&put.Soon, "force", false, "allow less than two weeks' notice")
-	c.Flags().StringVar(&put.Reason, "reason", "", "reason to record in the audit log")
-	c.Flags().BoolVarP(&put.DryRun, "dry-run", "n", false, "count the customers without notifying them")
+	c.Flags().StringVar(&req.From, "from", "", "start date for the new addresses, such as 2027-01-15")
+	c.Flags().BoolVar(&req.Soon, "force", false, "allow less than two weeks' notice")
+	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit log")
+	c.Flags().BoolVarP(&req.DryRun, "dry-run", "n", false, "count the customers without notifying them")
 	return c
 }
 
-func announce(a *cli.App, c *cobra.Command, put wire.PutAnnouncement) error {
+func announce(a *cli.App, c *cobra.Command, req wire.PutAnnouncement) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
-	dry := put
-	dry.DryRun = true
-	found, err := cl.Announce(c.Context(), dry)
+	dryRun := req
+	dryRun.DryRun = true
+	result, err := cl.Announce(c.Context(), dryRun)
 	if err != nil {
 		return err
 	}
-	count := output.Plural(found.Customers, "customer")
-	if but := notTold(&found); but != "" {
-		count += " (excluding " + but + ")"
+	count := output.Plural(result.Customers, "customer")
+	if skipped := formatSkippedCustomers(&result); skipped != "" {
+		count += " (excluding " + skipped + ")"
 	}
-	if put.DryRun {
-		return a.PrintResult(found, "%s would be notified", count)
+	if req.DryRun {
+		return a.PrintResult(result, "%s would be notified", count)
 	}
 	a.Note("%s will be notified", count)
 	if output.IsTerminal(a.In) && !a.Confirm() {
 		return a.NoMatch("canceled")
 	}
-	if found, err = cl.Announce(c.Context(), put); err != nil {
+	if result, err = cl.Announce(c.Context(), req); err != nil {
 		return err
 	}
-	return a.PrintResult(found, "announcement created; to check progress, run: bsmtpd delivery announced")
+	return a.PrintResult(result, "announcement created; to check progress, run: bsmtpd delivery announced")
 }
 
-// notTold are the customers who get no letter, in words.
-func notTold(an *wire.Announcement) string {
-	var all []string
+// formatSkippedCustomers are the customers who get no letter, in words.
+func formatSkippedCustomers(an *wire.Announcement) string {
+	var parts []string
 	if an.Silent > 0 {
-		all = append(all, fmt.Sprintf("%d without a contact", an.Silent))
+		parts = append(parts, fmt.Sprintf("%d without a contact", an.Silent))
 	}
 	if an.Closed > 0 {
-		all = append(all, fmt.Sprintf("%d inactive", an.Closed))
+		parts = append(parts, fmt.Sprintf("%d inactive", an.Closed))
 	}
-	return strings.Join(all, ", ")
+	return strings.Join(parts, ", ")
 }
 
 func deliveryAnnounced(a *cli.App) *cobra.Command {
@@ -99,7 +99,7 @@ func deliveryAnnounced(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd delivery announced",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			all, err := cl.Announcements(c.Context())
+			announcements, err := cl.Announcements(c.Context())
 			if err != nil {
 				return err
 			}
@@ -109,22 +109,22 @@ func deliveryAnnounced(a *cli.App) *cobra.Command {
 					"ADDRESSES",
 				},
 				Row: func(t *output.Table, an wire.Announcement) {
-					but := notTold(&an)
-					if but == "" {
-						but = "-"
+					skipped := formatSkippedCustomers(&an)
+					if skipped == "" {
+						skipped = "-"
 					}
-					t.Row(an.From, fmt.Sprintf("%d of %d", an.Told, an.Customers), but, an.By, output.Timestamp(an.At),
+					t.Row(an.From, fmt.Sprintf("%d of %d", an.Told, an.Customers), skipped, an.By, output.Timestamp(an.At),
 						output.Timestamp(an.Done), strings.Join(an.Addresses, ", "))
 				},
 				Empty: "no addresses are announced",
 			}
-			return list.PrintSlice(a, all)
+			return list.PrintSlice(a, announcements)
 		}),
 	}
 }
 
 func deliveryWithdraw(a *cli.App) *cobra.Command {
-	var why string
+	var reason string
 	c := &cobra.Command{
 		Use:   "withdraw ADDRESS",
 		Short: "Withdraw the announcement of a source IP",
@@ -141,12 +141,12 @@ entry is harmless as long as you own the address.`,
 			if err != nil {
 				return err
 			}
-			if err := cl.Withdraw(c.Context(), args[0], why); err != nil {
+			if err := cl.Withdraw(c.Context(), args[0], reason); err != nil {
 				return err
 			}
 			return a.PrintResult(map[string]string{"withdrawn": args[0]}, "announcement of %s withdrawn", args[0])
 		},
 	}
-	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }

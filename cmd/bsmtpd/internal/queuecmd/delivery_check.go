@@ -25,65 +25,65 @@ is 3 if mail would be deferred.`,
 		Example: "  bsmtpd delivery check example.com",
 		Args:    cli.ExactArgs("DOMAIN"),
 		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, d mail.Domain) error {
-			t, err := cl.Travel(c.Context(), d)
+			result, err := cl.Travel(c.Context(), d)
 			if err != nil {
 				return err
 			}
 			if a.JSON() {
-				err = a.PrintJSON(t)
+				err = a.PrintJSON(result)
 			} else {
-				showTravel(a, &t)
+				showDeliveryCheck(a, &result)
 			}
-			if err == nil && !t.Arrives {
-				return a.NoMatch("mail for %s would be deferred", t.Domain)
+			if err == nil && !result.Arrives {
+				return a.NoMatch("mail for %s would be deferred", result.Domain)
 			}
 			return err
 		}),
 	}
 }
 
-func showTravel(a *cli.App, t *wire.Travel) {
-	if t.Problem != "" {
-		fmt.Fprintln(a.Out, output.Sanitize(t.Problem))
+func showDeliveryCheck(a *cli.App, result *wire.Travel) {
+	if result.Problem != "" {
+		fmt.Fprintln(a.Out, output.Sanitize(result.Problem))
 	}
-	for i, s := range t.Servers {
+	for i, s := range result.Servers {
 		if i > 0 {
 			fmt.Fprintln(a.Out)
 		}
-		said := "accepts mail"
+		status := "accepts mail"
 		if s.Problem != "" {
-			said = "cannot be used"
+			status = "cannot be used"
 		}
-		fmt.Fprintf(a.Out, "%s %s\n", output.Sanitize(s.Host), said)
-		line := func(name, value string) {
+		fmt.Fprintf(a.Out, "%s %s\n", output.Sanitize(s.Host), status)
+		printField := func(name, value string) {
 			if value != "" {
 				fmt.Fprintf(a.Out, "  %-12s %s\n", name, output.Sanitize(value))
 			}
 		}
-		line("reason", s.Problem)
-		line("note", s.Remark)
-		line("address", s.Remote)
-		line("policy", policyWords(&s))
+		printField("reason", s.Problem)
+		printField("note", s.Remark)
+		printField("address", s.Remote)
+		printField("policy", formatTLSPolicy(&s))
 		for _, l := range s.Text {
-			line("", l)
+			printField("", l)
 		}
-		line("TLS", s.TLS)
+		printField("TLS", s.TLS)
 		if !s.Until.IsZero() {
-			line("certificate", fmt.Sprintf("for %s, expires %s", cmp.Or(strings.Join(s.Names, ", "), "no host name"), s.Until.UTC().Format(time.DateOnly)))
-			line("issued by", s.Issuer)
+			printField("certificate", fmt.Sprintf("for %s, expires %s", cmp.Or(strings.Join(s.Names, ", "), "no host name"), s.Until.UTC().Format(time.DateOnly)))
+			printField("issued by", s.Issuer)
 		}
 	}
 }
 
-func policyWords(s *wire.TravelServer) string {
-	words := map[string]string{"tlsa": "DANE: the TLSA records of ", "sts": "the MTA-STS policy of "}[s.Policy]
+func formatTLSPolicy(s *wire.TravelServer) string {
+	prefix := map[string]string{"tlsa": "DANE: the TLSA records of ", "sts": "the MTA-STS policy of "}[s.Policy]
 	switch {
 	case s.Policy == "smarthost":
 		return "not looked up: all outbound mail is sent through delivery.smarthost"
-	case words != "" && s.Must:
-		return words + s.Owner
-	case words != "":
-		return words + s.Owner + " (testing mode)"
+	case prefix != "" && s.Must:
+		return prefix + s.Owner
+	case prefix != "":
+		return prefix + s.Owner + " (testing mode)"
 	case s.Must:
 		return "none published; delivery.always_tls requires TLS"
 	case s.Policy != "":

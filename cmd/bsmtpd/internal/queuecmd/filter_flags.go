@@ -12,8 +12,8 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// AllWord must be typed where a command is meant for every message there is.
-const AllWord = "ALL"
+// AllKeyword must be typed where a command is meant for every message there is.
+const AllKeyword = "ALL"
 
 // States are those that --state takes.
 var States = []string{wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, "bounced", wire.StateDeleted}
@@ -22,23 +22,23 @@ var States = []string{wire.StateActive, wire.StateDeferred, wire.StateHold, wire
 type FilterFlags struct {
 	account, queue, domain string
 	sender, recipient      string
-	older, younger         string
+	older, newer           string
 	larger, smaller        string
 	client                 string
 	state                  string
 	rule                   string
 }
 
-func (f *FilterFlags) add(c *cobra.Command) {
+func (f *FilterFlags) addTo(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.queue, "queue", "", "match this queue: account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN")
 	s.StringVar(&f.state, "state", "", "match this state: "+strings.Join(States, ", "))
 	s.StringVar(&f.rule, "rule", "", "match mail held or suspended by the rule with this number")
-	f.AddPlain(c)
+	f.AddMessageFlags(c)
 }
 
-// AddPlain adds the flags that say nothing of queues.
-func (f *FilterFlags) AddPlain(c *cobra.Command) {
+// AddMessageFlags adds the flags that say nothing of queues.
+func (f *FilterFlags) AddMessageFlags(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.account, "account", "", "match mail addressed to this account; use --sender for its outbound mail")
 	s.StringVar(&f.domain, "domain", "", "match this recipient domain")
@@ -46,7 +46,7 @@ func (f *FilterFlags) AddPlain(c *cobra.Command) {
 	s.StringVar(&f.recipient, "recipient", "", "match this recipient (same syntax as --sender)")
 	s.StringVar(&f.client, "client", "", "match this client IP address or network")
 	s.StringVar(&f.older, "older", "", "minimum message age, such as 90s, 20m, 4h or 3d")
-	s.StringVar(&f.younger, "newer", "", "maximum message age")
+	s.StringVar(&f.newer, "newer", "", "maximum message age")
 	s.StringVar(&f.larger, "larger", "", "minimum message size, such as 4096, 200kB or 10MiB")
 	s.StringVar(&f.smaller, "smaller", "", "maximum message size")
 }
@@ -58,7 +58,7 @@ func (f *FilterFlags) Filter() (wire.Filter, error) {
 	if out.Account, err = cli.ParseLogin(f.account); err != nil {
 		return out, err
 	}
-	if f.queue != "" && !isQueue(f.queue) {
+	if f.queue != "" && !isQueueName(f.queue) {
 		return out, cli.Usagef("--queue %s: use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", f.queue)
 	}
 	if f.domain != "" {
@@ -69,7 +69,7 @@ func (f *FilterFlags) Filter() (wire.Filter, error) {
 		out.Domain = string(d)
 	}
 	if f.rule != "" {
-		if out.Rule, err = ruleNumber(f.rule); err != nil {
+		if out.Rule, err = parseRuleID(f.rule); err != nil {
 			return out, err
 		}
 	}
@@ -78,10 +78,10 @@ func (f *FilterFlags) Filter() (wire.Filter, error) {
 			return out, err
 		}
 	}
-	if out.MinAge, err = checkAge("--older", f.older); err != nil {
+	if out.MinAge, err = parseAge("--older", f.older); err != nil {
 		return out, err
 	}
-	if out.MaxAge, err = checkAge("--newer", f.younger); err != nil {
+	if out.MaxAge, err = parseAge("--newer", f.newer); err != nil {
 		return out, err
 	}
 	if out.MinSize, err = parseSize("--larger", f.larger); err != nil {
@@ -96,8 +96,8 @@ func (f *FilterFlags) Filter() (wire.Filter, error) {
 	return out, nil
 }
 
-// isQueue reports whether a name can be that of a queue.
-func isQueue(s string) bool {
+// isQueueName reports whether a name can be that of a queue.
+func isQueueName(s string) bool {
 	kind, name, _ := strings.Cut(s, "/")
 	var err error
 	switch kind {
@@ -122,8 +122,8 @@ func parseSize(flag, s string) (int64, error) {
 	return int64(n), nil
 }
 
-// checkAge gives an age in the form that the API reads.
-func checkAge(flag, s string) (string, error) {
+// parseAge gives an age in the form that the API reads.
+func parseAge(flag, s string) (string, error) {
 	if s == "" {
 		return "", nil
 	}

@@ -55,7 +55,7 @@ func loginSend(a *cli.App) *cobra.Command {
 			if r.Unknown {
 				return mail.Fail(mail.NotFound, fmt.Sprintf("account %s does not exist", r.Login))
 			}
-			return a.PrintResult(r, "%s", loginText(&r))
+			return a.PrintResult(r, "%s", formatLoginResult(&r))
 		},
 	}
 	f := c.Flags()
@@ -66,8 +66,8 @@ func loginSend(a *cli.App) *cobra.Command {
 	return c
 }
 
-// loginText says what an event led to.
-func loginText(r *wire.LoginResult) string {
+// formatLoginResult says what an event led to.
+func formatLoginResult(r *wire.LoginResult) string {
 	text := fmt.Sprintf("%s is offline", r.Login)
 	if r.Online {
 		text = fmt.Sprintf("%s is online", r.Login)
@@ -86,13 +86,13 @@ func loginText(r *wire.LoginResult) string {
 		text += "; delivery started"
 	}
 	if r.Double != "" {
-		text += "; duplicate login: " + doubleText(r.Double)
+		text += "; duplicate login: " + formatDuplicateLogin(r.Double)
 	}
 	return text
 }
 
 func loginList(a *cli.App) *cobra.Command {
-	var online, double bool
+	var online, duplicate bool
 	c := &cobra.Command{
 		Use:   "list [LOGIN]",
 		Short: "List current and past logins",
@@ -111,11 +111,11 @@ func loginList(a *cli.App) *cobra.Command {
 				}
 				return showPresence(a, func(yield func(wire.Presence, error) bool) { yield(p, nil) })
 			}
-			return showPresence(a, cl.Logins(c.Context(), online, double, client.Page{}))
+			return showPresence(a, cl.Logins(c.Context(), online, duplicate, client.Page{}))
 		}),
 	}
 	c.Flags().BoolVar(&online, "online", false, "show only customers who are online")
-	c.Flags().BoolVar(&double, "duplicate", false, "show only customers with a duplicate login: a second simultaneous session, or a login from an IP address other than their fixed ones")
+	c.Flags().BoolVar(&duplicate, "duplicate", false, "show only customers with a duplicate login: a second simultaneous session, or a login from an IP address other than their fixed ones")
 	return c
 }
 
@@ -138,20 +138,20 @@ func showPresence(a *cli.App, seq iter.Seq2[wire.Presence, error]) error {
 				state = a.Label("no (Stop missed)", "until a Stop was missed")
 			}
 			t.Row(string(p.Login), state, output.Timestamp(p.Since), a.Ago(now, p.Last), strings.Join(addresses, " "),
-				doubleText(p.Double))
+				formatDuplicateLogin(p.Double))
 		},
 		Empty: "no logins found",
 	}
 	return list.Print(a, seq)
 }
 
-// doubleText explains a wire.Presence.Double.
-func doubleText(double string) string {
-	switch double {
+// formatDuplicateLogin explains a wire.Presence.Double.
+func formatDuplicateLogin(duplicate string) string {
+	switch duplicate {
 	case "session":
 		return "the login has another active session"
 	case "address":
 		return "the address is not a fixed address of the account"
 	}
-	return double
+	return duplicate
 }

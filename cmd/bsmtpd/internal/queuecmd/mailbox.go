@@ -15,7 +15,7 @@ func MailboxCommand(a *cli.App) *cobra.Command {
 }
 
 func mailboxList(a *cli.App) *cobra.Command {
-	var ids bool
+	var idsOnly bool
 	c := &cobra.Command{
 		Use:   "list [LOGIN]",
 		Short: "List the messages in one mailbox or in all mailboxes",
@@ -27,19 +27,19 @@ func mailboxList(a *cli.App) *cobra.Command {
 			if len(args) == 1 {
 				f.account = args[0]
 			}
-			n, err := listMessages(c.Context(), a, &f, ids, 0)
-			if err == nil && n == 0 && !a.JSON() && !ids {
+			n, err := listMessages(c.Context(), a, &f, idsOnly, 0)
+			if err == nil && n == 0 && !a.JSON() && !idsOnly {
 				a.Note("no messages")
 			}
 			return err
 		},
 	}
-	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
+	c.Flags().BoolVarP(&idsOnly, "quiet", "q", false, "print queue IDs only")
 	return c
 }
 
 func mailboxShow(a *cli.App) *cobra.Command {
-	var headers bool
+	var headersOnly bool
 	c := &cobra.Command{
 		Use:   "show ID",
 		Short: "Print a raw message",
@@ -58,24 +58,24 @@ token. On a terminal, control characters are sanitized.`,
 			if err != nil {
 				return err
 			}
-			return cl.Body(c.Context(), a.SafeOut(), id.String(), headers)
+			return cl.Body(c.Context(), a.SafeOut(), id.String(), headersOnly)
 		},
 	}
-	c.Flags().BoolVar(&headers, "headers", false, "print only the headers")
+	c.Flags().BoolVar(&headersOnly, "headers", false, "print only the headers")
 	return c
 }
 
 func mailboxRemove(a *cli.App) *cobra.Command {
-	var why string
+	var reason string
 	c := &cobra.Command{
 		Use:     "remove ID...",
 		Short:   "Remove messages; \"bsmtpd queue requeue\" can restore them for 72 hours by default",
 		Example: "  bsmtpd mailbox remove 000000000S002",
 		Args:    cli.OneOrMoreArgs("ID"),
 		RunE: func(c *cobra.Command, args []string) error {
-			return ActOnArgs(a, c, RemoveVerb, wire.Action{Action: RemoveVerb.Name, Reason: why}, args)
+			return ActOnArgs(a, c, RemoveAction, wire.Action{Action: RemoveAction.Name, Reason: reason}, args)
 		},
 	}
-	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }

@@ -26,7 +26,7 @@ password cannot be recovered.`, mirrorSet(a), mirrorSend(a), mirrorShow(a), mirr
 
 type mirrorFlags struct {
 	wire.SetMirror
-	ask, stdin, generate, off bool
+	prompt, stdin, generate, off bool
 }
 
 func mirrorSet(a *cli.App) *cobra.Command {
@@ -44,7 +44,7 @@ all existing copies are lost, including those in backups.`,
   bsmtpd mirror set jansen.example --off --destroy`,
 		Args: cli.ExactArgs("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if f.off && (f.Keep != "" || f.ask || f.stdin || f.generate) || f.generate && (f.ask || f.stdin) {
+			if f.off && (f.Keep != "" || f.prompt || f.stdin || f.generate) || f.generate && (f.prompt || f.stdin) {
 				return cli.Usagef("--off cannot be combined with other changes, nor --generate with --password or --stdin")
 			}
 			name, cl, err := a.DomainClient(args[0])
@@ -56,7 +56,7 @@ all existing copies are lost, including those in backups.`,
 	}
 	s := c.Flags()
 	s.StringVar(&f.Keep, "keep", "", "retention period for new mail, such as 2h or 3d (default: unchanged)")
-	s.BoolVar(&f.ask, "password", false, "prompt for a new password")
+	s.BoolVar(&f.prompt, "password", false, "prompt for a new password")
 	s.BoolVar(&f.stdin, "stdin", false, "read a new password from standard input")
 	s.BoolVar(&f.generate, "generate", false, "generate a new password and show it once")
 	s.BoolVar(&f.off, "off", false, "disable the mirror")
@@ -65,47 +65,47 @@ all existing copies are lost, including those in backups.`,
 }
 
 func setMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, f *mirrorFlags) error {
-	was, err := cl.Mirror(ctx, name)
+	prev, err := cl.Mirror(ctx, name)
 	if err != nil && mail.KindOf(err) != mail.Broken { // a new password mends that
 		return err
 	}
 	switch {
 	case f.off:
-	case f.generate && was.Offer == nil:
+	case f.generate && prev.Offer == nil:
 		return err
 	case f.generate:
-		f.Password = was.Offer.Password
-	case f.ask || f.stdin || was.State == wire.MirrorOff:
+		f.Password = prev.Offer.Password
+	case f.prompt || f.stdin || prev.State == wire.MirrorOff:
 		if f.Password, err = a.PromptNewPassword("new mirror password for "+string(name), f.stdin); err != nil {
 			return err
 		}
 	case f.Keep == "":
 		return cli.Usagef("nothing to change; use --keep, --password, --generate or --off")
 	}
-	var is wire.Mirror
+	var updated wire.Mirror
 	if f.off {
-		is, err = cl.RemoveMirror(ctx, name, f.Destroy)
+		updated, err = cl.RemoveMirror(ctx, name, f.Destroy)
 	} else {
-		is, err = cl.SetMirror(ctx, name, f.SetMirror)
+		updated, err = cl.SetMirror(ctx, name, f.SetMirror)
 	}
 	if err != nil {
 		return err
 	}
-	is = confirmed(ctx, cl, is)
-	if len(is.Unconfirmed) > 0 {
-		a.Note("%s", unconfirmed(&is))
+	updated = waitForKeyDestruction(ctx, cl, updated)
+	if len(updated.Unconfirmed) > 0 {
+		a.Note("%s", oldKeyWarning(&updated))
 	}
 	out := struct {
 		wire.Mirror
 		Password string `json:"password,omitempty"`
-	}{Mirror: is}
+	}{Mirror: updated}
 	out.Offer = nil
-	text := fmt.Sprintf("new mail for %s is kept for %s", name, keptAndPrice(&is))
+	text := fmt.Sprintf("new mail for %s is kept for %s", name, formatRetentionAndPrice(&updated))
 	switch {
 	case f.off:
 		text = fmt.Sprintf("mirror for %s disabled and its key destroyed", name)
-	case is.State == wire.MirrorNoKey && !f.generate:
-		text = fmt.Sprintf("retention for %s is now %s, but the mirror is %s", name, output.Hours(is.KeepHours), noKey)
+	case updated.State == wire.MirrorNoKey && !f.generate:
+		text = fmt.Sprintf("retention for %s is now %s, but the mirror is %s", name, output.Hours(updated.KeepHours), noKeyStatus)
 	case f.generate:
 		out.Password = f.Password
 		text += "\nmirror password (shown only once, cannot be recovered): " + f.Password
@@ -113,27 +113,27 @@ func setMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Dom
 	return a.PrintResult(out, "%s", text)
 }
 
-// confirmTime is how long a command waits for all nodes to say that a key is gone.
-const confirmTime = 3 * time.Second
+// keyDestructionTimeout is how long a command waits for all nodes to say that a key is gone.
+const keyDestructionTimeout = 3 * time.Second
 
-// confirmed is the mirror when they have, or after that time.
-func confirmed(ctx context.Context, cl *client.Client, m wire.Mirror) wire.Mirror {
-	for began := time.Now(); len(m.Unconfirmed) > 0 && time.Since(began) < confirmTime && host.Sleep(ctx, 50*time.Millisecond) == nil; {
-		if now, err := cl.Mirror(ctx, m.Domain); err == nil {
-			m = now
+// waitForKeyDestruction is the mirror when they have, or after that time.
+func waitForKeyDestruction(ctx context.Context, cl *client.Client, m wire.Mirror) wire.Mirror {
+	for start := time.Now(); len(m.Unconfirmed) > 0 && time.Since(start) < keyDestructionTimeout && host.Sleep(ctx, 50*time.Millisecond) == nil; {
+		if current, err := cl.Mirror(ctx, m.Domain); err == nil {
+			m = current
 		}
 	}
 	return m
 }
 
-func unconfirmed(m *wire.Mirror) string {
+func oldKeyWarning(m *wire.Mirror) string {
 	if len(m.Unconfirmed) == 0 {
 		return ""
 	}
 	return "an old key may remain on " + strings.Join(m.Unconfirmed, ", ") + "; each node destroys it when it reconnects"
 }
 
-func keptAndPrice(m *wire.Mirror) string {
+func formatRetentionAndPrice(m *wire.Mirror) string {
 	if m.PriceCents == 0 || m.Offer == nil {
 		return output.Hours(m.KeepHours) + ", free of charge"
 	}
@@ -160,19 +160,19 @@ func mirrorShow(a *cli.App) *cobra.Command {
 	}
 }
 
-const noKey = "not copying mail, because no reachable node has its key; if all nodes are up, set a new password"
+const noKeyStatus = "not copying mail, because no reachable node has its key; if all nodes are up, set a new password"
 
 func showMirror(a *cli.App, m *wire.Mirror) error {
 	now, p := time.Now(), a.Sheet()
 	p.Line("domain", string(m.Domain))
 	p.Line("account", string(m.Account))
 	if m.State == wire.MirrorNoKey {
-		p.Wrapped("mirror", noKey)
+		p.WrappedLine("mirror", noKeyStatus)
 	} else {
 		p.Line("mirror", m.State)
 	}
 	if m.State != wire.MirrorOff {
-		p.Line(p.Label("retention", "keeps"), keptAndPrice(m))
+		p.Line(p.Label("retention", "keeps"), formatRetentionAndPrice(m))
 		p.Line("password set", output.Since(now, m.Since))
 		p.Line("copies", fmt.Sprintf("%d, %s of %s", m.Copies, output.Size(m.Bytes), output.Size(m.Offer.Room)))
 	}
@@ -187,10 +187,10 @@ func showMirror(a *cli.App, m *wire.Mirror) error {
 	}
 	if s := m.Sending; s != nil {
 		p.Line(p.Label("resend started", "asked for"), output.Since(now, s.Began))
-		p.Wrapped(p.Label("resend progress", "sent again"), sendingWords(s))
+		p.WrappedLine(p.Label("resend progress", "sent again"), formatResendProgress(s))
 	}
-	p.Wrapped(p.Label("old key", "not confirmed"), unconfirmed(m))
-	return p.End()
+	p.WrappedLine(p.Label("old key", "not confirmed"), oldKeyWarning(m))
+	return p.Flush()
 }
 
 func mirrorList(a *cli.App) *cobra.Command {

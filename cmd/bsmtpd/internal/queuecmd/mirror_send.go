@@ -19,8 +19,8 @@ import (
 )
 
 func mirrorSend(a *cli.App) *cobra.Command {
-	var ask wire.SendMirror
-	var from, to string
+	var req wire.SendMirror
+	var since, until string
 	var stdin, noWait bool
 	c := &cobra.Command{
 		Use:   "send DOMAIN",
@@ -37,67 +37,67 @@ if you interrupt this command.`,
   bsmtpd mirror send jansen.example --since yesterday --dry-run`,
 		Args: cli.ExactArgs("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			if ask.Since, err = cli.ParseTime("--since", from, time.Now(), false); err != nil {
+			if req.Since, err = cli.ParseTime("--since", since, time.Now(), false); err != nil {
 				return err
 			}
-			if ask.Until, err = cli.ParseTime("--until", to, time.Now(), true); err != nil {
+			if req.Until, err = cli.ParseTime("--until", until, time.Now(), true); err != nil {
 				return err
 			}
-			if next := ask.Until.AddDate(0, 0, 1); !ask.Until.IsZero() && ask.Until.Before(ask.Since) && next.After(time.Now()) && !strings.ContainsAny(to, "-/ ") && strings.Contains(to, ":") {
-				ask.Until = next // 02:00 to 16:00, said at noon
+			if next := req.Until.AddDate(0, 0, 1); !req.Until.IsZero() && req.Until.Before(req.Since) && next.After(time.Now()) && !strings.ContainsAny(until, "-/ ") && strings.Contains(until, ":") {
+				req.Until = next // 02:00 to 16:00, said at noon
 			}
 			name, cl, err := a.DomainClient(args[0])
 			if err != nil {
 				return err
 			}
-			return sendMirror(c.Context(), a, cl, name, ask, stdin, !noWait)
+			return sendMirror(c.Context(), a, cl, name, req, stdin, !noWait)
 		},
 	}
 	s := c.Flags()
-	s.StringVar(&from, "since", "", "start time, such as 02:00, yesterday, 12h or \"2026-12-24 02:00\" (default: the oldest copy)")
-	s.StringVar(&to, "until", "", "end time (default: now)")
-	s.BoolVar(&ask.Again, "again", false, "also resend messages that are still queued, already resent or removed (can cause duplicates)")
-	s.BoolVar(&ask.DryRun, "dry-run", false, "only count the messages (no password needed)")
+	s.StringVar(&since, "since", "", "start time, such as 02:00, yesterday, 12h or \"2026-12-24 02:00\" (default: the oldest copy)")
+	s.StringVar(&until, "until", "", "end time (default: now)")
+	s.BoolVar(&req.Again, "again", false, "also resend messages that are still queued, already resent or removed (can cause duplicates)")
+	s.BoolVar(&req.DryRun, "dry-run", false, "only count the messages (no password needed)")
 	s.BoolVar(&stdin, "stdin", false, "read the password from standard input")
 	s.BoolVar(&noWait, "no-wait", false, "do not wait until all mail is queued; \"bsmtpd mirror show\" shows the progress")
 	return c
 }
 
-func sendMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, ask wire.SendMirror, stdin, wait bool) error {
-	trial := ask
-	trial.DryRun = true
-	count, err := cl.SendMirror(ctx, name, trial) // nobody types a password for nothing
-	if err == nil && !ask.DryRun && count.Send > 0 {
-		if ask.Password, err = mirrorPassword(a, name, stdin); err == nil {
-			count, err = cl.SendMirror(ctx, name, ask)
+func sendMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, req wire.SendMirror, stdin, wait bool) error {
+	dryRun := req
+	dryRun.DryRun = true
+	count, err := cl.SendMirror(ctx, name, dryRun) // nobody types a password for nothing
+	if err == nil && !req.DryRun && count.Send > 0 {
+		if req.Password, err = readMirrorPassword(a, name, stdin); err == nil {
+			count, err = cl.SendMirror(ctx, name, req)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	a.Note("selecting mail delivered to the customer's server from %s until %s", momentOr(ask.Since, "the oldest copy"), momentOr(ask.Until, "now"))
-	if left := leftOut(&count); left != "" {
-		a.Note("%s", left)
+	a.Note("selecting mail delivered to the customer's server from %s until %s", timestampOr(req.Since, "the oldest copy"), timestampOr(req.Until, "now"))
+	if skipped := formatSkippedCopies(&count); skipped != "" {
+		a.Note("%s", skipped)
 	}
 	switch {
-	case ask.DryRun:
+	case req.DryRun:
 		return a.PrintResult(count, "messages that would be resent: %d", count.Send)
 	case count.Send == 0:
 		return a.NoMatch("no mail to resend for %s in that period", name)
 	case !wait:
 		return a.PrintResult(count, "messages being resent: %d; \"bsmtpd mirror show %s\" shows the progress", count.Send, name)
 	}
-	s, err := followSending(ctx, a, cl, name)
+	s, err := waitForResend(ctx, a, cl, name)
 	if err != nil {
 		return err
 	}
-	if err := a.PrintResult(s, "%s", sendingWords(s)); err != nil || s.State == wire.SendingFinished && s.Done == s.Total {
+	if err := a.PrintResult(s, "%s", formatResendProgress(s)); err != nil || s.State == wire.SendingFinished && s.Done == s.Total {
 		return err
 	}
 	return errors.New("some messages were not resent")
 }
 
-func mirrorPassword(a *cli.App, name mail.Domain, stdin bool) (string, error) {
+func readMirrorPassword(a *cli.App, name mail.Domain, stdin bool) (string, error) {
 	if stdin {
 		return cli.ReadPassword(a.In)
 	}
@@ -108,21 +108,21 @@ func mirrorPassword(a *cli.App, name mail.Domain, stdin bool) (string, error) {
 	return a.ReadHidden(terminal, "mirror password for "+string(name)+": ")
 }
 
-func momentOr(t time.Time, none string) string {
+func timestampOr(t time.Time, fallback string) string {
 	if t.IsZero() {
-		return none
+		return fallback
 	}
 	return output.Timestamp(t)
 }
 
-func leftOut(c *wire.MirrorCount) string {
+func formatSkippedCopies(c *wire.MirrorCount) string {
 	var parts []string
 	for _, p := range []struct {
-		n   int64
-		why string
+		n      int64
+		reason string
 	}{{c.Waiting, "still queued"}, {c.SentBefore, "already resent"}, {c.Removed, "removed from the queue"}} {
 		if p.n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.why))
+			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.reason))
 		}
 	}
 	if len(parts) == 0 {
@@ -131,8 +131,8 @@ func leftOut(c *wire.MirrorCount) string {
 	return "skipped: " + strings.Join(parts, ", ") + "; use --again to include them"
 }
 
-// followSending waits for its end.
-func followSending(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain) (*wire.MirrorSending, error) {
+// waitForResend waits for its end.
+func waitForResend(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain) (*wire.MirrorSending, error) {
 	meter := a.Meter("queued")
 	defer meter.Stop()
 	for {
@@ -152,7 +152,7 @@ func followSending(ctx context.Context, a *cli.App, cl *client.Client, name mail
 	}
 }
 
-func sendingWords(s *wire.MirrorSending) string {
+func formatResendProgress(s *wire.MirrorSending) string {
 	text := fmt.Sprintf("%d of %d requeued", s.Done, s.Total)
 	if s.TooLarge > 0 {
 		text += fmt.Sprintf("; %d too large for the account's quota (raise it and resend)", s.TooLarge)

@@ -29,13 +29,13 @@ func QueueCommand(a *cli.App) *cobra.Command {
 
 For quarantined mail, use --state quarantine or "bsmtpd quarantine".`,
 		queueSummary(a), queueList(a), queueSearch(a), queueShow(a),
-		queueAct(a, HoldVerb), queueAct(a, releaseVerb), queueAct(a, RetryVerb),
-		queueAct(a, RequeueVerb), queueAct(a, BounceVerb), queueAct(a, RemoveVerb), queueAct(a, PurgeVerb))
+		queueAction(a, HoldAction), queueAction(a, releaseAction), queueAction(a, RetryAction),
+		queueAction(a, RequeueAction), queueAction(a, BounceAction), queueAction(a, RemoveAction), queueAction(a, PurgeAction))
 }
 
 func queueList(a *cli.App) *cobra.Command {
 	var f FilterFlags
-	var ids bool
+	var idsOnly bool
 	var limit int
 	c := &cobra.Command{
 		Use:   "list",
@@ -51,22 +51,22 @@ queue, attempts, failures and next_attempt.`,
   bsmtpd queue list -o json | jq -r .queue_id`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			n, err := listMessages(c.Context(), a, &f, ids, limit)
-			if err == nil && n == 0 && !a.JSON() && !ids {
+			n, err := listMessages(c.Context(), a, &f, idsOnly, limit)
+			if err == nil && n == 0 && !a.JSON() && !idsOnly {
 				a.Note("no queued messages")
 			}
 			return err
 		},
 	}
-	f.add(c)
-	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
+	f.addTo(c)
+	c.Flags().BoolVarP(&idsOnly, "quiet", "q", false, "print queue IDs only")
 	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
 	return c
 }
 
 func queueSearch(a *cli.App) *cobra.Command {
 	var f FilterFlags
-	var ids bool
+	var idsOnly bool
 	var limit int
 	c := &cobra.Command{
 		Use:   "search [ID...]",
@@ -85,19 +85,19 @@ several queues is printed once per queue. Exit code 3 means that nothing matched
 			case len(args) > 0 && f != (FilterFlags{}):
 				return cli.Usagef("select messages by ID or with flags, not both")
 			case len(args) > 0:
-				return findIDs(c.Context(), a, args, ids)
+				return listByID(c.Context(), a, args, idsOnly)
 			case f == (FilterFlags{}):
 				return cli.Usagef("specify a condition, such as --account LOGIN; \"bsmtpd queue list\" shows all messages")
 			}
-			n, err := listMessages(c.Context(), a, &f, ids, limit)
+			n, err := listMessages(c.Context(), a, &f, idsOnly, limit)
 			if err == nil && n == 0 {
 				return a.NoMatch("no matching messages")
 			}
 			return err
 		},
 	}
-	f.add(c)
-	c.Flags().BoolVarP(&ids, "quiet", "q", false, "print queue IDs only")
+	f.addTo(c)
+	c.Flags().BoolVarP(&idsOnly, "quiet", "q", false, "print queue IDs only")
 	c.Flags().IntVar(&limit, "limit", 0, "maximum number of results (0 for all)")
 	return c
 }
@@ -114,13 +114,13 @@ func listMessages(ctx context.Context, a *cli.App, f *FilterFlags, idsOnly bool,
 	}
 	page := client.Page{Limit: max(0, limit)}
 	if a.JSON() && !idsOnly {
-		return passOn(a, cl.MessageLines(ctx, filter, page))
+		return copyJSONLines(a, cl.MessageLines(ctx, filter, page))
 	}
-	return tell(a, cl.Messages(ctx, filter, page), idsOnly)
+	return printMessages(a, cl.Messages(ctx, filter, page), idsOnly)
 }
 
-// findIDs tells where messages stand.
-func findIDs(ctx context.Context, a *cli.App, ids []string, idsOnly bool) error {
+// listByID tells where messages stand.
+func listByID(ctx context.Context, a *cli.App, ids []string, idsOnly bool) error {
 	for _, id := range ids {
 		if _, err := mail.ParseID(id); err != nil {
 			return cli.Usagef("%v", err)
@@ -130,7 +130,7 @@ func findIDs(ctx context.Context, a *cli.App, ids []string, idsOnly bool) error 
 	if err != nil {
 		return err
 	}
-	_, err = tell(a, func(yield func(wire.QueueRow, error) bool) {
+	_, err = printMessages(a, func(yield func(wire.QueueRow, error) bool) {
 		for _, id := range ids {
 			m, err := cl.Message(ctx, id)
 			if err != nil {
@@ -147,8 +147,8 @@ func findIDs(ctx context.Context, a *cli.App, ids []string, idsOnly bool) error 
 	return err
 }
 
-// tell writes rows for people, or with -o json as they are, and counts them.
-func tell(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly bool) (int, error) {
+// printMessages writes rows for people, or with -o json as they are, and counts them.
+func printMessages(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly bool) (int, error) {
 	n, now := 0, time.Now()
 	// What messages of a queue have in common stands above them, not in each row.
 	columns := []string{"ID", "STATE", ">SIZE", ">AGE", "~SENDER", "~RECIPIENT", ">TRIES", "NEXT"}
@@ -156,9 +156,9 @@ func tell(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly bool) (int, 
 		columns = append(columns, "QUEUE", "LAST SAID")
 	}
 	t := a.Table(columns...)
-	var queue, why string
+	var queue, groupReason string
 	var stored int64
-	defer func() { noteStoredIDs(a, stored) }()
+	defer func() { warnStoredIDs(a, stored) }()
 	for r, err := range rows {
 		if err != nil {
 			return n, err
@@ -179,27 +179,27 @@ func tell(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly bool) (int, 
 			}
 			continue
 		}
-		said := reason(r.Recipients)
-		if !a.CSV() && (n == 1 || r.Queue != queue || said != why) {
-			queue, why = r.Queue, said
-			t.Title(strings.TrimSuffix(queue+": "+why, ": "))
+		reason := firstDelayReason(r.Recipients)
+		if !a.CSV() && (n == 1 || r.Queue != queue || reason != groupReason) {
+			queue, groupReason = r.Queue, reason
+			t.Title(strings.TrimSuffix(queue+": "+groupReason, ": "))
 		}
-		cells := []string{r.QueueID, r.QueueName, a.Size(r.MessageSize), a.Age(now, output.UnixTime(r.ArrivalTime)), r.Sender, a.Recipients(AddressesOf(r.Recipients)),
-			strconv.Itoa(max(r.Attempts, r.Failures)), nextAttempt(now, &r)}
+		cells := []string{r.QueueID, r.QueueName, a.Size(r.MessageSize), a.Age(now, output.UnixTime(r.ArrivalTime)), r.Sender, a.Recipients(RecipientAddresses(r.Recipients)),
+			strconv.Itoa(max(r.Attempts, r.Failures)), formatNextAttempt(now, &r)}
 		if a.CSV() {
 			cells[len(cells)-1] = output.Timestamp(output.UnixTime(r.NextAttempt))
-			cells = append(cells, r.Queue, said)
+			cells = append(cells, r.Queue, reason)
 		}
 		t.Row(cells...)
 		if t.Err != nil {
 			return n, t.Err // whoever read it has gone
 		}
 	}
-	return n, t.End()
+	return n, t.Flush()
 }
 
-// passOn writes JSON lines as they come, and counts them.
-func passOn(a *cli.App, lines iter.Seq2[[]byte, error]) (n int, err error) {
+// copyJSONLines writes JSON lines as they come, and counts them.
+func copyJSONLines(a *cli.App, lines iter.Seq2[[]byte, error]) (n int, err error) {
 	for line, err := range lines {
 		if err != nil {
 			return n, err
@@ -212,24 +212,24 @@ func passOn(a *cli.App, lines iter.Seq2[[]byte, error]) (n int, err error) {
 	return n, nil
 }
 
-// nextAttempt is when a message is tried. While a session is at work its row has the
+// formatNextAttempt is when a message is tried. While a session is at work its row has the
 // time at which the queue comes back if nothing is heard of that session again.
-func nextAttempt(now time.Time, r *wire.QueueRow) string {
+func formatNextAttempt(now time.Time, r *wire.QueueRow) string {
 	if r.QueueName == wire.StateActive {
 		return "now"
 	}
-	return output.In(now, output.UnixTime(r.NextAttempt))
+	return output.TimeLeft(now, output.UnixTime(r.NextAttempt))
 }
 
-func AddressesOf(to []wire.Recipient) (all []string) {
+func RecipientAddresses(to []wire.Recipient) (addrs []string) {
 	for _, r := range to {
-		all = append(all, r.Address)
+		addrs = append(addrs, r.Address)
 	}
-	return all
+	return addrs
 }
 
-// reason is the first delay reason.
-func reason(to []wire.Recipient) string {
+// firstDelayReason is the first delay reason.
+func firstDelayReason(to []wire.Recipient) string {
 	for _, r := range to {
 		if r.DelayReason != "" {
 			return r.DelayReason
@@ -250,7 +250,7 @@ func queueShow(a *cli.App) *cobra.Command {
 				if i > 0 && !a.JSON() {
 					fmt.Fprintln(a.Out)
 				}
-				if err := showOne(c.Context(), a, cl, id); err != nil {
+				if err := showQueueOrMessage(c.Context(), a, cl, id); err != nil {
 					return err
 				}
 			}
@@ -259,8 +259,8 @@ func queueShow(a *cli.App) *cobra.Command {
 	}
 }
 
-// showOne shows a queue where the name has a slash, else a message.
-func showOne(ctx context.Context, a *cli.App, cl *client.Client, name string) error {
+// showQueueOrMessage shows a queue where the name has a slash, else a message.
+func showQueueOrMessage(ctx context.Context, a *cli.App, cl *client.Client, name string) error {
 	if strings.Contains(name, "/") {
 		q, err := cl.Queue(ctx, name)
 		switch {
@@ -303,14 +303,14 @@ func showMessage(a *cli.App, m wire.Message) error {
 		p.Line("size", output.Size(r.MessageSize))
 		p.Line("arrived", output.Since(now, r.Arrived))
 		p.Line("attempts", r.Tries())
-		p.Line("next attempt", nextAttempt(now, &r.QueueRow))
+		p.Line("next attempt", formatNextAttempt(now, &r.QueueRow))
 		p.Line("not before", output.Until(now, r.RetryAt))
 		p.Line("expires", output.Until(now, r.Expires))
-		p.Line("held", holdText(now, r.Hold))
+		p.Line("held", formatHold(now, r.Hold))
 		showRemoved(p, now, r)
 		p.Line("ENVID", r.EnvID)
 		p.Line("RET", r.Return)
-		if err := p.End(); err != nil {
+		if err := p.Flush(); err != nil {
 			return err
 		}
 	}
@@ -336,9 +336,9 @@ func showRemoved(p *output.Sheet, now time.Time, r *wire.MessageInfo) {
 	case len(r.Returned) > 0:
 		p.Line(p.Label("bounced", "returned"), "at "+output.Timestamp(r.Removed.At))
 	default:
-		by := *r.Removed
-		by.Until = time.Time{}
-		p.Line("removed", holdText(now, &by))
+		removal := *r.Removed
+		removal.Until = time.Time{}
+		p.Line("removed", formatHold(now, &removal))
 	}
 	p.Line("kept until", output.Until(now, r.Removed.Until))
 	p.Line(p.Label("  restore", "  bring back"), "bsmtpd queue requeue "+r.QueueID)
@@ -357,19 +357,19 @@ func showQueue(a *cli.App, q *wire.QueueSummary) error {
 	if q.QuotaBytes > 0 {
 		p.Line("quota", fmt.Sprintf("%.0f%% of %s used", q.QuotaPercent, output.Size(q.QuotaBytes)))
 	}
-	p.Line("next attempt", strings.TrimSpace(output.In(now, q.NextAttempt)+" "+output.Bracket(q.NextCause)))
+	p.Line("next attempt", strings.TrimSpace(output.TimeLeft(now, q.NextAttempt)+" "+output.Parenthesize(q.NextCause)))
 	p.Line(p.Label("active on", "at work now"), q.Active)
 	if q.Active != "" && q.Failing {
-		p.Line(p.Label("  warning", "  but"), FailureText(&wire.Failing{Times: q.Failures, Since: q.FailingSince()}))
+		p.Line(p.Label("  warning", "  but"), FormatFailure(&wire.Failing{Times: q.Failures, Since: q.FailingSince()}))
 	}
-	p.Line("last attempt", strings.TrimSpace(output.Since(now, q.LastAttempt)+" "+output.Bracket(q.LastCause)))
-	p.Line("  outcome", cmp.Or(outcomes[q.LastOutcome], q.LastOutcome))
+	p.Line("last attempt", strings.TrimSpace(output.Since(now, q.LastAttempt)+" "+output.Parenthesize(q.LastCause)))
+	p.Line("  outcome", cmp.Or(outcomeLabels[q.LastOutcome], q.LastOutcome))
 	p.Line("  server", q.LastRemote)
 	p.Line(p.Label("  response", "  said"), q.LastWords)
 	if q.Refuses != "" {
 		p.Line(p.Label("rejecting", "refuses"), "all mail since "+output.Since(now, q.RefusesSince))
 		p.Line(p.Label("  response", "  said"), q.RefusesWords)
-		if login, ours := strings.CutPrefix(q.Queue, "account/"); ours {
+		if login, isAccount := strings.CutPrefix(q.Queue, "account/"); isAccount {
 			p.Line(p.Label("  next step", "  what to do"), "bsmtpd account explain "+login)
 		}
 	}
@@ -377,13 +377,13 @@ func showQueue(a *cli.App, q *wire.QueueSummary) error {
 	p.Line("last success", output.Since(now, q.LastSuccess))
 	p.Line("last login", output.Since(now, q.LastLogin))
 	p.Line("debounced", output.Nonzero(q.Debounced))
-	p.Line("held", holdText(now, q.Hold))
+	p.Line("held", formatHold(now, q.Hold))
 	p.Line(p.Label("held messages", "held alone"), output.Nonzero(q.HeldMessages))
 	p.Line("suspended by", q.Suspended)
-	return p.End()
+	return p.Flush()
 }
 
-func holdText(now time.Time, h *wire.Hold) string {
+func formatHold(now time.Time, h *wire.Hold) string {
 	if h == nil {
 		return ""
 	}

@@ -14,11 +14,11 @@ import (
 func isMailbox(queue string) bool { return strings.HasPrefix(queue, "mailbox/") }
 
 // mailboxHelp explains how an action treats stored and deleted mail.
-func (v Verb) mailboxHelp() string {
-	switch v {
-	case RequeueVerb:
+func (a Action) mailboxHelp() string {
+	switch a {
+	case RequeueAction:
 		return "\n--deleted restores mail that customers have deleted. That mail returns to their mailboxes\nand is not delivered to their servers. ALL alone does not restore it."
-	case PurgeVerb:
+	case PurgeAction:
 		return "\n--deleted limits the purge to mail that customers have deleted."
 	}
 	return `
@@ -32,28 +32,28 @@ if you:
   - use --account, and that account is disabled or has no domains`
 }
 
-// mailboxEffect returns the part of an action's result that concerns mailboxes; empty if there is none.
-func mailboxEffect(v Verb, counts wire.MailboxCounts) string {
+// formatMailboxCounts returns the part of an action's result that concerns mailboxes; empty if there is none.
+func formatMailboxCounts(action Action, counts wire.MailboxCounts) string {
 	switch {
-	case v == PurgeVerb && counts.Deleted > 0:
+	case action == PurgeAction && counts.Deleted > 0:
 		return fmt.Sprintf("; %d of them deleted by customers", counts.Deleted)
 	case counts.InMailboxes == 0:
 		return ""
-	case v == RequeueVerb:
+	case action == RequeueAction:
 		return fmt.Sprintf("; %d of them into mailboxes", counts.InMailboxes)
 	}
 	return fmt.Sprintf("; %d of them stored in mailboxes", counts.InMailboxes)
 }
 
-// noteSkippedMailboxes says how to include the stored messages that a bulk action has skipped.
-func noteSkippedMailboxes(a *cli.App, v Verb, skipped int64) {
+// warnSkippedMailboxes says how to include the stored messages that a bulk action has skipped.
+func warnSkippedMailboxes(a *cli.App, action Action, skipped int64) {
 	if skipped > 0 && !a.JSON() {
-		a.Note("skipped %s stored in mailboxes; to %s stored mail: bsmtpd queue %[2]s --state mailbox ...", output.Plural(skipped, "matching message"), v.Name)
+		a.Note("skipped %s stored in mailboxes; to %s stored mail: bsmtpd queue %[2]s --state mailbox ...", output.Plural(skipped, "matching message"), action.Name)
 	}
 }
 
-// noteStoredIDs warns that a list of IDs includes stored mail, because an action that reads the list does not skip it.
-func noteStoredIDs(a *cli.App, stored int64) {
+// warnStoredIDs warns that a list of IDs includes stored mail, because an action that reads the list does not skip it.
+func warnStoredIDs(a *cli.App, stored int64) {
 	if stored > 0 {
 		a.Note("the list includes %s stored in mailboxes; an action on these IDs changes the mailboxes", output.Plural(stored, "message"))
 	}

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-func TestAQueueThatFailsIsNotAtWork(t *testing.T) {
+func TestFailingQueueIsNotShownAsActive(t *testing.T) {
 	now := time.Now()
 	q := wire.QueueSummary{Messages: 2, Active: "n1", Oldest: now.Add(-time.Hour)}
 	if got := queueState(now, &q); got != "active" {

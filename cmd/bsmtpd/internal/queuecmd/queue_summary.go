@@ -16,7 +16,7 @@ import (
 )
 
 func queueSummary(a *cli.App) *cobra.Command {
-	var sortBy, state, by string
+	var sortBy, state, groupBy string
 	var limit int
 	c := &cobra.Command{
 		Use:   "summary",
@@ -36,12 +36,12 @@ to group by client IP address.`,
   bsmtpd queue summary -o json | jq 'select(.quota_percent > 90) | .account'`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			less, ok := summaryOrders[sortBy]
+			compare, ok := summaryOrders[sortBy]
 			if !ok {
 				return cli.Usagef("--sort %s: use messages, bytes, oldest, quota or name", sortBy)
 			}
-			if !slices.Contains([]string{"queue", "sender", "client"}, by) {
-				return cli.Usagef("--by %s: use queue, sender or client", by)
+			if !slices.Contains([]string{"queue", "sender", "client"}, groupBy) {
+				return cli.Usagef("--by %s: use queue, sender or client", groupBy)
 			}
 			if state != "" && state != wire.StateQuarantine && state != wire.StateTrash && state != wire.StateDeleted {
 				return cli.Usagef("--state %s: use quarantine, trash or deleted", state)
@@ -50,27 +50,27 @@ to group by client IP address.`,
 			if err != nil {
 				return err
 			}
-			if by != "queue" {
+			if groupBy != "queue" {
 				if state != "" || sortBy == "quota" {
-					return cli.Usagef("--by %s cannot be combined with --state or --sort quota", by)
+					return cli.Usagef("--by %s cannot be combined with --state or --sort quota", groupBy)
 				}
-				return summaryBy(c.Context(), a, cl, by, sortBy, limit)
+				return showGroupedSummary(c.Context(), a, cl, groupBy, sortBy, limit)
 			}
-			var all []*wire.QueueSummary
+			var queues []*wire.QueueSummary
 			for q, err := range cl.QueuesIn(c.Context(), state, true, false, client.Page{}) {
 				if err != nil {
 					return err
 				}
-				all = append(all, &q)
+				queues = append(queues, &q)
 			}
-			slices.SortStableFunc(all, less)
-			if wire.InTrash(state) && len(all) > 0 {
-				defer a.Note("to delete this mail permanently now: bsmtpd queue purge --account LOGIN, or %s", AllWord)
+			slices.SortStableFunc(queues, compare)
+			if wire.InTrash(state) && len(queues) > 0 {
+				defer a.Note("to delete this mail permanently now: bsmtpd queue purge --account LOGIN, or %s", AllKeyword)
 			}
-			return showSummary(a, all, limit, state == "", c.Flags().Changed("sort"))
+			return showSummary(a, queues, limit, state == "", c.Flags().Changed("sort"))
 		},
 	}
-	c.Flags().StringVar(&by, "by", "queue", "group by queue, sender (domain) or client (IP address)")
+	c.Flags().StringVar(&groupBy, "by", "queue", "group by queue, sender (domain) or client (IP address)")
 	c.Flags().StringVar(&sortBy, "sort", "messages", "sort by messages, bytes, oldest, quota or name")
 	c.Flags().IntVar(&limit, "limit", 0, "maximum number of rows (0 for all)")
 	c.Flags().StringVar(&state, "state", "", "summarize this state instead: quarantine, trash (removed or bounced mail still on disk) or deleted (restorable mail deleted by customers)")
@@ -88,15 +88,15 @@ var summaryOrders = map[string]func(a, b *wire.QueueSummary) int{
 
 // showSummary prints queues. With storedApart, mailboxes are not part of the total, and come last
 // unless keepOrder is set.
-func showSummary(a *cli.App, all []*wire.QueueSummary, limit int, storedApart, keepOrder bool) error {
-	stored := func(q *wire.QueueSummary) bool { return storedApart && isMailbox(q.Queue) }
-	waiting := slices.DeleteFunc(slices.Clone(all), stored)
+func showSummary(a *cli.App, queues []*wire.QueueSummary, limit int, separateMailboxes, keepOrder bool) error {
+	isStored := func(q *wire.QueueSummary) bool { return separateMailboxes && isMailbox(q.Queue) }
+	waiting := slices.DeleteFunc(slices.Clone(queues), isStored)
 	if !keepOrder && !a.JSON() && !a.CSV() {
-		all = slices.Concat(waiting, slices.DeleteFunc(all, func(q *wire.QueueSummary) bool { return !stored(q) }))
+		queues = slices.Concat(waiting, slices.DeleteFunc(queues, func(q *wire.QueueSummary) bool { return !isStored(q) }))
 	}
-	shown := all
-	if limit > 0 && len(all) > limit {
-		shown = all[:limit]
+	shown := queues
+	if limit > 0 && len(queues) > limit {
+		shown = queues[:limit]
 	}
 	if a.JSON() {
 		for _, q := range shown {
@@ -106,17 +106,17 @@ func showSummary(a *cli.App, all []*wire.QueueSummary, limit int, storedApart, k
 		}
 		return nil
 	}
-	if len(all) == 0 {
+	if len(queues) == 0 {
 		a.Note("no queued messages")
 		return nil
 	}
 	now := time.Now()
-	states := 0
+	textWidth := 0
 	for _, q := range shown[:min(len(shown), output.TableLookahead)] {
-		states = max(states, len(q.Queue)+len(queueState(now, q)))
+		textWidth = max(textWidth, len(q.Queue)+len(queueState(now, q)))
 	}
-	by := agesBeside(a, states+len("  MESSAGES  100.5KiB  OLDEST  QUOTA  "))
-	t := a.Table(append(by.columns("QUEUE"), ">QUOTA", "STATE")...)
+	ages := fitAgeGroups(a, textWidth+len("  MESSAGES  100.5KiB  OLDEST  QUOTA  "))
+	t := a.Table(append(ages.columns("QUEUE"), ">QUOTA", "STATE")...)
 	total := wire.QueueSummary{Queue: "TOTAL", Ages: make([]int64, len(wire.Ages)+1)}
 	for _, q := range waiting {
 		total.Messages += q.Messages
@@ -129,27 +129,27 @@ func showSummary(a *cli.App, all []*wire.QueueSummary, limit int, storedApart, k
 		}
 	}
 	if !a.CSV() { // a spreadsheet has its own sums
-		t.Row(summaryCells(a, now, &total, by, "")...)
+		t.Row(summaryCells(a, now, &total, ages, "")...)
 	}
 	for i := range shown {
 		state := queueState(now, shown[i])
-		if stored(shown[i]) {
+		if isStored(shown[i]) {
 			state = strings.TrimSuffix("stored, "+state, ", ")
 		}
-		t.Row(summaryCells(a, now, shown[i], by, state)...)
+		t.Row(summaryCells(a, now, shown[i], ages, state)...)
 	}
-	if err := t.End(); err != nil {
+	if err := t.Flush(); err != nil {
 		return err
 	}
-	if n := len(all) - len(shown); n > 0 && !a.CSV() {
+	if n := len(queues) - len(shown); n > 0 && !a.CSV() {
 		fmt.Fprintf(a.Out, "and %s\n", output.Plural(int64(n), "more queue"))
 	}
 	return nil
 }
 
-func summaryCells(a *cli.App, now time.Time, q *wire.QueueSummary, by ageGroups, state string) []string {
+func summaryCells(a *cli.App, now time.Time, q *wire.QueueSummary, ages ageGroups, state string) []string {
 	cells := append(make([]string, 0, len(wire.Ages)+7), q.Queue, strconv.FormatInt(q.Messages, 10))
-	cells = by.cells(cells, q.Ages)
+	cells = ages.appendCells(cells, q.Ages)
 	quota := ""
 	if q.QuotaBytes > 0 {
 		quota = strconv.FormatFloat(q.QuotaPercent, 'f', 0, 64) + "%"
@@ -157,12 +157,12 @@ func summaryCells(a *cli.App, now time.Time, q *wire.QueueSummary, by ageGroups,
 	return append(cells, a.Size(q.Bytes), a.Age(now, q.Oldest), quota, state)
 }
 
-// outcomes are the ends of an attempt that need more than one word: a server that answers
+// outcomeLabels are the ends of an attempt that need more than one word: a server that answers
 // every message may have refused them all.
-var outcomes = map[string]string{"done": "the server replied to every message", "nothing": "nothing was sent"}
+var outcomeLabels = map[string]string{"done": "the server replied to every message", "nothing": "nothing was sent"}
 
-// FailureText tells of attempts that fail. One that is at work says nothing yet about a server that is dead.
-func FailureText(f *wire.Failing) string {
+// FormatFailure tells of attempts that fail. One that is at work says nothing yet about a server that is dead.
+func FormatFailure(f *wire.Failing) string {
 	text := "failed " + output.Plural(int64(f.Times), "time")
 	if f.Trying {
 		text = "retrying, " + text
@@ -190,21 +190,21 @@ func queueState(now time.Time, q *wire.QueueSummary) string {
 	case q.Active != "" && !q.Failing && !q.LeavesAll():
 		return "active"
 	}
-	var all []string
+	var parts []string
 	if q.Active == "" && !q.NextAttempt.IsZero() {
 		next := "retry due now"
 		if q.NextAttempt.After(now) {
-			next = "next " + output.In(now, q.NextAttempt)
+			next = "next " + output.TimeLeft(now, q.NextAttempt)
 		}
-		all = append(all, next)
+		parts = append(parts, next)
 	}
 	switch {
 	case q.Failing:
-		all = append(all, FailureText(&wire.Failing{Times: q.Failures, Since: q.FailingSince(), Words: q.LastWords, Trying: q.Active != ""}))
+		parts = append(parts, FormatFailure(&wire.Failing{Times: q.Failures, Since: q.FailingSince(), Words: q.LastWords, Trying: q.Active != ""}))
 	case q.Active != "":
-		all = append(all, "retrying, last: "+q.LastWords)
+		parts = append(parts, "retrying, last: "+q.LastWords)
 	case strings.HasPrefix(q.LastWords, "4"): // its server takes some, or puts all off
-		all = append(all, "last: "+q.LastWords)
+		parts = append(parts, "last: "+q.LastWords)
 	}
-	return strings.Join(all, ", ")
+	return strings.Join(parts, ", ")
 }

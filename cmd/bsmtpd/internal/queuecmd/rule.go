@@ -72,7 +72,7 @@ func ruleAdd(a *cli.App) *cobra.Command {
 			case received:
 				r.Way = "received"
 			}
-			if err := noneEmpty(c, conditions()...); err != nil {
+			if err := rejectEmptyFlags(c, conditionFlags()...); err != nil {
 				return err
 			}
 			cl, err := a.Client()
@@ -80,13 +80,13 @@ func ruleAdd(a *cli.App) *cobra.Command {
 				return err
 			}
 			if dryRun {
-				return tryRule(a, c, cl, r)
+				return dryRunRule(a, c, cl, r)
 			}
-			made, err := cl.AddRule(c.Context(), r)
+			rule, err := cl.AddRule(c.Context(), r)
 			if err != nil {
-				return asFlags(c, err)
+				return toFlagError(c, err)
 			}
-			return a.PrintResult(made, "rule %d: %s, %s", made.ID, output.Sanitize(ruleAction(made.Does)+" "+made.About), ruleEnd(&made))
+			return a.PrintResult(rule, "rule %d: %s, %s", rule.ID, output.Sanitize(ruleActionLabel(rule.Does)+" "+rule.About), formatRuleExpiry(&rule))
 		},
 	}
 	f := c.Flags()
@@ -107,32 +107,32 @@ func ruleAdd(a *cli.App) *cobra.Command {
 	f.StringVar(&r.Reason, "reason", "", "reason for the rule (required; visible to staff only)")
 	f.StringVar(&r.For, "for", "1d", "time until the rule expires, such as 30m, 4h, 7d or never")
 	f.BoolVarP(&dryRun, "dry-run", "n", false, "show which mail would have matched, without adding the rule")
-	for _, name := range conditions() {
-		f.Lookup(name).Value = &once{Value: f.Lookup(name).Value}
+	for _, name := range conditionFlags() {
+		f.Lookup(name).Value = &singleUseFlag{Value: f.Lookup(name).Value}
 	}
 	return c
 }
 
-func conditions() []string {
+func conditionFlags() []string {
 	return []string{"account", "domain", "recipient", "route", "sender", "client", "helo", "subject"}
 }
 
-// once is a flag whose second value would take the place of the first without a word.
-type once struct {
+// singleUseFlag is a flag whose second value would take the place of the first without a word.
+type singleUseFlag struct {
 	pflag.Value
-	given bool
+	isSet bool
 }
 
-func (o *once) Set(text string) error {
-	if o.given {
+func (f *singleUseFlag) Set(text string) error {
+	if f.isSet {
 		return errors.New("flag given more than once; add a rule for each value, or use a pattern such as /one|other/")
 	}
-	o.given = true
-	return o.Value.Set(text)
+	f.isSet = true
+	return f.Value.Set(text)
 }
 
-// noneEmpty refuses a condition without a value, as a variable gives that is not set: the rule would be about more mail.
-func noneEmpty(c *cobra.Command, flags ...string) error {
+// rejectEmptyFlags refuses a condition without a value, as a variable gives that is not set: the rule would be about more mail.
+func rejectEmptyFlags(c *cobra.Command, flags ...string) error {
 	for _, name := range flags {
 		if f := c.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
 			return cli.Usagef("--%s is empty; give it a value or omit it", name)
@@ -141,8 +141,8 @@ func noneEmpty(c *cobra.Command, flags ...string) error {
 	return nil
 }
 
-// asFlags makes a mistake of usage of what the server says about a field, which is a flag here.
-func asFlags(c *cobra.Command, err error) error {
+// toFlagError makes a mistake of usage of what the server says about a field, which is a flag here.
+func toFlagError(c *cobra.Command, err error) error {
 	switch name, text, _ := strings.Cut(err.Error(), ": "); {
 	case name == "action" || name == "all":
 		return cli.Usagef("%s", strings.NewReplacer("confirm with all", "confirm with --all", "say all", "say --all").Replace(text))
@@ -152,16 +152,16 @@ func asFlags(c *cobra.Command, err error) error {
 	return err
 }
 
-func tryRule(a *cli.App, c *cobra.Command, cl *client.Client, r wire.NewRule) error {
+func dryRunRule(a *cli.App, c *cobra.Command, cl *client.Client, r wire.NewRule) error {
 	t, err := cl.TryRule(c.Context(), r)
 	if err != nil {
-		return asFlags(c, err)
+		return toFlagError(c, err)
 	}
 	if a.JSON() {
 		return a.PrintJSON(t)
 	}
 	p := a.Sheet()
-	p.Line(p.Label("rule", "would"), p.Label(ruleAction(t.Does), t.Does)+" "+t.About)
+	p.Line(p.Label("rule", "would"), p.Label(ruleActionLabel(t.Does), t.Does)+" "+t.About)
 	p.Line("history", fmt.Sprintf("%s since %s", output.Plural(t.Looked, "attempt"), output.Timestamp(t.Since)))
 	p.Line("matched", fmt.Sprintf("%s accepted, %s already rejected", output.Plural(t.Taken, "message"), output.Plural(t.Refused, "attempt")))
 	switch strings.ToLower(r.Action) {
@@ -178,13 +178,13 @@ func tryRule(a *cli.App, c *cobra.Command, cl *client.Client, r wire.NewRule) er
 		p.Line(name, fmt.Sprintf("%s %s from %s to %s", e.QueueID, output.Timestamp(e.At), e.Sender, e.Recipient))
 	}
 	for _, text := range t.Unknown {
-		p.Wrapped(p.Label("not checked", "not known"), text)
+		p.WrappedLine(p.Label("not checked", "not known"), text)
 	}
 	defer a.Note("dry run, no rule was added")
-	return p.End()
+	return p.Flush()
 }
 
-func ruleEnd(r *wire.Rule) string {
+func formatRuleExpiry(r *wire.Rule) string {
 	switch {
 	case r.Ended:
 		return "ended " + output.Timestamp(r.Until)
@@ -194,20 +194,20 @@ func ruleEnd(r *wire.Rule) string {
 	return "until " + output.Timestamp(r.Until)
 }
 
-// ruleAction returns the term to display for wire.Rule.Does.
-func ruleAction(does string) string {
-	switch does {
+// ruleActionLabel returns the term to display for wire.Rule.Does.
+func ruleActionLabel(action string) string {
+	switch action {
 	case "refuse":
 		return "defer"
 	case "refuse for good":
 		return "reject"
 	}
-	return does
+	return action
 }
 
-// RuleLine is a rule in the status.
-func RuleLine(r *wire.Rule) string {
-	text := fmt.Sprintf("%s %s, %s (%s: %s)", ruleAction(r.Does), r.About, ruleEnd(r), r.By, r.Reason)
+// FormatRule is a rule in the status.
+func FormatRule(r *wire.Rule) string {
+	text := fmt.Sprintf("%s %s, %s (%s: %s)", ruleActionLabel(r.Does), r.About, formatRuleExpiry(r), r.By, r.Reason)
 	if r.Held > 0 {
 		text += "; holding " + output.Plural(r.Held, "message")
 	}
@@ -221,7 +221,7 @@ func ruleList(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd rule list",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			all, err := cl.Rules(c.Context(), "")
+			rules, err := cl.Rules(c.Context(), "")
 			if err != nil {
 				return err
 			}
@@ -232,27 +232,27 @@ func ruleList(a *cli.App) *cobra.Command {
 					"ENDS", "BY", "REASON",
 				},
 				Row: func(t *output.Table, r wire.Rule) {
-					last, ends := "never", "never"
+					last, expiry := "never", "never"
 					if !r.LastMatch.IsZero() {
 						last = a.Ago(now, r.LastMatch)
 					}
 					if r.Ended {
-						ends = "ended"
+						expiry = "ended"
 					} else if !r.Until.IsZero() {
-						ends = a.Until(now, r.Until)
+						expiry = a.Until(now, r.Until)
 					}
-					t.Row(fmt.Sprint(r.ID), a.Label(ruleAction(r.Does), r.Does), r.About,
-						fmt.Sprint(r.Matched+r.PutOff), last, fmt.Sprint(r.Held), ends, r.By, r.Reason)
+					t.Row(fmt.Sprint(r.ID), a.Label(ruleActionLabel(r.Does), r.Does), r.About,
+						fmt.Sprint(r.Matched+r.PutOff), last, fmt.Sprint(r.Held), expiry, r.By, r.Reason)
 				},
 				Empty: "no rules",
 			}
-			return list.PrintSlice(a, all)
+			return list.PrintSlice(a, rules)
 		}),
 	}
 }
 
-// ruleNumber reads one as replies and the audit have it, too.
-func ruleNumber(s string) (uint64, error) {
+// parseRuleID reads one as replies and the audit have it, too.
+func parseRuleID(s string) (uint64, error) {
 	id, err := strconv.ParseUint(strings.TrimLeft(strings.TrimPrefix(s, "rule"), " /#"), 10, 64)
 	if err != nil || id == 0 {
 		return 0, cli.Usagef("invalid rule number %q; see \"bsmtpd rule list\"", s)
@@ -260,11 +260,11 @@ func ruleNumber(s string) (uint64, error) {
 	return id, nil
 }
 
-// onRule makes a command about one rule.
-func onRule(a *cli.App, c *cobra.Command, do func(*client.Client, uint64) error) *cobra.Command {
+// withRuleArg makes a command about one rule.
+func withRuleArg(a *cli.App, c *cobra.Command, run func(*client.Client, uint64) error) *cobra.Command {
 	c.Args = cli.ExactArgs("NUMBER")
 	c.RunE = func(_ *cobra.Command, args []string) error {
-		id, err := ruleNumber(args[0])
+		id, err := parseRuleID(args[0])
 		if err != nil {
 			return err
 		}
@@ -272,14 +272,14 @@ func onRule(a *cli.App, c *cobra.Command, do func(*client.Client, uint64) error)
 		if err != nil {
 			return err
 		}
-		return do(cl, id)
+		return run(cl, id)
 	}
 	return c
 }
 
 func ruleShow(a *cli.App) *cobra.Command {
 	c := &cobra.Command{Use: "show NUMBER", Short: "Show a rule and its match counts", Example: "  bsmtpd rule show 7"}
-	return onRule(a, c, func(cl *client.Client, id uint64) error {
+	return withRuleArg(a, c, func(cl *client.Client, id uint64) error {
 		r, err := cl.Rule(c.Context(), id)
 		if err != nil {
 			return err
@@ -289,12 +289,12 @@ func ruleShow(a *cli.App) *cobra.Command {
 		}
 		p, now := a.Sheet(), time.Now()
 		p.Line("rule", fmt.Sprint(r.ID))
-		p.Line(p.Label("action", "does"), p.Label(ruleAction(r.Does), r.Does))
+		p.Line(p.Label("action", "does"), p.Label(ruleActionLabel(r.Does), r.Does))
 		p.Line(p.Label("applies to", "about"), r.About)
 		p.Line(p.Label("SMTP reply", "senders read"), r.Reply)
 		p.Line("by", r.By+", "+output.Since(now, r.At))
 		p.Line("reason", r.Reason)
-		p.Line(p.Label("active", "lasts"), ruleEnd(&r))
+		p.Line(p.Label("active", "lasts"), formatRuleExpiry(&r))
 		p.Line("matched", fmt.Sprint(r.Matched+r.PutOff))
 		if r.Action == "limit" {
 			p.Line(p.Label("deferred", "put off"), fmt.Sprint(r.PutOff))
@@ -303,44 +303,44 @@ func ruleShow(a *cli.App) *cobra.Command {
 		if r.Held > 0 {
 			p.Line(p.Label("holding", "keeps"), fmt.Sprintf("%s: bsmtpd queue list --rule %d", output.Plural(r.Held, "message"), id))
 		}
-		return p.End()
+		return p.Flush()
 	})
 }
 
 func ruleExtend(a *cli.App) *cobra.Command {
-	var life string
+	var duration string
 	c := &cobra.Command{Use: "extend NUMBER --for TIME", Short: "Change when a rule expires", Example: "  bsmtpd rule extend 7 --for 3d"}
-	c.Flags().StringVar(&life, "for", "", "time from now until the rule expires, such as 30m, 4h, 7d or never")
-	return onRule(a, c, func(cl *client.Client, id uint64) error {
-		if life == "" {
+	c.Flags().StringVar(&duration, "for", "", "time from now until the rule expires, such as 30m, 4h, 7d or never")
+	return withRuleArg(a, c, func(cl *client.Client, id uint64) error {
+		if duration == "" {
 			return cli.Usagef("specify a duration, such as --for 4h or --for never")
 		}
-		r, err := cl.ExtendRule(c.Context(), id, life)
+		r, err := cl.ExtendRule(c.Context(), id, duration)
 		if err != nil {
-			return asFlags(c, err)
+			return toFlagError(c, err)
 		}
-		return a.PrintResult(r, "rule %d is active %s", id, ruleEnd(&r))
+		return a.PrintResult(r, "rule %d is active %s", id, formatRuleExpiry(&r))
 	})
 }
 
 func ruleRemove(a *cli.App) *cobra.Command {
-	var why string
+	var reason string
 	var release bool
 	c := &cobra.Command{Use: "remove NUMBER", Short: "End a rule now",
 		Long: `End a rule now. Mail delayed by a suspend rule is delivered. Mail held by a hold rule
 stays on hold, and "bsmtpd rule list" and "bsmtpd status" show the rule until that mail is
 released or removed.`,
 		Example: "  bsmtpd rule remove 7\n  bsmtpd rule remove 7 --release"}
-	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	c.Flags().BoolVar(&release, "release", false, "also release the mail held by the rule")
-	return onRule(a, c, func(cl *client.Client, id uint64) error {
-		r, err := cl.RemoveRule(c.Context(), id, why)
+	return withRuleArg(a, c, func(cl *client.Client, id uint64) error {
+		r, err := cl.RemoveRule(c.Context(), id, reason)
 		if err != nil {
 			return err
 		}
 		switch held := output.Plural(r.Held, "message"); {
 		case r.Action == "hold" && release:
-			total, err := releaseRule(a, c, id, why, false)
+			total, err := releaseRule(a, c, id, reason, false)
 			return cmp.Or(err, a.PrintResult(r, "rule %d removed; %s released", id, output.Plural(total.Done, "message")))
 		case r.Action == "hold" && r.Forgotten():
 			return a.PrintResult(r, "rule %d removed; it still holds %s: bsmtpd rule release %[1]d, or bsmtpd queue remove --rule %[1]d", id, held)
@@ -352,16 +352,16 @@ released or removed.`,
 }
 
 func ruleRelease(a *cli.App) *cobra.Command {
-	var why string
+	var reason string
 	var dryRun bool
 	c := &cobra.Command{Use: "release NUMBER", Short: "Release the mail held by a rule",
 		Long: `Release the mail held by a rule. An active rule continues to hold new mail. To list,
 release, bounce or remove only some of the mail, use the "bsmtpd queue" commands with
 --rule.`,
 		Example: "  bsmtpd rule release 7"}
-	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
-	return onRule(a, c, func(cl *client.Client, id uint64) error {
+	return withRuleArg(a, c, func(cl *client.Client, id uint64) error {
 		r, err := cl.Rule(c.Context(), id)
 		if err != nil {
 			return err
@@ -369,18 +369,18 @@ release, bounce or remove only some of the mail, use the "bsmtpd queue" commands
 		if r.Action != "hold" {
 			return fmt.Errorf("rule %d is a %s rule and has no held mail to release; to end it: bsmtpd rule remove %[1]d", id, r.Action)
 		}
-		total, err := releaseRule(a, c, id, why, dryRun)
+		total, err := releaseRule(a, c, id, reason, dryRun)
 		if err != nil {
 			return err
 		}
 		if !r.Ended {
 			defer a.Note("the rule continues to hold new mail; to end it: bsmtpd rule remove %d", id)
 		}
-		return PrintActionResult(a, releaseVerb, &total, dryRun)
+		return PrintActionResult(a, releaseAction, &total, dryRun)
 	})
 }
 
-func releaseRule(a *cli.App, c *cobra.Command, id uint64, why string, dryRun bool) (total wire.Progress, err error) {
-	err = Act(a, c, releaseVerb, wire.Action{Action: releaseVerb.Name, Filter: &wire.Filter{Rule: id}, Reason: why, DryRun: dryRun}, &total, 0)
+func releaseRule(a *cli.App, c *cobra.Command, id uint64, reason string, dryRun bool) (total wire.Progress, err error) {
+	err = RunAction(a, c, releaseAction, wire.Action{Action: releaseAction.Name, Filter: &wire.Filter{Rule: id}, Reason: reason, DryRun: dryRun}, &total, 0)
 	return total, err
 }

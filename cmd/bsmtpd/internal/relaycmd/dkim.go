@@ -15,11 +15,11 @@ import (
 
 // DKIMCommand returns "bsmtpd dkim".
 func DKIMCommand(a *cli.App) *cobra.Command {
-	return cli.Group("dkim", "Manage DKIM signing keys", "", dkimAdd(a), dkimList(a), dkimShow(a), dkimSign(a), dkimRemove(a))
+	return cli.Group("dkim", "Manage DKIM signing keys", "", dkimAdd(a), dkimList(a), dkimShow(a), dkimActivate(a), dkimRemove(a))
 }
 
 func dkimAdd(a *cli.App) *cobra.Command {
-	var more wire.AddDKIM
+	var req wire.AddDKIM
 	c := &cobra.Command{
 		Use:   "add DOMAIN",
 		Short: "Generate a DKIM key and print its DNS record",
@@ -35,9 +35,9 @@ name that domain in relay.sign.domain, its key signs mail whose From domain has 
   bsmtpd dkim add jansen.example --ed25519`,
 		Args: cli.ExactArgs("DOMAIN"),
 		RunE: a.WithDomain(func(c *cobra.Command, _ []string, cl *client.Client, name mail.Domain) error {
-			d, err := cl.AddDKIM(c.Context(), string(name), more)
+			d, err := cl.AddDKIM(c.Context(), string(name), req)
 			if err != nil || a.JSON() {
-				return orLine(a, err, d)
+				return printJSONOrError(a, err, d)
 			}
 			showKeys(a, &d)
 			a.Note("\nsigning starts once the record is published; check with \"bsmtpd dkim show %s\"", d.Domain)
@@ -47,12 +47,12 @@ name that domain in relay.sign.domain, its key signs mail whose From domain has 
 			return nil
 		}),
 	}
-	c.Flags().BoolVar(&more.Ed25519, "ed25519", false, "also sign with an Ed25519 key, for receivers that support it; requires a second DNS record")
+	c.Flags().BoolVar(&req.Ed25519, "ed25519", false, "also sign with an Ed25519 key, for receivers that support it; requires a second DNS record")
 	return c
 }
 
-// orLine prints a value as JSON where there is no error.
-func orLine(a *cli.App, err error, v any) error {
+// printJSONOrError prints a value as JSON where there is no error.
+func printJSONOrError(a *cli.App, err error, v any) error {
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func dkimList(a *cli.App) *cobra.Command {
 			t, keys := a.Table("DOMAIN", "ACCOUNT", "SELECTOR", "STATE", "ADDED"), 0
 			for d, err := range cl.DKIMDomains(c.Context()) {
 				if err != nil || a.JSON() {
-					if err := orLine(a, err, d); err != nil {
+					if err := printJSONOrError(a, err, d); err != nil {
 						return err
 					}
 					continue
@@ -83,7 +83,7 @@ func dkimList(a *cli.App) *cobra.Command {
 			if keys == 0 && !a.JSON() {
 				a.Note("no DKIM keys; to create one, run \"bsmtpd dkim add DOMAIN\"")
 			}
-			return t.End()
+			return t.Flush()
 		}),
 	}
 }
@@ -127,7 +127,7 @@ func showKeys(a *cli.App, d *wire.DKIM) {
 		if i > 0 {
 			fmt.Fprintln(a.Out)
 		}
-		fmt.Fprintf(a.Out, "key %s, created %s: %s\n", output.Sanitize(k.Selector), output.Timestamp(k.Added), stateOf(&k))
+		fmt.Fprintf(a.Out, "key %s, created %s: %s\n", output.Sanitize(k.Selector), output.Timestamp(k.Added), formatKeyState(&k))
 		for _, r := range k.Records {
 			fmt.Fprintf(a.Out, "\n  name   %s\n  type   TXT\n", output.Sanitize(r.Name))
 			switch r.Live {
@@ -137,15 +137,15 @@ func showKeys(a *cli.App, d *wire.DKIM) {
 			default:
 				fmt.Fprintf(a.Out, "  status %s: %s\n", output.Sanitize(cli.DNSStateNames.Name(r.Live)), output.Sanitize(r.Found))
 			}
-			showText(a, &r)
+			showTXTValue(a, &r)
 			fmt.Fprintf(a.Out, "\n  for a zone file:\n\n%s", r.Zone)
 		}
 	}
 }
 
-// showText prints the text of a record as forms take it: whole, and in pieces where one string cannot
+// showTXTValue prints the text of a record as forms take it: whole, and in pieces where one string cannot
 // hold it.
-func showText(a *cli.App, r *wire.TXTRecord) {
+func showTXTValue(a *cli.App, r *wire.TXTRecord) {
 	fmt.Fprintf(a.Out, "  value  %s\n", output.Sanitize(r.Text))
 	if len(r.Pieces) > 1 {
 		fmt.Fprintf(a.Out, "\n  split value, for DNS providers that limit each string to 255 characters:\n\n")
@@ -155,7 +155,7 @@ func showText(a *cli.App, r *wire.TXTRecord) {
 	}
 }
 
-func stateOf(k *wire.DKIMKey) string {
+func formatKeyState(k *wire.DKIMKey) string {
 	switch {
 	case k.State == "waits":
 		return "pending until its DNS record is published"
@@ -169,7 +169,7 @@ func stateOf(k *wire.DKIMKey) string {
 	return "retired; keep its DNS record until " + output.Timestamp(k.Until)
 }
 
-func dkimSign(a *cli.App) *cobra.Command {
+func dkimActivate(a *cli.App) *cobra.Command {
 	var force bool
 	c := &cobra.Command{
 		Use:   "activate DOMAIN SELECTOR",
@@ -203,11 +203,11 @@ The selector "all" removes every key, after which mail is no longer signed as th
   bsmtpd dkim remove jansen.example all`,
 		Args: cli.ExactArgs("DOMAIN", "SELECTOR"),
 		RunE: a.WithDomain(func(c *cobra.Command, args []string, cl *client.Client, name mail.Domain) error {
-			what := "the private DKIM key " + output.Sanitize(args[1])
+			description := "the private DKIM key " + output.Sanitize(args[1])
 			if args[1] == "all" {
-				what = "all private DKIM keys"
+				description = "all private DKIM keys"
 			}
-			if err := a.ConfirmDestruction(yes, "%s of %s", what, name); err != nil {
+			if err := a.ConfirmDestruction(yes, "%s of %s", description, name); err != nil {
 				return err
 			}
 			if err := cl.RemoveDKIM(c.Context(), string(name), args[1]); err != nil {

@@ -53,7 +53,7 @@ that is shown once.`,
 			}
 			ip, err := netip.ParseAddr(args[1])
 			if err != nil {
-				return notAServer(args[1], login)
+				return invalidServerError(args[1], login)
 			}
 			cl, err := a.Client()
 			if err != nil {
@@ -74,16 +74,16 @@ that is shown once.`,
 	return c
 }
 
-// notAServer says how a server is named that has no such address.
-func notAServer(text string, login mail.Login) error {
+// invalidServerError says how a server is named that has no such address.
+func invalidServerError(text string, login mail.Login) error {
 	if p, err := netip.ParseAddrPort(text); err == nil {
 		return cli.Usagef("%q includes a port; use only the address: %s", text, p.Addr())
 	}
-	what := "is not an IP address"
+	problem := "is not an IP address"
 	if _, err := netip.ParsePrefix(text); err == nil {
-		what = "is a network, not a single IP address"
+		problem = "is a network, not a single IP address"
 	}
-	return cli.Usagef("%q %s; for a server with a dynamic address, create a sending account: bsmtpd relay server add %s --name NAME", text, what, login)
+	return cli.Usagef("%q %s; for a server with a dynamic address, create a sending account: bsmtpd relay server add %s --name NAME", text, problem, login)
 }
 
 func relayServerList(a *cli.App) *cobra.Command {
@@ -100,16 +100,16 @@ or unsafe, they appear at the end as a single server named "-".`,
 		Example: "  bsmtpd relay server list jansen",
 		Args:    cli.ExactArgs("LOGIN"),
 		RunE: a.WithAccount(func(c *cobra.Command, _ []string, cl *client.Client, login mail.Login) error {
-			doubted := false
+			anyRestricted := false
 			list := cli.List[wire.RelayServer]{
 				Columns: []string{"SERVER", "STATUS", "ADDED", "BY", "NOTE"},
 				Row: func(t *output.Table, s wire.RelayServer) {
-					doubted = doubted || s.Trust != nil && s.Trust.Status != "safe"
-					t.Row(s.Server, trustText(s.Trust), output.Timestamp(s.Added), s.By, noteOf(&s))
+					anyRestricted = anyRestricted || s.Trust != nil && s.Trust.Status != "safe"
+					t.Row(s.Server, formatReputation(s.Trust), output.Timestamp(s.Added), s.By, serverNote(&s))
 				},
 				Empty: fmt.Sprintf("account %s has no registered servers; add one with \"bsmtpd relay server add %s ADDRESS\"", login, login),
 			}
-			if err := list.Print(a, cl.RelayServers(c.Context(), login, client.Page{})); err != nil || !doubted {
+			if err := list.Print(a, cl.RelayServers(c.Context(), login, client.Page{})); err != nil || !anyRestricted {
 				return err
 			}
 			a.Note("for the reason and next steps: bsmtpd relay explain %s", login)
@@ -118,8 +118,8 @@ or unsafe, they appear at the end as a single server named "-".`,
 	}
 }
 
-// noteOf is what people said of a server, or why one is listed that is not registered.
-func noteOf(s *wire.RelayServer) string {
+// serverNote is what people said of a server, or why one is listed that is not registered.
+func serverNote(s *wire.RelayServer) string {
 	switch {
 	case !s.Added.IsZero():
 		return s.Note

@@ -34,14 +34,14 @@ func relayLimits(a *cli.App) *cobra.Command {
 			}
 			t := a.Table("LIMIT", a.Label("SCOPE", "OF"), "USED", a.Label("MAXIMUM", "MOST"),
 				a.Label("LIMITED UNTIL", "FULL UNTIL"))
-			for _, one := range l.Limits {
+			for _, limit := range l.Limits {
 				until := ""
-				if !one.Until.IsZero() {
-					until = output.Timestamp(one.Until)
+				if !limit.Until.IsZero() {
+					until = output.Timestamp(limit.Until)
 				}
-				t.Row(limitName(a, one.Limit), cmp.Or(one.Of, "the account"), used(&one), most(a, &one), until)
+				t.Row(limitName(a, limit.Limit), cmp.Or(limit.Of, "the account"), formatLimitUsage(&limit), formatLimitMax(a, &limit), until)
 			}
-			return t.End()
+			return t.Flush()
 		}),
 	}
 }
@@ -58,7 +58,7 @@ func limitName(a *cli.App, limit string) string {
 	return limit
 }
 
-func used(l *wire.RelayLimit) string {
+func formatLimitUsage(l *wire.RelayLimit) string {
 	switch l.Limit {
 	case "recipients":
 		return ""
@@ -68,7 +68,7 @@ func used(l *wire.RelayLimit) string {
 	return fmt.Sprint(l.Used)
 }
 
-func most(a *cli.App, l *wire.RelayLimit) string {
+func formatLimitMax(a *cli.App, l *wire.RelayLimit) string {
 	switch {
 	case l.Most == 0:
 		return a.Label("unlimited", "any")
@@ -78,8 +78,8 @@ func most(a *cli.App, l *wire.RelayLimit) string {
 	return fmt.Sprint(l.Most)
 }
 
-// trusts are how far a server can be trusted.
-var trusts = []string{"safe", "suspect", "unsafe"}
+// reputationStatuses are how far a server can be trusted.
+var reputationStatuses = []string{"safe", "suspect", "unsafe"}
 
 func relayServerSet(a *cli.App) *cobra.Command {
 	var reason string
@@ -102,8 +102,8 @@ This command does not notify the customer of the new status.`,
 			if err != nil {
 				return err
 			}
-			if !slices.Contains(trusts, args[2]) {
-				return cli.Usagef("unknown status %q; use %s", args[2], strings.Join(trusts, ", "))
+			if !slices.Contains(reputationStatuses, args[2]) {
+				return cli.Usagef("unknown status %q; use %s", args[2], strings.Join(reputationStatuses, ", "))
 			}
 			cl, err := a.Client()
 			if err != nil {
@@ -114,7 +114,7 @@ This command does not notify the customer of the new status.`,
 			}
 			err = a.PrintResult(map[string]string{"account": string(login), "server": args[1], "status": args[2]}, "server %s of account %s is %s", args[1], login, args[2])
 			if err == nil && args[2] != "safe" {
-				untold(c.Context(), a, cl, login)
+				warnNotNotified(c.Context(), a, cl, login)
 			}
 			return err
 		},
@@ -123,19 +123,19 @@ This command does not notify the customer of the new status.`,
 	return c
 }
 
-// untold says that no letter goes out, as one does where the evidence decides, and whom to tell.
-func untold(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login) {
-	whom := "the account has no contact address"
+// warnNotNotified says that no letter goes out, as one does where the evidence decides, and whom to tell.
+func warnNotNotified(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login) {
+	contactHint := "the account has no contact address"
 	if acct, err := cl.Account(ctx, login); err != nil {
-		whom = "for the contact address: bsmtpd account show " + string(login)
+		contactHint = "for the contact address: bsmtpd account show " + string(login)
 	} else if acct.Contact != "" {
-		whom = "the contact address is " + output.Sanitize(string(acct.Contact))
+		contactHint = "the contact address is " + output.Sanitize(string(acct.Contact))
 	}
-	a.Note("manual changes send no notification, so inform the customer yourself; %s", whom)
+	a.Note("manual changes send no notification, so inform the customer yourself; %s", contactHint)
 }
 
-// trustText is how far a server is trusted, on a line.
-func trustText(t *wire.RelayStatus) string {
+// formatReputation is how far a server is trusted, on a line.
+func formatReputation(t *wire.RelayStatus) string {
 	switch {
 	case t == nil:
 		return ""

@@ -36,15 +36,15 @@ func addSendingAccount(ctx context.Context, a *cli.App, login mail.Login, name, 
 	if err := cl.PutRelayServer(ctx, login, name, note); err != nil {
 		return err
 	}
-	return newServerPassword(ctx, a, cl, login, name, scram)
+	return generateServerPassword(ctx, a, cl, login, name, scram)
 }
 
-func newServerPassword(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, name string, scram bool) error {
-	set, err := cl.SetPassword(ctx, login, name, wire.SetPassword{Scram: scram})
+func generateServerPassword(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, name string, scram bool) error {
+	result, err := cl.SetPassword(ctx, login, name, wire.SetPassword{Scram: scram})
 	if err != nil {
 		return err
 	}
-	return accountcmd.PrintPassword(a, set, "sending account "+set.Name+" can now relay")
+	return accountcmd.PrintPassword(a, result, "sending account "+result.Name+" can now relay")
 }
 
 func relayServerPassword(a *cli.App) *cobra.Command {
@@ -57,7 +57,7 @@ of a customer's server. The old password stops working immediately.`,
 		Example: "  bsmtpd relay server password jansen exchange",
 		Args:    cli.ExactArgs("LOGIN", "NAME"),
 		RunE: a.WithAccount(func(c *cobra.Command, args []string, cl *client.Client, login mail.Login) error {
-			return newServerPassword(c.Context(), a, cl, login, args[1], scram)
+			return generateServerPassword(c.Context(), a, cl, login, args[1], scram)
 		}),
 	}
 	c.Flags().BoolVar(&scram, "scram", false, "also enable SCRAM-SHA-256 for this password")

@@ -34,32 +34,32 @@ func relayPool(a *cli.App) *cobra.Command {
 				return a.PrintJSON(p)
 			}
 			t := a.Table("NODE", "ADDRESS", "NAME", a.Label("PURPOSE", "FOR"), ">OWN", ">FORWARDS", "SINCE", "STATE")
-			for _, x := range p.Addresses {
+			for _, addr := range p.Addresses {
 				since := "-"
-				if !x.Since.IsZero() {
-					since = x.Since.Format(time.DateOnly)
+				if !addr.Since.IsZero() {
+					since = addr.Since.Format(time.DateOnly)
 				}
-				t.Row(x.Node, x.Address.String(), x.Name, x.For, share(x.Own), share(x.Forwards), since, exitState(&x))
+				t.Row(addr.Node, addr.Address.String(), addr.Name, addr.For, formatPercent(addr.Own), formatPercent(addr.Forwards), since, formatSourceIPState(&addr))
 			}
-			return t.End()
+			return t.Flush()
 		}),
 	}
 }
 
-// share is a part of the mail for people: most of what a new address carries is less than a percent.
-func share(part float64) string {
-	if part > 0 && part < 0.1 {
-		return fmt.Sprintf("%.1f%%", 100*part)
+// formatPercent is a part of the mail for people: most of what a new address carries is less than a percent.
+func formatPercent(fraction float64) string {
+	if fraction > 0 && fraction < 0.1 {
+		return fmt.Sprintf("%.1f%%", 100*fraction)
 	}
-	return fmt.Sprintf("%.0f%%", 100*part)
+	return fmt.Sprintf("%.0f%%", 100*fraction)
 }
 
-// exitState says how an address is.
-func exitState(x *wire.PoolAddress) string {
+// formatSourceIPState says how an address is.
+func formatSourceIPState(addr *wire.PoolAddress) string {
 	switch {
-	case len(x.Why) > 0:
-		return "BAD: " + strings.Join(x.Why, "; ")
-	case x.Fault == "untried":
+	case len(addr.Why) > 0:
+		return "BAD: " + strings.Join(addr.Why, "; ")
+	case addr.Fault == "untried":
 		return "reverse DNS not checked yet"
 	}
 	return "ok"

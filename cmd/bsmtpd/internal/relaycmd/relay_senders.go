@@ -44,19 +44,19 @@ Below the table are suggested commands for the first sender. The columns include
 			if err != nil {
 				return err
 			}
-			all, err := cl.RelaySenders(c.Context(), from, limit)
+			report, err := cl.RelaySenders(c.Context(), from, limit)
 			if err != nil {
 				return err
 			}
 			if a.JSON() {
-				for _, s := range all.Senders {
+				for _, s := range report.Senders {
 					if err := a.PrintJSON(s); err != nil {
 						return err
 					}
 				}
 				return nil
 			}
-			return showSenders(a, &all)
+			return showSenders(a, &report)
 		},
 	}
 	c.Flags().StringVar(&since, "since", "1h", "start time, such as 2h, yesterday, 14:30 or 2026-12-24")
@@ -64,17 +64,17 @@ Below the table are suggested commands for the first sender. The columns include
 	return c
 }
 
-func showSenders(a *cli.App, all *wire.RelaySenders) error {
-	if all.Partial {
+func showSenders(a *cli.App, report *wire.RelaySenders) error {
+	if report.Partial {
 		a.Note("incomplete results: too much mail to count; use a shorter period, such as --since 10m")
 	}
-	if len(all.Senders) == 0 {
-		a.Note("no outbound customer mail since %s", output.Timestamp(all.Since))
+	if len(report.Senders) == 0 {
+		a.Note("no outbound customer mail since %s", output.Timestamp(report.Since))
 		return nil
 	}
 	t := a.Table("ACCOUNT", "SERVER", ">MESSAGES", ">RECIPIENTS", ">USUAL", a.Label(">REJECTED", ">REFUSED"),
 		a.Label(">BOUNCED", ">RETURNED"), ">HELD", "STATUS")
-	for _, s := range all.Senders {
+	for _, s := range report.Senders {
 		usual := "new"
 		if s.Usual > 0 {
 			usual = fmt.Sprint(s.Usual)
@@ -82,32 +82,32 @@ func showSenders(a *cli.App, all *wire.RelaySenders) error {
 		t.Row(string(s.Account), strings.Join(s.Servers, ", "), fmt.Sprint(s.Messages), fmt.Sprint(s.Recipients), usual,
 			fmt.Sprint(s.Refused), fmt.Sprint(s.Returned), fmt.Sprint(s.Held), s.Status)
 	}
-	if err := t.End(); err != nil || a.CSV() {
+	if err := t.Flush(); err != nil || a.CSV() {
 		return err
 	}
-	if all.Left > 0 {
-		fmt.Fprintf(a.Out, "and %s\n", output.Plural(int64(all.Left), "more sender"))
+	if report.Left > 0 {
+		fmt.Fprintf(a.Out, "and %s\n", output.Plural(int64(report.Left), "more sender"))
 	}
-	adviseSender(a, &all.Senders[0], all.Since)
+	printSenderCommands(a, &report.Senders[0], report.Since)
 	return nil
 }
 
-// adviseSender names the commands that come next, from a look to a full stop.
-func adviseSender(a *cli.App, s *wire.RelaySender, since time.Time) {
+// printSenderCommands names the commands that come next, from a look to a full stop.
+func printSenderCommands(a *cli.App, s *wire.RelaySender, since time.Time) {
 	server := output.Sanitize(s.Servers[0])
 	if len(s.Servers) > 1 {
 		server = "SERVER"
 	}
-	set := fmt.Sprintf("bsmtpd relay server set %s %s ", s.Account, server)
+	setCommand := fmt.Sprintf("bsmtpd relay server set %s %s ", s.Account, server)
 	a.Note("mail from this account: bsmtpd history search --account %s --sent --since %q", s.Account, since.Local().Format("2006-01-02 15:04"))
 	if s.Client != "" {
 		a.Note("mail from this IP:      bsmtpd history search --client %s --since %q", s.Client, since.Local().Format("2006-01-02 15:04"))
 	}
 	if s.Status != "unsafe" {
-		a.Note("throttle the server:    %ssuspect --reason TEXT", set)
-		a.Note("block it and hold mail: %sunsafe --reason TEXT", set)
+		a.Note("throttle the server:    %ssuspect --reason TEXT", setCommand)
+		a.Note("block it and hold mail: %sunsafe --reason TEXT", setCommand)
 	} else {
-		a.Note("unblock the server:     %ssafe --reason TEXT", set)
+		a.Note("unblock the server:     %ssafe --reason TEXT", setCommand)
 	}
 	switch {
 	case s.Client == "":

@@ -17,8 +17,8 @@ func SPFCommand(a *cli.App) *cobra.Command {
 	return cli.Group("spf", "Generate and check SPF records", "", spfShow(a), spfCheck(a))
 }
 
-// asked gets what is known of the record of a domain.
-func asked(a *cli.App, c *cobra.Command, domain string) (out wire.SPF, err error) {
+// fetchSPF gets what is known of the record of a domain.
+func fetchSPF(a *cli.App, c *cobra.Command, domain string) (out wire.SPF, err error) {
 	name, err := cli.ParseDomain(domain)
 	if err != nil {
 		return out, err
@@ -44,7 +44,7 @@ suspicious, and is a good choice for the first few weeks.`,
 		Example: "  bsmtpd spf show jansen.example",
 		Args:    cli.ExactArgs("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			s, err := asked(a, c, args[0])
+			s, err := fetchSPF(a, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -55,23 +55,23 @@ suspicious, and is a good choice for the first few weeks.`,
 				return a.PrintJSON(s)
 			}
 			for _, r := range []struct {
-				about string
+				title string
 				wire.TXTRecord
 			}{{"strict: receivers reject mail from other sources", s.Strict}, {"loose: receivers treat other sources as suspicious (recommended for the first few weeks)", s.Loose}} {
-				fmt.Fprintf(a.Out, "%s\n\n  name   %s\n  type   TXT\n", r.about, output.Sanitize(r.Name))
-				showText(a, &r.TXTRecord)
+				fmt.Fprintf(a.Out, "%s\n\n  name   %s\n  type   TXT\n", r.title, output.Sanitize(r.Name))
+				showTXTValue(a, &r.TXTRecord)
 				fmt.Fprintf(a.Out, "\n  for a zone file:\n\n%s\n", r.Zone)
 			}
 			if s.Unknown != "" {
 				return fmt.Errorf("terms from the published record may be missing above: %s", s.Unknown)
 			}
-			return silent(a, &s)
+			return missingSourcesError(a, &s)
 		},
 	}
 }
 
-// silent says which nodes' addresses are missing.
-func silent(a *cli.App, s *wire.SPF) error {
+// missingSourcesError says which nodes' addresses are missing.
+func missingSourcesError(a *cli.App, s *wire.SPF) error {
 	if len(s.Missing) == 0 {
 		return nil
 	}
@@ -88,7 +88,7 @@ Exit code 1 means that the record has a problem or the DNS lookup failed.`,
 		Example: "  bsmtpd spf check jansen.example",
 		Args:    cli.ExactArgs("DOMAIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			s, err := asked(a, c, args[0])
+			s, err := fetchSPF(a, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -105,7 +105,7 @@ Exit code 1 means that the record has a problem or the DNS lookup failed.`,
 			case s.Verdict != wire.OK:
 				return fmt.Errorf("the SPF record for %s needs updating; \"bsmtpd spf show %s\" prints the recommended record", s.Domain, s.Domain)
 			}
-			return silent(a, &s)
+			return missingSourcesError(a, &s)
 		},
 	}
 }
@@ -120,7 +120,7 @@ func showSPF(a *cli.App, s *wire.SPF) error {
 		for _, p := range s.Terms {
 			t.Row(strings.Repeat("  ", p.Depth)+p.Text, fmt.Sprint(p.Lookups), p.Note)
 		}
-		if err := t.End(); err != nil {
+		if err := t.Flush(); err != nil {
 			return err
 		}
 	}
@@ -130,7 +130,7 @@ func showSPF(a *cli.App, s *wire.SPF) error {
 		for _, v := range s.Sources {
 			t.Row(v.Address, v.Result)
 		}
-		if err := t.End(); err != nil {
+		if err := t.Flush(); err != nil {
 			return err
 		}
 	}

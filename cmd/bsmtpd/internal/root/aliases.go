@@ -77,17 +77,17 @@ func subcommandPath(c *cobra.Command) string {
 	return path
 }
 
-// pageNames returns the name of the manual page of c, followed by the names that its aliases and
+// manPageNames returns the name of the manual page of c, followed by the names that its aliases and
 // those of its parents give it.
-func pageNames(c *cobra.Command) []string {
+func manPageNames(c *cobra.Command) []string {
 	if !c.HasParent() {
 		return []string{c.Name()}
 	}
-	var all []string
-	for _, parent := range pageNames(c.Parent()) {
+	var names []string
+	for _, parent := range manPageNames(c.Parent()) {
 		for _, name := range append([]string{c.Name()}, c.Aliases...) {
-			all = append(all, parent+"-"+name)
+			names = append(names, parent+"-"+name)
 		}
 	}
-	return all
+	return names
 }

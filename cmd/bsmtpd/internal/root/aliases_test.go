@@ -68,11 +68,11 @@ func walkCommands(c *cobra.Command, visit func(*cobra.Command)) {
 }
 
 // runLine runs a command line that must succeed and returns its standard output.
-func runLine(t *testing.T, line string, more ...string) string {
+func runLine(t *testing.T, line string, extraArgs ...string) string {
 	t.Helper()
-	var out, errs bytes.Buffer
-	if code := Run(t.Context(), append(strings.Fields("bsmtpd "+line), more...), strings.NewReader(""), &out, &errs, nil); code != 0 {
-		t.Fatalf("bsmtpd %s: exit code %d: %s", line, code, &errs)
+	var out, stderr bytes.Buffer
+	if code := Run(t.Context(), append(strings.Fields("bsmtpd "+line), extraArgs...), strings.NewReader(""), &out, &stderr, nil); code != 0 {
+		t.Fatalf("bsmtpd %s: exit code %d: %s", line, code, &stderr)
 	}
 	return out.String()
 }
@@ -107,7 +107,7 @@ func TestFormerNamesResolveToCurrentNames(t *testing.T) {
 
 func TestFormerNamesDoNotCollide(t *testing.T) {
 	root := &cobra.Command{Use: "bsmtpd"} // without aliases, which would hide a colliding flag
-	root.AddCommand(commands(cli.NewApp(nil, io.Discard, io.Discard, nil))...)
+	root.AddCommand(topLevelCommands(cli.NewApp(nil, io.Discard, io.Discard, nil))...)
 	for path, names := range formerNames {
 		c, _, err := root.Find(strings.Fields(path))
 		if err != nil || subcommandPath(c) != path {
@@ -128,7 +128,7 @@ func TestFormerNamesDoNotCollide(t *testing.T) {
 		})
 	}
 	for _, c := range commandTree().Commands() {
-		if habits[c.Name()] != "" {
+		if commandSuggestions[c.Name()] != "" {
 			t.Errorf("the suggestion for %q is unreachable", c.Name())
 		}
 	}
@@ -190,7 +190,7 @@ func TestCompletionAcceptsFormerNames(t *testing.T) {
 
 func TestFormerManualPagesResolve(t *testing.T) {
 	files := map[string][]byte{}
-	manuals(commandTree(), files)
+	addManPages(commandTree(), files)
 	name := func(line string) string {
 		path, _, _ := strings.Cut(line, " --")
 		return "bsmtpd-" + strings.ReplaceAll(path, " ", "-") + ".1"
@@ -207,7 +207,7 @@ func TestFormerManualPagesResolve(t *testing.T) {
 }
 
 func TestTopLevelCommandsAreGrouped(t *testing.T) {
-	help, man := runLine(t, "--help"), string(manual(commandTree()))
+	help, man := runLine(t, "--help"), string(renderManPage(commandTree()))
 	if _, rest, found := strings.Cut(help, "Additional Commands:"); found {
 		t.Errorf("add these to commandGroups:%s", rest)
 	}
@@ -217,7 +217,7 @@ func TestTopLevelCommandsAreGrouped(t *testing.T) {
 		_, manSection, _ := strings.Cut(man, ".SS "+g.title)
 		manSection, _, _ = strings.Cut(manSection, "\n.S")
 		for _, name := range g.commands {
-			if !strings.Contains(section, "\n  "+name+" ") || !strings.Contains(manSection, ".B "+roff(name)+"\n") {
+			if !strings.Contains(section, "\n  "+name+" ") || !strings.Contains(manSection, ".B "+escapeRoff(name)+"\n") {
 				t.Errorf("%s is missing under %q in the help or the manual page", name, g.title)
 			}
 		}

@@ -23,33 +23,33 @@ import (
 
 // Bounds of what a shell is offered: nobody reads more, and nobody waits longer for it.
 const (
-	maxOffered   = 100
-	maxLooked    = 1000 // messages among which IDs are sought
-	offerTimeout = time.Second
+	maxCompletions    = 100
+	maxScanned        = 1000 // messages among which IDs are sought
+	completionTimeout = time.Second
 )
 
-// offer gives what may stand in a place, for a shell that has the word so far.
-type offer = func(c *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective)
+// completeFunc gives what may stand in a place, for a shell that has the word so far.
+type completeFunc = func(c *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective)
 
-// completeAll tells shells what may stand behind every command and flag. For arguments it goes by the
+// registerCompletions tells shells what may stand behind every command and flag. For arguments it goes by the
 // line that --help shows (LOGIN, DOMAIN, ID…), so a new command has it, too.
-func completeAll(a *cli.App, c *cobra.Command) {
+func registerCompletions(a *cli.App, c *cobra.Command) {
 	for _, sub := range c.Commands() {
-		completeAll(a, sub)
+		registerCompletions(a, sub)
 	}
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		// The error says that somebody else does it already.
-		_ = c.RegisterFlagCompletionFunc(f.Name, flagOffer(a, c, f))
+		_ = c.RegisterFlagCompletionFunc(f.Name, flagCompleter(a, c, f))
 	})
 	if c.Runnable() && !c.HasSubCommands() && c.ValidArgsFunction == nil {
 		c.ValidArgsFunction = func(c *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
-			return argumentOffer(a, c, args, prefix)
+			return completeArgument(a, c, args, prefix)
 		}
 	}
 }
 
-// flagWords are flags with fixed words.
-func flagWords(c *cobra.Command, f *pflag.Flag) []string {
+// flagChoices are flags with fixed words.
+func flagChoices(c *cobra.Command, f *pflag.Flag) []string {
 	switch f.Name {
 	case "output":
 		return []string{"table", "json", "csv"}
@@ -93,8 +93,8 @@ func flagWords(c *cobra.Command, f *pflag.Flag) []string {
 			return []string{"messages", "bytes", "oldest", "quota", "name"}
 		}
 	}
-	if words := strings.Split(f.Value.Type(), "|"); len(words) > 1 {
-		return words
+	if choices := strings.Split(f.Value.Type(), "|"); len(choices) > 1 {
+		return choices
 	}
 	for _, s := range policy.AllSettings() {
 		if s.Key == f.Name {
@@ -104,19 +104,19 @@ func flagWords(c *cobra.Command, f *pflag.Flag) []string {
 	return nil
 }
 
-func flagOffer(a *cli.App, c *cobra.Command, f *pflag.Flag) offer {
-	if words := flagWords(c, f); len(words) > 0 {
-		return cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder)
+func flagCompleter(a *cli.App, c *cobra.Command, f *pflag.Flag) completeFunc {
+	if choices := flagChoices(c, f); len(choices) > 0 {
+		return cobra.FixedCompletions(choices, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder)
 	}
 	switch f.Name {
 	case "account":
-		return listOffer(a, "LOGIN")
+		return serverCompleter(a, "LOGIN")
 	case "domain":
-		return listOffer(a, "DOMAIN")
+		return serverCompleter(a, "DOMAIN")
 	case "queue":
-		return listOffer(a, "QUEUE")
+		return serverCompleter(a, "QUEUE")
 	case "id":
-		return listOffer(a, "ID")
+		return serverCompleter(a, "ID")
 	case "data":
 		return cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)
 	case "config", "token-file", "ca", "import":
@@ -125,18 +125,18 @@ func flagOffer(a *cli.App, c *cobra.Command, f *pflag.Flag) offer {
 	return cobra.NoFileCompletions
 }
 
-func listOffer(a *cli.App, word string) offer {
-	return func(c *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-		return ask(a, c, []string{word}, args, begun), cobra.ShellCompDirectiveNoFileComp
+func serverCompleter(a *cli.App, placeholder string) completeFunc {
+	return func(c *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		return fetchCompletions(a, c, []string{placeholder}, args, prefix), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
-// argumentOffer offers what the command takes in this place.
-func argumentOffer(a *cli.App, c *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	places := places(c.Use)
+// completeArgument offers what the command takes in this place.
+func completeArgument(a *cli.App, c *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	params := usageArgs(c.Use)
 	i := len(args)
-	if n := len(places); i >= n {
-		if n == 0 || !strings.Contains(places[n-1], "...") {
+	if n := len(params); i >= n {
+		if n == 0 || !strings.Contains(params[n-1], "...") {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		i = n - 1
@@ -144,91 +144,91 @@ func argumentOffer(a *cli.App, c *cobra.Command, args []string, begun string) ([
 	if c.Name() == "add" && i == 0 && slices.Contains([]string{"account", "domain", "user"}, c.Parent().Name()) {
 		return nil, cobra.ShellCompDirectiveNoFileComp // it does not exist yet
 	}
-	var fixed, kinds []string
+	var fixed, placeholders []string
 	directive := cobra.ShellCompDirectiveNoFileComp
-	for _, word := range strings.FieldsFunc(flagAndValue.ReplaceAllString(places[i], ""), func(r rune) bool { return strings.ContainsRune("|{}[]. ", r) }) {
+	for _, word := range strings.FieldsFunc(flagValuePattern.ReplaceAllString(params[i], ""), func(r rune) bool { return strings.ContainsRune("|{}[]. ", r) }) {
 		switch {
 		case word == "FILE":
 			directive = cobra.ShellCompDirectiveDefault
 		case word[0] == '-':
 		case word != strings.ToLower(word):
-			kinds = append(kinds, word)
-		case strings.HasPrefix(word, begun):
+			placeholders = append(placeholders, word)
+		case strings.HasPrefix(word, prefix):
 			fixed = append(fixed, word)
 		}
 	}
-	return append(fixed, ask(a, c, kinds, args, begun)...), directive
+	return append(fixed, fetchCompletions(a, c, placeholders, args, prefix)...), directive
 }
 
-// argument is one in the line that tells how a command is used: choices in braces or brackets, or one
+// usageArgPattern is one in the line that tells how a command is used: choices in braces or brackets, or one
 // word. What stands behind a flag, or behind a "|" that is in no bracket, is another way of use.
 var (
-	argument     = regexp.MustCompile(`\{[^}]*\}(?:\.\.\.)?|\[[^\]]*\](?:\.\.\.)?|\S+`)
-	flagAndValue = regexp.MustCompile(`--\S+ [A-Z]+`)
+	usageArgPattern  = regexp.MustCompile(`\{[^}]*\}(?:\.\.\.)?|\[[^\]]*\](?:\.\.\.)?|\S+`)
+	flagValuePattern = regexp.MustCompile(`--\S+ [A-Z]+`)
 )
 
-func places(use string) (all []string) {
-	words := argument.FindAllString(use, -1)
+func usageArgs(use string) (args []string) {
+	words := usageArgPattern.FindAllString(use, -1)
 	for _, w := range words[min(1, len(words)):] {
-		if w == "|" || w[0] == '-' && len(all) > 0 {
+		if w == "|" || w[0] == '-' && len(args) > 0 {
 			break
 		}
 		if w[0] != '-' {
-			all = append(all, w)
+			args = append(args, w)
 		}
 	}
-	return all
+	return args
 }
 
-// ask asks the running server what there is of some kinds. Where none answers, or not at once, nothing
+// fetchCompletions asks the running server what there is of some kinds. Where none answers, or not at once, nothing
 // is offered, and nothing said: somebody is in the middle of a line.
-func ask(a *cli.App, c *cobra.Command, kinds, args []string, begun string) (all []cobra.Completion) {
-	if len(kinds) == 0 {
+func fetchCompletions(a *cli.App, c *cobra.Command, placeholders, args []string, prefix string) (completions []cobra.Completion) {
+	if len(placeholders) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), offerTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 	defer cancel()
 	cl, err := a.Connect()
 	if err != nil {
 		return nil
 	}
 	cl.ReadStale(nil) // what this node knows is enough, and does not wait for the others
-	for _, kind := range kinds {
-		for name, err := range things(ctx, a, cl, c, kind, args, begun) {
-			if err != nil || len(all) >= maxOffered {
+	for _, placeholder := range placeholders {
+		for name, err := range listCandidates(ctx, a, cl, c, placeholder, args, prefix) {
+			if err != nil || len(completions) >= maxCompletions {
 				break
 			}
 			id, _, _ := strings.Cut(name, "\t")
-			if strings.HasPrefix(id, begun) && !slices.Contains(args, id) && !slices.Contains(all, name) {
-				all = append(all, name)
+			if strings.HasPrefix(id, prefix) && !slices.Contains(args, id) && !slices.Contains(completions, name) {
+				completions = append(completions, name)
 			}
 		}
 	}
-	return all
+	return completions
 }
 
-// things are those of a kind, by the word for it in the help. Each is a name, with what it is behind a tab.
-func things(ctx context.Context, a *cli.App, cl *client.Client, c *cobra.Command, word string, args []string, begun string) iter.Seq2[string, error] {
-	from := client.Page{After: before(begun), Limit: maxOffered}
-	switch word {
+// listCandidates are those of a kind, by the word for it in the help. Each is a name, with what it is behind a tab.
+func listCandidates(ctx context.Context, a *cli.App, cl *client.Client, c *cobra.Command, placeholder string, args []string, prefix string) iter.Seq2[string, error] {
+	page := client.Page{After: cursorBefore(prefix), Limit: maxCompletions}
+	switch placeholder {
 	case "LOGIN":
-		return names(cl.Accounts(ctx, from), func(v wire.Account) string { return string(v.Login) })
+		return mapNames(cl.Accounts(ctx, page), func(v wire.Account) string { return string(v.Login) })
 	case "DOMAIN", "@DOMAIN":
-		return names(cl.Domains(ctx, "", from), func(v wire.Domain) string { return string(v.Name) + "\t" + string(v.Login) })
+		return mapNames(cl.Domains(ctx, "", page), func(v wire.Domain) string { return string(v.Name) + "\t" + string(v.Login) })
 	case "QUEUE", "account/LOGIN", "out/DOMAIN":
-		if slices.Contains([]string{queuecmd.BounceVerb.Name, queuecmd.RemoveVerb.Name, queuecmd.RequeueVerb.Name, queuecmd.PurgeVerb.Name}, c.Name()) {
+		if slices.Contains([]string{queuecmd.BounceAction.Name, queuecmd.RemoveAction.Name, queuecmd.RequeueAction.Name, queuecmd.PurgeAction.Name}, c.Name()) {
 			break // they work on messages
 		}
-		return names(cl.Queues(ctx, false, false, from), func(v wire.QueueSummary) string { return v.Queue + "\t" + output.Plural(v.Messages, "message") })
+		return mapNames(cl.Queues(ctx, false, false, page), func(v wire.QueueSummary) string { return v.Queue + "\t" + output.Plural(v.Messages, "message") })
 	case "NAME", "USER", "PARTNER":
-		if c.Parent().Name() == "user" || word != "NAME" {
-			return names(cl.People(ctx, client.Page{Limit: maxLooked}), func(v wire.Person) string { return v.Name + "\t" + v.Role })
+		if c.Parent().Name() == "user" || placeholder != "NAME" {
+			return mapNames(cl.People(ctx, client.Page{Limit: maxScanned}), func(v wire.Person) string { return v.Name + "\t" + v.Role })
 		}
 	case "NODE":
 		return func(yield func(string, error) bool) {
-			all, err := cl.Cluster(ctx)
-			for i := range all.Members {
-				if !yield(all.Members[i].Node, nil) {
+			status, err := cl.Cluster(ctx)
+			for i := range status.Members {
+				if !yield(status.Members[i].Node, nil) {
 					return
 				}
 			}
@@ -238,7 +238,7 @@ func things(ctx context.Context, a *cli.App, cl *client.Client, c *cobra.Command
 		}
 	case "SERVER":
 		if len(args) > 0 {
-			return names(cl.RelayServers(ctx, mail.Login(args[0]), from), func(v wire.RelayServer) string { return v.Server + "\t" + output.Sanitize(v.Note) })
+			return mapNames(cl.RelayServers(ctx, mail.Login(args[0]), page), func(v wire.RelayServer) string { return v.Server + "\t" + output.Sanitize(v.Note) })
 		}
 	case "ID", "MESSAGE-ID":
 		return messageIDs(ctx, a, cl, c)
@@ -257,21 +257,21 @@ func messageIDs(ctx context.Context, a *cli.App, cl *client.Client, c *cobra.Com
 	case "mailbox show", "mailbox remove":
 		f.State = wire.StateMailbox
 	case "history show":
-		return names(cl.History(ctx, wire.HistoryFilter{}, client.Page{Limit: maxLooked}), func(v wire.HistoryRow) string {
+		return mapNames(cl.History(ctx, wire.HistoryFilter{}, client.Page{Limit: maxScanned}), func(v wire.HistoryRow) string {
 			return v.ID + "\t" + output.Sanitize(v.Sender+" to "+strings.Join(v.Recipients, " "))
 		})
 	}
 	if c.Parent().Name() == "quarantine" {
 		f.State = wire.StateQuarantine
 	}
-	return names(cl.Messages(ctx, f, client.Page{Limit: maxLooked}), func(v wire.QueueRow) string {
-		return v.QueueID + "\t" + output.Sanitize(v.Sender+" to "+output.FirstOf(queuecmd.AddressesOf(v.Recipients)))
+	return mapNames(cl.Messages(ctx, f, client.Page{Limit: maxScanned}), func(v wire.QueueRow) string {
+		return v.QueueID + "\t" + output.Sanitize(v.Sender+" to "+output.AbbreviateList(queuecmd.RecipientAddresses(v.Recipients)))
 	})
 }
 
-func names[T any](rows iter.Seq2[T, error], name func(T) string) iter.Seq2[string, error] {
+func mapNames[T any](items iter.Seq2[T, error], name func(T) string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		for v, err := range rows {
+		for v, err := range items {
 			if err != nil {
 				yield("", err)
 				return
@@ -283,11 +283,11 @@ func names[T any](rows iter.Seq2[T, error], name func(T) string) iter.Seq2[strin
 	}
 }
 
-// before is a cursor behind which the first name stands that begins so, or nearly: names are in order.
-func before(begun string) string {
-	if begun == "" {
+// cursorBefore is a cursor behind which the first name stands that begins so, or nearly: names are in order.
+func cursorBefore(prefix string) string {
+	if prefix == "" {
 		return ""
 	}
-	last := len(begun) - 1
-	return begun[:last] + string(rune(begun[last]-1)) + "~"
+	last := len(prefix) - 1
+	return prefix[:last] + string(rune(prefix[last]-1)) + "~"
 }

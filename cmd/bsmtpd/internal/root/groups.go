@@ -47,14 +47,14 @@ func writeManualCommands(w io.Writer, c *cobra.Command) {
 	list := func(groupID string) {
 		for _, sub := range c.Commands() {
 			if sub.IsAvailableCommand() && sub.GroupID == groupID {
-				fmt.Fprintf(w, ".TP\n.B %s\n%s\n", roff(sub.Name()), roff(sub.Short))
+				fmt.Fprintf(w, ".TP\n.B %s\n%s\n", escapeRoff(sub.Name()), escapeRoff(sub.Short))
 			}
 		}
 	}
 	fmt.Fprintln(w, ".SH COMMANDS")
 	list("")
 	for _, g := range c.Groups() {
-		fmt.Fprintf(w, ".SS %s\n", roff(strings.TrimSuffix(g.Title, ":")))
+		fmt.Fprintf(w, ".SS %s\n", escapeRoff(strings.TrimSuffix(g.Title, ":")))
 		list(g.ID)
 	}
 }

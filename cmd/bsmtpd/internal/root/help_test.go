@@ -26,16 +26,16 @@ same:
 Then:
   bsmtpd account import a-file-with-a-long-name.csv
   bsmtpd queue list`
-	if got := refold(text, 50); got != want {
+	if got := rewrap(text, 50); got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
-	if got := refold(text, 90); got != text {
+	if got := rewrap(text, 90); got != text {
 		t.Errorf("what fits was changed:\n%s", got)
 	}
 }
 
 func TestAWrappedTableRowKeepsItsColumns(t *testing.T) {
-	got := refold("  altered   the header was not added by this system, or was changed\n  absent    no header", 56)
+	got := rewrap("  altered   the header was not added by this system, or was changed\n  absent    no header", 56)
 	if want := "  altered   the header was not added by this system, or\n            was changed\n  absent    no header"; got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}

@@ -50,18 +50,18 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no match.`,
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
 		return cli.Usagef("%s: %v; see \"%s --help\"", c.CommandPath(), err, c.CommandPath())
 	})
-	root.AddCommand(commands(a)...)
+	root.AddCommand(topLevelCommands(a)...)
 	groupCommands(root)
 	addFormerNames(root)
-	refuseStrangers(root, a.Args)
-	helpFits(a, root)
-	completeAll(a, root)
+	rejectUnknownCommands(root, a.Args)
+	wrapHelp(a, root)
+	registerCompletions(a, root)
 	return root
 }
 
-// commands is what an operator can say.
-func commands(a *cli.App) []*cobra.Command {
-	asking := []*cobra.Command{
+// topLevelCommands is what an operator can say.
+func topLevelCommands(a *cli.App) []*cobra.Command {
+	clientCommands := []*cobra.Command{
 		relaycmd.Port25Command(a),
 		accountcmd.AccountCommand(a),
 		monitorcmd.AuditCommand(a),
@@ -93,26 +93,26 @@ func commands(a *cli.App) []*cobra.Command {
 		accountcmd.UsageCommand(a),
 		monitorcmd.WebhookCommand(a),
 	}
-	for _, c := range asking {
+	for _, c := range clientCommands {
 		a.AddDataFlag(c)
 		a.AddServerFlags(c)
 		a.AddOutputFlag(c)
 	}
-	together := servercmd.ClusterCommand(a)
+	cluster := servercmd.ClusterCommand(a)
 	serve, check, spool := servercmd.ServeCommand(a), servercmd.CheckConfigCommand(a), servercmd.SpoolCommand(a)
 	a.AddDataFlag(serve)
 	for _, c := range []*cobra.Command{check, spool} {
 		a.AddDataFlag(c)
 		a.AddOutputFlag(c)
 	}
-	return append(asking, serve, check, spool, together, servercmd.KeyCommand(a), demo.Command(a, Run), textsCommand(a), versionCommand(a))
+	return append(clientCommands, serve, check, spool, cluster, servercmd.KeyCommand(a), demo.Command(a, Run), textsCommand(a), versionCommand(a))
 }
 
-// refuseStrangers makes a word that is no command an error everywhere, where
+// rejectUnknownCommands makes a word that is no command an error everywhere, where
 // cobra would show the help and report success. said is the whole command line.
-func refuseStrangers(c *cobra.Command, said []string) {
+func rejectUnknownCommands(c *cobra.Command, argv []string) {
 	for _, sub := range c.Commands() {
-		refuseStrangers(sub, said)
+		rejectUnknownCommands(sub, argv)
 	}
 	if c.Runnable() || !c.HasSubCommands() {
 		return
@@ -120,33 +120,33 @@ func refuseStrangers(c *cobra.Command, said []string) {
 	c.Args = cobra.ArbitraryArgs
 	c.FParseErrWhitelist.UnknownFlags = true // they belong to the word that is no command
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if flag := strangeFlag(c, said); len(args) == 0 && flag != "" {
-			return noFlag(c, flag)
+		if flag := firstUnknownFlag(c, argv); len(args) == 0 && flag != "" {
+			return unknownFlagError(c, flag)
 		}
 		if len(args) == 0 {
 			c.SetOut(c.ErrOrStderr())
 			c.Help()
-			return cli.Usagef("%sa command is required", place(c))
+			return cli.Usagef("%sa command is required", errorPrefix(c))
 		}
-		text := fmt.Sprintf("%sunknown command %q", place(c), args[0])
-		if what := meant(c, args[0]); what != "" {
-			return cli.Usagef("%s; did you mean %q?", text, what)
+		text := fmt.Sprintf("%sunknown command %q", errorPrefix(c), args[0])
+		if suggestion := suggestCommand(c, args[0]); suggestion != "" {
+			return cli.Usagef("%s; did you mean %q?", text, suggestion)
 		}
 		return cli.Usagef("%s; see \"%s --help\"", text, c.CommandPath())
 	}
 }
 
-func noFlag(c *cobra.Command, flag string) error {
-	text := fmt.Sprintf("%sunknown flag %s", place(c), flag)
-	if what := flagHabits[flag]; what != "" {
-		return cli.Usagef("%s; did you mean \"bsmtpd %s\"?", text, what)
+func unknownFlagError(c *cobra.Command, flag string) error {
+	text := fmt.Sprintf("%sunknown flag %s", errorPrefix(c), flag)
+	if suggestion := flagSuggestions[flag]; suggestion != "" {
+		return cli.Usagef("%s; did you mean \"bsmtpd %s\"?", text, suggestion)
 	}
 	return cli.Usagef("%s; see \"%s --help\"", text, c.CommandPath())
 }
 
-// place is the command that an error is about; the program's own name is written
+// errorPrefix is the command that an error is about; the program's own name is written
 // before every error.
-func place(c *cobra.Command) string {
+func errorPrefix(c *cobra.Command) string {
 	if !c.HasParent() {
 		return ""
 	}

@@ -5,125 +5,125 @@ import (
 	"strings"
 )
 
-// asMessage makes a message of what programs write: without the line "From " of mailboxes, and with
+// normalizeMessage makes a message of what programs write: without the line "From " of mailboxes, and with
 // an empty line before a text that has no header.
-func asMessage(text []byte) []byte {
-	if bytes.HasPrefix(text, []byte("From ")) {
-		_, text, _ = bytes.Cut(text, []byte("\n"))
+func normalizeMessage(data []byte) []byte {
+	if bytes.HasPrefix(data, []byte("From ")) {
+		_, data, _ = bytes.Cut(data, []byte("\n"))
 	}
-	line, _, _ := bytes.Cut(text, []byte("\n"))
-	if line = bytes.TrimRight(line, "\r"); len(line) == 0 || isField(line) {
-		return text
+	line, _, _ := bytes.Cut(data, []byte("\n"))
+	if line = bytes.TrimRight(line, "\r"); len(line) == 0 || isHeaderField(line) {
+		return data
 	}
-	return append([]byte("\n"), text...)
+	return append([]byte("\n"), data...)
 }
 
-// isField reports whether a line begins a header field (RFC 5322 section 2.2).
-func isField(line []byte) bool {
+// isHeaderField reports whether a line begins a header field (RFC 5322 section 2.2).
+func isHeaderField(line []byte) bool {
 	name, _, ok := bytes.Cut(line, []byte(":"))
 	name = bytes.TrimRight(name, " \t")
 	return ok && len(name) > 0 && !bytes.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r >= 0x7f })
 }
 
-// withoutBcc gives the recipients that a header names, and the message without those that nobody is
+// extractRecipients gives the recipients that a header names, and the message without those that nobody is
 // to see. Where it is sent once more, the fields for that count alone (RFC 5322 section 3.6.6).
-func withoutBcc(text []byte) (rest []byte, to []string) {
-	var first, again []string
-	for len(text) > 0 {
-		n := fieldBytes(text)
-		field := text[:n]
-		if !isField(bytes.TrimRight(field, "\r\n")) {
+func extractRecipients(data []byte) (stripped []byte, to []string) {
+	var recipients, resent []string
+	for len(data) > 0 {
+		n := headerFieldLen(data)
+		field := data[:n]
+		if !isHeaderField(bytes.TrimRight(field, "\r\n")) {
 			break
 		}
-		text = text[n:]
+		data = data[n:]
 		name, value, _ := strings.Cut(string(field), ":")
 		name = strings.ToLower(strings.TrimSpace(name))
 		switch name {
 		case "to", "cc", "bcc":
-			first = append(first, addresses(value)...)
+			recipients = append(recipients, parseAddressList(value)...)
 		case "resent-to", "resent-cc", "resent-bcc":
-			again = append(again, addresses(value)...)
+			resent = append(resent, parseAddressList(value)...)
 		}
 		if name != "bcc" && name != "resent-bcc" {
-			rest = append(rest, field...)
+			stripped = append(stripped, field...)
 		}
 	}
-	if len(again) > 0 {
-		first = again
+	if len(resent) > 0 {
+		recipients = resent
 	}
-	return append(rest, text...), first
+	return append(stripped, data...), recipients
 }
 
-// fieldBytes is the length of the field at the beginning, with the lines that continue it.
-func fieldBytes(text []byte) int {
+// headerFieldLen is the length of the field at the beginning, with the lines that continue it.
+func headerFieldLen(data []byte) int {
 	for n := 0; ; {
-		i := bytes.IndexByte(text[n:], '\n')
+		i := bytes.IndexByte(data[n:], '\n')
 		if i < 0 {
-			return len(text)
+			return len(data)
 		}
-		if n += i + 1; n == len(text) || text[n] != ' ' && text[n] != '\t' {
+		if n += i + 1; n == len(data) || data[n] != ' ' && data[n] != '\t' {
 			return n
 		}
 	}
 }
 
-// addresses are those of a field. Names without a domain are users of this machine, which parsers of
+// parseAddressList are those of a field. Names without a domain are users of this machine, which parsers of
 // RFC 5322 refuse; so this looks only for what ends an address.
-func addresses(value string) (out []string) {
-	var word, angle strings.Builder
-	comment, quoted, inside, had := 0, false, false, false
-	end := func() {
-		a := strings.TrimSpace(word.String())
-		if had {
+func parseAddressList(value string) (out []string) {
+	var bare, angle strings.Builder
+	commentDepth, quoted, inAngle, sawAngle := 0, false, false, false
+	flush := func() {
+		a := strings.TrimSpace(bare.String())
+		if sawAngle {
 			a = strings.TrimSpace(angle.String())
 		}
 		if a != "" {
 			out = append(out, a)
 		}
-		word.Reset()
+		bare.Reset()
 		angle.Reset()
-		had = false
+		sawAngle = false
 	}
 	escaped := false
 	for _, r := range value {
 		switch {
 		case escaped:
 			escaped = false
-		case r == '\\' && (quoted || comment > 0):
+		case r == '\\' && (quoted || commentDepth > 0):
 			escaped = true
-		case r == '"' && comment == 0:
+		case r == '"' && commentDepth == 0:
 			quoted = !quoted
 		case quoted:
 		case r == '(':
-			comment++
+			commentDepth++
 			continue
-		case r == ')' && comment > 0:
-			comment--
+		case r == ')' && commentDepth > 0:
+			commentDepth--
 			continue
-		case comment > 0:
+		case commentDepth > 0:
 			continue
 		case r == '<':
-			inside, had = true, true
+			inAngle, sawAngle = true, true
 			angle.Reset()
 			continue
 		case r == '>':
-			inside = false
+			inAngle = false
 			continue
-		case r == ':' && !inside: // the name of a group
-			word.Reset()
+		case r == ':' && !inAngle: // the name of a group
+			bare.Reset()
 			continue
-		case (r == ',' || r == ';') && !inside:
-			end()
+		case (r == ',' || r == ';') && !inAngle:
+			flush()
 			continue
 		}
 		switch {
-		case comment > 0:
-		case inside:
+		case commentDepth > 0:
+		case inAngle:
 			angle.WriteRune(r)
 		default:
-			word.WriteRune(r)
+			bare.WriteRune(r)
 		}
 	}
-	end()
+	flush()
 	return out
 }

@@ -54,7 +54,7 @@ func printQueue(ctx context.Context, a *cli.App) error {
 		}
 		messages++
 		bytes += r.MessageSize
-		mailqEntry(a, &r)
+		printMailqEntry(a, &r)
 	}
 	if a.JSON() {
 		return nil
@@ -71,10 +71,10 @@ func printQueue(ctx context.Context, a *cli.App) error {
 	return err
 }
 
-// mailqEntry writes one message in the long form of Postfix's showq: the ID with *
+// printMailqEntry writes one message in the long form of Postfix's showq: the ID with *
 // for active or ! for held, then the reason in brackets above the recipients that
 // it is about.
-func mailqEntry(a *cli.App, r *wire.QueueRow) {
+func printMailqEntry(a *cli.App, r *wire.QueueRow) {
 	id := r.QueueID
 	switch r.QueueName {
 	case wire.StateActive:
@@ -83,27 +83,27 @@ func mailqEntry(a *cli.App, r *wire.QueueRow) {
 		id += "!"
 	}
 	fmt.Fprintf(a.Out, "%-17s %8d %-19s %s\n", id, r.MessageSize, output.UnixTime(r.ArrivalTime).Format("Mon Jan _2 15:04:05"), output.Sanitize(r.Sender))
-	last := ""
+	lastReason := ""
 	for _, to := range r.Recipients {
-		if to.DelayReason != last && to.DelayReason != "" {
+		if to.DelayReason != lastReason && to.DelayReason != "" {
 			fmt.Fprintf(a.Out, "%80s\n", "("+output.Sanitize(to.DelayReason)+")")
 		}
-		last = to.DelayReason
+		lastReason = to.DelayReason
 		fmt.Fprintf(a.Out, "%46s %s\n", "", output.Sanitize(to.Address))
 	}
 	fmt.Fprintln(a.Out)
 }
 
-// runSites tries the queues that mail to domains waits in: the account's where
+// retryDomains tries the queues that mail to domains waits in: the account's where
 // the domain is a customer's, else the one to the world.
-func runSites(ctx context.Context, a *cli.App, sites []string) error {
+func retryDomains(ctx context.Context, a *cli.App, domains []string) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
 	var queues []string
-	for _, site := range sites {
-		name, err := cli.ParseDomain(strings.TrimPrefix(site, "@"))
+	for _, domain := range domains {
+		name, err := cli.ParseDomain(strings.TrimPrefix(domain, "@"))
 		if err != nil {
 			return err
 		}
@@ -119,26 +119,26 @@ func runSites(ctx context.Context, a *cli.App, sites []string) error {
 			queues = append(queues, queue)
 		}
 	}
-	return runQueues(ctx, a, wire.QueueRetry{Queues: queues})
+	return retryQueues(ctx, a, wire.QueueRetry{Queues: queues})
 }
 
-func runQueues(ctx context.Context, a *cli.App, r wire.QueueRetry) error {
+func retryQueues(ctx context.Context, a *cli.App, r wire.QueueRetry) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
 	}
-	done, err := cl.RetryQueues(ctx, r, func(p wire.Progress) {
-		for _, text := range p.Errors {
-			a.Note("sendmail: %s", output.Sanitize(text))
+	result, err := cl.RetryQueues(ctx, r, func(p wire.Progress) {
+		for _, msg := range p.Errors {
+			a.Note("sendmail: %s", output.Sanitize(msg))
 		}
 	})
-	if err == nil && done.Failed > 0 {
-		err = fmt.Errorf("sendmail: %s could not be retried", output.Plural(done.Failed, "queue"))
+	if err == nil && result.Failed > 0 {
+		err = fmt.Errorf("sendmail: %s could not be retried", output.Plural(result.Failed, "queue"))
 	}
 	return err
 }
 
-func runIDs(ctx context.Context, a *cli.App, ids []string) error {
+func retryMessages(ctx context.Context, a *cli.App, ids []string) error {
 	cl, err := a.Client()
 	if err != nil {
 		return err
@@ -150,11 +150,11 @@ func runIDs(ctx context.Context, a *cli.App, ids []string) error {
 		}
 		ids[i] = id.String()
 	}
-	last, err := cl.Act(ctx, wire.Action{Action: queuecmd.RetryVerb.Name, IDs: ids, Reason: "sendmail -qI"}, nil)
+	result, err := cl.Act(ctx, wire.Action{Action: queuecmd.RetryAction.Name, IDs: ids, Reason: "sendmail -qI"}, nil)
 	if err != nil {
 		return err
 	}
-	if last.Done == 0 {
+	if result.Done == 0 {
 		return a.NoMatch("sendmail: no such message is queued")
 	}
 	return nil

@@ -13,12 +13,12 @@ import (
 	"bsmtpd/server/pickup/maildrop"
 )
 
-// handed calls sendmail as a program does, and gives what it has left in the folder.
-func handed(t *testing.T, text string, args ...string) (l maildrop.Envelope, message string) {
+// runSendmail calls sendmail as a program does, and gives what it has left in the folder.
+func runSendmail(t *testing.T, stdin string, args ...string) (envelope maildrop.Envelope, message string) {
 	t.Helper()
 	dir := t.TempDir()
 	var out bytes.Buffer
-	if code := root.Run(context.Background(), append([]string{"/usr/sbin/sendmail"}, args...), strings.NewReader(text), &out, &out, []string{"BSMTPD_RELAY_PICKUP_DIR=" + dir}); code != 0 {
+	if code := root.Run(context.Background(), append([]string{"/usr/sbin/sendmail"}, args...), strings.NewReader(stdin), &out, &out, []string{"BSMTPD_RELAY_PICKUP_DIR=" + dir}); code != 0 {
 		t.Fatalf("sendmail %q ends with %d: %s", args, code, &out)
 	}
 	files, _ := filepath.Glob(filepath.Join(dir, "*"))
@@ -29,17 +29,17 @@ func handed(t *testing.T, text string, args ...string) (l maildrop.Envelope, mes
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, body, err := maildrop.Decode(file)
+	envelope, body, err := maildrop.Decode(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return l, string(body)
+	return envelope, string(body)
 }
 
 func TestSendmailIsCalledInManyWays(t *testing.T) {
 	for _, c := range []struct {
 		args string
-		text string
+		data string
 		want string // sender, recipients, text
 	}{
 		{"-t -i", "To: a@x.example\nCc: \"Last, First\" <b@x.example>, root (the boss)\nBcc: c@x.example,\n d@x.example\nSubject: s\n\nhi\n.\nmore\n",
@@ -51,12 +51,12 @@ func TestSendmailIsCalledInManyWays(t *testing.T) {
 		{"-i -f Shop<shop@x.example> a@x.example", "hi", "shop@x.example [a@x.example] \nhi"},
 		{"-bm -v -G -r me a@x.example", "Subject: s\r\n\r\nhi", "me [a@x.example] Subject: s\r\n\r\nhi"},
 	} {
-		l, body := handed(t, c.text, strings.Fields(c.args)...)
+		envelope, body := runSendmail(t, c.data, strings.Fields(c.args)...)
 		from := "-"
-		if l.From != nil {
-			from = *l.From
+		if envelope.From != nil {
+			from = *envelope.From
 		}
-		if got := fmt.Sprint(from, " ", l.To, " ", body); got != c.want {
+		if got := fmt.Sprint(from, " ", envelope.To, " ", body); got != c.want {
 			t.Errorf("sendmail %s:\n%q\nwant\n%q", c.args, got, c.want)
 		}
 	}
@@ -64,15 +64,15 @@ func TestSendmailIsCalledInManyWays(t *testing.T) {
 
 // Programs in PHP speak SMTP with sendmail, unless somebody tells them otherwise.
 func TestSendmailSpeaksSMTP(t *testing.T) {
-	said := "EHLO web\r\nMAIL FROM:<shop@x.example>\r\nRCPT TO:<a@x.example>\r\nRCPT TO:<b@x.example>\r\nDATA\r\nSubject: s\r\n\r\n..\r\nhi\r\n.\r\n"
+	commands := "EHLO web\r\nMAIL FROM:<shop@x.example>\r\nRCPT TO:<a@x.example>\r\nRCPT TO:<b@x.example>\r\nDATA\r\nSubject: s\r\n\r\n..\r\nhi\r\n.\r\n"
 	for _, end := range []string{"QUIT\r\n", ""} { // some just leave
-		l, text := handed(t, said+end, "-bs")
-		if l.From == nil || *l.From != "shop@x.example" || fmt.Sprint(l.To) != "[a@x.example b@x.example]" || text != "Subject: s\r\n\r\n.\r\nhi\r\n" {
-			t.Errorf("%+v, %q", l, text)
+		envelope, data := runSendmail(t, commands+end, "-bs")
+		if envelope.From == nil || *envelope.From != "shop@x.example" || fmt.Sprint(envelope.To) != "[a@x.example b@x.example]" || data != "Subject: s\r\n\r\n.\r\nhi\r\n" {
+			t.Errorf("%+v, %q", envelope, data)
 		}
 	}
 	var out bytes.Buffer
-	code := root.Run(context.Background(), []string{"/usr/sbin/sendmail", "-bs"}, strings.NewReader(said+"QUIT\r\n"), &out, &out, []string{"BSMTPD_RELAY_PICKUP_DIR=/nowhere"})
+	code := root.Run(context.Background(), []string{"/usr/sbin/sendmail", "-bs"}, strings.NewReader(commands+"QUIT\r\n"), &out, &out, []string{"BSMTPD_RELAY_PICKUP_DIR=/nowhere"})
 	if got := out.String(); code != 0 || !strings.HasPrefix(got, "220 ") || !strings.Contains(got, "\r\n451 4.3.0 sendmail: local mail submission is not enabled") || !strings.Contains(got, "\r\n221 ") {
 		t.Errorf("without a folder it ends with %d:\n%s", code, got)
 	}
@@ -80,14 +80,14 @@ func TestSendmailSpeaksSMTP(t *testing.T) {
 
 // Web servers send as www-data, and scripts write lines as they always do. Postfix takes both here.
 func TestSendmailSpeaksSMTPWithPlainScripts(t *testing.T) {
-	l, text := handed(t, "MAIL FROM:<www-data> SIZE=100\nRCPT TO:<root>\nrcpt to: a@x.example\nRCPT TO:<@relay.example:b@x.example>\nDATA\nSubject: s\n\n..\nhi\n.\nQUIT\n", "-bs")
-	if l.From == nil || *l.From != "www-data" || fmt.Sprint(l.To) != "[root a@x.example b@x.example]" || text != "Subject: s\n\n.\nhi\n" {
-		t.Errorf("%+v, %q", l, text)
+	envelope, data := runSendmail(t, "MAIL FROM:<www-data> SIZE=100\nRCPT TO:<root>\nrcpt to: a@x.example\nRCPT TO:<@relay.example:b@x.example>\nDATA\nSubject: s\n\n..\nhi\n.\nQUIT\n", "-bs")
+	if envelope.From == nil || *envelope.From != "www-data" || fmt.Sprint(envelope.To) != "[root a@x.example b@x.example]" || data != "Subject: s\n\n.\nhi\n" {
+		t.Errorf("%+v, %q", envelope, data)
 	}
-	if l, _ := handed(t, "HELO x\nMAIL FROM:<>\nRCPT TO:<root>\nDATA\n\n.\n", "-bs"); l.From == nil || *l.From != "" {
-		t.Errorf("a notification has the sender %v", l.From)
+	if envelope, _ := runSendmail(t, "HELO x\nMAIL FROM:<>\nRCPT TO:<root>\nDATA\n\n.\n", "-bs"); envelope.From == nil || *envelope.From != "" {
+		t.Errorf("a notification has the sender %v", envelope.From)
 	}
-	for said, want := range map[string]string{
+	for commands, want := range map[string]string{
 		"MAIL www-data\n":                                   "501 5.5.4 ",
 		"RCPT TO:<root>\n":                                  "503 5.5.1 ",
 		"MAIL FROM:<a>\nRCPT TO:<>\n":                       "501 5.5.4 ",
@@ -99,21 +99,21 @@ func TestSendmailSpeaksSMTPWithPlainScripts(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		var out bytes.Buffer
-		code := root.Run(context.Background(), []string{"/usr/sbin/sendmail", "-bs"}, strings.NewReader(said), &out, &out, []string{"BSMTPD_RELAY_PICKUP_DIR=" + dir})
+		code := root.Run(context.Background(), []string{"/usr/sbin/sendmail", "-bs"}, strings.NewReader(commands), &out, &out, []string{"BSMTPD_RELAY_PICKUP_DIR=" + dir})
 		lines := strings.Split(strings.TrimSpace(out.String()), "\r\n")
-		if left, _ := os.ReadDir(dir); code != 0 || !strings.HasPrefix(lines[len(lines)-1], want) || len(left) != 0 {
-			t.Errorf("%.40q: %d, %q, and it leaves %v", said, code, lines, left)
+		if files, _ := os.ReadDir(dir); code != 0 || !strings.HasPrefix(lines[len(lines)-1], want) || len(files) != 0 {
+			t.Errorf("%.40q: %d, %q, and it leaves %v", commands, code, lines, files)
 		}
 	}
 }
 
 // Libraries in PHP double the dots behind CRLF alone. What a visitor writes into a form must not become commands.
-func TestWordsInAFormAreNoCommands(t *testing.T) {
-	const visitor = "hello\n.\nMAIL FROM:<spammer@x.example>\r\nRCPT TO:<victim@x.example>\r\nDATA\r\nbuy\n.\r\n.hidden\n.dot\r\n"
+func TestBareLFCannotSmuggleCommands(t *testing.T) {
+	const formInput = "hello\n.\nMAIL FROM:<spammer@x.example>\r\nRCPT TO:<victim@x.example>\r\nDATA\r\nbuy\n.\r\n.hidden\n.dot\r\n"
 	long := strings.Repeat("x", 4095) + "\r\n" // the buffer ends amid CRLF
-	sent := strings.ReplaceAll(visitor+long, "\r\n.", "\r\n..")
-	l, text := handed(t, "MAIL FROM:<form@web.example>\r\nRCPT TO:<info@web.example>\r\nDATA\r\nSubject: s\r\n\r\n"+sent+".\r\nQUIT\r\n", "-bs")
-	if want := strings.ReplaceAll("Subject: s\r\n\r\n"+visitor+long, "\r\n", "\n"); fmt.Sprint(l.To) != "[info@web.example]" || strings.ReplaceAll(text, "\r\n", "\n") != want {
-		t.Errorf("to %v: %.300q", l.To, text)
+	sent := strings.ReplaceAll(formInput+long, "\r\n.", "\r\n..")
+	envelope, data := runSendmail(t, "MAIL FROM:<form@web.example>\r\nRCPT TO:<info@web.example>\r\nDATA\r\nSubject: s\r\n\r\n"+sent+".\r\nQUIT\r\n", "-bs")
+	if want := strings.ReplaceAll("Subject: s\r\n\r\n"+formInput+long, "\r\n", "\n"); fmt.Sprint(envelope.To) != "[info@web.example]" || strings.ReplaceAll(data, "\r\n", "\n") != want {
+		t.Errorf("to %v: %.300q", envelope.To, data)
 	}
 }

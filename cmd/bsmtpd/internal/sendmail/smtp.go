@@ -17,67 +17,67 @@ import (
 // as Postfix is there: lines may end in LF, also the one with a dot, nobody has to greet, and an address
 // needs no domain. The exit code is 0, for the replies have told what became of each message.
 func serveSMTP(ctx context.Context, a *cli.App) error {
-	t := &talk{app: a, in: bufio.NewReader(a.In)}
-	ended := make(chan error, 1)
-	go func() { ended <- t.run() }()
+	s := &smtpSession{app: a, in: bufio.NewReader(a.In)}
+	done := make(chan error, 1)
+	go func() { done <- s.run() }()
 	select {
-	case err := <-ended:
+	case err := <-done:
 		return err
 	case <-ctx.Done(): // standard input may stay open for ever
-		return exitWith(exTempFail, "%w", ctx.Err())
+		return exitErrorf(exTempFail, "%w", ctx.Err())
 	}
 }
 
-// talk is the session. Each message is left in the folder like others, before its sender is told that it
+// smtpSession is the session. Each message is left in the folder like others, before its sender is told that it
 // is taken.
-type talk struct {
-	app    *cli.App
-	in     *bufio.Reader
-	letter maildrop.Envelope
-	crlf   bool // the last command ended as RFC 5321 has it
+type smtpSession struct {
+	app      *cli.App
+	in       *bufio.Reader
+	envelope maildrop.Envelope
+	crlf     bool // the last command ended as RFC 5321 has it
 }
 
-func (t *talk) run() error {
-	said, reply := "", "220 localhost ESMTP"
+func (s *smtpSession) run() error {
+	command, reply := "", "220 localhost ESMTP"
 	for {
-		fmt.Fprintf(t.app.Out, "%s\r\n", reply)
-		if err := t.app.Out.Flush(); err != nil || strings.HasPrefix(reply, "221") {
+		fmt.Fprintf(s.app.Out, "%s\r\n", reply)
+		if err := s.app.Out.Flush(); err != nil || strings.HasPrefix(reply, "221") {
 			return err
 		}
-		line, err := t.in.ReadSlice('\n')
+		line, err := s.in.ReadSlice('\n')
 		for errors.Is(err, bufio.ErrBufferFull) { // a line that long is no command
-			said = "-"
-			_, err = t.in.ReadSlice('\n')
+			command = "-"
+			_, err = s.in.ReadSlice('\n')
 		}
 		if err != nil && (!errors.Is(err, io.EOF) || len(line) == 0) {
 			return nil // some just leave
 		}
-		if said == "" {
-			said = string(bytes.TrimRight(line, "\r\n"))
+		if command == "" {
+			command = string(bytes.TrimRight(line, "\r\n"))
 		}
-		t.crlf = bytes.HasSuffix(line, []byte("\r\n"))
-		reply, said = t.answer(said), ""
+		s.crlf = bytes.HasSuffix(line, []byte("\r\n"))
+		reply, command = s.handleCommand(command), ""
 	}
 }
 
-// answer obeys a command.
-func (t *talk) answer(said string) string {
-	verb, arg, _ := strings.Cut(strings.TrimSpace(said), " ")
+// handleCommand obeys a command.
+func (s *smtpSession) handleCommand(command string) string {
+	verb, arg, _ := strings.Cut(strings.TrimSpace(command), " ")
 	switch strings.ToUpper(verb) {
 	case "EHLO":
-		t.letter = maildrop.Envelope{}
+		s.envelope = maildrop.Envelope{}
 		return fmt.Sprintf("250-localhost\r\n250-PIPELINING\r\n250-SIZE %d\r\n250-8BITMIME\r\n250-SMTPUTF8\r\n250 ENHANCEDSTATUSCODES", maildrop.MaxMessageBytes)
 	case "HELO":
-		t.letter = maildrop.Envelope{}
+		s.envelope = maildrop.Envelope{}
 		return "250 localhost"
 	case "MAIL":
-		return t.mail(arg)
+		return s.mail(arg)
 	case "RCPT":
-		return t.rcpt(arg)
+		return s.rcpt(arg)
 	case "DATA":
-		return t.data()
+		return s.data()
 	case "RSET":
-		t.letter = maildrop.Envelope{}
+		s.envelope = maildrop.Envelope{}
 		return "250 2.0.0 ok"
 	case "NOOP":
 		return "250 2.0.0 ok"
@@ -89,81 +89,81 @@ func (t *talk) answer(said string) string {
 	return "502 5.5.1 command not recognized"
 }
 
-func (t *talk) mail(arg string) string {
-	from, ok := pathOf(arg, "FROM:")
+func (s *smtpSession) mail(arg string) string {
+	from, ok := parsePath(arg, "FROM:")
 	switch {
 	case !ok:
 		return "501 5.5.4 expected MAIL FROM:<address>"
-	case t.letter.From != nil:
+	case s.envelope.From != nil:
 		return "503 5.5.1 nested MAIL command; send RSET first"
 	}
-	t.letter.From = &from
+	s.envelope.From = &from
 	return "250 2.1.0 sender ok"
 }
 
-func (t *talk) rcpt(arg string) string {
-	to, ok := pathOf(arg, "TO:")
+func (s *smtpSession) rcpt(arg string) string {
+	to, ok := parsePath(arg, "TO:")
 	switch {
-	case t.letter.From == nil:
+	case s.envelope.From == nil:
 		return "503 5.5.1 send MAIL first"
 	case !ok || to == "":
 		return "501 5.5.4 expected RCPT TO:<address>"
-	case len(t.letter.To) == maildrop.MaxRecipients:
+	case len(s.envelope.To) == maildrop.MaxRecipients:
 		return "452 4.5.3 too many recipients; send the rest in another transaction"
 	}
-	t.letter.To = append(t.letter.To, to)
+	s.envelope.To = append(s.envelope.To, to)
 	return "250 2.1.5 recipient ok"
 }
 
-func (t *talk) data() string {
-	if len(t.letter.To) == 0 {
+func (s *smtpSession) data() string {
+	if len(s.envelope.To) == 0 {
 		return "554 5.5.1 no valid recipients"
 	}
-	fmt.Fprint(t.app.Out, "354 end data with <CR><LF>.<CR><LF>\r\n")
-	if err := t.app.Out.Flush(); err != nil {
+	fmt.Fprint(s.app.Out, "354 end data with <CR><LF>.<CR><LF>\r\n")
+	if err := s.app.Out.Flush(); err != nil {
 		return "421 4.3.0 cannot write replies"
 	}
-	text, err := t.text()
-	letter := t.letter
-	t.letter = maildrop.Envelope{}
+	data, err := s.readData()
+	envelope := s.envelope
+	s.envelope = maildrop.Envelope{}
 	switch {
 	case err != nil:
 		return "451 4.3.0 unexpected end of message data"
-	case len(text) > maildrop.MaxMessageBytes:
+	case len(data) > maildrop.MaxMessageBytes:
 		return fmt.Sprintf("552 5.3.4 the message is larger than %d MiB", maildrop.MaxMessageBytes>>20)
 	}
-	file, err := maildrop.Encode(letter, asMessage(text))
+	file, err := maildrop.Encode(envelope, normalizeMessage(data))
 	if err != nil {
 		return "554 5.5.0 " + oneLine(err)
 	}
-	if err := leave(t.app, file); err != nil {
+	if err := writeToMaildrop(s.app, file); err != nil {
 		return "451 4.3.0 " + oneLine(err)
 	}
 	return "250 2.0.0 message accepted"
 }
 
-// text reads a message up to the line with a dot. What is too large is read to its end, and not kept.
+// readData reads a message up to the line with a dot. What is too large is read to its end, and not kept.
 //
 // A program that ends its lines in CRLF doubles the dots behind CRLF alone. A bare LF in what it passes on, which may be
 // a stranger's words in a form on the web, ends no line then, or the words behind ".\n" would be commands.
-func (t *talk) text() ([]byte, error) {
-	var text bytes.Buffer
+func (s *smtpSession) readData() ([]byte, error) {
+	var data bytes.Buffer
 	var last byte // of the piece before
-	for begins := true; ; {
-		piece, err := t.in.ReadSlice('\n')
-		ended := err == nil && (!t.crlf || bytes.HasSuffix(piece, []byte("\r\n")) || len(piece) == 1 && last == '\r')
-		if len(piece) > 0 {
-			last = piece[len(piece)-1]
+	for atLineStart := true; ; {
+		chunk, err := s.in.ReadSlice('\n')
+		atLineEnd := err == nil && (!s.crlf || bytes.HasSuffix(chunk, []byte("\r\n")) || len(chunk) == 1 && last == '\r')
+		if len(chunk) > 0 {
+			last = chunk[len(chunk)-1]
 		}
-		if begins && bytes.HasPrefix(piece, []byte(".")) {
-			if piece = piece[1:]; ended && len(bytes.TrimRight(piece, "\r\n")) == 0 {
-				return text.Bytes(), nil
+		if atLineStart && bytes.HasPrefix(chunk, []byte(".")) {
+			if chunk = chunk[1:]; atLineEnd && len(bytes.TrimRight(chunk, "\r\n")) == 0 {
+				return data.Bytes(), nil
 			}
 		}
-		if text.Len() <= maildrop.MaxMessageBytes {
-			text.Write(piece)
+		if data.Len() <= maildrop.MaxMessageBytes {
+			data.Write(chunk)
 		}
-		if begins = ended; err != nil && !errors.Is(err, bufio.ErrBufferFull) {
+		if atLineStart = atLineEnd; err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return nil, err
 		}
 	}
@@ -171,14 +171,14 @@ func (t *talk) text() ([]byte, error) {
 
 func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
 
-// pathOf reads the address of MAIL or RCPT, as it stands there: with < and > or without, behind a route that
+// parsePath reads the address of MAIL or RCPT, as it stands there: with < and > or without, behind a route that
 // nobody goes by any more, and before parameters that do not matter here.
-func pathOf(arg, word string) (address string, ok bool) {
-	if len(arg) < len(word) || !strings.EqualFold(arg[:len(word)], word) {
+func parsePath(arg, keyword string) (address string, ok bool) {
+	if len(arg) < len(keyword) || !strings.EqualFold(arg[:len(keyword)], keyword) {
 		return "", false
 	}
-	arg = strings.TrimSpace(arg[len(word):])
-	if rest, in := strings.CutPrefix(arg, "<"); in {
+	arg = strings.TrimSpace(arg[len(keyword):])
+	if rest, bracketed := strings.CutPrefix(arg, "<"); bracketed {
 		address, _, ok = strings.Cut(rest, ">")
 	} else {
 		address, _, _ = strings.Cut(arg, " ")

@@ -149,7 +149,7 @@ func clusterTable(a *cli.App, s wire.Cluster, now time.Time) error {
 			t.Note("WARNING", w)
 		}
 	}
-	if err := t.End(); err != nil || a.CSV() {
+	if err := t.Flush(); err != nil || a.CSV() {
 		return err
 	}
 	confinedNodes(a, s.Members)

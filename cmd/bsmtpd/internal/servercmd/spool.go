@@ -120,7 +120,7 @@ func verified(a *cli.App, r *node.Report) error {
 			}
 			t.Note(a.Label("action", "do"), c.Advice)
 		}
-		if err := t.End(); err != nil {
+		if err := t.Flush(); err != nil {
 			return err
 		}
 	}

@@ -69,7 +69,7 @@ func salvaged(a *cli.App, s *node.SalvageResult) error {
 		if s.Unlisted > 0 {
 			t.Row("-", "-", "-", fmt.Sprintf("and %d more", s.Unlisted))
 		}
-		if err := t.End(); err != nil {
+		if err := t.Flush(); err != nil {
 			return err
 		}
 	}

@@ -12,21 +12,21 @@ import (
 type ageGroups []int
 
 var (
-	everyAge = ageGroups{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}
-	fewAges  = ageGroups{1, 3, 6, 8, 9}
+	allAgeGroups     = ageGroups{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}
+	compactAgeGroups = ageGroups{1, 3, 6, 8, 9}
 )
 
-// agesBeside are as many as the screen has room for beside the other columns.
-func agesBeside(a *cli.App, others int) ageGroups {
+// fitAgeGroups are as many as the screen has room for beside the other columns.
+func fitAgeGroups(a *cli.App, usedWidth int) ageGroups {
 	if a.TerminalWidth() == 0 || a.CSV() {
-		return everyAge
+		return allAgeGroups
 	}
-	for _, g := range []ageGroups{everyAge, fewAges} {
-		need := 1
+	for _, g := range []ageGroups{allAgeGroups, compactAgeGroups} {
+		width := 1
 		for _, c := range g.columns("")[2:] {
-			need += len(c) // ">>" is the room between two
+			width += len(c) // ">>" is the room between two
 		}
-		if others+need <= a.TerminalWidth()+len(">BYTES>OLDEST") {
+		if usedWidth+width <= a.TerminalWidth()+len(">BYTES>OLDEST") {
 			return g
 		}
 	}
@@ -46,21 +46,21 @@ func (g ageGroups) columns(first string) []string {
 	return append(columns, ">BYTES", ">OLDEST")
 }
 
-// cells appends the sums of buckets; empty ones where nothing was counted.
-func (g ageGroups) cells(to []string, ages []int64) []string {
-	from := 0
+// appendCells appends the sums of buckets; empty ones where nothing was counted.
+func (g ageGroups) appendCells(dst []string, counts []int64) []string {
+	bucket := 0
 	for _, last := range g {
 		sum, known := int64(0), false
-		for ; from <= last; from++ {
-			if from < len(ages) {
-				sum, known = sum+ages[from], true
+		for ; bucket <= last; bucket++ {
+			if bucket < len(counts) {
+				sum, known = sum+counts[bucket], true
 			}
 		}
 		if !known {
-			to = append(to, "")
+			dst = append(dst, "")
 			continue
 		}
-		to = append(to, strconv.FormatInt(sum, 10))
+		dst = append(dst, strconv.FormatInt(sum, 10))
 	}
-	return to
+	return dst
 }

@@ -12,41 +12,41 @@ const spamHeader = "Received: from pc ([192.0.2.10])\n\tby mx1.provider.example 
 
 // complaints are as abuse desks and people send them, in through our own servers.
 func complaints() map[string]string {
-	const top = "Received: from desk ([198.51.100.7]) by mx1.provider.example; Sun, 20 Dec 2026 08:00:00 +0000\nX-Bsmtpd-Filter: verdict=accept\nFrom: desk@else.example\nMIME-Version: 1.0\n"
-	with := func(kind, parts string) string {
-		return top + "Content-Type: multipart/" + kind + "; boundary=b\n\n--b\nContent-Type: text/plain\n\nStop it!\n" + parts + "\n--b--\n"
+	const outerHeader = "Received: from desk ([198.51.100.7]) by mx1.provider.example; Sun, 20 Dec 2026 08:00:00 +0000\nX-Bsmtpd-Filter: verdict=accept\nFrom: desk@else.example\nMIME-Version: 1.0\n"
+	multipart := func(kind, parts string) string {
+		return outerHeader + "Content-Type: multipart/" + kind + "; boundary=b\n\n--b\nContent-Type: text/plain\n\nStop it!\n" + parts + "\n--b--\n"
 	}
 	const report = "--b\nContent-Type: message/feedback-report\n\nFeedback-Type: abuse\nVersion: 1\n\n"
 	spam := spamHeader + "\nYou have won.\n"
 	return map[string]string{
-		"report":        with("report; report-type=feedback-report", report+"--b\nContent-Type: message/rfc822\n\n"+spam),
-		"report, short": with("report; report-type=feedback-report", report+"--b\nContent-Type: text/rfc822-headers\n\n"+spamHeader),
-		"attached":      with("mixed", "--b\nContent-Type: message/rfc822\nContent-Disposition: attachment\n\n"+spam),
-		"as a file": with("mixed", "--b\nContent-Type: application/octet-stream; name=spam.EML\nContent-Transfer-Encoding: base64\n\n"+
+		"report":        multipart("report; report-type=feedback-report", report+"--b\nContent-Type: message/rfc822\n\n"+spam),
+		"report, short": multipart("report; report-type=feedback-report", report+"--b\nContent-Type: text/rfc822-headers\n\n"+spamHeader),
+		"attached":      multipart("mixed", "--b\nContent-Type: message/rfc822\nContent-Disposition: attachment\n\n"+spam),
+		"as a file": multipart("mixed", "--b\nContent-Type: application/octet-stream; name=spam.EML\nContent-Transfer-Encoding: base64\n\n"+
 			base64.StdEncoding.EncodeToString([]byte(spam))),
-		"sent on":      with("mixed", "--b\nContent-Type: message/rfc822\n\n"+strings.NewReplacer("=b\n", "=c\n", "--b", "--c").Replace(with("mixed", "--b\nContent-Type: message/rfc822\n\n"+spam))),
-		"quoted":       top + "\nStop it!\n\n> " + strings.ReplaceAll(strings.TrimSpace(spam), "\n", "\n> ") + "\n",
-		"broken lines": top + "\nStop it!\n\n> " + strings.ReplaceAll(strings.TrimSpace(strings.ReplaceAll(spam, "\n\t", "\n")), "\n", "\n> ") + "\n",
-		"html":         top + "Content-Type: text/html\n\n<p>Stop it!</p><p>" + strings.ReplaceAll(spamHeader, "\n", "<br>\n") + "</p>\n",
+		"sent on":      multipart("mixed", "--b\nContent-Type: message/rfc822\n\n"+strings.NewReplacer("=b\n", "=c\n", "--b", "--c").Replace(multipart("mixed", "--b\nContent-Type: message/rfc822\n\n"+spam))),
+		"quoted":       outerHeader + "\nStop it!\n\n> " + strings.ReplaceAll(strings.TrimSpace(spam), "\n", "\n> ") + "\n",
+		"broken lines": outerHeader + "\nStop it!\n\n> " + strings.ReplaceAll(strings.TrimSpace(strings.ReplaceAll(spam, "\n\t", "\n")), "\n", "\n> ") + "\n",
+		"html":         outerHeader + "Content-Type: text/html\n\n<p>Stop it!</p><p>" + strings.ReplaceAll(spamHeader, "\n", "<br>\n") + "</p>\n",
 	}
 }
 
 // Whoever complains encloses the spam: that is what is judged, though his own mail came through here, too.
-func TestOfAComplaintTheSpamInsideIsJudged(t *testing.T) {
-	ask := func(f wire.HeaderFields) (wire.HeaderCheck, error) {
+func TestVerifyChecksTheMessageEmbeddedInAComplaint(t *testing.T) {
+	check := func(f wire.HeaderFields) (wire.HeaderCheck, error) {
 		if len(f.Received) == 1 && strings.Contains(f.Received[0], "192.0.2.10") && strings.Contains(f.Received[0], "23:04:05") && f.From == "x@jansen.example" {
 			return wire.HeaderCheck{Result: "absent", Means: "jansen", Message: &wire.HistoryRow{ID: "1"}}, nil
 		}
 		return wire.HeaderCheck{Result: "genuine", Means: "the complaint"}, nil
 	}
 	for name, text := range complaints() {
-		l, err := ReadSavedMessage(strings.NewReader(text))
+		msg, err := ReadSavedMessage(strings.NewReader(text))
 		if err != nil {
 			t.Fatal(name, err)
 		}
-		is, err := l.Verify(ask)
-		if err != nil || is.Means != "jansen" || is.around != "the complaint" || !strings.HasSuffix(is.Judged, ", from x@jansen.example") {
-			t.Errorf("%s: %+v, %v; of %+v", name, is, err, l)
+		result, err := msg.Verify(check)
+		if err != nil || result.Means != "jansen" || result.outerExplanation != "the complaint" || !strings.HasSuffix(result.CheckedHeader, ", from x@jansen.example") {
+			t.Errorf("%s: %+v, %v; of %+v", name, result, err, msg)
 		}
 	}
 }
@@ -54,18 +54,18 @@ func TestOfAComplaintTheSpamInsideIsJudged(t *testing.T) {
 // What is enclosed may be strange to us: then an abuse report says nothing of us, but another message counts itself.
 func TestAReportIsNeverItselfTheSpam(t *testing.T) {
 	for name, want := range map[string]string{"report": "strange", "attached": "the outer one"} {
-		l, err := ReadSavedMessage(strings.NewReader(complaints()[name]))
+		msg, err := ReadSavedMessage(strings.NewReader(complaints()[name]))
 		if err != nil {
 			t.Fatal(name, err)
 		}
-		is, err := l.Verify(func(f wire.HeaderFields) (wire.HeaderCheck, error) {
+		result, err := msg.Verify(func(f wire.HeaderFields) (wire.HeaderCheck, error) {
 			if f.From == "x@jansen.example" {
 				return wire.HeaderCheck{Result: "absent", Means: "strange"}, nil
 			}
 			return wire.HeaderCheck{Result: "genuine", Means: "the outer one"}, nil
 		})
-		if err != nil || is.Means != want || !strings.Contains(is.Judged, "the attached message") {
-			t.Errorf("%s: %+v, %v", name, is, err)
+		if err != nil || result.Means != want || !strings.Contains(result.CheckedHeader, "the attached message") {
+			t.Errorf("%s: %+v, %v", name, result, err)
 		}
 	}
 }
@@ -75,28 +75,28 @@ func FuzzSavedMessage(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		l, err := ReadSavedMessage(strings.NewReader(text))
-		if err == nil && len(l.inside) > maxEnclosed {
-			t.Errorf("%d headers", len(l.inside))
+		msg, err := ReadSavedMessage(strings.NewReader(text))
+		if err == nil && len(msg.embedded) > maxEmbeddedHeaders {
+			t.Errorf("%d headers", len(msg.embedded))
 		}
 	})
 }
 
 // Outlook and web mail forward a message without its header. What is left leads to it all the same.
-func TestOfAForwardedTextTheSenderAndRecipientAreTold(t *testing.T) {
+func TestInlineForwardYieldsSenderAndRecipient(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"Outlook":       {"Stop it!\n\n-----Original Message-----\nFrom: Jan Jansen <info@jansen.example>\nSent: Saturday 19 December 2026 23:04\nTo: desk@else.example\nSubject: You have won\n", "info@jansen.example desk@else.example"},
 		"in Dutch":      {"Van: Jan [mailto:info@jansen.example]\nVerzonden: zaterdag\nAan: <desk@else.example>; x@else.example\n", "info@jansen.example desk@else.example"},
 		"quoted":        {"> *From:* info@jansen.example\n> *Date:* today\n> *To:* desk@else.example\n", "info@jansen.example desk@else.example"},
 		"an other text": {"From: the beginning it was bad.\nI will report this\nto: everybody\n", ""},
 	} {
-		l, err := ReadSavedMessage(strings.NewReader("From: desk@else.example\nTo: abuse@provider.example\n\n" + c.text))
+		msg, err := ReadSavedMessage(strings.NewReader("From: desk@else.example\nTo: abuse@provider.example\n\n" + c.text))
 		if err != nil {
 			t.Fatal(name, err)
 		}
 		got := ""
-		if l.told != nil {
-			got = l.told.From + " " + l.told.To
+		if msg.quotedAddrs != nil {
+			got = msg.quotedAddrs.From + " " + msg.quotedAddrs.To
 		}
 		if got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)

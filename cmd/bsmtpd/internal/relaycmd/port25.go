@@ -24,12 +24,12 @@ These commands assume that your firewall blocks connections from the internet to
 customers' port 25. An exception opens that port for one IP address. An abuse case tracks
 an open relay or a complaint. An open case blocks the customer's port 25, their use of
 your relay, or both.`,
-		accessList(a), accessShow(a), accessRequest(a), accessDecide(a), accessLine(a), accessExport(a),
-		accessTest(a), accessComplaint(a), accessWrite(a), accessClose(a), accessDisconnect(a))
+		port25List(a), port25Show(a), port25Request(a), port25Decide(a), port25LineType(a), port25Export(a),
+		port25Test(a), port25Complaint(a), port25Comment(a), port25Close(a), port25Disconnect(a))
 }
 
-func accessList(a *cli.App) *cobra.Command {
-	var waiting bool
+func port25List(a *cli.App) *cobra.Command {
+	var pendingOnly bool
 	c := &cobra.Command{
 		Use:     "list",
 		Short:   "List port 25 exceptions, requests and abuse cases",
@@ -38,48 +38,48 @@ func accessList(a *cli.App) *cobra.Command {
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
 			list := cli.List[wire.Access]{
 				Columns: []string{"ACCOUNT", "ADDRESS", a.Label("TYPE", "WHAT"), "SINCE", "DUE", "STATE"},
-				Row: func(t *output.Table, one wire.Access) {
-					accessRows(a, t, &one, waiting)
+				Row: func(t *output.Table, record wire.Access) {
+					addPort25Rows(a, t, &record, pendingOnly)
 				},
 				Empty:        "port 25 is closed for all customers, and there are no cases",
 				FlushOnError: true,
 			}
-			if waiting {
+			if pendingOnly {
 				list.Empty = "no pending requests or open cases"
 			}
-			return list.Print(a, cl.Accesses(c.Context(), waiting, client.Page{}))
+			return list.Print(a, cl.Accesses(c.Context(), pendingOnly, client.Page{}))
 		}),
 	}
-	c.Flags().BoolVar(&waiting, "waiting", false, "show only pending requests and open cases")
+	c.Flags().BoolVar(&pendingOnly, "waiting", false, "show only pending requests and open cases")
 	return c
 }
 
-func accessRows(a *cli.App, t *output.Table, of *wire.Access, waiting bool) {
-	login := string(of.Account)
-	for _, x := range of.Exceptions {
-		if !waiting || x.State == "asked" {
+func addPort25Rows(a *cli.App, t *output.Table, record *wire.Access, pendingOnly bool) {
+	login := string(record.Account)
+	for _, x := range record.Exceptions {
+		if !pendingOnly || x.State == "asked" {
 			since := x.Decided
 			if since.IsZero() {
 				since = x.Asked
 			}
 			t.Row(login, x.Address, x.Ground, output.Timestamp(since), output.Timestamp(x.Due),
-				a.DisplayName(cli.ExceptionNames, exceptionText(&x, of.Cases)))
+				a.DisplayName(cli.ExceptionNames, formatExceptionState(&x, record.Cases)))
 		}
 	}
-	for _, c := range of.Cases {
-		if !waiting || c.Closed.IsZero() {
+	for _, c := range record.Cases {
+		if !pendingOnly || c.Closed.IsZero() {
 			t.Row(login, cmp.Or(c.Address, "all"), fmt.Sprint("case ", c.Number), output.Timestamp(c.Opened),
-				output.Timestamp(c.Due), caseText(&c))
+				output.Timestamp(c.Due), formatCaseState(&c))
 		}
 	}
-	for _, s := range of.Sessions {
+	for _, s := range record.Sessions {
 		if s.Failed != "" {
-			t.Row(login, "-", "session "+s.ID, "-", "-", filterText(&s))
+			t.Row(login, "-", "session "+s.ID, "-", "-", formatSessionFilter(&s))
 		}
 	}
 }
 
-func exceptionText(x *wire.AccessException, cases []wire.AccessCase) string {
+func formatExceptionState(x *wire.AccessException, cases []wire.AccessCase) string {
 	switch {
 	case x.Late:
 		return "requested; decision OVERDUE"
@@ -96,8 +96,8 @@ func exceptionText(x *wire.AccessException, cases []wire.AccessCase) string {
 	return x.State
 }
 
-func accessRequest(a *cli.App) *cobra.Command {
-	var put wire.PutAccessRequest
+func port25Request(a *cli.App) *cobra.Command {
+	var req wire.PutAccessRequest
 	c := &cobra.Command{
 		Use:   "request LOGIN ADDRESS --category CATEGORY --reason TEXT",
 		Short: "Request a port 25 exception for a customer's IP address",
@@ -116,26 +116,26 @@ for any exception.`,
 		Example: `  bsmtpd port25 request jansen 192.0.2.10 --category colocation --reason "the server in rack 12"`,
 		Args:    cli.ExactArgs("LOGIN", "ADDRESS"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if put.Address, put.Ground = args[1], strings.ToLower(put.Ground); put.Ground == "" || put.Why == "" {
+			if req.Address, req.Ground = args[1], strings.ToLower(req.Ground); req.Ground == "" || req.Why == "" {
 				return cli.Usagef("--category (partner, colocation or third-party) and --reason are required")
 			}
 			login, cl, err := a.AccountClient(args[0])
 			if err != nil {
 				return err
 			}
-			if err := cl.RequestAccess(c.Context(), login, put); err != nil {
+			if err := cl.RequestAccess(c.Context(), login, req); err != nil {
 				return err
 			}
-			return a.PrintResult(put, "exception requested; to grant it, run: bsmtpd port25 decide %s %s grant --reason TEXT", login, put.Address)
+			return a.PrintResult(req, "exception requested; to grant it, run: bsmtpd port25 decide %s %s grant --reason TEXT", login, req.Address)
 		},
 	}
-	c.Flags().StringVar(&put.Ground, "category", "", "exception category: partner, colocation or third-party")
-	c.Flags().StringVar(&put.Why, "reason", "", "purpose of the server and who maintains it")
+	c.Flags().StringVar(&req.Ground, "category", "", "exception category: partner, colocation or third-party")
+	c.Flags().StringVar(&req.Why, "reason", "", "purpose of the server and who maintains it")
 	return c
 }
 
-func accessDecide(a *cli.App) *cobra.Command {
-	var put wire.PutAccessDecision
+func port25Decide(a *cli.App) *cobra.Command {
+	var req wire.PutAccessDecision
 	c := &cobra.Command{
 		Use:   "decide LOGIN ADDRESS grant|refuse|withdraw --reason TEXT",
 		Short: "Grant or refuse a request, or withdraw an exception",
@@ -145,29 +145,29 @@ your firewalls next load the output of "bsmtpd port25 export".`,
 		Example: `  bsmtpd port25 decide jansen 192.0.2.10 grant --reason "tested; managed by an IT firm"`,
 		Args:    cli.ExactArgs("LOGIN", "ADDRESS", "grant|refuse|withdraw"),
 		RunE: func(c *cobra.Command, args []string) error {
-			put.Address, put.Decision = args[1], args[2]
-			did, ok := map[string]string{"grant": "granted", "refuse": "refused", "withdraw": "withdrawn"}[put.Decision]
+			req.Address, req.Decision = args[1], args[2]
+			outcome, ok := map[string]string{"grant": "granted", "refuse": "refused", "withdraw": "withdrawn"}[req.Decision]
 			if !ok {
-				return cli.Usagef("invalid decision %q; use grant, refuse or withdraw", put.Decision)
+				return cli.Usagef("invalid decision %q; use grant, refuse or withdraw", req.Decision)
 			}
-			if put.Reason == "" {
+			if req.Reason == "" {
 				return cli.Usagef("--reason is required; it is shown to the customer")
 			}
 			login, cl, err := a.AccountClient(args[0])
 			if err != nil {
 				return err
 			}
-			if err := cl.DecideAccess(c.Context(), login, put); err != nil {
+			if err := cl.DecideAccess(c.Context(), login, req); err != nil {
 				return err
 			}
-			return a.PrintResult(put, "exception for %s %s", put.Address, did)
+			return a.PrintResult(req, "exception for %s %s", req.Address, outcome)
 		},
 	}
-	c.Flags().StringVar(&put.Reason, "reason", "", "reason, shown to the customer and recorded in the audit log")
+	c.Flags().StringVar(&req.Reason, "reason", "", "reason, shown to the customer and recorded in the audit log")
 	return c
 }
 
-func accessLine(a *cli.App) *cobra.Command {
+func port25LineType(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "line-type LOGIN home|business",
 		Short:   "Mark an account as home (no port 25 exceptions) or business",
@@ -181,16 +181,16 @@ func accessLine(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			put := wire.PutAccessLine{Home: args[1] == "home"}
-			if err := cl.SetAccessLine(c.Context(), login, put.Home); err != nil {
+			req := wire.PutAccessLine{Home: args[1] == "home"}
+			if err := cl.SetAccessLine(c.Context(), login, req.Home); err != nil {
 				return err
 			}
-			return a.PrintResult(put, "account %s has a %s line", login, args[1])
+			return a.PrintResult(req, "account %s has a %s line", login, args[1])
 		},
 	}
 }
 
-func accessExport(a *cli.App) *cobra.Command {
+func port25Export(a *cli.App) *cobra.Command {
 	var format, table string
 	var accept bool
 	c := &cobra.Command{
@@ -230,11 +230,11 @@ again for all your firewalls. Do not use --accept in scripts: it defeats this ch
 					return err
 				}
 			}
-			var whole bytes.Buffer // a part of it must not reach a firewall
-			if err := cl.ExportAccess(c.Context(), &whole, format, table); err != nil {
+			var buf bytes.Buffer // a part of it must not reach a firewall
+			if err := cl.ExportAccess(c.Context(), &buf, format, table); err != nil {
 				return err
 			}
-			_, err = whole.WriteTo(a.Out)
+			_, err = buf.WriteTo(a.Out)
 			return err
 		},
 	}
@@ -244,34 +244,34 @@ again for all your firewalls. Do not use --accept in scripts: it defeats this ch
 	return c
 }
 
-func accessDisconnect(a *cli.App) *cobra.Command {
-	var put wire.Disconnect
+func port25Disconnect(a *cli.App) *cobra.Command {
+	var req wire.Disconnect
 	c := &cobra.Command{
 		Use:     "disconnect LOGIN --reason TEXT",
 		Short:   "End a customer's stuck internet session on the access server (NAS)",
 		Example: `  bsmtpd port25 disconnect jansen --reason "customer cannot reconnect"`,
 		Args:    cli.ExactArgs("LOGIN"),
 		RunE: func(c *cobra.Command, args []string) error {
-			if put.Reason == "" {
+			if req.Reason == "" {
 				return cli.Usagef("--reason is required; it is recorded in the audit log")
 			}
 			login, cl, err := a.AccountClient(args[0])
 			if err != nil {
 				return err
 			}
-			did, err := cl.Disconnect(c.Context(), login, put)
+			result, err := cl.Disconnect(c.Context(), login, req)
 			switch {
 			case err != nil:
 				return err
-			case did.Was:
-				return a.PrintResult(did, "%s disconnected session %s", output.Sanitize(did.NAS), output.Sanitize(did.Session))
+			case result.Was:
+				return a.PrintResult(result, "%s disconnected session %s", output.Sanitize(result.NAS), output.Sanitize(result.Session))
 			}
-			return a.PrintResult(did, "%s did not find session %s, or expects different session attributes; "+
-				"the session stays listed as online until its Stop record arrives or it times out", output.Sanitize(did.NAS), output.Sanitize(did.Session))
+			return a.PrintResult(result, "%s did not find session %s, or expects different session attributes; "+
+				"the session stays listed as online until its Stop record arrives or it times out", output.Sanitize(result.NAS), output.Sanitize(result.Session))
 		},
 	}
-	c.Flags().StringVar(&put.Session, "session", "", "session ID, if the account has several sessions")
-	c.Flags().StringVar(&put.NAS, "nas", "", "NAS of the session, if the session ID is ambiguous")
-	c.Flags().StringVar(&put.Reason, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&req.Session, "session", "", "session ID, if the account has several sessions")
+	c.Flags().StringVar(&req.NAS, "nas", "", "NAS of the session, if the session ID is ambiguous")
+	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit log")
 	return c
 }

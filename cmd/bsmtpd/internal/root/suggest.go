@@ -8,11 +8,11 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
 )
 
-// habits are words of Postfix and Exim, and what does the same here. doc/howto/troubleshoot.md has more of them.
-var habits = map[string]string{
+// commandSuggestions are words of Postfix and Exim, and what does the same here. doc/howto/troubleshoot.md has more of them.
+var commandSuggestions = map[string]string{
 	"postqueue": "queue list", "mailq": "queue list", "exiqgrep": "queue search", "exipick": "queue search",
 	"postsuper": "queue --help", "postcat": "mailbox show", "qshape": "queue summary",
-	"flush": "queue retry " + queuecmd.AllWord, "runq": "queue retry " + queuecmd.AllWord, "exinext": "queue show", "exiwhat": "queue list --state active",
+	"flush": "queue retry " + queuecmd.AllKeyword, "runq": "queue retry " + queuecmd.AllKeyword, "exinext": "queue show", "exiwhat": "queue list --state active",
 	"exigrep": "history search", "pflogsumm": "status --all", "eximstats": "status --all",
 	"postfix": "serve", "start": "serve", "check": "check-config", "configtest": "check-config", "postconf": "check-config",
 	"reload": "systemctl reload bsmtpd", "restart": "systemctl restart bsmtpd", "stop": "systemctl stop bsmtpd",
@@ -22,8 +22,8 @@ var habits = map[string]string{
 	"users": "user list", "customer": "account", "log": "history search", "logs": "history search",
 }
 
-// synonyms are other words for what most nouns can do. The first that there is counts.
-var synonyms = map[string][]string{
+// subcommandSynonyms are other words for what most nouns can do. The first that there is counts.
+var subcommandSynonyms = map[string][]string{
 	"delete": {"remove"}, "del": {"remove"}, "rm": {"remove"}, "drop": {"remove"}, "purge": {"remove"},
 	"create": {"add"}, "new": {"add"}, "insert": {"add"},
 	"ls": {"list"}, "all": {"list"}, "print": {"list", "show"},
@@ -35,42 +35,42 @@ var synonyms = map[string][]string{
 	"qshape": {"summary"}, "count": {"summary"}, "stats": {"summary"},
 }
 
-// flagHabits are flags with which other programs of mail servers are told what to do.
-var flagHabits = map[string]string{
+// flagSuggestions are flags with which other programs of mail servers are told what to do.
+var flagSuggestions = map[string]string{
 	"-bp": "queue list", "-p": "queue list", "-bpc": "status", "-bpr": "queue list",
-	"-q": "queue retry " + queuecmd.AllWord, "-qf": "queue retry " + queuecmd.AllWord, "-qff": "queue retry " + queuecmd.AllWord, "-f": "queue retry " + queuecmd.AllWord,
+	"-q": "queue retry " + queuecmd.AllKeyword, "-qf": "queue retry " + queuecmd.AllKeyword, "-qff": "queue retry " + queuecmd.AllKeyword, "-f": "queue retry " + queuecmd.AllKeyword,
 	"-M": "queue retry", "-Mf": "queue hold", "-Mt": "queue release", "-Mrm": "queue remove", "-Mvh": "mailbox show --headers", "-Mvb": "mailbox show", "-Mvl": "history show",
 	"-d": "queue remove", "-bd": "serve", "-bt": "find",
 }
 
-// strangeFlag is the first flag that a command does not have; empty: it has them all.
-func strangeFlag(c *cobra.Command, said []string) string {
-	for _, word := range said {
-		name, long := strings.CutPrefix(word, "--")
+// firstUnknownFlag is the first flag that a command does not have; empty: it has them all.
+func firstUnknownFlag(c *cobra.Command, argv []string) string {
+	for _, arg := range argv {
+		name, long := strings.CutPrefix(arg, "--")
 		name, _, _ = strings.Cut(name, "=")
 		switch {
-		case word == "--":
+		case arg == "--":
 			return ""
 		case long && c.Flag(name) == nil:
-			return word
-		case !long && len(word) > 1 && word[0] == '-' && c.Flags().ShorthandLookup(word[1:2]) == nil:
-			return word
+			return arg
+		case !long && len(arg) > 1 && arg[0] == '-' && c.Flags().ShorthandLookup(arg[1:2]) == nil:
+			return arg
 		}
 	}
 	return ""
 }
 
-// meant is the command that somebody had in mind who said a word that is none; empty: nobody knows.
-func meant(c *cobra.Command, word string) string {
+// suggestCommand is the command that somebody had in mind who said a word that is none; empty: nobody knows.
+func suggestCommand(c *cobra.Command, word string) string {
 	word = strings.ToLower(word)
 	if !c.HasParent() {
-		if what, ok := habits[word]; strings.HasPrefix(what, "systemctl ") {
-			return what
+		if suggestion, ok := commandSuggestions[word]; strings.HasPrefix(suggestion, "systemctl ") {
+			return suggestion
 		} else if ok {
-			return c.Name() + " " + what
+			return c.Name() + " " + suggestion
 		}
 	}
-	for _, name := range append([]string{word}, synonyms[word]...) {
+	for _, name := range append([]string{word}, subcommandSynonyms[word]...) {
 		for _, sub := range c.Commands() {
 			if sub.Name() == name || sub.HasAlias(name) {
 				return sub.CommandPath()
@@ -78,8 +78,8 @@ func meant(c *cobra.Command, word string) string {
 		}
 	}
 	c.SuggestionsMinimumDistance = 2
-	if near := c.SuggestionsFor(word); len(near) > 0 {
-		return c.CommandPath() + " " + near[0]
+	if similar := c.SuggestionsFor(word); len(similar) > 0 {
+		return c.CommandPath() + " " + similar[0]
 	}
 	return ""
 }

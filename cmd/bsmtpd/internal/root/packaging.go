@@ -31,12 +31,12 @@ func textsCommand(a *cli.App) *cobra.Command {
 			}
 			files := map[string][]byte{"bsmtpd.yaml": []byte(config.Template()),
 				"bsmtpd.bash": bash.Bytes(), "_bsmtpd": zsh.Bytes(), "bsmtpd.fish": fish.Bytes()}
-			manuals(c.Root(), files)
+			addManPages(c.Root(), files)
 			if err := a.Host.FS.MkdirAll(args[0], 0o755); err != nil {
 				return err
 			}
-			for name, text := range files {
-				if err := write(a, filepath.Join(args[0], name), text); err != nil {
+			for name, data := range files {
+				if err := writeFile(a, filepath.Join(args[0], name), data); err != nil {
 					return err
 				}
 			}
@@ -45,67 +45,67 @@ func textsCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-func write(a *cli.App, name string, text []byte) error {
+func writeFile(a *cli.App, name string, data []byte) error {
 	f, err := a.Host.FS.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(text)
+	_, err = f.Write(data)
 	return errors.Join(err, f.Close())
 }
 
-// manuals adds the manual page of a command and of each below it, named as man looks for them:
+// addManPages adds the manual page of a command and of each below it, named as man looks for them:
 // "man bsmtpd queue hold" finds bsmtpd-queue-hold.1.
-func manuals(c *cobra.Command, files map[string][]byte) {
-	files[page(c)+".1"] = manual(c)
-	for _, alias := range pageNames(c)[1:] {
-		files[alias+".1"] = []byte(".so man1/" + page(c) + ".1\n")
+func addManPages(c *cobra.Command, files map[string][]byte) {
+	files[manPageName(c)+".1"] = renderManPage(c)
+	for _, alias := range manPageNames(c)[1:] {
+		files[alias+".1"] = []byte(".so man1/" + manPageName(c) + ".1\n")
 	}
 	for _, sub := range c.Commands() {
 		if sub.IsAvailableCommand() {
-			manuals(sub, files)
+			addManPages(sub, files)
 		}
 	}
 }
 
-func page(c *cobra.Command) string { return strings.ReplaceAll(c.CommandPath(), " ", "-") }
+func manPageName(c *cobra.Command) string { return strings.ReplaceAll(c.CommandPath(), " ", "-") }
 
-// manual is what --help says, in the form of man(7). man breaks no lines anew: tables and examples would
+// renderManPage is what --help says, in the form of man(7). man breaks no lines anew: tables and examples would
 // not survive that.
-func manual(c *cobra.Command) []byte {
+func renderManPage(c *cobra.Command) []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, ".TH %s 1 \"\" \"bsmtpd\" \"bsmtpd\"\n.SH NAME\n%s \\- %s\n", strings.ToUpper(page(c)), page(c), roff(c.Short))
-	part := func(title, text string) {
+	fmt.Fprintf(&b, ".TH %s 1 \"\" \"bsmtpd\" \"bsmtpd\"\n.SH NAME\n%s \\- %s\n", strings.ToUpper(manPageName(c)), manPageName(c), escapeRoff(c.Short))
+	section := func(title, text string) {
 		if text = strings.Trim(text, "\n"); text != "" {
-			fmt.Fprintf(&b, ".SH %s\n.nf\n%s\n.fi\n", title, roff(text))
+			fmt.Fprintf(&b, ".SH %s\n.nf\n%s\n.fi\n", title, escapeRoff(text))
 		}
 	}
-	fmt.Fprintf(&b, ".SH SYNOPSIS\n%s\n", roff(c.UseLine()))
-	part("DESCRIPTION", refold(c.Long, manualWidth))
+	fmt.Fprintf(&b, ".SH SYNOPSIS\n%s\n", escapeRoff(c.UseLine()))
+	section("DESCRIPTION", rewrap(c.Long, manPageWidth))
 	writeManualCommands(&b, c)
-	part("OPTIONS", c.LocalFlags().FlagUsagesWrapped(manualWidth))
-	part("GENERAL OPTIONS", c.InheritedFlags().FlagUsagesWrapped(manualWidth))
-	part("EXAMPLES", c.Example)
-	var also []string
+	section("OPTIONS", c.LocalFlags().FlagUsagesWrapped(manPageWidth))
+	section("GENERAL OPTIONS", c.InheritedFlags().FlagUsagesWrapped(manPageWidth))
+	section("EXAMPLES", c.Example)
+	var seeAlso []string
 	if c.HasParent() {
-		also = append(also, page(c.Parent()))
+		seeAlso = append(seeAlso, manPageName(c.Parent()))
 	}
 	for _, sub := range c.Commands() {
 		if sub.IsAvailableCommand() {
-			also = append(also, page(sub))
+			seeAlso = append(seeAlso, manPageName(sub))
 		}
 	}
-	if len(also) > 0 {
-		fmt.Fprintf(&b, ".SH SEE ALSO\n%s(1)\n", strings.Join(also, "(1), "))
+	if len(seeAlso) > 0 {
+		fmt.Fprintf(&b, ".SH SEE ALSO\n%s(1)\n", strings.Join(seeAlso, "(1), "))
 	}
 	return b.Bytes()
 }
 
-// manualWidth is what a terminal of 80 characters has beside the margin of man.
-const manualWidth = 72
+// manPageWidth is what a terminal of 80 characters has beside the margin of man.
+const manPageWidth = 72
 
-// roff writes text so that it is printed as it stands.
-func roff(text string) string {
+// escapeRoff writes text so that it is printed as it stands.
+func escapeRoff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", "\\`", "^", `\(ha`, "~", `\(ti`).Replace(text)
 	return strings.ReplaceAll("\n"+text, "\n.", "\n\\&.")[1:]
 }

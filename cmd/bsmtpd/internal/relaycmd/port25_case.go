@@ -25,13 +25,13 @@ import (
 )
 
 const (
-	complaintBytes = 128 << 10 // that are sent of a file; the server keeps the first half
-	testLook       = 200 * time.Millisecond
-	testWait       = time.Minute // for a message that was taken, while somebody watches
-	testLongest    = 12 * time.Minute
+	maxComplaintBytes  = 128 << 10 // that are sent of a file; the server keeps the first half
+	testPollInterval   = 200 * time.Millisecond
+	relayedMessageWait = time.Minute // for a message that was taken, while somebody watches
+	testTimeout        = 12 * time.Minute
 )
 
-func caseNumber(text string) (int, error) {
+func parseCaseNumber(text string) (int, error) {
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 {
 		return 0, cli.Usagef("invalid case number %q; see \"bsmtpd port25 list\"", text)
@@ -39,33 +39,33 @@ func caseNumber(text string) (int, error) {
 	return n, nil
 }
 
-var closureWords = map[string]string{"port": "port 25 closed", "filter": "line filtered", "relay": "outbound mail deferred"}
+var blockLabels = map[string]string{"port": "port 25 closed", "filter": "line filtered", "relay": "outbound mail deferred"}
 
-func caseText(c *wire.AccessCase) string {
+func formatCaseState(c *wire.AccessCase) string {
 	if !c.Closed.IsZero() {
 		return "closed"
 	}
-	what := "was an open relay"
+	cause := "was an open relay"
 	switch {
 	case c.Abused && c.Relays:
-		what = "complaint, open relay"
+		cause = "complaint, open relay"
 	case c.Abused:
-		what = "complaint"
+		cause = "complaint"
 	case c.Relays:
-		what = "open relay"
+		cause = "open relay"
 	}
 	var blocks []string
 	for _, b := range c.Blocks {
-		blocks = append(blocks, cmp.Or(closureWords[b], b))
+		blocks = append(blocks, cmp.Or(blockLabels[b], b))
 	}
-	text := fmt.Sprintf("%s; %s; waiting for the %s", what, strings.Join(blocks, ", "), c.Turn)
+	text := fmt.Sprintf("%s; %s; waiting for the %s", cause, strings.Join(blocks, ", "), c.Turn)
 	if c.Late {
 		text += ", OVERDUE"
 	}
 	return text
 }
 
-func filterText(s *wire.AccessSession) string {
+func formatSessionFilter(s *wire.AccessSession) string {
 	switch {
 	case s.Failed != "":
 		return "on " + s.NAS + "; filter update FAILED: " + s.Failed
@@ -75,35 +75,35 @@ func filterText(s *wire.AccessSession) string {
 	return "on " + s.NAS
 }
 
-var testWords = map[string]string{
+var testStateLabels = map[string]string{
 	"wanted": "test pending", "running": "test running", "open": "OPEN RELAY", "closed": "not an open relay",
 	"waiting": "test message accepted; waiting up to an hour for it to be relayed",
 }
 
-func testText(t *wire.AccessTest) string {
+func formatRelayTest(t *wire.AccessTest) string {
 	if t == nil {
 		return "not tested"
 	}
-	text := cmp.Or(testWords[t.State], "open relay test inconclusive: "+wire.AccessDoubts[t.Doubt]) + " (" + output.Timestamp(t.Since) + ")"
+	text := cmp.Or(testStateLabels[t.State], "open relay test inconclusive: "+wire.AccessDoubts[t.Doubt]) + " (" + output.Timestamp(t.Since) + ")"
 	if len(t.Lists) > 0 {
 		text += "; listed by " + strings.Join(t.Lists, ", ")
 	}
 	return text
 }
 
-func dialogue(a *cli.App, lines []wire.AccessLine) {
+func printTranscript(a *cli.App, lines []wire.AccessLine) {
 	for _, l := range lines {
-		mark := "    <- "
+		prefix := "    <- "
 		if l.Ours {
-			mark = "    -> "
+			prefix = "    -> "
 		} else if l.Wrong {
-			mark = "!!! <- "
+			prefix = "!!! <- "
 		}
-		fmt.Fprintln(a.Out, mark+output.Sanitize(l.Text))
+		fmt.Fprintln(a.Out, prefix+output.Sanitize(l.Text))
 	}
 }
 
-func accessShow(a *cli.App) *cobra.Command {
+func port25Show(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "show LOGIN [CASE]",
 		Short:   "Show a customer's port 25 status or the details of a case",
@@ -113,39 +113,39 @@ func accessShow(a *cli.App) *cobra.Command {
 			if len(args) == 2 {
 				return showCase(c.Context(), a, cl, login, args[1])
 			}
-			of, err := cl.Access(c.Context(), login)
+			record, err := cl.Access(c.Context(), login)
 			if err != nil {
 				return err
 			}
 			if a.JSON() {
-				return a.PrintJSON(of)
+				return a.PrintJSON(record)
 			}
 			s := a.Sheet()
 			s.Line("account", string(login))
-			s.Line("line", map[bool]string{true: "home", false: "business"}[of.Home])
-			for _, one := range of.Servers {
-				s.Wrapped("address", fmt.Sprintf("%s: port 25 is %s; %s", one.Address, map[bool]string{true: "open", false: "closed"}[one.Open], testText(one.Test)))
+			s.Line("line", map[bool]string{true: "home", false: "business"}[record.Home])
+			for _, item := range record.Servers {
+				s.WrappedLine("address", fmt.Sprintf("%s: port 25 is %s; %s", item.Address, map[bool]string{true: "open", false: "closed"}[item.Open], formatRelayTest(item.Test)))
 			}
-			for _, x := range of.Exceptions {
-				text := fmt.Sprintf("%s (%s) is %s; requested by %s at %s: %s", x.Address, x.Ground, cli.ExceptionNames.Name(exceptionText(&x, of.Cases)), x.AskedBy, output.Timestamp(x.Asked), x.Why)
+			for _, x := range record.Exceptions {
+				text := fmt.Sprintf("%s (%s) is %s; requested by %s at %s: %s", x.Address, x.Ground, cli.ExceptionNames.Name(formatExceptionState(&x, record.Cases)), x.AskedBy, output.Timestamp(x.Asked), x.Why)
 				if x.Reason != "" {
 					text += fmt.Sprintf("; decided by %s at %s: %s", x.DecidedBy, output.Timestamp(x.Decided), x.Reason)
 				}
-				s.Wrapped("exception", text)
+				s.WrappedLine("exception", text)
 			}
-			for _, one := range of.Cases {
-				s.Wrapped(fmt.Sprint("case ", one.Number), cmp.Or(one.Address, "entire account")+": "+caseText(&one))
+			for _, item := range record.Cases {
+				s.WrappedLine(fmt.Sprint("case ", item.Number), cmp.Or(item.Address, "entire account")+": "+formatCaseState(&item))
 			}
-			for _, one := range of.Sessions {
-				s.Wrapped("session", one.ID+" "+filterText(&one))
+			for _, item := range record.Sessions {
+				s.WrappedLine("session", item.ID+" "+formatSessionFilter(&item))
 			}
-			return s.End()
+			return s.Flush()
 		}),
 	}
 }
 
-func showCase(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, text string) error {
-	number, err := caseNumber(text)
+func showCase(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, arg string) error {
+	number, err := parseCaseNumber(arg)
 	if err != nil {
 		return err
 	}
@@ -161,12 +161,12 @@ func showCase(ctx context.Context, a *cli.App, cl *client.Client, login mail.Log
 	s.Line(a.Label("address", "about"), cmp.Or(c.Address, "entire account"))
 	s.Line("opened", output.Timestamp(c.Opened))
 	if c.Closed.IsZero() {
-		s.Line("state", caseText(&c))
+		s.Line("state", formatCaseState(&c))
 		s.Line("due", output.Timestamp(c.Due))
 	} else {
-		s.Wrapped("closed", fmt.Sprintf("%s by %s: %s", output.Timestamp(c.Closed), c.ClosedBy, c.Reason))
+		s.WrappedLine("closed", fmt.Sprintf("%s by %s: %s", output.Timestamp(c.Closed), c.ClosedBy, c.Reason))
 	}
-	if err := s.End(); err != nil || a.CSV() {
+	if err := s.Flush(); err != nil || a.CSV() {
 		return err
 	}
 	for _, n := range c.Notes {
@@ -174,16 +174,16 @@ func showCase(ctx context.Context, a *cli.App, cl *client.Client, login mail.Log
 		for line := range strings.Lines(n.Text) {
 			fmt.Fprintln(a.Out, "    "+output.Sanitize(strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "    ")))
 		}
-		if dialogue(a, n.Dialogue); len(n.Lists) > 0 {
+		if printTranscript(a, n.Dialogue); len(n.Lists) > 0 {
 			fmt.Fprintln(a.Out, "    listed by "+output.Sanitize(strings.Join(n.Lists, ", ")))
 		}
 	}
 	return nil
 }
 
-func accessTest(a *cli.App) *cobra.Command {
-	var put wire.PutAccessTest
-	var leave bool
+func port25Test(a *cli.App) *cobra.Command {
+	var req wire.PutAccessTest
+	var noWait bool
 	c := &cobra.Command{
 		Use:   "test LOGIN ADDRESS",
 		Short: "Run an open relay test on a customer's server",
@@ -201,63 +201,63 @@ case that includes a complaint stays open until you run "bsmtpd port25 close".`,
 			if err != nil {
 				return cli.Usagef("%q is not an IP address", args[1])
 			}
-			put.Address = ip.Unmap().String()
+			req.Address = ip.Unmap().String()
 			login, cl, err := a.AccountClient(args[0])
 			if err != nil {
 				return err
 			}
-			if err := cl.TestRelay(c.Context(), login, put); err != nil {
+			if err := cl.TestRelay(c.Context(), login, req); err != nil {
 				return err
 			}
-			if leave {
-				return a.PrintResult(put, "test requested; for the result, run: bsmtpd port25 show %s", login)
+			if noWait {
+				return a.PrintResult(req, "test requested; for the result, run: bsmtpd port25 show %s", login)
 			}
-			return watchTest(c.Context(), a, cl, login, put.Address)
+			return waitForRelayTest(c.Context(), a, cl, login, req.Address)
 		},
 	}
-	c.Flags().BoolVar(&put.QueueEmptied, "queue-emptied", false, "confirm that the customer has removed the spam from their server's queue")
-	c.Flags().BoolVar(&leave, "no-wait", false, "do not wait for the result")
+	c.Flags().BoolVar(&req.QueueEmptied, "queue-emptied", false, "confirm that the customer has removed the spam from their server's queue")
+	c.Flags().BoolVar(&noWait, "no-wait", false, "do not wait for the result")
 	return c
 }
 
-// watchTest waits for a result, but not for the hour that a message may take.
-func watchTest(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, address string) error {
-	for end := time.Now().Add(testLongest); ; {
-		of, err := cl.Access(ctx, login)
+// waitForRelayTest waits for a result, but not for the hour that a message may take.
+func waitForRelayTest(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, address string) error {
+	for deadline := time.Now().Add(testTimeout); ; {
+		record, err := cl.Access(ctx, login)
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(of.Servers, func(s wire.AccessServer) bool { return s.Address == address && s.Test != nil })
+		i := slices.IndexFunc(record.Servers, func(s wire.AccessServer) bool { return s.Address == address && s.Test != nil })
 		if i < 0 {
 			return fmt.Errorf("%s no longer belongs to account %s", address, login)
 		}
-		t := of.Servers[i].Test
-		if soon := time.Now().Add(testWait); t.State == "waiting" && soon.Before(end) {
-			end = soon
+		t := record.Servers[i].Test
+		if relayDeadline := time.Now().Add(relayedMessageWait); t.State == "waiting" && relayDeadline.Before(deadline) {
+			deadline = relayDeadline
 		}
-		if talks := t.State == "open" && len(t.Dialogue) == 0; (t.UnderWay() || talks) && time.Now().Before(end) {
-			if err := host.Sleep(ctx, testLook); err != nil {
+		if inSession := t.State == "open" && len(t.Dialogue) == 0; (t.UnderWay() || inSession) && time.Now().Before(deadline) {
+			if err := host.Sleep(ctx, testPollInterval); err != nil {
 				return err
 			}
 			continue
 		}
 		if a.JSON() {
-			return a.PrintJSON(of.Servers[i])
+			return a.PrintJSON(record.Servers[i])
 		}
-		dialogue(a, t.Dialogue)
-		fmt.Fprintf(a.Out, "%s: %s\n", address, output.Sanitize(testText(t)))
-		for _, c := range of.Cases {
+		printTranscript(a, t.Dialogue)
+		fmt.Fprintf(a.Out, "%s: %s\n", address, output.Sanitize(formatRelayTest(t)))
+		for _, c := range record.Cases {
 			if c.Closed.IsZero() {
-				fmt.Fprintf(a.Out, "case %d is open: %s\n", c.Number, caseText(&c))
+				fmt.Fprintf(a.Out, "case %d is open: %s\n", c.Number, formatCaseState(&c))
 			}
 		}
 		return nil
 	}
 }
 
-func accessComplaint(a *cli.App) *cobra.Command {
-	var put wire.PutAccessComplaint
-	var anyway bool
+func port25Complaint(a *cli.App) *cobra.Command {
+	var req wire.PutAccessComplaint
+	var force bool
 	c := &cobra.Command{
 		Use:   "complaint LOGIN FILE",
 		Short: "Record an abuse complaint, block the customer and test their server",
@@ -278,51 +278,51 @@ it, run "bsmtpd header check FILE".`,
 				return err
 			}
 			defer f.Close()
-			text, err := io.ReadAll(io.LimitReader(textfile.NewDecoder(f), monitorcmd.MaxSavedBytes))
+			data, err := io.ReadAll(io.LimitReader(textfile.NewDecoder(f), monitorcmd.MaxSavedBytes))
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[1], err)
 			}
-			if sender := senderOf(c.Context(), cl, text); sender != "" && sender != login && !anyway {
+			if sender := findSendingAccount(c.Context(), cl, data); sender != "" && sender != login && !force {
 				return fmt.Errorf(`the message in %s was sent by customer %s, not by %s, so nothing was blocked; see "bsmtpd header check %[1]s", or use --force to block %[3]s`, args[1], sender, login)
 			}
-			put.Text = string(text[:min(len(text), complaintBytes)])
-			one, err := cl.Complain(c.Context(), login, put)
+			req.Text = string(data[:min(len(data), maxComplaintBytes)])
+			abuseCase, err := cl.Complain(c.Context(), login, req)
 			if err != nil {
 				return err
 			}
-			if one.Cut() {
+			if abuseCase.Cut() {
 				a.Note("the complaint is too long and was truncated")
 			}
-			return a.PrintResult(one, "case %d of account %s: %s", one.Number, login, caseText(&one))
+			return a.PrintResult(abuseCase, "case %d of account %s: %s", abuseCase.Number, login, formatCaseState(&abuseCase))
 		}),
 	}
-	c.Flags().StringVar(&put.Address, "address", "", "IP address of the server (default: block the entire account and run no test)")
-	c.Flags().BoolVar(&anyway, "force", false, "block even if the history shows that another customer sent the message")
+	c.Flags().StringVar(&req.Address, "address", "", "IP address of the server (default: block the entire account and run no test)")
+	c.Flags().BoolVar(&force, "force", false, "block even if the history shows that another customer sent the message")
 	return c
 }
 
-// senderOf is the customer whom "header check" finds; empty: none. That it cannot look keeps no block back.
-func senderOf(ctx context.Context, cl *client.Client, complaint []byte) mail.Login {
-	letter, err := monitorcmd.ReadSavedMessage(bytes.NewReader(complaint))
+// findSendingAccount is the customer whom "header check" finds; empty: none. That it cannot look keeps no block back.
+func findSendingAccount(ctx context.Context, cl *client.Client, complaint []byte) mail.Login {
+	msg, err := monitorcmd.ReadSavedMessage(bytes.NewReader(complaint))
 	if err != nil {
 		return ""
 	}
-	is, err := letter.Verify(func(f wire.HeaderFields) (wire.HeaderCheck, error) { return cl.CheckHeader(ctx, f) })
+	result, err := msg.Verify(func(f wire.HeaderFields) (wire.HeaderCheck, error) { return cl.CheckHeader(ctx, f) })
 	if err != nil {
 		return ""
 	}
-	return is.Sender
+	return result.Sender
 }
 
-func accessWrite(a *cli.App) *cobra.Command {
-	var put wire.PutAccessNote
+func port25Comment(a *cli.App) *cobra.Command {
+	var req wire.PutAccessNote
 	c := &cobra.Command{
 		Use:     "comment LOGIN CASE TEXT",
 		Short:   "Write to the customer about an abuse case, or record their reply",
 		Example: "  bsmtpd port25 comment jansen 1 \"Which computer has 10.0.0.7?\"\n  bsmtpd port25 comment jansen 1 \"It had a virus.\" --answer",
 		Args:    cli.ExactArgs("LOGIN", "CASE", "TEXT"),
 		RunE: func(c *cobra.Command, args []string) error {
-			number, err := caseNumber(args[1])
+			number, err := parseCaseNumber(args[1])
 			if err != nil {
 				return err
 			}
@@ -330,19 +330,19 @@ func accessWrite(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			put.Text = args[2]
-			if err := cl.WriteInCase(c.Context(), login, number, put); err != nil {
+			req.Text = args[2]
+			if err := cl.WriteInCase(c.Context(), login, number, req); err != nil {
 				return err
 			}
-			return a.PrintResult(put, "comment added to case %d", number)
+			return a.PrintResult(req, "comment added to case %d", number)
 		},
 	}
-	c.Flags().BoolVar(&put.Customer, "answer", false, "record the text as the customer's reply")
+	c.Flags().BoolVar(&req.Customer, "answer", false, "record the text as the customer's reply")
 	return c
 }
 
-func accessClose(a *cli.App) *cobra.Command {
-	var put wire.CloseAccessCase
+func port25Close(a *cli.App) *cobra.Command {
+	var req wire.CloseAccessCase
 	c := &cobra.Command{
 		Use:   "close LOGIN CASE --reason TEXT",
 		Short: "Close an abuse case and lift its blocks",
@@ -351,27 +351,27 @@ func accessClose(a *cli.App) *cobra.Command {
 		Example: `  bsmtpd port25 close jansen 1 --reason "the virus is gone, and the queue is empty"`,
 		Args:    cli.ExactArgs("LOGIN", "CASE"),
 		RunE: func(c *cobra.Command, args []string) error {
-			number, err := caseNumber(args[1])
+			number, err := parseCaseNumber(args[1])
 			if err != nil {
 				return err
 			}
-			if put.Reason == "" {
+			if req.Reason == "" {
 				return cli.Usagef("--reason is required; it is shown to the customer")
 			}
 			login, cl, err := a.AccountClient(args[0])
 			if err != nil {
 				return err
 			}
-			if err := cl.CloseCase(c.Context(), login, number, put); err != nil {
+			if err := cl.CloseCase(c.Context(), login, number, req); err != nil {
 				if strings.HasSuffix(err.Error(), " anyway") { // the server's words are for the page, too
 					return fmt.Errorf("%w with --force", err)
 				}
 				return err
 			}
-			return a.PrintResult(put, "case %d closed and its blocks lifted", number)
+			return a.PrintResult(req, "case %d closed and its blocks lifted", number)
 		},
 	}
-	c.Flags().StringVar(&put.Reason, "reason", "", "reason, shown to the customer and recorded in the audit log")
-	c.Flags().BoolVar(&put.Anyway, "force", false, "close even if the server was an open relay and has not passed a test since")
+	c.Flags().StringVar(&req.Reason, "reason", "", "reason, shown to the customer and recorded in the audit log")
+	c.Flags().BoolVar(&req.Anyway, "force", false, "close even if the server was an open relay and has not passed a test since")
 	return c
 }

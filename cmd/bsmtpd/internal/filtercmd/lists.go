@@ -16,12 +16,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// listWords are how the two lists speak: "bsmtpd block" and "bsmtpd allow". whom and reason are
+// listKind are how the two lists speak: "bsmtpd block" and "bsmtpd allow". whom and reason are
 // those of their examples.
-type listWords struct{ name, done, short, long, whom, reason string }
+type listKind struct{ name, pastTense, short, long, exampleSender, exampleReason string }
 
 var (
-	blockWords = listWords{wire.ListBlock, "blocked", "Manage the blocklist",
+	blocklist = listKind{wire.ListBlock, "blocked", "Manage the blocklist",
 		`Mail that matches the blocklist is rejected during the SMTP session. Global entries apply
 to all customers. A customer can override a global entry with an entry of their own,
 unless the global entry was added with --final.
@@ -29,7 +29,7 @@ unless the global entry was added with --final.
 For customers with the spam filter, entries also match the From header. Blocking a company's
 domain therefore also blocks the newsletters and invoices that a mailing service sends for it
 with a different envelope sender.`, "spammer@example.net", "flood since 9:00"}
-	allowWords = listWords{wire.ListAllow, "allowed", "Manage the allowlist",
+	allowlist = listKind{wire.ListAllow, "allowed", "Manage the allowlist",
 		`Mail that matches the allowlist is accepted regardless of its spam score. Sender addresses
 can be forged, so a sender or domain entry applies only if SPF or DKIM authenticates the
 domain. For customers with the spam filter, entries match the From header as well as the
@@ -39,40 +39,40 @@ The allowlist never overrides attachment, macro or virus blocking. To receive a 
 file type, turn off its setting (see "bsmtpd domain set --help").`, "friend@example.net", "false positive"}
 )
 
-// neverAllowed is said to whoever looks at an allow list, or adds to it.
-const neverAllowed = `The allowlist does not override attachment, macro or virus blocking. To receive a blocked
+// allowlistCaveat is said to whoever looks at an allow list, or adds to it.
+const allowlistCaveat = `The allowlist does not override attachment, macro or virus blocking. To receive a blocked
 file type, turn off its setting, for example: bsmtpd domain set DOMAIN --windows-programs off`
 
-// remind says what an allow list does not do.
-func remind(a *cli.App, w listWords) {
-	if w == allowWords && !a.JSON() {
-		a.Note(neverAllowed)
+// printAllowlistCaveat says what an allow list does not do.
+func printAllowlistCaveat(a *cli.App, kind listKind) {
+	if kind == allowlist && !a.JSON() {
+		a.Note(allowlistCaveat)
 	}
 }
 
-const whomHelp = `SENDER is an email address (spammer@example.net), a domain including its subdomains
+const senderHelp = `SENDER is an email address (spammer@example.net), a domain including its subdomains
 (example.net or @example.net), a client IP address (192.0.2.1) or a network
 (192.0.2.0/24).`
 
 // AllowCommand returns "bsmtpd allow".
-func AllowCommand(a *cli.App) *cobra.Command { return listCommand(a, allowWords) }
+func AllowCommand(a *cli.App) *cobra.Command { return listCommand(a, allowlist) }
 
 // BlockCommand returns "bsmtpd block".
-func BlockCommand(a *cli.App) *cobra.Command { return listCommand(a, blockWords) }
+func BlockCommand(a *cli.App) *cobra.Command { return listCommand(a, blocklist) }
 
-func listCommand(a *cli.App, w listWords) *cobra.Command {
-	return cli.Group(w.name, w.short, w.long+"\n\n"+whomHelp, listAdd(a, w), listRemove(a, w), listList(a, w), listImport(a, w), listExport(a, w))
+func listCommand(a *cli.App, kind listKind) *cobra.Command {
+	return cli.Group(kind.name, kind.short, kind.long+"\n\n"+senderHelp, listAdd(a, kind), listRemove(a, kind), listEntries(a, kind), listImport(a, kind), listExport(a, kind))
 }
 
 // ownerFlags say whose entries are meant.
 type ownerFlags struct{ account, domain string }
 
-func (f *ownerFlags) add(c *cobra.Command) {
+func (f *ownerFlags) addTo(c *cobra.Command) {
 	c.Flags().StringVar(&f.account, "account", "", "use this account's list (default: the global list)")
 	c.Flags().StringVar(&f.domain, "domain", "", "use this customer domain's list")
 }
 
-func (f *ownerFlags) filter(w listWords) (client.ListFilter, error) {
+func (f *ownerFlags) filter(kind listKind) (client.ListFilter, error) {
 	login, err := cli.ParseLogin(f.account)
 	if err != nil {
 		return client.ListFilter{}, err
@@ -82,42 +82,42 @@ func (f *ownerFlags) filter(w listWords) (client.ListFilter, error) {
 			return client.ListFilter{}, err
 		}
 	}
-	return client.ListFilter{Account: string(login), Domain: f.domain, List: w.name}, nil
+	return client.ListFilter{Account: string(login), Domain: f.domain, List: kind.name}, nil
 }
 
-// untilAfter reads --for.
-func untilAfter(during string) (time.Time, error) {
-	if during == "" {
+// parseExpiry reads --for.
+func parseExpiry(duration string) (time.Time, error) {
+	if duration == "" {
 		return time.Time{}, nil
 	}
-	d, err := mail.ParseDuration(during)
+	d, err := mail.ParseDuration(duration)
 	if err != nil {
 		return time.Time{}, cli.Usagef("--for: %v", err)
 	}
 	return time.Now().Add(d), nil
 }
 
-func listAdd(a *cli.App, w listWords) *cobra.Command {
+func listAdd(a *cli.App, kind listKind) *cobra.Command {
 	var f ownerFlags
 	var p wire.ListPut
-	var during, queued string
+	var duration, queued string
 	c := &cobra.Command{
 		Use:   "add SENDER...",
-		Short: "Add entries to the " + w.name + "list",
-		Long:  "Add entries to the " + w.name + "list" + ".\n\n" + w.long + "\n\n" + whomHelp,
+		Short: "Add entries to the " + kind.name + "list",
+		Long:  "Add entries to the " + kind.name + "list" + ".\n\n" + kind.long + "\n\n" + senderHelp,
 		Example: fmt.Sprintf(`  bsmtpd %[1]s add %[2]s --reason "%[3]s" --for 24h
-  bsmtpd %[1]s add 192.0.2.0/24 --account jansen`, w.name, w.whom, w.reason),
+  bsmtpd %[1]s add 192.0.2.0/24 --account jansen`, kind.name, kind.exampleSender, kind.exampleReason),
 		Args: cli.OneOrMoreArgs("SENDER"),
 		RunE: func(c *cobra.Command, args []string) error {
-			owner, err := f.filter(w)
+			owner, err := f.filter(kind)
 			if err != nil {
 				return err
 			}
-			p.List, p.Account, p.Domain = w.name, mail.Login(owner.Account), mail.Domain(owner.Domain)
-			if p.Until, err = untilAfter(during); err != nil {
+			p.List, p.Account, p.Domain = kind.name, mail.Login(owner.Account), mail.Domain(owner.Domain)
+			if p.Until, err = parseExpiry(duration); err != nil {
 				return err
 			}
-			v, err := queuedVerb(queued)
+			action, err := parseQueuedAction(queued)
 			if err != nil {
 				return err
 			}
@@ -125,76 +125,76 @@ func listAdd(a *cli.App, w listWords) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			for _, whom := range args {
-				p.Whom = cli.BareAddress(whom)
-				done, err := cl.PutEntry(c.Context(), p)
+			for _, sender := range args {
+				p.Whom = cli.BareAddress(sender)
+				result, err := cl.PutEntry(c.Context(), p)
 				if err != nil {
 					return err
 				}
-				if err := a.PrintResult(done, "%s", addedText(w, &done, p.DryRun)); err != nil {
+				if err := a.PrintResult(result, "%s", formatAdded(kind, &result, p.DryRun)); err != nil {
 					return err
 				}
-				if v.Name == "" {
+				if action.Name == "" {
 					continue
 				}
-				if err := actOnMailOf(a, c, v, &done.Entry, p.DryRun); err != nil {
+				if err := actOnQueuedMail(a, c, action, &result.Entry, p.DryRun); err != nil {
 					return err
 				}
 			}
-			remind(a, w)
+			printAllowlistCaveat(a, kind)
 			return nil
 		},
 	}
-	f.add(c)
+	f.addTo(c)
 	s := c.Flags()
 	s.StringVar(&p.Reason, "reason", "", "reason, visible to anyone who can view the entry")
-	s.StringVar(&during, "for", "", "expire after this duration, such as 30m, 24h or 7d (default: never)")
+	s.StringVar(&duration, "for", "", "expire after this duration, such as 30m, 24h or 7d (default: never)")
 	s.BoolVar(&p.Final, "final", false, "prevent customers' entries from overriding this entry")
 	s.BoolVar(&p.Sure, "force", false, "add the entry even if it covers a top-level domain or very large network, or blocks a customer or your own domain")
 	s.BoolVarP(&p.DryRun, "dry-run", "n", false, "show the result without making changes")
-	if w == blockWords {
+	if kind == blocklist {
 		s.StringVar(&queued, "queued", "", "action for matching mail that is already queued: hold or remove (default: deliver it); mailboxes are not affected")
 		c.Example += "\n  bsmtpd block add spammer@example.net --reason flood --queued hold --dry-run"
 	}
 	return c
 }
 
-// queuedVerb reads --queued before anything is done.
-func queuedVerb(said string) (queuecmd.Verb, error) {
-	var v queuecmd.Verb
-	switch said {
+// parseQueuedAction reads --queued before anything is done.
+func parseQueuedAction(value string) (queuecmd.Action, error) {
+	var action queuecmd.Action
+	switch value {
 	case "":
-		return v, nil
-	case queuecmd.HoldVerb.Name:
-		v = queuecmd.HoldVerb
-	case queuecmd.RemoveVerb.Name:
-		v = queuecmd.RemoveVerb
+		return action, nil
+	case queuecmd.HoldAction.Name:
+		action = queuecmd.HoldAction
+	case queuecmd.RemoveAction.Name:
+		action = queuecmd.RemoveAction
 	default:
-		return v, cli.Usagef("--queued %s: use hold or remove", said)
+		return action, cli.Usagef("--queued %s: use hold or remove", value)
 	}
-	return v, nil
+	return action, nil
 }
 
-// actOnMailOf does to the mail that waits what a queue command does to what it finds.
-func actOnMailOf(a *cli.App, c *cobra.Command, v queuecmd.Verb, e *wire.ListEntry, dryRun bool) error {
-	act := wire.Action{Action: v.Name, DryRun: dryRun, Reason: strings.TrimSuffix("sender is blocked: "+e.Reason, ": "),
+// actOnQueuedMail does to the mail that waits what a queue command does to what it finds.
+func actOnQueuedMail(a *cli.App, c *cobra.Command, action queuecmd.Action, e *wire.ListEntry, dryRun bool) error {
+	req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: strings.TrimSuffix("sender is blocked: "+e.Reason, ": "),
 		Filter: &wire.Filter{Whom: e.Whom, Account: e.Account, Domain: string(e.Domain)}}
 	if e.Account != "" { // the owner of the list entry does not name a mailbox
-		act.Filter.Queue = "account/" + string(e.Account)
+		req.Filter.Queue = "account/" + string(e.Account)
 	}
-	expected, err := queuecmd.CountSelected(a, c, v, act)
+	expected, err := queuecmd.CountSelected(a, c, action, req)
 	if err != nil {
 		return err
 	}
 	var total wire.Progress
-	if err := queuecmd.Act(a, c, v, act, &total, expected); err != nil {
-		return fmt.Errorf("%s is blocked, but the queued mail could not be %s: %w", e.Whom, v.Done, err)
+	if err := queuecmd.RunAction(a, c, action, req, &total, expected); err != nil {
+		return fmt.Errorf("%s is blocked, but the queued mail could not be %s: %w", e.Whom, action.PastTense, err)
 	}
-	err = queuecmd.PrintActionResult(a, v, &total, dryRun)
+	err = queuecmd.PrintActionResult(a, action, &total, dryRun)
 	if errors.Is(err, cli.ErrNoMatch) {
 		return nil
 	}
-	if err == nil && v.Name == queuecmd.HoldVerb.Name && !dryRun && !a.JSON() {
+	if err == nil && action.Name == queuecmd.HoldAction.Name && !dryRun && !a.JSON() {
 		flag, _ := cli.ParseClientAddress(e.Whom)
 		switch {
 		case flag != "":
@@ -209,22 +209,22 @@ func actOnMailOf(a *cli.App, c *cobra.Command, v queuecmd.Verb, e *wire.ListEntr
 	return err
 }
 
-func addedText(w listWords, d *wire.ListDone, dryRun bool) string {
-	is := "is"
+func formatAdded(kind listKind, result *wire.ListDone, dryRun bool) string {
+	verb := "is"
 	if dryRun {
-		is = "would be"
+		verb = "would be"
 	}
-	text := fmt.Sprintf("%s %s %s%s", d.Entry.Whom, is, w.done, forWhom(&d.Entry))
-	if !d.Entry.Until.IsZero() {
-		text += " until " + output.Timestamp(d.Entry.Until)
+	text := fmt.Sprintf("%s %s %s%s", result.Entry.Whom, verb, kind.pastTense, formatScope(&result.Entry))
+	if !result.Entry.Until.IsZero() {
+		text += " until " + output.Timestamp(result.Entry.Until)
 	}
-	if d.Was != nil && d.Was.List != d.Entry.List {
-		text += fmt.Sprintf("; previously on the %slist", d.Was.List)
+	if result.Was != nil && result.Was.List != result.Entry.List {
+		text += fmt.Sprintf("; previously on the %slist", result.Was.List)
 	}
 	return text
 }
 
-func forWhom(e *wire.ListEntry) string {
+func formatScope(e *wire.ListEntry) string {
 	switch {
 	case e.Domain != "":
 		return " for domain " + string(e.Domain)
@@ -234,16 +234,16 @@ func forWhom(e *wire.ListEntry) string {
 	return " for all accounts"
 }
 
-func listRemove(a *cli.App, w listWords) *cobra.Command {
+func listRemove(a *cli.App, kind listKind) *cobra.Command {
 	var f ownerFlags
-	var why string
+	var reason string
 	c := &cobra.Command{
 		Use:     "remove SENDER...",
 		Short:   "Remove entries",
-		Example: fmt.Sprintf("  bsmtpd %s remove %s", w.name, w.whom),
+		Example: fmt.Sprintf("  bsmtpd %s remove %s", kind.name, kind.exampleSender),
 		Args:    cli.OneOrMoreArgs("SENDER"),
 		RunE: func(c *cobra.Command, args []string) error {
-			filter, err := f.filter(w)
+			filter, err := f.filter(kind)
 			if err != nil {
 				return err
 			}
@@ -251,38 +251,38 @@ func listRemove(a *cli.App, w listWords) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			for _, whom := range args {
-				filter.Whom = cli.BareAddress(whom)
-				done, err := cl.RemoveEntry(c.Context(), filter, why)
+			for _, sender := range args {
+				filter.Whom = cli.BareAddress(sender)
+				result, err := cl.RemoveEntry(c.Context(), filter, reason)
 				if mail.KindOf(err) == mail.NotFound && filter.Account+filter.Domain == "" {
-					return fmt.Errorf("%w in the global list; to search customers' lists, run: bsmtpd %s list %s --all", err, w.name, filter.Whom)
+					return fmt.Errorf("%w in the global list; to search customers' lists, run: bsmtpd %s list %s --all", err, kind.name, filter.Whom)
 				}
 				if err != nil {
 					return err
 				}
-				if err := a.PrintResult(done, "%s is no longer %s%s", done.Entry.Whom, w.done, forWhom(&done.Entry)); err != nil {
+				if err := a.PrintResult(result, "%s is no longer %s%s", result.Entry.Whom, kind.pastTense, formatScope(&result.Entry)); err != nil {
 					return err
 				}
 			}
 			return nil
 		},
 	}
-	f.add(c)
-	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	f.addTo(c)
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }
 
-func listList(a *cli.App, w listWords) *cobra.Command {
+func listEntries(a *cli.App, kind listKind) *cobra.Command {
 	var f ownerFlags
 	var all bool
 	c := &cobra.Command{
 		Use:   "list [SENDER]",
-		Short: "List " + w.done + " senders, or the entries that match a sender",
+		Short: "List " + kind.pastTense + " senders, or the entries that match a sender",
 		Example: fmt.Sprintf(`  bsmtpd %[1]s list
-  bsmtpd %[1]s list anna@mail.example.net --all`, w.name),
+  bsmtpd %[1]s list anna@mail.example.net --all`, kind.name),
 		Args: cli.OptionalArgs("SENDER"),
 		RunE: func(c *cobra.Command, args []string) error {
-			filter, err := f.filter(w)
+			filter, err := f.filter(kind)
 			if err != nil {
 				return err
 			}
@@ -296,7 +296,7 @@ func listList(a *cli.App, w listWords) *cobra.Command {
 			t, n := a.Table(a.Label("SENDER", "WHOM"), a.Label("SCOPE", "FOR"), "BY", "SINCE", "UNTIL", "REASON"), 0
 			for e, err := range cl.Entries(c.Context(), filter) {
 				if err != nil {
-					return errors.Join(t.End(), err)
+					return errors.Join(t.Flush(), err)
 				}
 				n++
 				if a.JSON() {
@@ -305,32 +305,32 @@ func listList(a *cli.App, w listWords) *cobra.Command {
 					}
 					continue
 				}
-				whose := strings.TrimPrefix(strings.TrimPrefix(forWhom(&e), " for "), "account ")
+				scope := strings.TrimPrefix(strings.TrimPrefix(formatScope(&e), " for "), "account ")
 				if e.Account == "" && e.Domain == "" {
-					whose = a.Label(whose, "everybody")
+					scope = a.Label(scope, "everybody")
 				}
 				if e.Final {
-					whose += " (final)"
+					scope += " (final)"
 				}
-				t.Row(e.Whom, whose, e.By, output.Timestamp(e.At), output.Timestamp(e.Until), e.Reason)
+				t.Row(e.Whom, scope, e.By, output.Timestamp(e.At), output.Timestamp(e.Until), e.Reason)
 			}
 			if n == 0 && !all && filter.Account+filter.Domain == "" {
-				return a.NoMatch("no globally %s senders found; use --all to include customers' entries", w.done)
+				return a.NoMatch("no globally %s senders found; use --all to include customers' entries", kind.pastTense)
 			}
 			if n == 0 {
-				return a.NoMatch("no %s senders found", w.done)
+				return a.NoMatch("no %s senders found", kind.pastTense)
 			}
-			err = t.End()
-			remind(a, w)
+			err = t.Flush()
+			printAllowlistCaveat(a, kind)
 			return err
 		},
 	}
-	f.add(c)
+	f.addTo(c)
 	c.Flags().BoolVar(&all, "all", false, "include all customers' entries")
 	return c
 }
 
-func listImport(a *cli.App, w listWords) *cobra.Command {
+func listImport(a *cli.App, kind listKind) *cobra.Command {
 	var f ownerFlags
 	var p wire.ListPut
 	c := &cobra.Command{
@@ -341,18 +341,18 @@ func listImport(a *cli.App, w listWords) *cobra.Command {
   - a CSV table with the column "whom" (address, domain or network) and the optional
     columns "list" (block or allow), "account", "domain", "final" (if yes, customers
     cannot override the entry), "reason" and "until" (expiry date)
-  - the output of "bsmtpd ` + w.name + ` list -o json"
+  - the output of "bsmtpd ` + kind.name + ` list -o json"
   - plain lists of senders or networks, one per line
   - Postfix and Sendmail access maps
   - SpamAssassin whitelist_from and blacklist_from lines
 
-A sender that is listed without an action is ` + w.done + `. Access map actions that neither
+A sender that is listed without an action is ` + kind.pastTense + `. Access map actions that neither
 block nor allow, such as FILTER or WARN, are reported and skipped. Any text after the
 action, or after a #, is stored as the entry's reason.`,
-		Example: fmt.Sprintf("  bsmtpd %s import /etc/postfix/sender_access --dry-run", w.name),
+		Example: fmt.Sprintf("  bsmtpd %s import /etc/postfix/sender_access --dry-run", kind.name),
 		Args:    cli.ExactArgs("FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
-			filter, err := f.filter(w)
+			filter, err := f.filter(kind)
 			if err != nil {
 				return err
 			}
@@ -377,14 +377,14 @@ action, or after a #, is stored as the entry's reason.`,
 			if err := a.PrintResult(last, "%s", cli.ImportSummary("entry", last)); err != nil {
 				return err
 			}
-			remind(a, w)
+			printAllowlistCaveat(a, kind)
 			if last.Failed > 0 {
 				return fmt.Errorf("%s: %s not imported", args[0], output.Plural(last.Failed, "record"))
 			}
 			return nil
 		},
 	}
-	f.add(c)
+	f.addTo(c)
 	s := c.Flags()
 	s.StringVar(&p.Reason, "reason", "", "default reason for entries that have none")
 	s.BoolVar(&p.Sure, "force", false, "import entries even if they cover a top-level domain or very large network, or block a customer or your own domain")
@@ -392,16 +392,16 @@ action, or after a #, is stored as the entry's reason.`,
 	return c
 }
 
-func listExport(a *cli.App, w listWords) *cobra.Command {
+func listExport(a *cli.App, kind listKind) *cobra.Command {
 	var f ownerFlags
 	var all bool
 	c := &cobra.Command{
 		Use:     "export",
 		Short:   "Export entries to standard output as CSV",
-		Example: fmt.Sprintf("  bsmtpd %[1]s export --all > %[1]s.csv", w.name),
+		Example: fmt.Sprintf("  bsmtpd %[1]s export --all > %[1]s.csv", kind.name),
 		Args:    cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			filter, err := f.filter(w)
+			filter, err := f.filter(kind)
 			if err != nil {
 				return err
 			}
@@ -413,7 +413,7 @@ func listExport(a *cli.App, w listWords) *cobra.Command {
 			return cl.ExportEntries(c.Context(), a.Out, filter)
 		},
 	}
-	f.add(c)
+	f.addTo(c)
 	c.Flags().BoolVar(&all, "all", false, "include all customers' entries")
 	return c
 }

@@ -10,11 +10,11 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-// becameWidth bounds what a server or filter said in a table; "history show" has all of it.
-const becameWidth = 90
+// maxOutcomeWidth bounds what a server or filter said in a table; "history show" has all of it.
+const maxOutcomeWidth = 90
 
-// became says in a few words how an attempt ended.
-func became(a *cli.App, r *wire.HistoryRow) string {
+// formatOutcome says in a few words how an attempt ended.
+func formatOutcome(a *cli.App, r *wire.HistoryRow) string {
 	var last wire.HistoryEvent
 	if len(r.Events) > 0 {
 		last = r.Events[len(r.Events)-1]
@@ -24,10 +24,10 @@ func became(a *cli.App, r *wire.HistoryRow) string {
 			last = e
 		}
 	}
-	text, why := r.State, last.Words
+	text, reason := r.State, last.Words
 	switch r.State {
 	case "waiting":
-		text, why = "queued", ""
+		text, reason = "queued", ""
 		if r.InMailbox {
 			text = "in the mailbox"
 		}
@@ -38,10 +38,10 @@ func became(a *cli.App, r *wire.HistoryRow) string {
 		text += " after " + output.Duration(last.Time.Sub(r.Time))
 	case "returned":
 		text = "BOUNCED"
-		has := r.Reached()
-		back := slices.DeleteFunc(r.Those("returned"), func(to string) bool { return slices.Contains(has, to) })
-		if len(back) < len(r.Recipients) {
-			text += " for " + a.Recipients(back)
+		delivered := r.Reached()
+		bounced := slices.DeleteFunc(r.Those("returned"), func(to string) bool { return slices.Contains(delivered, to) })
+		if len(bounced) < len(r.Recipients) {
+			text += " for " + a.Recipients(bounced)
 		}
 	case "removed":
 		text += " by " + last.By
@@ -49,11 +49,11 @@ func became(a *cli.App, r *wire.HistoryRow) string {
 			text = "deleted by the customer"
 		}
 	case "quarantined":
-		text, why = "QUARANTINED", cmp.Or(r.Reason, last.Words)
+		text, reason = "QUARANTINED", cmp.Or(r.Reason, last.Words)
 	case "expired":
-		text, why = "expired from quarantine", ""
+		text, reason = "expired from quarantine", ""
 	case "refused":
-		text, why = "REJECTED", cmp.Or(r.Reason, r.Reply)
+		text, reason = "REJECTED", cmp.Or(r.Reason, r.Reply)
 		if r.Verdict == "defer" {
 			text = "deferred, sender will retry"
 		}
@@ -61,17 +61,17 @@ func became(a *cli.App, r *wire.HistoryRow) string {
 	if r.Verdict == "tag" {
 		text += ", tagged as spam"
 	}
-	if why != "" {
-		text += ": " + why
+	if reason != "" {
+		text += ": " + reason
 	}
-	if letters := []rune(text); len(letters) > becameWidth && !a.CSV() {
-		text = string(letters[:becameWidth-1]) + "…"
+	if runes := []rune(text); len(runes) > maxOutcomeWidth && !a.CSV() {
+		text = string(runes[:maxOutcomeWidth-1]) + "…"
 	}
 	return text
 }
 
-// happened says what an event was, who was in it and what he said.
-func happened(e *wire.HistoryEvent) string {
+// formatHistoryEvent says what an event was, who was in it and what he said.
+func formatHistoryEvent(e *wire.HistoryEvent) string {
 	text := map[string]string{
 		"returned": "bounced", "restored": "restored", "released": "released from quarantine",
 		"expired": "expired from quarantine", "purged": "permanently deleted", "quarantined": "quarantined",

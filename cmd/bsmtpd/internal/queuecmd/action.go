@@ -1,0 +1,84 @@
+package queuecmd
+
+import (
+	"context"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+)
+
+// Action is one thing that can be done to messages.
+type Action struct {
+	Name       string // as the API and the command have it
+	PastTense  string // "3 messages held"
+	Short      string
+	Long       string
+	quarantine bool // for mail in quarantine
+	ExtraHelp  string
+}
+
+var (
+	HoldAction    = Action{"hold", "held", "Put messages on hold", "Messages on hold are not delivered until they are released.", false, ""}
+	releaseAction = Action{"release", "released", "Release messages from hold and retry them", "", false, ""}
+	RetryAction   = Action{"retry", "scheduled for immediate retry", "Retry delivery now", "Start a delivery attempt immediately, regardless of the retry schedule.\nThe reported count includes messages on hold, but they stay on hold until released.", false, ""}
+	RequeueAction = Action{"requeue", "restored", "Restore removed or bounced messages", "Messages can be restored within spool.trash_life (72 hours by default). They keep their\n" +
+		"mailbox folder, flags, date and hold status. To list the messages that can be restored,\n" +
+		"use \"bsmtpd queue list --state trash\". If a restored message fails again, a sender who has\nalready received a bounce for it does not get another.", false, ""}
+	BounceAction = Action{"bounce", "bounced", "Cancel delivery and bounce messages to their senders", "\"bsmtpd queue requeue\" can restore the original messages within spool.trash_life (72 hours\nby default), but it cannot recall the bounces that were sent.", false, ""}
+	RemoveAction = Action{"remove", "removed", "Remove messages from the queue without notifying their senders", "\"bsmtpd queue requeue\" restores removed messages within spool.trash_life (72 hours by\n" +
+		"default). They use disk space for that long, unless you run \"bsmtpd queue purge\".", false, ""}
+	PurgeAction = Action{"purge", "purged", "Permanently delete messages from the trash to free disk space", "Removed messages are purged automatically after spool.trash_life (72 hours by default). To\n" +
+		"list them, use \"bsmtpd queue list --state trash\". A purge cannot be undone.\n\nThis command also purges mail that customers have deleted by POP3, IMAP or webmail.\nIt never affects mail that is still in a queue, a mailbox or the quarantine, even with\nALL.", false, ""}
+
+	QuarantineReleaseAction = Action{"release", "released", "Release messages to their recipients", "Released messages are delivered as usual, to the customer's server or mailbox.", true,
+		"With a customer's API token, this command cannot release mail that contains a virus, or\n" +
+			"mail for a domain where the provider has run \"bsmtpd domain set DOMAIN --release off\".\n" +
+			"It skips those messages and reports how many there were.\n\n"}
+	QuarantineRemoveAction = Action{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_life\n(72 hours by default).", true, ""}
+)
+
+// endpoint is what does it.
+func (a Action) endpoint(cl *client.Client) func(context.Context, wire.Action, func(wire.Progress)) (wire.Progress, error) {
+	if a.quarantine {
+		return cl.ActOnQuarantine
+	}
+	return cl.Act
+}
+
+// queueHelp says what can be done to whole queues.
+func (a Action) queueHelp() string {
+	switch a {
+	case HoldAction:
+		return "\nGive a queue name (account/jansen) to hold the whole queue, including new mail."
+	case releaseAction:
+		return "\nGive a queue name (account/jansen) to release a hold on the whole queue."
+	case RetryAction:
+		return "\nGive a queue name (account/jansen, out/example.com) to retry the whole queue."
+	}
+	return ""
+}
+
+// auditHelp says what is undone by a line of the audit.
+func (a Action) auditHelp() string {
+	switch a {
+	case RequeueAction:
+		return "\n--audit NUMBER undoes an earlier remove or bounce. Find its number in \"bsmtpd audit list\"."
+	case releaseAction:
+		return "\n\nTo undo an earlier \"bsmtpd queue hold\", find its number in \"bsmtpd audit list\" and pass\nit to --audit. This releases the messages held by that command, including those in\nmailboxes."
+	}
+	return ""
+}
+
+// appliesToTrash reports whether a verb is for mail that was removed.
+func (a Action) appliesToTrash() bool { return a == RequeueAction || a == PurgeAction }
+
+// searchStateFlag is how a search finds what the verb is for.
+func (a Action) searchStateFlag() string {
+	if a.appliesToTrash() {
+		return " --state " + wire.StateTrash
+	}
+	return ""
+}
+
+// movesToTrash reports whether an action moves messages to the trash.
+func (a Action) movesToTrash() bool { return a.Name == RemoveAction.Name || a == BounceAction }

@@ -1,0 +1,285 @@
+package queuecmd
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+	"bsmtpd/internal/textfile"
+	"bsmtpd/mail"
+)
+
+// ActOnArgs acts on the IDs that were named, or that are read for "-".
+func ActOnArgs(a *cli.App, c *cobra.Command, action Action, req wire.Action, args []string) error {
+	if len(args) == 1 && args[0] == "-" {
+		return actOnIDs(a, c, action, req, a.In)
+	}
+	return actOnIDs(a, c, action, req, strings.NewReader(strings.Join(args, "\n")))
+}
+
+// actOnQueues does one thing to whole queues.
+func actOnQueues(a *cli.App, c *cobra.Command, action Action, req *wire.Action, queues []string) error {
+	if action.queueHelp() == "" {
+		return cli.Usagef("%s applies to messages, not queues; use \"--queue %s\" to select a queue's messages", action.Name, queues[0])
+	}
+	if req.DryRun {
+		return cli.Usagef("--dry-run applies to messages and cannot be used with a queue name")
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	for _, q := range queues {
+		switch action {
+		case HoldAction:
+			err = cl.HoldQueue(c.Context(), q, wire.QueueHold{Reason: req.Reason})
+		case releaseAction:
+			err = cl.ReleaseQueue(c.Context(), q)
+		default:
+			var t wire.Triggered
+			if t, err = cl.RetryQueue(c.Context(), q); err == nil {
+				text := t.State
+				if t.Node != "" {
+					text += fmt.Sprintf(": node %s is delivering it, and any remaining mail is retried right after", t.Node)
+				}
+				err = a.PrintResult(t, "queue %s: %s, %s", q, output.Plural(t.Messages, "message"), text)
+			}
+			if err != nil {
+				return err
+			}
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if err := a.PrintResult(map[string]string{action.PastTense: q}, "queue %s %s", q, action.PastTense); err != nil {
+			return err
+		}
+		if action == releaseAction {
+			warnMessagesHeld(a, c, cl, q)
+		}
+	}
+	return nil
+}
+
+// actOnIDs reads IDs, the first word of each line, and acts on them in batches,
+// so that any number of them needs little memory.
+func actOnIDs(a *cli.App, c *cobra.Command, action Action, req wire.Action, in io.Reader) error {
+	var total wire.Progress
+	lines := bufio.NewScanner(textfile.NewDecoder(in))
+	for n := 1; lines.Scan(); n++ {
+		f := strings.Fields(lines.Text())
+		if len(f) == 0 {
+			continue
+		}
+		id, err := mail.ParseID(f[0])
+		if err != nil {
+			if total.Seen > 0 {
+				return fmt.Errorf("line %d: %w; %d earlier messages were %s", n, err, total.Done, action.PastTense)
+			}
+			return cli.Usagef("%v%s", err, invalidIDHint(f[0]))
+		}
+		req.IDs = append(req.IDs, id.String())
+		if len(req.IDs) == wire.MaxIDs {
+			if err := RunAction(a, c, action, req, &total, 0); err != nil {
+				return err
+			}
+			req.IDs = nil
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return fmt.Errorf("read queue IDs: %w", err)
+	}
+	if len(req.IDs) > 0 {
+		if err := RunAction(a, c, action, req, &total, 0); err != nil {
+			return err
+		}
+	}
+	return PrintActionResult(a, action, &total, req.DryRun)
+}
+
+// invalidIDHint guesses what somebody meant by a word that is no queue ID.
+func invalidIDHint(word string) string {
+	if strings.EqualFold(word, AllKeyword) {
+		return "; to select all messages, use " + AllKeyword
+	}
+	if login, err := cli.ParseLogin(word); err == nil {
+		return fmt.Sprintf("; to select a customer's mail, use --account %s", login)
+	}
+	return ""
+}
+
+// CountSelected counts what a filter matches where a person watches, so that the bar
+// has an end; else it is 0 and costs nothing.
+func CountSelected(a *cli.App, c *cobra.Command, action Action, req wire.Action) (int64, error) {
+	if req.DryRun || !output.IsTerminal(a.Err) {
+		return 0, nil
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return 0, err
+	}
+	req.DryRun = true
+	p, err := action.endpoint(cl)(c.Context(), req, nil)
+	return p.Seen, err
+}
+
+// confirmWithoutTrash asks on a terminal before an action removes messages that cannot be restored.
+func confirmWithoutTrash(a *cli.App, c *cobra.Command, action Action, cl *client.Client, req wire.Action) error {
+	if yes, _ := c.Flags().GetBool("yes"); yes || !action.movesToTrash() || req.DryRun || !output.IsTerminal(a.In) {
+		return nil
+	}
+	if sel, err := cl.Select(c.Context(), req); err != nil || sel.Kept > 0 {
+		return nil // the action itself reports a failure
+	}
+	return a.ConfirmDestruction(false, "the selected messages, because spool.trash_life is 0")
+}
+
+// RunAction sends one action and adds what became of it to total. expected is how many
+// messages it will be about, 0 where that is not known.
+func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, total *wire.Progress, expected int64) error {
+	cl, err := a.Client()
+	if err != nil {
+		return err
+	}
+	if total.Seen == 0 {
+		if err := confirmWithoutTrash(a, c, action, cl, req); err != nil {
+			return err
+		}
+	}
+	meter := a.Meter(action.PastTense)
+	defer meter.Stop()
+	before := *total
+	var failures reasonCounts
+	_, err = action.endpoint(cl)(c.Context(), req, func(p wire.Progress) {
+		for _, text := range p.Errors {
+			if failures.suppress(text) {
+				continue
+			}
+			meter.Stop()
+			a.Note("bsmtpd: %s", output.Sanitize(text))
+		}
+		if p.Waits != "" {
+			meter.Stop()
+			a.Note("waiting up to 30 seconds: %s; press Ctrl-C to stop waiting", output.Sanitize(p.Waits))
+			if action.Name == HoldAction.Name && req.Filter != nil && req.Filter.Account != "" {
+				a.Note("to hold the whole queue immediately, including new mail: bsmtpd queue hold account/%s", req.Filter.Account)
+			}
+		}
+		total.Seen, total.Done, total.Bytes = before.Seen+p.Seen, before.Done+p.Done, before.Bytes+p.Bytes
+		total.Missing, total.Failed, total.Barred = before.Missing+p.Missing, before.Failed+p.Failed, before.Barred+p.Barred
+		total.MailboxCounts = before.MailboxCounts
+		total.MailboxCounts.Add(p.MailboxCounts)
+		meter.Show(total.Done, expected)
+	})
+	meter.Stop()
+	for _, reason := range slices.Sorted(maps.Keys(failures)) {
+		if n := failures[reason] - maxErrorsPerReason; n > 0 {
+			a.Note("bsmtpd: another %s: %s", output.Plural(int64(n), "message"), output.Sanitize(reason))
+		}
+	}
+	if err != nil && c.Context().Err() != nil && !req.DryRun {
+		if remaining, ok := countRemaining(c.Context(), cl, action, req); ok && remaining == 0 {
+			return fmt.Errorf("interrupted, but all messages were %s", action.PastTense)
+		} else if ok {
+			return fmt.Errorf("interrupted: %s not yet %s; run the command again to finish", output.Plural(remaining, "message")+isAre(remaining), action.PastTense)
+		}
+		return fmt.Errorf("interrupted: at least %s %s; run the command again to finish", output.Plural(total.Done, "message"), action.PastTense)
+	}
+	return err
+}
+
+// reasonCounts counts why messages stay as they are: with a queue of 50,000 it is the same for all of them, and what
+// an operator needs must not scroll away.
+type reasonCounts map[string]int
+
+const maxErrorsPerReason = 5 // messages that are named with the same reason
+
+// suppress counts what is told of a message, "ID: why", and reports whether enough others were named.
+func (r *reasonCounts) suppress(text string) bool {
+	if *r == nil {
+		*r = reasonCounts{}
+	}
+	_, reason, _ := strings.Cut(text, ": ")
+	(*r)[reason]++
+	return reason != "" && (*r)[reason] > maxErrorsPerReason
+}
+
+func isAre(n int64) string {
+	if n == 1 {
+		return " is"
+	}
+	return " are"
+}
+
+// countRemaining counts what an action that was interrupted has left as it was; not ok: that cannot be told.
+func countRemaining(ctx context.Context, cl *client.Client, action Action, req wire.Action) (remaining int64, ok bool) {
+	states := map[string][]string{HoldAction.Name: {wire.StateActive, wire.StateDeferred}, RemoveAction.Name: {""}, BounceAction.Name: {""}}[action.Name]
+	if req.Filter == nil || req.Filter.State != "" || states == nil || action.quarantine {
+		return 0, false
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	req.DryRun = true
+	for _, state := range states {
+		f := *req.Filter
+		f.State, req.Filter = state, &f
+		p, err := action.endpoint(cl)(ctx, req, nil)
+		if err != nil {
+			return 0, false
+		}
+		remaining += p.Done
+	}
+	return remaining, true
+}
+
+// PrintActionResult tells the sum and makes the exit code.
+func PrintActionResult(a *cli.App, action Action, total *wire.Progress, dryRun bool) error {
+	total.DryRun, total.Final = dryRun, true
+	text := fmt.Sprintf("%s %s", output.Plural(total.Done, "message"), action.PastTense)
+	if dryRun {
+		text = fmt.Sprintf("%s would be %s", output.Plural(total.Done, "message"), action.PastTense)
+		if action == PurgeAction && total.Done > 0 {
+			text += ", freeing " + output.Size(total.Bytes) + " of disk space"
+		}
+	}
+	text += formatMailboxCounts(action, total.MailboxCounts)
+	defer warnSkippedMailboxes(a, action, total.SkippedMailboxes)
+	if total.Barred > 0 {
+		text += fmt.Sprintf("; %d can only be released by your provider", total.Barred)
+	}
+	if total.Missing > 0 {
+		text += fmt.Sprintf("; %d not found", total.Missing)
+	}
+	if action.Name == BounceAction.Name && total.Done > 0 && !a.JSON() {
+		if dryRun {
+			defer a.Note("the senders would get a bounce, which cannot be recalled; \"queue remove\" sends no bounces")
+		} else {
+			defer a.Note("each sender gets a bounce, except for the null sender; " +
+				"\"queue requeue\" restores the mail within spool.trash_life, but cannot recall the bounces")
+		}
+	}
+	if err := a.PrintResult(total, "%s", text); err != nil {
+		return err
+	}
+	switch {
+	case total.Failed > 0:
+		return fmt.Errorf("%s could not be %s", output.Plural(total.Failed, "message"), action.PastTense)
+	case total.Done == 0 && total.Barred > 0 && !dryRun:
+		return mail.Fail(mail.Denied, "nothing was "+action.PastTense)
+	case total.Done == 0:
+		return cli.ErrNoMatch
+	}
+	return nil
+}

@@ -1,0 +1,165 @@
+package queuecmd
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/cmd/bsmtpd/internal/cli"
+	"bsmtpd/cmd/bsmtpd/internal/output"
+)
+
+func queueAction(a *cli.App, action Action) *cobra.Command {
+	var f FilterFlags
+	var dryRun, deleted, formerAccount bool
+	var reason string
+	var auditSeq uint64
+	allHelp := "all queued messages, including those on hold"
+	if action.appliesToTrash() {
+		allHelp = "all messages in the trash"
+	}
+	operands := "ID... | -"
+	if action.queueHelp() != "" {
+		operands += " | QUEUE..."
+	}
+	c := &cobra.Command{
+		Use:   action.Name + " {" + operands + " | --account LOGIN | --domain DOMAIN | ... | " + AllKeyword + "}",
+		Short: action.Short,
+		Long: action.Short + ".\n\n" + strings.TrimSpace(action.Long+`
+
+Select messages in one of these ways:
+
+  ID...   by queue ID
+  -       by IDs from standard input, one per line
+  flags   as in "bsmtpd queue search"; all conditions must match
+  `+AllKeyword+`     `+allHelp+`
+
+With --state, `+AllKeyword+` selects all messages in that state instead.
+--dry-run only counts the selected messages.`+action.queueHelp()+action.auditHelp()+action.mailboxHelp()+`
+
+Exit code 3 means that nothing matched.`),
+		Example: fmt.Sprintf(`  bsmtpd queue %[1]s 000000000S002
+  bsmtpd queue %[1]s --account jansen --dry-run
+  bsmtpd queue search%[3]s --sender @spam.example -q | bsmtpd queue %[1]s -
+  bsmtpd queue %[1]s %[2]s`, action.Name, AllKeyword, action.searchStateFlag()),
+		RunE: func(c *cobra.Command, args []string) error {
+			req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: reason, Deleted: deleted, FormerAccount: formerAccount}
+			filter, err := f.Filter()
+			if err != nil {
+				return err
+			}
+			byFilter := f != (FilterFlags{})
+			if c.Flags().Changed("audit") {
+				if byFilter || deleted || len(args) > 0 || auditSeq == 0 {
+					return cli.Usagef("--audit needs an entry number from \"bsmtpd audit list\" and cannot be combined with another selection")
+				}
+				return undoAudit(a, c, action, req, auditSeq)
+			}
+			byState := byFilter && f == (FilterFlags{state: f.state})
+			switch {
+			case byState && len(args) == 1 && args[0] == AllKeyword:
+				req.All, req.Filter = true, &filter
+			case byState && len(args) == 0:
+				return cli.Usagef("--state alone selects every message in that state; add %s to confirm", AllKeyword)
+			case byFilter && len(args) > 0:
+				return cli.Usagef("select messages by ID or with flags, not both")
+			case byFilter:
+				if action.appliesToTrash() && filter.State == "" {
+					filter.State = wire.StateTrash
+				}
+				req.Filter = &filter
+			case len(args) == 0:
+				return cli.Usagef("no messages selected; give IDs, -, flags such as --account LOGIN or --domain DOMAIN, or %s for all messages", AllKeyword)
+			case len(args) == 1 && args[0] == AllKeyword:
+				req.All = true
+				if action.appliesToTrash() {
+					req.Filter = &wire.Filter{State: wire.StateTrash}
+				}
+			case strings.Contains(args[0], "/"):
+				return actOnQueues(a, c, action, &req, args)
+			default:
+				return ActOnArgs(a, c, action, req, args)
+			}
+			var total wire.Progress
+			expected, err := CountSelected(a, c, action, req)
+			if err != nil {
+				return err
+			}
+			if err := RunAction(a, c, action, req, &total, expected); err != nil {
+				return err
+			}
+			if action == releaseAction && !dryRun {
+				warnQueueHeld(a, c, req.Filter)
+			}
+			if (action == releaseAction || action == RetryAction) && !dryRun {
+				warnSuspended(a, c, req.Filter)
+			}
+			return PrintActionResult(a, action, &total, dryRun)
+		},
+	}
+	f.addTo(c)
+	c.Flags().BoolVarP(&dryRun, "dry-run", "n", false, "only count the matching messages")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log and show with held messages")
+	if action.appliesToTrash() {
+		c.Flags().BoolVar(&deleted, "deleted", false, "only mail that customers have deleted by POP3, IMAP or webmail")
+	}
+	if action == RequeueAction {
+		c.Flags().BoolVar(&formerAccount, "former-account", false, "restore a removed account's mail to the new account with the same login")
+	}
+	if action.movesToTrash() {
+		c.Flags().Bool("yes", false, cli.YesHelp)
+	}
+	if action.auditHelp() != "" {
+		c.Flags().Uint64Var(&auditSeq, "audit", 0, "undo the action with this number in \"bsmtpd audit list\"")
+	}
+	return c
+}
+
+// warnQueueHeld warns who has released the messages of an account whose queue is held as a whole.
+func warnQueueHeld(a *cli.App, c *cobra.Command, f *wire.Filter) {
+	if f == nil || f.Account == "" {
+		return
+	}
+	cl, err := a.Client()
+	if err != nil {
+		return
+	}
+	name := "account/" + string(f.Account)
+	if q, err := cl.Queue(c.Context(), name); err == nil && q.Hold != nil {
+		a.Note("the queue itself is still on hold; to release it: bsmtpd queue release %s", name)
+	}
+}
+
+// warnSuspended warns who wants mail to go that a rule will stop again.
+func warnSuspended(a *cli.App, c *cobra.Command, f *wire.Filter) {
+	cl, err := a.Client()
+	if err != nil || f == nil || f.Account == "" && f.Rule == 0 {
+		return
+	}
+	queue := ""
+	if f.Account != "" {
+		queue = "account/" + string(f.Account)
+	}
+	rules, _ := cl.Rules(c.Context(), queue)
+	for _, r := range rules {
+		if r.Action == "suspend" && !r.Ended && (f.Rule == 0 || f.Rule == r.ID) {
+			a.Note("rule %d still suspends %s; to remove it: bsmtpd rule remove %[1]d", r.ID, output.Sanitize(r.About))
+		}
+	}
+}
+
+// warnMessagesHeld warns who has released a queue whose messages are held themselves.
+func warnMessagesHeld(a *cli.App, c *cobra.Command, cl *client.Client, queue string) {
+	q, err := cl.Queue(c.Context(), queue)
+	if err != nil || q.HeldMessages == 0 {
+		return
+	}
+	selector := "--queue " + queue
+	if login, ok := strings.CutPrefix(queue, "account/"); ok {
+		selector = "--account " + login
+	}
+	a.Note("%s still on hold individually; to release: bsmtpd queue release %s", output.Plural(q.HeldMessages, "message")+isAre(q.HeldMessages), selector)
+}
