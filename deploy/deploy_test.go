@@ -21,130 +21,130 @@ import (
 	"bsmtpd/node/config"
 )
 
-// doc is a document of YAML.
-type doc map[string]any
+// yamlDoc is a document of YAML.
+type yamlDoc map[string]any
 
-// documents reads every document of a file; merges and anchors are resolved.
-func documents(t *testing.T, file string) (all []doc) {
+// readDocuments reads every document of a file; merges and anchors are resolved.
+func readDocuments(t *testing.T, file string) (docs []yamlDoc) {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
-		var one map[string]any
-		err := d.Decode(&one)
+		var doc map[string]any
+		err := d.Decode(&doc)
 		if errors.Is(err, io.EOF) {
-			return all
+			return docs
 		}
 		if err != nil {
 			t.Fatalf("%s: %v", file, err)
 		}
-		all = append(all, one)
+		docs = append(docs, doc)
 	}
 }
 
-// at is what stands at a path such as "spec.template.spec.containers.0.name"; nil:
+// lookup is what stands at a path such as "spec.template.spec.containers.0.name"; nil:
 // nothing does.
-func (d doc) at(path string) any {
-	var here any = map[string]any(d)
-	for word := range strings.SplitSeq(path, ".") {
-		switch v := here.(type) {
-		case doc:
-			here = v[word]
+func (d yamlDoc) lookup(path string) any {
+	var node any = map[string]any(d)
+	for key := range strings.SplitSeq(path, ".") {
+		switch v := node.(type) {
+		case yamlDoc:
+			node = v[key]
 		case map[string]any:
-			here = v[word]
+			node = v[key]
 		case []any:
 			var i int
-			if _, err := fmt.Sscan(word, &i); err != nil || i >= len(v) {
+			if _, err := fmt.Sscan(key, &i); err != nil || i >= len(v) {
 				return nil
 			}
-			here = v[i]
+			node = v[i]
 		default:
 			return nil
 		}
 	}
-	return here
+	return node
 }
 
-func (d doc) want(t *testing.T, path string, value any) {
+func (d yamlDoc) expect(t *testing.T, path string, value any) {
 	t.Helper()
-	if got := d.at(path); fmt.Sprint(got) != fmt.Sprint(value) {
-		t.Errorf("%s %s: %s is %v; it must be %v", d["kind"], d.at("metadata.name"), path, got, value)
+	if got := d.lookup(path); fmt.Sprint(got) != fmt.Sprint(value) {
+		t.Errorf("%s %s: %s is %v; it must be %v", d["kind"], d.lookup("metadata.name"), path, got, value)
 	}
 }
 
-// kubernetes gives the objects by "Kind name".
-func kubernetes(t *testing.T) map[string]doc {
+// kubernetesObjects gives the objects by "Kind name".
+func kubernetesObjects(t *testing.T) map[string]yamlDoc {
 	t.Helper()
 	files, err := filepath.Glob("kubernetes/*.yaml")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no files", err)
 	}
-	all := map[string]doc{}
+	objects := map[string]yamlDoc{}
 	for _, f := range files {
-		for _, d := range documents(t, f) {
-			name := fmt.Sprintf("%v %v", d["kind"], d.at("metadata.name"))
-			if all[name] != nil || d["apiVersion"] == nil {
+		for _, d := range readDocuments(t, f) {
+			name := fmt.Sprintf("%v %v", d["kind"], d.lookup("metadata.name"))
+			if objects[name] != nil || d["apiVersion"] == nil {
 				t.Errorf("%s: %s is there twice, or has no apiVersion", f, name)
 			}
-			all[name] = d
+			objects[name] = d
 		}
 	}
-	return all
+	return objects
 }
 
 func TestThePodsKeepMailThroughTheLossOfAMachine(t *testing.T) {
-	all := kubernetes(t)
-	s := all["StatefulSet bsmtpd"]
+	objects := kubernetesObjects(t)
+	s := objects["StatefulSet bsmtpd"]
 	if s == nil {
-		t.Fatalf("no StatefulSet among %d objects", len(all))
+		t.Fatalf("no StatefulSet among %d objects", len(objects))
 	}
-	const pod, box = "spec.template.spec.", "spec.template.spec.containers.0."
-	s.want(t, "spec.replicas", 3)
-	s.want(t, "spec.podManagementPolicy", "Parallel")
-	s.want(t, "spec.persistentVolumeClaimRetentionPolicy.whenDeleted", "Retain")
-	s.want(t, "spec.persistentVolumeClaimRetentionPolicy.whenScaled", "Retain")
-	s.want(t, "spec.volumeClaimTemplates.0.metadata.name", "data")
-	s.want(t, pod+"affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution.0.topologyKey", "kubernetes.io/hostname")
-	s.want(t, pod+"affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution.0.labelSelector.matchLabels.app", "bsmtpd")
-	s.want(t, pod+"securityContext.runAsNonRoot", true)
-	s.want(t, pod+"enableServiceLinks", false)
-	s.want(t, box+"readinessProbe.httpGet.path", "/readyz")
-	s.want(t, box+"livenessProbe.httpGet.path", "/healthz")
-	s.want(t, box+"startupProbe.httpGet.path", "/healthz")
-	s.want(t, box+"securityContext.readOnlyRootFilesystem", true)
-	s.want(t, box+"volumeMounts.0.name", "data")
-	s.want(t, box+"volumeMounts.0.mountPath", "/var/lib/bsmtpd")
-	if grace, _ := s.at(pod + "terminationGracePeriodSeconds").(int); grace < 60 {
+	const pod, container = "spec.template.spec.", "spec.template.spec.containers.0."
+	s.expect(t, "spec.replicas", 3)
+	s.expect(t, "spec.podManagementPolicy", "Parallel")
+	s.expect(t, "spec.persistentVolumeClaimRetentionPolicy.whenDeleted", "Retain")
+	s.expect(t, "spec.persistentVolumeClaimRetentionPolicy.whenScaled", "Retain")
+	s.expect(t, "spec.volumeClaimTemplates.0.metadata.name", "data")
+	s.expect(t, pod+"affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution.0.topologyKey", "kubernetes.io/hostname")
+	s.expect(t, pod+"affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution.0.labelSelector.matchLabels.app", "bsmtpd")
+	s.expect(t, pod+"securityContext.runAsNonRoot", true)
+	s.expect(t, pod+"enableServiceLinks", false)
+	s.expect(t, container+"readinessProbe.httpGet.path", "/readyz")
+	s.expect(t, container+"livenessProbe.httpGet.path", "/healthz")
+	s.expect(t, container+"startupProbe.httpGet.path", "/healthz")
+	s.expect(t, container+"securityContext.readOnlyRootFilesystem", true)
+	s.expect(t, container+"volumeMounts.0.name", "data")
+	s.expect(t, container+"volumeMounts.0.mountPath", "/var/lib/bsmtpd")
+	if grace, _ := s.lookup(pod + "terminationGracePeriodSeconds").(int); grace < 60 {
 		t.Errorf("a pod has %d s to finish its sessions; bsmtpd.service gives 60", grace)
 	}
 
-	p := all["PodDisruptionBudget bsmtpd"]
-	p.want(t, "spec.maxUnavailable", 1)
-	p.want(t, "spec.selector.matchLabels.app", s.at("spec.template.metadata.labels.app"))
+	p := objects["PodDisruptionBudget bsmtpd"]
+	p.expect(t, "spec.maxUnavailable", 1)
+	p.expect(t, "spec.selector.matchLabels.app", s.lookup("spec.template.metadata.labels.app"))
 
-	nodes := all[fmt.Sprint("Service ", s.at("spec.serviceName"))]
+	nodes := objects[fmt.Sprint("Service ", s.lookup("spec.serviceName"))]
 	if nodes == nil {
-		t.Fatalf("there is no service %v for the set", s.at("spec.serviceName"))
+		t.Fatalf("there is no service %v for the set", s.lookup("spec.serviceName"))
 	}
-	nodes.want(t, "spec.clusterIP", "None")
-	nodes.want(t, "spec.publishNotReadyAddresses", true)
-	if members := all["Service bsmtpd-members"]; members.at("spec.publishNotReadyAddresses") != nil {
+	nodes.expect(t, "spec.clusterIP", "None")
+	nodes.expect(t, "spec.publishNotReadyAddresses", true)
+	if members := objects["Service bsmtpd-members"]; members.lookup("spec.publishNotReadyAddresses") != nil {
 		t.Error("a new node would be sent to itself, or to another that is not ready")
 	}
-	all["Service bsmtpd"].want(t, "spec.externalTrafficPolicy", "Local")
-	checkPorts(t, all, s.at(box+"ports").([]any))
+	objects["Service bsmtpd"].expect(t, "spec.externalTrafficPolicy", "Local")
+	checkPorts(t, objects, s.lookup(container+"ports").([]any))
 }
 
-// TestOneClusterIsFoundedAndNoSecondOne runs the pods' script with a program that only
+// TestClusterIsInitializedOnlyOnce runs the pods' script with a program that only
 // says how it is called.
-func TestOneClusterIsFoundedAndNoSecondOne(t *testing.T) {
-	script := fmt.Sprint(kubernetes(t)["StatefulSet bsmtpd"].at("spec.template.spec.containers.0.args.0"))
+func TestClusterIsInitializedOnlyOnce(t *testing.T) {
+	script := fmt.Sprint(kubernetesObjects(t)["StatefulSet bsmtpd"].lookup("spec.template.spec.containers.0.args.0"))
 	for _, c := range []struct {
-		story, pod  string
+		name, pod   string
 		token, data bool
-		founds      bool
+		wantInit    bool
 	}{
 		{"the first start", "bsmtpd-0", false, false, true},
 		{"the first start of another", "bsmtpd-1", false, false, false},
@@ -152,8 +152,8 @@ func TestOneClusterIsFoundedAndNoSecondOne(t *testing.T) {
 		{"the volume was lost", "bsmtpd-0", true, false, false},
 	} {
 		dir := t.TempDir()
-		for file, there := range map[string]bool{"token": c.token, "data": c.data} {
-			if there {
+		for file, exists := range map[string]bool{"token": c.token, "data": c.data} {
+			if exists {
 				if err := os.WriteFile(filepath.Join(dir, file), nil, 0o600); err != nil {
 					t.Fatal(err)
 				}
@@ -164,40 +164,40 @@ func TestOneClusterIsFoundedAndNoSecondOne(t *testing.T) {
 		}
 		cmd := exec.Command("/bin/sh", "-c", strings.NewReplacer("/etc/bsmtpd/join", dir, "/var/lib/bsmtpd", dir).Replace(script))
 		cmd.Env = []string{"PATH=" + dir, "BSMTPD_NODE_NAME=" + c.pod}
-		said, err := cmd.CombinedOutput()
+		output, err := cmd.CombinedOutput()
 		want := "serve --join\n"
-		if c.founds {
+		if c.wantInit {
 			want = "cluster init\n" + want
 		}
-		if err != nil || string(said) != want {
-			t.Errorf("%s: %s runs %q, %v", c.story, c.pod, said, err)
+		if err != nil || string(output) != want {
+			t.Errorf("%s: %s runs %q, %v", c.name, c.pod, output, err)
 		}
 	}
 }
 
 // checkPorts wants each service's target to be a port that the pods name.
-func checkPorts(t *testing.T, all map[string]doc, ports []any) {
+func checkPorts(t *testing.T, objects map[string]yamlDoc, ports []any) {
 	t.Helper()
-	var named []string
+	var portNames []string
 	for _, p := range ports {
-		named = append(named, fmt.Sprint(p.(map[string]any)["name"]))
+		portNames = append(portNames, fmt.Sprint(p.(map[string]any)["name"]))
 	}
-	for name, d := range all {
+	for name, d := range objects {
 		if d["kind"] != "Service" {
 			continue
 		}
-		d.want(t, "spec.selector.app", "bsmtpd")
-		for _, p := range d.at("spec.ports").([]any) {
-			if target := fmt.Sprint(p.(map[string]any)["targetPort"]); !slices.Contains(named, target) {
+		d.expect(t, "spec.selector.app", "bsmtpd")
+		for _, p := range d.lookup("spec.ports").([]any) {
+			if target := fmt.Sprint(p.(map[string]any)["targetPort"]); !slices.Contains(portNames, target) {
 				t.Errorf("%s leads to port %q, which no pod has", name, target)
 			}
 		}
 	}
 }
 
-// environment gives a pod's or a container's variables as KEY=VALUE; what is known
+// envVars gives a pod's or a container's variables as KEY=VALUE; what is known
 // in the cluster only stands in for itself.
-func environment(t *testing.T, from any) (out []string) {
+func envVars(t *testing.T, spec any) (out []string) {
 	t.Helper()
 	put := func(name, value string) {
 		if strings.HasPrefix(name, "BSMTPD_") && name != "BSMTPD_TOKEN" && name != "BSMTPD_CONFIG" {
@@ -206,7 +206,7 @@ func environment(t *testing.T, from any) (out []string) {
 			out = append(out, name+"="+regexp.MustCompile(`\$\(\w+\)`).ReplaceAllString(value, "x"))
 		}
 	}
-	switch v := from.(type) {
+	switch v := spec.(type) {
 	case []any:
 		for _, e := range v {
 			m := e.(map[string]any)
@@ -224,8 +224,8 @@ func environment(t *testing.T, from any) (out []string) {
 	return out
 }
 
-// firstConfiguration loads bsmtpd.yaml with a secret file, as doc/howto/install.md describes.
-func firstConfiguration(t *testing.T) {
+// checkExampleConfig loads bsmtpd.yaml with a secret file, as doc/howto/install.md describes.
+func checkExampleConfig(t *testing.T) {
 	text, err := os.ReadFile("bsmtpd.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -247,14 +247,14 @@ func firstConfiguration(t *testing.T) {
 
 // TestTheSettingsAreOnesThatTheProgramKnows loads them as the program would.
 func TestTheSettingsAreOnesThatTheProgramKnows(t *testing.T) {
-	firstConfiguration(t)
-	all := kubernetes(t)
-	text, _ := all["ConfigMap bsmtpd"].at("data").(map[string]any)["bsmtpd.yaml"].(string)
+	checkExampleConfig(t)
+	objects := kubernetesObjects(t)
+	text, _ := objects["ConfigMap bsmtpd"].lookup("data").(map[string]any)["bsmtpd.yaml"].(string)
 	file := filepath.Join(t.TempDir(), "bsmtpd.yaml")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	env := environment(t, all["StatefulSet bsmtpd"].at("spec.template.spec.containers.0.env"))
+	env := envVars(t, objects["StatefulSet bsmtpd"].lookup("spec.template.spec.containers.0.env"))
 	// In a pod of one's own making the services' variables are there as well.
 	env = append(env, "BSMTPD_MEMBERS_SERVICE_HOST=10.96.0.7", "BSMTPD_MEMBERS_SERVICE_PORT=2600", "BSMTPD_MEMBERS_PORT=tcp://10.96.0.7:2600")
 	c, err := config.Load(config.Options{FS: host.System().FS, File: file, Environ: env})
@@ -263,8 +263,8 @@ func TestTheSettingsAreOnesThatTheProgramKnows(t *testing.T) {
 	} else if c.Node.DataDir != "/var/lib/bsmtpd/data" {
 		t.Errorf("kubernetes: the data directory is %s, which is not below the volume", c.Node.DataDir)
 	}
-	for name, service := range documents(t, "compose.yaml")[0].at("services").(map[string]any) {
-		env := environment(t, service.(map[string]any)["environment"])
+	for name, service := range readDocuments(t, "compose.yaml")[0].lookup("services").(map[string]any) {
+		env := envVars(t, service.(map[string]any)["environment"])
 		c, err := config.Load(config.Options{FS: host.System().FS, Environ: env})
 		if err != nil {
 			t.Errorf("compose, %s: %v", name, err)
@@ -275,28 +275,28 @@ func TestTheSettingsAreOnesThatTheProgramKnows(t *testing.T) {
 }
 
 func TestEachNodeOfTheComposeFileHasItsVolume(t *testing.T) {
-	c := documents(t, "compose.yaml")[0]
-	services := c.at("services").(map[string]any)
+	c := readDocuments(t, "compose.yaml")[0]
+	services := c.lookup("services").(map[string]any)
 	if len(services) != 3 {
 		t.Errorf("%d nodes", len(services))
 	}
 	for name, s := range services {
-		d := doc(s.(map[string]any))
-		if d.at("image") == nil || d.at("restart") == nil || d.at("stop_grace_period") == nil {
+		d := yamlDoc(s.(map[string]any))
+		if d.lookup("image") == nil || d.lookup("restart") == nil || d.lookup("stop_grace_period") == nil {
 			t.Errorf("%s has not what all nodes have", name)
 		}
-		if got := fmt.Sprint(d.at("volumes")); got != "["+name+":/var/lib/bsmtpd]" {
+		if got := fmt.Sprint(d.lookup("volumes")); got != "["+name+":/var/lib/bsmtpd]" {
 			t.Errorf("%s keeps its data in %s", name, got)
 		}
-		if _, ok := c.at("volumes").(map[string]any)[name]; !ok {
+		if _, ok := c.lookup("volumes").(map[string]any)[name]; !ok {
 			t.Errorf("volume %s is not declared", name)
 		}
 	}
 }
 
-// TestTheServiceLetsProcessesThatOpenFilesGo reads the unit as systemd does: later lines add to
+// TestServiceUnitAllowsAttachmentWorkers reads the unit as systemd does: later lines add to
 // earlier ones.
-func TestTheServiceLetsProcessesThatOpenFilesGo(t *testing.T) {
+func TestServiceUnitAllowsAttachmentWorkers(t *testing.T) {
 	unit, err := os.ReadFile("bsmtpd.service")
 	if err != nil {
 		t.Fatal(err)

@@ -15,14 +15,14 @@ import (
 )
 
 var (
-	declared = regexp.MustCompile(`\.(CountersOf|Counters?|Gauges?|GaugeFunc|Seconds|Sizes)\(\s*"([a-z0-9_]+)"`)
-	raw      = regexp.MustCompile(`NewDesc\(\s*(?:metric\.Namespace\s*\+\s*"_|"bsmtpd_)([a-z0-9_]+)"`)
-	used     = regexp.MustCompile(`bsmtpd_[a-z0-9_]+`)
-	suffix   = regexp.MustCompile(`_(bucket|sum|count)$`)
+	declarationRE     = regexp.MustCompile(`\.(CountersOf|Counters?|Gauges?|GaugeFunc|Seconds|Sizes)\(\s*"([a-z0-9_]+)"`)
+	descRE            = regexp.MustCompile(`NewDesc\(\s*(?:metric\.Namespace\s*\+\s*"_|"bsmtpd_)([a-z0-9_]+)"`)
+	metricNameRE      = regexp.MustCompile(`bsmtpd_[a-z0-9_]+`)
+	histogramSuffixRE = regexp.MustCompile(`_(bucket|sum|count)$`)
 )
 
-// kinds finds the metrics that the code declares, and by which method.
-func kinds(t *testing.T) map[string]string {
+// declaredMetrics finds the metrics that the code declares, and by which method.
+func declaredMetrics(t *testing.T) map[string]string {
 	names := map[string]string{}
 	err := filepath.WalkDir("../..", func(path string, d os.DirEntry, err error) error {
 		if err != nil {
@@ -38,7 +38,7 @@ func kinds(t *testing.T) map[string]string {
 		if err != nil {
 			return err
 		}
-		for _, m := range declared.FindAllStringSubmatch(string(text), -1) {
+		for _, m := range declarationRE.FindAllStringSubmatch(string(text), -1) {
 			names["bsmtpd_"+m[2]] = m[1]
 			if m[1] == "Seconds" || m[1] == "Sizes" {
 				for _, s := range []string{"_bucket", "_sum", "_count"} {
@@ -46,7 +46,7 @@ func kinds(t *testing.T) map[string]string {
 				}
 			}
 		}
-		for _, m := range raw.FindAllStringSubmatch(string(text), -1) {
+		for _, m := range descRE.FindAllStringSubmatch(string(text), -1) {
 			names["bsmtpd_"+m[1]] = "Desc"
 		}
 		return nil
@@ -59,17 +59,17 @@ func kinds(t *testing.T) map[string]string {
 
 // A series that begins with its first event, at 1, has no increase: nobody would hear of the first
 // customer whose server sends spam. So what an alert waits for is counted from 0 (CountersOf).
-func TestAnAlertHearsOfTheFirstTime(t *testing.T) {
+func TestAlertsFireOnFirstEvent(t *testing.T) {
 	text, err := os.ReadFile("alerts.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	declaredAs := kinds(t)
-	waits := regexp.MustCompile(`increase\(bsmtpd_([a-z0-9_]+)(?:\{[^}]*\})?\[\w+\]\) > 0`).FindAllStringSubmatch(string(text), -1)
-	if len(waits) < 8 {
-		t.Fatalf("found %d alerts that wait for a first time", len(waits))
+	declaredAs := declaredMetrics(t)
+	alerts := regexp.MustCompile(`increase\(bsmtpd_([a-z0-9_]+)(?:\{[^}]*\})?\[\w+\]\) > 0`).FindAllStringSubmatch(string(text), -1)
+	if len(alerts) < 8 {
+		t.Fatalf("found %d alerts that wait for a first time", len(alerts))
 	}
-	for _, m := range waits {
+	for _, m := range alerts {
 		if declaredAs["bsmtpd_"+m[1]] == "Counters" {
 			t.Errorf("bsmtpd_%s: declare it with CountersOf, so that its alert hears of the first time", m[1])
 		}
@@ -77,10 +77,10 @@ func TestAnAlertHearsOfTheFirstTime(t *testing.T) {
 }
 
 // checkExpr reports names in a query that the code does not declare.
-func checkExpr(t *testing.T, names map[string]string, where, expr string) {
-	for _, name := range used.FindAllString(expr, -1) {
+func checkExpr(t *testing.T, names map[string]string, source, expr string) {
+	for _, name := range metricNameRE.FindAllString(expr, -1) {
 		if names[name] == "" {
-			t.Errorf("%s: the code has no metric %s", where, suffix.ReplaceAllString(name, ""))
+			t.Errorf("%s: the code has no metric %s", source, histogramSuffixRE.ReplaceAllString(name, ""))
 		}
 	}
 }
@@ -102,7 +102,7 @@ func TestAlertsNameMetricsThatExist(t *testing.T) {
 	if err != nil || len(file.Groups) != 1 || len(file.Groups[0].Rules) < 8 {
 		t.Fatalf("alerts.yml: %v, %+v", err, file)
 	}
-	names := kinds(t)
+	names := declaredMetrics(t)
 	for _, r := range file.Groups[0].Rules {
 		if !slices.Contains([]string{"page", "ticket"}, r.Labels["severity"]) || r.Annotations["summary"] == "" || r.Annotations["action"] == "" {
 			t.Errorf("%s: needs a severity, a summary and an action", r.Alert)
@@ -112,7 +112,7 @@ func TestAlertsNameMetricsThatExist(t *testing.T) {
 }
 
 func TestTheDashboardNamesMetricsThatExist(t *testing.T) {
-	var board struct {
+	var dashboard struct {
 		Title  string
 		Panels []struct {
 			Title   string
@@ -121,13 +121,13 @@ func TestTheDashboardNamesMetricsThatExist(t *testing.T) {
 	}
 	text, err := os.ReadFile("dashboard.json")
 	if err == nil {
-		err = json.Unmarshal(text, &board)
+		err = json.Unmarshal(text, &dashboard)
 	}
-	if err != nil || board.Title == "" || len(board.Panels) < 6 {
-		t.Fatalf("dashboard.json: %v, %d panels", err, len(board.Panels))
+	if err != nil || dashboard.Title == "" || len(dashboard.Panels) < 6 {
+		t.Fatalf("dashboard.json: %v, %d panels", err, len(dashboard.Panels))
 	}
-	names := kinds(t)
-	for _, p := range board.Panels {
+	names := declaredMetrics(t)
+	for _, p := range dashboard.Panels {
 		if p.Title == "" || len(p.Targets) == 0 {
 			t.Errorf("panel %q has no title or no query", p.Title)
 		}

@@ -13,120 +13,120 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// glance is a folder as a mail program has seen it.
-type glance struct {
-	changes uint64
-	entries map[folders.UID]shown
+// folderSnapshot is a folder as a mail program has seen it.
+type folderSnapshot struct {
+	changeSeq uint64
+	entries   map[folders.UID]entrySnapshot
 }
 
-// shown is an entry in a form that can be compared.
-type shown struct {
-	of       copyKey
+// entrySnapshot is an entry in a form that can be compared.
+type entrySnapshot struct {
+	key      copyKey
 	flags    folders.Flags
 	keywords string
 }
 
-func show(k copyKey, m folders.FlagSet) shown {
-	return shown{k, m.Flags, strings.Join(slices.Sorted(slices.Values(m.Keywords)), " ")}
+func snapshotEntry(k copyKey, m folders.FlagSet) entrySnapshot {
+	return entrySnapshot{k, m.Flags, strings.Join(slices.Sorted(slices.Values(m.Keywords)), " ")}
 }
 
-// maxGlances is more than a folder knows of its changes.
-const maxGlances = 20
+// maxFolderSnapshots is more than a folder knows of its changes.
+const maxFolderSnapshots = 20
 
-// look holds folders against the model, which learns by it what numbers were given out. It is done after each
+// syncFolders holds folders against the model, which learns by it what numbers were given out. It is done after each
 // entry of the log.
-func (m *mailboxModel) look(node *replica) {
+func (m *mailboxModel) syncFolders(node *replica) {
 	for _, login := range logins {
-		c := m.folders.cabinets[login]
-		if c == nil {
+		mb := m.folders.mailboxes[login]
+		if mb == nil {
 			continue
 		}
-		if !c.follows {
-			if is := node.folderRows(login); c.frozen == "" {
-				c.frozen = is
-			} else if is != c.frozen {
+		if !mb.tracking {
+			if records := node.dumpFolderRecords(login); mb.frozenRecords == "" {
+				mb.frozenRecords = records
+			} else if records != mb.frozenRecords {
 				fail(7, "the folders of %s have changed, and would not on a member of an older build", login)
 			}
 		}
 		r := folders.Reader{R: node.store}
 		all, err := r.Folders(login)
-		if must(err); len(all) != len(c.folders) {
-			fail(0, "%s has %d folders, and must have %d", login, len(all), len(c.folders))
+		if must(err); len(all) != len(mb.folders) {
+			fail(0, "%s has %d folders, and must have %d", login, len(all), len(mb.folders))
 		}
-		met := map[copyKey]bool{}
+		seen := map[copyKey]bool{}
 		for i := range all {
-			c.lookAt(r, login, &all[i], met)
+			mb.syncFolder(r, login, &all[i], seen)
 		}
-		if offered := m.spool.offered(login); c.sorted && len(met) != len(offered) {
-			fail(1, "MAIL IS OUT OF SIGHT: the folders of %s show %d of %d copies", login, len(met), len(offered))
+		if offered := m.spool.visibleCopies(login); mb.indexed && len(seen) != len(offered) {
+			fail(1, "MAIL IS OUT OF SIGHT: the folders of %s show %d of %d copies", login, len(seen), len(offered))
 		}
-		maps.DeleteFunc(c.entries, func(k copyKey, e *filing) bool { return !met[k] && !e.here && !e.hidden })
+		maps.DeleteFunc(mb.entries, func(k copyKey, e *folderEntry) bool { return !seen[k] && !e.inQueue && !e.hidden })
 	}
 }
 
-// lookAt looks at one folder, and notes the copies in it.
-func (c *cabinet) lookAt(r folders.Reader, login mail.Login, row *folders.Folder, met map[copyKey]bool) {
-	f := c.folders[row.ID]
-	if f == nil || f.name != row.Name || row.UIDNext < f.next || f.validity != row.UIDValidity && (f.validity != 0 || row.UIDValidity <= c.validity) {
-		fail(0, "a folder of %s is %+v, and must be %+v", login, row, f)
+// syncFolder looks at one folder, and notes the copies in it.
+func (mb *mailboxState) syncFolder(r folders.Reader, login mail.Login, rec *folders.Folder, seen map[copyKey]bool) {
+	f := mb.folders[rec.ID]
+	if f == nil || f.name != rec.Name || rec.UIDNext < f.uidNext || f.uidValidity != rec.UIDValidity && (f.uidValidity != 0 || rec.UIDValidity <= mb.maxUIDValidity) {
+		fail(0, "a folder of %s is %+v, and must be %+v", login, rec, f)
 	}
-	f.validity, c.validity = row.UIDValidity, max(c.validity, row.UIDValidity)
-	now, unseen := glance{row.ChangeSeq, map[folders.UID]shown{}}, int64(0)
+	f.uidValidity, mb.maxUIDValidity = rec.UIDValidity, max(mb.maxUIDValidity, rec.UIDValidity)
+	snapshot, unseen := folderSnapshot{rec.ChangeSeq, map[folders.UID]entrySnapshot{}}, int64(0)
 	var err error
-	for e := range r.Entries(login, row.ID, folders.UIDRange{From: 1, To: folders.MaxUID}, &err) {
-		k := copyKey{e.ID, e.Copy(row.ID).Item(login).Queue, e.To}
-		mine := c.entries[k]
-		if mine == nil && !c.sorted {
-			mine = &filing{in: arrival(k), here: true}
-			c.entries[k] = mine
+	for e := range r.Entries(login, rec.ID, folders.UIDRange{From: 1, To: folders.MaxUID}, &err) {
+		k := copyKey{e.ID, e.Copy(rec.ID).Item(login).Queue, e.To}
+		expected := mb.entries[k]
+		if expected == nil && !mb.indexed {
+			expected = &folderEntry{folder: defaultFolder(k), inQueue: true}
+			mb.entries[k] = expected
 		}
-		if mine != nil && mine.away && (mine.in != row.ID || mine.uid != e.UID) {
-			if mine.uid, mine.hidden = 0, false; row.ID == arrival(k) { // it may have left, and come back
-				mine.in, mine.marks, mine.date = row.ID, e.FlagSet, e.Date
+		if expected != nil && expected.wasAbsent && (expected.folder != rec.ID || expected.uid != e.UID) {
+			if expected.uid, expected.hidden = 0, false; rec.ID == defaultFolder(k) { // it may have left, and come back
+				expected.folder, expected.flags, expected.date = rec.ID, e.FlagSet, e.Date
 			}
 		}
-		if mine != nil && mine.uid == 0 && e.UID >= f.next {
-			mine.uid = e.UID
+		if expected != nil && expected.uid == 0 && e.UID >= f.uidNext {
+			expected.uid = e.UID
 		}
-		if mine != nil && mine.date == 0 {
-			mine.date = e.Date
+		if expected != nil && expected.date == 0 {
+			expected.date = e.Date
 		}
-		if mine == nil || mine.hidden || mine.date != e.Date || met[k] || mine.in != row.ID || mine.uid != e.UID || e.UID >= row.UIDNext || show(k, mine.marks) != show(k, e.FlagSet) {
-			fail(0, "folder %q of %s, whose numbers were below %d, has %+v; of that copy the model says %+v", row.Name, login, f.next, e, mine)
+		if expected == nil || expected.hidden || expected.date != e.Date || seen[k] || expected.folder != rec.ID || expected.uid != e.UID || e.UID >= rec.UIDNext || snapshotEntry(k, expected.flags) != snapshotEntry(k, e.FlagSet) {
+			fail(0, "folder %q of %s, whose numbers were below %d, has %+v; of that copy the model says %+v", rec.Name, login, f.uidNext, e, expected)
 		}
-		mine.away = mine.away && !c.sorted
-		met[k], now.entries[e.UID] = true, show(k, e.FlagSet)
+		expected.wasAbsent = expected.wasAbsent && !mb.indexed
+		seen[k], snapshot.entries[e.UID] = true, snapshotEntry(k, e.FlagSet)
 		if e.FlagSet.Flags&folders.Seen == 0 {
 			unseen++
 		}
 	}
-	if must(err); row.Messages != int64(len(now.entries)) || row.Unseen != unseen {
-		fail(0, "folder %+v of %s has %d messages, %d unseen", row, login, len(now.entries), unseen)
+	if must(err); rec.Messages != int64(len(snapshot.entries)) || rec.Unseen != unseen {
+		fail(0, "folder %+v of %s has %d messages, %d unseen", rec, login, len(snapshot.entries), unseen)
 	}
-	f.next = row.UIDNext
-	f.see(row, now)
+	f.uidNext = rec.UIDNext
+	f.checkChanges(rec, snapshot)
 }
 
 // see: whoever has looked before is told of each number at which something is another.
-func (f *folder) see(row *folders.Folder, now glance) {
-	if n := len(f.glances); n > 0 && f.glances[n-1].changes == now.changes && maps.Equal(f.glances[n-1].entries, now.entries) {
+func (f *folder) checkChanges(rec *folders.Folder, snapshot folderSnapshot) {
+	if n := len(f.snapshots); n > 0 && f.snapshots[n-1].changeSeq == snapshot.changeSeq && maps.Equal(f.snapshots[n-1].entries, snapshot.entries) {
 		return
 	}
-	for _, was := range f.glances {
-		spans := row.ChangedSince(was.changes)
-		for _, entries := range []map[folders.UID]shown{was.entries, now.entries} {
+	for _, prev := range f.snapshots {
+		spans := rec.ChangedSince(prev.changeSeq)
+		for _, entries := range []map[folders.UID]entrySnapshot{prev.entries, snapshot.entries} {
 			for _, uid := range slices.Sorted(maps.Keys(entries)) {
-				if was.entries[uid] != now.entries[uid] && !slices.ContainsFunc(spans, func(s folders.UIDRange) bool { return s.From <= uid && uid <= s.To }) {
-					fail(0, "number %d of folder %+v is another since change %d, and not in %v", uid, row, was.changes, spans)
+				if prev.entries[uid] != snapshot.entries[uid] && !slices.ContainsFunc(spans, func(s folders.UIDRange) bool { return s.From <= uid && uid <= s.To }) {
+					fail(0, "number %d of folder %+v is another since change %d, and not in %v", uid, rec, prev.changeSeq, spans)
 				}
 			}
 		}
 	}
-	f.glances = append(f.glances[max(0, len(f.glances)-maxGlances):], now)
+	f.snapshots = append(f.snapshots[max(0, len(f.snapshots)-maxFolderSnapshots):], snapshot)
 }
 
-// folderRows are those of an account's folders, as they are stored.
-func (r *replica) folderRows(login mail.Login) string {
+// dumpFolderRecords are those of an account's folders, as they are stored.
+func (r *replica) dumpFolderRecords(login mail.Login) string {
 	var all strings.Builder
 	var err error
 	for _, kind := range "bfeps" {
@@ -144,26 +144,26 @@ func (r *replica) folderRows(login mail.Login) string {
 func (m *folderModel) checkFolders(node *replica) {
 	r := folders.Reader{R: node.store}
 	for _, login := range logins {
-		c := m.cabinets[login]
-		if c == nil {
-			if left := node.folderRows(login); left != "" {
-				fail(0, "%s has no folders, and the rows %q", login, left)
+		mb := m.mailboxes[login]
+		if mb == nil {
+			if records := node.dumpFolderRecords(login); records != "" {
+				fail(0, "%s has no folders, and the rows %q", login, records)
 			}
 			continue
 		}
-		sorted, err := r.IsIndexed(login, m.made[login])
+		indexed, err := r.IsIndexed(login, m.createdAt[login])
 		must(err)
 		b, err := r.Mailbox(login)
-		if must(err); sorted != c.sorted || !slices.Equal(b.Subscribed, slices.Sorted(maps.Keys(c.subscribed))) {
-			fail(0, "the box of %s is %+v, sorted: %v; the model says %v and %v", login, b, sorted, c.subscribed, c.sorted)
+		if must(err); indexed != mb.indexed || !slices.Equal(b.Subscribed, slices.Sorted(maps.Keys(mb.subscribed))) {
+			fail(0, "the box of %s is %+v, sorted: %v; the model says %v and %v", login, b, indexed, mb.subscribed, mb.indexed)
 		}
 	}
 }
 
 // verify asks what "bsmtpd spool verify" asks, which counts the users of each body, too.
-func (t *town) verify() {
-	_, err := folders.Reader{R: t.node.store}.Verify(func(text string) { fail(0, "%s", text) })
+func (sim *simulation) verify() {
+	_, err := folders.Reader{R: sim.node.store}.Verify(func(text string) { fail(0, "%s", text) })
 	must(err)
-	_, err = t.node.spool().Verify(func(f spool.Fault) { fail(0, "%s", f.Text) }, nil, catalog.Reader{R: t.node.store}.VisitBodyRefs)
+	_, err = sim.node.spool().Verify(func(f spool.Fault) { fail(0, "%s", f.Text) }, nil, catalog.Reader{R: sim.node.store}.VisitBodyRefs)
 	must(err)
 }

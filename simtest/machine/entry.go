@@ -19,19 +19,19 @@ import (
 
 // proposal is a command on its way into the log.
 type proposal struct {
-	fields any
-	beside []byte
+	payload any
+	body    []byte
 }
 
-// entry is a log entry as cluster/machine/entry.go describes it, with this build's protocol version.
+// encodeEntry is a log entry as cluster/machine/entry.go describes it, with this build's protocol version.
 // It is encoded here independently of that package.
-func entry(at mail.Time, commands ...proposal) []byte {
+func encodeEntry(at mail.Time, commands ...proposal) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{machine.ProtocolVersion}, uint64(at))
 	b = append(b, make([]byte, 3*8)...) // any term, no origin, no batch number
 	for _, c := range commands {
-		b = binary.AppendUvarint(b, uint64(machine.KindOf(c.fields)))
+		b = binary.AppendUvarint(b, uint64(machine.KindOf(c.payload)))
 		b = binary.AppendUvarint(b, 1) // version of the fields
-		for _, part := range [][]byte{kv.Encode(c.fields), c.beside} {
+		for _, part := range [][]byte{kv.Encode(c.payload), c.body} {
 			b = binary.AppendUvarint(b, uint64(len(part)))
 			b = append(b, part...)
 		}

@@ -12,46 +12,46 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// cabinet is the folders of an account.
-type cabinet struct {
-	of      mail.Time // when its account was made
-	follows bool      // the mail
-	sorted  bool
+// mailboxState is the folders of an account.
+type mailboxState struct {
+	accountCreated mail.Time // when its account was made
+	tracking       bool      // the mail
+	indexed        bool
 
 	folders    map[folders.FolderID]*folder
-	last       folders.FolderID
+	lastID     folders.FolderID
 	subscribed map[string]bool
-	entries    map[copyKey]*filing
+	entries    map[copyKey]*folderEntry
 
-	validity uint32 // the greatest that was seen
-	frozen   string // its rows, while it does not follow
+	maxUIDValidity uint32 // the greatest that was seen
+	frozenRecords  string // its rows, while it does not follow
 }
 
 type folder struct {
-	name     string
-	validity uint32      // 0: not seen yet
-	next     folders.UID // no new number is below it
-	glances  []glance    // the last times that it was another
+	name        string
+	uidValidity uint32           // 0: not seen yet
+	uidNext     folders.UID      // no new number is below it
+	snapshots   []folderSnapshot // the last times that it was another
 }
 
-// filing is where a copy stands.
-type filing struct {
-	in     folders.FolderID
-	uid    folders.UID // 0: not seen yet
-	marks  folders.FlagSet
-	date   mail.Time // 0: not seen yet
-	here   bool      // it was in its queue after the last command
-	hidden bool      // it is held
-	away   bool      // it was not offered for a time in which the folders were not sorted: it may stand there anew
+// folderEntry is where a copy stands.
+type folderEntry struct {
+	folder    folders.FolderID
+	uid       folders.UID // 0: not seen yet
+	flags     folders.FlagSet
+	date      mail.Time // 0: not seen yet
+	inQueue   bool      // it was in its queue after the last command
+	hidden    bool      // it is held
+	wasAbsent bool      // it was not offered for a time in which the folders were not sorted: it may stand there anew
 }
 
-func (c *cabinet) create(name string) {
-	c.last++
-	c.folders[c.last] = &folder{name: name, next: 1}
+func (mb *mailboxState) create(name string) {
+	mb.lastID++
+	mb.folders[mb.lastID] = &folder{name: name, uidNext: 1}
 }
 
-func (c *cabinet) named(name string) folders.FolderID {
-	for id, f := range c.folders {
+func (mb *mailboxState) folderID(name string) folders.FolderID {
+	for id, f := range mb.folders {
 		if f.name == name {
 			return id
 		}
@@ -59,10 +59,10 @@ func (c *cabinet) named(name string) folders.FolderID {
 	return 0
 }
 
-// at is the copy that has a number.
-func (c *cabinet) at(in folders.FolderID, uid folders.UID) (copyKey, *filing) {
-	for k, e := range c.entries {
-		if e.in == in && e.uid == uid && !e.hidden {
+// entryByUID is the copy that has a number.
+func (mb *mailboxState) entryByUID(folderID folders.FolderID, uid folders.UID) (copyKey, *folderEntry) {
+	for k, e := range mb.entries {
+		if e.folder == folderID && e.uid == uid && !e.hidden {
 			return k, e
 		}
 	}
@@ -73,31 +73,31 @@ func (c *cabinet) at(in folders.FolderID, uid folders.UID) (copyKey, *filing) {
 type folderModel struct {
 	*baseModel
 
-	memory   trashMemory
-	cabinets map[mail.Login]*cabinet
-	era      string // the cluster that has given out numbers in them
-	loans    map[mail.Login]loan
-	putOff   map[spool.QueueName]bool // a push was denied for a loan
+	trash      trashMetadata
+	mailboxes  map[mail.Login]*mailboxState
+	uidCluster string // the cluster that has given out numbers in them
+	leases     map[mail.Login]leaseState
+	deferred   map[spool.QueueName]bool // a push was denied for a loan
 }
 
 func newFolderModel(base *baseModel) *folderModel {
 	return &folderModel{
 		baseModel: base,
-		memory:    newTrashMemory(),
-		cabinets:  map[mail.Login]*cabinet{},
-		loans:     map[mail.Login]loan{},
-		putOff:    map[spool.QueueName]bool{},
+		trash:     newTrashMetadata(),
+		mailboxes: map[mail.Login]*mailboxState{},
+		leases:    map[mail.Login]leaseState{},
+		deferred:  map[spool.QueueName]bool{},
 	}
 }
 
-// filed reports a copy in a folder into which mail does not come by itself.
-func (m *folderModel) filed(login mail.Login, k copyKey) bool {
-	c := m.cabinets[login]
-	return c != nil && c.entries[k] != nil && c.entries[k].in > folders.Waiting
+// isFiled reports a copy in a folder into which mail does not come by itself.
+func (m *folderModel) isFiled(login mail.Login, k copyKey) bool {
+	mb := m.mailboxes[login]
+	return mb != nil && mb.entries[k] != nil && mb.entries[k].folder > folders.Waiting
 }
 
-// arrival is where a copy stands at first.
-func arrival(k copyKey) folders.FolderID {
+// defaultFolder is where a copy stands at first.
+func defaultFolder(k copyKey) folders.FolderID {
 	if k.queue.IsAccount() {
 		return folders.Waiting
 	}
@@ -111,340 +111,340 @@ type mailboxModel struct {
 	spool   *spoolModel
 }
 
-// follow is done after each command: there is an entry for each copy that is offered, and no other.
-func (m *mailboxModel) follow() {
-	for login, c := range m.folders.cabinets {
-		for k, e := range c.entries {
-			was := e.here
-			e.here = m.spool.copies[k].place == queued
-			held := e.here && m.spool.queues[k.item()].held
+// syncEntries is done after each command: there is an entry for each copy that is offered, and no other.
+func (m *mailboxModel) syncEntries() {
+	for login, mb := range m.folders.mailboxes {
+		for k, e := range mb.entries {
+			wasQueued := e.inQueue
+			e.inQueue = m.spool.copies[k].state == stateQueued
+			held := e.inQueue && m.spool.queues[k.item()].held
 			switch {
-			case !e.here && (c.sorted || c.follows && was):
-				delete(c.entries, k)
-			case !c.sorted:
-				e.away = e.away || !e.here || held
+			case !e.inQueue && (mb.indexed || mb.tracking && wasQueued):
+				delete(mb.entries, k)
+			case !mb.indexed:
+				e.wasAbsent = e.wasAbsent || !e.inQueue || held
 			case held:
 				e.uid, e.hidden = 0, true
 			default:
-				if e.hidden = false; c.folders[e.in] == nil {
-					e.in = arrival(k)
+				if e.hidden = false; mb.folders[e.folder] == nil {
+					e.folder = defaultFolder(k)
 				}
 			}
 		}
-		for _, k := range m.spool.offered(login) {
-			if c.sorted && c.entries[k] == nil {
-				c.entries[k] = &filing{in: arrival(k), here: true}
+		for _, k := range m.spool.visibleCopies(login) {
+			if mb.indexed && mb.entries[k] == nil {
+				mb.entries[k] = &folderEntry{folder: defaultFolder(k), inQueue: true}
 			}
 		}
 	}
-	maps.DeleteFunc(m.folders.putOff, func(q spool.QueueName, _ bool) bool { return m.spool.waiting(q) == 0 || m.spool.held(q) })
+	maps.DeleteFunc(m.folders.deferred, func(q spool.QueueName, _ bool) bool { return m.spool.queueLen(q) == 0 || m.spool.isHeld(q) })
 }
 
 // cluster is the one that gives out numbers.
-func (m *folderModel) cluster() string { return cmp.Or(m.era, "first") }
+func (m *folderModel) cluster() string { return cmp.Or(m.uidCluster, "first") }
 
 // restored: in another cluster all numbers go on far ahead.
-func (m *folderModel) restored(cluster string) {
-	for _, c := range m.cabinets {
-		for _, f := range c.folders {
-			if m.era != cluster {
-				f.next += 1 << 20
+func (m *folderModel) setCluster(cluster string) {
+	for _, mb := range m.mailboxes {
+		for _, f := range mb.folders {
+			if m.uidCluster != cluster {
+				f.uidNext += 1 << 20
 			}
 		}
 	}
-	m.era = cluster
+	m.uidCluster = cluster
 }
 
-func (m *mailboxModel) sort(s folders.Index, r machine.Reply) {
-	_, there := m.accounts[s.Login]
-	if refusedFor(r, why(!there, mail.NotFound), why(s.Limit < 1, mail.Invalid)) {
+func (m *mailboxModel) index(s folders.Index, r machine.Reply) {
+	_, exists := m.accounts[s.Login]
+	if expectRejection(r, rejectIf(!exists, mail.NotFound), rejectIf(s.Limit < 1, mail.Invalid)) {
 		return
 	}
-	m.folders.restored(s.Cluster)
-	c := m.folders.openCabinet(s.Login)
-	done := answer[bool](r)
-	if _, n := m.spool.usage(s.Login); !done && (c.sorted || int64(s.Limit) > 2*n+int64(len(c.entries))) {
+	m.folders.setCluster(s.Cluster)
+	mb := m.folders.openMailbox(s.Login)
+	done := mustResult[bool](r)
+	if _, n := m.spool.usage(s.Login); !done && (mb.indexed || int64(s.Limit) > 2*n+int64(len(mb.entries))) {
 		fail(0, "the %d messages of %s are not sorted by %+v", n, s.Login, s)
 	}
-	c.sorted = done
+	mb.indexed = done
 }
 
-// openCabinet creates the folders of an account if necessary, and makes them track its mail.
-func (m *folderModel) openCabinet(login mail.Login) *cabinet {
-	c := m.cabinets[login]
-	if c == nil || c.of != m.made[login] {
-		c = &cabinet{of: m.made[login], folders: map[folders.FolderID]*folder{}, subscribed: map[string]bool{}, entries: map[copyKey]*filing{}}
+// openMailbox creates the folders of an account if necessary, and makes them track its mail.
+func (m *folderModel) openMailbox(login mail.Login) *mailboxState {
+	mb := m.mailboxes[login]
+	if mb == nil || mb.accountCreated != m.createdAt[login] {
+		mb = &mailboxState{accountCreated: m.createdAt[login], folders: map[folders.FolderID]*folder{}, subscribed: map[string]bool{}, entries: map[copyKey]*folderEntry{}}
 		for _, name := range []string{"INBOX", "Waiting", "Drafts", "Sent", "Archive", "Junk", "Trash"} {
-			c.create(name)
-			c.subscribed[name] = true
+			mb.create(name)
+			mb.subscribed[name] = true
 		}
-		m.cabinets[login] = c
+		m.mailboxes[login] = mb
 	}
-	c.follows, c.frozen = true, ""
-	return c
+	mb.tracking, mb.frozenRecords = true, ""
+	return mb
 }
 
-// reason is why a command may be refused.
-type reason struct {
-	holds bool
-	kind  mail.Kind
+// rejectCase is why a command may be refused.
+type rejectCase struct {
+	applies bool
+	kind    mail.Kind
 }
 
-func why(holds bool, kind mail.Kind) reason { return reason{holds, kind} }
+func rejectIf(applies bool, kind mail.Kind) rejectCase { return rejectCase{applies, kind} }
 
-// refusedFor compares a reply with the first reason that holds, and reports whether one does.
-func refusedFor(r machine.Reply, reasons ...reason) bool {
-	for _, no := range reasons {
-		if no.holds {
-			want(r.Err, true, no.kind)
+// expectRejection compares a reply with the first reason that holds, and reports whether one does.
+func expectRejection(r machine.Reply, cases ...rejectCase) bool {
+	for _, rc := range cases {
+		if rc.applies {
+			expectErr(r.Err, true, rc.kind)
 			return true
 		}
 	}
-	want(r.Err, false, 0)
+	expectErr(r.Err, false, 0)
 	return false
 }
 
-// inFolders is a command that needs an account's folders.
-func (m *folderModel) inFolders(login mail.Login, r machine.Reply, do func(*cabinet)) {
-	if c := m.cabinets[login]; c != nil && c.sorted {
-		do(c)
+// withMailbox is a command that needs an account's folders.
+func (m *folderModel) withMailbox(login mail.Login, r machine.Reply, fn func(*mailboxState)) {
+	if mb := m.mailboxes[login]; mb != nil && mb.indexed {
+		fn(mb)
 	} else {
-		want(r.Err, true, mail.Conflict)
+		expectErr(r.Err, true, mail.Conflict)
 	}
 }
 
-func (c *cabinet) arrange(a folders.Manage, r machine.Reply) {
-	id, odd := c.named(a.Name), strings.Contains(a.Name, "*")
+func (mb *mailboxState) manage(a folders.Manage, r machine.Reply) {
+	id, invalid := mb.folderID(a.Name), strings.Contains(a.Name, "*")
 	switch a.Op {
 	case folders.Create:
-		if !refusedFor(r, why(id != 0, mail.Exists), why(odd, mail.Invalid)) {
-			c.create(a.Name)
+		if !expectRejection(r, rejectIf(id != 0, mail.Exists), rejectIf(invalid, mail.Invalid)) {
+			mb.create(a.Name)
 		}
 	case folders.Rename:
-		c.rename(a, r)
+		mb.rename(a, r)
 	case folders.Remove:
-		full := slices.ContainsFunc(slices.Collect(maps.Values(c.entries)), func(e *filing) bool { return e.in == id && !e.hidden })
-		if !refusedFor(r, why(id == 0, mail.NotFound), why(id <= folders.Waiting, mail.Denied), why(full, mail.Conflict)) {
-			delete(c.folders, id)
+		nonEmpty := slices.ContainsFunc(slices.Collect(maps.Values(mb.entries)), func(e *folderEntry) bool { return e.folder == id && !e.hidden })
+		if !expectRejection(r, rejectIf(id == 0, mail.NotFound), rejectIf(id <= folders.Waiting, mail.Denied), rejectIf(nonEmpty, mail.Conflict)) {
+			delete(mb.folders, id)
 		}
 	case folders.Subscribe:
-		if !refusedFor(r, why(odd, mail.Invalid)) {
-			c.subscribed[a.Name] = true
+		if !expectRejection(r, rejectIf(invalid, mail.Invalid)) {
+			mb.subscribed[a.Name] = true
 		}
 	case folders.Unsubscribe:
-		want(r.Err, false, 0)
-		delete(c.subscribed, a.Name)
+		expectErr(r.Err, false, 0)
+		delete(mb.subscribed, a.Name)
 	}
 }
 
-func (c *cabinet) rename(a folders.Manage, r machine.Reply) {
-	names, taken := map[*folder]string{}, false
-	for _, f := range c.folders {
+func (mb *mailboxState) rename(a folders.Manage, r machine.Reply) {
+	names, nameTaken := map[*folder]string{}, false
+	for _, f := range mb.folders {
 		if strings.HasPrefix(f.name+"/", a.Name+"/") {
 			names[f] = a.NewName + f.name[len(a.Name):]
-			taken = taken || c.named(names[f]) != 0
+			nameTaken = nameTaken || mb.folderID(names[f]) != 0
 		}
 	}
-	if refusedFor(r, why(a.Name == "INBOX" || a.Name == "Waiting", mail.Denied), why(c.named(a.NewName) != 0, mail.Exists),
-		why(strings.Contains(a.NewName, "*") || strings.HasPrefix(a.NewName, a.Name+"/"), mail.Invalid), why(taken, mail.Exists), why(len(names) == 0, mail.NotFound)) {
+	if expectRejection(r, rejectIf(a.Name == "INBOX" || a.Name == "Waiting", mail.Denied), rejectIf(mb.folderID(a.NewName) != 0, mail.Exists),
+		rejectIf(strings.Contains(a.NewName, "*") || strings.HasPrefix(a.NewName, a.Name+"/"), mail.Invalid), rejectIf(nameTaken, mail.Exists), rejectIf(len(names) == 0, mail.NotFound)) {
 		return
 	}
 	for f, name := range names {
-		if c.subscribed[f.name] {
-			delete(c.subscribed, f.name)
-			c.subscribed[name] = true
+		if mb.subscribed[f.name] {
+			delete(mb.subscribed, f.name)
+			mb.subscribed[name] = true
 		}
 		f.name = name
 	}
 }
 
-func (c *cabinet) flag(g folders.StoreFlags, r machine.Reply) {
-	if refusedFor(r, why(c.folders[g.Selection.Folder] == nil, mail.NotFound)) {
+func (mb *mailboxState) storeFlags(g folders.StoreFlags, r machine.Reply) {
+	if expectRejection(r, rejectIf(mb.folders[g.Selection.Folder] == nil, mail.NotFound)) {
 		return
 	}
 	for _, uid := range g.Selection.UIDs {
-		_, e := c.at(g.Selection.Folder, uid)
+		_, e := mb.entryByUID(g.Selection.Folder, uid)
 		if e == nil {
 			continue
 		}
-		others := slices.DeleteFunc(slices.Clone(e.marks.Keywords), func(k string) bool { return slices.Contains(g.FlagSet.Keywords, k) })
+		others := slices.DeleteFunc(slices.Clone(e.flags.Keywords), func(k string) bool { return slices.Contains(g.FlagSet.Keywords, k) })
 		switch g.Op {
 		case folders.FlagsSet:
-			e.marks = g.FlagSet
+			e.flags = g.FlagSet
 		case folders.FlagsAdd:
-			e.marks = folders.FlagSet{Flags: e.marks.Flags | g.FlagSet.Flags, Keywords: append(others, g.FlagSet.Keywords...)}
+			e.flags = folders.FlagSet{Flags: e.flags.Flags | g.FlagSet.Flags, Keywords: append(others, g.FlagSet.Keywords...)}
 		case folders.FlagsClear:
-			e.marks = folders.FlagSet{Flags: e.marks.Flags &^ g.FlagSet.Flags, Keywords: others}
+			e.flags = folders.FlagSet{Flags: e.flags.Flags &^ g.FlagSet.Flags, Keywords: others}
 		}
 	}
 }
 
-// throwAway: nothing leaves that may be on the wire (2).
-func (m *mailboxModel) throwAway(c *cabinet, d folders.Delete, r machine.Reply) {
-	if refusedFor(r, why(c.folders[d.Selection.Folder] == nil, mail.NotFound)) {
+// deleteMessages: nothing leaves that may be on the wire (2).
+func (m *mailboxModel) deleteMessages(mb *mailboxState, d folders.Delete, r machine.Reply) {
+	if expectRejection(r, rejectIf(mb.folders[d.Selection.Folder] == nil, mail.NotFound)) {
 		return
 	}
-	var mine folders.EditResult
-	var all []copyKey
+	var expected folders.EditResult
+	var keys []copyKey
 	for _, uid := range d.Selection.UIDs {
-		switch k, e := c.at(d.Selection.Folder, uid); {
-		case e == nil || slices.Contains(all, k) || d.OnlyFlagged && e.marks.Flags&folders.Deleted == 0:
-		case m.spool.live(k.queue):
-			mine.Busy = true
+		switch k, e := mb.entryByUID(d.Selection.Folder, uid); {
+		case e == nil || slices.Contains(keys, k) || d.OnlyFlagged && e.flags.Flags&folders.Deleted == 0:
+		case m.spool.isClaimed(k.queue):
+			expected.Busy = true
 		default:
-			all, mine.UIDs = append(all, k), append(mine.UIDs, uid)
+			keys, expected.UIDs = append(keys, k), append(expected.UIDs, uid)
 		}
 	}
-	m.customerDeletes(byMessage(all), deleted, d.KeepLimit)
-	for _, k := range all {
-		delete(c.entries, k)
+	m.deleteCopies(groupByMessage(keys), stateDeleted, d.KeepLimit)
+	for _, k := range keys {
+		delete(mb.entries, k)
 	}
-	wantDone(d, answer[folders.EditResult](r), mine)
+	checkEditResult(d, mustResult[folders.EditResult](r), expected)
 }
 
-func wantDone(command any, got, mine folders.EditResult) {
-	if got.Busy != mine.Busy || !slices.Equal(got.UIDs, mine.UIDs) || !slices.Equal(got.As, mine.As) {
-		fail(2, "%+v was answered with %+v; expected %+v", command, got, mine)
+func checkEditResult(command any, got, expected folders.EditResult) {
+	if got.Busy != expected.Busy || !slices.Equal(got.UIDs, expected.UIDs) || !slices.Equal(got.As, expected.As) {
+		fail(2, "%+v was answered with %+v; expected %+v", command, got, expected)
 	}
 }
 
-// file gives a copy the next number of a folder.
-func (c *cabinet) file(k copyKey, in folders.FolderID, marks folders.FlagSet, date mail.Time) folders.UID {
-	f := c.folders[in]
-	c.entries[k] = &filing{in: in, uid: f.next, marks: marks, date: date}
-	f.next++
-	return f.next - 1
+// addEntry gives a copy the next number of a folder.
+func (mb *mailboxState) addEntry(k copyKey, folderID folders.FolderID, flags folders.FlagSet, date mail.Time) folders.UID {
+	f := mb.folders[folderID]
+	mb.entries[k] = &folderEntry{folder: folderID, uid: f.uidNext, flags: flags, date: date}
+	f.uidNext++
+	return f.uidNext - 1
 }
 
 // store puts a message into an account's mailbox, of which nobody is ever told.
 func (m *mailboxModel) store(id mail.ID, login mail.Login, msg message, to mail.Address) copyKey {
 	k := copyKey{id, spool.MailboxQueue(login), to}
-	msg.to, msg.arrived = []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}, m.now
-	m.spool.queues[k.item()], m.spool.copies[k] = &msg, fate{place: queued}
+	msg.to, msg.arrivedAt = []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}, m.now
+	m.spool.queues[k.item()], m.spool.copies[k] = &msg, copyStatus{state: stateQueued}
 	return k
 }
 
-// join gives a recipient to the last message of a folder, if that has his text and not him. If not he stays as he is.
-func (m *mailboxModel) join(c *cabinet, in folders.FolderID, k copyKey) copyKey {
+// mergeRecipient gives a recipient to the last message of a folder, if that has his text and not him. If not he stays as he is.
+func (m *mailboxModel) mergeRecipient(mb *mailboxState, folderID folders.FolderID, k copyKey) copyKey {
 	last, uid := k, folders.UID(0)
-	for other, e := range c.entries {
-		if e.in == in && !e.hidden && e.uid > uid {
+	for other, e := range mb.entries {
+		if e.folder == folderID && !e.hidden && e.uid > uid {
 			last, uid = other, e.uid
 		}
 	}
-	his, twin := m.spool.queues[k.item()], m.spool.queues[last.item()]
-	if twin.cameAs != his.cameAs || twin.fields != his.fields || twin.skip != his.skip || slices.ContainsFunc(twin.to, func(r mail.Recipient) bool { return r.Address == k.to }) {
+	src, dst := m.spool.queues[k.item()], m.spool.queues[last.item()]
+	if dst.bodyID != src.bodyID || dst.headers != src.headers || dst.skipBytes != src.skipBytes || slices.ContainsFunc(dst.to, func(r mail.Recipient) bool { return r.Address == k.to }) {
 		return k
 	}
-	twin.to, last.to = append(slices.Clone(twin.to), mail.Recipient{Address: k.to, Notify: mail.NotifyNever}), k.to
-	m.spool.copies[last] = fate{place: queued}
+	dst.to, last.to = append(slices.Clone(dst.to), mail.Recipient{Address: k.to, Notify: mail.NotifyNever}), k.to
+	m.spool.copies[last] = copyStatus{state: stateQueued}
 	return last
 }
 
 // transfer: copies need room, all or none (3). What is moved needs none.
-func (m *mailboxModel) transfer(c *cabinet, index uint64, t folders.Transfer, r machine.Reply) {
-	login, from, made := t.Selection.Login, t.Selection.Folder, 0
-	if refusedFor(r, why(t.To == folders.Waiting, mail.Denied), why(c.folders[t.To] == nil || c.folders[from] == nil, mail.NotFound), why(!t.Move && !m.fits(c, t), mail.OverQuota)) {
+func (m *mailboxModel) transfer(mb *mailboxState, index uint64, t folders.Transfer, r machine.Reply) {
+	login, from, created := t.Selection.Login, t.Selection.Folder, 0
+	if expectRejection(r, rejectIf(t.To == folders.Waiting, mail.Denied), rejectIf(mb.folders[t.To] == nil || mb.folders[from] == nil, mail.NotFound), rejectIf(!t.Move && !m.fitsQuota(mb, t), mail.OverQuota)) {
 		return
 	}
-	var mine folders.EditResult
+	var expected folders.EditResult
 	for _, uid := range t.Selection.UIDs {
-		k, e := c.at(from, uid)
+		k, e := mb.entryByUID(from, uid)
 		if e == nil {
 			continue
 		}
-		if mine.Busy = t.Move && m.spool.live(k.queue); mine.Busy {
+		if expected.Busy = t.Move && m.spool.isClaimed(k.queue); expected.Busy {
 			break
 		}
-		twin := k
+		dst := k
 		if t.Move && from == folders.Waiting {
-			twin = m.join(c, t.To, k)
+			dst = m.mergeRecipient(mb, t.To, k)
 		}
-		if twin == k && (!t.Move || from == folders.Waiting) {
-			twin = m.store(mail.NewID(index, made), login, *m.spool.queues[k.item()], k.to)
-			made++
+		if dst == k && (!t.Move || from == folders.Waiting) {
+			dst = m.store(mail.NewID(index, created), login, *m.spool.queues[k.item()], k.to)
+			created++
 		}
 		if t.Move && from == folders.Waiting {
-			m.spool.leaves(k, collected)
-			delete(c.entries, k)
+			m.spool.removeCopy(k, stateFetched)
+			delete(mb.entries, k)
 		}
-		mine.UIDs, mine.As = append(mine.UIDs, uid), append(mine.As, c.file(twin, t.To, e.marks, e.date))
+		expected.UIDs, expected.As = append(expected.UIDs, uid), append(expected.As, mb.addEntry(dst, t.To, e.flags, e.date))
 	}
-	wantDone(t, answer[folders.EditResult](r), mine)
+	checkEditResult(t, mustResult[folders.EditResult](r), expected)
 }
 
-// fits reports room for all copies. One that is made may be named, too.
-func (m *mailboxModel) fits(c *cabinet, t folders.Transfer) bool {
-	made, all := map[folders.UID]int64{}, int64(0)
+// fitsQuota reports room for all copies. One that is made may be named, too.
+func (m *mailboxModel) fitsQuota(mb *mailboxState, t folders.Transfer) bool {
+	copySizes, total := map[folders.UID]int64{}, int64(0)
 	for _, uid := range t.Selection.UIDs {
-		size := made[uid]
-		if k, e := c.at(t.Selection.Folder, uid); e != nil {
+		size := copySizes[uid]
+		if k, e := mb.entryByUID(t.Selection.Folder, uid); e != nil {
 			size = m.spool.queues[k.item()].size()
 		}
-		if to := c.folders[t.To]; to != nil && t.To == t.Selection.Folder && size > 0 {
-			made[to.next+folders.UID(len(made))] = size
+		if to := mb.folders[t.To]; to != nil && t.To == t.Selection.Folder && size > 0 {
+			copySizes[to.uidNext+folders.UID(len(copySizes))] = size
 		}
-		all += size
+		total += size
 	}
-	return all == 0 || m.spool.charge(spool.MailboxQueue(t.Selection.Login), all) == spool.Accepted
+	return total == 0 || m.spool.checkQuota(spool.MailboxQueue(t.Selection.Login), total) == spool.Accepted
 }
 
-func (m *mailboxModel) append(c *cabinet, index uint64, a folders.Append, body []byte, r machine.Reply) {
-	text := string(body)
+func (m *mailboxModel) append(mb *mailboxState, index uint64, a folders.Append, body []byte, r machine.Reply) {
+	data := string(body)
 	if s := m.spool.staged[a.Staged]; s != nil {
-		text = s.content
+		data = s.content
 	}
-	if refusedFor(r, why(a.Folder == folders.Waiting, mail.Denied), why(c.folders[a.Folder] == nil, mail.NotFound), why(int64(len(text)) != a.Size, mail.Invalid),
-		why(m.spool.charge(spool.MailboxQueue(a.Login), a.Size) != spool.Accepted, mail.OverQuota)) {
+	if expectRejection(r, rejectIf(a.Folder == folders.Waiting, mail.Denied), rejectIf(mb.folders[a.Folder] == nil, mail.NotFound), rejectIf(int64(len(data)) != a.Size, mail.Invalid),
+		rejectIf(m.spool.checkQuota(spool.MailboxQueue(a.Login), a.Size) != spool.Accepted, mail.OverQuota)) {
 		return
 	}
 	delete(m.spool.staged, a.Staged)
-	k := m.store(mail.NewID(index, 0), a.Login, message{body: text, cameAs: mail.NewID(index, 0), null: true}, mail.Address(a.Login)+"@stored.invalid")
-	if uid := c.file(k, a.Folder, a.FlagSet, m.now); uid != answer[folders.UID](r) {
+	k := m.store(mail.NewID(index, 0), a.Login, message{body: data, bodyID: mail.NewID(index, 0), nullSender: true}, mail.Address(a.Login)+"@stored.invalid")
+	if uid := mb.addEntry(k, a.Folder, a.FlagSet, m.now); uid != mustResult[folders.UID](r) {
 		fail(0, "%+v was answered with %v; expected %d", a, r.Value, uid)
 	}
 }
 
-// collected is a command of those who come and get their mail.
-func (m *mailboxModel) collected(index uint64, p proposal, r machine.Reply) {
-	switch c := p.fields.(type) {
+// apply is a command of those who come and get their mail.
+func (m *mailboxModel) apply(index uint64, p proposal, r machine.Reply) {
+	switch cmd := p.payload.(type) {
 	case folders.Index:
-		m.sort(c, r)
+		m.index(cmd, r)
 	case folders.SetCluster:
-		want(r.Err, false, 0)
-		m.folders.restored(c.Cluster)
+		expectErr(r.Err, false, 0)
+		m.folders.setCluster(cmd.Cluster)
 	case folders.Manage:
-		m.folders.inFolders(c.Login, r, func(in *cabinet) { in.arrange(c, r) })
+		m.folders.withMailbox(cmd.Login, r, func(mb *mailboxState) { mb.manage(cmd, r) })
 	case folders.StoreFlags:
-		m.folders.inFolders(c.Selection.Login, r, func(in *cabinet) { in.flag(c, r) })
+		m.folders.withMailbox(cmd.Selection.Login, r, func(mb *mailboxState) { mb.storeFlags(cmd, r) })
 	case folders.Delete:
-		m.folders.inFolders(c.Selection.Login, r, func(in *cabinet) { m.throwAway(in, c, r) })
+		m.folders.withMailbox(cmd.Selection.Login, r, func(mb *mailboxState) { m.deleteMessages(mb, cmd, r) })
 	case folders.Transfer:
-		m.folders.inFolders(c.Selection.Login, r, func(in *cabinet) { m.transfer(in, index, c, r) })
+		m.folders.withMailbox(cmd.Selection.Login, r, func(mb *mailboxState) { m.transfer(mb, index, cmd, r) })
 	case folders.Append:
-		m.folders.inFolders(c.Login, r, func(in *cabinet) { m.append(in, index, c, p.beside, r) })
+		m.folders.withMailbox(cmd.Login, r, func(mb *mailboxState) { m.append(mb, index, cmd, p.body, r) })
 	case folders.AcquireLease:
-		m.borrow(c, r)
+		m.acquireLease(cmd, r)
 	case folders.RenewLease:
-		m.renew(c, answer[folders.LeaseResult](r))
+		m.renewLease(cmd, mustResult[folders.LeaseResult](r))
 	case folders.ReleaseLease:
-		m.giveBack(c, answer[int](r))
+		m.releaseLease(cmd, mustResult[int](r))
 	}
 }
 
-// suspendFolders is for a step back.
-func (m *folderModel) suspendFolders() {
-	for _, c := range m.cabinets {
-		c.follows, c.sorted = false, false
+// downgrade is for a step back.
+func (m *folderModel) downgrade() {
+	for _, mb := range m.mailboxes {
+		mb.tracking, mb.indexed = false, false
 	}
-	clear(m.loans)
-	clear(m.putOff)
+	clear(m.leases)
+	clear(m.deferred)
 }
 
-// dropFolders is for an account that is removed. Older builds leave its folders, so all do where there may be one.
-func (m *folderModel) dropFolders(login mail.Login) {
-	if c := m.cabinets[login]; c != nil && c.follows {
-		delete(m.cabinets, login)
+// removeAccount is for an account that is removed. Older builds leave its folders, so all do where there may be one.
+func (m *folderModel) removeAccount(login mail.Login) {
+	if mb := m.mailboxes[login]; mb != nil && mb.tracking {
+		delete(m.mailboxes, login)
 	}
-	delete(m.loans, login)
+	delete(m.leases, login)
 }

@@ -17,28 +17,28 @@ import (
 // and each attempt that was refused.
 
 // told is one attempt for one account.
-type attempt struct {
+type attemptKey struct {
 	id    mail.ID // of the message, or of the Note
 	login mail.Login
 }
 
-// past is when each was made, and how many of a Note there were.
-type past map[attempt]struct {
+// attemptLog is when each was made, and how many of a Note there were.
+type attemptLog map[attemptKey]struct {
 	at    mail.Time
-	times int
+	count int
 }
 
-func (p past) add(id mail.ID, login mail.Login, at mail.Time) {
-	row := p[attempt{id, login}]
-	row.at, row.times = at, row.times+1
-	p[attempt{id, login}] = row
+func (l attemptLog) add(id mail.ID, login mail.Login, at mail.Time) {
+	rec := l[attemptKey{id, login}]
+	rec.at, rec.count = at, rec.count+1
+	l[attemptKey{id, login}] = rec
 }
 
-// forget drops what an account has had.
-func (p past) forget(login mail.Login) {
-	for a := range p {
+// removeAccount drops what an account has had.
+func (l attemptLog) removeAccount(login mail.Login) {
+	for a := range l {
 		if a.login == login {
-			delete(p, a)
+			delete(l, a)
 		}
 	}
 }
@@ -48,115 +48,115 @@ type historyModel struct {
 	*baseModel
 	spool *spoolModel
 
-	past     past
-	nameless int // messages that nobody had room for
+	attempts  attemptLog
+	withoutID int // messages that nobody had room for
 }
 
 func newHistoryModel(base *baseModel, spoolState *spoolModel) *historyModel {
 	return &historyModel{
 		baseModel: base,
 		spool:     spoolState,
-		past:      past{},
+		attempts:  attemptLog{},
 	}
 }
 
 // arrived: a message that came by Arrive has a row for each account that it was for.
-func (m *historyModel) arrived(c spool.EnqueueFiltered, r machine.Reply) {
+func (m *historyModel) recordEnqueue(c spool.EnqueueFiltered, r machine.Reply) {
 	out, ok := r.Value.(spool.EnqueueResult)
 	if !ok || r.Err != nil || out.ID == 0 { // its row has an ID that nobody is told
 		if r.Err == nil {
-			m.nameless++
+			m.withoutID++
 		}
 		return
 	}
 	for i, t := range c.Enqueue.Targets {
 		login := t.Queue.Login()
-		if by := copyOf(c, i).Sender; by != nil && login == "" {
-			if _, there := m.accounts[by.Login]; there {
-				login = by.Login
+		if sender := copyOf(c, i).Sender; sender != nil && login == "" {
+			if _, exists := m.accounts[sender.Login]; exists {
+				login = sender.Login
 			}
 		}
-		if login != "" && out.Targets[i].Refusal != spool.NoAccount && m.past[attempt{out.ID, login}].times == 0 {
-			m.past.add(out.ID, login, m.now)
+		if login != "" && out.Targets[i].Refusal != spool.NoAccount && m.attempts[attemptKey{out.ID, login}].count == 0 {
+			m.attempts.add(out.ID, login, m.now)
 		}
 	}
 }
 
-func (m *historyModel) note(index uint64, c history.RecordRefusals, r machine.Reply) {
-	want(r.Err, c.Check() != nil, mail.Invalid)
+func (m *historyModel) recordRefusals(index uint64, c history.RecordRefusals, r machine.Reply) {
+	expectErr(r.Err, c.Check() != nil, mail.Invalid)
 	for _, a := range c.Attempts {
-		if _, there := m.accounts[a.Login]; !there {
+		if _, exists := m.accounts[a.Login]; !exists {
 			a.Login = ""
 		}
 		if r.Err == nil {
-			m.past.add(mail.NewID(index, 0), a.Login, m.now)
+			m.attempts.add(mail.NewID(index, 0), a.Login, m.now)
 		}
 	}
 }
 
-func (m *historyModel) expireHistory(c history.Expire, r machine.Reply) {
-	want(r.Err, c.Limit < 1, mail.Invalid)
+func (m *historyModel) expire(c history.Expire, r machine.Reply) {
+	expectErr(r.Err, c.Limit < 1, mail.Invalid)
 	if r.Err != nil || c.Limit < history.MaxExpireBatch {
 		return
 	}
-	if answer[history.ExpireResult](r).More {
+	if mustResult[history.ExpireResult](r).More {
 		fail(0, "an expiry of %d rows of the history left some", c.Limit)
 	}
-	for a, row := range m.past {
-		if row.at <= m.now.Add(-c.Retention) {
-			delete(m.past, a)
+	for a, rec := range m.attempts {
+		if rec.at <= m.now.Add(-c.Retention) {
+			delete(m.attempts, a)
 		}
 	}
 }
 
-// chronicle is what the history is told beside mail.
-func (g *spoolGenerator) chronicle() []proposal {
+// historyCommands is what the history is told beside mail.
+func (g *spoolGenerator) historyCommands() []proposal {
 	if g.rng.IntN(3) == 0 {
-		whole := proposal{fields: history.Expire{Retention: 20 * time.Hour, Limit: history.MaxExpireBatch}}
-		return []proposal{{fields: history.Expire{Retention: 20 * time.Hour, Limit: g.rng.IntN(9)}}, whole}
+		full := proposal{payload: history.Expire{Retention: 20 * time.Hour, Limit: history.MaxExpireBatch}}
+		return []proposal{{payload: history.Expire{Retention: 20 * time.Hour, Limit: g.rng.IntN(9)}}, full}
 	}
 	c := history.RecordRefusals{}
 	for i := range g.rng.IntN(4) {
 		c.Attempts = append(c.Attempts, history.Attempt{Login: pick(g.rng, append(logins, "")...), From: "refused@world.example", Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}),
 			Verdict: pick(g.rng, history.Reject, history.Defer, history.Defer, history.Defer, history.Accept)})
 	}
-	return []proposal{{fields: c}}
+	return []proposal{{payload: c}}
 }
 
 // checkHistory compares what the history tells with what happened.
 func (m *historyModel) checkHistory(node *replica) {
-	have, nameless := past{}, 0
+	have, withoutID := attemptLog{}, 0
 	q := history.Query{AllAccounts: true}
-	for at := (history.Cursor{}); ; {
-		page, err := history.Reader{R: node.store}.Search(&q, at, 50)
+	for cursor := (history.Cursor{}); ; {
+		page, err := history.Reader{R: node.store}.Search(&q, cursor, 50)
 		must(err)
 		if page.Damaged > 0 {
 			fail(0, "%d rows of the history are damaged", page.Damaged)
 		}
 		for _, e := range page.Entries {
-			if _, ok := m.past[attempt{e.AttemptID.ID, e.Login}]; !ok && e.State == history.StateRefused && e.From != "refused@world.example" {
-				nameless++ // nobody had room
+			if _, ok := m.attempts[attemptKey{e.AttemptID.ID, e.Login}]; !ok && e.State == history.StateRefused && e.From != "refused@world.example" {
+				withoutID++ // nobody had room
 				continue
 			}
 			have.add(e.AttemptID.ID, e.Login, e.At)
 			m.checkEntry(&e)
 		}
-		if at = page.Next; !page.More {
+		if cursor = page.Next; !page.More {
 			break
 		}
 	}
-	for a, row := range m.past {
-		if have[a] != row {
-			fail(0, "the history has %+v for %s, and must have %+v", have[a], a, row)
+	for a, rec := range m.attempts {
+		if have[a] != rec {
+			fail(0, "the history has %+v for %s, and must have %+v", have[a], a, rec)
 		}
 		delete(have, a)
 	}
-	if len(have) > 0 || nameless > m.nameless*len(logins) {
-		fail(0, "the history has events that never happened: %v, and %d quota rejections", have, nameless)
+	if len(have) > 0 || withoutID > m.withoutID*len(logins) {
+		fail(0, "the history has events that never happened: %v, and %d quota rejections", have, withoutID)
 	}
 }
 
-func (a attempt) String() string { return fmt.Sprintf("%s of %q", a.id, a.login) }
+func (a attemptKey) String() string { return fmt.Sprintf("%s of %q", a.id, a.login) }
 
 // checkEntry: the last that the history tells of each recipient is where his copy is.
 func (m *historyModel) checkEntry(e *history.Entry) {
@@ -170,35 +170,35 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 				last = event.Kind
 			}
 		}
-		f, kept := m.fateOf(e, to)
-		if joined, ok := m.spool.copies[copyKey{e.AttemptID.ID, spool.MailboxQueue(e.Login), to}]; ok && f.place == collected && last != history.Collected {
-			f = joined // he has filed it with the same message for another address, and it went on from there
+		status, quarantined := m.statusOf(e, to)
+		if merged, ok := m.spool.copies[copyKey{e.AttemptID.ID, spool.MailboxQueue(e.Login), to}]; ok && status.state == stateFetched && last != history.Collected {
+			status = merged // he has filed it with the same message for another address, and it went on from there
 		}
-		if f.hushed {
-			f.place = queued
+		if status.notInHistory {
+			status.state = stateQueued
 		}
-		failed := slices.Contains([]place{owed, told, waived, nobody}, f.place) && !f.sent
+		failed := slices.Contains([]copyState{stateDSNPending, stateDSNSent, stateDSNDiscarded, stateFailedNoDSN}, status.state) && !status.sent
 		ok := map[history.EventKind]bool{
-			0: f.place == queued && kept == (e.Verdict == history.Quarantine), history.Quarantined: f.place == queued && kept,
-			history.Restored: f.place == queued && !kept, history.Released: f.place == queued && !kept, history.Forwarded: f == fate{}, // by another ID
-			history.Expired:   f.place == gone && kept,
-			history.Delivered: f.sent, history.Bounced: failed,
-			history.Removed: f.place == removed || f.place == gone, history.Purged: f.place == gone || failed,
-			history.Collected: f.place == collected, history.Deleted: f.place == deleted,
+			0: status.state == stateQueued && quarantined == (e.Verdict == history.Quarantine), history.Quarantined: status.state == stateQueued && quarantined,
+			history.Restored: status.state == stateQueued && !quarantined, history.Released: status.state == stateQueued && !quarantined, history.Forwarded: status == copyStatus{}, // by another ID
+			history.Expired:   status.state == statePurged && quarantined,
+			history.Delivered: status.sent, history.Bounced: failed,
+			history.Removed: status.state == stateRemoved || status.state == statePurged, history.Purged: status.state == statePurged || failed,
+			history.Collected: status.state == stateFetched, history.Deleted: status.state == stateDeleted,
 		}
 		if !ok[last] {
-			fail(0, "the history says that %s for %s was last %q, and it is %+v", e.AttemptID, to, cmp.Or(last.String(), "queued"), f)
+			fail(0, "the history says that %s for %s was last %q, and it is %+v", e.AttemptID, to, cmp.Or(last.String(), "queued"), status)
 		}
 	}
 }
 
-// fateOf is what became of a recipient's copy, and whether that was in quarantine.
-func (m *historyModel) fateOf(e *history.Entry, to mail.Address) (f fate, kept bool) {
-	his := []spool.QueueName{spool.AccountQueue(e.Login), spool.MailboxQueue(e.Login), spool.QuarantineQueue(e.Login)}
-	for _, q := range slices.Concat(his, queues) { // what he has sent waits in those to the world
-		if f, ok := m.spool.copies[copyKey{e.AttemptID.ID, q, to}]; ok && f.place != renamed {
-			return f, q.IsQuarantine()
+// statusOf is what became of a recipient's copy, and whether that was in quarantine.
+func (m *historyModel) statusOf(e *history.Entry, to mail.Address) (status copyStatus, quarantined bool) {
+	ownQueues := []spool.QueueName{spool.AccountQueue(e.Login), spool.MailboxQueue(e.Login), spool.QuarantineQueue(e.Login)}
+	for _, q := range slices.Concat(ownQueues, queues) { // what he has sent waits in those to the world
+		if status, ok := m.spool.copies[copyKey{e.AttemptID.ID, q, to}]; ok && status.state != stateMoved {
+			return status, q.IsQuarantine()
 		}
 	}
-	return fate{}, false
+	return copyStatus{}, false
 }

@@ -15,12 +15,12 @@ func knownKinds(t *testing.T) map[uint64]bool {
 	t.Helper()
 	known := map[uint64]bool{}
 	for kind := range uint64(300) {
-		b := binary.BigEndian.AppendUint64([]byte{1}, uint64(beginning))
+		b := binary.BigEndian.AppendUint64([]byte{1}, uint64(epoch))
 		b = binary.AppendUvarint(binary.AppendUvarint(b, kind), 1)
 		b = append(b, 1, 0xff, 0) // fields of one byte, and nothing beside
-		m, err := machine.Load(newQuick())
+		m, err := machine.Load(newMemStore())
 		must(err)
-		_, err = m.Apply(kv.NewOverlay(newQuick()), machine.Position{Index: 1}, b)
+		_, err = m.Apply(kv.NewOverlay(newMemStore()), machine.Position{Index: 1}, b)
 		if err == nil {
 			t.Fatalf("a command of kind %d with nonsense for fields was taken", kind)
 		}

@@ -14,8 +14,8 @@ import (
 // How much customers may send, and how far their servers are trusted, as lists and maps that
 // nobody has to keep small.
 
-// sent is what is said of a message that leaves, by plans that are soon full.
-func (g *relayGenerator) sent(a *spool.EnqueueFiltered) *relay.Submission {
+// submission is what is said of a message that leaves, by plans that are soon full.
+func (g *relayGenerator) submission(a *spool.EnqueueFiltered) *relay.Submission {
 	login := pick(g.rng, logins...)
 	s := &relay.Submission{Client: relay.Client{Login: login, Server: pick(g.rng, "", "198.51.100.1")}, Bounce: g.rng.IntN(8) == 0, HoldUnsafe: g.rng.IntN(2) == 0, AllKnown: g.rng.IntN(3) == 0,
 		AccountDomain: pick(g.rng, "", mail.Domain(login)+".example"), Correspondents: pick(g.rng, nil, []relay.CorrespondentID{1, 2, 65}),
@@ -35,300 +35,302 @@ var thresholds = []relay.Threshold{
 	{Kind: relay.SentSpam, Count: 2, Within: 24 * time.Hour, Status: relay.Suspect}, {Kind: relay.SentSpam, Count: 4, Within: 24 * time.Hour, Status: relay.Unsafe},
 	{Kind: relay.SentVirus, Count: 1, Within: time.Hour, Status: relay.Suspect}}
 
-// trial is what speaks against a server, or what an operator says of it.
-func (g *relayGenerator) trial() proposal {
-	who := relay.Client{Login: pick(g.rng, logins...), Server: pick(g.rng, "", "198.51.100.1")}
+// reputationCommand is what speaks against a server, or what an operator says of it.
+func (g *relayGenerator) reputationCommand() proposal {
+	client := relay.Client{Login: pick(g.rng, logins...), Server: pick(g.rng, "", "198.51.100.1")}
 	if g.rng.IntN(4) == 0 {
-		return g.accuse(who)
+		return g.abuseNotice(client)
 	}
 	if g.rng.IntN(3) == 0 {
-		return proposal{fields: relay.SetStatus{Client: who, Status: pick(g.rng, relay.Safe, relay.Safe, relay.Suspect, relay.Unsafe), Reason: "he said so", By: "op"}}
+		return proposal{payload: relay.SetStatus{Client: client, Status: pick(g.rng, relay.Safe, relay.Safe, relay.Suspect, relay.Unsafe), Reason: "he said so", By: "op"}}
 	}
-	return proposal{fields: relay.RecordAbuse{Thresholds: thresholds, Rejections: []relay.Rejection{{Client: who, Reply: mail.Reply{Code: 450}, Count: 1}},
-		Observations: []relay.Observation{{Evidence: relay.Evidence{Client: who, Kind: pick(g.rng, relay.SentSpam, relay.SentVirus), Detail: pick(g.rng, "", "Eicar")}, Count: 1 + g.rng.IntN(2)}}}}
+	return proposal{payload: relay.RecordAbuse{Thresholds: thresholds, Rejections: []relay.Rejection{{Client: client, Reply: mail.Reply{Code: 450}, Count: 1}},
+		Observations: []relay.Observation{{Evidence: relay.Evidence{Client: client, Kind: pick(g.rng, relay.SentSpam, relay.SentVirus), Detail: pick(g.rng, "", "Eicar")}, Count: 1 + g.rng.IntN(2)}}}}
 }
 
-// accuse tells people of a server that is trusted less, or was.
-func (g *relayGenerator) accuse(who relay.Client) proposal {
-	g.number++
-	body := []byte(fmt.Sprintf("your server sends spam %d", g.number))
-	c := machine.SendAbuseNotice{Client: who, Since: 1, Notice: spool.Enqueue{Size: int64(len(body)),
+// abuseNotice tells people of a server that is trusted less, or was.
+func (g *relayGenerator) abuseNotice(client relay.Client) proposal {
+	g.seq++
+	body := []byte(fmt.Sprintf("your server sends spam %d", g.seq))
+	c := machine.SendAbuseNotice{Client: client, Since: 1, Notice: spool.Enqueue{Size: int64(len(body)),
 		Targets: []spool.Target{{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}}
-	if s, err := (relay.Reader{R: g.node.store}).Reputation(who); err == nil && s != nil {
+	if s, err := (relay.Reader{R: g.node.store}).Reputation(client); err == nil && s != nil {
 		c.Since = s.Since
 	}
 	return proposal{c, body}
 }
 
-// limits is what the model knows of them.
-type limits struct {
+// limitsModel is what the model knows of them.
+type limitsModel struct {
 	*baseModel
 	spool   *spoolModel
 	history *historyModel
 
-	sent  []sending
-	used  map[usedBy]relay.Usage
-	trust map[relay.Client]*repute
+	sent        []sentMessage
+	usage       map[usageKey]relay.Usage
+	reputations map[relay.Client]*reputation
 }
 
-func newLimits(base *baseModel, spoolState *spoolModel, history *historyModel) *limits {
-	return &limits{
-		baseModel: base,
-		spool:     spoolState,
-		history:   history,
-		used:      map[usedBy]relay.Usage{},
-		trust:     map[relay.Client]*repute{},
+func newLimitsModel(base *baseModel, spoolState *spoolModel, history *historyModel) *limitsModel {
+	return &limitsModel{
+		baseModel:   base,
+		spool:       spoolState,
+		history:     history,
+		usage:       map[usageKey]relay.Usage{},
+		reputations: map[relay.Client]*reputation{},
 	}
 }
 
-type sending struct {
+type sentMessage struct {
 	relay.Client
-	at               mail.Time
-	unknown, doubted bool
+	at                     mail.Time
+	unknownSender, suspect bool
 }
 
-type usedBy struct {
+type usageKey struct {
 	login  mail.Login
 	month  relay.Month
 	domain mail.Domain
 }
 
-type repute struct {
-	news   bool // and nobody has heard
-	since  mail.Time
-	status relay.Status
-	last   mail.Time // evidence
-	seen   map[relay.AbuseKind][]mail.Time
+type reputation struct {
+	noticePending bool // and nobody has heard
+	since         mail.Time
+	status        relay.Status
+	lastEvidence  mail.Time // evidence
+	evidence      map[relay.AbuseKind][]mail.Time
 }
 
-// forget is for an account that begins.
-func (m *limits) forget(login mail.Login) {
-	m.leave(login)
-	for u := range m.used {
+// resetAccount is for an account that begins.
+func (m *limitsModel) resetAccount(login mail.Login) {
+	m.removeAccount(login)
+	for u := range m.usage {
 		if u.login == login {
-			delete(m.used, u)
+			delete(m.usage, u)
 		}
 	}
 }
 
-// leave is for one that has gone, and whose usage is still to be billed.
-func (m *limits) leave(login mail.Login) {
-	m.sent = slices.DeleteFunc(m.sent, func(s sending) bool { return s.Login == login })
-	for c := range m.trust {
+// removeAccount is for one that has gone, and whose usage is still to be billed.
+func (m *limitsModel) removeAccount(login mail.Login) {
+	m.sent = slices.DeleteFunc(m.sent, func(s sentMessage) bool { return s.Login == login })
+	for c := range m.reputations {
 		if c.Login == login {
-			delete(m.trust, c)
+			delete(m.reputations, c)
 		}
 	}
 }
 
-func (m *limits) of(c relay.Client) *repute {
-	if m.trust[c] == nil {
-		m.trust[c] = &repute{seen: map[relay.AbuseKind][]mail.Time{}}
+func (m *limitsModel) reputationOf(c relay.Client) *reputation {
+	if m.reputations[c] == nil {
+		m.reputations[c] = &reputation{evidence: map[relay.AbuseKind][]mail.Time{}}
 	}
-	return m.trust[c]
+	return m.reputations[c]
 }
 
-func (t *repute) at(now mail.Time) relay.Status {
-	if t.status == relay.Suspect && now.Sub(t.last) >= 48*time.Hour {
+func (rep *reputation) statusAt(now mail.Time) relay.Status {
+	if rep.status == relay.Suspect && now.Sub(rep.lastEvidence) >= 48*time.Hour {
 		return relay.Safe
 	}
-	return t.status
+	return rep.status
 }
 
-// lately counts messages of the half minute that it is, and of the five minutes before.
-func (m *limits) lately(now mail.Time, which func(*sending) bool) (n int) {
-	const half = mail.Time(30_000_000)
+// countRecent counts messages of the half minute that it is, and of the five minutes before.
+func (m *limitsModel) countRecent(now mail.Time, match func(*sentMessage) bool) (n int) {
+	const bucket = mail.Time(30_000_000)
 	for i := range m.sent {
-		if now/half-m.sent[i].at/half <= 10 && which(&m.sent[i]) {
+		if now/bucket-m.sent[i].at/bucket <= 10 && match(&m.sent[i]) {
 			n++
 		}
 	}
 	return n
 }
 
-// carry is a message that counts. What does not leave, stays with its sender.
-func (m *limits) carry(index uint64, c machine.EnqueueRelayed, body []byte, r machine.Reply) {
+// enqueueRelayed is a message that counts. What does not leave, stays with its sender.
+func (m *limitsModel) enqueueRelayed(index uint64, c machine.EnqueueRelayed, body []byte, r machine.Reply) {
 	if c.Submission != nil {
-		if code := m.refuses(m.now, c.Submission, c.Message.Enqueue.Size); code != 0 {
-			m.spool.turnedAway(&c.Message.Enqueue, code, r)
+		if code := m.rejectCode(m.now, c.Submission, c.Message.Enqueue.Size); code != 0 {
+			m.spool.expectOverLimit(&c.Message.Enqueue, code, r)
 			return
 		}
 	}
-	m.spool.arrive(index, c.Message, body, r)
-	m.history.arrived(c.Message, r)
+	m.spool.enqueue(index, c.Message, body, r)
+	m.history.recordEnqueue(c.Message, r)
 	if out, ok := r.Value.(spool.EnqueueResult); r.Err == nil && ok && out.ID != 0 {
-		m.count(&c, &out)
+		m.recordUsage(&c, &out)
 	}
 }
 
-func (m *spoolModel) turnedAway(e *spool.Enqueue, code int, r machine.Reply) {
+func (m *spoolModel) expectOverLimit(e *spool.Enqueue, code int, r machine.Reply) {
 	if e.Staged != 0 && m.staged[e.Staged] == nil {
 		if r.Err == nil {
 			fail(0, "a body that is not there was dropped")
 		}
 		return
 	}
-	if out := answer[spool.EnqueueResult](r); out.ID != 0 || out.Deferral == nil || out.Deferral.Code != code {
+	if out := mustResult[spool.EnqueueResult](r); out.ID != 0 || out.Deferral == nil || out.Deferral.Code != code {
 		fail(0, "a message over a limit was answered with %+v; expected %d", out, code)
 	}
 	delete(m.staged, e.Staged)
 }
 
-// refuses gives the code of the reply to a message that may not leave now; 0: it may.
-func (m *limits) refuses(now mail.Time, s *relay.Submission, size int64) int {
-	status, p := m.of(s.Client).at(now), s.Plan
-	mine := func(o *sending) bool { return o.Login == s.Client.Login }
-	reached := func(most int, which func(*sending) bool) bool { return most > 0 && m.lately(now, which) >= most }
-	to := p.MaxRecipients
-	if s.AccountDomain == "" && p.MaxUnknownSenderRecipients > 0 {
-		to = p.MaxUnknownSenderRecipients
+// rejectCode gives the code of the reply to a message that may not leave now; 0: it may.
+func (m *limitsModel) rejectCode(now mail.Time, s *relay.Submission, size int64) int {
+	status, p := m.reputationOf(s.Client).statusAt(now), s.Plan
+	sameAccount := func(o *sentMessage) bool { return o.Login == s.Client.Login }
+	reached := func(limit int, match func(*sentMessage) bool) bool {
+		return limit > 0 && m.countRecent(now, match) >= limit
 	}
-	u := m.used[usedBy{s.Client.Login, relay.MonthOf(now), s.AccountDomain}]
+	maxRecipients := p.MaxRecipients
+	if s.AccountDomain == "" && p.MaxUnknownSenderRecipients > 0 {
+		maxRecipients = p.MaxUnknownSenderRecipients
+	}
+	u := m.usage[usageKey{s.Client.Login, relay.MonthOf(now), s.AccountDomain}]
 	switch {
 	case status == relay.Unsafe && !s.HoldUnsafe:
 		return 554
 	case s.Bounce:
 		return 0
-	case to > 0 && s.Recipients > to,
-		reached(p.Messages, mine),
-		s.AccountDomain == "" && reached(p.UnknownSenderMessages, func(o *sending) bool { return mine(o) && o.unknown }),
+	case maxRecipients > 0 && s.Recipients > maxRecipients,
+		reached(p.Messages, sameAccount),
+		s.AccountDomain == "" && reached(p.UnknownSenderMessages, func(o *sentMessage) bool { return sameAccount(o) && o.unknownSender }),
 		p.Volume > 0 && u.Out.Bytes+size > p.Volume+2*u.In.Bytes,
-		status == relay.Suspect && !s.AllKnown && reached(p.SuspectMessages, func(o *sending) bool { return o.Client == s.Client && o.doubted }):
+		status == relay.Suspect && !s.AllKnown && reached(p.SuspectMessages, func(o *sentMessage) bool { return o.Client == s.Client && o.suspect }):
 		return 450
 	}
 	return 0
 }
 
 // count: a message that was kept counts for who has sent it, and for whose domains it is.
-func (m *limits) count(c *machine.EnqueueRelayed, out *spool.EnqueueResult) {
+func (m *limitsModel) recordUsage(c *machine.EnqueueRelayed, out *spool.EnqueueResult) {
 	l, size, month := m, c.Message.Enqueue.Size, relay.MonthOf(m.now)
 	if s := c.Submission; s != nil {
-		status := l.of(s.Client).at(m.now)
-		for i, t := range c.Message.Enqueue.Targets {
-			if msg := m.spool.queues[spool.Item{Queue: t.Queue, ID: out.ID}]; msg != nil && status == relay.Unsafe && t.Queue.IsOutbound() {
+		status := l.reputationOf(s.Client).statusAt(m.now)
+		for i, target := range c.Message.Enqueue.Targets {
+			if msg := m.spool.queues[spool.Item{Queue: target.Queue, ID: out.ID}]; msg != nil && status == relay.Unsafe && target.Queue.IsOutbound() {
 				msg.held = true
 			} else if msg == nil && out.Targets[i].Refusal == spool.Accepted {
-				fail(0, "%s has no message for %s", t.Queue, out.ID)
+				fail(0, "%s has no message for %s", target.Queue, out.ID)
 			}
 		}
 		if !s.Bounce {
-			l.sent = append(l.sent, sending{s.Client, m.now, s.AccountDomain == "", status == relay.Suspect && !s.AllKnown})
-			k := usedBy{s.Client.Login, month, s.AccountDomain}
-			u := l.used[k]
+			l.sent = append(l.sent, sentMessage{s.Client, m.now, s.AccountDomain == "", status == relay.Suspect && !s.AllKnown})
+			k := usageKey{s.Client.Login, month, s.AccountDomain}
+			u := l.usage[k]
 			u.Out = relay.Traffic{Messages: u.Out.Messages + 1, Bytes: u.Out.Bytes + size}
-			l.used[k] = u
+			l.usage[k] = u
 		}
 	}
-	for i, t := range c.Message.Enqueue.Targets {
-		if login := t.Queue.Login(); login != "" && !t.Queue.IsQuarantine() && out.Targets[i].Refusal == spool.Accepted {
-			k := usedBy{login, month, t.To[0].Address.Domain()} // all recipients of a target share one domain
-			u := l.used[k]
+	for i, target := range c.Message.Enqueue.Targets {
+		if login := target.Queue.Login(); login != "" && !target.Queue.IsQuarantine() && out.Targets[i].Refusal == spool.Accepted {
+			k := usageKey{login, month, target.To[0].Address.Domain()} // all recipients of a target share one domain
+			u := l.usage[k]
 			u.In = relay.Traffic{Messages: u.In.Messages + 1, Bytes: u.In.Bytes + size}
-			l.used[k] = u
+			l.usage[k] = u
 		}
 	}
 }
 
 // expireRelay names rows that are past their life, and others, which have to stay: see checkLimits.
 func (g *relayGenerator) expireRelay() proposal {
-	due, _, err := relay.Reader{R: g.node}.ExpiredKeys(nil, g.clock, 1+g.rng.IntN(100))
+	expired, _, err := relay.Reader{R: g.node}.ExpiredKeys(nil, g.clock, 1+g.rng.IntN(100))
 	must(err)
 	for k := range g.node.Scan([]byte("R"), []byte("S"), &err) {
-		if g.rng.IntN(4) == 0 && len(due) < relay.MaxExpire {
-			due = append(due, slices.Clone(k))
+		if g.rng.IntN(4) == 0 && len(expired) < relay.MaxExpire {
+			expired = append(expired, slices.Clone(k))
 		}
 	}
 	must(err)
-	return proposal{fields: relay.Expire{Keys: due}}
+	return proposal{payload: relay.Expire{Keys: expired}}
 }
 
-func (m *limits) testify(c relay.RecordAbuse, r machine.Reply) {
-	changes := answer[[]relay.StatusChange](r)
-	for _, seen := range c.Observations {
-		who, what := seen.Evidence.Client, seen.Evidence.Kind
-		if _, there := m.accounts[who.Login]; !there {
+func (m *limitsModel) recordAbuse(c relay.RecordAbuse, r machine.Reply) {
+	changes := mustResult[[]relay.StatusChange](r)
+	for _, obs := range c.Observations {
+		client, kind := obs.Evidence.Client, obs.Evidence.Kind
+		if _, exists := m.accounts[client.Login]; !exists {
 			continue
 		}
-		t := m.of(who)
-		was := t.at(m.now)
-		if was != t.status {
-			*t = repute{seen: map[relay.AbuseKind][]mail.Time{}}
+		rep := m.reputationOf(client)
+		prev := rep.statusAt(m.now)
+		if prev != rep.status {
+			*rep = reputation{evidence: map[relay.AbuseKind][]mail.Time{}}
 		}
-		if all := t.seen[what]; len(all) > 0 && m.now.Sub(all[0]) > 24*time.Hour {
-			t.seen[what] = nil
+		if times := rep.evidence[kind]; len(times) > 0 && m.now.Sub(times[0]) > 24*time.Hour {
+			rep.evidence[kind] = nil
 		}
-		for range seen.Count {
-			t.seen[what] = append(t.seen[what], m.now)
+		for range obs.Count {
+			rep.evidence[kind] = append(rep.evidence[kind], m.now)
 		}
-		t.last = m.now
-		for _, b := range c.Thresholds {
-			if all := t.seen[what]; b.Kind == what && len(all) >= b.Count && m.now.Sub(all[0]) <= b.Within {
-				t.status = max(t.status, b.Status)
+		rep.lastEvidence = m.now
+		for _, threshold := range c.Thresholds {
+			if times := rep.evidence[kind]; threshold.Kind == kind && len(times) >= threshold.Count && m.now.Sub(times[0]) <= threshold.Within {
+				rep.status = max(rep.status, threshold.Status)
 			}
 		}
-		if was != t.at(m.now) {
-			t.news, t.since = true, m.now
+		if prev != rep.statusAt(m.now) {
+			rep.noticePending, rep.since = true, m.now
 		}
-		if (was != t.at(m.now)) != (len(changes) > 0) {
-			fail(0, "server %s was %s and is %s, and the reply is %+v", who, was, t.at(m.now), changes)
+		if (prev != rep.statusAt(m.now)) != (len(changes) > 0) {
+			fail(0, "server %s was %s and is %s, and the reply is %+v", client, prev, rep.statusAt(m.now), changes)
 		}
 	}
 }
 
 // accuse: people hear once of each change by evidence.
-func (m *limits) accuse(index uint64, c machine.SendAbuseNotice, body []byte, r machine.Reply) {
-	t := m.of(c.Client)
-	if !t.news || t.since != c.Since {
-		want(r.Err, true, mail.NotFound)
+func (m *limitsModel) sendAbuseNotice(index uint64, c machine.SendAbuseNotice, body []byte, r machine.Reply) {
+	rep := m.reputationOf(c.Client)
+	if !rep.noticePending || rep.since != c.Since {
+		expectErr(r.Err, true, mail.NotFound)
 		return
 	}
-	t.news, m.spool.anyway = false, true
-	m.spool.arrive(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
-	m.spool.anyway = false
+	rep.noticePending, m.spool.ignoreQuota = false, true
+	m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
+	m.spool.ignoreQuota = false
 }
 
-func (m *limits) setStatus(c relay.SetStatus, err error) {
-	_, there := m.accounts[c.Client.Login]
-	want(err, !there, mail.NotFound)
-	if !there {
+func (m *limitsModel) setStatus(c relay.SetStatus, err error) {
+	_, exists := m.accounts[c.Client.Login]
+	expectErr(err, !exists, mail.NotFound)
+	if !exists {
 		return
 	}
-	t := m.of(c.Client)
-	t.status, t.last, t.since, t.news = c.Status, m.now, m.now, false
+	rep := m.reputationOf(c.Client)
+	rep.status, rep.lastEvidence, rep.since, rep.noticePending = c.Status, m.now, m.now, false
 	if c.Status == relay.Safe {
-		clear(t.seen)
+		clear(rep.evidence)
 	}
 	m.sent = slices.Clone(m.sent)
 	for i := range m.sent { // its messages while it was suspect are forgotten
 		if m.sent[i].Client == c.Client {
-			m.sent[i].doubted = false
+			m.sent[i].suspect = false
 		}
 	}
 }
 
 // checkLimits: what accounts have sent and got is counted to the byte, and each server is what it
 // must be.
-func (m *limits) checkLimits(node *replica) {
-	rows, l := relay.Reader{R: node.store}, m
+func (m *limitsModel) checkLimits(node *replica) {
+	reader, l := relay.Reader{R: node.store}, m
 	var err error
 	n := 0
-	for u := range rows.AllUsage(&err) {
-		if n++; u.Usage != l.used[usedBy{u.Login, u.Month, u.Domain}] {
-			fail(0, "account %s has counted %+v for %q in %s, and did %+v", u.Login, u.Usage, u.Domain, u.Month, l.used[usedBy{u.Login, u.Month, u.Domain}])
+	for u := range reader.AllUsage(&err) {
+		if n++; u.Usage != l.usage[usageKey{u.Login, u.Month, u.Domain}] {
+			fail(0, "account %s has counted %+v for %q in %s, and did %+v", u.Login, u.Usage, u.Domain, u.Month, l.usage[usageKey{u.Login, u.Month, u.Domain}])
 		}
 	}
 	must(err)
-	if n != len(l.used) {
-		fail(0, "usage has %d rows; expected %d", n, len(l.used))
+	if n != len(l.usage) {
+		fail(0, "usage has %d rows; expected %d", n, len(l.usage))
 	}
-	for c, trust := range l.trust {
-		s, err := rows.Reputation(c)
+	for c, rep := range l.reputations {
+		s, err := reader.Reputation(c)
 		must(err)
 		if s == nil {
 			s = &relay.Reputation{}
 		}
-		if s.StatusAt(m.now) != trust.at(m.now) {
-			fail(0, "server %s is %s; expected %s", c, s.StatusAt(m.now), trust.at(m.now))
+		if s.StatusAt(m.now) != rep.statusAt(m.now) {
+			fail(0, "server %s is %s; expected %s", c, s.StatusAt(m.now), rep.statusAt(m.now))
 		}
 	}
 }

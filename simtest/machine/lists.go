@@ -10,10 +10,10 @@ import (
 
 // This file proposes and models whom somebody blocks or allows.
 
-// listing makes a command about entries, of accounts that there may be.
-func (g *filterGenerator) listing() proposal {
+// listCommand makes a command about entries, of accounts that there may be.
+func (g *filterGenerator) listCommand() proposal {
 	if g.rng.IntN(5) == 0 {
-		return proposal{fields: lists.Expire{Limit: lists.MaxBatch}}
+		return proposal{payload: lists.Expire{Limit: lists.MaxBatch}}
 	}
 	c := lists.Put{By: "op"}
 	for range 1 + g.rng.IntN(3) {
@@ -28,56 +28,56 @@ func (g *filterGenerator) listing() proposal {
 		}
 		c.Items = append(c.Items, it)
 	}
-	return proposal{fields: c}
+	return proposal{payload: c}
 }
 
 // listModel predicts the blocklists and allowlists.
 type listModel struct {
 	*baseModel
 
-	listed map[lists.Key]lists.Entry // whom somebody blocks or allows
+	entries map[lists.Key]lists.Entry // whom somebody blocks or allows
 }
 
 func newListModel(base *baseModel) *listModel {
 	return &listModel{
 		baseModel: base,
-		listed:    map[lists.Key]lists.Entry{},
+		entries:   map[lists.Key]lists.Entry{},
 	}
 }
 
-func (m *listModel) putLists(c lists.Put, done []lists.PutResult) {
+func (m *listModel) putLists(c lists.Put, results []lists.PutResult) {
 	for i, it := range c.Items {
 		e := it.Entry
-		old, there := m.listed[e.Key()]
+		old, exists := m.entries[e.Key()]
 		_, known := m.accounts[e.Account]
-		var refused mail.Kind
+		var errKind mail.Kind
 		switch {
-		case it.Remove && !there:
-			refused = mail.NotFound
+		case it.Remove && !exists:
+			errKind = mail.NotFound
 		case it.Remove:
 		case !e.IsActive(m.now):
-			refused = mail.Invalid
+			errKind = mail.Invalid
 		case e.Account != "" && !known, e.Domain != "" && m.domains[e.Domain] != e.Account:
-			refused = mail.NotFound
+			errKind = mail.NotFound
 		}
-		want(done[i].Err(), refused != mail.Other, refused)
+		expectErr(results[i].Err(), errKind != mail.Other, errKind)
 		switch {
-		case refused != mail.Other:
+		case errKind != mail.Other:
 		case it.Remove:
-			delete(m.listed, e.Key())
-		case there && old.Allow == e.Allow && old.Until == e.Until: // and nothing is written
+			delete(m.entries, e.Key())
+		case exists && old.Allow == e.Allow && old.Until == e.Until: // and nothing is written
 		default:
 			e.By, e.At = c.By, m.now
-			m.listed[e.Key()] = e
+			m.entries[e.Key()] = e
 		}
 	}
 }
 
 func (m *listModel) expireLists(out lists.ExpireResult) {
-	n := len(m.listed)
-	maps.DeleteFunc(m.listed, func(_ lists.Key, e lists.Entry) bool { return !e.IsActive(m.now) })
-	if out != (lists.ExpireResult{Entries: n - len(m.listed)}) {
-		fail(0, "an expiry of lists said %+v, and %d entries had ended", out, n-len(m.listed))
+	n := len(m.entries)
+	maps.DeleteFunc(m.entries, func(_ lists.Key, e lists.Entry) bool { return !e.IsActive(m.now) })
+	if out != (lists.ExpireResult{Entries: n - len(m.entries)}) {
+		fail(0, "an expiry of lists said %+v, and %d entries had ended", out, n-len(m.entries))
 	}
 }
 
@@ -87,12 +87,12 @@ func (m *listModel) checkLists(node *replica) {
 	n := 0
 	for e := range (lists.Reader{R: node.store}).All(lists.Key{}, &err) {
 		n++
-		if want := m.listed[e.Key()]; e != want {
+		if want := m.entries[e.Key()]; e != want {
 			fail(0, "the entry about %s is %+v, and must be %+v", e.Key(), e, want)
 		}
 	}
 	must(err)
-	if n != len(m.listed) {
-		fail(0, "there are %d entries about senders and clients, and must be %d", n, len(m.listed))
+	if n != len(m.entries) {
+		fail(0, "there are %d entries about senders and clients, and must be %d", n, len(m.entries))
 	}
 }

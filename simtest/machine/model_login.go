@@ -8,37 +8,37 @@ import (
 
 // login checks the debounce (B6), and that a session's Start counts once.
 func (m *spoolModel) login(e directory.Event, r machine.Reply) {
-	seen := answer[directory.EventResult](r)
+	result := mustResult[directory.EventResult](r)
 	_, known := m.accounts[e.Login]
 	key := string(e.Login) + " " + e.NAS + " " + e.Session
-	again := e.Session != "" && m.sessions[key]
+	duplicate := e.Session != "" && m.nasSessions[key]
 	if e.Kind == directory.EventOn || !known {
-		if seen.TriggersPush || seen.Unknown != (e.Kind != directory.EventOn) {
-			fail(5, "%+v was answered with %+v", e, seen)
+		if result.TriggersPush || result.Unknown != (e.Kind != directory.EventOn) {
+			fail(5, "%+v was answered with %+v", e, result)
 		}
 		return
 	}
-	m.sessions[key] = true
-	switch fresh := e.Kind == directory.EventStart && !again; {
-	case fresh && !seen.TriggersPush, e.Kind == directory.EventStop && seen.TriggersPush:
-		fail(5, "%+v was answered with %+v", e, seen)
-	case !seen.TriggersPush:
+	m.nasSessions[key] = true
+	switch isNewStart := e.Kind == directory.EventStart && !duplicate; {
+	case isNewStart && !result.TriggersPush, e.Kind == directory.EventStop && result.TriggersPush:
+		fail(5, "%+v was answered with %+v", e, result)
+	case !result.TriggersPush:
 		return
 	}
-	last, ever := m.windows[e.Login]
-	if within := ever && m.now < last.Add(m.set.Spool.LoginWindow); seen.Debounced != within {
-		fail(5, "a login of %s: debounced %v; the last that found mail was %v ago", e.Login, seen.Debounced, m.now.Sub(last))
+	last, hasWindow := m.debounceStart[e.Login]
+	if inWindow := hasWindow && m.now < last.Add(m.settings.Spool.LoginWindow); result.Debounced != inWindow {
+		fail(5, "a login of %s: debounced %v; the last that found mail was %v ago", e.Login, result.Debounced, m.now.Sub(last))
 	}
 	q := spool.AccountQueue(e.Login)
-	if seen.Queued != m.waiting(q) {
-		fail(0, "a login of %s reports %d messages; there are %d", e.Login, seen.Queued, m.waiting(q))
+	if result.Queued != m.queueLen(q) {
+		fail(0, "a login of %s reports %d messages; there are %d", e.Login, result.Queued, m.queueLen(q))
 	}
 	pushable := false // held mail is nothing that an attempt could push
 	for it, msg := range m.queues {
 		pushable = pushable || it.Queue == q && !msg.held
 	}
-	if !seen.Debounced && pushable && (m.live(q) || !m.held(q)) {
-		m.windows[e.Login] = m.now
-		m.triggers[e.Login]++
+	if !result.Debounced && pushable && (m.isClaimed(q) || !m.isHeld(q)) {
+		m.debounceStart[e.Login] = m.now
+		m.loginTriggers[e.Login]++
 	}
 }

@@ -13,13 +13,13 @@ import (
 )
 
 var (
-	seed  = flag.Uint64("seed", 0, "the seed of the only town to live; 0: many do")
-	towns = flag.Uint64("towns", tier.Pick[uint64](20, 50, 200), "how many towns TestRandom lets live")
-	first = flag.Uint64("first", 1, "the seed of the first of them; the next one has the next seed")
+	seed      = flag.Uint64("seed", 0, "the seed of the only town to live; 0: many do")
+	runCount  = flag.Uint64("towns", tier.Pick[uint64](20, 50, 200), "how many towns TestRandom lets live")
+	firstSeed = flag.Uint64("first", 1, "the seed of the first of them; the next one has the next seed")
 )
 
-// stepsOfALife is how much happens to a town.
-const stepsOfALife = 250
+// stepsPerRun is how much happens to a town.
+const stepsPerRun = 250
 
 func seeds(n uint64) []uint64 {
 	if *seed != 0 {
@@ -27,7 +27,7 @@ func seeds(n uint64) []uint64 {
 	}
 	out := make([]uint64, n)
 	for i := range out {
-		out[i] = uint64(i) + *first
+		out[i] = uint64(i) + *firstSeed
 	}
 	return out
 }
@@ -36,46 +36,46 @@ func seeds(n uint64) []uint64 {
 // finds a promise broken says its seed; -seed N gives the same run to the bit.
 func TestRandom(t *testing.T) {
 	tier.NoRace(t)
-	began := time.Now()
-	all := newStats()
-	known, lived := knownKinds(t), uint64(0)
-	lives := func(s uint64) {
-		st, err := live(s, stepsOfALife, nil)
+	start := time.Now()
+	total := newStats()
+	known, runs := knownKinds(t), uint64(0)
+	run := func(s uint64) {
+		st, err := runSimulation(s, stepsPerRun, nil)
 		if err != nil {
 			t.Errorf("seed %d: %v", s, err)
 		}
-		all.add(st)
-		lived++
+		total.add(st)
+		runs++
 	}
-	for _, s := range seeds(*towns) {
-		lives(s)
+	for _, s := range seeds(*runCount) {
+		run(s)
 	}
 	// Some kinds need many steps before them, and each new kind changes what all seeds draw.
-	neverDone := func(kind uint64) bool { return all.kinds[kind] == all.refused[kind] }
-	for *seed == 0 && !t.Failed() && lived < max(5**towns, 1000) && slices.ContainsFunc(slices.Collect(maps.Keys(known)), neverDone) {
-		lives(*first + lived)
+	neverSucceeded := func(kind uint64) bool { return total.kinds[kind] == total.refused[kind] }
+	for *seed == 0 && !t.Failed() && runs < max(5**runCount, 1000) && slices.ContainsFunc(slices.Collect(maps.Keys(known)), neverSucceeded) {
+		run(*firstSeed + runs)
 	}
-	t.Logf("%d towns, %.0f a minute; %s", lived, float64(lived)/time.Since(began).Minutes(), all)
+	t.Logf("%d towns, %.0f a minute; %s", runs, float64(runs)/time.Since(start).Minutes(), total)
 	if *seed != 0 {
 		return
 	}
 	for kind := range known {
-		if all.kinds[kind] == 0 {
+		if total.kinds[kind] == 0 {
 			t.Errorf("no town has proposed a command of kind %d", kind)
 		}
-		if neverDone(kind) {
+		if neverSucceeded(kind) {
 			t.Errorf("every command of kind %d was refused", kind)
 		}
 	}
 }
 
 // The same seed gives the same run: to the bit, but where a replica has a real
-// database (newTown), which flushes when it likes.
-func TestASeedIsARun(t *testing.T) {
+// database (newSimulation), which flushes when it likes.
+func TestSameSeedGivesSameRun(t *testing.T) {
 	tier.NoRace(t)
 	for s := uint64(1); s <= 8; s++ {
-		a, b := newTown(s, nil), newTown(s, nil)
-		for range stepsOfALife {
+		a, b := newSimulation(s, nil), newSimulation(s, nil)
+		for range stepsPerRun {
 			a.step()
 			b.step()
 		}

@@ -50,7 +50,7 @@ func TestRecordedLogsReplayToTheSameState(t *testing.T) {
 }
 
 func replayHashes(entries [][]byte) (hashes []string) {
-	r := newReplica("replay", newQuick(), nil)
+	r := newReplica("replay", newMemStore(), nil)
 	defer r.close()
 	for i, e := range entries {
 		if index := uint64(i + 1); len(e) == 0 {
@@ -84,9 +84,9 @@ func readRecording(t *testing.T, version int) (runs []recordedRun) {
 func writeRecording(t *testing.T) {
 	var runs []recordedRun
 	for seed := range uint64(recordedRuns) {
-		sim := newTown(seed+1, nil)
-		sim.settle()
-		for range stepsOfALife {
+		sim := newSimulation(seed+1, nil)
+		sim.setUp()
+		for range stepsPerRun {
 			sim.step()
 		}
 		runs = append(runs, recordedRun{sim.log, replayHashes(sim.log)})

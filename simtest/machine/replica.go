@@ -14,10 +14,10 @@ type replica struct {
 	name string
 	store
 	m    *machine.Machine
-	bugs *planted
+	bugs *plantedBugs
 }
 
-func newReplica(name string, s store, bugs *planted) *replica {
+func newReplica(name string, s store, bugs *plantedBugs) *replica {
 	r := &replica{name: name, store: s, bugs: bugs}
 	r.load()
 	return r
@@ -25,7 +25,7 @@ func newReplica(name string, s store, bugs *planted) *replica {
 
 func (r *replica) load() {
 	if r.bugs != nil && r.bugs.applyTwice {
-		must(r.change(forgetLast))
+		must(r.update(rewindApplied))
 	}
 	m, err := machine.Load(r.store)
 	must(err)
@@ -34,9 +34,9 @@ func (r *replica) load() {
 
 // apply applies an entry. An entry that was applied before gives no replies.
 func (r *replica) apply(index uint64, entry []byte) (replies []machine.Reply, effects []spool.Effect) {
-	must(r.change(func(tx kv.Tx) error {
-		done, err := r.m.Apply(r.bugs.wrap(tx, index, r.name), machine.Position{Index: index}, entry)
-		replies, effects = done.Replies, done.Effects
+	must(r.update(func(tx kv.Tx) error {
+		result, err := r.m.Apply(r.bugs.wrap(tx, index, r.name), machine.Position{Index: index}, entry)
+		replies, effects = result.Replies, result.Effects
 		return err
 	}))
 	return replies, effects
@@ -44,22 +44,22 @@ func (r *replica) apply(index uint64, entry []byte) (replies []machine.Reply, ef
 
 // skip notes an entry of Raft's own.
 func (r *replica) skip(index uint64) {
-	must(r.change(func(tx kv.Tx) error { return r.m.Skip(tx, index) }))
+	must(r.update(func(tx kv.Tx) error { return r.m.Skip(tx, index) }))
 }
 
 // crash is a power failure; the log has to be brought again.
 func (r *replica) crash(rng *rand.Rand) {
-	after := r.crashed(rng)
+	after := r.crashClone(rng)
 	r.close()
 	r.store = after
 	r.load()
 }
 
 // restore makes the replica a copy of another, as it was at its last flush.
-func (r *replica) restore(of *replica) {
+func (r *replica) restore(src *replica) {
 	r.close()
-	r.store = of.copied()
-	must(r.change(func(tx kv.Tx) error { return r.bugs.snapshot(tx, r.store) }))
+	r.store = src.snapshot()
+	must(r.update(func(tx kv.Tx) error { return r.bugs.corruptSnapshot(tx, r.store) }))
 	r.load()
 }
 

@@ -8,7 +8,7 @@ import (
 
 // requeue proposes a message as if it had been recovered from a diverged node.
 func (g *ruleGenerator) requeue() proposal {
-	c, body := g.spoolGen.write()
+	c, body := g.spoolGen.newEnqueue()
 	c.Targets, c.SettlesDSN = c.Targets[:1], nil
 	command := machine.Requeue{Message: machine.EnqueueFiltered{Message: spool.EnqueueFiltered{Enqueue: c, Copies: []spool.Copy{{}}}}}
 	return proposal{machine.Screened[machine.Requeue]{Command: command, Rules: g.screening()}, body}
@@ -16,12 +16,12 @@ func (g *ruleGenerator) requeue() proposal {
 
 // requeueRecovered stores the message regardless of the quota, if its account exists.
 func (m *screeningModel) requeueRecovered(index uint64, a spool.EnqueueFiltered, body []byte, r machine.Reply) {
-	m.spool.anyway = true
-	defer func() { m.spool.anyway = false }()
+	m.spool.ignoreQuota = true
+	defer func() { m.spool.ignoreQuota = false }()
 	if mail.KindOf(r.Err) != mail.Invalid && m.spool.refusals(a)[0] != spool.Accepted {
-		want(r.Err, true, mail.NotFound)
+		expectErr(r.Err, true, mail.NotFound)
 		return
 	}
-	m.spool.arrive(index, a, body, r)
-	m.history.arrived(a, r)
+	m.spool.enqueue(index, a, body, r)
+	m.history.recordEnqueue(a, r)
 }

@@ -23,7 +23,7 @@ import (
 // go test ./simtest/machine -rewrite
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		s := &script{replica: newReplica("node", newQuick(), nil), clock: beginning,
+		s := &script{replica: newReplica("node", newMemStore(), nil), clock: epoch,
 			plan: delivery.NewPlan(delivery.PlanLimits{Sessions: 2, Background: 1, MaxWaiting: 10})}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string { return s.run(t, d) })
 	})
@@ -41,27 +41,27 @@ type script struct {
 func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	switch d.Cmd {
 	case "pass":
-		by, err := time.ParseDuration(d.CmdArgs[0].Key)
+		duration, err := time.ParseDuration(d.CmdArgs[0].Key)
 		if err != nil {
 			d.Fatalf(t, "%v", err)
 		}
-		s.clock = s.clock.Add(by)
-		return "it is " + s.time(s.clock)
+		s.clock = s.clock.Add(duration)
+		return "it is " + s.formatTime(s.clock)
 	case "queue":
-		return s.queue(spool.QueueName(d.CmdArgs[0].Key))
+		return s.formatQueue(spool.QueueName(d.CmdArgs[0].Key))
 	case "usage":
 		u, err := quota.Get(s.store, mail.Login(d.CmdArgs[0].Key))
 		must(err)
 		return fmt.Sprintf("%d bytes in %d messages", u.Bytes, u.Messages)
 	case "owed":
-		return s.owed()
+		return s.formatPendingDSNs()
 	case "schedule":
-		return s.schedule()
+		return s.formatSchedule()
 	case "lose-row": // as a bug would
 		q, _, err := s.spool().Queue(spool.QueueName(d.CmdArgs[0].Key))
 		must(err)
-		key := append([]byte("s/"), entry(q.Next)[1:9]...)
-		must(s.store.(*quick).Delete(append(key, q.Name...)))
+		key := append([]byte("s/"), encodeEntry(q.Next)[1:9]...)
+		must(s.store.(*memStore).Delete(append(key, q.Name...)))
 		return "its row in the schedule is gone"
 	case "flush":
 		s.flush()
@@ -72,7 +72,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	case "replay":
 		return s.replay()
 	case "restore":
-		other := newReplica("other", newQuick(), nil)
+		other := newReplica("other", newMemStore(), nil)
 		other.restore(s.replica)
 		return fmt.Sprintf("the other replica is at entry %d; equal rows: %v", other.m.Applied(), other.hash() == s.hash())
 	case "next":
@@ -83,14 +83,14 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 
 // submit brings one command into the log and tells what became of it.
 func (s *script) submit(p proposal) string {
-	e := entry(s.clock, p)
+	e := encodeEntry(s.clock, p)
 	s.log = append(s.log, e)
 	replies, effects := s.apply(uint64(len(s.log)), e)
 	r := replies[0]
 	if out, ok := r.Value.(spool.EnqueueResult); ok && out.ID != 0 {
 		s.ids = append(s.ids, out.ID)
 	}
-	text := fmt.Sprintf("entry %d: %s", len(s.log), s.reply(r))
+	text := fmt.Sprintf("entry %d: %s", len(s.log), s.formatReply(r))
 	for _, e := range effects {
 		kind := []string{"due", "owed", "stop", "resumed"}[e.Kind]
 		text += fmt.Sprintf("\n%s %s %s", kind, e.Queue, e.Cause)
@@ -98,11 +98,11 @@ func (s *script) submit(p proposal) string {
 			s.plan.Add(s.clock, delivery.PlanItem{Queue: e.Queue, Cause: e.Cause, At: s.clock})
 		}
 	}
-	return s.names(strings.TrimRight(text, " "))
+	return s.shortenIDs(strings.TrimRight(text, " "))
 }
 
-// reply is an answer without what is usual.
-func (s *script) reply(r machine.Reply) string {
+// formatReply is an answer without what is usual.
+func (s *script) formatReply(r machine.Reply) string {
 	if r.Err != nil {
 		return "refused: " + r.Err.Error()
 	}
@@ -125,7 +125,7 @@ func (s *script) reply(r machine.Reply) string {
 		if v.Stale {
 			return "stale"
 		}
-		return fmt.Sprintf("%d left, next %s", v.Remaining, s.time(v.Next))
+		return fmt.Sprintf("%d left, next %s", v.Remaining, s.formatTime(v.Next))
 	case directory.EventResult:
 		return fmt.Sprintf("%s, %d queued", v.Outcome(), v.Queued)
 	case []directory.PutResult:
@@ -143,29 +143,29 @@ func (s *script) reply(r machine.Reply) string {
 	return strings.Join(parts, ", ")
 }
 
-// time is told as a distance from the beginning.
-func (s *script) time(t mail.Time) string {
+// formatTime is told as a distance from the beginning.
+func (s *script) formatTime(t mail.Time) string {
 	if t == 0 {
 		return "never"
 	}
-	return "+" + t.Sub(beginning).String()
+	return "+" + t.Sub(epoch).String()
 }
 
-// names puts short names in the place of IDs.
-func (s *script) names(text string) string {
+// shortenIDs puts short names in the place of IDs.
+func (s *script) shortenIDs(text string) string {
 	for i, id := range s.ids {
 		text = strings.ReplaceAll(text, id.String(), fmt.Sprintf("m%d", i+1))
 	}
 	return text
 }
 
-func (s *script) queue(name spool.QueueName) string {
+func (s *script) formatQueue(name spool.QueueName) string {
 	q, ok, err := s.spool().Queue(name)
 	must(err)
 	if !ok {
 		return "no row"
 	}
-	text := fmt.Sprintf("%d messages, %d bytes, next %s", q.Messages, q.Bytes, s.time(q.Next))
+	text := fmt.Sprintf("%d messages, %d bytes, next %s", q.Messages, q.Bytes, s.formatTime(q.Next))
 	if q.Next != 0 {
 		text += " (" + q.Cause.String() + ")"
 	}
@@ -176,7 +176,7 @@ func (s *script) queue(name spool.QueueName) string {
 		text += fmt.Sprintf(", %d logins debounced", q.Debounced)
 	}
 	if q.Claim != nil {
-		text += fmt.Sprintf("\nclaimed by session %d until %s", q.Claim.Session, s.time(q.Claim.Until))
+		text += fmt.Sprintf("\nclaimed by session %d until %s", q.Claim.Session, s.formatTime(q.Claim.Until))
 	}
 	if q.Hold != nil {
 		text += "\nheld by " + q.Hold.By
@@ -190,36 +190,36 @@ func (s *script) queue(name spool.QueueName) string {
 			}
 		}
 		if m.RetryAt != 0 {
-			text += " not before " + s.time(m.RetryAt)
+			text += " not before " + s.formatTime(m.RetryAt)
 		}
 		if m.Hold != nil {
 			text += " held"
 		}
 	}
 	must(err)
-	return s.names(text)
+	return s.shortenIDs(text)
 }
 
-func (s *script) owed() string {
+func (s *script) formatPendingDSNs() string {
 	all, err := s.spool().PendingDSNs(spool.DSNKey{}, 100)
 	must(err)
 	var b strings.Builder
-	for _, o := range all {
-		fmt.Fprintf(&b, "%s to <%s>:", o.Key.ID, o.From)
-		for _, to := range o.To {
+	for _, dsn := range all {
+		fmt.Fprintf(&b, "%s to <%s>:", dsn.Key.ID, dsn.From)
+		for _, to := range dsn.To {
 			fmt.Fprintf(&b, " <%s> %d %s", to.Address, to.Reply.Code, to.Reply.Text)
 		}
 		b.WriteString("\n")
 	}
-	return s.names(b.String())
+	return s.shortenIDs(b.String())
 }
 
-func (s *script) schedule() string {
+func (s *script) formatSchedule() string {
 	all, err := s.spool().Due(1<<62, 100)
 	must(err)
 	var b strings.Builder
 	for _, d := range all {
-		fmt.Fprintf(&b, "%s %s %s\n", s.time(d.At), d.Queue, d.Cause)
+		fmt.Fprintf(&b, "%s %s %s\n", s.formatTime(d.At), d.Queue, d.Cause)
 	}
 	n, err := s.spool().CountUnscheduled()
 	must(err)
@@ -231,15 +231,15 @@ func (s *script) schedule() string {
 
 // replay brings the whole log again, as a restart does.
 func (s *script) replay() string {
-	skipped, again := 0, 0
+	skipped, applied := 0, 0
 	for i, e := range s.log {
 		if replies, _ := s.apply(uint64(i+1), e); replies == nil {
 			skipped++
 		} else {
-			again++
+			applied++
 		}
 	}
-	return fmt.Sprintf("%d entries skipped, %d applied", skipped, again)
+	return fmt.Sprintf("%d entries skipped, %d applied", skipped, applied)
 }
 
 // next is what the planner would start now.

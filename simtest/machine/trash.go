@@ -13,20 +13,20 @@ import (
 // This file models what the trash remembers beside the message: holds, folder entries, and the mail
 // that customers have deleted.
 
-// trashMemory is keyed by the copy as the trash names it.
-type trashMemory struct {
+// trashMetadata is keyed by the copy as the trash names it.
+type trashMetadata struct {
 	placements map[copyKey]placement
 	origins    map[copyKey]copyKey // where each deleted copy was
 }
 
-func newTrashMemory() trashMemory {
-	return trashMemory{placements: map[copyKey]placement{}, origins: map[copyKey]copyKey{}}
+func newTrashMetadata() trashMetadata {
+	return trashMetadata{placements: map[copyKey]placement{}, origins: map[copyKey]copyKey{}}
 }
 
 // placement is the folder entry of a copy in the trash.
 type placement struct {
 	folder *folder // nil for the folder in which mail arrives
-	marks  folders.FlagSet
+	flags  folders.FlagSet
 	date   mail.Time
 }
 
@@ -47,113 +47,113 @@ func (m *message) inheritHold(other *message) {
 // savePlacement remembers the folder entry of copy k, which enters the trash of queue q.
 func (m *folderModel) savePlacement(k copyKey, msg *message, q spool.QueueName) {
 	inTrash := copyKey{k.id, q, k.to}
-	delete(m.memory.placements, inTrash)
-	c := m.cabinets[k.queue.Login()]
-	if c == nil || c.entries[k] == nil {
+	delete(m.trash.placements, inTrash)
+	mb := m.mailboxes[k.queue.Login()]
+	if mb == nil || mb.entries[k] == nil {
 		return
 	}
-	e := c.entries[k]
-	p := placement{marks: e.marks, date: cmp.Or(e.date, msg.arrived)}
-	if e.in > folders.Waiting {
-		p.folder = c.folders[e.in]
+	e := mb.entries[k]
+	p := placement{flags: e.flags, date: cmp.Or(e.date, msg.arrivedAt)}
+	if e.folder > folders.Waiting {
+		p.folder = mb.folders[e.folder]
 	}
-	if p.folder != nil || p.marks.Flags != 0 || len(p.marks.Keywords) > 0 || p.date != msg.arrived {
-		m.memory.placements[inTrash] = p
+	if p.folder != nil || p.flags.Flags != 0 || len(p.flags.Keywords) > 0 || p.date != msg.arrivedAt {
+		m.trash.placements[inTrash] = p
 	}
 }
 
 // restorePlacements puts the copies of a message from the trash back into their folders.
 func (m *folderModel) restorePlacements(it spool.Item, msg *message) {
 	for _, to := range msg.to {
-		p, ok := m.memory.placements[copyKey{it.ID, it.Queue, to.Address}]
+		p, ok := m.trash.placements[copyKey{it.ID, it.Queue, to.Address}]
 		if !ok {
 			continue
 		}
-		k, c := copyKey{it.ID, it.Queue.RestoreTarget(), to.Address}, m.openCabinet(it.Queue.Login())
-		if c.entries[k] != nil {
+		k, mb := copyKey{it.ID, it.Queue.RestoreTarget(), to.Address}, m.openMailbox(it.Queue.Login())
+		if mb.entries[k] != nil {
 			continue
 		}
 		if it.Queue.IsDeleted() {
-			p.marks.Flags &^= folders.Deleted
+			p.flags.Flags &^= folders.Deleted
 		}
-		c.entries[k] = &filing{in: cmp.Or(c.restoreFolder(p.folder), arrival(k)), marks: p.marks, date: p.date, here: true, hidden: true, away: !c.sorted}
+		mb.entries[k] = &folderEntry{folder: cmp.Or(mb.restoreFolder(p.folder), defaultFolder(k)), flags: p.flags, date: p.date, inQueue: true, hidden: true, wasAbsent: !mb.indexed}
 	}
 }
 
 // restoreFolder returns the ID of f, or of the folder that replaces it.
-func (c *cabinet) restoreFolder(f *folder) folders.FolderID {
+func (mb *mailboxState) restoreFolder(f *folder) folders.FolderID {
 	if f == nil {
 		return 0
 	}
-	if c.named(f.name) == 0 {
-		c.create(f.name)
-		c.subscribed[f.name] = true
+	if mb.folderID(f.name) == 0 {
+		mb.create(f.name)
+		mb.subscribed[f.name] = true
 	}
-	return c.named(f.name)
+	return mb.folderID(f.name)
 }
 
-// forgetTrash drops a trash record.
-func (m *spoolModel) forgetTrash(it spool.Item) {
+// removeTrashRecord drops a trash record.
+func (m *spoolModel) removeTrashRecord(it spool.Item) {
 	for _, to := range m.trash[it].to {
-		delete(m.folders.memory.placements, copyKey{it.ID, it.Queue, to.Address})
-		delete(m.folders.memory.origins, copyKey{it.ID, it.Queue, to.Address})
+		delete(m.folders.trash.placements, copyKey{it.ID, it.Queue, to.Address})
+		delete(m.folders.trash.origins, copyKey{it.ID, it.Queue, to.Address})
 	}
 	delete(m.trash, it)
-	delete(m.trashEnd, it)
+	delete(m.trashExpiry, it)
 }
 
-// keepDeleted puts a copy that its customer deletes into the trash. The copy must still be queued.
-func (m *mailboxModel) keepDeleted(k copyKey, limit int64) {
+// trashDeleted puts a copy that its customer deletes into the trash. The copy must still be queued.
+func (m *mailboxModel) trashDeleted(k copyKey, limit int64) {
 	if limit < deletedUnit {
 		return
 	}
 	msg, it := m.spool.queues[k.item()], spool.Item{Queue: spool.DeletedQueue(k.queue.Login()), ID: k.id}
-	kept := *msg
-	kept.to = []mail.Recipient{{Address: k.to, Notify: mail.NotifyNever}}
+	trashed := *msg
+	trashed.to = []mail.Recipient{{Address: k.to, Notify: mail.NotifyNever}}
 	if before := m.spool.trash[it]; before != nil {
-		kept.to = append(slices.DeleteFunc(before.to, func(r mail.Recipient) bool { return r.Address == k.to }), kept.to...)
-		kept.inheritHold(before)
+		trashed.to = append(slices.DeleteFunc(before.to, func(r mail.Recipient) bool { return r.Address == k.to }), trashed.to...)
+		trashed.inheritHold(before)
 	}
 	m.folders.savePlacement(k, msg, it.Queue)
-	m.folders.memory.origins[copyKey{k.id, it.Queue, k.to}] = k
-	m.spool.trash[it], m.spool.trashEnd[it] = &kept, m.now.Add(m.set.Spool.TrashRetention)
+	m.folders.trash.origins[copyKey{k.id, it.Queue, k.to}] = k
+	m.spool.trash[it], m.spool.trashExpiry[it] = &trashed, m.now.Add(m.settings.Spool.TrashRetention)
 }
 
 // evictDeleted leaves the newest deleted mail of an account that fits the limit.
 func (m *mailboxModel) evictDeleted(login mail.Login, limit int64) {
-	all := slices.DeleteFunc(items(m.spool.trash), func(it spool.Item) bool { return it.Queue != spool.DeletedQueue(login) })
-	slices.SortStableFunc(all, func(a, b spool.Item) int { return cmp.Compare(m.spool.trashEnd[a], m.spool.trashEnd[b]) })
+	all := slices.DeleteFunc(sortedItems(m.spool.trash), func(it spool.Item) bool { return it.Queue != spool.DeletedQueue(login) })
+	slices.SortStableFunc(all, func(a, b spool.Item) int { return cmp.Compare(m.spool.trashExpiry[a], m.spool.trashExpiry[b]) })
 	for ; int64(len(all))*deletedUnit > limit; all = all[1:] {
-		m.spool.forgetTrash(all[0])
+		m.spool.removeTrashRecord(all[0])
 	}
 }
 
-// customerDeletes removes copies in the order given. The size limit applies after each message.
-func (m *mailboxModel) customerDeletes(all []copyKey, fate place, limit int64) {
-	for i, k := range all {
-		m.keepDeleted(k, limit)
-		m.spool.leaves(k, fate)
-		if limit >= deletedUnit && (i+1 == len(all) || all[i+1].item() != k.item()) {
+// deleteCopies removes copies in the order given. The size limit applies after each message.
+func (m *mailboxModel) deleteCopies(keys []copyKey, state copyState, limit int64) {
+	for i, k := range keys {
+		m.trashDeleted(k, limit)
+		m.spool.removeCopy(k, state)
+		if limit >= deletedUnit && (i+1 == len(keys) || keys[i+1].item() != k.item()) {
 			m.evictDeleted(k.queue.Login(), limit)
 		}
 	}
 }
 
-// byMessage groups copies by message, in the order in which the messages first occur.
-func byMessage(all []copyKey) []copyKey {
-	first := func(k copyKey) int { return slices.IndexFunc(all, func(o copyKey) bool { return o.id == k.id }) }
-	return slices.SortedStableFunc(slices.Values(all), func(a, b copyKey) int { return first(a) - first(b) })
+// groupByMessage groups copies by message, in the order in which the messages first occur.
+func groupByMessage(keys []copyKey) []copyKey {
+	first := func(k copyKey) int { return slices.IndexFunc(keys, func(o copyKey) bool { return o.id == k.id }) }
+	return slices.SortedStableFunc(slices.Values(keys), func(a, b copyKey) int { return first(a) - first(b) })
 }
 
-// leaveTrash takes a message out of the trash for a requeue.
-func (m *spoolModel) leaveTrash(it spool.Item, msg *message) {
+// restoreFromTrash takes a message out of the trash for a requeue.
+func (m *spoolModel) restoreFromTrash(it spool.Item, msg *message) {
 	m.folders.restorePlacements(it, msg)
 	for _, to := range msg.to {
-		if origin, ok := m.folders.memory.origins[copyKey{it.ID, it.Queue, to.Address}]; ok && origin.queue.IsAccount() {
-			m.copies[origin] = fate{place: renamed, crossed: m.copies[origin].crossed}
+		if origin, ok := m.folders.trash.origins[copyKey{it.ID, it.Queue, to.Address}]; ok && origin.queue.IsAccount() {
+			m.copies[origin] = copyStatus{state: stateMoved, fetchedDuringPush: m.copies[origin].fetchedDuringPush}
 		}
 	}
-	m.forgetTrash(it)
+	m.removeTrashRecord(it)
 }
 
 // downgradeTrash drops what older builds cannot read.
@@ -161,7 +161,7 @@ func (m *mailboxModel) downgradeTrash() {
 	for _, login := range logins {
 		m.evictDeleted(login, 0)
 	}
-	clear(m.folders.memory.placements)
+	clear(m.folders.trash.placements)
 }
 
 // checkDeleted compares the restorable deleted mail with the model.
@@ -174,7 +174,7 @@ func (m *folderModel) checkDeleted(node *replica) {
 		}
 	}
 	must(err)
-	got, want := slices.SortedFunc(maps.Keys(have), copyKey.compare), slices.SortedFunc(maps.Keys(m.memory.origins), copyKey.compare)
+	got, want := slices.SortedFunc(maps.Keys(have), copyKey.compare), slices.SortedFunc(maps.Keys(m.trash.origins), copyKey.compare)
 	if !slices.Equal(got, want) {
 		fail(1, "the restorable deleted mail is %v, and must be %v", got, want)
 	}
@@ -182,12 +182,12 @@ func (m *folderModel) checkDeleted(node *replica) {
 
 // removeOrRestore is an operator's action on one message of an account. It makes undo frequent among folder commands.
 func (g *mailboxGenerator) removeOrRestore(login mail.Login) proposal {
-	others := func(it spool.Item) bool { return it.Queue.Login() != login }
-	if all := slices.DeleteFunc(items(g.spool.trash), others); len(all) > 0 && g.rng.IntN(3) > 0 {
-		return proposal{fields: spool.Act{Action: spool.ActRequeue, Items: []spool.Item{pick(g.rng, all...)}, By: "op"}}
+	inOtherAccount := func(it spool.Item) bool { return it.Queue.Login() != login }
+	if all := slices.DeleteFunc(sortedItems(g.spool.trash), inOtherAccount); len(all) > 0 && g.rng.IntN(3) > 0 {
+		return proposal{payload: spool.Act{Action: spool.ActRequeue, Items: []spool.Item{pick(g.rng, all...)}, By: "op"}}
 	}
-	if all := slices.DeleteFunc(items(g.spool.queues), others); len(all) > 0 && g.upgraded() {
-		return proposal{fields: spool.ActWithTrash{Action: spool.ActRemove, Items: []spool.Item{pick(g.rng, all...)}, By: "op"}}
+	if all := slices.DeleteFunc(sortedItems(g.spool.queues), inOtherAccount); len(all) > 0 && g.isUpgraded() {
+		return proposal{payload: spool.ActWithTrash{Action: spool.ActRemove, Items: []spool.Item{pick(g.rng, all...)}, By: "op"}}
 	}
-	return g.appending(login)
+	return g.appendCommand(login)
 }

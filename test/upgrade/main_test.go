@@ -17,29 +17,29 @@ const noDebugInfo = "-ldflags=-w"
 // The builds: the one of these sources, the one after it, which knows one more kind of
 // command (cluster/next.go), and five releases before.
 var builds = map[string]func() (string, error){
-	next: sync.OnceValues(func() (string, error) {
-		return harness.Build("", filepath.Join(harness.Scratch(), next), "-tags", "bsmtpd_next", noDebugInfo)
+	buildNext: sync.OnceValues(func() (string, error) {
+		return harness.Build("", filepath.Join(harness.Scratch(), buildNext), "-tags", "bsmtpd_next", noDebugInfo)
 	}),
-	older:     sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), older, beforeFilter) }),
-	last:      sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), last, beforeRelay) }),
-	relaying:  sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), relaying, firstRelay) }),
-	pageless:  sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), pageless, beforePages) }),
-	version13: sync.OnceValues(func() (string, error) { return buildReleased(harness.Scratch(), version13, beforeStamps) }),
+	buildPreFilter:  sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildPreFilter, commitPreFilter) }),
+	buildPreRelay:   sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildPreRelay, commitPreRelay) }),
+	buildFirstRelay: sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildFirstRelay, commitFirstRelay) }),
+	buildPrePortal:  sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildPrePortal, commitPrePortal) }),
+	buildProtocol13: sync.OnceValues(func() (string, error) { return buildRelease(harness.Scratch(), buildProtocol13, commitProtocol13) }),
 }
 
 const (
-	this      = "bsmtpd"
-	next      = "bsmtpd-next"
-	older     = "bsmtpd-older"
-	last      = "bsmtpd-last"
-	relaying  = "bsmtpd-relay"
-	pageless  = "bsmtpd-pageless"
-	version13 = "bsmtpd-13"
+	buildCurrent    = "bsmtpd"
+	buildNext       = "bsmtpd-next"
+	buildPreFilter  = "bsmtpd-older"
+	buildPreRelay   = "bsmtpd-last"
+	buildFirstRelay = "bsmtpd-relay"
+	buildPrePortal  = "bsmtpd-pageless"
+	buildProtocol13 = "bsmtpd-13"
 )
 
-func program(t testing.TB, name string) string {
+func binaryFor(t testing.TB, name string) string {
 	t.Helper()
-	if name == this {
+	if name == buildCurrent {
 		return harness.Program(t)
 	}
 	bin, err := builds[name]()

@@ -12,8 +12,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// nobody is a user without a name here, perhaps, and without rights.
-const nobody = 65534
+// nobodyUID is a user without a name here, perhaps, and without rights.
+const nobodyUID = 65534
 
 // What root restores is served by the service's user, and where a file is root's all the
 // same, the refusal says whose it is and what to type.
@@ -21,42 +21,42 @@ func TestWhatRootRestoresAnotherUserServes(t *testing.T) {
 	tier.Integration(t)
 	harness.NeedRoot(t, "it runs the server as another user")
 	t.Parallel()
-	f := newFleet(t, 1, this)
-	f.jansen(t, "127.0.0.1:1")
-	open := mustDir(t)
-	backup, data, bin := filepath.Join(open, "backup"), filepath.Join(open, "data"), filepath.Join(open, "bsmtpd")
-	f[0].CLI("cluster", "backup", backup)
-	harness.MustRun(t, "cp", program(t, this), bin)
+	tc := newTestCluster(t, 1, buildCurrent)
+	tc.addCustomer(t, "127.0.0.1:1")
+	dir := publicTempDir(t)
+	backup, data, bin := filepath.Join(dir, "backup"), filepath.Join(dir, "data"), filepath.Join(dir, "bsmtpd")
+	tc[0].CLI("cluster", "backup", backup)
+	harness.MustRun(t, "cp", binaryFor(t, buildCurrent), bin)
 	if err := os.Mkdir(data, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Chown(data, nobody, nobody); err != nil {
+	if err := os.Chown(data, nobodyUID, nobodyUID); err != nil {
 		t.Fatal(err)
 	}
-	settings := []string{"--set", "node.name=" + f[0].Name(), "--set", "node.data_dir=" + data, "--set", "smtpd.listen=127.0.0.1:0", "--set", "api.address=", "--set", "login.radius.listen="}
+	settings := []string{"--set", "node.name=" + tc[0].Name(), "--set", "node.data_dir=" + data, "--set", "smtpd.listen=127.0.0.1:0", "--set", "api.address=", "--set", "login.radius.listen="}
 	harness.MustRun(t, append([]string{bin, "cluster", "restore", backup}, settings...)...)
 	serve := append([]string{bin, "serve"}, settings...)
-	if said := asNobody(t, serve); !strings.Contains(said, harness.ReadyLine) {
-		t.Fatalf("it does not start on what root restored:\n%s", said)
+	if output := runAsNobody(t, serve); !strings.Contains(output, harness.ReadyLine) {
+		t.Fatalf("it does not start on what root restored:\n%s", output)
 	}
 
-	theirs := filepath.Join(data, "state")
-	if err := os.Chown(theirs, 0, 0); err != nil {
+	rootOwned := filepath.Join(data, "state")
+	if err := os.Chown(rootOwned, 0, 0); err != nil {
 		t.Fatal(err)
 	}
-	said := asNobody(t, serve)
-	_, advice, found := strings.Cut(said, "Run as root: ")
-	if !found || !strings.Contains(said, theirs+" is owned by root, but this program runs as ") || strings.Contains(said, "restore") {
-		t.Fatalf("it says:\n%s", said)
+	output := runAsNobody(t, serve)
+	_, advice, found := strings.Cut(output, "Run as root: ")
+	if !found || !strings.Contains(output, rootOwned+" is owned by root, but this program runs as ") || strings.Contains(output, "restore") {
+		t.Fatalf("it says:\n%s", output)
 	}
 	harness.MustRun(t, "sh", "-c", advice)
-	if said := asNobody(t, serve); !strings.Contains(said, harness.ReadyLine) {
-		t.Errorf("it does not start after %q:\n%s", advice, said)
+	if output := runAsNobody(t, serve); !strings.Contains(output, harness.ReadyLine) {
+		t.Errorf("it does not start after %q:\n%s", advice, output)
 	}
 }
 
-// mustDir is a folder that all users reach.
-func mustDir(t *testing.T) string {
+// publicTempDir is a folder that all users reach.
+func publicTempDir(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "bsmtpd-owner")
 	if err != nil {
 		t.Fatal(err)
@@ -68,11 +68,11 @@ func mustDir(t *testing.T) string {
 	return dir
 }
 
-// asNobody runs a server until it is ready, or ends, and gives what it said.
-func asNobody(t *testing.T, args []string) string {
+// runAsNobody runs a server until it is ready, or ends, and gives what it said.
+func runAsNobody(t *testing.T, args []string) string {
 	t.Helper()
 	p, err := harness.StartWith(func(cmd *exec.Cmd) error {
-		cmd.Dir, cmd.SysProcAttr.Credential = "/", &syscall.Credential{Uid: nobody, Gid: nobody}
+		cmd.Dir, cmd.SysProcAttr.Credential = "/", &syscall.Credential{Uid: nobodyUID, Gid: nobodyUID}
 		return cmd.Start()
 	}, args)
 	if err != nil {

@@ -1,0 +1,349 @@
+package machine
+
+import (
+	"net/netip"
+
+	"bsmtpd/cluster/machine"
+	"bsmtpd/delivery"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// session pushes one queue, as delivery's do: it claims, reads messages a page at
+// a time, hands them over, reports, and says how it ended.
+type session struct {
+	queue         spool.QueueName
+	id            uint64
+	until         mail.Time // the end of the claim, as the spool said
+	cause         spool.Cause
+	startedAt     mail.Time
+	prevAttempt   mail.Time // of the claim
+	page          []spool.Message
+	cursor        mail.ID
+	results       []spool.Result // not reported yet
+	lastSeenID    mail.ID
+	earliestRetry mail.Time // the least of what stays
+	sent          int
+	halted        bool
+	connLost      bool
+}
+
+// pageSize is how many messages a session reads at once: what it has read may have
+// been changed when it comes to it.
+const pageSize = 3
+
+// deliverySimulator runs the delivery scheduler and its sessions, and records what the receiving servers get.
+type deliverySimulator struct {
+	*environment
+	spool  *spoolModel
+	node   *replica
+	bugs   *plantedBugs
+	submit func(...proposal) ([]machine.Reply, bool)
+
+	plan              *delivery.Plan
+	effects           []spool.Effect
+	sessions          map[spool.QueueName]*session
+	delivered         map[copyKey]int // copies at servers
+	allowedDuplicates map[copyKey]int // of them, those that may come again
+	attempted         map[spool.Item]bool
+	lastAttemptedID   map[spool.QueueName]mail.ID // the greatest that was tried in order
+}
+
+func newDeliverySimulator(env *environment, spoolState *spoolModel, node *replica, bugs *plantedBugs,
+	submit func(...proposal) ([]machine.Reply, bool)) *deliverySimulator {
+	return &deliverySimulator{
+		environment:       env,
+		spool:             spoolState,
+		node:              node,
+		bugs:              bugs,
+		submit:            submit,
+		sessions:          map[spool.QueueName]*session{},
+		delivered:         map[copyKey]int{},
+		allowedDuplicates: map[copyKey]int{},
+		attempted:         map[spool.Item]bool{},
+		lastAttemptedID:   map[spool.QueueName]mail.ID{},
+	}
+}
+
+// schedule is a turn of the pusher's loop: hints and due rows go to the planner, and
+// sessions begin.
+func (d *deliverySimulator) schedule() {
+	effects := d.effects
+	d.effects = nil
+	for _, e := range effects {
+		switch e.Kind {
+		case spool.EffectDue:
+			d.addToPlan(delivery.PlanItem{Queue: e.Queue, Cause: e.Cause, At: d.clock})
+		case spool.EffectStop:
+			for _, s := range d.activeSessions() {
+				if s.queue == e.Queue || e.Queue == spool.QueueName(spool.ScopeAll) {
+					s.halted = true
+				}
+			}
+		}
+	}
+	due, err := d.node.spool().Due(d.clock, 1000)
+	must(err)
+	for _, q := range due {
+		if !d.plan.Contains(q.Queue) {
+			d.addToPlan(delivery.PlanItem{Queue: q.Queue, Cause: q.Cause, At: q.At})
+		}
+	}
+	plan := d.plan
+	for _, it := range plan.Next(d.clock) {
+		d.startSession(it)
+		if d.plan != plan { // the power failed
+			return
+		}
+	}
+}
+
+func (d *deliverySimulator) addToPlan(it delivery.PlanItem) {
+	if it.Queue.IsAccount() {
+		it.Dest.Network = netip.MustParsePrefix("203.0.113.0/24")
+	}
+	d.plan.Add(d.clock, it)
+}
+
+func (d *deliverySimulator) startSession(it delivery.PlanItem) {
+	s := &session{queue: it.Queue, startedAt: d.clock}
+	replies, ok := d.submit(d.claimCommand(s.queue, it.Cause))
+	if !ok {
+		return
+	}
+	got := replies[0].Value.(spool.ClaimResult)
+	if got.Denial != spool.Granted {
+		d.releaseSlot(s.queue)
+		return
+	}
+	s.cause, s.id, s.until = got.Cause, got.Session, got.Until
+	if s.id%2 == 0 { // the others are of an older build
+		s.prevAttempt = got.PrevAttempt
+	}
+	d.sessions[s.queue] = s
+}
+
+// releaseSlot frees a queue's place. What was added meanwhile is looked up in the row.
+func (d *deliverySimulator) releaseSlot(q spool.QueueName) {
+	delete(d.sessions, q)
+	if d.plan.Done(q) == spool.CauseNone {
+		return
+	}
+	rec, ok, err := d.node.spool().Queue(q)
+	must(err)
+	if ok && rec.Next != 0 && rec.Next <= d.clock {
+		d.addToPlan(delivery.PlanItem{Queue: q, Cause: rec.Cause, At: rec.Next})
+	}
+}
+
+// hasClaim reports whether the claim is surely the session's for a while.
+func (d *deliverySimulator) hasClaim(s *session) bool { return d.clock.Add(claimTTL/10) < s.until }
+
+// stepSession does one step of a session.
+func (d *deliverySimulator) stepSession(s *session) {
+	switch {
+	case s.halted || s.connLost || !d.hasClaim(s):
+		d.finish(s)
+	case d.shouldFail(25):
+		d.countFault("a server is not to be reached")
+		s.connLost = true
+	case len(s.results) > 0 && d.rng.IntN(3) == 0:
+		d.report(s)
+	case d.rng.IntN(12) == 0:
+		d.renewClaim(s)
+	case len(s.page) > 0:
+		m := s.page[0]
+		s.page = s.page[1:]
+		d.processMessage(s, &m)
+	case !d.readPage(s):
+		d.finish(s)
+	}
+}
+
+// readPage reads a page; false: there is nothing more.
+func (d *deliverySimulator) readPage(s *session) bool {
+	var err error
+	for m := range d.node.spool().Messages(s.queue, s.cursor, &err) {
+		s.page = append(s.page, m)
+		s.cursor = m.ID
+		if len(s.page) == pageSize {
+			break
+		}
+	}
+	must(err)
+	return len(s.page) > 0
+}
+
+// processMessage decides about a message as delivery's feed does.
+func (d *deliverySimulator) processMessage(s *session, m *spool.Message) {
+	s.lastSeenID = max(s.lastSeenID, m.ID)
+	switch {
+	case m.Hold != nil:
+	case m.RetryAt > d.clock && !s.cause.IsUrgent():
+		s.recordRetry(m.RetryAt)
+	default:
+		d.deliver(s, m)
+	}
+}
+
+func (s *session) recordRetry(until mail.Time) {
+	if s.earliestRetry == 0 || until < s.earliestRetry {
+		s.earliestRetry = until
+	}
+}
+
+// deliver hands a message over to the customer's server, which takes it or not. What
+// a server was given must wait for it (2), in order (4).
+func (d *deliverySimulator) deliver(s *session, m *spool.Message) {
+	it := spool.Item{Queue: s.queue, ID: m.ID}
+	if msg := d.spool.queues[it]; !d.attempted[it] && s.queue.IsAccount() && msg != nil && !msg.operatorChanged {
+		if m.ID < d.lastAttemptedID[s.queue] {
+			fail(4, "%s was first tried after %s, which came later", m.ID, d.lastAttemptedID[s.queue])
+		}
+		d.lastAttemptedID[s.queue] = m.ID
+	}
+	d.attempted[it] = true
+	r := spool.Result{ID: m.ID, Remote: "mx.example"}
+	for _, to := range m.To {
+		rr := spool.RecipientResult{Address: to.Address, Status: spool.Sent, Reply: mail.Reply{Code: 250, Text: "ok"}, Relayed: d.rng.IntN(4) == 0}
+		switch {
+		case d.shouldFail(8):
+			rr.Status, rr.Reply.Code = spool.Failed, 550
+		case d.shouldFail(5):
+			rr.Status, rr.Reply.Code = spool.Deferred, 451
+			rr.StartsGrace = s.queue.IsAccount() && len(m.To) > 1
+			r.RetryAt = d.clock + mail.Time(d.rng.Int64N(3*3600*1_000_000))
+			s.recordRetry(r.RetryAt)
+		default:
+			d.recordDelivery(copyKey{m.ID, s.queue, to.Address})
+			s.sent++
+		}
+		r.To = append(r.To, rr)
+	}
+	if d.shouldFail(30) {
+		d.countFault("the connection is lost before the final reply")
+		d.allowDuplicates(s.queue, []spool.Result{r})
+		s.connLost = true
+		return
+	}
+	s.results = append(s.results, r)
+}
+
+func (d *deliverySimulator) recordDelivery(k copyKey) {
+	if status := d.spool.copies[k]; status.state != stateQueued && !status.fetchedDuringPush {
+		fail(2, "%s for %s was delivered, though it is %s", k.id, k.to, status.state)
+	}
+	if d.delivered[k]++; d.delivered[k] > 1+d.allowedDuplicates[k] {
+		fail(2, "%s for %s was delivered %d times; %d can be explained", k.id, k.to, d.delivered[k], 1+d.allowedDuplicates[k])
+	}
+}
+
+// allowDuplicates notes copies whose delivery may go unrecorded.
+func (d *deliverySimulator) allowDuplicates(q spool.QueueName, results []spool.Result) {
+	for _, r := range results {
+		for _, rr := range r.To {
+			if rr.Status == spool.Sent {
+				d.allowedDuplicates[copyKey{r.ID, q, rr.Address}]++
+			}
+		}
+	}
+}
+
+// report reports what the session has learned; false: the power failed.
+func (d *deliverySimulator) report(s *session) bool {
+	c := spool.Settle{Queue: s.queue, Session: s.id, Results: s.results, PrevAttempt: s.prevAttempt}
+	d.bugs.corruptSettle(&c, d.node.spool(), func(id mail.ID) bool { return id <= s.cursor })
+	p := proposal{payload: c}
+	if d.isUpgraded() {
+		p.payload = spool.SettleWithTrash(c)
+	}
+	if _, ok := d.submit(p); !ok {
+		return false
+	}
+	d.clearResults(s)
+	return true
+}
+
+// clearResults takes the answer to what the session has told.
+func (d *deliverySimulator) clearResults(s *session) {
+	for _, r := range s.results { // what the record does not say any more may be sent again: it was removed meanwhile
+		for _, rr := range r.To {
+			if k := (copyKey{r.ID, s.queue, rr.Address}); rr.Status == spool.Sent && !d.spool.copies[k].sent {
+				d.allowedDuplicates[k]++
+			}
+		}
+	}
+	s.results = nil
+}
+
+func (d *deliverySimulator) renewClaim(s *session) {
+	replies, ok := d.submit(proposal{payload: spool.Claim{Queue: s.queue, Node: "n1", Session: s.id, TTL: claimTTL, Cause: s.cause}})
+	if !ok {
+		return
+	}
+	if got := replies[0].Value.(spool.ClaimResult); got.Denial == spool.Granted {
+		s.until = got.Until
+	}
+}
+
+// finish ends a session. What it has read and not handed out it has not seen. Its last
+// results it reports before or along with that.
+func (d *deliverySimulator) finish(s *session) {
+	if len(s.results) > 0 && d.shouldFail(2) && !d.report(s) {
+		return
+	}
+	c := spool.Finish{Queue: s.queue, Session: s.id, Outcome: spool.OutcomeDone, Began: s.startedAt, Reason: "bye", Sent: s.sent,
+		EarliestRetry: s.earliestRetry, Cause: s.cause, LastSeenID: max(s.lastSeenID, 1)}
+	switch {
+	case s.connLost:
+		c.Outcome = []spool.Outcome{spool.OutcomeFailed, spool.OutcomeLost}[d.rng.IntN(2)]
+	case s.lastSeenID == 0:
+		c.Outcome = spool.OutcomeNothingSent
+	}
+	if len(s.results) > 0 {
+		last := spool.Settle{Queue: s.queue, Session: s.id, Results: s.results}
+		d.bugs.corruptSettle(&last, d.node.spool(), func(id mail.ID) bool { return id <= s.cursor })
+		c.Results, c.PrevAttempt = last.Results, s.prevAttempt
+	}
+	if _, ok := d.submit(proposal{payload: c}); ok {
+		d.clearResults(s)
+		d.releaseSlot(s.queue)
+	}
+}
+
+// killSession ends a session without a word.
+func (d *deliverySimulator) killSession(s *session) {
+	d.countFault("a session dies")
+	d.allowDuplicates(s.queue, s.results)
+	d.releaseSlot(s.queue)
+}
+
+func (d *deliverySimulator) resetPlan() {
+	d.plan = delivery.NewPlan(delivery.PlanLimits{Sessions: 1 + d.rng.IntN(4), Background: 1, PerNetwork: d.rng.IntN(3), MaxWaiting: 1 + d.rng.IntN(6)})
+	d.effects = nil
+}
+
+// activeSessions are the sessions at work, in order.
+func (d *deliverySimulator) activeSessions() []*session {
+	var out []*session
+	for _, q := range queues {
+		if s := d.sessions[q]; s != nil {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+func (d *deliverySimulator) stepRandomSession() {
+	if active := d.activeSessions(); len(active) > 0 {
+		d.stepSession(pick(d.rng, active...))
+	} else {
+		d.schedule()
+	}
+}
+
+func (d *deliverySimulator) killRandomSession() {
+	if active := d.activeSessions(); len(active) > 0 {
+		d.killSession(pick(d.rng, active...))
+	}
+}

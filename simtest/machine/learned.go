@@ -1,0 +1,239 @@
+package machine
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/filter/learned"
+	"bsmtpd/mail"
+)
+
+// learnedModel is what the filter must remember: lists and taught words exactly, and what
+// servers said of addresses for as long as that is believed.
+type learnedModel struct {
+	*baseModel
+
+	recipientLists map[mail.Domain]map[string]bool
+	verifications  map[mail.Domain]map[string]learned.Verification
+	resetAt        map[mail.Domain]mail.Time // what was heard until then may count or not
+	tokens         map[mail.Login]map[uint64]tokenCount
+}
+
+func newLearnedModel(base *baseModel) *learnedModel {
+	return &learnedModel{
+		baseModel:      base,
+		recipientLists: map[mail.Domain]map[string]bool{},
+		verifications:  map[mail.Domain]map[string]learned.Verification{},
+		resetAt:        map[mail.Domain]mail.Time{},
+		tokens:         map[mail.Login]map[uint64]tokenCount{},
+	}
+}
+
+// reset drops all learned data, as a downgrade does.
+func (m *learnedModel) reset() { *m = *newLearnedModel(m.baseModel) }
+
+// tokenCount is what was taught of a word, and on which day it was last. A message is a word, too.
+type tokenCount struct {
+	spam, ham int
+	lastDay   mail.Time
+}
+
+const day = 24 * 3600 * 1_000_000
+
+// at is what counts of it at a time.
+func (c tokenCount) at(now mail.Time) tokenCount {
+	ttlDays := mail.Time(400)
+	if c.spam+c.ham <= 1 {
+		ttlDays = 60
+	}
+	if now/day >= c.lastDay+ttlDays {
+		return tokenCount{}
+	}
+	return c
+}
+
+// leave: a domain is its account's no more.
+func (m *learnedModel) removeDomain(d mail.Domain, now mail.Time) {
+	delete(m.recipientLists, d)
+	delete(m.verifications, d)
+	m.resetAt[d] = now
+}
+
+func localName(n int) string { return fmt.Sprint("name", n) }
+
+// What there is in a town to be remembered.
+const (
+	localNames     = 6
+	sampleMessages = 5 // messages of which people say something
+)
+
+// messageToken is the number of a message among the words: its only mark that no other has.
+func messageToken(n int) uint64 { return uint64(100 + n) }
+
+// filterGenerator generates commands for the filter's settings, lists and learned data.
+type filterGenerator struct {
+	*environment
+	base     *baseModel
+	policies *policyModel
+	node     *replica
+}
+
+// trainingSample is what somebody says of a message.
+func (g *filterGenerator) trainingSample(login mail.Login) learned.Sample {
+	n := g.rng.IntN(sampleMessages)
+	return learned.Sample{Login: login, Tokens: []uint64{messageToken(n), 0, uint64(1 + n), uint64(2 + n)}, Spam: g.rng.IntN(2) == 0, Undo: g.rng.IntN(3) == 0}
+}
+
+// learnedCommand is something that the filter learns or forgets, or is told.
+func (g *filterGenerator) learnedCommand() proposal {
+	g.seq++
+	login := pick(g.rng, logins...)
+	domain := mail.Domain(login) + ".example"
+	local := localName(g.rng.IntN(localNames))
+	switch n := g.rng.IntN(16); {
+	case n == 0: // to somebody else
+		return proposal{payload: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
+			Domain: directory.Domain{Name: domain, Login: pick(g.rng, logins...)}}}}}
+	case n < 5:
+		expired, _, err := learned.Reader{R: g.node}.ExpiredKeys(nil, g.base.now, 1+g.rng.IntN(100))
+		must(err)
+		for k := range g.node.Scan([]byte(learned.Prefix), []byte(learned.Prefix+"b"), &err) {
+			expired = append(expired, slices.Clone(k)) // which may have to stay
+		}
+		must(err)
+		return proposal{payload: learned.Expire{Keys: expired}}
+	case n < 10:
+		c := learned.ChangeRecipients{By: "op", Domain: domain, Replace: g.rng.IntN(4) == 0, ForgetAll: g.rng.IntN(8) == 0}
+		for range g.rng.IntN(4) {
+			c.Add = append(c.Add, localName(g.rng.IntN(localNames)))
+		}
+		if g.rng.IntN(3) == 0 { // nothing may be taken off a list that is replaced
+			c.Remove = append(c.Remove, local)
+		}
+		return proposal{payload: c}
+	}
+	if d, ok := g.base.domains[domain]; ok && g.rng.IntN(8) > 0 {
+		login = d
+	}
+	sender := learned.SenderKey(pick(g.rng, "192.0.2.0/24", "bank.example"))
+	greylisted, err := learned.Reader{R: g.node}.GreylistEntry(login, sender, g.clock)
+	must(err)
+	verification := learned.Verification{Status: pick(g.rng, learned.Known, learned.Unknown), Since: g.clock, Last: g.clock, ReplyText: "550 5.1.1"}
+	return proposal{payload: learned.Learn{
+		Greylist:   []learned.GreylistUpdate{{Login: login, Sender: sender, Entry: learned.Greylist(g.clock, greylisted).Entry}},
+		Recipients: []learned.RecipientUpdate{{Login: login, Domain: domain, Local: local, Verification: verification}},
+		Servers:    []learned.ServerUpdate{{Login: login, Domain: domain, Server: learned.Server{Behavior: learned.Behavior(g.rng.IntN(3)), Since: g.clock, Last: g.clock}}},
+		Harvest:    []learned.HarvestUpdate{{Key: "192.0.2.0/24", Unknown: 3}, {Login: login, Key: string(domain), Known: 2}},
+		Samples:    []learned.Sample{g.trainingSample(pick(g.rng, "", login))},
+	}}
+}
+
+func (m *learnedModel) learn(c learned.Learn, err error) {
+	samples := slices.DeleteFunc(slices.Clone(c.Samples), func(sample learned.Sample) bool {
+		_, ok := m.accounts[sample.Login]
+		return !ok && sample.Login != ""
+	})
+	refused := slices.ContainsFunc(samples, func(sample learned.Sample) bool { // there is one at most
+		prev := m.tokens[sample.Login][sample.Tokens[0]].at(m.now)
+		return sample.Undo && (sample.Spam && prev.spam == 0 || !sample.Spam && prev.ham == 0)
+	})
+	if expectErr(err, refused, mail.NotFound); refused {
+		return
+	}
+	for _, a := range c.Recipients {
+		if owner, ok := m.domains[a.Domain]; !ok || owner != a.Login {
+			continue
+		}
+		if m.verifications[a.Domain] == nil {
+			m.verifications[a.Domain] = map[string]learned.Verification{}
+		}
+		if prev := m.verifications[a.Domain][a.Local]; prev.Last <= a.Verification.Last {
+			m.verifications[a.Domain][a.Local] = a.Verification
+		}
+	}
+	for _, sample := range samples {
+		if m.tokens[sample.Login] == nil {
+			m.tokens[sample.Login] = map[uint64]tokenCount{}
+		}
+		tokens := m.tokens[sample.Login]
+		prev, next := tokens[sample.Tokens[0]].at(m.now), tokenCount{}
+		switch {
+		case sample.Undo:
+		case sample.Spam:
+			next.spam = 1
+		default:
+			next.ham = 1
+		}
+		for _, tok := range sample.Tokens {
+			count := tokens[tok].at(m.now)
+			tokens[tok] = tokenCount{count.spam + next.spam - prev.spam, count.ham + next.ham - prev.ham, m.now / day}
+		}
+	}
+}
+
+func (m *learnedModel) changeRecipients(c learned.ChangeRecipients, r machine.Reply) {
+	if _, exists := m.domains[c.Domain]; !exists {
+		expectErr(r.Err, true, mail.NotFound)
+		return
+	}
+	if c.Replace && len(c.Remove) > 0 {
+		expectErr(r.Err, true, mail.Invalid)
+		return
+	}
+	list := m.recipientLists[c.Domain]
+	if list == nil || c.Replace {
+		list = map[string]bool{}
+	}
+	for _, l := range c.Add {
+		list[l] = true
+	}
+	for _, l := range c.Remove {
+		delete(list, l)
+	}
+	m.recipientLists[c.Domain] = list
+	if c.ForgetAll {
+		delete(m.verifications, c.Domain)
+		m.resetAt[c.Domain] = m.now
+	}
+	if got := mustResult[learned.ChangeResult](r); got.Listed != len(list) {
+		fail(0, "%+v was answered with %+v; expected %d on the list", c, got, len(list))
+	}
+}
+
+// checkLearned: whoever is asked about gets the answer that the model has.
+func (m *learnedModel) checkLearned(node *replica) {
+	reader := learned.Reader{R: node}
+	for domain, login := range m.domains {
+		for n := range localNames {
+			local := localName(n)
+			r, err := reader.Recipient(login, mail.Address(local+"@"+string(domain)), m.now)
+			must(err)
+			if r.Listed != m.recipientLists[domain][local] || r.Domain.List.Addresses != len(m.recipientLists[domain]) {
+				fail(0, "%s@%s is listed: %v, one of %d; the list must be %v", local, domain, r.Listed, r.Domain.List.Addresses, m.recipientLists[domain])
+			}
+			v := m.verifications[domain][local]
+			if v.Last <= m.resetAt[domain] {
+				continue
+			}
+			if m.now >= v.Expiry() {
+				v.Status = learned.Unverified
+			}
+			if r.Verification.Status != v.Status {
+				fail(0, "%s@%s is %s; expected %s", local, domain, r.Verification.Status, v.Status)
+			}
+		}
+	}
+	for _, login := range append(slices.Sorted(maps.Keys(m.accounts)), "") {
+		var c learned.TokenCache
+		must(c.Sync(reader, login))
+		for tok := range messageToken(sampleMessages) {
+			count := m.tokens[login][tok]
+			if spam, ham := c.Count(tok); count.at(m.now) == count && (int(spam) != count.spam || int(ham) != count.ham) {
+				fail(0, "word %d of %q was taught %d and %d times; expected %+v", tok, login, spam, ham, count)
+			}
+		}
+	}
+}

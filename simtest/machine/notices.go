@@ -1,0 +1,119 @@
+package machine
+
+import (
+	"fmt"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/mail"
+	"bsmtpd/quota"
+	"bsmtpd/spool"
+)
+
+// What customers are told of their quarantines.
+
+// digest writes to somebody what is kept from him, as the leader does; or it comes too late, or
+// with nonsense.
+func (g *noticeGenerator) digest() proposal {
+	g.seq++
+	login := pick(g.rng, logins...)
+	for _, it := range sortedItems(g.spool.queues) { // mostly somebody who does not know all
+		if it.Queue.IsQuarantine() && it.ID > g.notices.digestCursor[it.Queue.Login()] && g.rng.IntN(4) > 0 {
+			login = it.Queue.Login()
+		}
+	}
+	c := spool.Digest{Queue: spool.QuarantineQueue(login), After: g.notices.digestCursor[login], UpTo: g.notices.digestCursor[login]}
+	for _, it := range sortedItems(g.spool.queues) {
+		if it.Queue == c.Queue {
+			c.UpTo = max(c.UpTo, it.ID)
+		}
+	}
+	switch g.rng.IntN(8) {
+	case 0:
+		c.After /= 2 // written before somebody else's
+	case 1:
+		c.Queue = pick(g.rng, c.Queue, spool.AccountQueue(login))
+	}
+	body := []byte(fmt.Sprintf("this is kept from you %d", g.seq))
+	c.Notice = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: pick(g.rng, spool.MailboxQueue(login), "out/x.example"),
+		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example", Notify: mail.NotifyNever}}}}}
+	if g.rng.IntN(8) == 0 { // nothing is worth a letter
+		c.Notice, body = spool.Enqueue{}, nil
+	}
+	return proposal{c, body}
+}
+
+// noticeModel predicts quota warnings and quarantine digests.
+type noticeModel struct {
+	*baseModel
+	spool *spoolModel
+
+	warnedThreshold map[mail.Login]int     // the mark of his quota at which a customer stands
+	digestCursor    map[mail.Login]mail.ID // up to where of his quarantine a customer was told
+}
+
+func newNoticeModel(base *baseModel, spoolState *spoolModel) *noticeModel {
+	return &noticeModel{
+		baseModel:       base,
+		spool:           spoolState,
+		warnedThreshold: map[mail.Login]int{},
+		digestCursor:    map[mail.Login]mail.ID{},
+	}
+}
+
+// digest: every customer is told once of each message.
+func (m *noticeModel) digest(index uint64, c spool.Digest, body []byte, r machine.Reply) {
+	login := c.Queue.Login()
+	_, exists := m.accounts[login]
+	switch {
+	case !exists:
+		expectErr(r.Err, true, mail.NotFound)
+	case !c.Queue.IsQuarantine() || c.UpTo <= c.After:
+		expectErr(r.Err, true, mail.Invalid)
+	case c.After != m.digestCursor[login]:
+		expectErr(r.Err, true, mail.NotFound)
+	case len(c.Notice.Targets) == 0:
+		expectErr(r.Err, false, 0)
+		m.digestCursor[login] = c.UpTo
+	default:
+		m.spool.ignoreQuota = true
+		m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
+		m.spool.ignoreQuota = false
+		m.digestCursor[login] = c.UpTo
+	}
+}
+
+// checkDigests: what customers were told is noted, and nothing of those who have gone.
+func (m *noticeModel) checkDigests(node *replica) {
+	for _, login := range logins {
+		d, err := node.spool().DigestPosition(spool.QuarantineQueue(login))
+		must(err)
+		if d.UpTo != m.digestCursor[login] {
+			fail(0, "%s got quarantine digests up to %s, but the state says %s", login, m.digestCursor[login], d.UpTo)
+		}
+	}
+}
+
+// quotaThreshold is the one at which an account stands now.
+func (m *noticeModel) quotaThreshold(login mail.Login) int {
+	used, _ := m.spool.usage(login)
+	return quota.Threshold(used, m.settings.Limits.QuotaOf(&directory.Account{Quota: m.accounts[login]}), m.warnedThreshold[login])
+}
+
+// warn: everybody hears once of each mark that he has reached.
+func (m *noticeModel) sendQuotaWarning(index uint64, c machine.SendQuotaWarning, body []byte, r machine.Reply) {
+	_, exists := m.accounts[c.Login]
+	if !exists || m.quotaThreshold(c.Login) != c.Threshold || c.Threshold == m.warnedThreshold[c.Login] {
+		expectErr(r.Err, true, mail.NotFound)
+		return
+	}
+	higher := c.Threshold > m.warnedThreshold[c.Login]
+	m.warnedThreshold[c.Login] = c.Threshold
+	if !higher {
+		expectErr(r.Err, false, 0)
+		return
+	}
+	m.spool.ignoreQuota = true
+	m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
+	m.spool.ignoreQuota = false
+}

@@ -1,0 +1,251 @@
+package machine
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/account/port25"
+	"bsmtpd/cluster/machine"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// Port 25 and its cases. The model knows of each block why it is there, and what alone may end it.
+
+// accessTypes are those of the accounts that dial in.
+var accessTypes = map[mail.Login]directory.Access{"anna": directory.AccessDialup}
+
+// caseKey is a case.
+type caseKey struct {
+	login  mail.Login
+	number int
+}
+
+// blockCause is why it blocks.
+type blockCause struct {
+	address      netip.Addr
+	hasComplaint bool
+	relayedForms []int // the forms whose messages have arrived
+}
+
+// accountAddr is an address of an account.
+type accountAddr struct {
+	login   mail.Login
+	address netip.Addr
+}
+
+// relayTest is a test that has begun.
+type relayTest struct {
+	accountAddr
+	queueEmptied bool // who asked for it had emptied the queue
+	reportedAt   mail.Time
+	report       port25.ReportTest
+	confirmed    bool
+}
+
+type port25Model struct {
+	*baseModel
+	spool *spoolModel
+
+	causes       map[caseKey]*blockCause
+	granted      map[accountAddr]bool
+	queueEmptied map[accountAddr]bool  // of the test that is wanted
+	tests        map[string]*relayTest // by token; the latest of each line
+	notified     map[caseKey]bool      // letters, by their numbers
+}
+
+func newPort25Model(base *baseModel, spoolState *spoolModel) *port25Model {
+	return &port25Model{
+		baseModel:    base,
+		spool:        spoolState,
+		causes:       map[caseKey]*blockCause{},
+		granted:      map[accountAddr]bool{},
+		queueEmptied: map[accountAddr]bool{},
+		tests:        map[string]*relayTest{},
+		notified:     map[caseKey]bool{},
+	}
+}
+
+func (m *port25Model) removeAccount(login mail.Login) {
+	maps.DeleteFunc(m.causes, func(k caseKey, _ *blockCause) bool { return k.login == login })
+	maps.DeleteFunc(m.granted, func(k accountAddr, _ bool) bool { return k.login == login })
+	maps.DeleteFunc(m.queueEmptied, func(k accountAddr, _ bool) bool { return k.login == login })
+	maps.DeleteFunc(m.tests, func(_ string, p *relayTest) bool { return p.login == login })
+	maps.DeleteFunc(m.notified, func(k caseKey, _ bool) bool { return k.login == login })
+}
+
+// stepPort25 takes some steps in a row.
+func (sim *simulation) stepPort25() {
+	for range 6 {
+		sim.submit(sim.port25Gen.next())
+		sim.checkPort25() // the next test takes the place of the one that has lifted a block
+	}
+}
+
+// port25Generator generates commands for port 25 exceptions and open-relay cases.
+type port25Generator struct {
+	*environment
+	node *replica
+}
+
+// next is mostly the next step of what an account is in the middle of, for a block is far from the beginning.
+func (g *port25Generator) next() proposal {
+	login := pick(g.rng, logins[0], logins[0], logins[0], pick(g.rng, logins...))
+	a := netip.AddrFrom4([4]byte{203, 0, 113, login[0]})
+	rec, err := port25.Reader{R: g.node.store}.Record(login)
+	if err != nil {
+		rec = &port25.Record{}
+	}
+	test, number := port25.RelayTest{}, 1
+	if latest := rec.LatestTest(a); latest != nil {
+		test = *latest
+	}
+	if n := len(rec.Cases); n > 0 {
+		number = rec.Cases[n-1].Number
+	}
+	report := port25.ReportTest{Token: test.Token, AcceptedForms: pick(g.rng, nil, nil, []int{1}, []int{3}), Inconclusive: pick(g.rng, "", "", "", port25.Unreachable)}
+	start := port25.StartTest{Login: login, Address: a, Token: fmt.Sprint("t", g.seq, "-", g.rng.Uint32()), RoutineInterval: pick(g.rng, time.Hour, time.Hour, 0)}
+	request := port25.RequestTest{Login: login, Address: a, QueueEmptied: g.rng.IntN(4) > 0, By: "op"}
+	switch x, n := rec.Exception(a), g.rng.IntN(6); {
+	case n == 0 && x != nil && x.State == port25.Requested:
+		return proposal{payload: port25.DecideException{Login: login, Address: a, To: port25.Granted, Reason: "so", By: "op"}}
+	case n < 2:
+	case test.Stage == port25.StageQueued, test.Stage == "":
+		return proposal{payload: start}
+	case test.Token != "" && test.RelayedForm == 0 && len(rec.Cases) == 0:
+		return proposal{payload: port25.ConfirmRelay{Token: test.Token, Form: pick(g.rng, 1, 3)}}
+	case test.InSession:
+		return proposal{payload: report}
+	case test.IsActive():
+		return proposal{payload: port25.ProcessDeadlines{Login: login}}
+	default:
+		return proposal{payload: request}
+	}
+	if len(rec.PendingNotices) > 0 && g.rng.IntN(6) == 0 {
+		return g.notice(login, pick(g.rng, rec.PendingNotices[0].Number, 1))
+	}
+	return proposal{payload: pick[any](g.rng, start, report, request, port25.ProcessDeadlines{Login: login}, port25.ConfirmRelay{Token: test.Token, Form: pick(g.rng, 1, 3)},
+		port25.RequestException{Login: login, Address: a, Category: port25.Colocation, Justification: "a rack", By: "op"},
+		port25.DecideException{Login: login, Address: a, To: pick(g.rng, port25.Granted, port25.Granted, port25.Refused, port25.Withdrawn), Reason: "so", By: "op"},
+		port25.SetHomeOffice{Login: login, HomeOffice: g.rng.IntN(3) == 0, By: "op"},
+		port25.AddComplaint{Login: login, Address: pick(g.rng, a, a, netip.Addr{}), Text: "spam", Testable: true, By: "op"},
+		port25.AddComment{Login: login, Case: number, Text: "mended", ByCustomer: true, By: "op"},
+		port25.CloseCase{Login: login, Case: number, Reason: "done", Force: g.rng.IntN(2) == 0, By: "op"},
+		port25.RecordCoA{Login: login, On: rec.Filter.On, Since: rec.Filter.Since, CoA: port25.CoAResult{NAS: "nas", Session: "1"}},
+		port25.AuditDisconnect{Login: login, NAS: "nas", Session: "1", Reason: "stuck", By: "op"},
+		port25.SetBaseline{Count: g.rng.IntN(3), By: "op"},
+	)}
+}
+
+func (g *port25Generator) notice(login mail.Login, number int) proposal {
+	body := []byte(fmt.Sprintf("about port 25 %d", g.seq))
+	return proposal{machine.SendPort25Notice{Mark: port25.MarkNotified{Login: login, Number: number}, Notice: spool.Enqueue{Size: int64(len(body)),
+		Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}}, body}
+}
+
+// notified: no letter is written twice.
+func (m *port25Model) applyNotice(index uint64, c machine.SendPort25Notice, body []byte, r machine.Reply) {
+	if r.Err != nil {
+		expectErr(r.Err, true, mail.NotFound)
+		return
+	}
+	key := caseKey{c.Mark.Login, c.Mark.Number}
+	if m.notified[key] {
+		fail(0, "%s gets port 25 notification %d twice", key.login, key.number)
+	}
+	m.notified[key], m.spool.ignoreQuota = true, true
+	m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, body, r)
+	m.spool.ignoreQuota = false
+}
+
+// apply takes what a command that was not refused means for blocks.
+func (m *port25Model) apply(command port25.Command, r machine.Reply) {
+	if r.Err != nil {
+		return
+	}
+	b, result := m, r.Value.(port25.Result)
+	openCase := func(a netip.Addr) *blockCause {
+		k := caseKey{result.Login, result.Case}
+		if b.causes[k] == nil {
+			b.causes[k] = &blockCause{address: a}
+		}
+		return b.causes[k]
+	}
+	switch c := command.(type) {
+	case port25.DecideException:
+		b.granted[accountAddr{c.Login, c.Address}] = c.To == port25.Granted
+	case port25.AddComplaint:
+		openCase(c.Address).hasComplaint = true
+	case port25.CloseCase:
+		delete(b.causes, caseKey{c.Login, c.Case})
+	case port25.RequestTest:
+		l := accountAddr{c.Login, c.Address}
+		b.queueEmptied[l] = b.queueEmptied[l] || c.QueueEmptied
+	case port25.StartTest:
+		l := accountAddr{c.Login, c.Address}
+		maps.DeleteFunc(b.tests, func(_ string, p *relayTest) bool { return p.accountAddr == l })
+		b.tests[c.Token] = &relayTest{accountAddr: l, queueEmptied: b.queueEmptied[l]}
+		delete(b.queueEmptied, l)
+	case port25.ReportTest:
+		b.tests[c.Token].report, b.tests[c.Token].reportedAt = c, m.now
+	case port25.ConfirmRelay:
+		p := b.tests[c.Token]
+		p.confirmed = true
+		cause := openCase(p.address)
+		cause.relayedForms = append(cause.relayedForms, c.Form)
+	}
+}
+
+// isResolved reports whether the reason of a block has gone: nobody has complained, and the latest test, for which the
+// queue was emptied, has met a server that refuses, or of which nothing has arrived in an hour. One that takes the
+// plain form, or one that it has relayed, does not refuse.
+func (m *port25Model) isResolved(k caseKey, cause *blockCause) bool {
+	for _, p := range m.tests { // one at most is of that line
+		if p.accountAddr == (accountAddr{k.login, cause.address}) {
+			accepts := slices.ContainsFunc(p.report.AcceptedForms, func(form int) bool { return form == 1 || slices.Contains(cause.relayedForms, form) })
+			return !cause.hasComplaint && p.queueEmptied && !p.confirmed && !accepts && p.reportedAt != 0 && p.report.Inconclusive == "" &&
+				(len(p.report.AcceptedForms) == 0 || m.now.Sub(p.reportedAt) >= time.Hour)
+		}
+	}
+	return false
+}
+
+// checkPort25: a block is never lifted by itself before its reason has gone, and the export has nothing else than
+// what is granted and not blocked.
+func (sim *simulation) checkPort25() {
+	b, reader := sim.model.port25, port25.Reader{R: sim.node.store}
+	var liftedEarly []string
+	for k, cause := range b.causes {
+		rec, err := reader.Record(k.login)
+		must(err)
+		switch c := rec.Case(k.number); {
+		case c != nil && c.IsOpen() && (!cause.hasComplaint || rec.Blocks(c).Relay):
+		case sim.model.port25.isResolved(k, cause):
+			sim.countFault("a test lifts a block")
+			delete(b.causes, k)
+		default:
+			liftedEarly = append(liftedEarly, fmt.Sprintf("case %d of %s", k.number, k.login))
+		}
+	}
+	if len(liftedEarly) > 0 {
+		fail(12, "the block of %s is lifted, and its reason is still there", slices.Min(liftedEarly))
+	}
+	if len(b.granted) == 0 {
+		return
+	}
+	x, err := reader.Export()
+	must(err)
+	for _, o := range x.Open {
+		allowed := b.granted[accountAddr{o.Login, o.Address}]
+		for k, cause := range b.causes {
+			allowed = allowed && (k.login != o.Login || cause.address.IsValid() && cause.address != o.Address)
+		}
+		if !allowed {
+			fail(12, "port 25 of %s is open, and must not be", o.Address)
+		}
+	}
+}

@@ -1,0 +1,136 @@
+package upgrade
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
+)
+
+// server is a harness.Server as a cluster node whose addresses stay the same while its build changes.
+type server struct {
+	*harness.Server
+	ip string
+}
+
+func newServer(t testing.TB, number int) *server {
+	name, ip := fmt.Sprint("n", number), fmt.Sprint("127.0.1.", number)
+	s := &server{harness.NewServer(t, harness.Isolated().With(harness.Settings{
+		"node.name": name, "node.hostname": name + ".provider.example", "node.cluster.listen": harness.FreeAddr(t, ip),
+		"smtpd.listen": []string{harness.FreeAddr(t, ip)}, "smtpd.max_per_address": 1000, "api.address": harness.FreeAddr(t, ip), "login.radius.listen": "",
+		"delivery.connect_timeout": "2s", "spool.retry": "1s",
+		"node.raft.apply_timeout": nil, // the default, so that a stalled commit becomes a visible 451
+	})), ip}
+	s.Ready, s.ExpectFaults = s.Readyz, true
+	s.useBuild(buildCurrent)
+	return s
+}
+
+// useBuild selects the build for the following starts and commands. The server must not be running.
+func (s *server) useBuild(build string) {
+	s.T.Helper()
+	s.Program = binaryFor(s.T, build)
+	var resolver any = []string{"127.0.0.1:1"} // no DNS queries about senders
+	if build == buildPreFilter {
+		resolver = nil // it has no filter
+	}
+	s.Set(harness.Settings{"filter.ask.resolver": resolver})
+}
+
+// skewClock sets the error of the clock from the next start on. Only the next build supports it.
+func (s *server) skewClock(skew string) { s.Env = []string{"NEXT_CLOCK=" + skew} }
+
+// expectStartFailure starts the process, which must end by itself with an error, and gives what
+// it said last.
+func (s *server) expectStartFailure(args ...string) string {
+	s.T.Helper()
+	s.Launch(args...)
+	if s.Wait() == 0 {
+		s.T.Fatalf("%s ended as if all were well:\n%s", s.Name(), s.Log())
+	}
+	return lastErrorLine(s.Log().String())
+}
+
+// lastErrorLine are the program's own, without the log.
+func lastErrorLine(output string) (message string) {
+	for line := range strings.SplitSeq(output, "\n") {
+		if strings.HasPrefix(line, "bsmtpd: ") {
+			message = line
+		}
+	}
+	return message
+}
+
+// testCluster is a cluster.
+type testCluster []*server
+
+func newTestCluster(t testing.TB, count int, build string) testCluster {
+	t.Helper()
+	var tc testCluster
+	for i := range count {
+		s := newServer(t, i+1)
+		s.useBuild(build)
+		if i == 0 {
+			s.InitCluster()
+			s.Start()
+		} else {
+			s.Start("--join", tc[0].PeerAddr(), "--token", tc[0].JoinToken())
+		}
+		tc = append(tc, s)
+		tc.waitHealthy(t)
+	}
+	return tc
+}
+
+// waitHealthy waits until all have a vote, all that there is, and are ready.
+func (tc testCluster) waitHealthy(t testing.TB) {
+	t.Helper()
+	for _, s := range tc {
+		harness.Retry(t, "all are well, as "+s.Name()+" sees it", func() error {
+			c, err := s.API.Cluster(t.Context())
+			if err != nil {
+				return err
+			}
+			if len(c.Members) != len(tc) || c.Leader == "" {
+				return fmt.Errorf("%+v", c)
+			}
+			for _, m := range c.Members {
+				if !m.Ready || m.Lag > 100 || m.Role != wire.RoleVoter && m.Role != wire.RoleLeader {
+					return fmt.Errorf("%+v", m)
+				}
+			}
+			return nil
+		})
+	}
+}
+
+// leader is the one that leads.
+func (tc testCluster) leader(t testing.TB) *server {
+	t.Helper()
+	var l *server
+	harness.Retry(t, "one leads", func() error {
+		c, err := tc.anyRunning().API.Cluster(t.Context())
+		if err != nil {
+			return err
+		}
+		for _, s := range tc {
+			if s.Name() == c.Leader && s.Alive() {
+				l = s
+				return nil
+			}
+		}
+		return fmt.Errorf("%q leads", c.Leader)
+	})
+	return l
+}
+
+func (tc testCluster) anyRunning() *server {
+	for _, s := range tc {
+		if s.Alive() {
+			return s
+		}
+	}
+	return tc[0]
+}

@@ -1,0 +1,158 @@
+package upgrade
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
+)
+
+// mailboxNode is where jansen collects at a node.
+type mailboxNode struct {
+	*server
+	pop3, imap, password string
+}
+
+// enableMailbox lets a node of this build listen for him from its next start on.
+func (s *server) enableMailbox(password string) mailboxNode {
+	node := mailboxNode{s, harness.FreeAddr(s.T, s.ip), harness.FreeAddr(s.T, s.ip), password}
+	s.Args = []string{"--set", "mailbox.pop3.listen=" + node.pop3, "--set", "mailbox.imap.listen=" + node.imap}
+	return node
+}
+
+// loginPOP3 logs in by POP3, as soon as he is let.
+func (node mailboxNode) loginPOP3() (pop *harness.POP3Client) {
+	node.T.Helper()
+	harness.Retry(node.T, "jansen collects at "+node.Name(), func() error {
+		if pop = harness.DialPOP3(node.pop3, "jansen", node.password, harness.Timeout); pop.Err != nil {
+			pop.Close()
+		}
+		return pop.Err
+	})
+	node.T.Cleanup(func() { pop.Close() })
+	return pop
+}
+
+func (node mailboxNode) pop3UIDs() []string {
+	node.T.Helper()
+	pop := node.loginPOP3()
+	uids := pop.UIDs()
+	if pop.Command("QUIT"); pop.Err != nil {
+		node.T.Fatal(pop.Err)
+	}
+	return uids
+}
+
+// imapUIDs is what IMAP says of his queue: UIDVALIDITY, and the UID of each message.
+func (node mailboxNode) imapUIDs() (numbers []int) {
+	node.T.Helper()
+	conn, err := net.Dial("tcp", node.imap)
+	if err != nil {
+		node.T.Fatal(err)
+	}
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(harness.Timeout))
+	fmt.Fprintf(conn, "a LOGIN jansen %s\r\nb EXAMINE Waiting\r\nc UID FETCH 1:* (UID)\r\nd LOGOUT\r\n", node.password)
+	output, _ := io.ReadAll(conn)
+	for _, m := range regexp.MustCompile(`(?:UIDVALIDITY|\(UID) (\d+)`).FindAllSubmatch(output, -1) {
+		n, _ := strconv.Atoi(string(m[1]))
+		numbers = append(numbers, n)
+	}
+	if len(numbers) == 0 {
+		node.T.Fatalf("IMAP says %q", output)
+	}
+	return numbers
+}
+
+func (s *server) sendMail(count int) {
+	s.T.Helper()
+	snd := &sender{ledger: newLedger(), nodes: testCluster{s}, rnd: rand.New(rand.NewPCG(1, 2))}
+	defer snd.quit()
+	for range count {
+		snd.send()
+	}
+}
+
+// Mail that an older release has taken is collected once all nodes know how. What a program remembers of it holds
+// on every node, when one dies amid a QUIT, and in a cluster that is made of a backup.
+func TestUIDsSurviveNodeLossAndRestore(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	binaryFor(t, buildPrePortal)
+	tc := newTestCluster(t, 3, buildPrePortal)
+	tc.addCustomer(t, "127.0.0.1:1")
+	secret, err := tc[0].API.SetPassword(t.Context(), "jansen", "", wire.SetPassword{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := tc[0].API.HoldQueue(t.Context(), "account/jansen", wire.QueueHold{Reason: "he collects"}); err != nil {
+		t.Fatal(err)
+	}
+	tc[0].sendMail(6)
+	var nodes []mailboxNode
+	for i, s := range tc {
+		nodes = append(nodes, s.enableMailbox(secret.Secret))
+		if tc.upgrade(t, s, buildCurrent); i == 0 {
+			pop := harness.DialPOP3(nodes[0].pop3, "jansen", secret.Secret, harness.Timeout)
+			pop.Close()
+			expectContains(t, fmt.Sprint(pop.Err), "[SYS/TEMP]")
+		}
+	}
+	uids, numbers := nodes[0].pop3UIDs(), nodes[0].imapUIDs()
+	if got := nodes[1].imapUIDs(); !slices.Equal(got, numbers) || len(got) != 7 {
+		t.Errorf("one node has the numbers %v, another %v", numbers, got)
+	}
+
+	// He is told that the first has gone, not the second; of the third he hears nothing.
+	pop := nodes[1].loginPOP3()
+	pop.Command("DELE 1")
+	if pop.Command("QUIT"); pop.Err != nil {
+		t.Fatal(pop.Err)
+	}
+	pop = nodes[1].loginPOP3()
+	pop.Command("DELE 1")
+	second := harness.DialPOP3(nodes[2].pop3, "jansen", secret.Secret, harness.Timeout)
+	second.Close()
+	expectContains(t, fmt.Sprint(second.Err), "[IN-USE]")
+	pop.Close()
+	pop = nodes[1].loginPOP3()
+	pop.Command("DELE 2")
+	pop.Send("QUIT")
+	tc[1].Kill()
+	pop.ReadReply()
+	remaining, afterDelete := nodes[2].pop3UIDs(), slices.Delete(slices.Clone(uids[1:]), 1, 2)
+	if !slices.Equal(remaining, afterDelete) && (pop.Err == nil || !slices.Equal(remaining, uids[1:])) {
+		t.Fatalf("of %v there are %v; his QUIT ended with %v", uids, remaining, pop.Err)
+	}
+
+	backup := filepath.Join(t.TempDir(), "backup")
+	tc[2].CLI("cluster", "backup", backup)
+	numbers = nodes[2].imapUIDs()
+	tc[2].sendMail(3)
+	lost, lostNumbers := nodes[2].pop3UIDs(), nodes[2].imapUIDs()
+	tc[0].Kill()
+	tc[2].Kill()
+
+	restored := newServer(t, 4).enableMailbox(secret.Secret)
+	restored.CLI("cluster", "restore", backup, "--config", restored.Config)
+	restored.Start()
+	restored.sendMail(1)
+	got, gotNumbers := restored.pop3UIDs(), restored.imapUIDs()
+	if n := len(remaining); len(got) != n+1 || !slices.Equal(got[:n], remaining) || strings.Contains(fmt.Sprint(lost), got[n]) {
+		t.Errorf("the backup had %v, then there were %v, and now %v", remaining, lost, got)
+	}
+	if n := len(numbers); len(gotNumbers) != n+1 || !slices.Equal(gotNumbers[:n], numbers) || gotNumbers[n] <= slices.Max(lostNumbers[1:]) {
+		t.Errorf("the backup had %v, then there were %v, and now %v", numbers, lostNumbers, gotNumbers)
+	}
+}

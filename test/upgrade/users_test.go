@@ -1,0 +1,92 @@
+package upgrade
+
+import (
+	"fmt"
+	"testing"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/host"
+	"bsmtpd/mail"
+	"bsmtpd/test/harness"
+	"bsmtpd/test/tier"
+)
+
+// apiClient is a client of somebody at a node; without a token he has not logged in yet.
+func (s *server) apiClient(token string) *client.Client {
+	s.T.Helper()
+	c, err := client.URL(host.System().Net, "http://"+s.Addr("api.address"), token)
+	if err != nil {
+		s.T.Fatal(err)
+	}
+	s.T.Cleanup(c.Close)
+	return c
+}
+
+// People log in once all nodes know how. From then on it does not matter where: a log-in outlives the
+// node that it was made at, and one that is ended is over everywhere.
+func TestUserLoginRequiresAllNodesUpgraded(t *testing.T) {
+	tier.Integration(t)
+	t.Parallel()
+	binaryFor(t, buildPrePortal)
+	tc := newTestCluster(t, 3, buildPrePortal)
+	if _, err := tc[0].API.AddAccount(t.Context(), wire.Account{Login: "jansen", Route: "127.0.0.1:1"}); err != nil {
+		t.Fatal(err)
+	}
+	secret, err := tc[0].API.SetPassword(t.Context(), "jansen", "", wire.SetPassword{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	jansen := wire.LogIn{Name: "jansen", Password: secret.Secret}
+
+	tc.upgrade(t, tc[0], buildCurrent)
+	_, err = tc[0].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
+	if err == nil {
+		t.Fatal("somebody was added whom two nodes do not know")
+	}
+	expectContains(t, err.Error(), "runs an older build that does not support this change")
+	if _, err = tc[0].apiClient("").LogIn(t.Context(), jansen); mail.KindOf(err) != mail.Unavailable {
+		t.Fatal("it is no matter of waiting:", err)
+	}
+	expectContains(t, err.Error(), "login is unavailable while a cluster node runs an older version; upgrade that node first")
+
+	tc.upgrade(t, tc[1], buildCurrent)
+	tc.upgrade(t, tc[2], buildCurrent)
+	var marloes wire.NewPassword
+	harness.Retry(t, "marloes may log in", func() (err error) {
+		marloes, err = tc[2].API.PutPerson(t.Context(), "marloes", wire.PutPerson{Role: "operator", Generate: true})
+		return err
+	})
+	sessions := map[string]wire.LoggedIn{}
+	for name, creds := range map[string]wire.LogIn{"marloes": {Name: "marloes", Password: marloes.Secret}, "jansen": jansen} {
+		if sessions[name], err = tc[0].apiClient("").LogIn(t.Context(), creds); err != nil {
+			t.Fatal(name, err)
+		}
+	}
+	checkSession := func(s *server, name string) error {
+		me, err := s.apiClient(sessions[name].Token).Me(t.Context())
+		if err == nil && me.Name == "" {
+			err = fmt.Errorf("%+v", me)
+		}
+		return err
+	}
+	tc[0].Kill()
+	for _, s := range tc[1:] {
+		for name := range sessions {
+			harness.Retry(t, s.Name()+" knows "+name, func() error { return checkSession(s, name) })
+		}
+	}
+	if err := tc[1].apiClient(sessions["jansen"].Token).LogOut(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	tc[0].Start()
+	tc.waitHealthy(t)
+	for _, s := range tc {
+		if err := checkSession(s, "jansen"); mail.KindOf(err) != mail.Denied {
+			t.Errorf("%s lets jansen in, who has left: %v", s.Name(), err)
+		}
+		if err := checkSession(s, "marloes"); err != nil {
+			t.Errorf("%s has forgotten marloes: %v", s.Name(), err)
+		}
+	}
+}
