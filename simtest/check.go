@@ -22,10 +22,10 @@ type checker struct {
 	peers   *peerSet
 	ledger  *ledger
 
-	watch   watch
-	mu      sync.Mutex                      // guards removed
-	removed map[mail.ID]time.Time           // when; the zero time: it was brought back
-	binned  map[spool.Item]spool.TrashEntry // what was seen in the trash, also after its time there
+	monitor     livenessMonitor
+	mu          sync.Mutex                      // guards removed
+	removed     map[mail.ID]time.Time           // when; the zero time: it was brought back
+	seenInTrash map[spool.Item]spool.TrashEntry // what was seen in the trash, also after its time there
 }
 
 // Check checks all promises. Every story ends with it.
@@ -33,195 +33,195 @@ func (ck *checker) Check() {
 	ck.t.Helper()
 	synctest.Wait()
 	for _, n := range ck.cluster.nodes {
-		if n.down() {
+		if n.isDown() {
 			n.Restart()
 		}
 	}
 	if len(ck.cluster.nodes) > 1 {
-		ck.cluster.Agree(5 * time.Minute)
+		ck.cluster.WaitConverged(5 * time.Minute)
 		ck.cluster.checkReplicas()
 	}
-	s := ck.survey()
+	s := ck.takeInventory()
 	ck.checkNothingIsLost(s)
 	ck.checkNewServersBounceNothing()
-	ck.checkSecondCopies(s)
-	ck.checkToldOnce(s)
+	ck.checkDuplicates(s)
+	ck.checkBouncedOnce(s)
 	ck.checkRemovedStaysRemoved(s)
-	ck.checkTexts(s)
+	ck.checkContent(s)
 	ck.checkUsage()
 	ck.checkOrder()
 	ck.checkLoginAttempts()
 	ck.checkNextEvents()
 	ck.checkIdleAttempts()
-	ck.checkWhoSends()
-	for _, f := range ck.journal.unexcused() {
+	ck.checkNoOpenRelay()
+	for _, f := range ck.journal.unexpectedErrors() {
 		ck.Errorf("the node complained: %s", f)
 	}
 }
 
 // checkNothingIsLost: every recipient of every 250 is delivered, waits, was told
 // of to the sender, or was removed by the operator.
-func (ck *checker) checkNothingIsLost(s *survey) {
+func (ck *checker) checkNothingIsLost(s *inventory) {
 	ck.t.Helper()
-	for _, l := range ck.ledger.all() {
-		if l.forgiven() {
+	for _, msg := range ck.ledger.all() {
+		if msg.isLossAllowed() {
 			continue
 		}
-		for _, to := range l.To {
-			taken := 0
-			for _, c := range l.Copies() {
+		for _, to := range msg.To {
+			accepted := 0
+			for _, c := range msg.Acceptances() {
 				if slices.Contains(c.To, to) {
-					taken++
+					accepted++
 				}
 			}
-			p := part{l.Number, to}
-			if have := len(s.delivered[p]) + s.kept[p] + s.told[p] + s.trashed[p]; have < taken {
-				ck.breaks(1, "message %d to %s was accepted %d times (%v) and is accounted for %d times: %d delivered, %d queued, %d bounced, %d removed: MAIL IS LOST",
-					l.Number, to, taken, l.Copies(), have, len(s.delivered[p]), s.kept[p], s.told[p], s.trashed[p])
+			key := recipientKey{msg.Number, to}
+			if accounted := len(s.delivered[key]) + s.queued[key] + s.bounced[key] + s.trashed[key]; accounted < accepted {
+				ck.reportViolation(1, "message %d to %s was accepted %d times (%v) and is accounted for %d times: %d delivered, %d queued, %d bounced, %d removed: MAIL IS LOST",
+					msg.Number, to, accepted, msg.Acceptances(), accounted, len(s.delivered[key]), s.queued[key], s.bounced[key], s.trashed[key])
 			}
 		}
 	}
 }
 
-// afterwards is how long after a delivery the node may have lost its power before
+// commitWindow is how long after a delivery the node may have lost its power before
 // it had recorded it.
-const afterwards = 5 * time.Second
+const commitWindow = 5 * time.Second
 
-// checkSecondCopies: a copy too many has its reason in a connection or a node that
+// checkDuplicates: a copy too many has its reason in a connection or a node that
 // was lost before the delivery was recorded.
-func (ck *checker) checkSecondCopies(s *survey) {
+func (ck *checker) checkDuplicates(s *inventory) {
 	ck.t.Helper()
-	for p, got := range s.delivered {
-		l := ck.letter(p.letter)
-		if l == nil {
-			ck.breaks(1, "a server received message %d, which was never sent", p.letter)
+	for key, deliveries := range s.delivered {
+		msg := ck.message(key.message)
+		if msg == nil {
+			ck.reportViolation(1, "a server received message %d, which was never sent", key.message)
 			continue
 		}
-		most := l.doubts()
-		for _, c := range l.Copies() {
-			if slices.Contains(c.To, p.to) {
-				most++
+		limit := msg.numUnknownOutcomes()
+		for _, c := range msg.Acceptances() {
+			if slices.Contains(c.To, key.to) {
+				limit++
 			}
 		}
-		for _, d := range got {
-			if ck.unrecorded(d) {
-				most++
+		for _, d := range deliveries {
+			if ck.isPossiblyUnrecorded(d) {
+				limit++
 			}
 		}
-		if len(got)+s.kept[p] > most {
-			ck.breaks(2, "message %d to %s was delivered %d times and is queued %d times; at most %d can be explained", p.letter, p.to, len(got), s.kept[p], most)
+		if len(deliveries)+s.queued[key] > limit {
+			ck.reportViolation(2, "message %d to %s was delivered %d times and is queued %d times; at most %d can be explained", key.message, key.to, len(deliveries), s.queued[key], limit)
 		}
 	}
 }
 
-// checkToldOnce: a sender is told once of each recipient that failed.
-func (ck *checker) checkToldOnce(s *survey) {
+// checkBouncedOnce: a sender is told once of each recipient that failed.
+func (ck *checker) checkBouncedOnce(s *inventory) {
 	ck.t.Helper()
-	for p, told := range s.told {
-		l := ck.letter(p.letter)
-		if l == nil {
+	for key, bounces := range s.bounced {
+		msg := ck.message(key.message)
+		if msg == nil {
 			continue // of an account of ours
 		}
-		most := l.doubts() + s.toldAgain[p]
-		for _, c := range l.Copies() {
-			if slices.Contains(c.To, p.to) {
-				most++
+		limit := msg.numUnknownOutcomes() + s.unrecordedBounces[key]
+		for _, c := range msg.Acceptances() {
+			if slices.Contains(c.To, key.to) {
+				limit++
 			}
 		}
-		if told > most {
-			ck.breaks(2, "the sender of message %d received %d bounces for %s; at most %d can be explained", p.letter, told, p.to, most)
+		if bounces > limit {
+			ck.reportViolation(2, "the sender of message %d received %d bounces for %s; at most %d can be explained", key.message, bounces, key.to, limit)
 		}
 	}
 }
 
-func (ck *checker) letter(n int) *Letter {
+func (ck *checker) message(n int) *Message {
 	ck.ledger.mu.Lock()
 	defer ck.ledger.mu.Unlock()
-	return ck.ledger.letters[n]
+	return ck.ledger.messages[n]
 }
 
-// unrecorded reports whether the node may not know of a delivery.
-func (ck *checker) unrecorded(d Delivery) bool {
-	if d.denied || !d.conn.wasClean() {
+// isPossiblyUnrecorded reports whether the node may not know of a delivery.
+func (ck *checker) isPossiblyUnrecorded(d Delivery) bool {
+	if d.unacknowledged || !d.conn.wasClean() {
 		return true
 	}
-	n := ck.cluster.at(d.conn.from)
+	n := ck.cluster.byAddr(d.conn.from)
 	if n == nil {
 		return false // of another message
 	}
-	for _, l := range n.gone {
-		if l.dead.Load() && !l.at.Before(d.At) && d.At.After(l.unsure()) {
+	for _, proc := range n.pastProcs {
+		if proc.crashed.Load() && !proc.endedAt.Before(d.At) && d.At.After(proc.unrecordedSince()) {
 			return true
 		}
 	}
-	return len(ck.cluster.nodes) > 1 && ck.cluster.wasTroubled(n, d.At)
+	return len(ck.cluster.nodes) > 1 && ck.cluster.wasDisrupted(n, d.At)
 }
 
 func (ck *checker) wasRemoved(id mail.ID) bool {
 	ck.mu.Lock()
 	defer ck.mu.Unlock()
-	_, was := ck.removed[id]
-	return was
+	_, ok := ck.removed[id]
+	return ok
 }
 
 // checkRemovedStaysRemoved: what an operator removed is not delivered after he was
 // told so. A letter of which there may be other copies is left out.
-func (ck *checker) checkRemovedStaysRemoved(s *survey) {
+func (ck *checker) checkRemovedStaysRemoved(s *inventory) {
 	ck.t.Helper()
-	for _, l := range ck.ledger.all() {
-		copies := l.Copies()
-		if len(copies) != 1 || l.doubts() > 0 {
+	for _, msg := range ck.ledger.all() {
+		copies := msg.Acceptances()
+		if len(copies) != 1 || msg.numUnknownOutcomes() > 0 {
 			continue
 		}
 		ck.mu.Lock()
 		at, removed := ck.removed[copies[0].ID]
 		ck.mu.Unlock()
-		for _, to := range l.To {
-			for _, d := range s.delivered[part{l.Number, to}] {
+		for _, to := range msg.To {
+			for _, d := range s.delivered[recipientKey{msg.Number, to}] {
 				if removed && !at.IsZero() && d.At.After(at) {
-					ck.breaks(2, "message %d was delivered to %s at %s, after its removal at %s", l.Number, to, day(d.At), day(at))
+					ck.reportViolation(2, "message %d was delivered to %s at %s, after its removal at %s", msg.Number, to, formatSimTime(d.At), formatSimTime(at))
 				}
 			}
 		}
 	}
 }
 
-// filterFields may stand in front of what the filter has let in, and of what a customer sends.
-var filterFields = []string{"X-Bsmtpd-Filter: ", "X-Spam-Flag: ", "Authentication-Results: ", "DKIM-Signature: ", "Date: ", "Message-ID: "}
+// addedHeaders may stand in front of what the filter has let in, and of what a customer sends.
+var addedHeaders = []string{"X-Bsmtpd-Filter: ", "X-Spam-Flag: ", "Authentication-Results: ", "DKIM-Signature: ", "Date: ", "Message-ID: "}
 
-// unfiltered is a header without them.
-func unfiltered(head []byte) []byte {
-	for _, name := range filterFields {
-		if !bytes.HasPrefix(head, []byte(name)) {
+// stripAddedHeaders is a header without them.
+func stripAddedHeaders(header []byte) []byte {
+	for _, name := range addedHeaders {
+		if !bytes.HasPrefix(header, []byte(name)) {
 			continue
 		}
-		for more := true; more; more = len(head) > 0 && (head[0] == '\t' || head[0] == ' ') {
-			_, head, _ = bytes.Cut(head, []byte("\r\n"))
+		for more := true; more; more = len(header) > 0 && (header[0] == '\t' || header[0] == ' ') {
+			_, header, _ = bytes.Cut(header, []byte("\r\n"))
 		}
 	}
-	return head
+	return header
 }
 
-// checkTexts: what is delivered is what was written, below one Received field.
-func (ck *checker) checkTexts(s *survey) {
+// checkContent: what is delivered is what was written, below one Received field.
+func (ck *checker) checkContent(s *inventory) {
 	ck.t.Helper()
-	for p, got := range s.delivered {
-		l := ck.letter(p.letter)
-		for _, d := range got {
-			if l == nil {
+	for key, deliveries := range s.delivered {
+		msg := ck.message(key.message)
+		for _, d := range deliveries {
+			if msg == nil {
 				continue
 			}
-			want := l.Text
-			if l.Converted != nil {
-				want = l.Converted
+			want := msg.Data
+			if msg.Converted != nil {
+				want = msg.Converted
 			}
-			head, whole := bytes.CutSuffix(d.Data, want)
-			head = unfiltered(head)
-			if !whole || !bytes.HasPrefix(head, []byte("Received: ")) || bytes.Count(head, []byte("\r\n")) > 4 {
-				ck.breaks(1, "message %d reached %s with different content: %.300q", l.Number, p.to, d.Data)
+			header, intact := bytes.CutSuffix(d.Data, want)
+			header = stripAddedHeaders(header)
+			if !intact || !bytes.HasPrefix(header, []byte("Received: ")) || bytes.Count(header, []byte("\r\n")) > 4 {
+				ck.reportViolation(1, "message %d reached %s with different content: %.300q", msg.Number, key.to, d.Data)
 			}
-			if d.From != l.From {
-				ck.breaks(1, "message %d came from %q", l.Number, d.From)
+			if d.From != msg.From {
+				ck.reportViolation(1, "message %d came from %q", msg.Number, d.From)
 			}
 		}
 	}
@@ -231,47 +231,47 @@ func (ck *checker) checkTexts(s *survey) {
 // its quota but for our own letters to the customer; each queue's row counts its messages.
 func (ck *checker) checkUsage() {
 	ck.t.Helper()
-	n := ck.cluster.Node().Cluster()
+	n := ck.cluster.Instance().Cluster()
 	limits := n.Settings().Limits
-	for login := range ck.peers.logins {
+	for login := range ck.peers.customers {
 		var bytes, messages, notices int64
 		for _, name := range []spool.QueueName{spool.AccountQueue(login), spool.MailboxQueue(login)} {
-			b, m, n := ck.sum(name)
+			b, m, n := ck.queueTotals(name)
 			bytes, messages, notices = bytes+b, messages+m, notices+n
 		}
 		u, err := n.Quota().Usage(login)
-		ck.ok("read the usage", err)
+		ck.must("read the usage", err)
 		if u.Bytes != bytes || u.Messages != messages {
-			ck.breaks(3, "account %s is charged %d bytes in %d messages, and holds %d in %d", login, u.Bytes, u.Messages, bytes, messages)
+			ck.reportViolation(3, "account %s is charged %d bytes in %d messages, and holds %d in %d", login, u.Bytes, u.Messages, bytes, messages)
 		}
 		a, err := n.Directory().Account(login)
-		ck.ok("read the account", err)
+		ck.must("read the account", err)
 		if a == nil {
-			ck.breaks(1, "account %s is gone", login)
+			ck.reportViolation(1, "account %s is gone", login)
 		} else if q := limits.QuotaOf(a); u.Bytes-notices > q {
-			ck.breaks(3, "account %s holds %d bytes, %d of them in notices, above its quota of %d", login, u.Bytes, notices, q)
+			ck.reportViolation(3, "account %s holds %d bytes, %d of them in notices, above its quota of %d", login, u.Bytes, notices, q)
 		}
 	}
 	var err error
-	for q := range ck.cluster.rows().Queues("", &err) {
-		if b, m, _ := ck.sum(q.Name); q.Bytes != b || q.Messages != m {
-			ck.breaks(3, "queue %s says %d bytes in %d messages, and has %d in %d", q.Name, q.Bytes, q.Messages, b, m)
+	for q := range ck.cluster.spoolState().Queues("", &err) {
+		if b, m, _ := ck.queueTotals(q.Name); q.Bytes != b || q.Messages != m {
+			ck.reportViolation(3, "queue %s says %d bytes in %d messages, and has %d in %d", q.Name, q.Bytes, q.Messages, b, m)
 		}
 	}
-	ck.ok("read the queues", err)
+	ck.must("read the queues", err)
 }
 
-// sum counts what a queue holds. notices have no sender: our own letters are among them.
-func (ck *checker) sum(name spool.QueueName) (bytes, messages, notices int64) {
+// queueTotals counts what a queue holds. notices have no sender: our own letters are among them.
+func (ck *checker) queueTotals(name spool.QueueName) (bytes, messages, notices int64) {
 	var err error
-	for m := range ck.cluster.rows().Messages(name, 0, &err) {
+	for m := range ck.cluster.spoolState().Messages(name, 0, &err) {
 		bytes += m.Size
 		messages++
 		if m.From == mail.Null {
 			notices += m.Size
 		}
 	}
-	ck.ok("read queue "+string(name), err)
+	ck.must("read queue "+string(name), err)
 	return bytes, messages, notices
 }
 
@@ -283,25 +283,25 @@ func (ck *checker) checkOrder() {
 	if ck.config.Delivery.ConnectionsPerAccount > 1 {
 		return // then messages may pass each other
 	}
-	for login, c := range ck.peers.logins {
+	for login, c := range ck.peers.customers {
 		tried := map[int]bool{}
-		last, lastLetter := mail.ID(0), 0
-		for _, v := range c.server.Visits() {
-			for _, n := range v.letters {
-				l := ck.letter(n)
-				if l == nil || tried[n] {
+		last, lastNumber := mail.ID(0), 0
+		for _, conn := range c.server.Connections() {
+			for _, n := range conn.messages {
+				msg := ck.message(n)
+				if msg == nil || tried[n] {
 					continue
 				}
 				tried[n] = true
-				copies := l.Copies()
-				if len(copies) != 1 || l.doubts() > 0 || ck.wasRemoved(copies[0].ID) {
+				copies := msg.Acceptances()
+				if len(copies) != 1 || msg.numUnknownOutcomes() > 0 || ck.wasRemoved(copies[0].ID) {
 					continue
 				}
 				if copies[0].ID < last {
-					ck.breaks(4, "account %s: message %d (%s) was first tried after message %d (%s), which came later",
-						login, n, copies[0].ID, lastLetter, last)
+					ck.reportViolation(4, "account %s: message %d (%s) was first tried after message %d (%s), which came later",
+						login, n, copies[0].ID, lastNumber, last)
 				}
-				last, lastLetter = copies[0].ID, n
+				last, lastNumber = copies[0].ID, n
 			}
 		}
 	}
@@ -312,22 +312,22 @@ func (ck *checker) checkOrder() {
 // and these must lie a window apart.
 func (ck *checker) checkLoginAttempts() {
 	ck.t.Helper()
-	all := ck.journal.allAttempts()
-	slices.SortStableFunc(all, func(a, b attempt) int { return a.began.Compare(b.began) })
-	for login, c := range ck.peers.logins {
-		asked, last := c.asked, time.Time{}
-		for _, a := range all {
+	attempts := ck.journal.allAttempts()
+	slices.SortStableFunc(attempts, func(a, b attempt) int { return a.start.Compare(b.start) })
+	for login, c := range ck.peers.customers {
+		logins, last := c.loginTimes, time.Time{}
+		for _, a := range attempts {
 			if a.queue != string(spool.AccountQueue(login)) || a.cause != spool.CauseLogin.String() {
 				continue
 			}
-			for len(asked) > 0 && asked[0].Before(last) && !ck.cluster.leapt(last.Add(-ck.config.Spool.LoginWindow), asked[0]) {
-				asked = asked[1:]
+			for len(logins) > 0 && logins[0].Before(last) && !ck.cluster.hadClockJump(last.Add(-ck.config.Spool.LoginWindow), logins[0]) {
+				logins = logins[1:]
 			}
-			if len(asked) == 0 || asked[0].After(a.began) {
-				ck.breaks(5, "account %s was tried for a login at %s, and no login can be the reason", login, day(a.began))
+			if len(logins) == 0 || logins[0].After(a.start) {
+				ck.reportViolation(5, "account %s was tried for a login at %s, and no login can be the reason", login, formatSimTime(a.start))
 				break
 			}
-			last = asked[0].Add(ck.config.Spool.LoginWindow - time.Second)
+			last = logins[0].Add(ck.config.Spool.LoginWindow - time.Second)
 		}
 	}
 }
@@ -335,17 +335,17 @@ func (ck *checker) checkLoginAttempts() {
 // checkNextEvents: every queue that holds mail has a next event (B24).
 func (ck *checker) checkNextEvents() {
 	ck.t.Helper()
-	n, err := ck.cluster.rows().CountUnscheduled()
-	ck.ok("read the schedule", err)
+	n, err := ck.cluster.spoolState().CountUnscheduled()
+	ck.must("read the schedule", err)
 	if n > 0 {
-		ck.breaks(6, "%d queues hold mail and have no next event", n)
+		ck.reportViolation(6, "%d queues hold mail and have no next event", n)
 	}
 }
 
-// mostIdle is how many attempts of a queue may bring nothing forward within an hour. Three
+// maxIdleAttempts is how many attempts of a queue may bring nothing forward within an hour. Three
 // are the timer's; new mail, logins and operators start others, and a node that stops or
 // dies ends some.
-const mostIdle = 60
+const maxIdleAttempts = 60
 
 // checkIdleAttempts: no queue is tried again and again for nothing. Each attempt costs all
 // nodes two commands in the log.
@@ -356,74 +356,74 @@ func (ck *checker) checkIdleAttempts() {
 		if a.sent > 0 {
 			continue
 		}
-		last := append(idle[a.queue], a)
-		if len(last) > mostIdle {
-			if first := last[0]; a.ended.Sub(first.ended) < time.Hour {
-				ck.breaks(9, "queue %s was tried %d times for nothing between %s and %s, the last time for %q, which ended as %q",
-					a.queue, len(last), day(first.ended), day(a.ended), a.cause, a.outcome)
+		recent := append(idle[a.queue], a)
+		if len(recent) > maxIdleAttempts {
+			if first := recent[0]; a.end.Sub(first.end) < time.Hour {
+				ck.reportViolation(9, "queue %s was tried %d times for nothing between %s and %s, the last time for %q, which ended as %q",
+					a.queue, len(recent), formatSimTime(first.end), formatSimTime(a.end), a.cause, a.outcome)
 				return
 			}
-			last = last[1:]
+			recent = recent[1:]
 		}
-		idle[a.queue] = last
+		idle[a.queue] = recent
 	}
 }
 
-// watch notices queues that nobody looks after.
-type watch struct {
-	off      bool
-	looks    int
-	attended map[string]attention
+// livenessMonitor notices queues that nobody looks after.
+type livenessMonitor struct {
+	disabled bool
+	ticks    int
+	activity map[string]queueActivity
 }
 
-// attention is when a queue was last known to be looked after, in the world's time,
+// queueActivity is when a queue was last known to be looked after, in the world's time,
 // and its last attempt then, in the node's: the two need not be the same.
-type attention struct {
-	at   time.Time
-	last mail.Time
+type queueActivity struct {
+	at          time.Time
+	lastAttempt mail.Time
 }
 
-// slack is what an attempt may be late: the end of another session, or of the
+// attemptSlack is what an attempt may be late: the end of another session, or of the
 // claim of one that has died, comes before it.
-const slack = 2 * time.Minute
+const attemptSlack = 2 * time.Minute
 
-// replicasEvery is how many times it is looked, until replicas are compared again.
-const replicasEvery = 15
+// replicaCheckTicks is how many times it is looked, until replicas are compared again.
+const replicaCheckTicks = 15
 
-// look checks, every minute of a story, that no queue that holds mail goes 20
+// tick checks, every minute of a story, that no queue that holds mail goes 20
 // minutes without an attempt (B3).
-func (ck *checker) look() {
+func (ck *checker) tick() {
 	ck.t.Helper()
-	if ck.watch.looks++; len(ck.cluster.nodes) > 1 && ck.watch.looks%replicasEvery == 0 {
+	if ck.monitor.ticks++; len(ck.cluster.nodes) > 1 && ck.monitor.ticks%replicaCheckTicks == 0 {
 		ck.cluster.checkReplicas()
 	}
-	if ck.cluster.down() || ck.watch.off || len(ck.cluster.nodes) > 1 && ck.cluster.leader() == nil {
-		clear(ck.watch.attended)
+	if ck.cluster.isDown() || ck.monitor.disabled || len(ck.cluster.nodes) > 1 && ck.cluster.leader() == nil {
+		clear(ck.monitor.activity)
 		return
 	}
 	ck.checkNextEvents()
-	ck.lookIntoTrash()
+	ck.scanTrash()
 	now := time.Now()
 	var err error
-	for q := range ck.cluster.rows().Queues("", &err) {
+	for q := range ck.cluster.spoolState().Queues("", &err) {
 		name := string(q.Name)
-		busy := q.Claim != nil && q.Claim.Until > ck.cluster.Node().Cluster().Now()
+		busy := q.Claim != nil && q.Claim.Until > ck.cluster.Instance().Cluster().Now()
 		if q.Messages == 0 || !q.Name.IsAccount() || busy || q.Hold != nil {
-			delete(ck.watch.attended, name)
+			delete(ck.monitor.activity, name)
 			continue
 		}
-		seen, known := ck.watch.attended[name]
-		if !known || q.LastAttempt != seen.last {
-			seen = attention{now, q.LastAttempt}
+		seen, known := ck.monitor.activity[name]
+		if !known || q.LastAttempt != seen.lastAttempt {
+			seen = queueActivity{now, q.LastAttempt}
 		}
-		if idle := now.Sub(seen.at); idle > ck.config.Spool.Retry+slack {
-			ck.breaks(6, "queue %s holds %d messages and was not tried for %s", name, q.Messages, idle)
+		if idle := now.Sub(seen.at); idle > ck.config.Spool.Retry+attemptSlack {
+			ck.reportViolation(6, "queue %s holds %d messages and was not tried for %s", name, q.Messages, idle)
 			seen.at = now
 		}
-		ck.watch.attended[name] = seen
+		ck.monitor.activity[name] = seen
 	}
-	ck.ok("read the queues", err)
+	ck.must("read the queues", err)
 }
 
-// nextAttempt is the time between two attempts, and that of a slow one.
-const nextAttempt = 25 * time.Minute
+// retryAllowance is the time between two attempts, and that of a slow one.
+const retryAllowance = 25 * time.Minute

@@ -14,13 +14,13 @@ type conn struct {
 	in, out               *stream
 	local, remote         netip.AddrPort // zero for unix sockets
 	localAddr, remoteAddr net.Addr
-	whole                 bool        // Read gives one packet at most
-	abrupt                atomic.Bool // Close is to be a reset, which nothing that is under way outlives
+	perPacket             bool        // Read gives one packet at most
+	resetOnClose          atomic.Bool // Close is to be a reset, which nothing that is under way outlives
 }
 
 var _ net.Conn = (*conn)(nil)
 
-func (c *conn) wrap(op string, n int, err error) (int, error) {
+func (c *conn) wrapError(op string, n int, err error) (int, error) {
 	if err == nil || err == io.EOF {
 		return n, err
 	}
@@ -29,23 +29,23 @@ func (c *conn) wrap(op string, n int, err error) (int, error) {
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
-	n, err := c.in.read(p, c.whole)
-	return c.wrap("read", n, err)
+	n, err := c.in.read(p, c.perPacket)
+	return c.wrapError("read", n, err)
 }
 
 // Write implements net.Conn. As TCP does, it returns when the bytes are on their
 // way, whether they arrive or not.
 func (c *conn) Write(p []byte) (int, error) {
 	n, err := c.out.write(p)
-	return c.wrap("write", n, err)
+	return c.wrapError("write", n, err)
 }
 
 // Unacked is what host.Unacked finds.
-func (c *conn) Unacked() int { return c.out.underway() }
+func (c *conn) Unacked() int { return c.out.bytesInFlight() }
 
 // SetLinger is what host.Abort calls.
 func (c *conn) SetLinger(int) error {
-	c.abrupt.Store(true)
+	c.resetOnClose.Store(true)
 	return nil
 }
 
@@ -54,85 +54,85 @@ func (c *conn) SetLinger(int) error {
 func (c *conn) Close() error {
 	closed := false
 	unread := false
-	c.in.set(func() {
-		closed = c.in.noRead
-		unread = len(c.in.queue) > 0 || c.abrupt.Load()
-		c.in.noRead, c.in.deaf = true, true
+	c.in.update(func() {
+		closed = c.in.readClosed
+		unread = len(c.in.queue) > 0 || c.resetOnClose.Load()
+		c.in.readClosed, c.in.readerGone = true, true
 		c.in.queue = nil
 	})
 	if closed {
 		return &net.OpError{Op: "close", Net: c.localAddr.Network(), Source: c.localAddr, Addr: c.remoteAddr, Err: net.ErrClosed}
 	}
-	c.out.set(func() {
-		c.out.noWrite = true
-		if c.abrupt.Load() {
-			c.out.drop(time.Now())
+	c.out.update(func() {
+		c.out.writeClosed = true
+		if c.resetOnClose.Load() {
+			c.out.dropUnsent(time.Now())
 		}
 		if !unread {
-			c.out.finish(time.Now())
+			c.out.sendEOF(time.Now())
 		}
 	})
 	if unread {
-		c.tellReset()
+		c.sendReset()
 	}
-	c.machine.net.forget(c)
+	c.machine.net.removeConn(c)
 	return nil
 }
 
 // abort closes with a reset.
 func (c *conn) abort() {
-	c.in.set(func() { c.in.noRead, c.in.deaf, c.in.queue = true, true, nil })
-	c.out.set(func() { c.out.noWrite = true })
-	c.tellReset()
-	c.machine.net.forget(c)
+	c.in.update(func() { c.in.readClosed, c.in.readerGone, c.in.queue = true, true, nil })
+	c.out.update(func() { c.out.writeClosed = true })
+	c.sendReset()
+	c.machine.net.removeConn(c)
 }
 
-// tellReset sends a reset to the other end. One that is lost on the way is not
+// sendReset sends a reset to the other end. One that is lost on the way is not
 // sent again.
-func (c *conn) tellReset() {
-	at := time.Now().Add(c.out.line.Latency)
+func (c *conn) sendReset() {
+	at := time.Now().Add(c.out.link.Latency)
 	lost := false
-	c.out.set(func() {
-		if lost = c.out.cut; !lost {
+	c.out.update(func() {
+		if lost = c.out.blocked; !lost {
 			c.out.reset(at)
 		}
 	})
 	if !lost {
-		c.in.set(func() { c.in.reset(at) })
+		c.in.update(func() { c.in.reset(at) })
 	}
 }
 
 // fail is the end of the machine on this end.
 func (c *conn) fail(silent bool) {
-	c.in.set(func() {
-		c.in.noRead, c.in.deaf, c.in.queue = true, true, nil
-		c.in.mute = silent
+	c.in.update(func() {
+		c.in.readClosed, c.in.readerGone, c.in.queue = true, true, nil
+		c.in.peerDown = silent
 	})
-	c.out.set(func() { c.out.noWrite = true })
+	c.out.update(func() { c.out.writeClosed = true })
 	if !silent {
-		c.tellReset()
+		c.sendReset()
 	}
 }
 
-// forget tells the writer into a stream whose reader's machine was without power
+// onPeerReboot tells the writer into a stream whose reader's machine was without power
 // that nobody knows of the connection any more.
-func (s *stream) forget(now time.Time) {
-	s.set(func() {
-		if !s.mute {
+func (s *stream) onPeerReboot(now time.Time) {
+	s.update(func() {
+		if !s.peerDown {
 			return
 		}
-		s.mute = false
+		s.peerDown = false
 		if s.size > 0 { // it was sent again and again, and now it is answered
-			s.reset(now.Add(s.line.Latency))
+			s.reset(now.Add(s.link.Latency))
 		}
 	})
 }
 
 // CloseWrite ends the stream to the other end.
 func (c *conn) CloseWrite() error {
-	c.out.set(func() {
-		c.out.noWrite = true
-		c.out.finish(time.Now())
+	c.out.update(func() {
+		c.out.writeClosed = true
+		c.out.sendEOF(time.Now())
 	})
 	return nil
 }
@@ -151,17 +151,17 @@ func (c *conn) SetDeadline(t time.Time) error {
 
 // SetReadDeadline implements net.Conn.
 func (c *conn) SetReadDeadline(t time.Time) error {
-	c.in.set(func() { c.in.readBy = t })
+	c.in.update(func() { c.in.readDeadline = t })
 	return nil
 }
 
 // SetWriteDeadline implements net.Conn.
 func (c *conn) SetWriteDeadline(t time.Time) error {
-	c.out.set(func() { c.out.writeBy = t })
+	c.out.update(func() { c.out.writeDeadline = t })
 	return nil
 }
 
-func (n *Net) forget(c *conn) {
+func (n *Net) removeConn(c *conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.conns, c)

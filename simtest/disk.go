@@ -26,54 +26,54 @@ type disk struct {
 	mem *vfs.MemFS
 	log *logDisk
 
-	changes atomic.Int64
-	fuse    atomic.Int64 // the change at which the power fails; 0: none
-	blow    func()       // called then, before the change is made, by whoever makes it
+	ops      atomic.Int64
+	failAtOp atomic.Int64 // the change at which the power fails; 0: none
+	onFail   func()       // called then, before the change is made, by whoever makes it
 
-	slow   atomic.Int64          // how long it takes to sync what was written to the log, in nanoseconds
-	broken atomic.Pointer[error] // what changes end with, but for those of breakable
-	since  atomic.Int64          // when it broke, in nanoseconds since 1970
+	syncDelay atomic.Int64          // how long it takes to sync what was written to the log, in nanoseconds
+	writeErr  atomic.Pointer[error] // what changes end with, but for those of breakable
+	failedAt  atomic.Int64          // when it broke, in nanoseconds since 1970
 }
 
 // newDisk makes an empty disk.
-func newDisk() *disk { return diskOf(vfs.NewCrashableMem(), newLogDisk()) }
+func newDisk() *disk { return newDiskFrom(vfs.NewCrashableMem(), newLogDisk()) }
 
-func diskOf(mem *vfs.MemFS, log *logDisk) *disk {
+func newDiskFrom(mem *vfs.MemFS, log *logDisk) *disk {
 	return &disk{FS: host.MemFS(mem), mem: mem, log: log}
 }
 
-// inLog reports whether a file is one of the log's.
-func inLog(name string) bool { return path.Dir(name) == logFolderName }
+// isLogFile reports whether a file is one of the log's.
+func isLogFile(name string) bool { return path.Dir(name) == logDirName }
 
-const logFolderName = dataDir + "/log"
+const logDirName = dataDir + "/log"
 
 // afterCrash is the disk as it is found after the power failed now: what was
 // synced, and of the rest every block and name with a probability in percent.
 func (d *disk) afterCrash(percent int, rng *rand.Rand) *disk {
-	return diskOf(d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}), d.log.afterCrash(percent, rng))
+	return newDiskFrom(d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}), d.log.afterCrash(percent, rng))
 }
 
 // failAfter lets the power fail at the n-th change from now.
-func (d *disk) failAfter(n int64, blow func()) {
-	d.blow = blow
-	d.fuse.Store(d.changes.Load() + n)
+func (d *disk) failAfter(n int64, onFail func()) {
+	d.onFail = onFail
+	d.failAtOp.Store(d.ops.Load() + n)
 }
 
-// change counts a change of a file, which goes wrong if the disk is broken.
-func (d *disk) change(name string) error {
-	if d.changes.Add(1) == d.fuse.Load() {
-		d.blow()
+// beginWrite counts a change of a file, which goes wrong if the disk is broken.
+func (d *disk) beginWrite(name string) error {
+	if d.ops.Add(1) == d.failAtOp.Load() {
+		d.onFail()
 	}
-	if err := d.broken.Load(); err != nil && breakable(name) {
+	if err := d.writeErr.Load(); err != nil && canInjectError(name) {
 		return &fs.PathError{Op: "write", Path: name, Err: *err}
 	}
 	return nil
 }
 
-// breakable reports whether a file's failure can be simulated. pebble holds its
+// canInjectError reports whether a file's failure can be simulated. pebble holds its
 // locks for ever when it gives up, and in a bubble nothing may wait for a lock; so
 // the state database is left to the tests of cluster.
-func breakable(name string) bool { return !strings.HasPrefix(name, dataDir+"/state") }
+func canInjectError(name string) bool { return !strings.HasPrefix(name, dataDir+"/state") }
 
 // setFree sets the free and total bytes that the system tells.
 func (d *disk) setFree(free uint64) {
@@ -84,29 +84,29 @@ const diskBytes = 100 << 30
 
 // Create implements vfs.FS.
 func (d *disk) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if err := d.change(name); err != nil {
+	if err := d.beginWrite(name); err != nil {
 		return nil, err
 	}
-	if inLog(name) {
-		return d.wrap(name, of(d.log.open(name, true, true)))
+	if isLogFile(name) {
+		return d.wrap(name, newOpenResult(d.log.open(name, true, true)))
 	}
-	return d.wrap(name, of(d.FS.Create(name, c)))
+	return d.wrap(name, newOpenResult(d.FS.Create(name, c)))
 }
 
 // OpenReadWrite implements vfs.FS.
 func (d *disk) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
-	if err := d.change(name); err != nil {
+	if err := d.beginWrite(name); err != nil {
 		return nil, err
 	}
-	if inLog(name) {
-		return d.wrap(name, of(d.log.open(name, true, false)))
+	if isLogFile(name) {
+		return d.wrap(name, newOpenResult(d.log.open(name, true, false)))
 	}
-	return d.wrap(name, of(d.FS.OpenReadWrite(name, c, o...)))
+	return d.wrap(name, newOpenResult(d.FS.OpenReadWrite(name, c, o...)))
 }
 
 // Open implements vfs.FS.
 func (d *disk) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
-	if inLog(name) {
+	if isLogFile(name) {
 		return d.log.open(name, false, false)
 	}
 	return d.FS.Open(name, o...)
@@ -114,15 +114,15 @@ func (d *disk) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 
 // OpenDir implements vfs.FS.
 func (d *disk) OpenDir(name string) (vfs.File, error) {
-	if name == logFolderName {
-		return d.wrap(name, of(logFolder{disk: d.log}, nil))
+	if name == logDirName {
+		return d.wrap(name, newOpenResult(logDirHandle{disk: d.log}, nil))
 	}
-	return d.wrap(name, of(d.FS.OpenDir(name)))
+	return d.wrap(name, newOpenResult(d.FS.OpenDir(name)))
 }
 
 // List implements vfs.FS.
 func (d *disk) List(dir string) ([]string, error) {
-	if dir == logFolderName {
+	if dir == logDirName {
 		var out []string
 		for _, name := range d.log.list() {
 			out = append(out, path.Base(name))
@@ -134,7 +134,7 @@ func (d *disk) List(dir string) ([]string, error) {
 
 // Stat implements vfs.FS.
 func (d *disk) Stat(name string) (vfs.FileInfo, error) {
-	if inLog(name) {
+	if isLogFile(name) {
 		return d.log.stat(name)
 	}
 	return d.FS.Stat(name)
@@ -142,21 +142,21 @@ func (d *disk) Stat(name string) (vfs.FileInfo, error) {
 
 // ReuseForWrite implements vfs.FS.
 func (d *disk) ReuseForWrite(from, to string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if err := d.change(to); err != nil {
+	if err := d.beginWrite(to); err != nil {
 		return nil, err
 	}
-	return d.wrap(to, of(d.FS.ReuseForWrite(from, to, c)))
+	return d.wrap(to, newOpenResult(d.FS.ReuseForWrite(from, to, c)))
 }
 
-// opened is what opening a file gives.
-type opened struct {
+// openResult is what opening a file gives.
+type openResult struct {
 	f   vfs.File
 	err error
 }
 
-func of(f vfs.File, err error) opened { return opened{f, err} }
+func newOpenResult(f vfs.File, err error) openResult { return openResult{f, err} }
 
-func (d *disk) wrap(name string, o opened) (vfs.File, error) {
+func (d *disk) wrap(name string, o openResult) (vfs.File, error) {
 	if o.err != nil {
 		return nil, o.err
 	}
@@ -165,13 +165,13 @@ func (d *disk) wrap(name string, o opened) (vfs.File, error) {
 
 // Rename implements vfs.FS.
 func (d *disk) Rename(from, to string) error {
-	if err := d.change(to); err != nil {
+	if err := d.beginWrite(to); err != nil {
 		return err
 	}
-	if inLog(from) {
+	if isLogFile(from) {
 		return d.log.rename(from, to)
 	}
-	if from == logFolderName {
+	if from == logDirName {
 		return d.moveLog(to)
 	}
 	return d.FS.Rename(from, to)
@@ -179,26 +179,26 @@ func (d *disk) Rename(from, to string) error {
 
 // moveLog renames the log's folder in one durable step. Its files leave the logDisk.
 func (d *disk) moveLog(to string) error {
-	if err := d.FS.Rename(logFolderName, to); err != nil {
+	if err := d.FS.Rename(logDirName, to); err != nil {
 		return err
 	}
 	d.log.mu.Lock()
 	defer d.log.mu.Unlock()
 	var err error
-	for name, f := range d.log.names {
+	for name, f := range d.log.files {
 		err = errors.Join(err, host.WriteFile(d.FS, path.Join(to, path.Base(name)), f.data))
 	}
-	clear(d.log.names)
+	clear(d.log.files)
 	clear(d.log.synced)
 	return errors.Join(err, host.SyncDir(d.FS, path.Dir(to)), host.SyncDir(d.FS, dataDir))
 }
 
 // Remove implements vfs.FS.
 func (d *disk) Remove(name string) error {
-	if err := d.change(name); err != nil {
+	if err := d.beginWrite(name); err != nil {
 		return err
 	}
-	if inLog(name) {
+	if isLogFile(name) {
 		return d.log.remove(name)
 	}
 	return d.FS.Remove(name)
@@ -206,7 +206,7 @@ func (d *disk) Remove(name string) error {
 
 // MkdirAll implements vfs.FS.
 func (d *disk) MkdirAll(dir string, perm os.FileMode) error {
-	if err := d.change(dir); err != nil {
+	if err := d.beginWrite(dir); err != nil {
 		return err
 	}
 	return d.FS.MkdirAll(dir, perm)
@@ -219,21 +219,21 @@ type diskFile struct {
 }
 
 func (f diskFile) Write(p []byte) (int, error) {
-	if err := f.disk.change(f.name); err != nil {
+	if err := f.disk.beginWrite(f.name); err != nil {
 		return 0, err
 	}
 	return f.File.Write(p)
 }
 
 func (f diskFile) WriteAt(p []byte, off int64) (int, error) {
-	if err := f.disk.change(f.name); err != nil {
+	if err := f.disk.beginWrite(f.name); err != nil {
 		return 0, err
 	}
 	return f.File.WriteAt(p, off)
 }
 
 func (f diskFile) Sync() error {
-	if err := f.disk.change(f.name); err != nil {
+	if err := f.disk.beginWrite(f.name); err != nil {
 		return err
 	}
 	return f.File.Sync()
@@ -242,10 +242,10 @@ func (f diskFile) Sync() error {
 // SyncData implements vfs.File. Only the log's entries are synced slowly: elsewhere
 // pebble and raft-wal hold locks meanwhile, and who waits for a lock stops the bubble.
 func (f diskFile) SyncData() error {
-	if err := f.disk.change(f.name); err != nil {
+	if err := f.disk.beginWrite(f.name); err != nil {
 		return err
 	}
-	if d := time.Duration(f.disk.slow.Load()); d > 0 && strings.HasSuffix(f.name, ".wal") {
+	if d := time.Duration(f.disk.syncDelay.Load()); d > 0 && strings.HasSuffix(f.name, ".wal") {
 		time.Sleep(d)
 	}
 	return f.File.SyncData()

@@ -25,11 +25,11 @@ var (
 	_ host.DANEResolver = (*DNS)(nil)
 )
 
-// dnsLatency is how long an answer takes; dnsPatience how long one that does not
+// dnsLatency is how long an answer takes; dnsTimeout how long one that does not
 // come is waited for.
 const (
-	dnsLatency  = 5 * time.Millisecond
-	dnsPatience = 10 * time.Second
+	dnsLatency = 5 * time.Millisecond
+	dnsTimeout = 10 * time.Second
 )
 
 // NewDNS makes an empty one.
@@ -52,8 +52,8 @@ func (d *DNS) SetAddrs(name string, addrs ...netip.Addr) {
 	d.addrs[name] = addrs
 }
 
-// Down lets no question be answered.
-func (d *DNS) Down(on bool) {
+// SetDown lets no question be answered.
+func (d *DNS) SetDown(on bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.down = on
@@ -65,12 +65,12 @@ func (d *DNS) isDown() bool {
 	return d.down
 }
 
-// ask waits as a question does.
-func (d *DNS) ask(ctx context.Context, name string) error {
+// simulateQuery waits as a question does.
+func (d *DNS) simulateQuery(ctx context.Context, name string) error {
 	if !d.isDown() {
 		return host.Sleep(ctx, dnsLatency)
 	}
-	if err := host.Sleep(ctx, dnsPatience); err != nil {
+	if err := host.Sleep(ctx, dnsTimeout); err != nil {
 		return err
 	}
 	return &net.DNSError{Err: "no answer", Name: name, IsTimeout: true, IsTemporary: true}
@@ -82,7 +82,7 @@ func notFound(name string) error {
 
 // MX implements host.DNS.
 func (d *DNS) MX(ctx context.Context, domain string) ([]*net.MX, bool, error) {
-	if err := d.ask(ctx, domain); err != nil {
+	if err := d.simulateQuery(ctx, domain); err != nil {
 		return nil, false, err
 	}
 	d.mu.Lock()
@@ -95,7 +95,7 @@ func (d *DNS) MX(ctx context.Context, domain string) ([]*net.MX, bool, error) {
 
 // Addrs implements host.DNS.
 func (d *DNS) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error) {
-	if err := d.ask(ctx, name); err != nil {
+	if err := d.simulateQuery(ctx, name); err != nil {
 		return nil, false, err
 	}
 	d.mu.Lock()
@@ -108,7 +108,7 @@ func (d *DNS) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error
 
 // TXT implements host.DNS; nobody has put any into it.
 func (d *DNS) TXT(ctx context.Context, name string) ([]string, error) {
-	if err := d.ask(ctx, name); err != nil {
+	if err := d.simulateQuery(ctx, name); err != nil {
 		return nil, err
 	}
 	return nil, notFound(name)
@@ -116,7 +116,7 @@ func (d *DNS) TXT(ctx context.Context, name string) ([]string, error) {
 
 // PTR implements host.DNS; there are none.
 func (d *DNS) PTR(ctx context.Context, a netip.Addr) ([]string, error) {
-	if err := d.ask(ctx, a.String()); err != nil {
+	if err := d.simulateQuery(ctx, a.String()); err != nil {
 		return nil, err
 	}
 	return nil, notFound(a.String())
@@ -134,7 +134,7 @@ func (d *DNS) SetTLSA(mx string, record host.TLSA) {
 
 // TLSA implements host.DANEResolver.
 func (d *DNS) TLSA(ctx context.Context, name string) ([]host.TLSA, bool, error) {
-	if err := d.ask(ctx, name); err != nil {
+	if err := d.simulateQuery(ctx, name); err != nil {
 		return nil, false, err
 	}
 	d.mu.Lock()
@@ -147,5 +147,5 @@ func (d *DNS) TLSA(ctx context.Context, name string) ([]host.TLSA, bool, error) 
 
 // CNAME implements host.DANEResolver. There are no CNAME records.
 func (d *DNS) CNAME(ctx context.Context, name string) (string, bool, error) {
-	return name, false, d.ask(ctx, name)
+	return name, false, d.simulateQuery(ctx, name)
 }

@@ -10,34 +10,34 @@ import (
 	"time"
 )
 
-// keptLines is how much of a journal is kept.
-const keptLines = 4000
+// maxJournalLines is how much of a journal is kept.
+const maxJournalLines = 4000
 
 // journal is what happened in a world: the node's log and the story's steps.
 type journal struct {
-	mu       sync.Mutex // guards what follows
-	lines    []string   // the newest, at most keptLines and a few
-	attempts []attempt
-	faults   []string // lines at level error
-	excused  []string // what a fault may contain
-	seen     map[string]int
+	mu            sync.Mutex // guards what follows
+	lines         []string   // the newest, at most maxJournalLines and a few
+	attempts      []attempt
+	errorLines    []string // lines at level error
+	allowedErrors []string // what a fault may contain
+	counts        map[string]int
 }
 
 // attempt is a push session as the node tells of it.
 type attempt struct {
 	queue, cause, outcome string
 	sent                  int // recipients
-	began, ended          time.Time
+	start, end            time.Time
 }
 
-func newJournal() *journal { return &journal{seen: map[string]int{}} }
+func newJournal() *journal { return &journal{counts: map[string]int{}} }
 
-func (j *journal) add(who, text string) {
+func (j *journal) add(source, text string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.lines = append(j.lines, fmt.Sprintf("%s %-6s %s", day(time.Now()), who, text))
-	if len(j.lines) > 2*keptLines {
-		j.lines = append(j.lines[:0], j.lines[keptLines:]...)
+	j.lines = append(j.lines, fmt.Sprintf("%s %-6s %s", formatSimTime(time.Now()), source, text))
+	if len(j.lines) > 2*maxJournalLines {
+		j.lines = append(j.lines[:0], j.lines[maxJournalLines:]...)
 	}
 }
 
@@ -47,26 +47,26 @@ func (j *journal) tail(n int) string {
 	return strings.Join(j.lines[max(0, len(j.lines)-n):], "\n")
 }
 
-// excuse lets lines at level error pass that contain some words.
-func (j *journal) excuse(words string) {
+// allowError lets lines at level error pass that contain some words.
+func (j *journal) allowError(substr string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.excused = append(j.excused, words)
+	j.allowedErrors = append(j.allowedErrors, substr)
 }
 
-// unexcused are the lines at level error that nobody expected.
-func (j *journal) unexcused() []string {
+// unexpectedErrors are the lines at level error that nobody expected.
+func (j *journal) unexpectedErrors() []string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var out []string
 next:
-	for _, f := range j.faults {
-		for _, e := range j.excused {
-			if strings.Contains(f, e) {
+	for _, line := range j.errorLines {
+		for _, e := range j.allowedErrors {
+			if strings.Contains(line, e) {
 				continue next
 			}
 		}
-		out = append(out, f)
+		out = append(out, line)
 	}
 	return out
 }
@@ -77,40 +77,40 @@ func (j *journal) allAttempts() []attempt {
 	return append([]attempt(nil), j.attempts...)
 }
 
-// times is how often the node has logged a message.
-func (j *journal) times(message string) int {
+// count is how often the node has logged a message.
+func (j *journal) count(message string) int {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.seen[message]
+	return j.counts[message]
 }
 
-// pen is the slog handler of one life of the node. What a node says whose power
+// journalHandler is the slog handler of one life of the node. What a node says whose power
 // has failed is not written down: it has not happened.
-type pen struct {
-	j     *journal
-	who   string
-	dead  *atomic.Bool
-	attrs []slog.Attr
+type journalHandler struct {
+	j       *journal
+	source  string
+	crashed *atomic.Bool
+	attrs   []slog.Attr
 }
 
-var _ slog.Handler = (*pen)(nil)
+var _ slog.Handler = (*journalHandler)(nil)
 
 // Enabled implements slog.Handler.
-func (p *pen) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelInfo }
+func (h *journalHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelInfo }
 
 // WithGroup implements slog.Handler; groups are not told apart.
-func (p *pen) WithGroup(string) slog.Handler { return p }
+func (h *journalHandler) WithGroup(string) slog.Handler { return h }
 
 // WithAttrs implements slog.Handler.
-func (p *pen) WithAttrs(attrs []slog.Attr) slog.Handler {
-	q := *p
-	q.attrs = append(q.attrs[:len(q.attrs):len(q.attrs)], attrs...)
-	return &q
+func (h *journalHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	clone := *h
+	clone.attrs = append(clone.attrs[:len(clone.attrs):len(clone.attrs)], attrs...)
+	return &clone
 }
 
 // Handle implements slog.Handler.
-func (p *pen) Handle(_ context.Context, r slog.Record) error {
-	if p.dead.Load() {
+func (h *journalHandler) Handle(_ context.Context, r slog.Record) error {
+	if h.crashed.Load() {
 		return nil
 	}
 	var b strings.Builder
@@ -118,11 +118,11 @@ func (p *pen) Handle(_ context.Context, r slog.Record) error {
 		b.WriteString(r.Level.String() + " ")
 	}
 	b.WriteString(r.Message)
-	a := attempt{ended: time.Now()}
-	took := time.Duration(0)
-	each := func(at slog.Attr) bool {
-		text := at.Value.String()
-		switch at.Key {
+	a := attempt{end: time.Now()}
+	elapsed := time.Duration(0)
+	addAttr := func(attr slog.Attr) bool {
+		text := attr.Value.String()
+		switch attr.Key {
 		case "queue":
 			a.queue = text
 		case "cause":
@@ -130,27 +130,27 @@ func (p *pen) Handle(_ context.Context, r slog.Record) error {
 		case "outcome":
 			a.outcome = text
 		case "sent":
-			a.sent = int(at.Value.Int64())
+			a.sent = int(attr.Value.Int64())
 		case "took":
-			took, _ = at.Value.Any().(time.Duration)
+			elapsed, _ = attr.Value.Any().(time.Duration)
 		}
-		fmt.Fprintf(&b, " %s=%s", at.Key, text)
+		fmt.Fprintf(&b, " %s=%s", attr.Key, text)
 		return true
 	}
-	for _, at := range p.attrs {
-		each(at)
+	for _, attr := range h.attrs {
+		addAttr(attr)
 	}
-	r.Attrs(each)
-	p.j.add(p.who, b.String())
-	p.j.mu.Lock()
-	defer p.j.mu.Unlock()
-	p.j.seen[r.Message]++
+	r.Attrs(addAttr)
+	h.j.add(h.source, b.String())
+	h.j.mu.Lock()
+	defer h.j.mu.Unlock()
+	h.j.counts[r.Message]++
 	if r.Level >= slog.LevelError {
-		p.j.faults = append(p.j.faults, b.String())
+		h.j.errorLines = append(h.j.errorLines, b.String())
 	}
 	if r.Message == "attempted" {
-		a.began = a.ended.Add(-took)
-		p.j.attempts = append(p.j.attempts, a)
+		a.start = a.end.Add(-elapsed)
+		h.j.attempts = append(h.j.attempts, a)
 	}
 	return nil
 }

@@ -19,33 +19,33 @@ import (
 // file that grows by a line and is synced after each: here a sync costs what was
 // written since the last.
 type logDisk struct {
-	mu     sync.Mutex // guards what follows, and the files
-	names  map[string]*logFile
-	synced map[string]*logFile // what names was at the last sync of the directory
-	lies   bool                // a sync says that it is done, and does nothing; a crash takes all that came since lie
+	mu         sync.Mutex // guards what follows, and the files
+	files      map[string]*logFile
+	synced     map[string]*logFile // what names was at the last sync of the directory
+	ignoreSync bool                // a sync says that it is done, and does nothing; a crash takes all that came since lie
 }
 
 // logFile is a file's content.
 type logFile struct {
-	data, synced []byte
-	lo, hi       int // data[lo:hi] may differ from synced
-	changed      time.Time
+	data, synced         []byte
+	dirtyStart, dirtyEnd int // data[lo:hi] may differ from synced
+	modTime              time.Time
 }
 
-// logBlock is what a crash keeps or loses as one.
-const logBlock = 4096
+// logBlockSize is what a crash keeps or loses as one.
+const logBlockSize = 4096
 
 func newLogDisk() *logDisk {
-	return &logDisk{names: map[string]*logFile{}, synced: map[string]*logFile{}}
+	return &logDisk{files: map[string]*logFile{}, synced: map[string]*logFile{}}
 }
 
 // afterCrash is the directory as it is found after the power failed now.
 func (d *logDisk) afterCrash(percent int, rng *rand.Rand) *logDisk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	kept := func() bool { return !d.lies && percent > 0 && rng.IntN(100) < percent }
+	survives := func() bool { return !d.ignoreSync && percent > 0 && rng.IntN(100) < percent }
 	out := newLogDisk()
-	all := maps.Clone(d.names)
+	all := maps.Clone(d.files)
 	for name, f := range d.synced {
 		if all[name] == nil {
 			all[name] = f
@@ -53,34 +53,34 @@ func (d *logDisk) afterCrash(percent int, rng *rand.Rand) *logDisk {
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) { // in order, for the stream of chance
 		f := d.synced[name]
-		if now := d.names[name]; now != f && kept() {
-			f = now
+		if current := d.files[name]; current != f && survives() {
+			f = current
 		}
 		if f != nil {
-			out.names[name] = f.afterCrash(kept)
+			out.files[name] = f.afterCrash(survives)
 		}
 	}
-	out.synced = maps.Clone(out.names)
+	out.synced = maps.Clone(out.files)
 	return out
 }
 
-func (f *logFile) afterCrash(kept func() bool) *logFile {
+func (f *logFile) afterCrash(survives func() bool) *logFile {
 	b := slices.Clone(f.synced)
-	for at := f.lo - f.lo%logBlock; at < f.hi; at += logBlock {
-		if !kept() {
+	for offset := f.dirtyStart - f.dirtyStart%logBlockSize; offset < f.dirtyEnd; offset += logBlockSize {
+		if !survives() {
 			continue
 		}
-		end := min(at+logBlock, len(f.data))
+		end := min(offset+logBlockSize, len(f.data))
 		if grow := end - len(b); grow > 0 {
 			b = append(b, make([]byte, grow)...)
 		}
-		copy(b[at:end], f.data[at:end])
+		copy(b[offset:end], f.data[offset:end])
 	}
-	return &logFile{data: b, synced: slices.Clone(b), changed: f.changed}
+	return &logFile{data: b, synced: slices.Clone(b), modTime: f.modTime}
 }
 
 func (d *logDisk) find(name string) (*logFile, error) {
-	f := d.names[name]
+	f := d.files[name]
 	if f == nil {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
@@ -88,13 +88,13 @@ func (d *logDisk) find(name string) (*logFile, error) {
 }
 
 // open opens a file; create makes it if it is not there, empty makes it anew.
-func (d *logDisk) open(name string, create, empty bool) (vfs.File, error) {
+func (d *logDisk) open(name string, create, truncate bool) (vfs.File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f, err := d.find(name)
-	if empty || err != nil && create {
-		f, err = &logFile{changed: time.Now()}, nil
-		d.names[name] = f
+	if truncate || err != nil && create {
+		f, err = &logFile{modTime: time.Now()}, nil
+		d.files[name] = f
 	}
 	if err != nil {
 		return nil, err
@@ -106,7 +106,7 @@ func (d *logDisk) remove(name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	_, err := d.find(name)
-	delete(d.names, name)
+	delete(d.files, name)
 	return err
 }
 
@@ -115,8 +115,8 @@ func (d *logDisk) rename(from, to string) error {
 	defer d.mu.Unlock()
 	f, err := d.find(from)
 	if err == nil {
-		d.names[to] = f
-		delete(d.names, from)
+		d.files[to] = f
+		delete(d.files, from)
 	}
 	return err
 }
@@ -124,7 +124,7 @@ func (d *logDisk) rename(from, to string) error {
 func (d *logDisk) list() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Sorted(maps.Keys(d.names))
+	return slices.Sorted(maps.Keys(d.files))
 }
 
 func (d *logDisk) stat(name string) (vfs.FileInfo, error) {
@@ -134,15 +134,15 @@ func (d *logDisk) stat(name string) (vfs.FileInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	return logInfo{name, int64(len(f.data)), f.changed}, nil
+	return logFileInfo{name, int64(len(f.data)), f.modTime}, nil
 }
 
 // logHandle is an open file.
 type logHandle struct {
-	disk *logDisk
-	f    *logFile
-	name string
-	at   int // for Read and Write
+	disk   *logDisk
+	f      *logFile
+	name   string
+	offset int // for Read and Write
 }
 
 var _ vfs.File = (*logHandle)(nil)
@@ -163,8 +163,8 @@ func (h *logHandle) ReadAt(p []byte, off int64) (int, error) {
 
 // Read implements io.Reader.
 func (h *logHandle) Read(p []byte) (int, error) {
-	n, err := h.ReadAt(p, int64(h.at))
-	h.at += n
+	n, err := h.ReadAt(p, int64(h.offset))
+	h.offset += n
 	if n > 0 {
 		err = nil
 	}
@@ -181,38 +181,38 @@ func (h *logHandle) WriteAt(p []byte, off int64) (int, error) {
 		f.data = append(f.data, make([]byte, grow)...)
 	}
 	copy(f.data[off:], p)
-	if f.lo == f.hi {
-		f.lo, f.hi = lo, end
+	if f.dirtyStart == f.dirtyEnd {
+		f.dirtyStart, f.dirtyEnd = lo, end
 	}
-	f.lo, f.hi = min(f.lo, lo), max(f.hi, end)
-	f.changed = time.Now()
+	f.dirtyStart, f.dirtyEnd = min(f.dirtyStart, lo), max(f.dirtyEnd, end)
+	f.modTime = time.Now()
 	return len(p), nil
 }
 
 // Write implements io.Writer.
 func (h *logHandle) Write(p []byte) (int, error) {
-	n, err := h.WriteAt(p, int64(h.at))
-	h.at += n
+	n, err := h.WriteAt(p, int64(h.offset))
+	h.offset += n
 	return n, err
 }
 
-// lie makes the disk say that it has synced, from now on. What was written before is
+// disableSync makes the disk say that it has synced, from now on. What was written before is
 // durable.
-func (d *logDisk) lie() {
+func (d *logDisk) disableSync() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, f := range d.names {
+	for _, f := range d.files {
 		f.sync()
 	}
-	d.synced = maps.Clone(d.names)
-	d.lies = true
+	d.synced = maps.Clone(d.files)
+	d.ignoreSync = true
 }
 
 // SyncData implements vfs.File.
 func (h *logHandle) SyncData() error {
 	h.disk.mu.Lock()
 	defer h.disk.mu.Unlock()
-	if !h.disk.lies {
+	if !h.disk.ignoreSync {
 		h.f.sync()
 	}
 	return nil
@@ -222,8 +222,8 @@ func (f *logFile) sync() {
 	if grow := len(f.data) - len(f.synced); grow > 0 {
 		f.synced = append(f.synced, make([]byte, grow)...)
 	}
-	copy(f.synced[f.lo:f.hi], f.data[f.lo:f.hi])
-	f.lo, f.hi = 0, 0
+	copy(f.synced[f.dirtyStart:f.dirtyEnd], f.data[f.dirtyStart:f.dirtyEnd])
+	f.dirtyStart, f.dirtyEnd = 0, 0
 }
 
 // Sync implements vfs.File.
@@ -247,35 +247,35 @@ func (h *logHandle) Fd() uintptr { return vfs.InvalidFd }
 // Close implements vfs.File.
 func (h *logHandle) Close() error { return nil }
 
-// logFolder is the directory opened for its sync.
-type logFolder struct {
+// logDirHandle is the directory opened for its sync.
+type logDirHandle struct {
 	vfs.File // nil: nothing else is done with it
 	disk     *logDisk
 }
 
 // Sync implements vfs.File: names are durable.
-func (f logFolder) Sync() error {
+func (f logDirHandle) Sync() error {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
-	if !f.disk.lies {
-		f.disk.synced = maps.Clone(f.disk.names)
+	if !f.disk.ignoreSync {
+		f.disk.synced = maps.Clone(f.disk.files)
 	}
 	return nil
 }
 
 // Close implements vfs.File.
-func (f logFolder) Close() error { return nil }
+func (f logDirHandle) Close() error { return nil }
 
-type logInfo struct {
-	name string
-	size int64
-	at   time.Time
+type logFileInfo struct {
+	name    string
+	size    int64
+	modTime time.Time
 }
 
-func (i logInfo) Name() string           { return path.Base(i.name) }
-func (i logInfo) Size() int64            { return i.size }
-func (i logInfo) Mode() os.FileMode      { return 0o600 }
-func (i logInfo) ModTime() time.Time     { return i.at }
-func (i logInfo) IsDir() bool            { return false }
-func (i logInfo) Sys() any               { return nil }
-func (i logInfo) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }
+func (i logFileInfo) Name() string           { return path.Base(i.name) }
+func (i logFileInfo) Size() int64            { return i.size }
+func (i logFileInfo) Mode() os.FileMode      { return 0o600 }
+func (i logFileInfo) ModTime() time.Time     { return i.modTime }
+func (i logFileInfo) IsDir() bool            { return false }
+func (i logFileInfo) Sys() any               { return nil }
+func (i logFileInfo) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }

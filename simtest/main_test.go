@@ -10,17 +10,17 @@ import (
 )
 
 var (
-	worlds = flag.Uint64("worlds", 0, "number of seeds in TestWorld and TestClusterWorld; 0: as the test tier says")
-	from   = flag.Uint64("from", 1, "first seed of TestWorld and TestClusterWorld")
-	days   = flag.Float64("days", 0, "average number of simulated days with faults; 0: as the test tier says")
-	seed   = flag.Uint64("seed", 0, "the only seed to run, in tests that run several; 0: all")
+	worldsFlag = flag.Uint64("worlds", 0, "number of seeds in TestWorld and TestClusterWorld; 0: as the test tier says")
+	fromFlag   = flag.Uint64("from", 1, "first seed of TestWorld and TestClusterWorld")
+	daysFlag   = flag.Float64("days", 0, "average number of simulated days with faults; 0: as the test tier says")
+	seedFlag   = flag.Uint64("seed", 0, "the only seed to run, in tests that run several; 0: all")
 )
 
 // The amount of work in the longer scenarios.
 var (
-	daysOffline = orUnderRace(tier.Pick(1, 8, 8), 1) // how long a customer's mail stays queued
-	lifeInDays  = orUnderRace(tier.Pick(1, 5, 5), 1) // the queue lifetime of outbound mail
-	powerSeeds  = orUnderRace(tier.Pick[uint64](4, 8, 16), tier.Pick[uint64](1, 1, 6))
+	daysOffline          = orUnderRace(tier.Pick(1, 8, 8), 1) // how long a customer's mail stays queued
+	outboundLifetimeDays = orUnderRace(tier.Pick(1, 5, 5), 1) // the queue lifetime of outbound mail
+	powerFailureSeeds    = orUnderRace(tier.Pick[uint64](4, 8, 16), tier.Pick[uint64](1, 1, 6))
 )
 
 func TestMain(m *testing.M) {
@@ -42,8 +42,8 @@ func orUnderRace[T any](normal, reduced T) T {
 
 // seeds returns the seeds from first to last, or only that of the -seed flag.
 func seeds(first, last uint64) []uint64 {
-	if *seed != 0 {
-		return []uint64{*seed}
+	if *seedFlag != 0 {
+		return []uint64{*seedFlag}
 	}
 	var out []uint64
 	for s := first; s <= last; s++ {
@@ -54,18 +54,18 @@ func seeds(first, last uint64) []uint64 {
 
 // worldSeeds returns the seeds of a random simulation: n of them, unless the flags say otherwise.
 func worldSeeds(n uint64) []uint64 {
-	if *worlds != 0 {
-		n = *worlds
+	if *worldsFlag != 0 {
+		n = *worldsFlag
 	}
-	return seeds(*from, *from+n-1)
+	return seeds(*fromFlag, *fromFlag+n-1)
 }
 
-// lifeSpan returns how long a simulation injects faults: between a third of the average and five
+// faultDuration returns how long a simulation injects faults: between a third of the average and five
 // times the average. The -days flag overrides the average.
-func lifeSpan(seed uint64, average time.Duration) time.Duration {
-	if *days > 0 {
-		average = time.Duration(*days * float64(24*time.Hour))
+func faultDuration(seed uint64, average time.Duration) time.Duration {
+	if *daysFlag > 0 {
+		average = time.Duration(*daysFlag * float64(24*time.Hour))
 	}
-	rng := chance(seed).stream("life")
+	rng := randSource(seed).stream("life")
 	return min(average/3+time.Duration(rng.ExpFloat64()*float64(average)*2/3), 5*average)
 }

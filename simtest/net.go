@@ -20,26 +20,26 @@ import (
 // An address that no machine has is like one that is not routed: nothing comes
 // back from it.
 type Net struct {
-	mu        sync.Mutex // guards what follows, and is never held while waiting
-	changed   chan struct{}
-	owners    map[netip.Addr]*Machine
-	listeners map[string]*listener // by network and address
-	sockets   map[netip.AddrPort]*packetConn
-	conns     map[*conn]struct{} // ends that are open
-	lines     map[netip.Addr]Line
-	between   map[way]Line // of two addresses, in both orders
-	silent    map[netip.Addr]bool
-	refusing  map[netip.Addr]bool
-	cuts      map[way]bool
-	parted    map[way]bool
-	port      uint16 // the last one that was given out
+	mu          sync.Mutex // guards what follows, and is never held while waiting
+	changed     chan struct{}
+	owners      map[netip.Addr]*Machine
+	listeners   map[string]*listener // by network and address
+	sockets     map[netip.AddrPort]*packetConn
+	conns       map[*conn]struct{} // ends that are open
+	links       map[netip.Addr]Link
+	pairLinks   map[direction]Link // of two addresses, in both orders
+	blackholed  map[netip.Addr]bool
+	refusing    map[netip.Addr]bool
+	blocked     map[direction]bool
+	partitioned map[direction]bool
+	lastPort    uint16 // the last one that was given out
 }
 
 // NewNet makes an empty network.
 func NewNet() *Net {
 	return &Net{changed: make(chan struct{}), owners: map[netip.Addr]*Machine{}, listeners: map[string]*listener{},
-		sockets: map[netip.AddrPort]*packetConn{}, conns: map[*conn]struct{}{}, lines: map[netip.Addr]Line{}, between: map[way]Line{},
-		silent: map[netip.Addr]bool{}, refusing: map[netip.Addr]bool{}, cuts: map[way]bool{}, parted: map[way]bool{}, port: 32768}
+		sockets: map[netip.AddrPort]*packetConn{}, conns: map[*conn]struct{}{}, links: map[netip.Addr]Link{}, pairLinks: map[direction]Link{},
+		blackholed: map[netip.Addr]bool{}, refusing: map[netip.Addr]bool{}, blocked: map[direction]bool{}, partitioned: map[direction]bool{}, lastPort: 32768}
 }
 
 // Machine is one computer on the network, from when it is switched on until its
@@ -52,8 +52,8 @@ type Machine struct {
 
 var _ host.Net = (*Machine)(nil)
 
-// Machine connects a computer. Its first address is the one that it dials from.
-func (n *Net) Machine(addrs ...netip.Addr) *Machine {
+// AddMachine connects a computer. Its first address is the one that it dials from.
+func (n *Net) AddMachine(addrs ...netip.Addr) *Machine {
 	m := &Machine{net: n, addrs: addrs}
 	n.update(func() {
 		for _, a := range addrs {
@@ -65,7 +65,7 @@ func (n *Net) Machine(addrs ...netip.Addr) *Machine {
 		now := time.Now()
 		for c := range n.conns { // those who still talk to what it was before learn that it is gone
 			if n.owners[c.remote.Addr()] == m {
-				c.out.forget(now)
+				c.out.onPeerReboot(now)
 			}
 		}
 	})
@@ -81,10 +81,10 @@ func (n *Net) update(f func()) {
 	n.changed = make(chan struct{})
 	now := time.Now()
 	for c := range n.conns {
-		if n.blocked(c.local.Addr(), c.remote.Addr()) {
-			c.out.sever(now)
+		if n.isBlocked(c.local.Addr(), c.remote.Addr()) {
+			c.out.block(now)
 		} else {
-			c.out.mend(now)
+			c.out.unblock(now)
 		}
 	}
 }
@@ -122,8 +122,8 @@ func (m *Machine) Fail(silent bool) {
 	})
 }
 
-// Open is how many connections the machine has.
-func (m *Machine) Open() int {
+// OpenConns is how many connections the machine has.
+func (m *Machine) OpenConns() int {
 	m.net.mu.Lock()
 	defer m.net.mu.Unlock()
 	k := 0
@@ -145,32 +145,32 @@ func (a stringAddr) Network() string { return a.network }
 func (a stringAddr) String() string  { return a.text }
 
 // bind finds the address that a machine listens on; port 0 is a free one.
-func (m *Machine) bind(address string, used func(netip.AddrPort) bool) (netip.AddrPort, error) {
-	at, err := netip.ParseAddrPort(address)
+func (m *Machine) bind(address string, inUse func(netip.AddrPort) bool) (netip.AddrPort, error) {
+	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
-		return at, err
+		return addr, err
 	}
-	if m.net.owners[at.Addr()] != m {
-		return at, syscall.EADDRNOTAVAIL
+	if m.net.owners[addr.Addr()] != m {
+		return addr, syscall.EADDRNOTAVAIL
 	}
-	if at.Port() == 0 {
+	if addr.Port() == 0 {
 		for {
-			if at = netip.AddrPortFrom(at.Addr(), m.net.nextPort()); !used(at) {
-				return at, nil
+			if addr = netip.AddrPortFrom(addr.Addr(), m.net.nextPort()); !inUse(addr) {
+				return addr, nil
 			}
 		}
 	}
-	if used(at) {
-		return at, syscall.EADDRINUSE
+	if inUse(addr) {
+		return addr, syscall.EADDRINUSE
 	}
-	return at, nil
+	return addr, nil
 }
 
 func (n *Net) nextPort() uint16 {
-	if n.port++; n.port < 32768 {
-		n.port = 32768
+	if n.lastPort++; n.lastPort < 32768 {
+		n.lastPort = 32768
 	}
-	return n.port
+	return n.lastPort
 }
 
 // Listen implements host.Net for tcp and unix.
@@ -187,9 +187,9 @@ func (m *Machine) Listen(network, address string) (net.Listener, error) {
 				err = syscall.EADDRINUSE
 			}
 		default:
-			var at netip.AddrPort
-			at, err = m.bind(address, func(a netip.AddrPort) bool { return m.net.listeners[tcpKey(a)] != nil })
-			l.key, l.addr = tcpKey(at), net.TCPAddrFromAddrPort(at)
+			var addr netip.AddrPort
+			addr, err = m.bind(address, func(a netip.AddrPort) bool { return m.net.listeners[tcpKey(a)] != nil })
+			l.key, l.addr = tcpKey(addr), net.TCPAddrFromAddrPort(addr)
 		}
 		if err == nil {
 			m.net.listeners[l.key] = l
@@ -209,13 +209,13 @@ func unixKey(m *Machine, path string) string { return fmt.Sprintf("unix %p %s", 
 const backlog = 128
 
 type listener struct {
-	machine *Machine
-	key     string
-	addr    net.Addr
-	conns   chan *conn
-	once    sync.Once
-	closed  chan struct{}
-	whole   bool // its connections read one packet at a time
+	machine   *Machine
+	key       string
+	addr      net.Addr
+	conns     chan *conn
+	once      sync.Once
+	closed    chan struct{}
+	perPacket bool // its connections read one packet at a time
 }
 
 func (l *listener) stop() { l.once.Do(func() { close(l.closed) }) }
@@ -280,22 +280,22 @@ func (m *Machine) dial(ctx context.Context, network string, local netip.Addr, ad
 		local = m.addrs[0]
 	}
 	for {
-		state, latency, changed := m.look(local, to)
+		state, latency, changed := m.routeState(local, to)
 		switch {
-		case state == wayWaits:
+		case state == routeBlocked:
 			select {
 			case <-changed:
 				continue
 			case <-ctx.Done():
 				return nil, ctx.Err()
 			}
-		case state == wayNone:
+		case state == routeNoSource:
 			return nil, syscall.EADDRNOTAVAIL
 		}
 		if err := host.Sleep(ctx, 2*latency); err != nil {
 			return nil, err
 		}
-		if again, _, _ := m.look(local, to); again == wayWaits {
+		if current, _, _ := m.routeState(local, to); current == routeBlocked {
 			continue
 		}
 		from := netip.AddrPortFrom(local, m.freePort())
@@ -318,22 +318,22 @@ func (m *Machine) freePort() uint16 {
 
 // What a packet to an address meets.
 const (
-	wayOpen  = iota
-	wayNone  // the caller does not have the address it wants to call from
-	wayWaits // nothing comes back
+	routeOpen     = iota
+	routeNoSource // the caller does not have the address it wants to call from
+	routeBlocked  // nothing comes back
 )
 
-func (m *Machine) look(from netip.Addr, to netip.AddrPort) (state int, latency time.Duration, changed <-chan struct{}) {
+func (m *Machine) routeState(from netip.Addr, to netip.AddrPort) (state int, latency time.Duration, changed <-chan struct{}) {
 	n := m.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
 	case m.off || n.owners[from] != m:
-		return wayNone, 0, nil
-	case n.owners[to.Addr()] == nil || n.blocked(from, to.Addr()) || n.blocked(to.Addr(), from):
-		return wayWaits, 0, n.changed
+		return routeNoSource, 0, nil
+	case n.owners[to.Addr()] == nil || n.isBlocked(from, to.Addr()) || n.isBlocked(to.Addr(), from):
+		return routeBlocked, 0, n.changed
 	}
-	return wayOpen, n.lineOf(from, to.Addr()).Latency, nil
+	return routeOpen, n.linkBetween(from, to.Addr()).Latency, nil
 }
 
 // connect makes the two ends of a connection. EAGAIN: the listener has no room.
@@ -345,19 +345,19 @@ func (m *Machine) connect(key string, from, to netip.AddrPort, remote net.Addr) 
 	if m.off || l == nil || n.refusing[to.Addr()] {
 		return nil, syscall.ECONNREFUSED
 	}
-	var line Line
+	var link Link
 	var localAddr net.Addr = &net.UnixAddr{Net: "unix"}
 	if to.IsValid() {
-		line, localAddr = n.lineOf(from.Addr(), to.Addr()), net.TCPAddrFromAddrPort(from)
+		link, localAddr = n.linkBetween(from.Addr(), to.Addr()), net.TCPAddrFromAddrPort(from)
 	}
-	there, back := newStream(line), newStream(line)
-	mine := &conn{machine: m, in: back, out: there, local: from, remote: to, localAddr: localAddr, remoteAddr: remote}
-	theirs := &conn{machine: l.machine, in: there, out: back, local: to, remote: from, localAddr: remote, remoteAddr: localAddr, whole: l.whole}
+	toServer, toClient := newStream(link), newStream(link)
+	clientConn := &conn{machine: m, in: toClient, out: toServer, local: from, remote: to, localAddr: localAddr, remoteAddr: remote}
+	serverConn := &conn{machine: l.machine, in: toServer, out: toClient, local: to, remote: from, localAddr: remote, remoteAddr: localAddr, perPacket: l.perPacket}
 	select {
-	case l.conns <- theirs:
+	case l.conns <- serverConn:
 	default:
 		return nil, syscall.EAGAIN
 	}
-	n.conns[mine], n.conns[theirs] = struct{}{}, struct{}{}
-	return mine, nil
+	n.conns[clientConn], n.conns[serverConn] = struct{}{}, struct{}{}
+	return clientConn, nil
 }

@@ -7,13 +7,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// notAddedYet is the reply text of a server with Manner.NoUsers.
-const notAddedYet = "user unknown on this new installation"
+// newServerReply is the reply text of a server with Manner.NoUsers.
+const newServerReply = "user unknown on this new installation"
 
-// missesUser reports whether the server is a new one that does not have a recipient yet.
-func (s *Server) missesUser(to string) bool {
-	m := s.ways()
-	return m.NoUsers && to != m.Except && !strings.HasPrefix(to, "postmaster@")
+// isUserMissing reports whether the server is a new one that does not have a recipient yet.
+func (s *Server) isUserMissing(to string) bool {
+	b := s.currentBehavior()
+	return b.NoUsers && to != b.KnownUser && !strings.HasPrefix(to, "postmaster@")
 }
 
 // checkNewServersBounceNothing fails if a pending, queued or delivered DSN quotes a new server. The
@@ -21,28 +21,28 @@ func (s *Server) missesUser(to string) bool {
 func (ck *checker) checkNewServersBounceNothing() {
 	ck.t.Helper()
 	check := func(dsn []byte) {
-		if bytes.Contains(bytes.Join(bytes.Fields(dsn), []byte(" ")), []byte(notAddedYet)) && bytes.Contains(dsn, []byte("Action: failed")) {
-			ck.breaks(1, "message %d bounced because a new server did not have its user yet", numberIn(dsn))
+		if bytes.Contains(bytes.Join(bytes.Fields(dsn), []byte(" ")), []byte(newServerReply)) && bytes.Contains(dsn, []byte("Action: failed")) {
+			ck.reportViolation(1, "message %d bounced because a new server did not have its user yet", numberFromData(dsn))
 		}
 	}
 	for _, s := range ck.peers.servers {
-		for _, d := range s.Got() {
+		for _, d := range s.Deliveries() {
 			if d.From == "" {
 				check(d.Data)
 			}
 		}
 	}
-	for m := range ck.cluster.messages() {
-		if m.From.IsNull() {
-			check(ck.cluster.body(m.Body))
+	for msg := range ck.cluster.messages() {
+		if msg.From.IsNull() {
+			check(ck.cluster.body(msg.Body))
 		}
 	}
-	pending, err := ck.cluster.rows().PendingDSNs(spool.DSNKey{}, 1<<20)
-	ck.ok("read the pending DSNs", err)
-	for _, o := range pending {
-		for _, to := range o.To {
-			if to.Action == spool.NotifyFailed && strings.Contains(to.Reply.Text, notAddedYet) {
-				ck.breaks(1, "mail for %s bounced because a new server did not have that user yet", to.Address)
+	pending, err := ck.cluster.spoolState().PendingDSNs(spool.DSNKey{}, 1<<20)
+	ck.must("read the pending DSNs", err)
+	for _, dsn := range pending {
+		for _, to := range dsn.To {
+			if to.Action == spool.NotifyFailed && strings.Contains(to.Reply.Text, newServerReply) {
+				ck.reportViolation(1, "mail for %s bounced because a new server did not have that user yet", to.Address)
 			}
 		}
 	}

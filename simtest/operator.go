@@ -20,72 +20,72 @@ import (
 // This file is the operator: everything goes through the API on the admin socket,
 // as the commands do.
 
-// operation is one call of the API.
-type operation func(ctx context.Context, c *client.Client) error
+// apiCall is one call of the API.
+type apiCall func(ctx context.Context, c *client.Client) error
 
-// operate makes a call of the API, on the first node that takes it.
-func (ns *nodeSet) operate(call operation) error {
+// callAPI makes a call of the API, on the first node that takes it.
+func (ns *nodeSet) callAPI(call apiCall) error {
 	err := errors.New("no node runs")
-	for _, n := range ns.inTurn() {
-		if n.life == nil {
+	for _, n := range ns.shuffled() {
+		if n.proc == nil {
 			continue
 		}
-		if err = n.operate(call); mail.KindOf(err) != mail.Unavailable {
+		if err = n.callAPI(call); mail.KindOf(err) != mail.Unavailable {
 			return err
 		}
 	}
 	return err
 }
 
-// operate makes a call of the API on the node.
-func (n *Computer) operate(call operation) error {
-	c := client.Socket(n.life.machine, dataDir+"/admin.sock")
+// callAPI makes a call of the API on the node.
+func (n *Node) callAPI(call apiCall) error {
+	c := client.Socket(n.proc.machine, dataDir+"/admin.sock")
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	return call(ctx, c)
 }
 
-// must is operate that has to succeed.
-func (w *World) must(what string, call operation) {
+// mustCallAPI is operate that has to succeed.
+func (w *World) mustCallAPI(description string, call apiCall) {
 	w.t.Helper()
-	w.Note("operator: %s", what)
-	if err := w.cluster.operate(call); err != nil {
-		w.Fatalf("%s: %v", what, err)
+	w.Logf("operator: %s", description)
+	if err := w.cluster.callAPI(call); err != nil {
+		w.Fatalf("%s: %v", description, err)
 	}
 }
 
-// Account makes an account LOGIN with the domain LOGIN.example, and starts its
+// AddAccount makes an account LOGIN with the domain LOGIN.example, and starts its
 // mail server, which is online.
-func (w *World) Account(name string) *Server {
+func (w *World) AddAccount(name string) *Server {
 	w.t.Helper()
-	return w.AccountWith(name, func(*wire.Account) {})
+	return w.AddAccountWith(name, func(*wire.Account) {})
 }
 
-// AccountWith is Account with something about the account changed.
-func (w *World) AccountWith(name string, change func(*wire.Account)) *Server {
+// AddAccountWith is Account with something about the account changed.
+func (w *World) AddAccountWith(name string, modify func(*wire.Account)) *Server {
 	w.t.Helper()
-	addr := netip.AddrFrom4([4]byte{203, 0, 113, byte(10 + len(w.peers.logins))})
+	addr := netip.AddrFrom4([4]byte{203, 0, 113, byte(10 + len(w.peers.customers))})
 	domain := name + ".example"
 	s := w.newServer(name, domain, addr)
 	a := wire.Account{Login: mail.Login(name), Addresses: []string{addr.String()}}
-	change(&a)
-	w.must("account add "+name, func(ctx context.Context, c *client.Client) error {
+	modify(&a)
+	w.mustCallAPI("account add "+name, func(ctx context.Context, c *client.Client) error {
 		if _, err := c.AddAccount(ctx, a); err != nil {
 			return err
 		}
 		_, err := c.AddDomain(ctx, wire.Domain{Name: mail.Domain(domain), Login: a.Login})
 		return err
 	})
-	w.peers.logins[a.Login] = &customer{server: s, domain: mail.Domain(domain)}
-	if w.peers.first == "" {
-		w.peers.first = a.Login
+	w.peers.customers[a.Login] = &customer{server: s, domain: mail.Domain(domain)}
+	if w.peers.defaultAccount == "" {
+		w.peers.defaultAccount = a.Login
 	}
 	return s
 }
 
-// Elsewhere makes a mail server of somebody in the world: the MX of a domain.
-func (w *World) Elsewhere(domain string) *Server {
+// AddRemoteMX makes a mail server of somebody in the world: the MX of a domain.
+func (w *World) AddRemoteMX(domain string) *Server {
 	addr := netip.AddrFrom4([4]byte{198, 51, 100, byte(100 + len(w.peers.servers))})
 	s := w.newServer("mx-"+domain, domain, addr)
 	w.DNS.SetMX(domain, "mx."+domain+".")
@@ -108,17 +108,17 @@ func (w *World) TryRemove(ids ...mail.ID) error {
 	for _, id := range ids {
 		a.IDs = append(a.IDs, id.String())
 	}
-	w.Note("operator: queue remove %v", a.IDs)
-	var done wire.Progress
-	err := w.cluster.operate(func(ctx context.Context, c *client.Client) (err error) {
-		done, err = c.Act(ctx, a, nil)
+	w.Logf("operator: queue remove %v", a.IDs)
+	var result wire.Progress
+	err := w.cluster.callAPI(func(ctx context.Context, c *client.Client) (err error) {
+		result, err = c.Act(ctx, a, nil)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if done.Failed > 0 {
-		return fmt.Errorf("%d of them failed", done.Failed)
+	if result.Failed > 0 {
+		return fmt.Errorf("%d of them failed", result.Failed)
 	}
 	w.checker.mu.Lock()
 	defer w.checker.mu.Unlock()
@@ -135,7 +135,7 @@ func (w *World) Requeue(ids ...mail.ID) {
 	for _, id := range ids {
 		a.IDs = append(a.IDs, id.String())
 	}
-	w.must(fmt.Sprintf("queue requeue %v", a.IDs), func(ctx context.Context, c *client.Client) error {
+	w.mustCallAPI(fmt.Sprintf("queue requeue %v", a.IDs), func(ctx context.Context, c *client.Client) error {
 		_, err := c.Act(ctx, a, nil)
 		return err
 	})
@@ -143,7 +143,7 @@ func (w *World) Requeue(ids ...mail.ID) {
 	defer w.checker.mu.Unlock()
 	for _, id := range ids {
 		w.checker.removed[id] = time.Time{}
-		w.checker.fetched(id)
+		w.checker.forgetTrashed(id)
 	}
 }
 
@@ -151,10 +151,10 @@ func (w *World) Requeue(ids ...mail.ID) {
 // that was away until now may have to be replaced first.
 func (w *World) Retry(queue string) {
 	w.t.Helper()
-	w.Note("operator: queue retry %s", queue)
+	w.Logf("operator: queue retry %s", queue)
 	var err error
 	w.SleepUntil(10*time.Minute, "a node can change something", func() bool {
-		err = w.cluster.operate(func(ctx context.Context, c *client.Client) error {
+		err = w.cluster.callAPI(func(ctx context.Context, c *client.Client) error {
 			_, err := c.RetryQueue(ctx, queue)
 			return err
 		})
@@ -165,28 +165,28 @@ func (w *World) Retry(queue string) {
 	}
 }
 
-// Offline takes a customer's line down: nothing comes back from its address.
-func (w *World) Offline(name string) {
-	w.Note("%s is offline", name)
-	w.Net.Silence(w.peers.account(name).server.addr, true)
+// SetOffline takes a customer's line down: nothing comes back from its address.
+func (w *World) SetOffline(name string) {
+	w.Logf("%s is offline", name)
+	w.Net.SetBlackhole(w.peers.account(name).server.addr, true)
 }
 
-// Online brings it up again; nobody tells the node.
-func (w *World) Online(name string) {
-	w.Note("%s is online", name)
-	w.Net.Silence(w.peers.account(name).server.addr, false)
+// SetOnline brings it up again; nobody tells the node.
+func (w *World) SetOnline(name string) {
+	w.Logf("%s is online", name)
+	w.Net.SetBlackhole(w.peers.account(name).server.addr, false)
 }
 
 func (w *World) isOffline(name string) bool {
 	w.Net.mu.Lock()
 	defer w.Net.mu.Unlock()
-	return w.Net.silent[w.peers.account(name).server.addr]
+	return w.Net.blackholed[w.peers.account(name).server.addr]
 }
 
-// Refuses lets a customer's server refuse connections, or no longer.
-func (w *World) Refuses(name string, on bool) {
-	w.Note("%s refuses connections: %v", name, on)
-	w.Net.Refuse(w.peers.account(name).server.addr, on)
+// SetRefusing lets a customer's server refuse connections, or no longer.
+func (w *World) SetRefusing(name string, on bool) {
+	w.Logf("%s refuses connections: %v", name, on)
+	w.Net.SetRefusing(w.peers.account(name).server.addr, on)
 }
 
 // Server is a customer's.
@@ -194,18 +194,18 @@ func (w *World) Server(name string) *Server { return w.peers.account(name).serve
 
 // Metric reads a metric of the nodes that run, the sum over all its labels that
 // contain some words.
-func (ns *nodeSet) Metric(name string, words ...string) float64 {
+func (ns *nodeSet) Metric(name string, labelValues ...string) float64 {
 	ns.t.Helper()
 	sum := 0.0
 	for _, n := range ns.nodes {
-		if n.life != nil {
-			sum += n.metric(name, words)
+		if n.proc != nil {
+			sum += n.metric(name, labelValues)
 		}
 	}
 	return sum
 }
 
-func (n *Computer) metric(name string, words []string) float64 {
+func (n *Node) metric(name string, labelValues []string) float64 {
 	w := n.w
 	w.t.Helper()
 	tr := &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -221,8 +221,8 @@ func (n *Computer) metric(name string, words []string) float64 {
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		key, value, ok := strings.Cut(lines.Text(), " ")
-		bare, labels, _ := strings.Cut(key, "{")
-		if !ok || bare != "bsmtpd_"+name || !containsAll(labels, words) {
+		metricName, labels, _ := strings.Cut(key, "{")
+		if !ok || metricName != "bsmtpd_"+name || !containsAll(labels, labelValues) {
 			continue
 		}
 		v, err := strconv.ParseFloat(value, 64)
@@ -234,9 +234,9 @@ func (n *Computer) metric(name string, words []string) float64 {
 	return sum
 }
 
-func containsAll(text string, words []string) bool {
-	for _, word := range words {
-		if !strings.Contains(text, `"`+word+`"`) {
+func containsAll(text string, labelValues []string) bool {
+	for _, value := range labelValues {
+		if !strings.Contains(text, `"`+value+`"`) {
 			return false
 		}
 	}
@@ -247,15 +247,15 @@ func containsAll(text string, words []string) bool {
 type peerSet struct {
 	*testRun
 
-	servers []*Server
-	logins  map[mail.Login]*customer
-	first   mail.Login // the account that is meant where none is named
+	servers        []*Server
+	customers      map[mail.Login]*customer
+	defaultAccount mail.Login // the account that is meant where none is named
 }
 
 // account finds a customer.
 func (p *peerSet) account(name string) *customer {
 	p.t.Helper()
-	c := p.logins[mail.Login(name)]
+	c := p.customers[mail.Login(name)]
 	if c == nil {
 		p.Fatalf("there is no account %s in this world", name)
 	}

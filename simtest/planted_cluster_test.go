@@ -13,38 +13,38 @@ import (
 )
 
 // Bugs of several nodes are planted as those of one are: see planted_test.go.
-var plantedInClusters = []plantedBug{
-	{"acknowledge on the leader only", 1, func(c *town) {
-		c.again(time.Minute, func() {
-			for _, n := range c.w.cluster.nodes {
-				n.trustSilence()
+var plantedClusterBugs = []plantedBug{
+	{"acknowledge on the leader only", 1, func(sim *simulation) {
+		sim.repeat(time.Minute, func() {
+			for _, n := range sim.w.cluster.nodes {
+				n.installFalseAcks()
 			}
 		})
-		c.again(20*time.Minute, func() {
-			c.leaderCutOff()
+		sim.repeat(20*time.Minute, func() {
+			sim.isolateLeader()
 			for range 4 { // each at the first node that answers
-				c.w.TryMail(1, c.someone()+"@"+providerDomain)
+				sim.w.TrySendMail(1, sim.randomAccount()+"@"+providerDomain)
 			}
 		})
 	}},
-	{"apply without fsync", 1, (*town).lateSyncs},
-	{"a claim that is not fenced", 2, func(c *town) {
-		for _, s := range c.w.peers.servers { // sessions are to last
-			c.w.Net.SetLine(s.addr, Line{Latency: time.Second, Rate: 500})
+	{"apply without fsync", 1, (*simulation).loseSyncedWrites},
+	{"a claim that is not fenced", 2, func(sim *simulation) {
+		for _, s := range sim.w.peers.servers { // sessions are to last
+			sim.w.Net.SetLink(s.addr, Link{Latency: time.Second, Rate: 500})
 		}
-		c.again(2*time.Minute, func() {
-			c.forgetClaims()
-			c.removal()
+		sim.repeat(2*time.Minute, func() {
+			sim.dropClaims()
+			sim.removeMessages()
 		})
 	}},
-	{"a snapshot that misses a row", 7, func(c *town) {
-		c.again(10*time.Minute, func() { c.inRows(c.node(), dropMessage) })
+	{"a snapshot that misses a row", 7, func(sim *simulation) {
+		sim.repeat(10*time.Minute, func() { sim.mutateState(sim.randomNode(), dropMessage) })
 	}},
-	{"a clock read in Apply", 7, func(c *town) {
-		c.again(10*time.Minute, func() {
-			name := c.someone()
-			for _, n := range c.w.cluster.nodes {
-				c.inRows(n, func(tx *kv.Batch, r spool.Reader) { touch(tx, r, name, n.number) })
+	{"a clock read in Apply", 7, func(sim *simulation) {
+		sim.repeat(10*time.Minute, func() {
+			name := sim.randomAccount()
+			for _, n := range sim.w.cluster.nodes {
+				sim.mutateState(n, func(tx *kv.Batch, r spool.Reader) { skewLastAttempt(tx, r, name, n.number) })
 			}
 		})
 	}},
@@ -57,52 +57,52 @@ const plantedClusterSeeds = 500
 func TestPlantedBugsAreFoundInAcluster(t *testing.T) {
 	tier.Long(t)
 	tier.NoRace(t)
-	for _, bug := range plantedInClusters {
+	for _, bug := range plantedClusterBugs {
 		t.Run(bug.name, func(t *testing.T) {
-			bug.isFound(t, plantedClusterSeeds, func(w *World) {
-				w.journal.excuse("raft: ")
-				w.Form()
-				town := newTown(w)
-				bug.plant(town)
-				town.live(45 * time.Minute)
-				town.heal()
+			bug.mustDetect(t, plantedClusterSeeds, func(w *World) {
+				w.journal.allowError("raft: ")
+				w.FormCluster()
+				sim := newSimulation(w)
+				bug.plant(sim)
+				sim.run(45 * time.Minute)
+				sim.heal()
 				w.checker.Check()
 			}, 3)
 		})
 	}
 }
 
-// again does something now and then, when all is at rest, until the town is healed.
-func (c *town) again(most time.Duration, what func()) {
-	c.until(c.between(most/10, most), func() {
-		if c.healing {
+// repeat does something now and then, when all is at rest, until the town is healed.
+func (sim *simulation) repeat(maxInterval time.Duration, fn func()) {
+	sim.after(sim.randomDuration(maxInterval/10, maxInterval), func() {
+		if sim.healing {
 			return
 		}
 		synctest.Wait()
-		what()
-		c.again(most, what)
+		fn()
+		sim.repeat(maxInterval, fn)
 	})
 }
 
-// inRows changes the rows of a node that runs, behind its back.
-func (c *town) inRows(n *Computer, change func(tx *kv.Batch, r spool.Reader)) {
-	if n.down() || n.life.node.Cluster().Failed() != nil {
+// mutateState changes the rows of a node that runs, behind its back.
+func (sim *simulation) mutateState(n *Node, mutate func(tx *kv.Batch, r spool.Reader)) {
+	if n.isDown() || n.proc.node.Cluster().Failed() != nil {
 		return
 	}
-	tx := n.life.node.Cluster().StateStore().Begin()
-	change(tx, n.life.node.Cluster().Spool())
-	c.w.ok("sabotage", tx.Commit())
+	tx := n.proc.node.Cluster().StateStore().Begin()
+	mutate(tx, n.proc.node.Cluster().Spool())
+	sim.w.must("sabotage", tx.Commit())
 }
 
-// forgetClaims takes the queues from the sessions that work on them, which do not learn
+// dropClaims takes the queues from the sessions that work on them, which do not learn
 // of it. The nodes must be equally far, or they would differ, too.
-func (c *town) forgetClaims() {
-	all := c.w.cluster.replicas()
-	if len(all) < len(c.w.cluster.nodes) || slices.ContainsFunc(all, func(r replica) bool { return r.applied != all[0].applied }) {
+func (sim *simulation) dropClaims() {
+	replicas := sim.w.cluster.replicas()
+	if len(replicas) < len(sim.w.cluster.nodes) || slices.ContainsFunc(replicas, func(r replica) bool { return r.applied != replicas[0].applied }) {
 		return
 	}
-	for _, n := range c.w.cluster.nodes {
-		c.inRows(n, func(tx *kv.Batch, r spool.Reader) {
+	for _, n := range sim.w.cluster.nodes {
+		sim.mutateState(n, func(tx *kv.Batch, r spool.Reader) {
 			var err error
 			for q := range r.Queues("", &err) {
 				if q.Claim != nil {
@@ -122,11 +122,11 @@ func dropMessage(tx *kv.Batch, r spool.Reader) {
 	}
 }
 
-// touch lets a queue's row differ by what a node's clock says.
-func touch(tx *kv.Batch, r spool.Reader, name string, by int) {
+// skewLastAttempt lets a queue's row differ by what a node's clock says.
+func skewLastAttempt(tx *kv.Batch, r spool.Reader, name string, micros int) {
 	q, ok, err := r.Queue(spool.AccountQueue(mail.Login(name)))
 	if ok && err == nil {
-		q.LastAttempt = q.LastAttempt.Add(time.Duration(by) * time.Microsecond)
+		q.LastAttempt = q.LastAttempt.Add(time.Duration(micros) * time.Microsecond)
 		tx.Set([]byte("q/"+string(q.Name)), kv.Encode(&q))
 	}
 }

@@ -9,45 +9,45 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// yesMan is the transport of a leader that takes silence for a yes: what nobody else has
+// falseAckTransport is the transport of a leader that takes silence for a yes: what nobody else has
 // counts as committed.
-type yesMan struct {
+type falseAckTransport struct {
 	raft.Transport
 	raft.WithPreVote
 	raft.WithClose
 }
 
-// impatience is how long it waits for an answer.
-const impatience = time.Second
+// falseAckTimeout is how long it waits for an answer.
+const falseAckTimeout = time.Second
 
 // AppendEntries implements raft.Transport.
-func (y yesMan) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	answer := make(chan *raft.AppendEntriesResponse, 1)
+func (t falseAckTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	response := make(chan *raft.AppendEntriesResponse, 1)
 	go func() {
 		var r raft.AppendEntriesResponse
-		if y.Transport.AppendEntries(id, target, args, &r) == nil {
-			answer <- &r
+		if t.Transport.AppendEntries(id, target, args, &r) == nil {
+			response <- &r
 		}
 	}()
 	select {
-	case r := <-answer:
+	case r := <-response:
 		*resp = *r
-	case <-time.After(impatience):
+	case <-time.After(falseAckTimeout):
 		*resp = raft.AppendEntriesResponse{RPCHeader: args.RPCHeader, Term: args.Term, LastLog: args.PrevLogEntry + uint64(len(args.Entries)), Success: true}
 	}
 	return nil
 }
 
-// trustSilence gives the node's raft the transport of a yesMan. No production code hands
+// installFalseAcks gives the node's raft the transport of a falseAckTransport. No production code hands
 // its own out, so it is taken from raft by force, while all goroutines rest.
-func (n *Computer) trustSilence() {
-	if n.down() {
+func (n *Node) installFalseAcks() {
+	if n.isDown() {
 		return
 	}
 	synctest.Wait()
-	field := reflect.ValueOf(n.life.node.Cluster()).Elem().FieldByName("raft").Elem().FieldByName("trans")
+	field := reflect.ValueOf(n.proc.node.Cluster()).Elem().FieldByName("raft").Elem().FieldByName("trans")
 	trans := (*raft.Transport)(unsafe.Pointer(field.UnsafeAddr()))
-	if _, is := (*trans).(yesMan); !is {
-		*trans = yesMan{*trans, (*trans).(raft.WithPreVote), (*trans).(raft.WithClose)}
+	if _, ok := (*trans).(falseAckTransport); !ok {
+		*trans = falseAckTransport{*trans, (*trans).(raft.WithPreVote), (*trans).(raft.WithClose)}
 	}
 }

@@ -18,30 +18,30 @@ import (
 // it never got, and a hand in the node's rows. The machine level plants the same
 // bugs in the machine's own transactions.
 type plantedBug struct {
-	name    string
-	promise int
-	plant   func(c *town)
+	name      string
+	guarantee int
+	plant     func(sim *simulation)
 }
 
 var plantedBugs = []plantedBug{
-	{"acknowledge before commit", 1, (*town).lateSyncs},
-	{"settle a message never sent", 1, func(c *town) {
-		for _, s := range c.w.peers.servers {
-			s.Behave(Manner{Forge: true, Chance: 0.1})
+	{"acknowledge before commit", 1, (*simulation).loseSyncedWrites},
+	{"settle a message never sent", 1, func(sim *simulation) {
+		for _, s := range sim.w.peers.servers {
+			s.SetBehavior(Behavior{DiscardSilently: true, Probability: 0.1})
 		}
 	}},
-	{"forget the schedule row", 6, func(c *town) {
-		c.sabotage(func(tx *kv.Batch, name string) {
-			if q := c.w.Queue(name); q.Next != 0 {
+	{"forget the schedule row", 6, func(sim *simulation) {
+		sim.corruptPeriodically(func(tx *kv.Batch, name string) {
+			if q := sim.w.Queue(name); q.Next != 0 {
 				key := append([]byte("s/"), be64(uint64(q.Next))...)
 				tx.Delete(append(key, q.Name...))
 			}
 		})
 	}},
-	{"refund quota twice", 3, func(c *town) {
-		c.sabotage(func(tx *kv.Batch, name string) {
-			u, err := c.w.cluster.Node().Cluster().Quota().Usage(mail.Login(name))
-			c.w.ok("read the usage", err)
+	{"refund quota twice", 3, func(sim *simulation) {
+		sim.corruptPeriodically(func(tx *kv.Batch, name string) {
+			u, err := sim.w.cluster.Instance().Cluster().Quota().Usage(mail.Login(name))
+			sim.w.must("read the usage", err)
 			if u.Messages > 1 {
 				tx.Set([]byte("u/"+name), kv.Encode(quota.Usage{Bytes: u.Bytes - 1, Messages: u.Messages - 1}))
 			}
@@ -49,17 +49,17 @@ var plantedBugs = []plantedBug{
 	}},
 }
 
-// lateSyncs lets disks say that they have synced what is still in their memory, and mail
+// loseSyncedWrites lets disks say that they have synced what is still in their memory, and mail
 // come in that moment, and the power fail.
-func (c *town) lateSyncs() {
-	c.again(20*time.Minute, func() {
-		for _, n := range c.w.cluster.nodes {
-			n.disk.log.lie()
+func (sim *simulation) loseSyncedWrites() {
+	sim.repeat(20*time.Minute, func() {
+		for _, n := range sim.w.cluster.nodes {
+			n.disk.log.disableSync()
 		}
-		c.w.TryMail(3, c.someone()+"@"+providerDomain)
-		for _, n := range c.w.cluster.nodes {
-			if !n.down() {
-				n.die()
+		sim.w.TrySendMail(3, sim.randomAccount()+"@"+providerDomain)
+		for _, n := range sim.w.cluster.nodes {
+			if !n.isDown() {
+				n.cutPower()
 			}
 		}
 	})
@@ -73,19 +73,19 @@ func be64(n uint64) []byte {
 	return b
 }
 
-// sabotage changes the rows of some account every few minutes, when all is at rest.
-func (c *town) sabotage(change func(tx *kv.Batch, name string)) {
-	var again func()
-	again = func() {
+// corruptPeriodically changes the rows of some account every few minutes, when all is at rest.
+func (sim *simulation) corruptPeriodically(mutate func(tx *kv.Batch, name string)) {
+	var step func()
+	step = func() {
 		synctest.Wait()
-		if !c.w.cluster.down() {
-			tx := c.w.cluster.Node().Cluster().StateStore().Begin()
-			change(tx, c.someone())
-			c.w.ok("sabotage", tx.Commit())
+		if !sim.w.cluster.isDown() {
+			tx := sim.w.cluster.Instance().Cluster().StateStore().Begin()
+			mutate(tx, sim.randomAccount())
+			sim.w.must("sabotage", tx.Commit())
 		}
-		c.until(c.between(time.Minute, 10*time.Minute), again)
+		sim.after(sim.randomDuration(time.Minute, 10*time.Minute), step)
 	}
-	c.until(c.between(time.Minute, 10*time.Minute), again)
+	sim.after(sim.randomDuration(time.Minute, 10*time.Minute), step)
 }
 
 // plantedSeeds is within how many worlds a planted bug must be found.
@@ -96,58 +96,58 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	tier.LongUnderRace(t)
 	for _, bug := range plantedBugs {
 		t.Run(bug.name, func(t *testing.T) {
-			bug.isFound(t, plantedSeeds, func(w *World) {
+			bug.mustDetect(t, plantedSeeds, func(w *World) {
 				w.Start()
-				town := newTown(w)
-				bug.plant(town)
-				town.live(2 * time.Hour)
+				sim := newSimulation(w)
+				bug.plant(sim)
+				sim.run(2 * time.Hour)
 				w.checker.Check()
 			}, 1)
 		})
 	}
 }
 
-// isFound lets worlds live until one has found the bug.
-func (b plantedBug) isFound(t *testing.T, seeds uint64, live func(w *World), nodes int) {
+// mustDetect lets worlds live until one has found the bug.
+func (b plantedBug) mustDetect(t *testing.T, seeds uint64, scenario func(w *World), nodes int) {
 	for s := uint64(1); s <= seeds; s++ {
-		found := &finder{TB: t, sought: fmt.Sprintf("promise %d:", b.promise)}
+		detector := &violationDetector{TB: t, want: fmt.Sprintf("promise %d:", b.guarantee)}
 		synctest.Test(t, func(*testing.T) {
-			w := newWorld(found, s, nodes)
+			w := newWorld(detector, s, nodes)
 			defer func() {
-				if r := recover(); r != nil && r != any(found) {
+				if r := recover(); r != nil && r != any(detector) {
 					panic(r)
 				}
-				w.end()
+				w.close()
 			}()
-			live(w)
+			scenario(w)
 		})
-		if found.found != "" {
-			t.Logf("found in world %d: %.200s", s, found.found)
+		if detector.found != "" {
+			t.Logf("found in world %d: %.200s", s, detector.found)
 			return
 		}
 	}
 	t.Fatalf("not found in %d worlds", seeds)
 }
 
-// finder is a test whose story ends when it fails as is sought.
-type finder struct {
+// violationDetector is a test whose story ends when it fails as is sought.
+type violationDetector struct {
 	testing.TB
-	sought, found string
+	want, found string
 }
 
 // Errorf implements testing.TB.
-func (f *finder) Errorf(format string, args ...any) {
-	if what := fmt.Sprintf(format, args...); strings.Contains(what, f.sought) {
-		f.found = what
-		panic(f)
+func (d *violationDetector) Errorf(format string, args ...any) {
+	if msg := fmt.Sprintf(format, args...); strings.Contains(msg, d.want) {
+		d.found = msg
+		panic(d)
 	}
 }
 
 // Fatalf implements testing.TB.
-func (f *finder) Fatalf(format string, args ...any) {
-	f.Errorf(format, args...)
-	panic(f)
+func (d *violationDetector) Fatalf(format string, args ...any) {
+	d.Errorf(format, args...)
+	panic(d)
 }
 
 // Failed implements testing.TB: nothing is to be told.
-func (f *finder) Failed() bool { return false }
+func (d *violationDetector) Failed() bool { return false }

@@ -9,23 +9,23 @@ import (
 
 // testRun is what all parts of a World share: failure reporting, the journal and background goroutines.
 type testRun struct {
-	t       testing.TB
-	journal *journal
-	beside  sync.WaitGroup // what Go has begun
-	over    chan struct{}  // closed when the story has ended
+	t          testing.TB
+	journal    *journal
+	background sync.WaitGroup // what Go has begun
+	done       chan struct{}  // closed when the story has ended
 }
 
 // Go does something beside the story. Where it sleeps it is by Pause.
-func (r *testRun) Go(f func()) { r.beside.Go(f) }
+func (r *testRun) Go(f func()) { r.background.Go(f) }
 
-// Pause waits for a time; false: the story has ended meanwhile.
-func (r *testRun) Pause(d time.Duration) bool {
+// SleepUnlessDone waits for a time; false: the story has ended meanwhile.
+func (r *testRun) SleepUnlessDone(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C:
 		return true
-	case <-r.over:
+	case <-r.done:
 		return false
 	}
 }
@@ -43,27 +43,27 @@ func (r *testRun) Fatalf(format string, args ...any) {
 }
 
 // Now is the day and time in the world, which begins at day 0.
-func (r *testRun) Now() string { return day(time.Now()) }
+func (r *testRun) Now() string { return formatSimTime(time.Now()) }
 
-func day(t time.Time) string {
-	d := t.Sub(beginning)
-	return fmt.Sprintf("day %d %s", d/(24*time.Hour), beginning.Add(d).UTC().Format("15:04:05.000"))
+func formatSimTime(t time.Time) string {
+	d := t.Sub(simEpoch)
+	return fmt.Sprintf("day %d %s", d/(24*time.Hour), simEpoch.Add(d).UTC().Format("15:04:05.000"))
 }
 
-// Note writes into the journal what the story does.
-func (r *testRun) Note(format string, args ...any) {
+// Logf writes into the journal what the story does.
+func (r *testRun) Logf(format string, args ...any) {
 	r.journal.add("story", fmt.Sprintf(format, args...))
 }
 
-func (r *testRun) ok(what string, err error) {
+func (r *testRun) must(action string, err error) {
 	r.t.Helper()
 	if err != nil {
-		r.Fatalf("%s: %v", what, err)
+		r.Fatalf("%s: %v", action, err)
 	}
 }
 
-// breaks fails the story for a promise of doc/reference/guarantees.md.
-func (r *testRun) breaks(promise int, format string, args ...any) {
+// reportViolation fails the story for a promise of doc/reference/guarantees.md.
+func (r *testRun) reportViolation(guarantee int, format string, args ...any) {
 	r.t.Helper()
-	r.Errorf("promise %d: %s", promise, fmt.Sprintf(format, args...))
+	r.Errorf("promise %d: %s", guarantee, fmt.Sprintf(format, args...))
 }

@@ -6,24 +6,24 @@ import (
 )
 
 // tlsExtensions returns the lines about TLS in the server's EHLO reply, each after a newline.
-func (d *dialogue) tlsExtensions(m Manner) string {
-	switch _, secure := d.c.(*tls.Conn); {
-	case !secure && m.TLS != nil:
+func (sess *serverSession) tlsExtensions(behavior Behavior) string {
+	switch _, secure := sess.conn.(*tls.Conn); {
+	case !secure && behavior.TLS != nil:
 		return "\n250-STARTTLS"
-	case secure && m.RequireTLS:
+	case secure && behavior.RequireTLS:
 		return "\n250-REQUIRETLS"
 	}
 	return ""
 }
 
 // startTLS answers STARTTLS (RFC 3207). The handshake happens at the next read.
-func (d *dialogue) startTLS() error {
-	conf := d.s.ways().TLS
+func (sess *serverSession) startTLS() error {
+	conf := sess.server.currentBehavior().TLS
 	if conf == nil {
-		return d.say("502 5.5.1 STARTTLS is not offered")
+		return sess.writeReply("502 5.5.1 STARTTLS is not offered")
 	}
-	err := d.say("220 2.0.0 ready")
-	d.c = tls.Server(d.c, conf)
-	d.r = bufio.NewReader(d.c)
+	err := sess.writeReply("220 2.0.0 ready")
+	sess.conn = tls.Server(sess.conn, conf)
+	sess.r = bufio.NewReader(sess.conn)
 	return err
 }

@@ -17,87 +17,87 @@ const (
 // stream is one direction of a connection: packets that arrive in order, each at
 // its time. Whoever waits does so on a channel or timer, never with the mutex.
 type stream struct {
-	line Line
+	link Link
 
-	mu       sync.Mutex // guards what follows
-	changed  chan struct{}
-	queue    []segment
-	size     int       // bytes in queue
-	free     time.Time // when the line has sent what it was given
-	end      error     // io.EOF or a reset: what the reader sees after the queue
-	endAt    time.Time
-	deaf     bool  // the reader has closed, or is gone: what arrives is lost
-	mute     bool  // and nobody answers either: the machine has no power
-	broken   error // what the writer sees
-	brokenAt time.Time
+	mu         sync.Mutex // guards what follows
+	changed    chan struct{}
+	queue      []segment
+	size       int       // bytes in queue
+	busyUntil  time.Time // when the line has sent what it was given
+	readErr    error     // io.EOF or a reset: what the reader sees after the queue
+	readErrAt  time.Time
+	readerGone bool  // the reader has closed, or is gone: what arrives is lost
+	peerDown   bool  // and nobody answers either: the machine has no power
+	writeErr   error // what the writer sees
+	writeErrAt time.Time
 
-	cut   bool // nothing passes
-	cutAt time.Time
-	dead  bool // for ever: see Net.Forget
+	blocked    bool // nothing passes
+	blockedAt  time.Time
+	blackholed bool // for ever: see Net.Forget
 
-	readBy, writeBy time.Time
-	noRead, noWrite bool // closed at this end
+	readDeadline, writeDeadline time.Time
+	readClosed, writeClosed     bool // closed at this end
 }
 
 type segment struct {
-	data []byte
-	at   time.Time
+	data    []byte
+	arrival time.Time
 }
 
-func newStream(l Line) *stream {
+func newStream(l Link) *stream {
 	if l.Window == 0 {
 		l.Window = windowBytes
 	}
-	return &stream{line: l, changed: make(chan struct{})}
+	return &stream{link: l, changed: make(chan struct{})}
 }
 
-// set changes something and wakes whoever waits.
-func (s *stream) set(f func()) {
+// update changes something and wakes whoever waits.
+func (s *stream) update(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
-	s.tell()
+	s.notify()
 }
 
-func (s *stream) tell() {
+func (s *stream) notify() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// passed reports whether something sent so as to arrive at a time is there.
-func (s *stream) passed(at, now time.Time) bool {
-	return !at.After(now) && (!s.cut || !at.After(s.cutAt))
+// hasArrived reports whether something sent so as to arrive at a time is there.
+func (s *stream) hasArrived(at, now time.Time) bool {
+	return !at.After(now) && (!s.blocked || !at.After(s.blockedAt))
 }
 
-// underway counts the bytes that have not arrived, and one for a probe that would not.
-func (s *stream) underway() (n int) {
+// bytesInFlight counts the bytes that have not arrived, and one for a probe that would not.
+func (s *stream) bytesInFlight() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	for _, g := range s.queue {
-		if !s.passed(g.at, now) {
-			n += len(g.data)
+	for _, seg := range s.queue {
+		if !s.hasArrived(seg.arrival, now) {
+			n += len(seg.data)
 		}
 	}
-	if s.mute || s.cut {
+	if s.peerDown || s.blocked {
 		n++
 	}
 	return n
 }
 
 // read gives what has arrived; one packet at most where whole is set.
-func (s *stream) read(p []byte, whole bool) (int, error) {
+func (s *stream) read(p []byte, perPacket bool) (int, error) {
 	for {
-		n, wait, changed, err := s.tryRead(p, whole)
+		n, wakeAt, changed, err := s.tryRead(p, perPacket)
 		if n > 0 || err != nil || len(p) == 0 {
 			return n, err
 		}
-		await(changed, wait)
+		waitForChange(changed, wakeAt)
 	}
 }
 
-// await returns at a time, the zero time being never, or when changed is closed.
-func await(changed <-chan struct{}, at time.Time) {
+// waitForChange returns at a time, the zero time being never, or when changed is closed.
+func waitForChange(changed <-chan struct{}, at time.Time) {
 	if at.IsZero() {
 		<-changed
 		return
@@ -110,17 +110,17 @@ func await(changed <-chan struct{}, at time.Time) {
 	}
 }
 
-func (s *stream) tryRead(p []byte, whole bool) (n int, wait time.Time, changed <-chan struct{}, err error) {
+func (s *stream) tryRead(p []byte, perPacket bool) (n int, wakeAt time.Time, changed <-chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	switch {
-	case s.noRead:
-		return 0, wait, nil, net.ErrClosed
-	case !s.readBy.IsZero() && !now.Before(s.readBy):
-		return 0, wait, nil, os.ErrDeadlineExceeded
+	case s.readClosed:
+		return 0, wakeAt, nil, net.ErrClosed
+	case !s.readDeadline.IsZero() && !now.Before(s.readDeadline):
+		return 0, wakeAt, nil, os.ErrDeadlineExceeded
 	}
-	for len(s.queue) > 0 && n < len(p) && s.passed(s.queue[0].at, now) && (n == 0 || !whole) {
+	for len(s.queue) > 0 && n < len(p) && s.hasArrived(s.queue[0].arrival, now) && (n == 0 || !perPacket) {
 		k := copy(p[n:], s.queue[0].data)
 		n += k
 		if s.queue[0].data = s.queue[0].data[k:]; len(s.queue[0].data) == 0 {
@@ -130,121 +130,121 @@ func (s *stream) tryRead(p []byte, whole bool) (n int, wait time.Time, changed <
 	}
 	if n > 0 {
 		s.size -= n
-		s.tell() // the writer has room
-		return n, wait, nil, nil
+		s.notify() // the writer has room
+		return n, wakeAt, nil, nil
 	}
-	if len(s.queue) == 0 && s.end != nil && s.passed(s.endAt, now) {
-		return 0, wait, nil, s.end
+	if len(s.queue) == 0 && s.readErr != nil && s.hasArrived(s.readErrAt, now) {
+		return 0, wakeAt, nil, s.readErr
 	}
-	wait = s.readBy
-	next := s.endAt
+	wakeAt = s.readDeadline
+	next := s.readErrAt
 	if len(s.queue) > 0 {
-		next = s.queue[0].at
+		next = s.queue[0].arrival
 	}
-	if next.After(now) && !s.cut && (wait.IsZero() || next.Before(wait)) {
-		wait = next
+	if next.After(now) && !s.blocked && (wakeAt.IsZero() || next.Before(wakeAt)) {
+		wakeAt = next
 	}
-	return 0, wait, s.changed, nil
+	return 0, wakeAt, s.changed, nil
 }
 
 func (s *stream) write(p []byte) (int, error) {
 	total := 0
 	for {
-		n, wait, changed, err := s.tryWrite(p)
+		n, wakeAt, changed, err := s.tryWrite(p)
 		total, p = total+n, p[n:]
 		if err != nil || len(p) == 0 {
 			return total, err
 		}
 		if n == 0 {
-			await(changed, wait)
+			waitForChange(changed, wakeAt)
 		}
 	}
 }
 
-func (s *stream) tryWrite(p []byte) (n int, wait time.Time, changed <-chan struct{}, err error) {
+func (s *stream) tryWrite(p []byte) (n int, wakeAt time.Time, changed <-chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	switch {
-	case s.noWrite:
-		return 0, wait, nil, net.ErrClosed
-	case !s.writeBy.IsZero() && !now.Before(s.writeBy):
-		return 0, wait, nil, os.ErrDeadlineExceeded
-	case s.broken != nil && !now.Before(s.brokenAt):
-		return 0, wait, nil, s.broken
+	case s.writeClosed:
+		return 0, wakeAt, nil, net.ErrClosed
+	case !s.writeDeadline.IsZero() && !now.Before(s.writeDeadline):
+		return 0, wakeAt, nil, os.ErrDeadlineExceeded
+	case s.writeErr != nil && !now.Before(s.writeErrAt):
+		return 0, wakeAt, nil, s.writeErr
 	case len(p) == 0:
-		return 0, wait, nil, nil
-	case s.size >= s.line.Window:
-		wait = s.writeBy
-		if s.broken != nil && (wait.IsZero() || s.brokenAt.Before(wait)) {
-			wait = s.brokenAt
+		return 0, wakeAt, nil, nil
+	case s.size >= s.link.Window:
+		wakeAt = s.writeDeadline
+		if s.writeErr != nil && (wakeAt.IsZero() || s.writeErrAt.Before(wakeAt)) {
+			wakeAt = s.writeErrAt
 		}
-		return 0, wait, s.changed, nil
+		return 0, wakeAt, s.changed, nil
 	}
-	n = min(len(p), s.line.Window-s.size)
-	if s.deaf {
-		s.lose(now, n)
-		return n, wait, nil, nil
+	n = min(len(p), s.link.Window-s.size)
+	if s.readerGone {
+		s.discard(now, n)
+		return n, wakeAt, nil, nil
 	}
 	for rest := p[:n]; len(rest) > 0; {
 		k := min(len(rest), segmentBytes)
-		s.queue = append(s.queue, segment{append([]byte(nil), rest[:k]...), s.arrival(now, k)})
+		s.queue = append(s.queue, segment{append([]byte(nil), rest[:k]...), s.scheduleArrival(now, k)})
 		rest = rest[k:]
 	}
 	s.size += n
-	s.tell()
-	return n, wait, nil, nil
+	s.notify()
+	return n, wakeAt, nil, nil
 }
 
-// arrival is when n bytes that are sent now are there.
-func (s *stream) arrival(now time.Time, n int) time.Time {
-	if s.free.Before(now) {
-		s.free = now
+// scheduleArrival is when n bytes that are sent now are there.
+func (s *stream) scheduleArrival(now time.Time, n int) time.Time {
+	if s.busyUntil.Before(now) {
+		s.busyUntil = now
 	}
-	if s.line.Rate > 0 {
-		s.free = s.free.Add(time.Duration(n) * time.Second / time.Duration(s.line.Rate))
+	if s.link.Rate > 0 {
+		s.busyUntil = s.busyUntil.Add(time.Duration(n) * time.Second / time.Duration(s.link.Rate))
 	}
-	return s.free.Add(s.line.Latency)
+	return s.busyUntil.Add(s.link.Latency)
 }
 
-// lose is what becomes of bytes that nobody takes: a machine that is there
+// discard is what becomes of bytes that nobody takes: a machine that is there
 // answers them with a reset, one without power does not answer.
-func (s *stream) lose(now time.Time, n int) {
-	if s.mute {
+func (s *stream) discard(now time.Time, n int) {
+	if s.peerDown {
 		s.size += n // never acknowledged: one day the window is full
 		return
 	}
-	if s.broken == nil && !s.cut {
-		s.broken, s.brokenAt = syscall.ECONNRESET, now.Add(2*s.line.Latency)
-		s.tell()
+	if s.writeErr == nil && !s.blocked {
+		s.writeErr, s.writeErrAt = syscall.ECONNRESET, now.Add(2*s.link.Latency)
+		s.notify()
 	}
 }
 
-// finish ends the stream behind what was written.
-func (s *stream) finish(now time.Time) {
-	if s.end == nil {
-		s.end, s.endAt = io.EOF, s.arrival(now, 0)
-		s.tell()
+// sendEOF ends the stream behind what was written.
+func (s *stream) sendEOF(now time.Time) {
+	if s.readErr == nil {
+		s.readErr, s.readErrAt = io.EOF, s.scheduleArrival(now, 0)
+		s.notify()
 	}
 }
 
 // reset ends both uses of the stream: the reader's and the writer's.
 func (s *stream) reset(at time.Time) {
-	if s.end == nil || s.end == io.EOF && s.endAt.After(at) {
-		s.end, s.endAt = syscall.ECONNRESET, at
+	if s.readErr == nil || s.readErr == io.EOF && s.readErrAt.After(at) {
+		s.readErr, s.readErrAt = syscall.ECONNRESET, at
 	}
-	if s.broken == nil {
-		s.broken, s.brokenAt = syscall.ECONNRESET, at
+	if s.writeErr == nil {
+		s.writeErr, s.writeErrAt = syscall.ECONNRESET, at
 	}
-	s.tell()
+	s.notify()
 }
 
-// drop forgets what has not left, or would have to be sent again.
-func (s *stream) drop(now time.Time) {
-	for i, g := range s.queue {
-		if g.at.After(now.Add(s.line.Latency)) || s.cut && !s.passed(g.at, now) {
-			for _, g := range s.queue[i:] {
-				s.size -= len(g.data)
+// dropUnsent forgets what has not left, or would have to be sent again.
+func (s *stream) dropUnsent(now time.Time) {
+	for i, seg := range s.queue {
+		if seg.arrival.After(now.Add(s.link.Latency)) || s.blocked && !s.hasArrived(seg.arrival, now) {
+			for _, seg := range s.queue[i:] {
+				s.size -= len(seg.data)
 			}
 			s.queue = s.queue[:i]
 			return
@@ -252,31 +252,31 @@ func (s *stream) drop(now time.Time) {
 	}
 }
 
-// sever lets nothing pass any more; mend lets it pass again. TCP sends anew what
+// block lets nothing pass any more; mend lets it pass again. TCP sends anew what
 // was lost in between.
-func (s *stream) sever(now time.Time) {
+func (s *stream) block(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.cut {
-		s.cut, s.cutAt = true, now
-		s.tell()
+	if !s.blocked {
+		s.blocked, s.blockedAt = true, now
+		s.notify()
 	}
 }
 
-func (s *stream) mend(now time.Time) {
+func (s *stream) unblock(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.cut || s.dead {
+	if !s.blocked || s.blackholed {
 		return
 	}
-	s.cut, s.free = false, now
+	s.blocked, s.busyUntil = false, now
 	for i := range s.queue {
-		if s.queue[i].at.After(s.cutAt) {
-			s.queue[i].at = s.arrival(now, len(s.queue[i].data))
+		if s.queue[i].arrival.After(s.blockedAt) {
+			s.queue[i].arrival = s.scheduleArrival(now, len(s.queue[i].data))
 		}
 	}
-	if s.end != nil && s.endAt.After(s.cutAt) {
-		s.endAt = s.arrival(now, 0)
+	if s.readErr != nil && s.readErrAt.After(s.blockedAt) {
+		s.readErrAt = s.scheduleArrival(now, 0)
 	}
-	s.tell()
+	s.notify()
 }

@@ -32,15 +32,15 @@ import (
 	"bsmtpd/spool"
 )
 
-// The provider's side of the world; see also computer.go.
+// The provider's side of the world; see also node.go.
 var (
-	accessAddr = netip.MustParseAddr("192.0.2.200")
+	nasAddr    = netip.MustParseAddr("192.0.2.200")
 	senderAddr = netip.MustParseAddr("198.51.100.10")
 )
 
 const (
 	providerDomain = "provider.example"
-	worldDomain    = "world.example" // where letters come from
+	senderDomain   = "world.example" // where letters come from
 	dataDir        = "/data"
 	radiusSecret   = "a secret of this world"
 )
@@ -59,11 +59,11 @@ type World struct {
 	// node's; another gets its own in their place.
 	Config *config.Config
 
-	chance  chance
+	random  randSource
 	senders *Machine
 
 	ledger ledger
-	faults tally
+	faults faultCounts
 
 	cluster *nodeSet
 	peers   *peerSet
@@ -74,58 +74,58 @@ type World struct {
 
 // customer is an account with its server.
 type customer struct {
-	server  *Server
-	domain  mail.Domain
-	session string      // of RADIUS; empty: not online
-	asked   []time.Time // logins
+	server     *Server
+	domain     mail.Domain
+	session    string      // of RADIUS; empty: not online
+	loginTimes []time.Time // logins
 }
 
-// Story tells a story in a new world with a node that runs, and checks it.
-func Story(t *testing.T, tell func(w *World)) { StoryOf(t, 1, nil, tell) }
+// Run tells a story in a new world with a node that runs, and checks it.
+func Run(t *testing.T, scenario func(w *World)) { RunWith(t, 1, nil, scenario) }
 
-// StoryOf is Story with a seed, and with settings that differ from the standard.
-func StoryOf(t *testing.T, seed uint64, configure func(*config.Config), tell func(w *World)) {
+// RunWith is Story with a seed, and with settings that differ from the standard.
+func RunWith(t *testing.T, seed uint64, configure func(*config.Config), scenario func(w *World)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed, 1)
-		defer w.end()
+		defer w.close()
 		if configure != nil {
 			configure(w.Config)
 		}
 		w.Start()
-		tell(w)
+		scenario(w)
 		w.checker.Check()
 	})
 }
 
 // newWorld makes a world with some computers that are switched off.
 func newWorld(t testing.TB, seed uint64, nodes int) *World {
-	run := &testRun{t: t, journal: newJournal(), over: make(chan struct{})}
-	w := &World{testRun: run, Seed: seed, Net: NewNet(), DNS: NewDNS(), Config: worldConfig(), chance: chance(seed)}
-	w.ledger.letters = map[int]*Letter{}
-	w.senders = w.Net.Machine(senderAddr)
-	w.cluster = &nodeSet{testRun: run, net: w.Net, choice: choice{rng: w.chance.stream("choice of a node")}}
-	w.peers = &peerSet{testRun: run, logins: map[mail.Login]*customer{}}
-	w.nas = &accessServer{testRun: run, cluster: w.cluster, peers: w.peers, machine: w.Net.Machine(accessAddr)}
-	w.keyring = &keyring{testRun: run, chance: w.chance}
+	run := &testRun{t: t, journal: newJournal(), done: make(chan struct{})}
+	w := &World{testRun: run, Seed: seed, Net: NewNet(), DNS: NewDNS(), Config: baseConfig(), random: randSource(seed)}
+	w.ledger.messages = map[int]*Message{}
+	w.senders = w.Net.AddMachine(senderAddr)
+	w.cluster = &nodeSet{testRun: run, net: w.Net, picker: nodePicker{rng: w.random.stream("choice of a node")}}
+	w.peers = &peerSet{testRun: run, customers: map[mail.Login]*customer{}}
+	w.nas = &accessServer{testRun: run, cluster: w.cluster, peers: w.peers, machine: w.Net.AddMachine(nasAddr)}
+	w.keyring = &keyring{testRun: run, random: w.random}
 	w.checker = &checker{testRun: run, config: w.Config, cluster: w.cluster, peers: w.peers, ledger: &w.ledger,
-		watch:   watch{attended: map[string]attention{}},
-		removed: map[mail.ID]time.Time{},
-		binned:  map[spool.Item]spool.TrashEntry{},
+		monitor:     livenessMonitor{activity: map[string]queueActivity{}},
+		removed:     map[mail.ID]time.Time{},
+		seenInTrash: map[spool.Item]spool.TrashEntry{},
 	}
 	for range nodes {
-		w.buy()
+		w.addNode()
 	}
 	return w
 }
 
-// end takes the world down, so that no goroutine is left in the bubble.
-func (w *World) end() {
-	close(w.over)
+// close takes the world down, so that no goroutine is left in the bubble.
+func (w *World) close() {
+	close(w.done)
 	for _, n := range w.cluster.nodes {
-		if n.life != nil {
-			n.life.cancel()
-			n.gone = append(n.gone, n.life)
+		if n.proc != nil {
+			n.proc.cancel()
+			n.pastProcs = append(n.pastProcs, n.proc)
 		}
 	}
 	for _, s := range w.peers.servers {
@@ -133,43 +133,43 @@ func (w *World) end() {
 	}
 	w.senders.Fail(false)
 	w.nas.machine.Fail(false)
-	w.beside.Wait()
-	for l := range w.cluster.gone() {
-		<-l.ended
+	w.background.Wait()
+	for proc := range w.cluster.pastProcs() {
+		<-proc.done
 	}
 	if w.t.Failed() {
 		w.t.Logf("the seed is %d; the last of what happened:\n%s", w.Seed, w.journal.tail(300))
 	}
 }
 
-// beginning is where synctest lets time begin.
-var beginning = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+// simEpoch is where synctest lets time begin.
+var simEpoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // Sleep lets time pass, and then whatever is under way come to rest. On the way
 // it looks every minute whether any queue is forgotten.
 func (w *World) Sleep(d time.Duration) {
 	synctest.Wait()
-	for end := time.Now().Add(d); time.Now().Before(end); {
-		time.Sleep(min(time.Until(end), time.Minute))
+	for deadline := time.Now().Add(d); time.Now().Before(deadline); {
+		time.Sleep(min(time.Until(deadline), time.Minute))
 		synctest.Wait()
-		w.checker.look()
+		w.checker.tick()
 	}
 }
 
 // SleepUntil lets time pass until something is so, or fails the story.
-func (w *World) SleepUntil(limit time.Duration, what string, so func() bool) {
+func (w *World) SleepUntil(timeout time.Duration, description string, cond func() bool) {
 	w.t.Helper()
 	synctest.Wait()
-	for end := time.Now().Add(limit); !so(); {
-		if !time.Now().Before(end) {
-			w.Fatalf("not within %s: %s", limit, what)
+	for deadline := time.Now().Add(timeout); !cond(); {
+		if !time.Now().Before(deadline) {
+			w.Fatalf("not within %s: %s", timeout, description)
 		}
-		time.Sleep(min(time.Until(end), 10*time.Millisecond))
+		time.Sleep(min(time.Until(deadline), 10*time.Millisecond))
 		synctest.Wait()
 	}
 }
 
-func worldConfig() *config.Config {
+func baseConfig() *config.Config {
 	c := config.Default()
 	c.Node.DataDir = dataDir
 	c.Node.Hostname = hostname(1)
@@ -177,7 +177,7 @@ func worldConfig() *config.Config {
 	// What a node does all the time though nobody asks it is what a simulated day
 	// costs. Here it does it less often.
 	c.Node.Raft.Heartbeat = 10 * time.Second
-	c.Node.Cluster.ElectionTimeout = electionTime
+	c.Node.Cluster.ElectionTimeout = electionTimeout
 	c.Node.LowSpace.CheckInterval = 20 * time.Second
 	c.Login.Files.RescanInterval = 10 * time.Minute
 	// So small that a power failure also meets snapshots, flushes and compactions.

@@ -59,7 +59,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 			t.Fatal(err)
 		}
 		f.token, f.record = tok.Text(), rec
-		f.host = host.Host{Net: f.net.Machine(netip.MustParseAddr("10.0.0.9")), FS: host.MemFS(f.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(9, 9)) }}
+		f.host = host.Host{Net: f.net.AddMachine(netip.MustParseAddr("10.0.0.9")), FS: host.MemFS(f.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(9, 9)) }}
 		l := f.startMember(random)
 		defer l.Close()
 		test(f)
@@ -80,7 +80,7 @@ func (f *fixture) startMember(random *rand.ChaCha8) *link.Link {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	l, err := link.Open(host.Host{Net: f.net.Machine(netip.MustParseAddr("10.0.0.1")), Rand: f.host.Rand}, link.Options{Listen: "10.0.0.1:2600",
+	l, err := link.Open(host.Host{Net: f.net.AddMachine(netip.MustParseAddr("10.0.0.1")), Rand: f.host.Rand}, link.Options{Listen: "10.0.0.1:2600",
 		Identity: func() *pki.Identity { return id }, Address: func(string) (string, bool) { return "", false }, Join: f.handleJoin,
 		Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
@@ -269,11 +269,11 @@ func TestWhatCannotJoinSaysWhy(t *testing.T) {
 				t.Errorf("got %v; want %q", err, want)
 			}
 		}
-		f.net.Refuse(netip.MustParseAddr("10.0.0.1"), true)
+		f.net.SetRefusing(netip.MustParseAddr("10.0.0.1"), true)
 		if _, err := f.requestJoin(); err == nil || mail.KindOf(err) == mail.Denied || !strings.Contains(err.Error(), "10.0.0.1:2600") {
 			t.Error(err)
 		}
-		f.net.Refuse(netip.MustParseAddr("10.0.0.1"), false)
+		f.net.SetRefusing(netip.MustParseAddr("10.0.0.1"), false)
 		if _, err := f.requestJoin(); err != nil {
 			t.Error(err)
 		}

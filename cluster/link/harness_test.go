@@ -35,8 +35,8 @@ const (
 	joinProto = "bsmtpd-join/1"
 )
 
-// nodeLine is a line between nodes: see simtest.Line.
-var nodeLine = simtest.Line{Latency: 2 * time.Millisecond, Window: 4 << 20}
+// nodeLine is a line between nodes: see simtest.Link.
+var nodeLine = simtest.Link{Latency: 2 * time.Millisecond, Window: 4 << 20}
 
 // fixture is a cluster's nodes on a network: a made-up one, or loopback.
 type fixture struct {
@@ -121,8 +121,8 @@ func (f *fixture) newMachine() (host.Host, *simtest.Machine, netip.Addr) {
 	if f.net == nil {
 		return host.System(), nil, netip.MustParseAddr("127.0.0.1")
 	}
-	m := f.net.Machine(addr)
-	f.net.SetLine(addr, nodeLine)
+	m := f.net.AddMachine(addr)
+	f.net.SetLink(addr, nodeLine)
 	return host.Host{Net: m, Rand: func(name string) *rand.Rand { return newRNG(addr.String() + name) }}, m, addr
 }
 

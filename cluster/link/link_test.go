@@ -218,7 +218,7 @@ func TestDuplicateNodeIsRejected(t *testing.T) {
 		f.must(checkRoundTrip(local, remote))
 
 		// Nobody answers at b's address, but b is heard: the first one stays.
-		f.net.Refuse(b.addr, true)
+		f.net.SetRefusing(b.addr, true)
 		_, err = duplicate.Raft().Dial("a", 0)
 		wantReason(t, err, pki.DuplicateNode, "another process is already running as node b (process ")
 		// And when b is silent, whoever comes is the node.
@@ -241,8 +241,8 @@ func TestANodeThatWasRestartedIsLetInAtOnce(t *testing.T) {
 		addr := b.Addr().String()
 		b.machine.Fail(true)
 		b.Close()
-		b.machine = f.net.Machine(b.addr)
-		f.net.SetLine(b.addr, nodeLine)
+		b.machine = f.net.AddMachine(b.addr)
+		f.net.SetLink(b.addr, nodeLine)
 		b.host.Net = b.machine
 		b.host.Rand = f.start("x").host.Rand // another chance than in its first life
 		b.run(func(_ *node, o *link.Options) { o.Listen = addr })
@@ -271,7 +271,7 @@ func TestSlowHandshakesKeepNobodyOut(t *testing.T) {
 		}
 		synctest.Wait()
 		time.Sleep(time.Second)
-		if n := m.Open(); n != 20 {
+		if n := m.OpenConns(); n != 20 {
 			t.Errorf("%d ends", n)
 		}
 		local, remote := b.openStream(a)
@@ -323,7 +323,7 @@ func TestManySilentAddressesKeepNoNodeOut(t *testing.T) {
 		time.Sleep(time.Minute)
 		open := 0
 		for i := range 4 {
-			m := f.net.Machine(netip.MustParseAddr(fmt.Sprintf("2001:db8::%d", i+1)))
+			m := f.net.AddMachine(netip.MustParseAddr(fmt.Sprintf("2001:db8::%d", i+1)))
 			c, err := m.Dial(f.t.Context(), "tcp", netip.Addr{}, a.Addr().String())
 			f.must(err)
 			c.SetReadDeadline(time.Now().Add(time.Second))
@@ -391,7 +391,7 @@ func TestACallToASilentNodeEnds(t *testing.T) {
 		a, b := f.start("a"), f.start("b")
 		_, _, err := b.call("a", "x")
 		f.must(err)
-		f.net.Silence(a.addr, true)
+		f.net.SetBlackhole(a.addr, true)
 		start := time.Now()
 		if _, _, err := b.call("a", "x"); err == nil {
 			t.Error("a call through a cut line worked")
@@ -413,7 +413,7 @@ func TestACallToASilentNodeEnds(t *testing.T) {
 		if took := time.Since(start); took > 11*time.Second {
 			t.Errorf("50 ended after %s", took)
 		}
-		f.net.Silence(a.addr, false)
+		f.net.SetBlackhole(a.addr, false)
 		time.Sleep(time.Second)
 		if _, _, err := b.call("a", "x"); err != nil {
 			t.Errorf("after the line is back: %v", err)
@@ -458,7 +458,7 @@ func TestCloseEndsEverything(t *testing.T) {
 			t.Error("a closed link calls")
 		}
 		synctest.Wait()
-		if n := a.machine.Open(); n != 0 {
+		if n := a.machine.OpenConns(); n != 0 {
 			t.Errorf("%d connections are left", n)
 		}
 		a.Close()

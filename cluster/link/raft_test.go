@@ -181,9 +181,9 @@ func TestRaftThroughCutLines(t *testing.T) {
 			x, y := all[rng.IntN(3)], all[rng.IntN(3)]
 			switch rng.IntN(3) {
 			case 0:
-				f.net.Silence(x.addr, true)
+				f.net.SetBlackhole(x.addr, true)
 			case 1:
-				f.net.Cut(x.addr, y.addr, true)
+				f.net.SetBlocked(x.addr, y.addr, true)
 			case 2:
 				f.net.Reset(x.addr)
 			}

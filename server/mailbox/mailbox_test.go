@@ -20,7 +20,7 @@ import (
 
 func withFixture(t *testing.T, test func(*testing.T, *mailboxtest.Fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		test(t, mailboxtest.New(t, mailboxtest.Options{Net: simtest.NewNet().Machine(netip.MustParseAddr("127.0.0.1"))}))
+		test(t, mailboxtest.New(t, mailboxtest.Options{Net: simtest.NewNet().AddMachine(netip.MustParseAddr("127.0.0.1"))}))
 	})
 }
 

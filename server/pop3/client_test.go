@@ -34,7 +34,7 @@ type testServer struct {
 
 func withServer(t *testing.T, opts mailboxtest.Options, test func(s *testServer)) {
 	synctest.Test(t, func(t *testing.T) {
-		opts.Net = simtest.NewNet().Machine(netip.MustParseAddr("127.0.0.1"))
+		opts.Net = simtest.NewNet().AddMachine(netip.MustParseAddr("127.0.0.1"))
 		s := &testServer{Fixture: mailboxtest.New(t, opts), t: t}
 		s.stop = s.Serve(s.Service.POP3(), pop3.Protocol{})
 		test(s)

@@ -18,9 +18,9 @@ func IsAttachmentWorker(args []string) bool { return len(args) == 2 && args[1] =
 // signals to all processes of a service, also while messages are looked at: they do not count here.
 func RunAttachmentWorker() (code int) {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
-	server := os.Getppid()
-	refused := sandbox.ConfineWorker(worker.HardMemoryLimit)
-	err := worker.Serve(worker.Process{In: os.Stdin, Out: os.Stdout, SandboxFailures: refused, CPUTime: host.CPUTime, ParentExited: func() bool { return os.Getppid() != server }})
+	parentPID := os.Getppid()
+	failures := sandbox.ConfineWorker(worker.HardMemoryLimit)
+	err := worker.Serve(worker.Process{In: os.Stdin, Out: os.Stdout, SandboxFailures: failures, CPUTime: host.CPUTime, ParentExited: func() bool { return os.Getppid() != parentPID }})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1

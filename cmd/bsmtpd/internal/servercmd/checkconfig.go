@@ -17,7 +17,7 @@ import (
 // CheckConfigCommand returns "bsmtpd check-config".
 func CheckConfigCommand(a *cli.App) *cobra.Command {
 	var file string
-	var sets []string
+	var overrides []string
 	var dump bool
 	c := &cobra.Command{
 		Use:   "check-config",
@@ -32,7 +32,7 @@ invalid.`,
 			if file == "" {
 				file = a.Getenv("BSMTPD_CONFIG")
 			}
-			source, err := source(a, file, sets)
+			source, err := configSource(a, file, overrides)
 			if err != nil {
 				return err
 			}
@@ -44,11 +44,11 @@ invalid.`,
 			case err != nil:
 				return err
 			}
-			ends, err := certificates(a, cfg)
+			certWarnings, err := checkCertificates(a, cfg)
 			if err = errors.Join(err, node.CheckKey(a.Host, cfg.Node)); err != nil {
 				return err
 			}
-			for _, w := range append(ends, warnings(a, cfg, file)...) {
+			for _, w := range append(certWarnings, configWarnings(a, cfg, file)...) {
 				a.Note("warning: %s", w)
 			}
 			switch {
@@ -62,24 +62,24 @@ invalid.`,
 		},
 	}
 	c.Flags().StringVar(&file, "config", "", "YAML configuration file (default $BSMTPD_CONFIG; if unset, only defaults and the environment apply)")
-	c.Flags().StringArrayVar(&sets, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
+	c.Flags().StringArrayVar(&overrides, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
 	c.Flags().BoolVar(&dump, "dump", false, "print the effective configuration with secrets redacted")
 	return c
 }
 
-// certificates reads those that a server would read: with a key that does not fit it would not start.
+// checkCertificates reads those that a server would read: with a key that does not fit it would not start.
 // What is given says which of them end.
-func certificates(a *cli.App, c *config.Config) (ends []string, err error) {
-	for _, of := range []struct{ part, cert, key string }{
+func checkCertificates(a *cli.App, c *config.Config) (certWarnings []string, err error) {
+	for _, pair := range []struct{ section, cert, key string }{
 		{"smtpd", c.SMTPD.TLSCert, c.SMTPD.TLSKey}, {"relay", c.Relay.TLSCert, c.Relay.TLSKey}, {"api", c.API.TLSCert, c.API.TLSKey},
 		{"mailbox", c.Mailbox.TLSCert, c.Mailbox.TLSKey},
 	} {
-		certs, wrong := host.LoadCerts(a.Host.FS, slog.New(slog.DiscardHandler), of.cert, of.key)
-		if wrong != nil {
-			err = errors.Join(err, fmt.Errorf("%s.%w", of.part, wrong))
+		certs, loadErr := host.LoadCerts(a.Host.FS, slog.New(slog.DiscardHandler), pair.cert, pair.key)
+		if loadErr != nil {
+			err = errors.Join(err, fmt.Errorf("%s.%w", pair.section, loadErr))
 		} else if w := certs.Warning(); w != "" {
-			ends = append(ends, of.part+".tls_cert: "+w)
+			certWarnings = append(certWarnings, pair.section+".tls_cert: "+w)
 		}
 	}
-	return ends, err
+	return certWarnings, err
 }

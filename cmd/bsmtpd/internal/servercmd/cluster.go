@@ -31,8 +31,8 @@ A server with node.cluster.listen set is a single-node cluster that other nodes 
 
 init, join, restore, rescue and resync operate on the data directory of a stopped server.
 The other commands connect to any running node.`)
-	asking := []*cobra.Command{clusterStatus(a), clusterToken(a), clusterRemove(a), clusterLeave(a), clusterTransfer(a), clusterRotate(a), clusterSnapshot(a), clusterDowngrade(a), clusterBackup(a)}
-	for _, sub := range asking {
+	online := []*cobra.Command{clusterStatus(a), clusterToken(a), clusterRemove(a), clusterLeave(a), clusterTransfer(a), clusterRotateCA(a), clusterSnapshot(a), clusterDowngrade(a), clusterBackup(a)}
+	for _, sub := range online {
 		a.AddDataFlag(sub)
 		a.AddServerFlags(sub)
 	}
@@ -40,7 +40,7 @@ The other commands connect to any running node.`)
 	for _, sub := range offline {
 		a.AddDataFlag(sub)
 	}
-	c.AddCommand(asking...)
+	c.AddCommand(online...)
 	c.AddCommand(offline...)
 	a.AddOutputFlag(c)
 	return c
@@ -72,50 +72,50 @@ an incorrect clock.`,
 			if a.JSON() {
 				err = a.PrintJSON(s)
 			} else {
-				err = clusterTable(a, s, time.Now())
+				err = showClusterStatus(a, s, time.Now())
 			}
 			if err != nil {
 				return err
 			}
-			return unwell(s)
+			return checkClusterHealth(s)
 		}),
 	}
 }
 
-// unwell is what is wrong with a cluster; nil: nothing.
-func unwell(s wire.Cluster) error {
-	var wrong []string
+// checkClusterHealth is what is wrong with a cluster; nil: nothing.
+func checkClusterHealth(s wire.Cluster) error {
+	var problems []string
 	if s.Leader == "" {
-		wrong = append(wrong, "no leader (start the missing nodes; if quorum is permanently lost, see \"bsmtpd cluster rescue --help\")")
+		problems = append(problems, "no leader (start the missing nodes; if quorum is permanently lost, see \"bsmtpd cluster rescue --help\")")
 	}
 	if !slices.ContainsFunc(s.Members, func(m wire.ClusterMember) bool { return m.Node == s.Node }) {
-		wrong = append(wrong, "the queried node "+s.Node+" is not a member: it was removed or has not been admitted yet")
+		problems = append(problems, "the queried node "+s.Node+" is not a member: it was removed or has not been admitted yet")
 	}
 	for _, m := range s.Members {
 		switch {
 		case !m.Reachable:
-			wrong = append(wrong, m.Node+" is unreachable")
+			problems = append(problems, m.Node+" is unreachable")
 		case !m.Ready:
-			wrong = append(wrong, m.Node+" is not ready: "+strings.Join(m.Reasons, "; "))
-		case clockOff(m).Abs() > maxClockOff:
-			wrong = append(wrong, fmt.Sprintf("the clock of %s is off by %s", m.Node, clockOff(m)))
+			problems = append(problems, m.Node+" is not ready: "+strings.Join(m.Reasons, "; "))
+		case clockSkew(m).Abs() > maxClockSkew:
+			problems = append(problems, fmt.Sprintf("the clock of %s is off by %s", m.Node, clockSkew(m)))
 		}
 	}
-	if len(wrong) == 0 {
+	if len(problems) == 0 {
 		return nil
 	}
-	return errors.New("the cluster is unhealthy: " + strings.Join(wrong, "; "))
+	return errors.New("the cluster is unhealthy: " + strings.Join(problems, "; "))
 }
 
-// maxClockOff is how far a node's clock may be from the others'.
-const maxClockOff = 10 * time.Second
+// maxClockSkew is how far a node's clock may be from the others'.
+const maxClockSkew = 10 * time.Second
 
-func clockOff(m wire.ClusterMember) time.Duration {
+func clockSkew(m wire.ClusterMember) time.Duration {
 	return (time.Duration(m.ClockOffMS) * time.Millisecond).Round(time.Second)
 }
 
-// clusterTable writes the members for people.
-func clusterTable(a *cli.App, s wire.Cluster, now time.Time) error {
+// showClusterStatus writes the members for people.
+func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 	leader := s.Leader
 	if leader == "" {
 		leader = "none"
@@ -128,7 +128,7 @@ func clusterTable(a *cli.App, s wire.Cluster, now time.Time) error {
 	for _, m := range s.Members {
 		contact, applied, lag, clock, disk, ready := "", "", "", "", "", "no answer"
 		if m.Reachable {
-			contact, applied, lag, clock = "unknown", fmt.Sprint(m.Applied), fmt.Sprint(m.Lag), clockOff(m).String()
+			contact, applied, lag, clock = "unknown", fmt.Sprint(m.Applied), fmt.Sprint(m.Lag), clockSkew(m).String()
 			if m.LastContactMS >= 0 {
 				contact = fmt.Sprint(time.Duration(m.LastContactMS) * time.Millisecond)
 			}
@@ -152,7 +152,7 @@ func clusterTable(a *cli.App, s wire.Cluster, now time.Time) error {
 	if err := t.Flush(); err != nil || a.CSV() {
 		return err
 	}
-	confinedNodes(a, s.Members)
+	showNodeSandboxes(a, s.Members)
 	if s.TwoVotes() {
 		fmt.Fprintln(a.Out, "With two voters, the cluster stops accepting mail if either fails. "+
 			"Add a third node, even a small one, or make one node a learner (node.cluster.learner).")
@@ -160,8 +160,8 @@ func clusterTable(a *cli.App, s wire.Cluster, now time.Time) error {
 	return nil
 }
 
-// confinedNodes writes a line for all nodes that are confined alike.
-func confinedNodes(a *cli.App, members []wire.ClusterMember) {
+// showNodeSandboxes writes a line for all nodes that are confined alike.
+func showNodeSandboxes(a *cli.App, members []wire.ClusterMember) {
 	var kinds []string
 	nodes := map[string][]string{}
 	for _, m := range members {
@@ -178,7 +178,7 @@ func confinedNodes(a *cli.App, members []wire.ClusterMember) {
 
 func clusterToken(a *cli.App) *cobra.Command {
 	var uses int
-	var life string
+	var ttl string
 	c := &cobra.Command{
 		Use:   "token",
 		Short: "Create a join token for a new node",
@@ -190,7 +190,7 @@ treat it like a password and keep its lifetime short.`,
   bsmtpd cluster token revoke 5b0a91c2d7e8f013`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			d, err := mail.ParseDuration(life)
+			d, err := mail.ParseDuration(ttl)
 			if err != nil {
 				return cli.Usagef("--ttl: %v", err)
 			}
@@ -198,7 +198,7 @@ treat it like a password and keep its lifetime short.`,
 				return cli.Usagef("--uses %d: use 1 to 100", uses)
 			}
 			if d < time.Minute || d > 30*24*time.Hour {
-				return cli.Usagef("--ttl %s: use 1m to 30d", life)
+				return cli.Usagef("--ttl %s: use 1m to 30d", ttl)
 			}
 			cl, err := a.Client()
 			if err != nil {
@@ -219,8 +219,8 @@ treat it like a password and keep its lifetime short.`,
 		},
 	}
 	c.Flags().IntVar(&uses, "uses", 1, "number of nodes that can join with the token")
-	c.Flags().StringVar(&life, "ttl", "1h", "token lifetime, such as 10m, 1h or 1d")
-	c.AddCommand(clusterTokenList(a), clusterTokenDrop(a))
+	c.Flags().StringVar(&ttl, "ttl", "1h", "token lifetime, such as 10m, 1h or 1d")
+	c.AddCommand(clusterTokenList(a), clusterTokenRevoke(a))
 	return c
 }
 
@@ -231,7 +231,7 @@ func clusterTokenList(a *cli.App) *cobra.Command {
 		Example: "  bsmtpd cluster token list",
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			all, err := cl.ClusterTokens(c.Context())
+			tokens, err := cl.ClusterTokens(c.Context())
 			if err != nil {
 				return err
 			}
@@ -242,12 +242,12 @@ func clusterTokenList(a *cli.App) *cobra.Command {
 				},
 				Empty: "there are no tokens",
 			}
-			return list.PrintSlice(a, all)
+			return list.PrintSlice(a, tokens)
 		}),
 	}
 }
 
-func clusterTokenDrop(a *cli.App) *cobra.Command {
+func clusterTokenRevoke(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "revoke ID",
 		Short:   "Revoke a join token",
@@ -264,7 +264,7 @@ func clusterTokenDrop(a *cli.App) *cobra.Command {
 }
 
 func clusterRemove(a *cli.App) *cobra.Command {
-	var why string
+	var reason string
 	c := &cobra.Command{
 		Use:   "remove NODE",
 		Short: "Permanently remove a node",
@@ -274,18 +274,18 @@ data directory.`,
 		Example: `  bsmtpd cluster remove n3 --reason "mainboard died"`,
 		Args:    cli.ExactArgs("NODE"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			r, err := cl.RemoveMember(c.Context(), args[0], why)
+			r, err := cl.RemoveMember(c.Context(), args[0], reason)
 			if err != nil {
 				return err
 			}
-			return sayRemoved(a, r)
+			return printNodeRemoved(a, r)
 		}),
 	}
-	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }
 
-func sayRemoved(a *cli.App, r wire.ClusterRemoved) error {
+func printNodeRemoved(a *cli.App, r wire.ClusterRemoved) error {
 	if err := a.PrintResult(r, "node %s removed and its certificates revoked", output.Sanitize(r.Node)); err != nil {
 		return err
 	}
@@ -296,7 +296,7 @@ func sayRemoved(a *cli.App, r wire.ClusterRemoved) error {
 }
 
 func clusterLeave(a *cli.App) *cobra.Command {
-	var why string
+	var reason string
 	c := &cobra.Command{
 		Use:   "leave",
 		Short: "Remove this node from the cluster",
@@ -310,14 +310,14 @@ accepts mail. To rejoin, it needs an empty data directory and a new token.`,
 			if err != nil {
 				return err
 			}
-			r, err := cl.RemoveMember(c.Context(), s.Node, why)
+			r, err := cl.RemoveMember(c.Context(), s.Node, reason)
 			if err != nil {
 				return err
 			}
-			return sayRemoved(a, r)
+			return printNodeRemoved(a, r)
 		}),
 	}
-	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }
 
@@ -331,11 +331,11 @@ automatically when it shuts down.`,
   bsmtpd cluster transfer n2`,
 		Args: cli.OptionalArgs("NODE"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			to := ""
+			target := ""
 			if len(args) > 0 {
-				to = args[0]
+				target = args[0]
 			}
-			l, err := cl.Transfer(c.Context(), to)
+			l, err := cl.Transfer(c.Context(), target)
 			if err != nil {
 				return err
 			}
@@ -344,8 +344,8 @@ automatically when it shuts down.`,
 	}
 }
 
-func clusterRotate(a *cli.App) *cobra.Command {
-	var why string
+func clusterRotateCA(a *cli.App) *cobra.Command {
+	var reason string
 	c := &cobra.Command{
 		Use:   "rotate-ca",
 		Short: "Rotate the cluster CA",
@@ -358,7 +358,7 @@ reconnect. Unused join tokens are revoked because they refer to the old CA.`,
 		Example: `  bsmtpd cluster rotate-ca --reason "disk of n3 was stolen"`,
 		Args:    cli.ExactArgs(),
 		RunE: a.WithClient(func(c *cobra.Command, _ []string, cl *client.Client) error {
-			r, err := cl.Rotate(c.Context(), why)
+			r, err := cl.Rotate(c.Context(), reason)
 			if err != nil {
 				return err
 			}
@@ -374,7 +374,7 @@ reconnect. Unused join tokens are revoked because they refer to the old CA.`,
 			return nil
 		}),
 	}
-	c.Flags().StringVar(&why, "reason", "", "reason to record in the audit log")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit log")
 	return c
 }
 

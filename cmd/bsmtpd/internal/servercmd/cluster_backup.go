@@ -42,32 +42,32 @@ is 0.`,
   bsmtpd cluster backup - | zstd | ssh vault "cat > bsmtpd.zst"`,
 		Args: cli.ExactArgs("FILE"),
 		RunE: a.WithClient(func(c *cobra.Command, args []string, cl *client.Client) error {
-			keyOfBackup(c.Context(), a, cl)
+			printBackupKey(c.Context(), a, cl)
 			if args[0] == "-" {
 				if output.IsTerminal(a.RawOut) {
 					return cli.Usagef("cannot write a backup to a terminal; specify a file or pipe the output")
 				}
 				a.Out.Flush()
-				_, err := cl.Backup(c.Context(), a.RawOut, copying(a, "backup"))
-				wipe(a)
+				_, err := cl.Backup(c.Context(), a.RawOut, copyProgress(a, "backup"))
+				clearProgress(a)
 				return err
 			}
-			return backup(c.Context(), a, cl, args[0], force)
+			return backupToFile(c.Context(), a, cl, args[0], force)
 		}),
 	}
 	c.Flags().BoolVar(&force, "force", false, "overwrite an existing file")
 	return c
 }
 
-// keyOfBackup says which key a backup will need, and warns where that may be gone already.
-func keyOfBackup(ctx context.Context, a *cli.App, cl *client.Client) {
+// printBackupKey says which key a backup will need, and warns where that may be gone already.
+func printBackupKey(ctx context.Context, a *cli.App, cl *client.Client) {
 	s, err := cl.Status(ctx)
 	if err != nil || s.Encryption == nil || !s.Encryption.On {
 		return
 	}
 	for _, w := range s.Warnings {
-		if why, lost := strings.CutPrefix(w, wire.Unstartable); lost {
-			a.Note("warning: this backup cannot be restored without key %s: %s", output.Sanitize(s.Encryption.Key), output.Sanitize(why))
+		if reason, lost := strings.CutPrefix(w, wire.Unstartable); lost {
+			a.Note("warning: this backup cannot be restored without key %s: %s", output.Sanitize(s.Encryption.Key), output.Sanitize(reason))
 			return
 		}
 	}
@@ -76,55 +76,55 @@ func keyOfBackup(ctx context.Context, a *cli.App, cl *client.Client) {
 	}
 }
 
-// backup makes the file under another name, so that one that is not whole is never
+// backupToFile makes the file under another name, so that one that is not whole is never
 // taken for a backup.
-func backup(ctx context.Context, a *cli.App, cl *client.Client, name string, force bool) error {
-	files := a.Host.FS
-	if _, err := files.Stat(name); err == nil && !force {
+func backupToFile(ctx context.Context, a *cli.App, cl *client.Client, name string, force bool) error {
+	fsys := a.Host.FS
+	if _, err := fsys.Stat(name); err == nil && !force {
 		return fmt.Errorf("%s already exists; choose another name or use --force", name)
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	began := time.Now()
+	start := time.Now()
 	tmp := name + ".part"
-	got, err := backupTo(ctx, a, cl, tmp)
-	wipe(a)
+	fetched, err := downloadBackup(ctx, a, cl, tmp)
+	clearProgress(a)
 	var info node.BackupInfo
 	if err == nil {
-		info, err = checkBackup(a, tmp, got)
+		info, err = checkBackup(a, tmp, fetched)
 	}
 	if err == nil {
-		err = files.Rename(tmp, name)
+		err = fsys.Rename(tmp, name)
 	}
 	if err == nil {
-		err = host.SyncDir(files, files.PathDir(name))
+		err = host.SyncDir(fsys, fsys.PathDir(name))
 	}
 	if err != nil {
-		if rerr := files.Remove(tmp); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
+		if rerr := fsys.Remove(tmp); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 			err = errors.Join(err, rerr)
 		}
 		return err
 	}
-	what := output.Size(info.Bytes)
-	if got.Encrypted {
-		what += ", encrypted,"
+	size := output.Size(info.Bytes)
+	if fetched.Encrypted {
+		size += ", encrypted,"
 	}
-	if err := a.PrintResult(told{name, info.At.Std(), info, got.Encrypted}, "%s: %s as of %s, in %s", name, what, output.Timestamp(info.At.Std()), output.Duration(time.Since(began))); err != nil {
+	if err := a.PrintResult(backupResult{name, info.At.Std(), info, fetched.Encrypted}, "%s: %s as of %s, in %s", name, size, output.Timestamp(info.At.Std()), output.Duration(time.Since(start))); err != nil {
 		return err
 	}
-	return unreadable(info)
+	return lostChunksError(info)
 }
 
-// told is a backup in JSON.
-type told struct {
+// backupResult is a backup in JSON.
+type backupResult struct {
 	File string    `json:"file"`
 	At   time.Time `json:"at"`
 	node.BackupInfo
 	Encrypted bool `json:"encrypted,omitempty"`
 }
 
-// unreadable is the error of a backup that lacks what its node could not read itself.
-func unreadable(b node.BackupInfo) error {
+// lostChunksError is the error of a backup that lacks what its node could not read itself.
+func lostChunksError(b node.BackupInfo) error {
 	if b.LostChunks == 0 {
 		return nil
 	}
@@ -133,31 +133,31 @@ func unreadable(b node.BackupInfo) error {
 		output.Plural(int64(b.LostChunks), "chunk"), output.Sanitize(b.Node))
 }
 
-func backupTo(ctx context.Context, a *cli.App, cl *client.Client, name string) (got client.Fetched, err error) {
+func downloadBackup(ctx context.Context, a *cli.App, cl *client.Client, name string) (fetched client.Fetched, err error) {
 	f, err := a.Host.FS.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
-		return got, err
+		return fetched, err
 	}
 	if err := a.Host.FS.Chmod(name, 0o600); err != nil {
-		return got, errors.Join(err, f.Close())
+		return fetched, errors.Join(err, f.Close())
 	}
-	got, err = cl.Backup(ctx, f, copying(a, "backup"))
+	fetched, err = cl.Backup(ctx, f, copyProgress(a, "backup"))
 	if err == nil {
 		err = f.Sync()
 	}
-	return got, errors.Join(err, f.Close())
+	return fetched, errors.Join(err, f.Close())
 }
 
 // checkBackup reads a backup as a restore would. With an encrypted one its node has done that.
-func checkBackup(a *cli.App, name string, got client.Fetched) (node.BackupInfo, error) {
+func checkBackup(a *cli.App, name string, fetched client.Fetched) (node.BackupInfo, error) {
 	f, err := a.Host.FS.Open(name)
 	if err != nil {
 		return node.BackupInfo{}, err
 	}
 	defer f.Close()
 	var info node.BackupInfo
-	if got.Encrypted {
-		info, err = checkEncrypted(f, got)
+	if fetched.Encrypted {
+		info, err = checkEncrypted(f, fetched)
 	} else {
 		info, err = node.CheckBackup(f)
 	}
@@ -167,23 +167,23 @@ func checkBackup(a *cli.App, name string, got client.Fetched) (node.BackupInfo, 
 	return info, nil
 }
 
-func checkEncrypted(f io.Reader, got client.Fetched) (info node.BackupInfo, err error) {
+func checkEncrypted(f io.Reader, fetched client.Fetched) (info node.BackupInfo, err error) {
 	sum := sha256.New()
 	if _, err := io.Copy(sum, f); err != nil {
 		return info, err
 	}
-	if hex.EncodeToString(sum.Sum(nil)) != got.SHA256 {
+	if hex.EncodeToString(sum.Sum(nil)) != fetched.SHA256 {
 		return info, errors.New("the file's checksum does not match the data written")
 	}
-	if err := json.Unmarshal([]byte(got.About), &info); err != nil {
+	if err := json.Unmarshal([]byte(fetched.About), &info); err != nil {
 		return info, fmt.Errorf("the node returned invalid backup metadata: %w", err)
 	}
-	info.Bytes = got.Bytes
+	info.Bytes = fetched.Bytes
 	return info, nil
 }
 
-// copying tells a person at a terminal how far a copy is; nil: there is none.
-func copying(a *cli.App, what string) func(done, total int64) {
+// copyProgress tells a person at a terminal how far a copy is; nil: there is none.
+func copyProgress(a *cli.App, label string) func(done, total int64) {
 	if !output.IsTerminal(a.Err) {
 		return nil
 	}
@@ -194,19 +194,19 @@ func copying(a *cli.App, what string) func(done, total int64) {
 		}
 		last = time.Now()
 		if total < 0 {
-			fmt.Fprintf(a.Err, "\r\x1b[K%s: %s", what, output.Size(done))
+			fmt.Fprintf(a.Err, "\r\x1b[K%s: %s", label, output.Size(done))
 			return
 		}
 		percent := int64(100)
 		if total > 0 {
 			percent = done * 100 / total
 		}
-		fmt.Fprintf(a.Err, "\r\x1b[K%s: %s of %s, %d %%", what, output.Size(done), output.Size(total), percent)
+		fmt.Fprintf(a.Err, "\r\x1b[K%s: %s of %s, %d %%", label, output.Size(done), output.Size(total), percent)
 	}
 }
 
 func clusterRestore(a *cli.App) *cobra.Command {
-	var o offline
+	var o offlineFlags
 	c := &cobra.Command{
 		Use:   "restore {FILE | -}",
 		Short: "Restore a backup as a new single-node cluster",
@@ -222,7 +222,7 @@ there, the data directory is encrypted whether or not the backup was.`,
   ssh vault "cat bsmtpd.zst" | zstd -d | bsmtpd cluster restore - --config /etc/bsmtpd/bsmtpd.yaml`,
 		Args: cli.ExactArgs("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
-			conf, err := o.load(a)
+			conf, err := o.loadConfig(a)
 			if err != nil {
 				return err
 			}
@@ -231,26 +231,26 @@ there, the data directory is encrypted whether or not the backup was.`,
 				return err
 			}
 			defer f.Close()
-			info, err := node.Restore(a.Host, conf.Node, f, progress(a))
-			wipe(a)
+			info, err := node.Restore(a.Host, conf.Node, f, checkProgress(a))
+			clearProgress(a)
 			if err != nil {
 				return err
 			}
 			if err := a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "at": info.At.Std(), "rows": info.Records},
-				"restored %s from the backup of cluster %s taken at %s; start the node with \"%s\", then add other nodes", conf.Node.DataDir, output.Sanitize(info.Cluster), output.Timestamp(info.At.Std()), o.serve(a)); err != nil {
+				"restored %s from the backup of cluster %s taken at %s; start the node with \"%s\", then add other nodes", conf.Node.DataDir, output.Sanitize(info.Cluster), output.Timestamp(info.At.Std()), o.serveCommandLine(a)); err != nil {
 				return err
 			}
 			a.Note("backups do not include mirror keys; each domain in \"bsmtpd mirror list\" needs a new password")
-			return unreadable(info)
+			return lostChunksError(info)
 		},
 	}
-	o.add(c, a)
+	o.addTo(c, a)
 	return c
 }
 
 func clusterRescue(a *cli.App) *cobra.Command {
-	var o offline
-	var sure bool
+	var o offlineFlags
+	var confirmed bool
 	c := &cobra.Command{
 		Use:   "rescue",
 		Short: "Recover from permanent quorum loss using this node alone",
@@ -265,57 +265,57 @@ nodes of the old cluster with their existing data.`,
 		Example: "  bsmtpd cluster rescue --config /etc/bsmtpd/bsmtpd.yaml --the-others-are-gone",
 		Args:    cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			conf, err := o.load(a)
+			conf, err := o.loadConfig(a)
 			if err != nil {
 				return err
 			}
-			if !sure {
+			if !confirmed {
 				return cli.Usagef("this discards data that only the other nodes have; use --the-others-are-gone to confirm that they will never be started again")
 			}
-			done, err := node.Rescue(a.Host, conf.Node)
+			result, err := node.Rescue(a.Host, conf.Node)
 			if err != nil {
 				return err
 			}
-			return a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "cluster": done.Cluster, "entry": done.Entry, "tail": done.Tail},
+			return a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name, "cluster": result.Cluster, "entry": result.Entry, "tail": result.Tail},
 				"node %s is now a single-node cluster with Raft log entries up to %d (%d not known to be committed); "+
-					"start it with \"%s\", without --join, then add new nodes", conf.Node.Name, done.Entry, done.Tail, o.serve(a))
+					"start it with \"%s\", without --join, then add new nodes", conf.Node.Name, result.Entry, result.Tail, o.serveCommandLine(a))
 		},
 	}
-	o.add(c, a)
-	c.Flags().BoolVar(&sure, "the-others-are-gone", false, "confirm that no other node of this cluster will be started again with its existing data")
+	o.addTo(c, a)
+	c.Flags().BoolVar(&confirmed, "the-others-are-gone", false, "confirm that no other node of this cluster will be started again with its existing data")
 	return c
 }
 
-// offline are the flags of commands that work on the data directory of a stopped
+// offlineFlags are the flags of commands that work on the data directory of a stopped
 // server: they go by its configuration.
-type offline struct {
-	file string
-	sets []string
+type offlineFlags struct {
+	file      string
+	overrides []string
 }
 
-func (o *offline) add(c *cobra.Command, a *cli.App) {
+func (o *offlineFlags) addTo(c *cobra.Command, a *cli.App) {
 	c.Flags().StringVar(&o.file, "config", a.Getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, if set)")
-	c.Flags().StringArrayVar(&o.sets, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
+	c.Flags().StringArrayVar(&o.overrides, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
 }
 
-// serve is the command line that serves from the same directory. It says what was said
+// serveCommandLine is the command line that serves from the same directory. It says what was said
 // as flags, and not what stands in the environment.
-func (o *offline) serve(a *cli.App) string {
-	words := []string{"bsmtpd", "serve"}
+func (o *offlineFlags) serveCommandLine(a *cli.App) string {
+	args := []string{"bsmtpd", "serve"}
 	if o.file != "" && o.file != a.Getenv("BSMTPD_CONFIG") {
-		words = append(words, "--config", output.ShellQuote(o.file))
+		args = append(args, "--config", output.ShellQuote(o.file))
 	}
 	if a.DataDir != "" {
-		words = append(words, "--data", output.ShellQuote(a.DataDir))
+		args = append(args, "--data", output.ShellQuote(a.DataDir))
 	}
-	for _, s := range o.sets {
-		words = append(words, "--set", output.ShellQuote(s))
+	for _, s := range o.overrides {
+		args = append(args, "--set", output.ShellQuote(s))
 	}
-	return strings.Join(words, " ")
+	return strings.Join(args, " ")
 }
 
-func (o *offline) load(a *cli.App) (*config.Config, error) {
-	source, err := source(a, o.file, o.sets)
+func (o *offlineFlags) loadConfig(a *cli.App) (*config.Config, error) {
+	source, err := configSource(a, o.file, o.overrides)
 	if err != nil {
 		return nil, err
 	}

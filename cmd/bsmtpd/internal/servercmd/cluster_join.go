@@ -14,7 +14,7 @@ import (
 )
 
 func clusterInit(a *cli.App) *cobra.Command {
-	var o offline
+	var o offlineFlags
 	c := &cobra.Command{
 		Use:   "init",
 		Short: "Initialize the first node of a new cluster",
@@ -27,7 +27,7 @@ second, empty cluster by accident.`,
 		Example: "  bsmtpd cluster init --config /etc/bsmtpd/bsmtpd.yaml",
 		Args:    cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			conf, err := o.load(a)
+			conf, err := o.loadConfig(a)
 			if err != nil {
 				return err
 			}
@@ -39,24 +39,24 @@ second, empty cluster by accident.`,
 				return a.PrintJSON(map[string]string{"cluster": id.Cluster, "node": id.Node, "data": conf.Node.DataDir})
 			}
 			fmt.Fprintf(a.Out, "initialized %s for node %s, the first node of cluster %s\n", conf.Node.DataDir, id.Node, id.Cluster)
-			fmt.Fprintln(a.Out, "start the node:       "+o.serve(a))
-			at := conf.Node.Cluster.AdvertisedAddr()
-			if at == "" {
+			fmt.Fprintln(a.Out, "start the node:       "+o.serveCommandLine(a))
+			addr := conf.Node.Cluster.AdvertisedAddr()
+			if addr == "" {
 				a.Note("node.cluster.listen is not set; set it to HOST:PORT so that other nodes can join")
 				return nil
 			}
 			fmt.Fprintf(a.Out, "create a join token:  bsmtpd cluster token --data %s\n", conf.Node.DataDir)
-			_, err = fmt.Fprintf(a.Out, "on the other nodes:   bsmtpd serve --join %s --token-file FILE\n", at)
+			_, err = fmt.Fprintf(a.Out, "on the other nodes:   bsmtpd serve --join %s --token-file FILE\n", addr)
 			return err
 		},
 	}
-	o.add(c, a)
+	o.addTo(c, a)
 	return c
 }
 
 func clusterJoin(a *cli.App) *cobra.Command {
-	var o offline
-	var token joinToken
+	var o offlineFlags
+	var token joinTokenFlags
 	c := &cobra.Command{
 		Use:   "join ADDR",
 		Short: "Join a cluster without starting the node",
@@ -69,60 +69,60 @@ directory that already belongs to the cluster is left unchanged.`,
 		Example: `  bsmtpd cluster join 192.0.2.1:2600 --token-file token --config /etc/bsmtpd/bsmtpd.yaml`,
 		Args:    cli.ExactArgs("ADDR"),
 		RunE: func(c *cobra.Command, args []string) error {
-			conf, err := o.load(a)
+			conf, err := o.loadConfig(a)
 			if err != nil {
 				return err
 			}
-			text, err := token.read(a)
+			secret, err := token.read(a)
 			if err != nil {
 				return err
 			}
-			j, err := node.Join(c.Context(), a.Host, conf.Node, args[0], text, cli.Version())
+			j, err := node.Join(c.Context(), a.Host, conf.Node, args[0], secret, cli.Version())
 			if err != nil {
 				return err
 			}
-			told := fmt.Sprintf("node %s has joined cluster %s; start it with \"%s\"", j.Identity.Node, j.Identity.Cluster, o.serve(a))
+			message := fmt.Sprintf("node %s has joined cluster %s; start it with \"%s\"", j.Identity.Node, j.Identity.Cluster, o.serveCommandLine(a))
 			if j.AlreadyMember {
-				told = fmt.Sprintf("node %s already belongs to cluster %s; nothing was changed. If the node was removed from the cluster, empty %s and run this command again", j.Identity.Node, j.Identity.Cluster, conf.Node.DataDir)
+				message = fmt.Sprintf("node %s already belongs to cluster %s; nothing was changed. If the node was removed from the cluster, empty %s and run this command again", j.Identity.Node, j.Identity.Cluster, conf.Node.DataDir)
 			}
 			return a.PrintResult(map[string]any{"cluster": j.Identity.Cluster, "node": j.Identity.Node, "data": conf.Node.DataDir, "already": j.AlreadyMember},
-				"%s", told)
+				"%s", message)
 		},
 	}
-	o.add(c, a)
-	token.add(c)
+	o.addTo(c, a)
+	token.addTo(c)
 	return c
 }
 
-// joinToken says by which token a node joins. As a flag everybody on the machine can
+// joinTokenFlags says by which token a node joins. As a flag everybody on the machine can
 // see it while the command runs; it is taken, because it lives for an hour.
-type joinToken struct{ text, file string }
+type joinTokenFlags struct{ value, file string }
 
-func (t *joinToken) add(c *cobra.Command) {
-	c.Flags().StringVar(&t.text, "token", "", "join token; visible to other local users, so prefer --token-file or $"+cli.EnvToken)
+func (t *joinTokenFlags) addTo(c *cobra.Command) {
+	c.Flags().StringVar(&t.value, "token", "", "join token; visible to other local users, so prefer --token-file or $"+cli.EnvToken)
 	c.Flags().StringVar(&t.file, "token-file", "", "file containing the join token, or - for standard input (default: the token in $"+cli.EnvToken+")")
 }
 
-func (t *joinToken) read(a *cli.App) (string, error) {
+func (t *joinTokenFlags) read(a *cli.App) (string, error) {
 	switch {
-	case t.text != "" && t.file != "":
+	case t.value != "" && t.file != "":
 		return "", cli.Usagef("--token and --token-file are mutually exclusive")
-	case t.text != "":
-		return t.text, nil
+	case t.value != "":
+		return t.value, nil
 	case t.file == "-":
 		return a.ReadTokenLine()
 	case t.file != "":
 		return a.ReadTokenFile(t.file)
 	}
-	if text := a.Getenv(cli.EnvToken); text != "" {
-		return strings.TrimSpace(text), nil
+	if secret := a.Getenv(cli.EnvToken); secret != "" {
+		return strings.TrimSpace(secret), nil
 	}
 	return "", cli.Usagef("a join token is required: use --token-file FILE or set $%s; create one with \"bsmtpd cluster token\" on a member", cli.EnvToken)
 }
 
-// join makes the data directory of a node that is to join before it serves.
-func join(ctx context.Context, a *cli.App, conf *config.Config, member string, token joinToken) error {
-	text, err := token.read(a)
+// joinIfNeeded makes the data directory of a node that is to join before it serves.
+func joinIfNeeded(ctx context.Context, a *cli.App, conf *config.Config, member string, token joinTokenFlags) error {
+	secret, err := token.read(a)
 	if err != nil {
 		// A service goes on saying --join when its token has long been thrown away.
 		if member, merr := node.IsMember(a.Host, conf.Node); member || merr != nil {
@@ -130,7 +130,7 @@ func join(ctx context.Context, a *cli.App, conf *config.Config, member string, t
 		}
 		return err
 	}
-	j, err := node.JoinWithRetry(ctx, a.Host, conf.Node, member, text, cli.Version(), func(err error) {
+	j, err := node.JoinWithRetry(ctx, a.Host, conf.Node, member, secret, cli.Version(), func(err error) {
 		a.Note("bsmtpd: %s; retrying", output.Sanitize(err.Error()))
 	})
 	if err == nil && !j.AlreadyMember {

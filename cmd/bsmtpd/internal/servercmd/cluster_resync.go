@@ -8,7 +8,7 @@ import (
 )
 
 func clusterResync(a *cli.App) *cobra.Command {
-	var o offline
+	var o offlineFlags
 	c := &cobra.Command{
 		Use:   "resync",
 		Short: "Resync this node from the leader at its next start, keeping its mail",
@@ -23,7 +23,7 @@ too. Start the node soon to limit these duplicates.`,
 		Example: "  bsmtpd cluster resync --config /etc/bsmtpd/bsmtpd.yaml",
 		Args:    cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			conf, err := o.load(a)
+			conf, err := o.loadConfig(a)
 			if err != nil {
 				return err
 			}
@@ -31,9 +31,9 @@ too. Start the node soon to limit these duplicates.`,
 				return err
 			}
 			return a.PrintResult(map[string]any{"data": conf.Node.DataDir, "node": conf.Node.Name},
-				"node %s will copy the leader's state at its next start; start it with \"%s\"", conf.Node.Name, o.serve(a))
+				"node %s will copy the leader's state at its next start; start it with \"%s\"", conf.Node.Name, o.serveCommandLine(a))
 		},
 	}
-	o.add(c, a)
+	o.addTo(c, a)
 	return c
 }

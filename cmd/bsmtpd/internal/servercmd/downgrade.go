@@ -54,7 +54,7 @@ restored.`,
 }
 
 func spoolDowngradeCommand(a *cli.App) *cobra.Command {
-	var o offline
+	var o offlineFlags
 	var yes bool
 	c := &cobra.Command{
 		Use:   "downgrade",
@@ -77,22 +77,22 @@ converted directory.`,
   bsmtpd spool downgrade --config /etc/bsmtpd/bsmtpd.yaml`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			conf, err := o.load(a)
+			conf, err := o.loadConfig(a)
 			if err != nil {
 				return err
 			}
-			anyNode(o.file, conf)
+			clearDefaultNodeName(o.file, conf)
 			if err := a.ConfirmDestruction(yes, downgradeLosses); err != nil {
 				return err
 			}
-			done, err := node.Downgrade(c.Context(), a.Host, conf.Node)
+			result, err := node.Downgrade(c.Context(), a.Host, conf.Node)
 			if err != nil {
 				return err
 			}
-			return a.PrintResult(done, "%s of node %s now uses data format %d; install and start the release that predates the spam filter", conf.Node.DataDir, done.Node, done.Format)
+			return a.PrintResult(result, "%s of node %s now uses data format %d; install and start the release that predates the spam filter", conf.Node.DataDir, result.Node, result.Format)
 		},
 	}
-	o.add(c, a)
+	o.addTo(c, a)
 	c.Flags().BoolVar(&yes, "yes", false, cli.YesHelp)
 	return c
 }

@@ -21,14 +21,14 @@ import (
 
 // KeyCommand returns "bsmtpd key".
 func KeyCommand(a *cli.App) *cobra.Command {
-	fresh, exchange := keyNew(a), keyExchange(a)
-	a.AddDataFlag(exchange)
-	a.AddServerFlags(exchange)
-	a.AddOutputFlag(exchange)
+	generate, rotate := keyNew(a), keyRotate(a)
+	a.AddDataFlag(rotate)
+	a.AddServerFlags(rotate)
+	a.AddOutputFlag(rotate)
 	return cli.Group("key", "Generate and rotate keys for encryption at rest",
 		`Generate and rotate the key that encrypts a node's mail, state store and backups
 (node.encryption). Each node is configured separately. "bsmtpd status" shows the progress
-of encryption.`, fresh, exchange)
+of encryption.`, generate, rotate)
 }
 
 func keyNew(a *cli.App) *cobra.Command {
@@ -58,26 +58,26 @@ and backups cannot be read without it.`,
 
 // writeKey never writes over a file: that may be the only copy of a key.
 func writeKey(a *cli.App, name, line string) error {
-	files := a.Host.FS
-	if _, err := files.Stat(name); err == nil {
+	fsys := a.Host.FS
+	if _, err := fsys.Stat(name); err == nil {
 		return fmt.Errorf(`%s already exists and was not changed; to rotate the key, insert the output of "bsmtpd key new" as its first line`, name)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	f, err := files.Create(name, vfs.WriteCategoryUnspecified)
+	f, err := fsys.Create(name, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
-	if err = files.Chmod(name, 0o600); err == nil {
+	if err = fsys.Chmod(name, 0o600); err == nil {
 		_, err = f.Write([]byte(line))
 	}
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, files.Remove(name))
+		return errors.Join(err, fsys.Remove(name))
 	}
-	return host.SyncDir(files, files.PathDir(name))
+	return host.SyncDir(fsys, fsys.PathDir(name))
 }
 
-func keyExchange(a *cli.App) *cobra.Command {
+func keyRotate(a *cli.App) *cobra.Command {
 	var wait bool
 	c := &cobra.Command{
 		Use:   "rotate",
@@ -108,7 +108,7 @@ and then discards the old data keys.`,
 			if !wait {
 				return a.PrintResult(e, `key %s is in use, with data key %d; "bsmtpd status" shows the re-encryption progress`, output.Sanitize(e.Key), e.DataKey)
 			}
-			if e, err = rewritten(c.Context(), a, cl); err != nil {
+			if e, err = waitForReencryption(c.Context(), a, cl); err != nil {
 				return err
 			}
 			return a.PrintResult(e, "key %s is in use, and all files are encrypted with data key %d", output.Sanitize(e.Key), e.DataKey)
@@ -118,12 +118,12 @@ and then discards the old data keys.`,
 	return c
 }
 
-// rewrittenLook is how often a node is asked whether it is done.
-const rewrittenLook = time.Second
+// reencryptPollInterval is how often a node is asked whether it is done.
+const reencryptPollInterval = time.Second
 
-func rewritten(ctx context.Context, a *cli.App, cl *client.Client) (wire.Encryption, error) {
-	defer wipe(a)
-	for told := false; ; {
+func waitForReencryption(ctx context.Context, a *cli.App, cl *client.Client) (wire.Encryption, error) {
+	defer clearProgress(a)
+	for warned := false; ; {
 		s, err := cl.Status(ctx)
 		switch {
 		case err != nil:
@@ -134,16 +134,16 @@ func rewritten(ctx context.Context, a *cli.App, cl *client.Client) (wire.Encrypt
 			return *s.Encryption, nil
 		}
 		for _, w := range s.Warnings {
-			if strings.HasPrefix(w, wire.Unrewritten) && !told {
-				told = true
-				wipe(a)
+			if strings.HasPrefix(w, wire.Unrewritten) && !warned {
+				warned = true
+				clearProgress(a)
 				a.Note("%s", w)
 			}
 		}
 		if output.IsTerminal(a.Err) {
 			fmt.Fprintf(a.Err, "\r\x1b[K%s left to re-encrypt", output.Size(s.Encryption.LeftBytes))
 		}
-		if err := host.Sleep(ctx, rewrittenLook); err != nil {
+		if err := host.Sleep(ctx, reencryptPollInterval); err != nil {
 			return wire.Encryption{}, err
 		}
 	}

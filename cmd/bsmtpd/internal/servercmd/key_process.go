@@ -11,17 +11,17 @@ import (
 )
 
 // startKeyProcess lets a server run the command that gives its key, and no other, also when it is confined.
-func startKeyProcess(a *cli.App, command string) (end func(), err error) {
+func startKeyProcess(a *cli.App, command string) (stop func(), err error) {
 	var p *host.KeyProcess
-	end = func() {}
+	stop = func() {}
 	if command != "" {
 		if p, err = host.StartKeyProcess(command); err != nil {
 			return nil, fmt.Errorf("node.encryption.key_command: cannot start the key process: %w", err)
 		}
-		end = func() { p.Close() }
+		stop = func() { p.Close() }
 	}
 	a.Host.KeyCommand = p.Run
-	return end, nil
+	return stop, nil
 }
 
 // IsKeyProcess reports whether a server has started this process for that.

@@ -24,10 +24,10 @@ import (
 // ServeCommand returns "bsmtpd serve".
 func ServeCommand(a *cli.App) *cobra.Command {
 	var file string
-	var sets []string
+	var overrides []string
 	var init bool
-	var member string
-	var token joinToken
+	var joinAddr string
+	var token joinTokenFlags
 	c := &cobra.Command{
 		Use:   "serve",
 		Short: "Run the server",
@@ -59,34 +59,34 @@ sockets are used for the configured addresses.`,
   bsmtpd serve --config /etc/bsmtpd/bsmtpd.yaml --join 192.0.2.1:2600 --token-file token`,
 		Args: cli.ExactArgs(),
 		RunE: func(c *cobra.Command, _ []string) error {
-			source, err := source(a, file, sets)
+			source, err := configSource(a, file, overrides)
 			if err != nil {
 				return err
 			}
-			if member == "" && (token.text != "" || token.file != "") {
+			if joinAddr == "" && (token.value != "" || token.file != "") {
 				return cli.Usagef("--token and --token-file require --join ADDR")
 			}
-			return serve(c.Context(), a, source, member != "", func(conf *config.Config) error {
-				if member == "" {
+			return serve(c.Context(), a, source, joinAddr != "", func(conf *config.Config) error {
+				if joinAddr == "" {
 					return node.CheckDataDirExists(a.Host, conf.Node)
 				}
-				return join(c.Context(), a, conf, member, token)
+				return joinIfNeeded(c.Context(), a, conf, joinAddr, token)
 			}, init)
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&file, "config", a.Getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, if set)")
-	f.StringArrayVar(&sets, "set", nil, "setting as key=value; overrides the file and the environment")
+	f.StringArrayVar(&overrides, "set", nil, "setting as key=value; overrides the file and the environment")
 	f.BoolVar(&init, "init", false, "initialize an empty data directory for a new standalone server (no node.cluster.listen)")
-	f.StringVar(&member, "join", "", "HOST:PORT of a cluster member to join, if the data directory is new or empty")
-	token.add(c)
+	f.StringVar(&joinAddr, "join", "", "HOST:PORT of a cluster member to join, if the data directory is new or empty")
+	token.addTo(c)
 	return c
 }
 
-// source says where the settings come from: file, environment and flags.
-func source(a *cli.App, file string, sets []string) (config.Options, error) {
+// configSource says where the settings come from: file, environment and flags.
+func configSource(a *cli.App, file string, overrides []string) (config.Options, error) {
 	o := config.Options{FS: a.Host.FS, File: file, Environ: a.Environ, Flags: map[string]string{}}
-	for _, s := range sets {
+	for _, s := range overrides {
 		key, value, ok := strings.Cut(s, "=")
 		if !ok {
 			return o, cli.Usagef("--set %s: expected key=value, for example --set node.log.level=debug", s)
@@ -106,9 +106,9 @@ func source(a *cli.App, file string, sets []string) (config.Options, error) {
 	return o, nil
 }
 
-// warnings are those of the settings, and of what the system says in their place. Who tries a server
+// configWarnings are those of the settings, and of what the system says in their place. Who tries a server
 // without a configuration is not to be bothered.
-func warnings(a *cli.App, conf *config.Config, file string) []string {
+func configWarnings(a *cli.App, conf *config.Config, file string) []string {
 	out := conf.Warnings()
 	if conf.Node.Hostname != "" || file == "" || a.Host.Name == nil {
 		return out
@@ -121,61 +121,61 @@ func warnings(a *cli.App, conf *config.Config, file string) []string {
 
 // serve runs the server. first is done before the data directory is opened. The process is
 // confined for good, so a test runs it as a program.
-func serve(ctx context.Context, a *cli.App, source config.Options, joins bool, first func(*config.Config) error, init bool) (err error) {
+func serve(ctx context.Context, a *cli.App, source config.Options, joining bool, prepare func(*config.Config) error, init bool) (err error) {
 	conf, err := config.Load(source)
 	if err != nil {
 		return err
 	}
-	handed, err := host.InheritSockets(a.Host.Net, a.Getenv("LISTEN_PID"), a.Getenv("LISTEN_FDS"))
+	inherited, err := host.InheritSockets(a.Host.Net, a.Getenv("LISTEN_PID"), a.Getenv("LISTEN_FDS"))
 	if err != nil {
 		return err
 	}
-	a.Host.Net = handed
-	made, err := asUser(source, conf, joins || conf.Node.Cluster.Listen == "", func() error { return first(conf) })
+	a.Host.Net = inherited
+	created, err := switchUser(source, conf, joining || conf.Node.Cluster.Listen == "", func() error { return prepare(conf) })
 	defer func() { // an empty one would be taken for a disk that is not mounted
-		if names, _ := a.Host.FS.List(conf.Node.DataDir); made && err != nil && len(names) == 0 && a.Host.FS.Remove(conf.Node.DataDir) != nil {
+		if names, _ := a.Host.FS.List(conf.Node.DataDir); created && err != nil && len(names) == 0 && a.Host.FS.Remove(conf.Node.DataDir) != nil {
 			err = fmt.Errorf("%w; %s was created, so use --init at the next start", err, conf.Node.DataDir)
 		}
 	}()
 	if err != nil {
 		return err
 	}
-	endKeyProcess, err := startKeyProcess(a, conf.Node.Encryption.KeyCommand)
+	stopKeyProcess, err := startKeyProcess(a, conf.Node.Encryption.KeyCommand)
 	if err != nil {
 		return err
 	}
-	defer endKeyProcess()
-	collectAt(a, conf.Node.GCPercent, debug.SetGCPercent)
-	log, level, lines := node.NewLog(a.Err, conf.Node.Log)
-	defer lines.Close()
+	defer stopKeyProcess()
+	startGCTuner(a, conf.Node.GCPercent, debug.SetGCPercent)
+	log, level, logWriter := node.NewLog(a.Err, conf.Node.Log)
+	defer logWriter.Close()
 	// Whoever reads the log may go: journald that is restarted, a pipe that ends. Unasked, Go ends the program with the
 	// next line, and systemd takes that for a wish to stop. That holds to the last line, which may say why the server ends.
 	pipe := make(chan os.Signal, 1)
 	signal.Notify(pipe, syscall.SIGPIPE)
-	for _, w := range warnings(a, conf, source.File) {
+	for _, w := range configWarnings(a, conf, source.File) {
 		log.Warn("configuration warning", "why", w)
 	}
-	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.Host, Log: log, Level: level, LogError: lines.Err, Version: cli.Version(), Init: init || made,
-		EnterSandbox: confinement(source, conf, handed)})
+	n, err := node.New(node.Options{Config: conf, Source: source, Host: a.Host, Log: log, Level: level, LogError: logWriter.Err, Version: cli.Version(), Init: init || created,
+		EnterSandbox: sandboxFunc(source, conf, inherited)})
 	if err != nil {
 		return err
 	}
-	listens := n.ListenAddrs()
-	for _, key := range slices.Sorted(maps.Keys(listens)) {
-		fmt.Fprintf(a.Err, "%-20s %s\n", key, strings.Join(listens[key], ", "))
+	addrs := n.ListenAddrs()
+	for _, key := range slices.Sorted(maps.Keys(addrs)) {
+		fmt.Fprintf(a.Err, "%-20s %s\n", key, strings.Join(addrs[key], ", "))
 	}
 	fmt.Fprintf(a.Err, "%-20s %s\n", "data", conf.Node.DataDir)
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
-	ended := make(chan struct{})
-	defer close(ended)
+	done := make(chan struct{})
+	defer close(done)
 	go func() {
 		for {
 			select {
 			case <-hup:
 				n.Reload()
-			case <-ended:
+			case <-done:
 				return
 			}
 		}

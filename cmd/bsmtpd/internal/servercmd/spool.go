@@ -18,8 +18,8 @@ func SpoolCommand(a *cli.App) *cobra.Command {
 		`Verify, salvage or downgrade the data directory of a stopped server.`, spoolVerifyCommand(a), spoolSalvageCommand(a), spoolDowngradeCommand(a))
 }
 
-// anyNode: where nothing names the node, it is whoever the directory says.
-func anyNode(file string, conf *config.Config) {
+// clearDefaultNodeName: where nothing names the node, it is whoever the directory says.
+func clearDefaultNodeName(file string, conf *config.Config) {
 	if file == "" && conf.Node.Name == config.Default().Node.Name {
 		conf.Node.Name = ""
 	}
@@ -27,7 +27,7 @@ func anyNode(file string, conf *config.Config) {
 
 func spoolVerifyCommand(a *cli.App) *cobra.Command {
 	var file string
-	var sets []string
+	var overrides []string
 	c := &cobra.Command{
 		Use:   "verify",
 		Short: "Check the integrity of a stopped server's data directory",
@@ -48,7 +48,7 @@ run; 2 the server will refuse to start.`,
   bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml -o json`,
 		Args: cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
-			source, err := source(a, file, sets)
+			source, err := configSource(a, file, overrides)
 			if err != nil {
 				return err
 			}
@@ -56,47 +56,47 @@ run; 2 the server will refuse to start.`,
 			if err != nil {
 				return err
 			}
-			anyNode(file, conf)
-			report, err := node.Verify(a.Host, conf.Node, progress(a))
-			wipe(a)
+			clearDefaultNodeName(file, conf)
+			report, err := node.Verify(a.Host, conf.Node, checkProgress(a))
+			clearProgress(a)
 			if err != nil {
 				return err
 			}
-			return verified(a, report)
+			return showVerifyReport(a, report)
 		},
 	}
 	c.Flags().StringVar(&file, "config", a.Getenv("BSMTPD_CONFIG"), "configuration file (default $BSMTPD_CONFIG, if set)")
-	c.Flags().StringArrayVar(&sets, "set", nil, "setting as key=value; overrides the file and the environment")
+	c.Flags().StringArrayVar(&overrides, "set", nil, "setting as key=value; overrides the file and the environment")
 	return c
 }
 
-// progress tells a person at a terminal how far a long look is; nil: there is none.
-func progress(a *cli.App) func(string, int64) {
+// checkProgress tells a person at a terminal how far a long look is; nil: there is none.
+func checkProgress(a *cli.App) func(string, int64) {
 	if !output.IsTerminal(a.Err) {
 		return nil
 	}
 	var last time.Time
-	return func(what string, done int64) {
+	return func(stage string, done int64) {
 		if done > 0 && time.Since(last) < 200*time.Millisecond {
 			return
 		}
 		last = time.Now()
-		fmt.Fprintf(a.Err, "\r\x1b[Kchecking %s", what)
+		fmt.Fprintf(a.Err, "\r\x1b[Kchecking %s", stage)
 		if done > 0 {
 			fmt.Fprintf(a.Err, ": %d", done)
 		}
 	}
 }
 
-// wipe removes the line of progress.
-func wipe(a *cli.App) {
+// clearProgress removes the line of progress.
+func clearProgress(a *cli.App) {
 	if output.IsTerminal(a.Err) {
 		fmt.Fprint(a.Err, "\r\x1b[K")
 	}
 }
 
-// verified writes a report, and gives the error that its exit code says.
-func verified(a *cli.App, r *node.Report) error {
+// showVerifyReport writes a report, and gives the error that its exit code says.
+func showVerifyReport(a *cli.App, r *node.Report) error {
 	if a.JSON() {
 		if err := a.PrintJSON(r); err != nil {
 			return err
@@ -115,8 +115,8 @@ func verified(a *cli.App, r *node.Report) error {
 			for _, f := range c.Faults {
 				t.Note("fault", f)
 			}
-			if more := c.FaultCount - int64(len(c.Faults)); more > 0 {
-				t.Note("fault", fmt.Sprintf("and %d more", more))
+			if unlisted := c.FaultCount - int64(len(c.Faults)); unlisted > 0 {
+				t.Note("fault", fmt.Sprintf("and %d more", unlisted))
 			}
 			t.Note(a.Label("action", "do"), c.Advice)
 		}

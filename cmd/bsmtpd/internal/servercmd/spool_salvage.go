@@ -15,7 +15,7 @@ import (
 )
 
 func spoolSalvageCommand(a *cli.App) *cobra.Command {
-	var o offline
+	var o offlineFlags
 	c := &cobra.Command{
 		Use:   "salvage NEWDIR",
 		Short: "Copy every readable message from a damaged data directory into a new one",
@@ -37,30 +37,30 @@ on standard error).`,
 		Example: `  bsmtpd spool salvage /var/lib/bsmtpd/data.new --config /etc/bsmtpd/bsmtpd.yaml > salvage.txt`,
 		Args:    cli.ExactArgs("NEWDIR"),
 		RunE: func(_ *cobra.Command, args []string) error {
-			conf, err := o.load(a)
+			conf, err := o.loadConfig(a)
 			if err != nil {
 				return err
 			}
-			if !slices.Contains(o.sets, "node.name="+conf.Node.Name) { // the name may have to replace a lost identity
-				anyNode(o.file, conf)
+			if !slices.Contains(o.overrides, "node.name="+conf.Node.Name) { // the name may have to replace a lost identity
+				clearDefaultNodeName(o.file, conf)
 			}
-			done, err := node.Salvage(a.Host, conf.Node, args[0], progress(a))
-			wipe(a)
+			result, err := node.Salvage(a.Host, conf.Node, args[0], checkProgress(a))
+			clearProgress(a)
 			if err != nil {
 				return err
 			}
-			return salvaged(a, done)
+			return showSalvageResult(a, result)
 		},
 	}
-	o.add(c, a)
+	o.addTo(c, a)
 	return c
 }
 
-// formerState matches the directories in which a cluster member keeps the state that a resync has replaced.
-var formerState = regexp.MustCompile(`^(damaged|diverged)-[0-9]+$`)
+// replacedStateDir matches the directories in which a cluster member keeps the state that a resync has replaced.
+var replacedStateDir = regexp.MustCompile(`^(damaged|diverged)-[0-9]+$`)
 
-// salvaged writes the result, and returns an error if mail was lost.
-func salvaged(a *cli.App, s *node.SalvageResult) error {
+// showSalvageResult writes the result, and returns an error if mail was lost.
+func showSalvageResult(a *cli.App, s *node.SalvageResult) error {
 	if !a.JSON() && len(s.Findings) > 0 {
 		t := a.Table("KIND", "ID", "QUEUE", a.Label("DETAILS", "WHAT"))
 		for _, f := range s.Findings {
@@ -74,7 +74,7 @@ func salvaged(a *cli.App, s *node.SalvageResult) error {
 		}
 	}
 	next := fmt.Sprintf("move %s away, put %s in its place, and start the server", s.From, s.To)
-	if formerState.MatchString(filepath.Base(s.From)) {
+	if replacedStateDir.MatchString(filepath.Base(s.From)) {
 		next = `do not replace the node's data directory with it; see doc/howto/backup.md`
 	}
 	err := a.PrintResult(s, "%s holds %s; %s", s.To, output.Plural(s.Messages, "message"), next)

@@ -1,0 +1,66 @@
+package servercmd
+
+import (
+	"fmt"
+
+	"bsmtpd/host"
+	"bsmtpd/host/sandbox"
+	"bsmtpd/node/config"
+)
+
+// switchUser does what is to be done first, and then gives up root for node.user. A data directory that
+// may be new is made for that user before; made says so.
+func switchUser(source config.Options, conf *config.Config, canCreateDir bool, prepare func() error) (created bool, err error) {
+	var user *sandbox.User
+	if conf.Node.User != "" {
+		if user, err = sandbox.TargetUser(conf.Node.User); err != nil {
+			return false, fmt.Errorf("node.user: %w", err)
+		}
+	}
+	if user == nil {
+		return false, prepare()
+	}
+	if canCreateDir {
+		if created, err = user.CreateDir(conf.Node.DataDir); err != nil {
+			return false, fmt.Errorf("create the data directory for %s: %w", user.Name, err)
+		}
+	}
+	if err = prepare(); err == nil {
+		if err = user.Switch(); err != nil {
+			err = fmt.Errorf("node.user: %w", err)
+		}
+	}
+	if err != nil {
+		return created, err
+	}
+	// Better now than at the first reload.
+	if _, err := config.Load(source); err != nil {
+		return created, fmt.Errorf("node.user: %s must be able to read the configuration and the files it references: %w", user.Name, err)
+	}
+	return created, nil
+}
+
+// sandboxFunc gives what confines this process when its node has been built.
+func sandboxFunc(source config.Options, conf *config.Config, inherited *host.InheritedSockets) func() (host.SandboxStatus, error) {
+	settings := conf.Node.Sandbox
+	policy := sandbox.Policy{Privileges: sandbox.Mode(settings.Privileges), Landlock: sandbox.Mode(settings.Landlock), Seccomp: sandbox.Mode(settings.Seccomp)}
+	if source.File != "" {
+		policy.ReadPaths = append(policy.ReadPaths, source.File)
+	}
+	for _, p := range conf.Paths() {
+		switch p.Access {
+		case config.AccessRead:
+			policy.ReadPaths = append(policy.ReadPaths, p.Name)
+		case config.AccessWrite:
+			policy.WriteDirs = append(policy.WriteDirs, p.Name)
+		case config.AccessDropDir:
+			policy.DropDirs = append(policy.DropDirs, p.Name)
+		}
+	}
+	return func() (host.SandboxStatus, error) {
+		if err := inherited.CheckAllUsed(); err != nil {
+			return host.SandboxStatus{}, err
+		}
+		return sandbox.ConfineNode(policy)
+	}
+}

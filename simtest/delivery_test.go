@@ -1,0 +1,329 @@
+package simtest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/node/config"
+	"bsmtpd/test/tier"
+)
+
+// The connection breaks after the end of a message and before the reply. The
+// message was kept; it is sent again, and counted as one that may be there twice.
+func TestAPossibleDuplicateIsCounted(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		s := w.AddAccount("jansen")
+		s.SetBehavior(Behavior{NoPipelining: true, DropAt: stageStored})
+		msg := w.SendMail(1)[0]
+		w.Sleep(time.Second)
+		s.SetBehavior(Behavior{NoPipelining: true})
+		w.Sleep(21 * time.Minute)
+		w.WantDelivered("jansen", msg, msg)
+		if n := w.cluster.Metric("delivery_duplicates_possible_total"); n != 1 {
+			t.Errorf("%v messages are counted that may be there twice", n)
+		}
+	})
+}
+
+// A server that greylists gets its mail when the timer comes round.
+func TestAServerThatGreylistsGetsItsMail(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen").SetBehavior(Behavior{Greylist: 5 * time.Minute})
+		messages := w.SendMail(3)
+		w.Sleep(19 * time.Minute)
+		w.WantDelivered("jansen")
+		w.Sleep(2 * time.Minute)
+		w.WantDelivered("jansen", messages...)
+	})
+}
+
+// One message that its server cannot swallow does not keep the others from
+// arriving.
+func TestOnePoisonedMessageDoesNotBlockTheOthers(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		s := w.AddAccount("jansen")
+		w.SetOffline("jansen")
+		messages := w.SendMail(5)
+		s.setPoisonMessage(messages[1].Number)
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		w.Sleep(time.Hour)
+		got := s.MessageNumbers()
+		if len(got) != 4 || w.QueueLen("account/jansen") != 1 {
+			t.Errorf("letters %v came, %d wait", got, w.QueueLen("account/jansen"))
+		}
+		s.setPoisonMessage(0)
+		w.Sleep(21 * time.Minute)
+		if n := w.QueueLen("account/jansen"); n != 0 {
+			t.Errorf("%d letters wait", n)
+		}
+	})
+}
+
+// A large message over a modem takes an hour, and no watchdog ends it.
+func TestALargeMessagePassesASlowLine(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	for _, behavior := range []Behavior{{}, {NoPipelining: true}} {
+		t.Run(fmt.Sprintf("slow=%v", behavior.NoPipelining), func(t *testing.T) {
+			t.Parallel()
+			Run(t, func(w *World) {
+				s := w.AddAccount("jansen")
+				s.SetBehavior(behavior)
+				w.Net.SetLink(s.addr, Link{Latency: 150 * time.Millisecond, Rate: 1200}) // 9600 bit/s
+				msg := w.NewMessage(3_000_000, "jansen")
+				w.must("post", w.Send(msg))
+				if !msg.IsAccepted() {
+					t.Fatalf("the letter was not taken: %s", msg.LastReply())
+				}
+				w.Sleep(55 * time.Minute)
+				w.WantDelivered("jansen", msg)
+			})
+		})
+	}
+}
+
+// B21: over one connection, a queue is drained as fast as the line can carry it,
+// however long the way: here 1 Mbit/s and a round trip of 200 ms.
+func TestDrainRateIsLimitedByBandwidthNotLatency(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		s := w.AddAccount("jansen")
+		const rate = 125_000
+		w.Net.SetLink(s.addr, Link{Latency: 100 * time.Millisecond, Rate: rate})
+		first := w.NewMessage(4096, "jansen") // the first of all goes alone, and waits for its answers
+		w.must("post", w.Send(first))
+		w.Sleep(time.Minute)
+		w.WantDelivered("jansen", first)
+		w.SetOffline("jansen")
+		var messages []*Message
+		bytes := 0
+		for range 400 {
+			msg := w.NewMessage(4096, "jansen")
+			bytes += len(msg.Data)
+			messages = append(messages, msg)
+		}
+		w.must("post", w.Send(messages...))
+		w.SetOnline("jansen")
+		start := time.Now()
+		w.nas.Login("jansen")
+		w.SleepUntil(time.Minute, "the queue is empty", func() bool { return len(s.Deliveries()) == 1+len(messages) })
+		took := time.Since(start)
+		if utilization := float64(bytes) / rate / took.Seconds(); utilization < 0.9 {
+			t.Errorf("%d bytes took %s: %.0f %% of the line", bytes, took, 100*utilization)
+		}
+		w.Sleep(time.Minute)
+		w.WantDelivered("jansen", append([]*Message{first}, messages...)...)
+	})
+}
+
+// A node that loses its power amid a push goes on with it when it is back, and does
+// not wait until the session that has died is given up.
+func TestAPushResumesAfterAPowerFailure(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		s := w.AddAccount("jansen")
+		w.Net.SetLink(s.addr, Link{Latency: 20 * time.Millisecond, Rate: 5000})
+		w.SetOffline("jansen")
+		var messages []*Message
+		for range 10 {
+			messages = append(messages, w.NewMessage(5000, "jansen"))
+		}
+		w.must("post", w.Send(messages...))
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		w.Sleep(5 * time.Second)
+		if n := len(s.Deliveries()); n == 0 || n == len(messages) {
+			t.Fatalf("%d letters had come; the push should have been at work", n)
+		}
+		w.Restart()
+		w.Sleep(30 * time.Second)
+		if n := w.QueueLen("account/jansen"); n != 0 {
+			t.Errorf("%d letters still wait half a minute after the node is back", n)
+		}
+	})
+}
+
+// Two domains of one account with routes of their own: each server gets its mail,
+// also while the other one is away.
+func TestTwoRoutesOfOneAccount(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		other := w.AddRemoteMX("shop.example")
+		w.mustCallAPI("domain add shop.example", func(ctx context.Context, c *client.Client) error {
+			_, err := c.AddDomain(ctx, wire.Domain{Name: "shop.example", Login: "jansen", Route: other.addr.String()})
+			return err
+		})
+		w.SetOffline("jansen")
+		msg := w.NewMessage(smallMessageSize, "info@jansen.example", "sales@shop.example")
+		w.must("post", w.Send(msg))
+		w.Sleep(time.Minute)
+		if got := other.MessageNumbers(); len(got) != 1 || got[0] != msg.Number {
+			t.Errorf("the shop's server got %v", got)
+		}
+		w.WantDelivered("jansen")
+		w.SetOnline("jansen")
+		w.Sleep(21 * time.Minute)
+		w.WantDelivered("jansen", msg)
+	})
+}
+
+// B22: after an outage many customers come online within a few seconds. All get
+// their mail soon, and there are never more sessions than allowed.
+func TestALoginStormIsServed(t *testing.T) {
+	t.Parallel()
+	const customers, sessions = 120, 10
+	RunWith(t, 1, func(c *config.Config) {
+		c.Delivery.Sessions = sessions
+		c.Delivery.SessionsPerNetwork = 0
+	}, func(w *World) {
+		peak := 0
+		for i := range customers {
+			name := fmt.Sprintf("c%d", i)
+			s := w.AddAccount(name)
+			w.Net.SetLink(s.addr, Link{Latency: 100 * time.Millisecond, Rate: 4000})
+			w.SetOffline(name)
+			w.SendMail(1, name)
+		}
+		w.Sleep(30 * time.Minute)
+		start := time.Now()
+		for i := range customers {
+			name := fmt.Sprintf("c%d", i)
+			w.SetOnline(name)
+			w.nas.Login(name)
+		}
+		w.SleepUntil(2*time.Minute, "all have their mail", func() bool {
+			peak = max(peak, w.cluster.nodes[0].proc.machine.OpenConns())
+			for i := range customers {
+				if len(w.Server(fmt.Sprintf("c%d", i)).Deliveries()) == 0 {
+					return false
+				}
+			}
+			return true
+		})
+		if peak > sessions {
+			t.Errorf("%d connections at one time", peak)
+		}
+		t.Logf("%d customers after %s", customers, time.Since(start))
+	})
+}
+
+// A held queue keeps its mail until the hold's end, which comes by itself.
+func TestAHoldEndsByItself(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		until := time.Now().Add(3 * time.Hour)
+		w.mustCallAPI("queue hold", func(ctx context.Context, c *client.Client) error {
+			return c.HoldQueue(ctx, "account/jansen", wire.QueueHold{Reason: "a story", Until: until})
+		})
+		messages := w.SendMail(2)
+		w.nas.Login("jansen")
+		w.Sleep(time.Until(until) - time.Minute)
+		w.WantDelivered("jansen")
+		w.Sleep(2 * time.Minute)
+		w.WantDelivered("jansen", messages...)
+	})
+}
+
+// Delivery of everything is suspended over a night; in the morning it goes on.
+func TestASuspensionIsResumed(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.checker.monitor.disabled = true
+		w.AddAccount("jansen")
+		w.mustCallAPI("delivery suspend", func(ctx context.Context, c *client.Client) error {
+			return c.Suspend(ctx, wire.Suspension{Scope: "all", Reason: "a story"})
+		})
+		messages := w.SendMail(2)
+		w.nas.Login("jansen")
+		w.Sleep(8 * time.Hour)
+		w.WantDelivered("jansen")
+		w.Restart()
+		w.Sleep(time.Hour)
+		w.WantDelivered("jansen")
+		w.mustCallAPI("delivery resume", func(ctx context.Context, c *client.Client) error { return c.Resume(ctx, "all") })
+		w.Sleep(21 * time.Minute)
+		w.WantDelivered("jansen", messages...)
+	})
+}
+
+// A limit for sessions that is shorter than connecting takes does not make a server
+// that is away be tried without end; and with one that is there, every session
+// brings something.
+func TestAShortSessionLimit(t *testing.T) {
+	t.Parallel()
+	RunWith(t, 1, func(c *config.Config) { c.Delivery.SessionLimit = time.Second }, func(w *World) {
+		s := w.AddAccount("jansen")
+		w.Net.SetLink(s.addr, Link{Latency: 900 * time.Millisecond, Rate: 3000})
+		w.SetOffline("jansen")
+		messages := w.SendMail(20)
+		w.Sleep(time.Hour)
+		if n := len(w.journal.allAttempts()); n > 4 {
+			t.Errorf("%d attempts in an hour", n)
+		}
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		w.Sleep(10 * time.Minute)
+		w.WantDelivered("jansen", messages...)
+	})
+}
+
+// What an operator took out can be brought back, also after a power failure, and
+// goes out at once: here a session has just begun, and may have passed its place.
+func TestRemovedMailCanBeRequeued(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.SetOffline("jansen")
+		messages := w.SendMail(3)
+		id := messages[1].Acceptances()[0].ID
+		w.Remove(id)
+		w.Restart()
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		w.Requeue(id)
+		w.Sleep(time.Second)
+		got := w.Server("jansen").MessageNumbers()
+		slices.Sort(got)
+		if !slices.Equal(got, []int{1, 2, 3}) {
+			t.Errorf("the letters %v came", got)
+		}
+	})
+}
+
+// A removal waits for a message that is on its way, also where that takes longer than
+// a claim lasts; where it takes too long the operator is told that it was not done.
+func TestARemovalWaitsForALargeMessageOnASlowLine(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	RunWith(t, 1, func(c *config.Config) { c.Delivery.ClaimTTL = 30 * time.Second }, func(w *World) {
+		s := w.AddAccount("jansen")
+		w.Net.SetLink(s.addr, Link{Latency: 300 * time.Millisecond, Rate: 4000})
+		w.SetOffline("jansen")
+		msg := w.NewMessage(400_000, "jansen") // 100 s
+		w.must("post", w.Send(msg))
+		w.Sleep(time.Minute)
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		for range 4 {
+			w.Sleep(5 * time.Second)
+			if err := w.TryRemove(msg.Acceptances()[0].ID); err == nil {
+				break // Check knows when, and that nothing may come after it
+			}
+		}
+		w.Sleep(3 * time.Minute)
+	})
+}

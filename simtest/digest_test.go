@@ -1,0 +1,117 @@
+package simtest
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/server/intake"
+	"bsmtpd/spool"
+	"bsmtpd/test/tier"
+)
+
+// quarantine puts a message of a stranger into a customer's quarantine.
+func (w *World) quarantine(login mail.Login, subject string) {
+	w.t.Helper()
+	data := "Subject: " + subject + "\r\n\r\nBuy now.\r\n"
+	until := mail.At(time.Now().Add(30 * 24 * time.Hour))
+	got, err := w.cluster.Instance().Cluster().StoreMessage(context.Background(), intake.Message{Mail: spool.EnqueueFiltered{
+		Enqueue: spool.Enqueue{Envelope: mail.Envelope{From: mail.Null}, Size: int64(len(data)),
+			Targets: []spool.Target{{Queue: spool.QuarantineQueue(login), To: []mail.Recipient{{Address: "info@" + mail.Address(login) + ".example", Notify: mail.NotifyNever}}}}},
+		Copies: []spool.Copy{{Expires: until, QuarantineLimit: 1 << 20}}}}, strings.NewReader(data), nil)
+	if err != nil || got.ID == 0 {
+		w.Fatalf("keep a message: %+v, %v", got, err)
+	}
+}
+
+// digests are the letters in a queue that tell of a quarantine.
+func (w *World) digests(q spool.QueueName) (out []string) {
+	w.t.Helper()
+	var err error
+	state := w.cluster.spoolState()
+	for m := range state.Messages(q, 0, &err) {
+		r, oerr := state.Open(&m)
+		w.must("open a letter", oerr)
+		data, rerr := io.ReadAll(r)
+		w.must("read a letter", rerr)
+		r.Close()
+		if strings.Contains(string(data), "Quarantine digest for") {
+			out = append(out, string(data))
+		}
+	}
+	w.must("read the letters", err)
+	return out
+}
+
+// sleepUntilClock lets time pass to a time of the first day.
+func (w *World) sleepUntilClock(clock string) {
+	at, _ := time.ParseInLocation("2006-01-02 15:04", time.Now().Format("2006-01-02 ")+clock, time.Local)
+	w.Sleep(time.Until(at))
+}
+
+// The power fails between any two steps of writing digests. Each customer gets one letter that
+// tells of all his mail.
+func TestAPowerFailureWhileQuarantineDigestsAreSent(t *testing.T) {
+	tier.Integration(t)
+	tier.LongUnderRace(t)
+	for steps := range 6 {
+		t.Run(fmt.Sprint(steps), func(t *testing.T) {
+			t.Parallel()
+			RunWith(t, uint64(steps), nil, func(w *World) {
+				w.AddAccount("jansen")
+				w.AddAccountWith("pietersen", func(a *wire.Account) { a.Contact = "piet@" + senderDomain })
+				for i := range 3 {
+					w.quarantine("jansen", fmt.Sprint("offer ", i))
+				}
+				w.quarantine("pietersen", "offer")
+				w.sleepUntilClock("06:58")
+				if n := len(w.digests("mailbox/jansen")); n != 0 {
+					t.Fatalf("%d letters in the night", n)
+				}
+				w.CrashAfter(1 + steps)
+				w.sleepUntilClock("07:06")
+				w.Restart()
+				w.sleepUntilClock("09:00")
+				digests := w.digests("mailbox/jansen")
+				if len(digests) != 1 || strings.Count(digests[0], "* offer") != 3 {
+					t.Errorf("jansen has %d letters: %q", len(digests), digests)
+				}
+				for login, want := range map[mail.Login]bool{"jansen": true, "pietersen": true} {
+					if d, err := w.cluster.spoolState().DigestPosition(spool.QuarantineQueue(login)); err != nil || (d.UpTo != 0) != want {
+						t.Errorf("%s was told up to %s, %v", login, d.UpTo, err)
+					}
+				}
+				if n := len(w.digests("mailbox/pietersen")); n != 0 {
+					t.Errorf("pietersen has a contact, and %d letters in his mailbox", n)
+				}
+			})
+		})
+	}
+}
+
+// The leader goes when the letters are due, and comes back when another has written them.
+func TestANewLeaderSendsNoDuplicateDigest(t *testing.T) {
+	tier.Long(t)
+	tier.NoRace(t)
+	t.Parallel()
+	RunCluster(t, 3, 1, nil, func(w *World) {
+		w.AddAccount("jansen")
+		w.quarantine("jansen", "offer")
+		w.sleepUntilClock("06:59")
+		for range 3 {
+			oldLeader := w.cluster.leader()
+			oldLeader.Crash()
+			w.Sleep(6 * time.Minute)
+			oldLeader.Restart()
+			w.Sleep(time.Minute)
+		}
+		if digests := w.digests("mailbox/jansen"); len(digests) != 1 {
+			t.Errorf("jansen has %d letters", len(digests))
+		}
+	})
+}

@@ -1,0 +1,165 @@
+package simtest
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+)
+
+// recipientKey is a letter's way to one recipient.
+type recipientKey struct {
+	message int
+	to      string
+}
+
+// inventory is where everything is.
+type inventory struct {
+	delivered         map[recipientKey][]Delivery
+	queued            map[recipientKey]int // in queues and mailboxes
+	bounced           map[recipientKey]int // notifications of failure: owed, queued and delivered
+	unrecordedBounces map[recipientKey]int // those delivered whose record may have been lost
+	trashed           map[recipientKey]int // in the trash, or for its whole time there
+}
+
+func (ck *checker) takeInventory() *inventory {
+	inv := &inventory{delivered: map[recipientKey][]Delivery{}, queued: map[recipientKey]int{}, bounced: map[recipientKey]int{}, unrecordedBounces: map[recipientKey]int{}, trashed: map[recipientKey]int{}}
+	for _, server := range ck.peers.servers {
+		for _, d := range server.Deliveries() {
+			if d.From == "" {
+				inv.countBounces(d.Data, inv.bounced)
+				if ck.isPossiblyUnrecorded(d) {
+					inv.countBounces(d.Data, inv.unrecordedBounces)
+				}
+				continue
+			}
+			key := recipientKey{d.Number, d.To}
+			inv.delivered[key] = append(inv.delivered[key], d)
+		}
+	}
+	state := ck.cluster.spoolState()
+	for m := range ck.cluster.messages() {
+		if m.From.IsNull() {
+			inv.countBounces(ck.cluster.body(m.Body), inv.bounced)
+			continue
+		}
+		for _, to := range m.To {
+			inv.queued[recipientKey{numberFromSender(string(m.From)), string(to.Address)}]++
+		}
+	}
+	pending, err := state.PendingDSNs(spool.DSNKey{}, 1<<20)
+	ck.must("read the pending DSNs", err)
+	for _, dsn := range pending {
+		for _, to := range dsn.To {
+			if to.Action == spool.NotifyFailed {
+				inv.bounced[recipientKey{numberFromSender(string(dsn.From)), string(to.Address)}]++
+			}
+		}
+	}
+	for _, r := range ck.removedMessages() {
+		for _, to := range r.Message.To {
+			if slices.Contains(r.Bounced, to.Address) { // its sender was told
+				continue
+			}
+			inv.trashed[recipientKey{numberFromSender(string(r.Message.From)), string(to.Address)}]++
+		}
+	}
+	return inv
+}
+
+// removedMessages is what was removed: it is in the trash, or was seen there and its time
+// there has passed. What left the trash sooner is not discarded.
+func (ck *checker) removedMessages() []spool.TrashEntry {
+	ck.t.Helper()
+	inTrash := ck.scanTrash()
+	now := ck.cluster.Instance().Cluster().Now()
+	var out []spool.TrashEntry
+	for item, r := range ck.seenInTrash {
+		if inTrash[item] || r.Until <= now {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// scanTrash notes what is in the trash, and says what is there now.
+func (ck *checker) scanTrash() map[spool.Item]bool {
+	ck.t.Helper()
+	var err error
+	inTrash := map[spool.Item]bool{}
+	for r := range ck.cluster.spoolState().Trash(spool.Item{}, &err) {
+		item := spool.Item{Queue: r.Message.Queue, ID: r.Message.ID}
+		inTrash[item], ck.seenInTrash[item] = true, r
+	}
+	ck.must("read the trash", err)
+	return inTrash
+}
+
+// forgetTrashed forgets that a message was in the trash.
+func (ck *checker) forgetTrashed(id mail.ID) {
+	maps.DeleteFunc(ck.seenInTrash, func(i spool.Item, _ spool.TrashEntry) bool { return i.ID == id })
+}
+
+// Summary is what happened, in one line.
+func (w *World) Summary() string {
+	accepted, unknown, delivered, duplicates, starts, crashes := 0, 0, 0, 0, len(w.cluster.nodes), 0
+	for _, l := range w.ledger.all() {
+		accepted += len(l.Acceptances())
+		unknown += l.numUnknownOutcomes()
+	}
+	for _, deliveries := range w.checker.takeInventory().delivered {
+		delivered += len(deliveries)
+		duplicates += len(deliveries) - 1
+	}
+	for l := range w.cluster.pastProcs() {
+		if starts++; l.crashed.Load() {
+			crashes++
+		}
+	}
+	return fmt.Sprintf("seed %d, %s: %d letters, %d times 250, %d of unknown outcome, %d deliveries, %d of them again, %d push sessions, %d starts, %d power failures",
+		w.Seed, w.Now(), len(w.ledger.all()), accepted, unknown, delivered, duplicates, len(w.journal.allAttempts()), starts, crashes)
+}
+
+func (ns *nodeSet) spoolState() spool.Reader { return ns.Instance().Cluster().Spool() }
+
+// messages gives every message in every queue.
+func (ns *nodeSet) messages() func(yield func(spool.Message) bool) {
+	return func(yield func(spool.Message) bool) {
+		var err, qerr error
+		for q := range ns.spoolState().Queues("", &qerr) {
+			for m := range ns.spoolState().Messages(q.Name, 0, &err) {
+				if !yield(m) {
+					return
+				}
+			}
+			ns.must("read queue "+string(q.Name), err)
+		}
+		ns.must("read the queues", qerr)
+	}
+}
+
+func (ns *nodeSet) body(id spool.BodyID) []byte {
+	r, err := ns.spoolState().OpenBody(id)
+	ns.must("open a body", err)
+	defer r.Close()
+	b, err := io.ReadAll(r)
+	ns.must("read a body", err)
+	return b
+}
+
+var dsnRecipientPattern = regexp.MustCompile(`(?s)Final-Recipient: rfc822; ?(\S+)\r\n(.*?)\r\n\r\n`)
+
+// countBounces notes what a notification (RFC 3464) tells.
+func (inv *inventory) countBounces(dsn []byte, counts map[recipientKey]int) {
+	n := numberFromData(dsn)
+	for _, m := range dsnRecipientPattern.FindAllSubmatch(dsn, -1) {
+		if bytes.Contains(m[0], []byte("Action: failed")) {
+			counts[recipientKey{n, string(m[1])}]++
+		}
+	}
+}

@@ -1,0 +1,133 @@
+package simtest
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// startEchoServers makes machines with the addresses 10.0.0.1 and so on, each of which says
+// back whatever line it is told, until the test ends.
+func startEchoServers(t *testing.T, net *Net, k int) []*Machine {
+	t.Helper()
+	var machines []*Machine
+	for i := range k {
+		m := net.AddMachine(netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}))
+		l, err := m.Listen("tcp", m.addrs[0].String()+":7")
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			for {
+				c, err := l.Accept()
+				if err != nil {
+					return
+				}
+				go func() {
+					defer c.Close()
+					for r := bufio.NewReader(c); ; {
+						line, err := r.ReadString('\n')
+						if err != nil {
+							return
+						}
+						c.Write([]byte(line))
+					}
+				}()
+			}
+		}()
+		machines = append(machines, m)
+	}
+	return machines
+}
+
+// dialEcho opens a connection between two of them.
+func dialEcho(t *testing.T, from, to *Machine) *echoClient {
+	t.Helper()
+	c, err := from.Dial(context.Background(), "tcp", netip.Addr{}, to.addrs[0].String()+":7")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &echoClient{c, bufio.NewReader(c), 0}
+}
+
+type echoClient struct {
+	net.Conn
+	r *bufio.Reader
+	n int
+}
+
+// roundTrip tells how long a line is on its way there and back; at most a minute. What
+// was said in vain before may come first.
+func (e *echoClient) roundTrip() (time.Duration, error) {
+	start := time.Now()
+	e.n++
+	fmt.Fprintf(e, "%d\n", e.n)
+	e.SetReadDeadline(start.Add(time.Minute))
+	for {
+		line, err := e.r.ReadString('\n')
+		if err != nil || line == fmt.Sprintln(e.n) {
+			return time.Since(start), err
+		}
+	}
+}
+
+// A network in two parts: within a part all is well, between them nothing passes,
+// also in one direction only, and a new parting ends the one before it.
+func TestNetworkPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := NewNet()
+		m := startEchoServers(t, n, 3)
+		defer func() {
+			for _, m := range m {
+				m.Fail(false)
+			}
+		}()
+		one, two := dialEcho(t, m[0], m[1]), dialEcho(t, m[1], m[2])
+		expect := func(what string, e *echoClient, passes bool) {
+			t.Helper()
+			if _, err := e.roundTrip(); (err == nil) != passes {
+				t.Errorf("%s: %v", what, err)
+			}
+		}
+		expect("before", one, true)
+		n.Partition(direction{m[0].addrs[0], m[1].addrs[0]})
+		expect("in one direction", one, false)
+		expect("beside it", two, true)
+		n.Partition(direction{m[2].addrs[0], m[1].addrs[0]})
+		expect("in the other direction", two, false)
+		expect("after", one, true)
+		n.Heal()
+		expect("healed", two, true)
+		n.ResetBetween(m[0].addrs[0], m[1].addrs[0])
+		expect("a connection that was broken", one, false)
+		expect("another", two, true)
+	})
+}
+
+// Two addresses may have a line of their own, whatever the lines of each are.
+func TestLinkBetweenTwoAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := NewNet()
+		m := startEchoServers(t, n, 3)
+		defer func() {
+			for _, m := range m {
+				m.Fail(false)
+			}
+		}()
+		n.SetLink(m[1].addrs[0], Link{Latency: time.Second})
+		n.SetLinkBetween(m[0].addrs[0], m[1].addrs[0], Link{Latency: 5 * time.Millisecond})
+		for _, c := range []struct {
+			from *Machine
+			took time.Duration
+		}{{m[0], 10 * time.Millisecond}, {m[2], 2 * time.Second}} {
+			if took, err := dialEcho(t, c.from, m[1]).roundTrip(); took != c.took || err != nil {
+				t.Errorf("from %s: %s, %v; expected %s", c.from.addrs[0], took, err, c.took)
+			}
+		}
+	})
+}

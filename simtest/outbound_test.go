@@ -1,0 +1,196 @@
+package simtest
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/node/config"
+	"bsmtpd/spool"
+	"bsmtpd/test/tier"
+)
+
+// causeBounce lets one notification be owed to the sender of a new letter: jansen's
+// server knows nobody of that name.
+func (w *World) causeBounce() *Message {
+	w.t.Helper()
+	w.must("post", w.Send(w.NewMessage(smallMessageSize, "info@jansen.example"))) // who knows somebody is believed
+	w.Sleep(time.Second)
+	msg := w.NewMessage(smallMessageSize, "nobody@jansen.example")
+	w.must("post", w.Send(msg))
+	if !msg.IsAccepted() {
+		w.Fatalf("the letter was not taken: %s", msg.LastReply())
+	}
+	return msg
+}
+
+// A notification goes out to the sender's own mail server, found in DNS.
+func TestANotificationReachesItsSender(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		senderMX := w.AddRemoteMX(senderDomain)
+		msg := w.causeBounce()
+		w.Sleep(2 * time.Second)
+		got := senderMX.Deliveries()
+		if len(got) != 1 || got[0].From != "" || got[0].To != msg.From {
+			t.Fatalf("the sender got %+v", got)
+		}
+		for _, want := range []string{"multipart/report", "Action: failed", "there is no such person here", "Final-Recipient: rfc822;nobody@jansen.example"} {
+			if !strings.Contains(string(got[0].Data), want) {
+				t.Errorf("the notification does not say %q:\n%s", want, got[0].Data)
+			}
+		}
+	})
+}
+
+// MX hosts are tried in their order of preference, the next one when the first
+// does not answer.
+func TestTheNextMXIsTried(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		first := w.AddRemoteMX(senderDomain)
+		second := w.AddRemoteMX("second.example")
+		w.DNS.SetMX(senderDomain, "mx."+senderDomain+".", "mx.second.example.")
+		w.Net.SetBlackhole(first.addr, true)
+		w.causeBounce()
+		w.Sleep(time.Minute)
+		if n, m := len(first.Deliveries()), len(second.Deliveries()); n != 0 || m != 1 {
+			t.Errorf("the first MX has %d notifications and the second %d", n, m)
+		}
+	})
+}
+
+// A domain that says by a null MX that it takes no mail is believed at once
+// (RFC 7505): the notification, which may not bounce, is gone.
+func TestANullMXTakesNoMail(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.DNS.SetMX(senderDomain, ".")
+		w.causeBounce().AllowLoss()
+		w.Sleep(time.Minute)
+		if n := w.QueueLen("out/" + senderDomain); n != 0 {
+			t.Errorf("%d notifications wait", n)
+		}
+		if n := w.journal.count("failed"); n != 2 {
+			t.Errorf("%d failures are in the log; expected the letter's and the notification's", n)
+		}
+	})
+}
+
+// While DNS does not answer nothing is given up.
+func TestOutboundMailStaysQueuedWithoutDNS(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		senderMX := w.AddRemoteMX(senderDomain)
+		w.DNS.SetDown(true)
+		w.causeBounce()
+		w.Sleep(8 * time.Hour)
+		if n := w.QueueLen("out/" + senderDomain); n != 1 {
+			t.Errorf("%d notifications wait", n)
+		}
+		w.DNS.SetDown(false)
+		w.Sleep(4 * time.Hour)
+		if n := len(senderMX.Deliveries()); n != 1 {
+			t.Errorf("%d notifications came", n)
+		}
+	})
+}
+
+// Mail to the world is tried less and less often, and given up after five days.
+// A notification then is gone without another one.
+func TestOutboundMailBacksOffAndExpires(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	lifetime := time.Duration(outboundLifetimeDays) * 24 * time.Hour
+	RunWith(t, 1, func(c *config.Config) { c.Spool.OutboundLifetime = lifetime }, func(w *World) {
+		w.AddAccount("jansen")
+		senderMX := w.AddRemoteMX(senderDomain)
+		w.Net.SetBlackhole(senderMX.addr, true)
+		w.causeBounce().AllowLoss()
+		w.Sleep(lifetime - time.Hour)
+		if n := w.QueueLen("out/" + senderDomain); n != 1 {
+			t.Fatalf("%d notifications wait an hour before their end", n)
+		}
+		w.Sleep(2 * time.Hour)
+		if n := w.QueueLen("out/" + senderDomain); n != 0 {
+			t.Errorf("%d notifications wait after their end", n)
+		}
+		var gaps []time.Duration
+		var last time.Time
+		for _, a := range w.journal.allAttempts() {
+			if a.queue != "out/"+senderDomain {
+				continue
+			}
+			if !last.IsZero() {
+				gaps = append(gaps, a.start.Sub(last).Round(time.Minute))
+			}
+			last = a.start
+		}
+		want := []time.Duration{5, 10, 20, 40, 80, 160, 240, 240}
+		for i := range want {
+			want[i] *= time.Minute
+		}
+		if len(gaps) < 5*outboundLifetimeDays+4 || !slices.Equal(gaps[:len(want)], want) || slices.Max(gaps) > 4*time.Hour+time.Minute {
+			t.Errorf("the waits between attempts are %v", gaps)
+		}
+	})
+}
+
+// A notification to a customer of ours goes into his queue, not to the world.
+func TestBounceToACustomerUsesTheAccountQueue(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.AddAccount("pietersen")
+		w.must("post", w.Send(w.NewMessage(smallMessageSize, "info@jansen.example")))
+		w.Sleep(time.Second)
+		msg := w.NewMessage(smallMessageSize, "nobody@jansen.example")
+		msg.From = "m1@pietersen.example"
+		w.must("post", w.Send(msg))
+		w.Sleep(time.Minute)
+		got := w.Server("pietersen").Deliveries()
+		if len(got) != 1 || got[0].From != "" || got[0].To != msg.From {
+			t.Errorf("pietersen got %+v", got)
+		}
+		msg.AllowLoss() // the ledger knows letters by their sender
+	})
+}
+
+// An account whose route leads back to this server does not make mail go round.
+func TestARouteLoopIsDetected(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.mustCallAPI("account set jansen --route", setRoute("jansen", nodeAddr(1).String()))
+		msg := w.SendMail(1)[0]
+		w.Sleep(time.Hour)
+		if n := w.QueueLen("account/jansen"); n != 1 {
+			t.Errorf("%d letters wait", n)
+		}
+		if q := w.Queue("jansen"); !strings.Contains(q.LastReason, "loops back") || q.LastOutcome != spool.OutcomeFailed {
+			t.Errorf("the queue says %s, %q", q.LastOutcome, q.LastReason)
+		}
+		w.mustCallAPI("account set jansen --route", setRoute("jansen", w.Server("jansen").addr.String()))
+		w.Retry("account/jansen")
+		w.Sleep(time.Minute)
+		w.WantDelivered("jansen", msg)
+	})
+}
+
+func setRoute(login mail.Login, route string) apiCall {
+	return func(ctx context.Context, c *client.Client) error {
+		_, err := c.SetAccount(ctx, login, wire.AccountPatch{Route: &route})
+		return err
+	}
+}

@@ -1,0 +1,434 @@
+package simtest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"bsmtpd/account/directory"
+	"bsmtpd/api/client"
+	"bsmtpd/internal/kv"
+	"bsmtpd/mail"
+	"bsmtpd/spool"
+	"bsmtpd/test/tier"
+)
+
+// B1: mail is pushed at once to a server that answers.
+func TestMailIsPushedAtOnce(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		messages := w.SendMail(3)
+		w.Sleep(time.Second)
+		w.WantDelivered("jansen", messages...)
+		if took := w.Server("jansen").Deliveries()[0].At.Sub(messages[0].Acceptances()[0].At); took > 50*time.Millisecond {
+			t.Errorf("the first letter took %s from its 250 to the customer's server", took)
+		}
+	})
+}
+
+// B2: what a server that does not answer is to get is kept, for as long as it
+// takes, and arrives in the order in which it came.
+func TestMailIsKeptInOrder(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.SetOffline("jansen")
+		var messages []*Message
+		for range 4 * daysOffline {
+			messages = append(messages, w.SendMail(2)...)
+			w.Sleep(6 * time.Hour)
+		}
+		if n := w.QueueLen("account/jansen"); n != int64(8*daysOffline) {
+			t.Fatalf("%d letters wait after %d days", n, daysOffline)
+		}
+		w.SetOnline("jansen")
+		w.Sleep(21 * time.Minute)
+		w.WantDelivered("jansen", messages...)
+	})
+}
+
+// B3: nobody logs in; the timer tries every 20 minutes.
+func TestTheTimerTriesEveryTwentyMinutes(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.SetOffline("jansen")
+		messages := w.SendMail(1)
+		w.Sleep(2 * time.Hour)
+		attempts := w.journal.allAttempts()
+		if len(attempts) != 6 {
+			t.Errorf("%d attempts in two hours; expected one at once and then one every 20 minutes", len(attempts))
+		}
+		for i, a := range attempts[1:] {
+			if gap := a.start.Sub(attempts[i].start); gap < 20*time.Minute || gap > 20*time.Minute+time.Second {
+				t.Errorf("%s between two attempts", gap)
+			}
+		}
+		w.SetOnline("jansen")
+		w.Sleep(20*time.Minute + time.Second)
+		w.WantDelivered("jansen", messages...)
+		if q := w.Queue("jansen"); q.LastCause != spool.CauseTimer {
+			t.Errorf("the letter went for %q", q.LastCause)
+		}
+	})
+}
+
+// unschedule takes a queue off the schedule behind the node's back.
+func (w *World) unschedule(name string) {
+	w.t.Helper()
+	q := w.Queue(name)
+	db := w.cluster.Instance().Cluster().StateStore()
+	key := append([]byte("s/"), encodeScheduleTime(q.Next)...)
+	key = append(key, q.Name...)
+	if v, err := db.Get(key); err != nil || v == nil {
+		w.Fatalf("queue %s has no row in the schedule, %v", q.Name, err)
+	}
+	b := db.Begin()
+	w.must("delete the row", b.Delete(key))
+	w.must("delete the row", b.Commit())
+	w.Logf("the schedule row of %s is gone", q.Name)
+}
+
+func encodeScheduleTime(at mail.Time) []byte {
+	b := make([]byte, 8)
+	for i := range b {
+		b[i] = byte(at >> (56 - 8*i))
+	}
+	return b
+}
+
+const repairLogMessage = "queues that had mail but no scheduled attempt"
+
+// B24: a schedule row that is lost is found by the watchdog, which looks every
+// five minutes between two sweeps, and is counted.
+func TestTheWatchdogFindsALostTimer(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.journal.allowError(repairLogMessage)
+		w.checker.monitor.disabled = true
+		w.AddAccount("jansen")
+		w.SetOffline("jansen")
+		messages := w.SendMail(2)
+		w.Sleep(time.Minute)
+		w.unschedule("jansen")
+		w.SetOnline("jansen")
+		w.Sleep(5*time.Minute + time.Second)
+		w.WantDelivered("jansen", messages...)
+		if n := w.cluster.Metric("delivery_repaired_total"); n != 1 {
+			t.Errorf("%v repairs are counted", n)
+		}
+		if n := w.cluster.Metric("delivery_sweeps_total"); n != 1 {
+			t.Errorf("%v sweeps; only that of the start was due", n)
+		}
+	})
+}
+
+// B4: the sweep finds it as well, by itself: here the row goes after the watchdog
+// has looked for the last time before the sweep.
+func TestTheSweepFindsALostTimer(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.journal.allowError(repairLogMessage)
+		w.checker.monitor.disabled = true
+		w.AddAccount("jansen")
+		w.SetOffline("jansen")
+		messages := w.SendMail(2)
+		w.Sleep(time.Until(w.cluster.nodes[0].proc.startedAt.Add(4*time.Hour - 2*time.Minute)))
+		w.unschedule("jansen")
+		w.SetOnline("jansen")
+		w.SleepUntil(5*time.Minute, "the sweep", func() bool { return w.QueueLen("account/jansen") == 0 })
+		w.WantDelivered("jansen", messages...)
+		if q := w.Queue("jansen"); q.LastCause != spool.CauseSweep {
+			t.Errorf("the letters went for %q", q.LastCause)
+		}
+		if n, repaired := w.cluster.Metric("delivery_sweeps_total"), w.cluster.Metric("delivery_repaired_total"); n != 2 || repaired != 1 {
+			t.Errorf("%v sweeps, %v repairs; expected that of the start, and one that repaired", n, repaired)
+		}
+	})
+}
+
+// B4: a timer that is set to next week, by a clock that was wrong, is no lost row;
+// the sweep tries the queue all the same.
+func TestTheSweepOverridesAFarFutureTimer(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.checker.monitor.disabled = true
+		w.AddAccount("jansen")
+		w.SetOffline("jansen")
+		messages := w.SendMail(2)
+		w.Sleep(time.Minute)
+		w.postpone("jansen", 7*24*time.Hour)
+		w.SetOnline("jansen")
+		w.Sleep(time.Hour)
+		if n := w.QueueLen("account/jansen"); n != 2 {
+			t.Fatalf("%d letters wait; the story is not told", n)
+		}
+		w.Sleep(3*time.Hour + time.Minute)
+		w.WantDelivered("jansen", messages...)
+		if n := w.cluster.Metric("delivery_swept_total"); n != 1 {
+			t.Errorf("%v queues were made due by the sweep", n)
+		}
+	})
+}
+
+// B5: a login is followed by the first byte on the wire within milliseconds.
+func TestALoginIsFollowedByThePush(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.SetOffline("jansen")
+		messages := w.SendMail(5)
+		w.Sleep(7 * time.Minute)
+		w.SetOnline("jansen")
+		start := time.Now()
+		w.nas.Login("jansen")
+		w.Sleep(time.Second)
+		w.WantDelivered("jansen", messages...)
+		conns := w.Server("jansen").Connections()
+		if took := conns[len(conns)-1].start.Sub(start); took > 20*time.Millisecond {
+			t.Errorf("%s from the login to the connection", took)
+		}
+		if n := w.cluster.Metric("delivery_login_first_byte_seconds_count"); n != 1 {
+			t.Errorf("%v logins were measured", n)
+		}
+	})
+}
+
+// B6: a second login within 20 minutes starts nothing and is told as debounced;
+// the timer still tries.
+func TestASecondLoginIsDebounced(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.SetOffline("jansen")
+		messages := w.SendMail(1)
+		w.Sleep(3 * time.Minute)
+		w.nas.Login("jansen") // too early: the line is not up
+		w.Sleep(time.Minute)
+		w.nas.Logout("jansen")
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		w.Sleep(time.Minute)
+		w.WantDelivered("jansen")
+		if q := w.Queue("jansen"); q.Debounced != 1 {
+			t.Errorf("%d logins are debounced", q.Debounced)
+		}
+		w.Sleep(20 * time.Minute)
+		w.WantDelivered("jansen", messages...)
+		if q := w.Queue("jansen"); q.LastCause != spool.CauseTimer {
+			t.Errorf("the letter went for %q", q.LastCause)
+		}
+		w.SetOffline("jansen")
+		more := w.SendMail(1)
+		w.Sleep(time.Minute)
+		w.nas.Logout("jansen")
+		w.SetOnline("jansen")
+		w.nas.Login("jansen") // 20 minutes later it counts again
+		w.Sleep(time.Second)
+		w.WantDelivered("jansen", append(messages, more...)...)
+	})
+}
+
+func (w *World) presence(name string) directory.Presence {
+	w.t.Helper()
+	n := w.cluster.Instance().Cluster()
+	p, err := n.Directory().Presence(mail.Login(name), n.Now(), n.Settings().Limits.SessionLifetime)
+	w.must("read the presence", err)
+	return p
+}
+
+// B16: a second session, and a login with another address, are noticed. A line that
+// comes back before its old session has ended is none, until both stay.
+func TestADoubleLoginIsNoticed(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen")
+		w.AddAccount("pietersen")
+		w.nas.Login("jansen")
+		first := w.peers.account("jansen").session
+		w.nas.Login("jansen")
+		if p := w.presence("jansen"); p.DuplicateLogins != 0 {
+			t.Errorf("jansen's line came back: %+v", p)
+		}
+		w.Sleep(directory.ReconnectGrace + time.Second)
+		w.must("tell that the first session goes on", w.nas.sendAccounting(statusInterim, "jansen", first, w.Server("jansen").addr))
+		p := w.presence("jansen")
+		if p.DuplicateLogins != 1 || !strings.Contains(p.LastDuplicateDetail, "another session") {
+			t.Errorf("jansen has two sessions: %+v", p)
+		}
+		w.nas.LoginFrom("pietersen", w.Server("jansen").addr)
+		p = w.presence("pietersen")
+		if p.DuplicateLogins != 1 || !strings.Contains(p.LastDuplicateDetail, "not with its fixed address") {
+			t.Errorf("pietersen has jansen's address: %+v", p)
+		}
+	})
+}
+
+// B17: Stop and Accounting-On mark a customer offline.
+func TestStopAndAccountingOnMarkCustomersOffline(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		names := []string{"jansen", "pietersen", "devries"}
+		for _, name := range names {
+			w.AddAccount(name)
+			w.nas.Login(name)
+		}
+		w.Sleep(time.Hour)
+		w.nas.Logout("jansen")
+		online := func() (out []string) {
+			for _, name := range names {
+				if w.presence(name).Online {
+					out = append(out, name)
+				}
+			}
+			return out
+		}
+		if got := online(); !slices.Equal(got, []string{"pietersen", "devries"}) {
+			t.Errorf("online are %v", got)
+		}
+		w.nas.Restart()
+		if got := online(); got != nil {
+			t.Errorf("online after the access server has restarted: %v", got)
+		}
+		w.Restart()
+		w.nas.Login("pietersen")
+		if got := online(); !slices.Equal(got, []string{"pietersen"}) {
+			t.Errorf("online are %v", got)
+		}
+	})
+}
+
+// B18: a PIX loses messages whose end is spread over two packets, so that no
+// server ever gets them; it is recognised, and its customers get all.
+func TestMailPassesAPIX(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccount("jansen").SetBehavior(Behavior{PIX: true})
+		var messages []*Message
+		for size := range 300 { // the end comes to lie at all places between two packets
+			messages = append(messages, w.NewMessage(1460-300+size, "jansen"))
+		}
+		w.must("post", w.Send(messages...))
+		w.Sleep(10 * time.Minute)
+		w.WantDelivered("jansen", messages...)
+		if q := w.Queue("jansen"); !strings.Contains(q.LastBanner, "***") {
+			t.Errorf("the banner is %q", q.LastBanner)
+		}
+	})
+}
+
+// A session hangs in a connection that nobody tells to be dead. The customer comes
+// back and logs in: his mail does not wait for the hanging session's patience.
+func TestALoginWhileASessionHangsInADeadConnection(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	for _, stage := range []string{stageGreeting, stageHello, stageMail, stageData, stageBody, stageEndOfData} {
+		for _, slow := range []bool{false, true} {
+			if stage == stageData && !slow {
+				continue // BDAT is said instead
+			}
+			t.Run(fmt.Sprintf("%s slow=%v", stage, slow), func(t *testing.T) {
+				t.Parallel()
+				Run(t, func(w *World) {
+					s := w.AddAccount("jansen")
+					s.SetBehavior(Behavior{HangAt: stage, NoPipelining: slow})
+					messages := w.SendMail(3)
+					w.Sleep(20 * time.Second)
+					w.WantDelivered("jansen")
+					s.SetBehavior(Behavior{NoPipelining: slow})
+					w.SetOffline("jansen")
+					w.Net.BlackholeConns(s.addr) // what was said is gone with the line
+					w.Sleep(10 * time.Second)
+					w.SetOnline("jansen")
+					w.nas.Login("jansen")
+					w.Sleep(31 * time.Second)
+					w.WantDelivered("jansen", messages...)
+				})
+			})
+		}
+	}
+}
+
+// The same login does not break a push that is slow and goes on.
+func TestALoginDoesNotBreakASlowPush(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		s := w.AddAccount("jansen")
+		w.Net.SetLink(s.addr, Link{Latency: 150 * time.Millisecond, Rate: 1200})
+		msg := w.NewMessage(500_000, "jansen")
+		w.must("post", w.Send(msg))
+		for range 6 {
+			w.Sleep(time.Minute)
+			w.mustCallAPI("queue retry", func(ctx context.Context, c *client.Client) error {
+				_, err := c.RetryQueue(ctx, "account/jansen")
+				return err
+			})
+			w.nas.Login("jansen")
+		}
+		w.Sleep(5 * time.Minute)
+		w.WantDelivered("jansen", msg)
+		if n := len(s.Connections()); n != 1 {
+			t.Errorf("%d connections were made", n)
+		}
+	})
+}
+
+// An operator removes mail while it is being pushed: what he was told is removed
+// is not delivered afterwards.
+func TestRemovingMailDuringItsPush(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		s := w.AddAccount("jansen")
+		w.Net.SetLink(s.addr, Link{Latency: 100 * time.Millisecond, Rate: 4000})
+		w.SetOffline("jansen")
+		var messages []*Message
+		for range 20 {
+			messages = append(messages, w.NewMessage(5000, "jansen"))
+		}
+		w.must("post", w.Send(messages...))
+		w.Sleep(time.Minute)
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		w.Sleep(6 * time.Second)
+		if n := len(s.Deliveries()); n == 0 || n == 20 {
+			t.Fatalf("%d letters have come; the push should be at work", n)
+		}
+		var ids []mail.ID
+		for _, msg := range messages {
+			ids = append(ids, msg.Acceptances()[0].ID)
+		}
+		w.Remove(ids...)
+		got := len(s.Deliveries())
+		w.Sleep(time.Hour)
+		if n := len(s.Deliveries()); n != got {
+			t.Errorf("%d letters came after they were removed", n-got)
+		}
+		if n := w.QueueLen("account/jansen"); n != 0 {
+			t.Errorf("%d letters are still queued", n)
+		}
+	})
+}
+
+// postpone sets a queue's timer anew behind the node's back.
+func (w *World) postpone(name string, delay time.Duration) {
+	w.t.Helper()
+	q := w.Queue(name)
+	db := w.cluster.Instance().Cluster().StateStore()
+	b := db.Begin()
+	scheduleKey := func(at mail.Time) []byte { return append(append([]byte("s/"), encodeScheduleTime(at)...), q.Name...) }
+	w.must("move the row", b.Delete(scheduleKey(q.Next)))
+	q.Next = q.Next.Add(delay)
+	w.must("move the row", b.Set(scheduleKey(q.Next), []byte{byte(q.Cause)}))
+	w.must("move the row", b.Set([]byte("q/"+string(q.Name)), kv.Encode(&q)))
+	w.must("move the row", b.Commit())
+	w.Logf("the timer of %s is set to %s", q.Name, formatSimTime(q.Next.Std()))
+}

@@ -1,0 +1,144 @@
+package simtest
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"bsmtpd/api/client"
+	"bsmtpd/api/wire"
+	"bsmtpd/mail"
+	"bsmtpd/test/tier"
+)
+
+func withQuota(bytes int64) func(*wire.Account) {
+	return func(a *wire.Account) { a.Quota = bytes }
+}
+
+// B11: the quota is exact, however many senders come at once: what was taken fits,
+// and what was refused would not have fitted beside it.
+func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		const quota = 100_000
+		w.AddAccountWith("jansen", withQuota(quota))
+		w.SetOffline("jansen")
+		var wg sync.WaitGroup
+		var messages []*Message
+		for i := range 40 {
+			msg := w.NewMessage(3000+500*(i%7), "jansen")
+			messages = append(messages, msg)
+			wg.Go(func() { w.Send(msg) })
+		}
+		wg.Wait()
+		accepted, smallestRejected := 0, 1<<30
+		for _, msg := range messages {
+			switch {
+			case msg.IsAccepted():
+				accepted++
+			case strings.HasPrefix(msg.LastReply(), "552 5.2.2"):
+				smallestRejected = min(smallestRejected, len(msg.Data))
+			default:
+				t.Errorf("letter %d: %s", msg.Number, msg.LastReply())
+			}
+		}
+		u, err := w.cluster.Instance().Cluster().Quota().Usage("jansen")
+		w.must("read the usage", err)
+		if int(u.Messages) != accepted || u.Bytes > quota || quota-u.Bytes > int64(smallestRejected)+1000 {
+			t.Errorf("%d letters taken, usage %+v of %d, and a letter of %d bytes was refused", accepted, u, quota, smallestRejected)
+		}
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		w.Sleep(time.Minute)
+		if u, _ := w.cluster.Instance().Cluster().Quota().Usage("jansen"); u.Bytes != 0 || u.Messages != 0 {
+			t.Errorf("an empty account is charged %+v", u)
+		}
+		if n := len(w.Server("jansen").Deliveries()); n != accepted {
+			t.Errorf("%d of %d letters came", n, accepted)
+		}
+	})
+}
+
+// B11: who has no byte left is refused at RCPT, who has too few at the end of data.
+func TestAFullAccountIsRejectedDuringSMTP(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccountWith("jansen", withQuota(5000))
+		w.SetOffline("jansen")
+		first := w.NewMessage(4000, "jansen")
+		second := w.NewMessage(2000, "jansen")
+		w.must("post", w.Send(first, second))
+		if !first.IsAccepted() || !strings.HasPrefix(second.LastReply(), "552 5.2.2") || !strings.Contains(second.LastReply(), "mailbox full") {
+			t.Errorf("the letters were answered %q and %q", first.LastReply(), second.LastReply())
+		}
+		size := int64(0)
+		for m := range w.cluster.messages() {
+			size += m.Size
+		}
+		w.mustCallAPI("account set jansen --quota", setQuota("jansen", size))
+		third := w.TrySendMail(1)[0]
+		if !strings.HasPrefix(third.LastReply(), "552 5.2.2") || !strings.Contains(third.LastReply(), "mailbox full") {
+			t.Errorf("the third was answered %q", third.LastReply())
+		}
+	})
+}
+
+// B11: where a message has room with one customer and not with another, it is
+// taken, and its sender gets a notification about the other, in his own queue.
+func TestAnOverQuotaRecipientBounces(t *testing.T) {
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccountWith("jansen", withQuota(1000))
+		w.AddAccount("pietersen")
+		senderMX := w.AddRemoteMX(senderDomain)
+		senderMX.machine.net.SetBlackhole(senderMX.addr, true)
+		msg := w.NewMessage(3000, "jansen", "pietersen")
+		w.must("post", w.Send(msg))
+		if !msg.IsAccepted() {
+			t.Fatalf("the letter was not taken: %s", msg.LastReply())
+		}
+		w.Sleep(time.Second)
+		if n := w.QueueLen("out/" + senderDomain); n != 1 {
+			t.Errorf("%d notifications wait for the sender", n)
+		}
+		w.WantDelivered("pietersen", msg)
+		senderMX.machine.net.SetBlackhole(senderMX.addr, false)
+		w.Sleep(10 * time.Minute)
+		got := senderMX.Deliveries()
+		if len(got) != 1 || got[0].From != "" || got[0].To != msg.From || !strings.Contains(string(got[0].Data), "5.2.2") {
+			t.Errorf("the sender got %+v", got)
+		}
+	})
+}
+
+// B9, B11: mailbox and queue share one quota.
+func TestMailboxAndQueueShareTheQuota(t *testing.T) {
+	tier.LongUnderRace(t)
+	t.Parallel()
+	Run(t, func(w *World) {
+		w.AddAccountWith("jansen", withQuota(6000))
+		w.SetOffline("jansen")
+		toMailbox := w.NewMessage(3000, "jansen@"+providerDomain)
+		toQueue := w.NewMessage(3000, "jansen")
+		w.must("post", w.Send(toMailbox, toQueue))
+		if !toMailbox.IsAccepted() || !strings.HasPrefix(toQueue.LastReply(), "552 5.2.2") {
+			t.Errorf("the letters were answered %q and %q", toMailbox.LastReply(), toQueue.LastReply())
+		}
+		w.SetOnline("jansen")
+		w.nas.Login("jansen")
+		w.Sleep(5 * time.Hour)
+		w.WantDelivered("jansen") // the mailbox is never pushed
+		if n := w.QueueLen("mailbox/jansen"); n != 1 {
+			t.Errorf("%d letters are in the mailbox", n)
+		}
+	})
+}
+
+func setQuota(login mail.Login, bytes int64) apiCall {
+	return func(ctx context.Context, c *client.Client) error {
+		_, err := c.SetAccount(ctx, login, wire.AccountPatch{Quota: &bytes})
+		return err
+	}
+}

@@ -1,0 +1,443 @@
+package simtest
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"bsmtpd/mail"
+)
+
+// Message is a message in the ledger. Its number stands in its sender and in its
+// text, so that it is known again wherever it turns up.
+type Message struct {
+	Number int
+	From   string
+	To     []string
+	Data   []byte // as it was written: with CRLF, without dot stuffing
+
+	Params    string // parameters of MAIL, each with a leading space
+	Converted []byte // the 7-bit form that must arrive instead of Text; nil if Text must arrive
+
+	mu              sync.Mutex // guards what follows
+	acceptances     []Acceptance
+	unknownOutcomes int // tries whose outcome is not known: it may have been taken
+	lastReply       string
+	lossAllowed     bool
+	submitter       string // see sender
+}
+
+// AllowLoss says that the letter's end, a notification that nobody took, is meant.
+func (m *Message) AllowLoss() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lossAllowed = true
+}
+
+func (m *Message) isLossAllowed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.lossAllowed
+}
+
+// Acceptance is a letter as it was taken: with a 250.
+type Acceptance struct {
+	ID      mail.ID
+	To      []string // those who were accepted
+	At      time.Time
+	Latency time.Duration // from the letter's end to the 250
+}
+
+// Acceptances are the 250s.
+func (m *Message) Acceptances() []Acceptance {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.acceptances)
+}
+
+// IsAccepted reports whether it was taken at least once.
+func (m *Message) IsAccepted() bool { return len(m.Acceptances()) > 0 }
+
+// LastReply is the last reply of the last try.
+func (m *Message) LastReply() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.lastReply
+}
+
+func (m *Message) numUnknownOutcomes() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.unknownOutcomes
+}
+
+// ledger is what the senders know.
+type ledger struct {
+	mu         sync.Mutex // guards what follows
+	messages   map[int]*Message
+	lastNumber int
+}
+
+func (l *ledger) all() []*Message {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	out := make([]*Message, 0, len(l.messages))
+	for n := 1; n <= l.lastNumber; n++ {
+		out = append(out, l.messages[n])
+	}
+	return out
+}
+
+var (
+	senderNumberPattern = regexp.MustCompile(`^m(\d+)@` + regexp.QuoteMeta(senderDomain) + `$`)
+	headerNumberPattern = regexp.MustCompile(`(?m)^X-Letter: (\d+)\r?$`)
+)
+
+// numberFromSender reads a letter's number from its sender; 0: it has none.
+func numberFromSender(from string) int {
+	return firstNumber(senderNumberPattern.FindStringSubmatch(from))
+}
+
+// numberFromData reads it from its text, or from what a notification returns of it.
+func numberFromData(data []byte) int {
+	return firstNumber(headerNumberPattern.FindStringSubmatch(string(data)))
+}
+
+func firstNumber(match []string) int {
+	if match == nil {
+		return 0
+	}
+	n, _ := strconv.Atoi(match[1])
+	return n
+}
+
+// maxLineLen bounds what Write writes at a time.
+const maxLineLen = 70
+
+// NewMessage makes a letter of size bytes, or a few more than a header has, to some
+// addresses, or where an address is an account's name to somebody in its domain.
+func (w *World) NewMessage(size int, to ...string) *Message {
+	l := &w.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lastNumber++
+	m := &Message{Number: l.lastNumber, From: fmt.Sprintf("m%d@%s", l.lastNumber, senderDomain)}
+	for _, t := range to {
+		if !strings.Contains(t, "@") {
+			t = fmt.Sprintf("r%d@%s", l.lastNumber, w.peers.account(t).domain)
+		}
+		m.To = append(m.To, t)
+	}
+	var b bytes.Buffer
+	fmt.Fprintf(&b, "From: <%s>\r\nSubject: letter %d\r\nX-Letter: %d\r\n\r\n", m.From, m.Number, m.Number)
+	for i := 0; b.Len() < size-maxLineLen; i++ {
+		fmt.Fprintf(&b, "%.*s line %d of letter %d\r\n", i%3, "...", i, m.Number)
+	}
+	fmt.Fprintf(&b, "%s\r\n", strings.Repeat("x", max(0, size-2-b.Len())))
+	m.Data = b.Bytes()
+	l.messages[m.Number] = m
+	return m
+}
+
+// smallMessageSize is the size of letters where it does not matter.
+const smallMessageSize = 600
+
+// SendMail sends n letters one after the other to accounts, or to the first account,
+// over one connection. All must be taken.
+func (w *World) SendMail(n int, to ...string) []*Message {
+	w.t.Helper()
+	out := w.TrySendMail(n, to...)
+	for _, m := range out {
+		if !m.IsAccepted() {
+			w.Fatalf("message %d was not accepted: %s", m.Number, m.LastReply())
+		}
+	}
+	return out
+}
+
+// TrySendMail is Mail where the node may refuse.
+func (w *World) TrySendMail(n int, to ...string) []*Message {
+	if len(to) == 0 {
+		to = []string{string(w.peers.defaultAccount)}
+	}
+	var out []*Message
+	for range n {
+		out = append(out, w.NewMessage(smallMessageSize, to...))
+	}
+	w.Send(out...)
+	return out
+}
+
+// Send hands letters over in one connection, as a mail server does; any goroutine
+// may call it. A letter that is taken or refused is so noted in the ledger. When
+// the connection is lost, the letters behind are not tried.
+func (w *World) Send(messages ...*Message) error { return w.sendFrom(w.senders, messages...) }
+
+func (w *World) sendFrom(machine *Machine, messages ...*Message) error {
+	c, err := w.dialAnyNode(machine)
+	if err != nil {
+		for _, m := range messages {
+			m.setLastReply(err.Error())
+		}
+		return err
+	}
+	defer c.conn.Close()
+	for _, m := range messages {
+		if err := c.send(m); err != nil {
+			m.setLastReply(err.Error())
+			return err
+		}
+	}
+	c.command("QUIT")
+	return nil
+}
+
+func (m *Message) setLastReply(reply string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lastReply = reply
+}
+
+// smtpClient is a connection of a sender to the node.
+type smtpClient struct {
+	w    *World
+	conn net.Conn
+	r    *bufio.Reader
+}
+
+// Patience of senders (RFC 5321 section 4.5.3.2).
+const (
+	dialTimeout  = 30 * time.Second
+	replyTimeout = 5 * time.Minute
+	dataTimeout  = 10 * time.Minute
+)
+
+// dial reaches a node: the first that answers.
+func (w *World) dial() (c *smtpClient, err error) { return w.dialAnyNode(w.senders) }
+
+func (w *World) dialAnyNode(machine *Machine) (c *smtpClient, err error) {
+	for _, n := range w.cluster.shuffled() {
+		if c, err = w.dialNode(machine, n, dialTimeout); err == nil {
+			return c, nil
+		}
+	}
+	return nil, err
+}
+
+func (w *World) dialNode(machine *Machine, n *Node, timeout time.Duration) (*smtpClient, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	conn, err := machine.Dial(ctx, "tcp", netip.Addr{}, netip.AddrPortFrom(n.addr, 25).String())
+	if err != nil {
+		return nil, err
+	}
+	c := &smtpClient{w, conn, bufio.NewReader(conn)}
+	err = c.expectOK(c.readReply(replyTimeout))
+	if err == nil {
+		err = c.expectOK(c.command("EHLO relay." + senderDomain))
+	}
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// smtpReply is a reply of the node.
+type smtpReply struct {
+	code int
+	text string
+}
+
+func (r smtpReply) isPositive() bool { return r.code/100 == 2 || r.code == 354 }
+
+// readReply reads a reply of one or more lines.
+func (c *smtpClient) readReply(timeout time.Duration) (smtpReply, error) {
+	c.conn.SetReadDeadline(time.Now().Add(timeout))
+	var r smtpReply
+	for {
+		line, err := c.r.ReadString('\n')
+		if err != nil {
+			return r, err
+		}
+		line = strings.TrimRight(line, "\r\n")
+		if len(line) < 4 {
+			return r, fmt.Errorf("the node said %q", line)
+		}
+		r.code, err = strconv.Atoi(line[:3])
+		if err != nil {
+			return r, fmt.Errorf("the node said %q", line)
+		}
+		r.text = line
+		if line[3] == ' ' {
+			return r, nil
+		}
+	}
+}
+
+func (c *smtpClient) command(line string) (smtpReply, error) {
+	c.conn.SetWriteDeadline(time.Now().Add(replyTimeout))
+	if _, err := c.conn.Write([]byte(line + "\r\n")); err != nil {
+		return smtpReply{}, err
+	}
+	return c.readReply(replyTimeout)
+}
+
+// replyError is a reply that ends a letter or a connection.
+type replyError struct{ smtpReply }
+
+func (r replyError) Error() string { return r.text }
+
+func (c *smtpClient) expectOK(r smtpReply, err error) error {
+	if err == nil && !r.isPositive() {
+		err = replyError{r}
+	}
+	return err
+}
+
+// send hands one letter over. An error: the connection is of no more use.
+func (c *smtpClient) send(m *Message) error {
+	accepted, err := c.sendEnvelope(m)
+	if err != nil || len(accepted) == 0 {
+		return err
+	}
+	r, err := c.command("DATA")
+	if err != nil {
+		return err
+	}
+	m.setLastReply(r.text)
+	if r.code != 354 {
+		return c.errIfClosing(r)
+	}
+	c.conn.SetWriteDeadline(time.Now().Add(dataTimeout))
+	if _, err := c.conn.Write(dotStuff(m.Data)); err != nil {
+		return err // its end has not gone out, so it cannot have been taken
+	}
+	sentAt := time.Now()
+	r, err = c.readReply(dataTimeout)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case err != nil:
+		m.unknownOutcomes++
+		return err
+	case r.code == 250:
+		id, err := mail.ParseID(r.text[strings.LastIndexByte(r.text, ' ')+1:])
+		if err != nil {
+			return fmt.Errorf("no ID in %q: %w", r.text, err)
+		}
+		m.acceptances = append(m.acceptances, Acceptance{ID: id, To: accepted, At: time.Now(), Latency: time.Since(sentAt)})
+	case r.code == 451 || r.code == 421:
+		m.unknownOutcomes++ // where the node does not know the outcome it says 451
+	}
+	m.lastReply = r.text
+	return c.errIfClosing(r)
+}
+
+// errIfClosing is an error where a reply ends the connection.
+func (c *smtpClient) errIfClosing(r smtpReply) error {
+	if r.code == 421 {
+		return replyError{r}
+	}
+	return nil
+}
+
+// sendEnvelope says MAIL and RCPT; nobody: the letter has been refused.
+func (c *smtpClient) sendEnvelope(m *Message) (accepted []string, err error) {
+	r, err := c.command("MAIL FROM:<" + m.From + ">" + m.Params)
+	if err != nil {
+		return nil, err
+	}
+	m.setLastReply(r.text)
+	if !r.isPositive() {
+		return nil, c.errIfClosing(r)
+	}
+	for _, to := range m.To {
+		if r, err = c.command("RCPT TO:<" + to + ">"); err != nil {
+			return nil, err
+		}
+		m.setLastReply(r.text)
+		if r.isPositive() {
+			accepted = append(accepted, to)
+		} else if r.code == 421 {
+			return nil, replyError{r}
+		}
+	}
+	if len(accepted) == 0 {
+		_, err = c.command("RSET")
+	}
+	return accepted, err
+}
+
+// dotStuff is a text as DATA carries it, with its end.
+func dotStuff(data []byte) []byte {
+	b := bytes.ReplaceAll(data, []byte("\r\n."), []byte("\r\n.."))
+	if bytes.HasPrefix(b, []byte(".")) {
+		b = append([]byte("."), b...)
+	}
+	return append(b[:len(b):len(b)], ".\r\n"...)
+}
+
+// SendAndAbort hands a letter over and hangs up at a stage; silent: only after so long, in
+// which nothing more is heard of the sender. After the last dot it may have been
+// taken all the same.
+func (w *World) SendAndAbort(m *Message, stage string, idle time.Duration) {
+	c, err := w.dialUntil(stage)
+	if err != nil {
+		return
+	}
+	defer c.conn.Close()
+	c.sendUntil(m, stage)
+	if idle > 0 {
+		w.SleepUnlessDone(idle)
+	}
+}
+
+// sendUntil goes as far as a stage.
+func (c *smtpClient) sendUntil(m *Message, stage string) {
+	for _, step := range []struct{ stage, line string }{{stageMail, "MAIL FROM:<" + m.From + ">"}, {stageRcpt, "RCPT TO:<" + m.To[0] + ">"}, {stageData, "DATA"}} {
+		if stage == stageConnect || stage == stageHello {
+			return
+		}
+		c.conn.SetWriteDeadline(time.Now().Add(replyTimeout))
+		if _, err := c.conn.Write([]byte(step.line + "\r\n")); err != nil || step.stage == stage {
+			return
+		}
+		if r, err := c.readReply(replyTimeout); err != nil || !r.isPositive() {
+			return
+		}
+	}
+	data := dotStuff(m.Data)
+	switch stage {
+	case stageBody:
+		data = data[:len(data)/2]
+	case stageEndOfData: // all but its end
+		data = data[:len(data)-len(".\r\n")]
+	default:
+		m.mu.Lock()
+		m.unknownOutcomes++
+		m.mu.Unlock()
+	}
+	c.conn.SetWriteDeadline(time.Now().Add(dataTimeout))
+	c.conn.Write(data)
+}
+
+// dialUntil is dial that may end before the greetings.
+func (w *World) dialUntil(stage string) (*smtpClient, error) {
+	if stage != stageConnect {
+		return w.dial()
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
+	defer cancel()
+	conn, err := w.senders.Dial(ctx, "tcp", netip.Addr{}, netip.AddrPortFrom(w.cluster.shuffled()[0].addr, 25).String())
+	return &smtpClient{w, conn, bufio.NewReader(conn)}, err
+}

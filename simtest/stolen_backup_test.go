@@ -1,0 +1,137 @@
+package simtest
+
+import (
+	"bytes"
+	"context"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"io"
+	"math/rand/v2"
+	"path"
+	"slices"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/chacha20poly1305"
+
+	"bsmtpd/account/mirror/catalog"
+	"bsmtpd/api/client"
+	"bsmtpd/host"
+	"bsmtpd/internal/kv"
+	"bsmtpd/node"
+	"bsmtpd/node/config"
+	"bsmtpd/spool"
+)
+
+// Somebody has an old backup and a node's disk. He does not ask the product, which would say no: he has read
+// doc/design/mailbox.md, and knows no more than stands there.
+
+// stolenBackup is what a backup has of mirrors.
+type stolenBackup struct {
+	backup []byte
+	copies []stolenCopy
+}
+
+type stolenCopy struct {
+	key        catalog.Key
+	hour       catalog.Hour
+	ciphertext []byte
+}
+
+func (w *World) stealBackup() (s stolenBackup) {
+	w.t.Helper()
+	var b bytes.Buffer
+	w.mustCallAPI("cluster backup", func(ctx context.Context, c *client.Client) error {
+		_, err := c.Backup(ctx, &b, nil)
+		return err
+	})
+	s.backup = bytes.Clone(b.Bytes())
+	d := newDisk()
+	d.setFree(diskBytes)
+	_, err := node.Restore(host.Host{FS: d, Rand: func(name string) *rand.Rand { return w.random.stream("thief " + name) }}, config.Node{DataDir: dataDir, Name: "thief"}, &b, nil)
+	w.must("restore a backup", err)
+	db, err := kv.Open(path.Join(dataDir, "state"), kv.Options{FS: d, MustExist: true, Logger: fatalOnlyLogger{w}})
+	w.must("open what was restored", err)
+	defer db.Close()
+	state := catalog.Reader{R: db}
+	for m := range state.Mirrors("", nil, &err) {
+		for c := range state.Copies(m.Ref(), &err) {
+			r, err := spool.Reader{R: db}.OpenBody(c.Body)
+			w.must("open a copy", err)
+			data, err := io.ReadAll(r)
+			w.must("read a copy", err)
+			s.copies = append(s.copies, stolenCopy{m.Key, c.Hour, data})
+		}
+	}
+	w.must("read what was restored", err)
+	return s
+}
+
+// readAllFiles are those below a folder of a computer, by name.
+func (n *Node) readAllFiles(dir string) map[string][]byte {
+	files := map[string][]byte{}
+	names, _ := n.disk.List(dir)
+	for _, name := range names {
+		name = path.Join(dir, name)
+		if info, err := n.disk.Stat(name); err == nil && info.IsDir() || name == logDirName {
+			for child, data := range n.readAllFiles(name) {
+				files[child] = data
+			}
+		} else if data, err := host.ReadFile(n.disk, name, 1<<30); err == nil {
+			files[name] = data
+		}
+	}
+	return files
+}
+
+// decryptableMessages gives the numbers of the letters that open with a password and what is on a disk now.
+func (s *stolenBackup) decryptableMessages(n *Node, password string) (messages []int) {
+	for _, file := range n.readAllFiles(path.Join(dataDir, "mirror")) {
+		for keyPart := range slices.Chunk(file, 84) {
+			if len(keyPart) < 84 {
+				continue
+			}
+			for _, c := range s.copies {
+				if data := c.decrypt(keyPart, password); data != nil {
+					messages = append(messages, numberFromData(data))
+				}
+			}
+		}
+	}
+	return messages
+}
+
+func (c *stolenCopy) decrypt(keyPart []byte, password string) []byte {
+	identity, _ := age.NewScryptIdentity(hex.EncodeToString(keyPart[16:48]) + password)
+	r, err := age.Decrypt(bytes.NewReader(c.key.Wrapped), identity)
+	if err != nil {
+		return nil
+	}
+	data, _ := io.ReadAll(r)
+	private, _ := age.ParseX25519Identity(string(data))
+	k := hourIdentity{private, [32]byte(keyPart[48:80])}
+	for h := catalog.Hour(binary.BigEndian.Uint64(keyPart[8:])); h < c.hour; h++ {
+		k.secret = sha256.Sum256(k.secret[:])
+	}
+	if r, err = age.Decrypt(bytes.NewReader(c.ciphertext), k); err != nil {
+		return nil
+	}
+	data, _ = io.ReadAll(r)
+	return data
+}
+
+type hourIdentity struct {
+	private *age.X25519Identity
+	secret  [32]byte
+}
+
+func (k hourIdentity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+	key, _ := hkdf.Key(sha256.New, k.secret[:], []byte(stanzas[0].Args[0]), "bsmtpd-hour", 32)
+	c, _ := chacha20poly1305.New(key)
+	inner, err := c.Open(nil, make([]byte, 12), stanzas[0].Body, nil)
+	if err != nil {
+		return nil, err
+	}
+	return k.private.Unwrap([]*age.Stanza{{Type: "X25519", Args: stanzas[0].Args, Body: inner}})
+}
