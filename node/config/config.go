@@ -140,7 +140,6 @@ func (r Relay) Check() error {
 		r.Pickup.Check(),
 		r.Forwarding.Check(),
 		r.ODMR.Check(),
-		r.Pickup.Check(),
 	)
 }
 
