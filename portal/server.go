@@ -5,11 +5,11 @@
 // This package holds [Server], its configuration and the embedded files: templates in pages/, static files, and the
 // message catalogs en.txt and nl.txt. The handlers are in sub-packages:
 //
-//   - web: request handling, role checks, rendering and translation, shared by all pages
-//   - login: logging in and out, and the user's own password, second factor and passkeys
-//   - customer: pages for customers, their partners and readers of a single address
-//   - staff: pages for operators and the help desk
-//   - webhooks: event and webhook pages, for both customers and staff
+//	web       request handling, role checks, rendering and translation, shared by all pages
+//	login     logging in and out, and the user's own password, second factor and passkeys
+//	customer  pages for customers, their partners and readers of a single address
+//	staff     pages for operators and the help desk
+//	webhooks  event and webhook pages, for both customers and staff
 package portal
 
 import (
