@@ -19,11 +19,16 @@ import (
 	"bsmtpd/spool"
 )
 
+// grantedSession is the session ID of every claim that oneMessageSpool grants.
+const grantedSession = 7
+
 // oneMessageSpool is a spool that holds one message and grants every claim.
 type oneMessageSpool struct {
 	Spool
 	State
 	Directory
+	t        *testing.T
+	queue    spool.QueueName
 	finished atomic.Bool
 }
 
@@ -46,14 +51,23 @@ func (*oneMessageSpool) Messages(spool.QueueName, mail.ID, *error) iter.Seq[spoo
 }
 
 func (*oneMessageSpool) Claim(_ context.Context, c spool.Claim) (spool.ClaimResult, error) {
-	return spool.ClaimResult{Denial: spool.Granted, Session: 1, Until: mail.At(time.Now().Add(c.TTL))}, nil
+	return spool.ClaimResult{Denial: spool.Granted, Session: grantedSession, Until: mail.At(time.Now().Add(c.TTL))}, nil
 }
 
 func (*oneMessageSpool) Settle(context.Context, spool.Settle) (spool.SettleResult, error) {
 	return spool.SettleResult{}, nil
 }
 
-func (o *oneMessageSpool) Finish(context.Context, spool.Finish) (spool.FinishResult, error) {
+func (o *oneMessageSpool) Finish(ctx context.Context, f spool.Finish) (spool.FinishResult, error) {
+	if f.Queue != o.queue {
+		o.t.Errorf("Finish: queue = %q, want %q", f.Queue, o.queue)
+	}
+	if f.Session != grantedSession {
+		o.t.Errorf("Finish: session = %d, want %d", f.Session, grantedSession)
+	}
+	if err := ctx.Err(); err != nil {
+		o.t.Errorf("Finish: ctx.Err() = %v, want nil", err)
+	}
 	o.finished.Store(true)
 	return spool.FinishResult{}, nil
 }
@@ -90,12 +104,12 @@ func TestALostJobDoesNotKeepItsQueue(t *testing.T) {
 		local, remote := net.Pipe()
 		go acceptSlowly(remote, &accepted)
 
-		store, log := &oneMessageSpool{}, slog.New(slog.DiscardHandler)
+		store, log := &oneMessageSpool{t: t, queue: spool.AccountQueue("jansen")}, slog.New(slog.DiscardHandler)
 		claim, _ := store.Claim(t.Context(), spool.Claim{TTL: cfg.ClaimTTL})
 		atrn := &ATRN{RequestedAt: time.Now(), Claim: claim, Conn: make(chan net.Conn, 1)}
 		atrn.Conn <- local
 		now := func() mail.Time { return mail.At(time.Now()) }
-		s := New(t.Context(), Request{Queue: spool.AccountQueue("jansen"), ATRN: atrn}, cfg,
+		s := New(t.Context(), Request{Queue: store.queue, ATRN: atrn}, cfg,
 			smtpclient.Client{Self: &smtpclient.Identity{Hostname: "mx.example.net"}, GreetingTimeout: time.Minute},
 			Deps{Spool: store, State: store, Directory: store, Now: now, AppliedTime: now, Log: log,
 				MailLog: metric.NewMailLog(log), Metrics: NewMetrics(metric.New())})
