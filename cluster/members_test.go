@@ -60,7 +60,7 @@ func TestMembershipSurvivesCrash(t *testing.T) {
 		t.Error("a build that knows less than all members was let in", err)
 	}
 	a, err := command.Propose(t.Context(), fx.node, membership.Admit{Node: "b", Address: m.Address, Protocol: machine.ProtocolVersion + 1, Key: m.Key, Serial: m.Serial, NotAfter: m.NotAfter, Token: rec})
-	if err != nil || a.Again {
+	if err != nil || a.AlreadyMember {
 		t.Fatal(a, err)
 	}
 	if _, err := command.Propose(t.Context(), fx.node, membership.PutMember{Node: "b", Key: m.Key, Address: "b:26", Protocol: machine.ProtocolVersion}); err != nil {

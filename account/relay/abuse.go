@@ -47,9 +47,10 @@ const maxRejections = 12
 
 // StatusChange is a server whose status has become another.
 type StatusChange struct {
-	Client  Client
-	Was, Is Status
-	Why     string
+	Client Client
+	From   Status `cbor:"Was"`
+	To     Status `cbor:"Is"`
+	Reason string `cbor:"Why"`
 }
 
 // Apply does it for the accounts that there are.

@@ -195,7 +195,7 @@ func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoi
 	if err != nil {
 		return nil, err
 	}
-	return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryToWire(&results[0].Entry), Was: entryToWire(&results[0].Was)}}, nil
+	return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryToWire(&results[0].Entry), Was: entryToWire(&results[0].Previous)}}, nil
 }
 
 // checkRiskyEntry refuses what whoever says it may not mean: to block a customer of the provider's, or

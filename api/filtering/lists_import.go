@@ -157,7 +157,7 @@ func (imp *entryImporter) commit() (err error) {
 			imp.Fail(fmt.Sprintf("%s:%d: %v", imp.file.Name, batch[i].Number, err))
 			continue
 		}
-		imp.count(results[i].Was.Pattern == "", results[i].Same)
+		imp.count(results[i].Previous.Pattern == "", results[i].Unchanged)
 	}
 	return imp.SendIfDue()
 }

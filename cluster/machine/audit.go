@@ -141,11 +141,11 @@ func auditLists(tx *txn, c lists.Put, results []lists.PutResult) error {
 	rec := directory.AuditRecord{By: c.By}
 	for i := range results {
 		d := &results[i]
-		if d.Text != "" || d.Same {
+		if d.ErrorText != "" || d.Unchanged {
 			continue
 		}
 		rec.Action, rec.Object, rec.Reason = d.Entry.Action()+" add", "list/"+string(d.Entry.Pattern), d.Entry.Reason
-		rec.Before, rec.After = listEntryJSON(&d.Was), listEntryJSON(&d.Entry)
+		rec.Before, rec.After = listEntryJSON(&d.Previous), listEntryJSON(&d.Entry)
 		if c.Items[i].Remove {
 			rec.Action, rec.After, rec.Reason = d.Entry.Action()+" remove", "", c.Items[i].Entry.Reason
 		}
@@ -234,7 +234,7 @@ func applyAdmit(tx *txn, c membership.Admit) (membership.AdmitResult, error) {
 		return a, err
 	}
 	rec := directory.AuditRecord{By: "token " + c.Token.ID, Action: "member add", Object: "member/" + c.Node, After: memberJSON(a.Member)}
-	if a.Again {
+	if a.AlreadyMember {
 		rec.Reason = tx.Wording("repeated join request", "it asked again")
 	}
 	return a, tx.writeAudit(rec)

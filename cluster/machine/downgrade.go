@@ -53,10 +53,10 @@ type Downgrade struct {
 
 // DowngradeResult says what a Downgrade did.
 type DowngradeResult struct {
-	Changed int        // rows
-	Last    mail.Login // the After of the next part
-	Copies  spool.Item // and its Copies
-	More    bool       // there is a next part
+	Changed   int        // rows
+	LastLogin mail.Login `cbor:"Last"`   // the After of the next part
+	LastCopy  spool.Item `cbor:"Copies"` // and its Copies
+	More      bool       // there is a next part
 }
 
 func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
@@ -117,13 +117,13 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	}
 	changed := 0
 	if c.AfterMessage == (spool.Item{}) { // logins first, and messages when these are through
-		if changed, res.Last, err = directory.DowngradePresence(tx.Tx, c.AfterLogin, c.Limit); err != nil {
+		if changed, res.LastLogin, err = directory.DowngradePresence(tx.Tx, c.AfterLogin, c.Limit); err != nil {
 			return res, err
 		}
 		res.Changed += changed
 	}
-	if res.Last == "" {
-		changed, res.Copies, err = spool.DowngradeMessages(tx, c.AfterMessage, c.Limit)
+	if res.LastLogin == "" {
+		changed, res.LastCopy, err = spool.DowngradeMessages(tx, c.AfterMessage, c.Limit)
 		res.Changed += changed
 	}
 	run(c.Limit, stateStep(spool.DeleteAllDigestPositions))
@@ -132,7 +132,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	run(c.Limit, stateStep(spool.DeleteAllLifetimes))
 	run(c.Limit, stateStep(users.DeletePasskeys))
 	run(c.Limit, stateStep(directory.DeleteAnnouncements))
-	res.More = res.More || res.Last != "" || res.Copies != (spool.Item{})
+	res.More = res.More || res.LastLogin != "" || res.LastCopy != (spool.Item{})
 	if !res.More { // at last, for all domains are looked at
 		run(c.Limit, stateStep(directory.ClearRouteSetters))
 		run(c.Limit, stateStep(downgradeCredentials))
@@ -154,7 +154,7 @@ func (m *Machine) NeedsDowngrade(tx kv.Tx) (bool, error) {
 		if err != nil || res.Changed > 0 || !res.More {
 			return res.Changed > 0, err
 		}
-		c.AfterLogin, c.AfterMessage = res.Last, res.Copies
+		c.AfterLogin, c.AfterMessage = res.LastLogin, res.LastCopy
 	}
 }
 

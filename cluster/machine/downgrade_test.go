@@ -66,7 +66,7 @@ func TestDowngradeRemovesFilterRecords(t *testing.T) {
 		if !res.More {
 			break
 		}
-		c = Downgrade{Limit: 1, AfterLogin: res.Last, AfterMessage: res.Copies}
+		c = Downgrade{Limit: 1, AfterLogin: res.LastLogin, AfterMessage: res.LastCopy}
 	}
 	if hasNewer() {
 		t.Errorf("something newer is left after %d parts", steps)

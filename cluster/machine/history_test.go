@@ -211,7 +211,7 @@ func TestDowngradeDeletesHistory(t *testing.T) {
 		t.Error("there is nothing to take back:", err)
 	}
 	for res := (DowngradeResult{More: true}); res.More; {
-		res = f.do(cmd(Downgrade{Limit: 3, AfterLogin: res.Last, AfterMessage: res.Copies})).(DowngradeResult)
+		res = f.do(cmd(Downgrade{Limit: 3, AfterLogin: res.LastLogin, AfterMessage: res.LastCopy})).(DowngradeResult)
 	}
 	f.wantHistory(0, "")
 	if hasNewer, err := f.m.NeedsDowngrade(f.db.Begin()); hasNewer || err != nil {

@@ -14,7 +14,7 @@ func (c *customer) acquireLease() folders.LeaseResult {
 }
 
 func (c *customer) renewLease(lease folders.LeaseResult, idle time.Duration) folders.LeaseResult {
-	return c.mustApply(folders.RenewLease{Login: "a", Session: lease.Loan.Session, Idle: idle}).(folders.LeaseResult)
+	return c.mustApply(folders.RenewLease{Login: "a", Session: lease.Lease.Session, Idle: idle}).(folders.LeaseResult)
 }
 
 func TestPushWaitsForLeaseToEnd(t *testing.T) {
@@ -28,7 +28,7 @@ func TestPushWaitsForLeaseToEnd(t *testing.T) {
 	if taken := c.mustApply(folders.ReleaseLease{Login: "a", Collected: []folders.Copy{x, x}}); taken != 1 || c.claim().Denial != spool.Held {
 		t.Errorf("%d were taken, or the loan has ended before its last part", taken)
 	}
-	c.mustApply(folders.ReleaseLease{Login: "a", Session: lease.Loan.Session})
+	c.mustApply(folders.ReleaseLease{Login: "a", Session: lease.Lease.Session})
 	if q, _, _ := (spool.Reader{R: c.db}).Queue(testQueue); q.Next != c.at || !c.hasEffect(spool.EffectDue) || c.claim().Denial != spool.Granted {
 		t.Errorf("after the loan the queue is %+v", q)
 	}
@@ -47,10 +47,10 @@ func TestLeaseLastsUntilClientIsIdleOrStale(t *testing.T) {
 	if !second.Granted || c.renewLease(first, 0).Granted {
 		t.Error("a silent client keeps the mail")
 	}
-	if c.mustApply(folders.ReleaseLease{Login: "a", Session: first.Loan.Session}); c.acquireLease().Granted {
+	if c.mustApply(folders.ReleaseLease{Login: "a", Session: first.Lease.Session}); c.acquireLease().Granted {
 		t.Error("the first client has ended the loan of the second")
 	}
-	if !c.mustApply(folders.AcquireLease{Login: "a", Node: "n", StaleSession: second.Loan.Session}).(folders.LeaseResult).Granted {
+	if !c.mustApply(folders.AcquireLease{Login: "a", Node: "n", StaleSession: second.Lease.Session}).(folders.LeaseResult).Granted {
 		t.Error("a session that is over keeps the mail")
 	}
 	c.wantError(mail.NotFound, folders.AcquireLease{Login: "nobody", Node: "n"})
@@ -81,15 +81,15 @@ func TestAClientWaitsForAPushOrDoesWithoutTheQueue(t *testing.T) {
 	id := c.receive(testQueue, 10, "x@a", "y@a")
 	push := c.claim()
 	lease := c.acquireLease()
-	if !lease.Pushing || !c.hasEffect(spool.EffectStop) || !c.renewLease(lease, 0).Pushing {
+	if !lease.Delivering || !c.hasEffect(spool.EffectStop) || !c.renewLease(lease, 0).Delivering {
 		t.Errorf("beside a push he gets %+v", lease)
 	}
 	c.finish(push, id, "x@a")
-	if got := c.renewLease(lease, 0); !got.Granted || got.Pushing || c.claim().Denial != spool.Held {
+	if got := c.renewLease(lease, 0); !got.Granted || got.Delivering || c.claim().Denial != spool.Held {
 		t.Errorf("after it he gets %+v", got)
 	}
-	c.mustApply(folders.RenewLease{Login: "a", Session: lease.Loan.Session, ReleaseQueue: true})
-	if !c.hasEffect(spool.EffectDue) || c.renewLease(lease, 0).Loan.CoversQueue || c.claim().Denial != spool.Granted {
+	c.mustApply(folders.RenewLease{Login: "a", Session: lease.Lease.Session, ReleaseQueue: true})
+	if !c.hasEffect(spool.EffectDue) || c.renewLease(lease, 0).Lease.CoversQueue || c.claim().Denial != spool.Granted {
 		t.Error("the queue is his though he does without it")
 	}
 }
@@ -99,7 +99,7 @@ func TestMailMovedDuringLeaseIsNotDeletedOnRelease(t *testing.T) {
 	id := c.receive(testMailbox, 10, "x@a", "y@a")
 	lease := c.acquireLease()
 	c.mustApply(folders.Transfer{Selection: selection(folders.Inbox, 1), To: archive, Move: true})
-	c.mustApply(folders.ReleaseLease{Login: "a", Session: lease.Loan.Session, Collected: []folders.Copy{{ID: id, To: "x@a"}, {ID: id, To: "y@a"}}})
+	c.mustApply(folders.ReleaseLease{Login: "a", Session: lease.Lease.Session, Collected: []folders.Copy{{ID: id, To: "x@a"}, {ID: id, To: "y@a"}}})
 	c.wantEntries(archive, "1:x@a")
 	c.wantEntries(folders.Inbox, "")
 }

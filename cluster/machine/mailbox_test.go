@@ -350,7 +350,7 @@ func TestMailLeavesWaitingOnlyWhenNoPushIsAtWork(t *testing.T) {
 	if c.finish(push, id, "x@a"); c.claim().Denial != spool.Held {
 		t.Error("the next push comes before he has asked again")
 	}
-	if done := c.mustApply(move).(folders.EditResult); !slices.Equal(done.UIDs, []folders.UID{2}) || !slices.Equal(done.As, []folders.UID{1}) {
+	if done := c.mustApply(move).(folders.EditResult); !slices.Equal(done.UIDs, []folders.UID{2}) || !slices.Equal(done.DestUIDs, []folders.UID{1}) {
 		t.Errorf("after the push: %+v", done)
 	}
 	c.wantEntries(archive, "1:y@a")
@@ -384,7 +384,7 @@ func TestHeldMailIsOutOfSightAndComesBackAsNew(t *testing.T) {
 	c.mustApply(actCmd(spool.ActHold, testQueue, id))
 	c.wantEntries(folders.Waiting, "")
 	c.mustApply(folders.Delete{Selection: selection(folders.Waiting, 1)})
-	if c.acquireLease().Loan.CoversQueue {
+	if c.acquireLease().Lease.CoversQueue {
 		t.Error("a queue is lent that offers nothing")
 	}
 	c.mustApply(actCmd(spool.ActRelease, testQueue, id))

@@ -57,7 +57,7 @@ func TestManyCopiesOfAMessageAreMovedAtOnce(t *testing.T) {
 		uids = append(uids, folders.UID(2*i+1))
 	}
 	done := c.mustApply(folders.Transfer{Selection: selection(folders.Inbox, uids...), To: archive, Move: true}).(folders.EditResult)
-	if n := int64(len(uids)); len(done.As) != len(uids) || c.folder(archive).Messages != n || c.folder(folders.Inbox).Messages != spool.MaxRecipients-n {
-		t.Errorf("%d were moved; the folders are %+v and %+v", len(done.As), c.folder(folders.Inbox), c.folder(archive))
+	if n := int64(len(uids)); len(done.DestUIDs) != len(uids) || c.folder(archive).Messages != n || c.folder(folders.Inbox).Messages != spool.MaxRecipients-n {
+		t.Errorf("%d were moved; the folders are %+v and %+v", len(done.DestUIDs), c.folder(folders.Inbox), c.folder(archive))
 	}
 }

@@ -31,7 +31,7 @@ func recordAbuse(tx *txn, c relay.RecordAbuse) ([]relay.StatusChange, error) {
 	})
 	for _, ch := range changes {
 		if err == nil {
-			err = tx.recordReputationChange(ch.Client, ch.Is, relay.Actor, ch.Why)
+			err = tx.recordReputationChange(ch.Client, ch.To, relay.Actor, ch.Reason)
 		}
 	}
 	return changes, err

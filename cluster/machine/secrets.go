@@ -23,7 +23,7 @@ func putSecrets(tx *txn, c credentials.Put) ([]credentials.PutResult, error) {
 	var names []string
 	rec := directory.AuditRecord{By: c.By}
 	for i := range results {
-		if results[i].Text != "" {
+		if results[i].ErrorText != "" {
 			continue
 		}
 		it := &c.Items[i]

@@ -166,7 +166,7 @@ func (c Admit) Apply(tx kv.Tx, now mail.Time) (AdmitResult, error) {
 	} else if err := checkNewMember(tx, m, now); err != nil {
 		return AdmitResult{}, err
 	}
-	return AdmitResult{Member: m, Again: isMember}, memberTable.Put(tx, memberKey(m.Node), m)
+	return AdmitResult{Member: m, AlreadyMember: isMember}, memberTable.Put(tx, memberKey(m.Node), m)
 }
 
 // redeemToken notes the use of the token, if it lets this node in.

@@ -105,8 +105,8 @@ func (RemoveMember) Result() (_ RemoveResult) { return }
 
 // AdmitResult is the answer to Admit.
 type AdmitResult struct {
-	Member Member
-	Again  bool // it was a member before: its first answer may have been lost
+	Member        Member
+	AlreadyMember bool `cbor:"Again"` // it was a member before: its first answer may have been lost
 }
 
 // RemoveResult is the answer to RemoveMember.

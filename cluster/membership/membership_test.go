@@ -268,7 +268,7 @@ func TestANodeThatAsksAgainIsTheSameMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	two, err := f.admit(f.admitCmd("a", "a", token))
-	if err != nil || !two.Again || two.Member.Joined != one.Member.Joined {
+	if err != nil || !two.AlreadyMember || two.Member.Joined != one.Member.Joined {
 		t.Fatal(two, err)
 	}
 	for range MaxPreviousCerts - 1 {
@@ -309,7 +309,7 @@ func TestANameIsFreeAfterRemoval(t *testing.T) {
 	_, err := f.remove("a")
 	f.wantError(err, mail.NotFound, "no member a")
 	next, err := f.admit(f.admitCmd("a", "another", f.newToken(1, time.Hour)))
-	if err != nil || next.Again {
+	if err != nil || next.AlreadyMember {
 		t.Fatal(next, err)
 	}
 	if !f.isTrusted("a", next.Member.Serial) || f.isTrusted("a", old.Serial) || f.isTrusted("a", renewed.Serial) {
@@ -583,7 +583,7 @@ func TestARequestBecomesACommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	peer, _ = pki.VerifyChain(cert, f.ca.Cert)
-	if a, err := f.admit(NewAdmit(req, next, peer)); err != nil || !a.Again {
+	if a, err := f.admit(NewAdmit(req, next, peer)); err != nil || !a.AlreadyMember {
 		t.Error(a, err)
 	}
 }

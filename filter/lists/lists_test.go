@@ -165,7 +165,7 @@ func TestEntryExpires(t *testing.T) {
 	if !isBlocked() {
 		t.Error("it does not count")
 	}
-	if res := fx.put(Item{Entry: e})[0]; !res.Same {
+	if res := fx.put(Item{Entry: e})[0]; !res.Unchanged {
 		t.Errorf("said again: %+v", res)
 	}
 	e.Until = e.Until.Add(time.Hour)
@@ -275,7 +275,7 @@ func TestRecordsMatchModel(t *testing.T) {
 			default:
 				if res := fx.put(Item{Entry: e})[0]; res.Err() != nil {
 					t.Fatalf("seed %d: %v", seed, res.Err())
-				} else if !res.Same {
+				} else if !res.Unchanged {
 					e.By, e.At = "op", fx.now
 					model[e.Key()] = e
 				}

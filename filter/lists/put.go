@@ -26,23 +26,23 @@ type Item struct {
 
 // PutResult says what became of an item.
 type PutResult struct {
-	Entry Entry  // as it is now, or was before it was removed
-	Was   Entry  // before; zero: there was none
-	Same  bool   // it was so before, and nothing was written
-	Kind  uint8  // a mail.Kind when it failed
-	Text  string // why; empty: done
+	Entry     Entry  // as it is now, or was before it was removed
+	Previous  Entry  `cbor:"Was"`  // before; zero: there was none
+	Unchanged bool   `cbor:"Same"` // it was so before, and nothing was written
+	ErrorKind uint8  `cbor:"Kind"` // a mail.Kind when it failed
+	ErrorText string `cbor:"Text"` // why; empty: done
 }
 
 // Err is the failure as an error, or nil.
 func (r *PutResult) Err() error {
-	if r.Text == "" {
+	if r.ErrorText == "" {
 		return nil
 	}
-	return mail.Fail(mail.Kind(r.Kind), r.Text)
+	return mail.Fail(mail.Kind(r.ErrorKind), r.ErrorText)
 }
 
 func failure(kind mail.Kind, format string, args ...any) PutResult {
-	return PutResult{Kind: uint8(kind), Text: fmt.Sprintf(format, args...)}
+	return PutResult{ErrorKind: uint8(kind), ErrorText: fmt.Sprintf(format, args...)}
 }
 
 // Apply writes the entries. may says whether there is such an account, with such a domain; it is
@@ -88,16 +88,16 @@ func putEntry(tx kv.Tx, now mail.Time, e Entry, checkOwner func(mail.Login, mail
 		return PutResult{}, err
 	}
 	if old != nil && old.Equivalent(&e) {
-		return PutResult{Entry: *old, Was: *old, Same: true}, nil
+		return PutResult{Entry: *old, Previous: *old, Unchanged: true}, nil
 	}
 	if old == nil {
-		if r, err := checkLimits(tx, e.Account); err != nil || r.Text != "" {
+		if r, err := checkLimits(tx, e.Account); err != nil || r.ErrorText != "" {
 			return r, err
 		}
 	}
 	res, delta := PutResult{Entry: e}, 1
 	if old != nil {
-		res.Was, delta = *old, 0
+		res.Previous, delta = *old, 0
 	}
 	if err := updateMeta(tx, now, e.Account, delta); err != nil {
 		return PutResult{}, err
@@ -211,7 +211,7 @@ func removeByKey(tx kv.Tx, now mail.Time, k Key) (PutResult, error) {
 	if old == nil {
 		return failure(mail.NotFound, "there is no entry for %s", k), nil
 	}
-	return PutResult{Entry: *old, Was: *old}, deleteEntry(tx, now, old)
+	return PutResult{Entry: *old, Previous: *old}, deleteEntry(tx, now, old)
 }
 
 func deleteEntry(tx kv.Tx, now mail.Time, e *Entry) error {

@@ -153,7 +153,7 @@ func (s *session) transfer(set imap.NumSet, name string, op transferFunc) (*imap
 	if len(result.UIDs) == 0 {
 		return nil, s.toIMAPError(err)
 	}
-	return &imap.CopyData{UIDValidity: to.UIDValidity, SourceUIDs: toUIDSet(result.UIDs), DestUIDs: toUIDSet(result.As)}, s.toIMAPError(err)
+	return &imap.CopyData{UIDValidity: to.UIDValidity, SourceUIDs: toUIDSet(result.UIDs), DestUIDs: toUIDSet(result.DestUIDs)}, s.toIMAPError(err)
 }
 
 type transferFunc func(b *mailbox.Mailbox, ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error)

@@ -70,14 +70,14 @@ func (s *Session) AcquireLease(ctx context.Context) (*Lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	if result.Pushing {
+	if result.Delivering {
 		result, err = l.waitForPush(ctx)
 	}
 	if err == nil {
 		var renewCtx context.Context
 		renewCtx, l.stopRenewal = context.WithCancel(context.WithoutCancel(ctx))
 		l.renewer.Go(func() { l.renewLoop(renewCtx) })
-		err = l.loadListings(result.Loan.CoversQueue)
+		err = l.loadListings(result.Lease.CoversQueue)
 	}
 	if err != nil {
 		l.Release(ctx, nil)
@@ -100,7 +100,7 @@ func (l *Lease) acquire(ctx context.Context) (folders.LeaseResult, error) {
 		requestedAt := time.Now()
 		result, err := command.Propose(ctx, svc.deps.Store, c)
 		if err == nil && result.Granted {
-			l.sessionID = result.Loan.Session
+			l.sessionID = result.Lease.Session
 			l.lastRenewed.Store(requestedAt.UnixNano())
 			return result, nil
 		}
@@ -122,7 +122,7 @@ func (l *Lease) waitForPush(ctx context.Context) (folders.LeaseResult, error) {
 		}
 	}
 	result, err := l.renew(ctx, false)
-	if err == nil && result.Pushing {
+	if err == nil && result.Delivering {
 		return l.renew(ctx, true)
 	}
 	return result, err

@@ -195,7 +195,7 @@ func (m *Mailbox) Move(ctx context.Context, from folders.FolderID, uids []folder
 func (m *Mailbox) Copy(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error) {
 	result, err := m.transfer(ctx, uids, folders.Transfer{Selection: m.selection(from, nil), To: to})
 	if err != nil {
-		_, derr := m.Delete(context.WithoutCancel(ctx), to, result.As, false)
+		_, derr := m.Delete(context.WithoutCancel(ctx), to, result.DestUIDs, false)
 		return folders.EditResult{}, errors.Join(err, derr)
 	}
 	return result, nil
@@ -225,7 +225,7 @@ func inBatches(ctx context.Context, uids []folders.UID, batchSize int, apply fun
 		if err != nil {
 			return total, err
 		}
-		total.UIDs, total.As = append(total.UIDs, result.UIDs...), append(total.As, result.As...)
+		total.UIDs, total.DestUIDs = append(total.UIDs, result.UIDs...), append(total.DestUIDs, result.DestUIDs...)
 	}
 	return total, nil
 }

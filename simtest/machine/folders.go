@@ -303,7 +303,7 @@ func (m *mailboxModel) deleteMessages(mb *mailboxState, d folders.Delete, r mach
 }
 
 func checkEditResult(command any, got, expected folders.EditResult) {
-	if got.Busy != expected.Busy || !slices.Equal(got.UIDs, expected.UIDs) || !slices.Equal(got.As, expected.As) {
+	if got.Busy != expected.Busy || !slices.Equal(got.UIDs, expected.UIDs) || !slices.Equal(got.DestUIDs, expected.DestUIDs) {
 		fail(2, "%+v was answered with %+v; expected %+v", command, got, expected)
 	}
 }
@@ -368,7 +368,7 @@ func (m *mailboxModel) transfer(mb *mailboxState, index uint64, t folders.Transf
 			m.spool.removeCopy(k, stateFetched)
 			delete(mb.entries, k)
 		}
-		expected.UIDs, expected.As = append(expected.UIDs, uid), append(expected.As, mb.addEntry(dst, t.To, e.flags, e.date))
+		expected.UIDs, expected.DestUIDs = append(expected.UIDs, uid), append(expected.DestUIDs, mb.addEntry(dst, t.To, e.flags, e.date))
 	}
 	checkEditResult(t, mustResult[folders.EditResult](r), expected)
 }

@@ -35,23 +35,23 @@ func (m *mailboxModel) acquireLease(c folders.AcquireLease, r machine.Reply) {
 		return
 	}
 	got, prev, q := mustResult[folders.LeaseResult](r), m.folders.leases[c.Login], spool.AccountQueue(c.Login)
-	expected := folders.LeaseResult{Loan: prev.Lease}
+	expected := folders.LeaseResult{Lease: prev.Lease}
 	if prev.Expires <= m.now || prev.Session == c.StaleSession || m.now.Sub(prev.LastActive) >= folders.MaxClientIdle {
-		l := folders.Lease{Session: got.Loan.Session, Node: c.Node, Acquired: m.now, Expires: m.now.Add(folders.LeaseTTL), LastActive: m.now}
+		l := folders.Lease{Session: got.Lease.Session, Node: c.Node, Acquired: m.now, Expires: m.now.Add(folders.LeaseTTL), LastActive: m.now}
 		for _, k := range m.spool.visibleCopies(c.Login) {
 			l.CoversQueue = l.CoversQueue || k.queue == q
 		}
-		expected = folders.LeaseResult{Loan: l, Granted: true, Pushing: l.CoversQueue && m.spool.isClaimed(q)}
+		expected = folders.LeaseResult{Lease: l, Granted: true, Delivering: l.CoversQueue && m.spool.isClaimed(q)}
 		m.folders.leases[c.Login] = leaseState{Lease: l}
 	}
-	if got != expected || got.Granted && got.Loan.Session <= prev.Session {
+	if got != expected || got.Granted && got.Lease.Session <= prev.Session {
 		fail(2, "%+v was answered with %+v; expected %+v", c, got, expected)
 	}
 }
 
 func (m *mailboxModel) renewLease(c folders.RenewLease, got folders.LeaseResult) {
 	l, q := m.folders.leases[c.Login], spool.AccountQueue(c.Login)
-	expected := folders.LeaseResult{Loan: l.Lease, Granted: l.Session == c.Session}
+	expected := folders.LeaseResult{Lease: l.Lease, Granted: l.Session == c.Session}
 	coversQueue := l.CoversQueue && !c.ReleaseQueue
 	if expected.Granted && coversQueue && l.Expires <= m.now {
 		// Of a push that began before the loan, its node's clock says when.
@@ -59,7 +59,7 @@ func (m *mailboxModel) renewLease(c folders.RenewLease, got folders.LeaseResult)
 	}
 	if expected.Granted {
 		l.CoversQueue, l.Expires, l.LastActive = coversQueue, m.now.Add(folders.LeaseTTL), m.now.Add(-c.Idle)
-		expected.Loan, expected.Pushing, m.folders.leases[c.Login] = l.Lease, coversQueue && m.spool.isClaimed(q), l
+		expected.Lease, expected.Delivering, m.folders.leases[c.Login] = l.Lease, coversQueue && m.spool.isClaimed(q), l
 	}
 	if got != expected {
 		fail(2, "%+v was answered with %+v; expected %+v", c, got, expected)

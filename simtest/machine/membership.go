@@ -228,7 +228,7 @@ func (mm *membershipModel) admit(a membership.Admit, now mail.Time, r machine.Re
 		}
 	}
 	got := mustResult[membership.AdmitResult](r)
-	if got.Again != known || !reflect.DeepEqual(got.Member, m) {
+	if got.AlreadyMember != known || !reflect.DeepEqual(got.Member, m) {
 		fail(0, "node %s was admitted as %+v; expected %+v", a.Node, got, m)
 	}
 	mm.members[a.Node] = m

@@ -49,8 +49,8 @@ func (s *Selection) each(u *update, limit int, fn func(*cachedFolder, *Entry) er
 
 // EditResult says what became of Some.
 type EditResult struct {
-	UIDs []UID // those with which it was done
-	As   []UID // of a Transfer: their numbers in the other folder
+	UIDs     []UID // those with which it was done
+	DestUIDs []UID `cbor:"As"` // of a Transfer: their numbers in the other folder
 
 	// Busy: the mail is being pushed, and nothing was done, for it may be on the wire. The session was
 	// asked to end: ask again.
@@ -251,7 +251,7 @@ func (t Transfer) Apply(tx *spool.Txn) (result EditResult, err error) {
 			}
 			uid, err := t.copyMessage(u, from, to, e)
 			if uid != 0 {
-				result.UIDs, result.As = append(result.UIDs, e.UID), append(result.As, uid)
+				result.UIDs, result.DestUIDs = append(result.UIDs, e.UID), append(result.DestUIDs, uid)
 			}
 			return err
 		})
@@ -278,7 +278,7 @@ func (t *Transfer) moveEntries(u *update, result *EditResult) error {
 			return err
 		}
 		refsByItem[it] = append(slices.DeleteFunc(refs, func(ref entryRef) bool { return ref == old }), ref)
-		result.UIDs, result.As = append(result.UIDs, e.UID), append(result.As, ref.UID)
+		result.UIDs, result.DestUIDs = append(result.UIDs, e.UID), append(result.DestUIDs, ref.UID)
 		return u.deleteEntry(old)
 	})
 	for i := 0; err == nil && i < len(messages); i++ {

@@ -62,7 +62,7 @@ func TestMoveKeepsFlagsAndNeedsNoQuota(t *testing.T) {
 	res := f.move("INBOX", "Archive", 2, 99, 3)
 
 	wantSlice(t, "source UIDs", res.UIDs, 2, 3)
-	wantSlice(t, "target UIDs", res.As, 1, 2)
+	wantSlice(t, "target UIDs", res.DestUIDs, 1, 2)
 	f.wantUIDs("INBOX", 1)
 	if got := f.entry("Archive", 2); got.ID != before.ID || got.Date != before.Date || got.FlagSet.Flags != folders.Seen {
 		t.Errorf("moved entry = %+v, was %+v", got, before)
@@ -75,7 +75,7 @@ func TestCopyIsIndependentOfOriginal(t *testing.T) {
 	f.fillInbox(1)
 	f.addFlags("INBOX", folders.Flagged, 1)
 	res := mustApply(f, folders.Transfer{Selection: f.selection("INBOX", 1), To: f.folder("Archive").ID}.Apply)
-	wantSlice(t, "target UIDs", res.As, 1)
+	wantSlice(t, "target UIDs", res.DestUIDs, 1)
 	f.wantStored(2)
 
 	f.addFlags("INBOX", folders.Seen, 1)

@@ -43,12 +43,12 @@ func LeasedUntil(r kv.Reader, q spool.QueueName) (mail.Time, error) {
 
 // LeaseResult answers Borrow and Renew.
 type LeaseResult struct {
-	Loan    Lease // his, or that which stands in his way
+	Lease   Lease `cbor:"Loan"` // his, or that which stands in his way
 	Granted bool
 
-	// Pushing: a session that began before is still at work on the queue, whose mail is not his before
+	// Delivering: a session that began before is still at work on the queue, whose mail is not his before
 	// a Renew says otherwise.
-	Pushing bool
+	Delivering bool `cbor:"Pushing"`
 }
 
 // AcquireLease asks for a loan. A push that is at work is asked to end.
@@ -65,7 +65,7 @@ func (AcquireLease) Result() (_ LeaseResult) { return }
 func (a AcquireLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 	prev, err := Reader{R: tx.Tx}.Lease(a.Login)
 	if err != nil || prev.Expires > tx.Now && prev.Session != a.StaleSession && tx.Now.Sub(prev.LastActive) < MaxClientIdle {
-		return LeaseResult{Loan: prev}, err
+		return LeaseResult{Lease: prev}, err
 	}
 	name := spool.AccountQueue(a.Login)
 	pushing, err := tx.CheckPushing(name, true)
@@ -77,7 +77,7 @@ func (a AcquireLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 		return LeaseResult{}, err
 	}
 	l := Lease{Session: tx.NewID(), Node: a.Node, Acquired: tx.Now, Expires: tx.Now.Add(LeaseTTL), LastActive: tx.Now, CoversQueue: q.Messages > q.Held}
-	return LeaseResult{Loan: l, Granted: true, Pushing: pushing && l.CoversQueue}, l.replace(tx, a.Login, prev)
+	return LeaseResult{Lease: l, Granted: true, Delivering: pushing && l.CoversQueue}, l.replace(tx, a.Login, prev)
 }
 
 // replace writes a loan in the place of another; its zero value is none.
@@ -108,7 +108,7 @@ func (RenewLease) Result() (_ LeaseResult) { return }
 func (r RenewLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 	prev, err := Reader{R: tx.Tx}.Lease(r.Login)
 	if err != nil || prev.Session != r.Session || r.Session == 0 {
-		return LeaseResult{Loan: prev}, err
+		return LeaseResult{Lease: prev}, err
 	}
 	l, name, pushing := prev, spool.AccountQueue(r.Login), false
 	if l.CoversQueue = l.CoversQueue && !r.ReleaseQueue; l.CoversQueue {
@@ -117,11 +117,11 @@ func (r RenewLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 		}
 		q, _, err := spool.Reader{R: tx.Tx}.Queue(name)
 		if err != nil || prev.Expires <= tx.Now && (pushing || q.LastAttempt > prev.Acquired) {
-			return LeaseResult{Loan: prev}, err
+			return LeaseResult{Lease: prev}, err
 		}
 	}
 	l.Expires, l.LastActive = tx.Now.Add(LeaseTTL), tx.Now.Add(-max(r.Idle, 0))
-	return LeaseResult{Loan: l, Granted: true, Pushing: pushing}, l.replace(tx, r.Login, prev)
+	return LeaseResult{Lease: l, Granted: true, Delivering: pushing}, l.replace(tx, r.Login, prev)
 }
 
 // ReleaseLease takes the copies away that a client keeps, and ends its loan. It is believed whoever has the

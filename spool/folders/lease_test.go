@@ -20,7 +20,7 @@ func (f *fixture) acquire(node string) folders.Lease {
 	if !got.Granted {
 		f.t.Fatalf("%s was refused the lease: %+v", node, got)
 	}
-	return got.Loan
+	return got.Lease
 }
 
 func (f *fixture) renew(lease folders.Lease, idle time.Duration) folders.LeaseResult {
@@ -45,7 +45,7 @@ func TestLeaseIsExclusiveUntilItExpires(t *testing.T) {
 	f := newFixture(t)
 	first := f.acquire("node1")
 	f.advance(folders.LeaseTTL - time.Microsecond)
-	if got := f.tryAcquire("node2"); got.Granted || got.Loan != first {
+	if got := f.tryAcquire("node2"); got.Granted || got.Lease != first {
 		t.Errorf("before expiry: %+v, want a refusal that names %+v", got, first)
 	}
 	f.advance(time.Microsecond)
@@ -79,7 +79,7 @@ func TestRenewedLeaseIsLostOnlyByIdleClient(t *testing.T) {
 func TestLeaseOfEndedSessionIsReplaced(t *testing.T) {
 	f := newFixture(t)
 	lease := f.acquire("node1")
-	if got := mustApply(f, folders.AcquireLease{Login: login, Node: "node1", StaleSession: lease.Session}.Apply); !got.Granted || got.Loan.Session == lease.Session {
+	if got := mustApply(f, folders.AcquireLease{Login: login, Node: "node1", StaleSession: lease.Session}.Apply); !got.Granted || got.Lease.Session == lease.Session {
 		t.Errorf("Borrow = %+v, want a new session", got)
 	}
 }
@@ -141,14 +141,14 @@ func TestLeaseStopsRunningPush(t *testing.T) {
 	f.enqueue(queue, alice)
 	claim := f.startPush()
 	got := f.tryAcquire("node1")
-	if !got.Granted || !got.Pushing || !f.hasEffect(spool.EffectStop) {
+	if !got.Granted || !got.Delivering || !f.hasEffect(spool.EffectStop) {
 		t.Errorf("Borrow = %+v, effects %+v; want Granted, Pushing and a stop request", got, f.effects)
 	}
-	if !f.renew(got.Loan, 0).Pushing {
+	if !f.renew(got.Lease, 0).Delivering {
 		t.Error("Renew does not report the running push")
 	}
 	f.endPush(claim)
-	if got := f.renew(got.Loan, 0); !got.Granted || got.Pushing {
+	if got := f.renew(got.Lease, 0); !got.Granted || got.Delivering {
 		t.Errorf("Renew after the push = %+v, want Granted and not Pushing", got)
 	}
 }

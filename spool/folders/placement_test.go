@@ -99,7 +99,7 @@ func TestRequeueRestoresFolderFlagsAndDate(t *testing.T) {
 					f.delete("Projects", e.UID)
 					f.enqueue(mailbox, alice)
 					f.addFlags("INBOX", folders.Answered, 1)
-					e = f.entry("Projects", f.move("INBOX", "Projects", 1).As[0])
+					e = f.entry("Projects", f.move("INBOX", "Projects", 1).DestUIDs[0])
 				}
 				f.moveToTrash(action, mailbox, e.ID)
 				c.meanwhile(f)

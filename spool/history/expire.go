@@ -29,9 +29,9 @@ func (Expire) Result() (_ ExpireResult) { return }
 
 // ExpireResult answers an Expire.
 type ExpireResult struct {
-	Rows  int
-	After mail.ID
-	More  bool
+	Records int `cbor:"Rows"`
+	After   mail.ID
+	More    bool
 }
 
 // Expire does it.
@@ -41,10 +41,10 @@ func (w *Writer) Expire(c Expire) (ExpireResult, error) {
 	}
 	n, err := w.dropDeletedAccounts(c.Limit)
 	if err != nil || n >= c.Limit {
-		return ExpireResult{Rows: n, After: c.After, More: true}, err
+		return ExpireResult{Records: n, After: c.After, More: true}, err
 	}
 	res, err := w.dropExpired(c, c.Limit-n)
-	res.Rows += n
+	res.Records += n
 	return res, err
 }
 
@@ -144,7 +144,7 @@ func (w *Writer) dropExpired(c Expire, limit int) (res ExpireResult, err error) 
 			}
 		}
 	}
-	if res.Rows, res.More = len(attempts)+len(events), last != nil; res.More {
+	if res.Records, res.More = len(attempts)+len(events), last != nil; res.More {
 		res.After = mail.ID(^binary.BigEndian.Uint64(last))
 	}
 	return res, nil

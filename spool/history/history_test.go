@@ -115,7 +115,7 @@ func (f *fixture) expire(retention time.Duration, limit int) (deleted int) {
 	for {
 		var got ExpireResult
 		f.apply(func(w *Writer) (err error) { got, err = w.Expire(c); return err })
-		if deleted += got.Rows; !got.More {
+		if deleted += got.Records; !got.More {
 			return deleted
 		}
 		c.After = got.After

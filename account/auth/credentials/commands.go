@@ -40,21 +40,21 @@ func (it *Item) Client() relay.Client { return relay.Client{Login: it.Login, Ser
 
 // PutResult says what became of an item.
 type PutResult struct {
-	Created bool   // there was none before
-	Kind    uint8  // a mail.Kind when it failed
-	Text    string // why; empty: done
+	Created   bool   // there was none before
+	ErrorKind uint8  `cbor:"Kind"` // a mail.Kind when it failed
+	ErrorText string `cbor:"Text"` // why; empty: done
 }
 
 // Err is the failure as an error, or nil.
 func (r *PutResult) Err() error {
-	if r.Text == "" {
+	if r.ErrorText == "" {
 		return nil
 	}
-	return mail.Fail(mail.Kind(r.Kind), r.Text)
+	return mail.Fail(mail.Kind(r.ErrorKind), r.ErrorText)
 }
 
 func failedResult(kind mail.Kind, format string, args ...any) PutResult {
-	return PutResult{Kind: uint8(kind), Text: fmt.Sprintf(format, args...)}
+	return PutResult{ErrorKind: uint8(kind), ErrorText: fmt.Sprintf(format, args...)}
 }
 
 // Apply sets the secrets. made says when a client's account was made, or that there is no such

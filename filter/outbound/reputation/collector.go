@@ -145,7 +145,7 @@ func (c *Collector) flush(ctx context.Context) {
 			return
 		}
 		for _, ch := range changes {
-			c.log.Warn("customer server reputation lowered", "server", ch.Client.String(), "was", ch.Was.String(), "is", ch.Is.String(), "why", ch.Why)
+			c.log.Warn("customer server reputation lowered", "server", ch.Client.String(), "was", ch.From.String(), "is", ch.To.String(), "why", ch.Reason)
 		}
 	}
 }
