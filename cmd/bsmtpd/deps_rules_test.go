@@ -63,7 +63,7 @@ var importLimits = map[string]string{
 	"api/client": "mail host api/wire",
 
 	// The portal reaches the server only through the API.
-	"portal":          "portal/... api/wire internal/i18n internal/metric mail github.com/prometheus",
+	"portal":          "portal/customer portal/login portal/staff portal/web portal/webhooks api/wire internal/i18n internal/metric mail github.com/prometheus",
 	"portal/customer": "api/client api/wire mail portal/web",
 	"portal/login":    "api/client api/wire mail portal/web github.com/boombuler/barcode",
 	"portal/staff":    "api/client api/wire mail portal/web",
