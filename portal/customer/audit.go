@@ -12,22 +12,22 @@ import (
 // auditLine is a record of the audit as a customer reads it.
 type auditLine struct {
 	wire.AuditRecord
-	What    string
-	Who     string
-	Details []string
-	Message string // ID of the one that it is about, which has a page
+	Description string
+	Actor       string
+	Details     []string
+	Message     string // ID of the one that it is about, which has a page
 }
 
 func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) {
 	for _, r := range records {
-		l := auditLine{AuditRecord: r, What: r.Action, Who: req.Text("trail.us")}
+		l := auditLine{AuditRecord: r, Description: r.Action, Actor: req.Text("trail.us")}
 		if name := auditActionKey(r.Action); req.HasText(name) {
-			l.What = req.Text(name)
+			l.Description = req.Text(name)
 		}
 		if actor, ok := customerLabel(req, r.By); ok {
-			l.Who = actor
+			l.Actor = actor
 		} else if kind, actor, _ := strings.Cut(r.By, "/"); kind == "reader" || kind == "person" || kind == "oidc" {
-			l.Who = actor
+			l.Actor = actor
 		}
 		_, object, _ := strings.Cut(r.Object, "/")
 		object, id, _ := strings.Cut(object, " ")

@@ -9,16 +9,16 @@ import (
 
 // addMonitoredRecords fills a view with what the watch sees now.
 func addMonitoredRecords(req *web.Request, view *domainView) {
-	for i := range view.Watch.Live {
-		r := &view.Watch.Live[i]
+	for i := range view.DNS.Live {
+		r := &view.DNS.Live[i]
 		if r.Topic == "host" && r.State != "wrong" { // a name that should not be there, and is not
 			continue
 		}
-		if reason, known := req.Site.Catalogs[req.Lang].Translate("dns." + r.Verdict); known && !slices.Contains(view.Why, reason) {
-			view.Why = append(view.Why, reason)
+		if reason, known := req.Site.Catalogs[req.Lang].Translate("dns." + r.Verdict); known && !slices.Contains(view.Consequences, reason) {
+			view.Consequences = append(view.Consequences, reason)
 		}
 		if r.Topic == "mx" && len(r.Wanted) > 0 {
-			view.Why = append(view.Why, req.Text("dns.final-dot"))
+			view.Consequences = append(view.Consequences, req.Text("dns.final-dot"))
 		}
 		view.addValues(r)
 	}
@@ -26,13 +26,13 @@ func addMonitoredRecords(req *web.Request, view *domainView) {
 
 // isMonitored reports whether the watch has looked at a topic.
 func (d *domainView) isMonitored(topic string) bool {
-	return slices.ContainsFunc(d.Watch.Live, func(r wire.DNSRecord) bool { return r.Topic == topic })
+	return slices.ContainsFunc(d.DNS.Live, func(r wire.DNSRecord) bool { return r.Topic == topic })
 }
 
 // appendDNSWarning adds that a domain needs a change, where nothing else leads him to his domains.
 func appendDNSWarning(req *web.Request, warnings []warning, domains []domainView) []warning {
 	i := slices.IndexFunc(domains, func(d domainView) bool {
-		return slices.ContainsFunc(d.Watch.Live, func(r wire.DNSRecord) bool { return r.State == "wrong" })
+		return slices.ContainsFunc(d.DNS.Live, func(r wire.DNSRecord) bool { return r.State == "wrong" })
 	})
 	if i < 0 || slices.ContainsFunc(warnings, func(w warning) bool { return w.Domain }) {
 		return warnings
@@ -45,7 +45,7 @@ var recordTypes = map[string]string{"mx": "MX", "host": "A/AAAA", "spf": "TXT (S
 // addValues adds a row for each value, since the forms of DNS take one at a time. What may stay is right.
 func (d *domainView) addValues(r *wire.DNSRecord) {
 	addRow := func(found, wanted, state string) {
-		record := dnsRecord{Kind: recordTypes[r.Topic], Found: found, Wanted: wanted, State: state}
+		record := dnsRecord{Kind: recordTypes[r.Topic], Found: found, Expected: wanted, State: state}
 		if r.Name != string(d.Domain) {
 			record.Name = r.Name
 		}

@@ -15,25 +15,25 @@ const maxDomainChoices = 200 // that a list to choose from has
 
 type filterPage struct {
 	web.Frame
-	Filtered bool
-	Offered  bool          // the customer can order the filter
-	Unlisted []mail.Domain // at which every address gets mail, and only listed ones should
-	Domain   string        // empty: all mail of the account
-	Domains  []wire.Domain
-	Spam     []filterChoice // what becomes of unwanted mail
-	Spoofing []filterChoice
-	Files    []filterChoice
-	Macros   []filterChoice
-	Finer    []filterChoice
-	Own      bool   // something is chosen here, and can go back to what is above
-	Wrong    string // key of the setting that is not possible
+	Filtered     bool
+	Offered      bool          // the customer can order the filter
+	Unlisted     []mail.Domain // at which every address gets mail, and only listed ones should
+	Domain       string        // empty: all mail of the account
+	Domains      []wire.Domain
+	Spam         []filterChoice // what becomes of unwanted mail
+	Spoofing     []filterChoice
+	Files        []filterChoice
+	Macros       []filterChoice
+	Advanced     []filterChoice
+	HasOverrides bool   // something is chosen here, and can go back to what is above
+	InvalidKey   string // key of the setting that is not possible
 }
 
 // filterChoice is a setting as the form has it.
 type filterChoice struct {
 	wire.FilterSetting
-	Chosen string
-	Wrong  bool
+	Selected string
+	Invalid  bool
 }
 
 // Settings by where they stand on the page; all others are for who wants to know it exactly.
@@ -59,7 +59,7 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 	if err != nil {
 		return err
 	}
-	p := &filterPage{Frame: web.Frame{Title: req.Text("menu.filter"), Current: "filter"}, Filtered: current.Filtered, Unlisted: current.Unlisted, Domain: domain, Wrong: invalidKey}
+	p := &filterPage{Frame: web.Frame{Title: req.Text("menu.filter"), Current: "filter"}, Filtered: current.Filtered, Unlisted: current.Unlisted, Domain: domain, InvalidKey: invalidKey}
 	if p.Domains, _, err = web.Collect(req.API.Domains(req.Ctx, req.Login(), web.ClientPage("", maxDomainChoices)), maxDomainChoices); err != nil {
 		return err
 	}
@@ -68,10 +68,10 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 		p.Offered = slices.ContainsFunc(offers, func(o wire.Offer) bool { return o.Filter && !o.Has })
 	}
 	for _, s := range current.Settings {
-		c := filterChoice{FilterSetting: s, Wrong: s.Key == invalidKey, Chosen: s.Value}
-		p.Own = p.Own || s.From == scopeOf(domain) && s.Key != "release"
+		c := filterChoice{FilterSetting: s, Invalid: s.Key == invalidKey, Selected: s.Value}
+		p.HasOverrides = p.HasOverrides || s.From == scopeOf(domain) && s.Key != "release"
 		if posted.Has(s.Key) {
-			c.Chosen = posted.Get(s.Key)
+			c.Selected = posted.Get(s.Key)
 		}
 		switch {
 		case s.Key == "release" || domain != "" && s.Key == "digest":
@@ -84,7 +84,7 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 		case strings.HasPrefix(s.Group, macrosGroup):
 			p.Macros = append(p.Macros, c)
 		default:
-			p.Finer = append(p.Finer, c)
+			p.Advanced = append(p.Advanced, c)
 		}
 	}
 	return req.RenderStatus("customer-filter", status, p)
@@ -147,15 +147,15 @@ const maxListEntries = 200 // of a list of senders
 
 type sendersPage struct {
 	web.Frame
-	Entries []wire.ListEntry
-	More    bool
-	Domains []wire.Domain
-	Domain  string // the entry that a form has asked for
-	Whom    string
-	List    string
-	Reason  string
-	Wrong   string // what is not right about it
-	Sure    bool   // it is possible for who is sure
+	Entries           []wire.ListEntry
+	More              bool
+	Domains           []wire.Domain
+	Domain            string // the entry that a form has asked for
+	Pattern           string
+	List              string
+	Reason            string
+	Error             string // what is not right about it
+	NeedsConfirmation bool   // it is possible for who is sure
 }
 
 func showSenders(req *web.Request) error {
@@ -188,16 +188,16 @@ func updateSenders(req *web.Request) error {
 		}
 		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.removed", "whom", f.Whom)})
 	}
-	p := &sendersPage{Whom: req.Form("whom"), List: req.Form("list"), Domain: req.Form("domain"), Reason: req.Form("reason")}
-	e := wire.ListEntry{Whom: p.Whom, List: p.List, Account: req.Login(), Domain: mail.Domain(p.Domain), Reason: p.Reason}
+	p := &sendersPage{Pattern: req.Form("whom"), List: req.Form("list"), Domain: req.Form("domain"), Reason: req.Form("reason")}
+	e := wire.ListEntry{Whom: p.Pattern, List: p.List, Account: req.Login(), Domain: mail.Domain(p.Domain), Reason: p.Reason}
 	result, err := req.API.PutEntry(req.Ctx, wire.ListPut{ListEntry: e, Sure: req.Form("sure") != ""})
 	switch kind := mail.KindOf(err); {
 	case err == nil:
 		return req.RedirectWithNote(req.Base+"/senders", web.Note{Kind: "ok", Text: req.Text("senders.added-"+result.Entry.List, "whom", result.Entry.Whom)})
 	case kind == mail.Invalid, kind == mail.Conflict:
-		p.Wrong, p.Sure = req.Text("senders.not"), kind == mail.Conflict
-		if p.Sure {
-			p.Wrong = req.Text("senders.many")
+		p.Error, p.NeedsConfirmation = req.Text("senders.not"), kind == mail.Conflict
+		if p.NeedsConfirmation {
+			p.Error = req.Text("senders.many")
 		}
 		return renderSenders(req, http.StatusUnprocessableEntity, p)
 	}

@@ -15,19 +15,19 @@ const historyPageSize = 50 // of the history on a page
 
 type historyPage struct {
 	web.Frame
-	Q, Way, State string
-	Rows          []wire.Told
-	Next          string // address of what comes after these
-	Begun         bool   // it is not the first part
+	Q, Direction, State string
+	Rows                []wire.Told
+	Next                string // address of what comes after these
+	HasPrevious         bool   // it is not the first part
 }
 
 func showHistory(req *web.Request) error {
 	p := &historyPage{Frame: web.Frame{Title: req.Text("menu.history"), Current: "history"},
-		Q: req.Query("q"), Way: req.Query("way"), State: req.Query("state"), Begun: req.Query("after") != ""}
+		Q: req.Query("q"), Direction: req.Query("way"), State: req.Query("state"), HasPrevious: req.Query("after") != ""}
 	if _, err := mail.ParseID(p.Q); err == nil { // as letters name messages
 		return req.Redirect(req.Base + "/history/" + url.PathEscape(p.Q))
 	}
-	f := wire.HistoryFilter{Account: req.Login(), Whom: p.Q, Way: p.Way, State: p.State}
+	f := wire.HistoryFilter{Account: req.Login(), Whom: p.Q, Way: p.Direction, State: p.State}
 	found, err := req.API.HistoryTold(req.Ctx, f, req.Query("after"), historyPageSize)
 	if err != nil {
 		return err
@@ -80,21 +80,21 @@ var serverEvents = []string{"delivered", "returned", "forwarded", "copied"}
 
 type timelinePage struct {
 	web.Frame
-	Row   wire.HistoryRow
-	Steps []timelineStep
-	Kept  bool // it is in quarantine
+	Row         wire.HistoryRow
+	Steps       []timelineStep
+	Quarantined bool // it is in quarantine
 }
 
 // timelineStep is one station of a message's way.
 type timelineStep struct {
-	At    time.Time
-	Name  string // of a sentence below "way."
-	By    string
-	To    string
-	Said  string
-	Times int64 // it happened so often
-	Wrong bool
-	Next  bool // it is still to come
+	At      time.Time
+	Name    string // of a sentence below "way."
+	By      string
+	To      string
+	Reply   string
+	Count   int64 // it happened so often
+	Failed  bool
+	Pending bool // it is still to come
 }
 
 func showTimeline(req *web.Request) error {
@@ -103,13 +103,13 @@ func showTimeline(req *web.Request) error {
 		return err
 	}
 	row := history.Rows[0]
-	p := &timelinePage{Frame: web.Frame{Title: req.Text("way.title"), Current: "history"}, Row: row, Kept: row.State == "quarantined"}
+	p := &timelinePage{Frame: web.Frame{Title: req.Text("way.title"), Current: "history"}, Row: row, Quarantined: row.State == "quarantined"}
 	arrival := timelineStep{At: row.Time, Name: "came", By: row.Client, To: strings.Join(row.Recipients, ", ")}
 	switch {
 	case row.PutOff():
-		arrival.Name, arrival.Said = "put-off", req.TranslateReply(row.Reply)
+		arrival.Name, arrival.Reply = "put-off", req.TranslateReply(row.Reply)
 	case row.State == "refused":
-		arrival.Name, arrival.Said, arrival.Wrong = "refused", req.TranslateReply(row.Reply), true
+		arrival.Name, arrival.Reply, arrival.Failed = "refused", req.TranslateReply(row.Reply), true
 		if row.Times > 1 {
 			arrival.Name = "refused-often"
 		}
@@ -118,7 +118,7 @@ func showTimeline(req *web.Request) error {
 	}
 	for _, t := range row.Tries {
 		if t.What == "put-off" {
-			p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "put-off-before", Said: req.TranslateReply(t.Words), Times: t.Times})
+			p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "put-off-before", Reply: req.TranslateReply(t.Words), Count: t.Times})
 		}
 	}
 	p.Steps = append(p.Steps, arrival)
@@ -135,7 +135,7 @@ func showTimeline(req *web.Request) error {
 	}
 	slices.SortStableFunc(events, func(a, b wire.HistoryEvent) int { return a.Time.Compare(b.Time) })
 	for _, e := range events {
-		s := timelineStep{At: e.Time, Name: e.What, By: actorLabel(req, &e), To: strings.Join(e.Recipients, ", "), Said: eventText(req, &e), Wrong: e.What == "returned" || e.What == "expired" || e.What == "tried"}
+		s := timelineStep{At: e.Time, Name: e.What, By: actorLabel(req, &e), To: strings.Join(e.Recipients, ", "), Reply: eventText(req, &e), Failed: e.What == "returned" || e.What == "expired" || e.What == "tried"}
 		if row.Sent && e.What == "delivered" {
 			s.Name = "delivered-there"
 		}
@@ -147,7 +147,7 @@ func showTimeline(req *web.Request) error {
 		p.Steps = append(p.Steps, s)
 	}
 	if row.State == "waiting" && !row.InMailbox {
-		next := timelineStep{Next: true, Name: "waits"}
+		next := timelineStep{Pending: true, Name: "waits"}
 		if q, err := req.API.Queue(req.Ctx, "account/"+string(req.Login())); err == nil && !row.Sent { // there is more to say
 			if next.At = q.NextAttempt; !next.At.IsZero() {
 				next.Name = "next"
@@ -155,7 +155,7 @@ func showTimeline(req *web.Request) error {
 		}
 		for _, t := range row.Tries {
 			if t.What == "tried" {
-				p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "tried", Said: req.TranslateDiagnostic(t.Words), Times: t.Times, Wrong: true})
+				p.Steps = append(p.Steps, timelineStep{At: t.Time, Name: "tried", Reply: req.TranslateDiagnostic(t.Words), Count: t.Times, Failed: true})
 			}
 		}
 		p.Steps = append(p.Steps, next)

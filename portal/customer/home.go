@@ -16,18 +16,18 @@ const maxHomeDomains = 5
 
 type homePage struct {
 	web.Frame
-	Told    []warning // what needs his attention, the worst first
-	Domains []domainView
-	More    int // domains that are not shown
-	Queue   wire.QueueSummary
-	Kept    int64 // messages in quarantine
-	Info    wire.AccountInfo
-	Mailbox string // says where his mail comes in, if he has no domain and needs none
-	Waits   bool   // an attempt now may help
+	Warnings    []warning // what needs his attention, the worst first
+	Domains     []domainView
+	More        int // domains that are not shown
+	Queue       wire.QueueSummary
+	Quarantined int64 // messages in quarantine
+	Info        wire.AccountInfo
+	Mailbox     string // says where his mail comes in, if he has no domain and needs none
+	Waits       bool   // an attempt now may help
 }
 
-// Room is the sentence about his room. It says "little" where the explanation warns of it.
-func (p *homePage) Room() string {
+// QuotaKey is the sentence about his room. It says "little" where the explanation warns of it.
+func (p *homePage) QuotaKey() string {
 	switch used, quota := p.Info.UsedBytes, p.Info.QuotaBytes; {
 	case used >= quota:
 		return "home.room-full"
@@ -40,13 +40,13 @@ func (p *homePage) Room() string {
 // warning is a finding in his words.
 type warning struct {
 	wire.Check
-	Try    bool   // he can have it tried again
-	Domain bool   // it is about records that stand below
-	Link   string // to the messages that it is about
-	Sends  bool   // it is about mail that he sends
-	Fix    *fixLink
+	CanRetry bool   // he can have it tried again
+	Domain   bool   // it is about records that stand below
+	Link     string // to the messages that it is about
+	Outbound bool   // it is about mail that he sends
+	Fix      *fixLink
 
-	Title, More string // Says, its first sentence apart
+	Title, Detail string // Says, its first sentence apart
 }
 
 func showHome(req *web.Request) error {
@@ -66,26 +66,26 @@ func showHome(req *web.Request) error {
 		if err != nil {
 			return err
 		}
-		p.Kept = q.Messages
+		p.Quarantined = q.Messages
 	}
 	for _, c := range e.Checks {
 		if c.Name == "domains" && c.Verdict == wire.OK && len(e.Domains) == 0 {
 			p.Mailbox = c.Says
 		}
 	}
-	p.Told = inboundWarnings(&e)
-	for i := range p.Told {
-		p.Told[i].Fix = inboundFix(req, p.Told[i].Name)
-		if name := p.Told[i].Name; name == "forwards" || name == "last-attempt" {
-			p.Told[i].Said = req.TranslateDiagnostic(p.Told[i].Said)
+	p.Warnings = inboundWarnings(&e)
+	for i := range p.Warnings {
+		p.Warnings[i].Fix = inboundFix(req, p.Warnings[i].Name)
+		if name := p.Warnings[i].Name; name == "forwards" || name == "last-attempt" {
+			p.Warnings[i].Said = req.TranslateDiagnostic(p.Warnings[i].Said)
 		}
 	}
-	if p.Told, err = appendOutboundWarnings(req, p.Told); err != nil {
+	if p.Warnings, err = appendOutboundWarnings(req, p.Warnings); err != nil {
 		return err
 	}
-	for i := range p.Told {
-		if p.Told[i].Name == "returned" {
-			p.Told[i].Link = bouncedMailURL(req)
+	for i := range p.Warnings {
+		if p.Warnings[i].Name == "returned" {
+			p.Warnings[i].Link = bouncedMailURL(req)
 		}
 	}
 	slices.SortStableFunc(e.Domains, func(a, b wire.DomainCheck) int { return severity(b.Verdict) - severity(a.Verdict) })
@@ -93,7 +93,7 @@ func showHome(req *web.Request) error {
 		e.Domains, p.More = e.Domains[:maxHomeDomains], n-maxHomeDomains
 	}
 	p.Domains = loadDomainViews(req, e.Domains)
-	p.Told = appendDNSWarning(req, p.Told, p.Domains)
+	p.Warnings = appendDNSWarning(req, p.Warnings, p.Domains)
 	return req.Render("customer-home", p)
 }
 
@@ -121,7 +121,7 @@ func inboundWarnings(e *wire.Explain) (out []warning) {
 	deliveryIndex := -1
 	for _, c := range e.Checks {
 		w := warning{Check: c, Domain: c.Name == "domains" || c.Name == "spf"}
-		w.Title, w.More, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
+		w.Title, w.Detail, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
 		switch {
 		case c.Verdict != wire.Warn && c.Verdict != wire.Bad:
 			continue
@@ -130,7 +130,7 @@ func inboundWarnings(e *wire.Explain) (out []warning) {
 		case c.Name == "presence" && !hasQueued, c.Name == "last-attempt" && offline:
 			continue
 		case slices.Contains(deliveryChecks, c.Name):
-			w.Try = hasQueued
+			w.CanRetry = hasQueued
 			if deliveryIndex >= 0 {
 				if severity(c.Verdict) > severity(out[deliveryIndex].Verdict) {
 					out[deliveryIndex] = w
@@ -154,8 +154,8 @@ func appendOutboundWarnings(req *web.Request, warnings []warning) ([]warning, er
 	}
 	for _, c := range e.Checks {
 		if c.Verdict == wire.Bad && c.Name != "refused" && c.Name != "account" {
-			w := warning{Check: translateOutbound(req, c), Sends: true, Fix: outboundFix(req.Base, c.Name)}
-			w.Title, w.More, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
+			w := warning{Check: translateOutbound(req, c), Outbound: true, Fix: outboundFix(req.Base, c.Name)}
+			w.Title, w.Detail, _ = strings.Cut(strings.TrimSuffix(c.Says, "."), ". ")
 			warnings = append(warnings, w)
 		}
 	}
@@ -179,22 +179,22 @@ func retryDelivery(req *web.Request) error {
 // domainView is a domain with what DNS has, and should have.
 type domainView struct {
 	wire.DomainCheck
-	Records []dnsRecord
-	Wrong   bool // a record has to be changed
-	Watch   wire.DNSDomain
-	Why     []string // what follows from that, where the watch has looked
+	Records      []dnsRecord
+	NeedsChange  bool // a record has to be changed
+	DNS          wire.DNSDomain
+	Consequences []string // what follows from that, where the watch has looked
 }
 
 // dnsRecord is one of them.
 type dnsRecord struct {
-	Kind, Name    string
-	Found, Wanted string
-	State         string // ok, change, add, remove, unknown
+	Kind, Name      string
+	Found, Expected string
+	State           string // ok, change, add, remove, unknown
 }
 
 func (d *domainView) add(r dnsRecord) {
 	d.Records = append(d.Records, r)
-	d.Wrong = d.Wrong || r.State != "ok" && r.State != "unknown"
+	d.NeedsChange = d.NeedsChange || r.State != "ok" && r.State != "unknown"
 }
 
 // loadDomainViews looks at all of them at once: each asks DNS.
@@ -211,7 +211,7 @@ func loadDomainViews(req *web.Request, checks []wire.DomainCheck) []domainView {
 
 // loadDNSRecords are first those that the watch looks at, so that page and letter say the same.
 func loadDNSRecords(req *web.Request, d *domainView) {
-	d.Watch, _ = req.API.DNSDomain(req.Ctx, d.Domain, true) // without it the others are asked
+	d.DNS, _ = req.API.DNSDomain(req.Ctx, d.Domain, true) // without it the others are asked
 	addMonitoredRecords(req, d)
 	for _, c := range d.Checks {
 		switch {
@@ -245,7 +245,7 @@ func (d *domainView) addMX(verdict wire.Verdict) {
 			foreign = append(foreign, found)
 			continue
 		}
-		d.add(dnsRecord{Kind: "MX", Found: found, Wanted: found, State: "ok"})
+		d.add(dnsRecord{Kind: "MX", Found: found, Expected: found, State: "ok"})
 		wanted = slices.Delete(wanted, i, i+1)
 	}
 	if verdict == wire.OK || verdict == wire.Skipped {
@@ -253,12 +253,14 @@ func (d *domainView) addMX(verdict wire.Verdict) {
 	}
 	if verdict == wire.Warn && len(d.MX) == 0 { // DNS did not say
 		for _, w := range wanted {
-			d.add(dnsRecord{Kind: "MX", Wanted: w, State: "unknown"})
+			d.add(dnsRecord{Kind: "MX", Expected: w, State: "unknown"})
 		}
 		return
 	}
 	defer func() {
-		slices.SortStableFunc(d.Records, func(a, b dnsRecord) int { return strings.Compare(cmp.Or(a.Wanted, a.Found), cmp.Or(b.Wanted, b.Found)) })
+		slices.SortStableFunc(d.Records, func(a, b dnsRecord) int {
+			return strings.Compare(cmp.Or(a.Expected, a.Found), cmp.Or(b.Expected, b.Found))
+		})
 	}()
 	for i := range max(len(foreign), len(wanted)) {
 		r := dnsRecord{Kind: "MX", State: "change"}
@@ -268,7 +270,7 @@ func (d *domainView) addMX(verdict wire.Verdict) {
 			r.State = "add"
 		}
 		if i < len(wanted) {
-			r.Wanted = wanted[i]
+			r.Expected = wanted[i]
 		} else {
 			r.State = "remove"
 		}
@@ -286,7 +288,7 @@ func mxHost(mx string) string {
 }
 
 func (d *domainView) addSPF(s *wire.SPF) {
-	r := dnsRecord{Kind: "TXT (SPF)", Wanted: s.Advised.Text, State: "change"}
+	r := dnsRecord{Kind: "TXT (SPF)", Expected: s.Advised.Text, State: "change"}
 	for i, found := range s.Records {
 		if i > 0 {
 			r.Found += "\n"
@@ -295,7 +297,7 @@ func (d *domainView) addSPF(s *wire.SPF) {
 	}
 	switch {
 	case s.Verdict == wire.OK:
-		r.Wanted, r.State = r.Found, "ok"
+		r.Expected, r.State = r.Found, "ok"
 	case s.Unknown != "":
 		r.State = "unknown"
 	case len(s.Records) == 0:
@@ -305,7 +307,7 @@ func (d *domainView) addSPF(s *wire.SPF) {
 }
 
 func (d *domainView) addDKIM(t *wire.TXTRecord) {
-	r := dnsRecord{Kind: "TXT (DKIM)", Name: t.Name, Wanted: t.Text, Found: t.Found}
+	r := dnsRecord{Kind: "TXT (DKIM)", Name: t.Name, Expected: t.Text, Found: t.Found}
 	r.State = map[string]string{"right": "ok", "wrong": "change", "absent": "add"}[t.Live]
 	switch r.State {
 	case "":

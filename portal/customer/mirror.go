@@ -22,15 +22,15 @@ func registerMirror(s *web.Site) {
 type mirrorPage struct {
 	web.Frame
 	Mirror  wire.Mirror
-	At      string // of this page
-	Changes bool   // whoever sees it may
+	PageURL string // of this page
+	CanEdit bool   // whoever sees it may
 	Choices []mirrorChoice
 	Fields  web.Fields
 }
 
 type mirrorChoice struct {
-	Value, Words string
-	Chosen       bool
+	Value, Label string
+	Selected     bool
 }
 
 func mirrorDomain(req *web.Request) mail.Domain { return mail.Domain(req.HTTP.PathValue("domain")) }
@@ -43,14 +43,14 @@ func renderMirror(req *web.Request, status int, p *mirrorPage) (err error) {
 	if p.Mirror, err = req.API.Mirror(req.Ctx, mirrorDomain(req)); err != nil {
 		return err
 	}
-	p.Title, p.Current, p.At, p.Changes = req.Text("mirror.title", "domain", p.Mirror.Domain), "settings", mirrorPath(req), req.Me.Role == "customer"
+	p.Title, p.Current, p.PageURL, p.CanEdit = req.Text("mirror.title", "domain", p.Mirror.Domain), "settings", mirrorPath(req), req.Me.Role == "customer"
 	for _, c := range p.Mirror.Offer.Choices {
-		choice := mirrorChoice{Value: fmt.Sprintf("%dh", c.KeepHours), Words: formatRetention(req, c.KeepHours) + " – " + req.Text("mirror.free")}
+		choice := mirrorChoice{Value: fmt.Sprintf("%dh", c.KeepHours), Label: formatRetention(req, c.KeepHours) + " – " + req.Text("mirror.free")}
 		if c.PriceCents > 0 {
 			price := strings.TrimSpace(p.Mirror.Offer.Currency + " " + formatCents(req, c.PriceCents))
-			choice.Words = formatRetention(req, c.KeepHours) + " – " + req.Text("mirror.price", "price", price)
+			choice.Label = formatRetention(req, c.KeepHours) + " – " + req.Text("mirror.price", "price", price)
 		}
-		choice.Chosen = choice.Value == p.Fields.Of("keep") || p.Fields.Of("keep") == "" && c.KeepHours == p.Mirror.KeepHours
+		choice.Selected = choice.Value == p.Fields.Value("keep") || p.Fields.Value("keep") == "" && c.KeepHours == p.Mirror.KeepHours
 		p.Choices = append(p.Choices, choice)
 	}
 	return req.RenderStatus("customer-mirror", status, p)
@@ -74,7 +74,7 @@ func formatCents(req *web.Request, n int64) string {
 func renderMirrorError(req *web.Request, field, errorKey string) error {
 	f := req.PostedFields()
 	f.Values.Del("password")
-	f.At, f.Wrong = field, req.Text(errorKey)
+	f.ErrorField, f.Error = field, req.Text(errorKey)
 	return renderMirror(req, http.StatusUnprocessableEntity, &mirrorPage{Fields: f})
 }
 
@@ -118,11 +118,11 @@ func parseDateTimeField(req *web.Request, field string) (t time.Time, err error)
 // mirrorResendPage says how much a period has, and asks for the password.
 type mirrorResendPage struct {
 	web.Frame
-	Domain mail.Domain
-	At     string // of the mirror's page
-	Count  wire.MirrorCount
-	Left   int64
-	Fields web.Fields
+	Domain    mail.Domain
+	MirrorURL string // of the mirror's page
+	Count     wire.MirrorCount
+	Remaining int64
+	Fields    web.Fields
 }
 
 func skippedCount(c wire.MirrorCount) int64 { return c.Waiting + c.SentBefore + c.Removed }
@@ -147,15 +147,15 @@ func resendMirror(req *web.Request) error {
 	case count.Send == 0:
 		return redirectAfterResend(req, count)
 	}
-	p := &mirrorResendPage{Frame: web.Frame{Title: req.Text("mirror.send"), Current: "settings"}, Domain: mirrorDomain(req), At: mirrorPath(req), Count: count, Left: skippedCount(count), Fields: req.PostedFields()}
+	p := &mirrorResendPage{Frame: web.Frame{Title: req.Text("mirror.send"), Current: "settings"}, Domain: mirrorDomain(req), MirrorURL: mirrorPath(req), Count: count, Remaining: skippedCount(count), Fields: req.PostedFields()}
 	if resend.Password, resend.DryRun = req.Form("password"), false; resend.Password == "" {
 		return req.Render("customer-mirror-send", p)
 	}
 	switch count, err = req.API.SendMirror(req.Ctx, mirrorDomain(req), resend); {
 	case web.IsFieldError(err, "password"):
-		p.Fields.Wrong = req.Text("mirror.wrong")
+		p.Fields.Error = req.Text("mirror.wrong")
 	case mail.KindOf(err) == mail.Limit:
-		p.Fields.Wrong = req.Text("mirror.locked")
+		p.Fields.Error = req.Text("mirror.locked")
 	case err != nil:
 		return err
 	default:

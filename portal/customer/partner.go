@@ -20,8 +20,8 @@ type partnerPage struct {
 type customerStatus struct {
 	wire.Account
 	Verdict wire.Verdict
-	Says    string
-	Waits   int64
+	Summary string
+	Queued  int64
 }
 
 func showPartner(req *web.Request) error {
@@ -59,17 +59,17 @@ func loadCustomerStatus(req *web.Request, a wire.Account) customerStatus {
 	status := customerStatus{Account: a, Verdict: wire.OK}
 	e, err := req.API.For(a.Login).ExplainTo(req.Ctx, a.Login, req.Lang, false, false)
 	if err != nil {
-		status.Verdict, status.Says = wire.Skipped, ""
+		status.Verdict, status.Summary = wire.Skipped, ""
 		if mail.KindOf(err) == mail.NotFound {
-			status.Says = req.ErrorText(err)
+			status.Summary = req.ErrorText(err)
 		}
 		return status
 	}
 	if e.Queue != nil {
-		status.Waits = e.Queue.Messages
+		status.Queued = e.Queue.Messages
 	}
 	if warnings := inboundWarnings(&e); len(warnings) > 0 {
-		status.Verdict, status.Says = warnings[0].Verdict, partnerWarningText(req, warnings[0].Name, a.Login)
+		status.Verdict, status.Summary = warnings[0].Verdict, partnerWarningText(req, warnings[0].Name, a.Login)
 	}
 	return status
 }

@@ -33,7 +33,7 @@ func localizeError(req *web.Request, err error, limitKey string) error {
 }
 
 func renderPort25(req *web.Request, formErr error) (err error) {
-	p := &web.Port25Page{Frame: web.Frame{Title: req.Text("port25.title"), Current: "sending"}, Here: req.Base + "/port25", Fields: req.PostedFields()}
+	p := &web.Port25Page{Frame: web.Frame{Title: req.Text("port25.title"), Current: "sending"}, PageURL: req.Base + "/port25", Fields: req.PostedFields()}
 	if p.Access, err = req.API.Access(req.Ctx, req.Login()); err != nil {
 		return err
 	}

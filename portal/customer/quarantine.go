@@ -14,24 +14,24 @@ const quarantinePageSize = 25 // messages in quarantine on a page: each is read 
 
 type quarantinePage struct {
 	web.Frame
-	To, From string
-	Mails    []wire.Quarantined
-	Next     string
-	Begun    bool
-	Query    string // of this page, for whoever comes back to it
+	To, From    string
+	Messages    []wire.Quarantined
+	Next        string
+	HasPrevious bool
+	Query       string // of this page, for whoever comes back to it
 }
 
 func showQuarantine(req *web.Request) error {
 	p := &quarantinePage{Frame: web.Frame{Title: req.Text("menu.quarantine"), Current: "quarantine"},
-		To: req.Query("to"), From: req.Query("from"), Begun: req.Query("after") != "", Query: req.HTTP.URL.RawQuery}
+		To: req.Query("to"), From: req.Query("from"), HasPrevious: req.Query("after") != "", Query: req.HTTP.URL.RawQuery}
 	f := wire.Filter{Account: req.Login(), Recipient: web.AddressPattern(p.To), Sender: web.AddressPattern(p.From)}
 	var more bool
 	var err error
-	if p.Mails, more, err = web.Collect(req.API.QuarantineWords(req.Ctx, f, web.ClientPage(req.Query("after"), quarantinePageSize+1)), quarantinePageSize); err != nil {
+	if p.Messages, more, err = web.Collect(req.API.QuarantineWords(req.Ctx, f, web.ClientPage(req.Query("after"), quarantinePageSize+1)), quarantinePageSize); err != nil {
 		return err
 	}
 	if more {
-		last := p.Mails[len(p.Mails)-1]
+		last := p.Messages[len(p.Messages)-1]
 		p.Next = nextPageURL(req, "quarantine/"+string(last.Account)+":"+last.QueueID)
 	}
 	return req.Render("customer-quarantine", p)
@@ -97,7 +97,7 @@ func actOnQuarantine(req *web.Request) error {
 	if a.Action == "remove" {
 		n.Text = req.Text("quarantine.removed", "count", result.Done)
 		if req.Me.Role != "reader" && len(a.IDs) <= maxUndoIDs {
-			n.Undo, n.Word = req.Base+"/quarantine/back?"+url.Values{"id": a.IDs}.Encode(), req.Text("quarantine.undo")
+			n.Undo, n.UndoLabel = req.Base+"/quarantine/back?"+url.Values{"id": a.IDs}.Encode(), req.Text("quarantine.undo")
 		}
 	}
 	switch {

@@ -15,10 +15,10 @@ const recipientsPageSize = 100
 type recipientsPage struct {
 	web.Frame
 	Domain  mail.Domain
-	Sum     wire.Recipients
+	Summary wire.Recipients
 	Known   []wire.KnownRecipient
 	Next    string
-	Wanted  string // what a form has said that was not possible
+	Input   string // what a form has said that was not possible
 	Invalid bool
 }
 
@@ -36,7 +36,7 @@ func renderRecipients(req *web.Request, status int, p *recipientsPage) error {
 	if d.Kind != "" { // no server is asked, and his list does not count
 		return showDomain(req)
 	}
-	if p.Sum, err = req.API.RecipientsSummary(req.Ctx, p.Domain); err != nil {
+	if p.Summary, err = req.API.RecipientsSummary(req.Ctx, p.Domain); err != nil {
 		return err
 	}
 	var more bool
@@ -63,13 +63,13 @@ func updateRecipients(req *web.Request) error {
 	default:
 		patch.Add = parsePastedAddresses(f.Get("add"))
 		if len(patch.Add) == 0 {
-			return renderRecipients(req, http.StatusUnprocessableEntity, &recipientsPage{Wanted: req.Form("add"), Invalid: true})
+			return renderRecipients(req, http.StatusUnprocessableEntity, &recipientsPage{Input: req.Form("add"), Invalid: true})
 		}
 	}
 	domain := mail.Domain(req.HTTP.PathValue("domain"))
 	result, err := req.API.ChangeRecipients(req.Ctx, domain, patch)
 	if mail.KindOf(err) == mail.Invalid {
-		return renderRecipients(req, http.StatusUnprocessableEntity, &recipientsPage{Wanted: req.Form("add"), Invalid: true})
+		return renderRecipients(req, http.StatusUnprocessableEntity, &recipientsPage{Input: req.Form("add"), Invalid: true})
 	}
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func updateRecipients(req *web.Request) error {
 		n.Text = req.Text("known.added", "count", result.Added)
 		if result.NoEffect != "" {
 			n.Kind, n.Text = "look", n.Text+" "+req.Text("known.no-effect")
-			n.Undo, n.Word = req.Base+"/filter?domain="+url.QueryEscape(string(domain))+"#recipients", req.Text("filter.title")
+			n.Undo, n.UndoLabel = req.Base+"/filter?domain="+url.QueryEscape(string(domain))+"#recipients", req.Text("filter.title")
 		}
 	} else if len(patch.Remove) > 0 {
 		n.Text = req.Text("known.removed", "count", result.Removed)

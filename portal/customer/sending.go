@@ -89,14 +89,14 @@ func generateSecret(req *web.Request) error {
 type setupPage struct {
 	web.Frame
 	wire.Advice
-	Unready string // why there is none yet
+	UnavailableReason string // why there is none yet
 }
 
 func showSetup(req *web.Request) error {
 	p := &setupPage{Frame: web.Frame{Title: req.Text("setup.title"), Current: "sending"}}
 	var err error
 	if p.Advice, err = req.API.Advice(req.Ctx, req.Login(), req.Lang, true); mail.KindOf(err) == mail.Conflict {
-		p.Unready, err = err.Error(), nil
+		p.UnavailableReason, err = err.Error(), nil
 	}
 	if err != nil {
 		return err

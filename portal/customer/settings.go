@@ -15,12 +15,12 @@ type settingsPage struct {
 	Info    wire.AccountInfo
 	Domains []wire.Domain
 	Offers  []wire.Offer
-	Trail   []auditLine
+	Audit   []auditLine
 
-	Contact, ContactWrong string
-	Route, RouteOf        string
-	Trial                 *wire.RouteTrial // what became of a route that was tried
-	RouteWrong            string
+	Contact, ContactError string
+	Route, RouteDomain    string
+	TestResult            *wire.RouteTrial // what became of a route that was tried
+	RouteError            string
 }
 
 func showSettings(req *web.Request) error {
@@ -33,10 +33,10 @@ func renderSettings(req *web.Request, status int, p *settingsPage) error {
 	if p.Info, err = req.API.Account(req.Ctx, req.Login()); err != nil {
 		return err
 	}
-	if p.ContactWrong == "" {
+	if p.ContactError == "" {
 		p.Contact = string(p.Info.Contact)
 	}
-	if p.Trial == nil && p.RouteWrong == "" {
+	if p.TestResult == nil && p.RouteError == "" {
 		p.Route = p.Info.Route
 	}
 	p.Domains = p.Info.Domains[:min(len(p.Info.Domains), maxDomainChoices)]
@@ -47,7 +47,7 @@ func renderSettings(req *web.Request, status int, p *settingsPage) error {
 	if err != nil {
 		return err
 	}
-	p.Trail = auditLines(req, audit.Records)
+	p.Audit = auditLines(req, audit.Records)
 	return req.RenderStatus("customer-settings", status, p)
 }
 
@@ -61,7 +61,7 @@ func updateContact(req *web.Request) error {
 		} else if strings.Contains(err.Error(), wire.NoSuchDomain) {
 			errorText = req.Text("settings.no-domain", "domain", string(contact.Domain()))
 		}
-		return renderSettings(req, http.StatusUnprocessableEntity, &settingsPage{Contact: string(contact), ContactWrong: errorText})
+		return renderSettings(req, http.StatusUnprocessableEntity, &settingsPage{Contact: string(contact), ContactError: errorText})
 	}
 	if err != nil {
 		return err
@@ -72,12 +72,12 @@ func updateContact(req *web.Request) error {
 // updateRoute has a new route tried. It is taken if the trial passes; what went wrong is shown on the
 // answer itself.
 func updateRoute(req *web.Request) error {
-	p := &settingsPage{Route: req.Form("route"), RouteOf: req.Form("domain")}
+	p := &settingsPage{Route: req.Form("route"), RouteDomain: req.Form("domain")}
 	change := wire.RouteOrder{Route: p.Route, Locale: req.Lang}
 	var result wire.RouteTrial
 	var err error
-	if p.RouteOf != "" {
-		result, err = req.API.SetDomainRoute(req.Ctx, mail.Domain(p.RouteOf), change)
+	if p.RouteDomain != "" {
+		result, err = req.API.SetDomainRoute(req.Ctx, mail.Domain(p.RouteDomain), change)
 	} else {
 		result, err = req.API.SetAccountRoute(req.Ctx, req.Login(), change)
 	}
@@ -89,11 +89,11 @@ func updateRoute(req *web.Request) error {
 			result.Checks[i].Do = result.Checks[i].Advice
 			result.Checks[i].Found = translateRouteResult(req, result.Checks[i].Found)
 		}
-		p.Trial = &result
+		p.TestResult = &result
 	case kind == mail.Invalid:
-		p.RouteWrong = req.Text("settings.route-wrong")
+		p.RouteError = req.Text("settings.route-wrong")
 	case kind == mail.Limit:
-		p.RouteWrong = req.Text("settings.route-often")
+		p.RouteError = req.Text("settings.route-often")
 	default:
 		return err
 	}

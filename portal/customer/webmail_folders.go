@@ -42,21 +42,21 @@ func parseNumber(text string) int64 {
 // folderView is one as its customer knows it.
 type folderView struct {
 	wire.MailFolder
-	Called string
+	Label string
 }
 
 // IsWaiting reports the queue.
 func (f folderView) IsWaiting() bool { return f.Use == wire.UseWaiting }
 
-// Asks says that deleting asks first there: it is for good, or keeps mail from his server.
-func (f folderView) Asks() bool { return f.IsWaiting() || f.Use == wire.UseTrash }
+// ConfirmsDelete says that deleting asks first there: it is for good, or keeps mail from his server.
+func (f folderView) ConfirmsDelete() bool { return f.IsWaiting() || f.Use == wire.UseTrash }
 
-// IsOwn says that he has written what is in it.
-func (f folderView) IsOwn() bool { return f.Use == wire.UseSent || f.Use == wire.UseDrafts }
+// IsCustom says that he has written what is in it.
+func (f folderView) IsCustom() bool { return f.Use == wire.UseSent || f.Use == wire.UseDrafts }
 
 // folderNav are what all pages of a folder have.
 type folderNav struct {
-	Room    wire.Mailbox
+	Usage   wire.Mailbox
 	Folders []folderView
 	Folder  folderView // of this page
 }
@@ -68,14 +68,14 @@ func (n folderNav) Targets() []folderView {
 
 // loadFolders reads the folders; the path names one of them, or none for the inbox.
 func loadFolders(req *web.Request) (out folderNav, err error) {
-	if out.Room, err = req.API.Mailbox(req.Ctx, req.Login()); err != nil {
+	if out.Usage, err = req.API.Mailbox(req.Ctx, req.Login()); err != nil {
 		return out, err
 	}
 	order := []string{wire.UseInbox, wire.UseWaiting, wire.UseDrafts, wire.UseSent, "archive", "junk", wire.UseTrash, ""}
-	for _, f := range out.Room.Folders {
+	for _, f := range out.Usage.Folders {
 		view := folderView{f, f.Name}
 		if strings.EqualFold(f.Name, f.Use) && slices.Contains(order, f.Use) { // he has not renamed it
-			view.Called = req.Text("folder." + f.Use)
+			view.Label = req.Text("folder." + f.Use)
 		}
 		out.Folders = append(out.Folders, view)
 	}
@@ -97,10 +97,10 @@ type folderPage struct {
 	web.Frame
 	folderNav
 	wire.Letters
-	Words, In    string
-	Older, First string // pages
-	Query        string // of this page, for whoever comes back to it
-	NewName      string // of a folder that could not be made
+	Search, SearchField string
+	Older, First        string // pages
+	Query               string // of this page, for whoever comes back to it
+	NewName             string // of a folder that could not be made
 }
 
 func showFolder(req *web.Request) error { return renderFolder(req, http.StatusOK, &folderPage{}) }
@@ -109,8 +109,8 @@ func renderFolder(req *web.Request, status int, p *folderPage) (err error) {
 	if p.folderNav, err = loadFolders(req); err != nil {
 		return err
 	}
-	p.Title, p.Current, p.Words, p.In, p.Query = p.Folder.Called, "mail", req.Query("q"), req.Query("in"), req.HTTP.URL.RawQuery
-	query := wire.LetterQuery{Before: parseNumber(req.Query("after")), Words: p.Words, In: p.In}
+	p.Title, p.Current, p.Search, p.SearchField, p.Query = p.Folder.Label, "mail", req.Query("q"), req.Query("in"), req.HTTP.URL.RawQuery
+	query := wire.LetterQuery{Before: parseNumber(req.Query("after")), Words: p.Search, In: p.SearchField}
 	if p.Letters, err = req.API.Letters(req.Ctx, req.Login(), p.Folder.ID, query); err != nil {
 		return err
 	}
@@ -161,8 +161,8 @@ func actOnMessages(req *web.Request) error {
 		return req.RedirectWithNote(returnURL, web.Note{Kind: "look", Text: req.Text("quarantine.none-picked")})
 	case a.Action == "move" && a.To == 0:
 		return req.RedirectWithNote(req.Referrer(returnURL), web.Note{Kind: "look", Text: req.Text("messages.no-folder")})
-	case req.Form("sure") == "" && (a.Action == "delete" || a.Action == "trash" && nav.Folder.Asks()):
-		return req.Render("customer-discard", &confirmDeletePage{web.Frame{Title: nav.Folder.Called, Current: "mail"}, nav.Folder, a.UIDs, returnURL, q.Encode()})
+	case req.Form("sure") == "" && (a.Action == "delete" || a.Action == "trash" && nav.Folder.ConfirmsDelete()):
+		return req.Render("customer-discard", &confirmDeletePage{web.Frame{Title: nav.Folder.Label, Current: "mail"}, nav.Folder, a.UIDs, returnURL, q.Encode()})
 	}
 	result, err := req.API.ActOnLetters(req.Ctx, req.Login(), nav.Folder.ID, a)
 	if errorKey := (map[mail.Kind]string{mail.Conflict: "messages.busy", mail.OverQuota: "messages.no-room"})[mail.KindOf(err)]; errorKey != "" {

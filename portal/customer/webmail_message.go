@@ -29,11 +29,11 @@ func messageRef(req *web.Request) (client.Place, error) {
 type messagePage struct {
 	web.Frame
 	folderNav
-	Mail     wire.Letter
-	Here     string        // its path
-	Text     []textSegment // where it is shown as text
-	AsPage   bool
-	Pictures bool // from elsewhere are wanted
+	Mail         wire.Letter
+	PageURL      string        // its path
+	Text         []textSegment // where it is shown as text
+	AsHTML       bool
+	RemoteImages bool // from elsewhere are wanted
 }
 
 func showMessage(req *web.Request) error {
@@ -41,7 +41,7 @@ func showMessage(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p := &messagePage{Here: fmt.Sprintf("%s/%d", folderPath(req, ref.Folder), ref.UID), Pictures: req.Query("pictures") != ""}
+	p := &messagePage{PageURL: fmt.Sprintf("%s/%d", folderPath(req, ref.Folder), ref.UID), RemoteImages: req.Query("pictures") != ""}
 	if p.folderNav, err = loadFolders(req); err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func showMessage(req *web.Request) error {
 		_, _ = req.API.ActOnLetters(req.Ctx, ref.Login, ref.Folder, wire.LetterAction{Action: "seen", UIDs: []int64{ref.UID}})
 	}
 	p.Title, p.Current = cmp.Or(p.Mail.Subject, req.Text("quarantine.no-subject")), "mail"
-	if p.AsPage = p.Mail.HTML && req.Query("text") == ""; p.AsPage {
+	if p.AsHTML = p.Mail.HTML && req.Query("text") == ""; p.AsHTML {
 		req.Writer.Header().Set("Content-Security-Policy", web.ContentSecurityPolicy+"; frame-src 'self'")
 	} else {
 		p.Text = splitLinks(p.Mail.Text)
@@ -159,9 +159,9 @@ func streamBody(req *web.Request, src io.ReadCloser) error {
 type composePage struct {
 	web.Frame
 	wire.Draft
-	Wrong, Said string // why it was not sent, and the API's words for that
-	Field       string // which of them is wrong
-	Back        string
+	Error, ErrorDetail string // why it was not sent, and the API's words for that
+	Field              string // which of them is wrong
+	Back               string
 }
 
 func renderCompose(req *web.Request, status int, p *composePage) error {
@@ -209,17 +209,17 @@ func sendMessage(req *web.Request) error {
 	sent, err := req.API.SendLetter(req.Ctx, req.Login(), d)
 	if err != nil {
 		kind := mail.KindOf(err)
-		p := &composePage{Draft: d, Wrong: req.Text("write.later"), Said: req.EnglishOr(req.PublicErrorText(kind, err), web.ErrorKeys[kind.String()])}
+		p := &composePage{Draft: d, Error: req.Text("write.later"), ErrorDetail: req.EnglishOr(req.PublicErrorText(kind, err), web.ErrorKeys[kind.String()])}
 		if kind != mail.Other && kind != mail.Broken && web.SMTPReplyPattern.MatchString(err.Error()) {
-			p.Said = req.TranslateReply(err.Error())
+			p.ErrorDetail = req.TranslateReply(err.Error())
 		}
 		switch field, _, _ := strings.Cut(err.Error(), ": "); {
 		case kind == mail.Invalid && (field == "from" || field == "to" || field == "cc"):
-			p.Wrong, p.Field = req.Text("write.wrong-"+field), field
+			p.Error, p.Field = req.Text("write.wrong-"+field), field
 		case kind == mail.Invalid || kind == mail.Denied:
-			p.Wrong = req.Text("write.refused")
+			p.Error = req.Text("write.refused")
 		case kind != mail.Limit:
-			p.Wrong = req.Text("write.unsure")
+			p.Error = req.Text("write.unsure")
 		}
 		return renderCompose(req, wire.StatusOf(kind), p)
 	}

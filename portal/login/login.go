@@ -14,30 +14,30 @@ import (
 
 type loginPage struct {
 	web.Frame
-	Login  string
-	Next   string
-	Ended  bool   // the session has
-	Again  bool   // what he wants needs a new one
-	ByLink bool   // the session began with a link, so the user may have no password
-	Sent   bool   // a letter is on its way
-	Links  bool   // letters can have links
-	Origin string // where passkeys are good; empty: nowhere
-	Issuer string // the other server that knows the provider's people; empty: there is none
+	Login          string
+	Next           string
+	SessionExpired bool   // the session has
+	Reauthenticate bool   // what he wants needs a new one
+	ByLink         bool   // the session began with a link, so the user may have no password
+	Sent           bool   // a letter is on its way
+	Links          bool   // letters can have links
+	Origin         string // where passkeys are good; empty: nowhere
+	Issuer         string // the other server that knows the provider's people; empty: there is none
 
-	Wrong string        // what is wrong: "denied", "limit", "closed", "empty", "later", "issuer", "stale", "passkey"
-	Says  string        // in the API's words, where they help
-	Left  int           // how often he may still be wrong; -1: not told
-	Wait  time.Duration // until there is another try when none is left
+	Error        string        // what is wrong: "denied", "limit", "closed", "empty", "later", "issuer", "stale", "passkey"
+	ErrorDetail  string        // in the API's words, where they help
+	AttemptsLeft int           // how often he may still be wrong; -1: not told
+	Wait         time.Duration // until there is another try when none is left
 }
 
 // maxAttemptsShown is when somebody is told how many tries he has: before, it would only make him nervous.
 const maxAttemptsShown = 5
 
 func showLogin(req *web.Request) error {
-	p := &loginPage{Next: web.LocalPath(req.Query("next")), Ended: req.Query("ended") != "", Sent: req.Query("sent") != ""}
+	p := &loginPage{Next: web.LocalPath(req.Query("next")), SessionExpired: req.Query("ended") != "", Sent: req.Query("sent") != ""}
 	if req.Query("again") != "" && req.Cookie(web.SessionCookie) != "" {
 		if me, err := req.API.Me(req.Ctx); err == nil {
-			if p.Again, p.ByLink = true, me.Letter; me.Own {
+			if p.Reauthenticate, p.ByLink = true, me.Letter; me.Own {
 				p.Login = web.DisplayName(me.Name)
 			}
 		}
@@ -48,8 +48,8 @@ func showLogin(req *web.Request) error {
 func renderLogin(req *web.Request, status int, p *loginPage) error {
 	settings := req.Site.Settings()
 	p.Title, p.Links, p.Issuer, p.Origin = req.Text("login.title"), settings.URL != "", settings.SSO.Name, passkeyOrigin(req)
-	if p.Wrong != "denied" || p.Left > maxAttemptsShown {
-		p.Left = -1
+	if p.Error != "denied" || p.AttemptsLeft > maxAttemptsShown {
+		p.AttemptsLeft = -1
 	}
 	return req.RenderStatus("login", status, p)
 }
@@ -88,22 +88,22 @@ func renderLoginError(req *web.Request, p *loginPage, err error) error {
 	kind := mail.KindOf(err)
 	switch kind {
 	case mail.Denied:
-		p.Wrong = "denied"
+		p.Error = "denied"
 		if isDisabled(err) {
-			p.Wrong = "closed"
+			p.Error = "closed"
 		}
 	case mail.Invalid:
-		p.Wrong = "empty"
+		p.Error = "empty"
 	case mail.Limit:
-		p.Wrong, p.Wait = "limit", time.Minute
+		p.Error, p.Wait = "limit", time.Minute
 	case mail.Unavailable:
-		p.Wrong, p.Says = "later", err.Error()
+		p.Error, p.ErrorDetail = "later", err.Error()
 	default:
 		return err
 	}
 	var loginErr *wire.WrongLogIn
 	if errors.As(err, &loginErr) {
-		p.Left, p.Wait = loginErr.Tries.Left, time.Duration(loginErr.Tries.Wait)*time.Second
+		p.AttemptsLeft, p.Wait = loginErr.Tries.Left, time.Duration(loginErr.Tries.Wait)*time.Second
 	}
 	return renderLogin(req, wire.StatusOf(kind), p)
 }
@@ -116,7 +116,7 @@ func isDisabled(err error) bool {
 
 type codePage struct {
 	web.Frame
-	Next, Wrong string
+	Next, Error string
 }
 
 func showCodeForm(req *web.Request) error {
@@ -136,10 +136,10 @@ func submitCode(req *web.Request) error {
 		req.SetCookie(web.PendingLoginCookie, "", 0)
 		return req.Redirect("/login?ended=1")
 	case kind == mail.Denied, kind == mail.Invalid:
-		p.Wrong = "wrong"
+		p.Error = "wrong"
 		return req.RenderStatus("code", wire.StatusOf(kind), p)
 	case kind == mail.Limit:
-		p.Wrong = codeLimitKind(err)
+		p.Error = codeLimitKind(err)
 		return req.RenderStatus("code", wire.StatusOf(kind), p)
 	}
 	return err
@@ -184,8 +184,8 @@ func sendLink(req *web.Request) error {
 
 type linkPage struct {
 	web.Frame
-	Next  string
-	Wrong bool
+	Next    string
+	Invalid bool
 }
 
 // showLinkForm shows a button: programs that open all links of a letter use up nothing. What the link has
@@ -200,7 +200,7 @@ func showLinkForm(req *web.Request) error {
 		req.SetCookie(web.PendingLoginCookie, token, linkCookieTTL)
 		return req.Redirect("/link?" + url.Values{"next": {next}}.Encode())
 	}
-	return req.Render("link", &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Next: next, Wrong: req.Cookie(web.PendingLoginCookie) == ""})
+	return req.Render("link", &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Next: next, Invalid: req.Cookie(web.PendingLoginCookie) == ""})
 }
 
 func redeemLink(req *web.Request) error {
@@ -213,7 +213,7 @@ func redeemLink(req *web.Request) error {
 		return req.Redirect("/login/code?" + url.Values{"next": {next}}.Encode())
 	case kind == mail.Denied, kind == mail.Invalid:
 		req.SetCookie(web.PendingLoginCookie, "", 0)
-		return req.RenderStatus("link", wire.StatusOf(kind), &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Wrong: true})
+		return req.RenderStatus("link", wire.StatusOf(kind), &linkPage{Frame: web.Frame{Title: req.Text("login.title")}, Invalid: true})
 	}
 	return err
 }

@@ -45,7 +45,7 @@ func finishOIDC(req *web.Request) error {
 		session := client.Local(req.Site.API, result.Token, req.ClientIP)
 		if me, err := session.Me(req.Ctx); err == nil && time.Until(me.RecentUntil) <= web.FormGracePeriod {
 			session.LogOut(req.Ctx) // if this fails, the unused session expires
-			return renderLogin(req, http.StatusForbidden, &loginPage{Next: next, Again: true, Wrong: "stale"})
+			return renderLogin(req, http.StatusForbidden, &loginPage{Next: next, Reauthenticate: true, Error: "stale"})
 		}
 	}
 	return startSession(req, result, next)
@@ -54,7 +54,7 @@ func finishOIDC(req *web.Request) error {
 func renderOIDCError(req *web.Request, next string, err error) error {
 	switch kind := mail.KindOf(err); kind {
 	case mail.Denied, mail.Unavailable:
-		return renderLogin(req, wire.StatusOf(kind), &loginPage{Next: next, Wrong: "issuer", Says: err.Error()})
+		return renderLogin(req, wire.StatusOf(kind), &loginPage{Next: next, Error: "issuer", ErrorDetail: err.Error()})
 	case mail.NotFound:
 		return renderLogin(req, http.StatusNotFound, &loginPage{Next: next})
 	}

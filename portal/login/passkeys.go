@@ -48,7 +48,7 @@ func logInWithPasskey(req *web.Request) error {
 	case err == nil:
 		return startSession(req, result, p.Next)
 	case mail.KindOf(err) == mail.Denied && !isDisabled(err):
-		p.Wrong, p.Says = "passkey", err.Error()
+		p.Error, p.ErrorDetail = "passkey", err.Error()
 		return renderLogin(req, http.StatusForbidden, p)
 	}
 	return renderLoginError(req, p, err)
@@ -56,11 +56,11 @@ func logInWithPasskey(req *web.Request) error {
 
 type passkeyPage struct {
 	web.Frame
-	Origin string
-	Name   string
-	Most   int    // letters of a name
-	Wrong  string // "name", "exists", "many", "refused"
-	Says   string // in the API's words, where they help
+	Origin        string
+	Name          string
+	MaxNameLength int    // letters of a name
+	Error         string // "name", "exists", "many", "refused"
+	ErrorDetail   string // in the API's words, where they help
 }
 
 func showPasskeyForm(req *web.Request) error {
@@ -71,7 +71,7 @@ func renderPasskeyForm(req *web.Request, status int, p *passkeyPage) error {
 	if p.Origin = passkeyOrigin(req); p.Origin == "" || !req.Me.Own {
 		return web.NotFound()
 	}
-	p.Title, p.Most = req.Text("passkey.title"), wire.MostPasskeyName
+	p.Title, p.MaxNameLength = req.Text("passkey.title"), wire.MostPasskeyName
 	return req.RenderStatus("passkey", status, p)
 }
 
@@ -88,13 +88,13 @@ func addPasskey(req *web.Request) error {
 	case err == nil:
 		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("passkey.added", "name", p.Name)})
 	case kind == mail.Invalid:
-		p.Wrong = "name"
+		p.Error = "name"
 	case kind == mail.Exists:
-		p.Wrong = "exists"
+		p.Error = "exists"
 	case kind == mail.Limit:
-		p.Wrong = "many"
+		p.Error = "many"
 	case kind == mail.Denied && !strings.Contains(err.Error(), wire.LogInAgain):
-		p.Wrong, p.Says = "refused", err.Error()
+		p.Error, p.ErrorDetail = "refused", err.Error()
 	default:
 		return err
 	}

@@ -39,12 +39,12 @@ func registerProfile(s *web.Site) {
 
 type profilePage struct {
 	web.Frame
-	Sessions []wire.SessionInfo
-	Passkeys []wire.Passkey
-	Origin   string // where passkeys are good; empty: nowhere
-	NoOld    bool   // he came by a letter, and need not know the old password
+	Sessions        []wire.SessionInfo
+	Passkeys        []wire.Passkey
+	Origin          string // where passkeys are good; empty: nowhere
+	SkipOldPassword bool   // he came by a letter, and need not know the old password
 
-	Old, New, Code string // what is wrong with these fields
+	OldPasswordError, NewPasswordError, CodeError string // what is wrong with these fields
 }
 
 // maxSessions that a page shows; there are at most fifty of one person.
@@ -75,14 +75,14 @@ func renderProfile(req *web.Request, status int, p *profilePage) error {
 			p.Passkeys = append(p.Passkeys, item)
 		}
 	}
-	p.NoOld = req.Me.Letter && req.HasRecentLogin()
+	p.SkipOldPassword = req.Me.Letter && req.HasRecentLogin()
 	return req.RenderStatus("me", status, p)
 }
 
 func changePassword(req *web.Request) error {
 	p, oldPassword, newPassword := &profilePage{}, req.HTTP.PostFormValue("old"), req.HTTP.PostFormValue("new")
 	if newPassword != req.HTTP.PostFormValue("again") {
-		p.New = req.Text("me.password-differs")
+		p.NewPasswordError = req.Text("me.password-differs")
 		return renderProfile(req, http.StatusUnprocessableEntity, p)
 	}
 	var err error
@@ -97,11 +97,11 @@ func changePassword(req *web.Request) error {
 	switch kind := mail.KindOf(err); {
 	case err == nil:
 	case kind == mail.Invalid && strings.Contains(err.Error(), wire.WrongOld):
-		p.Old = req.Text("me.password-old-wrong")
+		p.OldPasswordError = req.Text("me.password-old-wrong")
 	case kind == mail.Invalid:
-		p.New = req.Text("me.password-weak", "count", minPasswordLength(req))
+		p.NewPasswordError = req.Text("me.password-weak", "count", minPasswordLength(req))
 	case kind == mail.Limit:
-		p.Old = req.Text("login.limit")
+		p.OldPasswordError = req.Text("login.limit")
 	default:
 		return err
 	}
@@ -147,9 +147,9 @@ func endSessions(req *web.Request) error {
 type totpPage struct {
 	web.Frame
 	Secret, Groups string
-	Picture        string // of the QR code: the path of an SVG
+	QRPath         string // of the QR code: the path of an SVG
 	Size           int
-	Wrong          bool
+	Invalid        bool
 	Codes          []string // spare ones, shown this once
 }
 
@@ -172,7 +172,7 @@ func renderTOTPSetup(req *web.Request, status int, p *totpPage) error {
 	p.Title = req.Text("factor.title")
 	if len(p.Codes) == 0 {
 		var err error
-		if p.Picture, p.Size, err = qrCodeSVG(wire.FactorURL(req.Site.Settings().Name, web.DisplayName(req.Me.Name), p.Secret)); err != nil {
+		if p.QRPath, p.Size, err = qrCodeSVG(wire.FactorURL(req.Site.Settings().Name, web.DisplayName(req.Me.Name), p.Secret)); err != nil {
 			return err
 		}
 		p.Groups = groupChars(p.Secret, 4)
@@ -185,7 +185,7 @@ func enableTOTP(req *web.Request) error {
 	recovery, err := req.API.PutFactor(req.Ctx, wire.PutFactor{Secret: p.Secret, Code: req.Form("code")})
 	switch mail.KindOf(err) {
 	case mail.Invalid:
-		p.Wrong = true
+		p.Invalid = true
 		return renderTOTPSetup(req, http.StatusUnprocessableEntity, p)
 	case mail.Exists: // the page was sent twice
 		return req.Redirect("/me")
@@ -206,11 +206,11 @@ func disableTOTP(req *web.Request) error {
 	case err == nil || kind == mail.NotFound:
 		return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("me.factor-removed")})
 	case kind == mail.Denied:
-		return renderProfile(req, http.StatusUnprocessableEntity, &profilePage{Code: req.Text("code.wrong")})
+		return renderProfile(req, http.StatusUnprocessableEntity, &profilePage{CodeError: req.Text("code.wrong")})
 	case kind == mail.Limit && codeLimitKind(err) == "limit":
-		return renderProfile(req, http.StatusTooManyRequests, &profilePage{Code: req.Text("code.limit")})
+		return renderProfile(req, http.StatusTooManyRequests, &profilePage{CodeError: req.Text("code.limit")})
 	case kind == mail.Limit:
-		return renderProfile(req, http.StatusTooManyRequests, &profilePage{Code: req.Text("code.throttled")})
+		return renderProfile(req, http.StatusTooManyRequests, &profilePage{CodeError: req.Text("code.throttled")})
 	}
 	return err
 }

@@ -29,18 +29,18 @@ func loadAccount(req *web.Request) (wire.AccountInfo, error) {
 
 type accountPage struct {
 	fixFrame
-	Account wire.AccountInfo
-	Look    wire.Explain
-	Live    bool         // DNS and his server were asked just now
-	Asking  bool         // they are being asked: the same page with their answers is on its way
-	Wrong   []wire.Check // the worst first
-	Fine    []wire.Check
-	Send    wire.RelayExplain
-	Servers []wire.RelayServer
-	Usage   []wire.Usage
-	Kept    wire.QueueSummary // in quarantine
-	Speaks  string            // his language
-	Trail   []AuditRow
+	Account      wire.AccountInfo
+	Diagnosis    wire.Explain
+	Live         bool         // DNS and his server were asked just now
+	Checking     bool         // they are being asked: the same page with their answers is on its way
+	Problems     []wire.Check // the worst first
+	Passed       []wire.Check
+	Outbound     wire.RelayExplain
+	Servers      []wire.RelayServer
+	Usage        []wire.Usage
+	Quarantined  wire.QueueSummary // in quarantine
+	LanguageName string            // his language
+	Audit        []AuditRow
 }
 
 // Used is how much of his room is taken, in percent.
@@ -51,23 +51,23 @@ func (p *accountPage) Used() int64 {
 	return min(100, 100*p.Account.UsedBytes/p.Account.QuotaBytes)
 }
 
-// Took reports whether his server took mail at the last attempt: one that answered may have refused all.
-func (p *accountPage) Took() bool {
-	return !slices.ContainsFunc(p.Wrong, func(c wire.Check) bool { return c.Name == "last-attempt" })
+// LastAttemptDelivered reports whether his server took mail at the last attempt: one that answered may have refused all.
+func (p *accountPage) LastAttemptDelivered() bool {
+	return !slices.ContainsFunc(p.Problems, func(c wire.Check) bool { return c.Name == "last-attempt" })
 }
 
-// Stuck is what keeps his mail from leaving, if it is bad: who calls may mean that.
-func (p *accountPage) Stuck() *wire.Check {
-	for i := range p.Send.Checks {
-		if c := &p.Send.Checks[i]; c.Verdict == wire.Bad {
+// OutboundBlocker is what keeps his mail from leaving, if it is bad: who calls may mean that.
+func (p *accountPage) OutboundBlocker() *wire.Check {
+	for i := range p.Outbound.Checks {
+		if c := &p.Outbound.Checks[i]; c.Verdict == wire.Bad {
 			return c
 		}
 	}
 	return nil
 }
 
-// Fixed reports whether a session has a fixed address of the account.
-func (p *accountPage) Fixed(address string) bool {
+// IsStaticAddress reports whether a session has a fixed address of the account.
+func (p *accountPage) IsStaticAddress(address string) bool {
 	for _, a := range p.Account.Addresses {
 		if a == address {
 			return true
@@ -85,27 +85,27 @@ func showAccount(req *web.Request) error {
 	// What is known here is shown at once. The browser keeps it on the screen until the page has come
 	// that waits for DNS and the customer's server. What was just done is told by this page alone.
 	p.Live = req.Query("live") != ""
-	p.Asking = !p.Live && req.Cookie(web.NoteCookie) == "" && req.AsOf == nil
-	p.Speaks = cmp.Or(a.Locale, web.English)
-	if p.Look, err = req.API.ExplainTo(req.Ctx, a.Login, p.Speaks, p.Live, p.Live); err != nil {
+	p.Checking = !p.Live && req.Cookie(web.NoteCookie) == "" && req.AsOf == nil
+	p.LanguageName = cmp.Or(a.Locale, web.English)
+	if p.Diagnosis, err = req.API.ExplainTo(req.Ctx, a.Login, p.LanguageName, p.Live, p.Live); err != nil {
 		return err
 	}
 	for _, verdict := range []wire.Verdict{wire.Bad, wire.Warn} {
-		for _, c := range p.Look.Checks {
+		for _, c := range p.Diagnosis.Checks {
 			if c.Verdict == verdict {
-				p.Wrong = append(p.Wrong, c)
+				p.Problems = append(p.Problems, c)
 			}
 		}
 	}
-	for _, c := range p.Look.Checks {
+	for _, c := range p.Diagnosis.Checks {
 		if c.Verdict == wire.OK || c.Verdict == wire.Skipped {
-			p.Fine = append(p.Fine, c)
+			p.Passed = append(p.Passed, c)
 		}
 	}
 	if err := p.loadPanels(req); err != nil {
 		return err
 	}
-	if p.Asking {
+	if p.Checking {
 		req.Writer.Header().Set("Refresh", "0; url="+customerPath(a.Login)+"?live=1")
 	}
 	return req.Render("account", p)
@@ -114,7 +114,7 @@ func showAccount(req *web.Request) error {
 // loadPanels fills the panels beside the answer.
 func (p *accountPage) loadPanels(req *web.Request) (err error) {
 	login := p.Account.Login
-	if p.Send, err = web.Optional(req.API.ExplainRelayTo(req.Ctx, string(login), p.Speaks)); err != nil {
+	if p.Outbound, err = web.Optional(req.API.ExplainRelayTo(req.Ctx, string(login), p.LanguageName)); err != nil {
 		return err
 	}
 	if p.Servers, _, err = web.Collect(req.API.RelayServers(req.Ctx, login, client.Page{Limit: 20}), 20); err != nil {
@@ -125,12 +125,12 @@ func (p *accountPage) loadPanels(req *web.Request) (err error) {
 	if err != nil {
 		return err
 	}
-	if p.Kept, err = web.Optional(req.API.Queue(req.Ctx, "quarantine/"+string(login))); err != nil {
+	if p.Quarantined, err = web.Optional(req.API.Queue(req.Ctx, "quarantine/"+string(login))); err != nil {
 		return err
 	}
 	audit, err := req.API.Trail(req.Ctx, login, 0, 4)
 	for _, r := range audit.Records {
-		p.Trail = append(p.Trail, newAuditRow(r))
+		p.Audit = append(p.Audit, newAuditRow(r))
 	}
 	return err
 }

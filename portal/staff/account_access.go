@@ -30,9 +30,9 @@ type accessPage struct {
 	Sessions  []wire.SessionInfo
 	Partners  []string
 	Partner   string
-	Factor    bool
+	HasTOTP   bool
 	Fields    web.Fields
-	Made      *wire.NewPassword // a password that was made up: it is shown this once
+	Generated *wire.NewPassword // a password that was made up: it is shown this once
 }
 
 func loadAccessPage(req *web.Request) (*accessPage, error) {
@@ -40,7 +40,7 @@ func loadAccessPage(req *web.Request) (*accessPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &accessPage{Frame: web.Frame{Title: "Login and security for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(), Partner: a.Partner, Factor: a.Factor}
+	p := &accessPage{Frame: web.Frame{Title: "Login and security for " + string(a.Login), Current: "customers"}, Login: a.Login, Fields: web.NewFields(), Partner: a.Partner, HasTOTP: a.Factor}
 	if p.Passwords, _, err = web.Collect(req.API.Passwords(req.Ctx, a.Login), 200); err != nil {
 		return nil, err
 	}
@@ -81,16 +81,16 @@ func setPassword(req *web.Request) error {
 	if created.Secret == "" {
 		return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: "Password changed for " + created.Name + "."})
 	}
-	p.Made = &created
+	p.Generated = &created
 	return req.Render("access", p)
 }
 
 func confirmRemovePassword(req *web.Request, formErr error) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
-	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Remove the password for " + string(login) + "?", To: customerPath(login) + "/password/remove", Back: customerPath(login) + "/access",
-		What: []string{"The customer can no longer use this password to log in to the portal or send mail.", "Inbound mail is not affected."}, Undo: "The password cannot be restored, but you can set a new one.", Word: "Remove", Danger: true}
+	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove the password for " + string(login) + "?", Action: customerPath(login) + "/password/remove", Back: customerPath(login) + "/access",
+		Effects: []string{"The customer can no longer use this password to log in to the portal or send mail.", "Inbound mail is not affected."}, Undo: "The password cannot be restored, but you can set a new one.", Label: "Remove", Danger: true}
 	if req.HTTP.FormValue("for") == "atrn" {
-		p.Head, p.What = "Remove the ATRN secret?", []string{"The customer’s server can no longer fetch mail with ATRN. The mail stays queued."}
+		p.Heading, p.Effects = "Remove the ATRN secret?", []string{"The customer’s server can no longer fetch mail with ATRN. The mail stays queued."}
 		p.Hidden = [][2]string{{"for", "atrn"}}
 	}
 	return renderConfirmation(req, p, formErr)
@@ -128,8 +128,8 @@ func endCustomerSessions(req *web.Request) error {
 
 func confirmReset2FA(req *web.Request, formErr error) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Reset two-factor authentication for " + string(login) + "?", To: customerPath(login) + "/factor", Back: customerPath(login) + "/access",
-		What: []string{"Anyone with the password will be able to log in without a code.", "Verify the request first: call the customer back on a number you have on file."}, Undo: "The customer can set up 2FA again in the portal.", Word: "Reset 2FA", Danger: true}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Reset two-factor authentication for " + string(login) + "?", Action: customerPath(login) + "/factor", Back: customerPath(login) + "/access",
+		Effects: []string{"Anyone with the password will be able to log in without a code.", "Verify the request first: call the customer back on a number you have on file."}, Undo: "The customer can set up 2FA again in the portal.", Label: "Reset 2FA", Danger: true}, formErr)
 }
 
 func showReset2FA(req *web.Request) error { return confirmReset2FA(req, nil) }
@@ -205,8 +205,8 @@ func putForward(req *web.Request) error {
 
 func confirmRemoveForward(req *web.Request, formErr error) error {
 	login, from := mail.Login(req.HTTP.PathValue("login")), req.HTTP.FormValue("from")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Stop forwarding mail for " + from + "?", To: customerPath(login) + "/forwards/remove", Back: customerPath(login) + "/forwards",
-		What: []string{"Mail for this address will be delivered to the customer again."}, Hidden: [][2]string{{"from", from}}, Undo: "Add the forward again.", Word: "Stop forwarding"}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Stop forwarding mail for " + from + "?", Action: customerPath(login) + "/forwards/remove", Back: customerPath(login) + "/forwards",
+		Effects: []string{"Mail for this address will be delivered to the customer again."}, Hidden: [][2]string{{"from", from}}, Undo: "Add the forward again.", Label: "Stop forwarding"}, formErr)
 }
 
 func showRemoveForward(req *web.Request) error { return confirmRemoveForward(req, nil) }

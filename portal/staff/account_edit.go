@@ -18,9 +18,9 @@ func confirmHoldAccount(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Hold all mail for " + string(a.Login) + "?", To: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
-		What: []string{"Mail is still accepted, but is not delivered until you release it.", "This applies to the " + plural(req, int(a.Messages), "message") + " already here and to all new mail."},
-		Undo: "Choose “Release mail” on the customer’s page.", Reason: "Reason (visible to the customer)", Need: true, Word: "Hold mail"}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Hold all mail for " + string(a.Login) + "?", Action: customerPath(a.Login) + "/hold", Back: customerPath(a.Login),
+		Effects: []string{"Mail is still accepted, but is not delivered until you release it.", "This applies to the " + plural(req, int(a.Messages), "message") + " already here and to all new mail."},
+		Undo:    "Choose “Release mail” on the customer’s page.", Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: "Hold mail"}, formErr)
 }
 
 func holdAccount(req *web.Request) error {
@@ -174,19 +174,19 @@ func updateFilter(req *web.Request) error {
 	}
 	if current.NoEffect != "" {
 		return req.RedirectWithNote(customerPath(login), web.Note{Kind: "look", Text: plural(req, len(changes), "setting") + " saved.",
-			Undo: req.Referrer(customerPath(login) + "/filter"), Word: "Review filter settings", Advice: "Warning: " + current.NoEffect + "."})
+			Undo: req.Referrer(customerPath(login) + "/filter"), UndoLabel: "Review filter settings", Advice: "Warning: " + current.NoEffect + "."})
 	}
 	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Filter updated: " + plural(req, len(changes), "setting") + " saved."})
 }
 
 type routeForm struct {
 	web.Frame
-	Login   mail.Login
-	Domain  mail.Domain // empty: the account's
-	Now     string
-	Fields  web.Fields
-	Trial   *wire.RouteTrial
-	Domains []wire.Domain
+	Login        mail.Login
+	Domain       mail.Domain // empty: the account's
+	CurrentRoute string
+	Fields       web.Fields
+	TestResult   *wire.RouteTrial
+	Domains      []wire.Domain
 }
 
 func loadRouteForm(req *web.Request) (*routeForm, error) {
@@ -194,10 +194,10 @@ func loadRouteForm(req *web.Request) (*routeForm, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &routeForm{Frame: web.Frame{Title: "Route for " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), Now: a.Route}
+	p := &routeForm{Frame: web.Frame{Title: "Route for " + string(a.Login), Current: "customers"}, Login: a.Login, Domain: mail.Domain(req.HTTP.FormValue("domain")), CurrentRoute: a.Route}
 	for _, d := range a.Domains {
 		if d.Name == p.Domain {
-			p.Now = d.Route
+			p.CurrentRoute = d.Route
 		}
 		if d.Route != "" {
 			p.Domains = append(p.Domains, d)
@@ -211,7 +211,7 @@ func showRouteForm(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p.Fields = web.NewFields("route", p.Now)
+	p.Fields = web.NewFields("route", p.CurrentRoute)
 	return req.Render("account-route", p)
 }
 
@@ -234,7 +234,7 @@ func updateRoute(req *web.Request) error {
 	if result.Taken {
 		return req.RedirectWithNote(customerPath(p.Login), web.Note{Kind: "ok", Text: "Route changed to " + result.Route + ". Queued mail is being delivered there now."})
 	}
-	p.Trial, p.At = &result, time.Now()
+	p.TestResult, p.At = &result, time.Now()
 	status := http.StatusOK
 	if !change.DryRun {
 		status = http.StatusUnprocessableEntity

@@ -30,30 +30,30 @@ type fieldChange struct{ Name, Before, After string }
 
 type auditPage struct {
 	web.Frame
-	Fields web.Fields
-	Rows   []AuditRow
-	More   string
-	First  string
-	Any    bool
-	Part   bool
+	Fields    web.Fields
+	Rows      []AuditRow
+	NextURL   string
+	First     string
+	HasFilter bool
+	Partial   bool
 }
 
 func showAudit(req *web.Request) error {
 	p := &auditPage{Frame: web.Frame{Title: "Audit log", Current: "audit"}, Fields: web.Fields{Values: req.HTTP.URL.Query()}}
 	f := client.AuditFilter{Object: req.Query("object"), By: req.Query("by"), Action: req.Query("action")}
-	p.Any = f != client.AuditFilter{}
+	p.HasFilter = f != client.AuditFilter{}
 	rows, more, partial, err := searchWithTimeout(req, func(req *web.Request) ([]wire.AuditRecord, bool, error) {
 		return web.Collect(req.API.Audit(req.Ctx, f, client.Page{After: req.Query("after"), Limit: auditPageSize + 1}), auditPageSize)
 	})
 	if err != nil {
 		return err
 	}
-	p.Part = partial
+	p.Partial = partial
 	for _, r := range rows {
 		p.Rows = append(p.Rows, newAuditRow(r))
 	}
 	if more {
-		p.More = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {strconv.FormatUint(rows[len(rows)-1].Seq, 10)}}.Encode()
+		p.NextURL = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {strconv.FormatUint(rows[len(rows)-1].Seq, 10)}}.Encode()
 	}
 	if req.Query("after") != "" {
 		p.First = urlWith(req)
@@ -95,10 +95,10 @@ func (row AuditRow) Short() string {
 
 type accountAuditPage struct {
 	web.Frame
-	Login mail.Login
-	Rows  []AuditRow
-	Since time.Time
-	More  string
+	Login   mail.Login
+	Rows    []AuditRow
+	Since   time.Time
+	NextURL string
 }
 
 // showAccountAudit is what was done about one customer.
@@ -117,7 +117,7 @@ func showAccountAudit(req *web.Request) error {
 		p.Rows = append(p.Rows, newAuditRow(r))
 	}
 	if audit.Next > 0 {
-		p.More = urlWith(req, "after", strconv.FormatUint(audit.Next, 10))
+		p.NextURL = urlWith(req, "after", strconv.FormatUint(audit.Next, 10))
 	}
 	return req.Render("trail", p)
 }

@@ -13,17 +13,17 @@ import (
 // chart is mail in and out as SVG: two lines, and the figures below them. Where nothing was counted
 // there is no line.
 type chart struct {
-	Over  string     // "24 hours"
-	Lines []gridLine // of the grid, from the top
-	Marks []axisTick // times below it
-	Spots []hoverArea
-	Rows  []chartRow
-	Width string // of a spot
+	Period     string     // "24 hours"
+	Lines      []gridLine // of the grid, from the top
+	Ticks      []axisTick // times below it
+	HoverAreas []hoverArea
+	Rows       []chartRow
+	Width      string // of a spot
 
 	Area, In, Out string // paths in a box of 1430 by 400
 
-	NowIn, NowOut, AllIn, AllOut int64
-	Gap                          time.Time // nothing is known before this moment; zero: all is
+	NowIn, NowOut, TotalIn, TotalOut int64
+	Gap                              time.Time // nothing is known before this moment; zero: all is
 }
 
 type gridLine struct {
@@ -44,8 +44,8 @@ type hoverArea struct {
 
 type chartRow struct {
 	From, To                 time.Time
-	In, Out, MostIn, MostOut int64
-	Part                     bool // a part of it was not counted
+	In, Out, PeakIn, PeakOut int64
+	Partial                  bool // a part of it was not counted
 }
 
 const (
@@ -102,28 +102,28 @@ func (s *flowSeries) timeAt(minute int) time.Time {
 
 func newChart(f *wire.Flow, zone *time.Location) *chart {
 	s := newFlowSeries(f)
-	c := &chart{Over: s.name, Width: web.Percent(int64(s.perHover), int64(s.minutes))}
+	c := &chart{Period: s.name, Width: web.Percent(int64(s.perHover), int64(s.minutes))}
 	if s.firstKnown > 0 && len(f.In) > 0 {
 		c.Gap = f.From
 	}
-	c.AllIn, c.AllOut, _, _ = s.sum(0, s.minutes)
+	c.TotalIn, c.TotalOut, _, _ = s.sum(0, s.minutes)
 	c.NowIn, c.NowOut, _, _ = s.sum(s.minutes-1-currentRateMinutes, s.minutes-1) // the last minute is not over
 	c.NowIn, c.NowOut = (c.NowIn+currentRateMinutes/2)/currentRateMinutes, (c.NowOut+currentRateMinutes/2)/currentRateMinutes
 	c.draw(&s)
 	for from := (s.firstKnown + s.perHover - 1) / s.perHover * s.perHover; from < s.minutes; from += s.perHover {
 		in, out, _, _ := s.sum(from, from+s.perHover)
 		n := int64(s.perHover)
-		c.Spots = append(c.Spots, hoverArea{web.Percent(int64(from), int64(s.minutes)), s.timeAt(from), s.timeAt(from + s.perHover), (in + n/2) / n, (out + n/2) / n})
+		c.HoverAreas = append(c.HoverAreas, hoverArea{web.Percent(int64(from), int64(s.minutes)), s.timeAt(from), s.timeAt(from + s.perHover), (in + n/2) / n, (out + n/2) / n})
 	}
 	for from := s.firstKnown / s.perRow * s.perRow; from < s.minutes; from += s.perRow {
-		r := chartRow{From: s.timeAt(from), To: s.timeAt(from + s.perRow), Part: from < s.firstKnown}
-		r.In, r.Out, r.MostIn, r.MostOut = s.sum(from, from+s.perRow)
+		r := chartRow{From: s.timeAt(from), To: s.timeAt(from + s.perRow), Partial: from < s.firstKnown}
+		r.In, r.Out, r.PeakIn, r.PeakOut = s.sum(from, from+s.perRow)
 		c.Rows = append(c.Rows, r)
 	}
 	for i := s.minutes / 30; i < s.minutes; i++ {
 		t := s.timeAt(i).In(zone)
 		if (60*t.Hour()+t.Minute()+s.perTick/2)%s.perTick == 0 {
-			c.Marks = append(c.Marks, axisTick{web.Percent(int64(i), int64(s.minutes)), t.Format("15:04"), i > s.minutes-s.minutes/30})
+			c.Ticks = append(c.Ticks, axisTick{web.Percent(int64(i), int64(s.minutes)), t.Format("15:04"), i > s.minutes-s.minutes/30})
 		}
 	}
 	return c

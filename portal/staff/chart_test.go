@@ -18,7 +18,7 @@ func constantFlow(minutes int, in, out int64) *wire.Flow {
 
 func TestTheChartOfADay(t *testing.T) {
 	c := newChart(constantFlow(24*60, 230, 0), time.UTC)
-	if !c.Gap.IsZero() || c.Lines[0].Text != 400 || c.NowIn != 230 || c.AllIn != 230*24*60 || len(c.Spots) != 24 || len(c.Rows) != 12 || c.Over != "24 hours" {
+	if !c.Gap.IsZero() || c.Lines[0].Text != 400 || c.NowIn != 230 || c.TotalIn != 230*24*60 || len(c.HoverAreas) != 24 || len(c.Rows) != 12 || c.Period != "24 hours" {
 		t.Errorf("%+v", c)
 	}
 	if !strings.HasPrefix(c.In, "M0,170 10,170") || !strings.HasSuffix(c.In, " 1430,170") || !strings.HasSuffix(c.Out, " 1430,400") {
@@ -29,11 +29,11 @@ func TestTheChartOfADay(t *testing.T) {
 // What nobody has counted is no zero: the line begins where something is known.
 func TestAGapIsNoZero(t *testing.T) {
 	c := newChart(constantFlow(12*60, 5, 5), time.UTC)
-	if c.Gap.IsZero() || !strings.HasPrefix(c.In, "M720,") || len(c.Spots) != 12 || c.Rows[0].Part {
+	if c.Gap.IsZero() || !strings.HasPrefix(c.In, "M720,") || len(c.HoverAreas) != 12 || c.Rows[0].Partial {
 		t.Errorf("%+v", c)
 	}
 	c = newChart(constantFlow(7, 1, 1), time.UTC)
-	if c.Over != "2 hours" || c.Gap.IsZero() || c.In == "" || !c.Rows[0].Part && len(c.Rows) != 1 {
+	if c.Period != "2 hours" || c.Gap.IsZero() || c.In == "" || !c.Rows[0].Partial && len(c.Rows) != 1 {
 		t.Errorf("%+v", c)
 	}
 	for _, n := range []int{0, 1} {

@@ -21,20 +21,20 @@ func registerCluster(s *web.Site) {
 
 type clusterPage struct {
 	fixFrame
-	Cluster wire.Cluster
-	Alone   string // why there is no cluster; empty: there is one
-	Nodes   []nodeRow
-	Wrong   int // nodes with something wrong
-	Tokens  []wire.ClusterToken
-	Made    *wire.ClusterToken // it is shown this once
-	Fields  web.Fields
+	Cluster          wire.Cluster
+	StandaloneReason string // why there is no cluster; empty: there is one
+	Nodes            []nodeRow
+	UnhealthyNodes   int // nodes with something wrong
+	Tokens           []wire.ClusterToken
+	Generated        *wire.ClusterToken // it is shown this once
+	Fields           web.Fields
 }
 
 // nodeRow is a member with what is wrong with it.
 type nodeRow struct {
 	wire.ClusterMember
-	Bad  []string
-	Look []string
+	Problems []string
+	Warnings []string
 
 	LowDisk bool
 }
@@ -49,24 +49,24 @@ const (
 )
 
 func newNodeRow(m wire.ClusterMember) nodeRow {
-	r := nodeRow{ClusterMember: m, Look: m.Warnings}
+	r := nodeRow{ClusterMember: m, Warnings: m.Warnings}
 	if !m.Reachable {
-		r.Bad = append(r.Bad, "Not responding.")
+		r.Problems = append(r.Problems, "Not responding.")
 		return r
 	}
-	r.Bad = append(r.Bad, m.Reasons...)
+	r.Problems = append(r.Problems, m.Reasons...)
 	if m.Lag > maxLag {
-		r.Look = append(r.Look, fmt.Sprintf("%d Raft log entries behind. The node catches up automatically.", m.Lag))
+		r.Warnings = append(r.Warnings, fmt.Sprintf("%d Raft log entries behind. The node catches up automatically.", m.Lag))
 	}
 	if skew := time.Duration(m.ClockOffMS) * time.Millisecond; skew > maxClockSkew || skew < -maxClockSkew {
-		r.Look = append(r.Look, "The clock is off by "+skew.String()+". Check time synchronization (NTP).")
+		r.Warnings = append(r.Warnings, "The clock is off by "+skew.String()+". Check time synchronization (NTP).")
 	}
 	if m.DiskFree > 0 && m.DiskFree < minFreeSpace {
 		r.LowDisk = true
-		r.Look = append(r.Look, "The disk is nearly full. New mail is deferred before space runs out.")
+		r.Warnings = append(r.Warnings, "The disk is nearly full. New mail is deferred before space runs out.")
 	}
 	if left := time.Until(m.CertificateUntil); !m.CertificateUntil.IsZero() && left < minCertValidity {
-		r.Look = append(r.Look, "The certificate expires soon and was not renewed automatically. Restart the node.")
+		r.Warnings = append(r.Warnings, "The certificate expires soon and was not renewed automatically. Restart the node.")
 	}
 	return r
 }
@@ -76,7 +76,7 @@ func loadClusterPage(req *web.Request) (*clusterPage, error) {
 	var err error
 	p.Cluster, err = req.API.Cluster(req.Ctx)
 	if mail.KindOf(err) == mail.NotFound || mail.KindOf(err) == mail.Invalid || mail.KindOf(err) == mail.Conflict {
-		p.Alone = err.Error()
+		p.StandaloneReason = err.Error()
 		return p, nil
 	}
 	if err != nil {
@@ -84,8 +84,8 @@ func loadClusterPage(req *web.Request) (*clusterPage, error) {
 	}
 	for _, m := range p.Cluster.Members {
 		row := newNodeRow(m)
-		if len(row.Bad) > 0 {
-			p.Wrong++
+		if len(row.Problems) > 0 {
+			p.UnhealthyNodes++
 		}
 		p.Nodes = append(p.Nodes, row)
 	}
@@ -95,8 +95,8 @@ func loadClusterPage(req *web.Request) (*clusterPage, error) {
 	return p, err
 }
 
-// Spare is how many nodes may still be lost before mail is refused.
-func (p *clusterPage) Spare() int {
+// FaultTolerance is how many nodes may still be lost before mail is refused.
+func (p *clusterPage) FaultTolerance() int {
 	voters, reachable := 0, 0
 	for _, m := range p.Nodes {
 		if m.Role == wire.RoleLeader || m.Role == wire.RoleVoter {
@@ -151,7 +151,7 @@ func createToken(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p.Made = &created
+	p.Generated = &created
 	return req.Render("cluster", p)
 }
 
@@ -168,8 +168,8 @@ func confirmTransfer(req *web.Request, formErr error) error {
 	if to == "" {
 		target = "the most up-to-date node"
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Transfer leadership to " + target + "?", To: "/cluster/transfer", Back: "/cluster", Hidden: [][2]string{{"to", to}},
-		What: []string{"New mail is deferred for about a second, and senders retry. No mail is lost, and deliveries in progress continue."}, Undo: "Transfer leadership back.", Word: "Transfer leadership"}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Transfer leadership to " + target + "?", Action: "/cluster/transfer", Back: "/cluster", Hidden: [][2]string{{"to", to}},
+		Effects: []string{"New mail is deferred for about a second, and senders retry. No mail is lost, and deliveries in progress continue."}, Undo: "Transfer leadership back.", Label: "Transfer leadership"}, formErr)
 }
 
 func showTransfer(req *web.Request) error { return confirmTransfer(req, nil) }
@@ -184,9 +184,9 @@ func transferLeadership(req *web.Request) error {
 
 func confirmRemoveNode(req *web.Request, formErr error) error {
 	node := req.HTTP.PathValue("node")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Remove node " + node + " from the cluster?", To: "/cluster/nodes/" + node + "/remove", Back: "/cluster",
-		What: []string{"Replication to the node stops, and it cannot rejoin with its current data.", "All accepted mail is stored on the other nodes.", "Do not remove a node that is only temporarily down. It catches up automatically."},
-		Undo: "Removal is permanent. To add the node again, move its data directory aside and join with a new token.", Reason: "Reason", Need: true, Word: "Remove " + node, Danger: true}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Remove node " + node + " from the cluster?", Action: "/cluster/nodes/" + node + "/remove", Back: "/cluster",
+		Effects: []string{"Replication to the node stops, and it cannot rejoin with its current data.", "All accepted mail is stored on the other nodes.", "Do not remove a node that is only temporarily down. It catches up automatically."},
+		Undo:    "Removal is permanent. To add the node again, move its data directory aside and join with a new token.", Reason: "Reason", ReasonRequired: true, Label: "Remove " + node, Danger: true}, formErr)
 }
 
 func showRemoveNode(req *web.Request) error { return confirmRemoveNode(req, nil) }
@@ -203,9 +203,9 @@ func removeNode(req *web.Request) error {
 }
 
 func confirmRotateCA(req *web.Request, formErr error) error {
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Rotate the cluster CA and all node keys?", To: "/cluster/rotate", Back: "/cluster",
-		What: []string{"Stolen node keys and old backups of a data directory no longer give access to the cluster.", "Unused join tokens are revoked. Offline nodes get a new certificate when they reconnect."},
-		Undo: "Not needed.", Reason: "Reason", Need: true, Word: "Rotate keys"}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Rotate the cluster CA and all node keys?", Action: "/cluster/rotate", Back: "/cluster",
+		Effects: []string{"Stolen node keys and old backups of a data directory no longer give access to the cluster.", "Unused join tokens are revoked. Offline nodes get a new certificate when they reconnect."},
+		Undo:    "Not needed.", Reason: "Reason", ReasonRequired: true, Label: "Rotate keys"}, formErr)
 }
 
 func showRotateCA(req *web.Request) error { return confirmRotateCA(req, nil) }

@@ -12,10 +12,10 @@ import (
 // complaintPage leads from a header that somebody has sent along to the customer whose message it was.
 type complaintPage struct {
 	web.Frame
-	Text  string
-	Wrong string
-	Found *wire.HeaderCheck
-	Told  *wire.Retold // what the text quotes without its header; nil: nothing
+	Text   string
+	Error  string
+	Found  *wire.HeaderCheck
+	Quoted *wire.Retold // what the text quotes without its header; nil: nothing
 }
 
 func newComplaintPage(req *web.Request, text string) *complaintPage {
@@ -30,9 +30,9 @@ func traceComplaint(req *web.Request) error {
 	p := newComplaintPage(req, req.Form("header"))
 	text := wire.HeaderLines(p.Text)
 	received := receivedHeaders(text)
-	p.Told = wire.RetoldIn(quotedText(text))
+	p.Quoted = wire.RetoldIn(quotedText(text))
 	if len(received) == 0 {
-		p.Wrong = "No Received header found. In the mail client, look for “View source” or “Internet headers”."
+		p.Error = "No Received header found. In the mail client, look for “View source” or “Internet headers”."
 		return req.RenderStatus("complaint", http.StatusUnprocessableEntity, p)
 	}
 	var result wire.HeaderCheck

@@ -8,22 +8,22 @@ import (
 // confirmationPage asks before something is done that is not undone with a click.
 type confirmationPage struct {
 	web.Frame
-	Head   string
-	What   []string // what will happen
-	Undo   string   // how it can be taken back; empty: it cannot
-	To     string   // where the form goes
-	Hidden [][2]string
-	Reason string // the question for it; empty: the call takes none
-	Need   bool   // no reason, no deed
-	Word   string // of the button
-	Danger bool
-	Back   string
-	Fields web.Fields
+	Heading        string
+	Effects        []string // what will happen
+	Undo           string   // how it can be taken back; empty: it cannot
+	Action         string   // where the form goes
+	Hidden         [][2]string
+	Reason         string // the question for it; empty: the call takes none
+	ReasonRequired bool   // no reason, no deed
+	Label          string // of the button
+	Danger         bool
+	Back           string
+	Fields         web.Fields
 }
 
 // renderConfirmation shows the page, and once more if err says that something is wrong.
 func renderConfirmation(req *web.Request, p *confirmationPage, err error) error {
-	p.Title = p.Head
+	p.Title = p.Heading
 	if p.Fields = req.PostedFields(); err == nil {
 		return req.Render("sure", p)
 	}

@@ -24,11 +24,11 @@ const customersPageSize = 50 // on a page
 
 type customersPage struct {
 	web.Frame
-	Text  string
-	Found wire.Customers
-	More  string // the next page
-	First string // the first one; empty: this is it
-	None  bool   // there is no customer at all
+	Text    string
+	Found   wire.Customers
+	NextURL string // the next page
+	First   string // the first one; empty: this is it
+	None    bool   // there is no customer at all
 
 	Steps
 }
@@ -45,7 +45,7 @@ func showCustomers(req *web.Request) error {
 		return req.Redirect("/customers/" + url.PathEscape(string(p.Found.Rows[0].Login)))
 	}
 	if p.Found.Next != "" {
-		p.More = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {p.Found.Next}}.Encode()
+		p.NextURL = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {p.Found.Next}}.Encode()
 	}
 	if after != "" {
 		p.First = urlWith(req)
@@ -88,9 +88,9 @@ func isExactMatch(text string, c *wire.Customer) bool {
 
 // Steps are what a provider does before the first mail of a customer flows.
 type Steps struct {
-	Fields web.Fields
-	MX     []string // records that his domain should have
-	Heard  bool     // an access server has told of somebody
+	Fields         web.Fields
+	MX             []string // records that his domain should have
+	HasLoginEvents bool     // an access server has told of somebody
 }
 
 func loadSetupSteps(req *web.Request) (s Steps, err error) {
@@ -99,7 +99,7 @@ func loadSetupSteps(req *web.Request) (s Steps, err error) {
 		if err != nil {
 			return s, err
 		}
-		s.Heard = true
+		s.HasLoginEvents = true
 	}
 	return s, nil
 }
@@ -131,7 +131,7 @@ func addCustomer(req *web.Request) error {
 		return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Customer added. Add a domain to start receiving mail."})
 	}
 	if _, err := req.API.AddDomain(req.Ctx, wire.Domain{Name: mail.Domain(domain), Login: a.Login}); err != nil {
-		return req.RedirectWithNote(path, web.Note{Kind: "look", Text: "Customer added, but the domain could not be added: " + err.Error(), Undo: path + "/domains/new", Word: "Add domain"})
+		return req.RedirectWithNote(path, web.Note{Kind: "look", Text: "Customer added, but the domain could not be added: " + err.Error(), Undo: path + "/domains/new", UndoLabel: "Add domain"})
 	}
 	return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Customer and domain added. Point the domain’s MX records here to start receiving mail."})
 }
@@ -155,16 +155,16 @@ func customerRemovalPage(req *web.Request) (*confirmationPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Remove customer " + string(a.Login) + "?", To: customerPath(a.Login) + "/remove", Word: "Remove " + string(a.Login), Danger: true, Back: customerPath(a.Login),
-		What: []string{"The account is deleted with its addresses, settings, passwords, sender lists and sessions. New mail for it is rejected.", "The message history and audit log are retained."}}
+	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove customer " + string(a.Login) + "?", Action: customerPath(a.Login) + "/remove", Label: "Remove " + string(a.Login), Danger: true, Back: customerPath(a.Login),
+		Effects: []string{"The account is deleted with its addresses, settings, passwords, sender lists and sessions. New mail for it is rejected.", "The message history and audit log are retained."}}
 	for d, err := range req.API.RemovedDomains(req.Ctx, a.Login) {
 		if err == nil && d.Irreplaceable() {
-			p.What = append(p.What, "DKIM keys and mirror copies retained from removed domains are destroyed.")
+			p.Effects = append(p.Effects, "DKIM keys and mirror copies retained from removed domains are destroyed.")
 			break
 		}
 	}
 	if len(a.Domains) > 0 || a.Messages > 0 {
-		p.What = append([]string{"The customer still has " + plural(req, len(a.Domains), "domain") + " and " + plural(req, int(a.Messages), "message") + ". Remove those first."}, p.What...)
+		p.Effects = append([]string{"The customer still has " + plural(req, len(a.Domains), "domain") + " and " + plural(req, int(a.Messages), "message") + ". Remove those first."}, p.Effects...)
 	}
 	return p, nil
 }

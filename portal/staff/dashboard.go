@@ -31,15 +31,15 @@ func registerMail(s *web.Site) {
 
 type dashboardPage struct {
 	fixFrame
-	Overview wire.Overview
-	Verdict  string
-	Bad      []wire.Finding
-	Fine     []string
-	Ages     []ageBar
-	Reasons  []reasonRow
-	Chart    *chart
-	Nodes    string
-	Spare    string
+	Overview       wire.Overview
+	Verdict        string
+	Problems       []wire.Finding
+	Passed         []string
+	Ages           []ageBar
+	Reasons        []reasonRow
+	Chart          *chart
+	Nodes          string
+	FaultTolerance string
 }
 
 // ageBar is how much waits for so long.
@@ -50,7 +50,7 @@ type ageBar struct {
 
 type reasonRow struct {
 	wire.Reason
-	Means string
+	Explanation string
 }
 
 // Dashboard serves the staff home page.
@@ -68,16 +68,16 @@ func Dashboard(req *web.Request) error {
 		case wire.Warn:
 			warnings++
 		default:
-			p.Fine = append(p.Fine, web.CheckLabel(f.Name))
+			p.Passed = append(p.Passed, web.CheckLabel(f.Name))
 			continue
 		}
-		p.Bad = append(p.Bad, f)
+		p.Problems = append(p.Problems, f)
 	}
 	p.Verdict = healthSummary(errs, warnings)
 	for _, r := range o.Reasons {
 		p.Reasons = append(p.Reasons, reasonRow{r, reasonLabels[r.Name]})
 	}
-	p.Nodes, p.Spare = clusterSummary(o.Members)
+	p.Nodes, p.FaultTolerance = clusterSummary(o.Members)
 	return req.Render("today", p)
 }
 

@@ -21,7 +21,7 @@ type dnsPage struct {
 	Status  wire.DNSStatus
 	State   string
 	Domains []wire.DNSDomain
-	More    string
+	NextURL string
 }
 
 func showDNS(req *web.Request) (err error) {
@@ -35,7 +35,7 @@ func showDNS(req *web.Request) (err error) {
 	}
 	if more {
 		last := &p.Domains[dnsPageSize-1]
-		p.More = urlWith(req, "after", string(last.Login)+"/"+string(last.Domain))
+		p.NextURL = urlWith(req, "after", string(last.Login)+"/"+string(last.Domain))
 	}
 	return req.Render("dns", p)
 }
@@ -52,12 +52,12 @@ func confirmDNSAction(req *web.Request, action string, formErr error) error {
 	if s.Waiting == 1 {
 		notices = "1 notification"
 	}
-	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Send " + notices + "?", To: "/dns/" + action, Back: "/dns", Reason: "Reason", Word: "Send " + notices,
-		What: []string{"Each affected domain owner receives the current and the expected DNS records.", "Each domain is rechecked first. About one notification is sent per second."},
-		Undo: "Discard the remaining notifications. Those already sent cannot be recalled."}
+	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Send " + notices + "?", Action: "/dns/" + action, Back: "/dns", Reason: "Reason", Label: "Send " + notices,
+		Effects: []string{"Each affected domain owner receives the current and the expected DNS records.", "Each domain is rechecked first. About one notification is sent per second."},
+		Undo:    "Discard the remaining notifications. Those already sent cannot be recalled."}
 	if action == "skip" {
-		p.Head, p.Word, p.Danger, p.Undo = "Discard "+notices+"?", "Discard "+notices, true, ""
-		p.What = []string{"No notifications or reminders are sent for the problems found so far.", "The domains stay in the list, and their owners are notified of the next change."}
+		p.Heading, p.Label, p.Danger, p.Undo = "Discard "+notices+"?", "Discard "+notices, true, ""
+		p.Effects = []string{"No notifications or reminders are sent for the problems found so far.", "The domains stay in the list, and their owners are notified of the next change."}
 	}
 	return renderConfirmation(req, p, formErr)
 }

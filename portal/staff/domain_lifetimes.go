@@ -36,12 +36,12 @@ func setDomainLifetimes(req *web.Request) error {
 	patch := wire.AgesPatch{DelayAfter: &delayAfter, MaxAge: &maxAge, Returns: confirmedBounces, Counted: countedAt, DryRun: true}
 	preview, err := req.API.SetAges(req.Ctx, d.Name, patch)
 	if err == nil && preview.Returns > confirmedBounces {
-		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Bounce queued mail for " + string(d.Name) + "?", To: path + "/ages", Back: path,
+		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Bounce queued mail for " + string(d.Name) + "?", Action: path + "/ages", Back: path,
 			Hidden: [][2]string{{"delay_after", delayAfter}, {"max_age", maxAge}, {"returns", strconv.FormatInt(preview.Returns, 10)},
 				{"counted", preview.Counted.Format(time.RFC3339Nano)}},
-			What: []string{fmt.Sprintf("Messages older than %s: %d (%s).", preview.MaxAge, preview.Returns, mail.Size(preview.ReturnsBytes)),
+			Effects: []string{fmt.Sprintf("Messages older than %s: %d (%s).", preview.MaxAge, preview.Returns, mail.Size(preview.ReturnsBytes)),
 				"They bounce if one more delivery attempt fails, unless they are on hold or tagged as spam."},
-			Undo: "You can restore the messages for a limited time, but the bounces will already have been sent.", Word: "Save and bounce", Danger: true}, nil)
+			Undo: "You can restore the messages for a limited time, but the bounces will already have been sent.", Label: "Save and bounce", Danger: true}, nil)
 	}
 	if patch.DryRun, patch.Counted = false, preview.Counted; err == nil {
 		_, err = req.API.SetAges(req.Ctx, d.Name, patch)

@@ -53,18 +53,18 @@ func addDomain(req *web.Request) error {
 
 type domainPage struct {
 	fixFrame
-	Mirror   *wire.Mirror
-	Login    mail.Login
-	Domain   wire.Domain
-	Check    wire.DomainCheck
-	Known    wire.Recipients
-	Unknown  []wire.KnownRecipient // some of those that his server does not have
-	Keys     wire.DKIM
-	SPF      *wire.SPF
-	Watch    wire.DNSDomain
-	Fields   web.Fields
-	Ask      string // an address that was asked for
-	Answered *wire.KnownRecipient
+	Mirror        *wire.Mirror
+	Login         mail.Login
+	Domain        wire.Domain
+	Check         wire.DomainCheck
+	Known         wire.Recipients
+	Unknown       []wire.KnownRecipient // some of those that his server does not have
+	Keys          wire.DKIM
+	SPF           *wire.SPF
+	DNS           wire.DNSDomain
+	Fields        web.Fields
+	LookupAddress string // an address that was asked for
+	LookupResult  *wire.KnownRecipient
 }
 
 func domainPath(login mail.Login, d mail.Domain) string {
@@ -85,7 +85,7 @@ func loadDomainPage(req *web.Request) (*domainPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &domainPage{fixFrame: fixFrame{web.Frame{Title: string(d.Name), Current: "customers"}}, Login: d.Login, Domain: d, Fields: web.NewFields(), Ask: req.Query("recipient")}
+	p := &domainPage{fixFrame: fixFrame{web.Frame{Title: string(d.Name), Current: "customers"}}, Login: d.Login, Domain: d, Fields: web.NewFields(), LookupAddress: req.Query("recipient")}
 	if m, err := req.API.Mirror(req.Ctx, d.Name); err == nil { // the page is for other things, too
 		p.Mirror = &m
 	}
@@ -98,7 +98,7 @@ func loadDomainPage(req *web.Request) (*domainPage, error) {
 	if p.Keys, err = web.Optional(req.API.DKIM(req.Ctx, string(d.Name))); err != nil {
 		return nil, err
 	}
-	if p.Watch, err = web.Optional(req.API.DNSDomain(req.Ctx, d.Name, false)); err != nil {
+	if p.DNS, err = web.Optional(req.API.DNSDomain(req.Ctx, d.Name, false)); err != nil {
 		return nil, err
 	}
 	if spf, serr := req.API.SPF(req.Ctx, string(d.Name)); serr == nil {
@@ -112,12 +112,12 @@ func loadDomainPage(req *web.Request) (*domainPage, error) {
 			p.Unknown = append(p.Unknown, rcpt)
 		}
 	}
-	if p.Ask != "" {
-		rcpt, err := req.API.Recipient(req.Ctx, d.Name, p.Ask)
+	if p.LookupAddress != "" {
+		rcpt, err := req.API.Recipient(req.Ctx, d.Name, p.LookupAddress)
 		if err != nil {
-			p.Fields.Wrong, p.Fields.At = err.Error(), "recipient"
+			p.Fields.Error, p.Fields.ErrorField = err.Error(), "recipient"
 		} else {
-			p.Answered = &rcpt
+			p.LookupResult = &rcpt
 		}
 	}
 	return p, nil
@@ -148,8 +148,8 @@ func confirmRemoveDomain(req *web.Request, formErr error) error {
 	default:
 		undo = "Add the domain to the same customer again by " + req.Site.Formatter(req.Lang).Timestamp(retained.KeptUntil) + " to restore the following: " + retained.Contents() + "."
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Remove " + string(d.Name) + "?", To: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
-		What: []string{"New mail for this domain is rejected immediately.", "Mail already queued for " + string(d.Login) + " is still delivered.", "If DNS monitoring is enabled, the customer is notified a few minutes later."}, Undo: undo, Word: "Remove domain", Danger: true}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove " + string(d.Name) + "?", Action: domainPath(d.Login, d.Name) + "/remove", Back: domainPath(d.Login, d.Name),
+		Effects: []string{"New mail for this domain is rejected immediately.", "Mail already queued for " + string(d.Login) + " is still delivered.", "If DNS monitoring is enabled, the customer is notified a few minutes later."}, Undo: undo, Label: "Remove domain", Danger: true}, formErr)
 }
 
 func showRemoveDomain(req *web.Request) error { return confirmRemoveDomain(req, nil) }
@@ -186,7 +186,7 @@ func updateRecipients(req *web.Request) error {
 	}
 	if result.NoEffect != "" {
 		return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "look", Text: text,
-			Undo: customerPath(d.Login) + "/filter?domain=" + url.QueryEscape(string(d.Name)), Word: "Review filter settings", Advice: "Warning: " + result.NoEffect + "."})
+			Undo: customerPath(d.Login) + "/filter?domain=" + url.QueryEscape(string(d.Name)), UndoLabel: "Review filter settings", Advice: "Warning: " + result.NoEffect + "."})
 	}
 	return req.RedirectWithNote(domainPath(d.Login, d.Name), web.Note{Kind: "ok", Text: text})
 }
@@ -217,11 +217,11 @@ func confirmDKIMChange(req *web.Request, formErr error, remove bool) error {
 		return err
 	}
 	selector := req.HTTP.FormValue("selector")
-	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Activate DKIM key " + selector + " now?", To: domainPath(d.Login, d.Name) + "/dkim/sign", Back: domainPath(d.Login, d.Name), Word: "Activate key", Hidden: [][2]string{{"selector", selector}},
-		What: []string{"The key is used even if its DNS records are not published. Without them, signatures fail verification."}, Undo: "Activate another key."}
+	p := &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Activate DKIM key " + selector + " now?", Action: domainPath(d.Login, d.Name) + "/dkim/sign", Back: domainPath(d.Login, d.Name), Label: "Activate key", Hidden: [][2]string{{"selector", selector}},
+		Effects: []string{"The key is used even if its DNS records are not published. Without them, signatures fail verification."}, Undo: "Activate another key."}
 	if remove {
-		p.Head, p.To, p.Word, p.Danger, p.Undo = "Remove DKIM key "+selector+"?", domainPath(d.Login, d.Name)+"/dkim/remove", "Remove key", true, ""
-		p.What = []string{"Keep its DNS records for a few days so that signed mail in transit can still be verified."}
+		p.Heading, p.Action, p.Label, p.Danger, p.Undo = "Remove DKIM key "+selector+"?", domainPath(d.Login, d.Name)+"/dkim/remove", "Remove key", true, ""
+		p.Effects = []string{"Keep its DNS records for a few days so that signed mail in transit can still be verified."}
 	}
 	return renderConfirmation(req, p, formErr)
 }

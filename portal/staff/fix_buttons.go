@@ -41,7 +41,7 @@ type fixFrame struct{ web.Frame }
 
 // permitted returns the fixes that the user's role allows.
 func (f *fixFrame) permitted(fixes ...fixButton) []fixButton {
-	return slices.DeleteFunc(slices.Clone(fixes), func(x fixButton) bool { return x.operatorOnly && !f.Operates() })
+	return slices.DeleteFunc(slices.Clone(fixes), func(x fixButton) bool { return x.operatorOnly && !f.IsOperator() })
 }
 
 func isProblem(c wire.Check) bool { return c.Verdict == wire.Warn || c.Verdict == wire.Bad }
@@ -175,7 +175,7 @@ func (p *accountPage) Fixes(c wire.Check) []fixButton {
 }
 
 func (p *accountPage) holdFixes() []fixButton {
-	switch q, login := p.Look.Queue, p.Account.Login; {
+	switch q, login := p.Diagnosis.Queue, p.Account.Login; {
 	case q != nil && q.Hold != nil:
 		return p.permitted(fixButton{Label: "Release mail", Path: customerPath(login) + "/release", Post: true, operatorOnly: true})
 	case q != nil && q.Suspended != "":
@@ -191,7 +191,7 @@ const maxDomainFixes = 3
 
 // domainFixes links to the domains that failed a check, or to the list if the result does not identify them.
 func (p *accountPage) domainFixes(check string) (fixes []fixButton) {
-	login, domains := p.Account.Login, p.Look.Domains
+	login, domains := p.Account.Login, p.Diagnosis.Domains
 	if len(domains) == 0 {
 		return p.permitted(operatorLink("Add domain…", customerPath(login)+"/domains/new"))
 	}

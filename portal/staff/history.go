@@ -15,14 +15,14 @@ const historyPageSize = 50 // on a page
 
 type historyPage struct {
 	web.Frame
-	Fields web.Fields // of the filter
-	Rows   []wire.Told
-	More   string
-	First  string
-	Any    bool // something is asked for
-	Wrong  string
-	Part   bool     // time was up before the end
-	Within []string // his domains: what he has sent to other customers stands with them
+	Fields       web.Fields // of the filter
+	Rows         []wire.Told
+	NextURL      string
+	First        string
+	HasFilter    bool // something is asked for
+	Error        string
+	Partial      bool     // time was up before the end
+	LocalDomains []string // his domains: what he has sent to other customers stands with them
 }
 
 // periodsByHours are the stretches that can be chosen, in hours.
@@ -42,19 +42,19 @@ func showHistory(req *web.Request) error {
 	} else if f.Account != "" && req.Query("hours") == "" {
 		p.Fields.Values.Set("hours", "all")
 	}
-	if d, ok := periodsByHours[p.Fields.Of("hours")]; ok {
+	if d, ok := periodsByHours[p.Fields.Value("hours")]; ok {
 		f.Since = time.Now().Add(-d)
 	}
 	if day, err := time.ParseInLocation("2006-01-02", req.Query("day"), req.Site.Zone); err == nil {
 		f.Since, f.Until = day, day.AddDate(0, 0, 1)
 	}
 	for name, values := range p.Fields.Values {
-		p.Any = p.Any || name != "after" && name != "hours" && values[0] != ""
+		p.HasFilter = p.HasFilter || name != "after" && name != "hours" && values[0] != ""
 	}
 	if f.Way == "sent" && f.Account != "" {
 		if a, err := req.API.Account(req.Ctx, f.Account); err == nil {
 			for _, d := range a.Domains[:min(len(a.Domains), maxSenderDomains)] {
-				p.Within = append(p.Within, string(d.Name))
+				p.LocalDomains = append(p.LocalDomains, string(d.Name))
 			}
 		}
 	}
@@ -65,14 +65,14 @@ func showHistory(req *web.Request) error {
 		return found.Rows, next != "", err
 	})
 	if kind := mail.KindOf(err); err != nil && (kind == mail.Invalid || kind == mail.NotFound) {
-		p.Wrong = err.Error()
+		p.Error = err.Error()
 		return req.RenderStatus("history", wire.StatusOf(mail.Invalid), p)
 	}
 	if err != nil {
 		return err
 	}
-	if p.Rows, p.Part = rows, partial; more {
-		p.More = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {next}}.Encode()
+	if p.Rows, p.Partial = rows, partial; more {
+		p.NextURL = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {next}}.Encode()
 	}
 	if req.Query("after") != "" {
 		p.First = urlWith(req)

@@ -25,30 +25,30 @@ const maxListEntries = 500 // entries on a page; a filter finds the others
 
 type rulesPage struct {
 	web.Frame
-	Whose   mail.Login
-	Whom    string
-	List    string
-	Entries []wire.ListEntry
-	More    bool
-	Paused  []wire.Suspension
-	Rules   []wire.Rule
-	Fields  web.Fields
-	Form    string // the one that is wrong: add or suspend
-	Sure    bool   // the API asks whether it is meant
+	Account           mail.Login
+	Pattern           string
+	List              string
+	Entries           []wire.ListEntry
+	More              bool
+	Suspensions       []wire.Suspension
+	Rules             []wire.Rule
+	Fields            web.Fields
+	Form              string // the one that is wrong: add or suspend
+	NeedsConfirmation bool   // the API asks whether it is meant
 }
 
 func loadRulesPage(req *web.Request) (*rulesPage, error) {
 	q := req.HTTP.URL.Query()
-	p := &rulesPage{Frame: web.Frame{Title: "Rules", Current: "rules"}, Whose: mail.Login(q.Get("account")), Whom: req.Query("whom"), List: req.Query("list"), Fields: web.NewFields("account", q.Get("account"))}
+	p := &rulesPage{Frame: web.Frame{Title: "Rules", Current: "rules"}, Account: mail.Login(q.Get("account")), Pattern: req.Query("whom"), List: req.Query("list"), Fields: web.NewFields("account", q.Get("account"))}
 	var err error
-	p.Entries, p.More, err = web.Collect(req.API.Entries(req.Ctx, client.ListFilter{Account: string(p.Whose), Whom: p.Whom, List: p.List, All: q.Get("all") != ""}), maxListEntries)
+	p.Entries, p.More, err = web.Collect(req.API.Entries(req.Ctx, client.ListFilter{Account: string(p.Account), Whom: p.Pattern, List: p.List, All: q.Get("all") != ""}), maxListEntries)
 	if err != nil {
 		return nil, err
 	}
 	if p.Rules, err = req.API.Rules(req.Ctx, ""); err != nil {
 		return nil, err
 	}
-	p.Paused, err = req.API.Suspensions(req.Ctx)
+	p.Suspensions, err = req.API.Suspensions(req.Ctx)
 	return p, err
 }
 
@@ -72,7 +72,7 @@ func renderRulesError(req *web.Request, form string, formErr error) error {
 		return err
 	}
 	p.Fields, p.Form = req.PostedFields(), form
-	if p.Sure = mail.KindOf(formErr) == mail.Conflict; p.Sure {
+	if p.NeedsConfirmation = mail.KindOf(formErr) == mail.Conflict; p.NeedsConfirmation {
 		formErr = mail.Fail(mail.Conflict, strings.NewReplacer(" (--force)", "", " (--sure)", "").Replace(formErr.Error())) // here it is a box to tick
 	}
 	return req.RenderFormError("rules", p, &p.Fields, formErr)
@@ -103,7 +103,7 @@ func addListEntry(req *web.Request) error {
 	if e.List == wire.ListAllow {
 		suffix = " is now allowed"
 	}
-	n := web.Note{Kind: "ok", Text: e.Whom + suffix + ".", Undo: "/rules/remove?" + url.Values{"whom": {e.Whom}, "account": {string(e.Account)}}.Encode(), Word: "Undo…"}
+	n := web.Note{Kind: "ok", Text: e.Whom + suffix + ".", Undo: "/rules/remove?" + url.Values{"whom": {e.Whom}, "account": {string(e.Account)}}.Encode(), UndoLabel: "Undo…"}
 	if e.List != wire.ListAllow {
 		warnAboutQueuedMail(req, &e.ListEntry, &n)
 	}
@@ -134,7 +134,7 @@ func warnAboutQueuedMail(req *web.Request, e *wire.ListEntry, n *web.Note) {
 		verb = " is"
 	}
 	n.Kind, n.Text = "look", n.Text+" "+countMessages(preview.Done)+" from this sender"+verb+" already queued and will still be delivered."
-	n.Undo, n.Word = "/queues?"+q.Encode(), "Hold or remove…"
+	n.Undo, n.UndoLabel = "/queues?"+q.Encode(), "Hold or remove…"
 }
 
 func isNetwork(s string) bool {
@@ -149,8 +149,8 @@ func confirmRemoveListEntry(req *web.Request, formErr error) error {
 	if account != "" {
 		scope = "to " + account
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Head: "Remove the entry for " + pattern + "?", To: "/rules/remove", Back: "/rules", Hidden: [][2]string{{"whom", pattern}, {"account", account}, {"domain", domain}},
-		What: []string{"This entry applies " + scope + ". Without it, mail from this sender is filtered normally."}, Undo: "Add the entry again.", Reason: "Reason", Word: "Remove entry"}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Remove the entry for " + pattern + "?", Action: "/rules/remove", Back: "/rules", Hidden: [][2]string{{"whom", pattern}, {"account", account}, {"domain", domain}},
+		Effects: []string{"This entry applies " + scope + ". Without it, mail from this sender is filtered normally."}, Undo: "Add the entry again.", Reason: "Reason", Label: "Remove entry"}, formErr)
 }
 
 func showRemoveListEntry(req *web.Request) error { return confirmRemoveListEntry(req, nil) }
@@ -172,8 +172,8 @@ func suspendDelivery(req *web.Request) error {
 	}
 	reason, err := reasonField(req, true)
 	if err == nil && scope == "all" && req.Form("sure") == "" {
-		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Head: "Suspend all delivery?", To: "/rules/suspend", Back: "/rules", Hidden: [][2]string{{"scope", scope}, {"hours", req.Form("hours")}, {"sure", "yes"}},
-			What: []string{"Inbound and outbound delivery stops on all nodes.", "Mail is still accepted and queued."}, Undo: "Resume delivery on the Rules page.", Reason: "Reason", Need: true, Word: "Suspend delivery", Danger: true}, nil)
+		return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Suspend all delivery?", Action: "/rules/suspend", Back: "/rules", Hidden: [][2]string{{"scope", scope}, {"hours", req.Form("hours")}, {"sure", "yes"}},
+			Effects: []string{"Inbound and outbound delivery stops on all nodes.", "Mail is still accepted and queued."}, Undo: "Resume delivery on the Rules page.", Reason: "Reason", ReasonRequired: true, Label: "Suspend delivery", Danger: true}, nil)
 	}
 	if err == nil {
 		err = req.API.Suspend(req.Ctx, wire.Suspension{Scope: scope, Reason: reason, Until: formExpiry(req)})
@@ -181,13 +181,13 @@ func suspendDelivery(req *web.Request) error {
 	if err != nil {
 		return renderRulesError(req, "suspend", err)
 	}
-	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: "Delivery to " + scope + " suspended. Mail is still accepted.", Undo: "/rules/resume?" + url.Values{"scope": {scope}}.Encode(), Word: "Resume…"})
+	return req.RedirectWithNote("/rules", web.Note{Kind: "ok", Text: "Delivery to " + scope + " suspended. Mail is still accepted.", Undo: "/rules/resume?" + url.Values{"scope": {scope}}.Encode(), UndoLabel: "Resume…"})
 }
 
 func confirmResume(req *web.Request, formErr error) error {
 	scope := req.HTTP.FormValue("scope")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Head: "Resume delivery to " + scope + "?", To: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
-		What: []string{"Queued mail is delivered, oldest first."}, Undo: "Suspend delivery again.", Word: "Resume delivery"}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: "Resume delivery to " + scope + "?", Action: "/rules/resume", Back: "/rules", Hidden: [][2]string{{"scope", scope}},
+		Effects: []string{"Queued mail is delivered, oldest first."}, Undo: "Suspend delivery again.", Label: "Resume delivery"}, formErr)
 }
 
 func showResume(req *web.Request) error { return confirmResume(req, nil) }

@@ -16,23 +16,23 @@ import (
 
 type messagePage struct {
 	web.Frame
-	ID      string
-	Message *wire.Message // nil: it waits nowhere, and is not kept
-	Head    string        // its subject, or who wrote to whom
-	Sender  string
-	Arrived time.Time
-	Size    int64
-	Way     []timelineStep
-	To      []recipientStatus
-	Verdict badge // class and sentence
-	Why     string
-	Queues  []string
-	Waits   bool // it can be held, returned and removed
-	Held    bool
-	Kept    bool // in quarantine
-	Gone    bool // it was removed, and can be brought back
-	May     bool
-	format  web.Formatter
+	ID          string
+	Message     *wire.Message // nil: it waits nowhere, and is not kept
+	Heading     string        // its subject, or who wrote to whom
+	Sender      string
+	Arrived     time.Time
+	Size        int64
+	Timeline    []timelineStep
+	To          []recipientStatus
+	Verdict     badge // class and sentence
+	Explanation string
+	Queues      []string
+	Queued      bool // it can be held, returned and removed
+	Held        bool
+	Quarantined bool // in quarantine
+	Gone        bool // it was removed, and can be brought back
+	CanEdit     bool
+	format      web.Formatter
 }
 
 // timelineStep is one thing that happened to a message.
@@ -41,7 +41,7 @@ type timelineStep struct {
 	Class string // "", wrong, or next: it has not happened yet
 	Title string
 	Text  string
-	Said  string // others' words
+	Reply string // others' words
 
 	Fixes  []fixButton
 	Advice string
@@ -54,7 +54,7 @@ type recipientStatus struct {
 }
 
 func showMessage(req *web.Request) error {
-	p := &messagePage{Frame: web.Frame{Current: "history"}, ID: strings.ToUpper(req.HTTP.PathValue("id")), May: req.Me.Role == "operator", format: req.Site.Formatter(req.Lang)}
+	p := &messagePage{Frame: web.Frame{Current: "history"}, ID: strings.ToUpper(req.HTTP.PathValue("id")), CanEdit: req.Me.Role == "operator", format: req.Site.Formatter(req.Lang)}
 	m, err := req.API.Message(req.Ctx, p.ID)
 	if err == nil {
 		p.Message = &m
@@ -71,7 +71,7 @@ func showMessage(req *web.Request) error {
 	if p.Message != nil {
 		p.addQueueState(len(history.Rows) == 0)
 	}
-	slices.SortStableFunc(p.Way, func(a, b timelineStep) int {
+	slices.SortStableFunc(p.Timeline, func(a, b timelineStep) int {
 		switch {
 		case a.Class == "next" && b.Class != "next":
 			return 1
@@ -81,11 +81,11 @@ func showMessage(req *web.Request) error {
 		return a.At.Compare(b.At)
 	})
 	p.summarize()
-	if p.Head == "" && p.Sender != "" {
-		p.Head = "Message from " + p.Sender
+	if p.Heading == "" && p.Sender != "" {
+		p.Heading = "Message from " + p.Sender
 	}
-	p.Head = cmp.Or(p.Head, "Rejected message")
-	p.Title = p.Head
+	p.Heading = cmp.Or(p.Heading, "Rejected message")
+	p.Title = p.Heading
 	return req.Render("message", p)
 }
 
@@ -105,7 +105,7 @@ var verdictLabels = map[string]string{"accept": "Accepted by the filter", "tag":
 // addHistory adds what the history tells of one account.
 func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 	p.Sender, p.Arrived, p.Size = r.Sender, r.Time, max(p.Size, r.Size)
-	if len(p.Way) == 0 {
+	if len(p.Timeline) == 0 {
 		arrival := timelineStep{At: r.Time, Title: "Received from " + cmp.Or(r.Helo, r.Client, "an unknown server")}
 		if r.Sent {
 			arrival.Title = "Submitted by " + string(r.Account)
@@ -117,9 +117,9 @@ func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 			arrival.Title = fmt.Sprintf("%s tried %d times since %s", cmp.Or(r.Client, "A client"), r.Times, p.format.Timestamp(*r.First))
 			arrival.Text = "Similar attempts are combined into one entry."
 		}
-		p.Way = append(p.Way, arrival)
+		p.Timeline = append(p.Timeline, arrival)
 	}
-	verdict := timelineStep{At: r.Time, Title: verdictLabels[r.Verdict], Text: r.Reason, Said: r.Reply}
+	verdict := timelineStep{At: r.Time, Title: verdictLabels[r.Verdict], Text: r.Reason, Reply: r.Reply}
 	if multiAccount {
 		verdict.Title += " for " + string(r.Account)
 	}
@@ -129,7 +129,7 @@ func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 	if r.Verdict == "reject" {
 		verdict.Class = "wrong"
 	}
-	p.Way = append(p.Way, verdict)
+	p.Timeline = append(p.Timeline, verdict)
 	switch {
 	case r.Verdict == "reject":
 		p.setRecipientState(r.Recipients, stateBadges["refused"])
@@ -145,17 +145,17 @@ func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 	}
 	for _, t := range r.Tries {
 		if t.What == "put-off" { // how it was tried since stands with its queue
-			s := timelineStep{At: t.Time, Title: "Deferred", Said: t.Words}
+			s := timelineStep{At: t.Time, Title: "Deferred", Reply: t.Words}
 			if t.Times > 1 {
 				s.Text = fmt.Sprintf("Deferred %d times. Last response:", t.Times)
 			}
-			p.Way = append(p.Way, s)
+			p.Timeline = append(p.Timeline, s)
 		} else if t.Times == 0 {
-			p.Way = append(p.Way, timelineStep{At: t.Time, Title: "Delivery attempt failed", Text: "Last failure before delivery:", Said: t.Words, Class: "wrong"})
+			p.Timeline = append(p.Timeline, timelineStep{At: t.Time, Title: "Delivery attempt failed", Text: "Last failure before delivery:", Reply: t.Words, Class: "wrong"})
 		}
 	}
 	for _, h := range r.Holds {
-		p.Way = append(p.Way, timelineStep{At: h.Time, Title: map[string]string{"held": "Put on hold", "let-go": "Released from hold"}[h.What], Text: "by " + web.DisplayName(h.By), Said: h.Words})
+		p.Timeline = append(p.Timeline, timelineStep{At: h.Time, Title: map[string]string{"held": "Put on hold", "let-go": "Released from hold"}[h.What], Text: "by " + web.DisplayName(h.By), Reply: h.Words})
 	}
 }
 
@@ -182,7 +182,7 @@ func (p *messagePage) addEvent(r *wire.HistoryRow, e *wire.HistoryEvent) {
 	if len(to) > 3 {
 		recipients = fmt.Sprintf("%s and %d others", to[0], len(to)-1)
 	}
-	s := timelineStep{At: e.Time, Title: cmp.Or(info.label, e.What) + " " + recipients, Said: e.Words}
+	s := timelineStep{At: e.Time, Title: cmp.Or(info.label, e.What) + " " + recipients, Reply: e.Words}
 	if e.By != "" {
 		s.Text = "by " + web.DisplayName(e.By)
 		if e.What == "delivered" {
@@ -192,7 +192,7 @@ func (p *messagePage) addEvent(r *wire.HistoryRow, e *wire.HistoryEvent) {
 	if info.isFailure {
 		s.Class = "wrong"
 	}
-	p.Way = append(p.Way, s)
+	p.Timeline = append(p.Timeline, s)
 	if info.state != "" {
 		p.setRecipientState(to, stateBadges[info.state])
 	}
@@ -201,12 +201,12 @@ func (p *messagePage) addEvent(r *wire.HistoryRow, e *wire.HistoryEvent) {
 // addQueueState adds what the queues tell. alone: the history knows nothing of it, as of our own letters.
 func (p *messagePage) addQueueState(noHistory bool) {
 	m := p.Message
-	p.Head = strings.TrimSpace(web.Sanitize(m.Subject))
+	p.Heading = strings.TrimSpace(web.Sanitize(m.Subject))
 	for i := range m.Rows {
 		r := &m.Rows[i]
 		p.Sender, p.Arrived, p.Size = r.Sender, r.Arrived, max(p.Size, r.MessageSize)
 		if noHistory && i == 0 {
-			p.Way = append(p.Way, timelineStep{At: r.Arrived, Title: "Queued"})
+			p.Timeline = append(p.Timeline, timelineStep{At: r.Arrived, Title: "Queued"})
 		}
 		var to []string
 		reason := ""
@@ -219,17 +219,17 @@ func (p *messagePage) addQueueState(noHistory bool) {
 			p.Gone = true
 			continue
 		case wire.StateDeleted:
-			p.Way = append(p.Way, timelineStep{Class: "next", Title: "Deleted by the customer", Advice: "To restore it: bsmtpd queue requeue --deleted " + r.QueueID})
+			p.Timeline = append(p.Timeline, timelineStep{Class: "next", Title: "Deleted by the customer", Advice: "To restore it: bsmtpd queue requeue --deleted " + r.QueueID})
 			continue
 		case wire.StateQuarantine:
-			p.Kept = true
+			p.Quarantined = true
 			continue
 		case wire.StateMailbox:
 			p.setRecipientState(to, stateBadges[wire.StateMailbox])
-			p.Way = append(p.Way, timelineStep{Class: "next", Title: "Stored in the mailbox of " + string(r.Account)})
+			p.Timeline = append(p.Timeline, timelineStep{Class: "next", Title: "Stored in the mailbox of " + string(r.Account)})
 			continue
 		}
-		p.Waits = true
+		p.Queued = true
 		p.Queues = append(p.Queues, r.Queue)
 		p.addDeliverySteps(r, to, reason)
 	}
@@ -245,7 +245,7 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 	}
 	p.setRecipientState(to, badge{"queued", "look"})
 	if q != nil && !q.LastAttempt.IsZero() && q.LastAttempt.After(r.Arrived) && reason != "" {
-		s := timelineStep{At: q.LastAttempt, Class: "wrong", Title: "Delivery to " + strings.Join(to, ", ") + " failed", Said: reason}
+		s := timelineStep{At: q.LastAttempt, Class: "wrong", Title: "Delivery to " + strings.Join(to, ", ") + " failed", Reply: reason}
 		if n := r.Tries(); n != "0" && n != "1" {
 			s.Text = "Attempts: " + n + ". Last response:"
 		}
@@ -253,8 +253,8 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 			s.Fixes = []fixButton{staffLink("View customer", customerPath(q.Account))}
 			s.Advice = "To diagnose the problem: bsmtpd account explain " + string(q.Account)
 		}
-		p.Way = append(p.Way, s)
-		p.Why = reason
+		p.Timeline = append(p.Timeline, s)
+		p.Explanation = reason
 	}
 	next := timelineStep{Class: "next", Title: "Next attempt starts shortly"}
 	switch hold := cmp.Or(r.Hold, queueHold(q)); {
@@ -270,7 +270,7 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 		}
 		next.Fixes = []fixButton{staffLink("View queue", queueLink(r.Queue))} // for a queue hold, suspension or rule
 		// A release by ID affects the copies in all queues.
-		if p.Held && p.May && len(p.Message.Rows) == 1 {
+		if p.Held && p.CanEdit && len(p.Message.Rows) == 1 {
 			next.Fixes = slices.Insert(next.Fixes, 0, operatorLink("Release…", "/confirm?do=release&id="+r.QueueID))
 			next.Advice = "To release it: bsmtpd queue release " + r.QueueID
 		}
@@ -284,7 +284,7 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 	if !r.Expires.IsZero() && r.QueueName != wire.StateHold { // held mail has no end
 		next.Text = strings.TrimSpace(next.Text + " Bounces if not delivered by " + p.format.Timestamp(r.Expires) + ".")
 	}
-	p.Way = append(p.Way, next)
+	p.Timeline = append(p.Timeline, next)
 }
 
 func queueHold(q *wire.QueueSummary) *wire.Hold {
@@ -300,7 +300,7 @@ func (p *messagePage) summarize() {
 	for _, r := range p.To {
 		if r.State.Class == "ok" {
 			delivered++
-		} else if other.Word == "" {
+		} else if other.Label == "" {
 			other = r.State
 		}
 	}
@@ -312,34 +312,34 @@ func (p *messagePage) summarize() {
 	case delivered == total:
 		p.Verdict = badge{fmt.Sprintf("Delivered to all %s recipients.", spellNumber(total)), "ok"}
 	case delivered > 0:
-		p.Verdict = badge{fmt.Sprintf("Delivered to %d of %d recipients. Others: %s.", delivered, total, other.Word), "look"}
+		p.Verdict = badge{fmt.Sprintf("Delivered to %d of %d recipients. Others: %s.", delivered, total, other.Label), "look"}
 	case other.Class == "wrong":
-		p.Verdict = badge{capitalize(other.Word) + ".", "wrong"}
+		p.Verdict = badge{capitalize(other.Label) + ".", "wrong"}
 	default:
-		p.Verdict = badge{capitalize(other.Word) + ".", "look"}
+		p.Verdict = badge{capitalize(other.Label) + ".", "look"}
 	}
 }
 
 type contentPage struct {
 	web.Frame
-	ID     string
-	Part   string // what is open; empty: nothing yet
-	Text   string
-	May    bool
-	Cut    bool
-	Header bool
+	ID        string
+	Part      string // what is open; empty: nothing yet
+	Text      string
+	CanRead   bool
+	Truncated bool
+	Header    bool
 }
 
 // maxContentBytes bounds what is shown of a message: a browser has to bear it.
 const maxContentBytes = 128 << 10
 
 func confirmOpenContent(req *web.Request) error {
-	return req.Render("text", &contentPage{Frame: web.Frame{Title: "Open message?", Current: "history"}, ID: req.HTTP.PathValue("id"), May: req.Me.Role == "operator"})
+	return req.Render("text", &contentPage{Frame: web.Frame{Title: "Open message?", Current: "history"}, ID: req.HTTP.PathValue("id"), CanRead: req.Me.Role == "operator"})
 }
 
 // showContent shows a text in the answer to the form itself: no address leads to it.
 func showContent(req *web.Request) error {
-	p := &contentPage{Frame: web.Frame{Title: "Message content", Current: "history"}, ID: req.HTTP.PathValue("id"), Part: req.Form("part"), May: true}
+	p := &contentPage{Frame: web.Frame{Title: "Message content", Current: "history"}, ID: req.HTTP.PathValue("id"), Part: req.Form("part"), CanRead: true}
 	var b limitedBuffer
 	var err error
 	if p.Header = p.Part == "header"; p.Header {
@@ -355,7 +355,7 @@ func showContent(req *web.Request) error {
 	for line := range strings.SplitSeq(strings.ToValidUTF8(b.String(), "\uFFFD"), "\n") {
 		lines = append(lines, web.Sanitize(strings.TrimSuffix(line, "\r")))
 	}
-	p.Text, p.Cut = strings.Join(lines, "\n"), b.truncated
+	p.Text, p.Truncated = strings.Join(lines, "\n"), b.truncated
 	return req.RenderStatus("text", http.StatusOK, p)
 }
 

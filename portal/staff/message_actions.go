@@ -19,7 +19,7 @@ import (
 
 // messageAction is what can be done to messages, and what follows from it.
 type messageAction struct {
-	Do         string
+	Action     string
 	Verb       string // "Remove"
 	Done       string // "removed"
 	Danger     bool
@@ -56,7 +56,7 @@ func (a *messageAction) undoHint(retention time.Duration) string {
 // selection is what somebody has chosen. The page that asks keeps it as it was then: mail that comes
 // later is not among it.
 type selection struct {
-	Do       string
+	Action   string
 	IDs      []string
 	Queues   []string
 	All      bool
@@ -77,12 +77,12 @@ var errNoSelection = mail.Fail(mail.Invalid, "nothing is selected; select some r
 
 // parseSelection reads what the address or a form says.
 func parseSelection(req *web.Request, form url.Values) (selection, error) {
-	s := selection{Do: form.Get("do"), IDs: form["id"], Queues: form["pick"], All: form.Get("all") != "", Excluded: strings.Fields(form.Get(fieldWithout))}
+	s := selection{Action: form.Get("do"), IDs: form["id"], Queues: form["pick"], All: form.Get("all") != "", Excluded: strings.Fields(form.Get(fieldWithout))}
 	s.Queues = append(s.Queues, strings.Fields(form.Get(fieldQueues))...)
 	s.Filter = parseQueueFilter(form.Get)
 	s.Filter.Sort = ""
-	if _, known := messageActions[s.Do]; !known {
-		return s, mail.Fail(mail.Invalid, fmt.Sprintf("unknown message action %q", s.Do))
+	if _, known := messageActions[s.Action]; !known {
+		return s, mail.Fail(mail.Invalid, fmt.Sprintf("unknown message action %q", s.Action))
 	}
 	if text := form.Get(fieldAt); text != "" {
 		at, err := time.Parse(time.RFC3339Nano, text)
@@ -115,7 +115,7 @@ func parseSelection(req *web.Request, form url.Values) (selection, error) {
 
 // matchingQueues are the names of all queues that a filter finds.
 func matchingQueues(req *web.Request, f *queueFilter) (names []string, err error) {
-	view := wire.QueuesView{Name: f.Name, Why: f.Why, Older: f.Older, Words: f.Words, Limit: 1000}
+	view := wire.QueuesView{Name: f.Name, Why: f.Reason, Older: f.Older, Words: f.Search, Limit: 1000}
 	for {
 		p, err := req.API.Waiting(req.Ctx, view)
 		if err != nil {
@@ -139,7 +139,7 @@ func matchingQueues(req *web.Request, f *queueFilter) (names []string, err error
 
 // action is the selection as a call has it.
 func (s *selection) action(reason string) wire.Action {
-	a := wire.Action{Action: s.Do, Reason: reason}
+	a := wire.Action{Action: s.Action, Reason: reason}
 	if len(s.IDs) > 0 {
 		a.IDs = s.IDs
 		return a
@@ -148,7 +148,7 @@ func (s *selection) action(reason string) wire.Action {
 	if s.Filter.By == "message" && s.All {
 		f = s.Filter.messageFilter()
 	}
-	if messageActions[s.Do].Removed && f.State == "" {
+	if messageActions[s.Action].Removed && f.State == "" {
 		f.State = wire.StateTrash
 	}
 	a.Filter, a.At, a.Queues, a.Without, a.Undo = &f, s.At, s.Queues, s.Excluded, s.Undo
@@ -162,7 +162,7 @@ func (s *selection) hiddenFields() url.Values {
 	if s.Filter.By == "message" && s.All {
 		q = s.Filter.values()
 	}
-	q.Set("do", s.Do)
+	q.Set("do", s.Action)
 	if len(s.IDs) > 0 {
 		q["id"] = s.IDs
 	}
@@ -204,17 +204,17 @@ func parseUndo(text string) (*wire.Deed, error) {
 type actionPage struct {
 	web.Frame
 	messageAction
-	Selection wire.Selection
-	Chose     string
-	Hidden    url.Values
-	Subjects  []subjectRow
-	ByID      bool
-	Customers int64
-	Reason    string
-	Wrong     string // beside the reason
-	Changed   bool   // the selection is another than was shown
-	Back      string
-	Command   string
+	Selection   wire.Selection
+	Description string
+	Hidden      url.Values
+	Subjects    []subjectRow
+	ByID        bool
+	Customers   int64
+	Reason      string
+	Error       string // beside the reason
+	Changed     bool   // the selection is another than was shown
+	Back        string
+	Command     string
 }
 
 // subjectRow is a subject that can be left out, if it is that of one message.
@@ -246,10 +246,10 @@ func confirmAction(req *web.Request, s selection, p *actionPage, status int) err
 		return err
 	}
 	s.At = sel.At
-	p.messageAction, p.Selection, p.Hidden, p.ByID = messageActions[s.Do], sel, s.hiddenFields(), len(s.IDs) > 0
-	p.Do, p.Mistake = s.Do, p.undoHint(time.Duration(sel.Kept)*time.Second)
+	p.messageAction, p.Selection, p.Hidden, p.ByID = messageActions[s.Action], sel, s.hiddenFields(), len(s.IDs) > 0
+	p.Action, p.Mistake = s.Action, p.undoHint(time.Duration(sel.Kept)*time.Second)
 	p.Title, p.Current = p.Verb+"?", "queues"
-	p.Chose, p.Command = s.describe()
+	p.Description, p.Command = s.describe()
 	if u, err := url.Parse(p.Back); err != nil || u.Path == "" || u.Path == "/confirm" {
 		p.Back = "/queues"
 	} else {
@@ -267,7 +267,7 @@ func confirmAction(req *web.Request, s selection, p *actionPage, status int) err
 
 // describe say what was chosen, and how a command does the same.
 func (s *selection) describe() (text, command string) {
-	command = "bsmtpd queue " + s.Do
+	command = "bsmtpd queue " + s.Action
 	switch {
 	case s.Undo != nil:
 		return "messages changed by " + web.DisplayName(s.Undo.By) + " at " + s.Undo.Since.UTC().Format("15:04") + " UTC", ""
@@ -320,7 +320,7 @@ func applyAction(req *web.Request) error {
 		return confirmAction(req, s, p, http.StatusOK)
 	}
 	if p.Reason == "" || utf8.RuneCountInString(p.Reason) > maxReason {
-		p.Wrong = cmp.Or(map[bool]string{true: "Enter a reason for the audit log."}[p.Reason == ""], fmt.Sprintf("At most %d characters.", maxReason))
+		p.Error = cmp.Or(map[bool]string{true: "Enter a reason for the audit log."}[p.Reason == ""], fmt.Sprintf("At most %d characters.", maxReason))
 		return confirmAction(req, s, p, http.StatusUnprocessableEntity)
 	}
 	a := s.action(p.Reason)
@@ -343,7 +343,7 @@ func applyAction(req *web.Request) error {
 
 // resultNote tells what was done, and leads to its undoing.
 func (s *selection) resultNote(result *wire.Progress) web.Note {
-	action := messageActions[s.Do]
+	action := messageActions[s.Action]
 	n := web.Note{Kind: "ok", Text: fmt.Sprintf("%s %s.", countMessages(result.Done), action.Done)}
 	if result.Done > 0 && s.Filter.By != "message" && len(s.IDs) == 0 {
 		n.Text += " Queue statistics update within 10 seconds."
@@ -360,7 +360,7 @@ func (s *selection) resultNote(result *wire.Progress) web.Note {
 	}
 	if result.Undo != nil && action.undoAction != "" {
 		q := url.Values{"do": {action.undoAction}, fieldUndo: {formatUndo(result.Undo)}}
-		n.Undo, n.Word = "/confirm?"+q.Encode(), map[string]string{"requeue": "Restore…", "release": "Release…"}[action.undoAction]
+		n.Undo, n.UndoLabel = "/confirm?"+q.Encode(), map[string]string{"requeue": "Restore…", "release": "Release…"}[action.undoAction]
 	}
 	return n
 }

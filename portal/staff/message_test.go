@@ -13,10 +13,10 @@ func TestOneQueuesHoldDoesNotOfferToReleaseOtherQueuesCopies(t *testing.T) {
 	}
 	rows := []wire.MessageInfo{held("account/jansen"), held("account/bakker")}
 	for n := 1; n <= len(rows); n++ {
-		p := messagePage{Message: &wire.Message{Rows: rows[:n]}, May: true}
+		p := messagePage{Message: &wire.Message{Rows: rows[:n]}, CanEdit: true}
 		p.addDeliverySteps(&rows[0], nil, "")
-		if offered := len(p.Way[0].Fixes) > 1 || p.Way[0].Advice != ""; offered != (n == 1) {
-			t.Errorf("message in %d queues: %+v", n, p.Way[0])
+		if offered := len(p.Timeline[0].Fixes) > 1 || p.Timeline[0].Advice != ""; offered != (n == 1) {
+			t.Errorf("message in %d queues: %+v", n, p.Timeline[0])
 		}
 	}
 }

@@ -19,9 +19,9 @@ func registerOperatorRules(s *web.Site) {
 
 type addRulePage struct {
 	web.Frame
-	Fields web.Fields
-	Trial  *wire.RuleTrial
-	Tried  string // what the trial is of
+	Fields     web.Fields
+	TestResult *wire.RuleTrial
+	TestedRule string // what the trial is of
 }
 
 func showAddRule(req *web.Request) error {
@@ -48,16 +48,16 @@ func addRule(req *web.Request) error {
 	if req.Form("do") == "add" && req.Form("tried") == fingerprint {
 		created, err := req.API.AddRule(req.Ctx, r)
 		if err != nil {
-			p.Tried = fingerprint
+			p.TestedRule = fingerprint
 			return renderError(err)
 		}
-		return req.RedirectWithNote(ruleLink(created.ID), web.Note{Kind: "ok", Text: fmt.Sprintf("Rule %d is active.", created.ID), Undo: ruleLink(created.ID) + "/end", Word: "End rule…"})
+		return req.RedirectWithNote(ruleLink(created.ID), web.Note{Kind: "ok", Text: fmt.Sprintf("Rule %d is active.", created.ID), Undo: ruleLink(created.ID) + "/end", UndoLabel: "End rule…"})
 	}
 	dryRun, err := req.API.TryRule(req.Ctx, r)
 	if err != nil {
 		return renderError(err)
 	}
-	p.Trial, p.Tried = &dryRun, fingerprint
+	p.TestResult, p.TestedRule = &dryRun, fingerprint
 	return req.Render("rule-new", p)
 }
 
@@ -100,13 +100,13 @@ func confirmEndRule(req *web.Request, formErr error) error {
 	if err != nil {
 		return err
 	}
-	p := &confirmationPage{Frame: web.Frame{Current: "rules"}, Head: fmt.Sprintf("End rule %d?", r.ID), To: ruleLink(r.ID) + "/end", Back: ruleLink(r.ID), Reason: "Reason", Word: "End rule",
-		What: []string{"Action: " + web.Label("rule", r.Does) + ". Applies to: " + r.About + "."}, Undo: "Create the rule again."}
+	p := &confirmationPage{Frame: web.Frame{Current: "rules"}, Heading: fmt.Sprintf("End rule %d?", r.ID), Action: ruleLink(r.ID) + "/end", Back: ruleLink(r.ID), Reason: "Reason", Label: "End rule",
+		Effects: []string{"Action: " + web.Label("rule", r.Does) + ". Applies to: " + r.About + "."}, Undo: "Create the rule again."}
 	switch {
 	case r.Held > 0 && r.Action == "hold":
-		p.What = append(p.What, "Held mail ("+countMessages(r.Held)+") stays on hold until you release or remove it.")
+		p.Effects = append(p.Effects, "Held mail ("+countMessages(r.Held)+") stays on hold until you release or remove it.")
 	case r.Held > 0:
-		p.What = append(p.What, "Delivery of suspended mail ("+countMessages(r.Held)+") resumes.")
+		p.Effects = append(p.Effects, "Delivery of suspended mail ("+countMessages(r.Held)+") resumes.")
 	}
 	return renderConfirmation(req, p, formErr)
 }

@@ -60,9 +60,9 @@ func showAcceptExport(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Head: "Publish this list to the firewalls?", To: "/port25/accept", Back: "/port25?all=1",
-		What: []string{fmt.Sprintf("Open addresses: %d.", s.Open), "Firewalls that fetch the list block port 25 for all other addresses."},
-		Undo: "Grant the exceptions again. They are recorded in the audit log.", Word: "Publish list", Danger: true}, nil)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Heading: "Publish this list to the firewalls?", Action: "/port25/accept", Back: "/port25?all=1",
+		Effects: []string{fmt.Sprintf("Open addresses: %d.", s.Open), "Firewalls that fetch the list block port 25 for all other addresses."},
+		Undo:    "Grant the exceptions again. They are recorded in the audit log.", Label: "Publish list", Danger: true}, nil)
 }
 
 func acceptExport(req *web.Request) error {
@@ -79,7 +79,7 @@ func port25Target(req *web.Request) (login mail.Login, path string) {
 
 func loadPort25Page(req *web.Request) (p *web.Port25Page, err error) {
 	login, base := port25Target(req)
-	p = &web.Port25Page{Frame: web.Frame{Title: "Port 25 for " + string(login), Current: "port25"}, Here: base, Fields: web.NewFields()}
+	p = &web.Port25Page{Frame: web.Frame{Title: "Port 25 for " + string(login), Current: "port25"}, PageURL: base, Fields: web.NewFields()}
 	p.Access, err = req.API.Access(req.Ctx, login)
 	return p, err
 }
@@ -139,9 +139,9 @@ func confirmDecision(req *web.Request, formErr error) error {
 		return web.NotFound()
 	}
 	_, base := port25Target(req)
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Head: fmt.Sprintf(texts[0], address), To: base + "/decide", Back: base, Hidden: [][2]string{{"address", address}, {"decision", decision}},
-		What: []string{texts[1], "The customer is notified by email."}, Undo: "A granted exception can be revoked. A denied or revoked exception can be requested again.",
-		Reason: "Reason (visible to the customer)", Need: true, Word: texts[2], Danger: decision == "withdraw"}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Heading: fmt.Sprintf(texts[0], address), Action: base + "/decide", Back: base, Hidden: [][2]string{{"address", address}, {"decision", decision}},
+		Effects: []string{texts[1], "The customer is notified by email."}, Undo: "A granted exception can be revoked. A denied or revoked exception can be requested again.",
+		Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: texts[2], Danger: decision == "withdraw"}, formErr)
 }
 
 func showDecision(req *web.Request) error { return confirmDecision(req, nil) }
@@ -170,8 +170,8 @@ func fileComplaint(req *web.Request) error {
 func confirmDisconnect(req *web.Request, formErr error) error {
 	nas, session := req.HTTP.FormValue("nas"), req.HTTP.FormValue("session")
 	_, base := port25Target(req)
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Head: "Disconnect session " + session + "?", To: base + "/disconnect", Back: base, Hidden: [][2]string{{"nas", nas}, {"session", session}},
-		What: []string{"NAS " + nas + " disconnects the customer, interrupting all traffic on the line."}, Undo: "The customer can reconnect.", Reason: "Reason", Need: true, Word: "Disconnect", Danger: true}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "port25"}, Heading: "Disconnect session " + session + "?", Action: base + "/disconnect", Back: base, Hidden: [][2]string{{"nas", nas}, {"session", session}},
+		Effects: []string{"NAS " + nas + " disconnects the customer, interrupting all traffic on the line."}, Undo: "The customer can reconnect.", Reason: "Reason", ReasonRequired: true, Label: "Disconnect", Danger: true}, formErr)
 }
 
 func showDisconnect(req *web.Request) error { return confirmDisconnect(req, nil) }

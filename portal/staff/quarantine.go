@@ -21,13 +21,13 @@ const quarantinePageSize = 25 // on a page: each is opened for its subject
 
 type quarantinePage struct {
 	web.Frame
-	Fields web.Fields
-	Rows   []wire.Quarantined
-	More   string
-	First  string
-	Wrong  string
-	Any    bool
-	Query  url.Values // the filter, for "all that match"
+	Fields    web.Fields
+	Rows      []wire.Quarantined
+	NextURL   string
+	First     string
+	Error     string
+	HasFilter bool
+	Query     url.Values // the filter, for "all that match"
 }
 
 // quarantineFilter is what the address or a form asks for.
@@ -43,12 +43,12 @@ func showQuarantine(req *web.Request) error {
 	for _, name := range quarantineFilterFields {
 		if value := req.Query(name); value != "" {
 			p.Query.Set(name, value)
-			p.Any = true
+			p.HasFilter = true
 		}
 	}
 	rows, more, err := web.Collect(req.API.QuarantineRead(req.Ctx, quarantineFilter(req), client.Page{After: req.Query("after"), Limit: quarantinePageSize + 1}), quarantinePageSize)
 	if kind := mail.KindOf(err); err != nil && (kind == mail.Invalid || kind == mail.NotFound) {
-		p.Wrong = err.Error()
+		p.Error = err.Error()
 		return req.RenderStatus("quarantine", wire.StatusOf(mail.Invalid), p)
 	}
 	if err != nil {
@@ -56,7 +56,7 @@ func showQuarantine(req *web.Request) error {
 	}
 	if p.Rows = rows; more {
 		last := rows[len(rows)-1]
-		p.More = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {"quarantine/" + string(last.Account) + ":" + last.QueueID}}.Encode()
+		p.NextURL = urlWith(req) + querySeparator(urlWith(req)) + url.Values{"after": {"quarantine/" + string(last.Account) + ":" + last.QueueID}}.Encode()
 	}
 	if req.Query("after") != "" {
 		p.First = urlWith(req)
@@ -96,14 +96,14 @@ func confirmQuarantineAction(req *web.Request, formErr error) error {
 		return err
 	}
 	count := plural(req, int(result.Seen), "message")
-	p := &confirmationPage{Frame: web.Frame{Current: "quarantine"}, Head: "Release " + count + "?", To: "/quarantine/act", Back: "/quarantine", Word: "Release " + count, Reason: "Reason",
-		What: []string{"The messages will be delivered to their original recipients.", "The spam classifier will not be trained."}, Undo: "Not possible. Delivered messages cannot be recalled."}
+	p := &confirmationPage{Frame: web.Frame{Current: "quarantine"}, Heading: "Release " + count + "?", Action: "/quarantine/act", Back: "/quarantine", Label: "Release " + count, Reason: "Reason",
+		Effects: []string{"The messages will be delivered to their original recipients.", "The spam classifier will not be trained."}, Undo: "Not possible. Delivered messages cannot be recalled."}
 	if a.Action == "remove" {
-		p.Head, p.Word, p.Danger = "Remove "+count+"?", "Remove "+count, true
-		p.What[0], p.Undo = "The messages will not be delivered, and the senders will not be notified.", "You can restore a message from History while it is still in the trash."
+		p.Heading, p.Label, p.Danger = "Remove "+count+"?", "Remove "+count, true
+		p.Effects[0], p.Undo = "The messages will not be delivered, and the senders will not be notified.", "You can restore a message from History while it is still in the trash."
 	}
 	if a.Learn {
-		p.What[1] = map[string]string{"release": "These customers’ classifiers will be trained to treat similar mail as legitimate.", "remove": "These customers’ classifiers will be trained to treat similar mail as spam."}[a.Action]
+		p.Effects[1] = map[string]string{"release": "These customers’ classifiers will be trained to treat similar mail as legitimate.", "remove": "These customers’ classifiers will be trained to treat similar mail as spam."}[a.Action]
 	}
 	if result.Seen == 0 {
 		return req.RedirectWithNote("/quarantine", web.Note{Kind: "look", Text: "The selected messages are no longer in quarantine."})

@@ -13,9 +13,9 @@ import (
 type queueHoldPage struct {
 	web.Frame
 	Name, Short string
-	Waits       int64
+	Queued      int64
 	Reason, For string
-	Wrong       string
+	Error       string
 }
 
 // holdDurations are for how long a queue can be held.
@@ -34,7 +34,7 @@ func renderQueueHold(req *web.Request, p *queueHoldPage, status int) error {
 	if err != nil && mail.KindOf(err) != mail.NotFound {
 		return err
 	}
-	p.Waits = q.Messages
+	p.Queued = q.Messages
 	_, p.Short, _ = strings.Cut(p.Name, "/")
 	p.Title, p.Current = "Hold the queue for "+p.Short+"?", "queues"
 	return req.RenderStatus("hold", status, p)
@@ -43,7 +43,7 @@ func renderQueueHold(req *web.Request, p *queueHoldPage, status int) error {
 func holdQueue(req *web.Request) error {
 	p := &queueHoldPage{Name: req.Form("pick"), Reason: req.Form("reason"), For: req.Form("for")}
 	if p.Reason == "" {
-		p.Wrong = "Enter a reason for the audit log."
+		p.Error = "Enter a reason for the audit log."
 		return renderQueueHold(req, p, http.StatusUnprocessableEntity)
 	}
 	h := wire.QueueHold{Reason: p.Reason}

@@ -19,7 +19,7 @@ const queuePageSize = 50
 
 // queueFilter is what the address of the page of queues says.
 type queueFilter struct {
-	By, Name, Why, Older, Words, Sort string // of queues and senders
+	By, Name, Reason, Older, Search, Sort string // of queues and senders
 
 	Queue, Sender, To, Client, Younger, State, Rule string // of messages
 }
@@ -34,14 +34,14 @@ func requestedQueueFilter(req *web.Request) queueFilter {
 
 // parseQueueFilter reads all of it, for the page and for what is done to the mail that it shows.
 func parseQueueFilter(value func(name string) string) queueFilter {
-	return queueFilter{By: value("by"), Name: value("name"), Why: value("why"), Older: value("older"), Words: value("words"), Sort: value("sort"),
+	return queueFilter{By: value("by"), Name: value("name"), Reason: value("why"), Older: value("older"), Search: value("words"), Sort: value("sort"),
 		Queue: value("queue"), Sender: value("sender"), To: value("to"), Client: value("client"), Younger: value("younger"), State: value("state"), Rule: value("rule")}
 }
 
 // values are those of the filter that are not empty.
 func (f *queueFilter) values() url.Values {
 	q := url.Values{}
-	for name, value := range map[string]string{"by": f.By, "name": f.Name, "why": f.Why, "older": f.Older, "words": f.Words, "sort": f.Sort,
+	for name, value := range map[string]string{"by": f.By, "name": f.Name, "why": f.Reason, "older": f.Older, "words": f.Search, "sort": f.Sort,
 		"queue": f.Queue, "sender": f.Sender, "to": f.To, "client": f.Client, "younger": f.Younger, "state": f.State, "rule": f.Rule} {
 		if value != "" {
 			q.Set(name, value)
@@ -61,16 +61,16 @@ func (f *queueFilter) messageFilter() wire.Filter {
 
 type queuesPage struct {
 	web.Frame
-	Filter queueFilter
-	Page   wire.QueuesPage
-	Rows   []queueRow
-	Mail   []mailRow
-	Next   string // address of the next page
-	Ages   []string
-	Why    []selectOption
-	Hidden url.Values // of the form that acts on rows
-	May    bool       // he may do more than try again
-	Wrong  string
+	Filter  queueFilter
+	Page    wire.QueuesPage
+	Rows    []queueRow
+	Mail    []mailRow
+	Next    string // address of the next page
+	Ages    []string
+	Reasons []selectOption
+	Hidden  url.Values // of the form that acts on rows
+	CanEdit bool       // he may do more than try again
+	Error   string
 }
 
 type selectOption struct{ Value, Text string }
@@ -107,9 +107,9 @@ func queueLink(name string) string {
 }
 
 func showQueues(req *web.Request) error {
-	p := &queuesPage{Frame: web.Frame{Title: "Queues", Current: "queues"}, Filter: requestedQueueFilter(req), May: req.Me.Role == "operator"}
+	p := &queuesPage{Frame: web.Frame{Title: "Queues", Current: "queues"}, Filter: requestedQueueFilter(req), CanEdit: req.Me.Role == "operator"}
 	for _, reason := range reasonOrder {
-		p.Why = append(p.Why, selectOption{reason, reasonLabels[reason]})
+		p.Reasons = append(p.Reasons, selectOption{reason, reasonLabels[reason]})
 	}
 	p.Hidden = p.Filter.values()
 	var err error
@@ -119,7 +119,7 @@ func showQueues(req *web.Request) error {
 		err = p.listQueues(req)
 	}
 	if err != nil && mail.KindOf(err) == mail.Invalid {
-		p.Wrong = err.Error()
+		p.Error = err.Error()
 		return req.RenderStatus("queues", wire.StatusOf(mail.Invalid), p)
 	}
 	if err != nil {
@@ -145,7 +145,7 @@ func (p *queuesPage) Stored() bool { return len(p.Rows) > 0 && p.Rows[0].Why == 
 
 func (p *queuesPage) listQueues(req *web.Request) (err error) {
 	f := &p.Filter
-	p.Page, err = req.API.Waiting(req.Ctx, wire.QueuesView{By: f.By, Name: f.Name, Why: f.Why, Older: f.Older, Words: f.Words, Sort: f.Sort, After: req.Query("after"), Limit: queuePageSize})
+	p.Page, err = req.API.Waiting(req.Ctx, wire.QueuesView{By: f.By, Name: f.Name, Why: f.Reason, Older: f.Older, Words: f.Search, Sort: f.Sort, After: req.Query("after"), Limit: queuePageSize})
 	if err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func (p *queuesPage) listQueues(req *web.Request) (err error) {
 	for _, r := range p.Page.Rows {
 		row := queueRow{QueueAge: r, Short: r.Name, State: reasonBadges[r.Why]}
 		if r.Trying {
-			row.State.Word = "retrying after failure"
+			row.State.Label = "retrying after failure"
 		}
 		switch f.By {
 		case "sender":
@@ -232,7 +232,7 @@ type queuePage struct {
 	State   badge
 	Mail    []mailRow
 	Next    string
-	May     bool
+	CanEdit bool
 	Rules   []wire.Rule // that keep some of it
 	Pushed  bool
 	Command string
@@ -243,7 +243,7 @@ func showQueue(req *web.Request) error {
 	if kind == "quarantine" {
 		return req.Redirect("/quarantine?" + url.Values{"account": {short}}.Encode())
 	}
-	p := &queuePage{Frame: web.Frame{Title: short, Current: "queues"}, Name: kind + "/" + short, Short: short, May: req.Me.Role == "operator", Pushed: kind != "mailbox"}
+	p := &queuePage{Frame: web.Frame{Title: short, Current: "queues"}, Name: kind + "/" + short, Short: short, CanEdit: req.Me.Role == "operator", Pushed: kind != "mailbox"}
 	var err error
 	p.Queue, err = req.API.Queue(req.Ctx, p.Name)
 	if mail.KindOf(err) == mail.NotFound && err != nil {

@@ -67,7 +67,7 @@ func TestTheCommandHasTheWholeFilter(t *testing.T) {
 		"sender": {Filter: queueFilter{Sender: "x@y.example"}}, "recipient": {Filter: queueFilter{To: "x@y.example"}}, "client": {Filter: queueFilter{Client: "192.0.2.1"}},
 		"queue": {Filter: queueFilter{Queue: "account/jansen"}}, "older": {Filter: queueFilter{Older: "4h"}}, "younger": {Filter: queueFilter{Younger: "4h"}}, "state": {Filter: queueFilter{State: "hold"}},
 	} {
-		s.Do, s.All, s.Filter.By = "remove", true, "message"
+		s.Action, s.All, s.Filter.By = "remove", true, "message"
 		if text, command := s.describe(); strings.HasSuffix(command, " ALL") || !strings.Contains(command, " --") || strings.Contains(text, "all mail") {
 			t.Errorf("%s: %q is %q", field, text, command)
 		}

@@ -24,12 +24,12 @@ func registerRelay(s *web.Site) {
 
 type relayPage struct {
 	fixFrame
-	Login   mail.Login
-	Servers []wire.RelayServer
-	Look    wire.RelayExplain
-	Limits  wire.RelayLimits
-	Fields  web.Fields
-	Made    *wire.NewPassword
+	Login     mail.Login
+	Servers   []wire.RelayServer
+	Diagnosis wire.RelayExplain
+	Limits    wire.RelayLimits
+	Fields    web.Fields
+	Generated *wire.NewPassword
 }
 
 func loadRelayPage(req *web.Request) (*relayPage, error) {
@@ -41,11 +41,11 @@ func loadRelayPage(req *web.Request) (*relayPage, error) {
 	if p.Servers, _, err = web.Collect(req.API.RelayServers(req.Ctx, a.Login, client.Page{}), 1000); err != nil {
 		return nil, err
 	}
-	if p.Look, err = web.Optional(req.API.ExplainRelay(req.Ctx, string(a.Login))); err != nil {
+	if p.Diagnosis, err = web.Optional(req.API.ExplainRelay(req.Ctx, string(a.Login))); err != nil {
 		return nil, err
 	}
 	worstFirst := []wire.Verdict{wire.Bad, wire.Warn, wire.OK, wire.Skipped}
-	slices.SortStableFunc(p.Look.Checks, func(a, b wire.Check) int {
+	slices.SortStableFunc(p.Diagnosis.Checks, func(a, b wire.Check) int {
 		return slices.Index(worstFirst, a.Verdict) - slices.Index(worstFirst, b.Verdict)
 	})
 	p.Limits, err = web.Optional(req.API.RelayLimits(req.Ctx, a.Login))
@@ -87,14 +87,14 @@ func generateServerSecret(req *web.Request) error {
 	if err != nil {
 		return err
 	}
-	p.Made = &created
+	p.Generated = &created
 	return req.Render("account-relay", p)
 }
 
 func confirmRemoveServer(req *web.Request, formErr error) error {
 	login, server := mail.Login(req.HTTP.PathValue("login")), req.HTTP.FormValue("server")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: "Remove " + server + "?", To: customerPath(login) + "/relay/remove", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}},
-		What: []string{"This server can no longer relay outbound mail. Mail it has already submitted is still delivered."}, Undo: "Add it again. A sending account will need a new secret.", Word: "Remove server", Danger: true}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: "Remove " + server + "?", Action: customerPath(login) + "/relay/remove", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}},
+		Effects: []string{"This server can no longer relay outbound mail. Mail it has already submitted is still delivered."}, Undo: "Add it again. A sending account will need a new secret.", Label: "Remove server", Danger: true}, formErr)
 }
 
 func showRemoveServer(req *web.Request) error { return confirmRemoveServer(req, nil) }
@@ -124,8 +124,8 @@ func confirmReputation(req *web.Request, formErr error) error {
 	if status != "safe" {
 		effects = append(effects, "Manual changes do not send a notification, so contact the customer yourself.")
 	}
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Head: strings.Replace(texts[0], "%s", server, 1), To: customerPath(login) + "/relay/trust", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}, {"status", status}},
-		What: effects, Undo: "Change the server’s status again.", Reason: "Reason (visible to the customer)", Need: true, Word: map[string]string{"safe": "Trust server", "suspect": "Restrict server", "unsafe": "Block server"}[status], Danger: status == "unsafe"}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "customers"}, Heading: strings.Replace(texts[0], "%s", server, 1), Action: customerPath(login) + "/relay/trust", Back: customerPath(login) + "/relay", Hidden: [][2]string{{"server", server}, {"status", status}},
+		Effects: effects, Undo: "Change the server’s status again.", Reason: "Reason (visible to the customer)", ReasonRequired: true, Label: map[string]string{"safe": "Trust server", "suspect": "Restrict server", "unsafe": "Block server"}[status], Danger: status == "unsafe"}, formErr)
 }
 
 func showReputationForm(req *web.Request) error { return confirmReputation(req, nil) }
@@ -155,7 +155,7 @@ func showPool(req *web.Request) error {
 	return req.Render("pool", &poolPage{web.Frame{Title: "Outbound IP pool", Current: "cluster"}, pool})
 }
 
-// Part is how much of the mail an address carries, in percent.
-func (p *poolPage) Part(share float64) string {
+// Percent is how much of the mail an address carries, in percent.
+func (p *poolPage) Percent(share float64) string {
 	return strconv.FormatFloat(100*share, 'f', 0, 64) + " %"
 }

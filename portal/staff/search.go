@@ -13,7 +13,7 @@ import (
 type searchPage struct {
 	web.Frame
 	Query  string
-	Wrong  string
+	Error  string
 	Found  wire.Found
 	Rows   []searchRow
 	Sender string // what was looked for, if mail from there was found: ADDRESS or @DOMAIN
@@ -35,7 +35,7 @@ func showSearch(req *web.Request) error {
 	var err error
 	p.Found, err = req.API.Find(req.Ctx, p.Query)
 	if mail.KindOf(err) == mail.Invalid && err != nil {
-		p.Wrong = err.Error()
+		p.Error = err.Error()
 		return req.RenderStatus("find", http.StatusUnprocessableEntity, p)
 	}
 	if err != nil {
@@ -80,7 +80,7 @@ func hitLink(h *wire.Hit) string {
 }
 
 // badge is a word and its class.
-type badge struct{ Word, Class string }
+type badge struct{ Label, Class string }
 
 // stateDeferred is the state of an attempt whose sender was asked to come again: nobody got an error.
 const stateDeferred = "put off"

@@ -41,12 +41,12 @@ func showSessions(req *web.Request) error {
 
 type tracePage struct {
 	web.Frame
-	Fields   web.Fields
-	Times    []string
-	Done     bool
-	Notes    []wire.TraceLine   // about nodes, and lines that were dropped
-	Sessions [][]wire.TraceLine // each begins with its first line that was seen
-	Cut      bool
+	Fields    web.Fields
+	Times     []string
+	Done      bool
+	Notes     []wire.TraceLine   // about nodes, and lines that were dropped
+	Sessions  [][]wire.TraceLine // each begins with its first line that was seen
+	Truncated bool
 }
 
 func newTracePage(f web.Fields) *tracePage {
@@ -72,7 +72,7 @@ func traceSessions(req *web.Request) error {
 			return req.RenderFormError("trace", p, &p.Fields, err, "client", "client:", "address", "address:", "account", "no account")
 		}
 		if n++; n > maxTraceLines {
-			p.Cut = true
+			p.Truncated = true
 			break
 		}
 		p.add(l)

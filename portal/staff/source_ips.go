@@ -19,9 +19,9 @@ func registerSourceIPs(s *web.Site) {
 
 type sourceIPsPage struct {
 	web.Frame
-	Sources wire.Sources
-	Told    []wire.Announcement
-	Fields  web.Fields
+	Sources       wire.Sources
+	Announcements []wire.Announcement
+	Fields        web.Fields
 }
 
 func loadSourceIPsPage(req *web.Request) (*sourceIPsPage, error) {
@@ -30,7 +30,7 @@ func loadSourceIPsPage(req *web.Request) (*sourceIPsPage, error) {
 	if p.Sources, err = req.API.Sources(req.Ctx); err != nil {
 		return nil, err
 	}
-	p.Told, err = req.API.Announcements(req.Ctx)
+	p.Announcements, err = req.API.Announcements(req.Ctx)
 	return p, err
 }
 
@@ -72,13 +72,13 @@ func confirmAnnouncement(req *web.Request) error {
 	f := web.Formatter{Lang: web.English}
 	recipients := countCustomers(a.Customers)
 	day, addrs := f.Day(a.From), strings.Join(a.Addresses, " and ")
-	p := &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Notify " + recipients + "?", To: "/cluster/sources/announce", Back: "/cluster/sources",
+	p := &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Notify " + recipients + "?", Action: "/cluster/sources/announce", Back: "/cluster/sources",
 		Hidden: [][2]string{{"addresses", strings.Join(a.Addresses, " ")}, {"from", a.From}, {"soon", req.HTTP.FormValue("soon")}},
-		What: []string{"The notification says that starting " + day + ", mail is also delivered from " + addrs + ", and asks the customer to update their firewall.",
+		Effects: []string{"The notification says that starting " + day + ", mail is also delivered from " + addrs + ", and asks the customer to update their firewall.",
 			"Notifications are sent gradually, a few thousand per hour.", "The customer portal and its firewall snippets are updated immediately."},
-		Undo: "Withdraw the announcement to stop further notifications. Those already sent cannot be recalled.", Reason: "Reason", Word: "Notify " + recipients}
+		Undo: "Withdraw the announcement to stop further notifications. Those already sent cannot be recalled.", Reason: "Reason", Label: "Notify " + recipients}
 	if a.Silent+a.Closed > 0 {
-		p.What = append(p.What, "Not notified: "+countCustomers(a.Silent)+" without a contact address and "+countCustomers(a.Closed)+" with a disabled account.")
+		p.Effects = append(p.Effects, "Not notified: "+countCustomers(a.Silent)+" without a contact address and "+countCustomers(a.Closed)+" with a disabled account.")
 	}
 	return renderConfirmation(req, p, nil)
 }
@@ -89,14 +89,14 @@ func announce(req *web.Request) error {
 		return renderSourceIPsError(req, err)
 	}
 	return req.RedirectWithNote("/cluster/sources", web.Note{Kind: "ok", Text: "Notifying " + countCustomers(a.Customers) + ". Progress is shown below.",
-		Undo: "/cluster/sources/withdraw?" + url.Values{"address": a.Addresses[:min(1, len(a.Addresses))]}.Encode(), Word: "Withdraw…"})
+		Undo: "/cluster/sources/withdraw?" + url.Values{"address": a.Addresses[:min(1, len(a.Addresses))]}.Encode(), UndoLabel: "Withdraw…"})
 }
 
 func confirmWithdrawal(req *web.Request, formErr error) error {
 	address := req.HTTP.FormValue("address")
-	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Head: "Withdraw the announcement of " + address + "?", To: "/cluster/sources/withdraw", Back: "/cluster/sources", Hidden: [][2]string{{"address", address}},
-		What: []string{"No further notifications are sent, and the address is removed from the customer portal.", "Customers already notified get no follow-up. The extra firewall entry is harmless as long as you own the address."},
-		Undo: "Announce the address again. This notifies all customers, including those already notified.", Reason: "Reason", Word: "Withdraw"}, formErr)
+	return renderConfirmation(req, &confirmationPage{Frame: web.Frame{Current: "cluster"}, Heading: "Withdraw the announcement of " + address + "?", Action: "/cluster/sources/withdraw", Back: "/cluster/sources", Hidden: [][2]string{{"address", address}},
+		Effects: []string{"No further notifications are sent, and the address is removed from the customer portal.", "Customers already notified get no follow-up. The extra firewall entry is harmless as long as you own the address."},
+		Undo:    "Announce the address again. This notifies all customers, including those already notified.", Reason: "Reason", Label: "Withdraw"}, formErr)
 }
 
 func showWithdrawal(req *web.Request) error { return confirmWithdrawal(req, nil) }

@@ -12,7 +12,7 @@ type sendersPage struct {
 	web.Frame
 	Ranking wire.RelaySenders
 	Minutes int
-	Spans   []rankingPeriod
+	Periods []rankingPeriod
 }
 
 // rankingPeriod is a time over which senders are counted.
@@ -25,7 +25,7 @@ var rankingPeriods = []rankingPeriod{{10, "10 minutes"}, {60, "hour"}, {24 * 60,
 
 // showTopSenders answers "who sends too much now?".
 func showTopSenders(req *web.Request) error {
-	p := &sendersPage{Frame: web.Frame{Title: "Top senders", Current: "today"}, Minutes: 60, Spans: rankingPeriods}
+	p := &sendersPage{Frame: web.Frame{Title: "Top senders", Current: "today"}, Minutes: 60, Periods: rankingPeriods}
 	if n, err := strconv.Atoi(req.HTTP.FormValue("since")); err == nil && n > 0 && n <= 7*24*60 {
 		p.Minutes = n
 	}

@@ -41,7 +41,7 @@ const (
 
 type usersPage struct {
 	web.Frame
-	People   []wire.Person
+	Users    []wire.Person
 	Next     string // after this name there are more
 	After    string
 	Sessions []wire.SessionInfo // of the provider's people and partners
@@ -67,11 +67,11 @@ func showUsers(req *web.Request) error {
 	p := &usersPage{Frame: web.Frame{Title: "Users", Current: "people"}, After: req.Query("after")}
 	more := false
 	var err error
-	if p.People, more, err = collectUpTo(req.API.People(req.Ctx, client.Page{After: p.After, Limit: usersPageSize + 1}), usersPageSize); err != nil {
+	if p.Users, more, err = collectUpTo(req.API.People(req.Ctx, client.Page{After: p.After, Limit: usersPageSize + 1}), usersPageSize); err != nil {
 		return err
 	}
 	if more {
-		p.Next = p.People[usersPageSize-1].Name
+		p.Next = p.Users[usersPageSize-1].Name
 	}
 	for _, kind := range []string{"person/", "oidc/"} {
 		sessions, _, err := collectUpTo(req.API.Sessions(req.Ctx, kind), maxSessions)
@@ -99,7 +99,7 @@ func endSession(req *web.Request) error {
 type addUserPage struct {
 	web.Frame
 	Name, Role, Mail string
-	Wrong, WrongMail string
+	Error, MailError string
 }
 
 func showAddUser(req *web.Request) error {
@@ -109,7 +109,7 @@ func showAddUser(req *web.Request) error {
 // newPasswordPage shows a password that was made up: this once, and nowhere else.
 type newPasswordPage struct {
 	web.Frame
-	Person   wire.Person
+	User     wire.Person
 	Password string
 	URL      string
 }
@@ -119,21 +119,21 @@ func addUser(req *web.Request) error {
 	_, err := req.API.Person(req.Ctx, p.Name)
 	switch kind := mail.KindOf(err); {
 	case err == nil && p.Name != "":
-		p.Wrong = "User " + p.Name + " already exists."
+		p.Error = "User " + p.Name + " already exists."
 	case p.Name == "":
-		p.Wrong = "Enter a username."
+		p.Error = "Enter a username."
 	case kind != mail.NotFound:
 		return err
 	}
 	if _, err := mail.ParseAddress(p.Mail); err != nil && p.Mail != "" {
-		p.WrongMail = "Enter a valid email address."
+		p.MailError = "Enter a valid email address."
 	}
-	if p.Wrong+p.WrongMail != "" {
+	if p.Error+p.MailError != "" {
 		return req.RenderStatus("person-add", http.StatusUnprocessableEntity, p)
 	}
 	generated, err := req.API.PutPerson(req.Ctx, p.Name, wire.PutPerson{Role: p.Role, Mail: mail.Address(p.Mail), Generate: true})
 	if mail.KindOf(err) == mail.Invalid {
-		p.Wrong = web.Sanitize(err.Error())
+		p.Error = web.Sanitize(err.Error())
 		return req.RenderStatus("person-add", http.StatusUnprocessableEntity, p)
 	}
 	if err != nil {
@@ -148,19 +148,19 @@ func renderNewPassword(req *web.Request, generated wire.NewPassword) error {
 		return err
 	}
 	portalURL := req.Site.Settings().URL
-	return req.Render("person-new", &newPasswordPage{Frame: web.Frame{Title: user.Name, Current: "people"}, Person: user, Password: generated.Secret, URL: portalURL})
+	return req.Render("person-new", &newPasswordPage{Frame: web.Frame{Title: user.Name, Current: "people"}, User: user, Password: generated.Secret, URL: portalURL})
 }
 
 type userPage struct {
 	web.Frame
-	Person    wire.Person
+	User      wire.Person
 	Sessions  []wire.SessionInfo
 	Passkeys  []wire.Passkey
 	Customers []mail.Login
 	Next      mail.Login // after this one there are more
-	May       bool       // the visitor may change something
-	Oneself   bool
-	Wrong     string // about the customer that he is to get
+	CanEdit   bool       // the visitor may change something
+	IsSelf    bool
+	Error     string // about the customer that he is to get
 	Login     string
 }
 
@@ -168,18 +168,18 @@ func showUser(req *web.Request) error { return renderUser(req, http.StatusOK, &u
 
 func renderUser(req *web.Request, status int, p *userPage) (err error) {
 	name := req.HTTP.PathValue("name")
-	if p.Person, err = req.API.Person(req.Ctx, name); err != nil {
+	if p.User, err = req.API.Person(req.Ctx, name); err != nil {
 		return err
 	}
 	p.Title, p.Current = name, "people"
-	p.May, p.Oneself = req.Me.Role == "operator", req.Me.Name == "person/"+name
+	p.CanEdit, p.IsSelf = req.Me.Role == "operator", req.Me.Name == "person/"+name
 	if p.Sessions, _, err = collectUpTo(req.API.Sessions(req.Ctx, "person/"+name), maxSessions); err != nil {
 		return err
 	}
 	if p.Passkeys, _, err = collectUpTo(req.API.Passkeys(req.Ctx, "person/"+name), maxSessions); err != nil {
 		return err
 	}
-	if p.Person.Role == "partner" {
+	if p.User.Role == "partner" {
 		customers, more, err := collectUpTo(req.API.Customers(req.Ctx, name, client.Page{After: req.Query("after"), Limit: partnerCustomersPageSize + 1}), partnerCustomersPageSize)
 		if err != nil {
 			return err
@@ -197,8 +197,8 @@ func renderUser(req *web.Request, status int, p *userPage) (err error) {
 // userActionPage asks before something is done to somebody.
 type userActionPage struct {
 	web.Frame
-	Person    wire.Person
-	Do        string
+	User      wire.Person
+	Action    string
 	Sessions  int
 	Passkeys  int
 	Customers int
@@ -206,12 +206,12 @@ type userActionPage struct {
 }
 
 func confirmUserAction(req *web.Request) error {
-	p := &userActionPage{Frame: web.Frame{Title: req.HTTP.PathValue("name"), Current: "people"}, Do: req.HTTP.PathValue("do")}
+	p := &userActionPage{Frame: web.Frame{Title: req.HTTP.PathValue("name"), Current: "people"}, Action: req.HTTP.PathValue("do")}
 	var err error
-	if p.Person, err = req.API.Person(req.Ctx, p.Title); err != nil {
+	if p.User, err = req.API.Person(req.Ctx, p.Title); err != nil {
 		return err
 	}
-	switch p.Do {
+	switch p.Action {
 	case "close", "remove", "password", "factor", "passkeys", "role":
 	default:
 		return web.NotFound()
@@ -287,7 +287,7 @@ func assignCustomer(req *web.Request, name, returnURL string) error {
 	}
 	err := req.API.SetPartner(req.Ctx, mail.Login(login), partner)
 	if kind := mail.KindOf(err); login == "" || kind == mail.NotFound || kind == mail.Invalid {
-		return renderUser(req, http.StatusUnprocessableEntity, &userPage{Login: login, Wrong: "Account not found."})
+		return renderUser(req, http.StatusUnprocessableEntity, &userPage{Login: login, Error: "Account not found."})
 	}
 	if err != nil {
 		return err

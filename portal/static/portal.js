@@ -1,11 +1,11 @@
-// Comfort for who has scripts; every page works without it.
+// Progressive enhancement: every page works without JavaScript.
 "use strict";
 
-// Passkeys (Web Authentication). Their forms show where the browser can, at the address that they are for.
+// Passkeys (WebAuthn). The forms appear only if the browser supports them and the origin matches.
 {
   const bytes = text => Uint8Array.from(atob(text), letter => letter.charCodeAt(0));
   const text = buffer => btoa(String.fromCharCode(...new Uint8Array(buffer || [])));
-  const minutes = 4; // a little less than a question is good for
+  const minutes = 4; // slightly less than the lifetime of a challenge
 
   const ask = {
     async use(q) {
@@ -57,8 +57,8 @@
   }
 }
 
-// What somebody typed while his session ended stands in its fields again after the log-in. It stays in this
-// tab, for the same person and page; passwords and files never.
+// Restore form input after an expired session forces a new login. Input is kept only in this tab, for the same
+// user and page. Passwords and files are never saved.
 {
   const kept = sessionStorage.getItem("typed");
   sessionStorage.removeItem("typed");
@@ -71,7 +71,7 @@
   if (typed && logsIn) {
     sessionStorage.setItem("typed", JSON.stringify({...typed, lost: true}));
   } else if (typed && typed.lost && typed.page === here.page && typed.who === here.who) {
-    const form = [...document.forms].find(form => which(form) === typed.form); // rows of a list have one each
+    const form = [...document.forms].find(form => which(form) === typed.form); // each row of a list has its own form
     if (form) fields(form).forEach((field, i) => {
       const was = typed.fields[i];
       if (!was || was.name !== field.name) return;
@@ -88,10 +88,10 @@
   });
 }
 
-// Who presses a button twice means it once. The page that he then sees would be the second answer: a password that does
-// not count any more, or that a code was used already.
+// Ignore double submissions. The user would otherwise see the second response, such as a password that is
+// no longer valid or an error that the code was already used.
 {
-  const again = 10000; // ms after which he means it
+  const again = 10000; // ms after which a second submission counts as deliberate
   let sent = new WeakMap();
   document.addEventListener("submit", event => {
     const form = event.target;
@@ -99,5 +99,5 @@
     if (event.timeStamp - sent.get(form) < again) event.preventDefault();
     else sent.set(form, event.timeStamp);
   });
-  window.addEventListener("pageshow", () => { sent = new WeakMap(); }); // he has gone back to the form
+  window.addEventListener("pageshow", () => { sent = new WeakMap(); }); // the user navigated back to the form
 }

@@ -11,23 +11,23 @@ import (
 
 // Fields are what a form has in it, and what is wrong with it.
 type Fields struct {
-	Values url.Values
-	Wrong  string // all of it
-	At     string // the field that it is about; empty: none that is known
+	Values     url.Values
+	Error      string // all of it
+	ErrorField string // the field that it is about; empty: none that is known
 }
 
-// Of is the value of a field.
-func (f Fields) Of(name string) string { return f.Values.Get(name) }
+// Value is the value of a field.
+func (f Fields) Value(name string) string { return f.Values.Get(name) }
 
 // Has reports whether a box is ticked, or one of several values chosen.
 func (f Fields) Has(name, value string) bool { return slices.Contains(f.Values[name], value) }
 
-// WrongAt is what is wrong with a field.
-func (f Fields) WrongAt(name string) string {
-	if f.At != name {
+// ErrorFor is what is wrong with a field.
+func (f Fields) ErrorFor(name string) string {
+	if f.ErrorField != name {
 		return ""
 	}
-	return f.Wrong
+	return f.Error
 }
 
 // NewFields are the fields of a form that begins with values: name, value, name, value.
@@ -53,15 +53,15 @@ func (req *Request) RenderFormError(name string, p View, f *Fields, err error, f
 	default:
 		return err
 	}
-	f.Wrong = err.Error()
+	f.Error = err.Error()
 	for i := len(fieldHints) - 2; i >= 0; i -= 2 {
-		if strings.Contains(strings.ToLower(f.Wrong), fieldHints[i+1]) {
-			f.At = fieldHints[i]
+		if strings.Contains(strings.ToLower(f.Error), fieldHints[i+1]) {
+			f.ErrorField = fieldHints[i]
 		}
 	}
-	if field, _, ok := strings.Cut(f.Wrong, ":"); ok {
+	if field, _, ok := strings.Cut(f.Error, ":"); ok {
 		if i := slices.Index(fieldHints, field); i >= 0 && i%2 == 0 {
-			f.At = field
+			f.ErrorField = field
 		}
 	}
 	return req.RenderStatus(name, http.StatusUnprocessableEntity, p)

@@ -31,8 +31,30 @@ func (s *Site) Formatter(lang string) Formatter { return Formatter{lang, s.Zone,
 
 func (f Formatter) funcs() template.FuncMap {
 	return template.FuncMap{
-		"t": f.translate, "label": Label, "commands": SplitCommands, "cause": f.causeText, "program": f.programLabel, "num": f.Number, "size": f.size, "age": f.Age, "ago": f.ago, "when": f.timeElement, "clock": f.Timestamp, "hour": f.timeOfDay, "stamp": rfc3339,
-		"dec": f.decimal, "day": f.Day, "plain": func(value any) string { return idn.Display(Sanitize(fmt.Sprint(value))) }, "exact": func(value any) string { return Sanitize(fmt.Sprint(value)) }, "zone": f.zoneName, "percent": Percent, "join": strings.Join, "lines": strings.Lines, "name": DisplayName, "word": func(value any) string { return ShellQuote(Sanitize(fmt.Sprint(value))) }, "list": func(items ...any) []any { return items },
+		"t":           f.translate,
+		"label":       Label,
+		"commands":    SplitCommands,
+		"cause":       f.causeText,
+		"program":     f.programLabel,
+		"num":         f.Number,
+		"size":        f.size,
+		"age":         f.Age,
+		"ago":         f.ago,
+		"timeElement": f.timeElement,
+		"timestamp":   f.Timestamp,
+		"timeOfDay":   f.timeOfDay,
+		"rfc3339":     rfc3339,
+		"decimal":     f.decimal,
+		"day":         f.Day,
+		"display":     func(value any) string { return idn.Display(Sanitize(fmt.Sprint(value))) },
+		"sanitize":    func(value any) string { return Sanitize(fmt.Sprint(value)) },
+		"zone":        f.zoneName,
+		"percent":     Percent,
+		"join":        strings.Join,
+		"lines":       strings.Lines,
+		"displayName": DisplayName,
+		"shellQuote":  func(value any) string { return ShellQuote(Sanitize(fmt.Sprint(value))) },
+		"list":        func(items ...any) []any { return items },
 	}
 }
 

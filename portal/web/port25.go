@@ -12,17 +12,17 @@ import (
 type Port25Page struct {
 	Frame
 	wire.Access
-	Here   string // where its forms go
-	Fields Fields
+	PageURL string // where its forms go
+	Fields  Fields
 }
 
-// Lifts reports whether a test of an address can end a case.
-func (p *Port25Page) Lifts(address string) bool {
+// CanResolveCase reports whether a test of an address can end a case.
+func (p *Port25Page) CanResolveCase(address string) bool {
 	return slices.ContainsFunc(p.Cases, func(c wire.AccessCase) bool { return c.Address == address && c.Closed.IsZero() && !c.Abused })
 }
 
-// Askable are the addresses for which an exception can be asked.
-func (p *Port25Page) Askable() (out []string) {
+// EligibleAddresses are the addresses for which an exception can be asked.
+func (p *Port25Page) EligibleAddresses() (out []string) {
 	for _, s := range p.Servers {
 		isActive := func(x wire.AccessException) bool {
 			return x.Address == s.Address && (x.State == "asked" || x.State == "granted")

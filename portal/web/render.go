@@ -30,7 +30,7 @@ func (s *Site) ParseTemplates(sources fs.FS, staticURLs map[string]string) {
 // into HTML.
 func (s *Site) parseLanguage(lang string, sources fs.FS, staticURLs map[string]string) *template.Template {
 	set := template.New("").Funcs(s.Formatter(lang).funcs()).Funcs(template.FuncMap{
-		"file": func(name string) string { return staticURLs[name] },
+		"assetURL": func(name string) string { return staticURLs[name] },
 	})
 	entries, err := fs.ReadDir(sources, "pages")
 	if err != nil {
@@ -53,16 +53,16 @@ type Frame struct {
 	Title   string // of the page; the provider's name comes behind it
 	Current string // the entry of the menu that is lit
 
-	Template string // file name in pages/, without the extension
-	Lang     string
-	Provider string
-	Me       wire.Me
-	Staff    bool // of the provider: a dark top, and dense tables
-	Base     string
-	Path     string // of this page, with its query
-	Note     *Note
-	Help     string
-	Looking  bool // the provider's people look at a customer's pages
+	Template          string // file name in pages/, without the extension
+	Lang              string
+	Provider          string
+	Me                wire.Me
+	Staff             bool // of the provider: a dark top, and dense tables
+	Base              string
+	Path              string // of this page, with its query
+	Note              *Note
+	Help              string
+	ViewingAsCustomer bool // the provider's people look at a customer's pages
 
 	Node, Version string
 	At            time.Time // of the figures
@@ -86,7 +86,7 @@ func (req *Request) RenderStatus(name string, status int, p View) error {
 	f := p.frame()
 	f.Lang, f.Provider, f.Me, f.Staff, f.Base, f.Path = req.Lang, settings.Name, req.Me, req.IsStaff() && req.Base == "", req.Base, req.HTTP.URL.RequestURI()
 	f.Template = name
-	f.Looking = req.IsStaff() && req.Base != ""
+	f.ViewingAsCustomer = req.IsStaff() && req.Base != ""
 	f.Node, f.Version, f.Stale = req.Site.Node, req.Site.Version, req.AsOf
 	if f.At.IsZero() {
 		f.At = time.Now()
@@ -98,7 +98,7 @@ func (req *Request) RenderStatus(name string, status int, p View) error {
 		f.Note = req.takeNote()
 	}
 	var b bytes.Buffer
-	for _, part := range []string{"above", pagePrefix + name, "below"} {
+	for _, part := range []string{"page-header", pagePrefix + name, "page-footer"} {
 		if err := req.Site.templates[req.Lang].ExecuteTemplate(&b, part, p); err != nil {
 			return fmt.Errorf("page %s: %w", name, err)
 		}
@@ -112,11 +112,11 @@ func (req *Request) RenderStatus(name string, status int, p View) error {
 	return nil
 }
 
-// Wordless reports somebody who sees no text of mail, and so neither author nor subject.
-func (f *Frame) Wordless() bool { return f.Me.Role == "helpdesk" || f.Looking }
+// HidesContent reports somebody who sees no text of mail, and so neither author nor subject.
+func (f *Frame) HidesContent() bool { return f.Me.Role == "helpdesk" || f.ViewingAsCustomer }
 
-// Operates reports somebody who may change things.
-func (f *Frame) Operates() bool { return f.Me.Role == "operator" }
+// IsOperator reports somebody who may change things.
+func (f *Frame) IsOperator() bool { return f.Me.Role == "operator" }
 
 // ContentSecurityPolicy lets a page use nothing but what comes from here, and nothing that stands in the page itself:
 // whatever a stranger has written into a subject, no browser runs it.

@@ -107,10 +107,10 @@ func (req *Request) Redirect(path string) error {
 
 // Note tells what was just done, on the next page.
 type Note struct {
-	Kind string `json:"k,omitempty"` // ok, look, wrong
-	Text string `json:"t"`
-	Undo string `json:"u,omitempty"` // a page that offers to undo it
-	Word string `json:"w,omitempty"` // what its link says
+	Kind      string `json:"k,omitempty"` // ok, look, wrong
+	Text      string `json:"t"`
+	Undo      string `json:"u,omitempty"` // a page that offers to undo it
+	UndoLabel string `json:"w,omitempty"` // what its link says
 
 	Advice string `json:"a,omitempty"` // follows the link, and may contain commands
 }
@@ -215,7 +215,7 @@ func (req *Request) renderError(err error) {
 		req.Site.Log.Error("cannot serve portal page", "path", req.HTTP.URL.Path, "error", err)
 	}
 	req.Writer.Header().Set("Content-Type", "text/html; charset=utf-8")
-	p := errorPage{Kind: kind.String(), Text: req.PublicErrorText(kind, err), Missing: kind == mail.NotFound, Refused: kind == mail.Denied, Later: kind == mail.Unavailable}
+	p := errorPage{Kind: kind.String(), Text: req.PublicErrorText(kind, err), Missing: kind == mail.NotFound, Refused: kind == mail.Denied, Temporary: kind == mail.Unavailable}
 	if serr := req.RenderStatus("error", wire.StatusOf(kind), &p); serr != nil {
 		http.Error(req.Writer, err.Error(), wire.StatusOf(kind))
 	}
@@ -234,8 +234,8 @@ func (req *Request) PublicErrorText(kind mail.Kind, err error) string {
 
 type errorPage struct {
 	Frame
-	Kind, Text              string
-	Missing, Refused, Later bool
+	Kind, Text                  string
+	Missing, Refused, Temporary bool
 }
 
 // Query returns a query parameter without surrounding spaces.

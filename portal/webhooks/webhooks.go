@@ -42,16 +42,16 @@ const (
 type eventsFrame struct {
 	web.Frame
 	Login   mail.Login
-	Here    string // the first of them
-	Changes bool   // whoever sees it may
+	PageURL string // the first of them
+	CanEdit bool   // whoever sees it may
 	Fields  web.Fields
 }
 
 func newEventsFrame(req *web.Request) eventsFrame {
-	f := eventsFrame{Frame: web.Frame{Title: req.Text("events.title"), Current: "settings"}, Login: req.Login(), Here: req.Base + "/events", Changes: req.Me.Role == "customer"}
+	f := eventsFrame{Frame: web.Frame{Title: req.Text("events.title"), Current: "settings"}, Login: req.Login(), PageURL: req.Base + "/events", CanEdit: req.Me.Role == "customer"}
 	if req.Base == "" {
 		f.Login = mail.Login(req.HTTP.PathValue("login"))
-		f.Current, f.Here, f.Changes = "customers", "/customers/"+string(f.Login)+"/events", req.Me.Role == "operator"
+		f.Current, f.PageURL, f.CanEdit = "customers", "/customers/"+string(f.Login)+"/events", req.Me.Role == "operator"
 	}
 	return f
 }
@@ -59,7 +59,7 @@ func newEventsFrame(req *web.Request) eventsFrame {
 func webhookNumber(req *web.Request) int64 { return web.ToInt64(req.HTTP.PathValue("webhook")) }
 
 func webhookPath(req *web.Request) string {
-	return fmt.Sprintf("%s/webhooks/%d", newEventsFrame(req).Here, webhookNumber(req))
+	return fmt.Sprintf("%s/webhooks/%d", newEventsFrame(req).PageURL, webhookNumber(req))
 }
 
 // renderForm shows a page; after a form that was refused, with what was typed and why.
@@ -69,7 +69,7 @@ func renderForm(req *web.Request, name string, p web.View, f *web.Fields, formEr
 	}
 	*f = req.PostedFields()
 	if web.IsFieldError(formErr, "url") && !req.IsStaff() {
-		f.Wrong = req.Text("events.no-url")
+		f.Error = req.Text("events.no-url")
 		return req.RenderStatus(name, http.StatusUnprocessableEntity, p)
 	}
 	if kind := mail.KindOf(formErr); req.Lang != web.English && kind != mail.Denied && kind != mail.Other && kind != mail.Broken {
@@ -109,7 +109,7 @@ func setFeed(req *web.Request) error {
 	if _, err := req.API.SetFeed(req.Ctx, f.Login, req.Form("on") != ""); err != nil {
 		return renderEvents(req, &eventsPage{}, err)
 	}
-	return req.Redirect(f.Here)
+	return req.Redirect(f.PageURL)
 }
 
 // webhookPage has the secret where one was just made. It is shown by the form's own answer: no cookie or address holds it.
@@ -137,7 +137,7 @@ func renderWebhook(req *web.Request, p *webhookPage, formErr error) (err error) 
 func addWebhook(req *web.Request) error {
 	hook, err := req.API.AddWebhook(req.Ctx, newEventsFrame(req).Login, wire.AddWebhook{URL: req.Form("url"), Types: req.PostedFields().Values["type"]})
 	if mail.KindOf(err) == mail.Conflict && req.Lang != web.English {
-		return req.RedirectWithNote(newEventsFrame(req).Here, web.Note{Kind: "wrong", Text: req.Text("events.too-many")})
+		return req.RedirectWithNote(newEventsFrame(req).PageURL, web.Note{Kind: "wrong", Text: req.Text("events.too-many")})
 	}
 	if err != nil {
 		return renderEvents(req, &eventsPage{}, err)
@@ -180,7 +180,7 @@ func removeWebhook(req *web.Request) error {
 	if err := req.API.RemoveWebhook(req.Ctx, f.Login, webhookNumber(req)); err != nil && mail.KindOf(err) != mail.NotFound {
 		return err
 	}
-	return req.RedirectWithNote(f.Here, web.Note{Kind: "ok", Text: req.Text("events.removed")})
+	return req.RedirectWithNote(f.PageURL, web.Note{Kind: "ok", Text: req.Text("events.removed")})
 }
 
 type webhooksPage struct {
