@@ -124,7 +124,7 @@ func (fakeAuthenticator) Recheck(context.Context, mail.Login, credentials.Cleart
 }
 
 func (auth fakeAuthenticator) CheckUser(_ context.Context, name string, hash pwhash.Hash, password string, _ netip.Addr) error {
-	if matches, err := hash.Is(password); !matches || err != nil {
+	if matches, err := hash.Verify(password); !matches || err != nil {
 		return mail.Fail(mail.Denied, fmt.Sprint("the password of "+name+" is another one: ", err))
 	}
 	return nil

@@ -107,7 +107,7 @@ type KeyProcess struct {
 
 // StartKeyProcess starts this program again with KeyHelperFlag. Close it.
 func StartKeyProcess(command string) (*KeyProcess, error) {
-	program, err := ownProgram()
+	program, err := executablePath()
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ func StartKeyProcess(command string) (*KeyProcess, error) {
 		return nil, errors.Join(err, stdin.Close())
 	}
 	defer childStdout.Close()
-	keepInherited()
+	setInheritedCloseOnExec()
 	cmd := &exec.Cmd{Path: program, Args: []string{"bsmtpd", KeyHelperFlag, command}, Stdin: childStdin, Stdout: childStdout, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	if err := withoutPrivileges(cmd.Start); err != nil {
 		return nil, errors.Join(err, stdin.Close(), stdout.Close())

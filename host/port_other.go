@@ -4,5 +4,5 @@ package host
 
 import "syscall"
 
-// latePort is known on Linux only.
-func latePort(string, string, syscall.RawConn) error { return nil }
+// bindNoPort is known on Linux only.
+func bindNoPort(string, string, syscall.RawConn) error { return nil }

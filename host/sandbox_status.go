@@ -10,17 +10,17 @@ import (
 
 // SandboxStatus is what a process has given up: see package sandbox. Nodes tell it to each other.
 type SandboxStatus struct {
-	User          string   `json:"user"`
-	Root          bool     `json:"root"`
-	Capabilities  []string `json:"capabilities"`
-	Unprivileged  bool     `json:"unprivileged"`
-	WhyPrivileged string   `json:"why_privileged,omitempty"`
-	Landlock      bool     `json:"landlock"`
-	WhyNoLandlock string   `json:"why_no_landlock,omitempty"`
-	Reads         []string `json:"reads,omitempty"`
-	Writes        []string `json:"writes,omitempty"`
-	Seccomp       bool     `json:"seccomp"`
-	WhyNoSeccomp  string   `json:"why_no_seccomp,omitempty"`
+	User             string   `json:"user"`
+	Root             bool     `json:"root"`
+	Capabilities     []string `json:"capabilities"`
+	Unprivileged     bool     `json:"unprivileged"`
+	PrivilegedReason string   `json:"why_privileged,omitempty"`
+	Landlock         bool     `json:"landlock"`
+	NoLandlockReason string   `json:"why_no_landlock,omitempty"`
+	ReadPaths        []string `json:"reads,omitempty"`
+	WritePaths       []string `json:"writes,omitempty"`
+	Seccomp          bool     `json:"seccomp"`
+	NoSeccompReason  string   `json:"why_no_seccomp,omitempty"`
 }
 
 // ErrOutsideSandbox is why a file cannot be opened that its owner and mode would allow. It is an fs.ErrPermission.

@@ -124,7 +124,7 @@ func (socks *InheritedSockets) Listen(network, address string) (net.Listener, er
 // ListenPacket implements Net.
 func (socks *InheritedSockets) ListenPacket(network, address string) (net.PacketConn, error) {
 	if s, found := socks.take(network, address); found {
-		return answerAsAsked(s.packetConn), nil
+		return withPacketInfo(s.packetConn), nil
 	}
 	c, err := socks.Net.ListenPacket(network, address)
 	return c, socks.addMismatchHint(network, address, err)

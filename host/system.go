@@ -72,14 +72,14 @@ func (systemNet) ListenPacket(network, address string) (net.PacketConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return answerAsAsked(c), nil
+	return withPacketInfo(c), nil
 }
 
 func (systemNet) Dial(ctx context.Context, network string, local netip.Addr, address string) (net.Conn, error) {
 	var d net.Dialer
 	if local.IsValid() {
 		d.LocalAddr = &net.TCPAddr{IP: local.AsSlice(), Zone: local.Zone()}
-		d.Control = latePort
+		d.Control = bindNoPort
 	}
 	return d.DialContext(ctx, network, address)
 }

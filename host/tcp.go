@@ -25,7 +25,7 @@ func Unacked(c net.Conn) int {
 		return c.Unacked()
 	case syscall.Conn:
 		if raw, err := c.SyscallConn(); err == nil {
-			return outQueue(raw)
+			return sendQueueLen(raw)
 		}
 	}
 	return 0

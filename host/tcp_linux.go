@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// outQueue is how many bytes a socket keeps because the other side has not said that it has
+// sendQueueLen is how many bytes a socket keeps because the other side has not said that it has
 // them.
-func outQueue(c syscall.RawConn) (n int) {
+func sendQueueLen(c syscall.RawConn) (n int) {
 	c.Control(func(fd uintptr) {
 		n, _ = unix.IoctlGetInt(int(fd), unix.TIOCOUTQ)
 	})

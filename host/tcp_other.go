@@ -4,5 +4,5 @@ package host
 
 import "syscall"
 
-// outQueue is known on Linux only.
-func outQueue(syscall.RawConn) int { return 0 }
+// sendQueueLen is known on Linux only.
+func sendQueueLen(syscall.RawConn) int { return 0 }

@@ -21,8 +21,8 @@ type pktinfoAddr struct {
 	local netip.Addr // invalid: not known, the system chooses
 }
 
-// answerAsAsked makes a socket an answering one if it hears more than one address.
-func answerAsAsked(c net.PacketConn) net.PacketConn {
+// withPacketInfo makes a socket an answering one if it hears more than one address.
+func withPacketInfo(c net.PacketConn) net.PacketConn {
 	u, ok := c.(*net.UDPConn)
 	if !ok {
 		return c

@@ -24,7 +24,7 @@ const WorkerFlag = "-look-into-files"
 func newWorkerStarter() func() (io.ReadWriteCloser, error) {
 	var once sync.Once
 	return func() (io.ReadWriteCloser, error) {
-		once.Do(keepInherited)
+		once.Do(setInheritedCloseOnExec)
 		return startWorker()
 	}
 }
@@ -32,7 +32,7 @@ func newWorkerStarter() func() (io.ReadWriteCloser, error) {
 // startWorker starts one. It gets two pipes, and nothing else of ours: no environment, directory,
 // terminal or descriptor.
 func startWorker() (io.ReadWriteCloser, error) {
-	program, err := ownProgram()
+	program, err := executablePath()
 	if err != nil {
 		return nil, err
 	}

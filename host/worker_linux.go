@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ownProgram is this program as it runs, also where an upgrade has put another one in its place.
-func ownProgram() (string, error) { return "/proc/self/exe", nil }
+// executablePath is this program as it runs, also where an upgrade has put another one in its place.
+func executablePath() (string, error) { return "/proc/self/exe", nil }
 
-// keepInherited sees to it that no child gets what this process was started with beside stdin,
+// setInheritedCloseOnExec sees to it that no child gets what this process was started with beside stdin,
 // stdout and stderr. What Go opens is never passed on.
-func keepInherited() {
+func setInheritedCloseOnExec() {
 	entries, _ := os.ReadDir("/proc/self/fd")
 	for _, f := range entries {
 		if fd, err := strconv.Atoi(f.Name()); err == nil && fd > 2 {

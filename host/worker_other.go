@@ -4,10 +4,10 @@ package host
 
 import "os"
 
-// ownProgram is the file of this program.
-func ownProgram() (string, error) { return os.Executable() }
+// executablePath is the file of this program.
+func executablePath() (string, error) { return os.Executable() }
 
 // What follows is known on Linux only.
 
-func keepInherited()                             {}
+func setInheritedCloseOnExec()                   {}
 func withoutPrivileges(start func() error) error { return start() }

@@ -24,11 +24,28 @@ func (n *Node) enterSandbox() error {
 			g.Set(1)
 		}
 	}
-	n.log.Info("confinement", "is", sandboxToWire(&status).String(), "reads", status.Reads, "writes", status.Writes)
+	n.log.Info("confinement", "is", sandboxToWire(&status).String(), "reads", status.ReadPaths, "writes", status.WritePaths)
 	return nil
 }
 
-func sandboxToWire(status *host.SandboxStatus) *wire.Confinement { return (*wire.Confinement)(status) }
+func sandboxToWire(status *host.SandboxStatus) *wire.Confinement {
+	if status == nil {
+		return nil
+	}
+	return &wire.Confinement{
+		User:          status.User,
+		Root:          status.Root,
+		Capabilities:  status.Capabilities,
+		Unprivileged:  status.Unprivileged,
+		WhyPrivileged: status.PrivilegedReason,
+		Landlock:      status.Landlock,
+		WhyNoLandlock: status.NoLandlockReason,
+		Reads:         status.ReadPaths,
+		Writes:        status.WritePaths,
+		Seccomp:       status.Seccomp,
+		WhyNoSeccomp:  status.NoSeccompReason,
+	}
+}
 
 // sandboxWarnings are warnings about files that the confinement has come to hide.
 func (n *Node) sandboxWarnings() []string {

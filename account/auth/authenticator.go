@@ -310,7 +310,7 @@ func (a *Authenticator) comparePassword(ctx context.Context, cfg *settings, id *
 	}
 	ok, err := matchAny(passwordEncodings(password), func(p string) (bool, error) {
 		a.metrics.checks.Inc()
-		return id.hash.Is(p)
+		return id.hash.Verify(p)
 	})
 	if err != nil {
 		return false, unavailable(fmt.Errorf("cannot read the secret of %s: %w", id.Client, err))

@@ -101,8 +101,8 @@ func dropCapabilities() error {
 	return nil
 }
 
-// keepingLowPorts changes the user, which would take all capabilities.
-func keepingLowPorts(switchUser func() error) error {
+// withBindCapability changes the user, which would take all capabilities.
+func withBindCapability(switchUser func() error) error {
 	if err := prctlAllThreads(unix.PR_SET_KEEPCAPS, 1); err != nil {
 		return err
 	}

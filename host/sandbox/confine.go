@@ -49,21 +49,21 @@ func ConfineNode(p Policy) (status host.SandboxStatus, err error) {
 		}
 		return false, enableErr.Error()
 	}
-	status.Unprivileged, status.WhyPrivileged = apply("privileges", p.Privileges, func() error {
+	status.Unprivileged, status.PrivilegedReason = apply("privileges", p.Privileges, func() error {
 		if err := dropCapabilities(); err != nil || !status.Root {
 			return err
 		}
 		return errors.New("running as root, and node.user is not set to another user")
 	})
 	status.Capabilities = capabilityNames()
-	status.Landlock, status.WhyNoLandlock = apply("landlock", p.Landlock, func() error {
+	status.Landlock, status.NoLandlockReason = apply("landlock", p.Landlock, func() error {
 		v := allowedPaths(p)
-		if err := seeOnly(v); err != nil {
+		if err := restrictPaths(v); err != nil {
 			return err
 		}
-		status.Reads, status.Writes = v.summary()
+		status.ReadPaths, status.WritePaths = v.summary()
 		return nil
 	})
-	status.Seccomp, status.WhyNoSeccomp = apply("seccomp", p.Seccomp, filterNode)
+	status.Seccomp, status.NoSeccompReason = apply("seccomp", p.Seccomp, installNodeFilter)
 	return status, err
 }

@@ -109,7 +109,7 @@ func TestDisabledOrUnavailableFeaturesAreReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, err := ConfineNode(Policy{Privileges: Off, Landlock: Auto, Seccomp: Off})
-	if err != nil || c.Landlock || !strings.Contains(c.WhyNoLandlock, "blocks landlock") || c.Seccomp || c.WhyNoSeccomp != "node.confine.seccomp is off" {
+	if err != nil || c.Landlock || !strings.Contains(c.NoLandlockReason, "blocks landlock") || c.Seccomp || c.NoSeccompReason != "node.confine.seccomp is off" {
 		t.Errorf("%+v, %v", c, err)
 	}
 	if _, err := ConfineNode(Policy{Privileges: Off, Landlock: Require, Seccomp: Off}); err == nil || !strings.HasPrefix(err.Error(), "node.confine.landlock is required") {
@@ -137,7 +137,7 @@ func BenchmarkSyscall(b *testing.B) {
 		})
 	}
 	b.Run("free", calls)
-	if err := filterNode(); err != nil {
+	if err := installNodeFilter(); err != nil {
 		b.Skip(err)
 	}
 	b.Run("filtered", calls)

@@ -51,7 +51,7 @@ func checkLandlock() error {
 	return nil
 }
 
-func (v view) rules() (out []landlock.Rule) {
+func (v pathSet) rules() (out []landlock.Rule) {
 	allow := func(access landlock.AccessFSSet, names ...string) {
 		for _, name := range names {
 			allowed := access
@@ -65,12 +65,12 @@ func (v view) rules() (out []landlock.Rule) {
 	allow(accessExec, v.exec...)
 	allow(accessWrite, v.write...)
 	allow(accessDropDir, v.drop...)
-	allow(accessOverwrite, "/dev/null", "/proc") // see introduce; no rule can name a process that is still to come
+	allow(accessOverwrite, "/dev/null", "/proc") // see setWorkerAttrs; no rule can name a process that is still to come
 	return out
 }
 
-// seeOnly takes all other files from all threads.
-func seeOnly(v view) error {
+// restrictPaths takes all other files from all threads.
+func restrictPaths(v pathSet) error {
 	if err := checkLandlock(); err != nil {
 		return err
 	}
@@ -110,8 +110,8 @@ func dryRunRules(rules []landlock.Rule, names []string) error {
 	return <-done
 }
 
-// seeNothing takes all files. It is a second wall behind the cell's filter, so a kernel without it is no news.
-func seeNothing() error {
+// denyAllPaths takes all files. It is a second wall behind the cell's filter, so a kernel without it is no news.
+func denyAllPaths() error {
 	if checkLandlock() != nil {
 		return nil
 	}

@@ -8,13 +8,13 @@ import "errors"
 
 var errNotLinux = errors.New("only supported on Linux")
 
-func keepingLowPorts(change func() error) error { return change() }
-func dropCapabilities() error                   { return nil }
-func capabilityNames() []string                 { return []string{} }
-func seeOnly(view) error                        { return errNotLinux }
-func filterNode() error                         { return errNotLinux }
+func withBindCapability(change func() error) error { return change() }
+func dropCapabilities() error                      { return nil }
+func capabilityNames() []string                    { return []string{} }
+func restrictPaths(pathSet) error                  { return errNotLinux }
+func installNodeFilter() error                     { return errNotLinux }
 
-func introduce()              {}
-func limitMemory(int64) error { return nil }
-func seeNothing() error       { return nil }
-func filterCell() error       { return nil }
+func setWorkerAttrs()            {}
+func limitMemory(int64) error    { return nil }
+func denyAllPaths() error        { return nil }
+func installWorkerFilter() error { return nil }

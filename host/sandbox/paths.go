@@ -10,11 +10,11 @@ import (
 
 const selfExe = "/proc/self/exe"
 
-// view is what a node sees of the files. Nothing in it but named is a link, and all of it exists.
+// pathSet is what a node sees of the files. Nothing in it but named is a link, and all of it exists.
 //
 // Landlock holds on to a file and not to its name, so what is replaced while the node runs is
 // seen only by the folder around it.
-type view struct {
+type pathSet struct {
 	read, write, drop []string
 	exec              []string // for cells: this program and, if it has some, its libraries
 
@@ -37,7 +37,7 @@ func systemDirs() []string {
 	}
 }
 
-func allowedPaths(p Policy) (v view) {
+func allowedPaths(p Policy) (v pathSet) {
 	v.configured, v.read = slices.Concat(p.ReadPaths, p.WriteDirs, p.DropDirs), existingPaths(systemDirs())
 	for _, name := range append(systemFiles(), p.ReadPaths...) {
 		v.read = append(v.read, containingDirs(name)...)
@@ -51,7 +51,7 @@ func allowedPaths(p Policy) (v view) {
 }
 
 // summary is what an operator is told of it.
-func (v view) summary() (reads, writes []string) {
+func (v pathSet) summary() (reads, writes []string) {
 	return outermostPaths(slices.Concat(v.read, existingPaths(v.exec))), outermostPaths(slices.Concat(v.write, v.drop))
 }
 

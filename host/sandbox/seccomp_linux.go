@@ -38,7 +38,7 @@ func bpfJumpEq(k uint32, skipTrue, skipFalse uint8) unix.SockFilter {
 
 // newFilter allows calls. One in the manner of another machine, which has other numbers, ends the process.
 func newFilter(allowed []uint32) filter {
-	f := filter{bpfLoad(offsetArch), bpfJumpEq(machine, 1, 0), bpfReturn(unix.SECCOMP_RET_KILL_PROCESS), bpfLoad(offsetSyscall)}
+	f := filter{bpfLoad(offsetArch), bpfJumpEq(auditArch, 1, 0), bpfReturn(unix.SECCOMP_RET_KILL_PROCESS), bpfLoad(offsetSyscall)}
 	for _, sysno := range allowed {
 		f = append(f, bpfJumpEq(sysno, 0, 1), bpfReturn(unix.SECCOMP_RET_ALLOW))
 	}

@@ -6,5 +6,5 @@ import "errors"
 
 var errNoFilter = errors.New("system call filtering is not supported on this CPU architecture")
 
-func filterCell() error { return errNoFilter }
-func filterNode() error { return errNoFilter }
+func installWorkerFilter() error { return errNoFilter }
+func installNodeFilter() error   { return errNoFilter }

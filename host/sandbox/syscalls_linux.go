@@ -11,7 +11,7 @@ import (
 // runtimeSyscalls is what Go's runtime does in a program that reads and writes what is open. A C
 // library (cgo) starts threads in its own way. clone stands beside it.
 func runtimeSyscalls() []uint32 {
-	return append(oldRuntimeCalls(),
+	return append(legacyRuntimeSyscalls(),
 		unix.SYS_READ, unix.SYS_WRITE, unix.SYS_CLOSE,
 		unix.SYS_MMAP, unix.SYS_MUNMAP, unix.SYS_MPROTECT, unix.SYS_MADVISE, unix.SYS_MREMAP, unix.SYS_MINCORE, unix.SYS_BRK,
 		unix.SYS_FUTEX, unix.SYS_SCHED_YIELD, unix.SYS_SCHED_GETAFFINITY, unix.SYS_NANOSLEEP, unix.SYS_CLOCK_NANOSLEEP, unix.SYS_RESTART_SYSCALL,
@@ -54,18 +54,18 @@ func nodeSyscalls() []uint32 {
 		unix.SYS_SETGROUPS, unix.SYS_SETGID, unix.SYS_SETUID, unix.SYS_SETRLIMIT,
 		unix.SYS_SECCOMP, unix.SYS_LANDLOCK_CREATE_RULESET, unix.SYS_LANDLOCK_ADD_RULE, unix.SYS_LANDLOCK_RESTRICT_SELF,
 	}
-	return slices.Concat(runtimeSyscalls(), files, network, process, workers, oldNodeCalls())
+	return slices.Concat(runtimeSyscalls(), files, network, process, workers, legacyNodeSyscalls())
 }
 
-// filterCell lets a cell start threads, and no processes.
-func filterCell() error {
+// installWorkerFilter lets a cell start threads, and no processes.
+func installWorkerFilter() error {
 	f := newFilter(runtimeSyscalls())
 	f.allowMasked(unix.SYS_CLONE, unix.CLONE_THREAD, unix.CLONE_THREAD)
 	return f.install(unix.EPERM)
 }
 
-// filterNode answers ENOSYS, at which a library that tries a new call goes back to the old one.
-func filterNode() error {
+// installNodeFilter answers ENOSYS, at which a library that tries a new call goes back to the old one.
+func installNodeFilter() error {
 	const namespaces = unix.CLONE_NEWNS | unix.CLONE_NEWUSER | unix.CLONE_NEWPID | unix.CLONE_NEWNET | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS | unix.CLONE_NEWCGROUP
 	f := newFilter(nodeSyscalls())
 	f.allowMasked(unix.SYS_CLONE, namespaces, 0)

@@ -2,12 +2,12 @@ package sandbox
 
 import "golang.org/x/sys/unix"
 
-const machine = unix.AUDIT_ARCH_X86_64
+const auditArch = unix.AUDIT_ARCH_X86_64
 
-// oldRuntimeCalls are those of runtimeSyscalls that later machines do without.
-func oldRuntimeCalls() []uint32 { return []uint32{unix.SYS_EPOLL_WAIT, unix.SYS_ARCH_PRCTL} }
+// legacyRuntimeSyscalls are those of runtimeSyscalls that later machines do without.
+func legacyRuntimeSyscalls() []uint32 { return []uint32{unix.SYS_EPOLL_WAIT, unix.SYS_ARCH_PRCTL} }
 
-// oldNodeCalls are those of nodeSyscalls, likewise. C libraries make them.
-func oldNodeCalls() []uint32 {
+// legacyNodeSyscalls are those of nodeSyscalls, likewise. C libraries make them.
+func legacyNodeSyscalls() []uint32 {
 	return []uint32{unix.SYS_OPEN, unix.SYS_STAT, unix.SYS_LSTAT, unix.SYS_ACCESS, unix.SYS_READLINK, unix.SYS_POLL, unix.SYS_SELECT, unix.SYS_DUP2, unix.SYS_TIME}
 }

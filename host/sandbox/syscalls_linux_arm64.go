@@ -2,9 +2,9 @@ package sandbox
 
 import "golang.org/x/sys/unix"
 
-const machine = unix.AUDIT_ARCH_AARCH64
+const auditArch = unix.AUDIT_ARCH_AARCH64
 
 // This machine has none of the old calls.
 
-func oldRuntimeCalls() []uint32 { return nil }
-func oldNodeCalls() []uint32    { return nil }
+func legacyRuntimeSyscalls() []uint32 { return nil }
+func legacyNodeSyscalls() []uint32    { return nil }

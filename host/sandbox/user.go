@@ -78,7 +78,7 @@ func (u *User) CreateDir(dir string) (created bool, err error) {
 
 // Switch gives up root. Of its rights the one to bind low ports stays, until Node takes it.
 func (u *User) Switch() error {
-	if err := keepingLowPorts(u.setIDs); err != nil {
+	if err := withBindCapability(u.setIDs); err != nil {
 		return fmt.Errorf("cannot switch to user %s: %w", u.Name, err)
 	}
 	return nil

@@ -18,15 +18,15 @@ func ConfineWorker(maxMemory int64) (failures []string) {
 			failures = append(failures, step+": "+err.Error())
 		}
 	}
-	introduce()
+	setWorkerAttrs()
 	try("memory limit", limitMemory(maxMemory))
 	if os.Geteuid() == 0 {
 		try("unprivileged user", (&User{uid: nobodyID, gid: nobodyID}).setIDs())
 	}
-	try("landlock", seeNothing())
+	try("landlock", denyAllPaths())
 	for _, r := range []int{unix.RLIMIT_FSIZE, unix.RLIMIT_CORE, unix.RLIMIT_NOFILE} {
 		try("file limits", unix.Setrlimit(r, &unix.Rlimit{}))
 	}
-	try("system call filter", filterCell())
+	try("system call filter", installWorkerFilter())
 	return failures
 }

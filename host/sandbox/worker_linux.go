@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// introduce gives the process a name of its own, and makes it the first to go when the machine is
+// setWorkerAttrs gives the process a name of its own, and makes it the first to go when the machine is
 // out of memory. Without either all works as well.
-func introduce() {
+func setWorkerAttrs() {
 	os.WriteFile("/proc/self/comm", []byte("bsmtpd-files"), 0)
 	os.WriteFile("/proc/self/oom_score_adj", []byte("900"), 0)
 }

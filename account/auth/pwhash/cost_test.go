@@ -27,7 +27,7 @@ func TestTheCostOfEverySchemeIsBounded(t *testing.T) {
 		if _, _, err := Import(over); !errors.Is(err, errTooExpensive) {
 			t.Errorf("importing %s: %v", over, err)
 		}
-		if _, err := Hash(over).Is("password"); !errors.Is(err, errTooExpensive) {
+		if _, err := Hash(over).Verify("password"); !errors.Is(err, errTooExpensive) {
 			t.Errorf("checking the stored %s: %v", over, err)
 		}
 	}

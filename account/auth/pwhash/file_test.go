@@ -9,7 +9,7 @@ func TestEncodingSuffixesAreDecoded(t *testing.T) {
 	for _, text := range []string{"{PLAIN.HEX}70617373776f7264", "{plain.b64}cGFzc3dvcmQ=", "{SHA.BASE64}W6ph5Mm5Pz8GgiULbPgzG37mj9g=",
 		"{CRYPT.B64}JDEkc2FsdHNhbHQkcWpYTXZiRXc4b2FMLkN6ZmxEdGFLLw=="} {
 		h, cleartext, err := Import(text)
-		if matches, _ := h.Is("password"); err != nil || cleartext != "password" && !matches {
+		if matches, _ := h.Verify("password"); err != nil || cleartext != "password" && !matches {
 			t.Errorf("%s: cleartext %q, %v", text, cleartext, err)
 		}
 	}

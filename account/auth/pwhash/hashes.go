@@ -98,9 +98,9 @@ func (h Hash) Scheme() string {
 	return "unknown"
 }
 
-// Is reports whether a password is the one that is kept. It takes as long as the form wants. An
+// Verify reports whether a password is the one that is kept. It takes as long as the form wants. An
 // error says that the hash is damaged, or was kept by a newer build.
-func (h Hash) Is(password string) (bool, error) {
+func (h Hash) Verify(password string) (bool, error) {
 	_, verify, err := parse(h)
 	if err != nil {
 		return false, err

@@ -42,7 +42,7 @@ func TestHashesOfOtherSystemsAreKnown(t *testing.T) {
 			continue
 		}
 		for password, want := range map[string]bool{c.password: true, "x" + c.password: false, "": false} {
-			if ok, err := h.Is(password); ok != want || err != nil {
+			if ok, err := h.Verify(password); ok != want || err != nil {
 				t.Errorf("%s is %q: %v, %v; want %v", c.text, password, ok, err, want)
 			}
 		}
@@ -78,10 +78,10 @@ func TestImportErrorsGiveReason(t *testing.T) {
 
 func TestNewHashIsCurrent(t *testing.T) {
 	h := New("geheim", []byte("0123456789abcdef"))
-	if yes, err := h.Is("geheim"); !yes || err != nil || !h.IsCurrent() || h.Scheme() != "argon2id" {
+	if yes, err := h.Verify("geheim"); !yes || err != nil || !h.IsCurrent() || h.Scheme() != "argon2id" {
 		t.Errorf("%s: %v, %v, lasts %v", string(h), yes, err, h.IsCurrent())
 	}
-	if no, err := h.Is("Geheim"); no || err != nil {
+	if no, err := h.Verify("Geheim"); no || err != nil {
 		t.Errorf("another password: %v, %v", no, err)
 	}
 	if shown := fmt.Sprintf("%v %+v %#v %s", h, struct{ H Hash }{h}, h, errors.New(h.String())); strings.Contains(shown, "$") {
@@ -97,10 +97,10 @@ func TestScramKeysServeBothWays(t *testing.T) {
 		t.Fatal(err)
 	}
 	keys, ok := h.ScramKeys()
-	if matches, err := h.Is("pâsswörd"); !matches || err != nil || !ok || !h.IsCurrent() {
+	if matches, err := h.Verify("pâsswörd"); !matches || err != nil || !ok || !h.IsCurrent() {
 		t.Fatalf("PLAIN: %v, %v; keys %v", matches, err, ok)
 	}
-	if matches, _ := h.Is("passwörd"); matches {
+	if matches, _ := h.Verify("passwörd"); matches {
 		t.Error("another password is right")
 	}
 	server, _ := scram.SHA256.NewServer(func(string) (scram.StoredCredentials, error) { return keys, nil })
