@@ -84,7 +84,7 @@ sim:
 # chaos kills, pauses and partitions real nodes, fills their disks, and checks that no mail is lost.
 # It needs Linux and root. Example: SEED=17 MINUTES=30 NODES=5 make chaos.
 chaos: build
-	BSMTPD_TEST_TIER=long BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd $(GO) test ./test/chaos -run Whatever -count=1 -v -timeout 24h \
+	BSMTPD_TEST_TIER=long BSMTPD_TEST_PROGRAM=$(CURDIR)/bin/bsmtpd $(GO) test ./test/chaos -run NoMailIsLostUnderFaults -count=1 -v -timeout 24h \
 		-seed $(or $(SEED),0) -minutes $(or $(MINUTES),10) -nodes $(or $(NODES),3)
 
 clean:

@@ -23,13 +23,13 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// testdata/before is a data directory, and a backup, of the build before the one that gave
+// testdata/legacy is a data directory, and a backup, of the build before the one that gave
 // each node's own rows a place of theirs. Of 38 messages some stand in the log, some on the
 // shelf and some were brought home; aliases are named as own rows were.
 
 func readGzip(t *testing.T, name string) []byte {
 	t.Helper()
-	f, err := os.Open("testdata/before/" + name)
+	f, err := os.Open("testdata/legacy/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool"
 )
 
-var clusterSeed = flag.Uint64("town-seed", 0, "the one random town to run; 0: some")
+var clusterSeed = flag.Uint64("cluster-seed", 0, "the only seed for TestRandomClusters; 0: several")
 
 // Leaders change, nodes die and come back, calls break, and mail comes in. No queue is
 // pushed by two at once, no node has more sessions than places, and in the end all

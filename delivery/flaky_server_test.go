@@ -105,7 +105,7 @@ func TestRecipientsThatWereTooManyGetATransactionOfTheirOwn(t *testing.T) {
 	}
 }
 
-var flakySeed = flag.Uint64("mood-seed", 0, "the one server with moods to run; 0: some")
+var flakySeed = flag.Uint64("flaky-seed", 0, "the only seed for TestFlakyServers; 0: several")
 
 // flakyServer is a server that at any point answers, refuses, stalls or hangs up. It remembers
 // what it said, and to whom.

@@ -26,7 +26,7 @@ import (
 var update = flag.Bool("update", false, "write what is printed into the scripts instead of comparing it")
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){"bsmtpd": main, "mailq": main, "sendmail": main, "letter": smtpClientMain})
+	testscript.Main(m, map[string]func(){"bsmtpd": main, "mailq": main, "sendmail": main, "smtpsend": smtpClientMain})
 }
 
 // TestScripts runs testdata/script/*.txtar: what is typed, what is printed, and
@@ -42,7 +42,7 @@ func TestScripts(t *testing.T) {
 			e.Vars = append(e.Vars, "TZ=UTC", "BSMTPD_DATA="+filepath.Join(e.WorkDir, "data"))
 			return os.Mkdir(filepath.Join(e.WorkDir, "data"), 0o700)
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"api": startAPI, "exit": wantExit, "said": wantRequest},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"api": startAPI, "exit": wantExit, "requested": wantRequest},
 	})
 }
 
@@ -63,7 +63,7 @@ func wantExit(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// wantRequest looks for a call in the log of the API: "said METHOD PATH [TEXT]",
+// wantRequest looks for a call in the log of the API: "requested METHOD PATH [TEXT]",
 // where TEXT is a part of the decoded query or body.
 func wantRequest(ts *testscript.TestScript, neg bool, args []string) {
 	log := ts.ReadFile("calls")

@@ -32,7 +32,7 @@ import (
 //	reload, halt               send it SIGHUP; stop it
 //	publish FILE               puts the records of a zone file into DNS; lines with a tab in front belong to the one before
 //	until TEXT COMMAND…        runs a command until it prints what the expression TEXT matches
-//	exec letter ADDR FROM TO…  sends a message, and prints the last reply; exit code 1: it was refused
+//	exec smtpsend ADDR FROM TO…  sends a message, and prints the last reply; exit code 1: it was refused
 //
 //	endpoint                   starts a customer's web server at $HOOK: see webhook_test.go
 //	arrived RECIPIENT          waits for a message of the server's to somebody, and puts it into the file got, with its envelope

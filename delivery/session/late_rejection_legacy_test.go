@@ -12,7 +12,7 @@ import (
 func TestStoredRejectionPrefixMatchesOlderBuilds(t *testing.T) {
 	for n, want := range map[int]string{1: "after the text: ", 7: "after the text, 7 times: "} {
 		if got := formatLatePrefix(n); got != want {
-			t.Errorf("lateWords(%d) = %q, want %q", n, got, want)
+			t.Errorf("formatLatePrefix(%d) = %q, want %q", n, got, want)
 		}
 	}
 	for _, c := range []struct {
@@ -29,7 +29,7 @@ func TestStoredRejectionPrefixMatchesOlderBuilds(t *testing.T) {
 		{450, "after the text: try again later", 0},
 	} {
 		if got := lateRejections(&spool.Recipient{LastReply: mail.Reply{Code: c.code, Text: c.text}}); got != c.want {
-			t.Errorf("timesLate(%d %q) = %d, want %d", c.code, c.text, got, c.want)
+			t.Errorf("lateRejections(%d %q) = %d, want %d", c.code, c.text, got, c.want)
 		}
 	}
 }

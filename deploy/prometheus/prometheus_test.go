@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	declarationRE     = regexp.MustCompile(`\.(CountersOf|Counters?|Gauges?|GaugeFunc|Seconds|Sizes)\(\s*"([a-z0-9_]+)"`)
+	declarationRE     = regexp.MustCompile(`\.(CounterVecWithValues|CounterVec|Counter|GaugeVec|GaugeFunc|Gauge|DurationHistogram|SizeHistogram)\(\s*"([a-z0-9_]+)"`)
 	descRE            = regexp.MustCompile(`NewDesc\(\s*(?:metric\.Namespace\s*\+\s*"_|"bsmtpd_)([a-z0-9_]+)"`)
 	metricNameRE      = regexp.MustCompile(`bsmtpd_[a-z0-9_]+`)
 	histogramSuffixRE = regexp.MustCompile(`_(bucket|sum|count)$`)
@@ -40,7 +40,7 @@ func declaredMetrics(t *testing.T) map[string]string {
 		}
 		for _, m := range declarationRE.FindAllStringSubmatch(string(text), -1) {
 			names["bsmtpd_"+m[2]] = m[1]
-			if m[1] == "Seconds" || m[1] == "Sizes" {
+			if m[1] == "DurationHistogram" || m[1] == "SizeHistogram" {
 				for _, s := range []string{"_bucket", "_sum", "_count"} {
 					names["bsmtpd_"+m[2]+s] = m[1]
 				}
@@ -58,7 +58,7 @@ func declaredMetrics(t *testing.T) map[string]string {
 }
 
 // A series that begins with its first event, at 1, has no increase: nobody would hear of the first
-// customer whose server sends spam. So what an alert waits for is counted from 0 (CountersOf).
+// customer whose server sends spam. So what an alert waits for is counted from 0 (CounterVecWithValues).
 func TestAlertsFireOnFirstEvent(t *testing.T) {
 	text, err := os.ReadFile("alerts.yml")
 	if err != nil {
@@ -70,8 +70,8 @@ func TestAlertsFireOnFirstEvent(t *testing.T) {
 		t.Fatalf("found %d alerts that wait for a first time", len(alerts))
 	}
 	for _, m := range alerts {
-		if declaredAs["bsmtpd_"+m[1]] == "Counters" {
-			t.Errorf("bsmtpd_%s: declare it with CountersOf, so that its alert hears of the first time", m[1])
+		if declaredAs["bsmtpd_"+m[1]] == "CounterVec" {
+			t.Errorf("bsmtpd_%s: declare it with CounterVecWithValues, so that its alert hears of the first time", m[1])
 		}
 	}
 }

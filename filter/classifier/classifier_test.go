@@ -142,10 +142,10 @@ func TestShortMessageIsHam(t *testing.T) {
 }
 
 // businessSamples are ordinary ones, as small companies and their customers write them; the base was not taught with
-// these. See train/letters.txt for the form of the file.
+// these. See train/business_mail.txt for the form of the file.
 func businessSamples(tb testing.TB) (corpus []sample) {
 	tb.Helper()
-	text, err := os.ReadFile("testdata/letters.txt")
+	text, err := os.ReadFile("testdata/business_mail.txt")
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	seed      = flag.Uint64("seed", 0, "the seed of the only town to live; 0: many do")
-	runCount  = flag.Uint64("towns", tier.Pick[uint64](20, 50, 200), "how many towns TestRandom lets live")
+	seed      = flag.Uint64("seed", 0, "the only seed to run; 0: several")
+	runCount  = flag.Uint64("runs", tier.Pick[uint64](20, 50, 200), "number of simulations in TestRandom")
 	firstSeed = flag.Uint64("first", 1, "the seed of the first of them; the next one has the next seed")
 )
 

@@ -68,7 +68,7 @@ func replayHashes(entries [][]byte) (hashes []string) {
 func readRecording(t *testing.T, version int) (runs []recordedRun) {
 	packed, err := os.ReadFile(recordingFile(version))
 	if err != nil {
-		t.Fatalf("%v; after raising machine.Speaks, run: go test ./simtest/machine -run RecordedLogs -record", err)
+		t.Fatalf("%v; after raising machine.ProtocolVersion, run: go test ./simtest/machine -run RecordedLogs -record", err)
 	}
 	z, err := gzip.NewReader(bytes.NewReader(packed))
 	must(err)

@@ -151,7 +151,7 @@ func (r queueReport) measureCommand(ctx context.Context, name string, want targe
 		var stderr bytes.Buffer
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 		cmd.Stdout, cmd.Stderr = &out, &stderr
-		dieWithUs(cmd)
+		killOnParentExit(cmd)
 		start := time.Now()
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, stderr.String())

@@ -36,7 +36,7 @@ func (l load) send(ctx context.Context, addr string, count int) (time.Duration, 
 	args := []string{"-4", "-d", "-C", "20", "-s", strconv.Itoa(min(l.sessions, count)), "-F", file, "-m", strconv.Itoa(count),
 		"-f", sender, "-t", recipient, addr}
 	cmd := exec.CommandContext(ctx, smtpSource, args...)
-	dieWithUs(cmd)
+	killOnParentExit(cmd)
 	var output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &output, &output
 	start := time.Now()

@@ -5,5 +5,5 @@ import (
 	"syscall"
 )
 
-// dieWithUs makes a child end with this process, even if that is killed.
-func dieWithUs(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
+// killOnParentExit makes a child end with this process, even if that is killed.
+func killOnParentExit(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

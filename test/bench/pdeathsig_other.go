@@ -7,5 +7,5 @@ import (
 	"syscall"
 )
 
-// dieWithUs cannot be had here: after a kill of the bench some children may stay.
-func dieWithUs(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{} }
+// killOnParentExit cannot be had here: after a kill of the bench some children may stay.
+func killOnParentExit(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{} }

@@ -54,7 +54,7 @@ type process struct {
 
 // startProcess starts a process that ends with this one.
 func startProcess(cmd *exec.Cmd) (*process, error) {
-	dieWithUs(cmd)
+	killOnParentExit(cmd)
 	if cmd.Path == smtpSink && os.Geteuid() == 0 { // it refuses to be root
 		u, err := user.Lookup("nobody")
 		if err != nil {

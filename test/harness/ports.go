@@ -111,7 +111,7 @@ func CheckListening(addr string) error {
 // one there is room for one, and a server that reads slowly gets the next only when a timer of
 // the system fires, after a second, two, four and so on.
 func listenWithRetry(addr string) (net.Listener, error) {
-	c := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return c.Control(makeRoom) }}
+	c := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return c.Control(growReceiveBuffer) }}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
 		l, err := c.Listen(context.Background(), "tcp", addr)
 		if err == nil || !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(deadline) {

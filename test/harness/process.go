@@ -35,7 +35,7 @@ func StartWith(spawn func(*exec.Cmd) error, argv []string, env ...string) (*Proc
 	p.cmd.Env = append(os.Environ(), env...)
 	p.cmd.Stdout, p.cmd.Stderr = &p.Log, &p.Log
 	p.cmd.WaitDelay = 10 * time.Second // its own children may outlive it, and hold the log
-	dieWithUs(p.cmd)
+	killOnParentExit(p.cmd)
 	if err := spawn(p.cmd); err != nil {
 		return nil, err
 	}

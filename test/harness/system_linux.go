@@ -5,10 +5,10 @@ import (
 	"syscall"
 )
 
-// dieWithUs makes a child end with this process, even if that is killed.
-func dieWithUs(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
+// killOnParentExit makes a child end with this process, even if that is killed.
+func killOnParentExit(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
-// makeRoom makes the buffer of a socket larger for what arrives.
-func makeRoom(fd uintptr) {
+// growReceiveBuffer makes the buffer of a socket larger for what arrives.
+func growReceiveBuffer(fd uintptr) {
 	syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 1<<20)
 }

@@ -4,7 +4,7 @@ package harness
 
 import "os/exec"
 
-// dieWithUs cannot be had here: after a kill of the tests some children may stay.
-func dieWithUs(*exec.Cmd) {}
+// killOnParentExit cannot be had here: after a kill of the tests some children may stay.
+func killOnParentExit(*exec.Cmd) {}
 
-func makeRoom(uintptr) {}
+func growReceiveBuffer(uintptr) {}

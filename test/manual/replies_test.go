@@ -47,12 +47,12 @@ func repliesInSource(t *testing.T) []reply {
 	return all
 }
 
-// parseReply reads refuse(reason, 450, status, text) and its like, and mail.Reply{Code: 450, …}.
+// parseReply reads reject(reason, 450, status, text) and its like, and mail.Reply{Code: 450, …}.
 func parseReply(n ast.Node) (r reply, ok bool) {
 	var parts []ast.Expr
 	switch n := n.(type) {
 	case *ast.CallExpr:
-		if f, matched := n.Fun.(*ast.Ident); !matched || !slices.Contains([]string{"refuse", "hangUp", "fault", "syntax"}, f.Name) {
+		if f, matched := n.Fun.(*ast.Ident); !matched || !slices.Contains([]string{"reject", "rejectAndClose", "newFault", "syntaxError"}, f.Name) {
 			return r, false
 		}
 		parts = n.Args

@@ -92,7 +92,7 @@ func newMessage(name, folder string, text []byte) (*message, error) {
 
 // businessHam are ordinary ones, as companies and their customers write them, each behind a line "= SUBJECT".
 //
-//go:embed letters.txt
+//go:embed business_mail.txt
 var businessHam string
 
 // parseBusinessHam makes messages of them, each of another company.

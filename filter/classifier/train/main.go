@@ -3,7 +3,7 @@
 //	go run ./filter/classifier/train ../shared/corpus/judged/teach.tar.gz
 //
 // Each FILE is a tar.gz with a message in each file; those in a folder spam are unwanted. To these come
-// the letters in letters.txt: those people wrote on mailing lists, and not to companies. The
+// the letters in business_mail.txt: those people wrote on mailing lists, and not to companies. The
 // same files give the same bytes, on every machine.
 package main
 
