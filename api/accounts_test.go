@@ -49,7 +49,7 @@ func TestAnAccountThroughItsLife(t *testing.T) {
 		t.Fatal(err)
 	}
 	if left, err := fx.admin.Suspensions(fx.ctx()); err != nil || len(left) != 0 {
-		t.Errorf("whoever gets the login next would wait for his mail: %+v, %v", left, err)
+		t.Errorf("the login's next owner would inherit pending mail: %+v, %v", left, err)
 	}
 	_, err = fx.admin.Account(fx.ctx(), "jansen")
 	wantKind(t, err, mail.NotFound, "there is no account jansen")
@@ -87,7 +87,7 @@ func TestChangingARouteTriggersDelivery(t *testing.T) {
 			t.Fatal(err)
 		}
 		if isWaiting() {
-			t.Errorf("%s: mail waits for the timer, though its route was mended", name)
+			t.Errorf("%s: mail waits for the timer, though its route was repaired", name)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 		}
 	}
 	if strings.Contains(got, "X-Spam-Flag") {
-		t.Error("it tells of marks, and he has no filter")
+		t.Error("it tells of marks, and the customer has no filter")
 	}
 
 	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Filtered: &yes, Locale: (*string)(&nl)}))
@@ -73,7 +73,7 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 	}
 	// His people go on sending mail through his Postfix.
 	if !strings.Contains(text(dutch), "smtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, ") {
-		t.Errorf("nobody may send from inside:\n%s", text(dutch))
+		t.Errorf("internal sending is not allowed:\n%s", text(dutch))
 	}
 	if adv := get("en"); !strings.HasPrefix(adv.Text, "Mail for jansen.example is delivered to") {
 		t.Errorf("in English: %s", adv.Text)

@@ -451,11 +451,11 @@ func (fx *fixture) checkNoLeak(r role, op operation, input string, other resourc
 	unknown := resourceOwner{"nobody", "nobody.example", mail.NewID(1<<40, 0).String()}
 	code, otherBody := fx.requestAs(r, op, input, other)
 	if strings.Contains(ownBody+otherBody, zebra) {
-		fx.t.Errorf("%s asks with %q and hears of the other: %s\n%s", r.name, input, ownBody, otherBody)
+		fx.t.Errorf("%s asks with %q and learns of the other: %s\n%s", r.name, input, ownBody, otherBody)
 	}
 	unknownCode, unknownBody := fx.requestAs(r, op, input, unknown)
 	if named := other.expand(op.path+input) != op.path+input; named && (code != unknownCode || strings.ReplaceAll(otherBody, other.id, unknown.id) != unknownBody) {
-		fx.t.Errorf("%s asks with %q and can tell another's from nobody's: %d %s\n%d %s", r.name, input, code, otherBody, unknownCode, unknownBody)
+		fx.t.Errorf("%s requests %q and can distinguish another account's object from a missing one: %d %s\n%d %s", r.name, input, code, otherBody, unknownCode, unknownBody)
 	}
 	if len(fx.net.dialled) > 0 {
 		fx.t.Errorf("%s had the server connect to %s", r.name, fx.net.dialled)
@@ -475,7 +475,7 @@ func TestAnAccountTokenSeesAllOfItsAccount(t *testing.T) {
 	for _, path := range []string{"/accounts/{login}", "/domains?account={login}", "/domains/{domain}", "/queues/account/{login}",
 		"/messages?account={login}", "/messages?account={login}&state=trash", "/messages/{id}/body", "/logins/{login}", "/delivery/sources"} {
 		if own, all := get(path); own != all || !strings.Contains(own, "{") && !strings.Contains(own, "Subject") {
-			t.Errorf("%s: he gets\n%s\nand everybody else\n%s", path, own, all)
+			t.Errorf("%s: the customer gets\n%s\nand everybody else\n%s", path, own, all)
 		}
 	}
 	for _, path := range []string{"/accounts", "/domains", "/queues?empty=true", "/messages", "/messages?state=trash", "/logins"} {
@@ -487,17 +487,17 @@ func TestAnAccountTokenSeesAllOfItsAccount(t *testing.T) {
 			}
 		}
 		if own != want || own == "" {
-			t.Errorf("%s: he gets\n%s\nof\n%s", path, own, all)
+			t.Errorf("%s: the customer gets\n%s\nof\n%s", path, own, all)
 		}
 	}
 	// Mail to the world is nobody's.
 	for _, path := range []string{"/queues/out/zebras.example", "/queues/out/nowhere.example", "/messages?queue=out/zebras.example", "/queues/mailbox/zebra"} {
 		if own, _ := get(path); !strings.Contains(own, "not found in account jansen") {
-			t.Errorf("%s: he gets %s", path, own)
+			t.Errorf("%s: the customer gets %s", path, own)
 		}
 	}
 	fx.rawRequest(fx.tcp.URL, "POST", wire.Prefix+"/messages/actions", `{"action":"retry","all":true}`, "Authorization", "Bearer his")
 	if _, audit := fx.rawAdmin("GET", wire.Prefix+"/audit?limit=1", ""); !strings.Contains(audit, "account=jansen") || strings.Contains(audit, "ALL") {
-		t.Errorf("the audit takes all that is his for all there is: %s", audit)
+		t.Errorf("the audit log treats account scope as global scope: %s", audit)
 	}
 }

@@ -42,7 +42,7 @@ func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 		noError(t, err)
 		for _, c := range customerView.Checks {
 			if strings.Contains(c.Says+c.Do, "not running") || strings.Contains(c.Says+c.Do, "staat uit") {
-				t.Errorf("%s: he is blamed: %+v", locale, c)
+				t.Errorf("%s: the customer is blamed: %+v", locale, c)
 			}
 		}
 	}
@@ -80,13 +80,13 @@ func TestAServerThatDoesNotHaveTheDomainIsNamed(t *testing.T) {
 		}
 		e := fx.explain()
 		if e.Verdict != wire.Bad || !routeChanged.MatchString(e.Summary) || !strings.Contains(e.Summary, "the new server does not accept mail for jansen.example: 454 4.7.1") {
-			t.Errorf("at work %v: %s", again, e.Summary)
+			t.Errorf("running %v: %s", again, e.Summary)
 		}
 		for locale, want := range map[string]string{"en": "The server at your new address does not accept mail for jansen.example", "nl": "De server op uw nieuwe adres accepteert geen e-mail voor jansen.example"} {
 			customerView, err := fx.admin.ExplainTo(fx.ctx(), "jansen", locale, true, true)
 			noError(t, err)
 			if !strings.Contains(customerView.Says, want) {
-				t.Errorf("at work %v: he hears %q", again, customerView.Says)
+				t.Errorf("running %v: the customer gets %q", again, customerView.Says)
 			}
 		}
 		fx.wantCustomerText("server", wire.Bad)
@@ -101,7 +101,7 @@ func TestBeingOfflineIsNormalWhereTheyDialUp(t *testing.T) {
 	delete(fx.net.banners, "192.0.2.10:25")
 	startLoginSession("192.0.2.10", "s1")(fx)
 	if e := fx.explain(); findCheck(t, e, "port25").Verdict != wire.Bad {
-		t.Errorf("he is online, and his server does not answer: %+v", e.Checks)
+		t.Errorf("the customer is online, and their server does not answer: %+v", e.Checks)
 	}
 	if _, err := fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: "jansen", Event: "stop", Address: "192.0.2.10", NAS: "nas1", Session: "s1"}); err != nil {
 		t.Fatal(err)

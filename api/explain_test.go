@@ -121,17 +121,17 @@ func TestWhatStandsInTheWayIsExplained(t *testing.T) {
 		{"a new server without users", []func(*fixture){enqueueAged(time.Hour), rejectAllUsers}, "server", wire.Bad, "has refused all mail: 550 5.1.1 User unknown", "must create the users"},
 		{"a route that was changed since", []func(*fixture){enqueueAged(time.Hour), denyRelay, patchAccount(wire.AccountPatch{Route: ptr("192.0.2.10")})}, "server", wire.Warn, "before the account was last changed", "queue retry --account jansen"},
 		{"mail went back", []func(*fixture){enqueueAged(time.Hour), rejectMessage}, "returned", wire.Warn, "1 message bounced", "queue requeue --account jansen --state returned"},
-		{"his server refuses letters of ours", []func(*fixture){enqueueAged(time.Hour), rejectNotice}, "returned", wire.Warn, "rejected 1 message with a null sender", "notifications in their spam filter"},
+		{"the customer's server refuses messages of ours", []func(*fixture){enqueueAged(time.Hour), rejectNotice}, "returned", wire.Warn, "rejected 1 message with a null sender", "notifications in their spam filter"},
 		{"debounced", []func(*fixture){enqueueAged(0), startLoginSession("192.0.2.10", "s1"), startLoginSession("192.0.2.10", "s1b")}, "debounce", wire.Warn, "1 login debounced since a login triggered delivery", "queue retry --account jansen"},
 		{"nearly full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: ptr(int64(110))})}, "quota", wire.Warn, "91%", "--quota SIZE"},
 		{"full", []func(*fixture){enqueueAged(0), patchAccount(wire.AccountPatch{Quota: ptr(int64(100))})}, "quota", wire.Bad, "quota is full", "new mail is rejected"},
 		{"held", []func(*fixture){func(fx *fixture) { fx.admin.HoldQueue(fx.ctx(), "account/jansen", wire.QueueHold{Reason: "moving"}) }}, "hold", wire.Bad, "moving", "queue release account/jansen"},
-		{"a message held by itself", []func(*fixture){enqueueAged(0), enqueueAged(0), holdMessages(1)}, "hold", wire.Warn, "1 of 2 messages", "--state hold"},
-		{"all messages held by themselves", []func(*fixture){enqueueAged(0), enqueueAged(0), holdMessages(2)}, "hold", wire.Bad, "every message", "queue release --account jansen"},
+		{"a message held individually", []func(*fixture){enqueueAged(0), enqueueAged(0), holdMessages(1)}, "hold", wire.Warn, "1 of 2 messages", "--state hold"},
+		{"all messages held individually", []func(*fixture){enqueueAged(0), enqueueAged(0), holdMessages(2)}, "hold", wire.Bad, "every message", "queue release --account jansen"},
 		{"suspended", []func(*fixture){func(fx *fixture) { fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "all", Reason: "works"}) }}, "hold", wire.Bad, "works", "delivery resume all"},
 		{"old mail", []func(*fixture){enqueueAged(5 * time.Hour)}, "queue", wire.Warn, "the oldest for 5 h", ""},
 		{"waiting for the timer", []func(*fixture){enqueueAged(time.Hour), func(fx *fixture) { fx.failAttempt("account/jansen", "x", time.Minute) }}, "next-attempt", wire.OK, "in 1", ""},
-		{"a session at work", []func(*fixture){enqueueAged(0), claimOnOtherNode}, "next-attempt", wire.OK, "session on node n2 has been running", ""},
+		{"an active session", []func(*fixture){enqueueAged(0), claimOnOtherNode}, "next-attempt", wire.OK, "session on node n2 has been running", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fx := newHealthyFixture(t)
@@ -168,7 +168,7 @@ func TestExplainDoesNotReportBouncedMailAsQueued(t *testing.T) {
 		e, err := fx.admin.ExplainTo(fx.ctx(), "jansen", "en", true, true)
 		noError(t, err)
 		if customerText := findCheck(t, e, "last-attempt").Says; !strings.Contains(customerText, c.en) {
-			t.Errorf("after %s he hears: %s", c.reply, customerText)
+			t.Errorf("after %s the customer gets: %s", c.reply, customerText)
 		}
 		fx.wantCustomerText("last-attempt", wire.Warn)
 	}

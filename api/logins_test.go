@@ -100,7 +100,7 @@ func TestALoginEventIsRecordedAndShown(t *testing.T) {
 		t.Fatal(got)
 	}
 	if r, err = fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: "jansen", Event: "stop", NAS: "nas1", Session: "2"}); err != nil || r.Queued != 1 || r.Triggered {
-		t.Errorf("while one message waits he goes: %+v %v", r, err)
+		t.Errorf("account removed with one message queued: %+v %v", r, err)
 	}
 	_, err = fx.admin.Login(fx.ctx(), "nobody")
 	wantKind(t, err, mail.NotFound, "no login event")
@@ -119,10 +119,10 @@ func TestAnImpossibleLoginIsRefusedAndFreeRADIUSGoesOn(t *testing.T) {
 	}
 	const invalid = `{"login":"jan jansen","event":"start","address":"","nas":"nas1","session":"s1"}`
 	if code, text := post("", invalid); code != 422 || !strings.Contains(text, `\"jan jansen\" contains invalid character`) {
-		t.Errorf("a program is told %d %s", code, text)
+		t.Errorf("a program received %d %s", code, text)
 	}
 	if code, text := post("accounting", invalid); code != 200 || !strings.Contains(text, `"unknown":true`) {
-		t.Errorf("FreeRADIUS is told %d %s", code, text)
+		t.Errorf("FreeRADIUS received %d %s", code, text)
 	}
 	fx.commandErr = mail.Fail(mail.Unavailable, "no leader")
 	if code, text := post("accounting", `{"login":"jansen"}`); code != 503 {
@@ -172,7 +172,7 @@ func TestTheAuditIsReadInBothDirections(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := seqs(client.AuditFilter{Object: "Jansen", By: "marloes", Action: "Account"}, client.Page{}); len(got) != 1 {
-		t.Fatal("nobody finds by name what was done:", got)
+		t.Fatal("the action cannot be found by name:", got)
 	}
 	if got := seqs(client.AuditFilter{Action: "accounts"}, client.Page{}); got != nil {
 		t.Fatal(got)

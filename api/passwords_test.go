@@ -53,7 +53,7 @@ func TestPasswordsAreSetAndNotReturned(t *testing.T) {
 		t.Errorf("none was made up: %q, %v", secret, err)
 	}
 	if _, err := fx.admin.SetPassword(fx.ctx(), "jansen", "exchange", wire.SetPassword{Password: "een goed wachtwoord"}); mail.KindOf(err) != mail.Invalid {
-		t.Errorf("somebody chose the secret of a sending account: %v", err)
+		t.Errorf("a sending account accepted a user-chosen secret: %v", err)
 	}
 	if _, err := fx.admin.SetPassword(fx.ctx(), "nobody", "", wire.SetPassword{}); mail.KindOf(err) != mail.NotFound {
 		t.Errorf("for an account that is not there: %v", err)

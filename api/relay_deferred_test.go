@@ -35,13 +35,13 @@ func TestADeferredSenderNeedsNoAction(t *testing.T) {
 				return c
 			}
 		}
-		t.Fatal("refusals are not looked at")
+		t.Fatal("refusals are not checked")
 		return wire.Check{}
 	}
 	recordRejection()
 	if c := rejectionCheck(); c.Verdict != wire.Warn || !strings.Contains(c.Says, "Uw server bewaart de berichten") || !strings.HasPrefix(c.Do, "U hoeft niets te doen") ||
 		!strings.HasPrefix(c.Said, "451 4.7.1 ") || strings.Contains(c.Said, "received this reply") {
-		t.Errorf("while it goes on he reads: %+v", c)
+		t.Errorf("while it goes on the customer sees: %+v", c)
 	}
 	noError(t, fx.apply(func(txn *spool.Txn) error {
 		id := txn.NewID()
@@ -49,25 +49,25 @@ func TestADeferredSenderNeedsNoAction(t *testing.T) {
 		return historyWriter.RecordArrival(id, &history.Attempt{Login: "jansen", Outbound: true, From: rejection.From, To: []mail.Address{rejection.To}})
 	}))
 	if c := rejectionCheck(); c.Verdict != wire.OK || c.Said != "" {
-		t.Errorf("the message was taken, and he reads: %+v", c)
+		t.Errorf("the message was taken, and the customer sees: %+v", c)
 	}
 	fx.clockOffset = time.Minute
 	recordRejection()
 	if c := rejectionCheck(); c.Verdict != wire.Warn {
-		t.Errorf("it begins anew, and he reads: %+v", c)
+		t.Errorf("it begins anew, and the customer sees: %+v", c)
 	}
 	rejection.Reply = mail.Reply{Code: 450, Status: mail.Status{4, 1, 2}, Text: "<anna@wrold.example>: domain wrold.example does not exist according to DNS; check the spelling"}
 	rejection.To = "anna@wrold.example"
 	fx.clockOffset += time.Minute
 	recordRejection()
 	if c := rejectionCheck(); !strings.Contains(c.Do, "typefout") {
-		t.Errorf("nobody tells him of his typing error: %+v", c)
+		t.Errorf("the typo is not reported to the customer: %+v", c)
 	}
 	rejection.Reply, rejection.From, rejection.To = mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "name or password is wrong"}, "", ""
 	fx.clockOffset += time.Minute
 	recordRejection()
 	if c := rejectionCheck(); c.Verdict != wire.Bad || !strings.Contains(c.Says, "onjuist wachtwoord") || !strings.Contains(c.Found, "jansen/exchange received this reply 3 times") || !strings.Contains(c.Advice, "relay server password jansen exchange") {
-		t.Errorf("his server has a wrong password, and he reads: %+v", c)
+		t.Errorf("the customer's server has a wrong password, and the customer sees: %+v", c)
 	}
 	rejection.Client.Server = "" // a telephone, while others send
 	for _, c := range []struct {
@@ -81,12 +81,12 @@ func TestADeferredSenderNeedsNoAction(t *testing.T) {
 		fx.clockOffset += time.Minute
 		recordRejection()
 		if got := rejectionCheck(); got.Verdict != wire.Warn || !strings.Contains(got.Says, c.want) || !strings.Contains(got.Said, "192.0.2.10") || !strings.Contains(got.Advice, "at that IP address") {
-			t.Errorf("after %s he reads: %+v", c.reply, got)
+			t.Errorf("after %s the customer sees: %+v", c.reply, got)
 		}
 	}
 	fx.clockOffset = 3 * time.Hour
 	if c := rejectionCheck(); c.Verdict != wire.OK || c.Do != "" {
-		t.Errorf("hours after the outage he reads: %+v", c)
+		t.Errorf("hours after the outage the customer sees: %+v", c)
 	}
 }
 

@@ -85,7 +85,7 @@ func TestASessionEndsWithWhatItStandsOn(t *testing.T) {
 		fx.addUser("marloes", "operator")
 		s := fx.logIn(c.login, c.password)
 		if !fx.isLoggedIn(s) {
-			t.Fatalf("%s: nobody is logged in", name)
+			t.Fatalf("%s: no user is logged in", name)
 		}
 		if c.change(fx); fx.isLoggedIn(s) {
 			t.Errorf("%s: the session goes on", name)
@@ -101,7 +101,7 @@ func TestATokenThatIsNoneLetsNobodyIn(t *testing.T) {
 	one := collect(t, fx.admin.Sessions(fx.ctx(), ""))
 	for _, token := range []string{"session_", "session_" + strings.Repeat("a", 26), in.Token + "a", strings.ToUpper(in.Token), one[0].ID, "session_" + one[0].ID, "person/marloes"} {
 		if fx.isLoggedIn(fx.clientWithToken(token)) {
-			t.Errorf("%s lets somebody in", token)
+			t.Errorf("%s grants access", token)
 		}
 	}
 	s := fx.clientWithToken(in.Token)
@@ -126,15 +126,15 @@ func TestLoginDoesNotRevealWhichNamesExist(t *testing.T) {
 		errs = append(errs, err.Error())
 	}
 	if len(slices.Compact(errs)) != 1 {
-		t.Errorf("strangers hear %q", errs)
+		t.Errorf("unauthenticated clients get %q", errs)
 	}
 	for _, to := range []string{"jansen", "info@jansen.example", "nobody", "nobody@else.example", "<"} {
 		if err := fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: to}); err != nil {
-			t.Errorf("a letter to %s: %v", to, err)
+			t.Errorf("a notice to %s: %v", to, err)
 		}
 	}
 	if len(fx.links) != 1 || !strings.HasPrefix(fx.links[0], "info@jansen.example /link?t=session_") {
-		t.Errorf("letters went out: %s", fx.links)
+		t.Errorf("notices went out: %s", fx.links)
 	}
 	fx.noticeErr = mail.Fail(mail.Conflict, "no links")
 	for _, to := range []string{"info@jansen.example", "nobody"} {
@@ -163,7 +163,7 @@ func TestAPartnerSeesOnlyAssignedCustomers(t *testing.T) {
 		return out
 	}
 	if got := customers(); got != "bakker jansen " {
-		t.Errorf("he has %s", got)
+		t.Errorf("the customer has %s", got)
 	}
 	if _, err := acme.For("jansen").Account(fx.ctx(), "jansen"); err != nil {
 		t.Error(err)
@@ -181,7 +181,7 @@ func TestAPartnerSeesOnlyAssignedCustomers(t *testing.T) {
 	_, err = acme.For("jansen").Account(fx.ctx(), "jansen")
 	wantKind(t, err, mail.NotFound, "no customer jansen")
 	if got := customers(); got != "bakker " {
-		t.Errorf("he keeps %s", got)
+		t.Errorf("the customer keeps %s", got)
 	}
 	noError(t, fx.admin.RemovePerson(fx.ctx(), "other", ""))
 	fx.addUser("other", "partner")
@@ -228,7 +228,7 @@ func TestAReaderAccessesOnlyTheirOwnCopy(t *testing.T) {
 		return out
 	}
 	if got := list(info); !slices.Equal(got, []string{both + " info@jansen.example", mine + " info@jansen.example"}) {
-		t.Errorf("he sees %q", got)
+		t.Errorf("the customer sees %q", got)
 	}
 	_, err := info.Quarantined(fx.ctx(), boss)
 	_, nothing := info.Quarantined(fx.ctx(), mail.NewID(1<<40, 0).String())
@@ -241,16 +241,16 @@ func TestAReaderAccessesOnlyTheirOwnCopy(t *testing.T) {
 		return int64(p.Done)
 	}
 	if n := act("remove", both, boss); n != 0 {
-		t.Errorf("he removes %d of what others get", n)
+		t.Errorf("the customer removes %d of what others get", n)
 	}
 	if n := act("release", both, boss); n != 1 {
-		t.Errorf("he releases %d", n)
+		t.Errorf("the customer releases %d", n)
 	}
 	if got := list(fx.admin); !slices.Equal(got, []string{both + " boss@jansen.example", boss + " boss@jansen.example", mine + " info@jansen.example"}) {
 		t.Errorf("what is left: %q", got)
 	}
 	if n := act("remove", mine); n != 1 {
-		t.Errorf("he removes %d of his own", n)
+		t.Errorf("the customer removes %d of their own", n)
 	}
 }
 
@@ -278,14 +278,14 @@ func TestASecondFactor(t *testing.T) {
 	}
 	link := half()
 	if fx.isLoggedIn(fx.clientWithToken(link)) {
-		t.Error("a password alone lets him in")
+		t.Error("a password alone lets the customer in")
 	}
 	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "wrong"})
 	wantKind(t, err, mail.Denied, "code")
 	in, err := open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "right"})
 	fx.must(nil, err)
 	if !fx.isLoggedIn(fx.clientWithToken(in.Token)) {
-		t.Error("he is not in")
+		t.Error("the user is not logged in")
 	}
 	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "right"})
 	wantKind(t, err, mail.Denied, "link")
@@ -378,7 +378,7 @@ func TestAClosedAccountGetsNoLink(t *testing.T) {
 	noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "jansen"}))
 	noError(t, fx.clientWithToken("").SendLink(fx.ctx(), wire.Link{To: "info@jansen.example"}))
 	if len(fx.links) != 0 {
-		t.Errorf("letters went out: %q", fx.links)
+		t.Errorf("notices went out: %q", fx.links)
 	}
 }
 
@@ -462,10 +462,10 @@ func TestNoSecretStandsInTheLog(t *testing.T) {
 	text := out.String()
 	for _, secret := range []string{in.Token, longPassword, link} {
 		if strings.Contains(text, secret) {
-			t.Errorf("%q stands in %s", secret, text)
+			t.Errorf("%q appears in %s", secret, text)
 		}
 	}
 	if !strings.Contains(out.String(), "logged in") {
-		t.Errorf("nobody was logged in: %s", out.String())
+		t.Errorf("no user was logged in: %s", out.String())
 	}
 }

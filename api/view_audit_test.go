@@ -31,7 +31,7 @@ func TestPartnerViewsAppearInTheCustomersAuditLog(t *testing.T) {
 	wantAudit := func(want string) {
 		t.Helper()
 		if got := auditLog(); got != want {
-			t.Errorf("his trail has %q, want %q", got, want)
+			t.Errorf("the customer's audit log has %q, want %q", got, want)
 		}
 	}
 	fx.must(acme.Explain(fx.ctx(), "jansen", false, false))

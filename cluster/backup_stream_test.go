@@ -143,7 +143,7 @@ func TestStreamReproducesState(t *testing.T) {
 				t.Errorf("%+v, %+v, %v, %v", m, o, err, oerr)
 			}
 			if logChunks, err := loaded.Bodies().LogChunks(0, m.Applied(), 0, 1<<20); err != nil || len(logChunks.Chunks) != 0 {
-				t.Errorf("%d chunks are still to be brought home, %v", len(logChunks.Chunks), err)
+				t.Errorf("%d chunks remain to be copied out of the log, %v", len(logChunks.Chunks), err)
 			}
 		})
 	}

@@ -35,7 +35,7 @@ func TestRekeyingSegmentsLosesNoMail(t *testing.T) {
 		fx.truncateLog()
 		enqueue()
 		if files, _ := fx.node.retained.Size(); files == 0 {
-			t.Fatal("nothing is on the shelf")
+			t.Fatal("no segments are retained")
 		}
 		key := fx.node.dataKeys.Rotate()
 		for steps := 0; !slices.Equal(slices.Collect(maps.Keys(fx.node.logBytesByKey())), []uint32{key}); steps++ {
@@ -75,6 +75,6 @@ func TestSegmentWithDamagedHeaderStaysRetained(t *testing.T) {
 		fx.node.rekeyLog()
 	}
 	if left := fx.node.retained.All(); len(left) == 0 || left[0] != kept || len(left) > 1 && left[1].DataKey == 0 {
-		t.Errorf("on the shelf are %v; want %v alone with the old key", left, kept)
+		t.Errorf("retained segments are %v; want only %v with the old key", left, kept)
 	}
 }

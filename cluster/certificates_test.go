@@ -136,7 +136,7 @@ func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	tc.eventually("nobody leads", func() error {
+	tc.eventually("there is no leader", func() error {
 		if removed.Leader() != "" {
 			return errors.New("not yet")
 		}
@@ -160,6 +160,6 @@ func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	if removed.authorizePeer(p) == nil {
-		t.Error("it believes a stranger")
+		t.Error("an unknown peer is trusted")
 	}
 }

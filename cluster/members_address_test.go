@@ -108,7 +108,7 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 	}
 	t.Cleanup(func() { n.Close() })
 	if err := n.advertiseAddress(t.Context()); authReason(err) != pki.DuplicateNode && (err == nil || !strings.Contains(err.Error(), "another process is already running as node")) {
-		t.Errorf("the copy was told %v", err)
+		t.Errorf("the copy received %v", err)
 	}
 	for _, o := range tc.nodes {
 		if at, _ := o.Node.address(original.name); at != original.address {

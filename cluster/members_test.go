@@ -37,7 +37,7 @@ func TestMembershipSurvivesCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	if fx.node.MembersVersion() == version {
-		t.Error("nobody can see that there is a member more")
+		t.Error("the new member is not visible")
 	}
 	damaged := initCmd
 	damaged.Authority = []byte("nonsense")

@@ -134,7 +134,7 @@ func TestLegacyDirectoryOpensIntact(t *testing.T) {
 	fx.wantLegacyContents()
 	fx.wantNoLegacyKeys()
 	if files, _ := fx.node.retained.Size(); files == 0 {
-		t.Error("the shelf is empty")
+		t.Error("no segments are retained")
 	}
 	if _, err := fx.sendMail(testBody(1, spool.ChunkBytes*2), "jansen"); err != nil {
 		t.Fatal(err)
@@ -266,7 +266,7 @@ func TestPreFilterDirectoryOpensIntact(t *testing.T) {
 		if len(r.Bounced) == 0 {
 			dsns, oerr := reader.PendingDSNs(spool.DSNKey{}, 10)
 			if oerr != nil || len(dsns) != 1 || dsns[0].From != "sender@example.net" {
-				t.Errorf("owed is %+v, %v", dsns, oerr)
+				t.Errorf("pending DSNs are %+v, %v", dsns, oerr)
 			}
 		}
 	}
@@ -279,6 +279,6 @@ func TestPreFilterDirectoryOpensIntact(t *testing.T) {
 	fx.wantVerified()
 	h, o := offlineOptions(fx.disk, "/data", "n1")
 	if id, _, err := datadir.LoadIdentity(h, o.Dir, "", false); err != nil || id.Format != datadir.Format {
-		t.Errorf("what the filter writes would stand in a directory of form %d, %v", id.Format, err)
+		t.Errorf("what the filter writes would appear in a directory of form %d, %v", id.Format, err)
 	}
 }

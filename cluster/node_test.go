@@ -249,7 +249,7 @@ func TestAFailingDiskStopsTheNodeAndAcknowledgesNothing(t *testing.T) {
 	select {
 	case <-fx.fatal:
 	case <-time.After(time.Minute):
-		t.Error("nobody was told that the disk failed")
+		t.Error("the disk failure was not reported")
 	}
 	if _, err := fx.sendMail("later", "jansen"); mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("a stopped node answers %v, want unavailable", err)

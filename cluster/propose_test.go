@@ -169,7 +169,7 @@ func TestCloseFailsPendingProposals(t *testing.T) {
 	}
 	for err := range errs {
 		if mail.KindOf(err) != mail.Unavailable {
-			t.Errorf("who waited is told %v, want unavailable", err)
+			t.Errorf("the waiting caller got %v, want unavailable", err)
 		}
 	}
 	release()

@@ -55,7 +55,7 @@ func TestRolledBackNodeWithholdsVoteFromShorterLog(t *testing.T) {
 		return nil
 	})
 	if warning, _ := b.RollbackWarning(); warning != "" {
-		t.Errorf("one that was off is not one that has forgotten: %s", warning)
+		t.Errorf("an offline node was mistaken for a rolled-back node: %s", warning)
 	}
 	for range 100 {
 		if b.IsLeader() || f.IsLeader() {
@@ -67,7 +67,7 @@ func TestRolledBackNodeWithholdsVoteFromShorterLog(t *testing.T) {
 	release()
 	tc.waitConverged()
 	if m := f.countMessages(t, "account/jansen"); m != 20 {
-		t.Errorf("%d of 20 letters are there", m)
+		t.Errorf("%d of 20 messages are there", m)
 	}
 	tc.eventually("it says that it has all again", func() error {
 		if warning, ongoing := f.RollbackWarning(); ongoing || !strings.Contains(warning, "recovered the missing entries from its peers") {

@@ -196,7 +196,7 @@ func TestCARotationsAreLimited(t *testing.T) {
 		}
 	}
 	if m, _, err := l.Membership().Member(l.name); err != nil || len(m.PreviousCerts) > membership.MaxPreviousCerts/2 {
-		t.Errorf("there is no room for the certificate that replaces this one: %d, %v", len(m.PreviousCerts), err)
+		t.Errorf("there is no capacity for the certificate that replaces this one: %d, %v", len(m.PreviousCerts), err)
 	}
 }
 
@@ -305,10 +305,10 @@ func TestNodeRemovedBeforeRotationGetsRevokedError(t *testing.T) {
 		t.Fatal(err)
 	}
 	off.Node = n
-	tc.eventually("it hears that it was removed", func() error {
+	tc.eventually("it learns that it was removed", func() error {
 		var r *pki.AuthError
 		if _, err := off.fetchStatus(t.Context(), l.name); !errors.As(err, &r) || r.Reason != pki.Revoked {
-			return fmt.Errorf("it hears: %v", err)
+			return fmt.Errorf("it gets: %v", err)
 		}
 		return nil
 	})

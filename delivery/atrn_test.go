@@ -47,14 +47,14 @@ func TestFirewalledCustomerReceivesMailByATRN(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
 		if _, err := f.requestATRN(f.pusher); mail.KindOf(err) != mail.NotFound {
-			t.Errorf("without mail he hears %v", err)
+			t.Errorf("without mail the client gets %v", err)
 		}
 		for _, body := range []string{"1\r\n", "2\r\n", "3\r\n"} {
 			f.enqueueFor("jansen", body)
 		}
 		f.advance(time.Minute)
 		if q := f.accountQueue("jansen"); !q.Failing {
-			t.Fatalf("his server was reached: %+v", q)
+			t.Fatalf("the client's server was reached: %+v", q)
 		}
 		done, err := f.requestATRN(f.pusher)
 		if err != nil {
@@ -62,10 +62,10 @@ func TestFirewalledCustomerReceivesMailByATRN(t *testing.T) {
 		}
 		<-done
 		if m.bodies() != "1 2 3" || m.connections() != 1 {
-			t.Errorf("he got %q over %d connections", m.bodies(), m.connections())
+			t.Errorf("the client got %q over %d connections", m.bodies(), m.connections())
 		}
 		if strings.Contains(m.transcript(), "BDAT") {
-			t.Error("he got chunks, of which fetchmail passes on whole lines only")
+			t.Error("the client got chunks, of which fetchmail passes on whole lines only")
 		}
 		f.advance(time.Second)
 		f.wantQueued(customerQueue, 0)
@@ -84,7 +84,7 @@ func TestOnlyTheDomainsThatAreAskedForGoOverTheConnection(t *testing.T) {
 		f.advance(time.Minute)
 		next := f.accountQueue("jansen").Next
 		if _, err := f.requestATRN(f.pusher, "other.example"); mail.KindOf(err) != mail.NotFound {
-			t.Errorf("for a domain without mail he hears %v", err)
+			t.Errorf("for a domain without mail the client gets %v", err)
 		}
 		done, err := f.requestATRN(f.pusher, "shop.example")
 		if err != nil {
@@ -92,7 +92,7 @@ func TestOnlyTheDomainsThatAreAskedForGoOverTheConnection(t *testing.T) {
 		}
 		<-done
 		if m.bodies() != "shop both" || strings.Contains(m.transcript(), "@jansen.example") {
-			t.Errorf("he got %q:\n%s", m.bodies(), m.transcript())
+			t.Errorf("the client got %q:\n%s", m.bodies(), m.transcript())
 		}
 		f.advance(time.Second)
 		f.wantQueued(customerQueue, 2)
@@ -123,7 +123,7 @@ func TestACustomerWhoseServerIsDownHasFailedNoAttempt(t *testing.T) {
 			t.Errorf("the message was tried: %+v", left[0])
 		}
 		if len(f.pendingDSNs()) != 0 {
-			t.Error("its sender is told")
+			t.Error("its sender is notified")
 		}
 	})
 }
@@ -140,7 +140,7 @@ func TestATRNTakesOverRunningSession(t *testing.T) {
 				f.advance(time.Second)
 			}
 			if f.accountQueue("jansen").Claim == nil {
-				t.Fatal("no session is at work")
+				t.Fatal("no session is running")
 			}
 			done, err := f.requestATRN(f.nodes[node].Pusher)
 			if err != nil {
@@ -150,7 +150,7 @@ func TestATRNTakesOverRunningSession(t *testing.T) {
 			f.advance(time.Second)
 		}
 		if m.bodies() != "n1 n2 n3" {
-			t.Errorf("he got %q", m.bodies())
+			t.Errorf("the client got %q", m.bodies())
 		}
 		f.wantQueued(customerQueue, 0)
 	})
@@ -177,7 +177,7 @@ func TestATRNStopsGracefully(t *testing.T) {
 		}()
 		push(c, stop)
 		if m.bodies() != "1" || !strings.Contains(m.transcript(), "QUIT") {
-			t.Errorf("he got %q:\n%s", m.bodies(), m.transcript())
+			t.Errorf("the client got %q:\n%s", m.bodies(), m.transcript())
 		}
 		f.wantQueued(customerQueue, 1)
 	})

@@ -24,7 +24,7 @@ func TestTheLeaderGivesSessionsToAllNodes(t *testing.T) {
 		}
 		f.advance(time.Second)
 		if running := f.countSessions(); running["n1"] != 4 || running["n2"] != 4 || running["n3"] != 4 {
-			t.Fatalf("sessions at work: %v", running)
+			t.Fatalf("sessions running: %v", running)
 		}
 		f.advanceAndSample(5*time.Minute, 10*time.Second)
 		f.wantDelivered(servers, "1")

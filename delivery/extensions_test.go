@@ -30,7 +30,7 @@ func (f *fixture) wantBounceStatus(status string) spool.DSNRecipient {
 	f.wantQueued(customerQueue, 0)
 	o := f.pendingDSNs()
 	if len(o) != 1 || len(o[0].To) != 1 || o[0].To[0].Reply.Status.String() != status || o[0].To[0].Action != spool.NotifyFailed {
-		f.t.Fatalf("owed: %+v", o)
+		f.t.Fatalf("pending DSNs: %+v", o)
 	}
 	return o[0].To[0]
 }
@@ -263,7 +263,7 @@ func TestTLSPolicies(t *testing.T) {
 		"require, with other codes":          {"require", true, false, unusualCodes, "", true, 1},
 		"require, not offered":               {"require", false, false, nil, "does not offer STARTTLS", false, 1},
 		"require, broken":                    {"require", true, false, broken, "TLS", false, 1},
-		"verify, certificate of nobody":      {"verify", true, false, nil, "certificate", false, 1},
+		"verify, untrusted certificate":      {"verify", true, false, nil, "certificate", false, 1},
 		"verify, certificate that is known":  {"verify", true, true, nil, "", true, 1},
 		"verify, offered by an injection":    {"verify", true, true, injected, "sent extra data after its STARTTLS reply", false, 1},
 		"require, refused by the server":     {"require", true, false, func(_ *mxConn, l string) (string, bool) { return "454 4.7.0 no", l == "STARTTLS" }, "454 4.7.0 no", false, 1},

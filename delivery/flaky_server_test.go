@@ -99,7 +99,7 @@ func TestRecipientsThatWereTooManyGetATransactionOfTheirOwn(t *testing.T) {
 				t.Fatalf("%+v", got)
 			}
 			if o := f.pendingDSNs(); len(o) != 1 || o[0].To[0].Address != "full@jansen.example" {
-				t.Fatalf("owed: %+v", o)
+				t.Fatalf("pending DSNs: %+v", o)
 			}
 		})
 	}
@@ -281,7 +281,7 @@ func runFlakyServer(t *testing.T, f *fixture, rng *rand.Rand) {
 	f.advance(2 * time.Hour)
 	f.wantQueued(customerQueue, 0)
 	if q := f.accountQueue("jansen"); q.Claim != nil {
-		t.Errorf("a session is still at work: %+v", q)
+		t.Errorf("a session is still running: %+v", q)
 	}
 	dsns := map[string]int{}
 	for _, o := range f.pendingDSNs() {
@@ -292,7 +292,7 @@ func runFlakyServer(t *testing.T, f *fixture, rng *rand.Rand) {
 	for _, id := range all {
 		reply := s.replies[id]
 		if bounces := dsns[id]; reply == "" || bounces > 1 || bounces == 1 != (reply[0] == '5') {
-			t.Errorf("%s was told %q, and has %d bounces", id, reply, bounces)
+			t.Errorf("%s received %q, and has %d bounces", id, reply, bounces)
 		}
 	}
 }

@@ -167,6 +167,6 @@ func pushToGoSMTP(t *testing.T, chunking, withTLS bool) {
 		}
 	}
 	if n := len(f.pendingDSNs()); n != 36 {
-		t.Fatal(n, "bounces owed")
+		t.Fatal(n, "bounces pending")
 	}
 }

@@ -21,7 +21,7 @@ func (f *fixture) sendAndWantQueued(d time.Duration, outcome spool.Outcome, reas
 		f.t.Fatalf("outcome %s, words %q; want %s, %q", q.LastOutcome, q.LastReason, outcome, reason)
 	}
 	if q.Claim != nil {
-		f.t.Fatal("the session is still at work")
+		f.t.Fatal("the session is still running")
 	}
 	if wait := q.Next.Sub(q.LastAttempt); wait < 19*time.Minute || wait > 31*time.Minute {
 		f.t.Fatal("the next attempt comes after", wait)

@@ -72,7 +72,7 @@ func TestUnknownUserRejectedAfterData(t *testing.T) {
 			t.Errorf("returned: %v, %+v", bounced, f.pendingDSNs())
 		}
 		if cache.mu.Lock(); slices.ContainsFunc(cache.recorded, func(s string) bool { return strings.HasSuffix(s, "550") }) {
-			t.Errorf("somebody is told: %q", cache.recorded)
+			t.Errorf("unexpectedly recorded: %q", cache.recorded)
 		}
 		cache.mu.Unlock()
 	})

@@ -118,7 +118,7 @@ func TestFullListRefuses(t *testing.T) {
 		t.Fatal("want two to fit")
 	}
 	if !p.Add(planStart, dueItem("a", 10)) {
-		t.Fatal("one that waits already needs no room")
+		t.Fatal("an already waiting queue needs no slot")
 	}
 }
 
@@ -291,7 +291,7 @@ func TestPlanHasBacklogWhileADueQueueWaits(t *testing.T) {
 	}
 	p.Done(spool.AccountQueue("a"))
 	if p.Next(planStart); p.HasBacklog() {
-		t.Fatal("crowded, and nobody waits")
+		t.Fatal("at capacity with no waiters")
 	}
 }
 

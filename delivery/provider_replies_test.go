@@ -127,7 +127,7 @@ func TestSpamRejectionRecordsAbuse(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(evidence) != 1 || evidence[0].Client.String() != "jansen/exchange" || evidence[0].Kind != relay.RejectedAsSpam || len(f.pendingDSNs()) != 1 {
-			t.Errorf("%+v, owed %+v", evidence, f.pendingDSNs())
+			t.Errorf("%+v, pending DSNs %+v", evidence, f.pendingDSNs())
 		}
 	})
 }
@@ -146,8 +146,8 @@ func TestNobodyGetsACustomersServerBlocked(t *testing.T) {
 	}{
 		{"a large receiver", "aspmx.l.google.com", jansen, "info@jansen.example", 20},
 		{"anybody", "mx.world.example", jansen, "info@jansen.example", maxComplaintsPerNetwork},
-		{"what he forwards", "aspmx.l.google.com", &spool.Sender{Login: "jansen", Forwarded: true}, "x@else.example", 0},
-		{"what he returns", "aspmx.l.google.com", jansen, mail.Null, 0},
+		{"what the customer forwards", "aspmx.l.google.com", &spool.Sender{Login: "jansen", Forwarded: true}, "x@else.example", 0},
+		{"what the customer returns", "aspmx.l.google.com", jansen, mail.Null, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {

@@ -51,7 +51,7 @@ func TestPushesUpdateRecipientCache(t *testing.T) {
 			}
 			return ""
 		}, nil},
-		"nobody asked": {false, func(string) string { return "" }, nil},
+		"not requested": {false, func(string) string { return "" }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {

@@ -92,10 +92,10 @@ func TestWrongHostBouncesNothing(t *testing.T) {
 		f.advance(3 * time.Hour)
 		f.wantQueued(customerQueue, 60)
 		if transcript := m.transcript(); len(f.pendingDSNs()) != 0 || strings.Contains(transcript, "BDAT") || strings.Contains(transcript, "DATA") {
-			t.Fatalf("%d returned; the server was told:\n%.1000s", len(f.pendingDSNs()), transcript)
+			t.Fatalf("%d returned; the server received:\n%.1000s", len(f.pendingDSNs()), transcript)
 		}
 		if problem := f.problem(customerQueue); problem == nil || replyclass.Class(problem.Rejection.Category) != replyclass.RelayDenied || problem.Rejection.Reply.Code != 550 {
-			t.Fatalf("nobody will hear of it: %+v", problem)
+			t.Fatalf("it is not reported: %+v", problem)
 		}
 		fixed.Store(true)
 		f.markRouteChanged()
@@ -123,7 +123,7 @@ func TestWrongHostThatDefersIsReported(t *testing.T) {
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 2)
 		if problem := f.problem(customerQueue); problem == nil || replyclass.Class(problem.Rejection.Category) != replyclass.RelayDenied || problem.Rejection.Reply.Code != 454 {
-			t.Fatalf("nobody will hear of it: %+v", problem)
+			t.Fatalf("it is not reported: %+v", problem)
 		}
 		fixed.Store(true)
 		f.advance(time.Hour)
@@ -154,7 +154,7 @@ func TestAServerThatKnowsItsPostmasterIsBelieved(t *testing.T) {
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 0)
 		if o := f.pendingDSNs(); len(o) != 2 || o[0].To[0].Reply.Code != 550 || m.bodies() != "1" || f.problem(customerQueue) != nil {
-			t.Fatalf("owed %+v, arrived %+v", o, m.received())
+			t.Fatalf("pending DSNs %+v, arrived %+v", o, m.received())
 		}
 	})
 }
@@ -648,7 +648,7 @@ func TestASuccessOnTheOldRouteSaysNothingOfTheNewOne(t *testing.T) {
 		f.advance(5 * time.Hour)
 		f.wantQueued(customerQueue, 10)
 		if transcript := wrongHost.transcript(); len(f.pendingDSNs()) != 0 || strings.Contains(transcript, "BDAT") {
-			t.Fatalf("%d returned; the stranger was told:\n%.1000s", len(f.pendingDSNs()), transcript)
+			t.Fatalf("%d bounced; the wrong host received:\n%.1000s", len(f.pendingDSNs()), transcript)
 		}
 	})
 }

@@ -87,13 +87,13 @@ func TestMailThatRequiresTLSWaitsForAPolicy(t *testing.T) {
 		f.enqueueWithTLS(mail.TLSRequired, "a secret")
 		f.advance(time.Minute)
 		if left := f.wantQueued(outboundQueue, 1); len(f.pendingDSNs()) > 0 || !strings.Contains(left[0].To[0].LastReply.Text, "cannot fetch the domain's MTA-STS policy: no answer") {
-			t.Errorf("%+v, owed %v", left, f.pendingDSNs())
+			t.Errorf("%+v, pending DSNs %v", left, f.pendingDSNs())
 		}
 		policy.available.Store(true)
 		f.advance(time.Hour)
 		f.wantQueued(outboundQueue, 0)
 		if len(f.pendingDSNs()) > 0 {
-			t.Errorf("owed %v", f.pendingDSNs())
+			t.Errorf("pending DSNs %v", f.pendingDSNs())
 		}
 	})
 }
@@ -105,7 +105,7 @@ func TestRequireTLSNeedsCompliantServer(t *testing.T) {
 	}{
 		{"all is well", "world.example", "world.example", "", append(slices.Clone(allExtensions), "REQUIRETLS")},
 		{"the next step is not promised", "world.example", "world.example", "does not support REQUIRETLS", allExtensions},
-		{"nobody knows whose server it is", "other.example", "world.example", "not validated by DNSSEC or an MTA-STS policy", append(slices.Clone(allExtensions), "REQUIRETLS")},
+		{"server owner unknown", "other.example", "world.example", "not validated by DNSSEC or an MTA-STS policy", append(slices.Clone(allExtensions), "REQUIRETLS")},
 		{"the certificate is another's", "world.example", "other.example", "the certificate is valid for other.example", append(slices.Clone(allExtensions), "REQUIRETLS")},
 	} {
 		withFixture(t, func(t *testing.T, f *fixture) {
@@ -120,12 +120,12 @@ func TestRequireTLSNeedsCompliantServer(t *testing.T) {
 			dsns := f.pendingDSNs()
 			if c.want == "" {
 				if got := m.received(); len(dsns) > 0 || len(got) != 1 || !got[0].secure || !strings.HasSuffix(got[0].from, " REQUIRETLS") {
-					t.Errorf("%s: arrived %+v, owed %v", c.name, got, dsns)
+					t.Errorf("%s: arrived %+v, pending DSNs %v", c.name, got, dsns)
 				}
 				return
 			}
 			if len(m.received()) > 0 || len(dsns) != 1 {
-				t.Fatalf("%s: %d messages arrived, and %d notifications are owed", c.name, len(m.received()), len(dsns))
+				t.Fatalf("%s: %d messages arrived, and %d notifications are pending", c.name, len(m.received()), len(dsns))
 			}
 			if reply := dsns[0].To[0].Reply; reply.Status != (mail.Status{5, 7, 30}) || !strings.Contains(reply.Text, c.want) {
 				t.Errorf("%s: %v, want something about %q", c.name, reply, c.want)

@@ -216,7 +216,7 @@ func TestReloadDuringLookupInvalidatesRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r, err := f.rulesFor(jansen); err != nil || r.Spam != policy.Reject {
-		t.Errorf("after the reload his spam is still to be %s: %v", r.Spam, err)
+		t.Errorf("after the reload the customer's spam is still to be %s: %v", r.Spam, err)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestMailComesWhileSettingsChange(t *testing.T) {
 		all.Go(func() {
 			for range 30 {
 				if f.CheckConnection(sampleClient.Addr.Addr()) != nil {
-					t.Error("he is refused")
+					t.Error("the sender is refused")
 				}
 				runChain(t, f, receivedMessage(signed))
 			}
@@ -339,11 +339,11 @@ func TestADomainCanDoWithoutTheFilter(t *testing.T) {
 		t.Fatal(err)
 	}
 	if o := runChain(t, f, receivedMessage(signed)); o.Verdict != policy.Accept || o.PrependHeaders != "" {
-		t.Errorf("it was looked at: %+v", o)
+		t.Errorf("it was checked: %+v", o)
 	}
 	other := jansen
 	other.Domain = &directory.Domain{Name: "other.example", Login: "jansen"}
 	if r, err := f.rulesFor(other); err != nil || r.Off {
-		t.Errorf("his other domain is without it, too: %v", err)
+		t.Errorf("the customer's other domain is without it, too: %v", err)
 	}
 }

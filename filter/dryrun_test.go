@@ -46,7 +46,7 @@ func (emptyNetwork) ListenPacket(string, string) (net.PacketConn, error) {
 	return nil, errors.ErrUnsupported
 }
 func (n emptyNetwork) Dial(context.Context, string, netip.Addr, string) (net.Conn, error) {
-	n.t.Error("somebody was called")
+	n.t.Error("unexpected callout")
 	return nil, errors.ErrUnsupported
 }
 
@@ -171,10 +171,10 @@ func TestDryRunRunsAllStagesWithoutSideEffects(t *testing.T) {
 		t.Errorf("a customer without the filter: %+v", got)
 	}
 	if _, err := f.DryRun(t.Context(), policy.DryRunRequest{To: "x@else.example"}, messageOf(savedMessage)); mail.KindOf(err) != mail.NotFound {
-		t.Errorf("for a stranger: %v", err)
+		t.Errorf("for an external sender: %v", err)
 	}
 	if _, err := f.DryRun(t.Context(), policy.DryRunRequest{}, messageOf("To: x@else.example\r\n\r\n")); mail.KindOf(err) != mail.Invalid {
-		t.Errorf("for nobody here: %v", err)
+		t.Errorf("for an unknown recipient: %v", err)
 	}
 }
 
@@ -273,7 +273,7 @@ func TestDryRunForDomain(t *testing.T) {
 		}
 	}
 	if _, err := f.DryRun(t.Context(), policy.DryRunRequest{Domain: "else.example"}, messageOf(to+"\r\nHello\r\n")); mail.KindOf(err) != mail.NotFound || err.Error() != "else.example is not a customer domain" {
-		t.Errorf("nobody's domain: %v", err)
+		t.Errorf("unknown domain: %v", err)
 	}
 
 	// What a stage needs is told, that of others for it included.

@@ -24,7 +24,7 @@ func TestGreylistingDelaysUnknownServer(t *testing.T) {
 
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "452 4.7.1")
 		if len(fx.rejected) != 1 || fx.rejected[0].Login != "jansen" || fx.rejected[0].To[0] != "info@jansen.example" {
-			t.Errorf("the attempt does not stand in the history: %+v", fx.rejected)
+			t.Errorf("the attempt does not appear in the history: %+v", fx.rejected)
 		}
 		time.Sleep(4 * time.Minute)
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "452 4.7.1")
@@ -237,7 +237,7 @@ func TestHarvestDefenseStillAcceptsKnownRecipients(t *testing.T) {
 			}
 		}
 		if r := c.cmd("RCPT TO:<sales@jansen.example>"); r[:9] != "450 4.7.1" {
-			t.Errorf("he hears that sales exists: %s", r)
+			t.Errorf("the sender learns that sales exists: %s", r)
 		}
 		if r := c.cmd("RCPT TO:<info@jansen.example>"); r[:3] != "250" {
 			t.Errorf("a known recipient: %s", r)

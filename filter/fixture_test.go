@@ -243,7 +243,7 @@ var scoreReasons = regexp.MustCompile(`\(\d+\.\d\)|^(rspamd|clamd|sieve|milter\S
 // assertKnownCause fails a story in which something happens to mail for which customers' pages have no words.
 func (fx *fixture) assertKnownCause(v history.Verdict, reason, reply string) {
 	if v != history.Accept && policy.CauseOf(reason, reply) == policy.CauseOther && !scoreReasons.MatchString(reason) {
-		fx.t.Errorf("nobody tells the customer what %q (%s) means: add it to filter/policy/cause.go", reason, reply)
+		fx.t.Errorf("no customer explanation for %q (%s): add it to filter/policy/cause.go", reason, reply)
 	}
 }
 

@@ -126,7 +126,7 @@ func TestForgedSenderGetsNoBackscatter(t *testing.T) {
 		fx.addCustomer("piet", false)
 		fx.sendExpect(externalIP, "piet@piet.example", sampleMessage, jansen, "250")
 		if c := fx.takeOne(); !strings.Contains(string(c.copy.From), "=office.example=boss@") {
-			t.Errorf("what a stranger sends as a customer leaves in the name of %s", c.copy.From)
+			t.Errorf("what an external sender sends as a customer leaves in the name of %s", c.copy.From)
 		}
 	})
 }
@@ -167,7 +167,7 @@ func TestMailThatComesBackStaysWithItsCustomer(t *testing.T) {
 		}
 		fx.sendExpect(externalIP, anna, looped, []string{"info@piet.example"}, "250")
 		if got := destinations(fx.takeCopies()); got != "out/else.example piet@else.example" {
-			t.Errorf("for somebody else it goes to %s", got)
+			t.Errorf("for another address it goes to %s", got)
 		}
 		// Each copy leaves on behalf of one customer.
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{"info@jansen.example", "info@piet.example", "x@piet.example"}, "452 4.5.3", "250")

@@ -194,7 +194,7 @@ func TestSpoofedAuthor(t *testing.T) {
 			name, client, from, head string
 			spoofed                  bool
 		}{
-			{"a stranger", externalIP, anna, "From: anna@world.example", false},
+			{"an external sender", externalIP, anna, "From: anna@world.example", false},
 			{"the plain case", externalIP, anna, "From: The Boss <boss@Jansen.Example>", true},
 			{"the domain as sender, from elsewhere", externalIP, "boss@jansen.example", "From: boss@jansen.example", true},
 			{"the domain itself", "192.0.2.10", "boss@jansen.example", "From: boss@jansen.example", false},

@@ -22,10 +22,10 @@ func TestABucketFillsAgain(t *testing.T) {
 		t.Errorf("%d at once", n)
 	}
 	if n := countAllowed(netip.MustParseAddr("2001:db8::2")); n != 0 {
-		t.Errorf("%d more from his next address", n)
+		t.Errorf("%d more from the sender's next address", n)
 	}
 	if n := countAllowed(netip.MustParseAddr("192.0.2.1")); n != 3 {
-		t.Errorf("%d from somebody else", n)
+		t.Errorf("%d from another sender", n)
 	}
 	at = at.Add(2 * time.Second)
 	if n := countAllowed(a); n != 2 {

@@ -55,7 +55,7 @@ func TestBusyConnectionIsNotEvicted(t *testing.T) {
 	first, second, third := one.MarkBusy(), one.MarkBusy(), two.MarkBusy()
 	first()
 	if l.acquire("192.0.2.2:1") != nil {
-		t.Error("a place of somebody who is at work was taken")
+		t.Error("an active connection was evicted")
 	}
 	second()
 	if l.acquire("192.0.2.2:1") == nil {

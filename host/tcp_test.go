@@ -35,7 +35,7 @@ func TestUnackedBytesAreThoseThatTheOtherSideHasNotTaken(t *testing.T) {
 	}
 	fillSocketBuffers(c)
 	if Unacked(c) == 0 {
-		t.Error("what the other side has no room for does not count")
+		t.Error("data the peer cannot buffer does not count")
 	}
 }
 

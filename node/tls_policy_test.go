@@ -79,7 +79,7 @@ func TestTLSPoliciesUseTheDeliveryResolver(t *testing.T) {
 	defer mu.Unlock()
 	for _, name := range []string{"_25._tcp.mx.world.example.", "_mta-sts.world.example."} {
 		if !slices.Contains(queried, name) {
-			t.Errorf("nobody has asked for %s, but for %q", name, queried)
+			t.Errorf("no query for %s; got %q", name, queried)
 		}
 	}
 }

@@ -21,7 +21,7 @@ func TestACustomerMirrorsAndResendsMail(t *testing.T) {
 	b.post(base, "keep", "72h", "password", "short").wantPage(base, "at least 12 characters. Nothing was changed")
 	b.post(base, "keep", "72h", "password", password).wantPage(base, "MailMirror is enabled", "No copies are currently stored")
 	if strings.Contains(b.body, password) || strings.Contains(fx.log.String(), password) {
-		t.Error("the password is shown again, or stands in the log")
+		t.Error("the password is shown again, or appears in the log")
 	}
 	fx.sendMailTo("info@jansen.example")
 

@@ -29,7 +29,7 @@ func TestLoginReturnsToTheRequestedPage(t *testing.T) {
 	fx.must(nil, fx.admin.EndSessions(t.Context(), "", "person/marloes"))
 	b.get("/people/marloes").wantPage("/login", "Your session has expired")
 	if next := b.url.Query().Get("next"); next != "/people/marloes" {
-		t.Errorf("he goes on at %q", next)
+		t.Errorf("the user goes on at %q", next)
 	}
 	b.logIn("marloes", marloes).wantPage("/", "Find a message")
 	// A second log-in in the same browser ends the first, whatever the browser sends along.
@@ -158,7 +158,7 @@ func TestALoginLinkWorksOnceAndOnlyByPOST(t *testing.T) {
 	}
 	b.get(link).wantPage("/link", "This link can be used only once")
 	if _, token, _ := strings.Cut(link, "t="); strings.Contains(strings.Join(b.history, " "), token) {
-		t.Error("the link stands in the page, or in the browser's history")
+		t.Error("the link appears in the page, or in the browser's history")
 	}
 	b.post("/link")
 	b.get("/me").wantPage("/me", "info@jansen.example", "Recipient (access to your own quarantine only)")
@@ -180,7 +180,7 @@ func (fx *nodeFixture) loginLink(login string) string {
 			return path
 		}
 	}
-	fx.t.Fatalf("%s has no letter with a link", login)
+	fx.t.Fatalf("%s has no notice with a link", login)
 	return ""
 }
 
@@ -288,7 +288,7 @@ func TestOIDCLogin(t *testing.T) {
 	stolen.get("/login/issuer?code=code0&state="+url.QueryEscape(issuer.LastRequest().Get("state"))).wantPage("/login/issuer", "Login with Lijnwerk failed")
 	stolen.get("/login/issuer?error=access_denied&error_description=<b>no</b>").wantPage("/login/issuer", "access_denied")
 	if strings.Contains(stolen.body, "<b>no</b>") {
-		t.Error("what a stranger writes into a link becomes a part of the page")
+		t.Error("untrusted link content is injected into the page")
 	}
 }
 

@@ -88,6 +88,6 @@ func TestNobodyGetsAPasswordThatABrowserFilledIn(t *testing.T) {
 		}
 	}
 	if seen < 4 {
-		t.Errorf("%d fields were looked at", seen)
+		t.Errorf("%d fields were checked", seen)
 	}
 }

@@ -32,7 +32,7 @@ func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 	login := url.Values{"login": {"jansen"}, "password": {password}}
 	resp, text := post("/login", login, "Origin", "https://mail.provider.example", "X-Forwarded-Proto", "HTTPS, http")
 	if resp.StatusCode != http.StatusSeeOther || len(resp.Cookies()) == 0 {
-		t.Fatalf("he cannot log in: %s %s", resp.Status, text)
+		t.Fatalf("the user cannot log in: %s %s", resp.Status, text)
 	}
 	for _, c := range resp.Cookies() {
 		if !c.Secure {
@@ -42,7 +42,7 @@ func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 	// Whose log-in has ended goes on at the page that he was at.
 	resp, _ = post("/my/settings", nil, "Origin", "https://mail.provider.example", "Referer", "https://mail.provider.example/my/history?text=a")
 	if next := resp.Header.Get("Location"); next != "/login?next=%2Fmy%2Fhistory%3Ftext%3Da" {
-		t.Errorf("he is led to %s", next)
+		t.Errorf("the user is led to %s", next)
 	}
 
 	resp, text = post("/login", login, "Origin", "https://pages.provider.example")
@@ -50,7 +50,7 @@ func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 		t.Errorf("an operator who has another name in portal.url reads %s: %s", resp.Status, text)
 	}
 	if resp, text = post("/login", login, "Origin", "https://evil.example", "Sec-Fetch-Site", "cross-site"); resp.StatusCode != http.StatusForbidden || strings.Contains(text, "portal.url") {
-		t.Errorf("a form of a stranger's page: %s: %s", resp.Status, text)
+		t.Errorf("a cross-site form: %s: %s", resp.Status, text)
 	}
 }
 

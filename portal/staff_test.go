@@ -61,7 +61,7 @@ func (fx *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch x := response.(type) {
 	case nil:
 		if !ok && r.Method == http.MethodGet {
-			fx.t.Errorf("nobody has an answer to %s", path)
+			fx.t.Errorf("no response defined for %s", path)
 		}
 		w.WriteHeader(http.StatusNoContent)
 	case wire.Problem:
@@ -212,7 +212,7 @@ func TestOutboundProblemsAppearInTheOverview(t *testing.T) {
 	fx.role, fx.account = "customer", "jansen"
 	code, page, _ := fx.request("/my/", nil)
 	if code != http.StatusOK || strings.Contains(page, "No problems found") || strings.Contains(page, "delivered normally") || !strings.Contains(page, strings.TrimSuffix(wantText, ".")) {
-		t.Errorf("%d: he reads\n%s", code, page)
+		t.Errorf("%d: the user sees\n%s", code, page)
 	}
 }
 
@@ -273,7 +273,7 @@ func TestStaffForms(t *testing.T) {
 	}
 	responses["POST /accounts"] = wire.Problem{Status: 422, Kind: "invalid", Detail: `contact: address "piet" has no @`}
 	if _, text, _ := fx.request("/customers/new", url.Values{"login": {"piet"}, "contact": {"piet"}}); !strings.Contains(text, `<span class="error" id="contact-hint">`) {
-		t.Error("what is wrong with his contact stands elsewhere:", text)
+		t.Error("the contact error is shown elsewhere:", text)
 	}
 	fx.role = "helpdesk"
 	fx.mutations = nil

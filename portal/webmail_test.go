@@ -120,7 +120,7 @@ func TestACustomerAnswersThroughTheRelay(t *testing.T) {
 		out = append(out, row)
 	}
 	if len(out) != 1 || len(out[0].Recipients) != 2 || out[0].Sender != "jansen@provider.example" {
-		t.Fatalf("to the world: %+v", out)
+		t.Fatalf("outbound: %+v", out)
 	}
 	var text strings.Builder
 	fx.must(nil, fx.admin.Body(t.Context(), &text, out[0].QueueID, false))

@@ -131,7 +131,7 @@ func TestAStopAmidAPushLosesNothing(t *testing.T) {
 			t.Errorf("the stop took %s", took)
 		}
 		if n := len(s.Deliveries()); n == 0 || n == len(messages) {
-			t.Fatalf("%d letters had come; the push should have been at work", n)
+			t.Fatalf("%d messages had come; the push should have been running", n)
 		}
 		w.Sleep(time.Minute)
 		w.Start()

@@ -26,7 +26,7 @@ func (w *World) sendUntilAccepted(interval time.Duration, maxTries int, messages
 			return tries
 		}
 		if tries == maxTries {
-			w.Fatalf("%d letters are not taken after %d tries: %s", len(pending), tries, pending[0].LastReply())
+			w.Fatalf("%d messages are not taken after %d tries: %s", len(pending), tries, pending[0].LastReply())
 		}
 		if tries > 0 {
 			w.Sleep(interval)
@@ -43,7 +43,7 @@ func TestAGreylistedServerIsKnownAfterACrash(t *testing.T) {
 		w.AddAccountWith("jansen", enableFilter)
 		first := w.TrySendMail(1)[0]
 		if !strings.HasPrefix(first.LastReply(), "452 4.7.1") {
-			w.Fatalf("the first letter of a server that nobody knows is answered %q", first.LastReply())
+			w.Fatalf("the first message from an unknown server got %q", first.LastReply())
 		}
 		w.Sleep(5 * time.Second)
 		w.Crash()

@@ -106,7 +106,7 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 		w.mustResend(backup, wire.MirrorCount{Send: 17, Waiting: 1})
 		w.Sleep(10 * time.Second)
 		if m := w.getMirror(); m.Sending.State != wire.SendingRuns || m.Sending.Done < 4 || m.Sending.Done > 5 {
-			w.Errorf("while his server is away: %+v", m.Sending)
+			w.Errorf("while the customer's server is away: %+v", m.Sending)
 		}
 		w.must("post", w.Send(w.NewMessage(300_000, "jansen"))) // there is room for new mail
 		w.SetOnline("jansen")
@@ -114,13 +114,13 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 		w.Sleep(time.Minute)
 		after := s.Deliveries()
 		if len(before) != 19 || len(after) != 21 {
-			w.Fatalf("he had %d letters, and has %d", len(before), len(after))
+			w.Fatalf("the customer had %d messages, and has %d", len(before), len(after))
 		}
 		for _, original := range before {
 			if !slices.ContainsFunc(after, func(resent Delivery) bool {
 				return resent.From == original.From && resent.To == original.To && bytes.Equal(resent.Data, original.Data)
 			}) {
-				w.Errorf("letter %d is not as it was", original.Number)
+				w.Errorf("message %d is not as it was", original.Number)
 			}
 		}
 		if got, err := w.tryResend(wire.SendMirror{Password: mirrorPassword, Since: backup, Until: backup.Add(14 * time.Hour)}); err != nil || got != (wire.MirrorCount{SentBefore: 17}) {
@@ -168,7 +168,7 @@ func TestAPowerFailureLosesNoCopyAndDoublesNone(t *testing.T) {
 				w.SetOnline("jansen")
 				w.Sleep(45 * time.Minute)
 				if got := len(s.Deliveries()); int64(got) != q.Messages {
-					w.Errorf("he has %d of %d letters", got, q.Messages)
+					w.Errorf("the customer has %d of %d messages", got, q.Messages)
 				}
 			})
 		})
@@ -285,7 +285,7 @@ func TestAPowerFailureDuringAgeBasedLogCompaction(t *testing.T) {
 				w.nas.Login("jansen")
 				w.Sleep(time.Second)
 				if m := w.getMirror(); len(s.Deliveries()) != 3 || m.Copies != 3 || w.hasWarning("keep_time") {
-					w.Errorf("%d letters, %+v", len(s.Deliveries()), m)
+					w.Errorf("%d messages, %+v", len(s.Deliveries()), m)
 				}
 			})
 		})
@@ -344,7 +344,7 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 		}))
 		w.Sleep(time.Minute)
 		if got := s.MessageNumbers(); !slices.Equal(got, []int{1, 2, 3}) {
-			w.Errorf("he has letters %v", got)
+			w.Errorf("the customer has messages %v", got)
 		}
 	})
 }
@@ -372,7 +372,7 @@ func TestMailIsTakenThoughNoCopyCanBeMade(t *testing.T) {
 			if !slices.ContainsFunc(e.Checks, func(c wire.Check) bool {
 				return c.Name == "mirror" && strings.Contains(c.Says, "is not copying your mail")
 			}) {
-				w.Errorf("he is told %+v", e.Checks)
+				w.Errorf("the customer received %+v", e.Checks)
 			}
 			return err
 		})
@@ -434,7 +434,7 @@ func TestOnlyReleasedMailIsMirrored(t *testing.T) {
 			order = append(order, strings.Fields(subject)[0])
 		}
 		if err != nil || strings.Join(order, " ") != "first second first second" {
-			w.Errorf("his queue has %v, %v", order, err)
+			w.Errorf("the customer's queue has %v, %v", order, err)
 		}
 	})
 }
@@ -455,12 +455,12 @@ func TestResendWaitsForQuotaAndLeavesSomeForNewMail(t *testing.T) {
 		w.Sleep(time.Minute)
 		late := w.NewMessage(30_000, "jansen")
 		if w.must("post", w.Send(late)); !late.IsAccepted() {
-			w.Errorf("new mail hears %s", late.LastReply())
+			w.Errorf("new mail gets %s", late.LastReply())
 		}
 		w.SetOnline("jansen")
 		w.Sleep(6 * time.Minute)
 		if m := w.getMirror(); m.Sending.State != wire.SendingFinished || m.Sending.Done != 2 || len(s.Deliveries()) != 4 {
-			w.Errorf("he has %v; %+v", s.MessageNumbers(), m.Sending)
+			w.Errorf("the customer has %v; %+v", s.MessageNumbers(), m.Sending)
 		}
 	})
 }

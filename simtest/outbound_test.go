@@ -24,7 +24,7 @@ func (w *World) causeBounce() *Message {
 	msg := w.NewMessage(smallMessageSize, "nobody@jansen.example")
 	w.must("post", w.Send(msg))
 	if !msg.IsAccepted() {
-		w.Fatalf("the letter was not taken: %s", msg.LastReply())
+		w.Fatalf("the message was not taken: %s", msg.LastReply())
 	}
 	return msg
 }
@@ -80,7 +80,7 @@ func TestANullMXTakesNoMail(t *testing.T) {
 			t.Errorf("%d notifications wait", n)
 		}
 		if n := w.journal.count("failed"); n != 2 {
-			t.Errorf("%d failures are in the log; expected the letter's and the notification's", n)
+			t.Errorf("%d failures are in the log; expected the message's and the notification's", n)
 		}
 	})
 }
@@ -176,7 +176,7 @@ func TestARouteLoopIsDetected(t *testing.T) {
 		msg := w.SendMail(1)[0]
 		w.Sleep(time.Hour)
 		if n := w.QueueLen("account/jansen"); n != 1 {
-			t.Errorf("%d letters wait", n)
+			t.Errorf("%d messages wait", n)
 		}
 		if q := w.Queue("jansen"); !strings.Contains(q.LastReason, "loops back") || q.LastOutcome != spool.OutcomeFailed {
 			t.Errorf("the queue says %s, %q", q.LastOutcome, q.LastReason)

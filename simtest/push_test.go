@@ -25,7 +25,7 @@ func TestMailIsPushedAtOnce(t *testing.T) {
 		w.Sleep(time.Second)
 		w.WantDelivered("jansen", messages...)
 		if took := w.Server("jansen").Deliveries()[0].At.Sub(messages[0].Acceptances()[0].At); took > 50*time.Millisecond {
-			t.Errorf("the first letter took %s from its 250 to the customer's server", took)
+			t.Errorf("the first message took %s from its 250 to the customer's server", took)
 		}
 	})
 }
@@ -44,7 +44,7 @@ func TestMailIsKeptInOrder(t *testing.T) {
 			w.Sleep(6 * time.Hour)
 		}
 		if n := w.QueueLen("account/jansen"); n != int64(8*daysOffline) {
-			t.Fatalf("%d letters wait after %d days", n, daysOffline)
+			t.Fatalf("%d messages wait after %d days", n, daysOffline)
 		}
 		w.SetOnline("jansen")
 		w.Sleep(21 * time.Minute)
@@ -74,7 +74,7 @@ func TestTheTimerTriesEveryTwentyMinutes(t *testing.T) {
 		w.Sleep(20*time.Minute + time.Second)
 		w.WantDelivered("jansen", messages...)
 		if q := w.Queue("jansen"); q.LastCause != spool.CauseTimer {
-			t.Errorf("the letter went for %q", q.LastCause)
+			t.Errorf("the message went for %q", q.LastCause)
 		}
 	})
 }
@@ -146,7 +146,7 @@ func TestTheSweepFindsALostTimer(t *testing.T) {
 		w.SleepUntil(5*time.Minute, "the sweep", func() bool { return w.QueueLen("account/jansen") == 0 })
 		w.WantDelivered("jansen", messages...)
 		if q := w.Queue("jansen"); q.LastCause != spool.CauseSweep {
-			t.Errorf("the letters went for %q", q.LastCause)
+			t.Errorf("the messages went for %q", q.LastCause)
 		}
 		if n, repaired := w.cluster.Metric("delivery_sweeps_total"), w.cluster.Metric("delivery_repaired_total"); n != 2 || repaired != 1 {
 			t.Errorf("%v sweeps, %v repairs; expected that of the start, and one that repaired", n, repaired)
@@ -169,7 +169,7 @@ func TestTheSweepOverridesAFarFutureTimer(t *testing.T) {
 		w.SetOnline("jansen")
 		w.Sleep(time.Hour)
 		if n := w.QueueLen("account/jansen"); n != 2 {
-			t.Fatalf("%d letters wait; the story is not told", n)
+			t.Fatalf("%d messages are queued; the scenario was not exercised", n)
 		}
 		w.Sleep(3*time.Hour + time.Minute)
 		w.WantDelivered("jansen", messages...)
@@ -224,7 +224,7 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 		w.Sleep(20 * time.Minute)
 		w.WantDelivered("jansen", messages...)
 		if q := w.Queue("jansen"); q.LastCause != spool.CauseTimer {
-			t.Errorf("the letter went for %q", q.LastCause)
+			t.Errorf("the message went for %q", q.LastCause)
 		}
 		w.SetOffline("jansen")
 		more := w.SendMail(1)
@@ -400,7 +400,7 @@ func TestRemovingMailDuringItsPush(t *testing.T) {
 		w.nas.Login("jansen")
 		w.Sleep(6 * time.Second)
 		if n := len(s.Deliveries()); n == 0 || n == 20 {
-			t.Fatalf("%d letters have come; the push should be at work", n)
+			t.Fatalf("%d messages have come; the push should be running", n)
 		}
 		var ids []mail.ID
 		for _, msg := range messages {
@@ -410,10 +410,10 @@ func TestRemovingMailDuringItsPush(t *testing.T) {
 		got := len(s.Deliveries())
 		w.Sleep(time.Hour)
 		if n := len(s.Deliveries()); n != got {
-			t.Errorf("%d letters came after they were removed", n-got)
+			t.Errorf("%d messages came after they were removed", n-got)
 		}
 		if n := w.QueueLen("account/jansen"); n != 0 {
-			t.Errorf("%d letters are still queued", n)
+			t.Errorf("%d messages are still queued", n)
 		}
 	})
 }

@@ -18,7 +18,7 @@ func TestACustomerSendsOutboundMail(t *testing.T) {
 		msg := w.NewMessage(smallMessageSize, "who@elsewhere.example")
 		w.Submit("jansen", msg)
 		if msg.IsAccepted() {
-			t.Fatal("the node took mail to the world from a server that nobody has registered")
+			t.Fatal("the node accepted outbound mail from an unregistered server")
 		}
 		w.AllowRelay("jansen")
 		var messages []*Message
@@ -30,7 +30,7 @@ func TestACustomerSendsOutboundMail(t *testing.T) {
 		w.Restart()
 		w.Sleep(time.Hour)
 		if n := len(remote.Deliveries()); n < len(messages) {
-			t.Errorf("%d of %d letters have arrived", n, len(messages))
+			t.Errorf("%d of %d messages have arrived", n, len(messages))
 		}
 	})
 }
@@ -55,7 +55,7 @@ func TestOutboundMailGetsADelayWarningThenABounce(t *testing.T) {
 			w.Sleep(time.Minute)
 			got := w.Server("jansen").Deliveries()
 			if len(got) != n {
-				t.Fatalf("anna got %d letters, want %d", len(got), n)
+				t.Fatalf("anna got %d messages, want %d", len(got), n)
 			}
 			if n == 0 {
 				return ""

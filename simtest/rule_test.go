@@ -66,12 +66,12 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 		old.Restart()
 		w.Sleep(10 * time.Second)
 		if rules := w.allRules(); len(jansen.Deliveries())+len(pietersen.Deliveries()) != 0 || accepted != 4 || len(rules) != 3 || rules[0].Held != 8 || rules[1].Matched != 6 || rules[2].PutOff != 2 {
-			w.Fatalf("%d and %d letters have arrived, %d passed the limit; %+v", len(jansen.Deliveries()), len(pietersen.Deliveries()), accepted, rules)
+			w.Fatalf("%d and %d messages have arrived, %d passed the limit; %+v", len(jansen.Deliveries()), len(pietersen.Deliveries()), accepted, rules)
 		}
 
 		w.Sleep(time.Until(held.Until) + 2*time.Second)
 		if rules := w.allRules(); len(jansen.Deliveries()) != 8 || len(pietersen.Deliveries()) != 0 || len(rules) != 2 || !rules[0].Forgotten() || w.cluster.leader().metric("rules_ended_holding", nil) != 1 {
-			w.Fatalf("when they have ended, %d and %d letters have arrived; %+v", len(jansen.Deliveries()), len(pietersen.Deliveries()), rules)
+			w.Fatalf("when they have ended, %d and %d messages have arrived; %+v", len(jansen.Deliveries()), len(pietersen.Deliveries()), rules)
 		}
 		w.mustCallAPI("release", func(ctx context.Context, c *client.Client) error {
 			_, err := c.Act(ctx, wire.Action{Action: "release", Filter: &wire.Filter{Rule: held.ID}}, nil)
@@ -79,7 +79,7 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 		})
 		w.Sleep(2 * time.Second)
 		if rules := w.allRules(); len(pietersen.Deliveries()) != 6 || len(rules) != 1 {
-			w.Errorf("%d letters were released; %+v", len(pietersen.Deliveries()), rules)
+			w.Errorf("%d messages were released; %+v", len(pietersen.Deliveries()), rules)
 		}
 	})
 }

@@ -237,7 +237,7 @@ func (sim *simulation) restartCrashedLater(n *Node) {
 		n.reap()
 		sim.startLater(n, 5*time.Minute)
 	case n.proc != nil && n.isDown() && n.proc.disk.writeErr.Load() == nil:
-		sim.w.Fatalf("%s has ended by itself: %v", n.name, n.proc.err)
+		sim.w.Fatalf("%s has exited unexpectedly: %v", n.name, n.proc.err)
 	}
 }
 

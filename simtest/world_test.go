@@ -227,7 +227,7 @@ func (sim *simulation) restartCrashed(n *Node) {
 		sim.w.Sleep(sim.randomDuration(0, 5*time.Minute))
 		n.Restart()
 	case n.proc != nil && n.isDown() && n.proc.disk.writeErr.Load() == nil:
-		sim.w.Fatalf("%s has ended by itself: %v", n.name, n.proc.err)
+		sim.w.Fatalf("%s has exited unexpectedly: %v", n.name, n.proc.err)
 	}
 }
 

@@ -25,7 +25,7 @@ func TestDigestReportsEachMessageOnce(t *testing.T) {
 	}
 	first, second := quarantine(), quarantine()
 	if _, err := s.digest(0, second, outboundQueue); err != nil || s.queue(outboundQueue).Messages != 1 {
-		t.Fatalf("nobody is told: %v", err)
+		t.Fatalf("no notification is sent: %v", err)
 	}
 	if d, err := s.reader().DigestPosition(quarantineQueue); err != nil || d != (DigestPosition{UpTo: second, At: s.now}) {
 		t.Fatalf("%+v, %v", d, err)
@@ -37,7 +37,7 @@ func TestDigestReportsEachMessageOnce(t *testing.T) {
 	}
 	third := quarantine()
 	if _, err := s.digest(second, third, outboundQueue); err != nil || s.queue(outboundQueue).Messages != 2 {
-		t.Fatalf("nobody is told of the third message: %v", err)
+		t.Fatalf("no notification is sent for the third message: %v", err)
 	}
 }
 
@@ -54,13 +54,13 @@ func TestDigestValidation(t *testing.T) {
 		}
 	}
 	if d, _ := s.reader().DigestPosition(quarantineQueue); d != (DigestPosition{}) {
-		t.Errorf("somebody was told: %+v", d)
+		t.Errorf("a notification was sent: %+v", d)
 	}
 	if got, err := s.digest(0, 7); err != nil || got.ID != 0 {
-		t.Errorf("what is worth no letter: %+v, %v", got, err)
+		t.Errorf("what needs no notice: %+v, %v", got, err)
 	}
 	if d, _ := s.reader().DigestPosition(quarantineQueue); d.UpTo != 7 {
-		t.Errorf("it is looked at again and again: %+v", d)
+		t.Errorf("it is checked again and again: %+v", d)
 	}
 }
 

@@ -310,7 +310,7 @@ func TestOutboundMailExpiresAfterFiveDays(t *testing.T) {
 	}
 	dsns, err := s.reader().PendingDSNs(DSNKey{}, 10)
 	if err != nil || len(dsns) != 1 || dsns[0].To[0].Cause != FailExpired || dsns[0].From != "sender@example.net" {
-		t.Errorf("owed: %+v, %v", dsns, err)
+		t.Errorf("pending DSNs: %+v, %v", dsns, err)
 	}
 }
 
@@ -357,7 +357,7 @@ func TestPurgeFreesSpaceImmediately(t *testing.T) {
 		return mustResult(s.fixture, func(txn *Txn) (ActResult, error) { return Act{Action: a, Items: items, By: "op"}.Apply(txn) })
 	}
 	if got := act(ActPurge); got.Missing != 1 {
-		t.Errorf("mail that nobody removed is purged: %+v", got)
+		t.Errorf("mail that was never removed is purged: %+v", got)
 	}
 	act(ActRemove)
 	if got := act(ActPurge); got.Done != 1 {
@@ -413,7 +413,7 @@ func TestMailDoesNotExpireWhileClaimed(t *testing.T) {
 		return mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 500}.Apply(txn) }).Messages
 	}
 	if n := expire(); n != 0 || s.queue(outboundQueue).Messages != 1 {
-		t.Errorf("%d messages were given up under a session at work", n)
+		t.Errorf("%d messages were given up under a session running", n)
 	}
 	s.Advance(3 * time.Minute) // its claim has passed
 	if n := expire(); n != 1 {

@@ -179,10 +179,10 @@ func (fx *fixture) checkQueues(r *state) {
 			held[it.Queue]++
 		}
 		if len(m.To) == 0 {
-			fx.Errorf("message %v is queued for nobody", it)
+			fx.Errorf("message %v is queued without recipients", it)
 		}
 		if _, ok := r.queues[it.Queue]; !ok {
-			fx.Errorf("message %v stands in a queue without a row", it)
+			fx.Errorf("message %v appears in a queue without a row", it)
 		}
 	}
 	for name, q := range r.queues {
@@ -219,7 +219,7 @@ func (fx *fixture) checkSchedule(r *state) {
 		case q.Next != 0 && !name.IsPushed():
 			fx.Errorf("queue %s, which is never pushed, is to be tried", name)
 		case q.isClaimed(fx.now) && q.Next != q.Claim.Until:
-			fx.Errorf("queue %s is claimed until %d but on the schedule at %d: nobody would see the session die", name, q.Claim.Until, q.Next)
+			fx.Errorf("queue %s is claimed until %d but scheduled at %d: a dead session would go undetected", name, q.Claim.Until, q.Next)
 		case q.Next == 0 && q.Messages > 0 && name.IsPushed() && !(q.isHeld(fx.now) && q.Hold.Until == 0):
 			fx.Errorf("queue %s holds %d messages and has no next event", name, q.Messages)
 		case q.Next != 0 && q.Messages == 0 && q.Claim == nil:
@@ -243,7 +243,7 @@ func (fx *fixture) checkIndexes(r *state) {
 	}
 	for it := range r.idIndex {
 		if _, ok := r.messages[it]; !ok {
-			fx.Errorf("the index says that message %v stands there; it does not", it)
+			fx.Errorf("the index says that message %v appears there; it does not", it)
 		}
 	}
 	for it := range r.expiry {
@@ -310,7 +310,7 @@ func (fx *fixture) checkBodies(r *state) {
 			continue
 		}
 		if at, ok := r.staged[id]; !ok || record.Refs != 0 || record.Staged != at || !slices.Equal(r.chunks[id], upTo(record.Chunks)) {
-			fx.Errorf("nobody uses body %s, staged until %d: %+v with chunks %v", id, at, record, r.chunks[id])
+			fx.Errorf("unreferenced body %s, staged until %d: %+v with chunks %v", id, at, record, r.chunks[id])
 		}
 	}
 	for id := range r.chunks {

@@ -63,12 +63,12 @@ func TestLifetimesApplyOnlyToTheirDomain(t *testing.T) {
 	dsns := s.pendingDSNs()
 	if len(dsns) != 1 || len(dsns[0].To) != 1 || dsns[0].To[0].Action != NotifyDelayed || dsns[0].To[0].RetryUntil != sent.Add(48*time.Hour) ||
 		dsns[0].To[0].Reply.Text != "the recipient's mail server is unreachable" {
-		t.Fatalf("after two days the sender is owed %+v", dsns)
+		t.Fatalf("pending DSNs after two days: %+v", dsns)
 	}
 	s.offlineFor(30*time.Minute, 1)
 	if dsns = s.pendingDSNs(); len(dsns) != 2 || len(dsns[1].To) != 1 || dsns[1].To[0].Address != "x@a.example" ||
 		!strings.HasPrefix(dsns[1].To[0].Reply.String(), "451 4.4.7 mail for a.example expires after 2d") {
-		t.Fatalf("then he is owed %+v", dsns)
+		t.Fatalf("pending DSNs afterward: %+v", dsns)
 	}
 	if msg, _, _ := s.reader().Message(agedQueue, id); len(msg.To) != 1 || msg.To[0].Address != "y@b.example" {
 		t.Errorf("it still waits for %+v", msg.To)
@@ -86,7 +86,7 @@ func TestOldMailGetsGraceAfterInterruption(t *testing.T) {
 	}
 	for name, pause := range map[string]func(*scenario, mail.ID){
 		"no node runs, or the clock leaps": func(s *scenario, _ mail.ID) { s.Advance(week) },
-		"nobody tries it": func(s *scenario, _ mail.ID) {
+		"never attempted": func(s *scenario, _ mail.ID) {
 			for range 100 {
 				s.Advance(30 * time.Minute)
 				s.enforceLifetimes()
@@ -174,6 +174,6 @@ func TestUnreadableMailGetsNoDSN(t *testing.T) {
 			Reply: mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: FaultBody + ": /var/spool/7: input/output error"}}}}}
 	})
 	if s.enforceLifetimes(); s.queue(agedQueue).Messages != 1 || len(s.pendingDSNs()) != 0 {
-		t.Errorf("its sender is owed %+v", s.pendingDSNs())
+		t.Errorf("pending DSNs: %+v", s.pendingDSNs())
 	}
 }

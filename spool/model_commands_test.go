@@ -69,7 +69,7 @@ func (m *model) drawSession(t *rapid.T, q QueueName) uint64 {
 func (m *model) wantStale(t *rapid.T, q QueueName, session uint64, stale bool) {
 	c := m.claims[q]
 	if (c.Session != session) && !stale || c.Session == session && m.isClaimed(q) && stale {
-		t.Fatalf("session %d of %s is told stale=%v; the claim is %+v", session, q, stale, c)
+		t.Fatalf("session %d of %s got stale=%v; the claim is %+v", session, q, stale, c)
 	}
 }
 
@@ -118,7 +118,7 @@ func (m *model) recordResults(t *rapid.T, name QueueName, results []Result, out 
 		m.pruneExpiry(it)
 	}
 	if out.Removed != removed || out.PendingDSNs != dsns {
-		t.Fatalf("settled %+v, want %d removed, %d owed", out, removed, dsns)
+		t.Fatalf("settled %+v, want %d removed, %d pending DSNs", out, removed, dsns)
 	}
 }
 
@@ -205,7 +205,7 @@ func (m *model) login(t *rapid.T) {
 		t.Fatalf("a login of %s: debounced %v; the last one that found mail was %v ago", name, debounced, m.now.Sub(last))
 	}
 	if messages != before.Messages {
-		t.Fatalf("a login of %s is told of %d messages, there are %d", name, messages, before.Messages)
+		t.Fatalf("a login of %s is notified of %d messages, there are %d", name, messages, before.Messages)
 	}
 	if !debounced && messages > before.Held && (m.isClaimed(name) || !m.isHeld(name)) {
 		m.lastTrigger[name] = m.now
@@ -315,7 +315,7 @@ func (m *model) act(t *rapid.T) {
 	for _, it := range c.Items[:len(c.Items)-1] {
 		needsIdle := c.Action == ActHold || c.Action == ActBounce || c.Action == ActRemove
 		if busy := slices.Contains(out.Busy, it); busy != (needsIdle && m.isClaimed(it.Queue)) {
-			t.Fatalf("%s of %v: busy %v, and a session is at work: %v", c.Action, it, busy, m.isClaimed(it.Queue))
+			t.Fatalf("%s of %v: busy %v, and a session is running: %v", c.Action, it, busy, m.isClaimed(it.Queue))
 		} else if busy {
 			if q := m.queue(it.Queue); q.ReservedUntil <= m.now {
 				t.Fatalf("a session of %s is to end for the operator, and the next may begin at once", it.Queue)
@@ -395,7 +395,7 @@ func (m *model) discardDSN(t *rapid.T) {
 	if len(keys) == 0 {
 		err := m.apply(func(txn *Txn) error { return DiscardDSN{Key: DSNKey{ID: 1, Queue: "account/a", Seq: 1}}.Apply(txn) })
 		if mail.KindOf(err) != mail.NotFound {
-			t.Fatalf("waiving what is not owed: %v", err)
+			t.Fatalf("waiving what is not pending: %v", err)
 		}
 		return
 	}

@@ -134,7 +134,7 @@ func (m *model) verify(t *rapid.T) {
 			t.Errorf("the body of the bounce %v has changed", k)
 		}
 		if dsn.From.IsNull() {
-			t.Errorf("a bounce is owed to nobody: %v", k)
+			t.Errorf("a pending DSN has no recipient: %v", k)
 		}
 	}
 	for it, entry := range r.trash {
@@ -321,7 +321,7 @@ func (m *model) recordEnqueue(t *rapid.T, c Enqueue, out EnqueueResult, body str
 		}
 	}
 	if accepted == 0 {
-		t.Fatalf("%s was kept for nobody", out.ID)
+		t.Fatalf("%s was stored without recipients", out.ID)
 	}
 	for _, a := range settles {
 		delete(m.locations, a)

@@ -84,12 +84,12 @@ func TestQuarantineHasOwnLimitAndRetention(t *testing.T) {
 	// Nobody who may be innocent hears of mail that others got.
 	s.limits["devries"] = 1000
 	if got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: kept, "account/devries": {}}); got.ID == 0 || got.Targets[0].Refusal != Accepted || len(s.pendingDSNs()) != 0 {
-		t.Errorf("%+v; owed %v", got, s.pendingDSNs())
+		t.Errorf("%+v; pending DSNs %v", got, s.pendingDSNs())
 	}
 	s.Advance(25 * time.Hour)
 	done := mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 100}.Apply(txn) })
 	if q, _, err := s.reader().Queue(quarantineQueue); done.Quarantined != 3 || done.Messages != 0 || q.Messages != 0 || err != nil || len(s.pendingDSNs()) != 0 {
-		t.Errorf("after its time: %+v, queue %+v, %v, owed %v", done, q, err, s.pendingDSNs())
+		t.Errorf("after its time: %+v, queue %+v, %v, pending DSNs %v", done, q, err, s.pendingDSNs())
 	}
 }
 
@@ -100,11 +100,11 @@ func TestNoDSNForQuarantineOnlyMail(t *testing.T) {
 	s.limits["devries"] = 50
 	got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: kept, "account/devries": {}})
 	if got.ID != 0 || got.Targets[0].Refusal != OtherTargetRefused || got.Targets[1].Refusal != OverQuota || len(s.pendingDSNs()) != 0 {
-		t.Errorf("%+v; owed %v", got, s.pendingDSNs())
+		t.Errorf("%+v; pending DSNs %v", got, s.pendingDSNs())
 	}
 	delete(s.limits, "devries")
 	if got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: kept, "account/devries": {}}); got.ID != 0 || len(s.pendingDSNs()) != 0 {
-		t.Errorf("%+v; owed %v", got, s.pendingDSNs())
+		t.Errorf("%+v; pending DSNs %v", got, s.pendingDSNs())
 	}
 	if q := s.queue(quarantineQueue); q.Messages != 0 {
 		t.Errorf("%+v", q)
@@ -259,7 +259,7 @@ func TestRequeuedQuarantinedMailStaysForADay(t *testing.T) {
 		mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return Expire{Limit: 100}.Apply(txn) })
 	}
 	if _, ok, err := s.reader().Message(it.Queue, it.ID); !ok || err != nil {
-		t.Errorf("somebody wanted it back, and it was gone before he could look: %v", err)
+		t.Errorf("the restored message was gone before it could be viewed: %v", err)
 	}
 }
 
@@ -318,7 +318,7 @@ func TestDowngradeKeepsMessagePartsSeparate(t *testing.T) {
 	}
 	for _, r := range s.trash() {
 		if id := r.Message.ID; id == both.ID || id == bounced || r.Message.Queue != jansen {
-			t.Errorf("%s stands in the trash of %s, and in the queue", id, r.Message.Queue)
+			t.Errorf("%s appears in the trash of %s, and in the queue", id, r.Message.Queue)
 		}
 		if a := s.requeue(r.Message.ID); a.Done != 1 {
 			t.Errorf("%+v", a)

@@ -40,10 +40,10 @@ func TestAClockThatIsBehindDoesNotMakeAQueueDueWithoutEnd(t *testing.T) {
 		retry   time.Duration // by the node's clock, of a message that was deferred
 		next    time.Duration
 	}{
-		"nobody answered":       {OutcomeFailed, 0, 20 * time.Minute},
-		"the line broke":        {OutcomeLost, 5 * time.Minute, 20 * time.Minute},
-		"a message was put off": {OutcomeDone, 5 * time.Minute, 5 * time.Minute},
-		"nothing was sent":      {OutcomeNothingSent, 0, 20 * time.Minute},
+		"no answer":              {OutcomeFailed, 0, 20 * time.Minute},
+		"the line broke":         {OutcomeLost, 5 * time.Minute, 20 * time.Minute},
+		"a message was deferred": {OutcomeDone, 5 * time.Minute, 5 * time.Minute},
+		"nothing was sent":       {OutcomeNothingSent, 0, 20 * time.Minute},
 	} {
 		s := newScenario(t)
 		id := s.Enqueue("jansen")

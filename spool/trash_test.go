@@ -48,7 +48,7 @@ func (s *scenario) pendingDSNs() []PendingDSN {
 	s.Helper()
 	dsns, err := s.reader().PendingDSNs(DSNKey{}, 100)
 	if err != nil {
-		s.Fatalf("owed: %v", err)
+		s.Fatalf("pending DSNs: %v", err)
 	}
 	return dsns
 }
@@ -70,10 +70,10 @@ func TestRequeueCancelsPendingDSN(t *testing.T) {
 	id := s.enqueueFor("anna@x.example", "piet@x.example")
 	s.rejectRecipients(id, "anna@x.example", "piet@x.example")
 	if r := s.trash(); len(r) != 1 || r[0].Reason != "550 5.1.1 no such user" || r[0].By != "mail.jansen.example" || len(s.pendingDSNs()) != 1 {
-		t.Fatalf("%+v, owed %+v", r, s.pendingDSNs())
+		t.Fatalf("%+v, pending DSNs %+v", r, s.pendingDSNs())
 	}
 	if got := s.requeue(id); got.Done != 1 || len(s.pendingDSNs()) != 0 || len(s.trash()) != 0 {
-		t.Fatalf("%+v; owed %+v", got, s.pendingDSNs())
+		t.Fatalf("%+v; pending DSNs %+v", got, s.pendingDSNs())
 	}
 	s.WantNext(jansen, 0, CauseOperator)
 	s.rejectRecipients(id, "anna@x.example") // in earnest
@@ -93,7 +93,7 @@ func TestFailureDSNIsSentOnce(t *testing.T) {
 	s.requeue(id)
 	s.rejectRecipients(id, "anna@x.example")
 	if dsns := s.pendingDSNs(); len(dsns) != 0 || len(s.trash()) != 1 {
-		t.Fatalf("owed again: %+v", dsns)
+		t.Fatalf("pending DSNs again: %+v", dsns)
 	}
 	if s.requeue(id); s.AttemptOnline("jansen") != 1 {
 		t.Fatal("it was not delivered in the end")
@@ -113,7 +113,7 @@ func TestRequeueMergesBouncedRecipients(t *testing.T) {
 		t.Fatalf("%+v, %v", m, err)
 	}
 	if len(s.pendingDSNs()) != 0 {
-		t.Fatalf("owed: %+v", s.pendingDSNs())
+		t.Fatalf("pending DSNs: %+v", s.pendingDSNs())
 	}
 }
 

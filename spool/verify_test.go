@@ -52,7 +52,7 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 		{"an empty queue that counts held mail", "records 1 held messages, but has 0", false, func(fx *fixture, m Message, tx kv.Tx) {
 			tx.Set(queueKey(other), kv.Encode(&Queue{Name: other, Held: 1}))
 		}},
-		{"a body that nobody needs", "belongs to no message", false, func(fx *fixture, m Message, tx kv.Tx) {
+		{"an unreferenced body", "belongs to no message", false, func(fx *fixture, m Message, tx kv.Tx) {
 			tx.Set(firstChunkKey(m.Body+99), body.EncodeInline([]byte("abc")))
 		}},
 		{"a body that is counted too seldom", "it would be deleted too early", true, func(fx *fixture, m Message, tx kv.Tx) {
@@ -65,7 +65,7 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 			tx.Delete(schedKey(q.Next, queue))
 		}},
 		{"no index", "not in the index by ID", false, func(fx *fixture, m Message, tx kv.Tx) { tx.Delete(idIndexKey(m.ID, queue)) }},
-		{"an owed bounce that does not decode", "a pending DSN is damaged", true, func(fx *fixture, m Message, tx kv.Tx) {
+		{"a pending DSN that does not decode", "a pending DSN is damaged", true, func(fx *fixture, m Message, tx kv.Tx) {
 			tx.Set(dsnKey(DSNKey{ID: m.ID, Queue: queue, Seq: 1}), []byte{0xff})
 		}},
 	} {

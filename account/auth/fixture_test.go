@@ -192,7 +192,7 @@ func withFixture(t *testing.T, fn func(f *fixture)) {
 		f := newFixture(t)
 		fn(f)
 		if text := f.log.String(); strings.Contains(text, "goed") {
-			t.Errorf("a password stands in the log: %s", text)
+			t.Errorf("a password appears in the log: %s", text)
 		}
 	})
 }

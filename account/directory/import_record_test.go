@@ -194,12 +194,12 @@ func TestLegacyExportRestoresAccounts(t *testing.T) {
 		text string
 		want []string
 	}{
-		"an export":                        {jansen + "\n" + piet + "\n" + jansen + "\n", []string{"jansen", "piet  no", "jansen"}},
-		"as Windows saves it":              {"\ufeff" + jansen + "\r\n" + piet, []string{"jansen", "piet  no"}},
-		"with a line that somebody put in": {piet + "\n" + `{"login":"jansen","quota":7}`, []string{"piet  no", "jansen new.example moved"}},
-		"a list to change plans":           {jansen + "\n" + jansen + "\n", []string{"jansen new.example moved", "jansen new.example moved"}},
-		"a list that a script made":        {strings.ReplaceAll(piet, `":`, `": `), []string{"piet new.example"}},
-		"a row as account list tells it":   {`{"login":"jansen","created":"2026-12-01T10:00:00Z","changed":"2026-12-01T10:00:00Z"}`, []string{"jansen"}},
+		"an export":                      {jansen + "\n" + piet + "\n" + jansen + "\n", []string{"jansen", "piet  no", "jansen"}},
+		"as Windows saves it":            {"\ufeff" + jansen + "\r\n" + piet, []string{"jansen", "piet  no"}},
+		"with an inserted line":          {piet + "\n" + `{"login":"jansen","quota":7}`, []string{"piet  no", "jansen new.example moved"}},
+		"a list to change plans":         {jansen + "\n" + jansen + "\n", []string{"jansen new.example moved", "jansen new.example moved"}},
+		"a list that a script made":      {strings.ReplaceAll(piet, `":`, `": `), []string{"piet new.example"}},
+		"a row as account list tells it": {`{"login":"jansen","created":"2026-12-01T10:00:00Z","changed":"2026-12-01T10:00:00Z"}`, []string{"jansen"}},
 	} {
 		if got := after(c.text); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", name, got, c.want)

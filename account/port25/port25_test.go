@@ -109,7 +109,7 @@ func (f *fixture) wantNotices(want string) {
 		f.wantError(MarkNotified{"jansen", n.Number}, mail.NotFound)
 	}
 	if strings.Join(got, " ") != want {
-		f.Fatalf("letters %q, want %q", got, want)
+		f.Fatalf("notices %q, want %q", got, want)
 	}
 }
 
@@ -204,7 +204,7 @@ func TestARequestOfFridayIsDueOnTuesdayAndRemindedFromMondayOn(t *testing.T) {
 	f.wantNotices("refused")
 	var err error
 	for range f.ActiveRecords("", &err) {
-		t.Error("nothing waits, and the dossier is busy")
+		t.Error("nothing waits, and the port 25 record is busy")
 	}
 }
 
@@ -260,7 +260,7 @@ func TestUnblockNeedsRejectionAndEmptiedQueue(t *testing.T) {
 	f.apply(ReportTest{Token: f.startTest(true), AcceptedForms: []int{4}}) // into a catch-all of its own, perhaps
 	f.wantError(ConfirmRelay{old, 3}, mail.NotFound)
 	if f.advance(arrivalTimeout - time.Second); !f.isBlocked() {
-		t.Fatal("nobody has waited for the message")
+		t.Fatal("the message was not awaited")
 	}
 	if f.advance(time.Second); f.isBlocked() {
 		t.Fatal("the server is closed, and stays blocked")
@@ -451,6 +451,6 @@ func TestTwoLossesWithinADayAreOne(t *testing.T) {
 		t.Fatal(reason)
 	}
 	if after(time.Hour, 5, 6) == "" {
-		t.Fatal("four of seven are lost within an hour, and nobody is asked")
+		t.Fatal("four of seven lost within an hour, but no confirmation is requested")
 	}
 }

@@ -23,7 +23,7 @@ func TestNoFiveMinutesHaveMoreThanTheLimit(t *testing.T) {
 			if w.advance(now); w.sum() >= limit {
 				later := w
 				if later.advance(w.availableAt(limit)); later.sum() >= limit {
-					t.Fatalf("there is still no room at %s", FormatTime(w.availableAt(limit)))
+					t.Fatalf("there is still no capacity at %s", FormatTime(w.availableAt(limit)))
 				}
 				if wait := w.availableAt(limit).Sub(now); wait <= 0 || wait > RateWindow+30*time.Second {
 					t.Fatalf("who comes too soon waits for %s", wait)

@@ -34,7 +34,7 @@ func TestWaitingActionReportsReason(t *testing.T) {
 		return err
 	})
 	if got := h.describeActiveDelivery(items); got != "" {
-		t.Errorf("nobody sends, and yet %q", got)
+		t.Errorf("no sender is running, but got %q", got)
 	}
 	node.apply(t, func(txn *spool.Txn) error {
 		_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: txn.Now.Add(time.Hour), Cause: spool.CauseNew}.Apply(txn)
@@ -49,7 +49,7 @@ func TestWaitingActionReportsReason(t *testing.T) {
 			t.Errorf("%+v, %v", lines, err)
 		}
 		if _, err := w.runReportingWait(items, func() (spool.ActResult, error) { return spool.ActResult{}, nil }); err != nil || len(lines) != 1 {
-			t.Errorf("one that is done at once is told of: %+v, %v", lines, err)
+			t.Errorf("an action that finished immediately was reported: %+v, %v", lines, err)
 		}
 	})
 }

@@ -206,7 +206,7 @@ func TestABackupOpensOnlyWholeAndWithItsKey(t *testing.T) {
 	w, _ := age.Encrypt(&foreign, id.Recipient())
 	w.Close()
 	if _, err := unsealBackup(&foreign, newKeyring(1)); err == nil || !strings.Contains(err.Error(), "age -d") {
-		t.Errorf("one that the operator has encrypted himself: %v", err)
+		t.Errorf("manually encrypted by the operator: %v", err)
 	}
 }
 
@@ -226,7 +226,7 @@ func TestOnlyRotationReplacesAMissingKey(t *testing.T) {
 	must(t, err)
 	for _, keyring := range []Keyring{newKeyring(2), {Keys: newKeyring(2).Keys, DecryptOnly: true}} {
 		if _, err := s.Apply(keyring, false, noop); mail.KindOf(err) != mail.Conflict {
-			t.Errorf("a reload with a stray key: %v", err)
+			t.Errorf("a reload with a leftover key: %v", err)
 		}
 		must(t, checkUnlock(disk, newKeyring(1), want))
 	}

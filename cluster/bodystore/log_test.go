@@ -25,7 +25,7 @@ func TestLostBodyFailsOnlyItsReader(t *testing.T) {
 		}
 	}
 	if len(reported) != 3 {
-		t.Errorf("damage was told %d times", len(reported))
+		t.Errorf("damage was reported %d times", len(reported))
 	}
 	if _, err := c.Chunk(body.LogPos{Index: 3}); mail.KindOf(err) != mail.NotFound {
 		t.Errorf("an entry that was cut: %v", err)
@@ -63,7 +63,7 @@ func (f fakeLog) GetLog(index uint64, l *raft.Log) error {
 // while the node ends. Neither is damage.
 func TestALogThatIsCutOrClosedIsNotDamaged(t *testing.T) {
 	for err, want := range map[error]mail.Kind{os.ErrClosed: mail.NotFound, raft.ErrLogNotFound: mail.NotFound, wal.ErrClosed: mail.Unavailable} {
-		c := New(failingLog{fmt.Errorf("read: %w", err)}, nil, func(d *kv.DamageError) { t.Errorf("%v is told as damage: %v", err, d) })
+		c := New(failingLog{fmt.Errorf("read: %w", err)}, nil, func(d *kv.DamageError) { t.Errorf("%v is reported as damage: %v", err, d) })
 		if _, got := c.Chunk(body.LogPos{Index: 1, Len: 1}); mail.KindOf(got) != want || kv.IsDamage(got) {
 			t.Errorf("%v is answered with %v", err, got)
 		}

@@ -100,7 +100,7 @@ func TestARestartGoesOnFromTheMachinesTime(t *testing.T) {
 		wantAhead(t, c, time.Hour)
 		c.Now()
 		if !strings.Contains(log.String(), "ahead of the wall clock") {
-			t.Error("nobody was told")
+			t.Error("no notification was sent")
 		}
 		time.Sleep(64 * time.Minute)
 		wantAhead(t, c, 59*time.Minute)
@@ -122,7 +122,7 @@ func TestAnEntryFromTheFutureTakesTheClockAlong(t *testing.T) {
 		c.AdvanceTo(mail.At(time.Now().Add(2 * time.Hour)))
 		wantAhead(t, c, 2*time.Hour)
 		if !strings.Contains(log.String(), "has a timestamp far ahead") {
-			t.Error("nobody was told")
+			t.Error("no notification was sent")
 		}
 	})
 }
@@ -165,7 +165,7 @@ func TestAClockThatMostNodesContradictIsNotFollowed(t *testing.T) {
 		time.Sleep(time.Hour) // longer than a leap is doubted
 		wantAhead(t, c, 0)
 		if !bytes.Contains(log.Bytes(), []byte("wall clock differs from the majority")) {
-			t.Error("nobody was told")
+			t.Error("no notification was sent")
 		}
 		w.setSkew(0) // put right, and all are asked again
 		wantAhead(t, c, 0)

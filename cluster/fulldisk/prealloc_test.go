@@ -47,6 +47,6 @@ func TestManifestIsRewrittenAfterFailedSync(t *testing.T) {
 	}
 	l.retrier, f.failures = nil, 2
 	if err := l.Sync(); !errors.Is(err, syscall.ENOSPC) {
-		t.Fatal("while the node is opened it is told at once:", err)
+		t.Fatal("reported immediately while opening the node:", err)
 	}
 }

@@ -162,7 +162,7 @@ func TestJoinRejections(t *testing.T) {
 		}
 		silent := f.start("d")
 		if _, _, err := f.requestJoin(silent, tok, "c"); mail.KindOf(err) != mail.Unavailable {
-			t.Errorf("a node that lets nobody in: %v", err)
+			t.Errorf("a node that rejects all joins: %v", err)
 		}
 		if _, _, err := f.requestJoin(a, tok, "c", func(o *link.JoinOptions) { o.Advertise = "0.0.0.0:1" }); mail.KindOf(err) != mail.Invalid {
 			t.Errorf("an address that is none: %v", err)

@@ -68,7 +68,7 @@ func TestUIDsAdvanceOnEveryRestore(t *testing.T) {
 		t.Errorf("a new folder begins at %d", f.UIDNext)
 	}
 	if c.indexFolders("third"); c.folder(8).UIDNext < 1_000_000 {
-		t.Error("who opens his folders first finds them without the leap")
+		t.Error("UIDs did not advance when the folders were opened first")
 	}
 }
 
@@ -98,7 +98,7 @@ func TestDamagedFolderRecordsNeitherBlockNorHideMail(t *testing.T) {
 			c.indexFolders("first")
 			c.acquireLease()
 			if got := c.allRecipients(); !slices.Equal(got, []mail.Address{"filed@a", "new@a", "y@a"}) {
-				t.Errorf("his folders show %q", got)
+				t.Errorf("the customer's folders show %q", got)
 			}
 		})
 	}

@@ -26,11 +26,11 @@ func TestPushWaitsForLeaseToEnd(t *testing.T) {
 	}
 	x := folders.Copy{ID: id, To: "x@a", Queued: true}
 	if taken := c.mustApply(folders.ReleaseLease{Login: "a", Collected: []folders.Copy{x, x}}); taken != 1 || c.claim().Denial != spool.Held {
-		t.Errorf("%d were taken, or the loan has ended before its last part", taken)
+		t.Errorf("%d were taken, or the lease has ended before its last part", taken)
 	}
 	c.mustApply(folders.ReleaseLease{Login: "a", Session: lease.Lease.Session})
 	if q, _, _ := (spool.Reader{R: c.db}).Queue(testQueue); q.Next != c.at || !c.hasEffect(spool.EffectDue) || c.claim().Denial != spool.Granted {
-		t.Errorf("after the loan the queue is %+v", q)
+		t.Errorf("after the lease the queue is %+v", q)
 	}
 	if left := c.records("C"); len(left) > 0 {
 		t.Errorf("who never looks into folders has %q", left)
@@ -48,7 +48,7 @@ func TestLeaseLastsUntilClientIsIdleOrStale(t *testing.T) {
 		t.Error("a silent client keeps the mail")
 	}
 	if c.mustApply(folders.ReleaseLease{Login: "a", Session: first.Lease.Session}); c.acquireLease().Granted {
-		t.Error("the first client has ended the loan of the second")
+		t.Error("the first client has ended the lease of the second")
 	}
 	if !c.mustApply(folders.AcquireLease{Login: "a", Node: "n", StaleSession: second.Lease.Session}).(folders.LeaseResult).Granted {
 		t.Error("a session that is over keeps the mail")
@@ -82,15 +82,15 @@ func TestAClientWaitsForAPushOrDoesWithoutTheQueue(t *testing.T) {
 	push := c.claim()
 	lease := c.acquireLease()
 	if !lease.Delivering || !c.hasEffect(spool.EffectStop) || !c.renewLease(lease, 0).Delivering {
-		t.Errorf("beside a push he gets %+v", lease)
+		t.Errorf("beside a push the client gets %+v", lease)
 	}
 	c.finish(push, id, "x@a")
 	if got := c.renewLease(lease, 0); !got.Granted || got.Delivering || c.claim().Denial != spool.Held {
-		t.Errorf("after it he gets %+v", got)
+		t.Errorf("after it the client gets %+v", got)
 	}
 	c.mustApply(folders.RenewLease{Login: "a", Session: lease.Lease.Session, ReleaseQueue: true})
 	if !c.hasEffect(spool.EffectDue) || c.renewLease(lease, 0).Lease.CoversQueue || c.claim().Denial != spool.Granted {
-		t.Error("the queue is his though he does without it")
+		t.Error("the client holds the queue without needing it")
 	}
 }
 

@@ -146,14 +146,14 @@ func (c *customer) wantFolders(want, subscribed string) {
 		}
 	}
 	if strings.Join(names, " ") != want || strings.Join(b.Subscribed, " ") != subscribed {
-		c.t.Errorf("he has %q, and subscribes to %q; want %q and %q", names, b.Subscribed, want, subscribed)
+		c.t.Errorf("the customer has %q, and subscribes to %q; want %q and %q", names, b.Subscribed, want, subscribed)
 	}
 }
 
 func (c *customer) wantUsage(bytes int64) {
 	c.t.Helper()
 	if u, err := quota.Get(c.db, "a"); err != nil || u.Bytes != bytes {
-		c.t.Errorf("he uses %+v, %v; want %d bytes", u, err, bytes)
+		c.t.Errorf("the customer uses %+v, %v; want %d bytes", u, err, bytes)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestFoldersShowWhatWasThereAndWhatComesAndGoes(t *testing.T) {
 	c.wantEntries(folders.Waiting, "1:x@a 2:y@a")
 	before := c.folder(folders.Waiting).ChangeSeq
 	if c.finish(c.claim(), id, "y@a"); !c.hasEffect(spool.EffectFolders) {
-		t.Error("nobody is told that a message has left")
+		t.Error("no notification is sent that a message has left")
 	}
 	c.wantEntries(folders.Waiting, "1:x@a")
 	if f := c.folder(folders.Waiting); !slices.Equal(f.ChangedSince(before), []folders.UIDRange{{From: 2, To: 2}}) {
@@ -317,7 +317,7 @@ func TestMoveOutOfWaitingIgnoresQuota(t *testing.T) {
 	c.mustApply(folders.Transfer{Selection: selection(folders.Waiting, 2), To: archive, Move: true})
 	c.wantEntries(archive, "1:x@a 2:y@a")
 	if c.wantUsage(900); c.claim().Denial != spool.Empty {
-		t.Error("what he has moved is pushed")
+		t.Error("what the customer has moved is pushed")
 	}
 }
 
@@ -348,7 +348,7 @@ func TestMailLeavesWaitingOnlyWhenNoPushIsAtWork(t *testing.T) {
 		}
 	}
 	if c.finish(push, id, "x@a"); c.claim().Denial != spool.Held {
-		t.Error("the next push comes before he has asked again")
+		t.Error("the next push comes before the customer has asked again")
 	}
 	if done := c.mustApply(move).(folders.EditResult); !slices.Equal(done.UIDs, []folders.UID{2}) || !slices.Equal(done.DestUIDs, []folders.UID{1}) {
 		t.Errorf("after the push: %+v", done)
@@ -363,7 +363,7 @@ func TestAppendKeepsDateAndFlags(t *testing.T) {
 		t.Fatalf("%+v", r)
 	}
 	if e, _, _ := c.Entry("a", sent, 1); e.Date != 77 || !folders.IsPlaceholder(e.To) {
-		t.Errorf("it stands there as %+v", e)
+		t.Errorf("the entry is %+v", e)
 	}
 	staged := c.tryApply(spool.Stage{}, "in parts").Value.(spool.StageResult)
 	draft := folders.Append{Login: "a", Folder: drafts, Size: 8, Staged: staged.Body}
@@ -449,7 +449,7 @@ func TestReusedLoginInheritsNoFolders(t *testing.T) {
 			c.mustApply(Downgrade{Limit: DowngradeBatch})
 		}
 		if c.mustApply(directory.RemoveAccount{Login: "a", By: "op"}); !downgrade && len(c.records("C")) != 1 {
-			t.Errorf("he leaves %q", c.records("C"))
+			t.Errorf("the customer leaves %q", c.records("C"))
 		}
 		c.do(accountCmd("a", 1000))
 		c.indexFolders("first")

@@ -240,8 +240,8 @@ func TestAMemberIsKnownByItsKeyWhenTheAuthorityIsAnother(t *testing.T) {
 		want  *x509.Certificate
 	}{
 		"a member":                            {chain, member, now.Cert},
-		"a stranger":                          {chain, func(Peer) bool { return false }, old.Cert},
-		"nobody is known":                     {chain, nil, old.Cert},
+		"an unknown peer":                     {chain, func(Peer) bool { return false }, old.Cert},
+		"no known peers":                      {chain, nil, old.Cert},
 		"a certificate without its authority": {chain[:1], member, old.Cert},
 		"a certificate of a third authority":  {[]*x509.Certificate{b.Cert(), old.Cert}, member, old.Cert},
 		"an authority of another cluster":     {[]*x509.Certificate{b.Cert(), foreign.Cert}, member, old.Cert},

@@ -47,7 +47,7 @@ func TestGarbageIsNoToken(t *testing.T) {
 		"a word":        {"secret", "does not begin with"},
 		"the next form": {"bsmtpd2_AAAA", "has an unsupported format"},
 		"cut off":       {text[:len(text)-4], "truncated"},
-		"one letter":    {text[:20] + flip(text[20]) + text[21:], "checksum"},
+		"one character": {text[:20] + flip(text[20]) + text[21:], "checksum"},
 		"spaces inside": {text[:30] + " " + text[30:], "is mistyped"},
 		"a broken line": {text[:30] + "\n" + text[30:], "is mistyped"},
 		"too long":      {text + strings.Repeat("A", 400), "is too long"},

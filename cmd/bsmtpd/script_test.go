@@ -76,7 +76,7 @@ func wantRequest(ts *testscript.TestScript, neg bool, args []string) {
 		found = found || match
 	}
 	if found == neg {
-		ts.Fatalf("the API was told:\n%s", log)
+		ts.Fatalf("the API received:\n%s", log)
 	}
 }
 

@@ -91,13 +91,13 @@ func TestDelayWarningsAreLimitedPerSender(t *testing.T) {
 		t.Errorf("told are %s, %d are not", got, s.suppressed)
 	}
 	if s.scans != 30 {
-		t.Errorf("all mail was looked at %d times in five hours; every ten minutes is enough", s.scans)
+		t.Errorf("all mail was checked %d times in five hours; every ten minutes is enough", s.scans)
 	}
 	age = 0
 	s.add(1, "piet@klant.example")
 	s.now = s.now.Add(24 * time.Hour)
 	if err := warner.RunOnce(t.Context()); err != nil || s.warned["piet@klant.example"] != 0 {
-		t.Errorf("piet was told, though nobody is to be: %v", err)
+		t.Errorf("piet was notified although warnings are off: %v", err)
 	}
 }
 

@@ -88,7 +88,7 @@ func TestNewLeaderCountsPendingDSNs(t *testing.T) {
 		s.newLeader(t)()
 	}
 	if s.bounced["news@example.org"] != 20 || s.bounced["films@example.org"] != 2 {
-		t.Errorf("nobody was told, and back went: %v", s.bounced)
+		t.Errorf("no warning was sent; bounced: %v", s.bounced)
 	}
 }
 

@@ -62,7 +62,7 @@ func TestOneMessageMakesOneNotification(t *testing.T) {
 		synctest.Wait()
 		els, piet := f.sentTo("els@example.org"), f.sentTo("piet@example.org")
 		if len(els) != 1 || len(piet) != 1 || f.NumPending() != 0 {
-			t.Fatalf("els was told %d times, piet %d times, %d rows are left", len(els), len(piet), f.NumPending())
+			t.Fatalf("els was notified %d times, piet %d times, %d rows are left", len(els), len(piet), f.NumPending())
 		}
 		for _, c := range append(customers, "jansen") {
 			if !strings.Contains(els[0], "Final-Recipient: rfc822;info@"+c+".example\r\n") {
@@ -143,7 +143,7 @@ func TestForgeriesDoNotDropALaterRealFailure(t *testing.T) {
 		sent := strings.Join(f.sentTo("anna@example.org"), "")
 		for _, c := range []string{"new", "old"} {
 			if !strings.Contains(sent, "info@"+c+".example") {
-				t.Errorf("Anna is not told that her %s letter failed", c)
+				t.Errorf("Anna is not notified that her %s message failed", c)
 			}
 		}
 	})
@@ -192,7 +192,7 @@ func TestDelayWarningDoesNotDelayBounce(t *testing.T) {
 		synctest.Wait()
 		sent := f.sentTo("els@example.org")
 		if len(sent) != 2 || !strings.Contains(sent[0], "Action: delayed") || !strings.Contains(sent[1], "Action: failed") {
-			t.Errorf("els was told %d times: %q", len(sent), sent)
+			t.Errorf("els was notified %d times: %q", len(sent), sent)
 		}
 	})
 }

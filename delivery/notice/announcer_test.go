@@ -64,7 +64,7 @@ func (f *announceFixture) commit(_ context.Context, c directory.AdvanceAnnouncem
 		return out, before
 	}
 	if notice.Size != int64(len(body)) {
-		f.t.Errorf("the letter has %d bytes and is said to have %d", len(body), notice.Size)
+		f.t.Errorf("the notice has %d bytes and is said to have %d", len(body), notice.Size)
 	}
 	notified := len(notice.Targets) > 0
 	if err := f.update(func(tx kv.Tx) error { return c.Apply(tx, f.now, notified) }); err != nil {
@@ -127,11 +127,11 @@ func TestAnnouncementIsSentOnceDespiteLeaderCrashes(t *testing.T) {
 	} {
 		if i >= len(f.notices) || !strings.Contains(f.notices[i], want) || !strings.Contains(f.notices[i], "\r\n\r\n    192.0.2.9\r\n    2001:db8::9\r\n\r\n") ||
 			!strings.Contains(f.notices[i], "\r\nhttps://mail.provider.example/my/setup\r\n") {
-			t.Errorf("letter %d of %d lacks %q:\n%s", i, len(f.notices), want, strings.Join(f.notices, "\n=====\n"))
+			t.Errorf("notice %d of %d lacks %q:\n%s", i, len(f.notices), want, strings.Join(f.notices, "\n=====\n"))
 		}
 	}
 	if len(f.notices) != 3 {
-		t.Errorf("%d letters for 3 customers", len(f.notices))
+		t.Errorf("%d notices for 3 customers", len(f.notices))
 	}
 	f.now = f.now.Add(60 * 24 * time.Hour)
 	if err := f.newLeader().RunOnce(t.Context()); err != nil {
@@ -155,7 +155,7 @@ func TestAnnouncementsAreSentInBatches(t *testing.T) {
 	leader := f.newLeader()
 	for _, want := range []int{announceBatchSize, announceBatchSize + 1, announceBatchSize + 1} {
 		if err := leader.RunOnce(t.Context()); err != nil || len(f.notices) != want {
-			t.Errorf("%d letters, want %d; %v", len(f.notices), want, err)
+			t.Errorf("%d notices, want %d; %v", len(f.notices), want, err)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func TestSPFNoticeIncludesRecordToPublish(t *testing.T) {
 	}
 	for _, want := range []string{"Subject: Mail from jansen.example may be rejected\r\n", "\r\n    publish this TXT record: v=spf1 ip4:192.0.2.25 -all\r\n"} {
 		if !strings.Contains(o.notices[0], want) {
-			t.Errorf("the letter lacks %q:\n%s", want, o.notices[0])
+			t.Errorf("the notice lacks %q:\n%s", want, o.notices[0])
 		}
 	}
 	long := "v=spf1 include:_spf.provider.example ip4:192.0.2.25 ip4:198.51.100.0/24 mx:mail.jansen.example ~all"
@@ -60,7 +60,7 @@ func TestSPFNoticeIncludesRecordToPublish(t *testing.T) {
 		t.Errorf("the record is no line that can be copied: %v\n%s", err, last)
 	}
 	if o.notices = o.notices[:2]; o.notices[1] != "" {
-		t.Errorf("that the record is right is worth no letter: %q", o.notices)
+		t.Errorf("that the record is right needs no notice: %q", o.notices)
 	}
 }
 
@@ -79,11 +79,11 @@ func TestBlocklistNotices(t *testing.T) {
 		for i, detail := range []string{"    zen.example, bl.example\r\n", "    a receiver blocked it: 550 5.7.1 {host} S3150\r\n"} {
 			text := strings.ReplaceAll(o.notices[i], "\r\n", " ")
 			if !strings.Contains(text, want[i]) || !strings.Contains(o.notices[i], detail) || !strings.Contains(text, "To: <jansen@provider.example>") {
-				t.Errorf("%s: the letter lacks %q or %q:\n%s", locale, want[i], detail, o.notices[i])
+				t.Errorf("%s: the notice lacks %q or %q:\n%s", locale, want[i], detail, o.notices[i])
 			}
 		}
 		if err := n.NotifyListings(t.Context(), relay.Client{Login: "jansen", Server: "192.0.2.10"}, nil); err != nil || o.notices[2] != "" || len(o.recorded) != 2 {
-			t.Errorf("that a server was taken off is worth no letter: %q, %v", o.notices[2], err)
+			t.Errorf("that a server was taken off needs no notice: %q, %v", o.notices[2], err)
 		}
 	}
 }

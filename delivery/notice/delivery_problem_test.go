@@ -131,7 +131,7 @@ func TestServerThatRejectsAllMailCausesOneNotice(t *testing.T) {
 			t.Logf("%s\n%s", f.notices[0], text)
 			for _, want := range []string{"jansen", "554 5.7.1 Relay access denied", "mail.jansen.example:25", map[mailgen.Locale]string{mailgen.Dutch: "domein"}[l]} {
 				if !strings.Contains(string(text), want) {
-					t.Errorf("the letter does not say %q:\n%s", want, text)
+					t.Errorf("the notice does not say %q:\n%s", want, text)
 				}
 			}
 		})
@@ -187,7 +187,7 @@ func TestUnreachableOperatorIsLogged(t *testing.T) {
 			f.addProblem("account/jansen", replyclass.RelayDenied)
 			f.advance(time.Hour)
 			if logged := strings.Contains(f.log.String(), "smtpd.postmaster not notified"); len(f.notices) != 1 || logged != noOperator {
-				t.Errorf("unread %v: %d letters; the log:\n%s", noOperator, len(f.notices), &f.log)
+				t.Errorf("unread %v: %d notices; the log:\n%s", noOperator, len(f.notices), &f.log)
 			}
 		})
 	}

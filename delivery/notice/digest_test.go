@@ -169,7 +169,7 @@ func (f *digestFixture) advanceTo(clock string) {
 func (f *digestFixture) wantDigests(n int, when string) {
 	f.Helper()
 	if len(f.digests) != n {
-		f.Fatalf("%s: %d letters, want %d\n%s", when, len(f.digests), n, &f.log)
+		f.Fatalf("%s: %d notices, want %d\n%s", when, len(f.digests), n, &f.log)
 	}
 }
 
@@ -234,12 +234,12 @@ func TestDigestIsSentOnceADay(t *testing.T) {
 			f.advanceTo("06:59")
 			f.wantDigests(0, "before the time of day")
 			if age := f.pendingAge(1); age < 20*3600 {
-				t.Errorf("somebody waits to be told for %v s", age)
+				t.Errorf("a digest has been pending for %v s", age)
 			}
 			f.advanceTo("07:10")
 			f.wantDigests(1, "in the morning")
 			if age := f.pendingAge(0); age != 0 {
-				t.Errorf("he has just been told, and waits for %v s", age)
+				t.Errorf("the customer has just been notified, and waits for %v s", age)
 			}
 			f.quarantine(policy.CategorySpam, "", invoice)
 			f.advanceTo("06:59")
@@ -249,7 +249,7 @@ func TestDigestIsSentOnceADay(t *testing.T) {
 			f.advanceTo("07:09")
 			f.wantDigests(2, "a day without such mail")
 			if age := f.pendingAge(1); age != 0 {
-				t.Errorf("everybody was told, and somebody waits for %v s", age)
+				t.Errorf("all digests were sent, but one is pending for %v s", age)
 			}
 			subject, text := f.readDigest(0)
 			t.Logf("%s\n\n%s", subject, text)
@@ -260,7 +260,7 @@ func TestDigestIsSentOnceADay(t *testing.T) {
 			for _, want := range []string{"Invoice 7", "Piet de Vries <piet@friend.example>", "bounce@bulk.example", "info@jansen.example", reason,
 				"Dear Jansen, please find it on https[:]//friend[.]example/7", id.String(), "bsmtpd quarantine release ID", "09:15", "help@provider.example"} {
 				if !strings.Contains(strings.ReplaceAll(text, "[8.0]", "(8.0)"), want) && !strings.Contains(text, strings.ReplaceAll(want, "(8.0)", "'8.0'")) {
-					t.Errorf("%s: the letter does not say %q", l, want)
+					t.Errorf("%s: the notice does not say %q", l, want)
 				}
 			}
 			if !strings.Contains(subject, "jansen") || !strings.Contains(subject, "1") {
@@ -275,7 +275,7 @@ func TestDigestIsSentOnceDespiteFailover(t *testing.T) {
 	for name, scenario := range map[string]func(ctx context.Context, f *digestFixture){
 		"another leads before": func(_ context.Context, f *digestFixture) { f.setLeader(1) },
 		"both believe to lead": func(_ context.Context, f *digestFixture) { f.nodes[1].SetLeader(true) },
-		"nobody leads for a while": func(_ context.Context, f *digestFixture) {
+		"there is no leader for a while": func(_ context.Context, f *digestFixture) {
 			f.nodes[0].SetLeader(false)
 			f.advanceTo("07:20")
 			f.setLeader(1)
@@ -335,7 +335,7 @@ func TestDigestOfManyMessagesIsShort(t *testing.T) {
 		at := -1
 		for _, want := range []string{"CAUTION (10)", "number 9003.", "number 8003.", "number 3.", "SPAM (9990)", "number 9999.", "number 9998.", "number 9980."} {
 			if i := strings.Index(text, want); i <= at {
-				t.Errorf("%q does not stand in its place", want)
+				t.Errorf("%q is misplaced", want)
 			} else {
 				at = i
 			}
@@ -352,20 +352,20 @@ func TestNoDigestIfDisabledOrWithoutRecipient(t *testing.T) {
 		f.disabled = true
 		f.quarantine(policy.CategorySpam, "", invoice)
 		f.advanceTo("07:10")
-		f.wantDigests(0, "he does not want to hear")
+		f.wantDigests(0, "the customer opted out")
 		if age := f.pendingAge(0); age != 0 {
-			t.Errorf("he waits for %v s", age)
+			t.Errorf("the customer waits for %v s", age)
 		}
 		f.disabled, f.noRecipient = false, true
 		f.advanceTo("07:10")
-		f.wantDigests(0, "he has no address")
+		f.wantDigests(0, "the customer has no address")
 		if age := f.pendingAge(0); age < 24*3600 || !strings.Contains(f.log.String(), "set a contact address for the account") {
-			t.Errorf("nobody hears of it: %v s\n%s", age, &f.log)
+			t.Errorf("it is not reported: %v s\n%s", age, &f.log)
 		}
 		f.noRecipient = false
 		delete(f.bodies, f.quarantined[0].ID) // its text is damaged
 		f.advanceTo("07:20")
-		f.wantDigests(1, "he has one again")
+		f.wantDigests(1, "the customer has one again")
 	})
 }
 
@@ -404,7 +404,7 @@ func TestUntrustedTextIsDefanged(t *testing.T) {
 		}
 		for _, want := range []string{"{account} https[:]//evil[.]example", "{id}", "Preview: Click", "Preview: The boundary never comes.", "(no subject)"} {
 			if !strings.Contains(text, want) {
-				t.Errorf("the letter does not say %q:\n%s", want, text)
+				t.Errorf("the notice does not say %q:\n%s", want, text)
 			}
 		}
 	})
@@ -451,7 +451,7 @@ func TestMissingRecipientIsLoggedOnceADay(t *testing.T) {
 		}
 		f.noRecipient = false
 		f.advanceTo("07:10")
-		f.wantDigests(1, "he has a contact now")
+		f.wantDigests(1, "the customer has a contact now")
 	})
 }
 
@@ -481,7 +481,7 @@ func TestQuarantinedDigestDoesNotLoop(t *testing.T) {
 		}
 		f.wantDigests(1, "three mornings later")
 		if age := f.pendingAge(0); age != 0 || !strings.Contains(f.log.String(), "are forwarded back") {
-			t.Errorf("somebody waits for %v s\n%s", age, &f.log)
+			t.Errorf("a digest has been pending for %v s\n%s", age, &f.log)
 		}
 		f.quarantine(policy.CategorySpam, "", f.digests[0])
 		f.quarantine(policy.CategorySpam, "", invoice)

@@ -28,7 +28,7 @@ func dnsNoticeText(t *testing.T, locale mailgen.Locale, n findings.Notice) strin
 	}
 	text, _ := io.ReadAll(quotedprintable.NewReader(m.Body))
 	if bytes.ContainsAny(text, "{}\x1b\u202e") {
-		t.Errorf("a name was not filled in, or a stranger's text is more than that:\n%s", text)
+		t.Errorf("a placeholder was not filled in, or untrusted text was interpreted:\n%s", text)
 	}
 	return string(text)
 }
@@ -43,7 +43,7 @@ func TestEachDNSFaultHasTextAndUnwrappedValues(t *testing.T) {
 				text := dnsNoticeText(t, locale, findings.Notice{Kind: kind, Status: findings.DomainStatus{Faults: findings.Findings{f}}})
 				for _, want := range []string{"müller.example", phrases[0] + "\r\n      a  b??\r\n  " + phrases[1] + "\r\n      " + long + "\r\n", "\r\nhttps://my.provider.example/my/domains/xn--mller-kva.example\r\n"} {
 					if !strings.Contains(text, want) {
-						t.Fatalf("the letter about %s lacks %q:\n%s", v, want, text)
+						t.Fatalf("the notice about %s lacks %q:\n%s", v, want, text)
 					}
 				}
 			}

@@ -116,7 +116,7 @@ func TestCustomerIsWarnedOncePerThreshold(t *testing.T) {
 			f.setUsage(step.percent * (20 << 20) / 100)
 			f.advance(time.Hour)
 			if len(f.notices) != step.notices {
-				t.Fatalf("step %d: %d letters at %d %%, want %d", i, len(f.notices), step.percent, step.notices)
+				t.Fatalf("step %d: %d notices at %d %%, want %d", i, len(f.notices), step.percent, step.notices)
 			}
 		}
 		n.SetLeader(false)
@@ -131,7 +131,7 @@ func TestCustomerIsWarnedOncePerThreshold(t *testing.T) {
 		f.setCommitErr(nil)
 		f.advance(time.Hour)
 		if len(f.notices) != 4 {
-			t.Errorf("%d letters after a fault", len(f.notices))
+			t.Errorf("%d notices after a fault", len(f.notices))
 		}
 	})
 }
@@ -163,7 +163,7 @@ func TestAWarningSaysWhatFillsTheQuota(t *testing.T) {
 			text := strings.Join(strings.Fields(string(body)), " ")
 			for _, want := range append(phrases, "POP3", "IMAP", "17MiB", "20MiB", "12MiB, 2026-11-01 08:00 UTC, large@else.example", "jansen") {
 				if !strings.Contains(text, want) {
-					t.Errorf("%s: the letter does not say %q:\n%s", locale, want, body)
+					t.Errorf("%s: the notice does not say %q:\n%s", locale, want, body)
 				}
 			}
 			if strings.Contains(text, "{") || !strings.Contains(m.Header.Get("Subject"), "85%") {

@@ -71,7 +71,7 @@ func TestAlertsFireOnFirstEvent(t *testing.T) {
 	}
 	for _, m := range alerts {
 		if declaredAs["bsmtpd_"+m[1]] == "CounterVec" {
-			t.Errorf("bsmtpd_%s: declare it with CounterVecWithValues, so that its alert hears of the first time", m[1])
+			t.Errorf("bsmtpd_%s: declare it with CounterVecWithValues, so that its alert sees the first increment", m[1])
 		}
 	}
 }

@@ -112,7 +112,7 @@ func wantBombStopped(t *testing.T, name, content, want string) {
 	runtime.ReadMemStats(&after)
 	findings := formatFindings(ins.Findings())
 	if !slices.ContainsFunc(findings, func(s string) bool { return strings.Contains(s, want) && strings.HasSuffix(s, "[unreadable-files]") }) {
-		t.Errorf("%s: nobody says %q, but %q", name, want, findings)
+		t.Errorf("%s: want finding %q, got %q", name, want, findings)
 	}
 	if ins.bytes > limits.Bytes+1<<20 {
 		t.Errorf("%s: %d bytes were unpacked", name, ins.bytes)

@@ -80,7 +80,7 @@ func TestLargeNestedArchiveIsInspected(t *testing.T) {
 			t.Errorf("%d bytes:\n got %q\nwant %q", size, got, want)
 		}
 		if ins.buffered != 0 {
-			t.Errorf("%d bytes are held for nobody", ins.buffered)
+			t.Errorf("%d buffered bytes leaked", ins.buffered)
 		}
 	}
 }

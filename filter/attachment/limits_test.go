@@ -86,7 +86,7 @@ func FuzzCompound(f *testing.F) {
 			file := &file{names: []string{"a.doc"}, size: int64(len(content)), r: bytes.NewReader(content)}
 			_ = inspect(ins, file) // without the net for panics
 			if ins.buffered > file.buffered {
-				t.Errorf("%d bytes are held for nobody", ins.buffered-file.buffered)
+				t.Errorf("%d buffered bytes leaked", ins.buffered-file.buffered)
 			}
 		}
 	})

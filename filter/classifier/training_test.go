@@ -53,7 +53,7 @@ func TestOneSampleCatchesNearDuplicate(t *testing.T) {
 	rng, m := newRNG(), memStore{}
 	msg := randomMessage(t, rng, officeWords)
 	if res := Classify(msg, m); res.IsSpam() {
-		t.Fatalf("an ordinary letter is unwanted before anything was taught: %+v", res)
+		t.Fatalf("an ordinary message is unwanted before anything was taught: %+v", res)
 	}
 	m.train(msg, 1, 0)
 	other := *msg
@@ -66,7 +66,7 @@ func TestOneSampleCatchesNearDuplicate(t *testing.T) {
 	}
 	for range 50 {
 		if res := Classify(randomMessage(t, rng, officeWords), m); res.IsSpam() {
-			t.Fatalf("one lesson spoils other letters: %+v", res)
+			t.Fatalf("one lesson spoils other messages: %+v", res)
 		}
 	}
 	m.train(msg, -1, 0)
@@ -93,7 +93,7 @@ func TestTrainingShiftsScoresOfSimilarMail(t *testing.T) {
 			falsePositives++
 		}
 	}
-	t.Logf("of 100 unwanted letters %d are marked, of 100 wanted %d; scores moved by %.2f", caught, falsePositives, scoreShift/100)
+	t.Logf("of 100 unwanted messages %d are marked, of 100 wanted %d; scores moved by %.2f", caught, falsePositives, scoreShift/100)
 	if scoreShift/100 < 0.7 || falsePositives > 0 {
 		t.Error("lessons hardly count, or hit the wrong ones")
 	}
@@ -110,7 +110,7 @@ func TestFewMislabeledSamplesDoNoHarm(t *testing.T) {
 	}
 	for range 100 {
 		if res := Classify(randomMessage(t, rng, officeWords), m); res.IsSpam() {
-			t.Fatalf("ten wrong lessons among 200 make a letter unwanted: %+v", res)
+			t.Fatalf("ten wrong lessons among 200 make a message unwanted: %+v", res)
 		}
 	}
 }
@@ -123,7 +123,7 @@ func TestUnwantedMailInALanguageDoesNotSpoilTheLanguage(t *testing.T) {
 	}
 	for range 100 {
 		if res := Classify(randomMessage(t, rng, officeWords), m); res.IsSpam() {
-			t.Fatalf("a letter is unwanted for the words of its language: %+v", res)
+			t.Fatalf("a message is unwanted for the words of its language: %+v", res)
 		}
 	}
 }

@@ -96,7 +96,7 @@ func TestEntryPrecedence(t *testing.T) {
 		q       Query
 		want    string // verb and whom; "?": what proof would bring
 	}{
-		{"nobody says anything", nil, message, ""},
+		{"no entries", nil, message, ""},
 		{"others are blocked", []Entry{block("anna@example.net"), block("192.0.3.0/24"), block("le.net"), block("x.mail.example.net")}, message, ""},
 		{"a domain is blocked with what is below it", []Entry{block("example.net")}, message, "block example.net"},
 		{"so is a network", []Entry{block("192.0.2.0/24")}, message, "block 192.0.2.0/24"},
@@ -108,7 +108,7 @@ func TestEntryPrecedence(t *testing.T) {
 		{"anybody can write an allowed address", []Entry{allow("example.net")}, message, "? example.net"},
 		{"and is blocked meanwhile", []Entry{allow("anna@mail.example.net"), block("example.net")}, message, "block example.net? anna@mail.example.net"},
 		{"the customer's word is before the provider's", []Entry{block("anna@mail.example.net"), allow("net").ownedBy("jansen", "")}, authenticated, "allow net"},
-		{"and his domain's before his account's", []Entry{allow("anna@mail.example.net").ownedBy("jansen", ""), block("net").ownedBy("jansen", "jansen.example")}, authenticated, "block net"},
+		{"domain entries precede account entries", []Entry{allow("anna@mail.example.net").ownedBy("jansen", ""), block("net").ownedBy("jansen", "jansen.example")}, authenticated, "block net"},
 		{"unless the provider's is final", []Entry{block("net").asFinal(), allow("anna@mail.example.net").ownedBy("jansen", "")}, authenticated, "block net"},
 		{"another domain's does not count", []Entry{block("net").ownedBy("jansen", "other.example")}, message, ""},
 	} {
@@ -148,7 +148,7 @@ func TestAuthDomainMustBeSenderDomainOrParent(t *testing.T) {
 		t.Errorf("%+v", a)
 	}
 	if q.AuthDomains = []mail.Domain{"example.net"}; !Lookup(l, nil, q).Allowed() {
-		t.Error("his signature is worth nothing")
+		t.Error("the sender's signature is worth nothing")
 	}
 }
 
@@ -223,7 +223,7 @@ func TestAListIsFull(t *testing.T) {
 		t.Errorf("%+v", res)
 	}
 	if res := fx.put(Item{Entry: allow("s1@example.net").ownedBy("jansen", "")})[0]; res.Err() != nil {
-		t.Errorf("a change needs no room: %v", res.Err())
+		t.Errorf("a change needs no capacity: %v", res.Err())
 	}
 	if res := fx.put(Item{Entry: block("more@example.net").ownedBy("piet", "")})[0]; res.Err() != nil {
 		t.Errorf("another's list: %v", res.Err())

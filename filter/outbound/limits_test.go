@@ -65,7 +65,7 @@ func submit(t *testing.T, checker *Checker, db *kv.Store, envelope, author mail.
 	reply := func(err error) string {
 		var r *policy.Rejection
 		if !errors.As(err, &r) {
-			t.Fatalf("the desk has failed: %v", err)
+			t.Fatalf("the checker failed: %v", err)
 		}
 		return r.Reply.String()
 	}
@@ -134,7 +134,7 @@ func TestLimitsDoNotTouchMailBetweenCustomers(t *testing.T) {
 		t.Errorf("a message was refused before it was known to whom it goes: %v", err)
 	}
 	if err := checker.CheckRecipient(t.Context(), env, "friend@world.example"); err == nil {
-		t.Error("it goes to the world")
+		t.Error("it is sent to a remote domain")
 	}
 }
 

@@ -223,7 +223,7 @@ func TestInconclusiveServers(t *testing.T) {
 		"it refuses the empty sender": {&fakeServer{mailReply: "550 5.7.1 No bounces here", rcpt: acceptOnly(unknownUser)}, Blocked, "No bounces here"},
 		"it is not there":             {&fakeServer{down: true}, Unavailable, ""},
 		"it greets with a refusal":    {&fakeServer{banner: "554 5.7.1 You are on a block list"}, Blocked, "You are on a block list"},
-		"his mailbox is full": {&fakeServer{rcpt: func(local string) string {
+		"the sender's mailbox is full": {&fakeServer{rcpt: func(local string) string {
 			if local == "piet" {
 				return "552 5.2.2 Mailbox full"
 			}
@@ -255,7 +255,7 @@ func TestSlowCalloutContinuesInBackground(t *testing.T) {
 		start := time.Now()
 		fx.wantOutcome("piet", Pending)
 		if waited := time.Since(start); waited != 5*time.Second {
-			t.Errorf("he waited %s", waited)
+			t.Errorf("the sender waited %s", waited)
 		}
 		fx.wantOutcome("piet", Pending) // joins the question that is under way
 		time.Sleep(10 * time.Second)

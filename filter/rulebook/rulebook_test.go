@@ -186,7 +186,7 @@ func TestARuleThatHasEndedHoldsNothingMore(t *testing.T) {
 func TestHoldRuleReplacesReputationHold(t *testing.T) {
 	hold, suspend, reputationHold := Rule{Spec: Spec{Action: Hold}}, Rule{Spec: Spec{Action: Suspend}}, &spool.Hold{By: relay.Actor}
 	if !hold.CanReplaceHold(reputationHold) || suspend.CanReplaceHold(reputationHold) || hold.CanReplaceHold(&spool.Hold{By: "anna"}) {
-		t.Error("only a hold takes it over, and nobody else's")
+		t.Error("only a hold rule may replace a hold, and only a reputation hold")
 	}
 }
 

@@ -42,7 +42,7 @@ func checkInvariants(t *testing.T, r Result) {
 	}
 	for _, s := range []string{r.Reply.Text, r.Virus, r.Heuristic, r.Subject, r.FailureText} {
 		if strings.ContainsAny(s, "\r\n\x00") || len(s) > 2*maxTextLen {
-			t.Errorf("%q is not fit to be told", s)
+			t.Errorf("%q is not safe to report", s)
 		}
 	}
 	for _, f := range r.Headers {
@@ -118,7 +118,7 @@ func FuzzHeader(f *testing.F) {
 				t.Fatalf("the field %q: %q", name, value)
 			}
 			if !bytes.HasPrefix(rest, []byte(name)) {
-				t.Fatalf("the field %q does not stand at %.40q", name, rest)
+				t.Fatalf("header %q is not at %.40q", name, rest)
 			}
 			// It ends where the first line begins that does not continue it.
 			for first := true; len(rest) > 0 && (first || rest[0] == ' ' || rest[0] == '\t'); first = false {

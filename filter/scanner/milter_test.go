@@ -157,7 +157,7 @@ Q`
 		t.Errorf("the milter has heard\n%s\nwant\n%s", before+"|"+after, want)
 	}
 	if strings.Count(got, "|b|") != 1 || strings.Contains(got, "auth") {
-		t.Error("the date belongs to the beginning only, and a log-in to nobody")
+		t.Error("want the date only at the start, and no login")
 	}
 }
 

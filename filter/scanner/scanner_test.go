@@ -69,7 +69,7 @@ func TestScannerDownDefersOrPassesMail(t *testing.T) {
 			t.Errorf("%s: %+v", name, r)
 		}
 		if want == Defer && r.Reply.String() != "451 4.7.1 the message cannot be checked right now; please send it again later" {
-			t.Errorf("%s: the sender hears %q", name, r.Reply)
+			t.Errorf("%s: the sender gets %q", name, r.Reply)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestBrokenScannerCostsLittle(t *testing.T) {
 		"does not even read":      func(c net.Conn) { time.Sleep(2 * shortTimeout) },
 		"hangs up at once":        func(net.Conn) {},
 		"hangs up in the middle":  after(10, ""),
-		"octets of chance":        func(c net.Conn) { go io.Copy(io.Discard, c); io.CopyN(c, rand.NewChaCha8([32]byte{7}), 100_000) },
+		"random bytes":            func(c net.Conn) { go io.Copy(io.Discard, c); io.CopyN(c, rand.NewChaCha8([32]byte{7}), 100_000) },
 		"a mail server":           after(1, "220 mail.example.net ESMTP\r\n"),
 		"an endless line":         endless("no end in sight "),
 		"an endless header":       endless("HTTP/1.1 200 OK\r\nX: y\r\n"),

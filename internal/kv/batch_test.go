@@ -119,7 +119,7 @@ func TestABatchOfKnownSizeDoesNotGrow(t *testing.T) {
 		}
 		large := db.BeginSized(100_000)
 		if capacity := cap(large.b.Repr()); capacity < 100_000 {
-			t.Errorf("batch %d has room for %d bytes", i, capacity)
+			t.Errorf("batch %d has capacity for %d bytes", i, capacity)
 		}
 		large.Discard()
 	}

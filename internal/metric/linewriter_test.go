@@ -118,7 +118,7 @@ func TestErrReportsFailedWrite(t *testing.T) {
 		fmt.Fprintln(l, "lost")
 		synctest.Wait()
 		if l.Err() == nil {
-			t.Error("nobody can be told that lines are lost")
+			t.Error("lost lines cannot be reported")
 		}
 		time.Sleep(minWriteInterval)
 		w.err = nil
@@ -145,7 +145,7 @@ func TestStalledOutputDropsLines(t *testing.T) {
 			t.Errorf("a thousand lines took %s", elapsed)
 		}
 		if err := l.Err(); err == nil || !strings.Contains(err.Error(), "has been blocked for") {
-			t.Errorf("nobody can be told: %v", err)
+			t.Errorf("cannot report: %v", err)
 		}
 		close(g.open)
 		time.Sleep(2 * minWriteInterval)

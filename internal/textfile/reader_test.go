@@ -151,7 +151,7 @@ func TestASmallFileIsReadWhole(t *testing.T) {
 		}
 	}
 	if _, err := Decode([]byte("a\x00b")); err == nil || !strings.Contains(err.Error(), "save it as UTF-8") {
-		t.Errorf("half a letter at the end: %v", err)
+		t.Errorf("truncated character at the end: %v", err)
 	}
 	if got, err := Decode(nil); err != nil || len(got) != 0 {
 		t.Errorf("nothing: %q, %v", got, err)

@@ -34,10 +34,10 @@ func TestDMARCPolicyDiscoveryAndAlignment(t *testing.T) {
 		policy DMARCPolicy
 		exist  string // a name that exists beside
 	}{
-		{name: "nobody publishes anything", from: "a.example", spf: "a.example", want: None},
+		{name: "no published record", from: "a.example", spf: "a.example", want: None},
 		{name: "the author's own domain", zone: []string{"a.example p=reject"}, from: "a.example", spf: "a.example", want: Pass, policy: PolicyReject},
-		{name: "somebody else", zone: []string{"a.example p=reject"}, from: "a.example", spf: "b.example", want: Fail, policy: PolicyReject},
-		{name: "nobody has proved anything", zone: []string{"a.example p=quarantine"}, from: "a.example", want: Fail, policy: PolicyQuarantine},
+		{name: "another domain", zone: []string{"a.example p=reject"}, from: "a.example", spf: "b.example", want: Fail, policy: PolicyReject},
+		{name: "nothing authenticated", zone: []string{"a.example p=quarantine"}, from: "a.example", want: Fail, policy: PolicyQuarantine},
 		{name: "a domain below", zone: []string{"a.example p=reject"}, from: "a.example", spf: "bounce.a.example", want: Pass, policy: PolicyReject},
 		{name: "a domain above", zone: []string{"a.example p=reject; sp=none"}, from: "news.a.example", spf: "a.example", want: Pass, exist: "news.a.example"},
 		{name: "a domain beside", zone: []string{"a.example p=reject"}, from: "news.a.example", spf: "bounce.a.example", want: Pass, policy: PolicyReject},
@@ -46,7 +46,7 @@ func TestDMARCPolicyDiscoveryAndAlignment(t *testing.T) {
 		{name: "strict for DKIM says nothing of SPF", zone: []string{"a.example p=reject; adkim=s"}, from: "a.example", spf: "b.a.example", want: Pass, policy: PolicyReject},
 
 		{name: "sp is for domains below that exist", zone: []string{"a.example p=reject; sp=quarantine; np=none"}, from: "x.a.example", want: Fail, policy: PolicyQuarantine, exist: "x.a.example"},
-		{name: "np for those that do not", zone: []string{"a.example p=none; sp=quarantine; np=reject"}, from: "x.a.example", want: Fail, policy: PolicyReject},
+		{name: "np for nonexistent subdomains", zone: []string{"a.example p=none; sp=quarantine; np=reject"}, from: "x.a.example", want: Fail, policy: PolicyReject},
 		{name: "no np: sp", zone: []string{"a.example p=none; sp=quarantine"}, from: "x.a.example", want: Fail, policy: PolicyQuarantine},
 		{name: "neither: p", zone: []string{"a.example p=reject"}, from: "x.a.example", want: Fail, policy: PolicyReject},
 		{name: "sp is not for the domain itself", zone: []string{"a.example p=none; sp=reject"}, from: "a.example", want: Fail},
@@ -60,9 +60,9 @@ func TestDMARCPolicyDiscoveryAndAlignment(t *testing.T) {
 
 		{name: "psd=n: a department on its own", zone: []string{"a.example p=reject", "x.a.example p=none; psd=n"}, from: "x.a.example", spf: "a.example", want: Fail},
 		{name: "psd=n: and those below it", zone: []string{"a.example p=reject", "x.a.example p=none; sp=quarantine; psd=n"}, from: "y.x.a.example", spf: "z.x.a.example", want: Pass, policy: PolicyQuarantine},
-		{name: "psd=y: customers of a registry are strangers", zone: []string{"co.example p=reject; psd=y"}, from: "a.co.example", spf: "b.co.example", want: Fail, policy: PolicyReject},
-		{name: "psd=y: one of them is himself", zone: []string{"co.example p=reject; psd=y"}, from: "x.a.co.example", spf: "y.a.co.example", want: Pass, policy: PolicyReject},
-		{name: "psd=y: his own record goes first", zone: []string{"co.example p=reject; psd=y", "a.co.example p=none"}, from: "x.a.co.example", want: Fail},
+		{name: "psd=y: customers of a registry are not aligned", zone: []string{"co.example p=reject; psd=y"}, from: "a.co.example", spf: "b.co.example", want: Fail, policy: PolicyReject},
+		{name: "psd=y: a customer aligns with itself", zone: []string{"co.example p=reject; psd=y"}, from: "x.a.co.example", spf: "y.a.co.example", want: Pass, policy: PolicyReject},
+		{name: "psd=y: the domain's own record takes precedence", zone: []string{"co.example p=reject; psd=y", "a.co.example p=none"}, from: "x.a.co.example", want: Fail},
 		{name: "psd=y: the registry writes itself", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "co.example", want: Pass, policy: PolicyReject},
 		{name: "psd=y: its customers do not write for it", zone: []string{"co.example p=reject; psd=y"}, from: "co.example", spf: "a.co.example", want: Fail, policy: PolicyReject},
 		{name: "a top-level domain that forgets psd=y is no organisation", zone: []string{"example p=reject"}, from: "a.example", spf: "b.example", want: Fail, policy: PolicyReject},

@@ -74,7 +74,7 @@ func FuzzMessage(f *testing.F) {
 		p := v.Verify(t.Context(), Message{Open: message(m + good).Open, SPF: SPF{Result: Pass, Domain: mail.Domain(author)}})
 		checkResultsHeader(t, p)
 		if p.ARC.Result == Pass {
-			t.Errorf("nobody has sealed %q", m)
+			t.Errorf("%q was never sealed", m)
 		}
 		dmarcPassDomains(results)
 		v.IsForged([]byte("Authentication-Results:" + results))

@@ -61,7 +61,7 @@ func TestVerifierTimeout(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if s := v.CheckSPF(ctx, client, "a.example", "anna@shop.example"); s.Result != TempError {
-			t.Errorf("nobody waits any more: %+v", s)
+			t.Errorf("after cancellation: %+v", s)
 		}
 		// That was his haste and not a fault of the name.
 		if s := v.CheckSPF(t.Context(), client, "a.example", "anna@shop.example"); s.Result != Pass {

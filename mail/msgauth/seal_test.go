@@ -74,12 +74,12 @@ func TestOnlySealersOnOurListCanVouch(t *testing.T) {
 		{"a list that we know", []string{"list.example " + passResults}, true},
 		{"somebody", []string{"evil.example " + passResults}, false},
 		{"a list that saw it fail", []string{"list.example dmarc=fail header.from=bank.example"}, false},
-		{"a list that saw somebody else pass", []string{"list.example dmarc=pass header.from=shop.example"}, false},
+		{"a list that saw another sender pass", []string{"list.example dmarc=pass header.from=shop.example"}, false},
 		{"a list that quotes", []string{`list.example x=y reason="; dmarc=pass header.from=bank.example"`}, false},
 		{"two that we know", []string{"list.example " + passResults, "relay.example dmarc=fail header.from=bank.example"}, true},
-		{"a stranger behind them", []string{"list.example " + passResults, "evil.example arc=pass"}, false},
-		{"a stranger before them", []string{"evil.example " + passResults, "list.example dmarc=fail header.from=bank.example"}, false},
-		{"a stranger before one who saw it pass", []string{"evil.example x=y", "list.example " + passResults}, true},
+		{"an untrusted sealer behind them", []string{"list.example " + passResults, "evil.example arc=pass"}, false},
+		{"an untrusted sealer before them", []string{"evil.example " + passResults, "list.example dmarc=fail header.from=bank.example"}, false},
+		{"an untrusted sealer before one who saw it pass", []string{"evil.example x=y", "list.example " + passResults}, true},
 	} {
 		m := messageFrom("boss@bank.example")
 		for _, hop := range c.hops {

@@ -113,7 +113,7 @@ func TestSPFConformanceSuite(t *testing.T) {
 		}
 	}
 	if got := New(spfZone(t, nil), Settings{}).CheckSPF(t.Context(), netip.Addr{}, "pc", "anna@example.net"); got.Result != None {
-		t.Errorf("of a client that nobody knows it says %s", got.Result)
+		t.Errorf("result for an unknown client: %s", got.Result)
 	}
 	if n < 200 {
 		t.Errorf("there were only %d cases", n)

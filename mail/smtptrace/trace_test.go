@@ -55,11 +55,11 @@ func TestASessionThatMatchesLateIsShownFromItsBeginning(t *testing.T) {
 	s.CommandReceived([]byte("QUIT"), false)
 	got := drain(matching)
 	if !strings.HasPrefix(got, "== from 192.0.2.10 on smtpd\nS: 220 mx\nC: NOOP") || !strings.Contains(got, "lines omitted: 1\n") || !strings.HasSuffix(got, "C: QUIT") || drain(other) != "" {
-		t.Errorf("he sees\n%s", got)
+		t.Errorf("the user sees\n%s", got)
 	}
 	matching.Close()
 	if other.Close(); s.trace != nil {
-		t.Error("lines are kept while nobody traces")
+		t.Error("lines are kept while tracing is off")
 	}
 	line := []byte("RCPT TO:<info@jansen.example>")
 	if n := testing.AllocsPerRun(10, func() {
@@ -69,7 +69,7 @@ func TestASessionThatMatchesLateIsShownFromItsBeginning(t *testing.T) {
 		s.CountMessage("idle")
 		s.RecordData(4000)
 	}); n != 0 {
-		t.Errorf("%v allocations while nobody traces", n)
+		t.Errorf("%v allocations while tracing is off", n)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestNeitherASecretNorItsEchoIsShown(t *testing.T) {
 	s.CommandReceived([]byte("HELO s3cret"), true)
 	s.ReplySent([]byte("334 s3cret\r\n"))
 	if got := drain(v); strings.Contains(got, "s3cret") || !strings.Contains(got, "C: AUTH PLAIN [redacted]\nS: 500-5.5.1 [syntax error]") {
-		t.Errorf("he sees\n%s", got)
+		t.Errorf("the user sees\n%s", got)
 	}
 }
 
@@ -158,6 +158,6 @@ func TestBodyAfterRejectedDataIsRedacted(t *testing.T) {
 		s.CommandReceived([]byte(line), false)
 	}
 	if got := drain(v); strings.Contains(got, "s3cret") || !strings.HasSuffix(got, "C: RSET\nC: HELO again") {
-		t.Errorf("he sees\n%s", got)
+		t.Errorf("the user sees\n%s", got)
 	}
 }

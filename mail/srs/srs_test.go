@@ -55,7 +55,7 @@ func TestReverseChecksHashAndAge(t *testing.T) {
 	}{
 		{"as it is", string(a), 0, nil},
 		{"in other case", strings.ToLower(string(a)), 0, nil},
-		{"for somebody else", strings.Replace(string(a), "alice", "boss", 1), 0, ErrForged},
+		{"for another address", strings.Replace(string(a), "alice", "boss", 1), 0, ErrForged},
 		{"without a hash", "SRS0==KI=a.example=alice@b.example", 0, ErrForged},
 		{"cut off", "SRS0=@b.example", 0, ErrForged},
 		{"a common address", "alice@a.example", 0, ErrNotSRS},

@@ -67,7 +67,7 @@ func TestWhatAPolicyAsksOfAServer(t *testing.T) {
 		{"a server that it does not name", "mx2.example.com", ca.issueChain(time.Hour, "mx2.example.com"), ValidationFailure},
 		{"a certificate for the domain alone", "mx1.example.com", ca.issueChain(time.Hour, "example.com"), HostMismatch},
 		{"an expired one", "mx1.example.com", ca.issueChain(-time.Hour, "mx1.example.com"), CertExpired},
-		{"of an authority that nobody knows", "mx1.example.com", newTestCA(t).issueChain(time.Hour, "mx1.example.com"), CertNotTrusted},
+		{"from an unknown CA", "mx1.example.com", newTestCA(t).issueChain(time.Hour, "mx1.example.com"), CertNotTrusted},
 	} {
 		hp := FromSTS("example.com", c.server, &p)
 		if got := resultType(hp.Verify(c.chain, roots, now)); got != c.want || !hp.RequiresTLS() {

@@ -35,7 +35,7 @@ func TestLinksToQueuesSayWhatTheListUnderstands(t *testing.T) {
 			f := requestedQueueFilter(req)
 			for param := range query {
 				if err != nil || !f.values().Has(param) {
-					t.Errorf("%s leads to /queues?%s, and nobody there reads %s", name, m[1], param)
+					t.Errorf("%s links to /queues?%s, which ignores %s", name, m[1], param)
 				}
 			}
 		}

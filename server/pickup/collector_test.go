@@ -254,12 +254,12 @@ func TestOutboundMailRequiresPermission(t *testing.T) {
 		if a.Enqueue.Envelope.From == "" {
 			bounces++
 			if want := "<root@mx.provider.example>, your mail to info@else.example is not taken: info@else.example: user root (0) is not allowed to send outbound mail; see relay.pickup.world\r\n"; f.bodies[i] != want {
-				t.Errorf("he is told %q", f.bodies[i])
+				t.Errorf("the sender received %q", f.bodies[i])
 			}
 		}
 	}
 	if bounces != 2 {
-		t.Errorf("he is told %d times", bounces)
+		t.Errorf("the sender is notified %d times", bounces)
 	}
 }
 
@@ -391,7 +391,7 @@ func TestRefusedMailStaysHoweverMuchThereIs(t *testing.T) {
 		f.scan(t.Context())
 	}
 	if got := strings.Count(f.remainingFiles(), refusedSuffix); got != many || len(f.stored) != maxBouncesPerHour {
-		t.Errorf("%d of %d refused messages are left, and their sender was told %d times", got, many, len(f.stored))
+		t.Errorf("%d of %d refused messages are left, and their sender was notified %d times", got, many, len(f.stored))
 	}
 }
 

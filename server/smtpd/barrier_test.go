@@ -22,9 +22,9 @@ func TestLaggingNodeDoesNotRejectPermanently(t *testing.T) {
 	}{
 		{"it catches up", false, nil, "info@customer.example", "250"},
 		{"it had nothing at all, and catches up", true, nil, "info@customer.example", "250"},
-		{"it catches up, and the domain is nobody's", false, nil, "info@elsewhere.example", "554 5.7.1"},
+		{"it catches up, and the domain is unknown", false, nil, "info@elsewhere.example", "554 5.7.1"},
 		{"it is cut off", false, errors.New("no majority"), "info@customer.example", "451 4.3.0"},
-		{"it is cut off, and the domain is nobody's", false, errors.New("no majority"), "info@elsewhere.example", "451 4.3.0"},
+		{"it is partitioned, and the domain is unknown", false, errors.New("no majority"), "info@elsewhere.example", "451 4.3.0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFixture(t)
@@ -86,7 +86,7 @@ func TestLaggingNodeDoesNotRejectNewRelayClient(t *testing.T) {
 	}{
 		{"it catches up", "localhost:0", false, nil, "250", "250"},
 		{"it is cut off", "localhost:0", false, errors.New("no majority"), "451 4.3.0", "503"},
-		{"it knows nobody at all", "localhost:0", true, nil, "451 4.3.0", "503"},
+		{"it knows no accounts", "localhost:0", true, nil, "451 4.3.0", "503"},
 		{"strangers come there as well", mxAddr, false, nil, "250", "451 4.3.0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

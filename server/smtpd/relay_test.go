@@ -96,10 +96,10 @@ func TestRelayLoopIsRejected(t *testing.T) {
 		t.Errorf("the same for another customer: %s", got)
 	}
 	if got := send("jansen@provider.example", msg); !strings.HasPrefix(got, "Received: ") {
-		t.Errorf("the same for his mailbox, from which nothing is pushed: %s", got)
+		t.Errorf("the same for the client's mailbox, from which nothing is pushed: %s", got)
 	}
 	if got := send("x@else.example", msg); !strings.HasPrefix(got, "Received: ") {
-		t.Errorf("the same for the world: %s", got)
+		t.Errorf("the same for outbound mail: %s", got)
 	}
 }
 
@@ -107,7 +107,7 @@ func TestOutboundMailKeepsAuthenticationResults(t *testing.T) {
 	send := newRelaySender(t)
 	field := "Authentication-Results: mx.example; spf=pass\r\n"
 	if got := send("x@else.example", field+"\r\nhello"); !strings.Contains(got, "\r\n"+field) {
-		t.Errorf("to the world went\n%s", got)
+		t.Errorf("outbound mail:\n%s", got)
 	}
 	if got := send("x@piet.example", field+"\r\nhello"); strings.Contains(got, "\r\n"+field) {
 		t.Errorf("to a customer went\n%s", got)

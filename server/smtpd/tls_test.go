@@ -208,7 +208,7 @@ func TestCertificateIsReadAgainWhenItChanges(t *testing.T) {
 		time.Sleep(time.Second)
 		putCert(t, disk, "new.example")
 		if got := name(); got != "old.example" {
-			t.Errorf("looked at once, got %s", got)
+			t.Errorf("checked once, got %s", got)
 		}
 		time.Sleep(host.CertPollInterval)
 		if got := name(); got != "new.example" {

@@ -27,7 +27,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 		{"apply an entry twice", 7, plantedBugs{applyTwice: true}},
 		{"read a clock in Apply", 7, plantedBugs{readClock: true}},
 		{"a snapshot that misses a row", 7, plantedBugs{loseRecord: true}},
-		{"shared rows where nobody compares them", 7, plantedBugs{hideRecord: true}},
+		{"shared records excluded from comparison", 7, plantedBugs{hideRecord: true}},
 	} {
 		t.Run(bug.name, func(t *testing.T) {
 			for s := uint64(1); s <= maxPlantedSeeds; s++ {

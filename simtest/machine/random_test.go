@@ -61,7 +61,7 @@ func TestRandom(t *testing.T) {
 	}
 	for kind := range known {
 		if total.kinds[kind] == 0 {
-			t.Errorf("no town has proposed a command of kind %d", kind)
+			t.Errorf("no simulation has proposed a command of kind %d", kind)
 		}
 		if neverSucceeded(kind) {
 			t.Errorf("every command of kind %d was refused", kind)

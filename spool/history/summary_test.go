@@ -230,6 +230,6 @@ func TestDamagedHistoryDoesNotBlockMail(t *testing.T) {
 	tx := faultyTx{damaged: true}
 	f.triggerSummary(&tx, "a")
 	if f.wantResults(Query{Login: "a"}, "s1>a waiting"); tx.scans != 1 {
-		t.Error("nobody has looked at the damage")
+		t.Error("the damage was not examined")
 	}
 }

@@ -20,7 +20,7 @@ func TestMailIsAcceptedAfterLeaderFailure(t *testing.T) {
 	fx := newFixture(t, *clusterSize, 1) // a customer who is off: all stays queued
 	leader := fx.leader()
 	if leader == nil {
-		t.Fatal("nobody leads")
+		t.Fatal("there is no leader")
 	}
 	var addrs []string
 	for _, n := range fx.nodes {
@@ -37,7 +37,7 @@ func TestMailIsAcceptedAfterLeaderFailure(t *testing.T) {
 	for _, n := range fx.nodes {
 		// What a survivor holds includes what was on its way when the connection was lost.
 		if got := n.Queued(); got < int64(f.Accepted) || got > int64(f.Accepted+f.Unknown) {
-			t.Errorf("%s holds %d messages; %d were acknowledged, and of %d nobody knows", n.Name(), got, f.Accepted, f.Unknown)
+			t.Errorf("%s holds %d messages; %d were acknowledged, and %d have an unknown outcome", n.Name(), got, f.Accepted, f.Unknown)
 		}
 	}
 }

@@ -215,7 +215,7 @@ func (fx *fixture) recordFaults(active []fault) {
 // checkUnexpectedExit looks at a node that has ended by itself: on a full disk it may.
 func (fx *fixture) checkUnexpectedExit(target *node, kind string) {
 	if err := target.Process().UnexpectedExit(); err != nil && !strings.Contains(kind, "full disk") {
-		fx.t.Errorf("%s ended by itself (%v) with the fault %q; its log ends with\n%s", target.Name(), err, kind, target.Log().Tail(30))
+		fx.t.Errorf("%s exited unexpectedly (%v) with the fault %q; its log ends with\n%s", target.Name(), err, kind, target.Log().Tail(30))
 	}
 }
 

@@ -327,7 +327,7 @@ func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
 			missing, changed := s.checkMessages(f.messages)
 			// A change that needs a row in the bad block ends the server, in clear words.
 			if warnings := s.warnings(); strings.Contains(c.name, "flipped byte in a block of rows") && len(warnings) == 0 && !strings.Contains(s.Log().String(), "is damaged") {
-				t.Errorf("nobody says that a file is damaged:\n%s", s.Log())
+				t.Errorf("the damaged file is not reported:\n%s", s.Log())
 			}
 			if len(changed) > 0 {
 				t.Errorf("changed: %q", changed)

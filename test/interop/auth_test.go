@@ -74,7 +74,7 @@ func TestSwaksLogsIn(t *testing.T) {
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen/exchange", newSecret), "<~* 525 5.7.13 account jansen is disabled: bill not paid")
 	for _, secret := range []string{"een goed wachtwoord", serverSecret, newSecret} {
 		if log := s.Log().String() + s.CLI("audit", "list", "-o", "json") + s.CLI("account", "export"); strings.Contains(log, secret) {
-			t.Errorf("a secret stands in the log, the audit or an export")
+			t.Errorf("a secret appears in the log, the audit or an export")
 		}
 	}
 }
@@ -90,7 +90,7 @@ func TestCustomerAuthFailuresAreExplained(t *testing.T) {
 	s.CLI("account", "set", "jansen", "--address", "127.0.0.1")
 	waitForExplanation := func(want ...string) {
 		t.Helper()
-		harness.Until(t, fmt.Sprintf("%q is told", want), func() bool {
+		harness.Until(t, fmt.Sprintf("%q is reported", want), func() bool {
 			out := strings.Join(strings.Fields(s.CLI("relay", "explain", "jansen", "--say", "en")), " ")
 			return !slices.ContainsFunc(want, func(w string) bool { return !strings.Contains(out, w) })
 		})

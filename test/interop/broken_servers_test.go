@@ -76,7 +76,7 @@ func brokenServers() map[string]brokenServer {
 	return map[string]brokenServer{
 		"says nothing":          {scriptedServer("hang", "hang"), timeoutReason},
 		"closes at once":        {scriptedServer("close"), "the server closed the connection"},
-		"octets of chance":      {func(c net.Conn) { c.Write(harness.RandomBytes(1, 100_000)) }, ""},
+		"random bytes":          {func(c net.Conn) { c.Write(harness.RandomBytes(1, 100_000)) }, ""},
 		"a web server":          {scriptedServer("HTTP/1.1 400 Bad Request"), ""},
 		"an endless banner":     {endless("220-and another thing\r\n"), ""},
 		"an endless line":       {endless("220 no end in sight, "), ""},

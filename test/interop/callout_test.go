@@ -48,7 +48,7 @@ func checkCallouts(t *testing.T, route string, want map[string]probe.Outcome) {
 		if result.Outcome != outcome {
 			t.Errorf("%s: %s (%s), want %s", to, result.Outcome, result.Reply, outcome)
 		}
-		t.Logf("%s: %s, and the sender hears %q", to, result.Reply, result.PublicText)
+		t.Logf("%s: %s, and the sender gets %q", to, result.Reply, result.PublicText)
 	}
 	cancel()
 	<-done

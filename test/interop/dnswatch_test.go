@@ -107,7 +107,7 @@ func (s *sink) expectNotice(to string, wants ...string) {
 	text := strings.Join(strings.Fields(strings.Join(got.To, " ")+" "+subject+" "+string(body)), " ")
 	for _, w := range append(wants, "<"+to+">") {
 		if !strings.Contains(text, w) {
-			s.t.Fatalf("the letter lacks %q: %s", w, text)
+			s.t.Fatalf("the notice lacks %q: %s", w, text)
 		}
 	}
 }
@@ -130,7 +130,7 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 
 	wrong := providerMX("jansen") + "jansen MX 20 old.other\nmail.jansen CNAME server.jansen\nserver.jansen A 192.0.2.10\n" + others
 	z.update(wrong + providerMX(mueller))
-	harness.Until(t, "both faults are told", func() bool { // a look may fall between two zones, but not two alike
+	harness.Until(t, "both faults are reported", func() bool { // a look may fall between two zones, but not two alike
 		return strings.Contains(s.CLI("dns", "list", "--state", "wrong"), " sent ")
 	})
 	remote.expectNotice("it@office.example", "Please update the DNS records for jansen.example", "Current value: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example Required value: 10 mx1.provider.example 20 mx2.provider.example",
@@ -167,7 +167,7 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 		count++
 	}
 	if count != 3 {
-		t.Errorf("his mailbox has %d letters; it must be the fault, the reminder and the repair", count)
+		t.Errorf("the customer's mailbox has %d notices; it must be the fault, the reminder and the repair", count)
 	}
 	remote.expectNone()
 	customerSink.expectNone()

@@ -175,13 +175,13 @@ func TestCurlReadsByBothProtocols(t *testing.T) {
 	}
 	queued, own := curl("pop3", "pop3.listen", "/1"), curl("pop3s", "pop3.listen_tls", "/2")
 	if subjectOf([]byte(queued)) != "queued" || subjectOf([]byte(own)) != "own" {
-		t.Errorf("by POP3 he gets %q and %q", queued, own)
+		t.Errorf("by POP3 the customer gets %q and %q", queued, own)
 	}
 	if got := curl("imap", "imap.listen", "/Waiting;UID=1"); got != queued {
 		t.Errorf("what waits is %q by IMAP, and %q by POP3", got, queued)
 	}
 	if got := curl("imaps", "imap.listen_tls", "/INBOX;UID=1"); got != own {
-		t.Errorf("his own is %q by IMAP, and %q by POP3", got, own)
+		t.Errorf("the customer's own message is %q by IMAP, and %q by POP3", got, own)
 	}
 }
 
@@ -303,12 +303,12 @@ func TestOutboundMailIsFetchedAfterDomainBecomesMailboxDomain(t *testing.T) {
 
 	s.CLI("domain", "add", "moving.example", "--account", "jansen", "--kind", "box")
 	s.CLI("queue", "retry", "--queue", "out/moving.example")
-	harness.Until(t, "nothing waits for the world", hasQueued(0))
+	harness.Until(t, "no outbound mail is queued", hasQueued(0))
 
 	c := harness.DialPOP3(s.Addr("mailbox.pop3.listen"), "jansen", mailboxPassword, harness.Timeout)
 	defer c.Close()
 	n, got := len(c.UIDs()), string(c.Retrieve(1))
 	if c.Err != nil || n != 1 || !strings.Contains(got, "Delivered-To: jan@moving.example\r\n") || !strings.HasSuffix(got, string(m.body)) {
-		t.Errorf("he has %d messages, the first of %d bytes: %.600q, %v", n, len(got), got, c.Err)
+		t.Errorf("the customer has %d messages, the first of %d bytes: %.600q, %v", n, len(got), got, c.Err)
 	}
 }

@@ -30,7 +30,7 @@ import (
 // waitForNotice waits for a message in a mailbox that has some words, and gives it.
 func (s *server) waitForNotice(login, substr string) (msg string) {
 	s.t.Helper()
-	harness.Until(s.t, login+" has a letter with "+substr, func() bool {
+	harness.Until(s.t, login+" has a notice with "+substr, func() bool {
 		for r, err := range s.API.Messages(context.Background(), wire.Filter{Queue: "mailbox/" + login}, client.Page{}) {
 			if err != nil {
 				return false
@@ -87,10 +87,10 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 		return smtp.SendMail(s.relayAddr(), nil, "jan@jansen.example", []string{"anna@world.example"}, []byte("Subject: hello\r\n\r\n"))
 	}
 	if err := send(); err == nil || !strings.HasPrefix(err.Error(), "450") || !strings.Contains(err.Error(), "case 1 is open") {
-		t.Errorf("his mail to the world hears %v", err)
+		t.Errorf("the customer's outbound mail gets %v", err)
 	}
 	expectQueued(t, s.send(newMessage("for him", "info@jansen.example")))
-	harness.Until(t, "his mail is pushed all the same", func() bool { return len(p.delivered("info")) == 1 })
+	harness.Until(t, "the customer's mail is pushed all the same", func() bool { return len(p.delivered("info")) == 1 })
 
 	// The proof gets past the block: a server that is as open as before is not taken for closed.
 	s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied", "--no-wait")
@@ -103,7 +103,7 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	checkContains(t, s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied"), ": not an open relay")
 	s.waitForNotice("jansen", "has been lifted (case 1)")
 	if err := send(); err != nil {
-		t.Errorf("the block is lifted, and his mail hears %v", err)
+		t.Errorf("the block is lifted, and the customer's mail gets %v", err)
 	}
 }
 
@@ -163,7 +163,7 @@ func (nas *accessServer) handle(b []byte) []byte {
 
 func (nas *accessServer) waitForRequest(t *testing.T, want string) {
 	t.Helper()
-	harness.Until(t, "the access server hears "+want, func() bool {
+	harness.Until(t, "the access server gets "+want, func() bool {
 		nas.mu.Lock()
 		defer nas.mu.Unlock()
 		return slices.Contains(nas.requests, want)
@@ -210,12 +210,12 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	s.addCustomer("jansen", "127.0.0.1:1", "--access", "dialup")
 	s.sendRADIUSStart("jansen", "s1")
 	if hasFilter("jansen") {
-		t.Error("he has the filter for nothing")
+		t.Error("the filter is applied without cause")
 	}
 	checkContains(t, s.TryInput("Received: from jansen\nSubject: pills\n", "access", "complaint", "jansen", "-").Stdout, "port 25 closed, line filtered, outbound mail deferred")
 	nas.waitForRequest(t, "CoA-Request nas1 s1 mail-closed")
 	if !hasFilter("Jansen@provider.example") || hasFilter("bakker") || hasFilter(`"no&login=jansen"`) {
-		t.Error("the filter is not in his Access-Accept, or in that of others")
+		t.Error("the filter is not in the customer's Access-Accept, or in that of others")
 	}
 	checkContains(t, s.CLI("access", "disconnect", "jansen", "--reason", "stuck"), "nas1 disconnected session s1")
 	s.sendRADIUSStart("jansen", "gone")
@@ -224,7 +224,7 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	s.CLI("access", "close", "jansen", "1", "--reason", "the virus is gone")
 	nas.waitForRequest(t, "CoA-Request nas1 s2 all-open")
 	if hasFilter("jansen") {
-		t.Error("the case is closed, and he gets the filter")
+		t.Error("the case is closed, and the customer gets the filter")
 	}
 	s.Stop()
 	authenticate("jansen") // nobody is kept out because bsmtpd is away

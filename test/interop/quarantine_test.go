@@ -82,7 +82,7 @@ func TestReleasedMailGoesWhereItIsForwarded(t *testing.T) {
 		t.Errorf("it still waits:\n%s", found)
 	}
 	_, next, _ := strings.Cut(history, "forwarded as message ")
-	harness.Until(t, "its delivery is told", func() bool {
+	harness.Until(t, "its delivery is reported", func() bool {
 		history = s.CLI("history", "show", strings.Fields(next)[0])
 		return strings.Contains(history, "delivered")
 	})

@@ -86,7 +86,7 @@ func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
 		randomPackets = append(randomPackets, harness.RandomBytes(uint64(i), i%1000))
 	}
 	if n := s.sendPackets(randomPackets); n != 0 {
-		t.Errorf("octets of chance: %d answers", n)
+		t.Errorf("random bytes: %d answers", n)
 	}
 	r := s.Try("login", "list", "jansen")
 	if r.Code != 3 {

@@ -91,6 +91,6 @@ func TestUnknownUsersAreRejectedWithEximReplyText(t *testing.T) {
 	s.expectReply("piet@jansen.example", "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, which said: nobody here is called piet: unknown user")
 	s.WaitEmpty("jansen")
 	if got := e.delivered("anna"); len(got) != 1 {
-		t.Errorf("%d letters for anna", len(got))
+		t.Errorf("%d messages for anna", len(got))
 	}
 }

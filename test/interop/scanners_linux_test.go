@@ -150,7 +150,7 @@ func TestRspamdScansMail(t *testing.T) {
 	filter := newRspamd(t, &harness.DNSServer{})
 	sc := newScanner(t, scanner.Config{Rspamd: scannerConfig(filter.scan)})
 	if r := scan(t, sc, plainMessage); r.Failure != "" || !r.Scored || r.Action != scanner.None || r.Threshold != 15 || len(r.Reasons) == 0 {
-		t.Errorf("a plain letter: %+v", r)
+		t.Errorf("a plain message: %+v", r)
 	}
 	if r := scan(t, sc, sampleHeaders+"\r\n"+harness.GTUBE+"\r\n"); r.Action != scanner.Reject || !r.Forced || r.Reply.Code != 550 {
 		t.Errorf("what every filter refuses: %+v", r)
@@ -166,11 +166,11 @@ func TestRspamdScansMail(t *testing.T) {
 	// This one it would greylist, had we not asked it not to.
 	borderline := "From: anna@example.net\r\nSubject: hi\r\n\r\nHello there.\r\n"
 	if r := scan(t, sc, borderline); r.Failure != "" || r.Score < 4 || r.Action == scanner.Defer {
-		t.Errorf("a doubtful letter: %+v", r)
+		t.Errorf("a doubtful message: %+v", r)
 	}
 	milter := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("rspamd-milter", scannerConfig(filter.milter))}})
 	if r := scan(t, milter, plainMessage); r.Failure != "" || r.Action != scanner.Defer { // of a sender who is not in DNS
-		t.Errorf("a plain letter, by its milter: %+v", r)
+		t.Errorf("a plain message, by its milter: %+v", r)
 	}
 	if r := scan(t, milter, sampleHeaders+"\r\n"+harness.GTUBE+"\r\n"); r.Action != scanner.Reject || r.Reply.Code != 554 {
 		t.Errorf("what every filter refuses, by its milter: %+v", r)
@@ -178,7 +178,7 @@ func TestRspamdScansMail(t *testing.T) {
 	scanCorpus(t, milter)
 	// A milter cannot be asked.
 	if r := scan(t, milter, borderline); r.Action != scanner.Defer || r.Reply.Text != "Try again later" {
-		t.Errorf("a doubtful letter, by its milter: %+v", r)
+		t.Errorf("a doubtful message, by its milter: %+v", r)
 	}
 }
 
@@ -224,7 +224,7 @@ func TestClamdScansMail(t *testing.T) {
 	}
 	start()
 	if r := scan(t, sc, plainMessage); r.Failure != "" || r.Virus != "" {
-		t.Errorf("a plain letter: %+v", r)
+		t.Errorf("a plain message: %+v", r)
 	}
 	if r := scan(t, sc, withAttachment("game.com", []byte(harness.EICAR))); r.Virus != "Test.Eicar.UNOFFICIAL" {
 		t.Errorf("a virus: %+v", r)
@@ -291,22 +291,22 @@ func TestOpenDKIMSignsAndVerifies(t *testing.T) {
 	internal.Client = netip.MustParseAddrPort("198.51.100.7:2525")
 	signed := sc.Scan(t.Context(), internal, scanMessage(data))
 	if len(signed.Headers) != 1 || signed.Headers[0].Name != "DKIM-Signature" {
-		t.Fatalf("a letter from inside: %+v", signed)
+		t.Fatalf("a message from inside: %+v", signed)
 	}
 	data = signed.Headers[0].String() + data
 	authResults := func(msg string) string {
 		r := scan(t, sc, msg)
 		if len(r.Headers) != 1 || r.Headers[0].Name != "Authentication-Results" || r.Action != scanner.None {
-			t.Fatalf("a letter from outside: %+v", r)
+			t.Fatalf("a message from outside: %+v", r)
 		}
 		return r.Headers[0].Value
 	}
 	if got := authResults(data); !strings.HasPrefix(got, "mx.provider.example;") || !strings.Contains(got, "dkim=pass") {
-		t.Errorf("the signed letter: %s", got)
+		t.Errorf("the signed message: %s", got)
 	}
 	for old, replacement := range map[string]string{"To:info": "To: info", "order  \r\n": "order\r\n", "Date:   ": "Date: ", "with a dot": "with no dot"} {
 		if got := authResults(strings.Replace(data, old, replacement, 1)); !strings.Contains(got, "dkim=fail") {
-			t.Errorf("the letter with %q for %q: %s", replacement, old, got)
+			t.Errorf("the message with %q for %q: %s", replacement, old, got)
 		}
 	}
 	scanCorpus(t, sc)

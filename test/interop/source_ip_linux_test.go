@@ -34,7 +34,7 @@ func TestTheOperatorSeesWhatIsWrongWithSourceAddresses(t *testing.T) {
 	s := newServer(t, harness.Settings{"relay.pool": pool, "filter.ask.resolver": []string{serveDNS(t, z, c)}})
 	s.Expected = []string{"relay.pool address is misconfigured"}
 	s.Start()
-	harness.Until(t, "all addresses are looked at", func() bool { return strings.Count(s.CLI("relay", "pool"), "BAD") == 3 })
+	harness.Until(t, "all addresses are checked", func() bool { return strings.Count(s.CLI("relay", "pool"), "BAD") == 3 })
 	table := s.CLI("relay", "pool")
 	for _, want := range []string{
 		"127.0.0.2     out2.provider.example  both     100%      100%  -      ok",

@@ -231,7 +231,7 @@ func TestHostListenerAcceptsOutsideConnections(t *testing.T) {
 	defer listener.Close()
 	if c, err := net.DialTimeout("tcp", listener.Addr().String(), time.Second); err == nil {
 		c.Close()
-		t.Error("the door stands in this network, not in that of the machine")
+		t.Error("the listener is in this network namespace, not the host's")
 	}
 	hostNS, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", os.Getppid()))
 	if err != nil {
@@ -260,7 +260,7 @@ func TestHostListenerAcceptsOutsideConnections(t *testing.T) {
 	}
 	defer c.Close()
 	if got, err := io.ReadAll(c); string(got) != "hello" {
-		t.Errorf("through the door came %q: %v", got, err)
+		t.Errorf("the listener received %q: %v", got, err)
 	}
 }
 

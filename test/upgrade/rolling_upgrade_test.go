@@ -101,7 +101,7 @@ func (tc testCluster) addPopulatedCustomer(t *testing.T) {
 	_, err = s.API.AddDomain(ctx, wire.Domain{Name: "devries.example", Login: "devries"})
 	step("add a domain", err)
 	_, err = s.API.PutEntry(ctx, wire.ListPut{ListEntry: wire.ListEntry{Whom: "spammer@example.net", Account: "devries"}})
-	step("block somebody", err)
+	step("block a sender", err)
 	step("suspend", s.API.Suspend(ctx, wire.Suspension{Scope: "account/devries", Reason: "later"}))
 	snd := &sender{ledger: newLedger(), nodes: testCluster{s}}
 	defer snd.quit()
@@ -110,7 +110,7 @@ func (tc testCluster) addPopulatedCustomer(t *testing.T) {
 		step("set the filter", err)
 		for i := range 3 {
 			if accepted, reason := snd.sendTo("info@devries.example", spamMessage+strings.Repeat("All work and no play.\r\n", 1+i*3000)); !accepted {
-				t.Fatal("a letter is not taken: ", reason)
+				t.Fatal("a message is not taken: ", reason)
 			}
 		}
 	}

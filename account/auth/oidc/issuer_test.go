@@ -53,17 +53,17 @@ func TestRedeemValidatesTokenAndReturnsUser(t *testing.T) {
 		token, info claimSet
 		want        string
 	}{
-		"groups in the token":        {claimSet{"sub": "17", "groups": []string{"x", "mail-admins"}, "preferred_username": "anna"}, nil, "17 anna operator"},
-		"one group":                  {claimSet{"sub": "17", "groups": "sales", "name": "Anna"}, nil, "17 Anna helpdesk"},
-		"groups when asked":          {claimSet{"sub": "17"}, claimSet{"sub": "17", "groups": []string{"support"}, "email": "anna@x.example", "email_verified": "true"}, "17 anna@x.example helpdesk"},
-		"an address nobody verified": {claimSet{"sub": "17", "groups": []string{}, "email": "boss@x.example"}, nil, "17 17"},
-		"a name with tricks":         {claimSet{"sub": "17", "groups": []string{}, "preferred_username": "a\u202enna\n<b>"}, nil, "17 anna<b>"},
-		"of another person":          {claimSet{"sub": "17"}, claimSet{"sub": "18", "groups": []string{"mail-admins"}}, "does not match the ID token"},
-		"no sub":                     {claimSet{"groups": []string{"mail-admins"}}, nil, "invalid ID token"},
-		"for another client":         {claimSet{"sub": "17", "aud": "webmail", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
-		"of another issuer":          {claimSet{"sub": "17", "iss": "https://evil.example", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
-		"too old":                    {claimSet{"sub": "17", "exp": time.Now().Add(-time.Hour).Unix(), "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
-		"to another question":        {claimSet{"sub": "17", "nonce": "x", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"groups in the token":   {claimSet{"sub": "17", "groups": []string{"x", "mail-admins"}, "preferred_username": "anna"}, nil, "17 anna operator"},
+		"one group":             {claimSet{"sub": "17", "groups": "sales", "name": "Anna"}, nil, "17 Anna helpdesk"},
+		"groups when asked":     {claimSet{"sub": "17"}, claimSet{"sub": "17", "groups": []string{"support"}, "email": "anna@x.example", "email_verified": "true"}, "17 anna@x.example helpdesk"},
+		"an unverified address": {claimSet{"sub": "17", "groups": []string{}, "email": "boss@x.example"}, nil, "17 17"},
+		"a name with tricks":    {claimSet{"sub": "17", "groups": []string{}, "preferred_username": "a\u202enna\n<b>"}, nil, "17 anna<b>"},
+		"of another person":     {claimSet{"sub": "17"}, claimSet{"sub": "18", "groups": []string{"mail-admins"}}, "does not match the ID token"},
+		"no sub":                {claimSet{"groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"for another client":    {claimSet{"sub": "17", "aud": "webmail", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"of another issuer":     {claimSet{"sub": "17", "iss": "https://evil.example", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"too old":               {claimSet{"sub": "17", "exp": time.Now().Add(-time.Hour).Unix(), "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
+		"to another question":   {claimSet{"sub": "17", "nonce": "x", "groups": []string{"mail-admins"}}, nil, "invalid ID token"},
 	} {
 		idp.SetClaims(tc.token, tc.info)
 		cb := authorize(t, one)
@@ -94,17 +94,17 @@ func TestCodeIsSingleUseAndBoundToBrowser(t *testing.T) {
 	idp, c := startIssuer(t)
 	i := New(host.System())
 	if _, _, err := i.AuthURL(t.Context(), false); mail.KindOf(err) != mail.NotFound || i.Enabled() {
-		t.Errorf("nobody is believed, and yet: %v", err)
+		t.Errorf("no issuer is trusted, but got: %v", err)
 	}
 	i.SetConfig(c)
 	idp.SetClaims(map[string]any{"sub": "17", "groups": []string{"mail-admins"}}, nil)
 	own, other := authorize(t, i), authorize(t, i)
 	for name, cb := range map[string]callback{
-		"his answer with my question": {own.seed, own.state, other.code},
-		"his state":                   {own.seed, other.state, own.code},
-		"his browser":                 {other.seed, own.state, own.code},
-		"nothing kept":                {"", derive("", "state"), own.code},
-		"no answer":                   {own.seed, own.state, ""},
+		"another user's response to this request": {own.seed, own.state, other.code},
+		"another user's state":                    {own.seed, other.state, own.code},
+		"another user's browser":                  {other.seed, own.state, own.code},
+		"nothing kept":                            {"", derive("", "state"), own.code},
+		"no answer":                               {own.seed, own.state, ""},
 	} {
 		if p, err := i.Redeem(t.Context(), cb.seed, cb.state, cb.code); mail.KindOf(err) != mail.Denied {
 			t.Errorf("%s: %v, %v", name, p, err)

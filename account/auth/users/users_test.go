@@ -306,7 +306,7 @@ func TestLogInsThatWereOnlyBegunEndNoSession(t *testing.T) {
 func TestPrincipalValidation(t *testing.T) {
 	for _, principal := range []Principal{"", "person/", "marloes", "account", "king/marloes", "person/a\x00b", Principal("person/" + strings.Repeat("a", 400))} {
 		if principal.validate() == nil {
-			t.Errorf("%q is somebody", principal)
+			t.Errorf("%q resolves to a user", principal)
 		}
 	}
 	a, b := OIDCPrincipal("https://one.example", "17"), OIDCPrincipal("https://two.example", "17")

@@ -40,7 +40,7 @@ func TestMismatchedResponsesAreRejected(t *testing.T) {
 		"without TLS":           func(p *harness.Passkey) { p.Origin = "http://mail.provider.example" },
 		"another host":          func(p *harness.Passkey) { p.Host = "provider.example" },
 		"who it is, not asked":  func(p *harness.Passkey) { p.Flags = 1 },
-		"nobody is there":       func(p *harness.Passkey) { p.Flags = 4 },
+		"user not present":      func(p *harness.Passkey) { p.Flags = 4 },
 		"somebody else's":       func(p *harness.Passkey) { *p = *harness.NewPasskey(relyingParty.Origin, relyingParty.Host) },
 		"what is as it must be": nil,
 	} {
@@ -54,7 +54,7 @@ func TestMismatchedResponsesAreRejected(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if _, err := relyingParty.VerifyAssertion(Assertion{client, authData, signature}, []byte("another question"), key); err == nil {
-			t.Errorf("%s: it answers what nobody has asked", name)
+			t.Errorf("%s: accepted an unissued challenge", name)
 		}
 		if change == nil || name == "somebody else's" {
 			continue
@@ -97,7 +97,7 @@ func TestSignaturesAreThoseOfTheStandard(t *testing.T) {
 		n++
 	}
 	if n != 3 {
-		t.Errorf("%d were looked at", n)
+		t.Errorf("%d were checked", n)
 	}
 }
 

@@ -291,7 +291,7 @@ func TestWebhookStopsAfterRetriesAndResumesAtPosition(t *testing.T) {
 			}
 		}
 		if want := "5s 5m0s 30m0s 2h0m0s 5h0m0s 10h0m0s 10h0m0s"; strings.Join(delays, " ") != want || !slices.Equal(f.notices, []events.StopReason{events.StopRetriesExhausted}) {
-			t.Errorf("pauses %v, letters %v", delays, f.notices)
+			t.Errorf("pauses %v, notices %v", delays, f.notices)
 		}
 		if response := f.readHook(hook).LastAttempt.Response; !strings.HasPrefix(response, "?[2Jsorry") || len(response) > events.MaxResponseBytes {
 			t.Errorf("the answer is kept as %q", response)
@@ -304,7 +304,7 @@ func TestWebhookStopsAfterRetriesAndResumesAtPosition(t *testing.T) {
 		f.respondWith(410)
 		f.publish("anna", events.Accepted, "3")
 		if _, bodies := f.receivedAfter(time.Hour, "anna"); bodies != "accepted3" || !slices.Equal(f.notices, []events.StopReason{events.StopRetriesExhausted, events.StopGone}) {
-			t.Errorf("gone, it gets %q; letters %v", bodies, f.notices)
+			t.Errorf("gone, it gets %q; notices %v", bodies, f.notices)
 		}
 	})
 }
@@ -320,7 +320,7 @@ func TestManyEventsShareACommandAndUnwantedOnesArePassed(t *testing.T) {
 		f.publish("anna", events.Login, "")
 		got, _ := f.receivedAfter(3*time.Minute, "anna")
 		if len(got) != 150 || f.commands > 10 || len(f.dialled) != 1 || f.readHook(hook).Position.Number != 301 {
-			t.Errorf("%d calls, %d commands, %d connections; it stands at %d", len(got), f.commands, len(f.dialled), f.readHook(hook).Position.Number)
+			t.Errorf("%d requests, %d commands, %d connections; cursor at %d", len(got), f.commands, len(f.dialled), f.readHook(hook).Position.Number)
 		}
 	})
 }

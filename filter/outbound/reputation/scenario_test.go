@@ -144,7 +144,7 @@ func TestAStolenPasswordOnSaturdayNight(t *testing.T) {
 			t.Error("a friend of the company gets no mail while its server is suspect")
 		}
 		if fx.send("stranger@elsewhere.example") {
-			t.Error("a stranger gets mail from a suspect server that has sent enough")
+			t.Error("a new recipient gets mail from a suspect server that is over its limit")
 		}
 
 		fx.update(func(tx kv.Tx) error {

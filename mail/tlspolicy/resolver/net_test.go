@@ -31,7 +31,7 @@ func (f *fixture) Dial(_ context.Context, _ string, _ netip.Addr, address string
 	f.dialled = append(f.dialled, address)
 	serve := f.servers[address]
 	if serve == nil {
-		return nil, fmt.Errorf("nobody listens on %s", address)
+		return nil, fmt.Errorf("no listener on %s", address)
 	}
 	client, server := net.Pipe()
 	go serve(server)

@@ -126,7 +126,7 @@ func TestAPolicyIsFetchedAgainBeforeItEnds(t *testing.T) {
 		}
 		time.Sleep(100 * 24 * time.Hour)
 		if n := f.fetchCount(); n > 100 {
-			t.Errorf("nobody has written for 100 days, and it was fetched %d times", n)
+			t.Errorf("unused for 100 days, but fetched %d times", n)
 		}
 	})
 }

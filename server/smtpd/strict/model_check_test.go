@@ -145,17 +145,17 @@ func TestChunksBehindARefusedOneAreThrownAway(t *testing.T) {
 	fx.cfg.MaxErrors = 2
 	rest := strings.Repeat("BDAT 6\r\nQUIT\r\n", 100) + "BDAT 6 LAST\r\nQUIT\r\n"
 	for name, c := range map[string]struct{ first, want string }{
-		"nobody has said MAIL": {"BDAT 3\r\nabc", "503"},
-		"a fault in the text":  {envelope + "BDAT 3\r\na\nb", "550"},
-		"too large":            {envelope + "BDAT 70000\r\n" + strings.Repeat("x", 70000), "552"},
-		"no recipient":         {"MAIL FROM:<a@b.example>\r\nBDAT 3\r\nabc", "503"},
-		"no room":              {"MAIL FROM:<a@b.example>\r\nRCPT TO:<early@e.example>\r\nBDAT 3\r\nabc", "452"},
+		"no MAIL command":     {"BDAT 3\r\nabc", "503"},
+		"a fault in the text": {envelope + "BDAT 3\r\na\nb", "550"},
+		"too large":           {envelope + "BDAT 70000\r\n" + strings.Repeat("x", 70000), "552"},
+		"no recipient":        {"MAIL FROM:<a@b.example>\r\nBDAT 3\r\nabc", "503"},
+		"no room":             {"MAIL FROM:<a@b.example>\r\nRCPT TO:<early@e.example>\r\nBDAT 3\r\nabc", "452"},
 	} {
 		fx.rejections = nil
 		replies := replyCodes(fx.play(hello + c.first + rest + "RSET\r\n" + envelope + "BDAT 1 LAST\r\nxQUIT\r\n"))
 		refused := slices.DeleteFunc(slices.Clone(replies), func(code string) bool { return code[0] == '2' })
 		if len(refused) != 102 || len(slices.Compact(refused)) != 1 || refused[0] != c.want || replies[len(replies)-1] != "221" || len(fx.rejections) != 1 {
-			t.Errorf("%s: %d refusals, of which %d are told: %v", name, len(refused), len(fx.rejections), replies)
+			t.Errorf("%s: %d rejections, of which %d are reported: %v", name, len(refused), len(fx.rejections), replies)
 		}
 	}
 	if n := len(fx.bodies()); n != 5 {
@@ -171,7 +171,7 @@ func TestFaultyMessagesAreNeverTaken(t *testing.T) {
 		bad := rapid.SampledFrom([]string{"\n", "a\r", "\x00", "\r\r\n", "\n\r\n", "\n.\r\n", "\r\n.\n", "\r\n.\ra", strings.Repeat("z", 101), "\n.\n"}).Draw(t, "bad")
 		body := "x" + before + bad + "x" + after + "\r\n"
 		if !isFaulty(body, &fx.cfg) || strings.Contains(body, "\r\n.\r\n") {
-			t.Skip("the pieces mended each other, or end the data")
+			t.Skip("the pieces repaired each other, or end the data")
 		}
 		cut := rapid.IntRange(0, len(body)).Draw(t, "chunk")
 		s := fmt.Sprintf("%s%sDATA\r\n%s.\r\n%sBDAT %d\r\n%sBDAT %d LAST\r\n%sQUIT\r\n", hello, envelope, body,

@@ -166,7 +166,7 @@ func TestTimesAreShownInTheirTwoLargestUnits(t *testing.T) {
 	}
 	now := time.Now()
 	if TimeLeft(now, time.Time{}) != "" || TimeLeft(now, now) != "now" || TimeLeft(now, now.Add(time.Hour)) != "in 1h00m" || Age(now, time.Time{}) != "" {
-		t.Error("never, now and later are told wrongly")
+		t.Error("never, now and later are formatted incorrectly")
 	}
 }
 
@@ -187,7 +187,7 @@ func TestAMeterDrawsOnOneLineAndWipesIt(t *testing.T) {
 	quiet.ShowFraction(1, 1, 2)
 	quiet.Stop()
 	if b.Len() != 0 {
-		t.Errorf("a meter that nobody looks at wrote %q", &b)
+		t.Errorf("a hidden meter wrote %q", &b)
 	}
 }
 
