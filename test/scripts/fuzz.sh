@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# Runs every fuzz target of the module for FUZZ_SECONDS (default 10), as many beside
-# each other as there are cores. With a file as argument a line "ok NAME" or "failed
-# NAME" is added to it for each target.
+# Runs every fuzz target for FUZZ_SECONDS (default 10), one per core. If a file is given, appends "ok NAME" or "failed
+# NAME" to it for each target.
 #
-# All are built at once, and only our own packages count their coverage: "go test -fuzz"
-# builds every library anew for that, and links once for each target.
+# Build all targets together, instrumenting only this module. "go test -fuzz" would rebuild every library with
+# coverage and link once per target.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 steps=${1:-/dev/null}

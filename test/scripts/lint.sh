@@ -16,7 +16,7 @@ step() { # step NAME COMMAND…
 	fi
 }
 
-# Only what belongs to the project: not what a build leaves in .cache.
+# Check only project files, not build output in .cache.
 format() {
 	local files
 	files=$(find . -name '*.go' -not -path './.cache/*' -not -path '*/testdata/*' -print0 | xargs -0 gofmt -l) || return 1

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Installs what the tests talk to, on Debian as root: Postfix, swaks, FreeRADIUS, nft, Rspamd,
-# clamd, OpenDKIM, fetchmail, getmail, mpop, unbound, Knot, PHP, Chromium, LibreOffice without its windows (104 MB
-# to download), archivers, debootstrap and a C compiler for the race detector as packages; Exim
-# unpacked into .cache/exim, since its package and Postfix's exclude each other. Nothing that is installed is started.
+# Installs the test peers on Debian, as root: Postfix, swaks, FreeRADIUS, nft, Rspamd, clamd, OpenDKIM, fetchmail,
+# getmail, mpop, unbound, Knot, PHP, Chromium, headless LibreOffice (a 104 MB download), archivers, debootstrap and a
+# C compiler for the race detector. Exim conflicts with Postfix, so it is unpacked into .cache/exim. No service is
+# started.
 #
-# Never fails: what could not be had is said in lines "left out: …", which are
-# also added to the file given as argument, and the tests that need it skip.
+# Never fails. Unavailable programs are reported in "left out: …" lines, which are also appended to the file given as
+# an argument. Tests that need them are skipped.
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 steps=${1:-/dev/null}
@@ -72,7 +72,7 @@ missing() {
 	done | sort -u
 }
 
-# A machine that forbids starting services itself keeps its own policy.
+# Keep an existing service start policy.
 made=
 may_start_again() {
 	if [ -n "$made" ]; then
@@ -117,7 +117,7 @@ unpack_exim() {
 		rm -rf "$dir"
 		return 1
 	fi
-	# Its libraries come as packages, which conflict with nothing.
+	# Exim's libraries have no conflicts, so install them as packages.
 	if ! linked "$dir/tree/usr/sbin/exim4"; then
 		install $(apt-cache depends --important exim4-daemon-light | sed -nE 's/^ *Depends: (lib[a-z0-9.+-]+)$/\1/p')
 	fi
@@ -128,7 +128,7 @@ unpack_exim() {
 	rm -rf "$dir"
 }
 
-# axe-core finds what keeps people with a handicap from using a page. It is one file, and only tests use it.
+# axe-core checks accessibility. It is a single file, used only by tests.
 axe=$root/.cache/axe/axe.min.js
 unpack_axe() {
 	local dir
@@ -156,7 +156,7 @@ else
 	fi
 	if [ -n "$want" ]; then
 		echo "installing" $want
-		# One package that cannot be had must not keep the others away.
+		# An unavailable package must not block the others.
 		if ! install $want ca-certificates; then
 			for package in $want; do install "$package"; done
 		fi

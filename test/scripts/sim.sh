@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# Lets many worlds of simtest live, in as many processes as there are cores, and
-# tells how fast, with which faults, and which seeds failed. SEEDS: how many worlds
-# (200); FROM: the first seed (1); DAYS: how long they live on average (1); TEST: which
-# worlds: TestWorld, of one node, or TestClusterWorld, of three and five.
+# Runs simulation seeds in one process per core, and reports the speed, faults and failed seeds. SEEDS: number of
+# seeds (200); FROM: first seed (1); DAYS: average simulated days (1); TEST: TestWorld (one node) or TestClusterWorld
+# (three or five nodes).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -54,7 +53,7 @@ fi
 if [ -n "$failed" ]; then
 	echo "failed: $failed"
 	grep -h 'promise [0-9]\|the node complained\|does not start\|_test.go:[0-9]*: day' "$work"/*.log | head -20 || true
-	# The seed alone does not bring each trouble back: what came to pass at the end is told at once.
+	# A seed does not always reproduce a failure, so print the end of the log now.
 	grep -hA 150 'everything is healed' "$work"/*.log | cut -c 1-300 | head -300 || true
 	echo "look at one: go test ./simtest -run '$TEST\$' -seed N -days $days"
 	exit 1
