@@ -27,12 +27,13 @@ type ATRN struct {
 // Includes reports whether the customer requested the mail for a domain.
 func (a *ATRN) Includes(d mail.Domain) bool { return a.Domains == nil || slices.Contains(a.Domains, d) }
 
-// atrnRoute stands for the connection, as the route of what was asked for; the rest has none.
+// atrnRoute is the placeholder route for the domains that were requested with ATRN. Other domains have no route in
+// an ATRN session.
 var atrnRoute = accountRoute{Route: directory.Route{Host: "the customer's ATRN connection"}}
 
-// connect makes use of the connection. There is but one: the session ends when it is over, or was not
-// good for anything. Then nothing has been tried, for the customer's own program has not reached his
-// server: no attempt has failed.
+// connect starts an SMTP session on the customer's ATRN connection. There is only one connection, so connect halts
+// the session if it has already been used or the handshake fails. Neither counts as a failed delivery attempt: a
+// failed handshake means that the customer's ATRN client could not reach their own server.
 func (a *ATRN) connect(ctx context.Context, s *Session) (*conn, *smtpclient.ConnectError) {
 	var connErr *smtpclient.ConnectError
 	select {
@@ -52,10 +53,11 @@ func (a *ATRN) connect(ctx context.Context, s *Session) (*conn, *smtpclient.Conn
 	return nil, connErr
 }
 
-// preserveSchedule lets what stays in the queue wait for its time, as if nobody had asked for the rest.
+// preserveSchedule adjusts f so that mail left in the queue keeps the retry time that it had before the ATRN
+// request.
 func (a *ATRN) preserveSchedule(f *spool.Finish) {
 	if a.PrevQueue.Claim != nil || a.PrevQueue.Next <= f.Began {
-		return // it was due
+		return // the queue was already due
 	}
 	if f.Outcome == spool.OutcomeNothingSent {
 		f.LastSeenID = math.MaxUint64

@@ -12,17 +12,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxSmallBody is the largest body that is read into memory before MAIL is said, so
-// that a body that cannot be read costs no connection.
+// MaxSmallBody is the size in bytes of the largest body that is read into memory before MAIL is sent. A read error
+// in such a body does not force the connection to close.
 const MaxSmallBody = 64 << 10
 
-// BandwidthBurst is the most that the bandwidth limit lets through at once; at the
-// same time the piece in which a limited body is written.
+// BandwidthBurst is the burst size of the bandwidth limiter, in bytes. A rate-limited body is written in chunks of
+// this size.
 const BandwidthBurst = 16 << 10
 
-// dotStuffer makes the lines of a body fit for DATA: a dot at the start of a line is
-// doubled (RFC 5321 section 4.5.2). Lines end in CRLF; only the last one may lack
-// it, if it came in by BDAT, and gets it.
+// dotStuffer encodes a body for DATA by doubling a dot at the start of a line (RFC 5321 section 4.5.2). Input lines
+// end in CRLF. Only the last line of a message received by BDAT may lack it, in which case end adds it.
 type dotStuffer struct {
 	w       io.Writer
 	midLine bool // not at the start of a line
@@ -54,7 +53,7 @@ func (s *dotStuffer) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// indexLeadingDot is the place of the first dot that begins a line after the first.
+// indexLeadingDot returns the index of the first dot in p that follows a newline, or -1 if there is none.
 func indexLeadingDot(p []byte) int {
 	if i := bytes.Index(p, []byte("\n.")); i >= 0 {
 		return i + 1
@@ -62,7 +61,7 @@ func indexLeadingDot(p []byte) int {
 	return -1
 }
 
-// end writes the end of data.
+// end terminates the last line if necessary and writes the end-of-data marker.
 func (s *dotStuffer) end() error {
 	tail := ".\r\n"
 	switch {
@@ -75,15 +74,15 @@ func (s *dotStuffer) end() error {
 	return err
 }
 
-// tailWriter keeps the last bytes back, so that the end of data and what stands
-// before it go out in one write and, as far as we can do, one segment (B18).
+// tailWriter buffers the last bytes of a message, so that they and the end-of-data marker are sent in one write
+// and, if possible, one TCP segment. Cisco PIX firewalls require this (guarantee B18).
 type tailWriter struct {
 	w   io.Writer
 	buf []byte
 }
 
 const (
-	tailSize      = 512 // fits into any segment
+	tailSize      = 512 // bytes; fits in any TCP segment
 	maxTailBuffer = 8 << 10
 )
 
@@ -100,7 +99,7 @@ func (t *tailWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// finish writes all but the last bytes, pauses, and writes these.
+// finish writes all but the last tailSize bytes, calls pause, and then writes the rest.
 func (t *tailWriter) finish(pause func() error) error {
 	if cut := len(t.buf) - tailSize; cut > 0 {
 		if _, err := t.w.Write(t.buf[:cut]); err != nil {
@@ -115,8 +114,8 @@ func (t *tailWriter) finish(pause func() error) error {
 	return err
 }
 
-// copyBody writes exactly size bytes of r to w, under the bandwidth limit. last
-// is called before the last piece is written.
+// copyBody copies exactly size bytes from r to w, throttled by limiter unless it is nil. It calls beforeLast before
+// writing the last chunk.
 func copyBody(ctx context.Context, w io.Writer, r io.Reader, size int64, limiter *rate.Limiter, beforeLast func()) error {
 	buf := make([]byte, min(size, MaxSmallBody))
 	if limiter != nil {
@@ -142,14 +141,14 @@ func copyBody(ctx context.Context, w io.Writer, r io.Reader, size int64, limiter
 	return nil
 }
 
-// bodyReadError is a body that cannot be read from the spool.
+// bodyReadError is a failure to read a message body from the spool.
 type bodyReadError struct{ err error }
 
 func (e *bodyReadError) Error() string { return e.err.Error() }
 func (e *bodyReadError) Unwrap() error { return e.err }
 
-// isBodyUnavailable reports an error that says that a body is not here, or cannot be asked for
-// now, as opposed to one that was damaged: a replica that lags, or a node that ends.
+// isBodyUnavailable reports whether err means that a body is missing on this node or temporarily inaccessible, as
+// opposed to damaged. This happens if the replica is lagging or the node is shutting down.
 func isBodyUnavailable(err error) bool {
 	var e *mail.Error
 	for errors.As(err, &e) {

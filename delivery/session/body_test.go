@@ -10,7 +10,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// stuff writes a body through a stuffer in small steps.
+// stuff writes b through a dotStuffer, step bytes at a time, and returns the output.
 func stuff(t *rapid.T, b string, step int) string {
 	var out bytes.Buffer
 	s := &dotStuffer{w: &out}

@@ -14,14 +14,14 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// client makes the connections of one session.
+// client opens the SMTP connections of one session.
 type client struct {
 	smtpclient.Client
 	cfg     *Config
 	limiter *rate.Limiter
 }
 
-// connect tries a target's servers in order until one greets.
+// connect tries the servers of t in order until one completes the SMTP handshake.
 func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.ConnectError) {
 	nc, connErr := c.Connect(ctx, t)
 	if connErr != nil {
@@ -30,7 +30,8 @@ func (c *client) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtp
 	return &conn{Conn: nc, cfg: c.cfg, limiter: c.limiter}, nil
 }
 
-// OutboundTarget is where the mail for a domain in the world goes.
+// OutboundTarget returns the servers for outbound mail to d: the smarthost if one is configured, otherwise the
+// domain's MX hosts.
 func OutboundTarget(ctx context.Context, c *smtpclient.Client, cfg *Config,
 	d mail.Domain) (smtpclient.Target, *smtpclient.ConnectError) {
 	if cfg.Smarthost == "" {
@@ -47,10 +48,11 @@ func OutboundTarget(ctx context.Context, c *smtpclient.Client, cfg *Config,
 type conn struct {
 	*smtpclient.Conn
 	cfg     *Config
-	limiter *rate.Limiter // of bodies; nil: none
+	limiter *rate.Limiter // limits the bandwidth of message data; nil if there is no limit
 }
 
-// wrapError says what ended a message: the network, or we ourselves.
+// wrapError adds a description to a network error. It returns local errors (an unreadable body or an expired claim)
+// unchanged.
 func (c *conn) wrapError(err error) error {
 	var readErr *bodyReadError
 	if errors.As(err, &readErr) || errors.Is(err, errClaimExpired) {
@@ -59,10 +61,11 @@ func (c *conn) wrapError(err error) error {
 	return c.DescribeError(err)
 }
 
-// errClaimExpired ends a connection whose queue may belong to another session by now.
+// errClaimExpired aborts a connection because another session may have claimed the queue.
 var errClaimExpired = errors.New("the queue claim has expired")
 
-// checkClaim keeps a session that has lost its claim from writing. It is asked before each piece.
+// checkClaim returns errClaimExpired if the session has lost its claim. It runs before each write to a connection,
+// and also records progress for the watchdog.
 func (s *Session) checkClaim() error {
 	s.watchdog.recordProgress()
 	if !s.reporter.isClaimValidFor(0) {
@@ -71,7 +74,7 @@ func (s *Session) checkClaim() error {
 	return nil
 }
 
-// SplitHost reads "host", "host:port", an IP address or "[address]:port".
+// SplitHost parses "host", "host:port", an IP address or "[address]:port". port is the default port.
 func SplitHost(s string, port int) (string, uint16, error) {
 	if a, err := netip.ParseAddr(s); err == nil {
 		return a.String(), uint16(port), nil
@@ -94,8 +97,9 @@ func SplitHost(s string, port int) (string, uint16, error) {
 	return string(d), uint16(n), nil
 }
 
-// trackDial runs a search for a server. Customers' servers are few, and some have to be dialled by
-// their router first: who looks for one keeps his place, and is not hurried.
+// trackDial calls dial, which performs a lookup or connection attempt. For an outbound queue, the scheduler may
+// reuse the session's slot meanwhile or shorten the timeout. A session for a customer's server keeps its slot and
+// its full timeout, because such servers are few and some are behind dial-on-demand routers.
 func (s *Session) trackDial(dial func()) {
 	if !s.queue.IsOutbound() {
 		dial()

@@ -15,7 +15,7 @@ type control struct {
 
 	dialCtx       context.Context // for lookups and connection attempts; canceled when stop is closed
 	cancelDial    context.CancelFunc
-	congested     context.Context // see smtpclient.Client.Rushed
+	congested     context.Context // see smtpclient.Client.Congested
 	markCongested context.CancelFunc
 }
 
@@ -26,7 +26,7 @@ func (c *control) init(parent context.Context) {
 	c.congested, c.markCongested = context.WithCancel(c.ctx)
 }
 
-// halt lets the session end after the messages in flight.
+// halt ends the session after the messages in flight, and cancels any connection attempts.
 func (c *control) halt() { c.once.Do(func() { close(c.stop); c.cancelDial() }) }
 
 // Halt ends the session after the messages in flight. It never blocks.
@@ -44,7 +44,7 @@ func (s *Session) isHalted() bool {
 	}
 }
 
-// Wake tells of new mail.
+// Wake notifies the session of new mail in its queue. It never blocks.
 func (s *Session) Wake() {
 	select {
 	case s.control.wake <- struct{}{}:

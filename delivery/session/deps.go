@@ -57,7 +57,7 @@ type Deps struct {
 	Started chan<- spool.QueueName // receives the queue's name when the claim is granted or denied; may be nil
 
 	ReplyRules     *providers.Table // the rules for replies from large providers
-	Complaints     ComplaintLimiter // limits the spam complaints that reach Saw
+	Complaints     ComplaintLimiter // limits the spam complaints that reach RecordAbuse
 	RecipientCache RecipientCache
 	RecordAbuse    func(relay.Evidence)
 	OnSourceBlock  func(SourceBlock)
@@ -68,8 +68,8 @@ type Deps struct {
 	Metrics *Metrics
 }
 
-// Spool takes a session's commands. Their errors are *mail.Error; Unavailable
-// means not committed, or unknown.
+// Spool commits a session's commands. Its errors are of type *mail.Error. mail.Unavailable means that the command
+// was not committed or that its outcome is unknown.
 type Spool interface {
 	Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult, error)
 	Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error)
@@ -77,32 +77,34 @@ type Spool interface {
 	SetProblem(ctx context.Context, c spool.SetProblem) error
 }
 
-// State are what sessions read.
+// State gives sessions read access to queues and messages.
 type State interface {
 	Queue(name spool.QueueName) (spool.Queue, bool, error)
 	Problem(name spool.QueueName) (spool.DeliveryProblem, bool, error)
 	Acceptance(queue spool.QueueName, to mail.Address, now mail.Time) (spool.Acceptance, error)
 	Messages(queue spool.QueueName, after mail.ID, err *error) iter.Seq[spool.Message]
 	Open(m *spool.Message) (io.ReadCloser, error)
-	ReadSmall(m *spool.Message) ([]byte, error) // nil: ask Open
+	ReadSmall(m *spool.Message) ([]byte, error) // returns nil if the body must be read with Open
 	ActiveSuspension(queue spool.QueueName, now mail.Time) (*spool.Suspension, error)
 }
 
-// Mailboxes take mail for the world whose domain has become a box here.
+// Mailboxes stores queued outbound mail whose recipient domain has since become a local mailbox domain.
 type Mailboxes interface {
 	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }
 
-// RecipientCache hears what the servers of customers with the filter say of their recipients.
+// RecipientCache records which recipients a customer's server accepts. It is used only for accounts with filtering
+// enabled.
 type RecipientCache interface {
-	// RecordPush is told a server's reply for a recipient whose mail it has taken, or of whom it
-	// says that there is no such user. It must not wait.
+	// RecordPush records the server's reply for a recipient that it accepted or rejected as unknown. It must not
+	// block.
 	RecordPush(login mail.Login, to mail.Address, reply mail.Reply)
 }
 
 // Slots lets the scheduler reuse the slot of a session that is waiting for a remote server.
 type Slots interface {
-	// BeginDial is called before a lookup or connection attempt. Calling hurry shortens the connect timeout.
+	// BeginDial is called before a lookup or connection attempt. The scheduler may call shortenTimeout to reduce
+	// the connect timeout.
 	BeginDial(cause spool.Cause, shortenTimeout context.CancelFunc) Dial
 }
 

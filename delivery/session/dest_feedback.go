@@ -8,31 +8,32 @@ import (
 	"bsmtpd/spool"
 )
 
-// DestStatus is how servers in the world have met a session; numbers travel between nodes.
+// DestStatus describes how the remote servers of an outbound queue responded to a session. The numeric values are
+// sent between nodes.
 type DestStatus uint8
 
-// What a session can learn of them.
+// Values of DestStatus.
 const (
-	DestUnknown     DestStatus = 0 // nothing
-	DestOK          DestStatus = 1 // they talked about mail
-	DestUnreachable DestStatus = 2 // none of them answered
-	DestThrottled   DestStatus = 3 // they want fewer connections
-	DestPaused      DestStatus = 4 // they want none for a while
+	DestUnknown     DestStatus = 0 // no information
+	DestOK          DestStatus = 1 // the servers replied to mail transactions
+	DestUnreachable DestStatus = 2 // no server responded
+	DestThrottled   DestStatus = 3 // the servers require fewer connections
+	DestPaused      DestStatus = 4 // the servers accept no connections for a while
 )
 
-// DestFeedback is what a session has seen of the servers in the world that it went to.
+// DestFeedback reports the state of a session's remote servers to the scheduler.
 type DestFeedback struct {
 	Status     DestStatus    `json:"how,omitempty"`
-	Reason     string        `json:"words,omitempty"` // theirs, or the network's
-	RetryAfter time.Duration `json:"for,omitempty"`   // until somebody looks again, when there is to be no connection
+	Reason     string        `json:"words,omitempty"` // the server's reply or the network error
+	RetryAfter time.Duration `json:"for,omitempty"`   // delay before retrying an unreachable or paused destination
 }
 
-// unreachableRetryDelay is how long servers that do not answer are set aside, or half of the time after which
-// a queue is first tried again, if that is less: the one queue of a domain that has its servers
-// for itself must find them looked for.
+// unreachableRetryDelay is how long an unreachable destination is skipped. The actual delay is at most half of a
+// queue's first retry interval, so that a queue that shares its servers with no other queue is not skipped at its
+// next retry.
 const unreachableRetryDelay = time.Minute
 
-// recordConnectError notes servers that cannot be used.
+// recordConnectError updates the destination feedback after a failed outbound connection attempt.
 func (fb *remoteFeedback) recordConnectError(connErr *smtpclient.ConnectError) {
 	if connErr.AppliesToAll || !fb.queue.IsOutbound() || fb.hosted {
 		return
@@ -51,8 +52,9 @@ func (fb *remoteFeedback) recordConnectError(connErr *smtpclient.ConnectError) {
 	})
 }
 
-// hostedTarget is where the mail for a domain goes that has become a customer's since it was sent: in DNS its
-// servers are this one, and so the mail would go back to its sender.
+// hostedTarget returns the customer's route if the domain of an outbound queue has been added to an account since
+// the mail was queued. The domain's MX records then point to this server, so following them would bounce the mail.
+// hosted is false if the domain is still remote.
 func (s *Session) hostedTarget() (t smtpclient.Target, connErr *smtpclient.ConnectError, hosted bool) {
 	d, err := s.deps.Directory.Domain(s.queue.Domain())
 	if err != nil {
@@ -61,7 +63,7 @@ func (s *Session) hostedTarget() (t smtpclient.Target, connErr *smtpclient.Conne
 	if d == nil {
 		return t, nil, false
 	}
-	if !d.IsPushed() { // since a moment: see box
+	if !d.IsPushed() { // changed since mailboxLogin checked it
 		s.feedback.hosted = true
 		return t, &smtpclient.ConnectError{Err: errors.New("the domain was just changed to local delivery")}, true
 	}
@@ -74,7 +76,7 @@ func (s *Session) hostedTarget() (t smtpclient.Target, connErr *smtpclient.Conne
 	return t, connErr, true
 }
 
-// summary is what the planner is to know of the servers that the session went to.
+// summary returns the destination feedback that the session reports to the scheduler.
 func (fb *remoteFeedback) summary(n *progress) DestFeedback {
 	switch {
 	case !fb.queue.IsOutbound() || fb.hosted || n.feedback.Status != DestUnknown:

@@ -6,28 +6,29 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxServers is how many servers of one target are asked in a session, if each puts mail off.
+// maxServers is the maximum number of a target's servers that a session tries if each one defers mail.
 const maxServers = 4
 
-// MaxDeferredJobs is how many messages a server puts off before the next one is asked. Below it, all
-// that waits is shown to the first: the next one may take nothing.
+// MaxDeferredJobs is the number of jobs that a server may defer before the worker fails over to the next server.
+// Below this limit, all waiting mail is offered to the current server first, because the next one may accept
+// nothing.
 const MaxDeferredJobs = MaxPageMessages
 
-// failoverState is a lane's way through the servers of its target. "the SMTP client MUST be able to
-// try (and retry) each of the relevant addresses in this list in order, until a delivery attempt
-// succeeds" (RFC 5321 section 5.1). Those that cannot be reached are passed by when the
-// connection is made; this is about those that talk to us and take a message not now.
+// failoverState tracks a worker's progress through the servers of its target: "the SMTP client MUST be able to try
+// (and retry) each of the relevant addresses in this list in order, until a delivery attempt succeeds" (RFC 5321
+// section 5.1). It covers servers that accept the connection but defer mail. Unreachable servers are already
+// skipped while connecting.
 type failoverState struct {
 	serversTried int
-	exhausted    bool // the others could not be reached: what a server says counts at once
+	exhausted    bool // the other servers were unreachable, so deferrals are reported immediately
 }
 
-// canFailOver reports whether there is one more server to ask.
+// canFailOver reports whether another server can be tried after the server of c.
 func (w *worker) canFailOver(c *conn) bool {
 	return !c.LastServer && !w.failover.exhausted && w.failover.serversTried < maxServers-1
 }
 
-// failOver leaves a server for the next one, which gets what this one has put off.
+// failOver excludes the server of c from the target and requeues its deferred recipients for the next server.
 func (w *worker) failOver(c *conn) {
 	w.failover.serversTried++
 	w.feeder.failedOver.Store(true)
@@ -35,8 +36,9 @@ func (w *worker) failOver(c *conn) {
 	w.tracker.reset(true)
 }
 
-// failBack returns to the first server when no other could be reached, for what the feed may still
-// give; false: that one has taken nothing either. What was put off stays so.
+// failBack returns to the first server after the others proved unreachable, so that the feeder's remaining jobs can
+// be sent. Recipients that were already deferred are reported and not retried. failBack returns false if there was
+// no failover, the session is halted, or the last connection was lost without an answer for any message.
 func (w *worker) failBack() bool {
 	if len(w.target.Exclude) == 0 || w.s.isHalted() {
 		return false
@@ -50,8 +52,8 @@ func (w *worker) failBack() bool {
 	return w.reconnect.unanswered == 0
 }
 
-// reportDeferrals reports what servers said last to recipients that they put off; all: there are no
-// others.
+// reportDeferrals reports the deferrals that j held back for failover and removes their recipients from j. complete
+// is true if there were deferrals and j has no other recipients.
 func (w *worker) reportDeferrals(j *job) (complete bool) {
 	if len(j.deferrals) == 0 {
 		return false
@@ -66,8 +68,8 @@ func (w *worker) reportDeferrals(j *job) (complete bool) {
 	return len(j.to) == 0
 }
 
-// holdDeferrals keeps those results to itself that the next server may better, and gives the others.
-// to are those of asked, in its order.
+// holdDeferrals stores the deferred results in j, because the next server may accept their recipients, and returns
+// the other results. results[i] belongs to recipients[i].
 func (j *job) holdDeferrals(recipients []spool.Recipient, results []spool.RecipientResult, remote string) (decided []spool.RecipientResult) {
 	j.remote = remote
 	for i, r := range results {
@@ -80,7 +82,7 @@ func (j *job) holdDeferrals(recipients []spool.Recipient, results []spool.Recipi
 	return decided
 }
 
-// clearDeferrals forgets what an earlier server said to recipients of whom more is known now.
+// clearDeferrals discards an earlier server's deferrals for recipients that have a newer entry in results.
 func (j *job) clearDeferrals(results []spool.RecipientResult) {
 	j.deferrals = slices.DeleteFunc(j.deferrals, func(s spool.RecipientResult) bool {
 		return slices.ContainsFunc(results, func(r spool.RecipientResult) bool { return r.Address == s.Address })

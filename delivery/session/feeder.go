@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	MaxPageMessages       = 64                    // rows in memory at once
-	maxReadAheadJobs      = 16                    // handed out and not taken
-	jobsPerExtraWorker    = 100                   // between two further lanes
-	MaxPostponed          = 256                   // messages that are kept for the end of a pass
-	postponeAfterAttempts = 2                     // after so many lost connections a message goes last
-	maxPageBytes          = 1 << 20               // of a page's rows
-	MaxReadAheadBytes     = 128 << 10             // of bodies that are read while others are being sent
-	BacklogPollInterval   = 20 * time.Millisecond // how often a session that lingers looks whether its place is wanted
+	MaxPageMessages       = 64                    // message records read into memory at a time
+	maxReadAheadJobs      = 16                    // jobs buffered between the feeder and the workers
+	jobsPerExtraWorker    = 100                   // minimum number of jobs between requests for another worker
+	MaxPostponed          = 256                   // messages that can be postponed to the end of a pass
+	postponeAfterAttempts = 2                     // attempts after which a message that breaks connections is sent last
+	maxPageBytes          = 1 << 20               // approximate size limit of the records in a page
+	MaxReadAheadBytes     = 128 << 10             // total size of the bodies that are read ahead
+	BacklogPollInterval   = 20 * time.Millisecond // how often a lingering session checks if other queues need its slot
 )
 
-// feeder reads one pass's messages in order of arrival and hands them out as jobs.
+// feeder reads the messages of one pass in order of arrival and sends them to the workers as jobs.
 type feeder struct {
 	s      *Session
 	pass   *pass
@@ -30,23 +30,23 @@ type feeder struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	// postponed broke the connection again and again. They go last: one message
-	// that a server chokes on must not keep all others from arriving.
+	// postponed holds messages that have repeatedly broken the connection or have only unknown recipients. They are
+	// sent last, so that they cannot block the rest of the queue.
 	postponed []spool.Message
 
-	// flows: a connection stands. Before, bodies are not read: most servers that
-	// are tried are offline.
+	// connected is set once a connection is established. Bodies are not read ahead until then, because most
+	// attempts find the server offline.
 	connected      atomic.Bool
-	readAheadBytes atomic.Int64 // bytes of bodies in out
+	readAheadBytes atomic.Int64 // total size of the bodies buffered in out
 
-	outstanding atomic.Int64 // jobs that were handed out, and are neither answered for nor handed back
+	outstanding atomic.Int64 // jobs emitted but not yet finished or abandoned
 
-	jobsSinceGrowth int           // jobs, since a further lane was asked for
-	needWorker      chan struct{} // so much waits that a further lane is worth its connection
-	failedOver      atomic.Bool   // a server has put off what it was shown, and needs to see no more
+	jobsSinceGrowth int           // jobs emitted since the last request for another worker
+	needWorker      chan struct{} // signals that the backlog justifies another connection
+	failedOver      atomic.Bool   // a worker has failed over, so no more workers are requested
 
-	drained  chan struct{} // closed when all that waited at the beginning was handed out
-	finished bool          // everything there was has been handed out
+	drained  chan struct{} // closed when the feeder first reaches the end of the queue
+	finished bool          // all messages of the pass have been emitted
 }
 
 func newFeeder(s *Session, p *pass) *feeder {
@@ -86,10 +86,11 @@ func (f *feeder) run() {
 	}
 }
 
-// nextPage gives the next messages, and whether there are more behind them. It checks
-// that the queue may still be pushed; the claim has asked that for the first ones.
-// What comes after the last page was read is told by a hint (linger), and a lost hint
-// is made up for by the row: Finish finds what came after the messages seen.
+// nextPage returns the next page of messages and whether more may follow. It halts the session if the queue has
+// been suspended. The head page needs no such check, because claiming the queue included it.
+//
+// Mail that arrives after the last page is signaled by Session.Wake (see linger). A lost signal is harmless,
+// because spool.Finish detects messages newer than the last one seen.
 func (f *feeder) nextPage() (page []spool.Message, more bool, err error) {
 	if h := f.s.plan.head; h != nil {
 		f.s.plan.head = nil
@@ -103,7 +104,7 @@ func (f *feeder) nextPage() (page []spool.Message, more bool, err error) {
 	return f.s.readPage(f.pass.after)
 }
 
-// readPage reads messages after one.
+// readPage reads one page of messages whose IDs are greater than after.
 func (s *Session) readPage(after mail.ID) (page []spool.Message, more bool, err error) {
 	size := 0
 	var rerr error
@@ -119,10 +120,11 @@ func (s *Session) readPage(after mail.ID) (page []spool.Message, more bool, err 
 	return page, more, s.status.ignoreDamaged(rerr)
 }
 
-// suspendedRetryDelay is when a message that a rule suspends is looked at again, should it not have got its hold.
+// suspendedRetryDelay is the delay before rechecking a message that a rule suspends, in case its hold has not been
+// recorded by then.
 const suspendedRetryDelay = time.Minute
 
-// handleMessage decides about one message; false: hand out no more.
+// handleMessage skips, postpones or emits a message. It returns false if the pass must end.
 func (f *feeder) handleMessage(m *spool.Message) bool {
 	if f.s.isHalted() || f.ctx.Err() != nil {
 		return false
@@ -147,8 +149,8 @@ func (f *feeder) handleMessage(m *spool.Message) bool {
 	return true
 }
 
-// wasInterrupted reports whether the last try of a message ended with a lost connection:
-// words without a reply code.
+// wasInterrupted reports whether the last attempt for m ended with a lost connection, which is stored as reply text
+// without a code.
 func wasInterrupted(m *spool.Message) bool {
 	for _, r := range m.To {
 		if r.LastReply.Code == 0 && r.LastReply.Text != "" {
@@ -158,8 +160,8 @@ func wasInterrupted(m *spool.Message) bool {
 	return false
 }
 
-// wasRejected reports whether the last try of a message was refused for good, and it is kept all the same. Servers hang
-// up after a few such refusals, and what is behind them would never have its turn.
+// wasRejected reports whether m got a permanent rejection in its last attempt but stayed queued. Servers disconnect
+// after a few rejections, so such messages could starve the mail behind them.
 func wasRejected(m *spool.Message) bool {
 	return slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return r.LastReply.Permanent() })
 }
@@ -207,7 +209,8 @@ func (f *feeder) postpone(m *spool.Message) bool {
 	return f.emitMessage(oldest)
 }
 
-// emitMessage gives out a message's recipients on this route, in jobs of at most maxJobRecipients.
+// emitMessage emits the recipients of m that belong to this pass, in jobs of at most maxJobRecipients. It returns
+// false if the pass must end.
 func (f *feeder) emitMessage(m *spool.Message) bool {
 	to, ok := f.passRecipients(m)
 	if !ok {
@@ -230,7 +233,7 @@ func (f *feeder) emitMessage(m *spool.Message) bool {
 	return true
 }
 
-// emitJob hands out a job; false: hand out no more.
+// emitJob sends a job to the workers. It returns false if the pass must end.
 func (f *feeder) emitJob(j *job) bool {
 	f.outstanding.Add(1)
 	f.readAhead(j)
@@ -245,8 +248,8 @@ func (f *feeder) emitJob(j *job) bool {
 	return false
 }
 
-// maybeRequestWorker asks for a further lane when the others do not keep up with a long queue, and the server
-// takes what it has.
+// maybeRequestWorker requests another worker if the current ones cannot keep up with a long queue and the server is
+// accepting mail.
 func (f *feeder) maybeRequestWorker() {
 	if f.jobsSinceGrowth++; f.jobsSinceGrowth < jobsPerExtraWorker || len(f.out) < cap(f.out) || f.failedOver.Load() {
 		return
@@ -262,8 +265,8 @@ func (f *feeder) maybeRequestWorker() {
 	}
 }
 
-// spawnWorkers begins further lanes to servers in the world, at most n, one after the other as they are
-// called for. There is no order to keep, as there is with a customer's mail.
+// spawnWorkers starts up to n extra workers for an outbound queue, one for each request on needWorker. Unlike mail
+// for a customer, outbound mail need not be delivered in order.
 func (f *feeder) spawnWorkers(n int, spawn func(), done <-chan struct{}) {
 	for range n {
 		select {
@@ -275,8 +278,8 @@ func (f *feeder) spawnWorkers(n int, spawn func(), done <-chan struct{}) {
 	}
 }
 
-// readAhead reads a small body before its turn comes, so that the connection does
-// not wait for the disk. What goes wrong is found when the body is opened.
+// readAhead preloads a small body, so that the connection does not wait for the disk. It ignores errors, which are
+// detected when the body is opened.
 func (f *feeder) readAhead(j *job) {
 	n := j.msg.Size
 	if !f.connected.Load() || n > MaxSmallBody || f.readAheadBytes.Load()+n > MaxReadAheadBytes {
@@ -288,26 +291,25 @@ func (f *feeder) readAhead(j *job) {
 	}
 }
 
-// jobDone notes that a job was answered for.
+// jobDone records that a job is no longer outstanding.
 func (f *feeder) jobDone() { f.outstanding.Add(-1) }
 
-// abandonJob takes a job that got no answer: it stays in the queue as it was.
+// abandonJob releases an unanswered job. Its message stays in the queue unchanged.
 func (f *feeder) abandonJob(j *job) {
 	f.releaseReadAhead(j)
 	f.s.status.recordUnanswered(j)
 	f.jobDone()
 }
 
-// releaseReadAhead notes that a job's turn has come.
+// releaseReadAhead stops counting the body of j toward MaxReadAheadBytes.
 func (f *feeder) releaseReadAhead(j *job) {
 	f.readAheadBytes.Add(-j.readAheadBytes)
 	j.readAheadBytes = 0
 }
 
-// linger waits a moment for new mail; true: read again. Where another route waits
-// for its turn it does not, and where other queues wait for this session's place
-// only for the answers to what was sent: in a storm of logins the moment would be
-// most of a session's time.
+// linger waits briefly for new mail and reports whether the queue should be read again. It returns immediately if
+// another pass is pending. If other queues need the session's slot, it waits only for outstanding replies, because
+// lingering would take up most of each session during a burst of logins.
 func (f *feeder) linger() bool {
 	for _, p := range f.s.plan.passes {
 		if p != f.pass && p.pending {

@@ -15,39 +15,38 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxJobRecipients is the number of recipients in one transaction: "the minimum
-// total number of recipients that MUST be buffered" (RFC 5321 section 4.5.3.1.8).
+// maxJobRecipients is the maximum number of recipients in one transaction. It is "the minimum total number of
+// recipients that MUST be buffered" (RFC 5321 section 4.5.3.1.8).
 const maxJobRecipients = 100
 
-// job is one transaction: a message and at most maxJobRecipients of its
-// recipients, all on one route.
+// job is one SMTP transaction: a message and at most maxJobRecipients of its recipients, all on the same route.
 type job struct {
 	msg            spool.Message
 	to             []spool.Recipient
-	batches        int                     // in so many the message goes out: see share; 0: as a whole
-	deferred       []spool.Recipient       // whom the server has put off, for another one
-	deferrals      []spool.RecipientResult // what was said last to those who were put off
-	remote         string                  // by whom
+	batches        int                     // number of batches made by splitRecipients; 0 if the job is not a batch
+	deferred       []spool.Recipient       // deferred recipients, to be tried at the next server
+	deferrals      []spool.RecipientResult // latest unreported results of the deferred recipients
+	remote         string                  // the server that sent the deferrals
 	source         netip.Addr              // source IP of the connection that last answered for this job
 	smallBody      []byte                  // the whole body, when it is small and about to be sent
-	readAheadBytes int64                   // bytes of small that count against feed.ahead
-	conversion     *sevenbit.Plan          // how the server gets it as 7-bit text; nil: as it is
-	retries        int                     // times it was put back because the server was out of step
+	readAheadBytes int64                   // bytes of smallBody counted in feeder.readAheadBytes
+	conversion     *sevenbit.Plan          // 7-bit or long-line conversion; nil to send the body unchanged
+	retries        int                     // times the job was requeued after a 503 reply to MAIL
 
-	// Guarded by the pipe's mutex while a connection stands.
+	// The remaining fields are guarded by pipeline.mu while a connection is open.
 	state             jobState
 	mail, data, final mail.Reply
 	rcpt              []mail.Reply
-	sent              bool // the last piece of the body goes out
+	sent              bool // the last chunk of the body is being written or has been written
 }
 
-// reset forgets what was answered, for another try.
+// reset clears the job's replies for another transaction.
 func (j *job) reset() {
 	j.mail, j.data, j.final, j.sent = mail.Reply{}, mail.Reply{}, mail.Reply{}, false
 	j.rcpt = make([]mail.Reply, len(j.to))
 }
 
-// size is how many octets the server gets.
+// size returns the size of the message in bytes, after any conversion.
 func (j *job) size() int64 {
 	if j.conversion != nil {
 		return j.conversion.Size()
@@ -55,7 +54,7 @@ func (j *job) size() int64 {
 	return j.msg.Size
 }
 
-// convertBody gives a body as the server gets it.
+// convertBody returns a reader that applies the job's conversion, if any, to r.
 func (j *job) convertBody(r bodyReader) bodyReader {
 	if j.conversion == nil {
 		return r
@@ -76,7 +75,7 @@ func (j *job) numAccepted() int {
 	return n
 }
 
-// needsUTF8 reports whether an address can only travel with SMTPUTF8.
+// needsUTF8 reports whether the sender or any recipient address requires SMTPUTF8.
 func (j *job) needsUTF8() bool {
 	for i := range j.to {
 		if j.to[i].Address.NeedsUTF8() {
@@ -86,7 +85,7 @@ func (j *job) needsUTF8() bool {
 	return j.msg.From.NeedsUTF8()
 }
 
-// commands are MAIL and the RCPTs, without CRLF.
+// commands returns the job's MAIL and RCPT command lines, without CRLF.
 func (j *job) commands(e *smtpclient.Extensions) []string {
 	m := &j.msg
 	utf8 := e.UTF8 && (m.UTF8 || j.needsUTF8())
@@ -102,7 +101,7 @@ func (j *job) commands(e *smtpclient.Extensions) []string {
 		b.WriteString(" SMTPUTF8")
 	}
 	if m.TLS == mail.TLSRequired {
-		b.WriteString(" REQUIRETLS") // prepare has made sure that it is known
+		b.WriteString(" REQUIRETLS") // prepare has verified that the server supports it
 	}
 	if e.DSN {
 		switch m.Return {
@@ -150,7 +149,7 @@ func dsnParameters(r *spool.Recipient, utf8 bool) string {
 	return s
 }
 
-// xtext is the encoding of RFC 3461 section 4.
+// xtext encodes s as xtext (RFC 3461 section 4).
 func xtext(s string) string {
 	var b strings.Builder
 	for i := range len(s) {
@@ -163,8 +162,8 @@ func xtext(s string) string {
 	return b.String()
 }
 
-// utf8Xtext is utf-8-addr-xtext of RFC 6533 section 3, or with direct set, where
-// SMTPUTF8 is in use, utf-8-addr-unitext.
+// utf8Xtext encodes s as utf-8-addr-xtext (RFC 6533 section 3). If unitext is set, which requires SMTPUTF8, it uses
+// utf-8-addr-unitext instead.
 func utf8Xtext(s string, unitext bool) string {
 	var b strings.Builder
 	for _, r := range s {
@@ -178,15 +177,15 @@ func utf8Xtext(s string, unitext bool) string {
 	return b.String()
 }
 
-// isUnsafeAddress reports an address that would break the command line. Rows never hold
-// one; if one does, the server must not see it.
+// isUnsafeAddress reports whether a would corrupt an SMTP command line. The spool should never contain such an
+// address, but if it does, the address must not be sent.
 func isUnsafeAddress(a mail.Address) bool {
 	return strings.ContainsFunc(string(a), func(r rune) bool { return r < ' ' || r == 0x7f }) || len(a) > 1000
 }
 
-// splitDecided parts the recipients of whom the server has said what becomes of them from the rest,
-// who are to be told to it again. now is a job of the former, with the answers alone: a server
-// that refuses the message early is still being written to, and that uses the rest of j.
+// splitDecided separates the recipients whose result is known from the rest, which must be sent again. decided is a
+// new job with only the message, those recipients and their replies. The other fields of j are not copied, because
+// the writer may still be using them if the server rejected the message early.
 func (j *job) splitDecided() (decided *job, rest []spool.Recipient) {
 	part := job{msg: j.msg, batches: j.batches, state: j.state, mail: j.mail, data: j.data, final: j.final}
 	for i, r := range j.to {
@@ -199,12 +198,12 @@ func (j *job) splitDecided() (decided *job, rest []spool.Recipient) {
 	return &part, rest
 }
 
-// isDecided reports whether the answers that were read say what becomes of a recipient. The
-// connection may have broken before there were more.
+// isDecided reports whether the replies received so far determine the result for recipient i. Some replies may be
+// missing if the connection was lost.
 func (j *job) isDecided(i int) bool {
 	isNegative := func(r mail.Reply) bool { return r.Code >= 400 }
 	switch {
-	case j.state == jobAnswered: // there are all
+	case j.state == jobAnswered: // all replies have been received
 		return !j.final.Positive() || !j.hitRecipientLimit(i)
 	case isNegative(j.mail):
 		return j.mail.Code != 503
@@ -212,10 +211,10 @@ func (j *job) isDecided(i int) bool {
 	return isNegative(j.rcpt[i]) && j.rcpt[i].Code != 503 && !j.hitRecipientLimit(i)
 }
 
-// hitRecipientLimit reports whether a recipient was refused because of those before. "Clients SHOULD
-// treat a 552 code in this case as a temporary, rather than permanent, failure" (RFC 5321
-// section 4.5.3.1.10). One who gets a transaction of his own at once hears whether it was
-// about their number.
+// hitRecipientLimit reports whether recipient i seems to have been refused because the transaction had too many
+// recipients. "Clients SHOULD treat a 552 code in this case as a temporary, rather than permanent, failure" (RFC
+// 5321 section 4.5.3.1.10). The recipient is retried immediately in a new transaction, which shows whether the
+// limit was the cause.
 func (j *job) hitRecipientLimit(i int) bool {
 	r := j.rcpt[i]
 	if r.Code != 452 && r.Code != 552 || r.Status != (mail.Status{}) && (r.Status[1] != 5 || r.Status[2] != 3) {
@@ -224,8 +223,8 @@ func (j *job) hitRecipientLimit(i int) bool {
 	return slices.ContainsFunc(j.rcpt[:i], mail.Reply.Positive)
 }
 
-// results turns the replies of an answered job into results, one per recipient in
-// the order of j.to. dsn says whether the server promised notifications.
+// results converts the replies of an answered job to one result per recipient, in the order of j.to. dsn indicates
+// whether the server supports the DSN extension.
 func (j *job) results(dsn bool) []spool.RecipientResult {
 	out := make([]spool.RecipientResult, len(j.to))
 	for i, r := range j.to {
@@ -240,15 +239,15 @@ func (j *job) results(dsn bool) []spool.RecipientResult {
 			reply = j.data
 		}
 		out[i] = spool.RecipientResult{Address: r.Address, Status: replyStatus(reply), Reply: reply}
-		// RFC 3461 section 5.2.2: handed to a server without DSN, so a sender
-		// who asked for success is told "relayed".
+		// If the server does not support DSN, a sender who requested a success notification gets a "relayed" DSN
+		// (RFC 3461 section 5.2.2).
 		out[i].Relayed = out[i].Status == spool.Sent && !dsn && r.Notify.OnSuccess()
 	}
 	return out
 }
 
-// replyStatus is what a reply means for a recipient. A 503 says that the server and
-// we are out of step; that is no reason to give a message up.
+// replyStatus maps a reply to a delivery status. A 503 (bad sequence of commands) defers the recipient, because it
+// only shows that client and server are out of sync.
 func replyStatus(r mail.Reply) spool.DeliveryStatus {
 	switch {
 	case r.Positive():
@@ -259,7 +258,7 @@ func replyStatus(r mail.Reply) spool.DeliveryStatus {
 	return spool.Deferred
 }
 
-// uniformResults gives every recipient of the job the same result.
+// uniformResults returns the same status and reply for every recipient of the job.
 func (j *job) uniformResults(status spool.DeliveryStatus, reply mail.Reply) []spool.RecipientResult {
 	out := make([]spool.RecipientResult, len(j.to))
 	for i, r := range j.to {

@@ -8,59 +8,57 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// expectKind is which command a reply is awaited for.
+// expectKind identifies the command that an expected reply belongs to.
 type expectKind uint8
 
 const (
 	expectMail  expectKind = iota
-	expectRcpt             // n-th recipient
-	expectData             // 354, or another 3yz, or a refusal
-	expectFinal            // the answer to the end of data, or to BDAT LAST
+	expectRcpt             // for the recipient at expectedReply.rcptIndex
+	expectData             // 354, another 3xx, or a rejection
+	expectFinal            // the reply to the end of data or to BDAT LAST
 	expectRset
 	expectQuit
 )
 
+// expectedReply identifies a command that has been sent but not yet answered.
 type expectedReply struct {
 	kind      expectKind
 	job       *job
 	rcptIndex int
 }
 
-// jobTracker knows the jobs of one lane. A job is in it from the moment at which the lane
-// takes it until it is answered for or handed back, whatever happens to connections: so
-// none can be taken by a lane and be nobody's.
+// jobTracker holds the jobs of one worker. A job stays in it, across reconnects, from the time the worker takes it
+// until it is finished or abandoned. No job can therefore be lost with a connection.
 //
-// It also matches replies to commands, which is all that pipelining is about: it holds the
-// commands that were sent and not answered, in order. It is pure; the pipe holds a lock
-// around it while a connection stands.
+// It also matches pipelined replies to commands, by keeping the unanswered commands in order. It does no I/O or
+// locking; pipeline.mu guards it while a connection is open.
 type jobTracker struct {
-	jobs          []*job // in order
+	jobs          []*job // in the order they were added
 	count         [numJobStates]int
-	inFlightBytes int64 // of the bodies of those that are begun
-	last          *job  // that was begun
+	inFlightBytes int64 // total message size of the jobs in flight
+	last          *job  // the most recently started job
 
 	expected   []expectedReply
-	needResync bool // let everything be answered, then RSET, then go on
+	needResync bool // wait for all replies and send RSET before continuing
 
-	// dirty: the server may hold a transaction open. A server that refused all
-	// recipients still has the sender of MAIL, and would answer 503 to the next
-	// MAIL, or worse, take the next message under the wrong sender. So RSET goes
-	// before the next MAIL; it travels with it and costs no round trip.
+	// needReset is set if the server may still have a transaction open. A server that rejected all recipients
+	// retains the sender from MAIL. It would reply 503 to the next MAIL or, worse, accept the next message with the
+	// wrong sender. RSET is therefore sent before the next MAIL, which costs no round trip when pipelining.
 	needReset bool
 }
 
-// jobState is how far a job has come in its lane.
+// jobState is the state of a job within its worker.
 type jobState uint8
 
 const (
-	jobWaiting  jobState = iota // to be sent over this connection
-	jobInFlight                 // its commands go out
-	jobAnswered                 // the server has answered, and its results are being noted
-	jobDeferred                 // this server has put it off, and another one is to be asked
+	jobWaiting  jobState = iota // waiting to be sent on this connection
+	jobInFlight                 // being sent or awaiting replies
+	jobAnswered                 // fully answered; its results are being recorded
+	jobDeferred                 // deferred by this server; waiting for failover
 	numJobStates
 )
 
-// add lets a job into the ledger, to be sent.
+// add adds a job in state jobWaiting.
 func (t *jobTracker) add(j *job) {
 	j.state = jobWaiting
 	t.jobs = append(t.jobs, j)
@@ -73,7 +71,6 @@ func (t *jobTracker) setState(j *job, s jobState) {
 	j.state = s
 }
 
-// remove lets a job go.
 func (t *jobTracker) remove(j *job) {
 	if i := slices.Index(t.jobs, j); i >= 0 {
 		t.jobs = slices.Delete(t.jobs, i, i+1)
@@ -81,7 +78,7 @@ func (t *jobTracker) remove(j *job) {
 	}
 }
 
-// first is the first job in a state, or nil.
+// first returns the first job in state s, or nil if there is none.
 func (t *jobTracker) first(s jobState) *job {
 	if t.count[s] == 0 {
 		return nil
@@ -89,7 +86,8 @@ func (t *jobTracker) first(s jobState) *job {
 	return t.jobs[slices.IndexFunc(t.jobs, func(j *job) bool { return j.state == s })]
 }
 
-// advance decides about a job whose answers were noted; gone: nothing is left of it.
+// advance sets the next state of a job whose replies have been recorded. If the job has no recipients left, advance
+// removes it and returns true.
 func (t *jobTracker) advance(j *job) (removed bool) {
 	switch {
 	case len(j.to) > 0:
@@ -103,13 +101,13 @@ func (t *jobTracker) advance(j *job) (removed bool) {
 	return false
 }
 
-// allDeferred reports whether only another server can do more.
+// allDeferred reports whether there are jobs and all of them are waiting for failover.
 func (t *jobTracker) allDeferred() bool {
 	return len(t.jobs) > 0 && t.count[jobDeferred] == len(t.jobs)
 }
 
-// reset forgets a connection: what it was to carry waits for the next one. other: it goes
-// to another server, which is asked for what this one has put off.
+// reset discards the state of a closed connection and requeues its jobs for the next one. If nextServer is set, the
+// next connection goes to another server, so deferred recipients are requeued too.
 func (t *jobTracker) reset(nextServer bool) {
 	for _, j := range t.jobs {
 		if nextServer {
@@ -122,18 +120,18 @@ func (t *jobTracker) reset(nextServer bool) {
 	*t = jobTracker{jobs: t.jobs, count: t.count}
 }
 
-// serverClosingError is a 421: the server closes the connection.
+// serverClosingError is a 421 reply, which means that the server is closing the connection.
 type serverClosingError struct{ reply mail.Reply }
 
 func (e *serverClosingError) Error() string { return e.reply.String() }
 
-// bdatRejectedError is a server that offered CHUNKING and does not know BDAT. The body
-// was taken for commands, so the connection is lost.
+// bdatRejectedError means that the server advertised CHUNKING but does not implement BDAT. The connection is
+// unusable, because the server has read the body as commands.
 type bdatRejectedError struct{ reply mail.Reply }
 
 func (e *bdatRejectedError) Error() string { return "BDAT was refused: " + e.reply.String() }
 
-// begin notes that a job's transaction is about to be sent.
+// begin records that the transaction of j is about to be sent.
 func (t *jobTracker) begin(j *job) {
 	j.reset()
 	t.setState(j, jobInFlight)
@@ -146,7 +144,7 @@ func (t *jobTracker) expect(kind expectKind, j *job, n int) {
 	t.expected = append(t.expected, expectedReply{kind, j, n})
 }
 
-// expectEnvelope notes MAIL and the RCPTs of a job.
+// expectEnvelope registers the expected replies to the MAIL and RCPT commands of j.
 func (t *jobTracker) expectEnvelope(j *job) {
 	t.expect(expectMail, j, 0)
 	for i := range j.to {
@@ -154,8 +152,8 @@ func (t *jobTracker) expectEnvelope(j *job) {
 	}
 }
 
-// handleReply takes one reply. done is the job that it completes, or nil. An error
-// ends the connection: nothing that the server says can be believed after it.
+// handleReply matches a reply to the oldest unanswered command. It returns the job that the reply completes, or
+// nil. After an error the connection must be closed, because later replies cannot be trusted.
 func (t *jobTracker) handleReply(r mail.Reply) (done *job, err error) {
 	if r.Code == 421 {
 		return nil, &serverClosingError{r}
@@ -192,15 +190,15 @@ func unexpectedReply(r mail.Reply) error {
 	return &smtpclient.ProtocolError{Text: fmt.Sprintf("unexpected reply for this command: %s", r)}
 }
 
-// isIntermediate reports that the text may come. The first digit says so (RFC 5321 section 4.2.1): there are
-// servers with 350.
+// isIntermediate reports whether r asks for the message data. Only the first digit is checked (RFC 5321 section
+// 4.2.1), because some servers reply 350 instead of 354.
 func isIntermediate(r mail.Reply) bool { return r.Code/100 == 3 }
 
 func (t *jobTracker) handleDataReply(j *job, r mail.Reply) (*job, error) {
 	j.data = r
 	switch {
 	case isIntermediate(r) && !j.mail.Positive():
-		// A message under somebody else's envelope: not one byte more.
+		// MAIL was rejected, so the data would be delivered with another message's envelope. Send nothing more.
 		return nil, unexpectedReply(r)
 	case isIntermediate(r):
 		return nil, nil
@@ -214,21 +212,21 @@ func (t *jobTracker) handleFinalReply(j *job, r mail.Reply) (*job, error) {
 	j.final = r
 	switch {
 	case r.Positive() && (!j.sent || !j.mail.Positive()):
-		// Said before the message had left, or of a message without sender.
+		// The server accepted a message that was not fully sent or whose sender it had rejected.
 		return nil, unexpectedReply(r)
 	case j.data.Code == 0 && j.mail.Positive() && j.numAccepted() > 0 && (r.Code == 500 || r.Code == 502 || r.Code == 504):
 		return nil, &bdatRejectedError{r}
 	case j.mail.Positive() && (r.Positive() || j.numAccepted() > 0) || isIntermediate(j.data):
 		if t.last == j {
-			t.needReset = false // the end of data ends the transaction, also when it is refused
+			t.needReset = false // the end of data ends the transaction, even if it is rejected
 		}
 	}
 	return t.complete(j), nil
 }
 
-// complete notes that a job has all its answers. A 503 to MAIL means that the server
-// still had an earlier transaction open: the message was not attempted, and is sent again
-// after a RSET, once. It returns nil for such a job.
+// complete marks j as fully answered and returns it. A 503 reply to MAIL means that an earlier transaction was
+// still open and the message was not attempted. The first time that happens, complete requeues the job to be sent
+// after RSET and returns nil.
 func (t *jobTracker) complete(j *job) *job {
 	t.inFlightBytes -= j.msg.Size
 	if j.mail.Code == 503 && j.retries == 0 {
@@ -241,11 +239,12 @@ func (t *jobTracker) complete(j *job) *job {
 	return j
 }
 
-// endTransaction notes that the end of data was sent after a 354: whatever the server says
-// to it, the transaction is over then (RFC 5321 section 4.1.1.4).
+// endTransaction records that message data follows a 354 reply. No RSET is needed afterward, because the end of
+// data ends the transaction regardless of the reply (RFC 5321 section 4.1.1.4).
 func (t *jobTracker) endTransaction() { t.needReset = false }
 
-// numUnconfirmed counts messages that may have arrived although nobody said so.
+// numUnconfirmed returns the number of jobs that were sent in full but have no final reply. Their messages may have
+// been delivered.
 func (t *jobTracker) numUnconfirmed() int {
 	n := 0
 	for _, j := range t.jobs {

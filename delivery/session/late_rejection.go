@@ -13,24 +13,24 @@ import (
 	"bsmtpd/spool"
 )
 
-// Exchange and others look for a recipient when they have the text, and refuse the message to all for one
-// who is not there. Then it stays for all, and the next attempts give it to some of them at a time, until
-// everybody has it who can. See doc/design/delivery.md.
+// Exchange and some other servers verify recipients only after DATA, and reject the whole message if one recipient
+// is unknown. After such a late rejection, the message stays queued for all recipients. Later attempts send it to
+// batches of recipients until every valid recipient has received it. See doc/design/delivery.md.
 
-// afterText stands before what such a server has said, in the row of each recipient: it tells people why he
-// waits, and the next attempt whom it is about; and behind "after the text" how often it was so. The attempts
-// at the message do not tell that: a server may have been short of room for days before.
-// Older builds parse these prefixes, so they must not be reworded.
+// These prefixes are prepended to the stored reply text of each recipient of a late rejection. They show users why
+// the recipient is waiting, mark it for splitting in the next attempt, and count its late rejections. The message's
+// attempt count cannot serve as that count, because it includes other failures, such as days of a full disk at the
+// server. Older builds parse these prefixes, so they must not be reworded.
 const (
 	LatePrefix       = "after the text: "
 	latePrefixFormat = "after the text, %d times: "
 )
 
-// MaxSplitTransmissions is after how many texts those who are refused together are given up together: then hardly
-// anybody of them exists, and each costs the line a whole text.
+// MaxSplitTransmissions is the number of copies of a message after which a late rejection applies to all recipients
+// in the batch. By then few of them are likely to exist, and each further batch costs a full transmission.
 const MaxSplitTransmissions = 300
 
-// formatLatePrefix is what stands before a server's words when it has found out too late for the nth time.
+// formatLatePrefix returns the reply text prefix for a recipient's nth late rejection.
 func formatLatePrefix(n int) string {
 	if n < 2 {
 		return LatePrefix
@@ -38,7 +38,7 @@ func formatLatePrefix(n int) string {
 	return fmt.Sprintf(latePrefixFormat, n)
 }
 
-// lateRejections is how often in a row a recipient was refused behind the text.
+// lateRejections returns the number of consecutive times that r was rejected after DATA.
 func lateRejections(r *spool.Recipient) (n int) {
 	switch {
 	case !r.LastReply.Permanent():
@@ -52,14 +52,15 @@ func lateRejections(r *spool.Recipient) (n int) {
 	return min(n, MaxSplitTransmissions)
 }
 
-// lateCount returns lateRejections of the recipient before this attempt.
+// lateCount returns the recipient's number of late rejections before this attempt.
 func (r *refusal) lateCount() int {
 	stored := r.storedRecipient()
 	return lateRejections(&stored)
 }
 
-// nextLateCount returns lateRejections of the recipient after this attempt. Beyond maxTries, only attempts
-// with several shares count, because only they use up the maxShared transmissions for finding the unknown user.
+// nextLateCount returns the recipient's number of late rejections after this attempt. Beyond MaxTries, only
+// attempts with several batches count, because only they use up the MaxSplitTransmissions allowed for finding the
+// unknown user.
 func (r *refusal) nextLateCount() int {
 	if r.job.batches <= 1 && r.lateCount() >= MaxTries {
 		return r.lateCount()
@@ -67,25 +68,28 @@ func (r *refusal) nextLateCount() int {
 	return r.lateCount() + 1
 }
 
-// isAmbiguous reports a refusal that may be meant for one of the others who were to get the message.
+// isAmbiguous reports whether a late rejection may have been caused by another recipient of the same transaction.
+// It returns false once the limits on splitting and retrying are reached.
 func (rp *refusalPolicy) isAmbiguous(r *refusal) bool {
 	if !r.multiRecipient || !rp.isLateRejection(r) {
 		return false
 	}
 	n := r.lateCount()
-	if r.job.batches == 0 && n >= MaxTries { // nothing was found out by shares
+	if r.job.batches == 0 && n >= MaxTries { // splitting was inconclusive and has stopped
 		return !rp.isRetryExpired(&r.job.msg)
 	}
 	return n*max(1, r.job.batches) < MaxSplitTransmissions
 }
 
-// isLateRejection reports a refusal that came after the text, for one recipient or another.
+// isLateRejection reports whether a customer's server rejected the message after DATA because of one of its
+// recipients.
 func (rp *refusalPolicy) isLateRejection(r *refusal) bool {
 	return r.stage == replyclass.EndOfData && rp.queue.IsAccount() && replyclass.IsPerRecipient(r.result.Reply)
 }
 
-// splitRecipients gives those recipients a message of their own, or with few others, who may have been refused it for
-// somebody else. The others are one party, as always.
+// splitRecipients divides recipients with a late rejection into small batches, because another recipient may have
+// caused the rejection. Each batch gets its own transaction. The other recipients are returned in rest and are sent
+// together as usual.
 func (rp *refusalPolicy) splitRecipients(m *spool.Message, to []spool.Recipient) (rest []spool.Recipient, batches [][]spool.Recipient) {
 	refused := func(r spool.Recipient) bool { return lateRejections(&r) > 0 }
 	if !rp.queue.IsAccount() || len(to) < 2 || !slices.ContainsFunc(to, refused) {
@@ -106,7 +110,7 @@ func (rp *refusalPolicy) splitRecipients(m *spool.Message, to []spool.Recipient)
 	batches = makeBatches(suspects, m.Attempts)
 	accepts, proven := rp.acceptsMail()
 	if rejections >= MaxTries && !accepts || rejections*len(batches) >= MaxSplitTransmissions && !proven {
-		return to, nil // a server that takes nothing needs no more texts than others
+		return to, nil // extra copies are wasted on a server that accepts nothing
 	}
 	if len(waiting) > 0 { // one recipient per attempt is enough to notice when the server has its users
 		batches = append(batches, makeBatches(waiting, m.Attempts)[0])
@@ -114,8 +118,9 @@ func (rp *refusalPolicy) splitRecipients(m *spool.Message, to []spool.Recipient)
 	return rest, batches
 }
 
-// acceptsMail reports a server that takes mail; proven: its refusals are believed, too. What the queue's row knows
-// may be of another route, and is good enough to go on.
+// acceptsMail reports whether the server is known to accept mail. accepts may rely on the queue's last success on
+// another route, which is enough to continue splitting. proven is true if the evidence is strong enough to trust
+// the server's rejections too.
 func (rp *refusalPolicy) acceptsMail() (accepts, proven bool) {
 	st := &rp.serverState
 	st.mu.Lock()
@@ -124,8 +129,9 @@ func (rp *refusalPolicy) acceptsMail() (accepts, proven bool) {
 	return proven || st.isProven(rp.plan.routeChangedAt()), proven
 }
 
-// makeBatches parts recipients into few shares, other ones at each try. Half of these are one recipient: of him the
-// answer tells, so that it comes to an end however many are not there.
+// makeBatches divides recipients into a logarithmic number of batches, shuffled differently for each attempt. About
+// half of the batches have a single recipient. The reply to such a batch is unambiguous, so the search ends however
+// many recipients are unknown.
 func makeBatches(to []spool.Recipient, attempt int) (batches [][]spool.Recipient) {
 	n := bits.Len(uint(len(to))) + 1
 	singles := len(to)
@@ -146,13 +152,13 @@ func makeBatches(to []spool.Recipient, attempt int) (batches [][]spool.Recipient
 	return batches
 }
 
-// shuffleKey is where an address stands among others at a try.
+// shuffleKey returns a pseudorandom sort key for an address in the given attempt.
 func shuffleKey(a mail.Address, attempt int) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte{byte(attempt), byte(attempt >> 8)})
 	h.Write([]byte(a))
 	x := h.Sum64()
-	x ^= x >> 32 // the last letters of an address would move it too little
+	x ^= x >> 32 // FNV alone mixes the last bytes of the address too weakly
 	x *= 0xd6e8feb86659fd93
 	return x ^ x>>32
 }

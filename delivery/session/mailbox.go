@@ -9,36 +9,38 @@ import (
 	"bsmtpd/spool"
 )
 
-// Mail may wait for a domain in the world while that moves here and becomes a box. In DNS its server is this one then,
-// and it has no other: the mail goes into its account's mailbox. That is two commands, as a push is a reply and a
-// command: after a crash between them, or when the answer to the first is lost, the message is there twice.
+// A remote domain can become a local mailbox domain while outbound mail for it is queued. Its MX records then point
+// to this server and it has no route, so the mail is moved to the account's mailbox. The move takes two commands:
+// one stores the copy and one settles the original. As with an SMTP push, a crash between the two steps or a lost
+// response to the first causes a duplicate.
 
-// mailboxLogin is the account whose mailbox gets the mail of the session's queue; empty: it is for a server.
+// mailboxLogin returns the account whose mailbox receives the mail of this outbound queue, or "" if the mail is
+// delivered by SMTP.
 func (s *Session) mailboxLogin() mail.Login {
 	if !s.queue.IsOutbound() {
 		return ""
 	}
 	d, err := s.deps.Directory.Domain(s.queue.Domain())
-	if err != nil || d == nil || d.IsPushed() { // moved meets the error again
+	if err != nil || d == nil || d.IsPushed() { // hostedTarget repeats the lookup and reports the error
 		return ""
 	}
 	s.feedback.hosted = true
 	return d.Login
 }
 
-// deliverToMailbox puts what the feed gives into a mailbox. It answers as a server would, and never with a refusal for good: a
-// full mailbox may have room tomorrow.
+// deliverToMailbox stores the feeder's jobs in the mailbox of login and records a synthetic SMTP reply for each.
+// Failures are always temporary, because a full mailbox may have space later.
 func (w *worker) deliverToMailbox(login mail.Login) {
 	s, quotaLeft := w.s, int64(math.MaxInt64)
 	for s.status.startTimer(s.cfg.SessionLimit, &s.control); w.awaitJob() && s.mailboxLogin() == login; s.watchdog.recordProgress() {
 		j := w.tracker.jobs[0]
 		reply := mail.Reply{Code: 452, Status: mail.Status{4, 2, 2}, Text: "the recipient's mailbox is full"}
-		if j.msg.Size <= quotaLeft { // a large text goes through the log before it is refused
+		if j.msg.Size <= quotaLeft { // avoid replicating a large body that the quota would then reject
 			switch res, err := s.storeInMailbox(j, login); {
 			case err != nil:
 				s.deps.Log.Warn("cannot deliver to mailbox; will retry", "queue", s.queue, "id", j.msg.ID, "error", err)
 				reply = mail.Reply{Code: 451, Status: mail.Status{4, 3, 0}, Text: "the recipient's mailbox is currently unavailable"}
-				if mail.KindOf(err) == mail.Unavailable { // it may be there all the same, and so might the next ones
+				if mail.KindOf(err) == mail.Unavailable { // outcome unknown; continuing could duplicate more messages
 					s.control.halt()
 				}
 			case res.ID != 0:
@@ -52,7 +54,8 @@ func (w *worker) deliverToMailbox(login mail.Login) {
 	}
 }
 
-// storeInMailbox is not broken off: nobody would know whether it has happened.
+// storeInMailbox copies the message of j to the mailbox of login. Canceling the session does not interrupt it,
+// because the outcome would then be unknown.
 func (s *Session) storeInMailbox(j *job, login mail.Login) (spool.EnqueueResult, error) {
 	m := j.msg
 	m.To = j.to

@@ -14,20 +14,20 @@ import (
 type passPlan struct {
 	atrn     *ATRN                                   // nil if the session opens its own connections
 	routes   *routeCache                             // nil for an outbound queue
-	sourceIP func(*spool.Sender) smtpclient.SourceIP // see Request.Exit
+	sourceIP func(*spool.Sender) smtpclient.SourceIP // see Request.SourceIP
 	passes   []*pass
 	head     *headPage
-	feeder   *feeder // of the current pass
+	feeder   *feeder // the feeder of the current pass
 }
 
-// pass is one route of the session, or one exit, and how far it has come.
+// pass is a scan of the queue that delivers the mail for one route or source IP.
 type pass struct {
-	route       accountRoute        // of an account queue
-	sourceIP    smtpclient.SourceIP // of a queue to the world, if passPlan.exit is there
-	after       mail.ID             // all messages up to here were handed out
+	route       accountRoute        // set for an account queue
+	sourceIP    smtpclient.SourceIP // set for an outbound queue if passPlan.sourceIP is not nil
+	after       mail.ID             // all messages up to this ID have been processed by the feeder
 	pending     bool
 	failed      bool
-	interrupted bool // the session ended before it had handed out everything
+	interrupted bool // the pass ended before all its messages were emitted
 
 	requireTLS bool // carries the REQUIRETLS messages of an outbound queue
 }
@@ -37,13 +37,13 @@ func (p *pass) sameRoute(o *pass) bool {
 	return p.route == o.route && p.sourceIP == o.sourceIP && p.requireTLS == o.requireTLS
 }
 
-// headPage is the first page of a queue, for its first pass.
+// headPage is the first page of a queue. It is read during planning and reused by the first pass.
 type headPage struct {
 	messages []spool.Message
 	more     bool
 }
 
-// scheduleDomain notes that a message has a recipient in a domain.
+// scheduleDomain schedules a pass for the route of domain d, in which message id has a recipient.
 func (pp *passPlan) scheduleDomain(d mail.Domain, id mail.ID) error {
 	if pp.atrn != nil {
 		return nil
@@ -55,7 +55,8 @@ func (pp *passPlan) scheduleDomain(d mail.Domain, id mail.ID) error {
 	return err
 }
 
-// schedule notes that a message goes a way.
+// schedule makes the pass for candidate's route pending, starting at message id. It does nothing if that pass is
+// already pending, has failed or has processed the message.
 func (pp *passPlan) schedule(candidate pass, id mail.ID) {
 	waiting := 0
 	for _, p := range pp.passes {
@@ -69,9 +70,9 @@ func (pp *passPlan) schedule(candidate pass, id mail.ID) {
 			return
 		}
 	}
-	// One that finds no place is found again: routes come in the order of their
-	// first message, and each pass reads everything behind the first of its own.
-	// So none starves behind others that are never reached.
+	// A route that exceeds the limits is rediscovered later. Routes are scheduled in the order of their first
+	// message, and each pass reads all messages after its own first one. Unreachable routes therefore cannot starve
+	// the others.
 	if waiting < maxPendingPasses && len(pp.passes) < maxPasses {
 		candidate.after, candidate.pending = id-1, true
 		pp.passes = append(pp.passes, &candidate)
@@ -96,8 +97,8 @@ func (pp *passPlan) outboundPass(m *spool.Message) pass {
 	return p
 }
 
-// successCutoff is after when a success speaks for the route at work. The queue's row knows of one
-// success alone, so none speaks for a domain with a route of its own.
+// successCutoff returns the time after which a successful delivery proves that the current route works. The queue
+// record stores only one success time, so for a domain with its own route the cutoff is infinite.
 func (pp *passPlan) successCutoff() mail.Time {
 	if pp.routes != nil && pp.feeder.pass.route.Route != directory.RouteOf(pp.routes.account, nil) {
 		return math.MaxInt64
@@ -105,7 +106,7 @@ func (pp *passPlan) successCutoff() mail.Time {
 	return pp.routeChangedAt()
 }
 
-// routeChangedAt is when the routes of the queue were last set.
+// routeChangedAt returns when the queue's routes last changed, or 0 for an outbound queue.
 func (pp *passPlan) routeChangedAt() mail.Time {
 	if pp.routes == nil {
 		return 0

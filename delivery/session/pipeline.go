@@ -12,53 +12,51 @@ import (
 	"bsmtpd/spool"
 )
 
-// quitTimeout is how long the answer to QUIT is waited for. Nothing depends on it.
+// quitTimeout limits the wait for the reply to QUIT. No delivery result depends on that reply.
 const quitTimeout = 2 * time.Second
 
-// LivenessTimeout is how long a connection may be without progress when somebody asks
-// for its queue to be tried now: the customer has logged in, so the line that it
-// was made over may be gone, or an operator wants to see something. On the slowest
-// line one piece of a body takes almost so long. The session then ends, and the
-// attempt that was asked for follows (spool.Queue.Again).
+// LivenessTimeout is how long a connection may make no progress once an immediate attempt has been requested for
+// its queue. The request comes from an operator or from a customer login, which suggests that the connection's link
+// is gone. Sending one chunk of a body takes almost this long on the slowest links. On timeout the session ends and
+// the requested attempt follows (see spool.Queue.PendingCause).
 const LivenessTimeout = 30 * time.Second
 
-// missingBodyRetryDelay is when a message is tried again whose body was not on this node.
+// missingBodyRetryDelay is the retry delay for a message whose body is not available on this node.
 const missingBodyRetryDelay = 5 * time.Minute
 
-// pipeline sends jobs over one connection, as far ahead of the answers as the server
-// allows:
+// pipeline sends jobs over one connection, as far ahead of the replies as the server allows:
 //
-//   - with CHUNKING and PIPELINING whole messages follow each other without any
-//     waiting, within a window;
-//   - with PIPELINING alone the end of one message and the envelope of the next
-//     travel together (RFC 2920 section 3.1): one round trip per message;
-//   - otherwise each command waits for its answer.
+//   - With CHUNKING and PIPELINING, whole messages are sent back to back, limited by a window.
+//   - With PIPELINING alone, the end of one message is sent with the envelope of the next (RFC 2920 section 3.1),
+//     which takes one round trip per message.
+//   - Otherwise each command waits for its reply.
 //
-// One goroutine writes (push), one reads and matches replies by the ledger. The
-// reader never waits for the writer, so neither side's full buffers can stop the
-// other.
+// One goroutine writes (push). Another reads the replies and matches them in the jobTracker (readLoop). The reader
+// never waits for the writer, so full socket buffers cannot cause a deadlock.
 type pipeline struct {
 	c           *conn
 	self        *smtpclient.Identity
-	policyReply mail.Reply // to those whose mail does not go over a lax connection
+	policyReply mail.Reply // defers mail that may not use a connection that skips the TLS policy
 	ctx         context.Context
 	openBody    func(*job) (bodyReader, error)
-	drained     <-chan struct{} // closed when the feed has given all that waited
-	onTaken     func(*job)      // is told of a job that came from the feed
-	onAnswered  func(*job)      // takes each answered job, from either goroutine, and leaves the recipients that are to be sent again
+	drained     <-chan struct{} // closed when the feeder first reaches the end of the queue
+	onTaken     func(*job)      // called for each job received from the feeder
+	// onAnswered records the results of an answered job and leaves the recipients to resend in job.to. It is called
+	// from both goroutines.
+	onAnswered  func(*job)
 	recordLocal func(*job, []spool.RecipientResult)
-	onBodyError func(*job, error) // takes a job whose body cannot be read, before anything was said
-	onRemoved   func()            // is told that a job has left the ledger
-	onProgress  func()            // is told of each answer
+	onBodyError func(*job, error) // called if a body is unreadable before its transaction starts
+	onRemoved   func()            // called when a job leaves the tracker
+	onProgress  func()            // called for each reply
 
-	isUnproven   func() bool                    // the server gets one message at a time
+	isUnproven   func() bool                    // reports whether to send only one message at a time
 	nextProbe    func(last bool) mail.Address   // see serverState.nextProbe
 	onProbeReply func(mail.Address, mail.Reply) // receives the reply to a probe
 
-	changed    chan struct{} // a reply was taken, or the connection was lost
-	readerDone chan struct{} // the reader has ended
+	changed    chan struct{} // signals a new reply or a lost connection
+	readerDone chan struct{} // closed when readLoop returns
 
-	mu      sync.Mutex // guards what follows, and the answers in begun jobs
+	mu      sync.Mutex // guards the following fields and the replies of jobs in flight
 	tracker *jobTracker
 	win     window
 	err     error // why the connection was lost
@@ -67,9 +65,9 @@ type pipeline struct {
 	isStopping  func() bool
 }
 
-// push sends the jobs of the ledger, and those from in until it is closed and all are
-// answered. What got no answer stays in the ledger, and the error says why; nil: all is
-// well.
+// push sends the jobs in the tracker and then those from in, until in is closed and all are answered. It closes the
+// connection before returning. Unanswered jobs stay in the tracker. The error is nil if the connection ended
+// normally.
 func (p *pipeline) push(in <-chan *job) (err error) {
 	p.changed = make(chan struct{}, 1)
 	p.readerDone = make(chan struct{})
@@ -92,8 +90,8 @@ func (p *pipeline) push(in <-chan *job) (err error) {
 	case errors.Is(err, errClaimExpired):
 		p.drainAndAbort()
 	case p.ctx.Err() == nil:
-		// The network took no more. The reader may still find the server's
-		// last words, which say more than a broken pipe.
+		// The write failed. The reader may still receive the server's last reply, which is more informative than a
+		// broken pipe.
 		p.c.Watchdog.SetTimeout(quitTimeout)
 		<-p.readerDone
 	default:
@@ -104,7 +102,7 @@ func (p *pipeline) push(in <-chan *job) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.err != nil && err != nil {
-		err = p.err // the reader knows better than the writer why
+		err = p.err // the reader's error is more informative than the writer's
 	}
 	return err
 }
@@ -115,7 +113,7 @@ func (p *pipeline) abort(err error) {
 		p.err = err
 	}
 	p.mu.Unlock()
-	p.c.Abort() // ends a write that the server does not take
+	p.c.Abort() // interrupts a blocked write
 }
 
 func (p *pipeline) signal() {
@@ -125,7 +123,8 @@ func (p *pipeline) signal() {
 	}
 }
 
-// await waits until ready, which is called with the mutex held, says so.
+// await flushes the output and waits until ready returns true or the connection fails. It calls ready with p.mu
+// held.
 func (p *pipeline) await(ready func() bool) error {
 	for {
 		p.mu.Lock()
@@ -148,18 +147,17 @@ func (p *pipeline) await(ready func() bool) error {
 	}
 }
 
-// abortMidBody ends a connection in the middle of a job whose body cannot be read to its
-// end: there is no other way to keep the server from taking what it got for the
-// whole. Those before it are complete, so their answers are awaited first; without
-// them they would be sent again.
+// abortMidBody aborts the connection after a read error in the middle of the body of j. This is the only way to
+// keep the server from accepting the truncated message. Earlier jobs were sent in full, so it first waits for their
+// replies to avoid sending them twice.
 func (p *pipeline) abortMidBody(j *job, cause error) {
 	p.await(func() bool { first := p.tracker.first(jobInFlight); return first == nil || first == j })
 	p.abort(cause)
 }
 
-// drainAndAbort ends a connection whose session has lost its claim. What has left whole is
-// answered in a moment, and what was sent is believed of anybody; the end of whatever
-// was under way is never sent, so the server drops it.
+// drainAndAbort closes the connection after the session has lost its claim. It first waits briefly for the replies
+// to fully sent messages, because the spool records successful deliveries even without a claim. A partially sent
+// message is never completed, so the server discards it.
 func (p *pipeline) drainAndAbort() {
 	timer := time.NewTimer(LivenessTimeout)
 	defer timer.Stop()
@@ -184,7 +182,8 @@ func (p *pipeline) drainAndAbort() {
 
 func (p *pipeline) isIdle() bool { return len(p.tracker.expected) == 0 }
 
-// nextJob is the job to send now; nil: there will be none, and all are answered.
+// nextJob waits for the next job to send, and sends probes and resynchronizes as needed. It returns nil when this
+// connection has no more jobs to send and none is in flight.
 func (p *pipeline) nextJob(in <-chan *job) (*job, error) {
 	for {
 		p.mu.Lock()
@@ -192,17 +191,17 @@ func (p *pipeline) nextJob(in <-chan *job) (*job, error) {
 		var j *job
 		stop := p.isStopping()
 		if stop {
-			in = nil // what was read ahead is not begun
+			in = nil // do not start jobs that were read ahead
 		}
 		if err == nil && !needResync && !full && !stop {
 			j = p.tracker.first(jobWaiting)
 		}
 		allDeferred := p.tracker.allDeferred()
 		atDeferLimit := p.tracker.count[jobDeferred] >= MaxDeferredJobs
-		inputDone := in == nil || atDeferLimit || isClosed(p.drained) // asked before in is read: what was handed out stands there by then
+		inputDone := in == nil || atDeferLimit || isClosed(p.drained) // check before reading in, so that no emitted job is missed
 		finished := len(p.tracker.jobs) == 0 || allDeferred && inputDone || stop && p.tracker.count[jobInFlight] == 0
 		p.mu.Unlock()
-		if err == nil && p.ctx.Err() == nil { // a session that is to end asks, too
+		if err == nil && p.ctx.Err() == nil { // a halted session still sends its probes
 			if to := p.nextProbe(finished && inputDone && len(in) == 0); to != "" {
 				if err := p.probe(to); err != nil {
 					return nil, err
@@ -229,7 +228,7 @@ func (p *pipeline) nextJob(in <-chan *job) (*job, error) {
 			drained = nil
 		}
 		select {
-		case j, ok := <-source: // more is ready: it can share a segment
+		case j, ok := <-source: // a job that is ready can share a TCP segment, so do not flush yet
 			if ok {
 				return p.addJob(j), nil
 			}
@@ -266,7 +265,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// addJob enters a job that comes from the feed.
+// addJob adds a job from the feeder to the tracker and returns it.
 func (p *pipeline) addJob(j *job) *job {
 	p.mu.Lock()
 	p.tracker.add(j)
@@ -275,7 +274,7 @@ func (p *pipeline) addJob(j *job) *job {
 	return j
 }
 
-// completeJob notes what became of a job.
+// completeJob records the results of an answered job and then requeues or removes it.
 func (p *pipeline) completeJob(j *job) {
 	p.onAnswered(j)
 	p.mu.Lock()
@@ -286,7 +285,7 @@ func (p *pipeline) completeJob(j *job) {
 	}
 }
 
-// removeJob lets go of a job that is answered for.
+// removeJob removes a job whose outcome has been recorded from the tracker.
 func (p *pipeline) removeJob(j *job) {
 	p.mu.Lock()
 	p.tracker.remove(j)
@@ -299,8 +298,7 @@ func (p *pipeline) isFull() bool {
 	return n >= p.c.cfg.WindowMessages || p.win.isFull(n, p.tracker.inFlightBytes)
 }
 
-// resync lets the server answer everything and brings it back to the state
-// between two messages.
+// resync waits for all outstanding replies and then resets the server's transaction state with RSET.
 func (p *pipeline) resync() error {
 	if err := p.await(p.isIdle); err != nil {
 		return err
@@ -313,7 +311,7 @@ func (p *pipeline) resync() error {
 	return p.await(p.isIdle)
 }
 
-// quit says goodbye. The answer is not waited for for long: all is settled.
+// quit sends QUIT. It waits only briefly for the reply, because all results are already known.
 func (p *pipeline) quit() {
 	p.mu.Lock()
 	p.tracker.expect(expectQuit, nil, 0)
@@ -321,17 +319,17 @@ func (p *pipeline) quit() {
 	p.c.WriteCommand("QUIT")
 	p.c.Watchdog.SetTimeout(quitTimeout)
 	if err := p.await(p.isIdle); err != nil {
-		return // the server has gone first
+		return // the server disconnected first
 	}
 }
 
-// panicError is a bug of ours that ended a session.
+// panicError wraps a recovered panic that ended a session.
 type panicError struct{ value any }
 
 func (e *panicError) Error() string { return fmt.Sprintf("internal error: %v", e.value) }
 
-// isConnLost reports whether an error says that the connection was lost while mail
-// was under way; otherwise we ended it ourselves.
+// isConnLost reports whether err means that the connection was lost during delivery, as opposed to being closed
+// deliberately by this node.
 func isConnLost(err error) bool {
 	return err != nil && !errors.Is(err, errStopped) && !errors.Is(err, errClaimExpired) && !errors.Is(err, context.Canceled)
 }

@@ -12,20 +12,20 @@ import (
 	"bsmtpd/spool"
 )
 
-// bodyReader gives the bytes of one message.
+// bodyReader reads the data of one message.
 type bodyReader = io.ReadCloser
 
-// prepare makes a message fit for what the server has said that it takes, and refuses
-// here what it cannot be given, with the reply that RFC 5321 and 6531 foresee. It reports
-// whether anything is left to be sent.
+// prepare adapts a job to the extensions that the server advertises. Recipients that cannot be sent to this server
+// are rejected locally, with the replies specified by RFC 5321 and RFC 6531. It reports whether anything is left to
+// send.
 func (p *pipeline) prepare(j *job) bool {
 	if !p.checkTLS(j) {
 		return false
 	}
 	e := &p.c.Ext
-	j.conversion = nil // another server may need it otherwise
+	j.conversion = nil // an earlier conversion may have been for another server
 	if m := &j.msg; e.SizeLimit > 0 && m.Size > e.SizeLimit && m.BodySize() <= e.SizeLimit {
-		// It was not too large when it came: better without our fields than returned.
+		// The message exceeds the limit only because of the headers that bsmtpd added. Omit them to avoid a bounce.
 		m.Size, m.PrependHeaders, m.SkipBytes, j.smallBody = m.BodySize(), "", 0, nil
 	}
 	if e.SizeLimit > 0 && j.msg.Size > e.SizeLimit {
@@ -42,7 +42,7 @@ func (p *pipeline) prepare(j *job) bool {
 	if j.eightBitRefused() {
 		return p.convert(j, sevenbit.NewForcedPlan)
 	}
-	// A PIX hides what the server behind it offers; see doc/design/delivery.md.
+	// A Cisco PIX firewall hides the server's extensions, so assume 8-bit support. See doc/design/delivery.md.
 	if !e.EightBit && !p.c.PIX {
 		return p.convert(j, sevenbit.NewPlan)
 	}
@@ -79,9 +79,9 @@ func retryAsSevenBit(m *spool.Message, rr *spool.RecipientResult, remote string)
 	}
 }
 
-// convert lets a message go out as 7-bit text, or without long lines. One that cannot be
-// converted, or would be too large for the server then, goes as it is: nearly every server
-// takes it.
+// convert uses newPlan to set up a conversion to 7-bit or to shorter lines. A message that cannot be converted, or
+// would then exceed the server's size limit, is sent unchanged, because nearly all servers accept it. convert
+// returns false if the body is unreadable.
 func (p *pipeline) convert(j *job, newPlan func(func() (io.ReadCloser, error)) (*sevenbit.Plan, error)) bool {
 	plan, err := newPlan(func() (io.ReadCloser, error) {
 		r, err := p.openBody(j)
@@ -97,8 +97,8 @@ func (p *pipeline) convert(j *job, newPlan func(func() (io.ReadCloser, error)) (
 	return true
 }
 
-// exactReader is a body of so many bytes. One that ends early must not be converted as if it
-// were whole: the server would take it for the message.
+// exactReader returns an error if a body does not have the expected size. Otherwise a truncated body could be
+// converted and delivered as a complete message.
 type exactReader struct {
 	io.ReadCloser
 	remaining, size int64
@@ -117,7 +117,8 @@ func noUTF8Reply(host string) mail.Reply {
 		Text: "the message has non-ASCII addresses, but " + host + " does not support SMTPUTF8"}
 }
 
-// rejectUTF8 fails the recipients that the server cannot be told.
+// rejectUTF8 fails the recipients that require SMTPUTF8, or all of them if the sender does. It reports whether any
+// are left.
 func (p *pipeline) rejectUTF8(j *job) bool {
 	badSender := j.msg.From.NeedsUTF8()
 	return p.rejectIf(j, noUTF8Reply(p.c.Host), func(r *spool.Recipient) bool { return badSender || r.Address.NeedsUTF8() })
@@ -129,7 +130,7 @@ func (p *pipeline) rejectUnsafe(j *job) bool {
 		func(r *spool.Recipient) bool { return badSender || isUnsafeAddress(r.Address) })
 }
 
-// rejectIf fails the recipients for which bad holds, and reports whether any is left.
+// rejectIf fails the recipients for which match returns true, and reports whether any are left.
 func (p *pipeline) rejectIf(j *job, reply mail.Reply, match func(*spool.Recipient) bool) bool {
 	var keep []spool.Recipient
 	var out []spool.RecipientResult
@@ -148,8 +149,8 @@ func (p *pipeline) rejectIf(j *job, reply mail.Reply, match func(*spool.Recipien
 	return len(keep) > 0
 }
 
-// rejectLocally gives the results of recipients whom this server cannot have. Whoever was only put
-// off by a server before it may still be taken there, so that answer stands.
+// rejectLocally records results for recipients that cannot be sent to this server. A recipient that an earlier
+// server deferred keeps that result, because that server may accept it later.
 func (p *pipeline) rejectLocally(j *job, results []spool.RecipientResult) {
 	for i := range results {
 		at := slices.IndexFunc(j.deferrals, func(r spool.RecipientResult) bool { return r.Address == results[i].Address })
@@ -161,9 +162,8 @@ func (p *pipeline) rejectLocally(j *job, results []spool.RecipientResult) {
 	p.recordLocal(j, results)
 }
 
-// openBody opens a job's body. A small one is read whole, so that a body that
-// cannot be read is found before the server is told about it; a later open of the
-// same job gives it again.
+// openBody opens the body of j. A small body is read in full, so that read errors are detected before the
+// transaction starts. It is cached in j for later calls.
 func openBody(state State, j *job) (bodyReader, error) {
 	if j.smallBody != nil {
 		return io.NopCloser(bytes.NewReader(j.smallBody)), nil

@@ -12,16 +12,16 @@ import (
 	"bsmtpd/spool"
 )
 
-// SourceBlock is an address of ours that a receiver takes no mail from.
+// SourceBlock reports that a receiver has blocked one of this node's source IPs.
 type SourceBlock struct {
 	Source   netip.Addr // source IP of the rejected connection
-	Receiver string     // its name in the table of receivers, or the name of the server
-	Reason   string     // its own
+	Receiver string     // the provider's name in providers.Table, or else the server's hostname
+	Reason   string     // the receiver's reply
 }
 
-// blocklistRetryPeriod is how long mail is tried again that is refused because a block list has our address: by
-// then another address of relay.pool carries it, or the operator has seen to the list. Anybody can say
-// such a thing, so the address itself is judged by what the lists say.
+// blocklistRetryPeriod is how long mail is retried after a rejection that cites a blocklist entry for the source
+// IP. This leaves time for another IP in relay.pool to take over, or for the operator to get the IP delisted. Any
+// server can send such a reply, so the IP itself is judged only by querying the blocklists.
 const blocklistRetryPeriod = 24 * time.Hour
 
 // remoteFeedback derives throttling, blocked source addresses and spam complaints from the replies of remote servers.
@@ -42,8 +42,9 @@ type remoteFeedback struct {
 	peer   atomic.Pointer[netip.Addr] // remote IP of the latest connection
 }
 
-// applyReplyRules does what a refusal asks for beside what becomes of the mail: see package providers. It
-// gives how long the recipient's mail is to wait at least.
+// applyReplyRules applies the provider rule that matches a negative reply (see package providers). The rule may
+// throttle the destination, report spam or turn rr into a deferral. It returns the minimum retry delay for the
+// recipient.
 func (fb *remoteFeedback) applyReplyRules(j *job, rr *spool.RecipientResult, host string) (minDelay time.Duration) {
 	if rr.Status == spool.Sent || host == "" || !fb.queue.IsOutbound() || fb.cfg.Smarthost != "" {
 		return 0
@@ -53,9 +54,9 @@ func (fb *remoteFeedback) applyReplyRules(j *job, rr *spool.RecipientResult, hos
 	if action.Spam {
 		fb.reportSpam(m, rr, host)
 	}
-	// What is about our address is no fault of the message: it waits until the operator has done
-	// something, or for as long as any mail.
-	// IPv4 is tried first, so a rejection over IPv6 usually means that IPv4 failed temporarily.
+	// A blocked source IP is not the message's fault, so the message is deferred until the operator intervenes or
+	// the message expires. IPv4 is tried first, so a rejection over IPv6 usually means that IPv4 failed
+	// temporarily.
 	retry := action.Blocklisted || action.RetryIPv4 && j.source.Is6()
 	if action.SourceBlocked || retry && (m.Attempts == 0 || fb.now().Sub(m.Arrived) < blocklistRetryPeriod) {
 		rr.Status = spool.Deferred
@@ -63,8 +64,8 @@ func (fb *remoteFeedback) applyReplyRules(j *job, rr *spool.RecipientResult, hos
 	return action.RetryAfter
 }
 
-// reportSpam tells whose mail was called spam. What a customer only passes on, or returns, was written by
-// others: it says nothing of his server.
+// reportSpam records a spam rejection as abuse evidence against the sending customer's server. Forwarded mail and
+// bounces are exempt, because the customer did not write their content.
 func (fb *remoteFeedback) reportSpam(m *spool.Message, rr *spool.RecipientResult, host string) {
 	if fb.recordAbuse == nil || m.Sender == nil || m.Sender.Forwarded || m.From.IsNull() {
 		return
@@ -78,7 +79,8 @@ func (fb *remoteFeedback) reportSpam(m *spool.Message, rr *spool.RecipientResult
 	}
 }
 
-// applyThrottling notes what a reply means for other mail to the same servers.
+// applyThrottling applies the parts of action that affect other mail: it reports a blocked source IP, and pauses or
+// throttles the destination.
 func (fb *remoteFeedback) applyThrottling(action providers.Action, host string, source netip.Addr, reply mail.Reply) {
 	reason := smtpclient.Printable(reply.String(), spool.MaxReplyTextBytes)
 	if action.SourceBlocked && fb.onSourceBlock != nil {

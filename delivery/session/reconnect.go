@@ -1,24 +1,26 @@
 package session
 
-// How many connections in a row a lane makes that bring little.
+// Limits on a worker's consecutive unproductive connections.
 const (
-	MaxUnansweredConns = 2  // lost without an answer for any message
-	maxDeferredConns   = 20 // on which messages were only deferred
+	MaxUnansweredConns = 2  // connections lost before any message was answered
+	maxDeferredConns   = 20 // connections on which messages were only deferred
 )
 
-// reconnectPolicy says whether a lane makes another connection when the server has ended one. A
-// connection that took something of the queue away is followed by the next at once, however
-// often that happens: some servers take one message on each. A message at which the server
-// hangs up without a word must not keep the others from a try; but a server that does so with
-// all of them is left alone until the queue is due again. It is pure.
+// reconnectPolicy decides whether a worker reconnects after losing its connection. It does no I/O.
+//
+// If a connection removed mail from the queue, the worker always reconnects immediately, because some servers
+// accept only one message per connection. Unproductive connections are retried a limited number of times, so that
+// one message that makes the server disconnect does not block the others. If the server disconnects on every
+// message, the queue waits for its next retry.
 type reconnectPolicy struct {
 	unanswered int
 	deferred   int
 }
 
-// shouldReconnect takes what the last connection brought: messages that were answered for, and of them
-// those of which a recipient has left the queue. hung: the server did not hang up, it was
-// silent, and another connection may cost as long.
+// shouldReconnect records the outcome of a lost connection and reports whether to open another. answered is the
+// number of messages that got a reply, and completed is how many of them had a recipient leave the queue. timedOut
+// means that the server stopped responding instead of disconnecting, so another connection could waste as much
+// time.
 func (p *reconnectPolicy) shouldReconnect(answered, completed int64, timedOut bool) bool {
 	switch {
 	case completed > 0:

@@ -13,11 +13,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// unexplainedRetryPeriod is how long a message is tried again that a server refuses for good without a
-// reason, while it takes nothing else: as long as mail servers try (RFC 5321 section 4.5.4.1).
+// unexplainedRetryPeriod is how long a message is retried after unexplained permanent rejections from a server that
+// accepts no other mail. It is the usual give-up time of mail servers (RFC 5321 section 4.5.4.1).
 const unexplainedRetryPeriod = 5 * 24 * time.Hour
 
-// recentSuccessWindow is how long ago a server took mail that works.
+// recentSuccessWindow is how recently a server must have accepted mail to count as working.
 const recentSuccessWindow = 24 * time.Hour
 
 // refusalPolicy decides whether a permanent refusal from a customer's server or a smarthost bounces or defers mail.
@@ -33,16 +33,15 @@ type refusalPolicy struct {
 	serverState serverState
 }
 
-// isEnabled reports whether a server's refusals for good are looked at twice: those of
-// customers' servers and of a smarthost are. To the world RFC 5321 holds, section 4.2.1:
-// a 5yz is not tried again.
+// isEnabled reports whether permanent rejections may be turned into deferrals, which is the case for customers'
+// servers and the smarthost. For direct outbound delivery, a 5xx reply is final (RFC 5321 section 4.2.1).
 func (rp *refusalPolicy) isEnabled() bool { return rp.queue.IsAccount() || rp.cfg.Smarthost != "" }
 
-// server names whoever answers on a connection, as a route does.
+// server returns the connection's server as "host:port", the format of a route.
 func (c *conn) server() string { return net.JoinHostPort(c.Host, strconv.Itoa(int(c.Remote.Port()))) }
 
-// isUnproven reports whether a server gets one message at a time, and its text only when it has
-// taken the envelope: nothing of the queue was taken since the route was set.
+// isUnproven reports whether the server has yet to accept mail from this queue since the route was set. Such a
+// server is sent one message at a time, and gets the data only after accepting the envelope.
 func (rp *refusalPolicy) isUnproven(c *conn) bool {
 	st := &rp.serverState
 	st.mu.Lock()
@@ -50,9 +49,9 @@ func (rp *refusalPolicy) isUnproven(c *conn) bool {
 	return rp.isEnabled() && st.acceptingServer != c.server() && !st.isProven(rp.plan.successCutoff())
 }
 
-// apply makes deferrals of those refusals that are not about the mail: the queue is kept
-// like that of a server that is down. It leaves out those that are in doubt. whom are the
-// recipients of the results.
+// apply turns rejections that are the server's fault into deferrals, so that the mail stays queued as if the server
+// were down. Rejections that cannot be decided yet are moved to serverState.pending and omitted from the results.
+// decided[i] belongs to recipients[i].
 func (rp *refusalPolicy) apply(j *job, c *conn, results []spool.RecipientResult) (decided []spool.RecipientResult, recipients []spool.Recipient) {
 	if !rp.isEnabled() {
 		return results, j.to
@@ -67,7 +66,7 @@ func (rp *refusalPolicy) apply(j *job, c *conn, results []spool.RecipientResult)
 		if rr.Status != spool.Sent {
 			continue
 		}
-		if rp.plan.routes != nil && rr.Address.IsOffice() { // that comes with a server, its users when somebody adds them
+		if rp.plan.routes != nil && rr.Address.IsOffice() { // postmaster and abuse exist even on a server without users
 			st.probeAccepted = true
 		} else {
 			st.recordAccepted(c.server(), rr.Address)
@@ -97,8 +96,8 @@ func (rp *refusalPolicy) apply(j *job, c *conn, results []spool.RecipientResult)
 	return decided, recipients
 }
 
-// decide sets the fate of a refused recipient. It returns false if that has to wait for a probe, which
-// it never does if final is set. The server state is locked.
+// decide sets the delivery status of a refused recipient. It returns false if the decision must wait for a probe,
+// which never happens if final is set. The caller must hold serverState.mu.
 func (rp *refusalPolicy) decide(r *refusal, final bool) bool {
 	var decision replyclass.Decision
 	if r.unknownUser {
@@ -130,15 +129,16 @@ func (rp *refusalPolicy) decideOther(r *refusal) replyclass.Decision {
 	return decision
 }
 
-// cacheRecipient passes on what a customer's server has said of a recipient.
+// cacheRecipient records the reply of a customer's server in the recipient cache, if the account has filtering
+// enabled.
 func (rp *refusalPolicy) cacheRecipient(r spool.RecipientResult) {
 	if rp.recipientCache != nil && rp.plan.routes != nil && rp.plan.routes.account != nil && rp.plan.routes.account.Filtered {
 		rp.recipientCache.RecordPush(rp.queue.Login(), r.Address, r.Reply)
 	}
 }
 
-// isRetryExpired reports whether a message was tried for as long as mail servers try. Its age alone does
-// not tell: its customer may have been offline.
+// isRetryExpired reports whether m has been retried for unexplainedRetryPeriod. It checks the number of attempts as
+// well as the age, because the customer may have been offline.
 func (rp *refusalPolicy) isRetryExpired(m *spool.Message) bool {
 	return rp.now() > m.Arrived.Add(unexplainedRetryPeriod) && time.Duration(m.Attempts)*rp.settings.Retry > unexplainedRetryPeriod/2
 }
@@ -173,7 +173,7 @@ func (rp *refusalPolicy) decidePending(final bool) []refusal {
 // resolvePending reports the pending refusals that can be decided now. With final set, the others are deferred.
 func (s *Session) resolvePending(final bool) {
 	decided := s.policy.decidePending(final)
-	for len(decided) > 0 { // those of one message are one attempt
+	for len(decided) > 0 { // group the results by message, so that they count as one attempt
 		ref, results := decided[0], []spool.RecipientResult(nil)
 		for len(decided) > 0 && decided[0].job.msg.ID == ref.job.msg.ID && decided[0].host == ref.host {
 			results, decided = append(results, decided[0].result), decided[1:]
@@ -182,7 +182,7 @@ func (s *Session) resolvePending(final bool) {
 	}
 }
 
-// recordConnectError notes a server that greets nobody.
+// recordConnectError records a permanent rejection of the connection as a confirmed server fault.
 func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
 	if !rp.isEnabled() || !connErr.Reply.Permanent() || connErr.AppliesToAll {
 		return
@@ -194,17 +194,18 @@ func (rp *refusalPolicy) recordConnectError(connErr *smtpclient.ConnectError) {
 	st.fault, st.faultConfirmed = &refusal{result: spool.RecipientResult{Reply: connErr.Reply}, server: connErr.Remote}, true
 }
 
-// isSuccessInconclusive reports whether what was taken does not speak for the server that is next: mail went another way than the next
-// session's will, for a route was set meanwhile; or all was for the postmaster, who comes with a server that has no users yet.
+// isSuccessInconclusive reports whether this session's deliveries fail to prove that the next session's server
+// works. That is the case if the mail went over ATRN or the route has since changed. It is also the case if only
+// postmaster or abuse was accepted, since they exist even on a server without users.
 func (rp *refusalPolicy) isSuccessInconclusive() bool {
 	return rp.plan.routes != nil && (rp.plan.atrn != nil || rp.plan.routes.isStale() || rp.serverState.acceptingServer == "")
 }
 
-// reportProblem lets the queue's row say that its server takes nothing, or something again. What was
-// sent is recorded before: that must not wait.
+// reportProblem stores or clears the queue's delivery problem if the server has started or stopped rejecting all
+// mail. It commits the delivery results first, because they must not be delayed.
 func (s *Session) reportProblem(ctx context.Context) {
 	rejection, ok := s.policy.serverState.problemUpdate(s.plan.routeChangedAt())
-	if !ok || !s.reporter.flush() || s.req.ATRN != nil { // of the server that a push finds that says nothing
+	if !ok || !s.reporter.flush() || s.req.ATRN != nil { // an ATRN session proves nothing about the route's server
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
@@ -218,7 +219,7 @@ func (s *Session) reportProblem(ctx context.Context) {
 	}
 }
 
-// stage is where a recipient's part of an answered job ended.
+// stage returns the SMTP stage that determined the result for recipient i of an answered job.
 func (j *job) stage(i int) replyclass.Stage {
 	switch {
 	case !j.mail.Positive():

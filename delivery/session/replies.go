@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// readLoop takes the server's answers until the connection ends.
+// readLoop reads and processes the server's replies until the connection ends.
 func (p *pipeline) readLoop() {
 	defer close(p.readerDone)
 	defer p.signal()
@@ -35,8 +35,8 @@ func (p *pipeline) readLoop() {
 	}
 }
 
-// matchReply finds what a reply is the answer to; done is the job that is answered with it.
-// A panic lets go of the lock, for lose needs it.
+// matchReply matches a reply to its command and returns the job that it completes, or nil. The unlock is deferred
+// because abort needs p.mu after a panic.
 func (p *pipeline) matchReply(r mail.Reply) (done *job, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,8 +52,8 @@ func (p *pipeline) matchReply(r mail.Reply) (done *job, err error) {
 	return done, err
 }
 
-// updateTimeout sets the watch for the command whose answer is next. Nobody may hurry a server
-// that has a whole message: it would get another copy.
+// updateTimeout sets the connection's timeout for the next expected reply. Once the server has a whole message, the
+// timeout cannot be shortened, because aborting would cause a duplicate. The caller must hold p.mu.
 func (p *pipeline) updateTimeout() {
 	timeout := p.c.cfg.CommandTimeout
 	if len(p.tracker.expected) > 0 && p.tracker.expected[0].kind == expectFinal {

@@ -12,44 +12,43 @@ import (
 )
 
 const (
-	reportBatchSize   = 100              // results that are reported without waiting for more
-	maxReportResults  = 250              // in one report: what came while the one before it was on its way
-	maxReportBytes    = 128 << 10        // likewise; the log bounds what one command may carry
-	reportBacklog     = maxReportResults // results that may wait; then the session waits
-	reportRetryBudget = time.Minute      // how long a report is tried for
-	CallTimeout       = 15 * time.Second // of one call
+	reportBatchSize   = 100              // number of results that triggers an immediate report
+	maxReportResults  = 250              // results per report, including any that arrived during the previous report
+	maxReportBytes    = 128 << 10        // approximate bytes per report; the Raft log limits the size of a command
+	reportBacklog     = maxReportResults // results that can be buffered before the session blocks
+	reportRetryBudget = time.Minute      // how long a failed report is retried
+	CallTimeout       = 15 * time.Second // timeout for one spool command
 	minRetryDelay     = 50 * time.Millisecond
 	maxRetryDelay     = 2 * time.Second
 )
 
-// resultReporter talks to the spool for one session: reports results in batches and in
-// order, and keeps the claim alive. Results reach the clerk through a bounded
-// channel, so a slow spool slows the session down.
+// resultReporter commits a session's results to the spool, in order and in batches, and renews the session's claim.
+// Results arrive on a bounded channel, so a slow spool slows the session down.
 type resultReporter struct {
 	spool         Spool
-	ctx           context.Context // ends with the server, not with the session
+	ctx           context.Context // canceled at shutdown; outlives the session
 	queue         spool.QueueName
 	node          string
 	session       uint64
 	cause         spool.Cause
 	prevAttempt   mail.Time // see spool.ClaimResult
 	cfg           *Config
-	appliedTime   func() mail.Time              // see Deps
-	leaderContact func(time.Time) LeaderContact // see Deps
-	start         time.Time                     // before the claim was asked for
+	appliedTime   func() mail.Time              // see delivery.Deps
+	leaderContact func(time.Time) LeaderContact // see delivery.Deps
+	start         time.Time                     // taken just before the claim was requested
 	metrics       *Metrics
 
-	unreported []spool.Result // what was not reported at the end: finish takes it along
-	err        error          // of lost
+	unreported []spool.Result // results left when run returned; committed by flush or finish
+	err        error          // the error that set failed
 	in         chan spool.Result
 	done       chan struct{}
 	grant      atomic.Pointer[claimGrant]
-	stale      atomic.Bool // the claim is somebody else's
+	stale      atomic.Bool // another session has claimed the queue
 	failed     atomic.Bool // results could not be recorded
 	abort      func(error) // ends the session
 }
 
-// run works until in is closed. What has not been reported then is left for finish.
+// run commits results and renews the claim until rep.in is closed. It leaves the last partial batch for finish.
 func (rep *resultReporter) run() {
 	defer close(rep.done)
 	renew := time.NewTicker(rep.cfg.ClaimTTL / 3)
@@ -82,7 +81,7 @@ func (rep *resultReporter) run() {
 	}
 }
 
-// fillBatch adds the results that wait to a batch.
+// fillBatch appends buffered results to batch, up to the report limits. It does not block.
 func (rep *resultReporter) fillBatch(batch []spool.Result, size int) []spool.Result {
 	for len(batch) < maxReportResults && size < maxReportBytes {
 		select {
@@ -99,7 +98,7 @@ func (rep *resultReporter) fillBatch(batch []spool.Result, size int) []spool.Res
 	return batch
 }
 
-// resultBytes is about how much room a result takes in a command.
+// resultBytes estimates the encoded size of r in a command.
 func resultBytes(r *spool.Result) int {
 	n := 64 + len(r.Remote)
 	for i := range r.To {
@@ -108,8 +107,8 @@ func resultBytes(r *spool.Result) int {
 	return n
 }
 
-// settle reports results. What cannot be reported is lost to the record, not to
-// the recipient: sent messages may then be sent again, which is counted.
+// settle commits a batch of results, and aborts the session if that fails or the claim is lost. A failure loses no
+// mail, but delivered messages may be sent again. They are counted as possible duplicates.
 func (rep *resultReporter) settle(batch []spool.Result) {
 	if len(batch) == 0 {
 		return
@@ -149,7 +148,7 @@ func (rep *resultReporter) countUnrecorded(batch []spool.Result) {
 	}
 }
 
-// retry calls until it succeeds, fails for good, or patience ends.
+// retry repeats call with backoff until it succeeds, fails permanently or exceeds reportRetryBudget.
 func (rep *resultReporter) retry(call func(context.Context) error) error {
 	start, delay := time.Now(), minRetryDelay
 	for {
@@ -166,7 +165,7 @@ func (rep *resultReporter) retry(call func(context.Context) error) error {
 	}
 }
 
-// isTransient reports a failure that may pass.
+// isTransient reports whether a command that failed with err is worth retrying.
 func isTransient(err error) bool {
 	if errors.Is(err, mail.ErrEnding) {
 		return false
@@ -178,8 +177,8 @@ func isTransient(err error) bool {
 	return false
 }
 
-// renewClaim keeps the claim. A failure is no reason to stop yet: the session begins
-// no message after the claim's end.
+// renewClaim extends the claim. A failed renewal does not stop the session, because the session starts no message
+// after the claim has expired.
 func (rep *resultReporter) renewClaim() {
 	ctx, cancel := context.WithTimeout(rep.ctx, CallTimeout)
 	defer cancel()
@@ -195,27 +194,27 @@ func (rep *resultReporter) renewClaim() {
 	}
 }
 
-// LeaderContact says how far a node may rely on its claims: whoever hears of no leader does not
-// know whether others have taken over.
+// LeaderContact indicates how far a node can rely on its claims. A node without contact to a leader cannot detect
+// that another node has taken over its queues.
 type LeaderContact uint8
 
 const (
 	ContactOK    LeaderContact = iota
-	ContactStale               // it has heard of no leader for a while: it begins no message
-	ContactLost                // for so long that its claims may be over: it writes nothing more
+	ContactStale               // no recent contact with a leader; start no new messages
+	ContactLost                // the claims may have been revoked; stop writing
 )
 
-// claimGrant is how long the claim holds.
+// claimGrant records the latest grant or renewal of the claim.
 type claimGrant struct {
-	requestedAt time.Time // before the spool was
-	until       mail.Time // by the time in the rows
+	requestedAt time.Time // local time just before the request
+	until       mail.Time // expiry, in the time of the replicated state
 }
 
 func (rep *resultReporter) setGrant(requestedAt time.Time, until mail.Time) {
 	rep.grant.Store(&claimGrant{requestedAt, until})
 }
 
-// holdsClaim reports whether the claim is surely ours for a while.
+// holdsClaim reports whether the claim is certain to last long enough to start another message.
 func (rep *resultReporter) holdsClaim() bool {
 	return rep.contact() == ContactOK && rep.isClaimValidFor(rep.cfg.ClaimTTL/10)
 }
@@ -227,32 +226,34 @@ func (rep *resultReporter) contact() LeaderContact {
 	return rep.leaderContact(rep.start)
 }
 
-// isClaimValidFor reports whether the claim holds at least so long. Three clocks are asked. The
-// monotonic one stands still while the whole machine sleeps, the wall clock may be set, and
-// the time in the rows, by which others get the queue, may leap. This node's own idea of
-// now is not asked: it may be ahead of the rows by more than a claim's life, for long.
+// isClaimValidFor reports whether the claim is valid for at least d more. It checks three clocks, because none is
+// reliable alone. The monotonic clock stops while the machine is suspended, and the wall clock can be set. The time
+// of the replicated state, which decides when another session can claim the queue, can jump.
+//
+// Deps.Now is not used, because it can stay ahead of the replicated time by more than ClaimTTL for a long while.
 func (rep *resultReporter) isClaimValidFor(d time.Duration) bool {
 	g := rep.grant.Load()
 	return rep.contact() != ContactLost && elapsedSince(g.requestedAt)+d < rep.cfg.ClaimTTL && rep.appliedTime().Add(d) < g.until
 }
 
-// elapsedSince is the time since a moment, by the clock that counted more.
+// elapsedSince returns the time elapsed on the monotonic clock or the wall clock, whichever is greater.
 func elapsedSince(since time.Time) time.Duration {
 	return max(time.Since(since), time.Now().Round(0).Sub(since.Round(0)))
 }
 
-// report hands a result over, and waits while too many are unreported.
+// report queues a result to be committed. It blocks while the backlog is full.
 func (rep *resultReporter) report(r spool.Result) { rep.in <- r }
 
-// flush reports what finish would take along; false: the claim or the record is lost.
+// flush commits the results that run left for finish. It returns false if the claim is lost or any results could
+// not be recorded.
 func (rep *resultReporter) flush() bool {
 	rep.settle(rep.unreported)
 	rep.unreported = nil
 	return !rep.stale.Load() && !rep.failed.Load()
 }
 
-// finish ends the session in the spool, with its last results. One that has lost its
-// claim only reports them: what was sent is believed.
+// finish commits the end of the session together with its remaining results. If the claim was lost, it commits only
+// the results, because the spool records successful deliveries even without a claim.
 func (rep *resultReporter) finish(f spool.Finish) (spool.FinishResult, error) {
 	if rep.stale.Load() {
 		rep.settle(rep.unreported)

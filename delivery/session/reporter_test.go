@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// recordingSpool is a spool that notes how large its reports are.
+// recordingSpool is a Spool that records the size of each report.
 type recordingSpool struct {
 	Spool
 	bytes []int
@@ -35,9 +35,8 @@ func (r *recordingSpool) Finish(ctx context.Context, f spool.Finish) (spool.Fini
 	return spool.FinishResult{Settled: s}, err
 }
 
-// A hundred messages to a thousand recipients each, with a long refusal for
-// every one of them: a command of a hundred megabytes could never be settled, and
-// the mail would be sent again for ever.
+// The test reports 100 messages with 1,000 recipients each and a long rejection for every recipient. A single
+// command of 100 MB could never be committed, so the mail would be resent forever.
 func TestReportsOfManyRecipientsStaySmallEnoughToBeCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conf := Config{ClaimTTL: time.Hour, ReportInterval: 50 * time.Millisecond}
@@ -81,7 +80,7 @@ func TestResultsThatWaitForASlowReportGoTogether(t *testing.T) {
 		for i := range reportBatchSize {
 			rep.report(spool.Result{ID: mail.ID(i)})
 		}
-		synctest.Wait() // the first report is on its way
+		synctest.Wait() // the first report is now in progress
 		for i := range 3 * maxReportResults {
 			rep.report(spool.Result{ID: mail.ID(reportBatchSize + i)})
 		}
@@ -93,7 +92,7 @@ func TestResultsThatWaitForASlowReportGoTogether(t *testing.T) {
 	})
 }
 
-// slowSpool takes a second for each report.
+// slowSpool is a Spool that takes one second for each report.
 type slowSpool struct {
 	Spool
 	sizes *[]int
@@ -105,8 +104,8 @@ func (s slowSpool) Settle(_ context.Context, c spool.Settle) (spool.SettleResult
 	return spool.SettleResult{}, nil
 }
 
-// While the whole machine sleeps the monotonic clock stands still, and the spool's
-// does not believe the wall clock's leap at first.
+// The monotonic clock stops while the machine is suspended, and the spool's clock does not follow a jump of the
+// wall clock immediately.
 func TestAClaimIsOverByTheWallClockToo(t *testing.T) {
 	conf := Config{ClaimTTL: 10 * time.Minute}
 	now := mail.At(time.Now())

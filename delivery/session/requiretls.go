@@ -6,14 +6,14 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxTLSOptionalScan is how many messages of a queue are looked at for one that goes nevertheless.
+// maxTLSOptionalScan is the maximum number of messages in a queue that are checked for "TLS-Required: No".
 const maxTLSOptionalScan = 1000
 
-// checkTLS reports whether a message may go over a connection as its sender and the recipient's domain
-// want it to travel (RFC 8689). Who is wrong here gets his answer.
+// checkTLS reports whether the connection meets the TLS requirements of the message's sender and of the recipient
+// domain (RFC 8689). If not, it defers or fails the job's recipients.
 func (p *pipeline) checkTLS(j *job) bool {
 	switch tls := j.msg.TLS; {
-	case p.c.SkipPolicy && tls != mail.TLSOptional: // l.loosen has made it for others
+	case p.c.SkipPolicy && tls != mail.TLSOptional: // relaxTLSPolicy allowed this connection only for TLS-optional mail
 		p.recordLocal(j, j.uniformResults(spool.Deferred, p.policyReply))
 		return false
 	case tls == mail.TLSRequired:
@@ -25,8 +25,9 @@ func (p *pipeline) checkTLS(j *job) bool {
 	return true
 }
 
-// allTLSOptional reports a queue in which there is nothing but mail that may tell of broken TLS. Connections for
-// that are not reported, or two servers write to each other for ever (RFC 8460 section 3).
+// allTLSOptional reports whether an outbound queue holds only TLS-optional messages, such as TLS reports.
+// Connections for such a queue are left out of TLS reports, or two servers would exchange reports forever (RFC 8460
+// section 3).
 func (s *Session) allTLSOptional() bool {
 	if !s.queue.IsOutbound() {
 		return false
@@ -41,8 +42,9 @@ func (s *Session) allTLSOptional() bool {
 	return scanned > 0
 }
 
-// relaxTLSPolicy lets those messages go that are to arrive whatever is wrong with a domain's TLS, where that
-// keeps the others back: they may tell its postmaster. false: there are none.
+// relaxTLSPolicy makes the worker skip a domain's failed TLS policy if the queue has a TLS-optional message that is
+// due. Such a message may be notifying the domain's postmaster of the failure. Other messages are still deferred.
+// It reports whether the worker should reconnect.
 func (w *worker) relaxTLSPolicy(connErr *smtpclient.ConnectError) bool {
 	if !connErr.PolicyFailed || w.target.SkipPolicy || w.target.RequireTLS || w.s.isHalted() {
 		return false

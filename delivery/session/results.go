@@ -28,12 +28,13 @@ func (rec *resultRecorder) recordAll(j *job, reply mail.Reply) {
 	rec.recordLocal(j, j.uniformResults(replyStatus(reply), reply))
 }
 
-// recordLocal takes results that we decided ourselves.
+// recordLocal records results that were decided locally instead of by a server's reply.
 func (rec *resultRecorder) recordLocal(j *job, results []spool.RecipientResult) {
 	rec.record(j, results, "")
 }
 
-// record logs, counts and reports what became of some recipients.
+// record logs, counts and reports the results for some recipients of j. remote is the server that replied, or ""
+// for local results.
 func (rec *resultRecorder) record(j *job, results []spool.RecipientResult, remote string) {
 	now := rec.now()
 	r := spool.Result{ID: j.msg.ID, To: results, Remote: remote}
@@ -82,14 +83,15 @@ func (rec *resultRecorder) retryAt(m *spool.Message, now mail.Time) mail.Time {
 	return spool.NextAccountRetry(*rec.settings, now, now)
 }
 
-// retryMissingBody leaves a message whose body is not here as it was.
+// retryMissingBody schedules a retry for a message whose body is not available on this node. The message record is
+// not changed.
 func (rec *resultRecorder) retryMissingBody(j *job, err error) {
 	rec.log.Warn("message body not available on this node; will retry", "queue", rec.queue, "id", j.msg.ID, "error", err)
 	rec.status.recordRetryAt(rec.now().Add(missingBodyRetryDelay))
 }
 
-// recordBodyError defers a message whose body cannot be read to its end. One that is
-// not here yet, or not any more because the node ends, is nobody's trouble.
+// recordBodyError defers a message whose body is unreadable. If the body has not been replicated yet or the node is
+// shutting down, it only schedules a retry and records no failure.
 func (rec *resultRecorder) recordBodyError(j *job, err error) {
 	if isBodyUnavailable(err) {
 		rec.retryMissingBody(j, err)

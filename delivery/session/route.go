@@ -13,13 +13,13 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Bounds of one search for a server.
+// Limits on the passes of one session.
 const (
-	maxPendingPasses = 16   // routes of one account that wait for their turn in one session
-	maxPasses        = 1000 // routes of one account that one session tries, one after the other
+	maxPendingPasses = 16   // passes pending at the same time
+	maxPasses        = 1000 // passes in total
 )
 
-// Directory is where customers' mail goes.
+// Directory provides the accounts and domains that determine the routes of customers' mail.
 type Directory interface {
 	Account(login mail.Login) (*directory.Account, error)
 	Domain(name mail.Domain) (*directory.Domain, error)
@@ -39,16 +39,15 @@ func routeOf(a *directory.Account, d *directory.Domain) accountRoute {
 	return accountRoute{directory.RouteOf(a, d), directory.IsCustomerRoute(a, d)}
 }
 
-// routeCache answers, for one session, which route a recipient's mail takes. It
-// remembers the answers: an account may have thousands of domains, and all
-// recipients of a session are asked for.
+// routeCache caches the route of each recipient domain for one session. An account may have thousands of domains,
+// and the route is looked up for every recipient.
 type routeCache struct {
 	dir            Directory
 	account        *directory.Account
 	byDomain       map[mail.Domain]accountRoute
-	atrn           *ATRN        // decides alone; nil: the directory does
-	accountChanged atomic.Int64 // when the account's was last set, a mail.Time
-	domainsChanged atomic.Int64 // when any of its domains' was
+	atrn           *ATRN        // if not nil, overrides the directory
+	accountChanged atomic.Int64 // mail.Time of the last change to the account's route
+	domainsChanged atomic.Int64 // mail.Time of the last change to any domain looked up so far
 	refineOnce     sync.Once
 }
 
@@ -67,9 +66,8 @@ func newRouteCache(dir Directory, login mail.Login) (*routeCache, error) {
 	return r, nil
 }
 
-// lookup is the route to a recipient's domain. A domain that does not exist any more,
-// or went to another account, takes the account's route: its mail was accepted
-// for this account.
+// lookup returns the route for a recipient domain. A domain that was deleted or moved to another account uses this
+// account's route, because the mail was accepted for this account.
 func (r *routeCache) lookup(d mail.Domain) (accountRoute, error) {
 	if r.atrn != nil {
 		if r.atrn.Includes(d) {
@@ -98,13 +96,13 @@ func (r *routeCache) lookup(d mail.Domain) (accountRoute, error) {
 	return route, nil
 }
 
-// changedAt is when the way of any mail was last set.
+// changedAt returns the time of the last change to the account's route or to any domain looked up so far.
 func (r *routeCache) changedAt() mail.Time {
 	return mail.Time(max(r.accountChanged.Load(), r.domainsChanged.Load()))
 }
 
-// refineChangedAt finds out, once, whether a change of the account since mail was last taken was one of its way. Quotas and
-// contacts are changed, too, and no server that has taken mail for years is a new one then.
+// refineChangedAt checks, once per session, whether the account changes since lastSuccess affected its route, and
+// disregards them if not. Otherwise a changed quota or contact would make a long-working server count as new.
 func (r *routeCache) refineChangedAt(lastSuccess mail.Time) {
 	r.refineOnce.Do(func() {
 		if r.account == nil || lastSuccess == 0 || r.account.Changed < lastSuccess {
@@ -116,8 +114,8 @@ func (r *routeCache) refineChangedAt(lastSuccess mail.Time) {
 	})
 }
 
-// siblingDomains are other domains of the account whose mail takes the same way as that of d, those first that have done so
-// for longest.
+// siblingDomains returns up to maxSiblingProbes other pushed domains of the account with the same route as d, least
+// recently changed first.
 func (r *routeCache) siblingDomains(d mail.Domain) []mail.Domain {
 	if r.account == nil || r.atrn != nil {
 		return nil
@@ -137,7 +135,8 @@ func (r *routeCache) siblingDomains(d mail.Domain) []mail.Domain {
 	return names
 }
 
-// isStale reports whether mail for any domain takes another route by now.
+// isStale reports whether any cached route has changed in the directory. It also returns true if the directory
+// cannot be read.
 func (r *routeCache) isStale() bool {
 	if r.account == nil {
 		return false
@@ -155,7 +154,7 @@ func (r *routeCache) isStale() bool {
 	return err != nil
 }
 
-// routeTarget is the target of a customer's route.
+// routeTarget converts a customer's route to an SMTP target.
 func routeTarget(login mail.Login, r accountRoute) (smtpclient.Target, *smtpclient.ConnectError) {
 	if r.Host == "" {
 		return smtpclient.Target{}, &smtpclient.ConnectError{Err: fmt.Errorf("account %s has no route and no fixed address; set one with \"bsmtpd account set %s --route HOST\"", login, login)}

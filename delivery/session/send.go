@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// send sends one job as the server allows.
+// send sends one job, using the fastest method that is allowed for the server.
 func (p *pipeline) send(j *job) error {
 	if !p.prepare(j) {
 		p.removeJob(j)
@@ -33,8 +33,8 @@ func (p *pipeline) send(j *job) error {
 	return p.sendPipelined(j, r)
 }
 
-// sendEnvelope begins a job's transaction: RSET if need be, MAIL, the RCPTs. more
-// notes further commands that follow without waiting.
+// sendEnvelope starts the transaction of j by writing RSET if needed, MAIL and the RCPT commands. It calls
+// expectMore with p.mu held, to register further commands that are pipelined with them.
 func (p *pipeline) sendEnvelope(j *job, expectMore func()) {
 	p.mu.Lock()
 	needReset := p.tracker.needReset
@@ -53,8 +53,8 @@ func (p *pipeline) sendEnvelope(j *job, expectMore func()) {
 	}
 }
 
-// markSent notes that the end of a job's body goes out now. Only from here on can
-// the server's yes be true.
+// markSent records that the last chunk of the body is about to be written. A positive final reply is valid only
+// after this point.
 func (p *pipeline) markSent(j *job) {
 	p.mu.Lock()
 	j.sent = true
@@ -62,7 +62,7 @@ func (p *pipeline) markSent(j *job) {
 	p.mu.Unlock()
 }
 
-// sendChunked sends a whole message without waiting for anything (RFC 3030).
+// sendChunked sends a whole message with BDAT, without waiting for any reply (RFC 3030).
 func (p *pipeline) sendChunked(j *job, r bodyReader) error {
 	p.sendEnvelope(j, func() { p.tracker.expect(expectFinal, j, 0) })
 	return p.sendBDAT(j, r)
@@ -82,7 +82,7 @@ func (p *pipeline) writeBody(j *job, r bodyReader, w interface{ Write([]byte) (i
 	if j.smallBody != nil && j.conversion == nil && p.c.limiter == nil {
 		p.markSent(j)
 		_, err := w.Write(j.smallBody)
-		j.smallBody = nil // if it is sent again it is read again
+		j.smallBody = nil // a resend reads the body again
 		p.onBytesSent(j.msg.Size)
 		if err != nil {
 			return p.c.wrapError(err)
@@ -97,9 +97,8 @@ func (p *pipeline) writeBody(j *job, r bodyReader, w interface{ Write([]byte) (i
 	return nil
 }
 
-// sendPipelined sends a message to a server with PIPELINING. The answer to DATA must be
-// seen; what was sent before, the end of the message before it included, travels
-// with it.
+// sendPipelined sends a message with PIPELINING and DATA. It waits only for the reply to DATA. The end of the
+// previous message, the envelope and DATA are sent together.
 func (p *pipeline) sendPipelined(j *job, r bodyReader) error {
 	p.sendEnvelope(j, func() { p.tracker.expect(expectData, j, 0) })
 	p.c.WriteCommand("DATA")
@@ -109,7 +108,7 @@ func (p *pipeline) sendPipelined(j *job, r bodyReader) error {
 	return p.sendData(j, r)
 }
 
-// sendData sends the body after a 354.
+// sendData sends the body and the end-of-data marker after a 354 reply.
 func (p *pipeline) sendData(j *job, r bodyReader) error {
 	p.mu.Lock()
 	p.tracker.expect(expectFinal, j, 0)
@@ -191,7 +190,7 @@ func (p *pipeline) sendLockstep(j *job, r bodyReader) error {
 	return p.sendBodyAndWait(j, r)
 }
 
-// sendEnvelopeFirst sends a message's text only when the server has taken its envelope.
+// sendEnvelopeFirst pipelines the envelope, but sends the message data only after the server has accepted it.
 func (p *pipeline) sendEnvelopeFirst(j *job, r bodyReader) error {
 	p.sendEnvelope(j, func() {})
 	if err := p.await(p.isIdle); err != nil {
@@ -200,8 +199,8 @@ func (p *pipeline) sendEnvelopeFirst(j *job, r bodyReader) error {
 	return p.sendBodyAndWait(j, r)
 }
 
-// sendBodyAndWait sends the rest of a message whose envelope was answered, if anybody is to get it, and
-// waits until that is answered, too.
+// sendBodyAndWait sends the body of a job whose envelope has been answered, and waits for the final reply. It skips
+// the body if the sender or all recipients were refused.
 func (p *pipeline) sendBodyAndWait(j *job, r bodyReader) error {
 	if !j.mail.Positive() || j.numAccepted() == 0 {
 		return p.finishWithoutData(j)
@@ -224,7 +223,7 @@ func (p *pipeline) sendBodyAndWait(j *job, r bodyReader) error {
 	return p.await(p.isIdle)
 }
 
-// roundTrip sends one command and waits for its answer.
+// roundTrip sends one command and waits for its reply.
 func (p *pipeline) roundTrip(kind expectKind, j *job, n int, line string) error {
 	p.mu.Lock()
 	p.tracker.expect(kind, j, n)

@@ -25,8 +25,8 @@ const (
 	dataRefusalThreshold = 3
 )
 
-// serverState is what a session knows about the servers of its queue. It decides which permanent
-// refusals bounce mail (doc/design/delivery.md). The rule for unknown users is in unknownuser.go.
+// serverState holds a session's evidence about the servers of its queue. It decides which permanent refusals bounce
+// mail (doc/design/delivery.md). The rule for unknown users is in unknownuser.go.
 type serverState struct {
 	mu sync.Mutex // guards what follows
 
@@ -37,25 +37,26 @@ type serverState struct {
 
 	// From this session.
 	acceptingServer    string                        // the last server that accepted mail; see conn.server
-	accepted           map[serverDomain]mail.Address // the last ordinary recipient accepted there
-	probes             map[probe]mail.Reply          // a zero reply: the connection broke first
+	accepted           map[serverDomain]mail.Address // the last ordinary recipient accepted for each server and domain
+	probes             map[probe]mail.Reply          // the reply is zero if the connection was lost before it arrived
 	probeAccepted      bool                          // a probe, or mail for postmaster or abuse, was accepted
-	pending            []refusal                     // these wait for a probe
+	pending            []refusal                     // refusals that are waiting for a probe
 	consecutiveRefused int                           // messages refused for their sender or content, with none accepted
-	lastRefusedID      mail.ID                       // the latest of them
+	lastRefusedID      mail.ID                       // the last message counted in consecutiveRefused
 
 	// siblingDomains returns further domains of the customer that share a domain's route; nil for a smarthost.
 	siblingDomains  func(mail.Domain) []mail.Domain
-	unprobedDomains []mail.Domain // those of them that are still to be probed
+	unprobedDomains []mail.Domain // sibling domains that are still to be probed
 
 	fault          *refusal // the last refusal that was not about the message or its recipient
 	faultClass     replyclass.Class
-	dataRefusals   int  // such refusals after DATA
+	dataRefusals   int  // number of faults that occurred at or after DATA
 	faultConfirmed bool // the server refuses mail for every recipient
 
 	noUsers *spool.Rejection // see refusalPolicy.checkUsers
 }
 
+// serverDomain identifies a recipient domain at one server.
 type serverDomain struct {
 	server string
 	domain mail.Domain
@@ -79,7 +80,7 @@ type refusal struct {
 	host           string
 
 	unknownUser bool             // see refusalPolicy.isUnknownUser
-	history     spool.Acceptance // only of an unknown user
+	history     spool.Acceptance // set only if unknownUser is true
 }
 
 func (r *refusal) domain() mail.Domain { return r.result.Address.Domain() }
@@ -105,12 +106,13 @@ func (r *refusal) probe() probe {
 // refusedBefore reports whether the previous attempt for the recipient was refused permanently too.
 func (r *refusal) refusedBefore() bool { return r.storedRecipient().LastReply.Permanent() }
 
-// reachedMaxTries reports whether the message has had maxTries attempts. Each of its shares counts as an attempt.
+// reachedMaxTries reports whether the message has had MaxTries attempts and the recipient was also refused in the
+// previous one. Each batch increments the attempt count, so the limit is multiplied by the number of batches.
 func (r *refusal) reachedMaxTries() bool {
 	return r.job.msg.Attempts+1 >= MaxTries*max(1, r.job.batches) && r.refusedBefore()
 }
 
-// load loads what earlier sessions have stored. An unreadable record counts as missing.
+// load reads the state that earlier sessions have stored. An unreadable record counts as missing.
 func (st *serverState) load(state State, q spool.QueueName) {
 	st.accepted, st.probes = map[serverDomain]mail.Address{}, map[probe]mail.Reply{}
 	if row, ok, err := state.Queue(q); err == nil && ok {
@@ -121,12 +123,12 @@ func (st *serverState) load(state State, q spool.QueueName) {
 	}
 }
 
-// isProven reports whether the server has accepted mail after the given time and is not in trouble.
+// isProven reports whether the server has accepted mail after since and has no recorded delivery problem.
 func (st *serverState) isProven(since mail.Time) bool {
 	return st.lastSuccess > since && st.problem == nil
 }
 
-// recordAccepted notes that a server accepted mail for an ordinary recipient.
+// recordAccepted records that a server accepted mail for an ordinary recipient.
 func (st *serverState) recordAccepted(server string, to mail.Address) {
 	if len(st.accepted) >= maxEvidence {
 		clear(st.accepted)
@@ -134,7 +136,7 @@ func (st *serverState) recordAccepted(server string, to mail.Address) {
 	st.acceptingServer, st.accepted[serverDomain{server, to.Domain()}] = server, to
 }
 
-// recordProbe notes the reply to a probe.
+// recordProbe records the reply to a probe.
 func (st *serverState) recordProbe(p probe, reply mail.Reply) {
 	if len(st.probes) >= maxEvidence {
 		clear(st.probes)
@@ -153,8 +155,9 @@ func (st *serverState) wasProbed(r *refusal) bool {
 	return ok
 }
 
-// decide judges a permanent refusal other than an unknown user. since is when the route in use was set,
-// changed is when any route of the queue was, and old means that the message has been tried for five days.
+// decide judges a permanent refusal other than an unknown user. since is when the current route was set, and
+// changed is when any route of the queue last changed. expired means that the message has been retried for
+// unexplainedRetryPeriod.
 func (st *serverState) decide(r *refusal, since, changed mail.Time, expired bool) replyclass.Decision {
 	class, decision := replyclass.Rejection{Stage: r.stage, Reply: r.result.Reply, AcceptedOthers: st.acceptingServer == r.server}.Classify()
 	switch {
@@ -200,7 +203,7 @@ func (st *serverState) decideUnexplained(r *refusal, class replyclass.Class, pro
 	return replyclass.AllMail, replyclass.Defer
 }
 
-// recordFault notes a refusal as a possible fault of the server. A working server is not suspected if it has
+// recordFault records a refusal as a possible fault of the server. A working server is not suspected if it has
 // accepted other mail while this message waited, or if the sender may be forged.
 func (st *serverState) recordFault(r *refusal, class replyclass.Class, changed mail.Time) {
 	m := &r.job.msg
@@ -260,7 +263,7 @@ func (st *serverState) nextPostmaster() mail.Address {
 	return postmasterOf(d)
 }
 
-// isProblemStale reports whether the stored trouble was found before the route was changed.
+// isProblemStale reports whether the stored delivery problem predates the last route change.
 func (st *serverState) isProblemStale(changed mail.Time) bool {
 	return st.problem != nil && st.problem.Since < changed
 }
@@ -272,7 +275,8 @@ func (st *serverState) refusesAll() bool {
 	return st.faultConfirmed && st.acceptingServer == "" && !st.probeAccepted
 }
 
-// problemUpdate returns the trouble to store, or nil if the server works again. ok is false if the stored record is current.
+// problemUpdate returns the delivery problem to store, or nil if the server works again. ok is false if the stored
+// record needs no update.
 func (st *serverState) problemUpdate(changed mail.Time) (rejection *spool.Rejection, ok bool) {
 	switch {
 	case st.refusesAll():

@@ -1,10 +1,11 @@
 // Package session delivers the messages of one queue by SMTP. Package delivery decides when a Session runs, and
 // holds the tests that run both together against simulated servers.
 //
-// A Session claims the queue and makes one pass for each route (passPlan). In each pass, a feed reads the messages in
-// order of arrival and turns them into jobs. A lane sends the jobs over one connection at a time. On each connection,
-// a pipe pipelines commands as far as the server allows, and the ledger matches the replies to them. The
-// refusalPolicy decides which refusals bounce mail, the resultRecorder logs the results, and the clerk commits them.
+// A Session is created from a Request and returns a Result. It claims the queue and makes one pass for each route
+// (passPlan). In each pass, a feeder reads the messages in order of arrival and turns them into jobs. A worker
+// sends the jobs over one connection at a time. On each connection, a pipeline sends commands as far ahead as the
+// server allows, and the jobTracker matches the replies to them. The refusalPolicy decides which refusals bounce
+// mail, the resultRecorder logs the results, and the resultReporter commits them.
 package session
 
 import (
@@ -20,9 +21,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// Session pushes one queue: it claims the queue, goes through its routes one
-// after the other, and reports. For each route a feeder reads the messages in
-// order of arrival and hands them to one lane (or several), which sends them.
+// Session is one delivery attempt for a queue. It claims the queue, delivers the mail for each route in turn, and
+// commits the results. For each route, a feeder reads the messages in order of arrival and passes them to one or
+// more workers.
 type Session struct {
 	req  Request
 	cfg  *Config
@@ -38,7 +39,7 @@ type Session struct {
 	reporter    *resultReporter
 
 	client        client
-	firstConnOnce sync.Once // for the first connection
+	firstConnOnce sync.Once // records the login latency at the first connection
 	control       control
 	status        status
 	plan          passPlan
@@ -81,18 +82,19 @@ func New(ctx context.Context, req Request, cfg *Config, smtp smtpclient.Client, 
 	return s
 }
 
-// Result says how a session went, for the pusher.
+// Result reports the outcome of a session to the scheduler.
 type Result struct {
 	Queue          spool.QueueName
-	Retry          bool      // the claim could not be asked for
+	Retry          bool      // the claim request failed or the session panicked
 	Next           mail.Time // when the queue is next due
 	Cause          spool.Cause
-	Idle           bool // nothing was learned
+	Idle           bool // the session had neither delivery results nor a failure
 	Feedback       DestFeedback
-	ClaimedByOther bool // the queue has a claim that is not this session's, or not any more
+	ClaimedByOther bool // the queue is still claimed, by another session or because Finish failed
 }
 
-// recoverPanic ends the session, and only that, when one of its goroutines panics.
+// recoverPanic recovers from a panic in one of the session's goroutines and aborts only this session. It must be
+// deferred.
 func (s *Session) recoverPanic() {
 	if r := recover(); r != nil {
 		s.handlePanic(r)
@@ -106,8 +108,8 @@ func (s *Session) handlePanic(r any) {
 	s.control.cancel(&panicError{r})
 }
 
-// Run claims the queue, delivers its mail and records the results, using reports for its spool commands.
-// A panic ends only this session, and the result then requests a retry.
+// Run claims the queue, delivers its mail and records the results, using reportCtx for its spool commands. A panic
+// ends only this session, and the result then requests a retry.
 func (s *Session) Run(reportCtx context.Context) (result Result) {
 	result = Result{Queue: s.queue, Cause: s.cause, Retry: true}
 	defer s.control.cancelDial()
@@ -115,13 +117,12 @@ func (s *Session) Run(reportCtx context.Context) (result Result) {
 	return s.run(reportCtx)
 }
 
-// run is the whole session. reports is the context of its commands, which outlive
-// its connections.
+// run implements Run. Spool commands use reportCtx, because they must outlive the session's connections.
 func (s *Session) run(reportCtx context.Context) Result {
 	result := Result{Queue: s.queue, Cause: s.cause}
 	defer s.control.cancel(nil)
 	if s.deps.LeaderContact != nil {
-		s.deps.LeaderContact(time.Now()) // it looks: a time without a leader that is over does not count
+		s.deps.LeaderContact(time.Now()) // refresh the contact state, so that a past leader outage does not count
 	}
 	res, err := s.claim(reportCtx)
 	if err != nil {
@@ -155,7 +156,7 @@ func (s *Session) run(reportCtx context.Context) Result {
 	return result
 }
 
-// claim asks for the queue, unless that was done before there was a session.
+// claim claims the queue. For ATRN, it returns the claim that was made before the session was created.
 func (s *Session) claim(ctx context.Context) (spool.ClaimResult, error) {
 	s.start, s.attemptTime = time.Now(), s.deps.Now()
 	if t := s.req.ATRN; t != nil {
@@ -187,12 +188,12 @@ func (s *Session) deliver() {
 	}
 }
 
-// errStuck ends a session that moves nothing.
+// errStuck is the cause with which the watchdog cancels a stalled session.
 var errStuck = errors.New(spool.FaultStuck)
 
 var errTooLong = errors.New("the session ran longer than session_limit plus message_limit")
 
-// recordReadError is an error of our own rows.
+// recordReadError logs a failure to read the state store and marks the session as failed.
 func (s *Session) recordReadError(err error) {
 	s.deps.Log.Error("cannot read queue", "queue", s.queue, "error", err)
 	s.status.update(func(n *progress) {
@@ -200,8 +201,8 @@ func (s *Session) recordReadError(err error) {
 	})
 }
 
-// planFirstPass finds where the first message goes. Other routes are found on the
-// way: an account may have thousands of domains, and few of them have mail.
+// planFirstPass schedules the passes for the first message in the queue. Other routes are discovered as messages
+// are read, because an account may have thousands of domains of which few have mail.
 func (s *Session) planFirstPass() error {
 	switch {
 	case s.plan.sourceIP != nil:
@@ -238,7 +239,7 @@ func (s *Session) planFirstPass() error {
 	return nil
 }
 
-// runPass pushes what one route has.
+// runPass delivers the messages of one pass.
 func (s *Session) runPass(p *pass) {
 	if s.plan.sourceIP != nil {
 		s.client.Sources = p.sourceIP.Sources()
@@ -256,16 +257,16 @@ func (s *Session) runPass(p *pass) {
 	f.cancel()
 	wg.Wait()
 	s.resolvePending(true)
-	for j := range f.out { // was read ahead, and its turn did not come
+	for j := range f.out { // jobs that were read ahead but never started
 		f.abandonJob(j)
 	}
 	p.pending, p.interrupted = false, !f.finished
 }
 
-// outcome is what Finish is to say.
+// outcome returns the session's outcome for spool.Finish.
 func (s *Session) outcome(n *progress) spool.Outcome {
 	switch {
-	case n.connLost && !n.failed: // also by a server that refuses all: the next session begins with other mail
+	case n.connLost && !n.failed: // even if the server refuses all mail, so that the next session reorders it
 		return spool.OutcomeLost
 	case n.failed || s.policy.serverState.refusesAll():
 		return spool.OutcomeFailed

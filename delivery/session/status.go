@@ -15,21 +15,21 @@ type status struct {
 	limitTimer *time.Timer // enforces Config.SessionLimit; nil before the first connection
 }
 
-// progress are what the session will say about itself.
+// progress accumulates the data that a session reports when it ends.
 type progress struct {
-	sent            int // recipients
+	sent            int // number of recipients delivered
 	answered        int
 	failed          bool // a route could not be used
 	connLost        bool // a connection broke
 	remote          string
 	banner          string
 	reason          string
-	isError         bool         // words tell of a failure
-	damaged         bool         // rows do not decode
-	feedback        DestFeedback // what the servers in the world said
-	earliestRetry   mail.Time    // least RetryAt of what stays
-	lastSeen        mail.ID      // greatest
-	firstUnanswered mail.ID      // least that was begun or handed out without an answer; 0: none
+	isError         bool         // reason describes a failure
+	damaged         bool         // some message records could not be decoded
+	feedback        DestFeedback // the state of the remote servers, for an outbound queue
+	earliestRetry   mail.Time    // earliest retry time of the messages that stay queued
+	lastSeen        mail.ID      // highest message ID that was processed
+	firstUnanswered mail.ID      // lowest message ID of an abandoned job; 0 if there is none
 }
 
 func (st *status) update(f func(*progress)) {
@@ -45,7 +45,7 @@ func (st *status) snapshot() progress {
 	return st.progress
 }
 
-// recordRetryAt notes that a message stays in the queue until a time.
+// recordRetryAt records that a message stays queued until the given time.
 func (st *status) recordRetryAt(until mail.Time) {
 	st.update(func(p *progress) {
 		if p.earliestRetry == 0 || until < p.earliestRetry {
@@ -54,7 +54,7 @@ func (st *status) recordRetryAt(until mail.Time) {
 	})
 }
 
-// recordUnanswered notes a job that stays as it was.
+// recordUnanswered records a job that got no reply and stays queued unchanged.
 func (st *status) recordUnanswered(j *job) {
 	st.update(func(p *progress) {
 		if p.firstUnanswered == 0 || j.msg.ID < p.firstUnanswered {
@@ -63,9 +63,9 @@ func (st *status) recordUnanswered(j *job) {
 	})
 }
 
-// ignoreDamaged is err unless it is about a single damaged row, which is passed over:
-// the others must go out. A row that does not decode is set aside in the end; one in
-// a damaged file (kv.DamageError) may be whole on another node.
+// ignoreDamaged returns nil if err reports a damaged record, so that the other messages are still delivered. It
+// returns other errors unchanged. An undecodable record is set aside when the session finishes. A record in a
+// damaged file (kv.DamageError) is not, because it may be intact on another node.
 func (st *status) ignoreDamaged(err error) error {
 	if mail.KindOf(err) != mail.Broken {
 		return err
@@ -77,9 +77,9 @@ func (st *status) ignoreDamaged(err error) error {
 	return nil
 }
 
-// startTimer lets the session's time begin with its first connection. The search
-// for a server has bounds of its own; a session that ended amid it would have
-// learned nothing and be followed by the next at once, for ever.
+// startTimer starts the session's time limit, unless it is already running. It is first called when a connection is
+// established, because connecting has its own timeouts. A session that was halted while connecting would have no
+// result and would be restarted immediately, forever.
 func (st *status) startTimer(limit time.Duration, c *control) {
 	st.mu.Lock()
 	defer st.mu.Unlock()

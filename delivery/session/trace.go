@@ -2,9 +2,10 @@ package session
 
 import "bsmtpd/mail/smtptrace"
 
-// What operators see of a lane beside its lines, which smtpclient tells.
+// This file adds a worker's queue, account and addresses to the SMTP trace. Package smtpclient traces the protocol
+// lines.
 
-// annotateTrace says whose a job is.
+// annotateTrace passes the job's sending account and addresses to trace, so that trace filters can match them.
 func (j *job) annotateTrace(trace *smtptrace.Session) {
 	if j.msg.Sender != nil {
 		trace.SetAccount(j.msg.Sender.Login)
@@ -18,10 +19,10 @@ func (j *job) annotateTrace(trace *smtptrace.Session) {
 	}
 }
 
-// openTrace shows the lane to those who look on; its tap is to be closed.
+// openTrace registers the worker for SMTP tracing. The caller must close w.trace.
 func (w *worker) openTrace() {
 	w.trace = w.s.deps.Traces.OpenOutbound(string(w.s.queue), w.s.queue.Login())
-	for _, j := range w.tracker.jobs { // who looks for an address wants to see it, too, if no connection stands
+	for _, j := range w.tracker.jobs { // an address filter must match even if the connection fails
 		j.annotateTrace(w.trace)
 	}
 }

@@ -65,7 +65,8 @@ func (rp *refusalPolicy) acceptance(to mail.Address) spool.Acceptance {
 	return a
 }
 
-// decideUnknownUser applies the rule. final means that no further probe can be sent. The server state is locked.
+// decideUnknownUser decides whether "no such user" bounces the recipient or is deferred for a grace period. final
+// means that no further probe can be sent. The caller must hold serverState.mu.
 func (rp *refusalPolicy) decideUnknownUser(r *refusal, final bool) replyclass.Decision {
 	st, now := &rp.serverState, rp.now()
 	since := r.storedRecipient().UnknownSince
@@ -100,8 +101,8 @@ func (rp *refusalPolicy) decideUnknownUser(r *refusal, final bool) replyclass.De
 	return replyclass.Defer
 }
 
-// awaitsUsers reports whether a recipient is within emptyDomainGrace, and the server has accepted no
-// user of the domain since the first refusal.
+// awaitsUsers reports whether a recipient is within EmptyDomainGrace, and the server has accepted no user of the
+// domain since the first refusal.
 func (rp *refusalPolicy) awaitsUsers(r *spool.Recipient) bool {
 	if rp.plan.routes == nil {
 		return false
@@ -110,7 +111,7 @@ func (rp *refusalPolicy) awaitsUsers(r *spool.Recipient) bool {
 	st.mu.Lock()
 	lastSuccess := st.lastSuccess
 	st.mu.Unlock()
-	rp.plan.routes.refineChangedAt(lastSuccess) // so that rp.changed ignores changes to the quota or the contact
+	rp.plan.routes.refineChangedAt(lastSuccess) // so that routeChangedAt ignores quota and contact changes
 	since := r.UnknownSince
 	return since != 0 && since >= rp.plan.routeChangedAt() && rp.now() < since.Add(EmptyDomainGrace) && rp.acceptance(r.Address).LastAt < since
 }

@@ -9,35 +9,35 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxGreetingReplies is how many answers a server may take GreetingTimeout for before it takes mail.
+// maxGreetingReplies is the number of replies before the first transaction that may each take GreetingTimeout.
 const maxGreetingReplies = 6
 
-// watchdog ends a session that holds a queue and moves nothing (B24). Every wait of a session
-// has a bound of its own, so it never has to: if it does, that is a bug, and log and metric
-// tell of it. Without it the queue would be claimed until the node is started anew.
+// watchdog aborts a session that holds a claim but makes no progress (guarantee B24). Without it, the queue would
+// stay claimed until the node restarts. Every wait in a session has its own timeout, so the watchdog fires only
+// because of a bug, which it logs and counts.
 type watchdog struct {
 	timeout      time.Duration
 	start        time.Time
-	lastProgress atomic.Int64 // nanoseconds after since
+	lastProgress atomic.Int64 // nanoseconds since start
 	timer        *time.Timer
 }
 
-// StallTimeout is longer than any wait of a session without a byte or an answer.
+// StallTimeout returns the watchdog's timeout. It exceeds the longest time that a healthy session can go without a
+// write or a reply.
 func StallTimeout(c *Config) time.Duration {
 	return time.Minute + max(smtpclient.MaxAddrs*c.ConnectTimeout, maxGreetingReplies*c.GreetingTimeout, c.CommandTimeout, c.DataTimeout, c.Linger)
 }
 
-// startWatchdog begins to watch over the session.
 func (s *Session) startWatchdog() {
 	w := &s.watchdog
 	w.timeout, w.start = StallTimeout(s.cfg), time.Now()
 	w.timer = time.AfterFunc(w.timeout, s.checkStalled)
 }
 
-// recordProgress tells the watchdog that something went on.
+// recordProgress restarts the watchdog's timeout.
 func (w *watchdog) recordProgress() { w.lastProgress.Store(int64(time.Since(w.start))) }
 
-// checkStalled ends the session if it has stood still for too long.
+// checkStalled aborts the session if it has made no progress within the timeout, and otherwise rearms the timer.
 func (s *Session) checkStalled() {
 	w := &s.watchdog
 	idle := time.Since(w.start) - time.Duration(w.lastProgress.Load())

@@ -3,38 +3,36 @@ package session
 import "time"
 
 const (
-	initialWindow     = 64 << 10 // bytes: what a line of 2.6 Mbit/s carries in 200 ms
-	minWindowGain     = 1.25     // a round that is so much faster was worth its window
-	windowProbeRounds = 8        // rounds until more is tried again
+	initialWindow     = 64 << 10 // bytes; the bandwidth-delay product of 2.6 Mbit/s and 200 ms
+	minWindowGain     = 1.25     // throughput ratio that justifies a larger window
+	windowProbeRounds = 8        // rounds before a larger window is tried again
 )
 
-// window says how many bytes may be in flight over one connection. What the server
-// has read and not answered when the line breaks is sent again, so the window is
-// kept as small as the line allows: it begins small, and is doubled as long as that
-// makes the answers come faster. Where it does not, the line or the server is the
-// bound and more in flight would only wait in some buffer; then it is tried again
-// after some rounds, for lines change.
+// window limits the unacknowledged bytes on one connection. Unacknowledged messages are sent again if the
+// connection is lost, so the window is kept as small as full throughput allows. It starts small and doubles as long
+// as throughput improves. Once it stops improving, the link or the server is the bottleneck and more data would
+// only fill buffers. A larger window is tried again after windowProbeRounds, because links change.
 //
-// A round is one window of answers, measured after those to what was sent before
-// the window was changed. It is pure; the pipe holds a lock around it.
+// Throughput is measured in rounds of one window of acknowledged bytes, excluding data sent before the last resize.
+// A window does no I/O or locking; pipeline.mu guards it.
 type window struct {
 	size, maxSize int64
 
-	limited    bool      // it has held the pipe back in this round
-	probing    bool      // it was doubled before this round
-	skip       int64     // bytes to be answered before the round begins
-	roundStart time.Time // of the round; zero: not yet
-	acked      int64     // bytes answered in it
-	bestRate   float64   // bytes per second of the fastest round that was held back
-	rounds     int       // since it was last changed
+	limited    bool      // the window blocked the pipeline during this round
+	probing    bool      // the window was enlarged just before this round
+	skip       int64     // bytes to be acknowledged before the round starts
+	roundStart time.Time // zero if the round has not started
+	acked      int64     // bytes acknowledged in this round
+	bestRate   float64   // bytes per second in the fastest window-limited round
+	rounds     int       // rounds since the last resize
 }
 
 func newWindow(maxSize int64) window {
 	return window{size: min(initialWindow, maxSize), maxSize: maxSize}
 }
 
-// isFull reports whether n bytes of some jobs in flight are enough. Two jobs always
-// may be, within the bound: while one is answered for, the next is on its way.
+// isFull reports whether the jobs in flight, totaling n bytes, fill the window. A second job is always allowed
+// below maxSize, so that it can be sent while the first awaits its reply.
 func (w *window) isFull(jobs int, n int64) bool {
 	if jobs == 0 || n < w.size || jobs == 1 && n < w.maxSize {
 		return false
@@ -43,7 +41,7 @@ func (w *window) isFull(jobs int, n int64) bool {
 	return true
 }
 
-// ack takes the answer to a job of n bytes.
+// ack records the final reply to a job of n bytes, and adjusts the window at the end of a round.
 func (w *window) ack(now time.Time, n int64) {
 	if w.roundStart.IsZero() {
 		if w.skip -= n; w.skip <= 0 {
@@ -58,7 +56,7 @@ func (w *window) ack(now time.Time, n int64) {
 	limited, probing := w.limited, w.probing
 	w.roundStart, w.acked, w.limited, w.probing = now, 0, false, false
 	switch {
-	case !limited: // it was not the bound
+	case !limited: // the window was not the bottleneck
 	case rate >= minWindowGain*w.bestRate:
 		w.bestRate = rate
 		w.resize(min(2*w.size, w.maxSize))

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// simulateLink lets a window work on a line for a time, with messages of a size, and gives
-// the bytes that were answered. The line carries rate bytes in a second.
+// simulateLink sends messages of the given size through w over a simulated link of rate bytes per second. It
+// returns the bytes acknowledged within duration.
 func simulateLink(w *window, now *time.Time, duration time.Duration, rate float64, roundTrip time.Duration, size int64) (acked int64) {
-	var replyTimes []time.Time // when each job in flight is answered
+	var replyTimes []time.Time // when the reply to each job in flight arrives
 	idleAt, end := *now, now.Add(duration)
 	for now.Before(end) {
 		for !w.isFull(len(replyTimes), int64(len(replyTimes))*size) {
@@ -33,7 +33,7 @@ func TestWindowMatchesBandwidthDelayProduct(t *testing.T) {
 		rate             float64
 		roundTrip        time.Duration
 		size             int64
-		use              float64 // least part of the line
+		use              float64 // minimum link utilization
 		minSize, maxSize int64
 	}{
 		{"33.6 kbit/s", 4200, 300 * time.Millisecond, 4096, 0.99, 64 << 10, 128 << 10},

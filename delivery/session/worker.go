@@ -14,9 +14,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// worker sends a feed's jobs over one connection at a time. What it takes from the feed
-// stands in its ledger until it is answered for, and what is still there when the lane ends
-// is handed back.
+// worker sends a feeder's jobs over one connection at a time. Each job that it takes stays in its tracker until the
+// results are recorded. Jobs that remain when the worker ends are returned to the feeder.
 type worker struct {
 	s       *Session
 	feeder  *feeder
@@ -24,20 +23,20 @@ type worker struct {
 	tracker jobTracker
 	trace   *smtptrace.Session
 
-	policyReply     mail.Reply // why only some messages may go: see loosen
-	noChunking      bool       // the server does not keep its promise of CHUNKING, or hangs up amid mail
-	onEstablished   func()     // is told when further lanes may join: a connection stands, and its server is known
-	establishedOnce sync.Once  // for stands
+	policyReply     mail.Reply // defers mail that requires the TLS policy; see relaxTLSPolicy
+	noChunking      bool       // the server rejected BDAT or disconnected with several messages unconfirmed
+	onEstablished   func()     // lets extra workers start, once connected to a proven server
+	establishedOnce sync.Once  // calls onEstablished
 
 	reconnect    reconnectPolicy
 	failover     failoverState
-	hasConnected bool         // a connection has stood
-	answered     atomic.Int64 // messages that this connection brought an answer for
-	completed    atomic.Int64 // of them, those of which a recipient has left the queue
+	hasConnected bool         // at least one connection was established
+	answered     atomic.Int64 // messages answered on the current connection
+	completed    atomic.Int64 // answered messages with a delivered, bounced or unknown recipient
 }
 
-// runWorkers sends everything the feed gives. The first lane decides about the route;
-// further ones join it when it has a connection.
+// runWorkers delivers all jobs from f. The first worker resolves the target, and extra workers start only after it
+// has connected.
 func (s *Session) runWorkers(f *feeder) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -87,7 +86,7 @@ func (s *Session) runWorkers(f *feeder) {
 	w.run(nil)
 }
 
-// connect gives a connection to the server of a target.
+// connect opens a connection to a server of t, or uses the customer's connection in an ATRN session.
 func (s *Session) connect(ctx context.Context, t smtpclient.Target) (*conn, *smtpclient.ConnectError) {
 	if s.req.ATRN != nil {
 		return s.req.ATRN.connect(ctx, s)
@@ -105,7 +104,7 @@ func (s *Session) target(p *pass) (smtpclient.Target, *smtpclient.ConnectError) 
 	return routeTarget(s.queue.Login(), p.route)
 }
 
-// runExtra is run for a further lane: it takes no job before its connection stands.
+// runExtra runs an extra worker. Unlike the first worker, it connects before taking a job.
 func (w *worker) runExtra() {
 	defer w.releaseJobs()
 	w.openTrace()
@@ -118,7 +117,8 @@ func (w *worker) runExtra() {
 	w.run(c)
 }
 
-// releaseJobs ends a lane: what it had taken and got no answer for stays in the queue.
+// releaseJobs empties the tracker when the worker ends. It reports held deferrals, and leaves unanswered recipients
+// in the queue unchanged.
 func (w *worker) releaseJobs() {
 	for len(w.tracker.jobs) > 0 {
 		j := w.tracker.jobs[0]
@@ -131,8 +131,7 @@ func (w *worker) releaseJobs() {
 	}
 }
 
-// awaitJob waits until there is a job to send; false: there will be none, or it is not to
-// be begun.
+// awaitJob waits until the tracker has a job. It returns false if the feeder has finished or the session is halted.
 func (w *worker) awaitJob() bool {
 	if len(w.tracker.jobs) == 0 {
 		j, ok := <-w.feeder.out
@@ -145,8 +144,8 @@ func (w *worker) awaitJob() bool {
 	return !w.s.isHalted()
 }
 
-// run sends what the ledger holds and what the feed gives, over c or a new connection.
-// When a server ends a connection after a number of messages, another one is made.
+// run sends the jobs from the tracker and the feeder over c, or over a new connection if c is nil. It reconnects as
+// needed, for example if the server limits the messages per connection.
 func (w *worker) run(c *conn) {
 	s := w.s
 	for w.awaitJob() {
@@ -178,7 +177,7 @@ func (w *worker) run(c *conn) {
 	}
 }
 
-// push sends over one connection until it ends.
+// push sends jobs over c until the connection ends.
 func (w *worker) push(c *conn) error {
 	s := w.s
 	if w.noChunking {
@@ -201,8 +200,8 @@ func (w *worker) push(c *conn) error {
 	return p.push(w.feeder.out)
 }
 
-// recordReplies notes the answers to a job, and leaves the recipients that it is to be sent to
-// again.
+// recordReplies records the results that the replies to j determine. It leaves the recipients that must be sent
+// again in j.to.
 func (w *worker) recordReplies(j *job, c *conn) {
 	decided, rest := j.splitDecided()
 	if len(decided.to) == 0 {
@@ -229,8 +228,7 @@ func (w *worker) recordReplies(j *job, c *conn) {
 	}
 }
 
-// handleConnEnd decides what becomes of the jobs that a connection has left in the ledger, and
-// whether another one is made for them.
+// handleConnEnd handles the jobs left in the tracker when a connection ends, and reports whether to reconnect.
 func (w *worker) handleConnEnd(c *conn, err error) (reconnect bool) {
 	s := w.s
 	defer w.tracker.reset(false)
@@ -270,8 +268,8 @@ func (w *worker) handleConnEnd(c *conn, err error) (reconnect bool) {
 	return reconnect
 }
 
-// deferUnreadable defers a message whose body could not be read to its end, which cost the
-// connection. Those behind it have theirs: one bad block must not keep a queue.
+// deferUnreadable defers the message whose unreadable body aborted the connection. The worker then reconnects for
+// the remaining messages, so that one bad disk block does not stall the queue.
 func (w *worker) deferUnreadable(cause error) (reconnect bool) {
 	j := w.tracker.first(jobInFlight)
 	if j == nil || w.s.control.ctx.Err() != nil {
@@ -282,18 +280,18 @@ func (w *worker) deferUnreadable(cause error) (reconnect bool) {
 	return true
 }
 
-// finishJob lets go of a job that is answered for, between two connections.
+// finishJob removes a job whose results have been recorded. It must not be called while a pipeline is running.
 func (w *worker) finishJob(j *job) {
 	w.tracker.remove(j)
 	w.feeder.jobDone()
 }
 
-// recordPartialReplies believes the answers that came before a connection broke: a recipient who was
-// refused has been refused, though the server hung up with that.
+// recordPartialReplies records the replies that arrived before a connection was lost. A rejected recipient counts
+// as rejected even if the server then disconnected.
 func (w *worker) recordPartialReplies(c *conn, cause error) {
 	var protoErr *smtpclient.ProtocolError
 	if errors.As(cause, &protoErr) {
-		return // the server's answers and our commands do not fit together
+		return // the replies cannot be matched to the commands reliably
 	}
 	for _, j := range slices.Clone(w.tracker.jobs) {
 		if j.state != jobInFlight {
@@ -306,10 +304,9 @@ func (w *worker) recordPartialReplies(c *conn, cause error) {
 	}
 }
 
-// handleConnLost decides after a broken connection. The message that the server was at is reported as
-// deferred, so that its row says what happened, and others get their turn; those behind it
-// were not tried as far as anybody can know. A server that hung up between two messages
-// was at none.
+// handleConnLost handles a lost connection and reports whether to reconnect. The message that the server was
+// processing is deferred, so that its record shows the failure and other messages can proceed. Later messages count
+// as not attempted. If the server disconnected between two messages, none is deferred.
 func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	s := w.s
 	reason := smtpclient.Printable("connection lost: "+err.Error(), spool.MaxReplyTextBytes)
@@ -347,7 +344,7 @@ func (w *worker) handleConnLost(c *conn, err error) (reconnect bool) {
 	return reconnect
 }
 
-// recordConnection notes a connection.
+// recordConnection logs an established connection and stores its peer in the session status.
 func (s *Session) recordConnection(c *conn) {
 	s.deps.MailLog.Connected(string(s.queue), c.Remote.String(), c.TLS)
 	peer := c.Remote.Addr()
@@ -360,7 +357,7 @@ func (s *Session) recordConnection(c *conn) {
 	})
 }
 
-// onConnect is told of every connection that stands.
+// onConnect updates the watchdog and the metrics. The SMTP client calls it for each new connection.
 func (s *Session) onConnect() {
 	s.watchdog.recordProgress()
 	s.deps.Metrics.connects.Inc()
@@ -371,18 +368,18 @@ func (s *Session) onConnect() {
 	})
 }
 
-// handleConnectError ends a pass whose servers cannot be used. A final refusal is the answer
-// to all its mail; otherwise the mail stays.
+// handleConnectError ends a pass for which no server is usable. If the error applies to all mail for the
+// destination, its reply is recorded for every job of the pass. Otherwise the mail stays queued.
 func (w *worker) handleConnectError(connErr *smtpclient.ConnectError) {
-	s, f, final := w.s, w.feeder, connErr.AppliesToAll && !w.hasConnected // a server that has talked to us does exist
-	if s.isHalted() && !final {                                           // we ended it ourselves
+	s, f, final := w.s, w.feeder, connErr.AppliesToAll && !w.hasConnected // an earlier connection proves that the server exists
+	if s.isHalted() && !final {                                           // halting the session canceled the attempt
 		return
 	}
 	w.trace.Note(connErr.Error())
 	s.deps.Metrics.refused.Inc()
 	s.policy.recordConnectError(connErr)
 	s.feedback.recordConnectError(connErr)
-	s.status.update(func(n *progress) { // of all lanes, one at a time
+	s.status.update(func(n *progress) { // the lock also serializes the workers' writes to f.pass
 		f.pass.failed = f.pass.failed || !final
 		n.remote, n.banner, n.isError = connErr.Remote, connErr.Banner, true
 		n.reason = smtpclient.Printable(connErr.Error(), spool.MaxReplyTextBytes)
