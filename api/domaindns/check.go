@@ -41,7 +41,8 @@ func (h *CheckHandler) checkDomain(ctx context.Context, in *endpoint.DomainPath)
 	return &endpoint.Response[wire.DomainCheck]{Body: h.RunChecks(ctx, acct, d, true)}, nil
 }
 
-// RunChecks looks at a domain's MX records and its route.
+// RunChecks checks a domain's MX records, its route or mailbox, and its SPF record. The overall verdict is the
+// worst of the individual ones. If useDNS is false, the checks that need DNS are omitted.
 func (h *CheckHandler) RunChecks(ctx context.Context, acct *directory.Account, d *directory.Domain, useDNS bool) wire.DomainCheck {
 	out := wire.DomainCheck{Domain: d.Name, Login: d.Login, Kind: string(d.Kind), MX: []string{}, Verdict: wire.Skipped}
 	if useDNS {
@@ -98,7 +99,8 @@ func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wi
 		c.Verdict, c.Advice = wire.Skipped, "set api.mx_hosts to the host names that MX records must point to"
 	case ownCount == len(records):
 		c.Verdict = wire.OK
-	case ownCount > 0 && countUpToPref(records, maxOwnPref) == ownCount && DisabledReason(h.DNS) == "": // reserves behind ours, which the watch allows
+	// the others are backup MX hosts, which the DNS monitor allows
+	case ownCount > 0 && countUpToPref(records, maxOwnPref) == ownCount && DisabledReason(h.DNS) == "":
 		c.Verdict, c.Advice = wire.OK, "mail sent to the backup MX hosts is not filtered or queued here"
 	case isPrimary:
 		c.Verdict, c.Advice = wire.Warn, "some mail can bypass this server; "+advice+" only"
@@ -116,7 +118,7 @@ func (h *CheckHandler) checkMX(ctx context.Context, d *directory.Domain, out *wi
 	return c
 }
 
-// countUpToPref counts the records whose number is not higher than pref.
+// countUpToPref counts the MX records whose preference value is at most pref.
 func countUpToPref(records []*net.MX, pref uint16) (n int) {
 	for _, mx := range records {
 		if mx.Pref <= pref {
@@ -126,7 +128,7 @@ func countUpToPref(records []*net.MX, pref uint16) (n int) {
 	return n
 }
 
-// checkRoute says where a route points.
+// checkRoute checks that a route is set and, if useDNS is true, that its host resolves.
 func (h *CheckHandler) checkRoute(ctx context.Context, route directory.Route, useDNS bool) wire.Check {
 	c := wire.Check{Name: "route", Verdict: wire.OK, Found: "mail is delivered to " + route.String()}
 	if route == (directory.Route{}) {
@@ -154,7 +156,8 @@ func (h *CheckHandler) checkRoute(ctx context.Context, route directory.Route, us
 	return c
 }
 
-// checkMailbox stands in the place of checkRoute where nothing is pushed.
+// checkMailbox reports which addresses of a domain are delivered to the mailbox. It replaces checkRoute for a
+// domain whose mail is not pushed.
 func checkMailbox(d *directory.Domain) wire.Check {
 	recipients := "all addresses"
 	if d.Kind == directory.KindMailbox {

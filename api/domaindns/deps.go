@@ -12,7 +12,7 @@ import (
 type Node interface {
 	Directory() directory.Reader
 	Relay() relay.Reader
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 
 // Relay is the part of sending.Relay that this package uses.

@@ -17,18 +17,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// Monitor is who looks after the DNS of customers' domains.
+// Monitor periodically checks the DNS records of customer domains.
 type Monitor interface {
-	// DisabledReason says why no domain is watched; empty: they are.
+	// DisabledReason returns why monitoring is off, or "" if it is on.
 	DisabledReason() string
-	// ResolverProblem says why nothing can be said of any domain just now; empty: it can.
+	// ResolverProblem describes a resolver problem that currently prevents all checks, or returns "" if there is
+	// none.
 	ResolverProblem(context.Context) string
-	// CheckDomain asks DNS now. mail.Unavailable: there is such trouble.
+	// CheckDomain checks a domain's DNS records immediately. It returns mail.Unavailable during a resolver problem.
 	CheckDomain(context.Context, *directory.Account, *directory.Domain) (findings.Findings, error)
 	Rules() findings.Settings
 	Findings() findings.Reader
 	Decide(context.Context, findings.Decide) error
-	// RemoveDomain is that of Node, and the domain's owner will hear of it.
+	// RemoveDomain removes a domain from the directory and arranges for its owner to be notified.
 	RemoveDomain(context.Context, directory.RemoveDomain) error
 }
 
@@ -50,7 +51,7 @@ func (h *MonitorHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByDomain, endpoint.Operation("GET", "/domains/{domain}/dns", tag, "get-dns", "Get a domain's monitored DNS records: actual values, expected values and notifications sent", endpoint.ScopeRead)), h.getDNS)
 }
 
-// DisabledReason says why no domain is watched; empty: they are.
+// DisabledReason returns why DNS monitoring is off, or "" if it is on. The monitor may be nil.
 func DisabledReason(monitor Monitor) string {
 	if monitor == nil {
 		return "not available on this server"
@@ -93,7 +94,7 @@ func (h *MonitorHandler) listDNS(ctx context.Context, in *struct {
 			return nil, err
 		}
 	}
-	if DisabledReason(h.DNS) != "" { // what is left of a watch that has ended is true no more
+	if DisabledReason(h.DNS) != "" { // results stored before monitoring was disabled are out of date
 		return h.Streams.Stream(func(func(any) error) error { return nil }), nil
 	}
 	rd := h.DNS.Findings()
@@ -113,7 +114,7 @@ func (h *MonitorHandler) listDNS(ctx context.Context, in *struct {
 	return endpoint.List(h.Streams, seq, in.Limit, func(status findings.DomainStatus) any { return statusToWire(summary, &status) }), nil
 }
 
-// filterByState leaves out the rows of other states; without one, those that are right.
+// filterByState yields the statuses whose state is want. If want is empty, it yields all that are not StateOK.
 func filterByState(want string, statuses iter.Seq[findings.DomainStatus]) iter.Seq[findings.DomainStatus] {
 	return func(yield func(findings.DomainStatus) bool) {
 		for status := range statuses {
@@ -149,7 +150,7 @@ func (h *MonitorHandler) getDNS(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	status.Removed = 0 // if it was, it has been added again
+	status.Removed = 0 // the domain exists, so it was added again after any removal
 	out := statusToWire(summary, &status)
 	if in.DNS {
 		ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
@@ -198,7 +199,7 @@ func findingsToWire(all findings.Findings) []wire.DNSRecord {
 	return out
 }
 
-// verdictTexts are for the provider's people. Letters and customers' pages have their own.
+// verdictTexts explains each verdict to staff. Notifications and the customer portal have their own texts.
 var verdictTexts = map[findings.Verdict]string{
 	findings.NoAnswer:        "the DNS lookup was inconclusive",
 	findings.Inconsistent:    "the resolvers disagree",

@@ -36,7 +36,8 @@ func (h *CheckHandler) getSPF(ctx context.Context, in *endpoint.DomainPath) (*en
 	return &endpoint.Response[wire.SPF]{Body: out}, nil
 }
 
-// AnalyzeSPF looks at the record of a domain, whose mail leaves from these addresses.
+// AnalyzeSPF checks whether a domain's SPF record is valid and authorizes the source IPs addrs, and suggests
+// records that do.
 func (h *CheckHandler) AnalyzeSPF(ctx context.Context, domain mail.Domain, addrs []netip.Addr) wire.SPF {
 	published := dnsrecords.ReadSPF(ctx, h.Host.DNS, string(domain))
 	out := wire.SPF{Domain: domain, Verdict: wire.OK, Records: append([]string{}, published.Records...), Problems: append([]string{}, published.Problems...), Unknown: published.LookupError,
@@ -49,7 +50,7 @@ func (h *CheckHandler) AnalyzeSPF(ctx context.Context, domain mail.Domain, addrs
 		out.Sources = append(out.Sources, wire.SPFAddress{Address: v.Addr.String(), Result: string(v.Result)})
 	}
 	unauthorized, conclusive := dnsrecords.Unauthorized(results)
-	if len(published.Problems) > 0 { // nobody passes, whatever it names
+	if len(published.Problems) > 0 { // an invalid record authorizes no address, even if it lists it
 		unauthorized = addrs
 	}
 	_, include := h.Relay.SPF()
@@ -69,13 +70,14 @@ func txtToWire(r dnsrecords.Record) wire.TXTRecord {
 	return wire.TXTRecord{Name: r.Name, Text: r.Text, Pieces: dnsrecords.SplitTXT(r.Text), Zone: r.ZoneEntry()}
 }
 
-// checkSPF says whether a domain of a customer who sends by this server has a record that lets it.
+// checkSPF checks that a domain's SPF record authorizes this server. ok is false if the check does not apply: SPF
+// is not monitored, the account has no sending server, or the source IPs are unknown.
 func (h *CheckHandler) checkSPF(ctx context.Context, acct *directory.Account, d *directory.Domain) (c wire.Check, ok bool) {
 	if monitored, _ := h.Relay.SPF(); !monitored || !h.sendsMail(acct.Login) {
 		return c, false
 	}
 	addrs, _, _, err := h.Addresses.OutboundSources(ctx)
-	if err != nil || len(addrs) == 0 { // nobody can say from where his mail leaves
+	if err != nil || len(addrs) == 0 { // the outbound source IPs are unknown
 		return c, false
 	}
 	spf := h.AnalyzeSPF(ctx, d.Name, addrs)
@@ -94,7 +96,7 @@ func (h *CheckHandler) checkSPF(ctx context.Context, acct *directory.Account, d 
 	return c, true
 }
 
-// sendsMail reports whether a customer has a server that sends to the world.
+// sendsMail reports whether an account has a server registered for outbound mail.
 func (h *CheckHandler) sendsMail(login mail.Login) bool {
 	var err error
 	for range h.Node.Relay().Servers(login, &err) {

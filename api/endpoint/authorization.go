@@ -11,27 +11,27 @@ import (
 	"bsmtpd/spool"
 )
 
-// This file keeps a caller who has an account to what is that account's. He must not learn
-// what else there is either, so there are two answers for him:
+// This file restricts a caller with an account to that account's data. Such a caller must not be able to discover
+// what else exists, so a denial takes one of two forms:
 //
-//	403  the call is not for him, whatever it names
-//	404  what he names is not there, or is another's: the same words for both
+//	403  the caller may not use the endpoint, whichever resource the request names
+//	404  the resource does not exist or belongs to another account; the text is the same for both
 
-// OwnerFunc finds whose the things are that a request names. Empty, or an error that says that
-// there is no such thing: nobody's.
+// OwnerFunc returns the account that owns the resource named in a request. An empty login or a not-found error
+// means that no account owns it.
 type OwnerFunc func(directory.Reader, huma.Context) (mail.Login, error)
 
 const OwnerMeta = "owner"
 
-// ForAccount opens a call to callers who have an account, for what is theirs. A call of
-// which this is not said is closed to them.
+// ForAccount opens an endpoint to callers that are restricted to an account, for the resources that owner assigns
+// to that account. By default, endpoints are closed to these callers.
 func ForAccount(owner OwnerFunc, op huma.Operation) huma.Operation {
 	op.Metadata[OwnerMeta] = owner
 	op.Description = "An account token can also call this endpoint, for that account's own data."
 	return op
 }
 
-// ForAnyCaller opens a call to all who have logged in, and to all tokens.
+// ForAnyCaller opens an endpoint to every logged-in user and every token.
 func ForAnyCaller(op huma.Operation) huma.Operation {
 	op.Metadata[OwnerMeta] = OwnerFunc(ByCaller)
 	op.Metadata[anyCallerMeta] = true
@@ -40,25 +40,26 @@ func ForAnyCaller(op huma.Operation) huma.Operation {
 
 const (
 	anyCallerMeta      = "everybody"
-	quarantineUserMeta = "reader"  // whoever reads one address may make the call, for that
-	partnerMeta        = "partner" // a partner may make it without naming an account
-	noPartnerMeta      = "own"     // no partner makes it for his customer
-	customerOnlyMeta   = "private" // nobody makes it who has logged in as another than the customer
-	recentLoginMeta    = "recent"  // nobody makes it whose log-in was a while ago
-	NoViewAuditMeta    = "glance"  // a partner who makes it does not look at his customer's pages yet
+	quarantineUserMeta = "reader"  // see ForQuarantineUser
+	partnerMeta        = "partner" // see ForPartner
+	noPartnerMeta      = "own"     // see NotForPartners
+	customerOnlyMeta   = "private" // see NotForStaff
+	recentLoginMeta    = "recent"  // see RequireRecentLogin
+	NoViewAuditMeta    = "glance"  // see WithoutViewAudit
 )
 
-// RequireRecentLogin is for calls by which a session that somebody else has got hold of, at a desk that was left
-// alone, would let him in for good: it needs a log-in of the last half hour. All else can be undone, and
-// the audit tells of it. Tokens and the admin socket are not asked again. Every endpoint that creates
-// or exports a lasting secret needs it.
+// RequireRecentLogin makes an endpoint require a login within the last 30 minutes. It protects endpoints through
+// which a hijacked session, such as an unattended browser, could gain permanent access. Every endpoint that creates
+// or exports a long-lived secret needs it. Other changes are reversible and appear in the audit log. Tokens and the
+// admin socket are exempt.
 func RequireRecentLogin(op huma.Operation) huma.Operation {
 	op.Metadata[recentLoginMeta] = true
 	return op
 }
 
-// CheckRecentCustomerLogin asks the same of a customer, and of his partner, where a call leads his mail elsewhere: letters with links
-// to log in are among it.
+// CheckRecentCustomerLogin is like CheckRecentLogin, but applies only to callers restricted to an account, such as
+// a customer or their partner. Requests that redirect the customer's mail need it, because that mail includes login
+// links.
 func (c Caller) CheckRecentCustomerLogin() error {
 	if c.Account != "" {
 		return c.CheckRecentLogin()
@@ -66,41 +67,45 @@ func (c Caller) CheckRecentCustomerLogin() error {
 	return nil
 }
 
-// NotForPartners is for what is a customer's own: with his password a partner would see his mail after he
-// has gone to another one.
+// NotForPartners closes an endpoint to partners. For example, a partner who set a customer's password could still
+// read their mail after the customer moved to another partner.
 func NotForPartners(op huma.Operation) huma.Operation {
 	op.Metadata[noPartnerMeta] = true
 	return op
 }
 
-// NotForStaff is for a customer's folders. The provider's people open one message at a time, by a
-// call that writes it down; here they would search all of them, and write in his name (doc/design/mailbox.md).
+// NotForStaff closes an endpoint to all logged-in users except the customer. It protects the customer's folders,
+// where staff could otherwise search all mail and send in the customer's name. Staff instead open one message at a
+// time through an audited endpoint (doc/design/mailbox.md).
 func NotForStaff(op huma.Operation) huma.Operation {
 	op.Metadata[customerOnlyMeta] = true
 	op.Description += " Among logged-in users, only the customer has access."
 	return op
 }
 
-// ForQuarantineUser opens a call about mail in quarantine to whoever reads one address. What others get, too,
-// is not his: see Caller.Address.
+// ForQuarantineUser opens a quarantine endpoint to users who are logged in for a single email address. Such a user
+// has no rights over the copies for other recipients; see Caller.Address.
 func ForQuarantineUser(op huma.Operation) huma.Operation {
 	op.Metadata[quarantineUserMeta] = true
 	return op
 }
 
-// WithoutViewAudit is for what the list of a partner's customers tells of each: see noteLook.
+// WithoutViewAudit marks an endpoint whose use by a partner is not audited as viewing the account. It is for the
+// status shown in a partner's customer list; see auditAccountView in package api.
 func WithoutViewAudit(op huma.Operation) huma.Operation {
 	op.Metadata[NoViewAuditMeta] = true
 	return op
 }
 
-// ForPartner opens a call that lists what partners have brought.
+// ForPartner lets a partner call an endpoint without naming an account. It is for endpoints that list the partner's
+// customers.
 func ForPartner(op huma.Operation) huma.Operation {
 	op.Metadata[partnerMeta] = true
 	return op
 }
 
-// DenialReason says why a call is not for a caller, whatever it names; empty: it is.
+// DenialReason returns why the caller may not use an endpoint, or "" if they may. It does not check who owns the
+// resource named in the request.
 func (c Caller) DenialReason(op *huma.Operation) string {
 	required, _ := op.Metadata[ScopeMeta].(Scope)
 	if c.StaleLogin && op.Metadata[recentLoginMeta] != nil {
@@ -128,12 +133,12 @@ func (c Caller) DenialReason(op *huma.Operation) string {
 	return ""
 }
 
-// ByLogin, ByDomain and ByQueue are for calls whose path names such a thing.
-
+// ByLogin is the OwnerFunc for endpoints with a login in the path.
 func ByLogin(_ directory.Reader, ctx huma.Context) (mail.Login, error) {
 	return ParseLogin(ctx.Param("login"))
 }
 
+// ByDomain is the OwnerFunc for endpoints with a domain in the path.
 func ByDomain(dir directory.Reader, ctx huma.Context) (mail.Login, error) {
 	d, err := LookupDomain(dir, ctx.Param("domain"))
 	if err != nil {
@@ -142,23 +147,25 @@ func ByDomain(dir directory.Reader, ctx huma.Context) (mail.Login, error) {
 	return d.Login, nil
 }
 
+// ByQueue is the OwnerFunc for endpoints with a queue name in the path.
 func ByQueue(_ directory.Reader, ctx huma.Context) (mail.Login, error) {
 	return ParseLogin(string(spool.QueueName(ctx.Param("kind") + "/" + ctx.Param("name")).Login()))
 }
 
-// ByCaller is for calls that tell of nobody, and for those that look themselves at who asks:
-// lists, searches, and what a body names. They leave out what he does not see (Caller.sees).
+// ByCaller is an OwnerFunc that returns the caller's own account, so the ownership check always passes. It is for
+// endpoints that return no account data, and for endpoints that check ownership with Caller.CanSee: lists,
+// searches, and requests that name resources in the body.
 func ByCaller(_ directory.Reader, ctx huma.Context) (mail.Login, error) {
 	return CallerOf(ctx.Context()).Account, nil
 }
 
-// CanSee reports whether a caller may know of what is this account's. What is nobody's, as
-// mail to the world, is only for callers without an account.
+// CanSee reports whether the caller may see the data of an account. Data without an owner (an empty login), such as
+// outbound mail, is visible only to unrestricted callers.
 func (c Caller) CanSee(login mail.Login) bool {
 	return c.Account == login && login != "" || c.Account == "" && c.Partner == ""
 }
 
-// NotFoundError answers for what is another's as for what is not there.
+// NotFoundError returns the error that is used both for a missing resource and for another account's resource.
 func (c Caller) NotFoundError() error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("not found in account %s", c.Account))
 }

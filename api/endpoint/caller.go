@@ -12,52 +12,56 @@ import (
 	"bsmtpd/spool"
 )
 
-// Scope is what a caller may do.
+// Scope determines which operations a caller may use.
 type Scope string
 
-// The scopes. Admin may do all that the others may.
+// Scopes. ScopeAdmin includes all others.
 const (
 	ScopeAdmin Scope = "admin"
-	ScopeRead  Scope = "read"  // look at everything but the text of mail
-	ScopeLogin Scope = "login" // tell login events
+	ScopeRead  Scope = "read"  // read everything except message content
+	ScopeLogin Scope = "login" // report login events
 
-	ScopeMetrics Scope = "metrics" // read /metrics and nothing else
+	ScopeMetrics Scope = "metrics" // read /metrics only
 
-	// Of people who have logged in; no token has them.
-	ScopeHelpdesk   Scope = "help"   // Read, and try queues again
-	ScopeQuarantine Scope = "reader" // mail in quarantine for one address
-	ScopePublic     Scope = "open"   // of calls: for everybody
+	// The following scopes are for login sessions and endpoints; tokens cannot have them.
+	ScopeHelpdesk   Scope = "help"   // ScopeRead, plus retrying queues
+	ScopeQuarantine Scope = "reader" // access the quarantined mail of one address
+	ScopePublic     Scope = "open"   // marks an endpoint that requires no scope
 )
 
+// Allows reports whether s includes the required scope.
 func (s Scope) Allows(required Scope) bool {
 	return s == ScopeAdmin || s == required || required == ScopePublic || s == ScopeHelpdesk && required == ScopeRead
 }
 
-// Caller is who makes a call.
+// Caller is the identity and permissions of the client that made a request.
 type Caller struct {
-	Name      string // for the audit: "root@admin.sock", "token:portal", "person/marloes"
+	Name      string // name in the audit log: "root@admin.sock", "token:portal", "person/marloes"
 	Role      string // see wire.Me
 	Scope     Scope
-	Account   mail.Login   // he may do it with what is this account's; empty: with everything
-	Address   mail.Address // and only with mail in quarantine for this address; empty: with all
-	Partner   string       // he has to say for which of his customers' accounts he makes the call
+	Account   mail.Login   // restricts the caller to this account; empty if unrestricted
+	Address   mail.Address // if set, restricts the caller to quarantined mail for this address
+	Partner   string       // the partner's name; a partner must specify which customer a request is for
 	ViaSocket bool
 
-	Session    *users.Session // nil: he has not logged in, but has a token
-	OnBehalfOf string         // as he asked for: see onBehalf
-	StaleLogin bool           // his log-in was a while ago
-	NeedsTOTP  bool           // he has to set up his second factor first
+	Session    *users.Session // nil unless the caller is a logged-in user
+	OnBehalfOf string         // the account requested in wire.ForHeader; see actOnBehalf in package api
+	StaleLogin bool           // the login is too old for RequireRecentLogin
+	NeedsTOTP  bool           // the user must set up two-factor authentication first
 
 	TokenFirstSeen mail.Time // when this node first read the caller's account token; 0 for other callers
 }
 
+// CallerKey is the context key for a request's Caller.
 type CallerKey struct{}
 
+// CallerOf returns the caller stored in ctx, or the zero Caller if there is none.
 func CallerOf(ctx context.Context) Caller {
 	c, _ := ctx.Value(CallerKey{}).(Caller)
 	return c
 }
 
+// SetRole gives the caller the role and the corresponding scope of the portal user with the given name.
 func (c *Caller) SetRole(r users.Role, name string) error {
 	c.Role = string(r)
 	switch r {
@@ -92,9 +96,10 @@ func (c Caller) CheckRecentLogin() error {
 	return nil
 }
 
-// ClientAddrKey is for the address from which somebody logs in: a netip.Addr.
+// ClientAddrKey is the context key for the client's IP address, a netip.Addr.
 type ClientAddrKey struct{}
 
+// ClientAddr returns the client IP address stored in ctx, or the zero address if there is none.
 func ClientAddr(ctx context.Context) netip.Addr {
 	a, _ := ctx.Value(ClientAddrKey{}).(netip.Addr)
 	return a

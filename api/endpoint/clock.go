@@ -15,14 +15,15 @@ type Clock interface {
 	Settings() (spool.Settings, directory.Limits)
 }
 
-// SessionClock is what directory.Reader needs to know which sessions are too old.
+// SessionClock returns the current time and the session lifetime, which directory.Reader needs to detect expired
+// sessions.
 func SessionClock(node Clock) (now mail.Time, lifetime time.Duration) {
 	_, limits := node.Settings()
 	return mail.At(node.Now().Std()), limits.SessionLifetime
 }
 
-// StateTime is a moment that somebody read off his own clock, as a time of the rows:
-// these may be ahead of the clock on the wall (see cluster.Node.Now).
+// StateTime converts a wall-clock time supplied by a client to cluster time, which may be ahead of the wall clock
+// (see cluster.Node.Now). now is the current cluster time. The zero time converts to 0.
 func StateTime(now mail.Time, t time.Time) mail.Time {
 	if t.IsZero() {
 		return 0
@@ -33,6 +34,7 @@ func StateTime(now mail.Time, t time.Time) mail.Time {
 	return mail.At(t)
 }
 
+// CheckUntil returns a mail.Invalid error if the expiration time t is set and is not in the future.
 func CheckUntil(t time.Time) error {
 	if !t.IsZero() && !t.After(time.Now()) {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("until %s is in the past", t.Format(time.RFC3339)))

@@ -13,53 +13,53 @@ import (
 	"bsmtpd/mail"
 )
 
-// Replica says how up to date the rows are that this node answers from. Others may have
-// changed what it has not heard of yet.
+// Replica reports how current this node's copy of the replicated state is. The cluster may have committed changes
+// that the node has not applied yet.
 type Replica interface {
-	// CatchUp returns when all that was committed anywhere before the call can be read
-	// here. An error, *mail.Error, says what keeps it from that.
+	// CatchUp blocks until every change committed before the call is readable on this node. If that is not
+	// possible, it returns a *mail.Error with the reason.
 	CatchUp(context.Context) error
-	// AsOf is what the node has now. It does not wait.
+	// AsOf returns how current the node's state is, without blocking.
 	AsOf() wire.AsOf
 }
 
-// Bounds of waiting for the others before a call is answered.
+// Timeouts for catching up with the cluster before a request is served.
 const (
-	CatchUpTimeout    = 3 * time.Second // several elections
-	BestEffortTimeout = time.Second     // the same of a call that is answered anyhow
+	CatchUpTimeout    = 3 * time.Second // for UpToDate; long enough for several elections
+	BestEffortTimeout = time.Second     // for BestEffort
 )
 
-// Freshness is what a call needs of the rows before it reads them. Calls that change
-// something need it as well: they look before they do.
+// Freshness is how current the local state must be before an endpoint reads it. It also applies to endpoints that
+// write, because they read the state first.
 type Freshness int
 
 const (
-	UpToDate   Freshness = iota // what was committed before the call, or an error
-	BestEffort                  // the same if it comes soon, else what there is; see LagError
-	AllowStale                  // the call reads no rows, or does not mind
+	UpToDate   Freshness = iota // wait for all changes committed before the request, or fail
+	BestEffort                  // wait briefly, then use the local state anyway; see LagError
+	AllowStale                  // do not wait: the endpoint reads no state, or tolerates stale data
 )
 
 const FreshnessMeta = "fresh"
 
-// WithFreshness says what a call needs of the rows, if it is not UpToDate.
+// WithFreshness sets an endpoint's freshness requirement. The default is UpToDate.
 func WithFreshness(f Freshness, op huma.Operation) huma.Operation {
 	op.Metadata[FreshnessMeta] = f
 	return op
 }
 
 type (
-	StaleKey struct{} // bool: the caller is content with what this node has
-	LagKey   struct{} // error: why the rows may be old, of a call that is answered anyhow
+	StaleKey struct{} // context key for a bool: the client accepts stale data
+	LagKey   struct{} // context key for an error: why a BestEffort request may read stale data
 )
 
-// LagError says why the rows that a call of BestEffort reads may be old; nil: they are not.
+// LagError returns why a BestEffort request may be reading stale data, or nil if the node has caught up.
 func LagError(ctx context.Context) error {
 	err, _ := ctx.Value(LagKey{}).(error)
 	return err
 }
 
-// ExtractStaleParam takes the parameter of all calls that read from the query, so that none
-// has to name it.
+// ExtractStaleParam is middleware that moves the wire.StaleParam query parameter into the context under StaleKey,
+// so that the read endpoints do not each have to declare it.
 func ExtractStaleParam(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
@@ -84,7 +84,7 @@ func ExtractStaleParam(next http.Handler) http.Handler {
 	})
 }
 
-// documentStaleParam tells the OpenAPI document of the parameter that ExtractStaleParam takes.
+// documentStaleParam adds the parameter that ExtractStaleParam handles to an operation's OpenAPI description.
 func documentStaleParam(op *huma.Operation) {
 	if f, _ := op.Metadata[FreshnessMeta].(Freshness); f != AllowStale && op.Method == http.MethodGet {
 		op.Parameters = append(op.Parameters, &huma.Param{Name: wire.StaleParam, In: "query", Schema: &huma.Schema{Type: huma.TypeBoolean},
@@ -92,6 +92,7 @@ func documentStaleParam(op *huma.Operation) {
 	}
 }
 
+// WaitFresh waits for the replica to catch up, with the timeout that corresponds to freshness.
 func WaitFresh(ctx context.Context, replica Replica, freshness Freshness) error {
 	timeout := CatchUpTimeout
 	if freshness == BestEffort {

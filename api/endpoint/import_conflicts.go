@@ -20,7 +20,7 @@ import (
 const (
 	maxImportKeys          = 2_000_000 // distinct accounts, domains, IP addresses, aliases and list entries
 	maxCustomerImportKeys  = 50_000    // for customers and partners
-	maxCustomerImportBytes = 8 << 20   // bytes, likewise
+	maxCustomerImportBytes = 8 << 20   // for customers and partners
 )
 
 // ImportedFile is a file that was received completely. Importers read it twice: first to find
@@ -31,6 +31,7 @@ type ImportedFile struct {
 	Conflicts conflictDetector
 }
 
+// Open returns a new reader positioned at the start of the file.
 func (f *ImportedFile) Open() io.Reader { return bytes.NewReader(f.data) }
 
 // WarnTo returns a function that reports ignored input to the client.
@@ -61,7 +62,7 @@ func (s *Streamer) ImportBuffered(ctx context.Context, in *ImportQuery, apply fu
 	})
 }
 
-// Assignment is what one line says about one object.
+// Assignment is the value that one line of an imported file assigns to one object.
 type Assignment struct {
 	Key   string // names the object, as in "account jansen"
 	Value string // lines conflict if they have the same key and different values
@@ -77,7 +78,7 @@ type conflictDetector struct {
 // firstUse records the first line with a key, and the first later line that contradicts it.
 type firstUse struct {
 	valueHash          [sha256.Size]byte
-	line, conflictLine int // other is 0 if there is no conflict
+	line, conflictLine int // conflictLine is 0 if there is no conflict
 }
 
 // Add records a line's assignments during the first pass.
@@ -117,7 +118,8 @@ func (c *conflictDetector) Check(line int, assignments ...Assignment) error {
 	return nil
 }
 
-// CheckRecord is conflicts.check for a record of accounts or domains.
+// CheckRecord calls f.Conflicts.Check for an account or domain record, and wraps any error in a
+// directory.LineError.
 func (f *ImportedFile) CheckRecord(line int, assignments ...Assignment) error {
 	if err := f.Conflicts.Check(line, assignments...); err != nil {
 		return &directory.LineError{File: f.Name, Line: line, Err: err}

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// PartnerAccounts gives the accounts after a login that are a partner's customers.
+// PartnerAccounts yields the accounts assigned to a partner, starting after the given login.
 func PartnerAccounts(userReader users.Reader, dir directory.Reader, partner string, after mail.Login, errp *error) iter.Seq[directory.Account] {
 	return func(yield func(directory.Account) bool) {
 		for customer := range userReader.Customers(partner, after, errp) {
@@ -28,7 +28,7 @@ func PartnerAccounts(userReader users.Reader, dir directory.Reader, partner stri
 	}
 }
 
-// AccountsAfter gives the accounts after a login in pages.
+// AccountsAfter yields the accounts that sort after login, reading them in pages.
 func AccountsAfter(dir directory.Reader, login mail.Login, errp *error) iter.Seq[directory.Account] {
 	return Paginate(PageSize, func(after *directory.Account, err *error) iter.Seq[directory.Account] {
 		if after == nil {
@@ -38,7 +38,7 @@ func AccountsAfter(dir directory.Reader, login mail.Login, errp *error) iter.Seq
 	}, errp)
 }
 
-// LookupAccount is the account whose login stands in a path or query.
+// LookupAccount parses a login from a path or query and returns its account, or a mail.NotFound error.
 func LookupAccount(dir directory.Reader, login string) (*directory.Account, error) {
 	parsed, err := ParseLogin(login)
 	if err != nil {
@@ -48,7 +48,8 @@ func LookupAccount(dir directory.Reader, login string) (*directory.Account, erro
 	return RequireFound(acct, err, "account", parsed)
 }
 
-// RequireFound gives NotFound for what a reader did not find.
+// RequireFound passes on the result of a lookup, but turns a nil value without an error into mail.NotFound. kind
+// and name describe the object in the error text.
 func RequireFound[T any](v *T, err error, kind string, name any) (*T, error) {
 	if err == nil && v == nil {
 		err = mail.Fail(mail.NotFound, fmt.Sprintf("there is no %s %v", kind, name))
@@ -56,6 +57,7 @@ func RequireFound[T any](v *T, err error, kind string, name any) (*T, error) {
 	return v, err
 }
 
+// LookupDomain parses a domain name from a path or query and returns its record, or a mail.NotFound error.
 func LookupDomain(dir directory.Reader, name string) (*directory.Domain, error) {
 	n, err := ParseDomain(name)
 	if err != nil {

@@ -9,21 +9,21 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// Response is the shape of most answers.
+// Response is a handler result that consists only of a body.
 type Response[T any] struct{ Body T }
 
-// LoginPath names an account.
+// LoginPath is the path parameter that identifies an account.
 type LoginPath struct {
 	Login string `path:"login" doc:"account login"`
 }
 
-// Page says which stretch of a list is wanted.
+// Page holds the pagination parameters of a list endpoint.
 type Page struct {
 	After string `query:"after" doc:"cursor: continue after this item"`
 	Limit int    `query:"limit" minimum:"0" doc:"maximum number of results; 0 for no limit"`
 }
 
-// ParseLogin reads a login from a path or query.
+// ParseLogin parses a login from a path or query. Errors are mail.Invalid.
 func ParseLogin(s string) (mail.Login, error) {
 	login, err := mail.ParseLogin(s)
 	if err != nil {
@@ -32,7 +32,8 @@ func ParseLogin(s string) (mail.Login, error) {
 	return login, nil
 }
 
-// ExtractAddress is an address as somebody has copied it from a letter: info@example.net of "Info" <info@example.net>.
+// ExtractAddress returns the bare address from text that a user may have copied from a message header. For example,
+// it returns info@example.net for "Info" <info@example.net>.
 func ExtractAddress(s string) string {
 	s = strings.TrimSpace(idn.StripInvisible(s))
 	if i := strings.LastIndexByte(s, '<'); i >= 0 && strings.HasSuffix(s, ">") && len(s) > i+2 {
@@ -41,6 +42,7 @@ func ExtractAddress(s string) string {
 	return s
 }
 
+// ParseDomain parses a domain name, converting an internationalized name to ASCII. Errors are mail.Invalid.
 func ParseDomain(s string) (mail.Domain, error) {
 	name, err := mail.ParseDomain(idn.ToASCII(s))
 	if err != nil {
@@ -49,12 +51,13 @@ func ParseDomain(s string) (mail.Domain, error) {
 	return name, nil
 }
 
-// DomainPath names a domain.
+// DomainPath is the path parameter that identifies a domain.
 type DomainPath struct {
 	Domain string `path:"domain"`
 }
 
-// ParseListPattern reads whom an entry is to be about, with international domains as people write them.
+// ParseListPattern parses the pattern of an allowlist or blocklist entry. It accepts internationalized domains in
+// Unicode form.
 func ParseListPattern(text string) (lists.Pattern, error) {
 	pattern, err := lists.ParsePattern(idn.AddressToASCII(ExtractAddress(text)))
 	if err != nil {
@@ -63,20 +66,21 @@ func ParseListPattern(text string) (lists.Pattern, error) {
 	return pattern, nil
 }
 
-// IDPath names a message.
+// IDPath is the path parameter that identifies a message.
 type IDPath struct {
 	ID string `path:"id" doc:"queue ID"`
 }
 
-// ServerPath names a server of an account.
+// ServerPath holds the path parameters that identify a sending server of an account.
 type ServerPath struct {
 	LoginPath
 	Server string `path:"server" doc:"the server's IP address, or the name of a sending account"`
 }
 
-// PasswordServer names the account itself, which sends by its password, where a server is asked for.
+// PasswordServer is the server name that denotes the account itself, when it sends with its own password.
 const PasswordServer = "-"
 
+// Client returns the relay client that the path identifies.
 func (p *ServerPath) Client() (relay.Client, error) {
 	login, err := ParseLogin(p.Login)
 	if err != nil || p.Server == PasswordServer {

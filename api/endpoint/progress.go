@@ -8,16 +8,16 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// progressInterval is how often a caller hears how far the work is.
+// progressInterval is how often progress is sent to the client.
 const progressInterval = 200 * time.Millisecond
 
-// Reporter tells a caller how far the work is.
+// Reporter streams the progress of a long-running operation to the client.
 type Reporter struct {
 	wire.Progress
 	emit     func(any) error
 	flush    func()
 	lastSent time.Time
-	SendErr  error // of a line that was sent in between
+	SendErr  error // error from sending an intermediate progress line
 }
 
 // NewReporter returns a Reporter that writes each progress line with emit and then calls flush.
@@ -25,8 +25,8 @@ func NewReporter(emit func(any) error, flush func()) *Reporter {
 	return &Reporter{emit: emit, flush: flush, lastSent: time.Now()}
 }
 
-// Progress answers with JSON lines of Progress; the last has Final, unless the
-// work failed.
+// Progress returns a response that runs f and streams JSON lines of wire.Progress. If f succeeds, the last line has
+// Final set.
 func (s *Streamer) Progress(f func(p *Reporter) error) *huma.StreamResponse {
 	return s.StreamFlush(func(emit func(any) error, flush func()) error {
 		p := NewReporter(emit, flush)
@@ -41,14 +41,14 @@ func (s *Streamer) Progress(f func(p *Reporter) error) *huma.StreamResponse {
 	})
 }
 
-// Fail counts one that could not be done.
+// Fail counts one failed item and reports text to the client.
 func (p *Reporter) Fail(text string) {
 	p.Failed++
 	p.Warn(text)
 }
 
-// Warn tells of something that stops nothing. Each text arrives, however many there are at
-// once: what nobody reads of, nobody mends.
+// Warn reports a nonfatal problem to the client. When the list of errors is full, Warn sends it rather than
+// dropping a warning, because the user can fix only the problems that are reported.
 func (p *Reporter) Warn(text string) {
 	if len(p.Errors) == wire.MaxProgressErrors && p.SendErr == nil {
 		p.SendErr = p.Send()
@@ -58,7 +58,8 @@ func (p *Reporter) Warn(text string) {
 	}
 }
 
-// SendIfDue sends a line when it is time; an error means that the caller has gone.
+// SendIfDue sends a progress line if progressInterval has passed, the list of errors is full or changes are
+// pending. An error means that the client has disconnected.
 func (p *Reporter) SendIfDue() error {
 	if p.SendErr != nil {
 		return p.SendErr
@@ -69,6 +70,7 @@ func (p *Reporter) SendIfDue() error {
 	return p.Send()
 }
 
+// Send sends a progress line immediately and clears the errors and changes that it contained.
 func (p *Reporter) Send() error {
 	p.lastSent = time.Now()
 	err := p.emit(p.Progress)

@@ -15,7 +15,7 @@ import (
 
 const ScopeMeta = "scope"
 
-// Operation describes one operation.
+// Operation returns the description of an endpoint that requires the given scope. path is relative to wire.Prefix.
 func Operation(method, path, tag, id, summary string, scope Scope) huma.Operation {
 	return huma.Operation{
 		OperationID: id, Method: method, Path: wire.Prefix + path, Summary: summary, Tags: []string{tag},
@@ -24,7 +24,8 @@ func Operation(method, path, tag, id, summary string, scope Scope) huma.Operatio
 	}
 }
 
-// Register adds one call whose failures are told as wire.Problem.
+// Register adds an endpoint to the API. The handler's errors are sent as wire.Problem. For methods other than GET,
+// the caller is authorized again just before the handler runs.
 func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Context, *I) (*O, error)) {
 	documentStaleParam(&op)
 	op.Responses = map[string]*huma.Response{"default": {
@@ -45,7 +46,7 @@ func Register[I, O any](a huma.API, op huma.Operation, handler func(context.Cont
 	})
 }
 
-// problemError is a wire.Problem as an error of huma.
+// problemError adapts a wire.Problem to huma.StatusError.
 type problemError struct{ wire.Problem }
 
 var (
@@ -57,7 +58,7 @@ func (e *problemError) Error() string             { return e.Detail }
 func (e *problemError) GetStatus() int            { return e.Status }
 func (e *problemError) ContentType(string) string { return "application/problem+json" }
 
-// ProblemOf tells an error.
+// ProblemOf converts an error to a wire.Problem. Timeouts and cancellations are reported as mail.Unavailable.
 func ProblemOf(err error) *wire.Problem {
 	kind := mail.KindOf(err)
 	switch {
@@ -73,7 +74,7 @@ func ProblemOf(err error) *wire.Problem {
 	return p
 }
 
-// TransformError gives the errors that huma makes itself the same form.
+// TransformError converts the errors that huma generates, such as validation errors, to wire.Problem.
 func TransformError(_ huma.Context, _ string, v any) (any, error) {
 	e, ok := v.(*huma.ErrorModel)
 	if !ok {
@@ -90,22 +91,23 @@ func TransformError(_ huma.Context, _ string, v any) (any, error) {
 	if len(p.Errors) > 0 {
 		p.Detail += ": " + strings.Join(p.Errors, "; ")
 	}
-	if e.Status == http.StatusUnsupportedMediaType { // curl -d calls everything a form
+	if e.Status == http.StatusUnsupportedMediaType { // curl -d sends a form content type by default
 		p.Detail += "; send it with the header Content-Type: application/json"
 	}
 	return p, nil
 }
 
-// WriteProblem answers outside of huma.
+// WriteProblem builds and writes an error response, for handlers that run outside huma.
 func WriteProblem(w http.ResponseWriter, status int, kind mail.Kind, detail string) {
 	SendProblem(w, wire.Problem{Title: http.StatusText(status), Status: status, Kind: kind.String(), Detail: detail})
 }
 
+// SendProblem writes p as an application/problem+json response.
 func SendProblem(w http.ResponseWriter, p wire.Problem) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(p.Status)
 	json.NewEncoder(w).Encode(p)
 }
 
-// Invalid makes the error for a request that can never succeed.
+// Invalid wraps err as a mail.Invalid error, for a request that can never succeed.
 func Invalid(err error) error { return &mail.Error{Kind: mail.Invalid, Err: err} }

@@ -24,7 +24,8 @@ func checkRevoked(ctx context.Context) error {
 	return nil
 }
 
-// ServeUntilRevoked serves a request, and cancels it and cuts its response off when lost reports true.
+// ServeUntilRevoked serves a request with next while polling isRevoked. If isRevoked returns true, it cancels the
+// request and aborts the response.
 func ServeUntilRevoked(next http.Handler, w http.ResponseWriter, r *http.Request, isRevoked func(context.Context) bool) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	done := make(chan struct{})
@@ -45,10 +46,11 @@ func ServeUntilRevoked(next http.Handler, w http.ResponseWriter, r *http.Request
 	out := &revocableWriter{ResponseWriter: w, ctx: ctx, isRevoked: isRevoked}
 	next.ServeHTTP(out, r.WithContext(context.WithValue(ctx, revocableKey{}, out)))
 	if out.aborted {
-		panic(http.ErrAbortHandler) // the client must not take the response for complete
+		panic(http.ErrAbortHandler) // the client must not mistake the response for a complete one
 	}
 }
 
+// revocableKey is the context key for a request's *revocableWriter.
 type revocableKey struct{}
 
 // reauthorize returns a mail.Denied error if the caller has lost access since the request began. It is called when the
@@ -83,7 +85,8 @@ func (w *revocableWriter) Write(b []byte) (int, error) {
 // Unwrap lets http.ResponseController reach the connection.
 func (w *revocableWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// exemptFromAbort exempts a response from being cut off. Its handler calls revoked and reports the error in the body.
+// exemptFromAbort keeps a response from being aborted when access is revoked. The handler must call checkRevoked
+// and report the error in the body.
 func exemptFromAbort(ctx context.Context) {
 	if w, ok := ctx.Value(revocableKey{}).(*revocableWriter); ok {
 		w.exempt = true

@@ -20,8 +20,8 @@ import (
 var problemType = reflect.TypeFor[wire.Problem]()
 
 const (
-	PageSize       = 200  // rows read before any of them is written
-	ScanPageSize   = 5000 // the same of small rows that are not written
+	PageSize       = 200  // records read from the store before any are sent to the client
+	ScanPageSize   = 5000 // page size for small records that are scanned but not sent
 	flushInterval  = time.Second
 	lineBufferSize = 32 << 10
 )
@@ -34,12 +34,13 @@ type Streamer struct {
 	WriteTimeout func() time.Duration
 }
 
-// Stream answers with JSON lines. f writes them with emit, whose error means that
-// the caller has gone; any error that f returns becomes the last line.
+// Stream returns a response of JSON lines, which f writes by calling emit. An error from emit means that the client
+// has disconnected or lost access. An error returned by f is sent as the last line.
 func (s *Streamer) Stream(f func(emit func(any) error) error) *huma.StreamResponse {
 	return s.StreamFlush(func(emit func(any) error, _ func()) error { return f(emit) })
 }
 
+// StreamFlush is like Stream, but also passes f a function that flushes the buffered lines to the client.
 func (s *Streamer) StreamFlush(f func(emit func(any) error, flush func()) error) *huma.StreamResponse {
 	return &huma.StreamResponse{Body: func(ctx huma.Context) {
 		ctx.SetHeader("Content-Type", wire.JSONLines)
@@ -59,16 +60,17 @@ func (s *Streamer) StreamFlush(f func(emit func(any) error, flush func()) error)
 	}}
 }
 
-// lineWriter writes JSON lines to a caller, each part within the write timeout.
+// lineWriter writes buffered JSON lines to a client. The write timeout applies to each write separately.
 type lineWriter struct {
 	rc        *http.ResponseController
 	Buf       *bufio.Writer
-	line      []byte // the last one; its memory serves again
+	line      []byte // reusable buffer for encoding a line
 	timeout   func() time.Duration
 	lastFlush time.Time
-	err       error // the first; nothing is written after it
+	err       error // the first error; nothing is written after it
 }
 
+// NewLineWriter returns a buffered writer for w that applies the write timeout to each write.
 func (s *Streamer) NewLineWriter(w http.ResponseWriter) *lineWriter {
 	l := &lineWriter{rc: http.NewResponseController(w), timeout: func() time.Duration { return s.WriteTimeout() }, lastFlush: time.Now()}
 	l.Buf = bufio.NewWriterSize(deadlineWriter{w, l}, lineBufferSize)
@@ -80,6 +82,7 @@ func (s *Streamer) Writer(w http.ResponseWriter) io.Writer {
 	return deadlineWriter{w, s.NewLineWriter(w)}
 }
 
+// deadlineWriter renews the connection's write deadline before each write.
 type deadlineWriter struct {
 	w http.ResponseWriter
 	l *lineWriter
@@ -113,14 +116,13 @@ func (l *lineWriter) Flush() {
 	}
 }
 
-// Paginate runs through a sequence in stretches: no iterator of the database stays
-// open while a slow caller is written to. from gives what comes after a row; nil
-// begins; rows is the length of a stretch. A broken row is passed over, and *errp
-// says so at the end.
+// Paginate yields a sequence that it reads in pages of pageSize records, so that no database iterator stays open
+// during a write to a slow client. fetch returns the records that follow after, or starts at the beginning if after
+// is nil. A corrupt record is skipped and reported in *errp; any other error also ends the sequence.
 func Paginate[T any](pageSize int, fetch func(after *T, errp *error) iter.Seq[T], errp *error) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		var last *T
-		var page []T // most queues are short
+		var page []T // not preallocated, because most queues are short
 		for {
 			page = page[:0]
 			var err error
@@ -149,7 +151,7 @@ func Paginate[T any](pageSize int, fetch func(after *T, errp *error) iter.Seq[T]
 	}
 }
 
-// Limit ends a sequence after n rows; 0: never.
+// Limit yields at most n values of seq. If n is 0, there is no limit.
 func Limit[T any](seq iter.Seq[T], n int) iter.Seq[T] {
 	if n == 0 {
 		return seq
@@ -165,7 +167,8 @@ func Limit[T any](seq iter.Seq[T], n int) iter.Seq[T] {
 	}
 }
 
-// List streams a sequence, each row turned by row.
+// List streams up to limit values of a sequence as JSON lines, applying convert to each. A limit of 0 means no
+// limit.
 func List[T any](s *Streamer, seq func(errp *error) iter.Seq[T], limit int, convert func(T) any) *huma.StreamResponse {
 	return s.Stream(func(emit func(any) error) error {
 		var err error
@@ -178,7 +181,8 @@ func List[T any](s *Streamer, seq func(errp *error) iter.Seq[T], limit int, conv
 	})
 }
 
-// IgnoreCorrupt is the error of a disk: a row that is damaged keeps nobody from looking everywhere.
+// IgnoreCorrupt returns nil for mail.Broken and mail.Invalid errors, so that one corrupt record does not fail a
+// whole search. It returns other errors, such as disk errors, unchanged.
 func IgnoreCorrupt(err error) error {
 	if mail.KindOf(err) == mail.Broken || mail.KindOf(err) == mail.Invalid {
 		return nil

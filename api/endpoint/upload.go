@@ -10,19 +10,19 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 )
 
-// FormatQuery says how accounts stand in a file.
+// FormatQuery is the query parameter that selects the format of an imported or exported file.
 type FormatQuery struct {
 	Format string `query:"format" enum:"csv,jsonl" default:"csv"`
 }
 
-// ImportQuery says what to do with a file.
+// ImportQuery holds the query parameters of an import.
 type ImportQuery struct {
 	FormatQuery
 	DryRun bool   `query:"dry_run" doc:"report the changes without applying them"`
 	Name   string `query:"name" maxLength:"255" doc:"file name to use in error messages"`
 }
 
-// ImportFile passes the request body to read, and answers with its progress.
+// ImportFile returns a response that passes the request body to read and streams its progress.
 func (s *Streamer) ImportFile(in *ImportQuery, read func(p *Reporter, file io.Reader, name string) error) (*huma.StreamResponse, error) {
 	return &huma.StreamResponse{Body: func(hctx huma.Context) {
 		file := s.UploadReader(hctx)
@@ -33,13 +33,13 @@ func (s *Streamer) ImportFile(in *ImportQuery, read func(p *Reporter, file io.Re
 	}}, nil
 }
 
-// UploadReader is the body of a request that is read while it is answered.
+// UploadReader returns a reader for the request body that can be used while the response is being written. It
+// enforces the import size limit and the read timeout.
 func (s *Streamer) UploadReader(hctx huma.Context) io.Reader {
 	r, w := humago.Unwrap(hctx)
 	rc := http.NewResponseController(w)
-	// The answer begins before the file has ended. The connection is used for nothing else
-	// after it: where reading stopped early, the rest of the file would stand before the next
-	// request.
+	// The response starts before the upload ends. The connection must not be reused: if reading stops early, the
+	// rest of the file would precede the next request.
 	hctx.SetHeader("Connection", "close")
 	if err := rc.EnableFullDuplex(); err != nil {
 		s.Log.Debug("cannot stream import progress", "error", err)
@@ -47,7 +47,7 @@ func (s *Streamer) UploadReader(hctx huma.Context) io.Reader {
 	return http.MaxBytesReader(w, io.NopCloser(&deadlineReader{r: r.Body, rc: rc, timeout: s.ReadTimeout()}), int64(s.MaxImport()))
 }
 
-// deadlineReader gives the caller time anew for each part of the body.
+// deadlineReader renews the connection's read deadline before each read.
 type deadlineReader struct {
 	r       io.Reader
 	rc      *http.ResponseController

@@ -16,5 +16,5 @@ type Node interface {
 	Spool() spool.Reader
 	Lists() lists.Reader
 	Directory() directory.Reader
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

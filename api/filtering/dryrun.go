@@ -22,19 +22,19 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// Filter looks at messages that somebody shows it.
+// Filter runs the spam filter on sample messages.
 type Filter interface {
-	// DryRun says what would become of a message. It leaves no trace.
+	// DryRun returns how the filter would treat a message. It stores nothing.
 	DryRun(context.Context, policy.DryRunRequest, policy.Message) (policy.DryRunResult, error)
-	// Train lets all nodes know what somebody says of a message.
+	// Train trains the classifier of all nodes on a message that a user has labeled as spam or ham.
 	Train(context.Context, policy.TrainRequest, policy.Message) error
 }
 
-// Limits of messages that are shown to the filter.
+// Limits for sample messages.
 const (
-	maxSampleBytes       = 64 << 20    // bytes of one
-	MaxConcurrentSamples = 4           // that are in memory at a time
-	dryRunTimeout        = time.Minute // for the look at one, as long as for real mail
+	maxSampleBytes       = 64 << 20    // per message
+	MaxConcurrentSamples = 4           // messages in memory at a time
+	dryRunTimeout        = time.Minute // per message; the same as for real mail
 )
 
 // SampleHandler tests the filter and trains the classifier on sample messages.
@@ -62,7 +62,8 @@ func (h *SampleHandler) Register(a huma.API) {
 		"Train the classifier on a queued, quarantined or removed message as spam or ham", endpoint.ScopeAdmin)), h.trainFromStored)
 }
 
-// DryRunQuery says how a message would come. What it leaves out is taken from the header.
+// DryRunQuery describes the SMTP client and envelope for a filter dry run. Omitted values are taken from the
+// message header.
 type DryRunQuery struct {
 	To     string `query:"to" doc:"envelope recipient"`
 	Domain string `query:"domain" doc:"a customer domain, as an alternative to the to parameter; uses that domain's recipient from the headers, or else its postmaster"`
@@ -127,7 +128,8 @@ func (h *SampleHandler) dryRunFilter(ctx context.Context, in *DryRunQuery) (*hum
 	}}, nil
 }
 
-// forEachMessage gives the messages of a file one by one. The file is read as people save it.
+// forEachMessage calls fn for each message in an uploaded file, such as a saved message or an mbox (see
+// textfile.Messages). It holds one of h.MessageSlots while it runs.
 func (h *SampleHandler) forEachMessage(ctx context.Context, file io.Reader, fn func(policy.Message) error) error {
 	select {
 	case h.MessageSlots <- struct{}{}:

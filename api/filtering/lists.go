@@ -42,13 +42,13 @@ func (h *ListHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/lists", tag, "export-entries", "Export the blocklist and allowlist of the provider or a customer as CSV", endpoint.ScopeRead)), h.exportEntries)
 }
 
-// ListOwner says whose entries are meant.
+// ListOwner holds the query parameters that select the account and domain that own list entries.
 type ListOwner struct {
 	Account string `query:"account" doc:"account that owns the entries; if empty, the provider, or the caller's own account if it has one"`
 	Domain  string `query:"domain" doc:"only entries that apply to this customer domain"`
 }
 
-// ListQuery chooses entries.
+// ListQuery holds the query parameters that filter list entries.
 type ListQuery struct {
 	ListOwner
 	All     bool   `query:"all" doc:"include the entries of all accounts"`
@@ -56,8 +56,8 @@ type ListQuery struct {
 	Pattern string `query:"whom" doc:"only entries that match this sender, domain, client or network"`
 }
 
-// listKey says whose an entry is, and keeps a caller with an account to his own. A domain's entry
-// may be older than the domain's way to another account.
+// listKey returns the key of a list entry, and restricts a caller with an account to that account's entries. An
+// existing entry stays accessible to its account even if its domain has since moved to another account.
 func (h *ListHandler) listKey(c endpoint.Caller, account, domain string, pattern lists.Pattern) (lists.Key, error) {
 	k := lists.Key{Account: c.Account, Pattern: pattern}
 	if account != "" {
@@ -103,7 +103,7 @@ func (h *ListHandler) listEntries(ctx context.Context, in *struct {
 	return endpoint.List(h.Streams, seq, in.Limit, func(e lists.Entry) any { return entryToWire(&e) }), nil
 }
 
-// queryEntries gives those in force that were asked for.
+// queryEntries returns a sequence of the active entries that match a query.
 func (h *ListHandler) queryEntries(c endpoint.Caller, in *ListQuery) (func(errp *error) iter.Seq[lists.Entry], error) {
 	var pattern lists.Pattern
 	if in.Pattern != "" {
@@ -198,8 +198,8 @@ func (h *ListHandler) proposeItem(ctx context.Context, item lists.Item) (*endpoi
 	return &endpoint.Response[wire.ListDone]{Body: wire.ListDone{Entry: *entryToWire(&results[0].Entry), Was: entryToWire(&results[0].Previous)}}, nil
 }
 
-// checkRiskyEntry refuses what whoever says it may not mean: to block a customer of the provider's, or
-// half the world.
+// checkRiskyEntry returns mail.Conflict for an entry that is probably a mistake: its pattern is very broad, or it
+// blocks a customer or the provider's own domain.
 func (h *ListHandler) checkRiskyEntry(c endpoint.Caller, e *lists.Entry) error {
 	needsForce := func(reason string) error {
 		return mail.Fail(mail.Conflict, reason+"; confirm that this is intended (--force)")
@@ -213,7 +213,7 @@ func (h *ListHandler) checkRiskyEntry(c endpoint.Caller, e *lists.Entry) error {
 	dir := h.Node.Directory()
 	if n, ok := e.Pattern.Network(); ok {
 		login, a, err := dir.InNetwork(n)
-		if err != nil || login == "" || !c.CanSee(login) { // what others have is not told
+		if err != nil || login == "" || !c.CanSee(login) { // do not reveal the addresses of other accounts
 			return err
 		}
 		return needsForce(fmt.Sprintf("%s is a fixed IP address of customer %s, whose mail would be rejected", a, login))
@@ -278,7 +278,7 @@ func (h *ListHandler) exportEntries(ctx context.Context, in *ListQuery) (*huma.S
 		}
 		if err = cmp.Or(err, table.Flush()); err != nil {
 			h.Log.Error("list export interrupted", "error", err)
-			panic(http.ErrAbortHandler) // nobody may take it for whole
+			panic(http.ErrAbortHandler) // the client must not mistake the export for a complete one
 		}
 		out.Flush()
 	}}, nil

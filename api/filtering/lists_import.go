@@ -14,7 +14,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// ListImportQuery says what to do with a file of entries.
+// ListImportQuery holds the query parameters of an allowlist or blocklist import.
 type ListImportQuery struct {
 	ListOwner
 	List   string `query:"list" enum:"block,allow" doc:"list for lines that do not specify one; defaults to block"`

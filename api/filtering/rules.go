@@ -17,7 +17,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// RuleStore has the operators' rules; cluster.Node does.
+// RuleStore reads and changes operator rules. cluster.Node implements it.
 type RuleStore interface {
 	command.Proposer
 	Rulebook() rulebook.Reader
@@ -41,14 +41,16 @@ func (h *RuleHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("DELETE", "/rules/{rule}", tag, "remove-rule", "End a rule; suspended mail resumes delivery, and held mail stays on hold until released", endpoint.ScopeAdmin), h.removeRule)
 }
 
-// RulePath names one.
+// RulePath is the path parameter that identifies a rule.
 type RulePath struct {
 	Rule uint64 `path:"rule" doc:"rule number"`
 }
 
 var errNoRules = mail.Fail(mail.NotFound, "rules are not available on this server")
 
-// AllRules gives them with what they keep: in one queue, or with "" in all. One that is damaged is left out.
+// AllRules returns the active rules and the ended rules that still hold mail. Each has its statistics and the
+// number of messages that it holds in queue, or in all queues if queue is empty. Corrupt rules are omitted and
+// reported in corrupt.
 func (h *RuleHandler) AllRules(queue spool.QueueName) (out []wire.Rule, corrupt, err error) {
 	out = []wire.Rule{}
 	if h.Rules == nil {
@@ -66,7 +68,7 @@ func (h *RuleHandler) AllRules(queue spool.QueueName) (out []wire.Rule, corrupt,
 		t, terr := reader.Stats(rules[i].ID)
 		rule := h.ruleToWire(&rules[i])
 		rule.Matched, rule.PutOff, rule.LastMatch, rule.Held = t.Matched, t.Deferred, t.Last.Std(), held[rules[i].ID]
-		if err = cmp.Or(err, terr); !rule.Ended || rule.Held > 0 { // else the leader is about to drop it
+		if err = cmp.Or(err, terr); !rule.Ended || rule.Held > 0 { // otherwise the leader is about to delete the rule
 			out = append(out, rule)
 		}
 	}
@@ -90,7 +92,7 @@ func (h *RuleHandler) listRules(_ context.Context, in *struct {
 	return &endpoint.Response[[]wire.Rule]{Body: rules}, err
 }
 
-// loadRule is for a rule that the list would leave out, too. It does not say what the rule keeps.
+// loadRule returns a rule with its statistics, even if AllRules would omit it. It does not set Held; see countHeld.
 func (h *RuleHandler) loadRule(id uint64) (wire.Rule, error) {
 	if h.Rules == nil {
 		return wire.Rule{}, errNoRules
@@ -103,7 +105,8 @@ func (h *RuleHandler) loadRule(id uint64) (wire.Rule, error) {
 	return out, cmp.Or(err, terr)
 }
 
-// countHeld adds that, looking at so many messages; 0: at all.
+// countHeld adds the number of messages that a rule holds to r.Held. It scans at most limit messages, or all if
+// limit is 0.
 func (h *RuleHandler) countHeld(r *wire.Rule, limit int) (err error) {
 	if !rulebook.Action(r.Action).HoldsMail() {
 		return nil
@@ -124,7 +127,8 @@ func (h *RuleHandler) getRule(_ context.Context, in *RulePath) (*endpoint.Respon
 	return &endpoint.Response[wire.Rule]{Body: r}, err
 }
 
-// parseRule refuses what names an account that there is not: it would match nothing, without a word.
+// parseRule validates and normalizes a new rule. It rejects a rule that names a nonexistent account, because that
+// rule would silently match nothing.
 func (h *RuleHandler) parseRule(in *wire.NewRule) (t rulebook.Spec, err error) {
 	if h.Rules == nil {
 		return t, errNoRules
@@ -156,7 +160,7 @@ func (h *RuleHandler) addRule(ctx context.Context, in *struct{ Body wire.NewRule
 	if err != nil {
 		return nil, err
 	}
-	lifetime, _ := rulebook.ParseLifetime(in.Body.For) // parseRule has read it
+	lifetime, _ := rulebook.ParseLifetime(in.Body.For) // parseRule has validated it
 	r, err := command.Propose(ctx, h.Rules, rulebook.Add{Spec: terms, By: endpoint.CallerOf(ctx).Name, Reason: strings.TrimSpace(in.Body.Reason), Lifetime: lifetime})
 	return &endpoint.Response[wire.Rule]{Body: h.ruleToWire(&r)}, err
 }
@@ -190,15 +194,16 @@ func (h *RuleHandler) extendRule(ctx context.Context, in *struct {
 	}
 	r, err := command.Propose(ctx, h.Rules, rulebook.Extend{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Lifetime: lifetime})
 	if out.Until = r.Until.Std(); err == nil {
-		_ = h.countHeld(&out, 0) // it is done, whatever the count
+		_ = h.countHeld(&out, 0) // the rule was extended even if counting fails
 	}
 	return &endpoint.Response[wire.Rule]{Body: out}, err
 }
 
-// maxCountBeforeResume is how many messages the end of a suspension waits to have counted.
+// maxCountBeforeResume limits how many messages removeRule scans before it ends a suspend rule.
 const maxCountBeforeResume = 10_000
 
-// removeRule is the emergency stop: no count fails it, or keeps it waiting for long.
+// removeRule ends a rule. Operators use it in emergencies, so counting the held messages must neither make it fail
+// nor delay it for long.
 func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
 	RulePath
 	Reason string `query:"reason" maxLength:"200" doc:"reason to record in the audit log"`
@@ -208,7 +213,7 @@ func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
 		return nil, err
 	}
 	suspends := out.Action == string(rulebook.Suspend)
-	if suspends { // first: its mail goes at once
+	if suspends { // count first, because delivery resumes as soon as the rule ends
 		_ = h.countHeld(&out, maxCountBeforeResume)
 	}
 	r, err := command.Propose(ctx, h.Rules, rulebook.Remove{ID: rulebook.ID(in.Rule), By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
@@ -219,7 +224,8 @@ func (h *RuleHandler) removeRule(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.Rule]{Body: out}, err
 }
 
-// DescribeLeftoverHolds says what is wrong with a rule that is Forgotten, and what to do.
+// DescribeLeftoverHolds returns the warning and the advice for a rule that has ended but still holds mail (see
+// wire.Rule.Forgotten).
 func DescribeLeftoverHolds(r *wire.Rule) (finding, advice string) {
 	return fmt.Sprintf("rule %d has ended but still holds %s", r.ID, endpoint.Plural(int(r.Held), "message")),
 		fmt.Sprintf("bsmtpd rule release %d, or bsmtpd queue remove --rule %[1]d", r.ID)

@@ -13,14 +13,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// TrainingQuery says what is taught, and for whom.
+// TrainingQuery holds the query parameters for training the classifier.
 type TrainingQuery struct {
 	Label   string `query:"as" enum:"spam,ham" required:"true"`
 	Account string `query:"account" doc:"train for this account; if empty, train for all accounts, or for the caller's own account if it has one"`
 	Undo    bool   `query:"back" doc:"undo earlier training on these messages"`
 }
 
-// parseTraining is what a caller may teach.
+// parseTraining converts a query to a training request. It checks that a named account exists and is visible to the
+// caller.
 func (h *SampleHandler) parseTraining(ctx context.Context, q *TrainingQuery) (policy.TrainRequest, error) {
 	c := endpoint.CallerOf(ctx)
 	training := policy.TrainRequest{Login: c.Account, Spam: q.Label == wire.Spam, Undo: q.Undo, By: c.Name}
@@ -56,7 +57,7 @@ func (h *SampleHandler) trainFromUpload(ctx context.Context, in *struct {
 				p.Done++
 			case mail.KindOf(err) == mail.Invalid:
 				p.Fail(err.Error())
-			case mail.KindOf(err) == mail.NotFound: // it takes back what was not taught
+			case mail.KindOf(err) == mail.NotFound: // an undo for a message that was never used for training
 				p.Missing++
 			default:
 				return err

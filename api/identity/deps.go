@@ -16,5 +16,5 @@ type Node interface {
 	Policy() policy.Reader
 	Directory() directory.Reader
 	Secrets() credentials.Reader
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

@@ -40,7 +40,7 @@ func (h *SessionHandler) linkExposure(acct *directory.Account) (string, error) {
 		return "", nil
 	case dest.Account == nil || dest.Account.Login != acct.Login:
 		return "the contact address is hosted here and does not belong to the account", nil
-	case dest.InMailbox(): // closed to partners, and never pushed
+	case dest.InMailbox(): // partners cannot read the mailbox, and its mail is never pushed
 		return "", nil
 	case partner != "":
 		return fmt.Sprintf("partner %s can read and reroute mail to the contact address", partner), nil

@@ -18,18 +18,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// OIDCProvider is another server that finds out who the provider's people are (OpenID Connect). What it answers
-// somebody is looked at here and by it: there is no call by which one could vouch for himself.
+// OIDCProvider authenticates staff users with an external OpenID Connect issuer. The authorization response is
+// verified by this server and by the issuer; no endpoint lets a client assert its own identity.
 type OIDCProvider interface {
-	// Enabled reports whether there is one just now.
+	// Enabled reports whether an issuer is currently configured.
 	Enabled() bool
-	// BeginLogin says where somebody proves who he is.
+	// BeginLogin returns the authorization URL at which the user authenticates.
 	BeginLogin(context.Context, wire.Ask) (wire.Asked, error)
-	// Redeem asks the issuer whom it has meant by its answer.
+	// Redeem exchanges an authorization response with the issuer for the user's identity.
 	Redeem(context.Context, wire.Issued) (OIDCIdentity, error)
 }
 
-// OIDCIdentity is somebody whom an issuer knows. Issuer and Subject are who he is; the rest may change.
+// OIDCIdentity is a user authenticated by an OpenID Connect issuer. Issuer and Subject identify the user; the other
+// fields may change between logins.
 type OIDCIdentity struct {
 	Issuer, Subject string
 	Name            string
@@ -37,7 +38,8 @@ type OIDCIdentity struct {
 	AuthTime        time.Time // when the issuer authenticated the user; zero if unknown
 }
 
-// BadCredentialsText is all that a stranger hears of a wrong log-in: neither who there is, nor what is wrong.
+// BadCredentialsText is the error text for a failed password login. It reveals neither whether the user exists nor
+// which credential was wrong.
 const BadCredentialsText = "incorrect username or password"
 
 func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn }) (*endpoint.Response[wire.LoggedIn], error) {
@@ -57,7 +59,7 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 	if err != nil {
 		return nil, err
 	}
-	if totp != nil && req.Passkey == nil { // the device has asked for more than a password
+	if totp != nil && req.Passkey == nil { // a passkey already counts as two factors
 		if req.Code == "" {
 			return h.beginTOTPStep(ctx, start, token)
 		}
@@ -73,7 +75,8 @@ func (h *SessionHandler) logIn(ctx context.Context, in *struct{ Body wire.LogIn 
 	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Token: token, Until: h.Node.Now().Std().Add(start.Lifetime).UTC()}}, nil
 }
 
-// redactLoginError leaves out of an error what a stranger must not learn, and tells how often he may try.
+// redactLoginError replaces the reason for a denied password login with BadCredentialsText. For denied and
+// rate-limited logins, it adds the number of attempts left. Other errors are returned unchanged.
 func (h *SessionHandler) redactLoginError(req *wire.LogIn, clientAddr netip.Addr, err error) error {
 	kind := mail.KindOf(err)
 	if req.Link != "" || req.Issued != nil || req.Passkey != nil || kind != mail.Denied && kind != mail.Limit || h.Auth.IsDisabled(err) {
@@ -87,8 +90,8 @@ func (h *SessionHandler) redactLoginError(req *wire.LogIn, clientAddr netip.Addr
 	return &mail.Error{Kind: kind, Err: &wire.WrongLogIn{Text: text, Tries: wire.Tries{Left: remaining, Wait: int((wait + time.Second - 1) / time.Second)}}}
 }
 
-// authenticate finds who it is by his password, by a link or a passkey that he has, or by another server's word.
-// token is that of the new session.
+// authenticate identifies a user by password, login link, passkey or OpenID Connect, and returns the command that
+// starts their session. token is the token of the new session.
 func (h *SessionHandler) authenticate(ctx context.Context, req *wire.LogIn, token string) (users.StartSession, error) {
 	clientAddr := endpoint.ClientAddr(ctx)
 	start := users.StartSession{Lifetime: CustomerSessionLifetime, Session: users.Session{ClientAddr: addrString(clientAddr)}}
@@ -135,7 +138,8 @@ func (h *SessionHandler) authenticateAccount(ctx context.Context, start *users.S
 	return err
 }
 
-// authenticateLink goes on with a log-in that was offered. One from before a change of the password is over.
+// authenticateLink fills in start from a login link, which was either mailed or returned by beginTOTPStep. A link
+// issued before the last password change is invalid.
 func (h *SessionHandler) authenticateLink(ctx context.Context, start *users.StartSession, link, token string) error {
 	l, err := h.LookupSession(ctx, link)
 	if err != nil {
@@ -208,7 +212,8 @@ func addrString(a netip.Addr) string {
 	return a.String()
 }
 
-// beginTOTPStep lets somebody whose password was right come again with a code.
+// beginTOTPStep returns a short-lived login link to a user whose password was correct. The user completes the login
+// by sending that link with a 2FA code.
 func (h *SessionHandler) beginTOTPStep(ctx context.Context, start users.StartSession, token string) (*endpoint.Response[wire.LoggedIn], error) {
 	if start.LinkDigest != (users.Digest{}) {
 		return nil, mail.Fail(mail.Invalid, "a 2FA code is required")
@@ -220,7 +225,8 @@ func (h *SessionHandler) beginTOTPStep(ctx context.Context, start users.StartSes
 	return &endpoint.Response[wire.LoggedIn]{Body: wire.LoggedIn{Link: token}}, nil
 }
 
-// LookupSession is the one of a token; nil: there is none. Another node may have begun it just now.
+// LookupSession returns the session of a token, or nil if there is none. On a miss it catches up with the cluster
+// and tries again, because another node may have just created the session.
 func (h *SessionHandler) LookupSession(ctx context.Context, token string) (*users.Session, error) {
 	if !strings.HasPrefix(token, sessionTokenPrefix) {
 		return nil, nil
@@ -236,11 +242,12 @@ func (h *SessionHandler) LookupSession(ctx context.Context, token string) (*user
 	return h.Store.Users().Session(digest)
 }
 
+// PasswordChangedError returns the error for a session that a password change has ended.
 func PasswordChangedError() error {
 	return mail.Fail(mail.Denied, "the password has changed; log in with the new password")
 }
 
-// CheckEnabled refuses the customer of an account that is closed, however he has logged in.
+// CheckEnabled returns mail.Denied if an account is disabled. It applies to every login method.
 func CheckEnabled(a *directory.Account) error {
 	if a.Inactive == "" {
 		return nil
@@ -248,7 +255,8 @@ func CheckEnabled(a *directory.Account) error {
 	return mail.Fail(mail.Denied, fmt.Sprintf("account %s is disabled: %s", a.Login, a.Inactive))
 }
 
-// PasswordSetAt is when the password of an account was set; 0: none is kept here.
+// PasswordSetAt returns when an account's password was set, or 0 if it has no local password. created is the
+// account's creation time; the password of a former account with the same login is ignored.
 func PasswordSetAt(secrets credentials.Reader, login mail.Login, created mail.Time) (mail.Time, error) {
 	secret, err := secrets.Secret(relay.Client{Login: login})
 	if err != nil || secret == nil || secret.AccountCreated != created {

@@ -17,7 +17,8 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// minLinkResponseTime is how long it takes to send a letter, or none: no time tells who is known here.
+// minLinkResponseTime is the minimum duration of a login link request, whether or not an email is sent. It keeps
+// the response time from revealing which accounts exist.
 const minLinkResponseTime = time.Second
 
 func (h *SessionHandler) requestLink(ctx context.Context, in *struct{ Body wire.Link }) (*struct{}, error) {
@@ -38,9 +39,12 @@ func (h *SessionHandler) requestLink(ctx context.Context, in *struct{ Body wire.
 	if mail.KindOf(err) == mail.Unavailable {
 		return nil, mail.Fail(mail.Unavailable, "cannot send email at the moment; try again in a minute")
 	}
-	return nil, nil // whoever asks does not learn whom there is
+	return nil, nil // hide other errors, which would reveal which accounts exist
 }
 
+// SendLoginLink emails a login link for the address or account named in req. It does nothing if the account is
+// unknown or disabled. If another user could intercept the link (see linkExposure), it sends a notice without the
+// link.
 func (h *SessionHandler) SendLoginLink(ctx context.Context, req *wire.Link, clientAddr netip.Addr) error {
 	to, principal, acct, err := h.resolveLinkRecipient(req.To)
 	if err != nil || acct == nil || CheckEnabled(acct) != nil {
@@ -70,7 +74,9 @@ func (h *SessionHandler) SendLoginLink(ctx context.Context, req *wire.Link, clie
 	return h.Store.MailLoginLink(ctx, start, acct.Login, to, cmp.Or(req.Locale, string(acct.Locale)), link)
 }
 
-// resolveLinkRecipient finds whom a link is for: the reader of an address, or the contact of an account.
+// resolveLinkRecipient returns where to mail a login link and which principal it logs in. If text is an email
+// address, the link goes there and opens that address's quarantine. If text is a login, the link goes to the
+// account's contact address. acct is nil if there is no recipient.
 func (h *SessionHandler) resolveLinkRecipient(text string) (to mail.Address, principal users.Principal, acct *directory.Account, err error) {
 	text = strings.ToLower(endpoint.ExtractAddress(text))
 	if a, perr := mail.ParseAddress(idn.AddressToASCII(text)); perr == nil && a.Domain() != "" {

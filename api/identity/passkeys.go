@@ -32,7 +32,7 @@ func (h *SessionHandler) RegisterPasskeys(a huma.API) {
 	endpoint.Register(a, endpoint.RequireRecentLogin(endpoint.Operation("DELETE", "/passkeys", tag, "drop-passkeys", "Remove one or all of a user's passkeys", endpoint.ScopeAdmin)), h.removeUserPasskeys)
 }
 
-// relyingParty is where passkeys are good.
+// relyingParty derives the WebAuthn relying party, the site for which passkeys are valid, from the portal URL.
 func (h *SessionHandler) relyingParty() (webauthn.RelyingParty, error) {
 	origin, host := wire.PasskeySite(h.PortalURL())
 	if host == "" {
@@ -41,11 +41,12 @@ func (h *SessionHandler) relyingParty() (webauthn.RelyingParty, error) {
 	return webauthn.RelyingParty{Origin: origin, Host: host}, nil
 }
 
-// loginPurpose is what a question is about that leads to a log-in. One for a new passkey is about the session in
-// which it was asked.
+// loginPurpose is the purpose to which login challenges are bound. A registration challenge is instead bound to the
+// digest of the session that requested it.
 const loginPurpose = "enter"
 
-// challengeKeys are the secrets of the cluster. The one before the newest may have asked just before.
+// challengeKeys returns the two newest cluster secrets, newest first. The older one may have signed a challenge
+// just before the keys were rotated.
 func (h *SessionHandler) challengeKeys() (out [][]byte, err error) {
 	all, err := h.Node.Policy().Keys()
 	if err != nil {
@@ -75,7 +76,8 @@ func (h *SessionHandler) newChallenge(purpose string) (challenge wire.PasskeyQue
 	return wire.PasskeyQuestion{Host: rp.Host, Challenge: webauthn.NewChallenge(keys[0], purpose, [webauthn.RandomBytes]byte(random[:]), h.Node.Now())}, nil
 }
 
-// verifyChallenge is when a question of ours was asked that a browser says it has answered.
+// verifyChallenge checks that the challenge in a browser's client data was issued by this cluster for purpose. It
+// returns the challenge and its issue time.
 func (h *SessionHandler) verifyChallenge(clientData []byte, purpose string) (challenge []byte, issued mail.Time, err error) {
 	keys, err := h.challengeKeys()
 	if err != nil {
@@ -91,7 +93,7 @@ func (h *SessionHandler) beginPasskeyLogin(context.Context, *struct{}) (*endpoin
 	return &endpoint.Response[wire.PasskeyQuestion]{Body: challenge}, err
 }
 
-// authenticatePasskey finds who it is by the answer of a passkey.
+// authenticatePasskey verifies a WebAuthn assertion and fills in start for the passkey's owner.
 func (h *SessionHandler) authenticatePasskey(start *users.StartSession, a *wire.PasskeyAnswer) error {
 	rp, err := h.relyingParty()
 	if err != nil {
@@ -112,7 +114,7 @@ func (h *SessionHandler) authenticatePasskey(start *users.StartSession, a *wire.
 	if err != nil {
 		return err
 	}
-	if signCount > 0 && signCount <= p.SignCount { // those that are kept in several places do not count together
+	if signCount > 0 && signCount <= p.SignCount { // not an error: synced passkeys do not share a counter
 		h.Log.Warn("passkey signature counter did not increase; the passkey may have been cloned, unless it is synced between devices", "who", string(p.Principal), "passkey", p.Name, "from", start.Session.ClientAddr)
 	}
 	start.Passkey, start.ChallengeTime, start.SignCount = p.Digest, issued, signCount
@@ -151,15 +153,16 @@ func (h *SessionHandler) prepareAccountSession(start *users.StartSession) error 
 	return err
 }
 
-// userHandle is what passkeys call somebody: "The user handle MUST NOT contain personally identifying information"
-// (Web Authentication, section 14.6.1).
+// userHandle returns the WebAuthn user handle of a principal. It is a hash because "The user handle MUST NOT
+// contain personally identifying information" (Web Authentication, section 14.6.1).
 func userHandle(principal users.Principal, ownerCreated mail.Time) []byte {
 	sum := sha256.Sum256(fmt.Appendf(nil, "passkeys of %s since %d", principal, ownerCreated))
 	return sum[:]
 }
 
-// sessionForPasskeys is the session of somebody who may have passkeys. Whoever reads an address shows each time that he
-// still does, and for whom another server vouches has them there.
+// sessionForPasskeys returns the caller's session, or an error if the caller may not have passkeys. A quarantine
+// user must prove at each login that they still receive mail at the address. An OpenID Connect user registers
+// passkeys with the issuer.
 func sessionForPasskeys(ctx context.Context) (*users.Session, error) {
 	session, err := callerSession(ctx)
 	if err == nil && session.Principal.User() == "" && session.Principal.Account() == "" {
@@ -184,7 +187,7 @@ func (h *SessionHandler) beginPasskeyRegistration(ctx context.Context, _ *struct
 	return &endpoint.Response[wire.NewPasskeyQuestion]{Body: out}, endpoint.IgnoreCorrupt(err)
 }
 
-// passkeysOf leaves out what an older account of that name had.
+// passkeysOf yields a principal's passkeys, omitting those of a former account or user with the same name.
 func (h *SessionHandler) passkeysOf(principal users.Principal, ownerCreated mail.Time, errp *error) iter.Seq[users.Passkey] {
 	return func(yield func(users.Passkey) bool) {
 		for p := range h.Store.Users().Passkeys(principal, errp) {

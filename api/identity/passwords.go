@@ -17,11 +17,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// PasswordHasher is what the API needs of the desk where customers sign in.
+// PasswordHasher generates and hashes passwords. It is the part of auth.Authenticator that the API needs to set
+// them.
 type PasswordHasher interface {
-	// GenerateSecret makes up a password.
+	// GenerateSecret returns a random password.
 	GenerateSecret() string
-	// HashPassword makes the form in which one is kept.
+	// HashPassword returns the stored form of a password.
 	HashPassword(ctx context.Context, password string, scram, generated bool) (pwhash.Hash, error)
 }
 
@@ -163,10 +164,10 @@ func validatePassword(login mail.Login, password string) error {
 	return nil
 }
 
-// importHash is the form in which a password of another system is kept at first. What stood there in
-// clear does not here.
+// importHash converts a password hash from another system to the form in which it is initially stored. A cleartext
+// password is hashed.
 //
-// Only operators may supply a hash: it sets the cost of each login, and evades the password rules.
+// Only operators may supply a hash, because it determines the cost of each login and bypasses the password rules.
 func (h *PasswordHandler) importHash(ctx context.Context, text string) (pwhash.Hash, error) {
 	if c := endpoint.CallerOf(ctx); c.Account != "" || c.Partner != "" {
 		return "", mail.Fail(mail.Denied, "hash: only an operator may supply a password hash; send the password itself")

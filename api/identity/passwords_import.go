@@ -22,7 +22,7 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// PasswordImportQuery says what to do with a file of passwords.
+// PasswordImportQuery holds the query parameters of a password import.
 type PasswordImportQuery struct {
 	DryRun bool   `query:"dry_run" doc:"report the changes without applying them"`
 	Name   string `query:"name" maxLength:"255" doc:"file name to use in error messages"`
@@ -71,9 +71,9 @@ type passwordImporter struct {
 	ctx   context.Context
 	file  *endpoint.ImportedFile
 	batch []credentials.Item
-	lines []int // of batch
+	lines []int // the line number of each item in batch
 
-	warned bool // that existing passwords are replaced
+	warned bool // the warning about replacing existing passwords was sent
 }
 
 // passwordAssignment makes any two lines for one account conflict, whatever their passwords.
@@ -81,8 +81,8 @@ func passwordAssignment(login mail.Login, line int) endpoint.Assignment {
 	return endpoint.Assignment{Key: "account " + string(login), Value: strconv.Itoa(line)}
 }
 
-// findConflicts is the first pass. Locked and invalid lines count too: the remaining line's password
-// would open the mail of their users.
+// findConflicts makes the first pass over the file, to find accounts that appear on several lines. Locked and
+// invalid lines count too, because the password on the remaining line would give access to their users' mail.
 func (imp *passwordImporter) findConflicts() error {
 	for line, err := range pwhash.ReadFile(imp.file.Open(), nil) {
 		if lineErr := new(textfile.Error); errors.As(err, &lineErr) && lineErr.Fatal {
@@ -107,7 +107,7 @@ func (imp *passwordImporter) add(line pwhash.Line) error {
 		err = imp.file.Conflicts.Check(line.Number, passwordAssignment(acct.Login, line.Number))
 	}
 	switch {
-	case errors.Is(hashErr, pwhash.ErrLocked) && (acct == nil || err == nil): // as most of a shadow file are
+	case errors.Is(hashErr, pwhash.ErrLocked) && (acct == nil || err == nil): // most entries of a shadow file are locked
 		if acct != nil {
 			imp.file.WarnTo(imp.Reporter)(line.Number, fmt.Sprintf("%s: %v; the account is not changed", line.Name, hashErr))
 		}
@@ -142,7 +142,7 @@ func (imp *passwordImporter) add(line pwhash.Line) error {
 	return nil
 }
 
-// lookupAccount is that of a login, or of an address at the provider's domains.
+// lookupAccount returns the account for a login, or for an email address at one of the provider's domains.
 func (imp *passwordImporter) lookupAccount(name string) (*directory.Account, error) {
 	dir := imp.h.Node.Directory()
 	if strings.Contains(name, "@") {

@@ -18,15 +18,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// How long log-ins last.
+// Lifetimes of sessions and login links.
 const (
-	staffSessionLifetime    = 8 * time.Hour // of the provider's people, who see everything
+	staffSessionLifetime    = 8 * time.Hour // shorter, because staff can see all accounts
 	CustomerSessionLifetime = 12 * time.Hour
-	totpStepLifetime        = 5 * time.Minute // between the password and the code
+	totpStepLifetime        = 5 * time.Minute // time allowed between entering the password and the 2FA code
 	LinkLifetime            = 30 * time.Minute
 )
 
-// sessionTokenPrefix marks the tokens of sessions, so that no other token is looked for among them.
+// sessionTokenPrefix starts every session token, so that other tokens need no session lookup.
 const sessionTokenPrefix = "session_"
 
 // SessionHandler serves portal logins and sessions, including login links, second factors and passkeys.
@@ -62,7 +62,7 @@ func (h *SessionHandler) RegisterSessions(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("POST", "/accounts/{login}/visits", "accounts", "visit-account", "View the portal as a customer for the rest of the session; this is recorded in the account's audit log", endpoint.ScopeRead), h.viewAccount)
 }
 
-// newToken draws a token, and gives what is kept of it.
+// newToken returns a random session token and its digest. Only the digest is stored.
 func (h *SessionHandler) newToken() (string, users.Digest) {
 	token := sessionTokenPrefix + h.Hasher.GenerateSecret()
 	return token, sha256.Sum256([]byte(token))
@@ -74,7 +74,8 @@ func (h *SessionHandler) listSessions(_ context.Context, in *struct {
 	return h.streamSessions(users.Principal(in.Principal), 0), nil
 }
 
-// streamSessions lists sessions. A non-zero of omits those of former accounts with the same name.
+// streamSessions lists the unexpired sessions of a principal. A nonzero ownerCreated omits the sessions of former
+// accounts with the same name.
 func (h *SessionHandler) streamSessions(principal users.Principal, ownerCreated mail.Time) *huma.StreamResponse {
 	reader, now := h.Store.Users(), h.Node.Now()
 	return endpoint.List(h.Streams, func(errp *error) iter.Seq[users.Session] {
@@ -174,7 +175,7 @@ func (h *SessionHandler) getMe(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	return &endpoint.Response[wire.Me]{Body: out}, nil
 }
 
-// callerSession is the session of who makes a call.
+// callerSession returns the caller's login session, or an error if the caller has none.
 func callerSession(ctx context.Context) (*users.Session, error) {
 	if session := endpoint.CallerOf(ctx).Session; session != nil {
 		return session, nil

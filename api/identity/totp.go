@@ -15,15 +15,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// TOTPProvider are those of a second factor.
+// TOTPProvider generates the secrets and verifies the codes for two-factor authentication.
 type TOTPProvider interface {
 	NewTOTPSecret() credentials.Cleartext
 	NewRecoveryCodes() []string
-	// TOTPStep says for which step of time a code is right; 0: for none near now.
+	// TOTPStep returns the TOTP time step for which code is valid, or 0 if it matches no step close to now.
 	TOTPStep(secret credentials.Cleartext, code string, now time.Time) uint64
 }
 
-// LookupTOTP is the second factor of somebody; nil: he has none.
+// LookupTOTP returns a principal's two-factor record, or nil if there is none. It ignores the record of a former
+// account or user with the same name.
 func LookupTOTP(reader users.Reader, principal users.Principal, ownerCreated mail.Time) (*users.TOTP, error) {
 	totp, err := reader.TOTP(principal)
 	if totp != nil && totp.OwnerCreated != ownerCreated {
@@ -73,7 +74,7 @@ func (h *SessionHandler) newTOTP(ctx context.Context, _ *struct{}) (*endpoint.Re
 	return &endpoint.Response[wire.Factor]{Body: wire.Factor{Secret: secret, URL: wire.FactorURL(h.Hostname, name, secret)}}, nil
 }
 
-// sessionForTOTP is the session of somebody who may have a second factor.
+// sessionForTOTP returns the caller's session, or an error if the caller cannot use two-factor authentication.
 func sessionForTOTP(ctx context.Context) (*users.Session, error) {
 	session, err := callerSession(ctx)
 	if err == nil && session.Principal.User() == "" && session.Principal.Account() == "" {

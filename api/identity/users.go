@@ -22,21 +22,22 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// UserStore keeps who may look at the pages, and who is logged in. Errors are *mail.Error.
+// UserStore stores portal users and their sessions. Errors are *mail.Error.
 type UserStore interface {
 	command.Proposer
 	Users() users.Reader
 	StartSession(context.Context, users.StartSession) error
 
-	// Ready says why nobody can log in just now, and Letters why no letter can have a link.
+	// Ready returns an error if logins are currently impossible. CheckLoginLinks returns an error if login links
+	// cannot be mailed.
 	Ready() error
 	CheckLoginLinks() error
-	// MailLoginLink sends a letter with a link. to is who reads it, login whose customer he is.
-	// If link is empty, the notice explains why no link can be sent to that address.
+	// MailLoginLink emails a login link to the address to, on behalf of the account login. If link is empty, the
+	// notice explains why no link can be sent to that address.
 	MailLoginLink(ctx context.Context, start users.StartSession, login mail.Login, to mail.Address, locale, link string) error
 }
 
-// Authenticator finds out who gives a name and a password.
+// Authenticator verifies usernames and passwords, and rate limits failed attempts.
 type Authenticator interface {
 	Check(ctx context.Context, name, password string, clientAddr netip.Addr) (relay.Client, error)
 	// Authenticate is Check for a login that opens a session.
@@ -44,19 +45,20 @@ type Authenticator interface {
 	// Recheck returns mail.Denied if RADIUS no longer accepts the password of a session that began at opened.
 	Recheck(ctx context.Context, login mail.Login, password credentials.Cleartext, opened time.Time) error
 	CheckUser(ctx context.Context, name string, hash pwhash.Hash, password string, clientAddr netip.Addr) error
-	// CheckCode runs the check of a second-factor code under the wrong-password limit. login is an
-	// account's, or "person/NAME".
+	// CheckCode runs check, which verifies a 2FA code, under the rate limit for wrong passwords. login is an
+	// account's login or "person/NAME".
 	CheckCode(ctx context.Context, login mail.Login, clientAddr netip.Addr, check func() error) error
 	LimitMailRequest(clientAddr netip.Addr) error
-	// RemainingAttempts says how often a name and a wrong password may still be given, and when there is another try
-	// once there is none; -1: nobody counts.
+	// RemainingAttempts returns how many more wrong passwords are allowed for a name and client address, or -1 if
+	// there is no limit. When none remain, wait is the time until the next attempt is allowed.
 	RemainingAttempts(name string, clientAddr netip.Addr) (remaining int, wait time.Duration)
-	// IsDisabled reports an error of Check that says that the password was right, but the account is closed.
+	// IsDisabled reports whether an error from Check means that the password was correct but the account is
+	// disabled.
 	IsDisabled(error) bool
 	TOTPProvider
 }
 
-// UserPath names a person.
+// UserPath is the path parameter that identifies a portal user.
 type UserPath struct {
 	Name string `path:"name" example:"marloes"`
 }
@@ -98,7 +100,7 @@ func (h *UserHandler) getUser(_ context.Context, in *UserPath) (*endpoint.Respon
 }
 
 func (h *UserHandler) userToWire(user *users.User) wire.Person {
-	totp, _ := h.Store.Users().TOTP(users.UserPrincipal(user.Name)) // whoever logs in hears of the error
+	totp, _ := h.Store.Users().TOTP(users.UserPrincipal(user.Name)) // an error is reported when the user logs in
 	return wire.Person{Name: user.Name, Role: string(user.Role), Mail: user.Email, Closed: user.Disabled, Factor: totp != nil && totp.OwnerCreated == user.Created, Made: user.Created.Std(), Since: user.PasswordSetAt.Std()}
 }
 
@@ -149,8 +151,8 @@ func (h *UserHandler) removeUser(ctx context.Context, in *struct {
 	return nil, command.Do(ctx, h.Store, users.Remove{Name: in.Name, By: endpoint.CallerOf(ctx).Name, Reason: in.Reason})
 }
 
-// checkSelfLockout keeps an operator from shutting himself out, and with him perhaps the last one. On the admin
-// socket he has no name here, and may.
+// checkSelfLockout prevents an operator from removing their own access, since they may be the last operator. The
+// check does not apply to the admin socket, whose callers are not portal users.
 func checkSelfLockout(c endpoint.Caller, name string, losesAccess bool) error {
 	if losesAccess && c.Session != nil && c.Session.Principal == users.UserPrincipal(name) {
 		return mail.Fail(mail.Conflict, "you cannot remove your own access; ask another operator, or use \"bsmtpd user\" on the server")
@@ -165,7 +167,8 @@ func validateUserPassword(name, password string) error {
 	return validatePassword(mail.Login(name), password)
 }
 
-// changePassword is for people; customers change their account's.
+// changePassword changes the password of the calling staff user or partner. Customers use
+// PasswordHandler.setPassword instead.
 func (h *UserHandler) changePassword(ctx context.Context, in *struct{ Body wire.OwnPassword }) (*struct{}, error) {
 	session, err := callerSession(ctx)
 	if err != nil {
@@ -192,7 +195,8 @@ func (h *UserHandler) changePassword(ctx context.Context, in *struct{ Body wire.
 	return nil, command.Do(ctx, h.Store, c)
 }
 
-// oldPasswordError tells of a wrong one in the words of who changes it.
+// oldPasswordError converts an authentication failure during a password change to the validation error
+// wire.WrongOld.
 func oldPasswordError(err error) error {
 	if mail.KindOf(err) == mail.Denied {
 		return mail.Fail(mail.Invalid, wire.WrongOld)

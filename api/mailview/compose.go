@@ -18,29 +18,29 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// Bounds of what is written.
+// Limits for composed messages.
 const (
-	MaxDraftBytes  = 256 << 10 // bytes of text
-	maxQuotedBytes = 32 << 10  // of them, what an answer begins with
+	MaxDraftBytes  = 256 << 10 // size of the body text
+	maxQuotedBytes = 32 << 10  // size of the text quoted in a reply
 	maxRecipients  = 100
 	maxReferences  = 20
 )
 
-// Message is a message that is ready to leave.
+// Message is a composed message with its envelope, ready for submission.
 type Message struct {
 	From      mail.Address
-	To        []mail.Address // each once
-	MessageID string         // Message-ID: the same for the same draft, and another when a letter of it is
+	To        []mail.Address // envelope recipients, without duplicates
+	MessageID string         // derived from the draft: identical drafts get the same ID, and any edit changes it
 	Data      []byte
 }
 
-// nameAddr is an address with its name.
+// nameAddr is an email address with a display name.
 type nameAddr struct {
 	name    string
 	address mail.Address
 }
 
-// String is how he stands in a header. No name ends a line there.
+// String formats the address for a header field. The display name is encoded, so it cannot inject a line break.
 func (a nameAddr) String() string {
 	if a.name == "" {
 		return string(a.address)
@@ -49,7 +49,7 @@ func (a nameAddr) String() string {
 	return foldEncodedWords(name) + "<" + string(a.address) + ">"
 }
 
-// foldEncodedWords gives each encoded word a line.
+// foldEncodedWords folds a header value so that each MIME encoded-word is on its own line.
 func foldEncodedWords(encoded string) string {
 	return strings.ReplaceAll(encoded, "?= =?", "?=\r\n =?")
 }
@@ -58,13 +58,13 @@ func fieldError(field, format string, args ...any) error {
 	return mail.Fail(mail.Invalid, field+": "+fmt.Sprintf(format, args...))
 }
 
-// parseAddresses reads what was typed into a field.
+// parseAddresses parses an address list typed into a form. field names the form field in errors.
 func parseAddresses(field, input string) (out []nameAddr, err error) {
 	if input = strings.Trim(idn.StripInvisible(input), ",; \t"); input == "" {
 		return nil, nil
 	}
 	parsed, err := netmail.ParseAddressList(input)
-	if err != nil { // Outlook has taught people that
+	if err != nil { // Outlook users separate addresses with semicolons
 		parsed, err = netmail.ParseAddressList(strings.ReplaceAll(input, ";", ","))
 	}
 	if err != nil {
@@ -83,7 +83,8 @@ func parseAddresses(field, input string) (out []nameAddr, err error) {
 
 var messageIDRE = regexp.MustCompile(`<[!-;=?-~]{1,250}>`)
 
-// parseReferences are the Message-IDs in a text; of many the first and the last ones (RFC 5537 section 3.4.4).
+// parseReferences returns the Message-IDs in text. If there are more than maxReferences, it keeps the first one and
+// the most recent ones (RFC 5537 section 3.4.4).
 func parseReferences(text string) []string {
 	ids := messageIDRE.FindAllString(text, -1)
 	if len(ids) > maxReferences {
@@ -92,8 +93,8 @@ func parseReferences(text string) []string {
 	return ids
 }
 
-// Compose makes a message of a draft. Its errors are mail.Invalid, and begin with the field that is wrong.
-// Whether its author may call himself so is for the caller to say.
+// Compose builds a message from a draft. Its errors are mail.Invalid and start with the name of the invalid field.
+// The caller must check that the user may send from the From address.
 func Compose(d wire.Draft, now time.Time) (*Message, error) {
 	var addrLists [3][]nameAddr
 	for i, f := range [][2]string{{"from", d.From}, {"to", d.To}, {"cc", d.Cc}} {
@@ -141,15 +142,15 @@ func Compose(d wire.Draft, now time.Time) (*Message, error) {
 		writeHeader("References", strings.Join(values, "\r\n "))
 	}
 	b.WriteString("MIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: quoted-printable\r\n\r\n")
-	body := quotedprintable.NewWriter(&b) // into memory: it cannot fail
+	body := quotedprintable.NewWriter(&b) // writes to a bytes.Buffer cannot fail
 	body.Write([]byte(strings.TrimRight(strings.ToValidUTF8(d.Text, "\uFFFD"), "\r\n") + "\n"))
 	body.Close()
 	msg.Data = b.Bytes()
 	return msg, nil
 }
 
-// Reply begins the answer to a message: all but who writes it. all: it is for the other recipients, too.
-// own says which addresses are those of who answers.
+// Reply returns a draft reply to msg, whose header is h. If replyAll is true, the other recipients are added to Cc.
+// isOwn reports whether an address belongs to the replying user. From is left empty unless the user wrote msg.
 func Reply(msg *wire.Letter, h mimeparse.Header, replyAll bool, isOwn func(mail.Address) bool) wire.Draft {
 	d := wire.Draft{Subject: msg.Subject, Text: quote(msg.Text)}
 	if !strings.HasPrefix(strings.ToLower(d.Subject), "re:") {
@@ -162,7 +163,8 @@ func Reply(msg *wire.Letter, h mimeparse.Header, replyAll bool, isOwn func(mail.
 		}
 		d.References = strings.Join(parseReferences(parents+id[0]), " ")
 	}
-	// Others in his domains are colleagues, and are answered as anybody is.
+	// Only the user's own address is excluded. Other addresses in the account's domains belong to colleagues, who
+	// get the reply like any other recipient.
 	seen := map[string]bool{}
 	formatList := func(addrs []wire.Correspondent) string {
 		var out []string
@@ -177,7 +179,7 @@ func Reply(msg *wire.Letter, h mimeparse.Header, replyAll bool, isOwn func(mail.
 	if len(to) == 0 {
 		to = []wire.Correspondent{msg.From}
 	}
-	if a, err := mail.ParseAddress(msg.From.Address); msg.Recipient == "" && err == nil && isOwn(a) { // he has written it himself
+	if a, err := mail.ParseAddress(msg.From.Address); msg.Recipient == "" && err == nil && isOwn(a) { // a reply to the user's own message
 		to, self, d.From = msg.To, msg.From.Address, FormatAddress(msg.From)
 	}
 	d.To = formatList(to)
@@ -187,7 +189,7 @@ func Reply(msg *wire.Letter, h mimeparse.Header, replyAll bool, isOwn func(mail.
 	return d
 }
 
-// FormatAddress is somebody as people would type him.
+// FormatAddress formats a correspondent as a user would type it: "Name" <address>, without MIME encoding.
 func FormatAddress(p wire.Correspondent) string {
 	if p.Name == "" {
 		return p.Address

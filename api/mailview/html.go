@@ -16,26 +16,27 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// Bounds of a message as a page. Pictures that do not fit can be saved, as all files can.
+// Limits for rendering a message as HTML. Images that exceed them can still be downloaded as attachments.
 const (
-	maxHTMLBytes  = 1 << 20 // bytes of HTML
-	maxImageBytes = 6 << 20 // bytes of its own pictures that are kept; and that are written, for one may stand many times
-	maxLinkText   = 300     // bytes that are looked at
+	maxHTMLBytes  = 1 << 20 // total size of the text and HTML parts
+	maxImageBytes = 6 << 20 // total size of inline images; applied again on output, because an image may be repeated
+	maxLinkText   = 300     // bytes of a link's text that are checked for a hostname
 )
 
-// pageHeader is white in the dark, too: mail says the colour of its letters, and not that of its paper.
+// pageHeader starts every rendered page. The background is white even in dark mode, because messages often set a
+// text color but no background color.
 const pageHeader = `<!doctype html><html><head><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">` +
 	`<meta name="referrer" content="no-referrer"><meta http-equiv="x-dns-prefetch-control" content="off"><title>Mail</title><style>` +
 	`body{margin:1rem;background:#fff;color:#17232a;font:1rem/1.5 system-ui,sans-serif;overflow-wrap:break-word}` +
 	`img{max-width:100%;object-fit:contain}pre{white-space:pre-wrap}blockquote{margin-left:0;padding-left:1rem;border-left:3px solid #dde4e7}` +
 	`</style></head><body>`
 
-// Sanitizer makes HTML harmless. It is the first of two walls; wire.LetterPolicy is the other. Many may use
-// one at a time.
+// Sanitizer removes unsafe content from HTML. It is the first line of defense; the Content Security Policy of
+// wire.LetterPolicy is the second. It is safe for concurrent use.
 type Sanitizer struct{ policy *bluemonday.Policy }
 
-// NewSanitizer makes one that leaves text, tables, links and pictures. Their addresses and styles are
-// looked at once more while the page is written.
+// NewSanitizer returns a Sanitizer that keeps text, tables, links and images. Their URLs and styles are filtered
+// separately by Page.Write.
 func NewSanitizer() *Sanitizer {
 	p := bluemonday.NewPolicy()
 	elements := strings.Fields(`a abbr address article aside b bdi big blockquote br caption center cite code col colgroup dd del div dl dt em
@@ -45,22 +46,22 @@ func NewSanitizer() *Sanitizer {
 	p.AllowNoAttrs().OnElements(elements...)
 	p.AllowAttrs(strings.Fields("align valign width height bgcolor color face size border cellpadding cellspacing colspan rowspan span start dir lang")...).
 		Matching(regexp.MustCompile(`^[\pL\pN #%,.'_-]{1,100}$`)).Globally()
-	p.AllowAttrs("style").Globally() // see style: bluemonday's own look at one can be made to take for ever
+	p.AllowAttrs("style").Globally() // see sanitizeStyle; crafted CSS can make bluemonday's own check hang
 	p.AllowAttrs("href").OnElements("a")
 	p.AllowAttrs("src", "alt").OnElements("img")
 	p.SkipElementsContent("svg", "math", "template")
 	return &Sanitizer{p}
 }
 
-// Page is a message that is ready to be written as HTML.
+// Page is a parsed message that is ready to be rendered as HTML.
 type Page struct {
 	sanitizer *Sanitizer
 	segments  []segment
-	images    map[string][]byte // by Content-ID
+	images    map[string][]byte // keyed by Content-ID
 	truncated bool
 }
 
-// Page reads a message, of which no part was asked for yet.
+// Page reads the text parts and inline images of m. The caller must not have called m.Next.
 func (s *Sanitizer) Page(m *mimeparse.Message) (*Page, error) {
 	page := &Page{sanitizer: s, images: map[string][]byte{}}
 	textBudget, imageBudget := maxHTMLBytes, maxImageBytes
@@ -79,7 +80,7 @@ func (s *Sanitizer) Page(m *mimeparse.Message) (*Page, error) {
 		case p.isInlineText():
 			page.segments = append(page.segments, segment{text: p.ReadText(min(textBudget, maxTextBytes)).Text, group: p.group, outsideParts: p.Kind == mimeparse.Outside})
 		case id != "" && len(id) <= maxName && page.images[id] == nil && sniffImageType(p.Peek(16)) != "":
-			if data, _ := io.ReadAll(io.LimitReader(p, int64(imageBudget)+1)); len(data) <= imageBudget { // the message has the error
+			if data, _ := io.ReadAll(io.LimitReader(p, int64(imageBudget)+1)); len(data) <= imageBudget { // m.Err reports read errors
 				page.images[id], imageBudget = data, imageBudget-len(data)
 			}
 		}
@@ -90,8 +91,8 @@ func (s *Sanitizer) Page(m *mimeparse.Message) (*Page, error) {
 	return page, m.Err()
 }
 
-// sniffImageType goes by how a picture begins, not by what its sender says. Empty: it is none that is only
-// a picture; an SVG is a document.
+// sniffImageType returns the media type of a PNG, JPEG, GIF or WebP image, based on its content rather than the
+// type that the sender declared. It returns "" for anything else, including SVG, which is a document format.
 func sniffImageType(data []byte) string {
 	if t := http.DetectContentType(data); slices.Contains([]string{"image/png", "image/jpeg", "image/gif", "image/webp"}, t) {
 		return t
@@ -99,7 +100,8 @@ func sniffImageType(data []byte) string {
 	return ""
 }
 
-// Write writes it. Without remotePictures nothing in it names a place from which a browser would load.
+// Write renders the page to dst. Unless remoteImages is true, the output contains nothing that makes a browser load
+// a remote resource.
 func (p *Page) Write(dst io.Writer, remoteImages bool) error {
 	w := &pageWriter{Writer: bufio.NewWriter(dst), images: p.images, allowRemote: remoteImages, imageBudget: maxImageBytes}
 	w.WriteString(pageHeader)
@@ -117,17 +119,18 @@ func (p *Page) Write(dst io.Writer, remoteImages bool) error {
 	return w.Flush()
 }
 
-// pageWriter keeps its first error for Flush.
+// pageWriter writes the HTML of a Page. Flush returns the first write error.
 type pageWriter struct {
 	*bufio.Writer
 	images      map[string][]byte
 	allowRemote bool
 	imageBudget int
 
-	linkHost, linkText string // of the link that has begun
+	linkHost, linkText string // target host and text of the open <a> element
 }
 
-// writeSanitized writes what the policy has left. Every address in the page is one that is written here.
+// writeSanitized writes HTML that has passed the bluemonday policy, and filters its URLs and styles. Every URL in
+// the page goes through this function.
 func (w *pageWriter) writeSanitized(source string) {
 	z := html.NewTokenizer(strings.NewReader(source))
 	for z.Next() != html.ErrorToken {
@@ -191,7 +194,8 @@ func (w *pageWriter) writeHref(rawURL string) {
 
 var hostnameRE = regexp.MustCompile(`^(?:https?://)?(?:www\.)?([\pL\pN-]+(?:\.[\pL\pN-]+)*\.\pL{2,})(?:[/:?#]|$)`)
 
-// endLink tells where a link leads whose text names another site.
+// endLink finishes the current link. If the link text names a different site than the target, it appends the real
+// host.
 func (w *pageWriter) endLink() {
 	if match := hostnameRE.FindStringSubmatch(strings.ToLower(sanitizeLine(w.linkText, maxLinkText))); match != nil && !strings.HasSuffix("."+w.linkHost, "."+match[1]) {
 		w.WriteString(" <small>[→ " + html.EscapeString(sanitizeLine(w.linkHost, maxName)) + "]</small>")
@@ -201,7 +205,8 @@ func (w *pageWriter) endLink() {
 
 var dataImageRE = regexp.MustCompile(`^data:image/(?:png|jpeg|gif|webp);base64,`)
 
-// writeImageSrc puts the message's own into the page: a frame without an origin sends no cookie for them.
+// writeImageSrc writes the src attribute of an image, if the image is allowed. The message's own (cid:) images are
+// embedded as data URLs, because a frame with an opaque origin would not send the cookie needed to fetch them.
 func (w *pageWriter) writeImageSrc(rawURL string) {
 	switch scheme, id, _ := strings.Cut(rawURL, ":"); {
 	case strings.EqualFold(scheme, "cid"):
@@ -225,7 +230,8 @@ func (w *pageWriter) writeImageSrc(rawURL string) {
 	}
 }
 
-// remoteImageURL is the address of a picture elsewhere, by TLS; empty: it is none.
+// remoteImageURL returns the URL of a remote image, upgraded to HTTPS, or "" if rawURL is not a remote HTTP or
+// HTTPS URL.
 func remoteImageURL(rawURL string) string {
 	u, err := url.Parse(strings.TrimSpace(rawURL))
 	if err != nil || u.Host == "" || u.Scheme != "" && u.Scheme != "http" && u.Scheme != "https" {
@@ -238,11 +244,12 @@ func remoteImageURL(rawURL string) string {
 var (
 	cssPropertyRE = regexp.MustCompile(`^(?:(?:background|border|font|list-style|margin|padding|text)(?:-[a-z-]+)?|(?:max-|min-)?(?:width|height)|` +
 		`clear|color|direction|display|float|letter-spacing|line-height|opacity|overflow|table-layout|vertical-align|visibility|white-space|word-break)$`)
-	// Brackets stand behind the names of colours alone, so nothing is loaded or reckoned.
+	// Parentheses are allowed only in color functions, which rules out url() and computed values.
 	cssValueRE = regexp.MustCompile(`^(?:[\pL\pN\s#%,.'"!/_-]|(?:rgb|hsl)a?\([\d\s%,./]*\))+$`)
 )
 
-// sanitizeStyle keeps what says how something looks.
+// sanitizeStyle returns the declarations of a style attribute that have an allowed presentational property and a
+// safe value.
 func sanitizeStyle(css string) string {
 	var allowed []string
 	for decl := range strings.SplitSeq(css, ";") {

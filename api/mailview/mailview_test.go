@@ -36,7 +36,7 @@ func read(t testing.TB, raw string) (l wire.Letter) {
 
 var sanitizer = NewSanitizer()
 
-// renderPage is what stands in the body of one.
+// renderPage renders a raw message and returns the content of the HTML body element.
 func renderPage(t testing.TB, raw string, remote bool) string {
 	t.Helper()
 	p, err := sanitizer.Page(open(raw))
@@ -57,12 +57,12 @@ const (
 	svgPart    = "Content-Type: image/png\r\nContent-ID: <svg>\r\n\r\n<svg onload='x()'/>"
 )
 
-// assertSafeHTML fails unless a browser finds nothing in a page that runs or loads.
+// assertSafeHTML fails the test if page contains anything that a browser would execute or load.
 func assertSafeHTML(t testing.TB, page string) {
 	t.Helper()
 	root, err := html.Parse(strings.NewReader(page))
 	if err != nil {
-		return // too deep for this parser
+		return // nested too deeply for this parser
 	}
 	for n := range root.Descendants() {
 		if n.Type != html.ElementNode {
@@ -142,7 +142,7 @@ func TestRealMailShowsSomething(t *testing.T) {
 		filepath.WalkDir(external.Path(t, "corpus/"+dir), func(path string, _ fs.DirEntry, _ error) error {
 			data, err := os.ReadFile(path)
 			if err != nil {
-				return nil // a folder
+				return nil // a directory
 			}
 			text := string(data)
 			l := read(t, text)

@@ -1,7 +1,9 @@
-// Package mailview turns messages into what webmail shows, and what people type there into messages.
+// Package mailview parses messages for display in webmail, and composes messages from drafts. Read extracts the
+// text and attachment list, a Sanitizer renders a message as an HTML Page, a Search matches messages against search
+// terms, and Compose builds a Message.
 //
-// It knows nothing of folders, or of who asks: that is the API's. Whatever a message is, something of it
-// is shown, and memory is bounded; errors are those of the reader that has its text.
+// Folders and authorization are left to the API handlers. Even a malformed message yields something to display, and
+// memory use is bounded. Reading a message fails only if the underlying reader fails.
 package mailview
 
 import (
@@ -17,16 +19,17 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// Bounds of what is told of one message.
+// Limits on what is returned for one message.
 const (
-	maxTextBytes       = 256 << 10 // bytes of its plain texts, and as many of those in HTML
+	maxTextBytes       = 256 << 10 // applies separately to plain text and to text extracted from HTML
 	maxAttachments     = 500
-	maxHeaderAddresses = 100 // of one field
+	maxHeaderAddresses = 100 // per header field
 	maxSubject         = 500 // bytes
-	maxName            = 255 // bytes of somebody's name, of an address, or of a file's name
+	maxName            = 255 // bytes in a display name, address or file name
 )
 
-// sanitizeLine makes a stranger's text one line of at most so many bytes, without what turns it around.
+// sanitizeLine converts untrusted text to a single line of at most maxBytes. It removes control characters,
+// including bidirectional controls.
 func sanitizeLine(s string, maxBytes int) string {
 	return strings.TrimSpace(strings.Map(func(r rune) rune {
 		switch {
@@ -51,7 +54,8 @@ func correspondents(h mimeparse.Header, field string) (out []wire.Correspondent)
 	return out
 }
 
-// ReadHeader fills in what a header tells. An author that it does not name stays who he was.
+// ReadHeader sets the Subject, To and From of out from a message header. If the header has no From address,
+// out.From is unchanged.
 func ReadHeader(h mimeparse.Header, out *wire.LetterHead) {
 	out.Subject, out.To = sanitizeLine(h.Decoded("Subject"), maxSubject), correspondents(h, "To")
 	if from := correspondents(h, "From"); len(from) > 0 {
@@ -59,27 +63,27 @@ func ReadHeader(h mimeparse.Header, out *wire.LetterHead) {
 	}
 }
 
-// segment is a text that people read.
+// segment is a piece of displayable text from a message.
 type segment struct {
 	text         string
 	html         bool
-	group        int  // the multipart/alternative that it is in; 0: none
-	outsideParts bool // it stands outside of all parts
+	group        int  // part number of the enclosing multipart/alternative; 0 if there is none
+	outsideParts bool // the text is outside all MIME parts, as in a preamble
 }
 
-// numberedPart is a part, and its place in the message.
+// numberedPart is a MIME part with its position in the message.
 type numberedPart struct {
 	*mimeparse.Part
-	number   int  // from 1
-	group    int  // see piece
-	embedded bool // its header is that of a message in the message
+	number   int  // starts at 1
+	group    int  // see segment.group
+	embedded bool // the part's header is the header of an embedded message
 }
 
-// walk gives the parts of a message.
+// walk yields the MIME parts of a message in order.
 func walk(m *mimeparse.Message) iter.Seq[numberedPart] {
 	return func(yield func(numberedPart) bool) {
 		type alternative struct{ number, depth int }
-		var enclosing []alternative // the alternatives that a part is in
+		var enclosing []alternative // stack of enclosing multipart/alternative parts
 		v := numberedPart{}
 		for p := m.Next(); p != nil; p = m.Next() {
 			for len(enclosing) > 0 && enclosing[len(enclosing)-1].depth >= p.Depth {
@@ -99,8 +103,8 @@ func walk(m *mimeparse.Message) iter.Seq[numberedPart] {
 	}
 }
 
-// isInlineText says that a part is shown as text: also the reports in notifications, and a multipart
-// whose parts are not found.
+// isInlineText reports whether the part is displayed as text. This includes the reports in DSNs, and a multipart in
+// which no parts were found.
 func (p numberedPart) isInlineText() bool {
 	if p.Kind != mimeparse.Leaf || p.Disposition == "attachment" {
 		return p.Kind == mimeparse.Outside
@@ -109,16 +113,18 @@ func (p numberedPart) isInlineText() bool {
 		slices.Contains([]string{"message/delivery-status", "text/rfc822-headers", "text/enriched"}, p.Type)
 }
 
-// isAttachment says that it can be saved. A text with a name is both.
+// isAttachment reports whether the part is offered for download. A text part with a file name can be both inline
+// text and an attachment.
 func (p numberedPart) isAttachment() bool {
 	return p.Kind == mimeparse.Leaf && (!p.isInlineText() || len(p.Names()) > 0)
 }
 
-// fileName is one that leads to no other folder, and hides nothing of itself.
+// fileName returns a safe file name for the part, without directories or characters that could disguise the name.
+// It generates a name if the part has none.
 func (p numberedPart) fileName() string {
 	for _, name := range p.Names() {
 		name = name[strings.LastIndexAny(name, `/\`)+1:]
-		if name = strings.Trim(sanitizeLine(name[max(0, len(name)-maxName):], maxName), ". "); name != "" { // its end says what it is
+		if name = strings.Trim(sanitizeLine(name[max(0, len(name)-maxName):], maxName), ". "); name != "" { // keep the end, which has the extension
 			return name
 		}
 	}
@@ -126,7 +132,7 @@ func (p numberedPart) fileName() string {
 	return fmt.Sprintf("part-%d%s", p.number, cmp.Or(extensions[p.Type], ".bin"))
 }
 
-// headerSegment stands before the text of a message in the message.
+// headerSegment returns the header summary that is displayed before the text of an embedded message.
 func (p numberedPart) headerSegment() segment {
 	text := "----------"
 	for _, name := range []string{"From", "To", "Date", "Subject"} {
@@ -137,7 +143,8 @@ func (p numberedPart) headerSegment() segment {
 	return segment{text: text}
 }
 
-// selectAlternatives leaves out what a message says a second time, in the form that is not wanted.
+// selectAlternatives keeps only the preferred format of each multipart/alternative that offers it. It also drops
+// blank segments, and drops text outside the MIME parts unless there is no other text.
 func selectAlternatives(segments []segment, preferHTML bool) (out []segment) {
 	segments = slices.DeleteFunc(segments, func(p segment) bool { return strings.TrimSpace(p.text) == "" })
 	hasPreferred, hasParts := map[int]bool{}, false
@@ -153,14 +160,14 @@ func selectAlternatives(segments []segment, preferHTML bool) (out []segment) {
 	return out
 }
 
-// textCollector is a message on its way to a wire.Letter.
+// textCollector accumulates the text parts of a message for Read.
 type textCollector struct {
 	out                     *wire.Letter
 	segments                []segment
-	plainBudget, htmlBudget int // bytes that may still come
+	plainBudget, htmlBudget int // bytes remaining
 }
 
-// Read fills in all that the text of a message tells, of which no part was asked for yet.
+// Read fills out with the header fields, text and attachment list of m. The caller must not have called m.Next.
 func Read(m *mimeparse.Message, out *wire.Letter) error {
 	ReadHeader(m.Header, &out.LetterHead)
 	out.Cc, out.ReplyTo = correspondents(m.Header, "Cc"), correspondents(m.Header, "Reply-To")
@@ -179,7 +186,7 @@ func Read(m *mimeparse.Message, out *wire.Letter) error {
 		case len(out.Files) == maxAttachments:
 			out.Cut = true
 		default:
-			rest, _ := io.Copy(io.Discard, p) // the message has the error
+			rest, _ := io.Copy(io.Discard, p) // m.Err reports read errors
 			out.Files = append(out.Files, wire.LetterFile{Part: p.number, Name: p.fileName(), Type: sanitizeLine(p.Type, maxName), Size: int64(size) + rest})
 		}
 	}
@@ -192,7 +199,7 @@ func Read(m *mimeparse.Message, out *wire.Letter) error {
 	return m.Err()
 }
 
-// addText takes that of a part, and says about how long it was.
+// addText appends the text of a part and returns its approximate size in bytes.
 func (c *textCollector) addText(p numberedPart) int {
 	remaining := &c.plainBudget
 	if p.Type == "text/html" {
@@ -211,7 +218,8 @@ func (c *textCollector) addText(p numberedPart) int {
 	return len(t.Text)
 }
 
-// Attachment finds an attachment by its number; nil: there is none. Where it ends early, the message has an error.
+// Attachment returns the content and file name of the part with the given number. content is nil if there is no
+// such part. If the content ends prematurely, m.Err returns the error.
 func Attachment(m *mimeparse.Message, number int) (content io.Reader, name string) {
 	for p := range walk(m) {
 		if p.number == number && p.Kind == mimeparse.Leaf {

@@ -7,22 +7,23 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// maxSearchBytes is how many bytes of a message's text are looked through.
+// maxSearchBytes limits how much of a message's text is searched.
 const maxSearchBytes = 1 << 20
 
-// Search is words that somebody looks for.
+// Search is a case-insensitive search for words in messages.
 type Search struct {
 	terms []string
 	scope string
 }
 
-// NewSearch looks for all of some words. in is from, to, subject or text; empty: they may stand anywhere.
+// NewSearch returns a search for messages that contain all the words in query. scope is "from", "to", "subject" or
+// "text", or empty to search all of them.
 func NewSearch(query, scope string) Search {
 	return Search{strings.Fields(strings.ToLower(query)), scope}
 }
 
-// Matches reports whether a message has them; from and to are those of its envelope. It reads no further than
-// it must.
+// Matches reports whether m contains all the search terms. from and to are the envelope sender and recipient. It
+// reads only as much of the message as necessary.
 func (s Search) Matches(m *mimeparse.Message, from, to string) bool {
 	missing := slices.Clone(s.terms)
 	match := func(scope string, texts ...string) bool {

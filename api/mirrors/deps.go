@@ -10,10 +10,10 @@ import (
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
 	Directory() directory.Reader
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 
 // Relay is the part of sending.Relay that this package uses.
 type Relay interface {
-	Prices() relay.Prices // what that costs
+	Prices() relay.Prices
 }

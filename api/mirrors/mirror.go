@@ -40,7 +40,7 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, customerOnly(endpoint.Operation("POST", path+"/send", tag, "send-mirror", "Redeliver mirrored mail from a time range in the background; get-mirror reports the progress", endpoint.ScopeAdmin)), h.resend)
 }
 
-// Service keeps encrypted copies of mail; mirror.Service tells how.
+// Service stores encrypted copies of mail. See mirror.Service for the methods.
 type Service interface {
 	Catalog() catalog.Reader
 	Terms() (maxRetention time.Duration, pricePerDay relay.Money, maxBytes int64)
@@ -85,7 +85,7 @@ func (h *Handler) listMirrors(ctx context.Context, in *struct {
 	}), nil
 }
 
-// mirrorToWire tells of a domain; m nil: it has none.
+// mirrorToWire returns the mirror status of a domain. m is nil if the domain has no mirror.
 func (h *Handler) mirrorToWire(login mail.Login, domain mail.Domain, m *catalog.Mirror) (out wire.Mirror, err error) {
 	reader := h.Mirror.Catalog()
 	out = wire.Mirror{Domain: domain, Account: login, State: wire.MirrorOff}
@@ -103,7 +103,7 @@ func (h *Handler) mirrorToWire(login mail.Login, domain mail.Domain, m *catalog.
 	}
 	_, pricePerDay, _ := h.Mirror.Terms()
 	out.KeepHours, out.PriceCents, out.Since = int64(m.Retention/time.Hour), int64(catalog.Price(m.Retention, pricePerDay)), m.Since.Std()
-	for c := range reader.Copies(m.Ref(), new(error)) { // sending tells of one that is damaged
+	for c := range reader.Copies(m.Ref(), new(error)) { // a resend reports corrupt copies
 		out.Oldest = c.At.Std()
 		break
 	}
@@ -173,7 +173,7 @@ func (h *Handler) changeMirror(ctx context.Context, path *endpoint.DomainPath, c
 			return nil, err
 		}
 	}
-	if c.Destroy { // nothing brings them back
+	if c.Destroy { // destroyed copies cannot be recovered
 		if err := endpoint.CallerOf(ctx).CheckRecentCustomerLogin(); err != nil {
 			return nil, err
 		}
@@ -217,14 +217,14 @@ func (h *Handler) resend(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.MirrorCount]{Body: wire.MirrorCount{Send: counts[catalog.Resend], Waiting: counts[catalog.SkipStillQueued], SentBefore: counts[catalog.SkipAlreadyResent], Removed: counts[catalog.SkipRemoved]}}, err
 }
 
-// AddUsage puts on the bill of a month what mirrors have done in it.
+// AddUsage adds the mirror usage and charges for the month of u to u.
 func AddUsage(u *wire.Usage, records []catalog.Usage, pricePerDay relay.Money) {
 	for _, record := range records {
 		if string(record.Month) != u.Month {
 			continue
 		}
 		i := slices.IndexFunc(u.Domains, func(d wire.DomainUsage) bool { return d.Domain == record.Domain })
-		if i < 0 { // all that it got was released from the quarantine
+		if i < 0 { // all of the domain's mail that month was released from quarantine
 			i, u.Domains = len(u.Domains), append(u.Domains, wire.DomainUsage{Domain: record.Domain})
 		}
 		price := int64(catalog.Price(record.MaxRetention, pricePerDay))

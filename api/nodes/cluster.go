@@ -21,58 +21,57 @@ import (
 	"bsmtpd/mail"
 )
 
-// Cluster is the nodes together. Any node can be asked. by is who wants a change, for
-// the audit. Errors are *mail.Error.
+// Cluster administers the cluster. Its methods work on any node. The by parameter names the caller in the audit
+// log. Errors are *mail.Error.
 type Cluster interface {
-	// State asks all members. One that does not answer is in the list all the same.
+	// State queries all members for their status. Members that do not respond are still listed.
 	State(ctx context.Context) (wire.Cluster, error)
 
-	// CreateToken makes a token that lets so many nodes in; the text is in the answer.
+	// CreateToken creates a join token that admits up to uses nodes. The result contains its secret.
 	CreateToken(ctx context.Context, uses int, lifetime time.Duration, by string) (wire.ClusterToken, error)
-	// Tokens are those that have not expired, without their texts.
+	// Tokens returns the unexpired join tokens, without their secrets.
 	Tokens(ctx context.Context) ([]wire.ClusterToken, error)
-	// RevokeToken withdraws a token; NotFound where there is none.
+	// RevokeToken revokes a join token. It returns mail.NotFound if the token does not exist.
 	RevokeToken(ctx context.Context, id, by string) error
 
-	// Remove removes a member, this node too; one that leads hands that over first. It
-	// returns when the others go on without it. NotFound: it is no member; Conflict: it
-	// cannot be spared.
+	// Remove removes a member, which may be this node. A leader transfers leadership first. Remove returns once the
+	// cluster operates without the member. It returns mail.NotFound if the node is not a member, and mail.Conflict
+	// if the cluster cannot do without it.
 	Remove(ctx context.Context, node, by, reason string) (wire.ClusterRemoved, error)
 
-	// Rotate gives the cluster another authority. It returns when the nodes that are there
-	// have certificates of it, or after a while. Conflict: a node's build is older.
+	// Rotate replaces the cluster CA. It returns when all reachable nodes have certificates from the new CA, or
+	// after a timeout. It returns mail.Conflict if a node runs an older build.
 	Rotate(ctx context.Context, by, reason string) (wire.ClusterRotated, error)
 
-	// Transfer lets another node lead, and tells which one does; to empty: the best.
+	// Transfer transfers leadership to the node to, or to the best candidate if to is empty. It returns the new
+	// leader.
 	Transfer(ctx context.Context, to string) (leader string, err error)
 
-	// Snapshot cuts this node's log as far as can be. It returns when that is done, or
-	// has begun.
+	// Snapshot compacts this node's Raft log as far as possible. It may return while the compaction is still
+	// running.
 	Snapshot(ctx context.Context) error
 
-	// LowerProtocol lets the cluster do only what the release before knows, so that its nodes
-	// can go back to that one after the other. Conflict: a node has gone back already, or
-	// there is only one.
+	// LowerProtocol lowers the cluster's protocol version, so that the nodes can be rolled back to an older build
+	// one at a time. It returns mail.Conflict if a node was already rolled back or the cluster has only one node.
 	LowerProtocol(ctx context.Context, by string) (changed int, err error)
 
-	// Backup is all of the cluster's mail and settings as of one moment, and how many
-	// bytes that are. Whoever closes it early ends it. Of an encrypted one that is not
-	// known, -1, and r is Describing.
+	// Backup returns a consistent snapshot of the cluster's mail and settings, and its size in bytes. Closing r
+	// early cancels the backup. For an encrypted backup, size is -1 (unknown) and r implements BackupDescriber.
 	Backup(ctx context.Context) (r io.ReadCloser, size int64, err error)
-	// RecordBackup remembers that one has got to the end; State tells of the last.
+	// RecordBackup records a completed backup. State reports the latest one.
 	RecordBackup(ctx context.Context, by string, size int64) error
 }
 
-// BackupDescriber is a backup that says what is in it when it was read to its end.
+// BackupDescriber is a backup stream that can describe its contents after it has been read to the end.
 type BackupDescriber interface{ Describe() any }
 
-// Bounds of what a call may ask for. A backup takes as long as it takes; only each part
-// of it has its time (see NewLines).
+// Defaults and limits of the cluster endpoints. A backup has no overall timeout, only a timeout per write (see
+// endpoint.Streamer.Writer).
 const (
-	defaultTokenLifetime = time.Hour // of a token, if nothing is said
-	MaxConcurrentBackups = 1         // at a time, for each keeps the rows of its moment on the disk
+	defaultTokenLifetime = time.Hour // for join tokens
+	MaxConcurrentBackups = 1         // each backup pins a snapshot of the state store on disk
 	backupBufferSize     = 256 << 10
-	recordBackupTimeout  = 10 * time.Second // for remembering one
+	recordBackupTimeout  = 10 * time.Second
 )
 
 // ClusterHandler serves cluster membership, backups and encryption key rotation.
@@ -115,7 +114,7 @@ func (h *ClusterHandler) listClusterTokens(ctx context.Context, _ *struct{}) (*e
 	tokens, err := h.Cluster.Tokens(ctx)
 	out := []wire.ClusterToken{}
 	for _, t := range tokens {
-		t.Token = "" // whatever the other side says
+		t.Token = "" // never list a secret, even if the Cluster returned one
 		out = append(out, t)
 	}
 	return &endpoint.Response[[]wire.ClusterToken]{Body: out}, err
@@ -163,8 +162,8 @@ func (h *ClusterHandler) downgrade(ctx context.Context, _ *struct{}) (*endpoint.
 	return &endpoint.Response[wire.ClusterDowngrade]{Body: wire.ClusterDowngrade{Changed: changed}}, err
 }
 
-// backup streams what the cluster gives. Errors before the first byte are told as
-// those of other calls; afterwards the connection breaks off, and there is no trailer.
+// backup streams a backup to the client. An error before the first byte produces a normal error response. A later
+// error aborts the connection, so the client gets no checksum trailer.
 func (h *ClusterHandler) backup(ctx context.Context, _ *struct{}) (*huma.StreamResponse, error) {
 	select {
 	case h.BackupSlots <- struct{}{}:
@@ -199,24 +198,24 @@ func (h *ClusterHandler) backup(ctx context.Context, _ *struct{}) (*huma.StreamR
 			panic(http.ErrAbortHandler)
 		}
 		if d, ok := r.(BackupDescriber); ok && size < 0 {
-			description, _ := json.Marshal(d.Describe()) // without it the client says so
+			description, _ := json.Marshal(d.Describe()) // the client reports a missing description
 			w.Header().Set(wire.BackupAbout, string(description))
 		}
 		w.Header().Set(wire.BackupSHA256, hex.EncodeToString(sum.Sum(nil)))
 		h.Log.Info("backup completed", "by", endpoint.CallerOf(ctx).Name, "bytes", n, "took", time.Since(start))
 		recordCtx, cancel := context.WithTimeout(ctx, recordBackupTimeout)
 		defer cancel()
-		if err := h.Cluster.RecordBackup(recordCtx, endpoint.CallerOf(ctx).Name, n); err != nil { // it is good nevertheless
+		if err := h.Cluster.RecordBackup(recordCtx, endpoint.CallerOf(ctx).Name, n); err != nil { // the backup is still valid
 			h.Log.Warn("cannot record the backup in the cluster state", "error", err)
 		}
 	}}, nil
 }
 
-// onlyReader hides what else a reader can, so that io.CopyBuffer reads it in parts:
-// each has its own time.
+// onlyReader hides a reader's other methods, such as WriteTo, so that io.CopyBuffer copies in chunks and each chunk
+// gets its own write timeout.
 type onlyReader struct{ io.Reader }
 
-// Standalone is the Cluster of a Server that has none.
+// Standalone implements Cluster for a server that is not part of a cluster. All its methods return ErrStandalone.
 type Standalone struct{}
 
 var _ Cluster = Standalone{}

@@ -17,17 +17,17 @@ import (
 	"bsmtpd/mail/smtptrace"
 )
 
-// Tracer shows the SMTP sessions of all nodes.
+// Tracer lists and traces the SMTP sessions of all nodes.
 type Tracer interface {
 	Live(context.Context) wire.Live
 	Watch(context.Context, smtptrace.Filter) (*smtptrace.Viewer, error)
-	// Audit notes who traces.
+	// Audit records the start of a trace in the audit log.
 	Audit(ctx context.Context, by string, filter smtptrace.Filter) error
 }
 
 const (
 	maxTraceDuration = 24 * time.Hour
-	auditTimeout     = 3 * time.Second // a trace does not wait for it
+	auditTimeout     = 3 * time.Second // the trace starts without waiting for the audit record
 )
 
 // TraceHandler lists and traces live SMTP sessions.
@@ -111,7 +111,7 @@ func (h *TraceHandler) trace(ctx context.Context, in *wire.TraceQuery) (*huma.St
 	}), nil
 }
 
-// waitForStop waits until a trace has to end, and says why.
+// waitForStop blocks until ctx is done or the server shuts down, and returns the reason.
 func (h *TraceHandler) waitForStop(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -121,7 +121,8 @@ func (h *TraceHandler) waitForStop(ctx context.Context) error {
 	}
 }
 
-// auditTrace writes down who looks. Who wants to know why no mail is taken must be able to look without a leader, too.
+// auditTrace logs who started a trace and records it in the audit log. A failure does not stop the trace, because
+// an operator must be able to investigate why mail is not accepted even when the cluster has no leader.
 func (h *TraceHandler) auditTrace(ctx context.Context, filter smtptrace.Filter) {
 	by := endpoint.CallerOf(ctx).Name
 	h.Log.Info("SMTP trace started", "by", by, "of", filter.String())

@@ -48,7 +48,7 @@ func (a actionScope) covers(h *hit) bool {
 	return !a.onlyDeleted && (h.trash != nil) == a.action.AppliesToTrash()
 }
 
-// applyScope completes the matcher of a bulk action.
+// applyScope sets whether the matcher of a bulk action includes deleted mail and mail stored in mailboxes.
 func (h *ActionHandler) applyScope(m *Matcher, scope actionScope, c endpoint.Caller, req *wire.Action) (err error) {
 	m.IncludeDeleted = scope.action == spool.ActPurge && m.State == wire.StateTrash && c.CanSeeDeleted()
 	m.includeMailboxes, err = h.namesMailbox(scope.action, req)
@@ -68,7 +68,7 @@ func (h *ActionHandler) namesMailbox(action spool.Action, req *wire.Action) (boo
 		return true, nil
 	case f.Rule != 0: // a rule holds only mail that the customer has not seen yet
 		return true, nil
-	case action == spool.ActRelease && req.Undo != nil: // a named hold ends wherever it was set
+	case action == spool.ActRelease && req.Undo != nil: // undoing a hold releases it wherever it was set
 		return true, nil
 	case f.Account == "":
 		return false, nil

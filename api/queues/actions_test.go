@@ -15,7 +15,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// A hold that waits for a session says so: else nobody knows whether the command hangs.
+// An action that waits for a delivery session must report that, or the command would appear to hang.
 func TestWaitingActionReportsReason(t *testing.T) {
 	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 4 << 20, MemTableBytes: 4 << 20})
 	if err != nil {

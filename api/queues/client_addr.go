@@ -10,9 +10,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// ClientAddr is the address from which a message came; not valid: from none, as notifications do. The
-// history knows it, and where that is switched off or over, the first Received field, which is ours.
-// message gives the row, if that is needed. What is damaged is told where it is read, and is nobody's here.
+// ClientAddr returns the IP address of the SMTP client that sent a message, or the zero address if there is none,
+// as for a locally generated notice. It uses the history. If the history is disabled or has expired, it calls
+// loadMessage and parses the first Received header, which this server added. Corrupt data yields the zero address
+// here and is reported when the message is read.
 func (s *Search) ClientAddr(id mail.ID, loadMessage func() (*spool.Message, error)) (zero netip.Addr, err error) {
 	addr, err := s.Node.History().ClientAddr(id)
 	if addr.IsValid() || err != nil && mail.KindOf(err) != mail.Broken {
@@ -33,7 +34,8 @@ func (s *Search) ClientAddr(id mail.ID, loadMessage func() (*spool.Message, erro
 	return parseReceivedAddr(mimeparse.Open(io.LimitReader(content, maxHeaderBytes), mimeparse.Primary).Header.Get("Received")), nil
 }
 
-// parseReceivedAddr reads the address from a Received field as smtpd writes it: from NAME ([192.0.2.1]) by …
+// parseReceivedAddr returns the client address in a Received header of the form that smtpd writes: "from NAME
+// ([192.0.2.1]) by ...".
 func parseReceivedAddr(received string) (zero netip.Addr) {
 	if !strings.HasPrefix(strings.TrimSpace(received), "from ") {
 		return zero
@@ -50,8 +52,8 @@ func parseReceivedAddr(received string) (zero netip.Addr) {
 	return ip.Unmap()
 }
 
-// matchesClient reports whether the client of a filter has brought a message. It costs a look elsewhere, so
-// all else is asked first.
+// matchesClient reports whether a message came from the matcher's client network, if it has one. This needs an
+// extra lookup, so callers test the other conditions first.
 func (s *Search) matchesClient(m *Matcher, msg *spool.Message, errp *error) bool {
 	if !m.client.IsValid() {
 		return true

@@ -17,13 +17,13 @@ import (
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
 	command.Proposer
-	// Act waits a while for messages that may be on the wire. What is busy even
-	// then is in Acted.Busy, beside an error.
+	// Act applies an action, waiting a limited time for messages that may be in transit. If some are still busy, it
+	// returns them in ActResult.Busy together with an error.
 	Act(context.Context, spool.Act) (spool.ActResult, error)
 	HoldQueue(context.Context, spool.HoldQueue) error
 	Suspend(context.Context, spool.Suspend) error
 	ReleaseQuarantine(context.Context, spool.ReleaseQuarantine) (spool.ActResult, error)
-	SupportsQuarantineForward() bool // whether it can
+	SupportsQuarantineForward() bool // whether the cluster supports ForwardQuarantined
 	ForwardQuarantined(context.Context, spool.ForwardQuarantined, history.Arrival) (spool.EnqueueResult, error)
 	Spool() spool.Reader
 	Policy() policy.Reader
@@ -31,7 +31,7 @@ type Node interface {
 	Quota() quota.Reader
 	History() history.Reader
 	Settings() (spool.Settings, directory.Limits)
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 
 // Forwarding is the part of sending.Forwarder that this package uses.

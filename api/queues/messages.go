@@ -41,7 +41,7 @@ func (h *MessageHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, bodyOp), h.getBody)
 }
 
-// separates queue and ID in a cursor.
+// CursorSep separates the queue name from the message ID in a pagination cursor.
 const CursorSep = ":"
 
 func parseCursor(text string) (Cursor, error) {
@@ -67,8 +67,7 @@ func (h *MessageHandler) listMessages(ctx context.Context, in *struct {
 	})
 }
 
-// list streams the messages that a filter finds after a cursor, each as row
-// shows it.
+// list streams the messages that match f, starting after cursor, and applies convert to each.
 func (h *MessageHandler) list(ctx context.Context, f *wire.Filter, cursor string, limit int, convert func(*hit) any) (*huma.StreamResponse, error) {
 	m, err := h.Search.newMatcher(endpoint.CallerOf(ctx), f, h.Node.Now().Std())
 	if err != nil {
@@ -96,7 +95,7 @@ func (h *MessageHandler) listMatches(m *Matcher, f *wire.Filter, cursor string, 
 	}), nil
 }
 
-// ToQueueRow gives a message the names of postqueue -j.
+// ToQueueRow converts a search result to a wire.QueueRow, which uses the field names of Postfix's postqueue -j.
 func ToQueueRow(h *hit) wire.QueueRow {
 	out := wire.QueueRow{
 		QueueName: h.state, QueueID: h.ID.String(), ArrivalTime: h.Arrived.Std().Unix(), MessageSize: h.Size, Sender: string(h.From),
@@ -120,7 +119,7 @@ func ToQueueRow(h *hit) wire.QueueRow {
 	for _, r := range h.To {
 		reason := r.LastReply.String()
 		if reason == "" {
-			reason = queueReason // nothing was said about it: why its queue waits
+			reason = queueReason // no reply for this recipient, so use the reason why the queue is deferred
 		}
 		out.Recipients = append(out.Recipients, wire.Recipient{Address: string(r.Address), DelayReason: reason})
 	}
@@ -151,7 +150,7 @@ func (h *MessageHandler) getMessage(ctx context.Context, in *endpoint.IDPath) (*
 		return nil, err
 	}
 	out := wire.Message{QueueID: hits[0].ID.String()}
-	if endpoint.CallerOf(ctx).Scope.Allows(endpoint.ScopeAdmin) { // the others see all but the text of mail, of which this is a part
+	if endpoint.CallerOf(ctx).Scope.Allows(endpoint.ScopeAdmin) { // headers are message content, which other scopes may not read
 		h.addHeaderFields(&hits[0].Message, &out)
 	}
 	for _, match := range hits {
@@ -168,7 +167,7 @@ func (h *MessageHandler) getMessage(ctx context.Context, in *endpoint.IDPath) (*
 	return &endpoint.Response[wire.Message]{Body: out}, nil
 }
 
-// maxHeaderBytes bounds what headers=true gives.
+// maxHeaderBytes limits how much of a message's header is read or returned.
 const maxHeaderBytes = 1 << 20
 
 func (h *MessageHandler) getBody(ctx context.Context, in *struct {
@@ -218,8 +217,8 @@ func (h *MessageHandler) getBody(ctx context.Context, in *struct {
 	}}, nil
 }
 
-// auditView writes down that one of the provider's people, or a partner, reads a customer's message.
-// Nobody gets a text of which that could not be written.
+// auditView records in the audit log that a staff user or partner is reading a customer's message. If it fails, the
+// message must not be returned.
 func (h *MessageHandler) auditView(ctx context.Context, hits []hit, headerOnly bool) error {
 	c := endpoint.CallerOf(ctx)
 	if c.Session == nil || c.Session.Principal.User() == "" && c.Session.Principal.OIDCDigest() == "" {

@@ -10,11 +10,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxPlainTextBytes bounds what is shown of a message's text.
-const maxPlainTextBytes = 64 << 10 // bytes
+// maxPlainTextBytes limits the text that writePlain extracts from a message.
+const maxPlainTextBytes = 64 << 10
 
-// writePlain writes the text of a message as people read it, without pictures and files, of which it
-// gives the names. Where a message says the same as text and as HTML, that is the text.
+// writePlain writes the decoded text of a message, followed by the names of its images and attachments. It uses the
+// HTML parts only if there is no plain text.
 func writePlain(w io.Writer, r io.Reader) error {
 	m := mimeparse.Open(r, mimeparse.Primary)
 	var plain, html, attachments []string
@@ -51,7 +51,8 @@ func writePlain(w io.Writer, r io.Reader) error {
 	return m.Err()
 }
 
-// addHeaderFields adds by what people know a message again. A damaged text has none.
+// addHeaderFields copies a message's From, Subject and Message-ID headers to out. It leaves them empty if the
+// message cannot be read.
 func (h *MessageHandler) addHeaderFields(m *spool.Message, out *wire.Message) {
 	content, err := h.Node.Spool().Open(m)
 	if err != nil {

@@ -7,16 +7,16 @@ import (
 )
 
 const (
-	prefetchBatchSize  = 256 // values that are handed over at once
-	maxPrefetchBatches = 4   // of them, that may wait
+	prefetchBatchSize  = 256 // values per channel send
+	maxPrefetchBatches = 4   // batches buffered ahead of the consumer
 )
 
-// prefetch makes a sequence on a goroutine of its own, a few batches ahead of whoever
-// reads it: what is read from the rows and what is written to the client then share
-// the work of two processors. *errp is set when the sequence has ended, by its reader.
+// prefetch runs source on a separate goroutine, a few batches ahead of the consumer, so that reading the state
+// store and writing to the client can use two CPUs. *errp is set on the consumer's goroutine when the iteration
+// ends.
 func prefetch[T any](source func(errp *error) iter.Seq[T], errp *error) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		var sourceErr error // of the goroutine, until it has closed batches
+		var sourceErr error // owned by the producer until it closes batches
 		batches, stop := make(chan []T, maxPrefetchBatches), make(chan struct{})
 		go func() {
 			defer close(batches)
@@ -35,7 +35,7 @@ func prefetch[T any](source func(errp *error) iter.Seq[T], errp *error) iter.Seq
 		}()
 		defer func() {
 			close(stop)
-			for range batches { // the rows are let go before the reader goes on
+			for range batches { // wait for the producer to release its store iterators
 			}
 			if sourceErr != nil {
 				*errp = sourceErr
@@ -51,8 +51,7 @@ func prefetch[T any](source func(errp *error) iter.Seq[T], errp *error) iter.Seq
 	}
 }
 
-// inBatches cuts a sequence into pieces of at most n values, each with memory of its
-// own.
+// inBatches splits a sequence into separately allocated slices of at most n values.
 func inBatches[T any](seq iter.Seq[T], n int) iter.Seq[[]T] {
 	return func(yield func([]T) bool) {
 		var batch []T

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 )
 
-// countThenFail gives 0, 1, … below n, and then an error.
+// countThenFail returns a source that yields 0 to n-1 and then fails with failure.
 func countThenFail(n int, failure error) func(errp *error) iter.Seq[int] {
 	return func(errp *error) iter.Seq[int] {
 		return func(yield func(int) bool) {
@@ -38,8 +38,8 @@ func TestPrefetchPreservesOrderAndError(t *testing.T) {
 	}
 }
 
-// Whoever reads no further leaves no goroutine behind, and a bug ends the sequence
-// only.
+// A consumer that stops early must not leak the producer goroutine, and a panic in the source must only end the
+// sequence with an error.
 func TestPrefetchStopsWithConsumer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var err error

@@ -5,9 +5,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// PushStatus says what stands between a queue that was made due and a new push session, as
-// this node's rows tell. node: a session of that node had the queue before; whatever it
-// leaves is tried at once. held: nothing can be pushed.
+// PushStatus reports, from this node's state, what keeps a queue triggered at requestedAt from getting a new push
+// session. node is the node whose session had already claimed the queue, if any; the mail that this session leaves
+// is retried immediately. held is true if holds or a suspension block all of the queue's mail.
 func (s *Summarizer) PushStatus(name spool.QueueName, requestedAt mail.Time) (node string, held bool, err error) {
 	rd, now := s.Node.Spool(), s.Node.Now()
 	q, _, err := rd.Queue(name)
@@ -15,7 +15,7 @@ func (s *Summarizer) PushStatus(name spool.QueueName, requestedAt mail.Time) (no
 		return "", false, err
 	}
 	if c := q.Claim; c != nil && c.Until > now {
-		if c.Since < requestedAt { // or it is the session that was asked for
+		if c.Since < requestedAt { // otherwise this is the session that the trigger started
 			node = c.Node
 		}
 		return node, false, nil

@@ -58,13 +58,14 @@ func (h *QuarantineHandler) listQuarantine(ctx context.Context, in *struct {
 	return h.Messages.listMatches(m, &in.Filter, in.After, in.Limit, func(match *hit) any {
 		out := h.quarantinedToWire(c, match)
 		if preview {
-			_ = h.addPreview(&match.Message, out) // what cannot be read is told all the same
+			_ = h.addPreview(&match.Message, out) // an unreadable message is listed without a preview
 		}
 		return out
 	})
 }
 
-// restrictToQuarantine makes a filter one for mail in quarantine.
+// restrictToQuarantine sets the filter's state to quarantine. It returns an error if the filter has a different
+// state.
 func restrictToQuarantine(f *wire.Filter) error {
 	if f.State != "" && f.State != wire.StateQuarantine {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("state %s: quarantined mail always has the state quarantine", f.State))
@@ -77,13 +78,13 @@ func (h *QuarantineHandler) quarantinedToWire(c endpoint.Caller, match *hit) *wi
 	sum, _, _, _ := policy.CutSummary(match.PrependHeaders)
 	out := &wire.Quarantined{QueueID: match.ID.String(), Account: match.Queue.Login(), Sender: string(match.From), Size: match.Size,
 		Arrived: match.Arrived.Std(), Expires: match.Expires.Std(), Verdict: sum.Verdict.String(), Score: sum.Score, Reason: sum.Reason, Cause: string(policy.CauseOf(sum.Reason, "")), Settings: policy.FileSettings(sum.Reason), Apart: string(sum.Category)}
-	out.Barred, _ = h.ReleaseGuard.denialReason(c, &match.Message) // whoever tries to release it hears of the error
+	out.Barred, _ = h.ReleaseGuard.denialReason(c, &match.Message) // an attempt to release it reports the error
 	if match.From.IsNull() {
 		out.Sender = wire.NullSender
 	}
 	for _, r := range match.To {
 		if c.Address != "" && !strings.EqualFold(string(r.Address), string(c.Address)) {
-			continue // who else gets it is not his to know
+			continue // a quarantine user must not see the other recipients
 		}
 		out.Recipients = append(out.Recipients, string(r.Address))
 	}
@@ -108,13 +109,13 @@ func (h *QuarantineHandler) getQuarantined(ctx context.Context, in *endpoint.IDP
 	if len(out) == 0 {
 		return nil, mail.Fail(mail.NotFound, fmt.Sprintf("message %s is not in quarantine; to locate it, run \"bsmtpd queue show %s\"", hits[0].ID, hits[0].ID))
 	}
-	if err := h.Messages.auditView(ctx, hits, false); err != nil { // its first words are often all of them
+	if err := h.Messages.auditView(ctx, hits, false); err != nil { // the preview is often the whole message
 		return nil, err
 	}
 	return &endpoint.Response[[]wire.Quarantined]{Body: out}, nil
 }
 
-// addPreview adds what people see of a message first.
+// addPreview adds a message's From and Subject headers and the start of its text to out.
 func (h *QuarantineHandler) addPreview(msg *spool.Message, out *wire.Quarantined) error {
 	content, err := h.Node.Spool().Open(msg)
 	if err != nil {

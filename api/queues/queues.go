@@ -16,7 +16,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxConcurrentTriggers are proposed side by side, so that they share log entries.
+// maxConcurrentTriggers is how many triggers are proposed concurrently, so that they can share Raft log entries.
 const maxConcurrentTriggers = 16
 
 // Handler lists, holds, releases and retries queues.
@@ -39,13 +39,13 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByQueue, endpoint.Operation("POST", "/queues/{kind}/{name}/retry", tag, "retry-queue", "Retry a queue now", endpoint.ScopeHelpdesk)), h.retryQueue)
 }
 
-// QueuePath names a queue.
+// QueuePath holds the path parameters that identify a queue.
 type QueuePath struct {
 	Kind string `path:"kind" enum:"account,mailbox,quarantine,out"`
 	Name string `path:"name" doc:"login or domain"`
 }
 
-// queueFromPath is the name of a queue that can be: its account exists.
+// queueFromPath returns the normalized name of the queue in a path. The queue's account, if it has one, must exist.
 func (h *Handler) queueFromPath(in QueuePath) (spool.QueueName, error) {
 	return h.checkQueue(spool.QueueName(in.Kind + "/" + in.Name))
 }
@@ -75,6 +75,7 @@ func (h *Handler) checkQueue(q spool.QueueName) (spool.QueueName, error) {
 	return "", mail.Fail(mail.Invalid, fmt.Sprintf("invalid queue name %q; use account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN", q))
 }
 
+// AllQueues yields the queues whose names sort after the given one, reading them in pages.
 func AllQueues(rd spool.Reader, after spool.QueueName, errp *error) iter.Seq[spool.Queue] {
 	return endpoint.Paginate(endpoint.PageSize, func(last *spool.Queue, err *error) iter.Seq[spool.Queue] {
 		if last == nil {
@@ -84,7 +85,7 @@ func AllQueues(rd spool.Reader, after spool.QueueName, errp *error) iter.Seq[spo
 	}, errp)
 }
 
-// queuesQuery says which queues are wanted, and what of them.
+// queuesQuery holds the query parameters of the queue list.
 type queuesQuery struct {
 	endpoint.Page
 	Ages  bool `query:"ages" default:"true" doc:"count messages by age, which scans every message"`
@@ -136,7 +137,7 @@ func (h *Handler) listQueues(ctx context.Context, in *queuesQuery) (*huma.Stream
 	}), nil
 }
 
-// listAccountQueues lists the queues of one account, and looks at no other.
+// listAccountQueues lists the queues of one account without scanning any others.
 func (h *Handler) listAccountQueues(login mail.Login, in *queuesQuery) *huma.StreamResponse {
 	return h.Streams.Stream(func(emit func(any) error) error {
 		remaining := in.Limit
@@ -238,7 +239,8 @@ func (h *Handler) retryQueue(ctx context.Context, in *QueuePath) (*endpoint.Resp
 	return &endpoint.Response[wire.Triggered]{Body: out}, nil
 }
 
-// retryQueues counts queues: seen, and done where an attempt is due or at work.
+// retryQueues triggers delivery for several or all queues. The progress counts queues, not messages. A queue counts
+// as done if an attempt is now due or already running.
 func (h *Handler) retryQueues(ctx context.Context, in *struct{ Body wire.QueueRetry }) (*huma.StreamResponse, error) {
 	if in.Body.All == (len(in.Body.Queues) > 0) {
 		return nil, mail.Fail(mail.Invalid, "either specify queues or set all to true")

@@ -17,10 +17,11 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// maxReleaseHeaderBytes bounds the header fields of one command.
+// maxReleaseHeaderBytes is the total size of prepended headers above which a release is split into another command.
 const maxReleaseHeaderBytes = 1 << 20
 
-// releaseQuarantine releases messages from quarantines to where they would have gone at first.
+// releaseQuarantine releases quarantined messages to the destinations that they would have reached had they been
+// accepted.
 func (h *ActionHandler) releaseQuarantine(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 	keys, err := h.Node.Policy().Keys()
 	if err != nil {
@@ -56,12 +57,12 @@ func (h *ActionHandler) releaseQuarantine(ctx context.Context, c spool.Act) (spo
 	return r.total, err
 }
 
-// releaser lets messages out of quarantines.
+// releaser holds the state of one releaseQuarantine call.
 type releaser struct {
 	h             *ActionHandler
 	keys          []policy.Key
 	by, reason    string
-	onlyRecipient mail.Address // the only recipient who gets them; empty: all do
+	onlyRecipient mail.Address // release only to this recipient; empty for all recipients
 
 	total spool.ActResult
 }
@@ -69,12 +70,12 @@ type releaser struct {
 func (r *releaser) add(a spool.ActResult) {
 	r.total.Done += a.Done
 	r.total.Missing += a.Missing
-	r.total.Refused = append(r.total.Refused, slices.Compact(a.Refused)...) // both queues of a full account say the same
+	r.total.Refused = append(r.total.Refused, slices.Compact(a.Refused)...) // both queues of a full account give the same error
 }
 
-// prepare sends a message on for those whose mail is forwarded, and says where it goes for the others,
-// and what its header tells from then on; nil: there are none. Of one that has gone, or is damaged, the
-// command says so.
+// prepare forwards a quarantined message for the recipients that have a forward. For the remaining recipients, it
+// returns the target queues and updated headers, or nil if none remain. For a missing or corrupt message it returns
+// an item without targets, so that the command reports the problem.
 func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.ReleaseItem, error) {
 	out := &spool.ReleaseItem{Item: item}
 	msg, ok, err := r.h.Node.Spool().Message(item.Queue, item.ID)
@@ -112,7 +113,7 @@ func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.Release
 			return nil, err
 		}
 	}
-	if len(out.Targets) > 0 { // it counts once
+	if len(out.Targets) > 0 { // the release command will count the message
 		result.Done = 0
 	}
 	if r.add(result); len(out.Targets) == 0 && result.Done+result.Missing+len(result.Refused) > 0 {
@@ -121,10 +122,11 @@ func (r *releaser) prepare(ctx context.Context, item spool.Item) (*spool.Release
 	return out, nil
 }
 
-// addTarget adds a recipient to the queue in which his mail waits. A domain may have gone since, or be
-// somebody else's now: mail that waits stays with the account, and so does this.
+// addTarget adds a recipient to the target for the push queue or the mailbox of the account login. The recipient's
+// domain may have been removed or moved to another account since the message arrived. Like queued mail, the message
+// then stays with the original account.
 func addTarget(targets []spool.Target, login mail.Login, a mail.Address, d directory.Destination) []spool.Target {
-	otherOwner := d.Domain != nil && d.Domain.Login != login // whose kind says nothing of this account
+	otherOwner := d.Domain != nil && d.Domain.Login != login // the domain's kind then does not apply to this account
 	q := spool.InboundQueue(login, d.InMailbox() && !otherOwner || d.Kind == directory.NoSuchMailbox)
 	to := mail.Recipient{Address: a}
 	if i := slices.IndexFunc(targets, func(t spool.Target) bool { return t.Queue == q }); i >= 0 {
@@ -134,7 +136,7 @@ func addTarget(targets []spool.Target, login mail.Login, a mail.Address, d direc
 	return append(targets, spool.Target{Queue: q, To: []mail.Recipient{to}})
 }
 
-// forwardPlan is where a message goes from the quarantine, for some recipients whose mail is forwarded.
+// forwardPlan holds the destinations of a released message for a group of recipients whose mail is forwarded.
 type forwardPlan struct {
 	recipients []mail.Address
 	targets    []spool.Target
@@ -142,7 +144,8 @@ type forwardPlan struct {
 	records    []history.Forward
 }
 
-// planForward says where a recipient has his mail forwarded; nil: nowhere. own is what a copy of his has.
+// planForward returns the plan for one recipient, or nil if their mail is not forwarded. item supplies the headers
+// for the recipient's local copy.
 func (r *releaser) planForward(msg *spool.Message, to *spool.Recipient, d directory.Destination, item *spool.ReleaseItem) (*forwardPlan, error) {
 	if d.Account == nil || d.Account.Login != msg.Queue.Login() || !r.h.Node.SupportsQuarantineForward() {
 		return nil, nil
@@ -154,7 +157,8 @@ func (r *releaser) planForward(msg *spool.Message, to *spool.Recipient, d direct
 	return &forwardPlan{[]mail.Address{to.Address}, targets, copies, []history.Forward{record}}, nil
 }
 
-// mergePlans adds a way to others. Those that lead to the same people become one: they get the message once.
+// mergePlans adds plan to plans. Plans that share a destination are merged, so that the destination receives the
+// message only once.
 func mergePlans(plans []*forwardPlan, plan *forwardPlan) (out []*forwardPlan) {
 	for _, p := range plans {
 		if p.overlaps(plan) {
@@ -195,14 +199,14 @@ func (p *forwardPlan) merge(other *forwardPlan) {
 	}
 }
 
-// forward sends a message on.
+// forward proposes the command that carries out a forwardPlan, and records the outcome in result.
 func (r *releaser) forward(ctx context.Context, msg *spool.Message, fwd *forwardPlan, result *spool.ActResult) error {
 	arrival := history.Arrival{Forwards: fwd.records, Decisions: make([]history.Decision, len(fwd.targets))}
 	for i := range arrival.Decisions {
 		arrival.Decisions[i].Reason = "released by " + r.by
 	}
 	entries, err := r.h.Node.History().Lookup(history.AttemptID{ID: msg.ID}, msg.Queue.Login())
-	if err == nil && len(entries) > 0 { // else nobody remembers who had brought it
+	if err == nil && len(entries) > 0 { // otherwise the original SMTP client is unknown
 		arrival.Client, arrival.Helo = entries[0].Client, entries[0].Helo
 	}
 	_, err = r.h.Node.ForwardQuarantined(ctx, spool.ForwardQuarantined{Item: spool.Item{Queue: msg.Queue, ID: msg.ID}, Recipient: fwd.recipients[0], OtherRecipients: fwd.recipients[1:], Targets: fwd.targets, Copies: fwd.copies,
@@ -221,7 +225,8 @@ func (r *releaser) forward(ctx context.Context, msg *spool.Message, fwd *forward
 	return nil
 }
 
-// readHeader gives a message's header, to be read again.
+// readHeader returns the first maxPeekBytes of a message, which include its header, as a policy.Message that can be
+// opened repeatedly. The result is empty if the message cannot be read.
 func (h *ActionHandler) readHeader(msg *spool.Message) policy.Message {
 	content, err := h.Node.Spool().Open(msg)
 	if err != nil {
@@ -232,15 +237,16 @@ func (h *ActionHandler) readHeader(msg *spool.Message) policy.Message {
 	return policy.Message{Open: func() io.Reader { return bytes.NewReader(prefix) }, Size: int64(len(prefix))}
 }
 
-// Bounds of what is shown of a message: enough to know it again.
+// Limits for message previews, which only need to make a message recognizable.
 const (
-	maxPeekBytes     = 1 << 20 // read
-	maxPeekTextBytes = 4 << 10 // of one part
-	maxPreviewBytes  = 300     // bytes
+	maxPeekBytes     = 1 << 20 // read from the message
+	maxPeekTextBytes = 4 << 10 // decoded from one text part
+	maxPreviewBytes  = 300     // returned as the preview
 )
 
-// releasedHeaders are a message's fields with a summary that lets it pass at the customer's server, too,
-// and says who wanted that. Without the mark nothing there puts it aside once more.
+// releasedHeaders returns the headers to prepend to a released message. The filter summary is rewritten to accept
+// the message and to name who released it, and the spam flag is removed. This keeps the customer's server from
+// treating the message as spam again.
 func (h *ActionHandler) releasedHeaders(msg *spool.Message, keys []policy.Key, by string) (string, error) {
 	headers := policy.StripSpamFlag(msg.PrependHeaders)
 	sum, before, after, found := policy.CutSummary(headers)

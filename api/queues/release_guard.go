@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// denialTexts say why a customer may not release a message himself, and what to do.
+// denialTexts explains to a customer why they may not release a message, and what to do instead.
 var denialTexts = map[policy.Restriction]string{
 	policy.RestrictedVirus:      "a scanner found a virus in this message; if you still need it, contact your provider",
 	policy.RestrictedUnknown:    "this message has no virus scan result; ask your provider to release it",
@@ -29,8 +29,8 @@ type ReleaseGuard struct {
 	Defaults  func() policy.Settings
 }
 
-// denialReason is why the caller may not release a message from quarantine; empty: he may. Who has no
-// account here is the provider.
+// denialReason returns why the caller may not release a message from quarantine, or "" if they may. A caller
+// without an account is the provider and may release any message.
 func (g *ReleaseGuard) denialReason(c endpoint.Caller, msg *spool.Message) (string, error) {
 	if c.Account == "" {
 		return "", nil
@@ -48,15 +48,15 @@ func (g *ReleaseGuard) denialReason(c endpoint.Caller, msg *spool.Message) (stri
 	return denialTexts[b], err
 }
 
-// checkRead refuses the text of a message that the caller may not release: it is all that he would get
-// by that. rows are where the message is.
+// checkRead returns mail.Denied for the content of a message that the caller may not release, because reading it
+// would be equivalent to releasing it. hits are the copies of the message.
 func (g *ReleaseGuard) checkRead(c endpoint.Caller, hits []hit) error {
 	isRuleHold := func(h *spool.Hold) bool {
 		return c.Account != "" && rulebook.HoldingRule(h) != 0 && !rulebook.IsUnheldOrSuspended(h)
 	}
 	for i := range hits {
 		if !hits[i].Queue.IsQuarantine() && !isRuleHold(hits[i].Hold) {
-			return nil // he gets it anyhow
+			return nil // the caller receives this copy anyway
 		}
 	}
 	for i := range hits {
@@ -74,7 +74,8 @@ func (g *ReleaseGuard) checkRead(c endpoint.Caller, hits []hit) error {
 	return nil
 }
 
-// HistoryDenialReason says the same of a message that the history knows.
+// HistoryDenialReason returns why the caller may not release the message of a history entry. It returns "" if they
+// may, or if the message is not in quarantine.
 func (g *ReleaseGuard) HistoryDenialReason(c endpoint.Caller, e *history.Entry) (string, error) {
 	if c.Account == "" {
 		return "", nil
@@ -86,14 +87,14 @@ func (g *ReleaseGuard) HistoryDenialReason(c endpoint.Caller, e *history.Entry) 
 	return g.denialReason(c, &msg)
 }
 
-// filterPermitted leaves out what the caller may not release, and tells him of it: one by one where he
-// has named them.
+// filterPermitted returns the items on which the caller may perform the action, and counts the others in w.Barred.
+// If the caller selected the messages by ID, it also sends a warning for each denied one.
 func (w *actionWorker) filterPermitted(items []spool.Item) ([]spool.Item, error) {
 	c := endpoint.CallerOf(w.ctx)
 	if c.Address != "" && w.cmd.Action == spool.ActRemove {
 		return w.filterSoleRecipient(c.Address, items)
 	}
-	endsRuleHold := !w.quarantine && w.cmd.Action != spool.ActRetry // each would end a rule's hold
+	endsRuleHold := !w.quarantine && w.cmd.Action != spool.ActRetry // every queue action except retry would end a rule's hold
 	if c.Account == "" || !endsRuleHold && (!w.quarantine || w.cmd.Action != spool.ActRelease) {
 		return items, nil
 	}
@@ -111,7 +112,7 @@ func (w *actionWorker) filterPermitted(items []spool.Item) ([]spool.Item, error)
 		reason := ""
 		if id := rulebook.HoldingRule(msg.Hold); endsRuleHold && id != 0 {
 			reason = ruleHoldText(id)
-		} else if !endsRuleHold && ok && err == nil { // else the command says what is wrong
+		} else if !endsRuleHold && ok && err == nil { // the command reports a missing or corrupt message
 			if reason, err = w.h.ReleaseGuard.denialReason(c, &msg); err != nil {
 				return nil, err
 			}
@@ -128,7 +129,7 @@ func (w *actionWorker) filterPermitted(items []spool.Item) ([]spool.Item, error)
 	return out, nil
 }
 
-// holdAtRemoval is the hold that a message had when it was removed.
+// holdAtRemoval returns the hold that a message in the trash had when it was removed, or nil.
 func (g *ReleaseGuard) holdAtRemoval(item spool.Item) (*spool.Hold, error) {
 	entries, err := g.Node.Spool().TrashByID(item.ID)
 	for i := range entries {
@@ -139,7 +140,8 @@ func (g *ReleaseGuard) holdAtRemoval(item spool.Item) (*spool.Hold, error) {
 	return nil, err
 }
 
-// filterSoleRecipient leaves out what others are to get as well: a reader removes nothing of theirs.
+// filterSoleRecipient drops the items that have other recipients too, because a quarantine user must not remove
+// other people's mail.
 func (w *actionWorker) filterSoleRecipient(recipient mail.Address, items []spool.Item) ([]spool.Item, error) {
 	var out []spool.Item
 	for _, item := range items {

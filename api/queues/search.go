@@ -20,27 +20,27 @@ import (
 	"bsmtpd/spool"
 )
 
-// Matcher is a wire.Filter that was understood.
+// Matcher is a parsed wire.Filter, restricted to the messages that the caller may see.
 type Matcher struct {
-	queues        []spool.QueueName // nil: all
+	queues        []spool.QueueName // nil for all queues
 	domain        mail.Domain
 	sender        pattern
 	recipient     pattern
-	senderPattern lists.Pattern // empty: any sender
-	client        netip.Prefix  // invalid: any
+	senderPattern lists.Pattern // empty for any sender
+	client        netip.Prefix  // the zero Prefix for any client
 	minAge        time.Duration
-	maxAge        time.Duration // 0: any
+	maxAge        time.Duration // 0 for no limit
 	minSize       int64
-	maxSize       int64 // 0: any
+	maxSize       int64 // 0 for no limit
 	State         string
-	rule          rulebook.ID // that keeps it; 0: any, or none
+	rule          rulebook.ID // if nonzero, only messages held by this rule
 	now           mail.Time
-	arrivedBy     mail.Time    // not later than this; 0: any
-	onlyRecipient mail.Address // mail for others is left out; empty: everybody's
+	arrivedBy     mail.Time    // latest arrival time; 0 for no limit
+	onlyRecipient mail.Address // if set, only messages with this recipient
 
-	excluded    map[mail.ID]bool // left out of an action; see chosen
+	excluded    map[mail.ID]bool // messages that an action skips; see isSelected
 	undo        *wire.Deed
-	newestFirst bool // the last to arrive come first, in each queue
+	newestFirst bool // list each queue in reverse order of arrival
 
 	includeMailboxes bool // an action includes the mail stored in mailboxes; see namesMailbox
 	IncludeDeleted   bool // a search of the trash also returns what customers have deleted
@@ -56,7 +56,8 @@ type Search struct {
 	Streams *endpoint.Streamer
 }
 
-// newMatcher finds nothing but what the caller sees.
+// newMatcher parses f into a Matcher that matches only messages that the caller may see. It normalizes f.Account
+// and f.Queue.
 func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*Matcher, error) {
 	m := &Matcher{minSize: f.MinSize, maxSize: f.MaxSize, State: f.State, rule: rulebook.ID(f.Rule), now: mail.At(now)}
 	m.isHidden = func(msg *spool.Message) bool { return s.hidesQuarantined(c, msg) }
@@ -75,7 +76,7 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 		if !c.CanSee(login) {
 			return nil, c.NotFoundError()
 		}
-		f.Account = login // what was typed may have capitals
+		f.Account = login // the input may contain uppercase characters
 		m.queues = queuesForState(login, f.State)
 	}
 	if f.Queue != "" {
@@ -127,13 +128,13 @@ func (s *Search) newMatcher(c endpoint.Caller, f *wire.Filter, now time.Time) (*
 	return m, m.hideMailbox(c, f)
 }
 
-// AccountQueues are the queues of an account in order of name, without his quarantine.
+// AccountQueues returns the names of an account's push queue and mailbox, in sorted order. It omits the quarantine.
 func AccountQueues(login mail.Login) []spool.QueueName {
 	return []spool.QueueName{spool.AccountQueue(login), spool.MailboxQueue(login)}
 }
 
-// queuesForState are those queues of an account in which there can be mail of a state. What is in
-// quarantine is only found by who asks for it.
+// queuesForState returns the queues of an account to search for mail in the given state. The quarantine is included
+// only for the quarantine and trash states.
 func queuesForState(login mail.Login, state string) []spool.QueueName {
 	if state == wire.StateQuarantine || wire.InTrash(state) {
 		return append(AccountQueues(login), spool.QuarantineQueue(login))
@@ -141,14 +142,15 @@ func queuesForState(login mail.Login, state string) []spool.QueueName {
 	return AccountQueues(login)
 }
 
-// canHaveState reports whether there can be mail of a state in a queue; empty: any but those that
-// must be asked for.
+// canHaveState reports whether a queue can contain mail in the given state. The empty state matches every queue
+// except quarantines, which must be requested explicitly.
 func canHaveState(q spool.QueueName, state string) bool {
 	return q.IsQuarantine() == (state == wire.StateQuarantine) && (state == "" || q.IsMailbox() == (state == wire.StateMailbox))
 }
 
-// CheckAccountExists refuses a filter for an account that does not exist: to who has mistyped a
-// login it would look like one without mail. Removed mail may be of removed accounts.
+// CheckAccountExists returns mail.NotFound if a filter names a nonexistent account. A mistyped login would
+// otherwise appear to be an account without mail. Trash searches are exempt, because the trash may contain the mail
+// of removed accounts.
 func CheckAccountExists(dir directory.Reader, f *wire.Filter) error {
 	if f == nil || wire.InTrash(f.State) {
 		return nil
@@ -157,13 +159,13 @@ func CheckAccountExists(dir directory.Reader, f *wire.Filter) error {
 	if login == "" {
 		return nil
 	}
-	if a, err := dir.Account(login); a != nil || err != nil { // a row that does not decode is one
+	if a, err := dir.Account(login); a != nil || err != nil { // an account with a corrupt record still exists
 		return nil
 	}
 	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no account %s", login))
 }
 
-// ParseAge reads an age in a filter; without one it is 0.
+// ParseAge parses a message age in a filter. It returns 0 for the empty string.
 func ParseAge(s string) (time.Duration, error) {
 	if s == "" {
 		return 0, nil
@@ -171,9 +173,10 @@ func ParseAge(s string) (time.Duration, error) {
 	return mail.ParseDuration(s)
 }
 
-// pattern matches addresses without case.
+// pattern matches email addresses case-insensitively. It is an address, "@domain", the null sender, or a glob with
+// "*" wildcards.
 type pattern struct {
-	text  string // "": any
+	text  string // empty matches any address
 	parts []string
 }
 
@@ -202,8 +205,8 @@ func (p pattern) match(a mail.Address) bool {
 	return s == p.text
 }
 
-// globMatch reports whether s has the parts in order, the first at its beginning
-// and the last at its end.
+// globMatch reports whether s matches a glob that was split at each "*": s must contain the parts in order, start
+// with the first and end with the last.
 func globMatch(parts []string, s string) bool {
 	first, last := parts[0], parts[len(parts)-1]
 	if len(s) < len(first)+len(last) || !strings.HasPrefix(s, first) || !strings.HasSuffix(s, last) {
@@ -220,10 +223,10 @@ func globMatch(parts []string, s string) bool {
 	return true
 }
 
-// hit is one message that was found.
+// hit is a search result: one copy of a message in a queue or in the trash.
 type hit struct {
 	spool.Message
-	QueueRecord *spool.Queue // nil for trash
+	QueueRecord *spool.Queue // nil for a message in the trash
 	trash       *spool.TrashEntry
 	state       string
 }
@@ -235,7 +238,8 @@ func (h *hit) item() spool.Item {
 	return spool.Item{Queue: h.Queue, ID: h.ID}
 }
 
-// messageState is the state of a message in a queue. stopped: delivery is suspended.
+// messageState returns the API state of a queued message, such as wire.StateDeferred. suspended is whether delivery
+// is suspended for its queue.
 func messageState(m *spool.Message, q *spool.Queue, suspended bool, now mail.Time) string {
 	switch {
 	case q.Name.IsMailbox():
@@ -270,16 +274,15 @@ func (m *Matcher) matches(msg *spool.Message) bool {
 	return false
 }
 
-// hasRecipient reports whether a message has a recipient who reads this address.
+// hasRecipient reports whether addr is a recipient of msg, ignoring case.
 func hasRecipient(msg *spool.Message, addr mail.Address) bool {
 	return slices.ContainsFunc(msg.To, func(r spool.Recipient) bool { return strings.EqualFold(string(r.Address), string(addr)) })
 }
 
-// Cursor is where a search goes on: after this message.
+// Cursor identifies the message after which a search continues.
 type Cursor = spool.Item
 
-// find gives the messages that match, queue by queue in order of name, within a
-// queue in order of arrival.
+// find yields the messages that match m, ordered by queue name and then by arrival.
 func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[hit] {
 	if wire.InTrash(m.State) {
 		return s.FindTrash(m, after, errp)
@@ -311,10 +314,10 @@ func (s *Search) find(m *Matcher, after Cursor, errp *error) iter.Seq[hit] {
 	}
 }
 
-// FirstQuarantine stands before all quarantines, and behind every other queue.
+// FirstQuarantine is a name that sorts before all quarantines and after all other queues.
 const FirstQuarantine spool.QueueName = "quarantine/"
 
-// queuesToSearch gives the queues to look through, from one on, that one included.
+// queuesToSearch yields the queues that m covers, starting at from (inclusive).
 func (s *Search) queuesToSearch(m *Matcher, from spool.QueueName, errp *error) iter.Seq[spool.Queue] {
 	rd := s.Node.Spool()
 	return func(yield func(spool.Queue) bool) {
@@ -343,7 +346,7 @@ func (s *Search) queuesToSearch(m *Matcher, from spool.QueueName, errp *error) i
 	}
 }
 
-// findInQueue looks through one queue; false: the caller wants no more.
+// findInQueue yields the matching messages of one queue. It returns false if yield stopped the iteration.
 func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensions Suspensions, errp *error, yield func(hit) bool) bool {
 	rd := s.Node.Spool()
 	suspended := suspensions.ActiveFor(q.Name, m.now) != nil
@@ -371,8 +374,8 @@ func (s *Search) findInQueue(m *Matcher, q *spool.Queue, from mail.ID, suspensio
 	return true
 }
 
-// findInAllQueues looks through all queues in one walk. Going into each by itself would
-// cost more than its few messages.
+// findInAllQueues searches all queues except quarantines in a single scan. A separate seek per queue would cost
+// more than reading its few messages.
 func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensions, errp *error) iter.Seq[hit] {
 	rd := s.Node.Spool()
 	messages := endpoint.Paginate(endpoint.PageSize, func(last *spool.Message, err *error) iter.Seq[spool.Message] {
@@ -398,7 +401,7 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 					defer queues.stop()
 				}
 				record, ok := queues.seek(string(msg.Queue))
-				if !ok { // it has become a queue since
+				if !ok { // the queue may have been created since the scan started
 					var err error
 					if record, ok, err = rd.Queue(msg.Queue); err != nil {
 						*errp = err
@@ -408,7 +411,7 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 					}
 				}
 				if !ok {
-					continue // or is broken, or is none any more
+					continue // the queue record is corrupt or was deleted
 				}
 				q, suspended = &record, suspensions.ActiveFor(record.Name, m.now) != nil
 			}
@@ -419,10 +422,10 @@ func (s *Search) findInAllQueues(m *Matcher, after Cursor, suspensions Suspensio
 	}
 }
 
-// nameBefore is a name that stands before q, and after most that do.
+// nameBefore returns a name that sorts shortly before q, so that a scan starting after it includes q.
 func nameBefore(q spool.QueueName) spool.QueueName { return q[:len(q)-1] }
 
-// ByID gives every row of a message that the caller sees, removed ones too.
+// ByID returns every copy of a message that the caller may see, including copies in the trash.
 func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]hit, error) {
 	now := s.Node.Now()
 	rd := s.Node.Spool()
@@ -464,7 +467,8 @@ func (s *Search) ByID(c endpoint.Caller, id mail.ID) ([]hit, error) {
 	return out, err
 }
 
-// Lookup reads all rows of a message that the caller sees, or NotFound.
+// Lookup parses a queue ID and returns the result of ByID for the caller. It returns mail.NotFound if there are no
+// copies.
 func (s *Search) Lookup(ctx context.Context, rawID string) ([]hit, error) {
 	id, err := mail.ParseID(rawID)
 	if err != nil {

@@ -15,13 +15,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// Bounds of what a Selection tells.
+// Limits on the size of a wire.Selection.
 const (
 	maxSelectionQueues = 100
 	subjectSampleSize  = 200
 )
 
-// applySelection takes what an action says beside its filter.
+// applySelection narrows the matcher by an action's Queues, Without and Undo fields.
 func (m *Matcher) applySelection(c endpoint.Caller, req *wire.Action) error {
 	if len(req.Queues) > 0 {
 		var names []spool.QueueName
@@ -38,7 +38,7 @@ func (m *Matcher) applySelection(c endpoint.Caller, req *wire.Action) error {
 			}
 		}
 		slices.Sort(names)
-		m.queues = append([]spool.QueueName{}, slices.Compact(names)...) // none of both is not all
+		m.queues = append([]spool.QueueName{}, slices.Compact(names)...) // not nil: an empty intersection must not mean all queues
 	}
 	m.excluded = map[mail.ID]bool{}
 	ids, err := parseIDs(req.Without)
@@ -49,7 +49,8 @@ func (m *Matcher) applySelection(c endpoint.Caller, req *wire.Action) error {
 	return err
 }
 
-// isSelected leaves out what an action is not about although the filter matches.
+// isSelected reports whether the action applies to a message that matches the filter. The message must not be
+// excluded and, for an undo, must have been changed by the action being undone.
 func (m *Matcher) isSelected(h *hit) bool {
 	if m.excluded[h.ID] {
 		return false
@@ -60,7 +61,7 @@ func (m *Matcher) isSelected(h *hit) bool {
 	by, at := "", mail.Time(0)
 	switch {
 	case h.trash != nil:
-		if by, at = h.trash.By, h.trash.At; by == spool.ByOperator { // the row does not say which
+		if by, at = h.trash.By, h.trash.At; by == spool.ByOperator { // the record does not name the operator
 			by = m.undo.By
 		}
 	case h.Hold != nil:
@@ -119,14 +120,14 @@ func (h *ActionHandler) selectMessages(ctx context.Context, in *struct{ Body wir
 	return &endpoint.Response[wire.Selection]{Body: sel.build()}, nil
 }
 
-// selectionBuilder sums up what an action would be about.
+// selectionBuilder summarizes the messages that an action would affect.
 type selectionBuilder struct {
 	wire.Selection
 	h       *ActionHandler
 	scope   actionScope
 	now     mail.Time
 	byQueue map[spool.QueueName]*wire.Chosen
-	sample  []spool.Message // evenly from all: each stride-th
+	sample  []spool.Message // evenly spaced sample: every stride-th message
 	stride  int64
 }
 
@@ -176,7 +177,7 @@ func (sel *selectionBuilder) build() wire.Selection {
 		m := &sel.sample[i]
 		subject, err := sel.h.readSubject(m)
 		if err != nil {
-			continue // its text is damaged; the action is not about that
+			continue // the content is corrupt, which does not affect the action
 		}
 		sel.Looked++
 		n, ok := index[subject]
@@ -195,7 +196,7 @@ func (sel *selectionBuilder) build() wire.Selection {
 	return sel.Selection
 }
 
-// readSubject is that of a message, as people read it.
+// readSubject returns the decoded Subject header of a message.
 func (h *ActionHandler) readSubject(m *spool.Message) (string, error) {
 	content, err := h.Node.Spool().Open(m)
 	if err != nil {

@@ -18,7 +18,7 @@ type Summarizer struct {
 	Node Node
 }
 
-// Summarize tells one queue.
+// Summarize returns the summary of one queue. If withAges is true, it scans all the messages to count them by age.
 func (s *Summarizer) Summarize(q spool.Queue, withAges bool, now time.Time) (*wire.QueueSummary, error) {
 	at := mail.At(now)
 	suspension, err := s.Node.Spool().ActiveSuspension(q.Name, at)
@@ -33,10 +33,10 @@ func (s *Summarizer) Summarize(q spool.Queue, withAges bool, now time.Time) (*wi
 	for a := range AgesByQueue(Arrivals(s.Node.Spool(), q.Name, true, !withAges, &scanErr), at) {
 		a.addTo(out, withAges)
 	}
-	if scanErr != nil && mail.KindOf(scanErr) != mail.Broken { // a list of messages reports what is broken
+	if scanErr != nil && mail.KindOf(scanErr) != mail.Broken { // the message list reports corrupt records
 		return nil, scanErr
 	}
-	if out.Account != "" && !q.Name.IsQuarantine() { // which uses none of the quota
+	if out.Account != "" && !q.Name.IsQuarantine() { // the quarantine does not count toward the quota
 		acct, err := s.Node.Directory().Account(out.Account)
 		if err != nil {
 			return nil, err
@@ -77,16 +77,16 @@ func addQuota(out *wire.QueueSummary, limit, used int64) {
 	}
 }
 
-// queueAges is how old the messages of a queue are.
+// queueAges is the age distribution of the messages in one queue.
 type queueAges struct {
 	queue   spool.QueueName
 	oldest  mail.Time
 	buckets wire.Buckets
-	Held    int64 // one by one, not as a queue
+	Held    int64 // messages held individually, not by a queue hold
 }
 
-// Arrivals gives the messages of a queue and, unless alone, of those after it;
-// with oldest only the first.
+// Arrivals yields the arrival record of each message in queue q and, unless singleQueue is true, in the queues that
+// follow it. If oldestOnly is true, it yields only the first.
 func Arrivals(rd spool.Reader, q spool.QueueName, singleQueue, oldestOnly bool, errp *error) iter.Seq[spool.Arrival] {
 	pageSize := endpoint.ScanPageSize
 	if oldestOnly {
@@ -111,7 +111,7 @@ func Arrivals(rd spool.Reader, q spool.QueueName, singleQueue, oldestOnly bool, 
 	return all
 }
 
-// AgesByQueue sums up messages that come queue by queue.
+// AgesByQueue yields the age distribution of each queue. messages must be ordered by queue and then by arrival.
 func AgesByQueue(messages iter.Seq[spool.Arrival], now mail.Time) iter.Seq[queueAges] {
 	return func(yield func(queueAges) bool) {
 		var cur queueAges
@@ -120,7 +120,7 @@ func AgesByQueue(messages iter.Seq[spool.Arrival], now mail.Time) iter.Seq[queue
 				if cur.queue != "" && !yield(cur) {
 					return
 				}
-				cur = queueAges{queue: m.Queue, oldest: m.Arrived} // it comes first
+				cur = queueAges{queue: m.Queue, oldest: m.Arrived} // the first message is the oldest
 			}
 			cur.buckets[AgeBucket(now.Sub(m.Arrived))]++
 			if m.Held && (m.HeldUntil == 0 || m.HeldUntil > now) {
@@ -133,7 +133,8 @@ func AgesByQueue(messages iter.Seq[spool.Arrival], now mail.Time) iter.Seq[queue
 	}
 }
 
-// addTo tells the ages; without all only the oldest.
+// addTo sets the oldest arrival time in out and, if withBuckets is true, the age buckets and the number of held
+// messages.
 func (a *queueAges) addTo(out *wire.QueueSummary, withBuckets bool) {
 	out.Oldest = a.oldest.Std()
 	if withBuckets {
@@ -141,11 +142,12 @@ func (a *queueAges) addTo(out *wire.QueueSummary, withBuckets bool) {
 	}
 }
 
-// IsHoldActive reports a hold that there is and that has not ended.
+// IsHoldActive reports whether h is non-nil and has not expired.
 func IsHoldActive(h *spool.Hold, now mail.Time) bool {
 	return h != nil && (h.Until == 0 || h.Until > now)
 }
 
+// AgeBucket returns the index in wire.Buckets for a message of the given age.
 func AgeBucket(age time.Duration) int {
 	for i, minutes := range wire.Ages {
 		if age <= time.Duration(minutes)*time.Minute {
@@ -155,19 +157,19 @@ func AgeBucket(age time.Duration) int {
 	return len(wire.Ages)
 }
 
-// summaryScanner tells many queues, in order of name. Looking up the account, use,
-// suspension and ages of each would cost five reads per queue; read in order beside
-// the queues they cost next to nothing.
+// summaryScanner summarizes many queues, which must be passed in name order. Looking up the account, usage,
+// suspension and ages would cost five reads per queue. The scanner instead reads those records sequentially
+// alongside the queues, which is far cheaper.
 type summaryScanner struct {
 	summarizer  *Summarizer
 	now         mail.Time
 	suspensions Suspensions
 	limits      directory.Limits
 	problems    map[spool.QueueName]spool.DeliveryProblem
-	section     string // "account/" or "mailbox/": what beside was opened for
+	section     string // "account/" or "mailbox/": the prefix for which accounts and siblings were opened
 	ages        *joinCursor[queueAges]
 	accounts    *joinCursor[directory.Account]
-	siblings    *joinCursor[spool.Queue] // the account's queue in the other section: both count towards its quota
+	siblings    *joinCursor[spool.Queue] // the account's queue in the other section; both count toward its quota
 	err         error
 }
 
@@ -176,6 +178,7 @@ const (
 	MailboxSection = "mailbox/"
 )
 
+// NewScanner returns a scanner that efficiently summarizes many queues in name order. The caller must close it.
 func (s *Summarizer) NewScanner(now mail.Time) (*summaryScanner, error) {
 	suspensions, err := s.Node.Spool().Suspensions()
 	if err != nil {
@@ -228,16 +231,16 @@ func (s *summaryScanner) Summarize(q *spool.Queue, withAges bool) (*wire.QueueSu
 			a.addTo(out, withAges)
 		}
 	}
-	if s.err != nil && mail.KindOf(s.err) != mail.Broken { // a list of messages reports what is broken
+	if s.err != nil && mail.KindOf(s.err) != mail.Broken { // the message list reports corrupt records
 		return nil, s.err
 	}
 	return out, nil
 }
 
-// Suspensions are all rules, read once for many queues.
+// Suspensions is the list of all delivery suspensions, read once for use with many queues.
 type Suspensions []spool.Suspension
 
-// ActiveFor gives the rule that stops a queue, or nil.
+// ActiveFor returns the active suspension that applies to a queue, or nil.
 func (s Suspensions) ActiveFor(q spool.QueueName, now mail.Time) *spool.Suspension {
 	for i, r := range s {
 		if (r.Scope == spool.ScopeAll || r.Scope == spool.Scope(q)) && IsHoldActive(&r.Hold, now) {
@@ -247,7 +250,8 @@ func (s Suspensions) ActiveFor(q spool.QueueName, now mail.Time) *spool.Suspensi
 	return nil
 }
 
-// openSection begins to read beside the queues of a section, from its first queue on.
+// openSection opens the account and sibling cursors at q, unless they are already open for the section that q is
+// in.
 func (s *summaryScanner) openSection(q spool.QueueName) {
 	section, other := accountSection, MailboxSection
 	if q.IsMailbox() {
@@ -258,7 +262,7 @@ func (s *summaryScanner) openSection(q spool.QueueName) {
 	}
 	s.closeSection()
 	s.section = section
-	// The cursors stand just before the queue's login.
+	// Position the cursors just before the queue's login.
 	before := string(q.Login())
 	before = before[:len(before)-1]
 	s.accounts = newJoinCursor(endpoint.AccountsAfter(s.summarizer.Node.Directory(), mail.Login(before), &s.err),
@@ -267,11 +271,11 @@ func (s *summaryScanner) openSection(q spool.QueueName) {
 		if login, ok := strings.CutPrefix(string(q.Name), other); ok {
 			return login
 		}
-		return "~" // past the section: after every login
+		return "~" // past the end of the section; sorts after every login
 	})
 }
 
-// joinCursor reads a sequence in step with another one of the same order.
+// joinCursor advances through a sorted sequence in step with another one, as in a merge join.
 type joinCursor[T any] struct {
 	next func() (T, bool)
 	stop func()
@@ -287,7 +291,7 @@ func newJoinCursor[T any](seq iter.Seq[T], key func(*T) string) *joinCursor[T] {
 	return c
 }
 
-// seek gives the row of a key. Keys must be asked for in order.
+// seek advances to key and returns its value, if there is one. Keys must be requested in ascending order.
 func (c *joinCursor[T]) seek(key string) (T, bool) {
 	for c.ok && c.key(&c.cur) < key {
 		c.cur, c.ok = c.next()

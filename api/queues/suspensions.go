@@ -67,11 +67,12 @@ func (h *SuspensionHandler) suspend(ctx context.Context, in *struct{ Body wire.S
 	return nil, h.Node.Suspend(ctx, spool.Suspend{Scope: scope, By: endpoint.CallerOf(ctx).Name, Reason: in.Body.Reason, Until: endpoint.StateTime(h.Node.Now(), in.Body.Until)})
 }
 
-// ResumeQuery names what is.
+// ResumeQuery is the query parameter that identifies the suspension to end.
 type ResumeQuery struct {
 	Scope string `query:"scope" required:"true" doc:"all, account/LOGIN or out/DOMAIN"`
 }
 
+// Resume ends a suspension. It returns mail.NotFound if there is none for the scope.
 func (h *SuspensionHandler) Resume(ctx context.Context, in *ResumeQuery) (*struct{}, error) {
 	suspensions, err := h.Node.Spool().Suspensions()
 	if err != nil {

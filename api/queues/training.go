@@ -10,7 +10,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// TrainStored reads the text as it came: without the fields that the filter has put in front.
+// TrainStored trains the classifier on a stored message as it was received, without the headers that the filter
+// prepended.
 func TrainStored(ctx context.Context, rd spool.Reader, filter Filter, training policy.TrainRequest, m *spool.Message) error {
 	b, err := rd.OpenBody(m.Body)
 	if err != nil {
@@ -21,9 +22,10 @@ func TrainStored(ctx context.Context, rd spool.Reader, filter Filter, training p
 	return filter.Train(ctx, training, policy.Message{Open: func() io.Reader { return b }, Size: m.Size})
 }
 
-// train lets the filter learn what somebody decides about mail in quarantine, for the account
-// that it is kept from. That comes first: who dies in between does it again, and it counts once.
-// Where nothing can be learned from a message the decision stands all the same.
+// train trains each account's classifier on its quarantined messages: as spam if the action removes them, and as
+// ham otherwise. It runs before the action. After a crash between the two steps the action can be repeated, and the
+// message counts only once. A message that cannot be used for training causes a warning but does not stop the
+// action.
 func (w *actionWorker) train(items []spool.Item) error {
 	for _, item := range items {
 		m, ok, err := w.h.Node.Spool().Message(item.Queue, item.ID)

@@ -13,11 +13,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// listTrash sums up removed mail by the queue where it stood: it takes its room until it is purged.
+// listTrash summarizes removed mail by its original queue. Such mail uses disk space until it is purged.
 func (s *Search) listTrash(c endpoint.Caller, in *queuesQuery) *huma.StreamResponse {
 	return s.Streams.Stream(func(emit func(any) error) error {
 		byQueue, now := map[spool.QueueName]*wire.QueueSummary{}, s.Node.Now()
-		var queues []spool.QueueName // nil: all
+		var queues []spool.QueueName // nil for all queues
 		if c.Account != "" {
 			queues = c.VisibleQueues(AccountQueues(c.Account))
 		}
@@ -73,6 +73,8 @@ func trashHit(r *spool.TrashEntry) hit {
 	return h
 }
 
+// FindTrash yields the removed messages that match m. Depending on m.State and m.IncludeDeleted, it searches the
+// trash, the mail that customers have deleted, or both.
 func (s *Search) FindTrash(m *Matcher, after Cursor, errp *error) iter.Seq[hit] {
 	var sources []iter.Seq[spool.TrashEntry]
 	if m.State != wire.StateDeleted {
@@ -118,7 +120,7 @@ func (s *Search) scanDeleted(queues []spool.QueueName, after Cursor, errp *error
 	}, errp)
 }
 
-// scanTrash gives what is in the trash, of some queues in order or, with nil, of all.
+// scanTrash yields the trash entries of the given queues, which must be sorted, or of all queues if queues is nil.
 func (s *Search) scanTrash(queues []spool.QueueName, after Cursor, errp *error) iter.Seq[spool.TrashEntry] {
 	rd := s.Node.Spool()
 	if queues == nil {

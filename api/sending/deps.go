@@ -1,5 +1,5 @@
-// Package sending serves the API for outbound mail: relay servers and their limits, forwards, DKIM keys and usage.
-// Each has its own handler type.
+// Package sending serves the API for outbound mail: relay servers and their limits (ServerHandler), forwards
+// (ForwardHandler), DKIM keys (DKIMHandler) and usage (UsageHandler).
 package sending
 
 import (
@@ -17,7 +17,7 @@ type Node interface {
 	command.Proposer
 	Directory() directory.Reader
 	Relay() relay.Reader
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 
 // Mirror is the part of mirrors.Service that this package uses.

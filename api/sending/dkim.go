@@ -35,16 +35,17 @@ func (h *DKIMHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("DELETE", path+"/{selector}", tag, "remove-dkim", "Remove a DKIM key; the selector all removes every key of the domain", endpoint.ScopeAdmin), h.removeDKIM)
 }
 
-// SelectorPath names a key.
+// SelectorPath holds the path parameters that identify a DKIM key.
 type SelectorPath struct {
 	endpoint.DomainPath
 	Selector string `path:"selector"`
 }
 
-// allSelectors stands for every selector.
+// allSelectors is the selector that means all of a domain's keys.
 const allSelectors = "all"
 
-// domainOwner finds whose a domain is; no login: the provider's, or nobody's here.
+// domainOwner parses a domain name and returns the account that owns it. The login is empty for the provider's own
+// domains and for unknown domains.
 func (h *DKIMHandler) domainOwner(name string) (mail.Login, mail.Domain, error) {
 	domain, err := endpoint.ParseDomain(name)
 	if err != nil {
@@ -161,11 +162,12 @@ func (h *DKIMHandler) activateDKIM(ctx context.Context, in *struct {
 	return nil, command.Do(ctx, h.Node, c)
 }
 
-// verifyPublished makes sure that the records of a key are in DNS, and says which key that is.
+// verifyPublished checks that the DNS records of a DKIM key are published. It returns the RSA prefix that
+// identifies the verified key, or nil if there is no such key.
 func (h *DKIMHandler) verifyPublished(ctx context.Context, login mail.Login, domain mail.Domain, selector string) ([]byte, error) {
 	keys, err := h.Node.Relay().DKIM(login, domain)
 	if err != nil || keys == nil {
-		return nil, err // the command says that there is none
+		return nil, err // the command reports the missing key
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()

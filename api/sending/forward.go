@@ -39,15 +39,16 @@ func (h *ForwardHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("DELETE", path, tag, "remove-forward", "Remove a forward", endpoint.ScopeAdmin), h.removeForward)
 }
 
-// Forwarder is what the API needs to know of it.
+// Forwarder is the part of the mail forwarding service that the API uses.
 type Forwarder interface {
 	MaxForwards() int
 
-	// ReleaseTargets says where a message goes that is let out of a quarantine; no targets: to the customer.
+	// ReleaseTargets returns the forwarding targets for a recipient of a message released from quarantine. If there
+	// are none, the message is delivered to the customer.
 	ReleaseTargets(m *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, content policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error)
 }
 
-// NopForwarder is that of a server without one.
+// NopForwarder is the Forwarder of a server that does not forward mail.
 type NopForwarder struct{}
 
 func (NopForwarder) MaxForwards() int { return relay.MaxForwards }
@@ -56,7 +57,7 @@ func (NopForwarder) ReleaseTargets(*spool.Message, *spool.Recipient, directory.D
 	return nil, nil, history.Forward{}, nil
 }
 
-// ForwardPath names what is forwarded.
+// ForwardPath is the path parameter that identifies a forwarded address or domain.
 type ForwardPath struct {
 	From string `path:"from" doc:"an email address, or @domain for all addresses in the domain without their own forward"`
 }
@@ -76,7 +77,7 @@ func (h *ForwardHandler) listForwards(_ context.Context, in *struct {
 
 func (h *ForwardHandler) forwardToWire(f relay.Forward) any {
 	from := f.From
-	if from == "" { // a mailbox has a name at each of the provider's domains
+	if from == "" { // the account's own address, which exists at each of the provider's domains
 		from = mail.Address(f.Login)
 		if provider := h.Node.Directory().ProviderDomains; len(provider) > 0 {
 			from += mail.Address("@" + provider[0])
@@ -85,7 +86,7 @@ func (h *ForwardHandler) forwardToWire(f relay.Forward) any {
 	return wire.Forward{Account: f.Login, From: from, To: f.To, Keep: f.KeepCopy, Added: f.Added.Std(), By: f.By}
 }
 
-// normalizeCatchAll reads a domain as other systems write it, where all of its addresses are meant: *@DOMAIN.
+// normalizeCatchAll converts the catch-all notation *@DOMAIN, which other systems use, to @DOMAIN.
 func normalizeCatchAll(addr string) string {
 	if domain, ok := strings.CutPrefix(addr, "*@"); ok {
 		return "@" + domain
@@ -93,7 +94,7 @@ func normalizeCatchAll(addr string) string {
 	return addr
 }
 
-// resolveSource finds the account whose an address is.
+// resolveSource parses the source address or @domain of a forward, and returns it with the account that owns it.
 func (h *ForwardHandler) resolveSource(text string) (mail.Address, mail.Login, error) {
 	from, err := relay.ParseAddressOrDomain(text)
 	if _, derr := mail.ParseDomain(text); err != nil && derr == nil {
@@ -129,16 +130,17 @@ func (h *ForwardHandler) putForward(ctx context.Context, in *struct {
 	return &WarningResponse{h.unknownDomainWarning(ctx, to)}, nil
 }
 
-// WarningResponse is the answer to a change that was made, and may not be what its caller means.
+// WarningResponse is the response to a change that succeeded but may be a mistake.
 type WarningResponse struct {
 	Warning string `header:"Bsmtpd-Warning" doc:"a possible mistake in the request; absent if none was found"`
 }
 
-// DomainCheckTimeout is for the questions whether domains exist.
+// DomainCheckTimeout limits the DNS lookups that check whether the destination domains of a forward exist.
 const DomainCheckTimeout = 3 * time.Second
 
-// unknownDomainWarning says of which domains DNS knows nothing: all mail for them would come back. A domain may be
-// new, and DNS down, so this is no reason to refuse them.
+// unknownDomainWarning returns a warning that lists the remote domains in to that have no MX or address record, or
+// "" if there are none. All mail to them would bounce. This is not an error, because a domain may be new or DNS may
+// be down.
 func (h *ForwardHandler) unknownDomainWarning(ctx context.Context, to []mail.Address) string {
 	ctx, cancel := context.WithTimeout(ctx, DomainCheckTimeout)
 	defer cancel()
@@ -169,7 +171,7 @@ func (h *ForwardHandler) removeForward(ctx context.Context, in *ForwardPath) (*s
 		}
 		return command.Do(ctx, h.Node, relay.RemoveForward{Login: login, From: from, Provider: h.Node.Directory().ProviderDomains, By: endpoint.CallerOf(ctx).Name})
 	}
-	err := remove(in.From) // older builds have kept *@DOMAIN as one address
+	err := remove(in.From) // older builds stored *@DOMAIN as a literal address
 	if catchAll := normalizeCatchAll(in.From); catchAll != in.From && mail.KindOf(err) == mail.NotFound {
 		err = remove(catchAll)
 	}

@@ -58,15 +58,16 @@ func (h *ServerHandler) setRelayStatus(ctx context.Context, in *struct {
 	return nil, command.Do(ctx, h.Node, relay.SetStatus{Client: client, Status: status, Reason: in.Body.Reason, By: endpoint.CallerOf(ctx).Name})
 }
 
-// checkServerExists refuses a server that the account does not have: a typing error would leave the right one as
-// it is. One that was removed may have mail here still, while something speaks against it.
+// checkServerExists returns mail.NotFound if the account has no such server, because a typo would otherwise
+// silently leave the intended server unchanged. A removed server that still has a reputation record is accepted,
+// since it may still have queued mail.
 func (h *ServerHandler) checkServerExists(client relay.Client) error {
 	if client.Server == "" {
 		return nil
 	}
 	reader := h.Node.Relay()
 	if r, err := reader.Server(client); err != nil || r != nil {
-		return nil // the command looks at the row itself
+		return nil // the command reads the record again and reports any error
 	}
 	reputation, err := reader.Reputation(client)
 	if err == nil && reputation == nil {
@@ -75,13 +76,14 @@ func (h *ServerHandler) checkServerExists(client relay.Client) error {
 	return err
 }
 
-// reputationToWire tells how far a server is trusted; s is nil where nothing ever spoke against it.
+// reputationToWire converts a sending server's reputation to its API form. rep is nil if no abuse was ever
+// recorded.
 func reputationToWire(rep *relay.Reputation, now mail.Time) *wire.RelayStatus {
 	if rep == nil {
 		return &wire.RelayStatus{Status: relay.Safe.String()}
 	}
 	out := &wire.RelayStatus{Status: rep.StatusAt(now).String(), Since: rep.Since.Std(), Until: rep.SuspectUntil(now).Std(), By: rep.By, Why: rep.Reason}
-	if rep.StatusAt(now) != rep.Status { // it has become safe by itself
+	if rep.StatusAt(now) != rep.Status { // the suspect status has expired
 		out = &wire.RelayStatus{Status: relay.Safe.String(), Since: rep.LastEvidence.Add(relay.SuspectTTL).Std()}
 	}
 	for _, evidence := range slices.Backward(rep.Evidence) {

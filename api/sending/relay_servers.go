@@ -55,8 +55,8 @@ func (h *ServerHandler) listRelayServers(_ context.Context, in *struct {
 	return endpoint.List(h.Streams, seq, in.Limit, h.serverToWire), nil
 }
 
-// senders gives the servers that are registered, and behind them who else is not trusted: the account
-// itself, by its password, and servers that were removed.
+// senders yields an account's registered servers, followed by its other senders whose reputation is not safe. These
+// are removed servers and the account itself, when it sends with its password.
 func (h *ServerHandler) senders(login mail.Login, errp *error) iter.Seq[relay.Server] {
 	reader, now := h.Node.Relay(), h.Node.Now()
 	return func(yield func(relay.Server) bool) {
@@ -70,7 +70,7 @@ func (h *ServerHandler) senders(login mail.Login, errp *error) iter.Seq[relay.Se
 				continue
 			}
 			if r, err := reader.Server(reputation.Client); err != nil || r != nil {
-				continue // it is above, or its row is damaged, which was said
+				continue // already yielded, or reported as corrupt, by the first loop
 			}
 			if !yield(relay.Server{Login: login, Name: reputation.Client.Server}) {
 				return
@@ -98,17 +98,17 @@ func (h *ServerHandler) removeRelayServer(ctx context.Context, in *endpoint.Serv
 	return nil, command.Do(ctx, h.Node, relay.RemoveServer{Login: login, Name: in.Server, By: endpoint.CallerOf(ctx).Name})
 }
 
-// Relay is what the API needs to know of the desk for outgoing mail.
+// Relay provides the outbound mail settings that the API needs.
 type Relay interface {
 	MaxServers() int
-	Plan(*directory.Account) relay.Plan // how much an account may send
-	Prices() relay.Prices               // what that costs
-	// SPF says whether customers' SPF records are watched, and names the provider's, which theirs
-	// should include; empty: there is none.
+	Plan(*directory.Account) relay.Plan // an account's sending limits
+	Prices() relay.Prices               // the prices for outbound mail
+	// SPF returns whether customers' SPF records are monitored, and the domain of the provider's SPF record that
+	// they should include. include is empty if there is none.
 	SPF() (monitored bool, include mail.Domain)
 }
 
-// NopRelay is that of a server without one.
+// NopRelay is the Relay of a server that does not relay outbound mail.
 type NopRelay struct{}
 
 func (NopRelay) MaxServers() int { return relay.MaxServers }

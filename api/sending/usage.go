@@ -45,7 +45,7 @@ func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilt
 	planLogin := endpoint.CallerOf(ctx).Account
 	b.hideFormer = planLogin != ""
 	if in.Account != "" {
-		planLogin, _ = mail.ParseLogin(in.Account) // payer tells what is wrong with it
+		planLogin, _ = mail.ParseLogin(in.Account) // resolveAccount reports an invalid login
 	}
 	b.plans, err = h.planHistory(planLogin, from.Start())
 	if mail.KindOf(err) == mail.Broken {
@@ -70,7 +70,8 @@ func (h *UsageHandler) listUsage(ctx context.Context, in *struct{ wire.UsageFilt
 	}), nil
 }
 
-// planHistory are what accounts have had since then; only one, if one is asked about.
+// planHistory returns the plans that accounts have had since the given time. A nonempty onlyLogin restricts the
+// result to that account.
 func (h *UsageHandler) planHistory(onlyLogin mail.Login, since mail.Time) (directory.PlanHistory, error) {
 	if onlyLogin != "" {
 		return h.Node.Directory().PlansOf(onlyLogin, since)
@@ -78,7 +79,8 @@ func (h *UsageHandler) planHistory(onlyLogin mail.Login, since mail.Time) (direc
 	return h.Node.Directory().PlansSince(since)
 }
 
-// parseMonthRange reads which months are asked for. Of those that are no longer known there would be wrong bills.
+// parseMonthRange returns the first and last month of a usage query; the default is the previous month. It rejects
+// months that are no longer retained, because their bills would be wrong.
 func parseMonthRange(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, err error) {
 	current := relay.MonthOf(now)
 	if to = current.Add(-1); f.To != "" {
@@ -105,7 +107,7 @@ func parseMonthRange(f *wire.UsageFilter, now mail.Time) (from, to relay.Month, 
 	return from, to, err
 }
 
-// resolveAccount is the one account that is asked about; empty: all.
+// resolveAccount returns the account to which a usage query is restricted, or "" for all accounts.
 func (h *UsageHandler) resolveAccount(c endpoint.Caller, account string, plans directory.PlanHistory) (mail.Login, error) {
 	if account == "" {
 		return c.Account, nil
@@ -121,14 +123,15 @@ func (h *UsageHandler) resolveAccount(c endpoint.Caller, account string, plans d
 	if acct != nil || err != nil || slices.Contains(plans.Logins(), login) {
 		return login, err
 	}
-	for range h.Node.Relay().Usage(login, "", &err) { // it has left
+	for range h.Node.Relay().Usage(login, "", &err) { // a removed account that still has usage records
 		return login, nil
 	}
 	_, err = endpoint.RequireFound(acct, err, "account", login)
 	return "", err
 }
 
-// billedAccounts are the accounts that there are, and without an account the logins of those that have left.
+// billedAccounts yields the accounts to bill, in login order. A removed account is yielded as its login with a nil
+// record.
 func (h *UsageHandler) billedAccounts(onlyLogin mail.Login, plans directory.PlanHistory, errp *error) iter.Seq2[mail.Login, *directory.Account] {
 	dir := h.Node.Directory()
 	return func(yield func(mail.Login, *directory.Account) bool) {
@@ -158,7 +161,7 @@ func (h *UsageHandler) billedAccounts(onlyLogin mail.Login, plans directory.Plan
 	}
 }
 
-// biller makes the bills of some months.
+// biller computes the bills for a range of months.
 type biller struct {
 	relay    relay.Reader
 	plans    directory.PlanHistory
@@ -171,7 +174,7 @@ type biller struct {
 	hideFormer bool // omit the months before an account was created, which are those of a former account
 }
 
-// bill emits what an account did in each month, where it did something or has to pay.
+// bill emits an account's usage for each month in which it had traffic or charges.
 func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) error) error {
 	onlyMonth := b.from
 	if b.from != b.to {
@@ -198,7 +201,7 @@ func (b *biller) bill(login mail.Login, acct *directory.Account, emit func(any) 
 	return err
 }
 
-// monthUsage is the bill of one month; nil: there is nothing on it.
+// monthUsage returns an account's bill for one month, or nil if it had no traffic and no charges.
 func (b *biller) monthUsage(login mail.Login, acct *directory.Account, m relay.Month, records []relay.UsageRecord, mirrorUsage []catalog.Usage) *wire.Usage {
 	if b.hideFormer && acct.CreatedAfter(m.Add(1).Start()-1) {
 		return nil

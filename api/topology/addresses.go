@@ -29,7 +29,8 @@ type Addresses struct {
 	ownCache atomic.Pointer[cachedAddresses]
 }
 
-// MXHosts are the names that MX records should have.
+// MXHosts returns the hostnames to which customers' MX records should point: api.mx_hosts, or else this server's
+// hostname.
 func (t *Addresses) MXHosts() []string {
 	if hosts := t.ConfiguredMX(); len(hosts) > 0 {
 		return hosts
@@ -40,7 +41,7 @@ func (t *Addresses) MXHosts() []string {
 	return []string{t.Hostname}
 }
 
-// Resolve gives the addresses of a route, at least one.
+// Resolve returns the IP addresses of a route's host. On success there is at least one.
 func Resolve(ctx context.Context, dns host.DNS, route directory.Route) ([]netip.Addr, error) {
 	if a, err := netip.ParseAddr(route.Host); err == nil {
 		return []netip.Addr{a}, nil
@@ -55,9 +56,9 @@ func Resolve(ctx context.Context, dns host.DNS, route directory.Route) ([]netip.
 	return addrs, nil
 }
 
-// PushSources are the addresses from which customers get mail: those of all nodes, for any of them
-// may push it. missing names the nodes that did not say theirs, and open those where the system
-// chooses.
+// PushSources returns the source IPs for delivery to customers. It covers all nodes, because any node may push.
+// missing lists the nodes that did not report their addresses, and unbound the nodes on which the operating system
+// chooses the source IP.
 func (t *Addresses) PushSources(ctx context.Context) (addrs []netip.Addr, missing, unbound []string, err error) {
 	c, err := t.Cluster.State(ctx)
 	if errors.Is(err, nodes.ErrStandalone) {

@@ -32,17 +32,17 @@ func (h *SourceHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/delivery/sources", "delivery", "sources", "List the source IPs used for delivery to customers, with sample server and firewall configuration", endpoint.ScopeRead))), h.listSources)
 }
 
-// UpcomingSource is an address from which customers will get mail.
+// UpcomingSource is an announced source IP and the date from which it will be used.
 type UpcomingSource struct {
 	Addr netip.Addr
 	From mail.Time
 }
 
-// MergeAnnounced adds to the addresses of all nodes those that customers were told of. From their day on they
-// are as the others; before it they are ahead.
+// MergeAnnounced combines the nodes' source IPs, addrs, with the addresses announced to customers. An announced
+// address is returned in upcoming before its start date, and in current from then on.
 func (h *SourceHandler) MergeAnnounced(addrs []netip.Addr) (current []netip.Addr, upcoming []UpcomingSource, err error) {
 	announcements, err := h.Node.Directory().Announcements()
-	known := len(addrs) > 0 // else a list with nothing but these would shut out what comes now
+	known := len(addrs) > 0 // an allowlist of only the announced addresses would block the current, unknown ones
 	for _, a := range announcements {
 		for _, addr := range a.Addresses {
 			switch {
@@ -57,7 +57,8 @@ func (h *SourceHandler) MergeAnnounced(addrs []netip.Addr) (current []netip.Addr
 	return addrs, upcoming, err
 }
 
-// WithUpcoming are the addresses that customers let in today, so that they need not do it twice.
+// WithUpcoming returns addrs followed by the upcoming addresses. Customers should allow all of them now, so that
+// they need to change their configuration only once.
 func WithUpcoming(addrs []netip.Addr, upcoming []UpcomingSource) []netip.Addr {
 	addrs = slices.Clip(addrs)
 	for _, a := range upcoming {
@@ -87,7 +88,8 @@ func announcementToWire(a *directory.Announcement) wire.Announcement {
 	return out
 }
 
-// announce answers with what was begun. A dry run has nobody told, and counts all who would not be.
+// announce starts notifying customers of new source IPs and returns the announcement. A dry run sends nothing, but
+// still counts the customers who would and would not be notified.
 func (h *SourceHandler) announce(ctx context.Context, in *struct{ Body wire.PutAnnouncement }) (*endpoint.Response[wire.Announcement], error) {
 	from, err := time.Parse(time.DateOnly, in.Body.From)
 	if err != nil {

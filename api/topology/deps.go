@@ -15,11 +15,11 @@ import (
 // Node is the part of the replicated state machine that this package uses. Errors are *mail.Error.
 type Node interface {
 	command.Proposer
-	// CheckAnnounceSupport says why the cluster can announce no addresses yet.
+	// CheckAnnounceSupport returns an error if the cluster does not support source IP announcements yet.
 	CheckAnnounceSupport() error
 	Directory() directory.Reader
 	Settings() (spool.Settings, directory.Limits)
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 
 // Cluster is the part of nodes.Cluster that this package uses.

@@ -12,7 +12,8 @@ import (
 	"bsmtpd/delivery/ippool"
 )
 
-// PoolToWire tells how a node's addresses for mail to the world are. nil stays nil.
+// PoolToWire converts the status of a node's outbound IP pool to its API form. The result is nil only if statuses
+// is nil.
 func PoolToWire(node string, statuses []ippool.Status) (out []wire.PoolAddress) {
 	if statuses != nil {
 		out = []wire.PoolAddress{}
@@ -24,7 +25,8 @@ func PoolToWire(node string, statuses []ippool.Status) (out []wire.PoolAddress) 
 	return out
 }
 
-// MemberPools are the nodes with the addresses from which their mail to the world leaves.
+// MemberPools returns the cluster members with their source IPs and outbound IP pools. A standalone server is
+// returned as the only member.
 func (t *Addresses) MemberPools(ctx context.Context) ([]wire.ClusterMember, error) {
 	c, err := t.Cluster.State(ctx)
 	if errors.Is(err, nodes.ErrStandalone) {
@@ -33,6 +35,7 @@ func (t *Addresses) MemberPools(ctx context.Context) ([]wire.ClusterMember, erro
 	return c.Members, err
 }
 
+// RelayPool serves the list of all nodes' outbound source IPs and their status.
 func (t *Addresses) RelayPool(ctx context.Context, _ *struct{}) (*endpoint.Response[wire.RelayPool], error) {
 	members, err := t.MemberPools(ctx)
 	if err != nil {
@@ -51,9 +54,9 @@ func (t *Addresses) RelayPool(ctx context.Context, _ *struct{}) (*endpoint.Respo
 	return &endpoint.Response[wire.RelayPool]{Body: out}, nil
 }
 
-// OutboundSources are the addresses from which mail to the world leaves, those of all nodes: what a
-// customer's SPF record has to allow. missing names the nodes that did not say theirs, and open
-// those where the system chooses.
+// OutboundSources returns the source IPs of all nodes for outbound mail, which a customer's SPF record must
+// authorize. missing lists the nodes that did not report their addresses, and unbound the nodes on which the
+// operating system chooses the source IP.
 func (t *Addresses) OutboundSources(ctx context.Context) (addrs []netip.Addr, missing, unbound []string, err error) {
 	members, err := t.MemberPools(ctx)
 	for _, m := range members {

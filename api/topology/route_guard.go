@@ -48,14 +48,16 @@ func (t *Addresses) cachedOwnAddresses(ctx context.Context) ([]netip.Addr, error
 	timeoutCtx, cancel := context.WithTimeout(ctx, ownAddressesTimeout)
 	defer cancel()
 	addrs, err := t.OwnAddresses(timeoutCtx)
-	if err = cmp.Or(err, ctx.Err()); err != nil { // the list of a cancelled call may be incomplete
+	if err = cmp.Or(err, ctx.Err()); err != nil { // the list may be incomplete if ctx was canceled
 		return nil, err
 	}
 	t.ownCache.Store(&cachedAddresses{addrs, expires})
 	return addrs, nil
 }
 
-// NewRouteGuard builds the fence of an account. own returns the cluster's addresses.
+// NewRouteGuard builds the guard that restricts where an account's customer-set routes may connect. The customer's
+// addresses are the account's fixed IPs and those of its online sessions. clusterAddrs returns the cluster's own
+// addresses.
 func (t *Addresses) NewRouteGuard(ctx context.Context, acct *directory.Account, clusterAddrs func(context.Context) ([]netip.Addr, error)) (*smtpclient.RouteGuard, error) {
 	guard := &smtpclient.RouteGuard{Customer: slices.Clone(acct.Addresses)}
 	now, lifetime := endpoint.SessionClock(t.Node)
@@ -72,8 +74,9 @@ func (t *Addresses) NewRouteGuard(ctx context.Context, acct *directory.Account, 
 	return guard, err
 }
 
-// RouteSetter returns who sets the route in a write. named says that the request names a route, and marked that the
-// present one is a customer's. An operator is stated only where it matters, because older builds do not know the field.
+// RouteSetter returns the kind of caller to record as having set a route. setsRoute is whether the request contains
+// a route, and isCustomerRoute whether the current route was set by a customer. An operator is recorded only when
+// replacing such a route, because older builds do not support the field.
 func RouteSetter(ctx context.Context, setsRoute, isCustomerRoute bool) directory.RouteSetter {
 	switch c := endpoint.CallerOf(ctx); {
 	case setsRoute && c.Partner != "":
@@ -86,7 +89,8 @@ func RouteSetter(ctx context.Context, setsRoute, isCustomerRoute bool) directory
 	return directory.RouteUnstated
 }
 
-// OwnAddresses are those of all nodes, as far as anybody has told of them.
+// OwnAddresses returns the known IP addresses of all nodes: their source IPs, IP pools, cluster addresses and MX
+// hosts.
 func (t *Addresses) OwnAddresses(ctx context.Context) (own []netip.Addr, err error) {
 	c, err := t.Cluster.State(ctx)
 	if err != nil && !errors.Is(err, nodes.ErrStandalone) {
@@ -107,7 +111,7 @@ func (t *Addresses) OwnAddresses(ctx context.Context) (own []netip.Addr, err err
 		}
 	}
 	for _, name := range names {
-		// A name that is not found is nobody's address.
+		// Names that do not resolve are skipped.
 		if addrs, err := Resolve(ctx, t.Host.DNS, directory.Route{Host: name}); err == nil {
 			own = append(own, addrs...)
 		}

@@ -36,19 +36,19 @@ func (h *SourceHandler) listSources(ctx context.Context, _ *struct{}) (*endpoint
 	return &endpoint.Response[wire.Sources]{Body: out}, nil
 }
 
-// What lets nobody else in.
+// Names of the snippets that block mail from all other hosts.
 const (
 	PostfixLockdown      = "postfix, later"
 	Microsoft365Lockdown = "microsoft365, later"
 )
 
-// Snippets are what customers put into their servers and firewalls so that mail
-// comes from these addresses and from nowhere else (B13), and so that their own
-// SPF check does not refuse it: for them every sender's mail comes from here.
+// Snippets returns sample configuration for customers' mail servers and firewalls. It accepts mail only from addrs
+// (guarantee B13). It also exempts addrs from the customer's own SPF check, which would otherwise fail because
+// every sender's mail arrives from these addresses.
 //
-// While a domain moves here, servers that still know its old MX records bring good mail to the
-// customer directly. So shutting others out is a step of its own, and where that is possible they
-// are put off and not refused: they come again, by the new records.
+// During a migration, senders that have cached the old MX records still deliver legitimate mail directly to the
+// customer. Blocking other hosts is therefore a separate step. Where possible, their mail is deferred rather than
+// rejected, so that they retry with the new MX records.
 func Snippets(addrs []netip.Addr) []wire.Snippet {
 	var all, v4, v6, quoted, prefixes []string
 	for _, a := range addrs {
@@ -91,7 +91,7 @@ func Snippets(addrs []netip.Addr) []wire.Snippet {
 	}
 	list := strings.Join(quoted, ",")
 	return []wire.Snippet{
-		// OK ends the list that it stands in, and no other.
+		// In Postfix, OK ends only the restriction list in which it appears, so each list needs the lookup.
 		{For: "postfix", Text: "# /etc/postfix/bsmtp_clients.cidr\n" + postfix.String() +
 			"# /etc/postfix/main.cf: put your own DNSBL and greylisting checks (reject_rbl_client, check_policy_service) after these entries, in the same list.\n" +
 			"# If you also use smtpd_helo_restrictions or smtpd_sender_restrictions, start them with the same check_client_access\n" +
@@ -116,5 +116,6 @@ func Snippets(addrs []netip.Addr) []wire.Snippet {
 	}
 }
 
-// PostfixClientAccess has Postfix look at nothing that stands behind it in a list of restrictions.
+// PostfixClientAccess is the Postfix restriction that skips the rest of a restriction list for the provider's
+// source IPs.
 const PostfixClientAccess = "check_client_access cidr:/etc/postfix/bsmtp_clients.cidr"
