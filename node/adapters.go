@@ -16,10 +16,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// stateAdapter is the cluster as the API wants to see it.
+// stateAdapter adapts cluster.Node to the interfaces of the API and other services.
 type stateAdapter struct{ *cluster.Node }
 
-// Settings are those in force.
+// Settings returns the cluster's current spool settings and account limits.
 func (a stateAdapter) Settings() (spool.Settings, directory.Limits) {
 	s := a.Node.Settings()
 	return s.Spool, s.Limits
@@ -35,7 +35,7 @@ func (a stateAdapter) commitAbuseNotice(ctx context.Context, c relay.Client, sin
 	return a.Node.SendAbuseNotice(ctx, machine.SendAbuseNotice{Client: c, Since: since, Notice: msg}, body)
 }
 
-// accountQuota is an account's quota; 0: there is none.
+// accountQuota returns an account's quota in bytes, or 0 if it has none or cannot be read.
 func (a stateAdapter) accountQuota(login mail.Login) int64 {
 	acct, err := a.Node.Directory().Account(login)
 	if err != nil || acct == nil {
@@ -52,7 +52,7 @@ func (a stateAdapter) limits() directory.Limits { return a.Node.Settings().Limit
 
 func (a stateAdapter) spoolSettings() spool.Settings { return a.Node.Settings().Spool }
 
-// replicaAdapter is how up to date this node is, as the API wants to know it.
+// replicaAdapter reports to the API how up to date this node's state is.
 type replicaAdapter struct{ *cluster.Node }
 
 var _ endpoint.Replica = replicaAdapter{}
@@ -63,7 +63,7 @@ func (a replicaAdapter) AsOf() wire.AsOf {
 	return wire.AsOf{Node: a.Identity().Node, Index: f.Index, Time: f.At.Std(), Age: f.Age}
 }
 
-// composeBounce writes the notification about mail that was never queued.
+// composeBounce composes the DSN for a message that was never queued.
 func (n *Node) composeBounce(pending spool.PendingDSN, original io.Reader) ([]byte, error) {
 	dsn, err := n.bounce.ComposeUnqueued(pending, original)
 	return dsn.Body, err

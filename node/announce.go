@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// newAnnouncer makes who tells customers from where they will get their mail.
+// newAnnouncer returns the task that notifies customers of new source IPs for pushes.
 func (n *Node) newAnnouncer() *notice.Announcer {
 	cl := n.cluster
 	return &notice.Announcer{Hostname: n.hostname, Directory: cl.Directory, Commit: cl.SendAnnouncement, Expire: cl.ExpireAnnouncements, Now: cl.Now, Log: n.log,

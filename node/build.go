@@ -40,18 +40,18 @@ import (
 	"bsmtpd/spool/queuemetrics"
 )
 
-// buildState is what several parts are made of.
+// buildState holds the dependencies that several build steps share.
 type buildState struct {
 	cfg         *config.Config
 	mailLog     *metric.MailLog
-	readBarrier func(context.Context) error // waits until the rows are up to date; nil: they always are
+	readBarrier func(context.Context) error // waits until the local state is up to date; nil on a standalone node
 	self        smtpclient.Identity
 	screened    screenedCluster
 
 	failedLogins *auth.FailureRecorder
 }
 
-// build makes the parts; each gets what it needs and no more.
+// build creates the node's components and gives each only the dependencies that it needs.
 func (n *Node) build() error {
 	b := &buildState{cfg: n.opts.fitToFileLimit(n.opts.Config), mailLog: metric.NewMailLog(n.log), self: smtpclient.Identity{Hostname: n.hostname, ListenAddrs: n.smtpAddrs}}
 	if b.cfg.Node.Cluster.Listen != "" {
@@ -93,7 +93,8 @@ func (n *Node) build() error {
 	return nil
 }
 
-// buildServices makes those that are asked about mail.
+// buildServices creates the services that the listeners and delivery depend on, such as the filter, authentication
+// and outbound checks.
 func (n *Node) buildServices(b *buildState) error {
 	c, h, cl := b.cfg, n.opts.Host, n.cluster
 	n.keySource = keysource.NewWatcher(keyConfig(c.Node), keysource.Deps{Host: h, Reload: n.opts.reloadKeyConfig,
@@ -130,7 +131,7 @@ func (n *Node) buildServices(b *buildState) error {
 	return n.buildWebhooks(b)
 }
 
-// buildListeners makes those by which mail and customers come.
+// buildListeners creates the components that accept mail, mailbox sessions and login events.
 func (n *Node) buildListeners(b *buildState) (err error) {
 	c, h, cl := b.cfg, n.opts.Host, n.cluster
 	n.postmaster = &postmaster.Mailbox{Node: c.Node.Name, Address: func() mail.Address { return n.problemNotifier.Operator() },
@@ -170,7 +171,7 @@ func (n *Node) buildListeners(b *buildState) (err error) {
 	return nil
 }
 
-// buildDelivery makes those that send mail and write letters.
+// buildDelivery creates the components that deliver mail and generate bounces and notices.
 func (n *Node) buildDelivery(b *buildState) {
 	c, h, cl := b.cfg, n.opts.Host, n.cluster
 	electionTimeout := dispatch.ElectionTimeout(c.Node.Cluster.ElectionTimeout)
@@ -218,7 +219,7 @@ func (n *Node) buildDelivery(b *buildState) {
 	n.pusher.Store(n.delivery)
 }
 
-// buildHousekeeper says what the leader does as time passes.
+// buildHousekeeper registers the leader's periodic tasks.
 func (n *Node) buildHousekeeper(b *buildState) {
 	c, cl := b.cfg, n.cluster
 	n.housekeeper = n.delivery.NewHousekeeper(cl, cl.Spool())

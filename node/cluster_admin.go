@@ -21,13 +21,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// clusterAdmin is the nodes of the cluster as the API wants to see them.
+// clusterAdmin implements the API's cluster administration interface.
 type clusterAdmin struct{ *cluster.Node }
 
 var _ nodes.Cluster = clusterAdmin{}
 
 const (
-	caWaitTimeout  = 5 * time.Second // how long a token waits for a new cluster's authority
+	caWaitTimeout  = 5 * time.Second // how long CreateToken waits for a new cluster's CA
 	caPollInterval = 100 * time.Millisecond
 )
 
@@ -52,13 +52,13 @@ func (a clusterAdmin) State(ctx context.Context) (wire.Cluster, error) {
 	for _, m := range members {
 		out.Members = append(out.Members, memberToWire(m, out.Leader, leaderIndex))
 	}
-	if b, err := a.Membership().LastBackup(); err == nil && b != nil { // a damaged row is no reason to tell nothing
+	if b, err := a.Membership().LastBackup(); err == nil && b != nil { // a damaged record must not hide the rest of the status
 		out.Backup = &wire.ClusterBackup{At: b.At.Std(), Node: b.Node, Bytes: b.Bytes, By: b.By}
 	}
 	return out, nil
 }
 
-// memberToWire tells of one member; last is the leader's last entry.
+// memberToWire converts a member's status to its API form. leaderIndex is the index of the leader's last log entry.
 func memberToWire(m cluster.MemberStatus, leader string, leaderIndex uint64) wire.ClusterMember {
 	s := m.Self
 	out := wire.ClusterMember{Node: m.Node, Address: m.Address, Site: m.Site, Role: m.Role, Reachable: m.Reachable, Version: m.Version, Speaks: max(1, m.Protocol),
@@ -88,8 +88,8 @@ func memberToWire(m cluster.MemberStatus, leader string, leaderIndex uint64) wir
 	return out
 }
 
-// maxLastContact is longer than any contact is ago: a node that has heard of no leader counts
-// from the beginning of time.
+// maxLastContact exceeds any real time since the last contact with a leader. A node that has never had contact
+// measures from the zero time.
 const maxLastContact = 365 * 24 * time.Hour
 
 // CreateToken implements nodes.Cluster.
@@ -97,8 +97,8 @@ func (a clusterAdmin) CreateToken(ctx context.Context, uses int, ttl time.Durati
 	waitCtx, cancel := context.WithTimeout(ctx, caWaitTimeout)
 	defer cancel()
 	token, err := a.NewToken(ctx, uses, ttl, by)
-	// The first start of a cluster makes its authority in its first moments, and who
-	// makes a token then should not be sent away.
+	// A new cluster creates its CA shortly after the first start. Retry, so that a request at that moment does not
+	// fail.
 	for mail.KindOf(err) == mail.Unavailable && host.Sleep(waitCtx, caPollInterval) == nil {
 		token, err = a.NewToken(ctx, uses, ttl, by)
 	}
@@ -133,8 +133,8 @@ func (a clusterAdmin) RevokeToken(ctx context.Context, id, by string) error {
 	return command.Do(ctx, a.Node, membership.RevokeToken{ID: id, By: by})
 }
 
-// Remove implements nodes.Cluster. Whoever leads and is to go gives the lead away first,
-// so that its removal is committed by those that stay.
+// Remove implements nodes.Cluster. If the node is the leader, leadership is transferred first, so that the
+// remaining nodes commit the removal.
 func (a clusterAdmin) Remove(ctx context.Context, node, by, reason string) (wire.ClusterRemoved, error) {
 	if err := a.Barrier(ctx); err != nil {
 		return wire.ClusterRemoved{}, err
@@ -174,7 +174,7 @@ func (a clusterAdmin) Transfer(ctx context.Context, to string) (string, error) {
 	return leadership.Transfer(ctx, a.Node, to)
 }
 
-// rpcHandlers are what other nodes may ask this one, beside what cluster answers itself.
+// rpcHandlers returns the handlers for RPCs from other nodes, in addition to the RPCs that package cluster serves.
 func (n *Node) rpcHandlers() map[string]http.Handler {
 	handlers := dispatch.Server{Node: n.opts.Config.Node.Name, Pusher: n.pusher.Load, Ready: n.ready.Load, Dispatcher: func() *dispatch.Dispatcher { return n.dispatcher }}.Handlers()
 	handlers[leadership.Route] = http.HandlerFunc(n.serveTransfer)
@@ -208,6 +208,7 @@ func (a clusterAdmin) Backup(context.Context) (io.ReadCloser, int64, error) {
 	return backupReader{r}, size, err
 }
 
+// backupReader adapts cluster.BackupReader to nodes.BackupDescriber.
 type backupReader struct{ cluster.BackupReader }
 
 // Describe implements nodes.BackupDescriber.

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// newDNSWatcher makes who looks after the DNS of customers' domains.
+// newDNSWatcher returns the service that monitors the DNS records of customers' domains.
 func (n *Node) newDNSWatcher(c *config.Config) *dnswatch.Watcher {
 	cl := n.cluster
 	return dnswatch.New(c.DNSWatch, c.API.MXHosts, dnswatch.Deps{
@@ -35,7 +35,7 @@ func (n *Node) newDNSWatcher(c *config.Config) *dnswatch.Watcher {
 	})
 }
 
-// dnsMonitorAdapter is the watcher with its rows, as the API wants them.
+// dnsMonitorAdapter combines the DNS watcher and its replicated findings for the API.
 type dnsMonitorAdapter struct {
 	*dnswatch.Watcher
 	node *cluster.Node

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// The account LOGIN loses LOGIN.example, and may keep LOGIN.test.
+// Each case removes LOGIN.example from the account LOGIN. In some cases the account still has LOGIN.test.
 func TestRecipientsOfADomainRemovalNotice(t *testing.T) {
 	n, add := startNode(t, "postmaster@provider.example")
 	push, mailboxDomain := &directory.Domain{}, &directory.Domain{Kind: directory.KindMailbox, Addresses: []string{"postmaster"}}

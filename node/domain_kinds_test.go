@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// startTransaction has begun a message.
+// startTransaction connects to the MX listener and sends MAIL.
 func startTransaction(t *testing.T, n *Node) *smtp.Client {
 	t.Helper()
 	c, err := smtp.Dial(n.ListenAddrs()["smtpd.listen"][0])
@@ -28,7 +28,7 @@ func startTransaction(t *testing.T, n *Node) *smtp.Client {
 	return c
 }
 
-// sendMessage sends a message of about so many bytes; why it was refused.
+// sendMessage sends a message of about size bytes and returns the rejection, if any.
 func sendMessage(t *testing.T, n *Node, to string, size int) error {
 	t.Helper()
 	c := startTransaction(t, n)

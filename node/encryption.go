@@ -13,7 +13,7 @@ import (
 	"bsmtpd/node/config"
 )
 
-// NewKey draws a key, and gives its name and its line for a file.
+// NewKey generates a key for encryption at rest, and returns its name and its line for the key file.
 func NewKey(h host.Host) (name, line string) {
 	key, line := atrest.NewKey(host.RandReader(h.Rand("operator's key")))
 	return key.Name(), line
@@ -27,7 +27,7 @@ func keyConfig(c config.Node) keysource.Config {
 	return keysource.Config{DataDir: c.DataDir, KeyFile: e.KeyFile, KeyCommand: e.KeyCommand, DecryptOnly: e.Off}
 }
 
-// rotateKey is the operator's call.
+// rotateKey handles an operator's API request to rotate the encryption key.
 func (n *Node) rotateKey() (wire.Encryption, error) {
 	if err := n.keySource.Reload(true); err != nil {
 		return wire.Encryption{}, fmt.Errorf("key rotation failed: %w", err)
@@ -44,7 +44,7 @@ func encryptionToWire(e cluster.EncryptionStatus) *wire.Encryption {
 	return (*wire.Encryption)(&e)
 }
 
-// hostWithTempFS is the host for the edge, which keeps large messages in temporary files.
+// hostWithTempFS returns the host for the SMTP server, which buffers large messages in temporary files in dir.
 func (n *Node) hostWithTempFS(dir string) host.Host {
 	h := n.opts.Host
 	h.FS = n.cluster.TempFS(dir)

@@ -15,8 +15,8 @@ import (
 	"bsmtpd/server/smtpd"
 )
 
-// newETRNService makes the desk for customers who ask for their mail. Those who come for it get it from
-// this node.
+// newETRNService returns the service that handles ETRN and ATRN. For ATRN, this node delivers the mail over the
+// client's connection.
 func (n *Node) newETRNService() *etrn.Service {
 	return etrn.New(etrn.Deps{
 		Directory: n.cluster.Directory(), Relay: n.cluster.Relay(), Spool: n.cluster.Spool(), Queue: n.cluster, Log: n.log, Metrics: n.reg,
@@ -26,7 +26,7 @@ func (n *Node) newETRNService() *etrn.Service {
 	})
 }
 
-// odmrAuth signs in those who come.
+// odmrAuth authenticates ODMR clients.
 type odmrAuth struct{ auth.ATRNAuthenticator }
 
 var _ smtpd.Authenticator = odmrAuth{}
@@ -36,7 +36,7 @@ func (a odmrAuth) Begin(ctx context.Context, mechanism string, client netip.Addr
 	return a.ATRNAuthenticator.Begin(ctx, mechanism, client)
 }
 
-// publicAddrs says where customers find the relay. What only this machine reaches nobody is told.
+// publicAddrs returns the relay and ODMR addresses to show to customers. Loopback listeners are omitted.
 func (n *Node) publicAddrs(c *config.Config) diagnose.ServiceAddrs {
 	find := func(public []string, name string) (out []string) {
 		if len(public) > 0 {

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/server/smtpd"
 )
 
-// filterAdapter is the filter as the edge wants to see it.
+// filterAdapter adapts filter.Filter to the SMTP server's interface.
 type filterAdapter struct{ *filter.Filter }
 
 var _ smtpd.Filter = filterAdapter{}
@@ -24,10 +24,10 @@ func (a filterAdapter) Begin(client policy.Client) smtpd.FilterTransaction {
 	return a.Filter.Begin(client)
 }
 
-// configureDigests says when customers hear of their quarantines, and whom they can ask.
+// configureDigests sets the time of day of quarantine digests and the contact address that they name.
 func (n *Node) configureDigests(c *config.Config) {
 	at, err := c.Filter.DigestTime()
-	if err != nil { // Check has seen it
+	if err != nil { // already validated with the configuration
 		n.log.Error("cannot apply filter.digest_at", "error", err)
 		return
 	}
@@ -45,8 +45,8 @@ type pusherRef struct {
 	atomic.Pointer[delivery.Pusher]
 }
 
-// sources are the addresses that customers' servers know: questions to them come from where
-// pushes do.
+// sources returns the source IPs of pushes, or nil during startup. Callouts use them too, because customers'
+// servers expect connections from these addresses.
 func (r *pusherRef) sources() *smtpclient.Sources {
 	if p := r.Load(); p != nil {
 		return smtpclient.NewSources(p.Sources())
@@ -54,7 +54,8 @@ func (r *pusherRef) sources() *smtpclient.Sources {
 	return nil
 }
 
-// sourceIPs is the same for other nodes; nil: this one is starting.
+// sourceIPs returns a copy of the source IPs of pushes, for the status sent to other nodes. It returns nil only
+// during startup.
 func (r *pusherRef) sourceIPs() []netip.Addr {
 	if p := r.Load(); p != nil {
 		return append([]netip.Addr{}, p.Sources()...)

@@ -9,9 +9,9 @@ import (
 	"bsmtpd/node/config"
 )
 
-// What a node says of itself: to senders, to balancers, and to the operator.
+// This file reports the node's health to SMTP clients, load balancers and operators.
 
-// admit says whether mail may be taken in now.
+// admit returns an error if the node cannot accept mail now.
 func (n *Node) admit() error {
 	if n.cluster.IsRemoved() {
 		return mail.Fail(mail.Unavailable, "this server is out of service")
@@ -25,7 +25,7 @@ func (n *Node) admit() error {
 	return n.diskSpace.Admit()
 }
 
-// NotReady gives the reasons why no traffic should come here; none: it may.
+// NotReady returns the reasons why this node should not receive traffic, or nil if it is ready.
 func (n *Node) NotReady() []string {
 	if !n.ready.Load() {
 		return []string{n.startupReason()}
@@ -55,9 +55,9 @@ func (n *Node) NotReady() []string {
 	return reasons
 }
 
-// startupReason is what a node says that is not ready yet, or not any more.
+// startupReason returns the reason that NotReady reports before startup completes and after shutdown.
 func (n *Node) startupReason() string {
-	if n.pusher.Load() != nil { // else there may be no parts to ask yet
+	if n.pusher.Load() != nil { // otherwise the components may not exist yet
 		if warning, active := n.cluster.RollbackWarning(); active {
 			return "starting; " + warning
 		}
@@ -68,23 +68,23 @@ func (n *Node) startupReason() string {
 	return "starting or stopping"
 }
 
-// maxClockSkew is how far a clock may be from the others' until the operator is told.
+// maxClockSkew is the largest offset from the other nodes' clocks that causes no warning.
 const maxClockSkew = 10 * time.Second
 
-// warnings are what an operator must look at although the node serves.
+// warnings returns the problems that need an operator's attention but do not stop the node from serving.
 func (n *Node) warnings() []string { return append(n.cluster.Warnings(), n.componentWarnings()...) }
 
-// advertisedWarnings are what the other nodes hear, so that it does not matter at which one an operator looks.
+// advertisedWarnings returns the warnings that are sent to other nodes, so that an operator sees them on any node.
 func (n *Node) advertisedWarnings() []string {
-	if !n.ready.Load() { // there may be no parts to ask yet
+	if !n.ready.Load() { // the components may not exist yet
 		return nil
 	}
 	return n.componentWarnings()
 }
 
-// componentWarnings are those of all parts but the cluster.
+// componentWarnings returns the warnings of all components except the cluster.
 func (n *Node) componentWarnings() (out []string) {
-	if err := n.diskSpace.Admit(); mail.KindOf(err) == mail.LowSpace { // worse is in NotReady
+	if err := n.diskSpace.Admit(); mail.KindOf(err) == mail.LowSpace { // NotReady reports more severe conditions
 		out = append(out, wire.Refusing+err.Error())
 	}
 	if n.configWatcher != nil {

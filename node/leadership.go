@@ -2,15 +2,15 @@ package node
 
 import "sync"
 
-// leaderNotifier passes on whether this node leads to whoever works on the leader only. The
-// cluster may say so before there is anybody to tell.
+// leaderNotifier forwards leadership changes to the components that work only on the leader. It stores the current
+// state, because the node may become leader before they subscribe.
 type leaderNotifier struct {
-	mu          sync.Mutex // guards what follows; the parts must not block
+	mu          sync.Mutex // guards the fields below; held while calling subscribers, which must not block
 	isLeader    bool
 	subscribers []func(bool)
 }
 
-// set is told by the cluster.
+// set records a leadership change and notifies the subscribers. The cluster calls it.
 func (l *leaderNotifier) set(isLeader bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -20,7 +20,8 @@ func (l *leaderNotifier) set(isLeader bool) {
 	}
 }
 
-// subscribe adds parts, which are followers by themselves or alone.
+// subscribe adds subscribers, and notifies them immediately if this node is the leader. Otherwise no call is
+// needed: components start as followers in a cluster, and as leaders on a standalone node.
 func (l *leaderNotifier) subscribe(subscribers ...func(bool)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"bsmtpd/node/config"
 )
 
-// NewLog makes the log of a configuration, and the level that a reload changes. Closing
-// lines returns when all are written.
+// NewLog returns a logger that writes to w as c specifies, and the level that a reload can change. Closing lines
+// waits until all output is written.
 func NewLog(w io.Writer, c config.Log) (log *slog.Logger, level *slog.LevelVar, lines *metric.LineWriter) {
 	lines = metric.NewLineWriter(w)
 	level = new(slog.LevelVar)
@@ -24,7 +24,7 @@ func NewLog(w io.Writer, c config.Log) (log *slog.Logger, level *slog.LevelVar, 
 
 func setLevel(level *slog.LevelVar, name string) {
 	var l slog.Level
-	if l.UnmarshalText([]byte(name)) == nil { // config.Check has looked at it
+	if l.UnmarshalText([]byte(name)) == nil { // already validated with the configuration
 		level.Set(l)
 	}
 }

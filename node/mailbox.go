@@ -14,7 +14,7 @@ import (
 	"bsmtpd/server/pop3"
 )
 
-// newMailboxService makes the desk for customers who collect their mail.
+// newMailboxService returns the service through which customers read their mailboxes.
 func (n *Node) newMailboxService(c *config.Config, readBarrier func(context.Context) error) *mailbox.Service {
 	h, cl := n.opts.Host, n.cluster
 	return mailbox.New(mailboxConfig(c), mailbox.Deps{
@@ -24,7 +24,7 @@ func (n *Node) newMailboxService(c *config.Config, readBarrier func(context.Cont
 	})
 }
 
-// mailboxConfig are its settings, with the edge's certificate where it has none of its own.
+// mailboxConfig returns the mailbox settings. The TLS certificate defaults to that of the MX listener.
 func mailboxConfig(c *config.Config) mailbox.Config {
 	m := c.Mailbox
 	if m.TLSCert == "" {
@@ -41,7 +41,8 @@ func (n *Node) serveIMAP(ctx context.Context) error {
 	return n.mailbox.IMAP().Run(ctx, imap.New())
 }
 
-// mailboxCertWarnings is what an operator has to do about one that is not the edge's.
+// mailboxCertWarnings returns the warnings about the mailbox's TLS certificate, unless it uses that of the MX
+// listener.
 func (n *Node) mailboxCertWarnings() []string {
 	if w := n.mailbox.CertWarning(); w != "" && n.opts.Config.Mailbox.TLSCert != "" {
 		return []string{"mailbox.tls_cert: " + w}
@@ -49,7 +50,8 @@ func (n *Node) mailboxCertWarnings() []string {
 	return nil
 }
 
-// advanceUIDs sees to it that new mail gets no number in a folder that mail had which a backup does not know.
+// advanceUIDs ensures that, after a restore, new mail does not reuse IMAP UIDs that were assigned after the backup
+// was made. It retries while the cluster is unavailable.
 func (n *Node) advanceUIDs(ctx context.Context) error {
 	for {
 		err := n.cluster.SetFoldersCluster(ctx)
@@ -63,7 +65,7 @@ func (n *Node) advanceUIDs(ctx context.Context) error {
 	}
 }
 
-// mailboxAuth signs in those who come.
+// mailboxAuth authenticates POP3 and IMAP clients.
 type mailboxAuth struct{ *auth.Authenticator }
 
 var _ mailbox.Authenticator = mailboxAuth{}

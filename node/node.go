@@ -1,5 +1,5 @@
-// Package node builds one server from its components, and runs it until it is stopped. Wiring
-// belongs here: each service package declares the small interfaces that it needs, and node
+// Package node builds one server from its components, and runs it until it is stopped. [New] creates a [Node] from
+// [Options]. Wiring belongs here: each service package declares the small interfaces that it needs, and node
 // implements them with the cluster and the other services.
 //
 // Sub-packages:
@@ -60,25 +60,26 @@ import (
 	"bsmtpd/spool/queuemetrics"
 )
 
-// Options say what a node is made of.
+// Options holds the configuration and dependencies of a Node.
 type Options struct {
 	Config        *config.Config
-	Source        config.Options // where Config came from, to read it again; FS nil: it is not watched
+	Source        config.Options // where to reload Config from; a nil FS disables reloading
 	Host          host.Host
 	Log           *slog.Logger
-	Level         *slog.LevelVar // changed by a reload; nil: not
+	Level         *slog.LevelVar // log level that a reload updates; may be nil
 	Version       string
-	Init          bool             // an empty data directory is meant
+	Init          bool             // allow initializing an empty data directory
 	SimulatedTime bool             // for simulated time: avoids periodic work while idle
 	Wall          func() time.Time // see cluster.Options
 
-	LogError func() error // why the last lines of the log were lost; nil: nobody asks
+	LogError func() error // returns the error that caused recent log lines to be dropped; may be nil
 
-	// EnterSandbox is called when the ports are bound and the folders made; nil: the process is not the node's alone.
+	// EnterSandbox is called after the ports are bound and the directories are created. It is nil if the node does
+	// not have the process to itself.
 	EnterSandbox func() (host.SandboxStatus, error)
 }
 
-// Node is one server: everything between the network and the disk.
+// Node is one mail server, with all components from the listeners to the storage.
 type Node struct {
 	opts     Options
 	log      *slog.Logger
@@ -91,7 +92,7 @@ type Node struct {
 	queueMetrics     *queuemetrics.Collector
 	filter           *filter.Filter
 	refusalRecorder  *recorder.Recorder
-	historyRetention atomic.Int64 // of the history
+	historyRetention atomic.Int64 // a time.Duration
 	outbound         *outbound.Checker
 	auth             *auth.Authenticator
 	ipMonitor        *monitor.Monitor
@@ -102,9 +103,9 @@ type Node struct {
 	pickup           *pickup.Collector
 	etrn             *etrn.Service
 	mailbox          *mailbox.Service
-	mirror           atomic.Pointer[mirror.Service] // other nodes call while it is built
+	mirror           atomic.Pointer[mirror.Service] // atomic because RPCs can arrive while the node is being built
 	forward          *forward.Forwarder
-	abuseCollector   *reputation.Collector // of what customers' servers do
+	abuseCollector   *reputation.Collector // collects abuse signals about customers' servers
 	reputation       *reputation.Enforcer
 	ruleEnforcer     *enforce.Enforcer
 	abuseNotifier    *notice.AbuseNotifier
@@ -125,26 +126,26 @@ type Node struct {
 	sharedSettings   advertisedSettings
 	leadership       leaderNotifier
 	keySource        *keysource.Watcher
-	dispatcher       *dispatch.Dispatcher // nil: this node is alone
-	pusher           pusherRef            // delivery, for calls that come while it is built
+	dispatcher       *dispatch.Dispatcher // nil on a standalone node
+	pusher           pusherRef            // refers to delivery, for calls that arrive while the node is being built
 
 	postmaster    *postmaster.Mailbox
 	catalog       atomic.Pointer[offerCatalog]
 	portalURL     atomic.Pointer[string]        // the portal's public URL
 	appliedConfig atomic.Pointer[config.Config] // the configuration as of the last reload
-	require2FA    atomic.Bool                   // the provider's people must have a second factor
-	oidc          *oidc.Issuer                  // who knows them elsewhere
+	require2FA    atomic.Bool                   // staff must use two-factor authentication
+	oidc          *oidc.Issuer                  // OpenID Connect provider for staff logins
 
-	sandbox atomic.Pointer[host.SandboxStatus] // nil: nothing is known
+	sandbox atomic.Pointer[host.SandboxStatus] // nil unless EnterSandbox has run
 
 	ready    atomic.Bool
 	readyCh  chan struct{} // closed when ready is set
 	stopping atomic.Bool
-	fatalErr chan error // 1 deep: the disk cannot be trusted
+	fatalErr chan error // capacity 1; receives an unrecoverable storage error
 }
 
-// New opens the data directory, builds every part and binds every port. It
-// serves nobody before Run.
+// New opens the data directory, builds all components and binds all ports. Clients are not served until Run is
+// called.
 func New(o Options) (*Node, error) {
 	o.Host = o.Config.Delivery.WithResolver(withDataDirOwner(o.Host, o.Config.Node))
 	n := &Node{opts: o, log: o.Log, reg: metric.New(), traces: smtptrace.New(o.Config.Node.Name), hostname: o.Config.Node.Hostname, fatalErr: make(chan error, 1), readyCh: make(chan struct{})}
@@ -202,13 +203,13 @@ func (n *Node) listen() error {
 	return errors.Join(n.smtpd.Listen(), n.mailbox.Listen(), n.loginEvents.Listen(), n.api.Listen())
 }
 
-// closeListeners gives up the ports of a node that never ran.
+// closeListeners releases the ports of a node that never ran.
 func (n *Node) closeListeners() error {
 	return errors.Join(n.smtpd.Close(), n.mailbox.Close(), n.loginEvents.Close(), n.api.Close())
 }
 
-// Run serves until ctx ends or the node must stop; an error says why it must.
-// It closes the data directory before it returns.
+// Run serves until ctx is canceled or a fatal error occurs, which it returns. It closes the data directory before
+// it returns.
 func (n *Node) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -254,13 +255,13 @@ func (n *Node) Run(ctx context.Context) error {
 		err = errors.Join(err, n.smtpd.Close(), n.mailbox.Close(), n.loginEvents.Close())
 	}
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) && (err == nil || errors.Is(err, context.Canceled)) {
-		err = cause // also of a start that it has ended: the caller must not take that for a stop that was asked for
+		err = cause // even if it interrupted startup, a fatal error must not appear to be a requested stop
 	}
 	return errors.Join(err, n.cluster.Close())
 }
 
-// start waits until this node has what the cluster has. Meanwhile the API answers: a node
-// without a majority is what an operator wants to look at.
+// start waits until this node has caught up with the cluster, and then marks it ready. The API already serves
+// meanwhile, so that an operator can inspect a node that has no quorum.
 func (n *Node) start(ctx context.Context) error {
 	if err := n.cluster.WaitReady(ctx); err != nil {
 		return err
@@ -270,13 +271,13 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.mirror.Load().ReconcileAtStartup(ctx)
 	n.ready.Store(true)
-	n.mirror.Load().Wake() // what has changed since was told to nobody
+	n.mirror.Load().Wake() // effects since the reconciliation were dropped
 	close(n.readyCh)
 	n.log.Info("ready", "node", n.opts.Config.Node.Name, "version", n.opts.Version, "listens", n.ListenAddrs())
 	return nil
 }
 
-// whenReady is a part that begins when the node is ready.
+// whenReady wraps a component's run function so that it starts once the node is ready.
 func (n *Node) whenReady(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		select {
@@ -288,8 +289,8 @@ func (n *Node) whenReady(run func(context.Context) error) func(context.Context) 
 	}
 }
 
-// resignOnStop is what a stop begins with: no new traffic is to come, and another node leads
-// while this one still serves those who are connected to it.
+// resignOnStop is the first step of shutdown. It marks the node as stopping, to divert new traffic, and transfers
+// leadership while existing connections are still being served.
 func (n *Node) resignOnStop(ctx context.Context) error {
 	<-ctx.Done()
 	n.stopping.Store(true)
@@ -297,7 +298,7 @@ func (n *Node) resignOnStop(ctx context.Context) error {
 	return nil
 }
 
-// cancelOnFatal ends ctx when the disk has failed.
+// cancelOnFatal cancels ctx when the cluster reports a fatal storage error.
 func (n *Node) cancelOnFatal(ctx context.Context, cancel context.CancelCauseFunc) {
 	select {
 	case err := <-n.fatalErr:
@@ -306,11 +307,11 @@ func (n *Node) cancelOnFatal(ctx context.Context, cancel context.CancelCauseFunc
 	}
 }
 
-// dispatchEffects passes on what the rows ask for. It is called while the log waits, so
-// nothing here may block.
+// dispatchEffects passes the effects of applied commands to the components. It must not block, because applying the
+// Raft log waits for it.
 func (n *Node) dispatchEffects(effects []spool.Effect) {
 	if !n.ready.Load() {
-		return // the parts look at the rows when they begin
+		return // the components scan the state when they start
 	}
 	pendingDSN := false
 	for _, e := range effects {
@@ -344,7 +345,7 @@ func (n *Node) dispatchEffects(effects []spool.Effect) {
 	}
 }
 
-// ListenAddrs says what is bound where, by setting.
+// ListenAddrs returns the bound addresses, keyed by configuration setting.
 func (n *Node) ListenAddrs() map[string][]string {
 	out := map[string][]string{}
 	add := func(key string, addrs []net.Addr) {
@@ -367,7 +368,7 @@ func (n *Node) ListenAddrs() map[string][]string {
 	return out
 }
 
-// smtpAddrs are the SMTP addresses of this node, so that a push cannot come back.
+// smtpAddrs returns this node's SMTP listen addresses, which are used to prevent delivery loops.
 func (n *Node) smtpAddrs() []netip.AddrPort {
 	var out []netip.AddrPort
 	for _, a := range n.smtpd.Addrs() {
@@ -378,5 +379,5 @@ func (n *Node) smtpAddrs() []netip.AddrPort {
 	return out
 }
 
-// Cluster is the replicated machine, for tests and simulations.
+// Cluster returns the underlying cluster node, for tests and simulations.
 func (n *Node) Cluster() *cluster.Node { return n.cluster }

@@ -16,36 +16,36 @@ import (
 	"bsmtpd/node/config"
 )
 
-// This file is what can be done to the data directory of a stopped node.
+// This file has the operations on the data directory of a stopped node.
 
-// withDataDirOwner lets what is made in the data directory belong to whose that is.
+// withDataDirOwner returns a host on which new files in the data directory belong to the directory's owner.
 func withDataDirOwner(h host.Host, c config.Node) host.Host {
 	h.FS = host.InheritOwner(h.FS, c.DataDir)
 	return h
 }
 
-// BackupInfo says what is in a backup.
+// BackupInfo describes the contents of a backup.
 type BackupInfo = dump.Info
 
-// Init makes the data directory of a new cluster's first node, and tells the cluster's
-// id. Exists where there is one.
+// Init creates the data directory of a new cluster's first node and returns its identity. It returns an error of
+// kind Exists if the directory is already initialized.
 func Init(h host.Host, c config.Node) (datadir.Identity, error) {
 	return bootstrap.Init(withDataDirOwner(h, c), c.DataDir, c.Name, time.Now())
 }
 
-// Join lets a member, at an address, admit this node: see bootstrap.Join.
+// Join asks the member at address to admit this node to its cluster; see bootstrap.Join.
 func Join(ctx context.Context, h host.Host, c config.Node, address, token, version string) (bootstrap.JoinResult, error) {
 	return bootstrap.Join(ctx, withDataDirOwner(h, c), bootstrap.JoinOptions{Dir: c.DataDir, Node: c.Name, Address: address, Token: token, Advertise: c.Cluster.AdvertisedAddr(),
 		Site: c.Cluster.Site, Learner: c.Cluster.Learner, Version: version})
 }
 
-// IsMember reports whether the data directory is of a node that has nothing to join.
+// IsMember reports whether the data directory already belongs to a cluster member.
 func IsMember(h host.Host, c config.Node) (bool, error) {
 	return bootstrap.IsMember(h, c.DataDir, c.Name)
 }
 
-// CheckDataDirExists refuses a data directory that a server with a port for other nodes would
-// have to make: see bootstrap.CheckExists.
+// CheckDataDirExists returns an error if node.cluster.listen is set and the data directory is missing or empty; see
+// bootstrap.CheckExists.
 func CheckDataDirExists(h host.Host, c config.Node) error {
 	if c.Cluster.Listen == "" {
 		return nil
@@ -53,14 +53,14 @@ func CheckDataDirExists(h host.Host, c config.Node) error {
 	return bootstrap.CheckExists(h, c.DataDir, c.Name)
 }
 
-// Bounds of waiting for a member that cannot admit a node yet: it may be starting, too.
+// Retry limits for a join. The member may be unable to admit a node yet because it is starting too.
 const (
 	joinTimeout       = 5 * time.Minute
 	joinRetryInterval = 2 * time.Second
 )
 
-// JoinWithRetry is Join for a start: what may pass is tried again for a while. told is
-// given the errors.
+// JoinWithRetry is like Join, but retries temporary errors for up to joinTimeout and passes each to onError. It is
+// used at server startup.
 func JoinWithRetry(ctx context.Context, h host.Host, c config.Node, address, token, version string, onError func(error)) (bootstrap.JoinResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -82,9 +82,8 @@ func JoinWithRetry(ctx context.Context, h host.Host, c config.Node, address, tok
 	}
 }
 
-// Restore makes the data directory of a new cluster of one node from a backup. The
-// directory must be new, or empty. progress is told what is done and how far; it may be
-// nil.
+// Restore creates the data directory of a new single-node cluster from a backup. The directory must be missing or
+// empty. If progress is not nil, it is called with the phase and the number of bytes read.
 func Restore(h host.Host, c config.Node, backup io.Reader, progress func(phase string, done int64)) (BackupInfo, error) {
 	if progress == nil {
 		progress = func(string, int64) {}
@@ -96,7 +95,7 @@ func Restore(h host.Host, c config.Node, backup io.Reader, progress func(phase s
 	return datadir.Restore(withDataDirOwner(h, c), datadir.RestoreOptions{Dir: c.DataDir, Node: c.Name, Now: mail.At(time.Now()), Keyring: keyring}, &progressReader{r: backup, progress: progress})
 }
 
-// progressReader tells how much was read.
+// progressReader reports the total number of bytes read to a callback.
 type progressReader struct {
 	r        io.Reader
 	done     int64
@@ -111,8 +110,8 @@ func (pr *progressReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Rescue makes the node of a data directory a cluster of its own: the way out when the
-// majority of its cluster is gone for good.
+// Rescue turns a stopped member into a single-node cluster. It is the last resort when a majority of the cluster is
+// permanently lost.
 func Rescue(h host.Host, c config.Node) (cluster.RescueResult, error) {
 	keyring, err := keysource.LoadDurable(h, keyConfig(c))
 	if err != nil {
@@ -126,13 +125,12 @@ func Resync(h host.Host, c config.Node) error {
 	return cluster.RequestResync(withDataDirOwner(h, c), c.DataDir, c.Name)
 }
 
-// Downgrade brings a data directory to the form of the release before: see
-// cluster.DowngradeDir.
+// Downgrade converts a data directory to the format of an older protocol version; see cluster.DowngradeDir.
 func Downgrade(ctx context.Context, h host.Host, c config.Node) (cluster.DowngradeResult, error) {
 	return cluster.DowngradeDir(ctx, withDataDirOwner(h, c), c.DataDir, c.Name)
 }
 
-// CheckBackup reads a whole backup, and says what is in it or wrong with it.
+// CheckBackup reads and verifies a whole backup, and returns a description of its contents.
 func CheckBackup(backup io.Reader) (BackupInfo, error) {
 	return dump.Check(backup)
 }

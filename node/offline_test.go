@@ -11,7 +11,8 @@ import (
 	"bsmtpd/node/config"
 )
 
-// A restore in a script has nobody to tell how far it is, and nothing to go on with.
+// Restoring an invalid backup fails without leaving a data directory that a script could go on to use. The progress
+// callback may be nil.
 func TestHalfABackupIsRefused(t *testing.T) {
 	disk := vfs.NewMem()
 	h := host.Host{FS: host.MemFS(disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/node/config"
 )
 
-// offerCatalog is what customers can order, and who hears of it.
+// offerCatalog holds the offers that customers can order and the address that is notified of orders.
 type offerCatalog struct {
 	offers     []wire.Offer
 	postmaster mail.Address
@@ -27,7 +27,7 @@ func (n *Node) setCatalog(c *config.Config) {
 	n.catalog.Store(&catalog)
 }
 
-// orderService sells it.
+// orderService lists offers and places orders for the API.
 type orderService struct{ *Node }
 
 var _ accounts.OrderService = orderService{}
@@ -35,7 +35,8 @@ var _ accounts.OrderService = orderService{}
 // Offers implements accounts.OrderService.
 func (s orderService) Offers() []wire.Offer { return s.catalog.Load().offers }
 
-// Order implements accounts.OrderService. Where the provider cannot be told, the order counts all the same: the trail has it.
+// Order implements accounts.OrderService. The order takes effect even if the provider cannot be notified, because
+// the audit log records it.
 func (s orderService) Order(ctx context.Context, put directory.PutAccounts, offer, price string) error {
 	login, to := put.Items[0].Account.Login, s.catalog.Load().postmaster
 	c := machine.PlaceOrder{Put: put, Offer: offer, Price: price}

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/node/config"
 )
 
-// buildPort25 makes who looks after port 25 and open relays.
+// buildPort25 creates the service that handles port 25 exceptions and open relay cases.
 func (n *Node) buildPort25(c *config.Config, self *smtpclient.Identity) {
 	cl := n.cluster
 	notifier := &notice.Port25Notifier{Hostname: n.hostname, Router: n.noticeRouter(), Cases: cl.Port25(),

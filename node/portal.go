@@ -21,7 +21,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// applyPortalConfig takes settings of the pages that other parts go by.
+// applyPortalConfig applies the portal settings that other components use.
 func (n *Node) applyPortalConfig(c *portal.Config) {
 	n.portalURL.Store(&c.URL)
 	n.require2FA.Store(c.Require2FA)
@@ -33,7 +33,7 @@ func (n *Node) applyPortalConfig(c *portal.Config) {
 		GroupsClaim: c.OIDC.Claim, OperatorGroups: c.OIDC.Operators, HelpdeskGroups: c.OIDC.Helpdesk})
 }
 
-// oidcAdapter is the server that knows the provider's people, as the API asks it.
+// oidcAdapter adapts the OpenID Connect client for staff logins to the API's interface.
 type oidcAdapter struct{ *oidc.Issuer }
 
 var _ identity.OIDCProvider = oidcAdapter{}
@@ -57,7 +57,8 @@ func (o oidcAdapter) Redeem(ctx context.Context, resp wire.Issued) (identity.OID
 	return out, err
 }
 
-// buildPortal puts the pages beside the API, through which they do everything.
+// buildPortal creates the portal and, if it is enabled, serves it on the API's listeners. The portal does all its
+// work through the API.
 func (n *Node) buildPortal(c *config.Config) {
 	n.portal = portal.New(c.Portal, portal.Deps{API: n.api.LocalHandler(), Node: c.Node.Name, Hostname: n.hostname, Version: n.opts.Version, Log: n.log, Metrics: n.reg})
 	if c.Portal.Enabled {
@@ -65,7 +66,7 @@ func (n *Node) buildPortal(c *config.Config) {
 	}
 }
 
-// userStore are who may look at the pages, as the API wants to know them.
+// userStore gives the API access to portal users and their sessions.
 type userStore struct {
 	*cluster.Node
 	owner *Node
@@ -73,7 +74,7 @@ type userStore struct {
 
 var _ identity.UserStore = userStore{}
 
-// Ready implements identity.UserStore. Strangers read it, too: it names no node.
+// Ready implements identity.UserStore. The error names no node, because unauthenticated clients see it.
 func (s userStore) Ready() error {
 	if err := s.CheckSessionSupport(); err != nil {
 		s.owner.log.Warn("portal login is unavailable", "error", err)

@@ -15,7 +15,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// startNode is a node with such an smtpd.postmaster, and what adds accounts there.
+// startNode starts a node with the given smtpd.postmaster setting. It returns the node and a function that adds
+// accounts.
 func startNode(t *testing.T, postmaster string) (*Node, func(directory.Account)) {
 	t.Helper()
 	h := host.System()
@@ -50,8 +51,8 @@ func startNode(t *testing.T, postmaster string) (*Node, func(directory.Account))
 	}
 }
 
-// A first configuration names an address for the postmaster that nobody has. The operator hears of it before he misses
-// a letter, and nothing more once somebody reads it.
+// A new installation may name a postmaster address that belongs to no account. The node warns before any mail is
+// missed, and stops warning once an account has the address.
 func TestAnUnownedPostmasterAddressCausesAWarning(t *testing.T) {
 	n, add := startNode(t, "postmaster@provider.example")
 	add(directory.Account{Login: "jansen"})
@@ -64,8 +65,8 @@ func TestAnUnownedPostmasterAddressCausesAWarning(t *testing.T) {
 	}
 }
 
-// Complaints came before anybody had the address, and have made the account postmaster, which keeps what comes for its
-// name. They must not lie there unread when the address is somebody's.
+// Complaints that arrive before any account has the postmaster address create the account "postmaster" and are
+// stored there. The warning about that unread mail must remain after another account gets the address.
 func TestEarlierPostmasterMailCausesAWarning(t *testing.T) {
 	n, add := startNode(t, "office@provider.example")
 	add(directory.Account{Login: "jansen"})

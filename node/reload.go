@@ -10,14 +10,14 @@ import (
 	"bsmtpd/node/config"
 )
 
-// Reload reads the configuration again: SIGHUP.
+// Reload triggers a reload of the configuration. It is called on SIGHUP.
 func (n *Node) Reload() {
 	if n.configWatcher != nil {
 		n.configWatcher.Reload()
 	}
 }
 
-// watchConfig takes over what changes in the configuration until ctx ends.
+// watchConfig applies configuration changes until ctx is canceled.
 func (n *Node) watchConfig(ctx context.Context) error {
 	if n.configWatcher == nil {
 		<-ctx.Done()
@@ -74,7 +74,8 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	if err := n.keySource.Reload(false); err != nil {
 		n.log.Error("cannot apply node.encryption settings", "error", err)
 	}
-	// Where nothing has changed here, those in force may be another node's, and newer.
+	// If nothing changed locally, keep the cluster's settings. They may come from another node's newer
+	// configuration.
 	if len(changed) > 0 {
 		if err := n.putSettings(ctx, c); err != nil {
 			n.log.Error("cannot apply spool and quota settings; will retry at the next configuration change or restart", "error", err)
@@ -83,7 +84,7 @@ func (n *Node) reload(ctx context.Context, c *config.Config, changed, needRestar
 	n.log.Info("configuration reloaded", "changed", changed, "need_restart", needRestart)
 }
 
-// putSettings proposes the settings that belong to the cluster, if they differ.
+// putSettings proposes the cluster-wide settings of c if they differ from the current ones.
 func (n *Node) putSettings(ctx context.Context, c *config.Config) error {
 	for tries := 3; n.cluster.Settings() != clusterSettings(c); tries-- {
 		err := command.Do(ctx, n.cluster, clusterSettings(c))
@@ -94,7 +95,8 @@ func (n *Node) putSettings(ctx context.Context, c *config.Config) error {
 	return nil
 }
 
-// fitToFileLimit is c as far as the system allows it. New has looked at the limit before.
+// fitToFileLimit returns c with its limits lowered to fit the open file limit. If that is impossible, it returns c
+// unchanged; New has already checked the limit at startup.
 func (o *Options) fitToFileLimit(c *config.Config) *config.Config {
 	limit := o.maxOpenFiles()
 	out, _, lowered, err := config.FitFileLimit(*c, limit)

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/node/config"
 )
 
-// SIGHUP on one node is for the files that it reads, too. The cluster's settings may have come
-// from another since, whose configuration is newer.
+// SIGHUP may be sent only to reread files that the configuration names. It must not overwrite cluster settings that
+// came from another node's newer configuration.
 func TestTheSettingsOfTheClusterStayWhereNothingHasChanged(t *testing.T) {
 	h := host.System()
 	conf, err := config.Load(config.Options{FS: h.FS, DataDir: t.TempDir(), Flags: map[string]string{

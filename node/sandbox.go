@@ -5,13 +5,13 @@ import (
 	"bsmtpd/host"
 )
 
-// enterSandbox lets the process give up what only the start needed: the ports are bound, and the
-// folders are made.
+// enterSandbox drops the privileges that only startup needs. It is called after the ports are bound and the
+// directories are created.
 func (n *Node) enterSandbox() error {
 	if n.opts.EnterSandbox == nil {
 		return nil
 	}
-	n.pickup.MakeDir() // its Run says what is wrong
+	n.pickup.MakeDir() // pickup's Run reports any error
 	status, err := n.opts.EnterSandbox()
 	if err != nil {
 		return err
@@ -47,7 +47,7 @@ func sandboxToWire(status *host.SandboxStatus) *wire.Confinement {
 	}
 }
 
-// sandboxWarnings are warnings about files that the confinement has come to hide.
+// sandboxWarnings returns warnings about files that have become inaccessible in the Landlock sandbox.
 func (n *Node) sandboxWarnings() []string {
 	if status := n.sandbox.Load(); status == nil || !status.Landlock {
 		return nil

@@ -9,9 +9,9 @@ import (
 	"bsmtpd/node/config"
 )
 
-// sharedSettings are the settings that say what becomes of people's mail, and that each node has for itself:
-// those of the spool belong to the cluster. Where they differ, it hangs on the node that a sender
-// happens to reach whether he is refused; nodes tell each other, and whoever looks at all is told.
+// sharedSettings returns the settings that should be equal on all nodes but, unlike the spool settings, are not
+// replicated. If they differ, whether mail is accepted depends on which node the sender reaches. Nodes exchange
+// these settings so that differences can be reported to the operator.
 func sharedSettings(c *config.Config) map[string]string {
 	domains := make([]string, 0, len(c.Node.ProviderDomains))
 	for _, d := range c.Node.ProviderDomains {
@@ -29,7 +29,7 @@ func joinSorted(values []string) string {
 	return strings.Join(slices.Sorted(slices.Values(values)), " ")
 }
 
-// advertisedSettings holds the settings that this node reports to the others for comparison; see rules.
+// advertisedSettings holds the settings that this node reports to the others for comparison; see sharedSettings.
 type advertisedSettings struct {
 	current atomic.Pointer[map[string]string]
 }

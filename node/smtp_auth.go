@@ -9,7 +9,7 @@ import (
 	"bsmtpd/server/smtpd"
 )
 
-// smtpAuth is where customers sign in, as SMTP wants to see it.
+// smtpAuth adapts auth.Authenticator to SMTP AUTH.
 type smtpAuth struct {
 	*auth.Authenticator
 	onReject func(relay.Client, netip.Addr, error)
@@ -26,7 +26,7 @@ func (a smtpAuth) Begin(ctx context.Context, mechanism string, client netip.Addr
 	return saslExchange{x, a.onReject, client}, nil
 }
 
-// saslExchange tells of whom the desk turns away.
+// saslExchange wraps a SASL exchange and reports failures to onReject.
 type saslExchange struct {
 	auth.Exchange
 	onReject   func(relay.Client, netip.Addr, error)

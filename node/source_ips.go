@@ -10,8 +10,8 @@ import (
 	"bsmtpd/node/config"
 )
 
-// buildMonitors makes those who look after the addresses that mail to the world leaves from, this
-// node's and those of customers' servers.
+// buildMonitors creates the monitors for this node's outbound source IPs, for the IP addresses of customers'
+// servers, and for customers' DNS and SPF records.
 func (n *Node) buildMonitors(c *config.Config) {
 	cl := n.cluster
 	notifier := notice.NewDeliverabilityNotifier(notice.DeliverabilityDeps{Hostname: n.hostname, Queue: cl, Owners: n.noticeRouter().Owners, CommitListings: cl.RecordListings, CommitSPFStatus: cl.RecordSPFStatus, Now: cl.Now,
@@ -26,15 +26,16 @@ func (n *Node) buildMonitors(c *config.Config) {
 		DNSWatchEnabled: n.dnsWatcher.IsMonitoring})
 }
 
-// ipPoolStatus tells other nodes of the addresses; nil: this node is starting.
+// ipPoolStatus returns the status of the source IPs for other nodes, or nil during startup.
 func (n *Node) ipPoolStatus() []ippool.Status {
-	if n.pusher.Load() != nil { // made after the keeper
+	if n.pusher.Load() != nil { // pusher is set after ipMonitor
 		return n.ipMonitor.Addresses()
 	}
 	return nil
 }
 
-// outboundSourceIPs are the addresses alone, which SPF records have to allow; none: the system chooses.
+// outboundSourceIPs returns the source IPs that SPF records must authorize. The result is empty if the operating
+// system chooses the address.
 func (n *Node) outboundSourceIPs() (out []netip.Addr) {
 	for _, s := range n.ipPoolStatus() {
 		out = append(out, s.Address)

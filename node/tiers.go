@@ -8,19 +8,18 @@ import (
 	"time"
 )
 
-// component is something that runs until its context ends.
+// component is a named service that runs until its context is canceled.
 type component struct {
 	name string
 	run  func(context.Context) error
 }
 
-// tier is parts that begin and end together.
+// tier is a group of components that start and stop together.
 type tier []component
 
-// runTiers runs all tiers until ctx ends or a part fails, and then ends them one
-// after the other, the first tier first: mail stops coming in before it stops
-// going out, and what answers questions stops last. A tier that does not end
-// within patience is left behind and named.
+// runTiers runs all tiers until ctx is canceled or a component fails, and then stops the tiers in order. This lets
+// the listeners stop before delivery, and the API last. A tier that does not stop within stopTimeout is logged and
+// abandoned.
 func runTiers(ctx context.Context, log *slog.Logger, stopTimeout time.Duration, tiers ...tier) error {
 	failed := make(chan error, 1)
 	stops := make([]func(), len(tiers))
@@ -32,7 +31,7 @@ func runTiers(ctx context.Context, log *slog.Logger, stopTimeout time.Duration, 
 				if err := c.run(tctx); err != nil && tctx.Err() == nil {
 					select {
 					case failed <- fmt.Errorf("%s: %w", c.name, err):
-					default: // another one failed first
+					default: // another component failed first
 					}
 				}
 			})

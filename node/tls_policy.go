@@ -17,13 +17,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// tlsPolicyConfig is what the settings say of how mail travels to the world.
+// tlsPolicyConfig returns the TLS policy settings for outbound mail.
 func tlsPolicyConfig(c *config.Config) resolver.Config {
-	networks, _ := smtpclient.ParseNetworks(c.Delivery.OwnNetworks) // Check has refused what is none
+	networks, _ := smtpclient.ParseNetworks(c.Delivery.OwnNetworks) // already validated with the configuration
 	return resolver.Config{AlwaysTLS: c.Delivery.AlwaysTLS, OwnNetworks: networks, Contact: mail.Address(c.Delivery.TLSReports)}
 }
 
-// hasSmarthost reports whether all mail to the world goes to one server.
+// hasSmarthost reports whether all outbound mail is sent through a smarthost.
 func (n *Node) hasSmarthost() bool {
 	if p := n.pusher.Load(); p != nil {
 		return p.HasSmarthost()
@@ -38,12 +38,12 @@ type tlsReportQueue struct {
 	router  notice.Router
 }
 
-// sendReport queues a report about TLS. Nobody is told if it does not arrive.
+// sendReport signs and queues a TLS-RPT report. No bounce is sent if its delivery fails.
 func (q tlsReportQueue) sendReport(ctx context.Context, from, to mail.Address, body []byte) error {
 	if version, err := q.cluster.CommonProtocol(); err != nil || version < machine.RequiredProtocol(machine.EnqueueRelayed{}) {
 		return mail.Fail(mail.Unavailable, "a cluster node runs an older version that does not support TLS reports")
 	}
-	signature, err := q.signer.Signature(ctx, from.Domain(), body) // RFC 8460 section 3 wants one
+	signature, err := q.signer.Signature(ctx, from.Domain(), body) // required by RFC 8460 section 3
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 	"bsmtpd/node/config"
 )
 
-// forbiddenDNS is the machine's DNS, which is to hear nothing of where mail goes.
+// forbiddenDNS replaces the system resolver, which delivery must not use. Any query fails the test.
 type forbiddenDNS struct{ t *testing.T }
 
 var _ host.DNS = forbiddenDNS{}
@@ -36,8 +36,8 @@ func (d forbiddenDNS) Addrs(context.Context, string) ([]netip.Addr, bool, error)
 func (d forbiddenDNS) TXT(context.Context, string) ([]string, error)     { return nil, d.fail() }
 func (d forbiddenDNS) PTR(context.Context, netip.Addr) ([]string, error) { return nil, d.fail() }
 
-// DANE needs a resolver on this machine, and delivery.resolver names it: another one says of no key
-// that it is signed, and a server that shows the wrong certificate would get mail.
+// DANE requires the local resolver that delivery.resolver names. With any other resolver no TLSA record counts as
+// signed, so mail would be delivered to a server with the wrong certificate.
 func TestTLSPoliciesUseTheDeliveryResolver(t *testing.T) {
 	var mu sync.Mutex
 	var queried []string

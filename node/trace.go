@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail/smtptrace"
 )
 
-// clusterTracer shows the sessions of all nodes to the API.
+// clusterTracer lets the API list and trace the SMTP sessions of all nodes.
 type clusterTracer struct {
 	smtptrace.Cluster
 	cluster *cluster.Node

@@ -10,11 +10,10 @@ import (
 	"bsmtpd/node/config"
 )
 
-// Report is what Verify found.
+// Report is the result of Verify.
 type Report = datadir.Report
 
-// Verify looks at every byte of a stopped node's data directory and changes
-// nothing: see datadir.Verify.
+// Verify checks every byte of a stopped node's data directory without modifying it; see datadir.Verify.
 func Verify(h host.Host, c config.Node, progress func(phase string, done int64)) (*Report, error) {
 	keyring, err := keysource.Load(h, keyConfig(c))
 	if err != nil {

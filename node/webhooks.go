@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// buildWebhooks makes who calls them.
+// buildWebhooks creates the service that delivers events to webhooks.
 func (n *Node) buildWebhooks(b *buildState) (err error) {
 	cl := n.cluster
 	notifier := &notice.WebhookNotifier{Hostname: n.hostname, Router: n.noticeRouter(),

@@ -12,25 +12,27 @@ import (
 	"bsmtpd/portal/web"
 )
 
+// loginPage is the template data of the login form.
 type loginPage struct {
 	web.Frame
 	Login          string
 	Next           string
-	SessionExpired bool   // the session has
-	Reauthenticate bool   // what he wants needs a new one
+	SessionExpired bool   // the previous session has ended
+	Reauthenticate bool   // the requested page requires a recent login
 	ByLink         bool   // the session began with a link, so the user may have no password
-	Sent           bool   // a letter is on its way
-	Links          bool   // letters can have links
-	Origin         string // where passkeys are good; empty: nowhere
-	Issuer         string // the other server that knows the provider's people; empty: there is none
+	Sent           bool   // a login link was just requested by email
+	Links          bool   // login links are available, because the portal's public URL is set
+	Origin         string // origin for which passkeys are valid; empty if they are unavailable
+	Issuer         string // name of the OpenID Connect provider for staff; empty if there is none
 
-	Error        string        // what is wrong: "denied", "limit", "closed", "empty", "later", "issuer", "stale", "passkey"
-	ErrorDetail  string        // in the API's words, where they help
-	AttemptsLeft int           // how often he may still be wrong; -1: not told
-	Wait         time.Duration // until there is another try when none is left
+	Error        string        // why the login failed: "denied", "limit", "closed", "empty", "later", "issuer", "stale" or "passkey"
+	ErrorDetail  string        // the API's error message, if it is useful
+	AttemptsLeft int           // failed attempts that are still allowed; -1 hides the count
+	Wait         time.Duration // time until the next attempt is allowed, once none is left
 }
 
-// maxAttemptsShown is when somebody is told how many tries he has: before, it would only make him nervous.
+// maxAttemptsShown is the highest count of remaining login attempts that the page shows. Showing the count earlier
+// would worry the user needlessly.
 const maxAttemptsShown = 5
 
 func showLogin(req *web.Request) error {
@@ -67,23 +69,25 @@ func logIn(req *web.Request) error {
 	return startSession(req, result, p.Next)
 }
 
-// How long a browser keeps what a log-in that was begun needs.
+// Lifetimes of the cookies that hold the state of a login in progress.
 const (
 	codeCookieTTL = 5 * time.Minute
 	linkCookieTTL = 30 * time.Minute
 )
 
-// startSession keeps a session with the browser. The old one, if there is one, ends.
+// startSession stores a new session in the session cookie and redirects to next. It ends the browser's previous
+// session, if any.
 func startSession(req *web.Request, result wire.LoggedIn, next string) error {
 	if req.Cookie(web.SessionCookie) != "" {
-		req.API.LogOut(req.Ctx) // it may have ended
+		req.API.LogOut(req.Ctx) // the old session may have ended already
 	}
 	req.SetCookie(web.SessionCookie, result.Token, time.Until(result.Until))
 	req.SetCookie(web.PendingLoginCookie, "", 0)
 	return req.Redirect(next)
 }
 
-// renderLoginError shows the log-in again, with what is wrong.
+// renderLoginError shows the login form again with the reason for the failure. It returns errors of unexpected
+// kinds unchanged.
 func renderLoginError(req *web.Request, p *loginPage, err error) error {
 	kind := mail.KindOf(err)
 	switch kind {
@@ -114,6 +118,7 @@ func isDisabled(err error) bool {
 	return strings.Contains(text, "is disabled") || strings.Contains(text, "is inactive") || strings.Contains(text, "is closed")
 }
 
+// codePage is the template data of the form that asks for a two-factor authentication code.
 type codePage struct {
 	web.Frame
 	Next, Error string
@@ -153,7 +158,8 @@ func codeLimitKind(err error) string {
 	return "throttled"
 }
 
-// endAllSessions logs a customer out everywhere. A link gives no recent login while an old session can read it.
+// endAllSessions logs a customer out everywhere. A login by link does not count as recent while an older session
+// could read the link.
 func endAllSessions(req *web.Request) error {
 	me, err := req.API.Me(req.Ctx)
 	if mail.KindOf(err) == mail.Denied || err == nil && me.Role != "customer" {
@@ -182,14 +188,15 @@ func sendLink(req *web.Request) error {
 	return req.Redirect("/login?sent=1")
 }
 
+// linkPage is the template data of the page that completes a login by emailed link.
 type linkPage struct {
 	web.Frame
 	Next    string
 	Invalid bool
 }
 
-// showLinkForm shows a button: programs that open all links of a letter use up nothing. What the link has
-// goes into a cookie first, so that it stands neither in the page nor in the browser's history.
+// showLinkForm shows a button that redeems a login link, so that scanners that open every link in a message do not
+// use it up. The link's token is first moved to a cookie, which keeps it out of the page and the browser history.
 func showLinkForm(req *web.Request) error {
 	next := web.LocalPath(req.Query("next"))
 	if token := req.Query("t"); token != "" {
@@ -209,7 +216,7 @@ func redeemLink(req *web.Request) error {
 	switch kind := mail.KindOf(err); {
 	case err == nil:
 		return startSession(req, result, next)
-	case kind == mail.Invalid && req.Cookie(web.PendingLoginCookie) != "": // he has a second factor
+	case kind == mail.Invalid && req.Cookie(web.PendingLoginCookie) != "": // the user has two-factor authentication
 		return req.Redirect("/login/code?" + url.Values{"next": {next}}.Encode())
 	case kind == mail.Denied, kind == mail.Invalid:
 		req.SetCookie(web.PendingLoginCookie, "", 0)

@@ -11,13 +11,14 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// OIDCCallbackPath is where browsers come back to from the server that vouches for the provider's people.
+// OIDCCallbackPath is the path to which the OpenID Connect provider redirects browsers after a staff login.
 const OIDCCallbackPath = "/login/issuer"
 
-// oidcCookieTTL is how long somebody may take there.
+// oidcCookieTTL is how long a user may take to log in at the OpenID Connect provider.
 const oidcCookieTTL = 15 * time.Minute
 
-// startOIDC leads there. It is a link and no form, for a form may lead nowhere else (see policy).
+// startOIDC redirects to the OpenID Connect provider. It is reached by a link, because web.ContentSecurityPolicy
+// does not allow a form to lead to another site.
 func startOIDC(req *web.Request) error {
 	reauth := req.Query("again") != ""
 	auth, err := req.API.AskIssuer(req.Ctx, wire.Ask{Again: reauth})
@@ -28,7 +29,7 @@ func startOIDC(req *web.Request) error {
 	return req.Redirect(auth.URL)
 }
 
-// finishOIDC takes the answer. Another node may have asked.
+// finishOIDC handles the OpenID Connect callback and starts a session. The login may have begun on another node.
 func finishOIDC(req *web.Request) error {
 	saved, err := url.ParseQuery(req.Cookie(web.OIDCCookie))
 	req.SetCookie(web.OIDCCookie, "", 0)

@@ -11,16 +11,16 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Passkeys need a script: portal.js asks the browser for one, and fills its answer into a form. The forms
-// show only where that works.
+// Passkeys require JavaScript: portal.js requests the credential from the browser and copies the response into a
+// form. The forms are shown only in browsers that support this.
 
-// passkeyOrigin is where passkeys are good; empty: nowhere.
+// passkeyOrigin returns the origin for which passkeys are valid, or "" if they are unavailable.
 func passkeyOrigin(req *web.Request) string {
 	origin, _ := wire.PasskeySite(req.Site.Settings().URL)
 	return origin
 }
 
-// writeJSON answers a script of the page.
+// writeJSON sends value as the JSON response to a script's request. If err is not nil, it returns err instead.
 func writeJSON(req *web.Request, value any, err error) error {
 	if err != nil {
 		return err
@@ -29,9 +29,9 @@ func writeJSON(req *web.Request, value any, err error) error {
 	return json.NewEncoder(req.Writer).Encode(value)
 }
 
-// formBytes is a value of a form that a script has filled in.
+// formBytes decodes a base64 form value that portal.js has filled in.
 func formBytes(req *web.Request, name string) []byte {
-	b, _ := base64.StdEncoding.DecodeString(req.Form(name)) // the call refuses what is no answer
+	b, _ := base64.StdEncoding.DecodeString(req.Form(name)) // the API rejects malformed values
 	return b
 }
 
@@ -54,13 +54,14 @@ func logInWithPasskey(req *web.Request) error {
 	return renderLoginError(req, p, err)
 }
 
+// passkeyPage is the template data of the form that adds a passkey.
 type passkeyPage struct {
 	web.Frame
 	Origin        string
 	Name          string
-	MaxNameLength int    // letters of a name
+	MaxNameLength int    // in characters
 	Error         string // "name", "exists", "many", "refused"
-	ErrorDetail   string // in the API's words, where they help
+	ErrorDetail   string // the API's error message, if it is useful
 }
 
 func showPasskeyForm(req *web.Request) error {
@@ -102,7 +103,7 @@ func addPasskey(req *web.Request) error {
 }
 
 func removePasskey(req *web.Request) error {
-	if err := req.API.RemovePasskey(req.Ctx, req.Form("id")); err != nil && mail.KindOf(err) != mail.NotFound { // the page was sent twice
+	if err := req.API.RemovePasskey(req.Ctx, req.Form("id")); err != nil && mail.KindOf(err) != mail.NotFound { // NotFound: the form was submitted twice
 		return err
 	}
 	return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("passkey.removed")})

@@ -37,17 +37,18 @@ func registerProfile(s *web.Site) {
 	handle("POST /me/passkey/remove", removePasskey)
 }
 
+// profilePage is the template data of /me, which shows the user's own credentials and sessions.
 type profilePage struct {
 	web.Frame
 	Sessions        []wire.SessionInfo
 	Passkeys        []wire.Passkey
-	Origin          string // where passkeys are good; empty: nowhere
-	SkipOldPassword bool   // he came by a letter, and need not know the old password
+	Origin          string // origin for which passkeys are valid; empty if they are unavailable
+	SkipOldPassword bool   // the user recently logged in by emailed link
 
-	OldPasswordError, NewPasswordError, CodeError string // what is wrong with these fields
+	OldPasswordError, NewPasswordError, CodeError string // error messages shown next to the form fields
 }
 
-// maxSessions that a page shows; there are at most fifty of one person.
+// maxSessions limits the sessions shown on the profile page. A user has at most 50.
 const maxSessions = 50
 
 func showProfile(req *web.Request) error { return renderProfile(req, http.StatusOK, &profilePage{}) }
@@ -87,7 +88,7 @@ func changePassword(req *web.Request) error {
 	}
 	var err error
 	if req.Me.Role == "customer" {
-		if newPassword == "" { // one would be made up
+		if newPassword == "" { // the API would generate a password if it were empty
 			newPassword = " "
 		}
 		_, err = req.API.SetPassword(req.Ctx, req.Me.Account, "", wire.SetPassword{Old: oldPassword, Password: newPassword})
@@ -108,7 +109,7 @@ func changePassword(req *web.Request) error {
 	if err != nil {
 		return renderProfile(req, wire.StatusOf(mail.KindOf(err)), p)
 	}
-	// All sessions have ended, this one too; he has just shown who he is.
+	// The change ended all sessions, including this one. The user has just authenticated, so log them in again.
 	result, err := req.API.LogIn(req.Ctx, wire.LogIn{Name: web.DisplayName(req.Me.Name), Password: newPassword})
 	req.SetNote(web.Note{Kind: "ok", Text: req.Text("me.password-changed")})
 	if err != nil {
@@ -124,7 +125,7 @@ func changePassword(req *web.Request) error {
 	return req.Redirect("/me")
 }
 
-// minPasswordLength is how many characters a password of his must have.
+// minPasswordLength returns the minimum password length for the user's role, in characters.
 func minPasswordLength(req *web.Request) int {
 	if req.Me.Role == "customer" {
 		return wire.LeastPassword
@@ -134,7 +135,7 @@ func minPasswordLength(req *web.Request) int {
 
 func endSessions(req *web.Request) error {
 	err := req.API.EndOwnSessions(req.Ctx, req.Form("id"))
-	if err != nil && mail.KindOf(err) != mail.NotFound { // it has ended by itself
+	if err != nil && mail.KindOf(err) != mail.NotFound { // NotFound: the session has already ended
 		return err
 	}
 	if req.Form("id") == req.Me.Session && req.Me.Session != "" {
@@ -144,13 +145,14 @@ func endSessions(req *web.Request) error {
 	return req.RedirectWithNote("/me", web.Note{Kind: "ok", Text: req.Text("me.ended")})
 }
 
+// totpPage is the template data of the two-factor authentication setup page.
 type totpPage struct {
 	web.Frame
 	Secret, Groups string
-	QRPath         string // of the QR code: the path of an SVG
+	QRPath         string // the QR code as an SVG path
 	Size           int
 	Invalid        bool
-	Codes          []string // spare ones, shown this once
+	Codes          []string // recovery codes, shown only once
 }
 
 func showTOTPSetup(req *web.Request) error {
@@ -166,8 +168,9 @@ func showTOTPSetup(req *web.Request) error {
 	})
 }
 
-// renderTOTPSetup draws the code for a telephone. The secret stands in the page because the telephone needs
-// it; nothing is kept of it before a code has shown that it has arrived.
+// renderTOTPSetup shows the QR code for an authenticator app, or the recovery codes once setup is complete. The
+// page contains the secret because the app needs it. The secret is not stored until a valid code proves that the
+// app has it.
 func renderTOTPSetup(req *web.Request, status int, p *totpPage) error {
 	p.Title = req.Text("factor.title")
 	if len(p.Codes) == 0 {
@@ -187,7 +190,7 @@ func enableTOTP(req *web.Request) error {
 	case mail.Invalid:
 		p.Invalid = true
 		return renderTOTPSetup(req, http.StatusUnprocessableEntity, p)
-	case mail.Exists: // the page was sent twice
+	case mail.Exists: // the form was submitted twice
 		return req.Redirect("/me")
 	}
 	if err != nil {
@@ -215,7 +218,7 @@ func disableTOTP(req *web.Request) error {
 	return err
 }
 
-// groupChars makes a long word one that people can copy.
+// groupChars inserts a space after every n characters, to make s easier to copy by hand.
 func groupChars(s string, n int) string {
 	var out strings.Builder
 	for i, r := range s {
@@ -227,10 +230,11 @@ func groupChars(s string, n int) string {
 	return out.String()
 }
 
-// qrQuietZone is the white around a QR code, in modules: ISO/IEC 18004 asks for four.
+// qrQuietZone is the width of the margin around a QR code, in modules. ISO/IEC 18004 requires four.
 const qrQuietZone = 4
 
-// qrCodeSVG is a QR code as the path of an SVG, and its width: a row of dark modules is one stroke.
+// qrCodeSVG encodes text as a QR code and returns its SVG path and its width in modules. Each horizontal run of
+// dark modules is one rectangle.
 func qrCodeSVG(text string) (path string, size int, err error) {
 	if !utf8.ValidString(text) {
 		return "", 0, fmt.Errorf("cannot render %q as a QR code", text)

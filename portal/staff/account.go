@@ -22,28 +22,29 @@ func registerAccount(s *web.Site) {
 	s.HandleStaff("GET /customers/{login}/trail", showAccountAudit)
 }
 
-// loadAccount is the one that the address names.
+// loadAccount returns the account named in the URL path.
 func loadAccount(req *web.Request) (wire.AccountInfo, error) {
 	return req.API.Account(req.Ctx, mail.Login(req.HTTP.PathValue("login")))
 }
 
+// accountPage is the template data of a customer's overview and delivery diagnosis.
 type accountPage struct {
 	fixFrame
 	Account      wire.AccountInfo
 	Diagnosis    wire.Explain
-	Live         bool         // DNS and his server were asked just now
-	Checking     bool         // they are being asked: the same page with their answers is on its way
-	Problems     []wire.Check // the worst first
+	Live         bool         // the diagnosis includes live checks of DNS and the customer's server
+	Checking     bool         // the browser is about to reload the page with the live checks
+	Problems     []wire.Check // failed checks, most severe first
 	Passed       []wire.Check
 	Outbound     wire.RelayExplain
 	Servers      []wire.RelayServer
 	Usage        []wire.Usage
-	Quarantined  wire.QueueSummary // in quarantine
-	LanguageName string            // his language
+	Quarantined  wire.QueueSummary
+	LanguageName string // the customer's locale, such as "en"
 	Audit        []AuditRow
 }
 
-// Used is how much of his room is taken, in percent.
+// Used returns the percentage of the account's quota that is in use.
 func (p *accountPage) Used() int64 {
 	if p.Account.QuotaBytes <= 0 {
 		return 0
@@ -51,12 +52,14 @@ func (p *accountPage) Used() int64 {
 	return min(100, 100*p.Account.UsedBytes/p.Account.QuotaBytes)
 }
 
-// LastAttemptDelivered reports whether his server took mail at the last attempt: one that answered may have refused all.
+// LastAttemptDelivered reports whether the customer's server accepted mail in the last attempt. A reachable server
+// may still have rejected every message.
 func (p *accountPage) LastAttemptDelivered() bool {
 	return !slices.ContainsFunc(p.Problems, func(c wire.Check) bool { return c.Name == "last-attempt" })
 }
 
-// OutboundBlocker is what keeps his mail from leaving, if it is bad: who calls may mean that.
+// OutboundBlocker returns the first outbound check with the verdict Bad, or nil. It is shown because a customer who
+// reports a problem may mean outbound mail.
 func (p *accountPage) OutboundBlocker() *wire.Check {
 	for i := range p.Outbound.Checks {
 		if c := &p.Outbound.Checks[i]; c.Verdict == wire.Bad {
@@ -66,7 +69,7 @@ func (p *accountPage) OutboundBlocker() *wire.Check {
 	return nil
 }
 
-// IsStaticAddress reports whether a session has a fixed address of the account.
+// IsStaticAddress reports whether address is one of the account's static IP addresses.
 func (p *accountPage) IsStaticAddress(address string) bool {
 	for _, a := range p.Account.Addresses {
 		if a == address {
@@ -82,8 +85,9 @@ func showAccount(req *web.Request) error {
 		return err
 	}
 	p := &accountPage{fixFrame: fixFrame{web.Frame{Title: string(a.Login), Current: "customers"}}, Account: a}
-	// What is known here is shown at once. The browser keeps it on the screen until the page has come
-	// that waits for DNS and the customer's server. What was just done is told by this page alone.
+	// Show the stored state immediately, then reload the page with live checks of DNS and the customer's server.
+	// The browser keeps the first page on screen meanwhile. Skip the reload if there is a note, which only the
+	// first page would show.
 	p.Live = req.Query("live") != ""
 	p.Checking = !p.Live && req.Cookie(web.NoteCookie) == "" && req.AsOf == nil
 	p.LanguageName = cmp.Or(a.Locale, web.English)
@@ -111,7 +115,7 @@ func showAccount(req *web.Request) error {
 	return req.Render("account", p)
 }
 
-// loadPanels fills the panels beside the answer.
+// loadPanels loads the data for the panels next to the diagnosis.
 func (p *accountPage) loadPanels(req *web.Request) (err error) {
 	login := p.Account.Login
 	if p.Outbound, err = web.Optional(req.API.ExplainRelayTo(req.Ctx, string(login), p.LanguageName)); err != nil {

@@ -10,7 +10,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Who gets in as a customer: passwords, log-ins, a second factor, a partner.
+// registerAccess registers the staff pages for a customer's passwords, sessions, two-factor authentication, partner
+// and forwards.
 func registerAccess(s *web.Site) {
 	s.HandleStaff("GET /customers/{login}/access", showAccess)
 	s.HandleOperatorForm("/customers/{login}/password", nil, setPassword)
@@ -23,6 +24,7 @@ func registerAccess(s *web.Site) {
 	s.HandleOperatorForm("/customers/{login}/forwards/remove", showRemoveForward, removeForward)
 }
 
+// accessPage is the template data of a customer's login and security page.
 type accessPage struct {
 	web.Frame
 	Login     mail.Login
@@ -32,7 +34,7 @@ type accessPage struct {
 	Partner   string
 	HasTOTP   bool
 	Fields    web.Fields
-	Generated *wire.NewPassword // a password that was made up: it is shown this once
+	Generated *wire.NewPassword // a generated password, shown only once
 }
 
 func loadAccessPage(req *web.Request) (*accessPage, error) {
@@ -64,8 +66,8 @@ func showAccess(req *web.Request) error {
 	return req.Render("access", p)
 }
 
-// setPassword shows a password that was made up on the page that answers the form, and nowhere else:
-// behind a redirect it would have to be kept.
+// setPassword sets or generates a customer's password. A generated password appears only in the response to the
+// form, because it would have to be stored to survive a redirect.
 func setPassword(req *web.Request) error {
 	login, server := mail.Login(req.HTTP.PathValue("login")), req.Form("server")
 	created, err := req.API.SetPassword(req.Ctx, login, server, wire.SetPassword{Password: req.HTTP.PostFormValue("password"), Scram: req.Form("scram") != "", ATRN: req.Form("for") == "atrn"})
@@ -110,7 +112,7 @@ func endCustomerSessions(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
 	principal := "account/" + string(login)
 	id := req.Form("id")
-	if id != "" { // of this customer alone, whatever the form says
+	if id != "" { // the posted session ID must belong to this customer
 		sessions, _, err := web.Collect(req.API.Sessions(req.Ctx, principal), 1000)
 		if err != nil {
 			return err
@@ -159,6 +161,7 @@ func setPartner(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(login)+"/access", web.Note{Kind: "ok", Text: text})
 }
 
+// forwardsPage is the template data of a customer's list of forwards.
 type forwardsPage struct {
 	web.Frame
 	Login    mail.Login
@@ -166,7 +169,7 @@ type forwardsPage struct {
 	Fields   web.Fields
 }
 
-const maxForwards = 1000 // a customer has no more
+const maxForwards = 1000 // the most that a customer can have
 
 func loadForwardsPage(req *web.Request) (*forwardsPage, error) {
 	a, err := loadAccount(req)

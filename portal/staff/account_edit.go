@@ -43,6 +43,7 @@ func releaseAccount(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Mail released for the next delivery attempt."})
 }
 
+// accountForm is the template data of the form that edits an account.
 type accountForm struct {
 	web.Frame
 	Login  mail.Login
@@ -88,18 +89,20 @@ func updateAccount(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Customer updated."})
 }
 
+// filterPage is the template data of the filter settings of an account or domain.
 type filterPage struct {
 	web.Frame
 	Login  mail.Login
-	Domain mail.Domain // empty: the account's own
+	Domain mail.Domain // empty for the account's settings
 	Groups []settingGroup
 	On     bool
 	Fields web.Fields
 	Others []wire.Domain
 
-	Unlisted []mail.Domain // at which every address gets mail, and only listed ones should
+	Unlisted []mail.Domain // domains that should accept only listed recipients but accept every address
 }
 
+// settingGroup is one section of the filter settings form.
 type settingGroup struct {
 	Name     string
 	Settings []wire.FilterSetting
@@ -138,8 +141,8 @@ func renderFilter(req *web.Request, formErr error) error {
 	return req.Render("account-filter", p)
 }
 
-// updateFilter sends what differs from what is in force: the rest follows whoever has chosen it. An
-// empty value is his.
+// updateFilter saves the settings that the form changes or newly overrides. Other settings keep following the scope
+// that defines them. An empty value removes an override, so that the setting is inherited again.
 func updateFilter(req *web.Request) error {
 	login, domain := mail.Login(req.HTTP.PathValue("login")), mail.Domain(req.Form("domain"))
 	current, err := loadFilter(req, login, domain)
@@ -179,10 +182,11 @@ func updateFilter(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(login), web.Note{Kind: "ok", Text: "Filter updated: " + plural(req, len(changes), "setting") + " saved."})
 }
 
+// routeForm is the template data of the form that tests and changes a route.
 type routeForm struct {
 	web.Frame
 	Login        mail.Login
-	Domain       mail.Domain // empty: the account's
+	Domain       mail.Domain // empty for the account's route
 	CurrentRoute string
 	Fields       web.Fields
 	TestResult   *wire.RouteTrial

@@ -15,19 +15,21 @@ import (
 
 func registerAudit(s *web.Site) { s.HandleStaff("GET /audit", showAudit) }
 
-const auditPageSize = 50 // records on a page
+const auditPageSize = 50 // records per page
 
-// AuditRow is a record of the audit as people read it.
+// AuditRow is an audit record prepared for display.
 type AuditRow struct {
 	wire.AuditRecord
-	Link   string // a page about what was changed; empty: there is none
+	Link   string // page of the changed object; empty if there is none
 	Fields []fieldChange
-	New    bool   // there was nothing before
-	Text   string // of records that are no object
+	New    bool   // the record has no previous value
+	Text   string // raw values, if they cannot be compared field by field
 }
 
+// fieldChange is one changed field of an audit record.
 type fieldChange struct{ Name, Before, After string }
 
+// auditPage is the template data of the audit log.
 type auditPage struct {
 	web.Frame
 	Fields    web.Fields
@@ -61,7 +63,7 @@ func showAudit(req *web.Request) error {
 	return req.Render("audit", p)
 }
 
-// newAuditRow finds what differs between before and after.
+// newAuditRow prepares r for display and lists the fields that changed.
 func newAuditRow(r wire.AuditRecord) AuditRow {
 	row := AuditRow{AuditRecord: r}
 	kind, name, _ := strings.Cut(r.Object, "/")
@@ -80,7 +82,7 @@ func newAuditRow(r wire.AuditRecord) AuditRow {
 	return row
 }
 
-// Short is a line that says what was changed.
+// Short returns a one-line summary of the change.
 func (row AuditRow) Short() string {
 	if row.New || len(row.Fields) == 0 || len(row.Fields) > 2 {
 		return row.Action
@@ -93,6 +95,7 @@ func (row AuditRow) Short() string {
 	return strings.Join(parts, "; ")
 }
 
+// accountAuditPage is the template data of one account's audit log.
 type accountAuditPage struct {
 	web.Frame
 	Login   mail.Login
@@ -101,7 +104,7 @@ type accountAuditPage struct {
 	NextURL string
 }
 
-// showAccountAudit is what was done about one customer.
+// showAccountAudit shows the audit log of one account.
 func showAccountAudit(req *web.Request) error {
 	a, err := loadAccount(req)
 	if err != nil {

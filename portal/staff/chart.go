@@ -10,54 +10,58 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// chart is mail in and out as SVG: two lines, and the figures below them. Where nothing was counted
-// there is no line.
+// chart is the template data of the SVG traffic chart: one line each for received and sent mail, and a table of
+// figures below. Periods without data have no line.
 type chart struct {
-	Period     string     // "24 hours"
-	Lines      []gridLine // of the grid, from the top
-	Ticks      []axisTick // times below it
+	Period     string     // for example "24 hours"
+	Lines      []gridLine // top to bottom
+	Ticks      []axisTick // labels of the time axis
 	HoverAreas []hoverArea
 	Rows       []chartRow
-	Width      string // of a spot
+	Width      string // width of a hover area, as a percentage
 
-	Area, In, Out string // paths in a box of 1430 by 400
+	Area, In, Out string // SVG paths in a box of chartWidth by chartHeight
 
 	NowIn, NowOut, TotalIn, TotalOut int64
-	Gap                              time.Time // nothing is known before this moment; zero: all is
+	Gap                              time.Time // start of the available data; zero if it covers the whole period
 }
 
+// gridLine is a horizontal line of the chart, with its value in messages per minute.
 type gridLine struct {
 	Y    int
 	Text int64
 }
 
+// axisTick is a label on the chart's time axis.
 type axisTick struct {
 	X, Text string
 	Last    bool
 }
 
+// hoverArea is a vertical strip of the chart that shows its rates under the pointer.
 type hoverArea struct {
 	X        string
 	From, To time.Time
-	In, Out  int64 // a minute
+	In, Out  int64 // messages per minute
 }
 
+// chartRow is a row of the table below the chart.
 type chartRow struct {
 	From, To                 time.Time
 	In, Out, PeakIn, PeakOut int64
-	Partial                  bool // a part of it was not counted
+	Partial                  bool // data is missing for part of the interval
 }
 
 const (
 	chartWidth         = 1430
 	chartHeight        = 400
-	chartTop           = 20 // of the lines, in pixels, as the style sheet has it
+	chartTop           = 20 // top of the plot area in pixels; must match the style sheet
 	chartPixels        = 168
-	currentRateMinutes = 5 // that "now" is the mean of
+	currentRateMinutes = 5 // the current rate is the mean over this many minutes
 )
 
-// chartRange is what a chart is about, all in minutes. A node that has just begun to count shows its first
-// two hours: over a day they would be a dot.
+// chartRange is the period and resolution of a chart, all in minutes. A node with little data uses the two-hour
+// range, because that data would be barely visible on a 24-hour axis.
 type chartRange struct {
 	name                                         string
 	minutes, perPoint, perHover, perRow, perTick int
@@ -65,7 +69,7 @@ type chartRange struct {
 
 var chartRanges = []chartRange{{"2 hours", 120, 1, 5, 10, 30}, {"24 hours", 24 * 60, 10, 60, 120, 240}}
 
-// flowSeries is the flow of a whole span; known says from which minute on.
+// flowSeries holds the message counts for each minute of a chartRange. Minutes before firstKnown have no data.
 type flowSeries struct {
 	chartRange
 	start      time.Time
@@ -107,7 +111,7 @@ func newChart(f *wire.Flow, zone *time.Location) *chart {
 		c.Gap = f.From
 	}
 	c.TotalIn, c.TotalOut, _, _ = s.sum(0, s.minutes)
-	c.NowIn, c.NowOut, _, _ = s.sum(s.minutes-1-currentRateMinutes, s.minutes-1) // the last minute is not over
+	c.NowIn, c.NowOut, _, _ = s.sum(s.minutes-1-currentRateMinutes, s.minutes-1) // skip the incomplete last minute
 	c.NowIn, c.NowOut = (c.NowIn+currentRateMinutes/2)/currentRateMinutes, (c.NowOut+currentRateMinutes/2)/currentRateMinutes
 	c.draw(&s)
 	for from := (s.firstKnown + s.perHover - 1) / s.perHover * s.perHover; from < s.minutes; from += s.perHover {
@@ -129,7 +133,7 @@ func newChart(f *wire.Flow, zone *time.Location) *chart {
 	return c
 }
 
-// draw makes the lines, of points that are known as a whole.
+// draw computes the grid and the SVG paths. It omits points whose data is incomplete.
 func (c *chart) draw(s *flowSeries) {
 	points := s.minutes / s.perPoint
 	first := (s.firstKnown + s.perPoint - 1) / s.perPoint
@@ -152,7 +156,8 @@ func (c *chart) draw(s *flowSeries) {
 	c.Area = fmt.Sprintf("M%d,%d L%s L%d,%dZ", first*chartWidth/(points-1), chartHeight, c.In[1:], chartWidth, chartHeight)
 }
 
-// gridStep is a round number, and how many of it are as much as the most: four, or fewer of one message.
+// gridStep returns a round grid interval and the number of intervals that cover peak. There are four, or one per
+// message if peak is at most 2.
 func gridStep(peak float64) (step int64, steps int) {
 	if peak <= 2 {
 		return 1, int(max(1, math.Ceil(peak)))

@@ -9,7 +9,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// The nodes together: who leads, who is behind, who may join, and what to do when one is lost.
+// registerCluster registers the cluster pages: node status, leadership transfer, join tokens, node removal and key
+// rotation.
 func registerCluster(s *web.Site) {
 	s.HandleStaff("GET /cluster", showCluster)
 	s.HandleOperatorForm("/cluster/tokens", nil, createToken)
@@ -19,18 +20,19 @@ func registerCluster(s *web.Site) {
 	s.HandleOperatorForm("/cluster/rotate", showRotateCA, rotateCA)
 }
 
+// clusterPage is the template data of the cluster status page.
 type clusterPage struct {
 	fixFrame
 	Cluster          wire.Cluster
-	StandaloneReason string // why there is no cluster; empty: there is one
+	StandaloneReason string // why cluster status is unavailable; empty if it is available
 	Nodes            []nodeRow
-	UnhealthyNodes   int // nodes with something wrong
+	UnhealthyNodes   int // number of nodes with problems
 	Tokens           []wire.ClusterToken
-	Generated        *wire.ClusterToken // it is shown this once
+	Generated        *wire.ClusterToken // a new join token, shown only once
 	Fields           web.Fields
 }
 
-// nodeRow is a member with what is wrong with it.
+// nodeRow is a cluster member with its problems and warnings.
 type nodeRow struct {
 	wire.ClusterMember
 	Problems []string
@@ -39,9 +41,9 @@ type nodeRow struct {
 	LowDisk bool
 }
 
-// From what on a node is worth a look.
+// Thresholds for the warnings on the cluster page.
 const (
-	maxLag          = 10_000 // entries of the log
+	maxLag          = 10_000 // Raft log entries
 	maxClockSkew    = 500 * time.Millisecond
 	minFreeSpace    = 5 << 30 // bytes
 	minCertValidity = 7 * 24 * time.Hour
@@ -95,7 +97,8 @@ func loadClusterPage(req *web.Request) (*clusterPage, error) {
 	return p, err
 }
 
-// FaultTolerance is how many nodes may still be lost before mail is refused.
+// FaultTolerance returns how many more voters can fail before the cluster loses its quorum and stops accepting
+// mail.
 func (p *clusterPage) FaultTolerance() int {
 	voters, reachable := 0, 0
 	for _, m := range p.Nodes {
@@ -108,7 +111,7 @@ func (p *clusterPage) FaultTolerance() int {
 	return reachable - (voters/2 + 1)
 }
 
-// Address is where others reach the leader; empty: nowhere.
+// Address returns the leader's cluster address, or "" if there is none.
 func (p *clusterPage) Address() string {
 	for _, m := range p.Nodes {
 		if m.Node == p.Cluster.Leader {
@@ -118,7 +121,7 @@ func (p *clusterPage) Address() string {
 	return ""
 }
 
-// OldBackup reports that nobody has made a backup since yesterday.
+// OldBackup reports whether the last recorded backup is older than maxBackupAge.
 func (p *clusterPage) OldBackup() bool {
 	return p.Cluster.Backup != nil && time.Since(p.Cluster.Backup.At) > maxBackupAge
 }

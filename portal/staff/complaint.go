@@ -9,13 +9,14 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// complaintPage leads from a header that somebody has sent along to the customer whose message it was.
+// complaintPage is the template data of the page that traces the headers in an abuse complaint to the customer who
+// sent the message.
 type complaintPage struct {
 	web.Frame
 	Text   string
 	Error  string
 	Found  *wire.HeaderCheck
-	Quoted *wire.Retold // what the text quotes without its header; nil: nothing
+	Quoted *wire.Retold // a message forwarded inline without its original header; nil if there is none
 }
 
 func newComplaintPage(req *web.Request, text string) *complaintPage {
@@ -50,7 +51,8 @@ func traceComplaint(req *web.Request) error {
 	return req.Render("complaint", p)
 }
 
-// quotedText is what stands behind a header: its own sender and recipient are those of the complaint.
+// quotedText strips the complaint's own header from text, if present. That header names the sender and recipient of
+// the complaint, not of the reported message.
 func quotedText(text string) string {
 	if head, quoted, ok := strings.Cut(strings.ReplaceAll(text, "\r", ""), "\n\n"); ok && len(receivedHeaders(head)) > 0 {
 		return quoted
@@ -58,14 +60,15 @@ func quotedText(text string) string {
 	return text
 }
 
-// maxReceived is how many Received fields the API takes.
+// maxReceived is the most Received fields that the API accepts in one request.
 const maxReceived = 30
 
-// maxHeaderBlocks is how many headers of one text are asked about.
+// maxHeaderBlocks limits the header blocks that are checked for one complaint.
 const maxHeaderBlocks = 5
 
-// receivedByBlock gives the Received fields of each header in the source of a complaint, the last first: the spam
-// stands behind the complaint's own header, which came through here, too. Of one header alone there is none.
+// receivedByBlock returns the Received fields of each header block in a complaint, last block first. The reported
+// message follows the complaint's own header, which also passed through this server and would match too. It returns
+// nil if there are fewer than two blocks.
 func receivedByBlock(text string) (blocks [][]string) {
 	var block strings.Builder
 	flush := func() {
@@ -88,7 +91,7 @@ func receivedByBlock(text string) (blocks [][]string) {
 	return blocks[:min(len(blocks), maxHeaderBlocks)]
 }
 
-// receivedHeaders gives the Received fields of a header that somebody has pasted, quoted or not.
+// receivedHeaders returns the unfolded values of the Received fields in pasted text, which may be quoted.
 func receivedHeaders(text string) (values []string) {
 	const name = "received:"
 	inReceived := false
@@ -108,7 +111,8 @@ func receivedHeaders(text string) (values []string) {
 	return values
 }
 
-// isFieldStart tells a new field from the rest of the one before, which pasting may have moved to the left.
+// isFieldStart reports whether line begins a header field. It does not rely on indentation, which pasting may have
+// stripped from continuation lines.
 func isFieldStart(line string) bool {
 	name, _, ok := strings.Cut(line, ":")
 	return ok && name != "" && !strings.ContainsAny(name, " \t,;([<")

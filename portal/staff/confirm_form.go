@@ -5,23 +5,24 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// confirmationPage asks before something is done that is not undone with a click.
+// confirmationPage is the template data of a page that asks for confirmation of an action that is not easily
+// undone.
 type confirmationPage struct {
 	web.Frame
 	Heading        string
-	Effects        []string // what will happen
-	Undo           string   // how it can be taken back; empty: it cannot
-	Action         string   // where the form goes
+	Effects        []string // consequences of the action
+	Undo           string   // how to undo the action; empty if that is impossible
+	Action         string   // URL to which the form is posted
 	Hidden         [][2]string
-	Reason         string // the question for it; empty: the call takes none
-	ReasonRequired bool   // no reason, no deed
-	Label          string // of the button
+	Reason         string // label of the reason field; empty if the action takes no reason
+	ReasonRequired bool
+	Label          string // label of the submit button
 	Danger         bool
 	Back           string
 	Fields         web.Fields
 }
 
-// renderConfirmation shows the page, and once more if err says that something is wrong.
+// renderConfirmation renders a confirmation page. A non-nil err is shown as the error of the submitted form.
 func renderConfirmation(req *web.Request, p *confirmationPage, err error) error {
 	p.Title = p.Heading
 	if p.Fields = req.PostedFields(); err == nil {
@@ -30,7 +31,7 @@ func renderConfirmation(req *web.Request, p *confirmationPage, err error) error 
 	return req.RenderFormError("sure", p, &p.Fields, err)
 }
 
-// reasonField is why somebody does something. Where one is needed and there is none, the error says so.
+// reasonField returns the posted reason for the audit log. It returns an error if a required reason is missing.
 func reasonField(req *web.Request, required bool) (string, error) {
 	reason := req.Form("reason")
 	if required && reason == "" {

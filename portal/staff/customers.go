@@ -20,15 +20,16 @@ func registerCustomers(s *web.Site) {
 	s.HandleOperatorForm("/customers/{login}/remove", showRemoveCustomer, removeCustomer)
 }
 
-const customersPageSize = 50 // on a page
+const customersPageSize = 50
 
+// customersPage is the template data of the customer list and search.
 type customersPage struct {
 	web.Frame
 	Text    string
 	Found   wire.Customers
-	NextURL string // the next page
-	First   string // the first one; empty: this is it
-	None    bool   // there is no customer at all
+	NextURL string // empty on the last page
+	First   string // URL of the first page; empty on the first page
+	None    bool   // no customers exist yet
 
 	Steps
 }
@@ -40,7 +41,7 @@ func showCustomers(req *web.Request) error {
 	if p.Found, err = req.API.FindCustomers(req.Ctx, p.Text, client.Page{After: after, Limit: customersPageSize}); err != nil {
 		return err
 	}
-	// Who gives all of a login, domain or address wants that one.
+	// Go straight to the customer if the query is a complete login, domain or address.
 	if len(p.Found.Rows) == 1 && after == "" && isExactMatch(p.Text, &p.Found.Rows[0]) {
 		return req.Redirect("/customers/" + url.PathEscape(string(p.Found.Rows[0].Login)))
 	}
@@ -60,7 +61,7 @@ func showCustomers(req *web.Request) error {
 	return req.Render("customers", p)
 }
 
-// querySeparator joins a query to an address.
+// querySeparator returns the character that joins another query parameter to path.
 func querySeparator(path string) string {
 	if strings.Contains(path, "?") {
 		return "&"
@@ -86,11 +87,11 @@ func isExactMatch(text string, c *wire.Customer) bool {
 	return text != "" && string(c.Login) == text
 }
 
-// Steps are what a provider does before the first mail of a customer flows.
+// Steps is the template data of the setup guide that is shown until the first customer is added.
 type Steps struct {
 	Fields         web.Fields
-	MX             []string // records that his domain should have
-	HasLoginEvents bool     // an access server has told of somebody
+	MX             []string // MX records that the customer's domain needs
+	HasLoginEvents bool     // an access server has reported a customer login
 }
 
 func loadSetupSteps(req *web.Request) (s Steps, err error) {
@@ -104,6 +105,7 @@ func loadSetupSteps(req *web.Request) (s Steps, err error) {
 	return s, nil
 }
 
+// addCustomerPage is the template data of the form that adds a customer.
 type addCustomerPage struct {
 	web.Frame
 	Fields web.Fields
@@ -113,7 +115,8 @@ func showAddCustomer(req *web.Request) error {
 	return req.Render("account-new", &addCustomerPage{Frame: web.Frame{Title: "Add customer", Current: "customers"}, Fields: web.NewFields("login", req.Query("login"))})
 }
 
-// addCustomer adds the account and its domain. If only the first can be added, the next page says so.
+// addCustomer adds an account and, optionally, its first domain. If adding the domain fails, the account remains
+// and the next page shows the error.
 func addCustomer(req *web.Request) error {
 	p := &addCustomerPage{Frame: web.Frame{Title: "Add customer", Current: "customers"}, Fields: req.PostedFields()}
 	a := wire.Account{Login: mail.Login(req.Form("login")), Plan: req.Form("plan"), Contact: mail.Address(req.Form("contact")), Locale: req.Form("locale"),
@@ -136,7 +139,7 @@ func addCustomer(req *web.Request) error {
 	return req.RedirectWithNote(path, web.Note{Kind: "ok", Text: "Customer and domain added. Point the domain’s MX records here to start receiving mail."})
 }
 
-// parseQuota reads bytes as people write them; empty: 0.
+// parseQuota parses a quota with an optional unit and returns it in bytes. It returns 0 for empty text.
 func parseQuota(text string) (int64, error) {
 	if text == "" {
 		return 0, nil
@@ -189,7 +192,7 @@ func removeCustomer(req *web.Request) error {
 	return req.RedirectWithNote("/customers", web.Note{Kind: "ok", Text: "Customer " + string(login) + " removed."})
 }
 
-// plural is a number with its noun: 1 message, 47 messages.
+// plural formats a count with its noun, as in "1 message" or "47 messages".
 func plural(req *web.Request, n int, noun string) string {
 	if n != 1 {
 		noun += "s"
@@ -197,7 +200,7 @@ func plural(req *web.Request, n int, noun string) string {
 	return web.Formatter{Lang: req.Lang}.Number(n) + " " + noun
 }
 
-// visit lets the visitor's session see a customer's pages.
+// viewAsCustomer lets the staff user's session view a customer's portal, and redirects there.
 func viewAsCustomer(req *web.Request) error {
 	login := mail.Login(req.HTTP.PathValue("login"))
 	if err := req.API.Visit(req.Ctx, login, req.Form("reason")); err != nil {

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// registerMail are those about mail: how all is, where a message is, what waits.
+// registerMail registers the search, complaint, queue and message pages.
 func registerMail(s *web.Site) {
 	s.HandleStaff("GET /find", showSearch)
 	s.HandleStaff("GET /complaint", showComplaintForm)
@@ -29,6 +29,7 @@ func registerMail(s *web.Site) {
 	s.HandleStaff("POST /retry", retrySelection)
 }
 
+// dashboardPage is the template data of the staff home page.
 type dashboardPage struct {
 	fixFrame
 	Overview       wire.Overview
@@ -42,12 +43,13 @@ type dashboardPage struct {
 	FaultTolerance string
 }
 
-// ageBar is how much waits for so long.
+// ageBar is one bar of the histogram of queued messages by age.
 type ageBar struct {
 	Name, Link, Width string
 	Messages          int64
 }
 
+// reasonRow is one reason why mail is queued, with its display text.
 type reasonRow struct {
 	wire.Reason
 	Explanation string
@@ -81,7 +83,7 @@ func Dashboard(req *web.Request) error {
 	return req.Render("today", p)
 }
 
-// reasonLabels say why mail waits.
+// reasonLabels maps the reasons why mail is queued to their display text.
 var reasonLabels = map[string]string{
 	wire.WaitsHeld:    "On hold or suspended",
 	wire.WaitsRefused: "Server rejects all mail",
@@ -126,7 +128,7 @@ func healthSummary(errs, warnings int) string {
 	return "All checks passed"
 }
 
-// ageBars draws how long mail has waited; the longest bar is that with the most.
+// ageBars builds the histogram of queued messages by age. Widths are relative to the largest bucket.
 func ageBars(ages wire.Buckets) (out []ageBar) {
 	peak := int64(1)
 	for _, n := range ages {
@@ -151,7 +153,8 @@ func ageBars(ages wire.Buckets) (out []ageBar) {
 	return out
 }
 
-// clusterSummary says in a sentence how the nodes are, and how many may fail.
+// clusterSummary returns one phrase for the status of the nodes and one for the number of failures that the cluster
+// tolerates.
 func clusterSummary(members []wire.ClusterMember) (status, tolerance string) {
 	ready, voters, reachable := 0, 0, 0
 	for _, m := range members {

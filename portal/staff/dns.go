@@ -5,7 +5,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// The watch over customers' DNS: the operator's list, and what a customer reads of it.
+// registerDNS registers the DNS monitoring pages: the list of domains and the controls for pending notifications.
 func registerDNS(s *web.Site) {
 	s.HandleStaff("GET /dns", showDNS)
 	s.HandleOperatorForm("/dns/send", func(req *web.Request) error { return confirmDNSAction(req, "send", nil) }, func(req *web.Request) error { return applyDNSAction(req, "send") })
@@ -13,9 +13,10 @@ func registerDNS(s *web.Site) {
 	s.HandleOperatorForm("/dns/round", nil, func(req *web.Request) error { return applyDNSAction(req, "round") })
 }
 
-// dnsPageSize are on one page of the list.
+// dnsPageSize is the number of domains per page.
 const dnsPageSize = 50
 
+// dnsPage is the template data of the DNS monitoring page.
 type dnsPage struct {
 	web.Frame
 	Status  wire.DNSStatus

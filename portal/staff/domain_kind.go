@@ -7,15 +7,17 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// What becomes of a domain's mail: pushed, or kept in the mailbox.
+// This file has the form that selects whether a domain's mail is pushed or stored in the mailbox.
 
+// domainForm is the template data of the forms that edit a domain.
 type domainForm struct {
 	web.Frame
 	Domain wire.Domain
 	Fields web.Fields
 }
 
-// mailboxAddresses are those of a form: a list, also if it is empty. The field is there for all kinds, and counts for a box.
+// mailboxAddresses returns the posted addresses of a mailbox domain. The form has the field for every kind of
+// domain, but it is ignored for the others. The result is never nil.
 func mailboxAddresses(req *web.Request) []string {
 	if req.Form("kind") != "box" {
 		return []string{}

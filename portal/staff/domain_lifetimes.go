@@ -10,7 +10,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// How long a domain's mail waits.
+// This file has the form for a domain's delay warning and queue lifetime.
 
 func newLifetimesForm(d wire.Domain, f web.Fields) *domainForm {
 	return &domainForm{Frame: web.Frame{Title: "Queue lifetime for " + string(d.Name), Current: "customers"}, Domain: d, Fields: f}
@@ -24,7 +24,8 @@ func showLifetimesForm(req *web.Request) error {
 	return req.Render("domain-ages", newLifetimesForm(d, web.NewFields("delay_after", d.DelayAfter, "max_age", d.MaxAge)))
 }
 
-// setDomainLifetimes asks first where mail goes back, and again if the answer comes very late.
+// setDomainLifetimes saves a domain's delay warning and queue lifetime. It asks for confirmation if the change
+// would bounce queued mail. It asks again if the confirmation comes so late that more mail would bounce.
 func setDomainLifetimes(req *web.Request) error {
 	d, err := loadDomain(req)
 	if err != nil {

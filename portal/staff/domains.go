@@ -9,7 +9,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// The domains of a customer, with what stands in DNS, known recipients and keys.
+// registerDomains registers the staff pages for a customer's domains, including DNS status, recipient verification
+// and DKIM keys.
 func registerDomains(s *web.Site) {
 	s.HandleOperatorForm("/customers/{login}/domains/new", showAddDomain, addDomain)
 	s.HandleStaff("GET /customers/{login}/domains/{domain}", showDomain)
@@ -22,6 +23,7 @@ func registerDomains(s *web.Site) {
 	s.HandleOperatorForm("/customers/{login}/domains/{domain}/dkim/remove", showRemoveDKIMKey, removeDKIMKey)
 }
 
+// addDomainForm is the template data of the form that adds a domain.
 type addDomainForm struct {
 	web.Frame
 	Login  mail.Login
@@ -51,6 +53,7 @@ func addDomain(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(login)+"/domains/"+url.PathEscape(string(d)), web.Note{Kind: "ok", Text: text})
 }
 
+// domainPage is the template data of a domain's detail page.
 type domainPage struct {
 	fixFrame
 	Mirror        *wire.Mirror
@@ -58,12 +61,12 @@ type domainPage struct {
 	Domain        wire.Domain
 	Check         wire.DomainCheck
 	Known         wire.Recipients
-	Unknown       []wire.KnownRecipient // some of those that his server does not have
+	Unknown       []wire.KnownRecipient // a sample of the recipients that do not exist on the customer's server
 	Keys          wire.DKIM
 	SPF           *wire.SPF
 	DNS           wire.DNSDomain
 	Fields        web.Fields
-	LookupAddress string // an address that was asked for
+	LookupAddress string // recipient that the user searched for
 	LookupResult  *wire.KnownRecipient
 }
 
@@ -71,7 +74,8 @@ func domainPath(login mail.Login, d mail.Domain) string {
 	return customerPath(login) + "/domains/" + url.PathEscape(string(d))
 }
 
-// loadDomain is the one that the address names, of the customer that it names.
+// loadDomain returns the domain named in the URL path. It fails if the domain does not belong to the account in the
+// path.
 func loadDomain(req *web.Request) (wire.Domain, error) {
 	d, err := req.API.Domain(req.Ctx, mail.Domain(req.HTTP.PathValue("domain")))
 	if err == nil && string(d.Login) != req.HTTP.PathValue("login") {
@@ -86,7 +90,7 @@ func loadDomainPage(req *web.Request) (*domainPage, error) {
 		return nil, err
 	}
 	p := &domainPage{fixFrame: fixFrame{web.Frame{Title: string(d.Name), Current: "customers"}}, Login: d.Login, Domain: d, Fields: web.NewFields(), LookupAddress: req.Query("recipient")}
-	if m, err := req.API.Mirror(req.Ctx, d.Name); err == nil { // the page is for other things, too
+	if m, err := req.API.Mirror(req.Ctx, d.Name); err == nil { // the page is still useful without the mirror
 		p.Mirror = &m
 	}
 	if p.Check, err = req.API.CheckDomain(req.Ctx, d.Name); err != nil {
@@ -165,7 +169,7 @@ func removeDomain(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(d.Login), web.Note{Kind: "ok", Text: "Domain " + string(d.Name) + " removed."})
 }
 
-// updateRecipients forgets what his server has said of recipients, or changes his own list.
+// updateRecipients clears cached recipient verification results or edits the domain's recipient list.
 func updateRecipients(req *web.Request) error {
 	d, err := loadDomain(req)
 	if err != nil {

@@ -11,24 +11,25 @@ import (
 
 func registerHistory(s *web.Site) { s.HandleStaff("GET /history", showHistory) }
 
-const historyPageSize = 50 // on a page
+const historyPageSize = 50
 
+// historyPage is the template data of the message history search.
 type historyPage struct {
 	web.Frame
-	Fields       web.Fields // of the filter
+	Fields       web.Fields // values of the search form
 	Rows         []wire.Told
 	NextURL      string
 	First        string
-	HasFilter    bool // something is asked for
+	HasFilter    bool // a criterion other than the period is set
 	Error        string
-	Partial      bool     // time was up before the end
-	LocalDomains []string // his domains: what he has sent to other customers stands with them
+	Partial      bool     // the search timed out
+	LocalDomains []string // the sending account's domains, to find its mail in other customers' histories
 }
 
-// periodsByHours are the stretches that can be chosen, in hours.
+// periodsByHours maps the values of the "hours" form field to durations.
 var periodsByHours = map[string]time.Duration{"1": time.Hour, "24": 24 * time.Hour, "168": 7 * 24 * time.Hour, "720": 30 * 24 * time.Hour}
 
-// maxSenderDomains bounds them.
+// maxSenderDomains limits historyPage.LocalDomains.
 const maxSenderDomains = 10
 
 func showHistory(req *web.Request) error {

@@ -12,7 +12,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Whom the provider and customers block and allow, and where delivery is suspended.
+// registerListsAndSuspensions registers the Rules page and its forms for delivery suspensions and for the
+// provider's and customers' blocklists and allowlists.
 func registerListsAndSuspensions(s *web.Site) {
 	s.HandleStaff("GET /rules", showRules)
 	s.HandleOperatorForm("/rules/add", nil, addListEntry)
@@ -21,8 +22,9 @@ func registerListsAndSuspensions(s *web.Site) {
 	s.HandleOperatorForm("/rules/resume", showResume, resumeDelivery)
 }
 
-const maxListEntries = 500 // entries on a page; a filter finds the others
+const maxListEntries = 500 // per page; use the filter to find the rest
 
+// rulesPage is the template data of the page that lists sender list entries, suspensions and rules.
 type rulesPage struct {
 	web.Frame
 	Account           mail.Login
@@ -33,8 +35,8 @@ type rulesPage struct {
 	Suspensions       []wire.Suspension
 	Rules             []wire.Rule
 	Fields            web.Fields
-	Form              string // the one that is wrong: add or suspend
-	NeedsConfirmation bool   // the API asks whether it is meant
+	Form              string // the form that has an error: "add" or "suspend"
+	NeedsConfirmation bool   // the API requires the user to override a safety check
 }
 
 func loadRulesPage(req *web.Request) (*rulesPage, error) {
@@ -52,7 +54,7 @@ func loadRulesPage(req *web.Request) (*rulesPage, error) {
 	return p, err
 }
 
-// All reports that entries of all customers are shown.
+// All reports whether the entries of all customers are shown.
 func (p *rulesPage) All() bool {
 	u, err := url.Parse(p.Path)
 	return err == nil && u.Query().Get("all") != ""
@@ -73,12 +75,12 @@ func renderRulesError(req *web.Request, form string, formErr error) error {
 	}
 	p.Fields, p.Form = req.PostedFields(), form
 	if p.NeedsConfirmation = mail.KindOf(formErr) == mail.Conflict; p.NeedsConfirmation {
-		formErr = mail.Fail(mail.Conflict, strings.NewReplacer(" (--force)", "", " (--sure)", "").Replace(formErr.Error())) // here it is a box to tick
+		formErr = mail.Fail(mail.Conflict, strings.NewReplacer(" (--force)", "", " (--sure)", "").Replace(formErr.Error())) // a checkbox replaces the flag
 	}
 	return req.RenderFormError("rules", p, &p.Fields, formErr)
 }
 
-// formExpiry is the end that a form gives: days from now, or none.
+// formExpiry returns the expiry time selected in the "hours" field, or the zero time for no expiry.
 func formExpiry(req *web.Request) time.Time {
 	if d, ok := periodsByHours[req.Form("hours")]; ok {
 		return time.Now().Add(d).UTC().Truncate(time.Second)
@@ -110,12 +112,13 @@ func addListEntry(req *web.Request) error {
 	return req.RedirectWithNote(path, n)
 }
 
-// warnAboutQueuedMail tells who has blocked somebody that his mail in the queues goes out all the same, and leads there.
+// warnAboutQueuedMail adds a warning to n if mail from a newly blocked sender is already queued, because that mail
+// is still delivered. The warning links to the messages.
 func warnAboutQueuedMail(req *web.Request, e *wire.ListEntry, n *web.Note) {
 	f := wire.Filter{Whom: e.Whom, Account: e.Account}
 	preview, err := req.API.Act(req.Ctx, wire.Action{Action: "hold", Filter: &f, DryRun: true}, nil)
 	if err != nil || preview.Done == 0 {
-		return // it is blocked, and that is what was asked for
+		return // the block succeeded, and the warning is optional
 	}
 	q := url.Values{"by": {"message"}}
 	switch {

@@ -14,40 +14,41 @@ import (
 	"bsmtpd/portal/web"
 )
 
+// messagePage is the template data of a message's status and timeline.
 type messagePage struct {
 	web.Frame
 	ID          string
-	Message     *wire.Message // nil: it waits nowhere, and is not kept
-	Heading     string        // its subject, or who wrote to whom
+	Message     *wire.Message // nil if the message is no longer stored
+	Heading     string        // the subject, or else a description that names the sender
 	Sender      string
 	Arrived     time.Time
 	Size        int64
 	Timeline    []timelineStep
 	To          []recipientStatus
-	Verdict     badge // class and sentence
+	Verdict     badge // one-sentence summary of the status
 	Explanation string
 	Queues      []string
-	Queued      bool // it can be held, returned and removed
+	Queued      bool // the message can be held, bounced or removed
 	Held        bool
-	Quarantined bool // in quarantine
-	Gone        bool // it was removed, and can be brought back
+	Quarantined bool
+	Gone        bool // the message was removed and can be restored
 	CanEdit     bool
 	format      web.Formatter
 }
 
-// timelineStep is one thing that happened to a message.
+// timelineStep is one event in a message's timeline.
 type timelineStep struct {
 	At    time.Time
-	Class string // "", wrong, or next: it has not happened yet
+	Class string // CSS class: "", "wrong" for a failure, or "next" for a future step
 	Title string
 	Text  string
-	Reply string // others' words
+	Reply string // quoted text, such as a server's reply
 
 	Fixes  []fixButton
 	Advice string
 }
 
-// recipientStatus is how far a recipient is.
+// recipientStatus is the delivery status of one recipient.
 type recipientStatus struct {
 	Address string
 	State   badge
@@ -58,7 +59,7 @@ func showMessage(req *web.Request) error {
 	m, err := req.API.Message(req.Ctx, p.ID)
 	if err == nil {
 		p.Message = &m
-	} else if k := mail.KindOf(err); k != mail.NotFound && k != mail.Invalid { // a refused attempt has an ID of its own
+	} else if k := mail.KindOf(err); k != mail.NotFound && k != mail.Invalid { // Invalid: a rejected attempt has a different kind of ID
 		return err
 	}
 	history, herr := req.API.Way(req.Ctx, p.ID)
@@ -99,10 +100,10 @@ func (p *messagePage) setRecipientState(to []string, s badge) {
 	}
 }
 
-// verdictLabels say what the filter made of a message.
+// verdictLabels maps filter verdicts to timeline titles.
 var verdictLabels = map[string]string{"accept": "Accepted by the filter", "tag": "Accepted and tagged by the filter", "quarantine": "Quarantined by the filter", "reject": "Rejected", "defer": "Deferred"}
 
-// addHistory adds what the history tells of one account.
+// addHistory adds one account's history record to the timeline and the recipient states.
 func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 	p.Sender, p.Arrived, p.Size = r.Sender, r.Time, max(p.Size, r.Size)
 	if len(p.Timeline) == 0 {
@@ -144,7 +145,7 @@ func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 		p.addEvent(r, &e)
 	}
 	for _, t := range r.Tries {
-		if t.What == "put-off" { // how it was tried since stands with its queue
+		if t.What == "put-off" { // later attempts are shown from the queue's state
 			s := timelineStep{At: t.Time, Title: "Deferred", Reply: t.Words}
 			if t.Times > 1 {
 				s.Text = fmt.Sprintf("Deferred %d times. Last response:", t.Times)
@@ -159,7 +160,7 @@ func (p *messagePage) addHistory(r *wire.HistoryRow, multiAccount bool) {
 	}
 }
 
-// eventLabels are the events of the history, as phrases that precede the recipients.
+// eventLabels maps each history event to the phrase that precedes its recipients and to their resulting state.
 var eventLabels = map[string]struct {
 	label     string
 	state     string
@@ -198,7 +199,8 @@ func (p *messagePage) addEvent(r *wire.HistoryRow, e *wire.HistoryEvent) {
 	}
 }
 
-// addQueueState adds what the queues tell. alone: the history knows nothing of it, as of our own letters.
+// addQueueState adds the current state of the message in each queue. noHistory is set if the message has no history
+// record, as with notices that the server generates.
 func (p *messagePage) addQueueState(noHistory bool) {
 	m := p.Message
 	p.Heading = strings.TrimSpace(web.Sanitize(m.Subject))
@@ -235,7 +237,7 @@ func (p *messagePage) addQueueState(noHistory bool) {
 	}
 }
 
-// addDeliverySteps tells of a message that is to be pushed: the last attempt, and the next.
+// addDeliverySteps adds the last and the next delivery attempt of a queued message to the timeline.
 func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason string) {
 	var q *wire.QueueSummary
 	for _, summary := range p.Message.Queues {
@@ -281,7 +283,7 @@ func (p *messagePage) addDeliverySteps(r *wire.MessageInfo, to []string, reason 
 			next.Text = "Delivery also starts as soon as the customer comes online. Inbound mail expires only if its domain has a queue lifetime."
 		}
 	}
-	if !r.Expires.IsZero() && r.QueueName != wire.StateHold { // held mail has no end
+	if !r.Expires.IsZero() && r.QueueName != wire.StateHold { // held mail does not expire
 		next.Text = strings.TrimSpace(next.Text + " Bounces if not delivered by " + p.format.Timestamp(r.Expires) + ".")
 	}
 	p.Timeline = append(p.Timeline, next)
@@ -294,7 +296,7 @@ func queueHold(q *wire.QueueSummary) *wire.Hold {
 	return q.Hold
 }
 
-// summarize says in a sentence where it is.
+// summarize sets p.Verdict from the states of the recipients.
 func (p *messagePage) summarize() {
 	delivered, other := 0, badge{}
 	for _, r := range p.To {
@@ -320,24 +322,26 @@ func (p *messagePage) summarize() {
 	}
 }
 
+// contentPage is the template data of the page that shows a message's header or text.
 type contentPage struct {
 	web.Frame
 	ID        string
-	Part      string // what is open; empty: nothing yet
+	Part      string // "header" or "text"; empty on the confirmation page
 	Text      string
 	CanRead   bool
 	Truncated bool
 	Header    bool
 }
 
-// maxContentBytes bounds what is shown of a message: a browser has to bear it.
+// maxContentBytes limits how much of a message is shown, so that it does not overload the browser.
 const maxContentBytes = 128 << 10
 
 func confirmOpenContent(req *web.Request) error {
 	return req.Render("text", &contentPage{Frame: web.Frame{Title: "Open message?", Current: "history"}, ID: req.HTTP.PathValue("id"), CanRead: req.Me.Role == "operator"})
 }
 
-// showContent shows a text in the answer to the form itself: no address leads to it.
+// showContent shows a message's header or text in the response to the POST request, so that no URL leads to the
+// content.
 func showContent(req *web.Request) error {
 	p := &contentPage{Frame: web.Frame{Title: "Message content", Current: "history"}, ID: req.HTTP.PathValue("id"), Part: req.Form("part"), CanRead: true}
 	var b limitedBuffer
@@ -359,7 +363,7 @@ func showContent(req *web.Request) error {
 	return req.RenderStatus("text", http.StatusOK, p)
 }
 
-// limitedBuffer keeps the first bytes of what is written to it.
+// limitedBuffer keeps the first maxContentBytes written to it and discards the rest.
 type limitedBuffer struct {
 	bytes.Buffer
 	truncated bool

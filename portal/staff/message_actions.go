@@ -17,17 +17,18 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// messageAction is what can be done to messages, and what follows from it.
+// messageAction describes an action on messages. Customer, Sender and Mistake are texts for the confirmation page:
+// the effects on the customer and the sender, and how to recover from a mistake.
 type messageAction struct {
 	Action     string
-	Verb       string // "Remove"
-	Done       string // "removed"
+	Verb       string // for example "Remove"
+	Done       string // for example "removed"
 	Danger     bool
-	Removed    bool // it is about removed mail
+	Removed    bool // the action applies to removed messages
 	Customer   string
 	Sender     string
 	Mistake    string
-	undoAction string // what takes it back
+	undoAction string // the action that reverses this one, if any
 }
 
 var messageActions = map[string]messageAction{
@@ -45,7 +46,7 @@ var messageActions = map[string]messageAction{
 		Sender: "Not notified.", Mistake: "Purged messages cannot be restored. Removed messages are purged automatically after {time}."},
 }
 
-// undoHint tells what can be done about one, where removed mail is kept for some time.
+// undoHint returns the advice on undoing the action, given how long removed mail is retained.
 func (a *messageAction) undoHint(retention time.Duration) string {
 	if retention == 0 && a.undoAction == "requeue" {
 		return "The messages cannot be restored, because removed mail is not retained (spool.trash_life)."
@@ -53,8 +54,8 @@ func (a *messageAction) undoHint(retention time.Duration) string {
 	return strings.ReplaceAll(a.Mistake, "{time}", fmt.Sprintf("%.4g hours", retention.Hours()))
 }
 
-// selection is what somebody has chosen. The page that asks keeps it as it was then: mail that comes
-// later is not among it.
+// selection is an action and the messages that the user selected for it. The confirmation page fixes the selection
+// at the time At, so mail that arrives later is excluded.
 type selection struct {
 	Action   string
 	IDs      []string
@@ -66,7 +67,7 @@ type selection struct {
 	Undo     *wire.Deed
 }
 
-// Names of fields in which it travels, beside those of queueFilter.
+// Names of the form fields that carry a selection, in addition to those of queueFilter.
 const (
 	fieldAt, fieldQueues, fieldWithout, fieldUndo = "at", "queues", "without", "undo"
 )
@@ -75,7 +76,7 @@ const maxSelectedQueues = 10_000
 
 var errNoSelection = mail.Fail(mail.Invalid, "nothing is selected; select some rows, or \"Select all matches\"")
 
-// parseSelection reads what the address or a form says.
+// parseSelection reads a selection from query parameters or posted form values.
 func parseSelection(req *web.Request, form url.Values) (selection, error) {
 	s := selection{Action: form.Get("do"), IDs: form["id"], Queues: form["pick"], All: form.Get("all") != "", Excluded: strings.Fields(form.Get(fieldWithout))}
 	s.Queues = append(s.Queues, strings.Fields(form.Get(fieldQueues))...)
@@ -113,7 +114,7 @@ func parseSelection(req *web.Request, form url.Values) (selection, error) {
 	return s, nil
 }
 
-// matchingQueues are the names of all queues that a filter finds.
+// matchingQueues returns the names of all queues that match f.
 func matchingQueues(req *web.Request, f *queueFilter) (names []string, err error) {
 	view := wire.QueuesView{Name: f.Name, Why: f.Reason, Older: f.Older, Words: f.Search, Limit: 1000}
 	for {
@@ -137,7 +138,7 @@ func matchingQueues(req *web.Request, f *queueFilter) (names []string, err error
 	return names, err
 }
 
-// action is the selection as a call has it.
+// action converts the selection to an API request.
 func (s *selection) action(reason string) wire.Action {
 	a := wire.Action{Action: s.Action, Reason: reason}
 	if len(s.IDs) > 0 {
@@ -156,7 +157,7 @@ func (s *selection) action(reason string) wire.Action {
 	return a
 }
 
-// hiddenFields are the selection as hidden fields.
+// hiddenFields encodes the selection as hidden form fields.
 func (s *selection) hiddenFields() url.Values {
 	q := url.Values{}
 	if s.Filter.By == "message" && s.All {
@@ -184,7 +185,7 @@ func (s *selection) hiddenFields() url.Values {
 	return q
 }
 
-// A deed that is to be undone travels as SINCE,UNTIL,BY in microseconds.
+// formatUndo encodes an action to be undone as SINCE,UNTIL,BY, with the times in Unix microseconds.
 
 func formatUndo(undo *wire.Deed) string {
 	return fmt.Sprintf("%d,%d,%s", undo.Since.UnixMicro(), undo.Until.UnixMicro(), undo.By)
@@ -201,6 +202,7 @@ func parseUndo(text string) (*wire.Deed, error) {
 	return &wire.Deed{By: by, Since: time.UnixMicro(a), Until: time.UnixMicro(b)}, nil
 }
 
+// actionPage is the template data of the confirmation page for an action on messages.
 type actionPage struct {
 	web.Frame
 	messageAction
@@ -211,13 +213,14 @@ type actionPage struct {
 	ByID        bool
 	Customers   int64
 	Reason      string
-	Error       string // beside the reason
-	Changed     bool   // the selection is another than was shown
+	Error       string // shown next to the reason field
+	Changed     bool   // more messages match than were previously shown
 	Back        string
 	Command     string
 }
 
-// subjectRow is a subject that can be left out, if it is that of one message.
+// subjectRow is a subject among the selected messages. One is set if only one message has it; the user can then
+// exclude that message.
 type subjectRow struct {
 	wire.Subject
 	One bool
@@ -234,12 +237,12 @@ func showAction(req *web.Request) error {
 	return confirmAction(req, s, &actionPage{Back: req.HTTP.Referer()}, http.StatusOK)
 }
 
-// redirectNoSelection leads back to the rows.
+// redirectNoSelection returns to the list with a note that nothing is selected.
 func redirectNoSelection(req *web.Request) error {
 	return req.RedirectWithNote(req.Referrer("/queues"), web.Note{Kind: "look", Text: "Nothing is selected. Select some rows, or “Select all matches”."})
 }
 
-// confirmAction shows what will happen, and to what.
+// confirmAction shows the selected messages and the effects of the action, and asks for confirmation.
 func confirmAction(req *web.Request, s selection, p *actionPage, status int) error {
 	sel, err := req.API.Select(req.Ctx, s.action(""))
 	if err != nil {
@@ -259,13 +262,13 @@ func confirmAction(req *web.Request, s selection, p *actionPage, status int) err
 		p.Subjects = append(p.Subjects, subjectRow{subject, subject.Messages == 1})
 	}
 	const maxSubjects = 12
-	if n := len(p.Subjects); n > maxSubjects { // the most frequent, and the rarest: among them is what was not meant
+	if n := len(p.Subjects); n > maxSubjects { // keep the most frequent and the rarest, which may be selected by mistake
 		p.Subjects = slices.Concat(p.Subjects[:maxSubjects/2], p.Subjects[n-maxSubjects/2:])
 	}
 	return req.RenderStatus("confirm", status, p)
 }
 
-// describe say what was chosen, and how a command does the same.
+// describe returns a description of the selection and the equivalent command line, if there is a short one.
 func (s *selection) describe() (text, command string) {
 	command = "bsmtpd queue " + s.Action
 	switch {
@@ -297,10 +300,10 @@ func (s *selection) describe() (text, command string) {
 	return "mail " + strings.Join(parts, ", "), command
 }
 
-// maxReason is how many characters the forms take.
+// maxReason is the maximum length of a reason, in characters.
 const maxReason = 200
 
-// applyAction does what was shown, if it is still that.
+// applyAction performs a confirmed action. If more messages match than were shown, it asks for confirmation again.
 func applyAction(req *web.Request) error {
 	if err := req.HTTP.ParseForm(); err != nil {
 		return mail.Fail(mail.Invalid, "invalid form data: "+err.Error())
@@ -330,7 +333,7 @@ func applyAction(req *web.Request) error {
 		if err != nil {
 			return err
 		}
-		p.Changed = true // a hold that has ended, a session that has: more match than were shown
+		p.Changed = true // for example, a hold or a delivery session has ended since
 		return confirmAction(req, s, p, http.StatusConflict)
 	}
 	a.DryRun = false
@@ -341,7 +344,7 @@ func applyAction(req *web.Request) error {
 	return req.RedirectWithNote(web.LocalPath(p.Back), s.resultNote(&result))
 }
 
-// resultNote tells what was done, and leads to its undoing.
+// resultNote returns a note with the result of the action and, if possible, a link to undo it.
 func (s *selection) resultNote(result *wire.Progress) web.Note {
 	action := messageActions[s.Action]
 	n := web.Note{Kind: "ok", Text: fmt.Sprintf("%s %s.", countMessages(result.Done), action.Done)}
@@ -372,13 +375,13 @@ func countMessages(n int64) string {
 	return web.Formatter{Lang: web.English}.Number(n) + " messages"
 }
 
-// retrySelection tries mail now, without a question: nothing can go wrong by it.
+// retrySelection retries the queues of the selected mail. It needs no confirmation, because a retry is harmless.
 func retrySelection(req *web.Request) error {
 	if err := req.HTTP.ParseForm(); err != nil {
 		return mail.Fail(mail.Invalid, "invalid form data: "+err.Error())
 	}
 	form := req.HTTP.PostForm
-	form.Set("do", "release") // any that is about mail that waits
+	form.Set("do", "release") // parseSelection requires an action; any action on queued mail will do
 	s, err := parseSelection(req, form)
 	if errors.Is(err, errNoSelection) {
 		return redirectNoSelection(req)

@@ -9,7 +9,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Rules that hold, suspend, refuse or limit. Their list stands on the page of rules.
+// registerOperatorRules registers the staff pages for rules that hold, suspend, reject or rate-limit mail. The
+// rules are listed by showRules.
 func registerOperatorRules(s *web.Site) {
 	s.HandleOperatorForm("/rules/new", showAddRule, addRule)
 	s.HandleStaff("GET /rules/{rule}", showRule)
@@ -17,18 +18,20 @@ func registerOperatorRules(s *web.Site) {
 	s.HandleOperatorForm("/rules/{rule}/end", func(req *web.Request) error { return confirmEndRule(req, nil) }, endRule)
 }
 
+// addRulePage is the template data of the form that tests and adds a rule.
 type addRulePage struct {
 	web.Frame
 	Fields     web.Fields
 	TestResult *wire.RuleTrial
-	TestedRule string // what the trial is of
+	TestedRule string // fingerprint of the rule that the dry run tested
 }
 
 func showAddRule(req *web.Request) error {
 	return req.Render("rule-new", &addRulePage{Frame: web.Frame{Title: "Add rule", Current: "rules"}, Fields: web.NewFields("account", req.Query("account"), "for", "1d")})
 }
 
-// addRule makes a rule only as it was shown with its dry run: whoever changes a field sees another one first.
+// addRule adds a rule only after showing its dry run. If the rule's terms have changed since then, it shows a new
+// dry run instead.
 func addRule(req *web.Request) error {
 	p := &addRulePage{Frame: web.Frame{Title: "Add rule", Current: "rules"}, Fields: req.PostedFields()}
 	r := wire.NewRule{Reason: req.Form("reason"), For: req.Form("for"), All: req.Form("all") != "", RuleTerms: wire.RuleTerms{Action: req.Form("action"),
@@ -71,6 +74,7 @@ func loadRule(req *web.Request) (wire.Rule, error) {
 	return req.API.Rule(req.Ctx, id)
 }
 
+// rulePage is the template data of a rule's detail page.
 type rulePage struct {
 	web.Frame
 	Rule wire.Rule

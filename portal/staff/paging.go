@@ -7,8 +7,9 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// urlWith is the address of this page with other values in its query: name, value, name, value. Where it
-// went on after a row it begins anew.
+// urlWith returns the current URL with the given query parameters replaced. pairs alternates names and values, and
+// an empty value removes a parameter. The current "after" cursor is dropped, so the list restarts at the first
+// page.
 func urlWith(req *web.Request, pairs ...string) string {
 	q := req.HTTP.URL.Query()
 	q.Del("after")
@@ -23,9 +24,10 @@ func urlWith(req *web.Request, pairs ...string) string {
 	return req.HTTP.URL.Path + "?" + q.Encode()
 }
 
-const searchTimeout = 3 * time.Second // some filters fit one row of a million
+const searchTimeout = 3 * time.Second // some filters match one record in a million
 
-// searchWithTimeout searches as long as a page has time for it; part: that was too short.
+// searchWithTimeout runs search for at most searchTimeout. On a timeout it returns the results so far and sets
+// partial.
 func searchWithTimeout[T any](req *web.Request, search func(*web.Request) ([]T, bool, error)) (out []T, more, partial bool, err error) {
 	ctx, cancel := context.WithTimeout(req.Ctx, searchTimeout)
 	defer cancel()

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Who may be reached on port 25, and cases about servers that relay for strangers.
+// registerPort25 registers the staff pages for port 25 exceptions and for abuse cases, such as open relays.
 func registerPort25(s *web.Site) {
 	const base = "/customers/{login}/port25"
 	s.HandleStaff("GET /port25", showPort25List)
@@ -26,8 +26,9 @@ func registerPort25(s *web.Site) {
 	s.HandleOperatorForm(base+"/cases/{case}/close", nil, closeCase)
 }
 
-const port25PageSize = 100 // accounts on a page
+const port25PageSize = 100 // accounts per page
 
+// port25ListPage is the template data of the port 25 overview of all accounts.
 type port25ListPage struct {
 	web.Frame
 	Export   wire.AccessSummary
@@ -43,7 +44,7 @@ func showPort25List(req *web.Request) (err error) {
 	}
 	more := false
 	p.Accounts, more, err = web.Collect(req.API.Accesses(req.Ctx, !p.All, web.ClientPage(req.Query("after"), port25PageSize+1)), port25PageSize)
-	if mail.KindOf(err) == mail.Broken { // the others are there
+	if mail.KindOf(err) == mail.Broken { // still show the undamaged records
 		p.Note, err = &web.Note{Kind: "wrong", Text: err.Error()}, nil
 	}
 	if err != nil {
@@ -101,7 +102,8 @@ func renderPort25Error(req *web.Request, formErr error) error {
 	return req.RenderFormError("account-port25", p, &p.Fields, formErr)
 }
 
-// port25Handler is one that stands on that page, and leads back there with what it says.
+// port25Handler returns the handler for a form on an account's port 25 page. It calls apply and redirects back to
+// the page, with the returned text as a note.
 func port25Handler(apply func(*web.Request, mail.Login) (string, error)) web.Handler {
 	return func(req *web.Request) error {
 		login, base := port25Target(req)
@@ -125,7 +127,7 @@ func startRelayTest(req *web.Request, login mail.Login) (string, error) {
 	return "Open relay test started. Refresh this page in a minute.", req.API.TestRelay(req.Ctx, login, web.RelayTestForm(req))
 }
 
-// decisionTexts are the question, what follows, and the button of each.
+// decisionTexts holds the heading, effect and button label of the confirmation page for each decision.
 var decisionTexts = map[string][3]string{
 	"grant":    {"Open port 25 for %s?", "Once the firewalls fetch the list, internet hosts can connect directly, bypassing your filter.", "Grant exception"},
 	"refuse":   {"Deny the port 25 exception for %s?", "The customer’s mail continues to pass through your servers.", "Deny request"},

@@ -11,14 +11,15 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Quarantine of all customers together.
+// registerQuarantine registers the staff view of all customers' quarantined mail.
 func registerQuarantine(s *web.Site) {
 	s.HandleStaff("GET /quarantine", showQuarantine)
 	s.HandleOperatorForm("/quarantine/act", showQuarantineAction, actOnQuarantine)
 }
 
-const quarantinePageSize = 25 // on a page: each is opened for its subject
+const quarantinePageSize = 25 // small, because each message is opened to read its subject
 
+// quarantinePage is the template data of the list of quarantined mail.
 type quarantinePage struct {
 	web.Frame
 	Fields    web.Fields
@@ -27,10 +28,10 @@ type quarantinePage struct {
 	First     string
 	Error     string
 	HasFilter bool
-	Query     url.Values // the filter, for "all that match"
+	Query     url.Values // the filter, for actions on all matching messages
 }
 
-// quarantineFilter is what the address or a form asks for.
+// quarantineFilter reads the filter from the query or the posted form.
 func quarantineFilter(req *web.Request) wire.Filter {
 	value := func(name string) string { return strings.TrimSpace(req.HTTP.FormValue(name)) }
 	return wire.Filter{Account: mail.Login(value("account")), Domain: value("domain"), Sender: web.AddressPattern(value("sender")), Recipient: web.AddressPattern(value("recipient"))}
@@ -66,19 +67,19 @@ func showQuarantine(req *web.Request) error {
 
 func showQuarantineAction(req *web.Request) error { return confirmQuarantineAction(req, nil) }
 
-// parseQuarantineAction is what a form or an address asks for.
+// parseQuarantineAction reads the action and its selection from the query or the posted form.
 func parseQuarantineAction(req *web.Request) wire.Action {
 	req.HTTP.ParseForm()
 	a := wire.Action{Action: req.HTTP.FormValue("do"), IDs: req.HTTP.Form["id"], Learn: req.HTTP.FormValue("learn") != ""}
 	if req.HTTP.FormValue("all") != "" {
 		f := quarantineFilter(req)
 		a.IDs, a.Filter, a.All = nil, &f, f == (wire.Filter{})
-		a.At, _ = time.Parse(time.RFC3339Nano, req.HTTP.FormValue(fieldAt)) // nobody has seen what came later
+		a.At, _ = time.Parse(time.RFC3339Nano, req.HTTP.FormValue(fieldAt)) // exclude later mail, which the user has not seen
 	}
 	return a
 }
 
-// confirmQuarantineAction counts what would be done, and says so.
+// confirmQuarantineAction counts the affected messages in a dry run and asks for confirmation.
 func confirmQuarantineAction(req *web.Request, formErr error) error {
 	a := parseQuarantineAction(req)
 	if len(a.IDs) == 0 && a.Filter == nil {

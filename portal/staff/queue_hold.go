@@ -10,6 +10,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
+// queueHoldPage is the template data of the form that holds a whole queue.
 type queueHoldPage struct {
 	web.Frame
 	Name, Short string
@@ -18,10 +19,11 @@ type queueHoldPage struct {
 	Error       string
 }
 
-// holdDurations are for how long a queue can be held.
+// holdDurations maps the form's choices to hold durations. Zero means until released.
 var holdDurations = map[string]time.Duration{"": 0, "1d": 24 * time.Hour, "7d": 7 * 24 * time.Hour, "14d": 14 * 24 * time.Hour}
 
-// showQueueHold asks before a whole queue is held: that is about mail still to come, as no other action is.
+// showQueueHold asks for confirmation before a whole queue is held. Unlike actions on messages, this also affects
+// future mail.
 func showQueueHold(req *web.Request) error {
 	if req.Query("pick") == "" {
 		return req.Redirect("/queues")

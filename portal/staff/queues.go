@@ -14,14 +14,14 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// queuePageSize is how many rows a list of mail shows.
+// queuePageSize is the number of queues or messages per page.
 const queuePageSize = 50
 
-// queueFilter is what the address of the page of queues says.
+// queueFilter holds the query parameters of the Queues page.
 type queueFilter struct {
-	By, Name, Reason, Older, Search, Sort string // of queues and senders
+	By, Name, Reason, Older, Search, Sort string // for the lists of queues, senders and clients
 
-	Queue, Sender, To, Client, Younger, State, Rule string // of messages
+	Queue, Sender, To, Client, Younger, State, Rule string // for the list of messages
 }
 
 func requestedQueueFilter(req *web.Request) queueFilter {
@@ -32,13 +32,13 @@ func requestedQueueFilter(req *web.Request) queueFilter {
 	return f
 }
 
-// parseQueueFilter reads all of it, for the page and for what is done to the mail that it shows.
+// parseQueueFilter reads every field of the filter. Both the list and the actions on the listed mail use it.
 func parseQueueFilter(value func(name string) string) queueFilter {
 	return queueFilter{By: value("by"), Name: value("name"), Reason: value("why"), Older: value("older"), Search: value("words"), Sort: value("sort"),
 		Queue: value("queue"), Sender: value("sender"), To: value("to"), Client: value("client"), Younger: value("younger"), State: value("state"), Rule: value("rule")}
 }
 
-// values are those of the filter that are not empty.
+// values returns the non-empty fields of the filter as query parameters.
 func (f *queueFilter) values() url.Values {
 	q := url.Values{}
 	for name, value := range map[string]string{"by": f.By, "name": f.Name, "why": f.Reason, "older": f.Older, "words": f.Search, "sort": f.Sort,
@@ -50,32 +50,34 @@ func (f *queueFilter) values() url.Values {
 	return q
 }
 
-// messageFilter is the filter as calls have it.
+// messageFilter converts the filter to its API form.
 func (f *queueFilter) messageFilter() wire.Filter {
 	rule, err := strconv.ParseUint(f.Rule, 10, 64)
 	if f.Rule != "" && (err != nil || rule == 0) {
-		rule = math.MaxInt32 // what is no rule holds nothing; 0 would be all mail
+		rule = math.MaxInt32 // an invalid rule number must match nothing; 0 would match all mail
 	}
 	return wire.Filter{Queue: f.Queue, Sender: web.AddressPattern(f.Sender), Recipient: web.AddressPattern(f.To), Whom: f.Client, MinAge: f.Older, MaxAge: f.Younger, State: f.State, Rule: rule}
 }
 
+// queuesPage is the template data of the Queues page.
 type queuesPage struct {
 	web.Frame
 	Filter  queueFilter
 	Page    wire.QueuesPage
 	Rows    []queueRow
 	Mail    []mailRow
-	Next    string // address of the next page
+	Next    string // URL of the next page
 	Ages    []string
 	Reasons []selectOption
-	Hidden  url.Values // of the form that acts on rows
-	CanEdit bool       // he may do more than try again
+	Hidden  url.Values // hidden fields of the form that acts on selected rows
+	CanEdit bool       // the user may take actions other than retry
 	Error   string
 }
 
+// selectOption is an option of an HTML select element.
 type selectOption struct{ Value, Text string }
 
-// queueRow is a queue, a sender's domain or a client.
+// queueRow summarizes the queued mail of one queue, sender domain or client.
 type queueRow struct {
 	wire.QueueAge
 	Short, Link string
@@ -92,7 +94,7 @@ type mailRow struct {
 	State   badge
 }
 
-// reasonBadges are the words of why a queue waits.
+// reasonBadges maps the reasons why a queue is waiting to status badges.
 var reasonBadges = map[string]badge{
 	wire.WaitsHeld: {"on hold", "hold"}, wire.WaitsRefused: {"rejecting all mail", "wrong"}, wire.WaitsOffline: {"offline", ""}, wire.WaitsTimeout: {"failing", "wrong"},
 	wire.WaitsClosed: {"failing", "wrong"}, wire.WaitsLater: {"deferred", "look"}, wire.WaitsDenied: {"rejected", "wrong"}, wire.WaitsFailing: {"failing", "wrong"},
@@ -128,14 +130,14 @@ func showQueues(req *web.Request) error {
 	return req.Render("queues", p)
 }
 
-// Sorted is the address of the same rows in another order.
+// Sorted returns the URL of the same list in the given sort order.
 func (p *queuesPage) Sorted(by string) string {
 	f := p.Filter
 	f.Sort = by
 	return "/queues?" + f.values().Encode()
 }
 
-// Unfiltered reports whether all is shown that there is.
+// Unfiltered reports whether no filter restricts the list.
 func (p *queuesPage) Unfiltered() bool {
 	return p.Filter == queueFilter{By: p.Filter.By, Sort: p.Filter.Sort}
 }
@@ -199,7 +201,7 @@ func (p *queuesPage) listMail(req *web.Request) (err error) {
 	return err
 }
 
-// loadMailRows reads a page of messages. last is the cursor for the next; empty: there is none.
+// loadMailRows reads one page of messages. It returns the cursor of the next page, or "" on the last page.
 func loadMailRows(req *web.Request, f wire.Filter, after string) (out []mailRow, cursor string, err error) {
 	for r, err := range req.API.Messages(req.Ctx, f, client.Page{After: after, Limit: queuePageSize + 1}) {
 		if err != nil {
@@ -215,14 +217,15 @@ func loadMailRows(req *web.Request, f wire.Filter, after string) (out []mailRow,
 			row.Reason = cmp.Or(row.Reason, to.DelayReason)
 		}
 		if r.QueueName == wire.StateHold {
-			row.Reason, row.Failures = "", 0 // that is not why it waits
+			row.Reason, row.Failures = "", 0 // the message waits because of the hold, not the last failure
 		}
-		row.Recipients = nil // the rows of the next message take its memory
+		row.Recipients = nil // the iterator reuses this slice for the next message
 		out = append(out, row)
 	}
 	return out, "", nil
 }
 
+// queuePage is the template data of one queue's detail page.
 type queuePage struct {
 	web.Frame
 	Name    string
@@ -233,7 +236,7 @@ type queuePage struct {
 	Mail    []mailRow
 	Next    string
 	CanEdit bool
-	Rules   []wire.Rule // that keep some of it
+	Rules   []wire.Rule // rules that hold or suspend mail in this queue
 	Pushed  bool
 	Command string
 }
@@ -262,7 +265,7 @@ func showQueue(req *web.Request) error {
 	var cursor string
 	p.Mail, cursor, err = loadMailRows(req, wire.Filter{Queue: p.Name}, req.Query("after"))
 	for i := range p.Mail {
-		if m := &p.Mail[i]; m.Reason == p.Queue.LastWords { // it stands beside them
+		if m := &p.Mail[i]; m.Reason == p.Queue.LastWords { // already shown for the whole queue
 			m.Reason, m.Failures = "", 0
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// A link to the mail of one customer that the list does not understand shows everybody's, with a button
-// that removes all of it.
+// If the Queues page ignored a parameter in a link to one customer's mail, it would show all customers' mail, with
+// a button that removes all of it.
 func TestLinksToQueuesSayWhatTheListUnderstands(t *testing.T) {
 	link, action := regexp.MustCompile(`"/queues\?([^"]+)"`), regexp.MustCompile(`{{[^}]*}}`)
 	sources := os.DirFS("..")
@@ -45,8 +45,8 @@ func TestLinksToQueuesSayWhatTheListUnderstands(t *testing.T) {
 	}
 }
 
-// What a page shows is what its buttons act on: no part of the filter is lost on the way through the
-// address and the forms, or somebody would hold everybody's mail.
+// The buttons must act on exactly the mail that the page shows. If a filter field were lost in the URL or a form,
+// an operator could hold all customers' mail by mistake.
 func TestAFilterIsWholeAgainAfterTheForm(t *testing.T) {
 	var f queueFilter
 	value := reflect.ValueOf(&f).Elem()
@@ -61,7 +61,8 @@ func TestAFilterIsWholeAgainAfterTheForm(t *testing.T) {
 	}
 }
 
-// The command beside the question does the same: one that leaves a part out would do it to more mail, or to all.
+// The command on the confirmation page must select the same mail as the page. With a filter field missing, it would
+// affect more mail, or all of it.
 func TestTheCommandHasTheWholeFilter(t *testing.T) {
 	for field, s := range map[string]selection{
 		"sender": {Filter: queueFilter{Sender: "x@y.example"}}, "recipient": {Filter: queueFilter{To: "x@y.example"}}, "client": {Filter: queueFilter{Client: "192.0.2.1"}},

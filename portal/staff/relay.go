@@ -11,7 +11,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// What customers send to the world: their servers, how far these are trusted, and from where it leaves.
+// registerRelay registers the staff pages for outbound mail: customers' servers, their reputation and the source IP
+// pool.
 func registerRelay(s *web.Site) {
 	s.HandleStaff("GET /customers/{login}/relay", showRelay)
 	s.HandleOperatorForm("/customers/{login}/relay/add", nil, addServer)
@@ -22,6 +23,7 @@ func registerRelay(s *web.Site) {
 	s.HandleStaff("GET /cluster/pool", showPool)
 }
 
+// relayPage is the template data of a customer's outbound mail page.
 type relayPage struct {
 	fixFrame
 	Login     mail.Login
@@ -77,7 +79,8 @@ func addServer(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(login)+"/relay", web.Note{Kind: "ok", Text: server + " can now relay outbound mail through this server."})
 }
 
-// generateServerSecret shows the new secret on the page that answers, and nowhere else.
+// generateServerSecret generates a new secret for a customer's server. The secret appears only in the response to
+// the form.
 func generateServerSecret(req *web.Request) error {
 	created, err := req.API.SetPassword(req.Ctx, mail.Login(req.HTTP.PathValue("login")), req.Form("server"), wire.SetPassword{})
 	if err != nil {
@@ -107,7 +110,8 @@ func removeServer(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(login)+"/relay", web.Note{Kind: "ok", Text: req.Form("server") + " removed."})
 }
 
-// reputationTexts are the words about a server that an operator can say, with what follows from each.
+// reputationTexts holds the heading and effect of the confirmation page for each status that an operator can give a
+// server.
 var reputationTexts = map[string][2]string{
 	"safe":    {"Trust %s again?", "The server can send normally again, and its held mail is released."},
 	"suspect": {"Restrict %s?", "The server can still send to its recipients of the last two weeks. Mail to new recipients is tightly limited."},
@@ -142,6 +146,7 @@ func setReputation(req *web.Request) error {
 	return req.RedirectWithNote(customerPath(login)+"/relay", web.Note{Kind: "ok", Text: "Status updated for " + req.Form("server") + "."})
 }
 
+// poolPage is the template data of the outbound IP pool page.
 type poolPage struct {
 	web.Frame
 	Pool wire.RelayPool
@@ -155,7 +160,7 @@ func showPool(req *web.Request) error {
 	return req.Render("pool", &poolPage{web.Frame{Title: "Outbound IP pool", Current: "cluster"}, pool})
 }
 
-// Percent is how much of the mail an address carries, in percent.
+// Percent formats a source IP's share of the mail as a percentage.
 func (p *poolPage) Percent(share float64) string {
 	return strconv.FormatFloat(100*share, 'f', 0, 64) + " %"
 }

@@ -10,23 +10,24 @@ import (
 	"bsmtpd/portal/web"
 )
 
+// searchPage is the template data of the search results.
 type searchPage struct {
 	web.Frame
 	Query  string
 	Error  string
 	Found  wire.Found
 	Rows   []searchRow
-	Sender string // what was looked for, if mail from there was found: ADDRESS or @DOMAIN
+	Sender string // the query as ADDRESS or @DOMAIN, if it matches the sender of a result
 }
 
-// searchRow is a hit with its page.
+// searchRow is a search result with the URL of its page.
 type searchRow struct {
 	wire.Hit
 	Link  string
 	State badge
 }
 
-// showSearch leads to what was meant, or lists what may be.
+// showSearch lists the search results, or redirects to the result if there is only one.
 func showSearch(req *web.Request) error {
 	p := &searchPage{Frame: web.Frame{Title: "Find a message"}, Query: req.Query("q")}
 	if p.Query == "" {
@@ -55,7 +56,7 @@ func showSearch(req *web.Request) error {
 	return req.Render("find", p)
 }
 
-// matchedSender is the address or domain that was looked for, if somebody there has sent what was found.
+// matchedSender returns the query as ADDRESS or @DOMAIN if it matches the sender of a result, and "" otherwise.
 func matchedSender(f wire.Found) string {
 	domain := "@" + strings.TrimPrefix(f.Query, "@")
 	for _, h := range f.Hits {
@@ -79,13 +80,14 @@ func hitLink(h *wire.Hit) string {
 	return "/messages/" + url.PathEscape(h.Name)
 }
 
-// badge is a word and its class.
+// badge is a status label with its CSS class.
 type badge struct{ Label, Class string }
 
-// stateDeferred is the state of an attempt whose sender was asked to come again: nobody got an error.
+// stateDeferred is the state of an inbound attempt that got a 4xx reply. The client retries, so the sender has not
+// seen an error.
 const stateDeferred = "put off"
 
-// stateBadges are those of messages, in the history and in queues.
+// stateBadges maps message states, from both the history and the queues, to badges.
 var stateBadges = map[string]badge{
 	"waiting": {"queued", ""}, "delivered": {"delivered", "ok"}, "returned": {"bounced", "wrong"}, "removed": {"removed", "hold"},
 	"quarantined": {"quarantined", "hold"}, "expired": {"expired in quarantine", ""}, "refused": {"rejected", "wrong"}, stateDeferred: {"deferred, sender will retry", "busy"},

@@ -7,18 +7,20 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// The SMTP sessions that are open, and what is said in some of them.
+// registerSMTPSessions registers the staff pages that list and trace open SMTP sessions.
 func registerSMTPSessions(s *web.Site) {
 	s.HandleStaff("GET /sessions", showSessions)
 	s.HandleOperatorForm("/sessions/trace", showTraceForm, traceSessions)
 }
 
-// maxTraceLines are shown on a page; then the trace ends.
+// maxTraceLines limits the lines on the trace page. The trace stops at this limit.
 const maxTraceLines = 2000
 
-// traceDurations can be chosen: a browser waits that long for the page.
+// traceDurations are the durations that the form offers. They are short because the browser waits for the whole
+// trace.
 var traceDurations = []string{"5s", "10s", "20s"}
 
+// sessionsPage is the template data of the list of open SMTP sessions.
 type sessionsPage struct {
 	web.Frame
 	Live     wire.Live
@@ -39,13 +41,14 @@ func showSessions(req *web.Request) error {
 	return req.Render("sessions", p)
 }
 
+// tracePage is the template data of the SMTP trace form and its result.
 type tracePage struct {
 	web.Frame
 	Fields    web.Fields
 	Times     []string
 	Done      bool
-	Notes     []wire.TraceLine   // about nodes, and lines that were dropped
-	Sessions  [][]wire.TraceLine // each begins with its first line that was seen
+	Notes     []wire.TraceLine   // messages about nodes and dropped lines
+	Sessions  [][]wire.TraceLine // lines grouped by session, in order of first appearance
 	Truncated bool
 }
 
@@ -65,7 +68,7 @@ func traceSessions(req *web.Request) error {
 	}
 	n := 0
 	for l, err := range req.API.Trace(req.Ctx, q) {
-		if err == nil && n == 0 && q.Account != "" && req.Form("try") != "" { // the trace has begun
+		if err == nil && n == 0 && q.Account != "" && req.Form("try") != "" { // the trace is now active
 			_, err = req.API.RetryQueue(req.Ctx, "account/"+q.Account)
 		}
 		if err != nil {
@@ -81,7 +84,7 @@ func traceSessions(req *web.Request) error {
 	return req.Render("trace", p)
 }
 
-// add puts a line to those of its session.
+// add appends a trace line to its session, or to the notes if it has no session.
 func (p *tracePage) add(l wire.TraceLine) {
 	i := slices.IndexFunc(p.Sessions, func(s []wire.TraceLine) bool { return s[0].Node == l.Node && s[0].Session == l.Session })
 	switch {

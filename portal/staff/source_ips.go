@@ -10,13 +10,15 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// From where customers get their mail, and letters to them before that changes.
+// registerSourceIPs registers the staff pages that list the source IPs of pushes and announce new ones to customers
+// in advance.
 func registerSourceIPs(s *web.Site) {
 	s.HandleStaff("GET /cluster/sources", showSourceIPs)
 	s.HandleOperatorForm("/cluster/sources/announce", confirmAnnouncement, announce)
 	s.HandleOperatorForm("/cluster/sources/withdraw", showWithdrawal, withdrawAnnouncement)
 }
 
+// sourceIPsPage is the template data of the list of source IPs and announcements.
 type sourceIPsPage struct {
 	web.Frame
 	Sources       wire.Sources
@@ -55,13 +57,13 @@ func renderSourceIPsError(req *web.Request, formErr error) error {
 	return req.RenderFormError("sources", p, &p.Fields, formErr)
 }
 
-// parseAnnouncement is what the form asks for.
+// parseAnnouncement reads an announcement from the form.
 func parseAnnouncement(req *web.Request) wire.PutAnnouncement {
 	return wire.PutAnnouncement{Addresses: strings.FieldsFunc(req.HTTP.FormValue("addresses"), func(r rune) bool { return r == ' ' || r == ',' || r == '\n' || r == '\r' }),
 		From: strings.TrimSpace(req.HTTP.FormValue("from")), Soon: req.HTTP.FormValue("soon") != "", Reason: req.Form("reason")}
 }
 
-// confirmAnnouncement says how many get a letter before any leaves.
+// confirmAnnouncement shows how many customers would be notified and asks for confirmation.
 func confirmAnnouncement(req *web.Request) error {
 	put := parseAnnouncement(req)
 	put.DryRun = true

@@ -8,6 +8,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
+// sendersPage is the template data of the top senders page.
 type sendersPage struct {
 	web.Frame
 	Ranking wire.RelaySenders
@@ -15,7 +16,7 @@ type sendersPage struct {
 	Periods []rankingPeriod
 }
 
-// rankingPeriod is a time over which senders are counted.
+// rankingPeriod is a period over which senders are ranked.
 type rankingPeriod struct {
 	Minutes int
 	Name    string
@@ -23,7 +24,7 @@ type rankingPeriod struct {
 
 var rankingPeriods = []rankingPeriod{{10, "10 minutes"}, {60, "hour"}, {24 * 60, "day"}}
 
-// showTopSenders answers "who sends too much now?".
+// showTopSenders lists the customers who have recently sent the most outbound mail.
 func showTopSenders(req *web.Request) error {
 	p := &sendersPage{Frame: web.Frame{Title: "Top senders", Current: "today"}, Minutes: 60, Periods: rankingPeriods}
 	if n, err := strconv.Atoi(req.HTTP.FormValue("since")); err == nil && n > 0 && n <= 7*24*60 {
@@ -37,7 +38,7 @@ func showTopSenders(req *web.Request) error {
 	return req.Render("senders", p)
 }
 
-// Server is the one that a link can be about; empty: there are several.
+// Server returns the sender's server for use in links, or "" unless there is exactly one.
 func (p *sendersPage) Server(s wire.RelaySender) string {
 	if len(s.Servers) == 1 {
 		return s.Servers[0]

@@ -11,7 +11,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// registerUsers are those about who else may log in. The help desk sees them, operators change something.
+// registerUsers registers the user management pages. The help desk can view them, but only operators can make
+// changes.
 func registerUsers(s *web.Site) {
 	s.HandleStaff("GET /people", showUsers)
 	s.HandleStaff("POST /people/sessions", endSession)
@@ -22,7 +23,8 @@ func registerUsers(s *web.Site) {
 	s.Mux.HandleFunc("POST /people/{name}/{do}", requireRecentOperator(s, updateUser))
 }
 
-// requireRecentOperator is for pages that change who may log in: they want a new log-in before a form is filled in.
+// requireRecentOperator restricts a user management page to operators who have logged in recently. It also guards
+// the empty form, so that the user logs in again before filling it in.
 func requireRecentOperator(s *web.Site, h web.Handler) http.HandlerFunc {
 	return s.RequireStaff(func(req *web.Request) error {
 		if req.Me.Role != "operator" {
@@ -32,24 +34,25 @@ func requireRecentOperator(s *web.Site, h web.Handler) http.HandlerFunc {
 	})
 }
 
-// Rows that a page shows at a time.
+// Maximum numbers of rows per page.
 const (
 	usersPageSize            = 100
 	maxSessions              = 100
 	partnerCustomersPageSize = 50
 )
 
+// usersPage is the template data of the list of staff users and partners.
 type usersPage struct {
 	web.Frame
 	Users    []wire.Person
-	Next     string // after this name there are more
+	Next     string // cursor of the next page; empty on the last page
 	After    string
-	Sessions []wire.SessionInfo // of the provider's people and partners
+	Sessions []wire.SessionInfo // sessions of staff users and partners
 	Issuer   string
 	Groups   web.SSO
 }
 
-// collectUpTo takes at most so many rows, and says whether there are more.
+// collectUpTo returns at most limit items of seq and reports whether there are more.
 func collectUpTo[T any](seq func(func(T, error) bool), limit int) (out []T, more bool, err error) {
 	for item, err := range seq {
 		if err != nil {
@@ -87,7 +90,7 @@ func showUsers(req *web.Request) error {
 
 func endSession(req *web.Request) error {
 	err := req.API.EndSessions(req.Ctx, req.Form("id"), "")
-	if err != nil && mail.KindOf(err) != mail.NotFound { // it has ended by itself
+	if err != nil && mail.KindOf(err) != mail.NotFound { // NotFound: the session has already ended
 		return err
 	}
 	if req.Form("id") == req.Me.Session {
@@ -96,6 +99,7 @@ func endSession(req *web.Request) error {
 	return req.RedirectWithNote(web.LocalPath(req.Form("back")), web.Note{Kind: "ok", Text: "Session revoked."})
 }
 
+// addUserPage is the template data of the form that adds a user.
 type addUserPage struct {
 	web.Frame
 	Name, Role, Mail string
@@ -106,7 +110,8 @@ func showAddUser(req *web.Request) error {
 	return req.Render("person-add", &addUserPage{Frame: web.Frame{Title: "Add user", Current: "people"}, Role: "helpdesk"})
 }
 
-// newPasswordPage shows a password that was made up: this once, and nowhere else.
+// newPasswordPage is the template data of the page that shows a generated password. The password is never shown
+// again.
 type newPasswordPage struct {
 	web.Frame
 	User     wire.Person
@@ -151,16 +156,17 @@ func renderNewPassword(req *web.Request, generated wire.NewPassword) error {
 	return req.Render("person-new", &newPasswordPage{Frame: web.Frame{Title: user.Name, Current: "people"}, User: user, Password: generated.Secret, URL: portalURL})
 }
 
+// userPage is the template data of a user's detail page.
 type userPage struct {
 	web.Frame
 	User      wire.Person
 	Sessions  []wire.SessionInfo
 	Passkeys  []wire.Passkey
 	Customers []mail.Login
-	Next      mail.Login // after this one there are more
-	CanEdit   bool       // the visitor may change something
+	Next      mail.Login // cursor of the next page of customers; empty on the last page
+	CanEdit   bool       // the logged-in user is an operator
 	IsSelf    bool
-	Error     string // about the customer that he is to get
+	Error     string // error from assigning a customer to this partner
 	Login     string
 }
 
@@ -194,7 +200,7 @@ func renderUser(req *web.Request, status int, p *userPage) (err error) {
 	return req.RenderStatus("person", status, p)
 }
 
-// userActionPage asks before something is done to somebody.
+// userActionPage is the template data of the confirmation page for a change to a user.
 type userActionPage struct {
 	web.Frame
 	User      wire.Person
@@ -202,7 +208,7 @@ type userActionPage struct {
 	Sessions  int
 	Passkeys  int
 	Customers int
-	More      bool // customers than these
+	More      bool // the partner has more customers than Customers counts
 }
 
 func confirmUserAction(req *web.Request) error {
@@ -266,7 +272,7 @@ func updateUser(req *web.Request) error {
 	default:
 		return web.NotFound()
 	}
-	if _, err := req.API.Person(req.Ctx, name); err != nil { // or he would be added
+	if _, err := req.API.Person(req.Ctx, name); err != nil { // PutPerson would create a missing user
 		return err
 	}
 	generated, err := req.API.PutPerson(req.Ctx, name, put)
@@ -279,7 +285,7 @@ func updateUser(req *web.Request) error {
 	return req.RedirectWithNote(returnURL, note)
 }
 
-// assignCustomer gives a partner an account, or takes one.
+// assignCustomer assigns an account to a partner, or removes the assignment.
 func assignCustomer(req *web.Request, name, returnURL string) error {
 	login, partner, suffix := req.Form("login"), name, " is now assigned to "+name+"."
 	if req.Form("take") != "" {

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Public is for pages that everybody sees.
+// Public wraps the handler of a page that requires no login.
 func (s *Site) Public(h Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, MaxPublicFormBytes)
@@ -19,7 +19,8 @@ func (s *Site) Public(h Handler) http.HandlerFunc {
 	}
 }
 
-// RequireLogin is for pages of people who have logged in.
+// RequireLogin wraps the handler of a page that requires a session, and sets Request.Me. Users who must still set
+// up two-factor authentication are redirected to its setup page.
 func (s *Site) RequireLogin(h Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		r.Body = http.MaxBytesReader(w, r.Body, MaxFormBytes)
@@ -35,7 +36,7 @@ func (s *Site) RequireLogin(h Handler) http.HandlerFunc {
 			}
 			req.Me = me
 			if req.IsStaff() && !strings.HasPrefix(r.URL.Path, "/as/") {
-				req.Lang = English // these pages have no other
+				req.Lang = English // staff pages are not translated
 			}
 			if me.Need && !strings.HasPrefix(r.URL.Path, "/me") {
 				return req.Redirect("/me/factor")
@@ -45,7 +46,7 @@ func (s *Site) RequireLogin(h Handler) http.HandlerFunc {
 	}
 }
 
-// RequireStaff is for pages of the provider's people.
+// RequireStaff wraps the handler of a page for operators and the help desk. Other users get a "not found" error.
 func (s *Site) RequireStaff(h Handler) http.HandlerFunc {
 	return s.RequireLogin(func(req *Request) error {
 		if !req.IsStaff() {
@@ -55,11 +56,11 @@ func (s *Site) RequireStaff(h Handler) http.HandlerFunc {
 	})
 }
 
-// HandleStaff adds a page of the provider's people.
+// HandleStaff registers a page for operators and the help desk.
 func (s *Site) HandleStaff(pattern string, h Handler) { s.Mux.HandleFunc(pattern, s.RequireStaff(h)) }
 
-// HandleOperatorForm adds a page with a form that changes something, and what the form does. Who may only look
-// does not get to see the form.
+// HandleOperatorForm registers a form for operators: show handles GET and submit handles POST. Read-only staff
+// cannot open the form. show is nil if the form has no page of its own.
 func (s *Site) HandleOperatorForm(path string, show, submit Handler) {
 	requireOperator := func(h Handler) Handler {
 		return func(req *Request) error {
@@ -75,8 +76,8 @@ func (s *Site) HandleOperatorForm(path string, show, submit Handler) {
 	s.HandleStaff("POST "+path, requireOperator(submit))
 }
 
-// HandleCustomer adds a page about one account: under /my for its customer, and under /as/LOGIN for a partner
-// who brought him, and for the provider's people, who see what he sees.
+// HandleCustomer registers a page about one account. The customer reaches it under /my. The customer's partner and
+// staff see the same page under /as/LOGIN.
 func (s *Site) HandleCustomer(pattern string, h Handler) {
 	method, path := splitPattern(pattern)
 	s.Mux.HandleFunc(method+" /my"+path, s.RequireLogin(func(req *Request) error {
@@ -89,7 +90,8 @@ func (s *Site) HandleCustomer(pattern string, h Handler) {
 	s.Mux.HandleFunc(method+" /as/{account}"+path, s.RequireLogin(func(req *Request) error { return s.serveOnBehalf(req, h) }))
 }
 
-// HandleOwner adds a customer's page that whoever reads a single address of his does not see.
+// HandleOwner is like HandleCustomer, but hides the page from the reader role, which has access to only one of the
+// account's addresses.
 func (s *Site) HandleOwner(pattern string, h Handler) {
 	s.HandleCustomer(pattern, func(req *Request) error {
 		if req.Me.Role == "reader" {
@@ -102,7 +104,7 @@ func (s *Site) HandleOwner(pattern string, h Handler) {
 	})
 }
 
-// serveOnBehalf shows a customer's page to somebody else.
+// serveOnBehalf serves a customer's page to a partner or staff user.
 func (s *Site) serveOnBehalf(req *Request, h Handler) error {
 	login, err := mail.ParseLogin(req.HTTP.PathValue("account"))
 	if err != nil {
@@ -134,13 +136,14 @@ func splitPattern(pattern string) (method, path string) {
 // NotFound returns the error for a page that does not exist, or that the user's role cannot see.
 func NotFound() error { return mail.Fail(mail.NotFound, "page not found") }
 
-// ViewAsCustomerPage asks before somebody looks at a customer's pages.
+// ViewAsCustomerPage is the template data of the confirmation page that staff see before viewing a customer's
+// portal.
 type ViewAsCustomerPage struct {
 	Frame
 	Login mail.Login
 }
 
-// Bounds of forms, in bytes. Without them files that somebody sends along with one would fill the disk.
+// Size limits for posted forms, in bytes. Without them, files uploaded with a form could fill the disk.
 const (
 	MaxPublicFormBytes = 64 << 10
 	MaxFormBytes       = 10 << 20
@@ -152,7 +155,7 @@ const FormGracePeriod = 5 * time.Minute
 // HasRecentLogin reports whether the login will still count as recent after FormGracePeriod.
 func (req *Request) HasRecentLogin() bool { return time.Until(req.Me.RecentUntil) > FormGracePeriod }
 
-// RequireRecentLogin asks for the password again before a page whose form needs a new log-in.
+// RequireRecentLogin calls h if the user has logged in recently, and otherwise redirects to the login page.
 func (req *Request) RequireRecentLogin(h Handler) error {
 	if req.Me.Session != "" && !req.HasRecentLogin() {
 		req.redirectToLogin("again")

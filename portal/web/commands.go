@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// ShellQuote is a word for a shell.
+// ShellQuote quotes s as a single shell word if it contains special characters.
 func ShellQuote(s string) string {
 	if strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789@.-_/+") == "" {
 		return s

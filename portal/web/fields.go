@@ -9,20 +9,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// Fields are what a form has in it, and what is wrong with it.
+// Fields holds the values of a form and its validation error.
 type Fields struct {
 	Values     url.Values
-	Error      string // all of it
-	ErrorField string // the field that it is about; empty: none that is known
+	Error      string // the complete error message
+	ErrorField string // name of the field that caused the error; empty if unknown
 }
 
-// Value is the value of a field.
+// Value returns the value of the named field.
 func (f Fields) Value(name string) string { return f.Values.Get(name) }
 
-// Has reports whether a box is ticked, or one of several values chosen.
+// Has reports whether value is among the values of the named field, as for a checkbox or a multiple selection.
 func (f Fields) Has(name, value string) bool { return slices.Contains(f.Values[name], value) }
 
-// ErrorFor is what is wrong with a field.
+// ErrorFor returns the error message for the named field, or "" if there is none.
 func (f Fields) ErrorFor(name string) string {
 	if f.ErrorField != name {
 		return ""
@@ -30,7 +30,7 @@ func (f Fields) ErrorFor(name string) string {
 	return f.Error
 }
 
-// NewFields are the fields of a form that begins with values: name, value, name, value.
+// NewFields returns the initial values of a form. pairs alternates names and values.
 func NewFields(pairs ...string) Fields {
 	f := Fields{Values: url.Values{}}
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -39,14 +39,16 @@ func NewFields(pairs ...string) Fields {
 	return f
 }
 
-// PostedFields are the fields as somebody has sent them.
+// PostedFields returns the values of the posted form.
 func (req *Request) PostedFields() Fields {
 	req.HTTP.ParseForm()
 	return Fields{Values: req.HTTP.PostForm}
 }
 
-// RenderFormError shows a form once more after an error that who filled it in can mend. at are names of fields,
-// each with a word by which errors about it are known: one that begins with it, or the first that has it.
+// RenderFormError shows a form again with an error that the user can correct. It returns other errors unchanged.
+//
+// fieldHints alternates field names and keywords. An error message that starts with a field's name and a colon
+// belongs to that field. Otherwise it belongs to the first field whose keyword it contains.
 func (req *Request) RenderFormError(name string, p View, f *Fields, err error, fieldHints ...string) error {
 	switch mail.KindOf(err) {
 	case mail.Invalid, mail.Exists, mail.Conflict, mail.NotFound, mail.Limit, mail.OverQuota:
@@ -67,7 +69,7 @@ func (req *Request) RenderFormError(name string, p View, f *Fields, err error, f
 	return req.RenderStatus(name, http.StatusUnprocessableEntity, p)
 }
 
-// IsFieldError reports an error of the API about a field.
+// IsFieldError reports whether err is an API validation error for the given field.
 func IsFieldError(err error, field string) bool {
 	return mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), field+": ")
 }

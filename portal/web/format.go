@@ -13,13 +13,13 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// The languages of the pages.
+// The languages that the portal supports.
 const (
 	English = "en"
 	Dutch   = "nl"
 )
 
-// Formatter writes numbers, sizes and times as people of a language read them.
+// Formatter formats numbers, sizes and times for one language.
 type Formatter struct {
 	Lang    string
 	zone    *time.Location
@@ -58,7 +58,8 @@ func (f Formatter) funcs() template.FuncMap {
 	}
 }
 
-// programLabel names what a snippet is for. One that has no sentence of its own is called as the API does.
+// programLabel returns the display name of the program that a configuration snippet is for. If the catalog has no
+// entry, it returns the name that the API uses.
 func (f Formatter) programLabel(name string) string {
 	key := strings.ToLower(strings.ReplaceAll(strings.ReplaceAll(name, ",", ""), " ", "-"))
 	if text, ok := f.catalog.Translate("setup." + key); ok {
@@ -67,13 +68,14 @@ func (f Formatter) programLabel(name string) string {
 	return Sanitize(name)
 }
 
-// causeText says why the filter or the edge did not simply take a message. Empty: its words as a whole were the reason.
+// causeText returns the translated reason why the filter or the MX listener did not accept a message normally. It
+// returns "" if name is not a specific cause.
 func (f Formatter) causeText(name string) string {
 	return i18n.Causes(f.Lang)[name]
 }
 
-// translate is a sentence of the language's file. What is put in may be of any type; numbers are written as
-// the language has them, and count chooses between one and many.
+// translate returns the catalog entry name with its placeholders filled in. args alternates placeholder names and
+// values of any type. Integers are formatted for the language, and the "count" argument selects singular or plural.
 func (f Formatter) translate(name string, args ...any) (string, error) {
 	var texts []string
 	for i, arg := range args {
@@ -121,13 +123,13 @@ func (f Formatter) Number(n any) string {
 	return sign + digits
 }
 
-// decimal has one digit behind the point.
+// decimal formats x with one decimal place.
 func (f Formatter) decimal(x float64) string {
 	_, point := f.Separators()
 	return strings.Replace(strconv.FormatFloat(x, 'f', 1, 64), ".", point, 1)
 }
 
-// size is a number of bytes: 2.4 MiB.
+// size formats a number of bytes, as in "2.4 MiB".
 func (f Formatter) size(bytes any) string {
 	var n int64
 	fmt.Sscan(fmt.Sprint(ToInt64(bytes)), &n)
@@ -146,7 +148,7 @@ func (f Formatter) size(bytes any) string {
 	return f.decimal(x) + " " + unit
 }
 
-// ToInt64 converts a number or a decimal string to an int64. It returns 0 if v is neither.
+// ToInt64 converts a number or a decimal string to an int64. It returns 0 if value is neither.
 func ToInt64(value any) int64 {
 	switch x := value.(type) {
 	case int64:
@@ -160,7 +162,7 @@ func ToInt64(value any) int64 {
 	return n
 }
 
-// Age is a duration as people say it: 31 min, 7h50, 11 d.
+// Age formats a duration briefly, as in "31 min", "7h50" or "11 d".
 func (f Formatter) Age(d time.Duration) string {
 	minutes := int64(d / time.Minute)
 	switch {
@@ -176,7 +178,7 @@ func (f Formatter) Age(d time.Duration) string {
 	return f.Number(minutes/60/24) + " d"
 }
 
-// ago is the age of a moment.
+// ago formats the time elapsed since t.
 func (f Formatter) ago(t time.Time) string { return f.Age(time.Since(t)) }
 
 // Months holds the abbreviated month names, by language.
@@ -187,7 +189,7 @@ var Months = map[string][]string{
 
 var yesterday = map[string]string{English: "yesterday ", Dutch: "gisteren "}
 
-// Timestamp is a moment as people say it: 14:32, yesterday 17:52, 3 Nov 10:05, 3 Nov 2025.
+// Timestamp formats t relative to today, as in "14:32", "yesterday 17:52", "3 Nov 10:05" or "3 Nov 2025".
 func (f Formatter) Timestamp(t time.Time) string {
 	if t.IsZero() {
 		return "–"
@@ -206,19 +208,20 @@ func (f Formatter) Timestamp(t time.Time) string {
 	return month + t.Format(" 2006")
 }
 
-// timeOfDay is the time of day alone, for a moment of which the day was told.
+// timeOfDay formats only the hour and minute of t, for use where the date is already shown.
 func (f Formatter) timeOfDay(t time.Time) string { return t.In(f.zone).Format("15:04") }
 
-// timeElement is the same as an element, with the whole time for programs and for who points at it.
+// timeElement returns Timestamp(t) as an HTML time element, with the full time in its datetime attribute and
+// tooltip.
 func (f Formatter) timeElement(t time.Time) template.HTML {
 	if t.IsZero() {
 		return "–"
 	}
 	t = t.In(f.zone)
-	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04:05 MST") + `">` + f.Timestamp(t) + `</time>`) // digits and words of this file
+	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04:05 MST") + `">` + f.Timestamp(t) + `</time>`) // safe: contains no user input
 }
 
-// DisplayName is how people call whom the audit calls person/marloes.
+// DisplayName strips the kind from an actor's name in the audit log: "person/marloes" becomes "marloes".
 func DisplayName(actor string) string {
 	if _, name, ok := strings.Cut(actor, "/"); ok {
 		return Sanitize(name)
@@ -228,10 +231,10 @@ func DisplayName(actor string) string {
 
 func rfc3339(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// zoneName is how the zone is called just now: CET.
+// zoneName returns the current abbreviation of the time zone, such as "CET".
 func (f Formatter) zoneName() string { return time.Now().In(f.zone).Format("MST") }
 
-// Percent formats part/of as a percentage, capped at 100.
+// Percent formats part/total as a percentage, capped at 100.
 func Percent(part, total int64) string {
 	if total <= 0 {
 		return "0%"
@@ -239,8 +242,8 @@ func Percent(part, total int64) string {
 	return strconv.FormatFloat(min(100, 100*float64(part)/float64(total)), 'f', 1, 64) + "%"
 }
 
-// Sanitize makes strangers' text one that shows what it is: without control characters, and without those
-// that turn the line around or hide between letters.
+// Sanitize removes control characters, bidirectional overrides and invisible characters from untrusted text, so
+// that it cannot disguise its content. Newlines and tabs become spaces.
 func Sanitize(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -253,7 +256,7 @@ func Sanitize(s string) string {
 	}, s)
 }
 
-// Day is one as the API writes it, 2027-01-15, in words.
+// Day formats an API date, such as "2027-01-15", in the language's long form.
 func (f Formatter) Day(text string) string {
 	t, err := time.Parse(time.DateOnly, text)
 	if err != nil {

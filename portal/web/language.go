@@ -2,14 +2,14 @@ package web
 
 import "strings"
 
-// HasText reports whether there is a sentence of that name.
+// HasText reports whether the catalog of the user's language has an entry for key.
 func (req *Request) HasText(key string) bool {
 	_, ok := req.Site.Formatter(req.Lang).catalog[key]
 	return ok
 }
 
-// Text is a sentence in the visitor's language, for what is no template. A name that there is not is
-// shown as it is, and a test finds it.
+// Text returns a catalog entry in the user's language, for use outside templates. If the entry is missing, it logs
+// an error and returns key; a test detects such keys.
 func (req *Request) Text(key string, args ...any) string {
 	s, err := req.Site.Formatter(req.Lang).translate(key, args...)
 	if err != nil {
@@ -19,7 +19,8 @@ func (req *Request) Text(key string, args ...any) string {
 	return s
 }
 
-// language is the one that the visitor has chosen, or else his browser's.
+// language returns the language that the user has selected, or else the browser's preferred language. The default
+// is English.
 func (req *Request) language() string {
 	if l := req.Cookie(LangCookie); l == English || l == Dutch {
 		return l

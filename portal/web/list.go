@@ -11,10 +11,10 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// ClientPage is a stretch of a list.
+// ClientPage returns the pagination parameters for an API list request.
 func ClientPage(after string, limit int) client.Page { return client.Page{After: after, Limit: limit} }
 
-// Collect gathers the rows of a list up to a bound; more: there are others.
+// Collect returns at most limit items of seq and reports whether there are more.
 func Collect[T any](seq func(func(T, error) bool), limit int) (out []T, more bool, err error) {
 	for row, rerr := range seq {
 		if rerr != nil {
@@ -28,7 +28,7 @@ func Collect[T any](seq func(func(T, error) bool), limit int) (out []T, more boo
 	return out, false, nil
 }
 
-// Optional leaves out what is not there: a part of a page is no reason to show none.
+// Optional ignores "not found" errors and timeouts, so that one missing part does not fail a whole page.
 func Optional[T any](out T, err error) (T, error) {
 	if mail.KindOf(err) == mail.NotFound || errors.Is(err, context.DeadlineExceeded) {
 		return out, nil
@@ -36,7 +36,8 @@ func Optional[T any](out T, err error) (T, error) {
 	return out, err
 }
 
-// AddressPattern finds addresses by a part, as people type it: shop.example, or anna.
+// AddressPattern turns a partial address, such as "shop.example" or "anna", into a wildcard pattern. Complete
+// addresses, @DOMAIN and patterns get no wildcards.
 func AddressPattern(address string) string {
 	address = idn.AddressToASCII(address)
 	_, err := mail.ParseAddress(address)

@@ -8,20 +8,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// Port25Page is one account's, for the provider's people and for the customer.
+// Port25Page is the template data of an account's port 25 page, for both staff and the customer.
 type Port25Page struct {
 	Frame
 	wire.Access
-	PageURL string // where its forms go
+	PageURL string // base URL of the page's forms
 	Fields  Fields
 }
 
-// CanResolveCase reports whether a test of an address can end a case.
+// CanResolveCase reports whether an open relay test of address could close a case.
 func (p *Port25Page) CanResolveCase(address string) bool {
 	return slices.ContainsFunc(p.Cases, func(c wire.AccessCase) bool { return c.Address == address && c.Closed.IsZero() && !c.Abused })
 }
 
-// EligibleAddresses are the addresses for which an exception can be asked.
+// EligibleAddresses returns the IP addresses for which a port 25 exception can be requested.
 func (p *Port25Page) EligibleAddresses() (out []string) {
 	for _, s := range p.Servers {
 		isActive := func(x wire.AccessException) bool {
@@ -34,7 +34,7 @@ func (p *Port25Page) EligibleAddresses() (out []string) {
 	return out
 }
 
-// CasePage is a case, for the provider's people and for the customer.
+// CasePage is the template data of an abuse case, for both staff and the customer.
 type CasePage struct {
 	Frame
 	wire.AccessCase
@@ -43,7 +43,7 @@ type CasePage struct {
 	Fields Fields
 }
 
-// CaseNumber is that of the path; one that is none finds no case.
+// CaseNumber returns the case number in the URL path. For a malformed number it returns 0, which matches no case.
 func CaseNumber(req *Request) int {
 	n, _ := strconv.Atoi(req.HTTP.PathValue("case"))
 	return n

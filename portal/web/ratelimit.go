@@ -6,6 +6,7 @@ import (
 	"time"
 )
 
+// rateLimitPage is the template data of the 429 error page.
 type rateLimitPage struct {
 	Frame
 	Wait time.Duration

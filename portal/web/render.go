@@ -22,19 +22,19 @@ func (s *Site) ParseTemplates(sources fs.FS, staticURLs map[string]string) {
 	}
 }
 
-// parseLanguage reads the templates of a language. Each page is what its file defines as "main", and is known by the name of
-// that file. layout.html has what stands around it, and blocks*.html parts that several use. All are one set: a copy of
-// those for each page takes 25 MiB.
+// parseLanguage parses the templates for one language. Each page's file defines "main", which is registered under
+// the file's name. layout.html has the header and footer, and blocks*.html have shared fragments. All templates
+// form one set, because a copy of the shared ones for each page would take 25 MiB.
 //
-// html/template escapes by context, so users' text stays text wherever a template puts it: none may turn a string
-// into HTML.
+// html/template escapes by context, so user input is safe anywhere in a template. No template may convert a string
+// to raw HTML.
 func (s *Site) parseLanguage(lang string, sources fs.FS, staticURLs map[string]string) *template.Template {
 	set := template.New("").Funcs(s.Formatter(lang).funcs()).Funcs(template.FuncMap{
 		"assetURL": func(name string) string { return staticURLs[name] },
 	})
 	entries, err := fs.ReadDir(sources, "pages")
 	if err != nil {
-		panic("portal: " + err.Error()) // they are in the program
+		panic("portal: " + err.Error()) // the templates are embedded in the binary
 	}
 	for _, entry := range entries {
 		template.Must(set.ParseFS(sources, "pages/"+entry.Name()))
@@ -45,27 +45,27 @@ func (s *Site) parseLanguage(lang string, sources fs.FS, staticURLs map[string]s
 	return set
 }
 
-// pagePrefix keeps the names of pages apart from those of blocks.
+// pagePrefix separates the template names of pages from those of shared blocks.
 const pagePrefix = "page "
 
-// Frame is what stands around a page. Each page's struct has one.
+// Frame is the template data of the header and footer. Every page's struct embeds it.
 type Frame struct {
-	Title   string // of the page; the provider's name comes behind it
-	Current string // the entry of the menu that is lit
+	Title   string // page title, to which the provider's name is appended
+	Current string // the highlighted menu entry
 
 	Template          string // file name in pages/, without the extension
 	Lang              string
 	Provider          string
 	Me                wire.Me
-	Staff             bool // of the provider: a dark top, and dense tables
+	Staff             bool // use the staff layout: a dark header and dense tables
 	Base              string
-	Path              string // of this page, with its query
+	Path              string // URL path and query of this page
 	Note              *Note
 	Help              string
-	ViewingAsCustomer bool // the provider's people look at a customer's pages
+	ViewingAsCustomer bool // a staff user is viewing a customer's portal
 
 	Node, Version string
-	At            time.Time // of the figures
+	At            time.Time // when the displayed figures were collected
 	Stale         *wire.AsOf
 }
 
@@ -74,13 +74,13 @@ func (f *Frame) frame() *Frame { return f }
 // View is the data of a template: a pointer to a struct that embeds Frame.
 type View interface{ frame() *Frame }
 
-// Render answers with a page.
+// Render responds with the named page and status 200.
 func (req *Request) Render(name string, p View) error {
 	return req.RenderStatus(name, http.StatusOK, p)
 }
 
-// RenderStatus is show with a status, as 422 for a form that has to be corrected. The page is made before
-// any of it is sent: one that breaks off half-way would look like a whole one.
+// RenderStatus is like Render with a given status, such as 422 for an invalid form. It renders the whole page
+// before sending any of it, because a page cut short by an error could appear complete.
 func (req *Request) RenderStatus(name string, status int, p View) error {
 	settings := req.Site.Settings()
 	f := p.frame()
@@ -112,12 +112,12 @@ func (req *Request) RenderStatus(name string, status int, p View) error {
 	return nil
 }
 
-// HidesContent reports somebody who sees no text of mail, and so neither author nor subject.
+// HidesContent reports whether message content, including the author and subject, is hidden from the user.
 func (f *Frame) HidesContent() bool { return f.Me.Role == "helpdesk" || f.ViewingAsCustomer }
 
-// IsOperator reports somebody who may change things.
+// IsOperator reports whether the user has the operator role, which may make changes.
 func (f *Frame) IsOperator() bool { return f.Me.Role == "operator" }
 
-// ContentSecurityPolicy lets a page use nothing but what comes from here, and nothing that stands in the page itself:
-// whatever a stranger has written into a subject, no browser runs it.
+// ContentSecurityPolicy allows only same-origin resources, and no inline scripts or styles. Browsers therefore
+// never run code that a sender has put in a subject.
 const ContentSecurityPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"

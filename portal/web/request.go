@@ -16,37 +16,37 @@ import (
 	"bsmtpd/mail"
 )
 
-// Request is one request, with who makes it.
+// Request is an HTTP request to the portal, together with the user who made it.
 type Request struct {
 	Site   *Site
 	Writer http.ResponseWriter
 	HTTP   *http.Request
 	Ctx    context.Context
 
-	API      *client.Client // makes calls as the visitor; on customers' pages for their account
+	API      *client.Client // calls the API as the user; on customer pages, for that customer's account
 	Me       wire.Me
 	Lang     string
-	Base     string // of customers' pages: "/my", or "/as/jansen" for who looks at them
+	Base     string // path prefix of customer pages: "/my", or "/as/LOGIN" for staff and partners
 	tls      bool
 	ClientIP string
 
-	AsOf *wire.AsOf // the page shows what this node had then: the others are not reached
+	AsOf *wire.AsOf // set if the page shows stale local data because other nodes are unreachable
 }
 
 // Names of cookies.
 const (
-	SessionCookie      = "bsmtpd"       // a session's token
-	PendingLoginCookie = "bsmtpd-half"  // of a log-in that was begun, by a password or a link
-	OIDCCookie         = "bsmtpd-asked" // what an answer of portal.oidc belongs to
+	SessionCookie      = "bsmtpd"       // the session token
+	PendingLoginCookie = "bsmtpd-half"  // the token of an unfinished login by password or link
+	OIDCCookie         = "bsmtpd-asked" // the state of an OpenID Connect login in progress
 	NextCookie         = "bsmtpd-next"  // the page to return to after a login by link
-	NoteCookie         = "bsmtpd-note"  // what was just done
+	NoteCookie         = "bsmtpd-note"  // the Note for the next page
 	LangCookie         = "bsmtpd-lang"
 )
 
-// Handler shows a page, or does something and leads to one. An error that it returns is told.
+// Handler renders a page, or performs an action and redirects. A returned error is shown to the user.
 type Handler func(*Request) error
 
-// newRequest makes a visit of a request, without asking who it is.
+// newRequest wraps an HTTP request. It does not authenticate the user.
 func (s *Site) newRequest(w http.ResponseWriter, r *http.Request) *Request {
 	addr, tls := forwarded.Client(r, s.Settings().Proxies)
 	req := &Request{Site: s, Writer: w, HTTP: r, Ctx: r.Context(), tls: tls, ClientIP: addr.String()}
@@ -58,8 +58,8 @@ func (s *Site) newRequest(w http.ResponseWriter, r *http.Request) *Request {
 // IsStaff reports whether the user has the operator or help desk role.
 func (req *Request) IsStaff() bool { return req.Me.Role == "operator" || req.Me.Role == "helpdesk" }
 
-// serve runs a page. Where the other nodes are not reached, it shows what this one has: whoever looks
-// at a broken cluster needs that most.
+// serve calls h and renders any error. If a GET request fails because other nodes are unreachable, it retries with
+// this node's stale data, which operators need most when the cluster is broken.
 func (req *Request) serve(h Handler) {
 	err := h(req)
 	if mail.KindOf(err) == mail.Unavailable && req.HTTP.Method == http.MethodGet && req.Ctx.Err() == nil {
@@ -73,8 +73,8 @@ func (req *Request) serve(h Handler) {
 	}
 }
 
-// cookieName is a cookie's name. Where there is TLS, browsers take one that begins so from this host alone:
-// no customer's web server below the same domain can put somebody into another one's session.
+// cookieName returns the full name of a cookie. With TLS it adds the __Host- prefix, so that browsers accept the
+// cookie only from this host. That prevents session fixation by a customer's web server under the same domain.
 func (req *Request) cookieName(name string) string {
 	if req.tls {
 		return "__Host-" + name
@@ -90,7 +90,8 @@ func (req *Request) Cookie(name string) string {
 	return ""
 }
 
-// SetCookie keeps a value with the browser until it is closed, or for a life; an empty value removes it.
+// SetCookie sets a cookie that lasts for ttl, or until the browser is closed if ttl is 0. An empty value deletes
+// the cookie.
 func (req *Request) SetCookie(name, value string, ttl time.Duration) {
 	c := http.Cookie{Name: req.cookieName(name), Value: value, Path: "/", HttpOnly: true, Secure: req.tls, SameSite: http.SameSiteLaxMode, MaxAge: int(ttl / time.Second)}
 	if value == "" {
@@ -99,31 +100,31 @@ func (req *Request) SetCookie(name, value string, ttl time.Duration) {
 	http.SetCookie(req.Writer, &c)
 }
 
-// Redirect leads the browser on after a form.
+// Redirect responds with 303 See Other. It always returns nil.
 func (req *Request) Redirect(path string) error {
 	http.Redirect(req.Writer, req.HTTP, path, http.StatusSeeOther)
 	return nil
 }
 
-// Note tells what was just done, on the next page.
+// Note is a flash message: it reports the result of an action once, on the next page.
 type Note struct {
-	Kind      string `json:"k,omitempty"` // ok, look, wrong
+	Kind      string `json:"k,omitempty"` // "ok", "look" (warning) or "wrong" (error)
 	Text      string `json:"t"`
-	Undo      string `json:"u,omitempty"` // a page that offers to undo it
-	UndoLabel string `json:"w,omitempty"` // what its link says
+	Undo      string `json:"u,omitempty"` // URL of a page that offers to undo or follow up the action
+	UndoLabel string `json:"w,omitempty"` // text of the Undo link
 
 	Advice string `json:"a,omitempty"` // follows the link, and may contain commands
 }
 
-const maxNoteBytes = 1500 // bytes that a browser surely keeps
+const maxNoteBytes = 1500 // small enough for any browser's cookie size limit
 
-// RedirectWithNote leads on, and says there what was done.
+// RedirectWithNote redirects to path and shows n there.
 func (req *Request) RedirectWithNote(path string, n Note) error {
 	req.SetNote(n)
 	return req.Redirect(path)
 }
 
-// SetNote lets the next page say something. It goes into a cookie: nothing that is secret may stand there.
+// SetNote sets the note for the next page. The note is stored in a cookie, so it must not contain secrets.
 func (req *Request) SetNote(n Note) {
 	remaining := maxNoteBytes
 	for _, text := range []*string{&n.Text, &n.Advice} {
@@ -132,11 +133,11 @@ func (req *Request) SetNote(n Note) {
 		}
 		remaining = max(0, remaining-len(*text))
 	}
-	b, _ := json.Marshal(n) // texts always can be
+	b, _ := json.Marshal(n) // cannot fail for strings
 	req.SetCookie(NoteCookie, base64.RawURLEncoding.EncodeToString(b), time.Minute)
 }
 
-// takeNote takes what was to be said.
+// takeNote returns the pending note and deletes its cookie. It returns nil if there is none.
 func (req *Request) takeNote() *Note {
 	text := req.Cookie(NoteCookie)
 	if text == "" {
@@ -154,7 +155,7 @@ func (req *Request) takeNote() *Note {
 	return &n
 }
 
-// LocalPath is an address on these pages; of any other the first page.
+// LocalPath returns path if it is a path on this site, and "/" otherwise. This prevents open redirects.
 func LocalPath(path string) string {
 	u, err := url.Parse(path)
 	if path == "" || err != nil || u.Host != "" || u.Scheme != "" || !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") || strings.Contains(path, `\`) {
@@ -163,7 +164,7 @@ func LocalPath(path string) string {
 	return path
 }
 
-// Referrer is the page that he comes from; another, if that is none of these.
+// Referrer returns the path and query of the referring page, or fallback if that page is not on this site.
 func (req *Request) Referrer(fallback string) string {
 	if u, err := url.Parse(req.HTTP.Referer()); err == nil && u.Host != "" && (u.Host == req.HTTP.Host || u.Host == req.Site.Settings().PublicHost) {
 		return LocalPath(u.RequestURI())
@@ -171,11 +172,11 @@ func (req *Request) Referrer(fallback string) string {
 	return fallback
 }
 
-// redirectToLogin leads to the log-in, and from there back. why is "ended" if the session has, and "again" if what
-// he wants needs a new one.
+// redirectToLogin redirects to the login page, which returns to the current page afterward. reason is "ended" if
+// the session has ended, "again" if the page requires a recent login, or empty.
 func (req *Request) redirectToLogin(reason string) {
 	next := req.HTTP.URL.RequestURI()
-	if req.HTTP.Method != http.MethodGet { // what a form said is lost; its page is not
+	if req.HTTP.Method != http.MethodGet { // the posted values are lost, so return to the form's page
 		next = req.Referrer("/")
 	}
 	q := url.Values{}
@@ -192,11 +193,11 @@ func (req *Request) redirectToLogin(reason string) {
 	req.Redirect(path)
 }
 
-// renderError tells an error, on a page of its own.
+// renderError shows err on an error page, or redirects to the login page if the user must log in again.
 func (req *Request) renderError(err error) {
 	kind := mail.KindOf(err)
 	if errors.Is(err, context.Canceled) {
-		return // nobody is there any more
+		return // the client has disconnected
 	}
 	if limited, ok := errors.AsType[*wire.RateLimited](err); ok {
 		req.showRateLimit(limited.RetryAfter)
@@ -221,7 +222,8 @@ func (req *Request) renderError(err error) {
 	}
 }
 
-// PublicErrorText is what somebody is told of an error. Customers can do nothing with one of ours, and it may name our files.
+// PublicErrorText returns the error message to show to the user. Only staff see the details of internal errors,
+// because customers cannot act on them and they may contain file names.
 func (req *Request) PublicErrorText(kind mail.Kind, err error) string {
 	if kind == mail.NotFound && !req.IsStaff() {
 		return req.Text("error.missing-more")
@@ -232,6 +234,7 @@ func (req *Request) PublicErrorText(kind mail.Kind, err error) string {
 	return err.Error()
 }
 
+// errorPage is the template data of the error page.
 type errorPage struct {
 	Frame
 	Kind, Text                  string
@@ -246,5 +249,5 @@ func (req *Request) Query(name string) string {
 // Form returns a posted form value without surrounding spaces.
 func (req *Request) Form(name string) string { return strings.TrimSpace(req.HTTP.PostFormValue(name)) }
 
-// Login is whose pages these are.
+// Login returns the account whose customer pages are being served.
 func (req *Request) Login() mail.Login { return req.Me.Account }

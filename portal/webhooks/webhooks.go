@@ -32,18 +32,18 @@ func Register(s *web.Site) {
 	s.HandleOperatorForm("/webhooks/resume", nil, resumeFeeds)
 }
 
-// Bounds of what a page lists.
+// Maximum numbers of items on a page.
 const (
 	maxEvents   = 25
 	maxWebhooks = 500
 )
 
-// eventsFrame is what the pages about an account's events share.
+// eventsFrame is the template data common to an account's event and webhook pages.
 type eventsFrame struct {
 	web.Frame
 	Login   mail.Login
-	PageURL string // the first of them
-	CanEdit bool   // whoever sees it may
+	PageURL string // URL of the account's events page
+	CanEdit bool   // the user may change the feed and the webhooks
 	Fields  web.Fields
 }
 
@@ -62,7 +62,7 @@ func webhookPath(req *web.Request) string {
 	return fmt.Sprintf("%s/webhooks/%d", newEventsFrame(req).PageURL, webhookNumber(req))
 }
 
-// renderForm shows a page; after a form that was refused, with what was typed and why.
+// renderForm renders a page. If formErr is not nil, the page shows it together with the posted values.
 func renderForm(req *web.Request, name string, p web.View, f *web.Fields, formErr error) error {
 	if formErr == nil {
 		return req.Render(name, p)
@@ -78,11 +78,12 @@ func renderForm(req *web.Request, name string, p web.View, f *web.Fields, formEr
 	return req.RenderFormError(name, p, f, formErr)
 }
 
+// eventsPage is the template data of an account's event feed and list of webhooks.
 type eventsPage struct {
 	eventsFrame
 	Feed   wire.Feed
 	Hooks  []wire.Webhook
-	Events []wire.Event // the newest first
+	Events []wire.Event // newest first
 }
 
 func renderEvents(req *web.Request, p *eventsPage, formErr error) (err error) {
@@ -112,7 +113,8 @@ func setFeed(req *web.Request) error {
 	return req.Redirect(f.PageURL)
 }
 
-// webhookPage has the secret where one was just made. It is shown by the form's own answer: no cookie or address holds it.
+// webhookPage is the template data of one webhook. Hook includes the secret if it was just generated. The secret
+// appears only in the response to the form, never in a cookie or URL.
 type webhookPage struct {
 	eventsFrame
 	Hook wire.Webhook
@@ -183,6 +185,7 @@ func removeWebhook(req *web.Request) error {
 	return req.RedirectWithNote(f.PageURL, web.Note{Kind: "ok", Text: req.Text("events.removed")})
 }
 
+// webhooksPage is the template data of the staff list of all webhooks.
 type webhooksPage struct {
 	web.Frame
 	Feeds wire.Feed
