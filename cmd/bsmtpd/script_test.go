@@ -29,9 +29,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"bsmtpd": main, "mailq": main, "sendmail": main, "smtpsend": smtpClientMain})
 }
 
-// TestScripts runs testdata/script/*.txtar: what is typed, what is printed, and
-// with which exit code. "api FILE" starts an API that answers as the file says,
-// see fakeAPI; "exit N COMMAND" wants that exit code.
+// TestScripts runs testdata/script/*.txtar, which check the output and exit codes of commands. In a script, "api
+// FILE" starts a fakeAPI with the responses in FILE, and "exit N COMMAND" requires exit code N.
 func TestScripts(t *testing.T) {
 	tier.LongUnderRace(t)
 	testscript.Run(t, testscript.Params{
@@ -46,7 +45,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// wantExit runs a command and compares its exit code.
+// wantExit implements "exit CODE COMMAND...", which runs a command and checks its exit code.
 func wantExit(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exit CODE COMMAND...")
@@ -63,8 +62,8 @@ func wantExit(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// wantRequest looks for a call in the log of the API: "requested METHOD PATH [TEXT]",
-// where TEXT is a part of the decoded query or body.
+// wantRequest implements "requested METHOD PATH [TEXT]", which checks that the fake API received a matching
+// request. TEXT is a substring of the decoded query or the body.
 func wantRequest(ts *testscript.TestScript, neg bool, args []string) {
 	log := ts.ReadFile("calls")
 	found := false
@@ -80,8 +79,8 @@ func wantRequest(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// startAPI listens on data/admin.sock, and with "api FILE tcp" on a TCP port that
-// $SERVER then names, where it wants the token "secret".
+// startAPI implements "api FILE", which serves a fakeAPI on data/admin.sock. With "api FILE tcp", it listens on a
+// TCP port instead, sets $SERVER and requires the token "secret".
 func startAPI(ts *testscript.TestScript, neg bool, args []string) {
 	f := &fakeAPI{responses: parseResponses(ts.ReadFile(args[0])), logPath: ts.MkAbs("calls")}
 	network, address := "unix", ts.MkAbs("data/admin.sock")
@@ -105,13 +104,13 @@ func startAPI(ts *testscript.TestScript, neg bool, args []string) {
 	})
 }
 
-// fakeAPI answers from a file of sections:
+// fakeAPI serves canned responses from a file with sections of this form:
 //
 //	GET /api/v1/queues 200
 //	the body, up to the next such line
 //
-// @3h12m30s@ in a body is the moment so long ago in RFC 3339, @unix 5m@ in unix
-// seconds, and @+5m@ a moment to come. A call that no section answers is 404.
+// In a body, @3h12m30s@ expands to the time that long ago in RFC 3339 format, @unix 5m@ to a past time in Unix
+// seconds, and @+5m@ to a future time. A request that matches no section gets status 404.
 type fakeAPI struct {
 	responses map[string]response
 	token     string

@@ -23,19 +23,18 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// TestStories runs testdata/story/*.txtar: what an operator lives through with the real server. The
-// world around it is on loopback, and made by "server"; $RELAY and $MX are the server's addresses,
-// $WORLD is a mail server of the world's, or of a customer, and $AHEAD is the day in 20 days. $API is where
-// the API listens, if "server" is told that it does, and $DOC the folder of documents.
+// TestStories runs testdata/story/*.txtar, which are operator scenarios against a real server. All peers run on
+// loopback. $RELAY and $MX are the server's SMTP addresses, and $API is its API address if the script configures
+// one. $WORLD is a mail server that acts as any remote or customer server. $AHEAD is the date 20 days from now, and
+// $DOC is the doc directory.
 //
-//	server [KEY=VALUE…]        starts it with these settings, beside what stands in begin
-//	reload, halt               send it SIGHUP; stop it
-//	publish FILE               puts the records of a zone file into DNS; lines with a tab in front belong to the one before
-//	until TEXT COMMAND…        runs a command until it prints what the expression TEXT matches
-//	exec smtpsend ADDR FROM TO…  sends a message, and prints the last reply; exit code 1: it was refused
-//
-//	endpoint                   starts a customer's web server at $HOOK: see webhook_test.go
-//	arrived RECIPIENT          waits for a message of the server's to somebody, and puts it into the file got, with its envelope
+//	server [KEY=VALUE…]          starts the server with these settings added to those in startServer
+//	reload, halt                 send the server SIGHUP, or stop it
+//	publish FILE                 adds a zone file's records to DNS; a leading tab continues a record
+//	until TEXT COMMAND…          repeats a command until its output matches the regular expression TEXT
+//	exec smtpsend ADDR FROM TO…  sends a message; if it is rejected, prints the reply and exits with 1
+//	endpoint                     starts a customer's web server at $HOOK; see webhook_test.go
+//	arrived RECIPIENT            waits for a delivery, and writes its envelope and message to the file "got"
 func TestStories(t *testing.T) {
 	tier.LongUnderRace(t)
 	docDir, err := filepath.Abs("../../doc")
@@ -59,15 +58,15 @@ func TestStories(t *testing.T) {
 
 type fixtureKey struct{}
 
-// fixture is the rest of the internet, on loopback: its name server, and a mail server for everybody.
+// fixture simulates the internet on loopback, with a DNS server and one mail server for all domains.
 type fixture struct {
 	dnsServer    *dns.Server
 	smtpListener net.Listener
-	server       *harness.Process // that was started last
+	server       *harness.Process // the most recently started server
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	zone     map[string][]dns.RR
-	messages []string // that nobody has asked for yet
+	messages []string // received messages that popMessage has not yet returned
 }
 
 func (f *fixture) start() error {
@@ -100,7 +99,7 @@ func (f *fixture) close() {
 	f.smtpListener.Close()
 }
 
-// rejectRcpt is what the world says to some recipients.
+// rejectRcpt returns the fake mail server's error reply for a recipient, or "" to accept it.
 func rejectRcpt(to string) string {
 	switch to = strings.ToLower(to); {
 	case strings.Contains(to, "<full@"):
@@ -117,7 +116,7 @@ func (f *fixture) addMessage(m harness.ReceivedMessage) {
 	f.messages = append(f.messages, fmt.Sprintf("MAIL %s\nRCPT %s\n\n%s", m.From, strings.Join(m.To, "\nRCPT "), strings.ReplaceAll(string(m.Body), "\r\n", "\n")))
 }
 
-// popMessage takes the first letter to somebody out of what has come; empty: there is none yet.
+// popMessage removes and returns the first message received for the recipient, or "" if there is none yet.
 func (f *fixture) popMessage(to string) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -145,7 +144,7 @@ func waitForMessage(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs("got"), []byte(message), 0o600))
 }
 
-// ServeDNS answers from what was published. A name below which nothing stands does not exist.
+// ServeDNS answers from the published records. A name with no records at or below it gets NXDOMAIN.
 func (f *fixture) ServeDNS(c dns.ResponseWriter, q *dns.Msg) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -166,8 +165,8 @@ func (f *fixture) ServeDNS(c dns.ResponseWriter, q *dns.Msg) {
 	c.WriteMsg(m)
 }
 
-// publishRecords reads what a command has printed, or a file of the story: all lines that a name server
-// would take. What stands there of the same name and type is replaced.
+// publishRecords implements "publish FILE". It extracts the zone file records from a command's output or a script's
+// file. They replace existing records with the same name and type.
 func publishRecords(ts *testscript.TestScript, neg bool, args []string) {
 	f := ts.Value(fixtureKey{}).(*fixture)
 	records := regexp.MustCompile(`(?m)^\S+\. IN .*\n(?:\t.*\n)*`).FindAllString(ts.ReadFile(args[0]), -1)
@@ -190,7 +189,7 @@ func publishRecords(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// startServer waits until the server is ready. It ends with the story.
+// startServer starts "bsmtpd serve" and waits until it is ready. The server is stopped when the script ends.
 func startServer(ts *testscript.TestScript, neg bool, settings []string) {
 	f := ts.Value(fixtureKey{}).(*fixture)
 	resolver := f.dnsServer.PacketConn.LocalAddr().String()
@@ -228,14 +227,14 @@ func stopServer(ts *testscript.TestScript, _ bool, _ []string) {
 	ts.Check(ts.Value(fixtureKey{}).(*fixture).server.Stop(harness.Timeout))
 }
 
-// waitUntil runs a command again and again, for mail takes its time.
+// waitUntil implements "until TEXT COMMAND...". It polls because delivery is asynchronous.
 func waitUntil(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: until TEXT COMMAND...")
 	}
 	pattern := regexp.MustCompile("(?m)" + args[0])
 	ts.Check(harness.Poll(func() error {
-		ts.Exec(args[1], args[2:]...) // its exit code is part of what it says
+		ts.Exec(args[1], args[2:]...) // a nonzero exit code may be expected
 		if stdout := ts.ReadFile("stdout"); !pattern.MatchString(stdout) {
 			return fmt.Errorf("the output is still:\n%s%s", stdout, ts.ReadFile("stderr"))
 		}
@@ -243,7 +242,7 @@ func waitUntil(ts *testscript.TestScript, neg bool, args []string) {
 	}))
 }
 
-// smtpClientMain is the program of that name: a mail program that prints what the server says.
+// smtpClientMain implements the smtpsend program, an SMTP client that sends one message and prints the result.
 func smtpClientMain() {
 	addr, from, to := os.Args[1], os.Args[2], os.Args[3:]
 	check := func(err error) {

@@ -12,8 +12,9 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// startWebhookEndpoint starts a customer's web server on loopback, at $HOOK, whose certificate is in the file hook.pem. It answers
-// with the status that the path names, and adds what it takes to the file calls.
+// startWebhookEndpoint starts a customer's HTTPS server on loopback, sets $HOOK to its URL and writes its
+// certificate to hook.pem. The last element of the request path selects the response status. For status 200, the
+// request body is appended to the file "calls".
 func startWebhookEndpoint(ts *testscript.TestScript, _ bool, _ []string) {
 	calls, err := os.Create(ts.MkAbs("calls"))
 	ts.Check(err)

@@ -1,13 +1,12 @@
-// Package config reads, checks and watches the settings.
+// Package config loads, validates and watches the configuration. [Load] reads a [Config] from the sources in
+// [Options] and reports errors as [Problems]. A [Watcher] reloads it when it changes.
 //
-// Each package that has settings declares a struct Config with the tags key,
-// default, doc, reload, secret and path on its fields; Config puts them together. From
-// the tags come the file's form, the names in the environment, the defaults and
-// doc/reference/config.md.
+// Each package that has settings declares a Config struct whose fields have the tags key, default, doc, reload,
+// secret and path. This package's Config combines them. The tags determine the file's structure, the environment
+// variable names, the defaults and doc/reference/config.md.
 //
-// Fields may be string, bool, whole numbers, float64, time.Duration, mail.Size,
-// anything with UnmarshalText, lists of these, structs (a section) and lists of
-// structs. A field without a key is no setting.
+// A field may be a string, bool, integer, float64, time.Duration, mail.Size or any type with UnmarshalText, a list
+// of these, a struct (a section) or a list of structs. A field without a key tag is not a setting.
 package config
 
 import (
@@ -45,7 +44,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// Config is every setting of a node.
+// Config holds all settings of a node.
 type Config struct {
 	Node Node `key:"node" doc:"The node's identity, data directory, logging and storage."`
 
@@ -75,19 +74,19 @@ type Config struct {
 	warnings []string
 }
 
-// Warnings are what an operator should change although a server works with it.
+// Warnings describes settings that are valid but that the operator should change.
 func (c *Config) Warnings() []string { return c.warnings }
 
-// configSchema is the form of Config; nothing changes it.
+// configSchema is the schema of Config. It is never modified.
 var configSchema = schemaOf(reflect.TypeFor[Config]())
 
-// Check finds what is wrong between the sections; each checks itself.
+// Check validates the constraints between sections. Each section validates its own settings.
 func (c Config) Check() error {
 	var errs validator
 	errs.uniqueAddresses("smtpd.listen", c.SMTPD.Listen, "api.address", c.API.Address, "node.cluster.listen", c.Node.Cluster.Listen)
 	var relayOnly []string
 	for _, a := range c.Relay.Listen {
-		if !slices.Contains(c.SMTPD.Listen, a) { // one address may serve both
+		if !slices.Contains(c.SMTPD.Listen, a) { // the MX listener and the relay may share an address
 			relayOnly = append(relayOnly, a)
 		}
 	}
@@ -118,7 +117,7 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// Relay is the settings of all that has a part in customers' outgoing mail.
+// Relay combines the settings of all components that handle customers' outbound mail.
 type Relay struct {
 	smtpd.RelayConfig
 	outbound.Config
@@ -128,10 +127,10 @@ type Relay struct {
 	ODMR   smtpd.ODMRConfig `key:"odmr" doc:"On-Demand Mail Relay (RFC 2645), which lets customer servers that cannot accept connections fetch their mail with ATRN."`
 }
 
-// Forwarding gives the settings of package forward a name of their own among those of the relay.
+// Forwarding is an alias that lets Relay embed forward.Config alongside outbound.Config.
 type Forwarding = forward.Config
 
-// Check implements the check of a section.
+// Check validates the relay section.
 func (r Relay) Check() error {
 	return errors.Join(
 		r.RelayConfig.Check(),
@@ -143,7 +142,7 @@ func (r Relay) Check() error {
 	)
 }
 
-// Node is the settings of the node as a whole.
+// Node holds the settings of the node as a whole.
 type Node struct {
 	Name            string        `key:"name" default:"node1" doc:"Node name. It must be unique in the cluster and cannot be changed later."`
 	DataDir         string        `key:"data_dir" path:"write" default:"data" doc:"Directory for all of the node's data, created if missing. The node refuses to use the directory of another node or cluster."`
@@ -161,13 +160,13 @@ type Node struct {
 	GCPercent       int           `key:"gc_percent" default:"75" doc:"Garbage collection target, as a percentage of the memory in use. Lower values use less memory and more CPU. At least 16 MiB of garbage is always allowed, or about 100 MiB while mail arrives at hundreds of MiB per second. The GOGC environment variable overrides this setting, and GOMEMLIMIT also applies."`
 }
 
-// Log is how the log is written.
+// Log holds the logging settings.
 type Log struct {
 	Level  string `key:"level" default:"info" reload:"yes" doc:"Minimum log level: debug, info, warn or error."`
 	Format string `key:"format" default:"text" doc:"Log format: text (key=value) or json."`
 }
 
-// LowSpace is the watermarks of the data directory's file system.
+// LowSpace holds the free space thresholds of the data directory's file system.
 type LowSpace struct {
 	SoftBytes     mail.Size     `key:"soft_bytes" default:"1GiB" reload:"yes" doc:"Free space below which new mail is deferred. 0 disables the check."`
 	HardBytes     mail.Size     `key:"hard_bytes" default:"256MiB" reload:"yes" doc:"Free space below which the node stops processing mail. The minimum is 128MiB, because the Raft log preallocates 64 MiB at a time. 0 disables the check."`
@@ -176,7 +175,7 @@ type LowSpace struct {
 	CheckInterval time.Duration `key:"check_every" default:"2s" reload:"yes" doc:"Interval between free space checks."`
 }
 
-// Cluster is how this node takes part in a cluster of several.
+// Cluster holds this node's settings for membership in a multi-node cluster.
 type Cluster struct {
 	Listen          string        `key:"listen" default:"" doc:"HOST:PORT for cluster traffic. Raft replication, RPCs and joins share this port, using TLS with certificates from the cluster CA. If empty, the node runs standalone."`
 	Advertise       string        `key:"advertise" default:"" doc:"HOST:PORT advertised to the other nodes, such as a hostname or a container's external address. Defaults to listen."`
@@ -185,7 +184,7 @@ type Cluster struct {
 	ElectionTimeout time.Duration `key:"election" default:"750ms" doc:"Election timeout in a cluster. A node starts an election after one to two times this period without contact from a leader. Use several times the longest round-trip time between nodes, and the same value on all nodes."`
 }
 
-// AdvertisedAddr is the address that the other nodes are told.
+// AdvertisedAddr returns the address at which other nodes reach this node.
 func (c Cluster) AdvertisedAddr() string { return cmp.Or(c.Advertise, c.Listen) }
 
 func (c Cluster) check(errs *validator) {
@@ -211,7 +210,7 @@ func (c Cluster) check(errs *validator) {
 	errs.durationRange("cluster.election", c.ElectionTimeout, 50*time.Millisecond, time.Hour)
 }
 
-// Raft is the settings of the replicated log.
+// Raft holds the settings of the Raft log.
 type Raft struct {
 	ApplyTimeout  time.Duration `key:"apply_timeout" default:"10s" doc:"How long a write waits for a quorum. After this timeout, the client gets the temporary error 451 4.3.0."`
 	Heartbeat     time.Duration `key:"heartbeat" default:"50ms" doc:"Election timeout of a standalone node, which becomes leader within one to two times this period after it starts."`
@@ -220,17 +219,17 @@ type Raft struct {
 	Retention     time.Duration `key:"keep_time" default:"4h" doc:"Maximum Raft log retention while any domain has a mirror, because the log contains delivered mail in plaintext. A node that is offline for more than half this time then receives a full snapshot."`
 }
 
-// Store is the settings of the database.
+// Store holds the settings of the state store.
 type Store struct {
 	CacheSize    mail.Size `key:"cache_size" default:"64MiB" doc:"Size of the block cache."`
 	MemtableSize mail.Size `key:"memtable_size" default:"8MiB" doc:"Size of each in-memory write buffer (memtable). There are at most four."`
 }
 
-// minHardBytes leaves room for a segment of the log and what is in flight when
-// mail is stopped.
+// minHardBytes is the lowest hard free space threshold. It covers one Raft log segment and the writes still in
+// flight when the node stops accepting mail.
 const minHardBytes = mail.Size(128 << 20)
 
-// Check implements the check of a section.
+// Check validates the node section.
 func (n Node) Check() error {
 	var errs validator
 	errs.failIf(pki.CheckNode(n.Name) != nil, "name", "invalid name %q; use 1 to 63 letters, digits, \"-\", \"_\" or \".\", starting with a letter or digit", n.Name)
@@ -271,7 +270,7 @@ func (n Node) Check() error {
 	return errors.Join(errs...)
 }
 
-// Spool is spool.Settings as the file writes it.
+// Spool is the configuration file's form of spool.Settings.
 type Spool struct {
 	Retry            time.Duration `key:"retry" default:"20m" reload:"yes" doc:"Retry interval after a failed delivery to a customer's server."`
 	SweepInterval    time.Duration `key:"sweep" default:"4h" reload:"yes" doc:"Interval at which all non-empty queues are scanned regardless of their retry timers, so that none is missed."`
@@ -283,19 +282,19 @@ type Spool struct {
 	TrashRetention   time.Duration `key:"trash_life" default:"72h" reload:"yes" doc:"How long deleted data can be restored: removed and bounced mail, mail deleted by customers, and a removed domain's DKIM keys, forwards and mirror. With 0, it is destroyed immediately."`
 }
 
-// History is how long the past is told.
+// History holds the settings of the message history.
 type History struct {
 	Retention time.Duration `key:"life" default:"30d" reload:"yes" doc:"Retention period for history entries. In a cluster, the leader's setting applies."`
 }
 
-// Check implements the check of a section.
+// Check validates the history section.
 func (h History) Check() error {
 	var errs validator
 	errs.durationRange("life", h.Retention, time.Hour, 10*365*24*time.Hour)
 	return errors.Join(errs...)
 }
 
-// Settings are the values as the spool takes them.
+// Settings converts s to spool.Settings.
 func (s Spool) Settings() spool.Settings {
 	return spool.Settings{
 		Retry: s.Retry, SweepInterval: s.SweepInterval, LoginWindow: s.LoginWindow,
@@ -304,7 +303,7 @@ func (s Spool) Settings() spool.Settings {
 	}
 }
 
-// Check implements the check of a section.
+// Check validates the spool section.
 func (s Spool) Check() error {
 	const day = 24 * time.Hour
 	var errs validator
@@ -319,19 +318,18 @@ func (s Spool) Check() error {
 	return errors.Join(errs...)
 }
 
-// Quota is the quotas of directory.Limits as the file writes them.
+// Quota is the configuration file's form of the default quotas in directory.Limits.
 type Quota struct {
 	Default  mail.Size `key:"default" default:"20MiB" reload:"yes" doc:"Default account quota."`
 	Filtered mail.Size `key:"filtered" default:"1GiB" reload:"yes" doc:"Default quota for accounts with the spam filter enabled."`
 }
 
-// Limits are the values as the directory takes them; login.session_life, which
-// stands beside them there, is not among them.
+// Limits converts q to directory.Limits. The caller must set SessionLifetime, which comes from login.session_life.
 func (q Quota) Limits() directory.Limits {
 	return directory.Limits{Quota: int64(q.Default), QuotaFiltered: int64(q.Filtered)}
 }
 
-// Check implements the check of a section.
+// Check validates the quota section.
 func (q Quota) Check() error {
 	var errs validator
 	errs.sizeRange("default", q.Default, 1, 1<<50)

@@ -28,7 +28,7 @@ const docsHeader = "# Configuration reference\n\n<!-- Generated from the code: g
 	"files and private keys are rejected if they are world-readable. If the configuration file\n" +
 	"itself contains secrets, set its mode to 0640; `bsmtpd status` warns if it is\nworld-readable.\n"
 
-// Docs is doc/reference/config.md: every key with its meaning.
+// Docs returns the contents of doc/reference/config.md, which describes every key.
 func Docs() string {
 	var b strings.Builder
 	b.WriteString(docsHeader)
@@ -93,10 +93,10 @@ func escapeCell(s string) string {
 	return strings.ReplaceAll(strings.Join(strings.Fields(s), " "), "|", "\\|")
 }
 
-// redacted stands where Dump would show a secret.
+// redacted replaces secrets in the output of Dump.
 const redacted = "(hidden)"
 
-// Dump writes the settings as a file that Load reads, secrets hidden.
+// Dump returns c as YAML that Load can read, with secrets redacted.
 func Dump(c *Config) string {
 	n := configSchema.toYAML(reflect.ValueOf(c).Elem())
 	out, err := yaml.Marshal(n)
@@ -106,7 +106,7 @@ func Dump(c *Config) string {
 	return string(out)
 }
 
-// toYAML is the mapping of a whole struct.
+// toYAML converts the struct v to a YAML mapping.
 func (s *schema) toYAML(v reflect.Value) *yaml.Node {
 	mappings := map[string]*yaml.Node{}
 	for _, sec := range s.sections {
@@ -133,7 +133,7 @@ func valueNode(k *key, v reflect.Value) *yaml.Node {
 	}
 	if v.Kind() != reflect.Slice || isTextUnmarshaler(v.Type()) {
 		n := scalarNode(formatValue(v))
-		if v.Kind() == reflect.String { // quoted where it would be read as something else
+		if v.Kind() == reflect.String { // quote strings that YAML would parse as another type
 			n.SetString(v.String())
 		}
 		return n

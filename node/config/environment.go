@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// nonSettingEnv are variables with our prefix that are not keys: the commands read
-// them, tests set them, and Kubernetes makes them for a service named bsmtpd.
+// nonSettingEnv matches variables that begin with EnvPrefix but are not settings. They are read by subcommands, set
+// by tests, or created by Kubernetes for a service named bsmtpd.
 var nonSettingEnv = regexp.MustCompile(`^BSMTPD_(CONFIG|DATA|SERVER|TOKEN|TEST_.*|SERVICE_.*|PORT|PORT_.*)$`)
 
-// loadEnv puts the variables into a layer above the file.
+// loadEnv applies the environment variables, which override the file.
 func (l *loader) loadEnv() {
 	tree := map[string]any{}
 	var names []string
@@ -43,13 +43,13 @@ func (l *loader) loadEnv() {
 	}
 }
 
-// kubeServices are the beginnings of the variables that Kubernetes makes in every pod for
-// a service of its namespace: BSMTPD_MEMBERS for one named bsmtpd-members.
+// kubeServices holds the prefixes of the variables that Kubernetes sets in every pod for each service in its
+// namespace, such as BSMTPD_MEMBERS for the service bsmtpd-members.
 type kubeServices []string
 
 const serviceHostSuffix = "_SERVICE_HOST"
 
-// findKubeServices finds them by the variable with the service's address, which all have.
+// findKubeServices detects Kubernetes services by the _SERVICE_HOST variable that each of them has.
 func findKubeServices(env []string) kubeServices {
 	var found kubeServices
 	for _, pair := range env {
@@ -70,8 +70,8 @@ var (
 	digits           = regexp.MustCompile(`^[0-9]+$`)
 )
 
-// isServiceVar reports a variable that Kubernetes made. It may have the name of a key: for a
-// service named bsmtpd-delivery-out there is BSMTPD_DELIVERY_OUT_PORT=tcp://10.0.0.1:25.
+// isServiceVar reports whether Kubernetes set the variable. Its name may collide with a setting: a service named
+// bsmtpd-delivery-out produces BSMTPD_DELIVERY_OUT_PORT=tcp://10.0.0.1:25.
 func (s kubeServices) isServiceVar(name, value string) bool {
 	return slices.ContainsFunc(s, func(base string) bool {
 		rest, ok := strings.CutPrefix(name, base+"_")

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// serviceLinks is what the kubelet puts into every pod for a service with two ports.
+// serviceLinks returns the variables that the kubelet sets in every pod for a service with two ports.
 func serviceLinks(service, ip string) []string {
 	p := strings.ToUpper(strings.ReplaceAll(service, "-", "_")) + "_"
 	url := ip
@@ -37,7 +37,7 @@ func TestUserVariablesAreNotMistakenForServiceVariables(t *testing.T) {
 	env := append(serviceLinks("bsmtpd-delivery-out", "10.96.0.7"), serviceLinks("bsmtpd-members", "10.96.0.8")...)
 	for i, v := range env {
 		if strings.HasPrefix(v, "BSMTPD_DELIVERY_OUT_PORT=") {
-			env[i] = "BSMTPD_DELIVERY_OUT_PORT=2525" // a pod's own variable stands in place of the service's
+			env[i] = "BSMTPD_DELIVERY_OUT_PORT=2525" // the pod's own variable overrides the service's
 		}
 	}
 	c, err := Load(Options{Environ: env})
@@ -47,7 +47,7 @@ func TestUserVariablesAreNotMistakenForServiceVariables(t *testing.T) {
 	for mistyped, want := range map[string]string{
 		"BSMTPD_SMPTD_LISTEN=:25":      "unknown variable; did you mean BSMTPD_SMTPD_LISTEN?",
 		"BSMTPD_MEMBERS_PORTS=2600":    "unknown variable",
-		"BSMTPD_MEMBERS_PORT=2600":     "unknown variable", // no URL, as Kubernetes writes it
+		"BSMTPD_MEMBERS_PORT=2600":     "unknown variable", // Kubernetes would set a URL
 		"BSMTPD_SMTPD_PORT=25":         "unknown variable",
 		"BSMTPD_SMTPD_SERVICE_PORT=25": "unknown variable", // no service has that name
 	} {

@@ -12,8 +12,8 @@ import (
 // privateNetworks cannot be reached from the internet.
 const privateNetworks = "127.0.0.0/8 10.0.0.0/8 100.64.0.0/10 169.254.0.0/16 172.16.0.0/12 192.168.0.0/16 ::1/128 fc00::/7 fe80::/10"
 
-// ExposureWarnings lists the metrics and the unencrypted logins that the internet may reach.
-// listens has the bound addresses by setting, as Node.Listens returns them.
+// ExposureWarnings lists the metrics and the unencrypted logins that the internet may reach. listenAddrs has the
+// bound addresses by setting, as node.Node.ListenAddrs returns them.
 //
 // Submission and ODMR need no warning, because they never accept a password without TLS.
 func ExposureWarnings(c *Config, listenAddrs map[string][]string) (warnings []string) {

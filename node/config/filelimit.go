@@ -6,18 +6,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// What of the file descriptors that the system allows goes to whom. The log and
-// the database come first: a node that cannot open its own files is of no use.
+// The file descriptor budget. The Raft log and the state store have priority, because a node that cannot open its
+// own files cannot work at all.
 const (
-	maxStoreFiles   = 1000 // files of the database that are kept open, if there are plenty
-	minStoreFiles   = 74   // pebble keeps 64, and some for itself
-	reservedFiles   = 80   // the log, the listeners, what is being written, the processes that open strangers' files
-	filesPerSession = 3    // a connection, its temporary file, and one that is turned away meanwhile
+	maxStoreFiles   = 1000 // open state store files when descriptors are plentiful
+	minStoreFiles   = 74   // Pebble's minimum of 64, plus some for internal use
+	reservedFiles   = 80   // Raft log, listeners, files being written and attachment inspection processes
+	filesPerSession = 3    // a connection, its temporary file, and another connection being rejected
 	minFileLimit    = 256
 )
 
-// FitFileLimit gives c with limits for which there are file descriptors, the number of the
-// database's own, and what was lowered; empty: nothing. limit 0: not known.
+// FitFileLimit returns c with its connection limits lowered to fit the open file limit, and the number of
+// descriptors for the state store. The warning is set if the SMTP, delivery or API limits had to be lowered. A
+// limit of 0 means unknown.
 func FitFileLimit(c Config, limit uint64) (_ Config, storeFiles int, warning string, err error) {
 	if limit == 0 {
 		return c, maxStoreFiles, "", nil
@@ -29,10 +30,11 @@ func FitFileLimit(c Config, limit uint64) (_ Config, storeFiles int, warning str
 	storeFiles = min(max(files/4, minStoreFiles), maxStoreFiles)
 	available := files - storeFiles - reservedFiles
 	connsPerAccount := max(c.Delivery.ConnectionsPerAccount, 1)
-	// Whoever waits for a server in the world waits without this socket, too: nobody has to know.
+	// This reduction needs no warning: deliveries that wait for a remote server then wait without a socket.
 	c.Delivery.MaxConnecting = min(c.Delivery.MaxConnecting, available/8)
 	available -= c.Delivery.MaxConnecting
-	// Who collects mail has what the others leave, or an eighth; two for a connection, as he may bring a message.
+	// Mailbox clients get what the other services leave, but at least one eighth. Each connection counts twice,
+	// because the client may upload a message.
 	needed := c.SMTPD.MaxConnections*filesPerSession + c.Delivery.Sessions*connsPerAccount + 2*c.API.MaxConnections
 	c.Mailbox.MaxConnections = min(c.Mailbox.MaxConnections, max((available-needed)/2, available/8/2, 1))
 	available -= 2 * c.Mailbox.MaxConnections

@@ -6,8 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Whatever the system allows, the node's own files come first, and what is left is
-// shared out without more than there is.
+// At every open file limit, the node's own files are reserved first, and the connections fit in the remainder.
 func TestTheNodeTakesNoMoreConnectionsThanItMayOpen(t *testing.T) {
 	var c Config
 	c.SMTPD.MaxConnections, c.Delivery.Sessions, c.Delivery.ConnectionsPerAccount, c.API.MaxConnections = 1000, 200, 1, 256

@@ -19,29 +19,28 @@ import (
 	"bsmtpd/internal/textfile"
 )
 
-// Options say where the settings come from. Later ones win: the defaults, the
-// file, the environment, the flags.
+// Options specifies the sources of the settings. In increasing order of precedence, they are the defaults, the
+// file, the environment and the flags.
 type Options struct {
 	FS      host.FS           // reads File and secret files
-	File    string            // one YAML file; empty: none
-	Environ []string          // "NAME=value", as os.Environ gives it
+	File    string            // path of the YAML file; empty if there is none
+	Environ []string          // "NAME=value" pairs, as from os.Environ
 	Flags   map[string]string // by path: "smtpd.max_message" → "20MB"
-	DataDir string            // node.data_dir where none of them names it; empty: its default
+	DataDir string            // replaces the default of node.data_dir, unless empty
 }
 
-// maxFileBytes bounds the configuration file in bytes.
+// maxFileBytes is the maximum size of the configuration file.
 const maxFileBytes = 1 << 20
 
-// Default is the configuration without file, environment and flags.
+// Default returns the configuration in which every key has its default value.
 func Default() *Config {
 	c := new(Config)
 	configSchema.setDefaults(reflect.ValueOf(c).Elem())
 	return c
 }
 
-// Load reads the settings. A configuration that cannot be used is an error of
-// type Problems, which names all that is wrong with it; a file that cannot be
-// read is that error.
+// Load reads and validates the configuration. If it is invalid, the error has type Problems and lists every
+// problem. If the file cannot be read, Load returns the read error.
 func Load(o Options) (*Config, error) {
 	c := new(Config)
 	l := newLoader(o, configSchema)
@@ -52,22 +51,22 @@ func Load(o Options) (*Config, error) {
 	return c, nil
 }
 
-// setting is one value from one place. It is what viper stores and lets win or
-// lose; a viper that held plain values could not tell where they came from.
+// setting is a value together with its source. Viper stores settings and resolves their precedence; with plain
+// values, the source of the effective value would be lost.
 type setting struct {
 	value  reflect.Value
-	source string // for errors
+	source string // for error messages
 }
 
-// loader is the state of one load.
+// loader holds the state of one call to Load.
 type loader struct {
 	opts         Options
 	schema       *schema
 	layers       *viper.Viper
-	sources      map[string]string // of every section and element that the file names
+	sources      map[string]string // source of each key and list element that is set, by path
 	problems     Problems
-	sandboxErr   error  // of a secret's file that this process is kept from: no mistake, for a start would read it
-	inlineSecret string // path of a secret that stands in the file itself; empty: none does
+	sandboxErr   error  // set if the sandbox hides a secret file; not a Problem, because a restart could read it
+	inlineSecret string // key of the first secret written directly in the file; empty if there is none
 }
 
 func newLoader(o Options, s *schema) *loader {
@@ -116,7 +115,7 @@ func (s *schema) setDefaults(root reflect.Value) {
 	}
 }
 
-// defaultText is the default tag, or the zero value where there is none.
+// defaultText returns the key's default tag, or the formatted zero value if it has none.
 func defaultText(k *key) string {
 	if k.defaultTag == "" && k.typ.Kind() != reflect.Slice && k.typ.Kind() != reflect.String && (!isTextUnmarshaler(k.typ) || k.typ == sizeType) {
 		return formatValue(reflect.Zero(k.typ))
@@ -125,14 +124,14 @@ func defaultText(k *key) string {
 }
 
 func (l *loader) addProblem(source, path, text string) {
-	if strings.HasPrefix(path, dnsblKey) { // a misplaced zone would be quoted
+	if strings.HasPrefix(path, dnsblKey) { // the message may quote a zone that contains an access key
 		path, text = probe.HideKeys(path), probe.HideKeys(text)
 	}
 	l.problems = append(l.problems, Problem{Source: source, Key: path, Message: text})
 }
 
-// loadFile reads the file into viper's layer of the file. The positions of keys are
-// known to the YAML parser only, so the tree is walked here.
+// loadFile reads the YAML file into Viper's configuration layer. It walks the tree itself, because only the YAML
+// parser has the line numbers of keys.
 func (l *loader) loadFile() error {
 	data, err := host.ReadFile(l.opts.FS, l.opts.File, maxFileBytes)
 	if err != nil {
@@ -173,7 +172,8 @@ func (l *loader) loadFile() error {
 	return l.layers.MergeConfigMap(tree)
 }
 
-// parseSetting makes the setting of a key, or nil and problems.
+// parseSetting decodes a value for k by calling set. If the value is invalid, it reports the problems and returns
+// nil.
 func (l *loader) parseSetting(k *key, source string, set func(reflect.Value, reportFunc), report reportFunc) *setting {
 	value, ok := reflect.New(k.typ).Elem(), true
 	set(value, func(n *yaml.Node, path, text string) {
@@ -186,7 +186,7 @@ func (l *loader) parseSetting(k *key, source string, set func(reflect.Value, rep
 	return &setting{value, source}
 }
 
-// recordSources remembers where the parts of a list stand, for the errors of Check.
+// recordSources records the positions of a list's elements for use in Check errors. It also records inline secrets.
 func (l *loader) recordSources(k *key, n *yaml.Node) {
 	n = resolveAlias(n)
 	l.recordInlineSecret(k, k.path, n)
@@ -206,7 +206,7 @@ func (l *loader) recordSources(k *key, n *yaml.Node) {
 	}
 }
 
-// setPath stores a setting at a path of nested maps, as viper wants them.
+// setPath stores s under a dotted path in the nested maps that Viper expects. It ignores a nil s.
 func setPath(tree map[string]any, path string, s *setting) {
 	if s == nil {
 		return
@@ -223,8 +223,8 @@ func setPath(tree map[string]any, path string, s *setting) {
 	tree[parts[len(parts)-1]] = s
 }
 
-// walk goes through a mapping by the schema and reports what does not belong.
-// leaf gets the nodes of the key's name and of its value.
+// walk traverses a YAML mapping according to the schema, and reports unknown and duplicate keys. It calls visit
+// with the name node and value node of each known key.
 func (s *schema) walk(n *yaml.Node, visit func(k *key, keyNode, value *yaml.Node), report reportFunc) {
 	s.walkSection(s.sections[0], n, visit, report)
 }
@@ -256,7 +256,7 @@ func (s *schema) walkSection(sec *section, n *yaml.Node, visit func(k *key, keyN
 	}
 }
 
-// unknownKeyMessage is the text for a key that is not known in a section.
+// unknownKeyMessage returns the error message for an unknown key in sec. It may suggest a key of another section.
 func (s *schema) unknownKeyMessage(sec *section, name string) string {
 	if closestName(name, sec.names) == "" {
 		for _, other := range s.sections {
@@ -277,7 +277,7 @@ func (l *loader) position(n *yaml.Node) string {
 
 var yamlErrorPattern = regexp.MustCompile(`^yaml: (?:line (\d+): )?(.*)$`)
 
-// syntaxProblem turns the YAML parser's error into ours.
+// syntaxProblem converts an error of the YAML parser to a Problem.
 func (l *loader) syntaxProblem(err error) Problem {
 	p := Problem{Source: l.opts.File, Message: err.Error()}
 	if m := yamlErrorPattern.FindStringSubmatch(err.Error()); m != nil {
@@ -292,7 +292,7 @@ func (l *loader) syntaxProblem(err error) Problem {
 	return p
 }
 
-// loadFlags puts the flags into viper's uppermost layer.
+// loadFlags applies the flags, which override all other sources.
 func (l *loader) loadFlags() {
 	var paths []string
 	for path := range l.opts.Flags {
@@ -324,13 +324,13 @@ func (l *loader) parseString(k *key, source, text string) *setting {
 		func(_ *yaml.Node, path, text string) { l.addProblem(source, path, text) })
 }
 
-// validate asks each section, and then the whole, whether the values are possible.
-// A key that could not be read at all has its default here: not reported twice.
+// validate calls Check on each top-level section and then on the whole configuration. A key that failed to parse
+// still has its default, and is not reported again.
 func (l *loader) validate(root reflect.Value) {
 	reported := map[string]bool{}
 	for _, p := range l.problems {
 		key := listIndexPattern.ReplaceAllString(p.Key, "")
-		reported[key], reported[strings.TrimSuffix(key, "_file")] = true, true // without its file a secret is empty
+		reported[key], reported[strings.TrimSuffix(key, "_file")] = true, true // an unreadable file leaves its secret empty
 	}
 	report := func(section string, err error) {
 		for _, e := range flattenErrors(err) {
@@ -342,7 +342,7 @@ func (l *loader) validate(root reflect.Value) {
 	}
 	for _, sec := range l.schema.sections {
 		if sec.path == "" || strings.Contains(sec.path, ".") {
-			continue // a section checks those inside it
+			continue // a section checks its own subsections
 		}
 		if c, ok := root.FieldByIndex(sec.index).Interface().(interface{ Check() error }); ok {
 			report(sec.path, c.Check())
@@ -353,8 +353,7 @@ func (l *loader) validate(root reflect.Value) {
 	}
 }
 
-// sourceOf is the place of a value, or of the nearest thing around it that is
-// written down.
+// sourceOf returns the source of the value at path, or else that of the closest enclosing value.
 func (l *loader) sourceOf(path string) string {
 	for ; path != ""; path = path[:max(0, strings.LastIndexAny(path, ".["))] {
 		if source := l.sources[path]; source != "" {

@@ -21,7 +21,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files and doc/reference/config.md")
 
-// checkGolden compares got with a file, or rewrites it.
+// checkGolden compares got with a golden file, or rewrites the file if -update is set.
 func checkGolden(t *testing.T, file, got string) {
 	t.Helper()
 	if *update {
@@ -45,7 +45,7 @@ func checkGolden(t *testing.T, file, got string) {
 	t.Errorf("%s differs from line %d on; if the change is meant: go test ./node/config -update\ngot:  %s\nwant: %s", file, i+1, gotLines[i], wantLines[i])
 }
 
-// memFS is a disk in memory with one file.
+// memFS is an in-memory file system for one configuration file.
 type memFS struct{ host.FS }
 
 func fsWithFile(t *testing.T, name, text string) host.FS {
@@ -141,9 +141,9 @@ func TestEnvAndFlagErrorsNameTheirSource(t *testing.T) {
 
 func TestTheDumpIsAFileThatGivesTheSame(t *testing.T) {
 	c := Default()
-	c.Node.Name = "123" // must stay a text
+	c.Node.Name = "123" // must remain a string
 	c.Node.ProviderDomains = []mail.Domain{"example.net"}
-	c.Quota.Default = 20<<20 + 1 // no round unit
+	c.Quota.Default = 20<<20 + 1 // not a whole number of any unit
 	c.Spool.OutboundLifetime = 100 * time.Hour
 	reloaded, err := loadYAML(t, Dump(c))
 	if err != nil {
@@ -214,7 +214,7 @@ func FuzzFile(f *testing.F) {
 	})
 }
 
-// A secret that is missing is told of once, though a client without one is wrong, too.
+// A missing secret file is reported once, although the resulting empty secret is invalid too.
 func TestSampleConfigRequiresASecretFile(t *testing.T) {
 	sample, err := os.ReadFile("../../deploy/bsmtpd.yaml")
 	if err != nil {
@@ -235,13 +235,14 @@ bsmtpd.yaml:8: api.address: "127.0.0.1:2525" is already used by another listener
 	}
 }
 
-// What documents show is typed off, so it must be a configuration as it stands.
+// Readers copy the YAML examples in the manual, so each must be a valid configuration.
 func TestExamplesInDocumentsCanBeUsed(t *testing.T) {
 	docs, err := filepath.Glob("../../doc/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	seen, certificates := 0, regexp.MustCompile(`(?m)^ *(?:tls_cert|tls_key|listen_tls|key_file): .*\n`) // they are not on this disk, and those ports need them
+	// these files do not exist here, and the TLS ports require them
+	seen, certificates := 0, regexp.MustCompile(`(?m)^ *(?:tls_cert|tls_key|listen_tls|key_file): .*\n`)
 	for _, doc := range docs {
 		text, err := os.ReadFile(doc)
 		if err != nil {

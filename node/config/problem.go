@@ -10,26 +10,26 @@ import (
 	"bsmtpd/internal/textfile"
 )
 
-// Problem is one thing that is wrong with the configuration.
+// Problem is one error in the configuration.
 type Problem struct {
 	Source  string // "bsmtpd.yaml:12", "environment BSMTPD_SMTPD_MAX_MESSAGE", "flag smtpd.max_message", "default"
-	Key     string // path of the key; empty: the file as a whole
+	Key     string // path of the key; empty if the error concerns the whole file
 	Message string // what is wrong and what is allowed
 }
 
-// Error is "where: key: text".
+// Error formats the problem as "source: key: message".
 func (p Problem) Error() string {
 	parts := slices.DeleteFunc([]string{p.Source, p.Key, p.Message}, func(s string) bool { return s == "" })
 	return strings.Join(parts, ": ")
 }
 
-// Problems is everything that is wrong, in the order in which it was found: the
-// error that Load returns for a configuration that cannot be used.
+// Problems lists configuration errors in the order in which they were found. Load returns it for an invalid
+// configuration.
 type Problems []Problem
 
 var _ error = Problems(nil)
 
-// Error has one line for each problem.
+// Error returns one line for each problem.
 func (ps Problems) Error() string {
 	lines := make([]string, len(ps))
 	for i, p := range ps {
@@ -38,7 +38,7 @@ func (ps Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// flattenErrors takes joined errors apart.
+// flattenErrors recursively splits errors that errors.Join has combined.
 func flattenErrors(err error) []error {
 	var joined interface{ Unwrap() []error }
 	if err == nil {
@@ -54,16 +54,16 @@ func flattenErrors(err error) []error {
 	return []error{err}
 }
 
-// keyPrefixPattern matches the key that begins the text of an error of Check:
-// "radius.clients[0].secret: must not be empty".
+// keyPrefixPattern matches the key at the start of a Check error, as in "radius.clients[0].secret: must not be
+// empty".
 var keyPrefixPattern = regexp.MustCompile(`^([a-z0-9_]+(?:\[\d+\])?(?:\.[a-z0-9_]+(?:\[\d+\])?)*): (.*)$`)
 
-// listIndexPattern matches the number of an element in a list.
+// listIndexPattern matches a list index in a key path.
 var listIndexPattern = regexp.MustCompile(`\[\d+\]`)
 
-// splitCheckError takes the key off an error of Check.
+// splitCheckError splits an error from a section's Check into the full key path and the message.
 func splitCheckError(section string, err error) (path, text string) {
-	// One error, one line: the text is shown in lists.
+	// Keep each error on one line, because errors are shown as a list.
 	msg := strings.ReplaceAll(err.Error(), "\n", "; ")
 	if m := keyPrefixPattern.FindStringSubmatch(msg); m != nil {
 		return strings.Trim(section+"."+m[1], "."), m[2]
@@ -71,7 +71,7 @@ func splitCheckError(section string, err error) (path, text string) {
 	return section, msg
 }
 
-// suggestKey is the text for a name that is not known among names.
+// suggestKey returns the error message for an unknown key. It suggests the closest of names, or else lists them.
 func suggestKey(name string, names []string) string {
 	if best := closestName(name, names); best != "" {
 		return fmt.Sprintf("unknown key; did you mean %q?", best)
@@ -84,9 +84,9 @@ func suggestKey(name string, names []string) string {
 	return "unknown key; valid keys: " + strings.Join(names, ", ")
 }
 
-// closestName is the name that was probably meant, or "".
+// closestName returns the element of names of which name is probably a misspelling, or "" if none is close.
 func closestName(name string, names []string) string {
-	const maxLen = 64 // no key is longer, and the comparison takes the square of it
+	const maxLen = 64 // no key is longer, and the edit distance takes quadratic time
 	if len(name) > maxLen {
 		return ""
 	}

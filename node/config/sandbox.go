@@ -8,7 +8,7 @@ import (
 	"bsmtpd/host"
 )
 
-// Sandbox is what the node gives up when it has started.
+// Sandbox holds the restrictions that the process applies to itself after startup.
 type Sandbox struct {
 	Privileges string   `key:"privileges" default:"auto" doc:"Drop unneeded capabilities: auto (as far as possible), require (refuse to start if that fails, or if running as root without node.user) or off."`
 	Landlock   string   `key:"landlock" default:"auto" doc:"Use Landlock to restrict file access to configured paths and a few system files: auto (if the kernel supports it), require (refuse to start otherwise) or off."`
@@ -23,25 +23,27 @@ func (s Sandbox) check(errs *validator) {
 	}
 }
 
-// PathAccess is what the node does where a setting points: the value of the tag path.
+// PathAccess is the access that the node needs to the file or directory that a setting names. It is the value of
+// the field's path tag.
 type PathAccess string
 
-// A key whose name is that of a path has one of these.
+// Every key that names a file or directory must have one of these tags.
 const (
-	AccessRead    PathAccess = "read"  // a file, which may be replaced while the node runs, or a folder
-	AccessWrite   PathAccess = "write" // a folder of its own
-	AccessDropDir PathAccess = "drop"  // a folder into which others put things
-	accessNone    PathAccess = "no"    // nothing, once it has started
+	AccessRead    PathAccess = "read"  // read a directory, or a file that may be replaced while the node runs
+	AccessWrite   PathAccess = "write" // write to a directory that the node owns
+	AccessDropDir PathAccess = "drop"  // collect files that other programs put in a directory
+	accessNone    PathAccess = "no"    // no access after startup
 )
 
-// Path is a file or folder that a setting names.
+// Path is a file or directory that a setting names.
 type Path struct {
 	Key, Name  string
 	Access     PathAccess
-	reloadable bool // a reload takes it over
+	reloadable bool // a reload applies changes to the setting
 }
 
-// Paths are all that a running node needs by its settings. It sees no others.
+// Paths returns the configured files and directories that a running node needs. The sandbox uses them as its
+// allowlist.
 func (c *Config) Paths() []Path {
 	paths := configSchema.paths("", reflect.ValueOf(c).Elem(), false)
 	for i, p := range paths {
@@ -79,7 +81,8 @@ func (s *schema) paths(prefix string, v reflect.Value, reloadable bool) (out []P
 	return out
 }
 
-// checkReloadablePaths is a host.ErrOutsideSandbox if a reload would take over a path that the node does not see.
+// checkReloadablePaths returns an error that wraps host.ErrOutsideSandbox if a reloadable setting names a path
+// outside the sandbox.
 func (c *Config) checkReloadablePaths(fsys host.FS) error {
 	for _, p := range c.Paths() {
 		if !p.reloadable {
@@ -92,7 +95,8 @@ func (c *Config) checkReloadablePaths(fsys host.FS) error {
 	return nil
 }
 
-// SandboxWarnings tells of the paths that the node has lost sight of: a folder was replaced, or a link leads elsewhere.
+// SandboxWarnings describes configured paths that are no longer inside the sandbox, because a directory was
+// replaced or a symbolic link changed.
 func (c *Config) SandboxWarnings(fsys host.FS) (warnings []string) {
 	for _, p := range c.Paths() {
 		if err := host.CheckSandboxAccess(fsys, p.Name); err != nil {

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/server/loginevents"
 )
 
-// A node does not see what a setting names unless its field has the tag path.
+// The sandbox hides a configured file unless its field has a path tag.
 func TestEveryFileKeyHasAPathTag(t *testing.T) {
 	byName := regexp.MustCompile(`(^|[._])(files?|dirs?|directory|folders?|paths?|cert|ca|tls_key|command)$`)
 	byDoc := regexp.MustCompile(`^(A |The )?([Ff]ile|[Ff]older|[Dd]irectory|[Pp]ath)s? `)

@@ -14,40 +14,39 @@ import (
 // smtpd.max_message is BSMTPD_SMTPD_MAX_MESSAGE.
 const EnvPrefix = "BSMTPD_"
 
-// schema is what a configuration struct's tags say: its sections and keys in
-// the order of the fields.
+// schema describes the sections and keys that a configuration struct's tags declare, in field order.
 type schema struct {
 	sections      []*section
 	keys          map[string]*key     // every key by its path
-	byEnv         map[string]*key     // and by its environment variable
-	sectionByPath map[string]*section // every section by its path, "" for the whole
+	byEnv         map[string]*key     // every key by its environment variable
+	sectionByPath map[string]*section // every section by its path; "" is the root
 }
 
-// section is a struct of keys: a mapping in the file.
+// section describes a struct of keys, which is a mapping in the YAML file.
 type section struct {
 	path  string // "smtpd.tls"
 	doc   string
-	names []string // of what may stand in it, in order
+	names []string // names of its keys and subsections, in order
 	keys  []*key
 	typ   reflect.Type
-	index []int // where it is in the whole struct
+	index []int // field index path from the root struct
 }
 
-// key is one setting.
+// key describes one setting.
 type key struct {
 	path       string // "smtpd.tls.cert_file"
 	env        string
 	typ        reflect.Type
 	index      []int
-	defaultTag string // the default as the tag writes it
+	defaultTag string
 	doc        string
 	reloadable bool
 	secret     bool
-	access     PathAccess // of a path
-	element    *schema    // of a list of sections
+	access     PathAccess // set if the value names a file or directory
+	element    *schema    // schema of the items in a list of sections; otherwise nil
 }
 
-// name is the last part of the path.
+// name returns the last component of the key's path.
 func (k *key) name() string { return k.path[strings.LastIndexByte(k.path, '.')+1:] }
 
 var (
@@ -60,14 +59,14 @@ func isTextUnmarshaler(t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(textUnmarshalerType)
 }
 
-// isSection reports a struct that is a mapping in the file.
+// isSection reports whether t is a struct that is written as a YAML mapping.
 func isSection(t reflect.Type) bool { return t.Kind() == reflect.Struct && !isTextUnmarshaler(t) }
 
-// isSectionList reports a list of sections, such as the RADIUS clients.
+// isSectionList reports whether t is a list of sections, such as the RADIUS clients.
 func isSectionList(t reflect.Type) bool { return t.Kind() == reflect.Slice && isSection(t.Elem()) }
 
-// schemaOf reads the tags of a struct type. It panics on a type or tag that the
-// documentation of Config does not allow: a mistake of whoever wrote the struct.
+// schemaOf builds the schema of a struct type from its tags. It panics on a type or tag that the package
+// documentation does not allow, because that is a programming error.
 func schemaOf(t reflect.Type) *schema {
 	s := &schema{keys: map[string]*key{}, byEnv: map[string]*key{}, sectionByPath: map[string]*section{}}
 	s.addSection(&section{typ: t})
@@ -127,7 +126,7 @@ func envName(path string) string {
 	return EnvPrefix + strings.ToUpper(strings.ReplaceAll(path, ".", "_"))
 }
 
-// typeName is the type in documents; "" for one that is not allowed.
+// typeName returns the name of t in the documentation, or "" if t is not supported.
 func typeName(t reflect.Type) string {
 	switch {
 	case t == durationType:

@@ -37,7 +37,7 @@ type testSection struct {
 		KeyFile string `key:"key_file" doc:"d"`
 	} `key:"tls" doc:"d"`
 	Items []testItem `key:"clerks" default:"[{name: ann}]" doc:"d"`
-	Log   func()     // no setting
+	Log   func()     // not a setting
 }
 
 type testItem struct {

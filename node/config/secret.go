@@ -14,19 +14,18 @@ import (
 	"bsmtpd/internal/textfile"
 )
 
-// maxSecretBytes bounds a secret file in bytes.
+// maxSecretBytes is the maximum size of a secret file.
 const maxSecretBytes = 64 << 10
 
 // dnsblKey is the key of the DNS lists, whose zones may contain an access key.
 const dnsblKey = "filter.ask.dnsbl"
 
-// privateFileKey matches the keys that name files only their readers may see.
+// privateFileKey matches the keys that name files that must not be world-readable.
 var privateFileKey = regexp.MustCompile(`(^|[._])(key_file|tls_key|token_file|password_file)$`)
 
-// loadSecrets fills in every secret that stands in a file of its own: where a key
-// "x" is secret and has a neighbour "x_file", the file's content, without
-// what cannot be seen behind it, becomes the value of x. Files with private keys are only looked at:
-// whoever uses them reads them. A file that everybody may read is refused.
+// loadSecrets reads the secrets that are kept in separate files. If a secret key "x" has a sibling "x_file", the
+// contents of that file, without trailing white space, become the value of x. Private key files are only checked
+// here; the components that use them read them. World-readable files are rejected.
 func (l *loader) loadSecrets(root reflect.Value) { l.loadSecretsIn("", l.schema, root) }
 
 func (l *loader) loadSecretsIn(prefix string, s *schema, v reflect.Value) {
@@ -84,8 +83,8 @@ func (l *loader) readSecretFile(path, fileKey, file string, dst reflect.Value) {
 	}
 }
 
-// warnings are those of Config. Who starts a server to try it, without a configuration, is
-// not to be bothered with them.
+// warnings computes the result of Config.Warnings. It omits the RADIUS warnings if there is neither a configuration
+// file nor a RADIUS client, so as not to bother users who are only trying the server.
 func (l *loader) warnings(c *Config) (out []string) {
 	if l.opts.File != "" || len(c.Login.Radius.Clients) > 0 {
 		for _, w := range c.Login.Warnings() {
@@ -108,7 +107,8 @@ func (l *loader) warnings(c *Config) (out []string) {
 	return out
 }
 
-// HostnameWarning is what to do about a host name that many servers do not take in a greeting; empty: nothing.
+// HostnameWarning returns a warning if hostname is not fully qualified, and "" otherwise. Many servers reject such
+// a name in EHLO.
 func HostnameWarning(hostname string) string {
 	if strings.Contains(strings.Trim(hostname, "."), ".") {
 		return ""
@@ -116,14 +116,14 @@ func HostnameWarning(hostname string) string {
 	return fmt.Sprintf("%q is not fully qualified, so many servers will reject its mail; use a name such as %[1]s.provider.example", hostname)
 }
 
-// isWorldAccessible reports a file that everybody may read or change. A file system in memory has no
-// owners, and its permissions say nothing.
+// isWorldAccessible reports whether file is world-readable or world-writable. It returns false on an in-memory file
+// system, which has no owners or meaningful permissions.
 func (l *loader) isWorldAccessible(file string) bool {
 	info, err := l.opts.FS.Stat(file)
 	return err == nil && info.Sys() != nil && info.Mode().Perm()&0o006 != 0
 }
 
-// recordInlineSecret remembers a secret that stands in the file itself.
+// recordInlineSecret records the first secret that is written directly in the configuration file.
 func (l *loader) recordInlineSecret(k *key, path string, value *yaml.Node) {
 	publicZone := strings.HasPrefix(path, dnsblKey) && probe.PublicName(value.Value) == value.Value
 	if k.secret && !publicZone && value.Value != "" && l.inlineSecret == "" {
@@ -131,7 +131,7 @@ func (l *loader) recordInlineSecret(k *key, path string, value *yaml.Node) {
 	}
 }
 
-// checkPrivateFile is an error when everybody may read the file, or nobody can.
+// checkPrivateFile returns an error if file is missing, a directory, world-readable or world-writable.
 func (l *loader) checkPrivateFile(file string) error {
 	info, err := l.opts.FS.Stat(file)
 	if err != nil {

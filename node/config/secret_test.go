@@ -11,7 +11,7 @@ import (
 	"bsmtpd/host"
 )
 
-// A secret that everybody knows or can read is told of, and no server stops for it.
+// A well-known or world-readable secret causes a warning, not an error.
 func TestAnOperatorIsWarnedOfOpenSecrets(t *testing.T) {
 	const known, readable = "the secret testing123 is publicly known", "is world-readable"
 	customSecret := "login: {radius: {clients: [{network: 127.0.0.1, secret: 5ecret}]}}\n"
@@ -60,7 +60,7 @@ func TestAnOperatorIsWarnedOfOpenSecrets(t *testing.T) {
 }
 
 func TestFilesAreReadAsWindowsSavesThem(t *testing.T) {
-	toUTF16 := func(text string) []byte { // as PowerShell writes what is ASCII
+	toUTF16 := func(text string) []byte { // PowerShell's encoding; for ASCII text only
 		b := []byte{0xff, 0xfe}
 		for _, c := range []byte(strings.ReplaceAll(text, "\n", "\r\n")) {
 			b = append(b, c, 0)
@@ -85,7 +85,8 @@ func TestFilesAreReadAsWindowsSavesThem(t *testing.T) {
 	}
 }
 
-// Other programs read 0123456 as a number, and know neither the zero nor, at times, the rest.
+// Strings such as 0123456 must be kept verbatim. Parsing them as YAML numbers would drop the leading zero or change
+// the digits.
 func TestDigitsStayAsTheyWereWritten(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "bsmtpd.yaml")
 	text := "node: {name: 007}\nportal: {help: 0205550140}\nlogin: {radius: {clients: [{network: 192.0.2.1, secret: 0123456}, {network: 192.0.2.2, secret: 1_000}, {network: 192.0.2.3, secret: 1e3}, {network: 192.0.2.4, secret: yes}]}}\n"

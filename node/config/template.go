@@ -14,11 +14,11 @@ const templateHeader = `# bsmtpd configuration. Every key is listed with its def
 # After a change, run "bsmtpd check-config --config FILE". Keys not marked "Reloadable" need a restart.
 `
 
-// commentWidth is where comments are broken, in characters.
+// commentWidth is the column at which comments in the template are wrapped.
 const commentWidth = 100
 
-// Template is a configuration file in which every key stands with its meaning and default, and
-// none is set: sections are there, so that a key works as soon as the # before it is gone.
+// Template returns a configuration file that lists every key, commented out, with its description and default.
+// Section headers are not commented out, so removing a key's # is enough to set it.
 func Template() string {
 	var b strings.Builder
 	b.WriteString(templateHeader)
@@ -62,7 +62,7 @@ func (s *schema) keysInOrder() (keys []*key) {
 	return keys
 }
 
-// formatKey is a key with its value as it stands in a file.
+// formatKey formats a key and its value as YAML.
 func formatKey(k *key, v reflect.Value) string {
 	out, err := yaml.Marshal(&yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{scalarNode(k.name()), valueNode(k, v)}})
 	if err != nil {
@@ -71,7 +71,7 @@ func formatKey(k *key, v reflect.Value) string {
 	return strings.TrimSpace(string(out))
 }
 
-// writeComment writes text in lines that begin alike.
+// writeComment wraps text and writes each line with the given prefix.
 func writeComment(b *strings.Builder, prefix, text string) {
 	line := prefix
 	for _, word := range strings.Fields(text) {

@@ -10,8 +10,7 @@ import (
 	"bsmtpd/host"
 )
 
-// TestTheCommentedFileSetsNothing: who installs the program and changes nothing has the defaults; and
-// a key whose # is taken away is read, with the default that stood there.
+// The unmodified template yields the defaults, and so does the template with every key uncommented.
 func TestTheCommentedFileSetsNothing(t *testing.T) {
 	text := Template()
 	key := regexp.MustCompile(`(?m)^( *)#([a-z_]+:)`)
@@ -40,7 +39,7 @@ func TestTheCommentedFileSetsNothing(t *testing.T) {
 	}
 }
 
-// diffLines gives the lines in which two texts differ.
+// diffLines returns the lines in which two texts differ.
 func diffLines(got, want string) string {
 	a, b := strings.Split(got, "\n"), strings.Split(want, "\n")
 	var out strings.Builder

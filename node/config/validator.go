@@ -32,8 +32,8 @@ func (v *validator) domain(key, name string) {
 	}
 }
 
-// uniqueAddresses reports a TCP address that would be listened on twice: by the list,
-// or by other keys, given as key and address in turn. Port 0 is a new port each time.
+// uniqueAddresses records an error for each TCP address that occurs twice in list and others. others alternates
+// keys and addresses. Port 0 never conflicts, because it selects a new port each time.
 func (v *validator) uniqueAddresses(key string, list []string, others ...string) {
 	seen := map[string]bool{}
 	add := func(key, a string) {

@@ -14,12 +14,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// reportFunc takes one problem at a node's line. path is relative to the value that
-// is being read: "" for itself, "[2].secret" for a part of it.
+// reportFunc records a problem at the line of node n. path is relative to the value being decoded: "" for the value
+// itself, or for example "[2].secret" for a part of it.
 type reportFunc func(n *yaml.Node, path, text string)
 
-// decodeNode reads a value as the file writes it: texts and numbers as scalars,
-// lists as sequences, lists of sections as sequences of mappings.
+// decodeNode decodes a YAML node into dst. Strings and numbers are scalars, lists are sequences, and lists of
+// sections are sequences of mappings.
 func decodeNode(dst reflect.Value, n *yaml.Node, k *key, report reportFunc) {
 	n = resolveAlias(n)
 	if n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
@@ -69,8 +69,8 @@ func decodeSections(dst reflect.Value, n *yaml.Node, element *schema, report rep
 	dst.Set(list)
 }
 
-// decodeString reads a value as an environment variable, a flag or a default tag
-// writes it: as in the file, but a list may also be "one,another".
+// decodeString decodes an environment variable, flag or default tag into dst. The syntax is that of the file,
+// except that a list may also be comma-separated.
 func decodeString(dst reflect.Value, text string, k *key, report reportFunc) {
 	if dst.Kind() != reflect.Slice || isTextUnmarshaler(dst.Type()) {
 		if err := decodeScalar(dst, text); err != nil {
@@ -98,7 +98,7 @@ func decodeString(dst reflect.Value, text string, k *key, report reportFunc) {
 	decodeNode(dst, n, k, report)
 }
 
-// decodeScalar reads a single value.
+// decodeScalar parses text as a single value of dst's type.
 func decodeScalar(dst reflect.Value, text string) error {
 	t := dst.Type()
 	invalid := func() error { return fmt.Errorf("invalid value %q; %s", text, syntaxHint(t)) }
@@ -147,7 +147,7 @@ func decodeScalar(dst reflect.Value, text string) error {
 	return nil
 }
 
-// syntaxHint says how a value of the type is written.
+// syntaxHint describes the syntax of values of type t, for error messages.
 func syntaxHint(t reflect.Type) string {
 	switch {
 	case t == durationType:
@@ -166,7 +166,7 @@ func syntaxHint(t reflect.Type) string {
 	return "use a single value"
 }
 
-// formatValue writes a value as decodeScalar reads it.
+// formatValue formats v so that decodeScalar can parse it.
 func formatValue(v reflect.Value) string {
 	switch x := v.Interface().(type) {
 	case time.Duration:
@@ -177,7 +177,7 @@ func formatValue(v reflect.Value) string {
 		}
 		return x.String()
 	case encoding.TextMarshaler:
-		b, _ := x.MarshalText() // what was read can be written
+		b, _ := x.MarshalText() // cannot fail for a value that was parsed
 		return string(b)
 	}
 	return fmt.Sprint(v.Interface())
@@ -190,7 +190,8 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-// notListMessage says what to write instead: the one value that a person forgot the brackets of.
+// notListMessage returns the error message for a value that should be a list. For a scalar, it suggests adding
+// brackets.
 func notListMessage(n *yaml.Node, k *key) string {
 	if n.Kind == yaml.ScalarNode {
 		if n.Value == "" {
@@ -204,7 +205,7 @@ func notListMessage(n *yaml.Node, k *key) string {
 	return describeNode(n) + " is not a list; use [one, another]"
 }
 
-// describeNode names a node's value in an error.
+// describeNode describes a node's value for an error message.
 func describeNode(n *yaml.Node) string {
 	switch n.Kind {
 	case yaml.MappingNode:

@@ -16,47 +16,47 @@ import (
 	"bsmtpd/host"
 )
 
-// How the file is watched.
+// Timing of configuration reloads.
 const (
-	debounceDelay = 200 * time.Millisecond // an editor writes in several steps: wait until it is quiet
-	pollInterval  = time.Minute            // a hint of the file system can be lost
+	debounceDelay = 200 * time.Millisecond // delay after a change, because editors save in several steps
+	pollInterval  = time.Minute            // file system notifications can be lost
 )
 
-// Watcher reads the configuration again when it changes.
+// Watcher reloads the configuration when it changes.
 type Watcher struct {
 	opts     Options
 	log      *slog.Logger
-	running  *Config // what the parts of the node work with
+	running  *Config // the configuration that the node's components use
 	reloadCh chan struct{}
 
-	mu             sync.Mutex // guards the rest, which Watch alone changes
+	mu             sync.Mutex // guards the fields below, which only Watch modifies
 	needRestart    []string   // keys that need a restart
 	lastError      string     // the last error, so that it is logged once
-	warnings       []string   // Config.Warnings of what was read last
-	fileEmptied    bool       // failed, because nothing stands in the file any more
-	outsideSandbox bool       // failed, because it names a file that the node is confined from
+	warnings       []string   // Config.Warnings of the last valid configuration
+	fileEmptied    bool       // the last reload failed because the file has become empty
+	outsideSandbox bool       // the last reload failed because a path is outside the sandbox
 
-	wasEmpty bool // the file that running came from
+	wasEmpty bool // running was loaded from an empty file
 }
 
-// NewWatcher watches what running was loaded from.
+// NewWatcher returns a Watcher for the sources o, from which running was loaded.
 func NewWatcher(o Options, running *Config, log *slog.Logger) *Watcher {
 	w := &Watcher{opts: o, log: log, running: running, reloadCh: make(chan struct{}, 1), warnings: running.Warnings()}
 	w.wasEmpty = w.isEmpty()
 	return w
 }
 
-// Reload reads the configuration now, and says in the log what came of it even
-// when nothing has changed: for SIGHUP. It does not wait.
+// Reload requests an immediate reload, as for SIGHUP, and returns without waiting. The result is logged even if
+// nothing has changed.
 func (w *Watcher) Reload() {
 	select {
 	case w.reloadCh <- struct{}{}:
-	default: // one is already on its way
+	default: // a reload is already pending
 	}
 }
 
-// Warnings are what the next start would meet: mistakes in the configuration as it
-// stands now, or keys whose new value waits for it; and those of Config.
+// Warnings describes errors in the current configuration file and changed keys that need a restart, followed by
+// Config.Warnings.
 func (w *Watcher) Warnings() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -75,15 +75,13 @@ func (w *Watcher) Warnings() []string {
 	return append(out, w.warnings...)
 }
 
-// Watch calls onChange, one call at a time, when keys have another value than
-// the running configuration: the file changed, was replaced, or a secret file
-// did. Reload has it called in any case, for a file that a key names may have
-// changed. It returns when ctx ends.
+// Watch calls onChange when the configuration differs from the running one because the file or a secret file was
+// changed or replaced. Calls are serialized. After Reload, onChange is called even if no key differs, because a
+// file that a key names may have changed. Watch returns when ctx is canceled.
 //
-// The new configuration holds the new values of the changed keys that can be
-// taken live; what stands in needRestart still has its old value there, since
-// that is what the node goes on with. onChange may not change it. A
-// configuration with mistakes is logged and changes nothing.
+// The configuration passed to onChange has the new values of reloadable keys. The keys in needRestart keep their
+// old values, which the node continues to use. onChange must not modify the configuration. An invalid configuration
+// is logged and has no effect.
 func (w *Watcher) Watch(ctx context.Context, onChange func(new *Config, changed, needRestart []string)) error {
 	var changed <-chan struct{}
 	if w.opts.File != "" {
@@ -97,7 +95,7 @@ func (w *Watcher) Watch(ctx context.Context, onChange func(new *Config, changed,
 	}
 	timer := time.NewTimer(debounceDelay) // the file may have changed since it was loaded
 	defer timer.Stop()
-	debouncing := false // the timer runs for the sake of a hint; later hints do not put it off
+	debouncing := false // the timer was set by a notification; later ones do not extend it
 	for {
 		requested := false
 		select {
@@ -122,9 +120,8 @@ func (w *Watcher) Watch(ctx context.Context, onChange func(new *Config, changed,
 	}
 }
 
-// isEmpty reports whether nothing at all stands in the file. A full disk, or an editor in the middle
-// of its work, leaves such a file, and a server that took it over would lose its filter, its
-// customers' logins and its limits at once.
+// isEmpty reports whether the configuration file contains nothing but white space. A full disk or an editor in the
+// middle of saving can leave such a file. Applying it would reset the filter, login and limit settings all at once.
 func (w *Watcher) isEmpty() bool {
 	if w.opts.File == "" {
 		return false
@@ -134,7 +131,7 @@ func (w *Watcher) isEmpty() bool {
 }
 
 func (w *Watcher) reload(requested bool, onChange func(*Config, []string, []string)) {
-	empty := w.isEmpty() // before and after: somebody may be writing it
+	empty := w.isEmpty() // check before and after loading, in case the file is being written
 	loaded, err := Load(w.opts)
 	if err == nil {
 		err = loaded.checkReloadablePaths(w.opts.FS)
@@ -191,8 +188,8 @@ func (w *Watcher) setStatus(lastError string, needRestart []string) {
 	w.lastError, w.needRestart = lastError, needRestart
 }
 
-// mergeReloadable is old with the live keys of fresh, and the paths of the keys that
-// differ: taken over, and left.
+// mergeReloadable returns a copy of old with the reloadable keys taken from loaded. It also returns the paths of
+// the changed keys, divided into applied keys and keys that need a restart.
 func mergeReloadable(old, loaded *Config) (next *Config, applied, restart []string) {
 	c := *old
 	next = &c

@@ -14,14 +14,14 @@ import (
 	"bsmtpd/host"
 )
 
-// unwatchableFS has no hints.
+// unwatchableFS does not support change notifications.
 type unwatchableFS struct{ memFS }
 
 func (unwatchableFS) Watch(string) (<-chan struct{}, io.Closer, error) {
 	return nil, nil, fmt.Errorf("not supported")
 }
 
-// notifyFS lets a test say that the directory has changed.
+// notifyFS lets a test send directory change notifications.
 type notifyFS struct {
 	memFS
 	events chan struct{}
@@ -31,7 +31,7 @@ func (f notifyFS) Watch(string) (<-chan struct{}, io.Closer, error) {
 	return f.events, io.NopCloser(nil), nil
 }
 
-// watchFixture is a watcher at work, and what it told.
+// watchFixture is a running Watcher with its log and the changes that it reported.
 type watchFixture struct {
 	t       *testing.T
 	fs      notifyFS
@@ -95,7 +95,7 @@ func TestAChangedFileTakesEffect(t *testing.T) {
 		w.write("spool: {retry: 10m}\nnode: {name: node1}\n")
 		w.notify()
 		w.waitDebounce()
-		w.expect("[] []") // no restart is needed any more
+		w.expect("[] []") // a restart is no longer needed
 	})
 }
 
@@ -121,7 +121,7 @@ func TestABadFileChangesNothingAndIsReportedOnce(t *testing.T) {
 	})
 }
 
-// The disk was full when the file was saved: nothing of it is left.
+// Saving the file on a full disk can leave it empty. That must not reset the settings.
 func TestAnEmptiedFileTakesNoSettingAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFile(t, "spool: {retry: 10m}\n")
@@ -132,7 +132,7 @@ func TestAnEmptiedFileTakesNoSettingAway(t *testing.T) {
 		if got := w.watcher.Warnings(); len(got) == 0 || !strings.Contains(got[0], "c.yaml is empty") || !strings.Contains(got[0], "a restart would lose them") {
 			t.Errorf("an operator who looks received %q", got)
 		}
-		w.write("{}\n") // he means it
+		w.write("{}\n") // an explicit request for the defaults
 		w.notify()
 		w.waitDebounce()
 		w.expect("[spool.retry] []")
@@ -169,7 +169,7 @@ func TestReloadOnRequestAlwaysAnswers(t *testing.T) {
 		w := watchFile(t, "")
 		w.watcher.Reload()
 		synctest.Wait()
-		w.expect("[] []") // what keys name may have changed, as the token file
+		w.expect("[] []") // a file that a key names, such as the token file, may have changed
 		if !strings.Contains(w.log.String(), "with no changes") {
 			t.Errorf("log: %s", w.log.String())
 		}
@@ -179,7 +179,7 @@ func TestReloadOnRequestAlwaysAnswers(t *testing.T) {
 func TestAChangeBeforeTheWatchBeganIsSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFile(t, "smtpd: {max_message: 1MB}\n")
-		w.write("smtpd: {max_message: 2MB}\n") // and no hint comes
+		w.write("smtpd: {max_message: 2MB}\n") // without a notification
 		w.waitDebounce()
 		w.expect("[smtpd.max_message] []")
 	})

@@ -1,5 +1,6 @@
-// Package housekeeping has the leader's periodic tasks that belong to no service: it deletes expired records, rotates
-// the cluster's secrets and migrates old routes. Package node registers the tasks with delivery.Housekeeper.
+// Package housekeeping has the leader's periodic tasks that belong to no service. The Expire functions and
+// [UsagePruner] delete expired records, [KeyRotator] rotates the cluster's secrets, and [RouteMarker] migrates old
+// routes. Package node registers the tasks with delivery.Housekeeper.
 package housekeeping
 
 import (
@@ -13,7 +14,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// ExpireHistory drops what is older than it is to be kept.
+// ExpireHistory deletes history records that are older than retention.
 func ExpireHistory(ctx context.Context, cl *cluster.Node, retention time.Duration) error {
 	if due, err := cl.History().HasExpired(cl.Now(), retention); err != nil || !due {
 		return err
@@ -27,8 +28,8 @@ func ExpireHistory(ctx context.Context, cl *cluster.Node, retention time.Duratio
 	}
 }
 
-// ExpireLists removes entries about senders and clients that have ended. An idle node writes
-// nothing to its log for it.
+// ExpireLists deletes expired allowlist and blocklist entries. If none has expired, it writes nothing to the Raft
+// log.
 func ExpireLists(ctx context.Context, cl *cluster.Node) error {
 	for {
 		due, err := cl.Lists().HasExpired(cl.Now())
@@ -41,7 +42,7 @@ func ExpireLists(ctx context.Context, cl *cluster.Node) error {
 	}
 }
 
-// ExpireSessions ends sessions that are over.
+// ExpireSessions deletes expired portal sessions.
 func ExpireSessions(ctx context.Context, cl *cluster.Node) error {
 	for {
 		n, err := cl.ExpireSessions(ctx, users.Expire{Limit: users.MaxExpireBatch})

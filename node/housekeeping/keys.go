@@ -18,19 +18,19 @@ type KeyRotator struct {
 	Host    host.Host
 }
 
-// RotateFilterKey is for the summary header of messages.
+// RotateFilterKey rotates the key that signs the filter's summary header, if it is due.
 func (r KeyRotator) RotateFilterKey(ctx context.Context) error {
 	keys, err := r.Cluster.Policy().Keys()
 	return r.rotateIfDue(keys, err, "filter key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, policy.PutKey(c)); return err })
 }
 
-// RotateSRSKey is for the senders of forwarded mail.
+// RotateSRSKey rotates the key that signs the SRS sender addresses of forwarded mail, if it is due.
 func (r KeyRotator) RotateSRSKey(ctx context.Context) error {
 	keys, err := r.Cluster.Relay().Keys()
 	return r.rotateIfDue(keys, err, "forward key", func(c keyring.Put) error { _, err := command.Propose(ctx, r.Cluster, relay.PutKey(c)); return err })
 }
 
-// rotateIfDue puts a new key in front of these if the newest is old.
+// rotateIfDue generates a key and passes it to put if keys is due for rotation. err is the error from reading keys.
 func (r KeyRotator) rotateIfDue(keys []keyring.Key, err error, purpose string, put func(keyring.Put) error) error {
 	prev, due := keyring.NextRotation(keys, r.Cluster.Now())
 	if err != nil || !due {
@@ -41,7 +41,7 @@ func (r KeyRotator) rotateIfDue(keys []keyring.Key, err error, purpose string, p
 	for i := range c.Secret {
 		c.Secret[i] = byte(rng.Uint32())
 	}
-	if err = put(c); mail.KindOf(err) == mail.Conflict { // another leader was there before, or a member does not know such keys yet
+	if err = put(c); mail.KindOf(err) == mail.Conflict { // another leader rotated first, or a member does not support this key yet
 		return nil
 	}
 	return err

@@ -8,15 +8,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// What is kept of customers' outgoing mail is looked at in stretches, and then rests: nothing of it
-// has to go by the hour. No decision goes by what is past its life.
+// Relay records are scanned in batches, with a pause after each full scan. Deletion is not urgent, because no
+// decision depends on an expired record.
 const (
-	maxScanRecords   = 20_000 // rows of a turn
-	maxPruneCommands = 20     // that it may lead to
+	maxScanRecords   = 20_000 // records per batch
+	maxPruneCommands = 20     // commands per call to Prune
 	pruneInterval    = 6 * time.Hour
 )
 
-// UsagePruner deletes it on all nodes when it is past its life. Only the node that keeps house does so.
+// UsagePruner deletes expired usage records and other expired relay records from the replicated state. It runs only
+// on the leader.
 type UsagePruner struct {
 	State   relay.Reader
 	Cluster interface {
@@ -24,11 +25,11 @@ type UsagePruner struct {
 	}
 	Now func() mail.Time
 
-	cursor   []byte // the row at which the last turn ended
+	cursor   []byte // key at which the last batch ended
 	nextScan mail.Time
 }
 
-// Prune is one turn. Where nothing is due, nothing is proposed.
+// Prune continues the scan and deletes the expired records that it finds. It proposes nothing if there are none.
 func (p *UsagePruner) Prune(ctx context.Context) error {
 	now := p.Now()
 	if now < p.nextScan {

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeCluster is a cluster that keeps usage, and counts what it was asked.
+// fakeCluster applies expiry commands to a local store and counts them.
 type fakeCluster struct {
 	*kv.Store
 	now      mail.Time
@@ -36,8 +36,7 @@ func (cl *fakeCluster) ExpireRelay(_ context.Context, c relay.Expire) (n int, er
 	})
 }
 
-// Two years later usage goes, a thousand rows at a time, and a cluster in which nothing is old hears
-// of nothing.
+// Usage records are deleted after two years, 1,000 per command. No command is proposed while none has expired.
 func TestUsageExpiresAfterTwoYears(t *testing.T) {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 8 << 20})
 	if err != nil {

@@ -48,8 +48,7 @@ func (f *accountFlags) addTo(c *cobra.Command) {
 	s.BoolVar(&f.filtered, "filtered", false, "enable the spam filter, which also raises the default quota")
 }
 
-// check finds what the server would refuse as well, so that a typing mistake is
-// one of usage.
+// check validates the flags before the server does, so that a typo is reported as a usage error.
 func (f *accountFlags) check() error {
 	for _, list := range [][]string{f.addresses, f.addAddresses, f.removeAddresses} {
 		for _, s := range list {
@@ -161,7 +160,7 @@ mail, but then prints a warning. To test a route before saving it, use
 				}
 				var result any
 				warning, noEffect := "", ""
-				if filterOnly { // a customer may say this, too
+				if filterOnly { // customers may use this endpoint too
 					var effective wire.FilterInForce
 					effective, err = cl.SetAccountFilter(c.Context(), login, patch.Filter)
 					result, noEffect = effective, effective.NoEffect
@@ -180,7 +179,7 @@ mail, but then prints a warning. To test a route before saving it, use
 					a.Note("warning: %s", output.Sanitize(warning))
 				}
 				warnNoEffect(a, noEffect)
-				if filterOnly || noEffect == "" { // otherwise it covers empty lists too
+				if filterOnly || noEffect == "" { // otherwise noEffect already covers empty lists
 					warnNoRecipientList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.AccountFilter(c.Context(), login) })
 				}
 				if patch.Route != nil {
@@ -201,7 +200,7 @@ mail, but then prints a warning. To test a route before saving it, use
 	return c
 }
 
-// patch holds the flags that were given.
+// patch returns an account patch with the flags that were specified.
 func (f *accountFlags) patch(c *cobra.Command) (wire.AccountPatch, error) {
 	patch := wire.AccountPatch{AddAddresses: f.addAddresses, RemoveAddresses: f.removeAddresses,
 		AddAliases: f.addAliases, RemoveAliases: f.removeAliases}
@@ -250,7 +249,7 @@ func (f *accountFlags) patch(c *cobra.Command) (wire.AccountPatch, error) {
 	return patch, nil
 }
 
-// anyFlagChanged reports whether a flag of the command itself was said.
+// anyFlagChanged reports whether any of the command's own flags was specified.
 func anyFlagChanged(c *cobra.Command) bool {
 	changed := false
 	c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed })
@@ -323,7 +322,7 @@ func accountShow(a *cli.App) *cobra.Command {
 						fmt.Fprintln(a.Out)
 					}
 					err = showAccount(a, &info)
-					if f, ferr := cl.AccountFilter(c.Context(), login); err == nil && mail.KindOf(ferr) != mail.NotFound { // that is a server of an older build
+					if f, ferr := cl.AccountFilter(c.Context(), login); err == nil && mail.KindOf(ferr) != mail.NotFound { // older servers lack this endpoint
 						if err = ferr; err == nil {
 							err = showFilterSettings(a, omitInactiveDefaults(&f))
 						}
@@ -407,7 +406,8 @@ To stop accepting mail without deleting anything, use
 	return c
 }
 
-// parseQuota takes what parseSize does, but asks back what nobody means.
+// parseQuota parses --quota and returns it in bytes, or 0 if s is empty. Values below 10,000 bytes are probably
+// mistakes, so they get the stricter checks of mail.ParseQuota.
 func parseQuota(s string) (int64, error) {
 	n, err := mail.ParseSize(s)
 	if s == "" {

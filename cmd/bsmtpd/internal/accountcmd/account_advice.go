@@ -59,7 +59,7 @@ incomplete, and the exit code is 1.`,
 	return c
 }
 
-const adviceWidth = 76 // of what goes into a mail
+const adviceWidth = 76 // line width suitable for email
 
 func showAdvice(a *cli.App, adv *wire.Advice) {
 	paragraph := func(text, indent string) {
@@ -77,7 +77,7 @@ func showAdvice(a *cli.App, adv *wire.Advice) {
 		for _, sn := range s.Snippets {
 			fmt.Fprintf(a.Out, "\n   %s:\n\n", sn.For)
 			for line := range strings.Lines(sn.Text) {
-				fmt.Fprint(a.Out, "       "+line) // whole: it is copied
+				fmt.Fprint(a.Out, "       "+line) // not wrapped, because it will be copied
 			}
 		}
 	}

@@ -62,7 +62,7 @@ in the portal.`,
 	return c
 }
 
-// auditPageSize are asked for at a time.
+// auditPageSize returns how many audit records to request next. A remaining count of 0 or less means no limit.
 func auditPageSize(remaining int) int {
 	if remaining <= 0 || remaining > 1000 {
 		return 1000

@@ -48,7 +48,7 @@ found.`,
 				return err
 			}
 			address := ""
-			if strings.LastIndexByte(args[0], '@') > 0 { // "@jansen.example" is the domain
+			if strings.LastIndexByte(args[0], '@') > 0 { // "@jansen.example" is a domain, not an address
 				address = args[0]
 			}
 			e, err := cl.ExplainAddress(c.Context(), login, address, locale, !quick, !quick)
@@ -68,7 +68,7 @@ found.`,
 
 const CustomerTextHelp = "also print a nontechnical explanation for the customer, in this language: en or nl"
 
-// resolveAccount finds the account that somebody means: by its login, or by an address or domain of it.
+// resolveAccount returns the account that query identifies by login, address or domain.
 func resolveAccount(ctx context.Context, cl *client.Client, query string) (mail.Login, error) {
 	login, err := cli.ParseLogin(query)
 	if err == nil && !strings.ContainsAny(query, ".@") {
@@ -98,7 +98,8 @@ func resolveAccount(ctx context.Context, cl *client.Client, query string) (mail.
 	return "", cli.Usagef("%s belongs to several accounts: %s", query, strings.Join(logins, ", "))
 }
 
-// removedDomainHint tells of a domain that was here: somebody may have removed it by mistake.
+// removedDomainHint returns a hint for an error message if the domain in query was removed, possibly by mistake.
+// Otherwise it returns "".
 func removedDomainHint(ctx context.Context, cl *client.Client, query string) string {
 	domain, err := mail.ParseDomain(idn.ToASCII(query[strings.LastIndexByte(query, '@')+1:]))
 	if err != nil {
@@ -116,14 +117,14 @@ func removedDomainHint(ctx context.Context, cl *client.Client, query string) str
 	return ""
 }
 
-// verdictLabels are what a verdict looks like at the beginning of a line.
+// verdictLabels maps verdicts to the labels that begin each check's line.
 var verdictLabels = map[wire.Verdict]string{wire.OK: "ok", wire.Warn: "WARN", wire.Bad: "BAD", wire.Skipped: "-"}
 
-// verdictOrder is the order on the screen: what is wrong stands first.
+// verdictOrder is the display order of checks, with failures first.
 var verdictOrder = map[wire.Verdict]int{wire.Bad: 0, wire.Warn: 1, wire.OK: 2, wire.Skipped: 3}
 
-// ShowExplain says each thing once: the checks tell what the queue's and the
-// presence's own numbers would tell again. Those are in -o json.
+// ShowExplain prints an account's diagnosis. It omits the queue and presence figures, which the checks already
+// cover; they are available with -o json.
 func ShowExplain(a *cli.App, e *wire.Explain) error {
 	if a.CSV() {
 		t := a.Table("VERDICT", "CHECK", "FOUND", "ADVICE")
@@ -156,7 +157,7 @@ func ShowExplain(a *cli.App, e *wire.Explain) error {
 	return nil
 }
 
-// formatDestination says where the mail of a domain goes.
+// formatDestination describes where a domain's mail is delivered.
 func formatDestination(d *wire.DomainCheck) string {
 	switch {
 	case d.Kind != "":
@@ -167,7 +168,7 @@ func formatDestination(d *wire.DomainCheck) string {
 	return "delivered to " + idn.Display(output.Sanitize(d.Route))
 }
 
-// summarizeChecks names the checks that are not well.
+// summarizeChecks lists the checks with problems or warnings. If there are none, it returns the server's summary.
 func summarizeChecks(e *wire.Explain, checks []wire.Check) string {
 	var bad, warn []string
 	for _, c := range checks {
@@ -190,7 +191,7 @@ func summarizeChecks(e *wire.Explain, checks []wire.Check) string {
 	return output.Sanitize(e.Summary)
 }
 
-// showChecks writes what was found for each question, and what to do below it.
+// showChecks prints the result of each check, followed by its advice.
 func showChecks(a *cli.App, checks []wire.Check) {
 	width := 0
 	for _, c := range checks {

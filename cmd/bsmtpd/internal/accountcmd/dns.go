@@ -113,7 +113,7 @@ func dnsList(a *cli.App) *cobra.Command {
 	return c
 }
 
-// formatNoticeState say what the customer has heard of a domain.
+// formatNoticeState returns the state of the customer's DNS notification for a domain.
 func formatNoticeState(d *wire.DNSDomain) string {
 	switch {
 	case d.News == "skipped":
@@ -220,7 +220,7 @@ for confirmation.`,
 	})
 }
 
-// dnsNoticeCommand makes c a command about the letters that wait.
+// dnsNoticeCommand completes c as a command that sends or discards the pending DNS notifications.
 func dnsNoticeCommand(a *cli.App, action, outcome string, c *cobra.Command) *cobra.Command {
 	req := wire.DNSDeed{Action: action}
 	c.Use, c.Args = action, cli.ExactArgs()

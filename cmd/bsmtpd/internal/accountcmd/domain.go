@@ -99,7 +99,7 @@ const domainSetExample = `  bsmtpd domain set jansen.example --route new.jansen.
   bsmtpd domain set jansen.example --account devries
   bsmtpd domain set jansen.example --account devries --move-queued`
 
-// domainSetFlags is what "domain set" is told.
+// domainSetFlags holds the flags of "bsmtpd domain set".
 type domainSetFlags struct {
 	account, route string
 	moveQueued     bool
@@ -159,7 +159,7 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 	if err != nil {
 		return err
 	}
-	if filterOnly { // a customer may say this, too
+	if filterOnly { // customers may use this endpoint too
 		effective, err := cl.SetDomainFilter(c.Context(), name, filter)
 		if err != nil {
 			return err
@@ -174,7 +174,7 @@ func setDomain(a *cli.App, c *cobra.Command, arg string, f *domainSetFlags) erro
 			return err
 		}
 	}
-	return setLifetimes(c.Context(), a, cl, name, *lifetimes, f.lifetimes.yes) // last: a domain that changes hands loses them
+	return setLifetimes(c.Context(), a, cl, name, *lifetimes, f.lifetimes.yes) // last, because a change of owner resets the lifetimes
 }
 
 func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, patch wire.DomainPatch, yes bool) error {
@@ -200,7 +200,7 @@ func changeDomain(ctx context.Context, a *cli.App, cl *client.Client, name mail.
 	}
 	defer printWarning(a, result.Warning)
 	defer warnNoEffect(a, result.NoEffect)
-	if result.NoEffect == "" { // otherwise it covers empty lists too
+	if result.NoEffect == "" { // otherwise NoEffect already covers empty lists
 		defer warnNoRecipientList(a, patch.Filter, func() (wire.FilterInForce, error) { return cl.DomainFilter(ctx, name) })
 	}
 	if result.Queued == nil {
@@ -219,7 +219,7 @@ func printWarning(a *cli.App, warning string) {
 	}
 }
 
-// warnUnmovedMail reports a domain's mail that is still queued for its former owner. moved means that
+// warnUnmovedMail reports a domain's mail that is still queued for its former owner. moveQueued means that
 // --move-queued was given.
 func warnUnmovedMail(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, prevOwner mail.Login, moveQueued bool) {
 	remaining, err := cl.Act(ctx, wire.Action{Action: "retry", Filter: &wire.Filter{Domain: string(name), Queue: "account/" + string(prevOwner)}, DryRun: true}, nil)
@@ -295,7 +295,7 @@ func domainShow(a *cli.App) *cobra.Command {
 				return err
 			}
 			f, err := cl.DomainFilter(c.Context(), name)
-			if mail.KindOf(err) == mail.NotFound { // a server of an older build
+			if mail.KindOf(err) == mail.NotFound { // older servers lack this endpoint
 				return nil
 			}
 			if err != nil {

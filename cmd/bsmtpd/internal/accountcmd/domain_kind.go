@@ -19,7 +19,7 @@ const kindsHelp = `There are three kinds of domain:
               forwarded addresses. Other recipients are rejected.
   catch-all   Mail for any address is stored in the account's mailbox.`
 
-// kindFlags say what becomes of a domain's mail.
+// kindFlags holds the flags for a domain's kind and mailbox addresses.
 type kindFlags struct {
 	kind                   string
 	addresses, add, remove []string
@@ -41,21 +41,21 @@ func (f *kindFlags) check() error {
 	return nil
 }
 
-// patch adds what was given.
+// patch adds the specified flags to p.
 func (f *kindFlags) patch(c *cobra.Command, p *wire.DomainPatch) {
 	p.AddAddresses, p.RemoveAddresses = f.add, f.remove
 	if c.Flags().Changed("kind") {
 		p.Kind = &f.kind
 	}
 	if c.Flags().Changed("addresses") {
-		addresses := append([]string{}, f.addresses...) // none is a list, too
+		addresses := append([]string{}, f.addresses...) // an empty list must not be nil
 		p.Addresses = &addresses
 	}
 }
 
 func domainKind(d *wire.Domain) string { return cmp.Or(d.Kind, directory.KindPush.String()) }
 
-// formatMailboxAddresses says which addresses a box takes.
+// formatMailboxAddresses describes the addresses that a mailbox domain accepts.
 func formatMailboxAddresses(d *wire.Domain) string {
 	const implicit = "the login and its aliases, postmaster, abuse and forwarded addresses"
 	if len(d.Addresses) == 0 {

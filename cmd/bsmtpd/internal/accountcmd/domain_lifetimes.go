@@ -21,7 +21,7 @@ not apply to mail that is on hold, suspended, marked as spam, quarantined or in 
 If queued mail is older than a new --max-age, the command shows how much and asks for
 confirmation.`
 
-// lifetimeFlags say how long a domain's mail waits.
+// lifetimeFlags holds the flags for a domain's delay warning and queue lifetime.
 type lifetimeFlags struct {
 	delayAfter, maxAge string
 	yes                bool
@@ -33,7 +33,7 @@ func (f *lifetimeFlags) addTo(c *cobra.Command) {
 	c.Flags().BoolVar(&f.yes, "yes", false, "do not ask before --max-age bounces queued mail or --account destroys keys or mirror copies")
 }
 
-// patch is what was given; nil: nothing.
+// patch returns the specified changes, or nil if there are none.
 func (f *lifetimeFlags) patch(c *cobra.Command) *wire.AgesPatch {
 	var p wire.AgesPatch
 	if c.Flags().Changed("delay-after") {
@@ -48,7 +48,8 @@ func (f *lifetimeFlags) patch(c *cobra.Command) *wire.AgesPatch {
 	return &p
 }
 
-// setLifetimes asks before it returns mail.
+// setLifetimes sets a domain's delay warning and queue lifetime. It requires confirmation if queued mail would
+// bounce.
 func setLifetimes(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, p wire.AgesPatch, yes bool) error {
 	p.DryRun = true
 	preview, err := cl.SetAges(ctx, name, p)

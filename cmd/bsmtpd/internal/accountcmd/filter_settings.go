@@ -15,19 +15,19 @@ import (
 	"bsmtpd/filter/policy"
 )
 
-// attachmentHelp says once what the settings about files have in common.
+// attachmentHelp is the help text common to all attachment flags.
 const attachmentHelp = `
 
 The filter checks attachments for certain file types and macros, even inside archives and
 documents. Each type has a flag, such as --dos-programs, which can be off (accept the
 message), on (quarantine it) or strict (reject it, so the sender is informed).`
 
-// isAttachmentSetting reports whether a setting is about files or macros.
+// isAttachmentSetting reports whether s controls a file type or macros.
 func isAttachmentSetting(s policy.Setting) bool {
 	return s.Group == policy.GroupFiles || s.Group == policy.GroupMacros
 }
 
-// attachmentMode is the value of a flag whose help shows what there is to choose in few letters.
+// attachmentMode is a string flag value whose type name lists the choices, which keeps the help short.
 type attachmentMode string
 
 func (m *attachmentMode) String() string     { return string(*m) }
@@ -50,7 +50,8 @@ func addFilterFlags(c *cobra.Command) {
 	}
 }
 
-// parseFilterFlags are those that were said, and whether nothing else was. Mistakes are of usage.
+// parseFilterFlags returns the filter settings that were specified, and whether they are the command's only flags.
+// Invalid values are usage errors.
 func parseFilterFlags(c *cobra.Command) (filters wire.Filters, filterOnly bool, err error) {
 	settings := policy.AllSettings()
 	filterOnly = true
@@ -77,8 +78,8 @@ func parseFilterFlags(c *cobra.Command) (filters wire.Filters, filterOnly bool, 
 	return filters, filterOnly && len(filters) > 0, err
 }
 
-// warnNoRecipientList warns who has just said that listed addresses alone get mail, and has no list: all do. The setting was
-// changed, so nothing here is an error.
+// warnNoRecipientList warns if filters sets recipients=listed for a domain that has no recipient list, because
+// every address is then accepted. It ignores errors, since the setting has already been changed.
 func warnNoRecipientList(a *cli.App, filters wire.Filters, getEffective func() (wire.FilterInForce, error)) {
 	if filters["recipients"] != policy.Listed {
 		return
@@ -96,8 +97,8 @@ func warnNoEffect(a *cli.App, explanation string) {
 	}
 }
 
-// omitInactiveDefaults leaves out, where the filter is off, what nobody has chosen for the account: the account itself
-// would stand far above the screen.
+// omitInactiveDefaults removes the provider's defaults from f if the filter is off. They would scroll the account's
+// details off the screen.
 func omitInactiveDefaults(f *wire.FilterInForce) *wire.FilterInForce {
 	if !f.Filtered {
 		f.Settings = slices.DeleteFunc(f.Settings, func(s wire.FilterSetting) bool { return s.From == "provider" })
@@ -105,7 +106,7 @@ func omitInactiveDefaults(f *wire.FilterInForce) *wire.FilterInForce {
 	return f
 }
 
-// showFilterSettings tells each setting in force, from whom it is and what it does.
+// showFilterSettings prints each effective filter setting with its source and description.
 func showFilterSettings(a *cli.App, f *wire.FilterInForce) error {
 	switch {
 	case a.CSV():
@@ -124,7 +125,7 @@ func showFilterSettings(a *cli.App, f *wire.FilterInForce) error {
 	t.Width = a.TextWidth()
 	group := ""
 	for _, s := range f.Settings {
-		if s.Group != group { // older servers have none
+		if s.Group != group { // older servers report no groups
 			group = s.Group
 			t.Title("")
 			t.Title(group)

@@ -22,7 +22,7 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// importFormat chooses between csv and jsonl: what was said, else the file's name.
+// importFormat returns "csv" or "jsonl", according to --format or else the file name extension.
 func importFormat(flag, file string) (string, error) {
 	file = strings.ToLower(file)
 	switch {
@@ -106,7 +106,7 @@ use "bsmtpd domain set".
 		upload: (*client.Client).UpdateDomains})
 }
 
-// importSpec is what a file that is imported holds.
+// importSpec describes one kind of import: the name of its records, its help text and its API call.
 type importSpec struct {
 	noun, long, example string
 	upload              func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error)
@@ -208,7 +208,7 @@ func importFile(a *cli.App, c *cobra.Command, spec importSpec, format, name stri
 	return nil
 }
 
-// formatChange says what becomes of one account or domain.
+// formatChange describes an import's changes to one account or domain.
 func formatChange(c wire.Change) string {
 	kind, name, _ := strings.Cut(c.Object, "/")
 	var parts []string
@@ -225,7 +225,7 @@ func formatChange(c wire.Change) string {
 	return kind + " " + name + ": " + strings.Join(parts, ", ")
 }
 
-// formatColumnValue is a column's value as a person reads it.
+// formatColumnValue formats the value of an import column for display.
 func formatColumnValue(column, value string) string {
 	if n, err := strconv.ParseInt(value, 10, 64); column == "quota" && err == nil {
 		return formatQuota(n)
@@ -234,7 +234,7 @@ func formatColumnValue(column, value string) string {
 	case value == "" && column == "inactive":
 		return "no"
 	case value == "" && isFilterSetting(column):
-		return "not set" // so it is as the account or the provider has it
+		return "not set" // inherited from the account or the provider
 	case value == "":
 		return "none"
 	case strings.ContainsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }):
@@ -248,7 +248,7 @@ func isFilterSetting(column string) bool {
 	return err == nil
 }
 
-// fileSize is the size of a file, 0 where it is not known, as of standard input.
+// fileSize returns the size of a file, or 0 if it is unknown, as for standard input.
 func fileSize(a *cli.App, name string) int64 {
 	i, err := a.Host.FS.Stat(name)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// passwordFlags say where a password comes from.
+// passwordFlags holds the flags of "bsmtpd account password".
 type passwordFlags struct {
 	generate, stdin, remove, scram, atrn, show, dryRun bool
 	hash, file                                         string
@@ -91,7 +91,7 @@ marks a plaintext password. If two lines refer to the same account, neither is i
 	return c
 }
 
-// check wants one way to say a password.
+// check rejects conflicting flags and arguments.
 func (f *passwordFlags) check(args []string) error {
 	modes := 0
 	for _, isSet := range []bool{f.generate, f.stdin, f.hash != "", f.remove, f.show, f.file != ""} {
@@ -116,7 +116,8 @@ func (f *passwordFlags) check(args []string) error {
 	return nil
 }
 
-// PrintPassword tells that one is set, and the one that was made up. Alone on its line it can be piped.
+// PrintPassword reports that a password was set. A generated password is printed alone on standard output, so that
+// it can be piped.
 func PrintPassword(a *cli.App, result wire.NewPassword, message string) error {
 	if a.JSON() {
 		return a.PrintJSON(result)

@@ -157,7 +157,7 @@ func showRecipientSummary(a *cli.App, s wire.Recipients) error {
 	return p.Flush()
 }
 
-// prependDomain puts the domain first where addresses are named alone: piet@jansen.example.
+// prependDomain inserts the DOMAIN argument if args starts with a full address, such as piet@jansen.example.
 func prependDomain(args []string) []string {
 	if _, domain, hasDomain := strings.Cut(args[0], "@"); hasDomain {
 		return append([]string{domain}, args...)
@@ -299,7 +299,7 @@ the list is not changed.`,
 			for _, text := range parsed.notes {
 				a.Note("%s: %s", args[1], output.Sanitize(text))
 			}
-			if parsed.rejected > 0 { // the notes name them
+			if parsed.rejected > 0 { // the notes identify the lines
 				err = fmt.Errorf("%s rejected", output.Plural(int64(parsed.rejected), "line"))
 			}
 			if err != nil {

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// This file reads recipients from the exports of directories: CSV and LDIF.
+// This file reads recipients from CSV and LDIF exports of user directories.
 
 var (
 	addressField = regexp.MustCompile(`mail|addres|adres|smtp|recipient|alias`) // names of columns and attributes
@@ -94,7 +94,7 @@ func (p *recipientParser) readTable(text string) {
 	})
 }
 
-// eachTableRow calls do with each row or error, up to the end of the table or a fatal error.
+// eachTableRow calls fn with each row or error, up to the end of the table or a fatal error.
 func eachTableRow(t *textfile.Reader, fn func(line int, cells []string, err error)) {
 	for {
 		line, cells, err := t.Read()
@@ -191,7 +191,7 @@ func unfoldLDIF(text string) iter.Seq2[int, string] {
 
 func (p *recipientParser) addAttribute(line string) error {
 	name, value, ok := strings.Cut(line, ":")
-	name, _, _ = strings.Cut(strings.ToLower(name), ";") // options
+	name, _, _ = strings.Cut(strings.ToLower(name), ";") // strip the attribute options
 	switch {
 	case !ok, name == "changetype" && strings.TrimSpace(value) != "add":
 		return errors.New("the line is not an attribute of an LDIF entry; export entries, not changes")

@@ -21,17 +21,17 @@ const (
 	maxRecipientErrors = 100       // lines that are reported
 )
 
-// recipientParser is what a file says about a domain's recipients.
+// recipientParser collects one domain's recipients from a file, along with any problems.
 type recipientParser struct {
 	domain         mail.Domain
 	addresses      []string
 	otherDomains   int // addresses at other domains
-	noAddress      int // lines that name none
-	firstNoAddress int // of these lines
+	noAddress      int // lines without an address
+	firstNoAddress int // number of the first line without an address
 
-	notes    []string // about ignored text, and refused lines
-	rejected int      // lines
-	err      error    // about the first refused line
+	notes    []string // messages about ignored text and rejected lines
+	rejected int      // number of rejected lines
+	err      error    // error of the first rejected line
 }
 
 // parseRecipients reads a domain's addresses from a list, a Postfix table, a Dovecot passwd-file, LDIF or CSV.
@@ -152,7 +152,7 @@ func (p *recipientParser) addCell(cell string) error {
 func (p *recipientParser) readList(text string) {
 	var lines []textfile.Line
 	hasAddresses := false
-	domains := map[string]bool{string(p.domain): true} // of the keys
+	domains := map[string]bool{string(p.domain): true} // domains that occur in the table's keys
 	for line, err := range textfile.Lines(strings.NewReader(text), maxRecipientLine) {
 		p.reject(0, err)
 		entry := stripComment(line.Text)
@@ -267,7 +267,8 @@ func isListHeading(line string, underlined bool) bool {
 	return !strings.Contains(line, "@") && (underlined || isHeading(strings.Trim(line, `",;`)))
 }
 
-// splitAddressTokens parts a line where no address goes on. An apostrophe can be in one: o'brien@jansen.example.
+// splitAddressTokens splits a line at white space and address delimiters. It keeps apostrophes inside a word, as in
+// o'brien@jansen.example.
 func splitAddressTokens(line string) (words []string) {
 	for _, w := range strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(",;|<>()[]{}\":", r) }) {
 		if w = strings.Trim(textfile.Trim(w), "'"); w != "" {
@@ -277,7 +278,8 @@ func splitAddressTokens(line string) (words []string) {
 	return words
 }
 
-// isTruncated reports a line of a table that was made for a screen: {SMTP:anna@jansen.example, smtp:a...}
+// isTruncated reports whether a line of PowerShell's screen output was truncated or wrapped, as in
+// {SMTP:anna@jansen.example, smtp:a...}.
 func isTruncated(line string) bool {
 	if strings.Count(line, "{") > strings.Count(line, "}") {
 		return true
@@ -286,7 +288,7 @@ func isTruncated(line string) bool {
 	return strings.Contains(line, "@") && (strings.HasSuffix(line, "...") || strings.HasSuffix(line, "…"))
 }
 
-// isHeading reports whether a first line names a column.
+// isHeading reports whether word is a common heading for a column of addresses.
 func isHeading(word string) bool {
 	switch strings.NewReplacer(" ", "", "-", "", "_", "").Replace(strings.ToLower(word)) {
 	case "address", "addresses", "email", "emailaddress", "emailaddresses", "mail", "recipient", "recipients", "primarysmtpaddress", "proxyaddresses",

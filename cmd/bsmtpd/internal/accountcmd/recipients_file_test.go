@@ -23,7 +23,8 @@ func TestRecipientsAreWholeWhateverStandsAroundThem(t *testing.T) {
 	}
 }
 
-// An address that is overlooked gets no mail where only listed ones do, and a heading is nobody.
+// Every address must be found, because recipients=listed would reject mail for a missed one. Headings must not
+// become recipients.
 func TestRecipientsAreReadAsPowerShellShowsThem(t *testing.T) {
 	const table = "\r\nEmailAddresses\r\n--------------\r\n{SMTP:klaas@jansen.example, smtp:k@jansen.example}\r\n{SMTP:joop@jansen.example, X500:/o=x/cn=joop}\r\n"
 	found, err := parseRecipients(strings.NewReader(table), "jansen.example")
@@ -37,7 +38,7 @@ func TestRecipientsAreReadAsPowerShellShowsThem(t *testing.T) {
 	}
 }
 
-// People draw lines in their lists, too. What stands above one is still there.
+// A list may contain separator lines. The entry above one must not be mistaken for a heading.
 func TestSeparatorLineDropsNoRecipient(t *testing.T) {
 	found, err := parseRecipients(strings.NewReader("info\nverkoop\n-----\nanna\n"), "jansen.example")
 	if got := strings.Join(found.addresses, " "); err != nil || got != "info@jansen.example verkoop@jansen.example anna@jansen.example" {
@@ -45,7 +46,7 @@ func TestSeparatorLineDropsNoRecipient(t *testing.T) {
 	}
 }
 
-// Whatever people have in their files: what is found are addresses of the domain.
+// For any input, every address that is returned must be valid and belong to the domain.
 func FuzzRecipients(f *testing.F) {
 	for _, s := range []string{
 		"piet\nklaas@jansen.example\n", "Name;Email\r\nPiet;piet@jansen.example\r\n", "SMTP:a@jansen.example;smtp:b@JANSEN.example.",

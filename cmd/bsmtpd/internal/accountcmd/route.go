@@ -26,11 +26,11 @@ func accountRoute(a *cli.App) *cobra.Command {
 	})
 }
 
-// routeTestTimeout bounds how long a person waits to hear whether a route that was just taken is any good.
+// routeTestTimeout limits how long the user waits for the test of a route that was just saved.
 const routeTestTimeout = 5 * time.Second
 
-// warnIfRouteFails tries a route that an account has now, and warns if it leads to nobody. It refuses nothing: the server may be
-// switched on tomorrow. Programs are spared the wait.
+// warnIfRouteFails tests an account's newly saved route and warns if the test fails. A failure is not an error,
+// because the server may come online later. The test is skipped for JSON output, so that scripts do not wait.
 func warnIfRouteFails(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, route string) {
 	if a.JSON() {
 		return
@@ -41,7 +41,7 @@ func warnIfRouteFails(ctx context.Context, a *cli.App, cl *client.Client, login 
 	switch {
 	case testCtx.Err() != nil && ctx.Err() == nil:
 		a.Note("warning: no response yet from a mail server at %s; to test again: bsmtpd account route %s %s --dry-run", output.Sanitize(route), login, cmp.Or(output.ShellQuote(route), "''"))
-	case err != nil: // the route was taken; that it cannot be tried is not worth a word
+	case err != nil: // the route is saved, and the test is optional
 	case result.Verdict == wire.Bad:
 		for _, c := range result.Checks {
 			if c.Verdict == wire.Bad {
@@ -113,7 +113,7 @@ route, or the account's first fixed IP address.`,
 	return c
 }
 
-// checkRoute finds a mistake in --route before the server does.
+// checkRoute validates --route locally, and returns a usage error if it is invalid.
 func checkRoute(s string) error {
 	if _, err := directory.ParseRoute(s); err != nil {
 		return cli.Usagef("--route: %v", err)

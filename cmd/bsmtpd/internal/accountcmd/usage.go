@@ -113,7 +113,7 @@ func checkMonths(f *wire.UsageFilter) error {
 	return err
 }
 
-// formatMonthRange names the months that a filter chooses.
+// formatMonthRange describes the months that f selects.
 func formatMonthRange(f *wire.UsageFilter) string {
 	to := cmp.Or(f.To, currentMonth().AddDate(0, -1, 0).Format(monthLayout))
 	if from := cmp.Or(f.From, to); from < to {
@@ -122,7 +122,7 @@ func formatMonthRange(f *wire.UsageFilter) string {
 	return max(f.From, to)
 }
 
-// usageWriter writes usage in one of the forms.
+// usageWriter writes usage records in one output format.
 type usageWriter interface {
 	write(*wire.Usage) error
 	flush() error
@@ -167,19 +167,22 @@ func writeUsage(ctx context.Context, a *cli.App, f wire.UsageFilter, w usageWrit
 	return nil
 }
 
+// usageJSON writes one JSON line per account and month.
 type usageJSON struct{ a *cli.App }
 
 func (w usageJSON) write(u *wire.Usage) error { return w.a.PrintJSON(u) }
 func (w usageJSON) flush() error              { return nil }
 
+// usageCSV writes one CSV line per domain and month.
 type usageCSV struct {
 	csv         *textfile.Writer
 	wroteHeader bool
 
-	mirrors bool // programs that read the other columns may count them
+	mirrors bool // add the mirror columns; optional because scripts may rely on the column count
 }
 
-// writeHeader waits for the first answer: a sheet with nothing but a head would say that nobody has sent.
+// writeHeader writes the header row once. It is not called until the server has responded, because a header alone
+// would make a failed export appear to show no usage.
 func (w *usageCSV) writeHeader() error {
 	if w.wroteHeader {
 		return nil
@@ -215,7 +218,7 @@ func (w *usageCSV) write(u *wire.Usage) error {
 
 func (w *usageCSV) flush() error { return errors.Join(w.writeHeader(), w.csv.Flush()) }
 
-// usageDomains has one at least, so that who pays without any mail has a line.
+// usageDomains returns u.Domains or one empty entry, so that a paying account without mail still gets a line.
 func usageDomains(u *wire.Usage) []wire.DomainUsage {
 	if len(u.Domains) == 0 {
 		return []wire.DomainUsage{{}}
@@ -223,7 +226,7 @@ func usageDomains(u *wire.Usage) []wire.DomainUsage {
 	return u.Domains
 }
 
-// usageTable is for people, with the sum of all prices below.
+// usageTable writes usage as a text table, followed by the total price.
 type usageTable struct {
 	a          *cli.App
 	t          *output.Table
@@ -255,7 +258,7 @@ func (w *usageTable) flush() error {
 	return w.t.Flush()
 }
 
-// formatVolume is a size in the units of prices, which are powers of ten; empty for nothing.
+// formatVolume formats a size in decimal units, which prices use. It returns "" for 0.
 func formatVolume(bytes int64) string {
 	switch {
 	case bytes == 0:

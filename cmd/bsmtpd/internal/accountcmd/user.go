@@ -27,6 +27,7 @@ Customers log in with their account password and do not need a user.`,
 		userAdd(a), userSet(a), userList(a), userRemove(a), userSessions(a), userReset2FA(a), userPasskeys(a), userAssign(a))
 }
 
+// userFlags holds the flags of "bsmtpd user add" and "bsmtpd user set".
 type userFlags struct {
 	role, email string
 	stdin       bool

@@ -10,22 +10,23 @@ import (
 	"bsmtpd/host"
 )
 
-// The environment that the commands read.
+// Environment variables that the commands read.
 const (
 	EnvData    = "BSMTPD_DATA"
-	envDataDir = "BSMTPD_NODE_DATA_DIR" // the server's own setting
+	envDataDir = "BSMTPD_NODE_DATA_DIR" // sets node.data_dir for the server
 	envServer  = "BSMTPD_SERVER"
 	EnvToken   = "BSMTPD_TOKEN"
 )
 
-// socketName is where a server listens in its data directory.
+// socketName is the name of the admin socket in the server's data directory.
 const socketName = "admin.sock"
 
-// App is what the commands share: the streams, and the way to the server.
+// App holds what all commands share: the standard streams, the global flags and the settings for reaching the
+// server.
 type App struct {
 	In      io.Reader
 	Out     *bufio.Writer
-	RawOut  io.Writer // what out writes to
+	RawOut  io.Writer // the unbuffered writer behind Out
 	Err     io.Writer
 	Environ []string // "NAME=value"
 	Args    []string // the command line, without the program
@@ -40,18 +41,19 @@ type App struct {
 
 	Host host.Host // files and the network
 
-	asOf *wire.AsOf // with stale: how old the last answer was
+	asOf *wire.AsOf // with --stale, the age of the last response
 
 	Interrupted <-chan struct{} // closed by SIGINT or SIGTERM
 
-	Started bool // a command's own code runs: errors are no longer of usage
+	Started bool // the command's run function has started; earlier errors are usage errors
 }
 
+// NewApp returns an App that uses the given streams and environment, and the real file system and network.
 func NewApp(in io.Reader, out, err io.Writer, environ []string) *App {
 	return &App{In: in, Out: bufio.NewWriterSize(out, 64<<10), RawOut: out, Err: err, Environ: environ, Host: host.System()}
 }
 
-// Getenv is a variable of the environment; empty: it is not set.
+// Getenv returns the value of a variable in a.Environ, or "" if it is not set.
 func (a *App) Getenv(name string) string {
 	for _, v := range slices.Backward(a.Environ) {
 		if value, ok := strings.CutPrefix(v, name+"="); ok {
@@ -61,7 +63,7 @@ func (a *App) Getenv(name string) string {
 	return ""
 }
 
-// Open gives the bytes of a file, or standard input for "-".
+// Open opens the named file, or standard input if name is "-".
 func (a *App) Open(name string) (io.ReadCloser, error) {
 	if name == "-" {
 		return io.NopCloser(a.In), nil

@@ -2,14 +2,14 @@ package cli
 
 import "github.com/spf13/cobra"
 
-// Group is a command that only has others below it.
+// Group returns a command that only contains subcommands.
 func Group(use, short, long string, subcommands ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{Use: use, Short: short, Long: long}
 	c.AddCommand(subcommands...)
 	return c
 }
 
-// ExactArgs checks the number of arguments; names says what they are.
+// ExactArgs requires exactly the named arguments. The names appear in error messages.
 func ExactArgs(names ...string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) < len(names) {
@@ -22,7 +22,7 @@ func ExactArgs(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// OneOrMoreArgs wants one or more arguments of a kind.
+// OneOrMoreArgs requires at least one argument. The name appears in the error message.
 func OneOrMoreArgs(name string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
@@ -32,7 +32,7 @@ func OneOrMoreArgs(name string) cobra.PositionalArgs {
 	}
 }
 
-// OptionalArgs wants the named arguments or fewer.
+// OptionalArgs accepts at most the named arguments.
 func OptionalArgs(names ...string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) > len(names) {
@@ -42,12 +42,13 @@ func OptionalArgs(names ...string) cobra.PositionalArgs {
 	}
 }
 
+// AddDataFlag adds --data to c and its subcommands.
 func (a *App) AddDataFlag(c *cobra.Command) {
 	c.PersistentFlags().StringVar(&a.DataDir, "data", "",
 		"data directory of the local server (default $"+EnvData+" or $"+envDataDir+", then ./data, then the installed server's directory)")
 }
 
-// AddServerFlags are for commands that ask a running server.
+// AddServerFlags adds the flags for connecting to a running server to c and its subcommands.
 func (a *App) AddServerFlags(c *cobra.Command) {
 	f := c.PersistentFlags()
 	f.StringVar(&a.server, "server", "", "API URL to use instead of the local socket (default $"+envServer+")")
@@ -57,6 +58,7 @@ func (a *App) AddServerFlags(c *cobra.Command) {
 	f.BoolVar(&a.plainToken, "plain-token", false, "allow sending the token to a remote host over unencrypted HTTP")
 }
 
+// AddOutputFlag adds --output to c and its subcommands.
 func (a *App) AddOutputFlag(c *cobra.Command) {
 	c.PersistentFlags().StringVarP(&a.Output, "output", "o", "", "output format: table, json (JSON Lines) or csv")
 }

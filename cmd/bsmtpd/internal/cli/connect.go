@@ -26,7 +26,7 @@ const (
 	maxCABytes    = 4 << 20
 )
 
-// Client finds out where the server is; nothing is connected yet.
+// Client returns an API client for the selected server, and applies --stale. It does not connect yet.
 func (a *App) Client() (*client.Client, error) {
 	cl, err := a.Connect()
 	if err == nil && a.stale {
@@ -35,7 +35,7 @@ func (a *App) Client() (*client.Client, error) {
 	return cl, err
 }
 
-// AccountClient reads the login that a command is about, and finds out where the server is.
+// AccountClient parses a login argument and returns it with an API client.
 func (a *App) AccountClient(arg string) (mail.Login, *client.Client, error) {
 	login, err := ParseLogin(arg)
 	if err != nil {
@@ -45,7 +45,7 @@ func (a *App) AccountClient(arg string) (mail.Login, *client.Client, error) {
 	return login, cl, err
 }
 
-// DomainClient is customer for a command about a domain.
+// DomainClient parses a domain argument and returns it with an API client.
 func (a *App) DomainClient(arg string) (mail.Domain, *client.Client, error) {
 	name, err := ParseDomain(arg)
 	if err != nil {
@@ -55,7 +55,7 @@ func (a *App) DomainClient(arg string) (mail.Domain, *client.Client, error) {
 	return name, cl, err
 }
 
-// printStaleness says how old what was read with --stale is.
+// printStaleness reports the age of the data that was read with --stale.
 func (a *App) printStaleness() {
 	switch {
 	case a.asOf == nil:
@@ -68,6 +68,8 @@ func (a *App) printStaleness() {
 	}
 }
 
+// Connect is like Client, but ignores --stale. It uses the server URL if one is set, and the admin socket
+// otherwise.
 func (a *App) Connect() (*client.Client, error) {
 	server := a.serverURL()
 	if server == "" {
@@ -102,11 +104,12 @@ func (a *App) explicitDataDir() string {
 	return cmp.Or(a.DataDir, a.Getenv(EnvData), a.Getenv(envDataDir))
 }
 
-// installDir is the folder of a server that the system starts; its data is below it, or right there, as
-// older instructions had it.
+// installDir is the home directory of a server installed as a system service. The data directory is its
+// subdirectory "data" or, in older installations, installDir itself.
 const installDir = "/var/lib/bsmtpd"
 
-// DefaultDataDir is the data of a server that was started here, or else of the installed one.
+// DefaultDataDir returns ./data if it exists or no server is installed. Otherwise it returns the installed server's
+// data directory.
 func (a *App) DefaultDataDir() string {
 	exists := func(path string) bool { _, err := a.Host.FS.Stat(path); return err == nil }
 	switch {
@@ -122,14 +125,14 @@ func (a *App) serverURL() string {
 	switch {
 	case a.server != "":
 		return a.server
-	case a.DataDir != "": // said on the command line, so it wins over the environment
+	case a.DataDir != "": // --data overrides the environment
 		return ""
 	}
 	return a.Getenv(envServer)
 }
 
-// token reads the bearer token. It is never an argument: everybody on the
-// machine can see those.
+// token returns the bearer token from --token-file or the environment. It is never passed as an argument, because
+// all local users can see those.
 func (a *App) token() (string, error) {
 	if a.tokenFile == "" {
 		return a.Getenv(EnvToken), nil
@@ -162,7 +165,8 @@ func (a *App) ReadTokenLine() (string, error) {
 	return strings.TrimSpace(line), nil
 }
 
-// connectionHint is what to do about an error of the connection, on lines of its own.
+// connectionHint returns advice for a connection or authentication error, starting with a newline. It returns ""
+// for other errors.
 func (a *App) connectionHint(err error) string {
 	server := a.serverURL()
 	var opErr *net.OpError
@@ -183,5 +187,6 @@ func (a *App) connectionHint(err error) string {
 	return ""
 }
 
-// isBrokenPipe errors are those of a reader that went away ("bsmtpd queue list | head").
+// isBrokenPipe reports whether err means that the reader of the output has exited, as in "bsmtpd queue list |
+// head".
 func isBrokenPipe(err error) bool { return errors.Is(err, syscall.EPIPE) }

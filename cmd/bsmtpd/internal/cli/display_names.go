@@ -17,6 +17,7 @@ var (
 	CheckNames = DisplayNames{"intake": "inbound", "returned": "bounced", "refused": "rejected", "double-login": "duplicate-login", "stranger": "unknown-client"}
 )
 
+// Name returns the display name of value, or value itself if it has none.
 func (n DisplayNames) Name(value string) string { return cmp.Or(n[value], value) }
 
 // DisplayName returns the display name of a value, or the value itself for CSV output.
@@ -30,7 +31,7 @@ func (a *App) StateLabel(state string) string {
 	return a.Label(cmp.Or(StateLabels[state], state), state)
 }
 
-// APIState returns the API's name for a term in stateLabels, and any other word unchanged.
+// APIState returns the API's name for a term in StateLabels, and any other word unchanged.
 func APIState(term string) string {
 	for state, label := range StateLabels {
 		if label == term {

@@ -15,19 +15,21 @@ const (
 	exitOK      = 0
 	exitFailed  = 1
 	exitUsage   = 2
-	exitNoMatch = 3 // nothing matched, or there is no such thing
+	exitNoMatch = 3 // nothing matched, or the object does not exist
 
 	ExitCannotStart = 2 // "spool verify": a server will refuse to start
 )
 
-// UsageError is a mistake in how a command was called.
+// UsageError reports invalid flags or arguments.
 type UsageError struct{ text string }
 
+// Error returns the error message.
 func (e *UsageError) Error() string { return e.text }
 
+// Usagef returns a UsageError with a formatted message.
 func Usagef(format string, args ...any) error { return &UsageError{fmt.Sprintf(format, args...)} }
 
-// ErrNoMatch ends a command whose search matched nothing, after it has said so.
+// ErrNoMatch is returned by a command that matched nothing and has already reported that. Finish does not print it.
 var ErrNoMatch = errors.New("nothing matched")
 
 // ExitError is an error that ends the program with a specific exit code.
@@ -36,10 +38,11 @@ type ExitError struct {
 	Err  error
 }
 
+// Error returns the message of the wrapped error.
 func (e *ExitError) Error() string { return e.Err.Error() }
 func (e *ExitError) Unwrap() error { return e.Err }
 
-// exitCode says with which code a command ends.
+// exitCode returns the exit code for a command's error.
 func (a *App) exitCode(err error) int {
 	var usage *UsageError
 	var exitErr *ExitError
@@ -56,8 +59,7 @@ func (a *App) exitCode(err error) int {
 	return exitFailed
 }
 
-// Finish writes what is left, says what went wrong and what to do about it, and
-// gives the exit code.
+// Finish flushes the output, prints err with any advice, and returns the exit code.
 func (a *App) Finish(err error) int {
 	if ferr := a.Out.Flush(); err == nil && ferr != nil && !isBrokenPipe(ferr) {
 		err = fmt.Errorf("write the output: %w", ferr)
@@ -65,7 +67,7 @@ func (a *App) Finish(err error) int {
 	a.printStaleness()
 	if err != nil && !errors.Is(err, ErrNoMatch) {
 		for line := range strings.SplitSeq(err.Error()+a.connectionHint(err), "\n") {
-			if !strings.HasPrefix(line, "bsmtpd ") { // a mistake in the use of a command begins with its name
+			if !strings.HasPrefix(line, "bsmtpd ") { // some usage errors already begin with the command name
 				line = "bsmtpd: " + line
 			}
 			fmt.Fprintln(a.Err, idn.Display(output.Sanitize(line)))

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-// ImportSummary is the last line of an import.
+// ImportSummary returns the summary line that is printed at the end of an import.
 func ImportSummary(noun string, p wire.Progress) string {
 	text := fmt.Sprintf("%s: %d added, %d changed, ", output.Plural(p.Seen, noun), p.Created, p.Done-p.Created-p.Unchanged)
 	if p.Unchanged > 0 {

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// ParseLogin reads a login of the command line; empty stays empty.
+// ParseLogin parses a login argument, and returns a usage error if it is invalid. An empty string is accepted.
 func ParseLogin(s string) (mail.Login, error) {
 	if s == "" {
 		return "", nil
@@ -19,6 +19,8 @@ func ParseLogin(s string) (mail.Login, error) {
 	return l, nil
 }
 
+// ParseDomain parses a domain argument, which may be internationalized. It returns a usage error if the domain is
+// invalid.
 func ParseDomain(s string) (mail.Domain, error) {
 	d, err := mail.ParseDomain(idn.ToASCII(s))
 	if err != nil {
@@ -27,7 +29,8 @@ func ParseDomain(s string) (mail.Domain, error) {
 	return d, nil
 }
 
-// ParseClientAddress reads an address or network, as logs and headers have them: [192.0.2.1] too.
+// ParseClientAddress parses the IP address or network given with --client. It also accepts address literals from
+// logs and headers, such as [192.0.2.1].
 func ParseClientAddress(s string) (string, error) {
 	text := strings.TrimPrefix(strings.Trim(s, "[]"), "IPv6:")
 	if _, err := mail.ParseNetworks([]string{text}); err != nil {
@@ -36,7 +39,7 @@ func ParseClientAddress(s string) (string, error) {
 	return text, nil
 }
 
-// BareAddress takes the address out of a field of a letter: "Anna de Vries" <anna@example.net>.
+// BareAddress extracts the address from a header value such as "Anna de Vries" <anna@example.net>.
 func BareAddress(s string) string {
 	s = strings.TrimSpace(s)
 	if name, address, ok := strings.Cut(s, "<"); ok && name != "" && strings.HasSuffix(address, ">") {

@@ -9,12 +9,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// dateLayouts are the ways to write a day. Those without a year mean the last one.
+// dateLayouts are the accepted date formats. A date without a year means its most recent occurrence.
 var dateLayouts = []string{"2006-01-02", "2006/01/02", "2-1-2006", "2.1.2006", "2 Jan 2006", "Jan 2 2006", "2 Jan", "Jan 2"}
 
-// ParseTime reads a moment of the past by the clock of whoever writes it: an age as 2h, a date, a
-// time, both as they stand in a log or in a letter's header, or a word. end: of a day or minute the
-// end is meant, as in --until yesterday. Empty: the zero time.
+// ParseTime parses a past time, by default in the time zone of now. It accepts an age such as 2h, a date, a time of
+// day, a timestamp from a log or a Date header, or a word such as "yesterday". If roundUp is set, it returns the
+// end of the given day, minute or second, as "--until yesterday" requires. An empty string yields the zero time.
 func ParseTime(flag, s string, now time.Time, roundUp bool) (time.Time, error) {
 	s = strings.TrimSpace(s)
 	if s == "" {
@@ -45,7 +45,7 @@ func ParseTime(flag, s string, now time.Time, roundUp bool) (time.Time, error) {
 		return time.Date(day.Year(), day.Month(), day.Day(), 0, 0, int(clock/time.Second), 0, now.Location())
 	}
 	t := onDay(day)
-	if len(words) == 0 && t.After(now) { // the last time it was so late
+	if len(words) == 0 && t.After(now) { // use the most recent occurrence of this time of day
 		t = onDay(day.AddDate(0, 0, -1))
 	}
 	switch {
@@ -57,7 +57,8 @@ func ParseTime(flag, s string, now time.Time, roundUp bool) (time.Time, error) {
 	return t, nil
 }
 
-// cutTimeOfDay takes the time of day out of words, since midnight, and how long it lasts; 0: there is none.
+// cutTimeOfDay removes the time of day from words. It returns the time since midnight and its precision, which is 0
+// if words has no time of day.
 func cutTimeOfDay(words []string) (rest []string, clock, precision time.Duration) {
 	for i, w := range words {
 		for layout, precision := range map[string]time.Duration{"15:04": time.Minute, "15:04:05": time.Second} {
@@ -69,7 +70,7 @@ func cutTimeOfDay(words []string) (rest []string, clock, precision time.Duration
 	return words, 0, 0
 }
 
-// parseAge reads now, 2h, "2 hours" and "2 hours ago".
+// parseAge parses ages such as "now", "2h", "2 hours" and "2 hours ago".
 func parseAge(words []string) (time.Duration, bool) {
 	n := len(words)
 	if n == 1 && words[0] == "now" {
@@ -87,7 +88,7 @@ func parseAge(words []string) (time.Duration, bool) {
 	return d, err == nil
 }
 
-// parseDate reads a day; none at all is today.
+// parseDate parses a date, a weekday, "today" or "yesterday". Empty input means today.
 func parseDate(words []string, now time.Time) (time.Time, bool) {
 	text := strings.Join(words, " ")
 	switch text {

@@ -14,7 +14,8 @@ import (
 	"bsmtpd/internal/textfile"
 )
 
-// PromptNewPassword reads a new password: twice from a person, who does not see it, or from a pipe.
+// PromptNewPassword prompts twice for a new password without echoing it. If stdin is set, it reads one line from
+// standard input instead.
 func (a *App) PromptNewPassword(label string, stdin bool) (string, error) {
 	if stdin {
 		return ReadPassword(a.In)
@@ -36,7 +37,7 @@ func (a *App) PromptNewPassword(label string, stdin bool) (string, error) {
 	return entries[0], nil
 }
 
-// ReadHidden reads a line that the terminal does not show.
+// ReadHidden prints prompt and reads a line from the terminal with echo disabled.
 func (a *App) ReadHidden(terminal *os.File, prompt string) (string, error) {
 	fd := int(terminal.Fd())
 	saved, err := unix.IoctlGetTermios(fd, unix.TCGETS)
@@ -57,11 +58,12 @@ func (a *App) ReadHidden(terminal *os.File, prompt string) (string, error) {
 	return ReadPassword(oneByteReader{terminal})
 }
 
-// oneByteReader leaves what follows a line to the next who reads.
+// oneByteReader reads one byte at a time, so that buffering consumes no input beyond the current line.
 type oneByteReader struct{ r io.Reader }
 
 func (b oneByteReader) Read(p []byte) (int, error) { return b.r.Read(p[:min(1, len(p))]) }
 
+// ReadPassword reads a password from the first line of in. An empty password is an error.
 func ReadPassword(in io.Reader) (string, error) {
 	line, err := bufio.NewReaderSize(io.LimitReader(in, 4096), 16).ReadString('\n')
 	line = textfile.ToUTF8(strings.TrimRight(line, "\r\n"))

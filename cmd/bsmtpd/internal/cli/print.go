@@ -15,20 +15,23 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// NoMatch tells a person that nothing matched; programs see the exit code.
+// NoMatch prints a message to standard error and returns ErrNoMatch, which scripts detect by the exit code.
 func (a *App) NoMatch(format string, args ...any) error {
 	a.Note(format, args...)
 	return ErrNoMatch
 }
 
-// Note tells something that is not the result.
+// Note flushes standard output and prints a message to standard error. Use it for anything that is not the
+// command's result.
 func (a *App) Note(format string, args ...any) {
 	a.Out.Flush()
 	fmt.Fprintln(a.Err, idn.Display(fmt.Sprintf(format, args...)))
 }
 
+// JSON reports whether -o json is selected.
 func (a *App) JSON() bool { return a.Output == "json" }
 
+// CSV reports whether -o csv is selected.
 func (a *App) CSV() bool { return a.Output == "csv" }
 
 // PrintJSON writes one JSON line.
@@ -38,7 +41,7 @@ func (a *App) PrintJSON(v any) error {
 	return e.Encode(v)
 }
 
-// PrintResult writes the result of a change for people; with -o json it writes v.
+// PrintResult prints the result of a change as a formatted message, or prints v with -o json.
 func (a *App) PrintResult(v any, format string, args ...any) error {
 	if a.JSON() {
 		return a.PrintJSON(v)
@@ -47,7 +50,7 @@ func (a *App) PrintResult(v any, format string, args ...any) error {
 	return err
 }
 
-// TerminalWidth is that of a person's screen in characters; 0: the output is for a file or program.
+// TerminalWidth returns the width of the terminal in columns, or 0 if standard output is not a terminal.
 func (a *App) TerminalWidth() int {
 	f, ok := a.RawOut.(*os.File)
 	if !ok {
@@ -60,7 +63,7 @@ func (a *App) TerminalWidth() int {
 	return int(size.Col)
 }
 
-// TextWidth is where long texts are broken.
+// TextWidth returns the column at which long text is wrapped.
 func (a *App) TextWidth() int {
 	if w := a.TerminalWidth(); w > output.MinTextWidth {
 		return min(w, output.TextWidth)
@@ -68,7 +71,7 @@ func (a *App) TextWidth() int {
 	return output.TextWidth
 }
 
-// Table begins a table that fits the screen.
+// Table returns a table that fits the terminal, or a CSV table with -o csv.
 func (a *App) Table(columns ...string) *output.Table {
 	if a.CSV() {
 		return output.NewCSVTable(a.Out, columns...)
@@ -78,6 +81,7 @@ func (a *App) Table(columns ...string) *output.Table {
 	return t
 }
 
+// Sheet returns a writer for the name and value pairs of one object, in the selected output format.
 func (a *App) Sheet() *output.Sheet {
 	if a.CSV() {
 		return output.NewCSVSheet(a.Out)
@@ -85,13 +89,13 @@ func (a *App) Sheet() *output.Sheet {
 	return output.NewSheet(a.Out, a.TextWidth())
 }
 
-// Meter begins one; what ends the sentence "1200 of 5000 ...".
+// Meter returns a progress meter on standard error. label follows the counts, as in "1200 of 5000 messages".
 func (a *App) Meter(label string) *output.Meter {
 	return output.NewMeter(a.Err, label)
 }
 
-// SafeOut is standard output; on a person's screen a stranger's bytes cannot do
-// more there than be read.
+// SafeOut returns standard output for untrusted data. On a terminal, it filters control characters so that the data
+// cannot inject escape sequences.
 func (a *App) SafeOut() io.Writer {
 	if output.IsTerminal(a.RawOut) {
 		return output.SafeWriter{W: a.Out}
@@ -107,7 +111,7 @@ func (a *App) Label(text, csvName string) string {
 	return text
 }
 
-// Size is for a table's cell: in a spreadsheet it is a number of bytes.
+// Size formats a size for a table cell. CSV output has the number of bytes.
 func (a *App) Size(bytes int64) string {
 	if a.CSV() {
 		return strconv.FormatInt(bytes, 10)
@@ -115,7 +119,7 @@ func (a *App) Size(bytes int64) string {
 	return output.Size(bytes)
 }
 
-// Age is for a table's cell: in a spreadsheet it is a number of seconds.
+// Age formats the time since t for a table cell. CSV output has the number of seconds.
 func (a *App) Age(now, t time.Time) string {
 	if a.CSV() && !t.IsZero() {
 		return strconv.FormatInt(int64(max(0, now.Sub(t))/time.Second), 10)
@@ -123,7 +127,7 @@ func (a *App) Age(now, t time.Time) string {
 	return output.Age(now, t)
 }
 
-// Until is for a table's cell: in a spreadsheet it is a moment.
+// Until formats the time remaining until t for a table cell. CSV output has the timestamp.
 func (a *App) Until(now, t time.Time) string {
 	if a.CSV() {
 		return output.Timestamp(t)
@@ -131,7 +135,7 @@ func (a *App) Until(now, t time.Time) string {
 	return output.TimeLeft(now, t)
 }
 
-// Ago is likewise how long ago something was.
+// Ago formats the time since t, followed by "ago", for a table cell. CSV output has the timestamp.
 func (a *App) Ago(now, t time.Time) string {
 	if a.CSV() {
 		return output.Timestamp(t)
@@ -139,7 +143,8 @@ func (a *App) Ago(now, t time.Time) string {
 	return output.Age(now, t) + " ago"
 }
 
-// Recipients are all of them in a spreadsheet, where somebody looks for each.
+// Recipients formats an abbreviated list of addresses for a table cell. CSV output has all of them, so that each
+// can be searched for.
 func (a *App) Recipients(addresses []string) string {
 	if a.CSV() {
 		return strings.Join(addresses, " ")
@@ -147,7 +152,7 @@ func (a *App) Recipients(addresses []string) string {
 	return output.AbbreviateList(addresses)
 }
 
-// OptionalSize is empty where an attempt was refused before its message came.
+// OptionalSize is like Size, but returns "" for 0, as for an attempt that was rejected before DATA.
 func (a *App) OptionalSize(bytes int64) string {
 	if bytes == 0 {
 		return ""

@@ -2,7 +2,7 @@ package cli
 
 import "runtime/debug"
 
-// Version is what the build knows of itself.
+// Version returns the module version from the build information, or the VCS revision for a development build.
 func Version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

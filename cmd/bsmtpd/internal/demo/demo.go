@@ -56,7 +56,7 @@ and credentials, and runs until you press Ctrl-C.`,
 	return c
 }
 
-// demo is the state of one demo.
+// demo holds the state of one run of the demo.
 type demo struct {
 	*cli.App
 	run         RunFunc
@@ -66,7 +66,7 @@ type demo struct {
 	server      customerServer
 }
 
-// walkthroughTimeout ends a demo that hangs.
+// walkthroughTimeout aborts a walkthrough that hangs.
 const walkthroughTimeout = 2 * time.Minute
 
 func runWalkthrough(ctx context.Context, a *cli.App, run RunFunc) (err error) {
@@ -92,7 +92,7 @@ func runWalkthrough(ctx context.Context, a *cli.App, run RunFunc) (err error) {
 	return stop()
 }
 
-// start runs a node on free ports of loopback and waits until it is ready.
+// start starts a node on free loopback ports and returns a function that stops it.
 func (d *demo) start() (stop func() error, err error) {
 	conf := config.Default()
 	conf.Node.DataDir = d.dir
@@ -114,13 +114,13 @@ func (d *demo) start() (stop func() error, err error) {
 	return func() error { cancel(); return <-done }, d.server.reservePort(d.Host.Rand("demo"))
 }
 
-// narrate writes a sentence of the story.
+// narrate prints a line of commentary between the steps of the demo.
 func (d *demo) narrate(format string, args ...any) {
 	d.Out.Flush()
 	fmt.Fprintf(d.Out, "\n# "+format+"\n", args...)
 }
 
-// runCommand runs one of our own commands and shows it as a person would type it.
+// runCommand prints a bsmtpd command line, runs it and prints its output.
 func (d *demo) runCommand(args ...string) error {
 	fmt.Fprintf(d.Out, "$ bsmtpd %s\n", strings.Join(args, " "))
 	d.Out.Flush()
@@ -246,7 +246,7 @@ func (d *demo) showPartialAcceptance() error {
 	return d.runCommand("account", "explain", "jansen", "--quick")
 }
 
-// sendRADIUSStart sends an accounting Start as an access server does.
+// sendRADIUSStart sends a RADIUS accounting Start, as an access server would.
 func (d *demo) sendRADIUSStart(session string) error {
 	p := radius.New(radius.CodeAccountingRequest, []byte("testing123"))
 	for _, err := range []error{
@@ -271,14 +271,14 @@ func (d *demo) sendRADIUSStart(session string) error {
 	return nil
 }
 
-// queueStatus is what the demo looks for in a queue.
+// queueStatus holds the queue properties that the demo waits for.
 type queueStatus struct {
 	messages int64
 	failing  bool
 	active   bool
 }
 
-// queueStatus asks the server about an account's queue.
+// queueStatus fetches the status of an account's queue, and reports whether the queue exists.
 func (d *demo) queueStatus(login string) (queueStatus, bool, error) {
 	a := cli.NewApp(nil, io.Discard, io.Discard, nil)
 	a.DataDir = d.dir
@@ -294,7 +294,7 @@ func (d *demo) queueStatus(login string) (queueStatus, bool, error) {
 	return queueStatus{q.Messages, q.Failing, q.Active != ""}, err == nil, err
 }
 
-// waitFor asks again until it is so, or the demo's time is over.
+// waitFor polls cond until it returns true or an error, or the demo times out.
 func (d *demo) waitFor(cond func() (bool, error)) error {
 	for {
 		ok, err := cond()

@@ -14,8 +14,8 @@ import (
 	"github.com/emersion/go-smtp"
 )
 
-// htmlMessageTemplate has what webmail can show: a layout, a picture of its own and a file. To fill in are the
-// recipient, the date and the picture.
+// htmlMessageTemplate demonstrates webmail with an HTML body, an inline image and an attachment. Its arguments are
+// the recipient, the date and the base64-encoded image.
 const htmlMessageTemplate = `From: "Anna Smit" <anna@dakwerk.example>
 To: <%s>
 Cc: "Pieter de Wit" <pieter@dewit.example>
@@ -50,7 +50,7 @@ maandag,steiger
 --all--
 `
 
-// fillMailboxes brings mail that is kept for customers, and that they read on their pages.
+// fillMailboxes sends sample mail to customers' mailboxes, for viewing in webmail.
 func (p *sampleProvider) fillMailboxes() error {
 	logo := image.NewRGBA(image.Rect(0, 0, 120, 24))
 	draw.Draw(logo, logo.Rect, image.NewUniform(color.RGBA{0xb4, 0x53, 0x1f, 0xff}), image.Point{}, draw.Src)

@@ -20,7 +20,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// sampleProvider is the provider's customers and their mail.
+// sampleProvider is a demo node with sample customers and mail.
 type sampleProvider struct {
 	*demo
 	clock   fastClock
@@ -39,7 +39,7 @@ type sampleCustomer struct {
 	online                 bool
 	filtered               bool
 	quota                  int64
-	mailPercent            int // how many of a hundred messages are his
+	mailPercent            int // the customer's percentage of all messages
 }
 
 var sampleCustomers = []sampleCustomer{
@@ -55,10 +55,11 @@ var sampleCustomers = []sampleCustomer{
 	{"dekker", "Notaris Dekker", "nl", "good", true, true, 1 << 30, 7},
 }
 
-// mirrorPassword opens the copies of jansen.example.
+// mirrorPassword unlocks the mirror of jansen.example.
 const mirrorPassword = "the demo has no secrets"
 
-// createAccounts makes the customers, and what the provider has decided about some of them.
+// createAccounts creates the sample customers with their domains and login events, and adds a mirror, a relay
+// server and a blocklist entry.
 func (p *sampleProvider) createAccounts() error {
 	p.rng = p.Host.Rand("demo town")
 	for i, customer := range sampleCustomers {
@@ -96,7 +97,7 @@ func (p *sampleProvider) createAccounts() error {
 	return err
 }
 
-// simulateDay lets a day pass, with more mail at ten in the morning than at four.
+// simulateDay generates a day of mail on the fast clock, with a peak in the late morning.
 func (p *sampleProvider) simulateDay() error {
 	const interval = 10 * time.Minute
 	tick := func() error { _, err := p.client.Status(p.ctx); return err }
@@ -119,7 +120,8 @@ func (p *sampleProvider) simulateDay() error {
 	return p.clock.advance(historySpan, tick)
 }
 
-// waitForDelivery waits until the letters are where they can go: whose server takes them has them at once.
+// waitForDelivery waits briefly until the queues of customers with a working server are empty, so that their mail
+// is delivered before the clock advances.
 func (p *sampleProvider) waitForDelivery() error {
 	for range 40 {
 		pending := false
@@ -136,12 +138,12 @@ func (p *sampleProvider) waitForDelivery() error {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	return nil // some servers are slow
+	return nil // a slow delivery is not an error
 }
 
 func abs(x float64) float64 { return max(x, -x) }
 
-// simulateOperator is what operators did.
+// simulateOperator performs some typical operator actions, and then fills the mailboxes.
 func (p *sampleProvider) simulateOperator() error {
 	if err := p.client.HoldQueue(p.ctx, "account/linde", wire.QueueHold{Reason: "server migration tonight; Mr. Smit will call"}); err != nil {
 		return err
@@ -155,10 +157,10 @@ func (p *sampleProvider) simulateOperator() error {
 	return p.fillMailboxes()
 }
 
-// letter is one that the world, or a customer, writes.
+// sampleMessage is a message that the demo sends to its customers.
 type sampleMessage struct {
 	name, from, subject, body string
-	attachment                string // a name; empty: none
+	attachment                string // file name; empty if there is no attachment
 }
 
 var hamMessages = []sampleMessage{
@@ -178,7 +180,7 @@ var spamMessages = []sampleMessage{
 	{"Scanner", "printer@kantoor.example", "Scan van uw printer", "Zie bijlage.", "scan_0012.scr"},
 }
 
-// sendRandomMessages sends some, in one conversation.
+// sendRandomMessages sends n sample messages in one SMTP session.
 func (p *sampleProvider) sendRandomMessages(n int) error {
 	conn, err := p.dial()
 	if err != nil {
@@ -205,10 +207,10 @@ func (p *sampleProvider) randomRecipient() string {
 			return []string{"info", "kees", "administratie"}[p.rng.IntN(3)] + "@" + customer.login + ".example"
 		}
 	}
-	return "niemand@elders.example" // of whom the server knows nothing
+	return "niemand@elders.example" // an unknown domain
 }
 
-// sendSample sends one letter; a refusal is a part of the story.
+// sendSample sends one message. It ignores SMTP rejections, which are part of the demo.
 func (p *sampleProvider) sendSample(c *smtp.Client, msg sampleMessage, to string) error {
 	if err := c.Mail(msg.from, nil); err != nil {
 		return ignoreSMTPError(err)
@@ -251,15 +253,16 @@ func ignoreSMTPError(err error) error {
 	return err
 }
 
-// peerServers are the mail servers around the provider: customers' and the world's.
+// peerServers are the fake mail servers that the demo node delivers to: the customers' servers and a smarthost.
 type peerServers struct {
 	good, busy, strict, smarthost peerServer
-	closedPort                    net.Conn // has an address at which nobody listens, and nobody else can
+	closedPort                    net.Conn // its local address reserves a port that refuses connections
 }
 
+// peerServer is a fake SMTP server that discards the mail it accepts.
 type peerServer struct {
 	addr    string
-	rcptErr *smtp.SMTPError // to each recipient; nil: it takes all
+	rcptErr *smtp.SMTPError // reply to every RCPT; nil accepts all recipients
 	srv     *smtp.Server
 }
 
@@ -304,6 +307,7 @@ func (s *peerServers) close() {
 	}
 }
 
+// peerSession is an SMTP session of a peerServer.
 type peerSession struct{ rcptErr *smtp.SMTPError }
 
 var _ smtp.Session = peerSession{}
@@ -324,12 +328,12 @@ func (s peerSession) Data(r io.Reader) error {
 	return err
 }
 
-// fakeDNS answers for the town alone, so the demo asks nobody.
+// fakeDNS has fixed answers for the sample domains, so that the demo makes no real DNS queries.
 type fakeDNS struct{}
 
 var _ host.DNS = fakeDNS{}
 
-// MX implements host.DNS: all domains point to the provider but one, whose owner forgot it.
+// MX implements host.DNS. All domains point to the provider, except one whose primary MX was never updated.
 func (fakeDNS) MX(_ context.Context, domain string) ([]*net.MX, bool, error) {
 	if strings.TrimSuffix(domain, ".") == "jansen-installatie.example" {
 		return []*net.MX{{Host: "mail.oudeprovider.example.", Pref: 10}, {Host: "mx2.lijnwerk.example.", Pref: 20}}, false, nil
@@ -345,7 +349,7 @@ func (fakeDNS) Addrs(_ context.Context, name string) ([]netip.Addr, bool, error)
 	return nil, false, host.NotFoundError(name, host.ErrNoName)
 }
 
-// Resolvers implements host.MultiResolver: the town's two resolvers always agree.
+// Resolvers implements host.MultiResolver with two resolvers that always agree.
 func (d fakeDNS) Resolvers() []host.Resolver {
 	return []host.Resolver{{Address: "ns1", DNS: d}, {Address: "ns2", DNS: d}}
 }

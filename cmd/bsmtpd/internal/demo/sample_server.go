@@ -19,14 +19,16 @@ import (
 	"bsmtpd/node/config"
 )
 
-// The demo that stays: a provider with customers, a day of their mail, and the pages to look at it.
+// This file implements "bsmtpd demo --keep": a server with sample customers, a day of mail and the portal.
 
-// defaultPortalAddr are where the pages of the demo stand, if nobody says otherwise.
+// defaultPortalAddr is the default of --portal.
 const defaultPortalAddr = "127.0.0.1:8026"
 
-// fastClock lets a day pass in seconds. The node believes a clock that leaps by less than a minute, so
-// it goes in steps, and the node looks at it after each. What the system's clock is set to meanwhile does
-// not count: added to a step, it would be too much, and the node would stay in the past.
+// fastClock simulates a day in a few seconds. The node trusts only clock jumps of less than a minute, so the clock
+// advances in steps, and the node must read it after each one.
+//
+// While it lags, the clock ignores changes to the system time. Added to a step, such a change could exceed the
+// limit and leave the node in the past.
 type fastClock struct {
 	start time.Time
 	lag   atomic.Int64
@@ -45,7 +47,8 @@ func (c *fastClock) now() time.Time {
 	return c.start.Round(0).Add(time.Since(c.start) - lag)
 }
 
-// advance lets time go by; look makes the node look at the clock. It stops at the present.
+// advance moves the clock forward by d, but not beyond the present. After each step it calls tick, which must make
+// the node read the clock.
 func (c *fastClock) advance(d time.Duration, tick func() error) error {
 	for ; d > 0 && c.lag.Load() > 0; d -= clockStep {
 		c.lag.Store(max(0, c.lag.Load()-int64(min(d, clockStep))))
@@ -56,7 +59,7 @@ func (c *fastClock) advance(d time.Duration, tick func() error) error {
 	return nil
 }
 
-// runWithSampleData fills a server and leaves it running until ctx ends.
+// runWithSampleData starts a server, loads the sample data and runs until ctx is canceled.
 func runWithSampleData(ctx context.Context, a *cli.App, run RunFunc, address string) error {
 	dir, err := os.MkdirTemp("", "bsmtpd-demo-")
 	if err != nil {
@@ -107,18 +110,18 @@ func (p *sampleProvider) open(address string) error {
 	conf.SMTPD.Postmaster = "postmaster@lijnwerk.example"
 	conf.Login.Radius.Listen, conf.API.Address = "127.0.0.1:0", address
 	conf.API.MXHosts = []string{"mx1.lijnwerk.example", "mx2.lijnwerk.example"}
-	conf.DNSWatch.ScanInterval, conf.DNSWatch.RecheckInterval = 10*time.Minute, 4*time.Second // its page has something to show at once
+	conf.DNSWatch.ScanInterval, conf.DNSWatch.RecheckInterval = 10*time.Minute, 4*time.Second // fills the DNS monitoring page quickly
 	conf.Delivery.Smarthost = p.servers.smarthost.addr
 	conf.Filter.Defaults = []string{"spam=quarantine", "recipients=off", "greylist=off"}
 	conf.Delivery.SourceAddresses = []string{"127.0.0.1"}
-	conf.Spool.SweepInterval = historySpan // its day is over before a node looks whether a sweep is due
+	conf.Spool.SweepInterval = historySpan // the simulated day ends before the node checks whether a sweep is due
 	conf.Portal.Offers = slices.Grow(conf.Portal.Offers, 2)[:2]
 	storage, sending := &conf.Portal.Offers[0], &conf.Portal.Offers[1]
 	storage.Name, storage.NameNL, storage.Price, storage.PriceNL, storage.Quota = "5 GiB of storage", "5 GiB opslag", "€2.50 per month", "€ 2,50 per maand", 5<<30
 	sending.Name, sending.NameNL, sending.Price, sending.PriceNL, sending.Plan = "Higher sending limit", "Hogere verzendlimiet", "€5.00 per month", "€ 5,00 per maand", "paid"
 	conf.Portal.Name = "Lijnwerk mail"
 	if !strings.HasSuffix(address, ":0") {
-		conf.Portal.URL = "http://" + address // letters lead to the pages
+		conf.Portal.URL = "http://" + address // for links in notices
 	}
 	conf.Portal.Help, conf.Portal.HelpNL = "Questions? Call 020 555 01 40.", "Vragen? Bel 020 555 01 40."
 	h := p.Host
@@ -148,14 +151,14 @@ func (p *sampleProvider) close() {
 	}
 }
 
-// credential is somebody who can log in.
+// credential is a portal login that the demo prints.
 type credential struct {
 	Role     string `json:"role"`
 	Name     string `json:"name"`
 	Password string `json:"password"`
 }
 
-// printCredentials makes the passwords, and says where to go.
+// printCredentials creates the portal users and passwords, and prints them with the portal URL.
 func (p *sampleProvider) printCredentials() error {
 	var credentials []credential
 	for _, user := range []struct{ name, role string }{{"marloes", "operator"}, {"anna", "helpdesk"}, {"netwerkhulp", "partner"}} {

@@ -14,18 +14,18 @@ import (
 	"github.com/emersion/go-smtp"
 )
 
-// customerServer is the mail server behind Jansen's line. It keeps its port while
-// it is down: nobody else gets it, and connections are refused.
+// customerServer is Jansen's mail server in the walkthrough. Its address stays the same while it is stopped, and
+// connections are then refused.
 type customerServer struct {
 	addr     string
-	subjects chan string // subjects, in the order in which they came
+	subjects chan string // subjects of received messages, in order
 
 	mu  sync.Mutex
 	srv *smtp.Server
 }
 
-// reservePort chooses the port, below those that the system gives to clients (and above those of
-// the tests: test/harness): nobody may take it while the server is down.
+// reservePort picks a free port below the ephemeral range and above the range of test/harness, so that the port
+// stays unused while the server is stopped.
 func (c *customerServer) reservePort(rng *rand.Rand) error {
 	c.subjects = make(chan string, 100)
 	var err error
@@ -58,6 +58,7 @@ func (c *customerServer) stop() {
 	c.srv.Close()
 }
 
+// customerSession is an SMTP session of a customerServer.
 type customerSession struct{ c *customerServer }
 
 var _ smtp.Session = customerSession{}
@@ -79,7 +80,7 @@ func (s customerSession) Data(r io.Reader) error {
 	return nil
 }
 
-// send hands a message to the demo's server over SMTP and shows what it said.
+// send sends a message to the demo node over SMTP, and prints and returns the final reply.
 func (d *demo) send(from, subject string, size int, to ...string) (string, error) {
 	conn, err := d.dial()
 	if err != nil {
