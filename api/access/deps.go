@@ -18,5 +18,5 @@ type Node interface {
 	Directory() directory.Reader
 	Relay() relay.Reader
 	Settings() (spool.Settings, directory.Limits)
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

@@ -44,9 +44,9 @@ var eventKinds = map[string]directory.EventKind{"": directory.EventStart, "start
 
 var duplicateLoginNames = map[directory.DuplicateLogin]string{directory.DuplicateLoginSession: "session", directory.DuplicateLoginAddress: "address"}
 
-// sendLogin answers an event that can never be recorded with 422, so that programs find
-// their mistakes. FreeRADIUS made none when somebody typed a wrong name: it would send the
-// event again for ever, with all others behind it.
+// sendLogin records a login event. An invalid event gets 422, so that bugs in clients are noticed. FreeRADIUS
+// instead gets a successful "unknown login" result: the cause there is usually a mistyped username, and FreeRADIUS
+// would retry a failed event forever and block all later ones.
 func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
 	FreeRADIUS string `header:"X-FreeRADIUS-Section" doc:"set by FreeRADIUS; if present, an invalid login is reported as unknown instead of failing with 422"`
 	Body       wire.LoginEvent
@@ -75,7 +75,7 @@ func (h *LoginHandler) sendLogin(ctx context.Context, in *struct {
 	return nil, err
 }
 
-// eventFromWire reads and checks an event; the error is mail.Invalid.
+// eventFromWire parses and validates a login event. Errors are mail.Invalid.
 func eventFromWire(w *wire.LoginEvent, source string) (directory.Event, error) {
 	ev := directory.Event{Kind: eventKinds[w.Event], NAS: w.NAS, Session: w.Session, Source: source}
 	var err error
@@ -109,24 +109,26 @@ func (h *LoginHandler) recordLogin(ctx context.Context, ev directory.Event, w *w
 	}
 	h.Log.Log(ctx, level, "login", "event", cmp.Or(w.Event, "start"), "outcome", result.Outcome(), "login", login, "source", ev.Source,
 		"from", endpoint.CallerOf(ctx).Name, "address", w.Address, "queued", result.Queued, "double", duplicate)
-	// An unknown login is no error of the caller: an access server that got one
-	// would send the event again for ever, and later events would wait behind it.
+	// An unknown login is not an error. A NAS that received an error would retry the event forever and block later
+	// events.
 	out := wire.LoginResult{Login: login, Unknown: result.Unknown, Online: result.Online, Duplicate: result.Duplicate,
 		Triggered: result.TriggersPush && !result.Debounced && result.Queued > 0, Debounced: result.Debounced, Double: duplicate, Queued: result.Queued}
-	if !result.TriggersPush && !result.Unknown { // such an event does not come to the queue
+	if !result.TriggersPush && !result.Unknown { // the command did not read the queue, so Queued is not set
 		if q, _, err := h.Node.Spool().Queue(spool.AccountQueue(login)); err == nil {
 			out.Queued = q.Messages
 		}
 	}
 	if out.Triggered {
 		if out.Busy, out.Held, err = h.Summarizer.PushStatus(spool.AccountQueue(login), requestedAt); err != nil {
-			h.Log.Error("cannot read the delivery status after a login event", "login", login, "error", err) // the event was recorded, and must not come again
+			// not returned: the event was recorded and must not be retried
+			h.Log.Error("cannot read the delivery status after a login event", "login", login, "error", err)
 		}
 		out.Triggered = !out.Held
 	}
 	return &endpoint.Response[wire.LoginResult]{Body: out}, nil
 }
 
+// PresenceToWire converts an account's online status and sessions to their API form.
 func PresenceToWire(p *directory.Presence) wire.Presence {
 	_, timedOut := p.TimedOutSession()
 	out := wire.Presence{Login: p.Login, Missed: timedOut, Online: p.Online, Since: p.Since.Std(), Last: p.LastEvent.Std(), Sessions: []wire.Session{},
@@ -161,7 +163,8 @@ func (h *LoginHandler) listLogins(ctx context.Context, in *struct {
 	return endpoint.List(h.Streams, seq, in.Limit, func(p directory.Presence) any { return PresenceToWire(&p) }), nil
 }
 
-// visiblePresences gives those after a login that a caller sees.
+// visiblePresences yields the online status of the accounts that the caller may see, starting after the given
+// login.
 func (h *LoginHandler) visiblePresences(c endpoint.Caller, after mail.Login, errp *error) iter.Seq[directory.Presence] {
 	dir := h.Node.Directory()
 	now, lifetime := endpoint.SessionClock(h.Node)

@@ -17,15 +17,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// Enforcer looks after port 25 and open relays; account/port25/enforcer does. Errors are *mail.Error.
+// Enforcer manages port 25 blocks and open relay tests. Package account/port25/enforcer implements it. Errors are
+// *mail.Error.
 type Enforcer interface {
 	Reader() port25.Reader
 	Propose(context.Context, port25.Command) (port25.Result, error)
-	// CheckTestable says why an address is not tested, whoever's it is; nil: it is.
+	// CheckTestable returns an error if the configuration does not allow an open relay test of an address. It does
+	// not check who owns the address.
 	CheckTestable(netip.Addr) error
-	// FilterName is the Filter-Id of a line that is blocked.
+	// FilterName returns the RADIUS Filter-Id for a blocked line.
 	FilterName() string
-	// Disconnect has an access server end a session; was false: it did not have it any more.
+	// Disconnect asks the NAS to end a session. wasOnline is false if the NAS no longer had that session.
 	Disconnect(ctx context.Context, login mail.Login, s *directory.Session, reason, by string) (wasOnline bool, err error)
 }
 
@@ -58,7 +60,7 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("POST", path+"/disconnect", tag, "disconnect", "Ask the NAS to disconnect a session", endpoint.ScopeHelpdesk), h.disconnect)
 }
 
-// CasePath names a case of an account.
+// CasePath holds the path parameters that identify an abuse case.
 type CasePath struct {
 	endpoint.LoginPath
 	Case int `path:"case" doc:"case number"`
@@ -72,7 +74,7 @@ func (h *Handler) lookupRecord(name string) (*port25.Record, error) {
 	return h.Enforcer.Reader().Record(login)
 }
 
-// parseLoginAndAddr reads the account and the address of a call.
+// parseLoginAndAddr parses the login and the IP address of a request.
 func parseLoginAndAddr(name, address string) (mail.Login, netip.Addr, error) {
 	login, err := endpoint.ParseLogin(name)
 	if err != nil {
@@ -197,7 +199,7 @@ func (h *Handler) addComplaint(ctx context.Context, in *struct {
 	if !isText(c.Text) {
 		return nil, mail.Fail(mail.Invalid, "complaint: not a text file; save the message with its headers as .eml or .txt")
 	}
-	if len(c.Text) > port25.MaxComplaintBytes { // the headers come first, and nothing shall keep the block back
+	if len(c.Text) > port25.MaxComplaintBytes { // truncate rather than delay the block; the headers come first
 		const truncationMark = wire.ComplaintCut
 		c.Text = strings.ToValidUTF8(c.Text[:port25.MaxComplaintBytes-len(truncationMark)], "") + truncationMark
 	}
@@ -208,7 +210,8 @@ func (h *Handler) addComplaint(ctx context.Context, in *struct {
 	return h.getCase(ctx, &CasePath{in.LoginPath, result.Case})
 }
 
-// isText allows a few control characters, for spam has them; of pictures and archives they are a tenth.
+// isText reports whether s appears to be text. It allows about 2% control characters, because spam contains some.
+// Images and archives contain about 10%.
 func isText(s string) bool {
 	const bytesPerControl = 50
 	controls := 0
@@ -263,7 +266,8 @@ func (h *Handler) closeCase(ctx context.Context, in *struct {
 	return h.propose(ctx, port25.CloseCase{Login: login, Case: in.Case, Reason: in.Body.Reason, Force: in.Body.Anyway, By: endpoint.CallerOf(ctx).Name})
 }
 
-// onlineSessionsWithID are those of an account that an access server can be asked about.
+// onlineSessionsWithID returns an account's online sessions that have a session ID, which is needed to refer to
+// them in a request to the NAS.
 func (h *Handler) onlineSessionsWithID(login mail.Login) ([]directory.Session, error) {
 	now, lifetime := endpoint.SessionClock(h.Node)
 	p, err := h.Node.Directory().Presence(login, now, lifetime)
@@ -294,7 +298,8 @@ func (h *Handler) disconnect(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.Disconnected]{Body: wire.Disconnected{NAS: sessions[0].NAS, Session: sessions[0].ID, Was: wasOnline}}, err
 }
 
-// getPacketFilter knows no errors about the name: who dials in need not have an account here.
+// getPacketFilter returns the packet filter for a connecting subscriber, if one applies. An invalid or unknown
+// login is not an error, because a subscriber need not have an account on this server.
 func (h *Handler) getPacketFilter(_ context.Context, in *struct {
 	Login string `query:"login" doc:"login without the realm"`
 }) (*endpoint.Response[wire.LineFilter], error) {

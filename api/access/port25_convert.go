@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Dossiers as the wire has them.
+// This file converts port 25 records to their API form.
 
 func (h *Handler) recordToWire(rec *port25.Record) wire.Access {
 	now := h.Node.Now()
@@ -26,7 +26,7 @@ func (h *Handler) recordToWire(rec *port25.Record) wire.Access {
 	for _, c := range slices.Backward(rec.Cases) {
 		out.Cases = append(out.Cases, CaseToWire(rec, &c, now))
 	}
-	sessions, _ := h.onlineSessionsWithID(rec.Login) // of a damaged row the list of logins tells
+	sessions, _ := h.onlineSessionsWithID(rec.Login) // the login list reports a corrupt record
 	for _, item := range sessions {
 		session := wire.AccessSession{NAS: item.NAS, ID: item.ID}
 		if p := rec.Filter.ResultFor(&item); p != nil {
@@ -37,12 +37,13 @@ func (h *Handler) recordToWire(rec *port25.Record) wire.Access {
 	return out
 }
 
-// isOpen reports whether the export has an address.
+// isOpen reports whether port 25 is open for an address, that is, whether the firewall export includes it.
 func (h *Handler) isOpen(rec *port25.Record, a netip.Addr) bool {
 	owns, err := h.Enforcer.Reader().Owns(rec.Login, a)
 	return owns && err == nil && rec.IsGranted(a) && rec.BlockingCase(a) == nil
 }
 
+// CaseToWire converts an abuse case to its API form, without its notes.
 func CaseToWire(rec *port25.Record, c *port25.Case, now mail.Time) wire.AccessCase {
 	out := wire.AccessCase{Number: c.Number, Opened: c.Opened.Std(), Abused: c.HasComplaint, Relays: c.OpenRelayForm != 0, Closed: c.Closed.Std(), ClosedBy: c.ClosedBy, Reason: c.Reason}
 	if c.Address.IsValid() {
@@ -71,7 +72,7 @@ func transcriptToWire(lines []port25.TranscriptLine) (out []wire.AccessLine) {
 	return out
 }
 
-// serversToWire are the addresses of an account, each with its latest test.
+// serversToWire returns an account's IP addresses, each with its latest open relay test.
 func (h *Handler) serversToWire(rec *port25.Record) (out []wire.AccessServer, err error) {
 	acct, err := endpoint.LookupAccount(h.Node.Directory(), string(rec.Login))
 	if err != nil {

@@ -26,7 +26,8 @@ func (h *Handler) acceptExport(ctx context.Context, _ *struct{}) (*struct{}, err
 	return h.propose(ctx, port25.SetBaseline{Count: export.Count(), By: endpoint.CallerOf(ctx).Name})
 }
 
-// exportResponse is made whole before any of it is sent, and has its length: a firewall must not take a part for all.
+// exportResponse is the firewall export. It is fully buffered and sent with a Content-Length, so that a firewall
+// cannot mistake a truncated list for a complete one.
 type exportResponse struct {
 	ContentType string `header:"Content-Type"`
 	Length      int    `header:"Content-Length"`
@@ -64,8 +65,8 @@ func (h *Handler) exportAccess(_ context.Context, in *struct {
 	return &exportResponse{ContentType: contentType, Length: b.Len(), Body: b.Bytes()}, err
 }
 
-// writeNFTSet empties a set and fills it, which nft does as a whole or not at all. Nothing but parsed addresses is
-// written: nft would look up any other word in DNS.
+// writeNFTSet writes nft commands that flush and refill a set, which nft applies atomically. It writes only parsed
+// addresses, because nft would resolve any other element as a hostname.
 func writeNFTSet(b *bytes.Buffer, entries []port25.ExportEntry, table, set, addrType string, inFamily func(netip.Addr) bool) {
 	fmt.Fprintf(b, "add table inet %s\nadd set inet %[1]s %s { type %s; }\nflush set inet %[1]s %[2]s\n", table, set, addrType)
 	n := 0

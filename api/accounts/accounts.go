@@ -60,7 +60,7 @@ func (h *Handler) listAccounts(ctx context.Context, in *endpoint.Page) (*huma.St
 	return endpoint.List(h.Streams, seq, in.Limit, func(a directory.Account) any { return h.Settings.accountToWire(&a) }), nil
 }
 
-// VisibleAccounts gives the accounts after a login that a caller sees.
+// VisibleAccounts yields the accounts that the caller may see, starting after the given login.
 func (h *Handler) VisibleAccounts(c endpoint.Caller, after mail.Login, errp *error) iter.Seq[directory.Account] {
 	dir := h.Node.Directory()
 	if c.Partner != "" && c.Account == "" {
@@ -139,7 +139,7 @@ func (h *Handler) writeAccount(ctx context.Context, acct directory.Account, ifVe
 	if err := checkFilter(policy.Scope{Login: acct.Login}, filter); err != nil {
 		return nil, err
 	}
-	contactErr := h.checkNewContact(ctx, &acct) // a customer may be here before his domain is in DNS
+	contactErr := h.checkNewContact(ctx, &acct) // only a warning: the customer's domain may not be in DNS yet
 	results, err := command.Propose(ctx, h.Node, directory.PutAccounts{
 		Items: []directory.PutAccount{{Account: acct, IfVersion: ifVersion}}, By: endpoint.CallerOf(ctx).Name, RouteBy: routeBy})
 	out, err := putResponse(results, err)
@@ -167,12 +167,11 @@ func putResponse(results []directory.PutResult, err error) (*endpoint.Response[w
 	return &endpoint.Response[wire.Put]{Body: wire.Put{Version: results[0].Version, Created: results[0].Created}}, nil
 }
 
-// maxPatchAttempts bounds how often a patch is made anew because somebody else changed
-// the row in between.
+// maxPatchAttempts limits how often a patch is attempted when concurrent writes change the record.
 const maxPatchAttempts = 5
 
-// retryOnConflict calls change, which reads a row, changes it and writes it, until nobody
-// was faster.
+// retryOnConflict calls update, a read-modify-write operation, until it no longer returns mail.Conflict, up to
+// maxPatchAttempts times.
 func retryOnConflict(update func() (*endpoint.Response[wire.Put], error)) (out *endpoint.Response[wire.Put], err error) {
 	for range maxPatchAttempts {
 		if out, err = update(); mail.KindOf(err) != mail.Conflict {
@@ -182,6 +181,8 @@ func retryOnConflict(update func() (*endpoint.Response[wire.Put], error)) (out *
 	return out, err
 }
 
+// PatchAccount updates the given fields of an account. If the patch includes the route or IP addresses, it also
+// retries the account's queued mail.
 func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.AccountPatch
@@ -213,8 +214,8 @@ func (h *Handler) PatchAccount(ctx context.Context, in *struct {
 	return out, err
 }
 
-// retryAfterRouteChange pushes what waits for an account whose route has changed (B12): whoever
-// mended it wants to see that. If this fails the timer still applies.
+// retryAfterRouteChange triggers delivery of an account's queued mail after a route change (guarantee B12), so that
+// the user sees the effect immediately. If the trigger fails, the next scheduled retry still takes place.
 func (h *Handler) retryAfterRouteChange(ctx context.Context, login mail.Login) {
 	name := spool.AccountQueue(login)
 	q, exists, err := h.Node.Spool().Queue(name)
@@ -267,7 +268,7 @@ func applyAccountPatch(a *directory.Account, p *wire.AccountPatch) error {
 	return nil
 }
 
-// setIfGiven changes a field that is given.
+// setIfGiven sets *field to *v unless v is nil.
 func setIfGiven[T, U ~string](field *T, v *U) {
 	if v != nil {
 		*field = T(*v)
@@ -282,7 +283,8 @@ func lowerAll(list []string) []string {
 	return out
 }
 
-// addAndRemove adds what is not there yet and takes away what is.
+// addAndRemove returns a copy of list that includes the values in add, without duplicating any, and excludes those
+// in remove.
 func addAndRemove[T string | netip.Addr](list, add, remove []T) []T {
 	list = slices.Clone(list)
 	for _, v := range add {
@@ -302,14 +304,16 @@ func (h *Handler) removeAccount(ctx context.Context, in *endpoint.LoginPath) (*s
 	if removeErr != nil && mail.KindOf(removeErr) != mail.NotFound {
 		return nil, removeErr
 	}
-	// Whoever gets this login next would wait for mail that nobody thinks of any more.
+	// End any suspension of the account's queue. Otherwise it would block the mail of the next account with this
+	// login.
 	if _, err := h.Suspensions.Resume(ctx, &queues.ResumeQuery{Scope: string(spool.AccountQueue(login))}); err != nil && mail.KindOf(err) != mail.NotFound {
 		return nil, err
 	}
 	return nil, removeErr
 }
 
-// ProviderAddress is an account's address at the provider; empty: the provider has no domain.
+// ProviderAddress returns an account's email address at the provider's first domain, or "" if the provider has no
+// domain.
 func ProviderAddress(dir directory.Reader, login mail.Login) string {
 	if domains := dir.ProviderDomains; len(domains) > 0 {
 		return string(login) + "@" + string(domains[0])
@@ -317,8 +321,8 @@ func ProviderAddress(dir directory.Reader, login mail.Login) string {
 	return ""
 }
 
-// staleAddressWarning warns of what still goes by an address that an account had and no longer has: a server that may send, and a
-// route of the account, or of a domain of it. What cannot be read warns of nothing.
+// staleAddressWarning returns a warning if a sending server, the account's route or a domain's route still uses an
+// IP address that was removed from the account. Unreadable records are ignored.
 func (h *Handler) staleAddressWarning(login mail.Login, oldAddrs []netip.Addr) string {
 	dir := h.Node.Directory()
 	acct, err := dir.Account(login)
@@ -332,7 +336,8 @@ func (h *Handler) staleAddressWarning(login mail.Login, oldAddrs []netip.Addr) s
 	const routeFormat = "mail for %s is still explicitly routed to %s, which is no longer one of the account's addresses; " +
 		"to deliver to the current address: bsmtpd %s route %[1]s \"\""
 	var warnings []string
-	// Somebody else may have that line soon, and would send in his name; his own server is refused at the new one.
+	// The old address may soon be reassigned, and its new user could then send as this account. The customer's own
+	// server is meanwhile rejected at its new address.
 	for c := range h.Node.Relay().Servers(login, &err) {
 		if isRemoved(c.Name) {
 			warnings = append(warnings, fmt.Sprintf("server %s can still relay for %s, although the account no longer has that address, and the new address cannot "+

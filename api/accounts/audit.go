@@ -45,7 +45,7 @@ func (h *AuditHandler) listAudit(_ context.Context, in *struct {
 				return dir.Audit(after, err)
 			}
 			if last != nil && last.Seq == 1 {
-				return func(func(directory.AuditRecord) bool) {} // before 1 there is none, and 0 is the newest
+				return func(func(directory.AuditRecord) bool) {} // 1 is the oldest record, and the cursor 0 would restart at the newest
 			}
 			return dir.AuditNewest(after, err)
 		}, errp)
@@ -63,7 +63,8 @@ func (h *AuditHandler) listAudit(_ context.Context, in *struct {
 	return endpoint.List(h.Streams, seq, in.Limit, func(r directory.AuditRecord) any { return auditToWire(&r) }), nil
 }
 
-// matchesName reports whether that is what was asked for: account/jansen, or jansen alone. Nothing asks for all.
+// matchesName reports whether query matches a name such as "account/jansen", either in full or as "jansen". An
+// empty query matches every name.
 func matchesName(query, name string) bool {
 	_, short, _ := strings.Cut(name, "/")
 	return query == "" || strings.EqualFold(query, name) || strings.EqualFold(query, short)
@@ -73,7 +74,7 @@ func auditToWire(r *directory.AuditRecord) wire.AuditRecord {
 	return wire.AuditRecord{Seq: r.Seq, At: r.At.Std(), By: r.By, Action: r.Action, Object: r.Object, Before: r.Before, After: r.After, Reason: r.Reason}
 }
 
-const maxAuditPage = 1000 // records in an answer
+const maxAuditPage = 1000 // records per response
 
 func (h *AuditHandler) getAccountAudit(_ context.Context, in *struct {
 	endpoint.LoginPath
@@ -85,7 +86,7 @@ func (h *AuditHandler) getAccountAudit(_ context.Context, in *struct {
 		return nil, err
 	}
 	page, err := h.Node.Directory().AccountAuditPage(acct, in.After, min(in.Limit, maxAuditPage))
-	if err != nil && mail.KindOf(err) != mail.Broken { // the others are told
+	if err != nil && mail.KindOf(err) != mail.Broken { // return the records that are not corrupt
 		return nil, err
 	}
 	out := wire.Trail{Records: []wire.AuditRecord{}, Next: page.Next, Since: page.Since.Std()}

@@ -14,8 +14,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// checkReachable refuses an address to which no letter can ever go: links to log in are among them. DNS that does not
-// answer is no reason, and neither is a domain without a mail server: it may get one.
+// checkReachable returns mail.Invalid for a contact address that can never receive notifications, including login
+// links: its domain has no dot or does not exist. It accepts the address if DNS does not respond, or if the domain
+// exists but has no mail server yet.
 func (h *Handler) checkReachable(ctx context.Context, a mail.Address) error {
 	domain := string(a.Domain())
 	if a == "" || strings.HasPrefix(domain, "[") {
@@ -25,10 +26,10 @@ func (h *Handler) checkReachable(ctx context.Context, a mail.Address) error {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("address %s: domain %s %s; enter a full address, such as jan@jansen.example", a, domain, wire.NoDot))
 	}
 	if dest, err := h.Node.Directory().Lookup(a); err != nil || dest.Kind != directory.Unknown {
-		return nil // one of ours, or a row that nobody can read
+		return nil // the domain is hosted here, or its record is unreadable
 	}
 	if strings.HasSuffix(domain, ".example") || strings.HasSuffix(domain, ".test") {
-		return nil // no DNS has these (RFC 2606): somebody tries what a document says
+		return nil // reserved names (RFC 2606) are never in DNS; allow the examples in the manual
 	}
 	ctx, cancel := context.WithTimeout(ctx, sending.DomainCheckTimeout)
 	defer cancel()
@@ -38,8 +39,8 @@ func (h *Handler) checkReachable(ctx context.Context, a mail.Address) error {
 	return nil
 }
 
-// checkNewContact is the fault of one that an account did not have before. Its customer, who types it, is refused; who
-// provides for him is warned.
+// checkNewContact calls checkReachable if an account's contact address has changed. A customer who enters the
+// address gets the result as an error, and the provider gets it as a warning.
 func (h *Handler) checkNewContact(ctx context.Context, a *directory.Account) error {
 	if old, err := h.Node.Directory().Account(a.Login); err == nil && old != nil && old.Contact == a.Contact {
 		return nil
@@ -47,10 +48,12 @@ func (h *Handler) checkNewContact(ctx context.Context, a *directory.Account) err
 	return h.checkReachable(ctx, a.Contact)
 }
 
-// maxContactLookups bounds for how many contacts of an import DNS is asked: a thousand of them would take minutes.
+// maxContactLookups limits how many contact addresses one import checks in DNS. A thousand lookups would take
+// minutes.
 const maxContactLookups = 100
 
-// checkContact tells of a contact that gets no letters. The export of an old system is not refused for one.
+// checkContact warns if a new contact address cannot receive notifications. It does not reject the record, so that
+// an export from an old system can still be imported.
 func (imp *importer) checkContact(old, current *directory.Account) {
 	if old != nil && old.Contact == current.Contact || current.Contact == "" {
 		return
@@ -64,7 +67,7 @@ func (imp *importer) checkContact(old, current *directory.Account) {
 	defer cancel()
 	err := imp.checkReachable(ctx, current.Contact)
 	if ctx.Err() != nil {
-		imp.contactLookups = maxContactLookups // nobody answers: the others would take as long
+		imp.contactLookups = maxContactLookups // DNS timed out; skip the remaining lookups, which would be as slow
 	}
 	if err != nil {
 		imp.Warn(fmt.Sprintf("%s:%d: account %s was imported but cannot receive notifications: %v", imp.file, imp.line, current.Login, err))

@@ -23,7 +23,7 @@ func accountToWire(a *directory.Account) wire.Account {
 	return out
 }
 
-// accountFromWire reads and checks an account; the error is mail.Invalid.
+// accountFromWire parses and validates an account. Errors are mail.Invalid.
 func accountFromWire(w *wire.Account) (directory.Account, error) {
 	a := directory.Account{
 		Login: w.Login, Plan: directory.Plan(w.Plan), Quota: w.Quota, Contact: normalizeContact(w.Contact), Locale: directory.Locale(w.Locale),
@@ -42,7 +42,8 @@ func accountFromWire(w *wire.Account) (directory.Account, error) {
 	return a, nil
 }
 
-// normalizeContact is an address as rows have it; CheckAccount says what is wrong with it.
+// normalizeContact converts an address to its stored form, with an ASCII domain. directory.CheckAccount validates
+// it.
 func normalizeContact(a mail.Address) mail.Address {
 	return mail.Address(idn.AddressToASCII(string(a)))
 }

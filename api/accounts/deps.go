@@ -1,5 +1,6 @@
-// Package accounts serves the API for accounts (Handler), domains (DomainHandler), their settings and recipients, bulk
-// import and export, and the audit log.
+// Package accounts serves the API for accounts (Handler), domains (DomainHandler), their filter settings
+// (SettingsHandler) and recipients (RecipientHandler), bulk import and export (ImportHandler), and the audit log
+// (AuditHandler).
 package accounts
 
 import (
@@ -22,7 +23,7 @@ type Node interface {
 	command.Proposer
 	RemoveAccount(context.Context, directory.RemoveAccount) error
 	Reassign(context.Context, spool.Reassign) (spool.ReassignResult, error)
-	CheckDomainRetention() error // returns an error if a member is too old for Reassign and directory.PurgeDomain
+	CheckDomainRetention() error // fails if a node's protocol version lacks Reassign and directory.PurgeDomain
 	Spool() spool.Reader
 	Policy() policy.Reader
 	Directory() directory.Reader
@@ -30,7 +31,7 @@ type Node interface {
 	Relay() relay.Reader
 	Learned() learned.Reader
 	Settings() (spool.Settings, directory.Limits)
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 
 // Mirror is the part of mirrors.Service that this package uses.

@@ -61,7 +61,7 @@ func (h *DomainHandler) moveQueued(ctx context.Context, domain mail.Domain, owne
 	if err == nil {
 		err = flush()
 	}
-	if err == nil && mail.KindOf(scanErr) != mail.Broken { // a damaged message may be in any account
+	if err == nil && mail.KindOf(scanErr) != mail.Broken { // ignore corrupt messages, which may belong to any account
 		err = scanErr
 	}
 	if err != nil {

@@ -127,8 +127,9 @@ func (h *DomainHandler) putDomain(ctx context.Context, in *struct {
 	return retryOnConflict(write)
 }
 
-// inheritKind fills in the kind where a PUT names none: its client may be older than kinds are. It gives the
-// version at which that holds.
+// inheritKind copies the existing domain's kind to a PUT request that has none, because the client may predate
+// domain kinds. It also copies the address list if the request has none. It returns the record version that it
+// copied from, or directory.AnyVersion.
 func (h *DomainHandler) inheritKind(w *wire.Domain) (version uint64, err error) {
 	if w.Kind != "" {
 		return directory.AnyVersion, nil
@@ -146,7 +147,7 @@ func (h *DomainHandler) inheritKind(w *wire.Domain) (version uint64, err error) 
 	return old.Version, nil
 }
 
-// patchKind changes a domain's kind and addresses.
+// patchKind applies a patch to a domain's kind and address list.
 func patchKind(d *directory.Domain, p *wire.DomainPatch) error {
 	if p.Kind != nil {
 		kind, err := directory.ParseKind(*p.Kind)
@@ -191,6 +192,8 @@ func (h *DomainHandler) writeDomain(ctx context.Context, d directory.Domain, ifV
 	return out, err
 }
 
+// PatchDomain updates the given fields of a domain. It then retries queued mail if the patch includes the route,
+// and moves queued mail to the domain's owner if requested.
 func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 	endpoint.DomainPath
 	Body wire.DomainPatch
@@ -222,7 +225,7 @@ func (h *DomainHandler) PatchDomain(ctx context.Context, in *struct {
 			return nil, endpoint.Invalid(err)
 		}
 		warning := ""
-		if in.Body.Route == nil { // a patch names a route deliberately, even if it is the same one
+		if in.Body.Route == nil { // a route in the patch is deliberate, even if it is unchanged
 			warning = dropFormerRoute(&written, old)
 		}
 		out, err := h.writeDomain(ctx, written, d.Version, in.Body.Filter, topology.RouteSetter(ctx, in.Body.Route != nil, old.CustomerRoute))

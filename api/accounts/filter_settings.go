@@ -16,15 +16,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// SettingsHandler serves the filter settings of accounts and domains, and warns about those that have no effect.
+// SettingsHandler serves the filter settings of accounts and domains, and warns about settings that have no effect.
 type SettingsHandler struct {
 	Node     Node
 	Log      *slog.Logger
 	Defaults func() policy.Settings
 }
 
-// Register adds the calls about what customers want of the spam filter. A customer may
-// make them, who may not change the rest of his account.
+// Register adds the spam filter settings endpoints to the API. Customers may use them, although they cannot change
+// the rest of their account.
 func (h *SettingsHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/filter", "accounts", "get-account-filter",
 		"Get an account's spam filter settings, each with its value, source and description", endpoint.ScopeRead)), h.getAccountFilter)
@@ -71,8 +71,8 @@ func (h *SettingsHandler) setDomainFilter(ctx context.Context, in *struct {
 	return h.setFilter(ctx, policy.Scope{Login: d.Login, Domain: d.Name}, in.Body)
 }
 
-// InForce resolves all settings: the domain's wishes count most, then the account's, then the
-// provider's.
+// effectiveSettings returns the effective value of every filter setting. A domain's settings override the
+// account's, which override the provider's.
 func (h *SettingsHandler) effectiveSettings(scope policy.Scope) (*endpoint.Response[wire.FilterInForce], error) {
 	acct, err := h.Node.Directory().Account(scope.Login)
 	if acct, err = endpoint.RequireFound(acct, err, "account", scope.Login); err != nil {
@@ -93,9 +93,10 @@ func (h *SettingsHandler) effectiveSettings(scope policy.Scope) (*endpoint.Respo
 	return &endpoint.Response[wire.FilterInForce]{Body: out}, err
 }
 
-const maxDomainsWithoutList = 100 // domains that are told, and ten times as many that are looked at
+const maxDomainsWithoutList = 100 // maximum returned; up to ten times as many domains are checked
 
-// domainsWithoutList are the domains at which only listed addresses should get mail, and all do, for there is no list.
+// domainsWithoutList returns the domains in scope that have recipients=listed but no recipient list, and therefore
+// accept every address.
 func (h *SettingsHandler) domainsWithoutList(scope policy.Scope, layers []policy.Settings) (out []mail.Domain, err error) {
 	if policy.Resolve(layers...).Recipients != policy.Listed {
 		return nil, nil
@@ -113,7 +114,7 @@ func (h *SettingsHandler) domainsWithoutList(scope policy.Scope, layers []policy
 	}
 	for _, name := range names {
 		if d, err := h.Node.Directory().Domain(name); err == nil && d != nil && !d.IsPushed() {
-			continue // its kind says who gets mail
+			continue // the domain's kind determines its valid recipients
 		}
 		_, layers, err := h.Layers(policy.Scope{Login: scope.Login, Domain: name})
 		if err != nil {
@@ -130,8 +131,8 @@ func (h *SettingsHandler) domainsWithoutList(scope policy.Scope, layers []policy
 	return out, nil
 }
 
-// Layers are the wishes that count for an account or domain, those that count most first; own is
-// what it wants itself.
+// Layers returns the filter settings that apply to an account or domain, from highest to lowest precedence. own is
+// the first layer, which is set on scope itself.
 func (h *SettingsHandler) Layers(scope policy.Scope) (own policy.Settings, layers []policy.Settings, err error) {
 	reader := h.Node.Policy()
 	if own, err = reader.Settings(scope); err != nil {
@@ -147,8 +148,8 @@ func (h *SettingsHandler) Layers(scope policy.Scope) (own policy.Settings, layer
 	return own, layers, nil
 }
 
-// checkFilter finds what is wrong with settings before anything is written. One letter tells of
-// the quarantines of all domains of an account, so a domain alone cannot choose it.
+// checkFilter validates filter settings before anything is written. It rejects digest for a domain, because one
+// digest covers the quarantined mail of all the account's domains.
 func checkFilter(scope policy.Scope, settings wire.Filters) error {
 	if _, err := policy.Settings(settings).Canonical(); err != nil {
 		return endpoint.Invalid(err)
@@ -159,7 +160,7 @@ func checkFilter(scope policy.Scope, settings wire.Filters) error {
 	return nil
 }
 
-// putFilter changes the settings that are named. Whoever names none changes none.
+// putFilter stores the given filter settings and leaves the others unchanged.
 func (h *SettingsHandler) putFilter(ctx context.Context, scope policy.Scope, settings wire.Filters) error {
 	if len(settings) == 0 {
 		return nil
@@ -175,9 +176,9 @@ func (h *SettingsHandler) putFilter(ctx context.Context, scope policy.Scope, set
 	return err
 }
 
-// stripProviderOnly leaves out what only the provider changes, where a customer names it as it is: programs
-// send back all that they were told. To write that down would keep it so when the provider changes
-// his mind for the whole account.
+// stripProviderOnly removes provider-only settings from a customer's request if they are unchanged, and returns
+// mail.Denied otherwise. Clients often send back all the settings that they have read. Storing such a value would
+// pin it, overriding the provider's later changes for the whole account.
 func (h *SettingsHandler) stripProviderOnly(c endpoint.Caller, scope policy.Scope, settings wire.Filters) (wire.Filters, error) {
 	if c.Account == "" {
 		return settings, nil
@@ -203,7 +204,8 @@ func (h *SettingsHandler) stripProviderOnly(c endpoint.Caller, scope policy.Scop
 	return wire.Filters(requested), nil
 }
 
-// ownSettings are the settings of an account or domain itself. A list does not end at a damaged row.
+// ownSettings returns the filter settings stored on an account or domain itself. It only logs errors, so that a
+// corrupt record does not end a listing.
 func (h *SettingsHandler) ownSettings(scope policy.Scope) wire.Filters {
 	settings, err := h.Node.Policy().Settings(scope)
 	if err != nil {
@@ -225,13 +227,13 @@ func (h *SettingsHandler) domainToWire(d *directory.Domain) wire.Domain {
 	return out
 }
 
-// diffFilter is what a file wants otherwise than it is.
+// diffFilter returns the imported filter settings that differ from the stored ones.
 func (imp *importer) diffFilter(scope policy.Scope, settings policy.Settings) (out []wire.Field) {
 	if len(settings) == 0 || imp.dryRunFilters[scope] {
 		return nil
 	}
-	settings, _ = settings.Canonical()              // it was checked
-	current, _ := imp.node.Policy().Settings(scope) // a damaged row is made anew
+	settings, _ = settings.Canonical()              // already validated
+	current, _ := imp.node.Policy().Settings(scope) // a corrupt record is overwritten
 	for _, setting := range policy.AllSettings() {
 		if v, ok := settings[setting.Key]; ok && v != current[setting.Key] {
 			out = append(out, wire.Field{Name: setting.Key, Old: current[setting.Key], New: v})
@@ -240,7 +242,7 @@ func (imp *importer) diffFilter(scope policy.Scope, settings policy.Settings) (o
 	return out
 }
 
-// setFilter writes what a file says of the filter, and gives what was another before.
+// setFilter stores the imported filter settings of an account or domain and returns the changes.
 func (imp *importer) setFilter(scope policy.Scope, settings policy.Settings) ([]wire.Field, error) {
 	if err := checkFilter(scope, wire.Filters(settings)); err != nil {
 		imp.reject(err.Error())
@@ -253,7 +255,8 @@ func (imp *importer) setFilter(scope policy.Scope, settings policy.Settings) ([]
 	if len(diff) == 0 {
 		return nil, nil
 	}
-	// Columns of settings that older members do not know are mostly empty, and no reason to wait.
+	// Write only the changed settings. Columns for settings that nodes at an older protocol version do not support
+	// are usually empty, and must not block the import.
 	changed := policy.Settings{}
 	for _, f := range diff {
 		changed[f.Name] = f.New

@@ -45,8 +45,8 @@ func (h *ImportHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/export/accounts", tag, "export-accounts", "Export all accounts and their domains as CSV or JSON lines", endpoint.ScopeRead)), h.exportAccounts)
 }
 
-// importAccounts adds or changes accounts. With replace, fields without a column are cleared, as clients of the
-// first release expect, unless a part of the file is ignored.
+// importAccounts returns a handler that adds or updates accounts. If replace is true, fields without a column are
+// cleared, as older clients expect, unless part of the file is ignored.
 func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *endpoint.ImportQuery) (*huma.StreamResponse, error) {
 	return func(ctx context.Context, in *endpoint.ImportQuery) (*huma.StreamResponse, error) {
 		return h.Streams.ImportBuffered(ctx, in, func(p *endpoint.Reporter, file *endpoint.ImportedFile) error {
@@ -62,7 +62,7 @@ func (h *ImportHandler) importAccounts(replace bool) func(context.Context, *endp
 			clearMissing := replace
 			columns.Warn = func(line int, text string) {
 				file.WarnTo(p)(line, text)
-				clearMissing = false // an ignored column may stand for a missing one
+				clearMissing = false // an ignored column may be a misspelling of a missing one
 			}
 			imp := accountImporter{importer: h.newImporter(ctx, p, file.Name, !replace), seen: map[mail.Login]bool{}}
 			for rec, err := range directory.ReadRecords(file.Open(), file.Name, directory.Format(in.Format), columns) {
@@ -106,7 +106,7 @@ func (h *ImportHandler) updateDomains(ctx context.Context, in *endpoint.ImportQu
 	})
 }
 
-// filterColumns are the settings of the filter as columns of a file.
+// filterColumns returns the filter settings as extra columns for import and export.
 func filterColumns() directory.ExtraColumns {
 	original, added := policy.Columns()
 	return directory.ExtraColumns{Names: append(original, added...), Check: func(settings map[string]string) error { return checkFilter(policy.Scope{}, settings) }}
@@ -133,8 +133,8 @@ func (h *ImportHandler) exportAccounts(ctx context.Context, in *endpoint.FormatQ
 			err = records.Flush()
 		}
 		if err != nil {
-			// A file has no place for a problem: break off, so that nobody takes it
-			// for whole.
+			// The file format cannot carry an error. Abort the response, so that the client does not mistake it for
+			// a complete export.
 			h.Log.Error("account export interrupted", "error", err)
 			panic(http.ErrAbortHandler)
 		}

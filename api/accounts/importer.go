@@ -14,13 +14,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// importTarget is where an importer writes: the node, or a trial.
+// importTarget is the destination of an importer's writes: the node or a dryRunTarget.
 type importTarget interface {
 	command.Proposer
 	Directory() directory.Reader
 }
 
-// dryRunTarget is a node on which changes are only tried.
+// dryRunTarget is an importTarget that simulates changes without committing them.
 type dryRunTarget struct {
 	node Node
 	dir  *directory.DryRun
@@ -45,32 +45,33 @@ type importer struct {
 	target        importTarget
 	node          Node
 	ctx           context.Context
-	reportChanges bool // of every change
+	reportChanges bool // report each change to the client
 
-	filters   map[mail.Domain]policy.Settings        // what the file says of those that are being written
-	lifetimes map[mail.Domain]directory.RawLifetimes // likewise
+	filters   map[mail.Domain]policy.Settings        // imported filter settings of the domains being written
+	lifetimes map[mail.Domain]directory.RawLifetimes // imported lifetimes of the domains being written
 
-	// What a dry run would have changed so far. A later line for the same object has the same values.
+	// The objects that a dry run would have changed so far. A later line for the same object has the same values,
+	// so it is not a further change.
 	dryRunFilters   map[policy.Scope]bool
 	dryRunLifetimes map[mail.Domain]bool
 
-	checkReachable func(context.Context, mail.Address) error // says of which contact no letter will ever come
-	contactLookups int                                       // for how many
+	checkReachable func(context.Context, mail.Address) error // see Handler.checkReachable
+	contactLookups int                                       // number of contact addresses checked in DNS
 
 	settingsNoEffect func(directory.Reader, policy.Scope, policy.Settings) string // explains settings that have no effect
 	noEffectLine     int                                                          // the last line that noteNoEffect counted
 
 	file        string
-	line        int                 // of the record that is looked at
-	domainLines map[mail.Domain]int // the lines of those that are being written
+	line        int                 // line number of the current record
+	domainLines map[mail.Domain]int // line numbers of the domains being written
 }
 
-// reject counts a record that was read and could not be written, and says where it stands.
+// reject counts the current record as failed and reports text with its file name and line number.
 func (imp *importer) reject(text string) {
 	imp.Fail(fmt.Sprintf("%s:%d: %s", imp.file, imp.line, text))
 }
 
-// newImporter makes one for a file. changes: a dry run tells each of them.
+// newImporter returns an importer for one file. If reportChanges is true, a dry run reports each change.
 func (h *ImportHandler) newImporter(ctx context.Context, p *endpoint.Reporter, file string, reportChanges bool) importer {
 	imp := importer{Reporter: p, file: file, checkReachable: h.Accounts.checkReachable, domainLines: map[mail.Domain]int{}, target: h.Node, node: h.Node, filters: map[mail.Domain]policy.Settings{}, lifetimes: map[mail.Domain]directory.RawLifetimes{}, ctx: ctx, reportChanges: reportChanges && p.DryRun}
 	imp.settingsNoEffect = h.Settings.settingsNoEffect
@@ -99,8 +100,8 @@ func (imp *importer) checkNames(mayBeExport bool, domains ...directory.Domain) e
 	return nil
 }
 
-// abortError is the error of an import that cannot go on. What was imported so far stays,
-// and the same file can be imported again.
+// abortError returns the error for an import that cannot continue. The records imported so far are kept, and the
+// same file can be imported again.
 func (imp *importer) abortError(noun string, err error) error {
 	return &mail.Error{Kind: mail.KindOf(err),
 		Err: fmt.Errorf("the import stopped after %d %s: %w; it is safe to import the file again", imp.Done, noun, err)}
@@ -110,7 +111,7 @@ func (imp *importer) abortError(noun string, err error) error {
 type accountImporter struct {
 	importer
 	batch []directory.Record
-	seen  map[mail.Login]bool // in batch
+	seen  map[mail.Login]bool // logins in the current batch
 }
 
 func (imp *accountImporter) add(rec directory.Record, err error) error {
@@ -119,7 +120,8 @@ func (imp *accountImporter) add(rec directory.Record, err error) error {
 		imp.Fail(err.Error())
 		return imp.SendIfDue()
 	}
-	// Of one account's records the later sees what the earlier has changed.
+	// Commit first if the account is already in the batch, so that this record is merged with the result of the
+	// earlier one.
 	if imp.seen[rec.Account.Login] {
 		if err := imp.commit(); err != nil {
 			return err
@@ -132,7 +134,7 @@ func (imp *accountImporter) add(rec directory.Record, err error) error {
 	return imp.commit()
 }
 
-// commit writes the accounts of the batch, then the domains of those that were taken.
+// commit writes the accounts in the batch, and then the domains of the accounts that were accepted.
 func (imp *accountImporter) commit() error {
 	batch := imp.batch
 	imp.batch = imp.batch[:0]
@@ -150,7 +152,7 @@ func (imp *accountImporter) commit() error {
 	return imp.SendIfDue()
 }
 
-// putAccounts gives the records whose accounts were taken.
+// putAccounts writes the accounts of a batch and returns the records that were accepted.
 func (imp *accountImporter) putAccounts(batch []directory.Record) (accepted []directory.Record, err error) {
 	for attemptsLeft := maxPatchAttempts; len(batch) > 0; attemptsLeft-- {
 		cmd := directory.PutAccounts{By: endpoint.CallerOf(imp.ctx).Name}
@@ -165,7 +167,7 @@ func (imp *accountImporter) putAccounts(batch []directory.Record) (accepted []di
 			old, err := imp.target.Directory().Account(rec.Account.Login)
 			item := directory.PutAccount{Account: rec.Merge(old), IfVersion: versionOf(old)}
 			switch {
-			case rec.IsComplete(): // writes a damaged row anew, too
+			case rec.IsComplete(): // also overwrites a corrupt record
 				item.IfVersion = directory.AnyVersion
 			case mail.KindOf(err) == mail.Broken:
 				imp.reject(err.Error())
@@ -189,7 +191,7 @@ func (imp *accountImporter) putAccounts(batch []directory.Record) (accepted []di
 		for i, p := range results {
 			imp.line = recs[i].Line
 			if err := p.Err(); err != nil {
-				// Somebody may have changed the row since it was read.
+				// Retry if a concurrent write changed the record after it was read.
 				if current, _ := imp.target.Directory().Account(recs[i].Account.Login); attemptsLeft > 1 && !recs[i].IsComplete() && versionOf(current) != versionOf(previous[i]) {
 					batch = append(batch, recs[i])
 					continue
@@ -263,11 +265,12 @@ func (imp *accountImporter) putDomains(recs []directory.Record) error {
 	return nil
 }
 
-// writeDomains puts domains, and gives what became of those that were taken.
+// writeDomains writes domains with their filter settings and lifetimes, and returns the results for the accepted
+// ones.
 func (imp *importer) writeDomains(items []directory.PutDomain) (accepted []directory.PutResult, err error) {
 	previous, warnings := make([]*directory.Domain, len(items)), make([]string, len(items))
 	for i, item := range items {
-		previous[i], _ = imp.target.Directory().Domain(item.Domain.Name) // PutDomains tells what is wrong with it
+		previous[i], _ = imp.target.Directory().Domain(item.Domain.Name) // PutDomains reports any error
 		warnings[i] = dropFormerRoute(&items[i].Domain, previous[i])
 	}
 	results, err := command.Propose(imp.ctx, imp.target, directory.PutDomains{Items: items, By: endpoint.CallerOf(imp.ctx).Name})
@@ -338,7 +341,7 @@ func domainChange(old, d *directory.Domain) wire.Change {
 type domainImporter struct {
 	importer
 	batch []directory.DomainRecord
-	seen  map[mail.Domain]bool // in batch
+	seen  map[mail.Domain]bool // domains in the current batch
 }
 
 func (imp *domainImporter) add(rec directory.DomainRecord, err error) error {

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// DomainLifetimes are none where they cannot be read.
+// DomainLifetimes returns a domain's delay warning time and queue lifetime, or zero values if they cannot be read.
 func DomainLifetimes(n Node, d *directory.Domain) spool.Lifetimes {
 	record, _ := n.Spool().Lifetimes(spool.AccountQueue(d.Login), d.Name, d.Created)
 	return record.Lifetimes
@@ -27,7 +27,7 @@ func formatLifetime(d time.Duration) string {
 	return mail.FormatDuration(d)
 }
 
-// parseLifetime changes an age to what somebody has said; nil: he has said nothing.
+// parseLifetime parses *raw into *dst, or does nothing if raw is nil. name identifies the field in errors.
 func parseLifetime(dst *time.Duration, name string, raw *string) (err error) {
 	if raw == nil {
 		return nil
@@ -43,14 +43,15 @@ func parseLifetime(dst *time.Duration, name string, raw *string) (err error) {
 	return nil
 }
 
-// LifetimesChange is what becomes of a domain's ages.
+// LifetimesChange is a planned change to a domain's delay warning time and queue lifetime.
 type LifetimesChange struct {
 	domain               mail.Domain
 	old, new             spool.Lifetimes
-	bounces, bounceBytes int64 // what waits and is older than a greatest age that is new, or lower
+	bounces, bounceBytes int64 // queued mail that exceeds a new or lowered MaxAge
 }
 
-// PlanLifetimes counts the mail that was too old at a time.
+// PlanLifetimes validates a change to a domain's lifetimes. It counts the queued mail that the change would bounce,
+// using message ages as of the given time.
 func PlanLifetimes(n Node, d *directory.Domain, raw directory.RawLifetimes, at mail.Time) (c LifetimesChange, err error) {
 	c = LifetimesChange{domain: d.Name, old: DomainLifetimes(n, d)}
 	c.new = c.old
@@ -69,7 +70,8 @@ func PlanLifetimes(n Node, d *directory.Domain, raw directory.RawLifetimes, at m
 	return c, err
 }
 
-// checkConfirmed refuses a change that returns more messages than somebody has agreed to.
+// checkConfirmed returns mail.Conflict if the change would bounce more than maxBounces messages, the number that
+// the user has confirmed.
 func (c *LifetimesChange) checkConfirmed(maxBounces int64) error {
 	if c.bounces <= maxBounces {
 		return nil
@@ -79,6 +81,7 @@ func (c *LifetimesChange) checkConfirmed(maxBounces int64) error {
 		c.domain, c.bounces, mail.Size(c.bounceBytes), formatLifetime(c.new.MaxAge)))
 }
 
+// Write commits the lifetimes that have changed.
 func (c *LifetimesChange) Write(ctx context.Context, n Node) error {
 	if c.new == c.old {
 		return nil
@@ -87,7 +90,8 @@ func (c *LifetimesChange) Write(ctx context.Context, n Node) error {
 		KeepDelayAfter: c.new.DelayAfter == c.old.DelayAfter, KeepMaxAge: c.new.MaxAge == c.old.MaxAge})
 }
 
-// dryRunCountTTL is how long the count of a dry run can be agreed to. In a busy queue more mail reaches the age all the time.
+// dryRunCountTTL is how long the bounce count from a dry run can be confirmed. The count is repeated as of the time
+// of the dry run, because in a busy queue more mail reaches the lifetime all the time.
 const dryRunCountTTL = time.Hour
 
 func (h *DomainHandler) setLifetimes(ctx context.Context, in *struct {
@@ -114,7 +118,8 @@ func (h *DomainHandler) setLifetimes(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.DomainAges]{Body: wire.DomainAges{DelayAfter: formatLifetime(c.new.DelayAfter), MaxAge: formatLifetime(c.new.MaxAge), Returns: c.bounces, ReturnsBytes: c.bounceBytes, Counted: at.Std(), NoEffect: lifetimesNoEffect(d, c.new)}}, nil
 }
 
-// writeWithLifetimes writes a domain, and the ages that its object names. Nobody has agreed that mail goes back.
+// writeWithLifetimes writes a domain and the lifetimes given in w. It fails if they would bounce queued mail,
+// because such a request cannot confirm that.
 func (h *DomainHandler) writeWithLifetimes(ctx context.Context, w *wire.Domain, d directory.Domain, ifVersion uint64) (*endpoint.Response[wire.Put], error) {
 	if old, err := endpoint.LookupDomain(h.Node.Directory(), string(d.Name)); err == nil {
 		d.Created = old.Created
@@ -135,7 +140,7 @@ func (h *DomainHandler) writeWithLifetimes(ctx context.Context, w *wire.Domain, 
 	return out, err
 }
 
-// rawLifetimes leaves out those that are empty.
+// rawLifetimes builds a directory.RawLifetimes in which empty values are unset.
 func rawLifetimes(delayAfter, maxAge string) (raw directory.RawLifetimes) {
 	if delayAfter != "" {
 		raw.DelayAfter = &delayAfter
@@ -146,7 +151,7 @@ func rawLifetimes(delayAfter, maxAge string) (raw directory.RawLifetimes) {
 	return raw
 }
 
-// importLifetimes writes what a file says of the ages of a domain that has been written, and tells what is another.
+// importLifetimes stores the imported lifetimes of a domain that has already been written, and returns the changes.
 func (imp *importer) importLifetimes(name mail.Domain, raw directory.RawLifetimes) (changed []wire.Field, err error) {
 	if raw == (directory.RawLifetimes{}) || imp.dryRunLifetimes[name] {
 		return nil, nil
@@ -183,7 +188,7 @@ func (imp *importer) importLifetimes(name mail.Domain, raw directory.RawLifetime
 	return changed, err
 }
 
-// hasSameLifetimes reports that a file says nothing new of a domain's ages.
+// hasSameLifetimes reports whether the imported lifetimes would leave a domain unchanged.
 func (imp *importer) hasSameLifetimes(d *directory.Domain, raw directory.RawLifetimes) bool {
 	c, err := PlanLifetimes(imp.node, d, raw, imp.node.Now())
 	return err == nil && c.new == c.old || imp.dryRunLifetimes[d.Name]

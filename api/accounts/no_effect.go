@@ -21,8 +21,8 @@ func joinNotes(notes ...string) string {
 	return strings.Join(slices.DeleteFunc(notes, func(n string) bool { return n == "" }), "; ")
 }
 
-// filterOffReason returns why no mail of w is filtered, with the remedy, or "" if some is. set holds changes
-// that may not be stored yet.
+// filterOffReason returns why no mail in scope is filtered, with the remedy, or "" if some is. settings holds
+// changes that may not be stored yet.
 func (h *SettingsHandler) filterOffReason(dir directory.Reader, scope policy.Scope, settings policy.Settings) string {
 	a, _ := dir.Account(scope.Login)
 	if a == nil {
@@ -53,7 +53,8 @@ func (h *SettingsHandler) filterOffReason(dir directory.Reader, scope policy.Sco
 	return fmt.Sprintf("filtering is off for %s (to turn it on: bsmtpd account set %s --filtering on)", scope, scope.Login)
 }
 
-// settingsNoEffect explains which of the settings in set have no effect for w. It is empty if all have one.
+// settingsNoEffect explains which of the given settings have no effect for scope. It returns "" if all of them take
+// effect.
 func (h *SettingsHandler) settingsNoEffect(dir directory.Reader, scope policy.Scope, settings policy.Settings) string {
 	settings, _ = settings.Canonical() // checked before
 	var notes, keys []string
@@ -85,7 +86,7 @@ func (h *SettingsHandler) settingsNoEffect(dir directory.Reader, scope policy.Sc
 	return joinNotes(notes...)
 }
 
-// noEffectNote explains which of the filter settings that were just stored for w have no effect.
+// noEffectNote explains which of the filter settings that were just stored for scope have no effect.
 func (h *SettingsHandler) noEffectNote(scope policy.Scope, requested wire.Filters) string {
 	settings, _ := policy.Settings(requested).Canonical() // checked before
 	note := h.settingsNoEffect(h.Node.Directory(), scope, settings)
@@ -121,7 +122,8 @@ func activationAdvice(scope policy.Scope) string {
 	return fmt.Sprintf("run \"bsmtpd %s --recipients listed\" with no other flag, once all nodes are upgraded", target)
 }
 
-// isDormant reports whether recipients=listed is in force for w, but applies neither with the filter nor without it.
+// isDormant reports whether recipients=listed is the effective setting for scope but is not enforced, because the
+// filter is off and the list was never activated (doc/design/api.md).
 func (h *SettingsHandler) isDormant(scope policy.Scope) bool {
 	dir := h.Node.Directory()
 	if scope.Domain != "" {
@@ -138,8 +140,9 @@ func (h *SettingsHandler) isDormant(scope policy.Scope) bool {
 	return err == nil && !enforced && h.filterOffReason(dir, scope, nil) != ""
 }
 
-// keepDormant returns set without a recipients=listed that repeats w's own setting or, if inherited is true,
-// a dormant setting that w inherits. Programs send back all that they have read, and that must not activate a stale list.
+// keepDormant removes recipients=listed from settings if it repeats the scope's own setting or, if inherited is
+// true, a dormant setting that the scope inherits. Clients often send back all the settings that they have read,
+// and that must not activate a stale list.
 func (h *SettingsHandler) keepDormant(scope policy.Scope, settings wire.Filters, inherited bool) wire.Filters {
 	canonical, err := policy.Settings(settings).Canonical()
 	if err != nil || canonical[policy.KeyRecipients] != policy.Listed {
@@ -168,7 +171,7 @@ func (h *SettingsHandler) setFilter(ctx context.Context, scope policy.Scope, req
 	return out, err
 }
 
-// routeNoEffect explains that a domain's route has no effect, or is empty.
+// routeNoEffect returns a note if a domain has a route that has no effect, and "" otherwise.
 func routeNoEffect(d *directory.Domain) string {
 	if d.IsPushed() || d.Route == (directory.Route{}) {
 		return ""
@@ -176,7 +179,8 @@ func routeNoEffect(d *directory.Domain) string {
 	return fmt.Sprintf("the route has no effect on new mail, because domain %s is of kind %s", d.Name, displayKind(d))
 }
 
-// lifetimesNoEffect explains that a domain's delay warning and queue lifetime have no effect, or is empty.
+// lifetimesNoEffect returns a note if a domain has a delay warning or queue lifetime that has no effect, and ""
+// otherwise.
 func lifetimesNoEffect(d *directory.Domain, lifetimes spool.Lifetimes) string {
 	if d.IsPushed() || lifetimes == (spool.Lifetimes{}) {
 		return ""
@@ -196,7 +200,7 @@ func (imp *importer) noteNoEffect(note string) {
 	}
 }
 
-// lacksList reports whether w has no domain yet, or a pushed domain without a recipient list.
+// lacksList reports whether scope has no domain yet, or has a pushed domain without a recipient list.
 func (imp *importer) lacksList(scope policy.Scope) bool {
 	domains := []directory.Domain{{Name: scope.Domain}}
 	if scope.Domain == "" {
@@ -208,7 +212,7 @@ func (imp *importer) lacksList(scope policy.Scope) bool {
 	})
 }
 
-// listNoEffect explains that a domain's recipient list has no effect, or is empty.
+// listNoEffect returns a note if a domain's recipient list has no effect, and "" otherwise.
 func (h *SettingsHandler) listNoEffect(d *directory.Domain) string {
 	scope := policy.Scope{Login: d.Login, Domain: d.Name}
 	if !d.IsPushed() {

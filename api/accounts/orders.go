@@ -14,10 +14,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// OrderService has what customers can order. Errors are *mail.Error.
+// OrderService lists the paid upgrades for customers and places their orders. Errors are *mail.Error.
 type OrderService interface {
 	Offers() []wire.Offer
-	// Order changes an account, notes the price in its trail, and tells the provider.
+	// Order updates an account, records the price in its audit log, and notifies the provider.
 	Order(ctx context.Context, put directory.PutAccounts, offer, price string) error
 }
 
@@ -66,7 +66,7 @@ func (h *Handler) placeOrder(ctx context.Context, in *struct {
 	o := offers[i]
 	switch {
 	case o.Has:
-		return nil, nil // a button that was pressed twice: he pays once
+		return nil, nil // a repeated order is not charged again
 	case in.Body.Price != o.Price && (o.PriceNL == "" || in.Body.Price != o.PriceNL):
 		return nil, mail.Fail(mail.Conflict, fmt.Sprintf("the price of %s has changed to %s; the order was not placed", o.Name, o.Price))
 	}
@@ -83,7 +83,8 @@ func (h *Handler) placeOrder(ctx context.Context, in *struct {
 	return nil, h.Orders.Order(ctx, directory.PutAccounts{By: endpoint.CallerOf(ctx).Name, Items: []directory.PutAccount{{Account: checked, IfVersion: version}}}, o.Name, in.Body.Price)
 }
 
-// setContact changes where links to log in go, too: it needs a new log-in, as a password does.
+// setContact sets an account's contact address and language. Login links go to that address, so a customer needs a
+// recent login to change it, as for a password.
 func (h *Handler) setContact(ctx context.Context, in *struct {
 	endpoint.LoginPath
 	Body wire.PutContact

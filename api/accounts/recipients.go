@@ -17,7 +17,7 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// maxRecipientsBody has room for a list of learned.MaxListSize addresses of a usual length.
+// maxRecipientsBody is large enough for a list of learned.MaxListSize addresses of typical length.
 const maxRecipientsBody = 8 << 20
 
 // RecipientHandler serves the known recipients of a domain.
@@ -100,8 +100,8 @@ func (h *RecipientHandler) getRecipient(_ context.Context, in *struct {
 	return &endpoint.Response[wire.KnownRecipient]{Body: recipientToWire(local, d, r.DiscardBefore(ServerChangedAt(h.Node.Directory(), d)))}, err
 }
 
-// ServerChangedAt is from when on a domain surely has the server that it has now: the filter forgets what others said
-// before.
+// ServerChangedAt returns the last time that a domain's mail server may have changed. The filter discards older
+// callout results, because they may have come from a different server.
 func ServerChangedAt(dir directory.Reader, d *directory.Domain) mail.Time {
 	if a, err := dir.Account(d.Login); err == nil && a != nil {
 		return max(d.Changed, a.Changed)
@@ -140,7 +140,7 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, 
 	if err != nil {
 		return nil, err
 	}
-	if d.Kind == directory.KindMailbox && len(add) > 0 { // who adds one here would think that it gets mail
+	if d.Kind == directory.KindMailbox && len(add) > 0 { // adding it here would not make the address receive mail
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("domain %s is a mailbox domain with its own address list; use: bsmtpd domain set %[1]s --add-address NAME", d.Name))
 	}
 	for _, part := range []struct {
@@ -170,7 +170,8 @@ func (h *RecipientHandler) changeRecipients(ctx context.Context, domain string, 
 	return &endpoint.Response[wire.RecipientsChanged]{Body: out}, nil
 }
 
-// parseLocalPart reads an address at a domain, or a local part alone, in the form of learned.LocalPart.
+// parseLocalPart parses an address in domain, or a bare local part, and returns it as normalized by
+// learned.LocalPart.
 func parseLocalPart(text string, domain mail.Domain) (string, error) {
 	text = strings.TrimSpace(text)
 	if !strings.Contains(text, "@") {

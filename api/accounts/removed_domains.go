@@ -24,7 +24,8 @@ func (h *DomainHandler) RegisterRemovedDomains(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("DELETE", "/removed-domains/{login}/{domain}", tag, "purge-domain", "Purge the retained data of a removed domain", endpoint.ScopeAdmin), h.purgeDomain)
 }
 
-// previewRemoval omits records that do not decode, so that a damaged domain can still be removed.
+// previewRemoval reports which data would be retained if a domain were removed. It omits corrupt records, so that a
+// damaged domain can still be removed.
 func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPath) (*endpoint.Response[wire.RemovedDomain], error) {
 	d, err := endpoint.LookupDomain(h.Node.Directory(), in.Domain)
 	if err != nil {
@@ -45,7 +46,8 @@ func (h *DomainHandler) previewRemoval(_ context.Context, in *endpoint.DomainPat
 	return &endpoint.Response[wire.RemovedDomain]{Body: out}, nil
 }
 
-// mirrorCopies takes the result of a mirror lookup. A mirror that cannot be read exists, with no copies counted.
+// mirrorCopies takes the result of a mirror lookup and returns whether the mirror exists and how many copies it
+// has. An unreadable mirror counts as existing, with no copies.
 func (h *DomainHandler) mirrorCopies(m *catalog.Mirror, err error) (exists bool, copies int64) {
 	if m == nil {
 		return err != nil, 0

@@ -18,34 +18,35 @@ func (c *Client) PutAccount(ctx context.Context, a wire.Account) (wire.Put, erro
 	return call[wire.Put](ctx, c, http.MethodPut, "/accounts/"+esc(string(a.Login)), nil, a)
 }
 
-// Explain tells why an account's mail does not arrive. dns and probe say whether
-// to ask DNS and the customer's server.
+// Explain diagnoses why an account's inbound mail is not arriving. dns enables DNS lookups, and probe enables a
+// test connection to the customer's server.
 func (c *Client) Explain(ctx context.Context, login mail.Login, dns, probe bool) (wire.Explain, error) {
 	return c.ExplainTo(ctx, login, "", dns, probe)
 }
 
-// ExplainTo is Explain with words for the customer, in the language of locale.
+// ExplainTo is like Explain, but adds customer-facing text in the language of locale.
 func (c *Client) ExplainTo(ctx context.Context, login mail.Login, locale string, dns, probe bool) (wire.Explain, error) {
 	return c.ExplainAddress(ctx, login, "", locale, dns, probe)
 }
 
-// ExplainAddress is ExplainTo with what keeps mail from one address of his, though that of others arrives.
+// ExplainAddress is like ExplainTo, but also checks whether mail for one recipient address of the account is
+// rejected.
 func (c *Client) ExplainAddress(ctx context.Context, login mail.Login, address, locale string, dns, probe bool) (wire.Explain, error) {
 	q := url.Values{"dns": {strconv.FormatBool(dns)}, "probe": {strconv.FormatBool(probe)}}
 	add(q, "address", address)
 	add(q, "locale", locale)
 	path := "/accounts/" + esc(string(login)) + "/explain"
 	e, err := call[wire.Explain](ctx, c, http.MethodGet, path, q, nil)
-	if address != "" && mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), "unknown query parameter") { // an older server, during an upgrade
+	// an older server, during a rolling upgrade
+	if address != "" && mail.KindOf(err) == mail.Invalid && strings.Contains(err.Error(), "unknown query parameter") {
 		q.Del("address")
 		return call[wire.Explain](ctx, c, http.MethodGet, path, q, nil)
 	}
 	return e, err
 }
 
-// ImportAccounts adds or replaces accounts with their domains from a file in the
-// format csv or jsonl. name stands for the file in the texts of errors. What the file has
-// no column for is emptied: see UpdateAccounts.
+// ImportAccounts adds or replaces accounts and their domains from a file. format is "csv" or "jsonl", and name
+// identifies the file in error messages. Fields without a column are cleared; use UpdateAccounts to keep them.
 func (c *Client) ImportAccounts(ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
 	return c.importFile(ctx, "/import/accounts", file, format, name, dryRun, onProgress)
 }
@@ -59,18 +60,18 @@ func (c *Client) importFile(ctx context.Context, path string, file io.Reader, fo
 	return callWithProgress(ctx, c, path, q, file, onProgress)
 }
 
-// UpdateAccounts adds accounts with their domains from a file, or changes what the file has
-// columns for. With dryRun it only tells what would change.
+// UpdateAccounts adds or updates accounts and their domains from a file. Only the fields that have a column change.
+// If dryRun is true, it reports the changes without applying them.
 func (c *Client) UpdateAccounts(ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
 	return c.importFile(ctx, "/update/accounts", file, format, name, dryRun, onProgress)
 }
 
-// UpdateDomains does the same with domains.
+// UpdateDomains adds or updates domains from a file. Its parameters are those of UpdateAccounts.
 func (c *Client) UpdateDomains(ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {
 	return c.importFile(ctx, "/update/domains", file, format, name, dryRun, onProgress)
 }
 
-// ExportAccounts writes all accounts with their domains to w.
+// ExportAccounts writes all accounts and their domains to w. format is "csv" or "jsonl".
 func (c *Client) ExportAccounts(ctx context.Context, w io.Writer, format string) error {
 	return c.copyTo(ctx, w, "/export/accounts", url.Values{"format": {format}})
 }
@@ -92,8 +93,8 @@ func (c *Client) PutDomain(ctx context.Context, d wire.Domain) (wire.Put, error)
 	return call[wire.Put](ctx, c, http.MethodPut, "/domains/"+esc(string(d.Name)), nil, d)
 }
 
-// Recipients gives what is known of a domain's recipients. listed: only those in the
-// customer's own list.
+// Recipients lists a domain's known recipients and their verification status. If listed is true, it returns only
+// the addresses on the customer's recipient list.
 func (c *Client) Recipients(ctx context.Context, domain mail.Domain, listed bool, p Page) iter.Seq2[wire.KnownRecipient, error] {
 	q := p.query()
 	if listed {
@@ -106,12 +107,14 @@ func recipientsPath(domain mail.Domain) string {
 	return "/domains/" + esc(string(domain)) + "/recipients"
 }
 
-// SetAccountFilter changes the settings that are named; an empty value goes back to the provider's.
+// SetAccountFilter changes the given spam filter settings of an account and returns the effective settings. An
+// empty value restores the provider's default.
 func (c *Client) SetAccountFilter(ctx context.Context, login mail.Login, f wire.Filters) (wire.FilterInForce, error) {
 	return call[wire.FilterInForce](ctx, c, http.MethodPatch, "/accounts/"+esc(string(login))+"/filter", nil, f)
 }
 
-// SetDomainFilter changes the settings that are named; an empty value goes back to the account's.
+// SetDomainFilter changes the given spam filter settings of a domain and returns the effective settings. An empty
+// value restores the account's setting.
 func (c *Client) SetDomainFilter(ctx context.Context, name mail.Domain, f wire.Filters) (wire.FilterInForce, error) {
 	return call[wire.FilterInForce](ctx, c, http.MethodPatch, "/domains/"+esc(string(name))+"/filter", nil, f)
 }

@@ -13,16 +13,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// Fetched is a backup that has come.
+// Fetched describes a downloaded backup.
 type Fetched struct {
 	Bytes     int64
 	SHA256    string // hexadecimal
 	Encrypted bool
-	About     string // of an encrypted one: what is in it, in JSON
+	About     string // JSON description of the contents of an encrypted backup
 }
 
-// Backup writes a copy of all to w. told is given the bytes so far and in all, -1 where
-// nobody knows; it may be nil. Without an error the copy is whole.
+// Backup downloads a backup of the whole cluster to w. If onProgress is not nil, it is called with the bytes
+// received so far and the total, which is -1 if unknown. A nil error means that the backup is complete and its
+// checksum matches.
 func (c *Client) Backup(ctx context.Context, w io.Writer, onProgress func(done, total int64)) (result Fetched, err error) {
 	resp, err := c.send(ctx, http.MethodGet, "/cluster/backup", nil, nil)
 	if err != nil {
@@ -53,7 +54,8 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, onProgress func(done, 
 	return result, nil
 }
 
-// progressWriter tells how far a copy is, and whether it was the writing that failed.
+// progressWriter reports the progress of a copy. It records write errors, so that they can be distinguished from
+// read errors.
 type progressWriter struct {
 	w           io.Writer
 	onProgress  func(done, total int64)

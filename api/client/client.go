@@ -1,7 +1,9 @@
-// Package client speaks to a node's HTTP API, over its admin socket or a URL. All
-// errors are *mail.Error: Unavailable where no node answers, else the kind that
-// the node told. A call that the rate limit rejects waits and is repeated, for at
-// most two minutes and within its context; see [wire.RateLimited].
+// Package client is a Go client for a node's HTTP API. A [Client] connects through the admin socket ([Socket]),
+// through a URL ([URL], [SecureURL]) or in-process ([Local]).
+//
+// Errors are *mail.Error. Their kind is Unavailable if the node cannot be reached, and otherwise the kind that the
+// node returned. A rate-limited request is retried for at most two minutes, within the deadline of its context; see
+// [wire.RateLimited].
 //
 // Most methods are generated from the OpenAPI document and methods.txt, into the files *_gen.go.
 package client
@@ -31,17 +33,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of what is read from a server.
+// Size limits for server responses.
 const (
 	maxResponseBytes = 64 << 20
 	maxProblemBytes  = 1 << 20
 	maxLineBytes     = 16 << 20
 )
 
-// Client calls one node. It is safe for use by many goroutines.
+// Client makes API requests to one node. It is safe for concurrent use.
 type Client struct {
-	base       string // "http://admin"
-	serverName string // the server, for errors
+	base       string // scheme and host, such as "http://admin"
+	serverName string // identifies the server in error messages
 	token      string
 	http       *http.Client
 
@@ -52,11 +54,11 @@ type Client struct {
 	onAsOf func(wire.AsOf)
 }
 
-// ReadStale makes all calls read what the node has, however old; calls that change
-// something fail. told is given how old that is, for each call; it may be nil.
+// ReadStale makes all later requests read the node's local state, even if it is out of date. Requests other than
+// GET then fail. If onAsOf is not nil, it is called for each response with how current that state is.
 func (c *Client) ReadStale(onAsOf func(wire.AsOf)) { c.stale, c.onAsOf = true, onAsOf }
 
-// Socket calls the node whose admin socket stands at path.
+// Socket returns a client for the node whose admin socket is at path.
 func Socket(n host.Net, path string) *Client {
 	tr := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return n.Dial(ctx, "unix", netip.Addr{}, path)
@@ -64,18 +66,18 @@ func Socket(n host.Net, path string) *Client {
 	return &Client{base: "http://admin", serverName: path, http: &http.Client{Transport: tr}}
 }
 
-// Security is how a node is reached over a network.
+// Security holds the transport security options for SecureURL.
 type Security struct {
-	CA         []byte // certificates in PEM that are trusted; nil: those of the system
-	PlainToken bool   // a token may go over plain HTTP to another machine
+	CA         []byte // trusted CA certificates in PEM format; nil for the system roots
+	PlainToken bool   // allow sending the token over plain HTTP to a non-loopback host
 }
 
-// URL calls the node at an http or https URL with a bearer token.
+// URL returns a client for the node at an HTTP or HTTPS URL. It authenticates with a bearer token.
 func URL(n host.Net, server, token string) (*Client, error) {
 	return SecureURL(n, server, token, Security{})
 }
 
-// SecureURL is URL with a say in what is secure.
+// SecureURL is like URL, with custom transport security options.
 func SecureURL(n host.Net, server, token string, sec Security) (*Client, error) {
 	if !strings.Contains(server, "://") {
 		server = "http://" + server
@@ -97,17 +99,18 @@ func SecureURL(n host.Net, server, token string, sec Security) (*Client, error) 
 		}
 	}
 	return &Client{base: u.Scheme + "://" + u.Host, serverName: u.Host, token: token, http: &http.Client{Transport: tr,
-		// A token must not follow a redirection to somebody else.
+		// Do not follow redirects, which could leak the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}, nil
 }
 
-// Local calls a node in this process, through its handler for callers over TCP. from is the address
-// for which the call is made. This client does not wait for the rate limit.
+// Local returns a client that calls a node in the same process. h is the handler that the node uses for TCP
+// clients, and remoteAddr is the client address to which requests are attributed. This client does not retry
+// rate-limited requests.
 func Local(h http.Handler, token, remoteAddr string) *Client {
 	return &Client{base: "http://here", serverName: "this node", token: token, noRetry: true, http: &http.Client{Transport: localTransport{h, remoteAddr}}}
 }
 
-// For makes the calls of a client for one account: see wire.ForHeader.
+// For returns a copy of the client that acts on behalf of one account; see wire.ForHeader.
 func (c *Client) For(login mail.Login) *Client {
 	out := *c
 	out.account = login
@@ -119,11 +122,11 @@ func isLoopback(name string) bool {
 	return name == "localhost" || err == nil && ip.IsLoopback()
 }
 
-// Close ends idle connections.
+// Close closes the client's idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// send makes a call; the caller closes the answer's body. in is a value for JSON,
-// an io.Reader as it is, or nil.
+// send sends a request and returns the response, whose body the caller must close. in is the request body: nil, an
+// io.Reader that is sent unchanged, or a value to encode as JSON.
 func (c *Client) send(ctx context.Context, method, path string, query url.Values, in any) (*http.Response, error) {
 	var body io.Reader
 	contentType := ""
@@ -192,7 +195,7 @@ func (c *Client) unreachableError(err error) error {
 	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("cannot reach a node at %s: %w", c.serverName, err)}
 }
 
-// responseError is the error that an answer tells.
+// responseError converts an error response to a *mail.Error.
 func responseError(resp *http.Response) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, maxProblemBytes))
 	var p wire.Problem
@@ -216,7 +219,7 @@ func problemError(p *wire.Problem) error {
 	return mail.Fail(mail.ParseKind(p.Kind), p.Detail)
 }
 
-// call makes a call whose answer is one JSON value, or none.
+// call sends a request and decodes the response as one JSON value. An empty response yields the zero value.
 func call[T any](ctx context.Context, c *Client, method, path string, query url.Values, in any) (T, error) {
 	var out T
 	resp, err := c.send(ctx, method, path, query, in)
@@ -233,12 +236,12 @@ func call[T any](ctx context.Context, c *Client, method, path string, query url.
 	return out, nil
 }
 
-// rows makes a call whose answer is JSON lines. An error ends the sequence.
+// rows sends a request and yields the decoded JSON lines of the response. An error ends the sequence.
 func rows[T any](ctx context.Context, c *Client, method, path string, query url.Values, in any) iter.Seq2[T, error] {
 	return decodeLines[T](c, streamLines(ctx, c, method, path, query, in))
 }
 
-// decodeLines reads the values of lines.
+// decodeLines decodes each line of seq as a T.
 func decodeLines[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var v, zero T
@@ -259,8 +262,8 @@ func decodeLines[T any](c *Client, seq iter.Seq2[[]byte, error]) iter.Seq2[T, er
 	}
 }
 
-// streamLines makes a call and gives the lines of its answer, each only good until the
-// next. An error ends the sequence.
+// streamLines sends a request and yields the raw lines of the response. Each line is valid only until the next
+// iteration. An error ends the sequence.
 func streamLines(ctx context.Context, c *Client, method, path string, query url.Values, in any) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		resp, err := c.send(ctx, method, path, query, in)
@@ -287,8 +290,8 @@ func streamLines(ctx context.Context, c *Client, method, path string, query url.
 	}
 }
 
-// callWithProgress makes a call that tells its progress. It gives each line to told, which
-// may be nil, and returns the last one.
+// callWithProgress sends a POST request whose response is JSON lines of wire.Progress. It passes each line to
+// onProgress, which may be nil, and returns the last one.
 func callWithProgress(ctx context.Context, c *Client, path string, query url.Values, in any, onProgress func(wire.Progress)) (wire.Progress, error) {
 	var last wire.Progress
 	for p, err := range rows[wire.Progress](ctx, c, http.MethodPost, path, query, in) {

@@ -12,16 +12,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// EventQuery says which events are wanted.
+// EventQuery selects events from an account's event feed.
 type EventQuery struct {
 	After string
 	Types []string
 	Limit int
-	Last  int           // without After: begin so many before the end
-	Wait  time.Duration // for the first, if there is none yet
+	Last  int           // if After is empty, start this many events before the end
+	Wait  time.Duration // how long to wait if there is no event yet (long polling)
 }
 
-// Events reads on in an account's feed.
+// Events returns the next page of an account's event feed.
 func (c *Client) Events(ctx context.Context, login mail.Login, e EventQuery) (wire.Events, error) {
 	q := url.Values{}
 	for name, value := range map[string]string{"after": e.After, "types": strings.Join(e.Types, ","),
@@ -40,12 +40,12 @@ func feedPath(login mail.Login) string {
 	return "/accounts/" + esc(string(login)) + "/feed"
 }
 
-// Feed tells whether events are written for an account; without one, for all.
+// Feed returns the status of an account's event feed, or the global setting if login is empty.
 func (c *Client) Feed(ctx context.Context, login mail.Login) (wire.Feed, error) {
 	return call[wire.Feed](ctx, c, http.MethodGet, feedPath(login), nil, nil)
 }
 
-// SetFeed switches that.
+// SetFeed enables or disables an account's event feed, or changes the global setting if login is empty.
 func (c *Client) SetFeed(ctx context.Context, login mail.Login, on bool) (wire.Feed, error) {
 	return call[wire.Feed](ctx, c, http.MethodPut, feedPath(login), nil, wire.SetFeed{On: on})
 }

@@ -12,12 +12,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// ListFilter chooses entries of the lists. Fields that are given must all match.
+// ListFilter selects allowlist and blocklist entries. An entry must match all the fields that are set.
 type ListFilter struct {
-	Account, Domain string // whose; empty: the provider's, or those of the caller's own account
-	All             bool   // those of all accounts, too
+	Account, Domain string // the entries' owner; if empty, the provider or the caller's own account
+	All             bool   // include the entries of all accounts
 	List            string // wire.ListBlock or wire.ListAllow
-	Whom            string // about whom
+	Whom            string // a sender address, domain, client IP address or network
 }
 
 func (f ListFilter) query() url.Values {
@@ -32,20 +32,20 @@ func (f ListFilter) query() url.Values {
 	return q
 }
 
-// Entries gives whom the provider or a customer blocks or allows.
+// Entries lists the allowlist and blocklist entries of the provider or a customer.
 func (c *Client) Entries(ctx context.Context, f ListFilter) iter.Seq2[wire.ListEntry, error] {
 	return rows[wire.ListEntry](ctx, c, http.MethodGet, "/lists", f.query(), nil)
 }
 
-// RemoveEntry removes the one entry about f.Whom.
+// RemoveEntry removes the allowlist or blocklist entry whose pattern is f.Whom.
 func (c *Client) RemoveEntry(ctx context.Context, f ListFilter, reason string) (wire.ListDone, error) {
 	q := f.query()
 	add(q, "reason", reason)
 	return call[wire.ListDone](ctx, c, http.MethodDelete, "/lists", q, nil)
 }
 
-// TryFilter says what the filter would make of each message in a file. q leaves out what the
-// messages' headers tell.
+// TryFilter runs the spam filter on each message in a file as a dry run. Fields that are empty in q are taken from
+// the message headers.
 func (c *Client) TryFilter(ctx context.Context, file io.Reader, q FilterTry) iter.Seq2[wire.FilterTrial, error] {
 	v := url.Values{}
 	add(v, "to", q.To)
@@ -56,14 +56,15 @@ func (c *Client) TryFilter(ctx context.Context, file io.Reader, q FilterTry) ite
 	return rows[wire.FilterTrial](ctx, c, http.MethodPost, "/filter/trials", v, file)
 }
 
-// FilterTry says how a message would come.
+// FilterTry is the envelope and SMTP client for a filter dry run. Domain is a customer domain to use instead of To,
+// and Client is an IP address.
 type FilterTry struct{ To, Domain, From, Client, Helo string }
 
-// Lesson says what the filter is taught, and for whom.
+// Lesson holds the parameters for training the spam classifier.
 type Lesson struct {
 	As      string     // wire.Spam or wire.Ham
-	Account mail.Login // empty: for everybody's mail, or the caller's own
-	Back    bool       // take it back
+	Account mail.Login // the account to train; if empty, all accounts or the caller's own
+	Back    bool       // undo earlier training
 }
 
 func (l Lesson) query() url.Values {
@@ -75,21 +76,22 @@ func (l Lesson) query() url.Values {
 	return q
 }
 
-// TeachFilter teaches the filter the messages in a file.
+// TeachFilter trains the spam classifier on the messages in a file. name identifies the file in error messages and
+// the audit log.
 func (c *Client) TeachFilter(ctx context.Context, file io.Reader, name string, l Lesson, onProgress func(wire.Progress)) (wire.Progress, error) {
 	q := l.query()
 	add(q, "name", name)
 	return callWithProgress(ctx, c, "/filter/lessons", q, file, onProgress)
 }
 
-// TeachMessage teaches it a message that waits here, in whatever queue.
+// TeachMessage trains the spam classifier on the stored message with the given queue ID, which may be in any queue.
 func (c *Client) TeachMessage(ctx context.Context, id string, l Lesson) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPost, "/messages/"+esc(id)+"/lesson", l.query(), nil)
 	return err
 }
 
-// ImportEntries adds the entries of a file. f says whose they are and what a line does that does
-// not say it, and e.Reason why; e.Sure and e.DryRun are as for PutEntry.
+// ImportEntries imports allowlist and blocklist entries from a file. f supplies the default owner and list, and
+// e.Reason the default reason. e.Sure (force) and e.DryRun work as for PutEntry.
 func (c *Client) ImportEntries(ctx context.Context, file io.Reader, name string, f ListFilter, e wire.ListPut, onProgress func(wire.Progress)) (wire.Progress, error) {
 	q := f.query()
 	add(q, "name", name)
@@ -99,7 +101,7 @@ func (c *Client) ImportEntries(ctx context.Context, file io.Reader, name string,
 	return callWithProgress(ctx, c, "/import/lists", q, file, onProgress)
 }
 
-// ExportEntries writes entries to w in CSV.
+// ExportEntries writes the matching allowlist and blocklist entries to w as CSV.
 func (c *Client) ExportEntries(ctx context.Context, w io.Writer, f ListFilter) error {
 	return c.copyTo(ctx, w, "/export/lists", f.query())
 }

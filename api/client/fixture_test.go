@@ -33,7 +33,7 @@ type request struct {
 // testServer is an HTTP server that records its requests. It is also the client's host.Net, and
 // connects every address to itself, so that no test can reach anything else.
 type testServer struct {
-	host.Net // nil: the client only dials
+	host.Net // nil, because the client only calls Dial
 	server   *httptest.Server
 
 	mu       sync.Mutex

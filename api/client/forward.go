@@ -7,13 +7,14 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// PutForward sends mail for an address, or for @domain, on to other places.
+// PutForward adds or replaces the forward for an address or @domain.
 func (c *Client) PutForward(ctx context.Context, from string, f wire.PutForward) error {
 	_, err := c.Forward(ctx, from, f)
 	return err
 }
 
-// Forward is PutForward, and says what may be wrong with these places; "": nothing.
+// Forward is like PutForward, but also returns the server's warning about the destination addresses, or "" if there
+// is none.
 func (c *Client) Forward(ctx context.Context, from string, f wire.PutForward) (warning string, err error) {
 	resp, err := c.send(ctx, http.MethodPut, "/forwards/"+esc(from), nil, f)
 	if err != nil {

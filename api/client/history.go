@@ -7,18 +7,20 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// ToldPage is a stretch of the history as people read it.
+// ToldPage is a page of the message history in which the attempts to send each message are merged into one row.
 type ToldPage struct {
 	Rows  []wire.Told
-	Next  string    // goes on after these; empty: there are no more
-	Until time.Time // of the first attempt that is not among them
+	Next  string    // cursor for the next page; empty on the last page
+	Until time.Time // time of the newest attempt after this page
 }
 
-// maxAttemptsPerRow is how many attempts are read for each row of a page, at the most: somebody may have come again all night.
+// maxAttemptsPerRow limits a page to reading this many attempts per requested row, because a sender may have
+// retried all night.
 const maxAttemptsPerRow = 20
 
-// HistoryTold reads the history after a row until there are so many to show. The attempts at one message are one row,
-// so it takes more of them than rows. With an error come the rows before it.
+// HistoryTold returns up to limit rows of the message history, starting after a cursor. Deferred attempts are
+// merged with their retry (see wire.Fold), so it may read more entries than it returns. On error, it also returns
+// the rows read so far.
 func (c *Client) HistoryTold(ctx context.Context, f wire.HistoryFilter, after string, limit int) (out ToldPage, err error) {
 	var folder wire.Folder
 	defer func() { out.Rows = folder.Rows }()

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// localTransport hands calls to a handler of this process. An answer is read while it is written, so a list
-// costs no more than what is read of it.
+// localTransport passes requests to a handler in the same process. The response is streamed through a pipe, so the
+// handler produces only as much of a list as the client reads.
 type localTransport struct {
 	h          http.Handler
 	remoteAddr string
@@ -47,7 +47,7 @@ func (t localTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		Header: w.sentHeader, Body: pr, ContentLength: -1, Request: r}, nil
 }
 
-// pipeResponseWriter is what the handler writes to.
+// pipeResponseWriter is the http.ResponseWriter of a localTransport request.
 type pipeResponseWriter struct {
 	header http.Header
 	body   *io.PipeWriter
@@ -55,7 +55,7 @@ type pipeResponseWriter struct {
 	once       sync.Once
 	status     int
 	sentHeader http.Header
-	headerDone chan struct{} // closed when status and sent are there
+	headerDone chan struct{} // closed once status and sentHeader are set
 }
 
 func (w *pipeResponseWriter) sendHeader(status int) {
@@ -81,5 +81,5 @@ func (w *pipeResponseWriter) Write(b []byte) (int, error) {
 	return w.body.Write(b)
 }
 
-// Flush implements http.Flusher: nothing is kept back.
+// Flush implements http.Flusher. The body is not buffered, so it only sends the header.
 func (w *pipeResponseWriter) Flush() { w.sendHeader(http.StatusOK) }

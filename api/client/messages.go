@@ -13,13 +13,13 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// Queues gives the queues in order of name; the cursor is a name. ages: count
-// messages by age. empty: also queues without mail.
+// Queues lists the queues sorted by name, which is also the cursor. If ages is true, messages are counted by age.
+// If empty is true, empty queues are included.
 func (c *Client) Queues(ctx context.Context, ages, empty bool, p Page) iter.Seq2[wire.QueueSummary, error] {
 	return c.QueuesIn(ctx, "", ages, empty, p)
 }
 
-// Queue gives one queue, by its name: "account/jansen".
+// Queue returns the summary of the queue with the given name, such as "account/jansen".
 func (c *Client) Queue(ctx context.Context, name string) (wire.QueueSummary, error) {
 	return call[wire.QueueSummary](ctx, c, http.MethodGet, queuePath(name), nil, nil)
 }
@@ -33,35 +33,35 @@ func queuePath(name string) string {
 	return "/queues/account/" + esc(name)
 }
 
-// HoldQueue holds a whole queue, mail still to come included.
+// HoldQueue puts a queue on hold, including mail that arrives later.
 func (c *Client) HoldQueue(ctx context.Context, name string, h wire.QueueHold) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPost, queuePath(name)+"/hold", nil, h)
 	return err
 }
 
-// ReleaseQueue ends the hold of a whole queue.
+// ReleaseQueue ends a queue hold. Individually held messages stay on hold.
 func (c *Client) ReleaseQueue(ctx context.Context, name string) error {
 	_, err := call[wire.Empty](ctx, c, http.MethodPost, queuePath(name)+"/release", nil, nil)
 	return err
 }
 
-// RetryQueue makes a queue due now.
+// RetryQueue triggers an immediate delivery attempt for a queue.
 func (c *Client) RetryQueue(ctx context.Context, name string) (wire.Triggered, error) {
 	return call[wire.Triggered](ctx, c, http.MethodPost, queuePath(name)+"/retry", nil, nil)
 }
 
-// RetryQueues makes queues due now: those named, or all that have mail.
+// RetryQueues triggers an immediate delivery attempt for the named queues, or for all queues that have mail.
 func (c *Client) RetryQueues(ctx context.Context, r wire.QueueRetry, onProgress func(wire.Progress)) (wire.Progress, error) {
 	return callWithProgress(ctx, c, "/queues/retry", nil, r, onProgress)
 }
 
-// Messages gives the messages that match; the cursor is QUEUE:QUEUE_ID.
+// Messages lists the messages that match f. The cursor is QUEUE:QUEUE_ID.
 func (c *Client) Messages(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.QueueRow, error] {
 	return decodeLines[wire.QueueRow](c, c.MessageLines(ctx, f, p))
 }
 
-// MessageLines is Messages for who passes them on: each row is the JSON that the
-// node wrote, only good until the next.
+// MessageLines is like Messages, but yields each row as raw JSON, for callers that only pass it on. Each line is
+// valid only until the next iteration.
 func (c *Client) MessageLines(ctx context.Context, f wire.Filter, p Page) iter.Seq2[[]byte, error] {
 	return streamLines(ctx, c, http.MethodGet, "/messages", filterQuery(f, p), nil)
 }
@@ -89,13 +89,12 @@ func filterQuery(f wire.Filter, p Page) url.Values {
 	return q
 }
 
-// Quarantine gives the messages in quarantine that match; the cursor is quarantine/LOGIN:QUEUE_ID.
+// Quarantine lists the quarantined messages that match f. The cursor is quarantine/LOGIN:QUEUE_ID.
 func (c *Client) Quarantine(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
 	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", filterQuery(f, p), nil)
 }
 
-// QuarantineWords is Quarantine of one account with the newest first, and author, subject and first words of
-// each message, for who may read it.
+// QuarantineWords is like QuarantineRead, but lists the newest messages first. It requires a single account.
 func (c *Client) QuarantineWords(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
 	q := filterQuery(f, p)
 	q.Set("words", "true")
@@ -103,19 +102,20 @@ func (c *Client) QuarantineWords(ctx context.Context, f wire.Filter, p Page) ite
 	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", q, nil)
 }
 
-// QuarantineRead is Quarantine with author, subject and first words of each message, for who may read it.
+// QuarantineRead is like Quarantine, but includes the From header, subject and a text preview of each message if
+// the caller may read mail.
 func (c *Client) QuarantineRead(ctx context.Context, f wire.Filter, p Page) iter.Seq2[wire.Quarantined, error] {
 	q := filterQuery(f, p)
 	q.Set("words", "true")
 	return rows[wire.Quarantined](ctx, c, http.MethodGet, "/quarantine", q, nil)
 }
 
-// ActOnQuarantine releases or removes messages in quarantine, in the manner of Act.
+// ActOnQuarantine releases or removes quarantined messages. Its parameters are those of Act.
 func (c *Client) ActOnQuarantine(ctx context.Context, a wire.Action, onProgress func(wire.Progress)) (wire.Progress, error) {
 	return callWithProgress(ctx, c, "/quarantine/actions", nil, a, onProgress)
 }
 
-// History gives attempts to send customers mail, the newest first; the cursor is ID:ACCOUNT.
+// History searches the message history, including rejected attempts, newest first. The cursor is ID:ACCOUNT.
 func (c *Client) History(ctx context.Context, f wire.HistoryFilter, p Page) iter.Seq2[wire.HistoryRow, error] {
 	q := p.query()
 	add(q, "account", string(f.Account))
@@ -135,7 +135,7 @@ func (c *Client) History(ctx context.Context, f wire.HistoryFilter, p Page) iter
 	return rows[wire.HistoryRow](ctx, c, http.MethodGet, "/history", q, nil)
 }
 
-// Body writes a message's text, or its headers alone, to w.
+// Body writes a raw message to w, or only its header section if headers is true.
 func (c *Client) Body(ctx context.Context, w io.Writer, id string, headers bool) error {
 	q := url.Values{}
 	if headers {
@@ -144,7 +144,7 @@ func (c *Client) Body(ctx context.Context, w io.Writer, id string, headers bool)
 	return c.copyTo(ctx, w, "/messages/"+esc(id)+"/body", q)
 }
 
-// Act does an action to messages. At most wire.MaxIDs can be named in one call.
+// Act applies an action, such as hold or remove, to messages. One request can contain at most wire.MaxIDs IDs.
 func (c *Client) Act(ctx context.Context, a wire.Action, onProgress func(wire.Progress)) (wire.Progress, error) {
 	return callWithProgress(ctx, c, "/messages/actions", nil, a, onProgress)
 }

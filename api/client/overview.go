@@ -9,7 +9,7 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// Waiting gives queues, or the domains that waiting mail is from, sorted.
+// Waiting returns a sorted page of statistics on queued mail, grouped by queue, sender domain or client.
 func (c *Client) Waiting(ctx context.Context, v wire.QueuesView) (wire.QueuesPage, error) {
 	q := Page{After: v.After, Limit: v.Limit}.query()
 	for name, value := range map[string]string{"by": v.By, "name": v.Name, "why": v.Why, "older": v.Older, "words": v.Words, "sort": v.Sort} {
@@ -18,7 +18,7 @@ func (c *Client) Waiting(ctx context.Context, v wire.QueuesView) (wire.QueuesPag
 	return call[wire.QueuesPage](ctx, c, http.MethodGet, "/waiting", q, nil)
 }
 
-// Text writes a message's text to w as people read it.
+// Text writes the decoded text and the attachment names of a message to w.
 func (c *Client) Text(ctx context.Context, w io.Writer, id string) error {
 	return c.copyTo(ctx, w, "/messages/"+esc(id)+"/body", url.Values{"plain": {"true"}})
 }

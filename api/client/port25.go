@@ -6,7 +6,8 @@ import (
 	"net/url"
 )
 
-// ExportAccess writes the open addresses. table is that of nftables; empty: the usual one.
+// ExportAccess writes the IP addresses for which port 25 is open to w. format is "list", "nft" or "json". table is
+// the nftables table, or empty for the default.
 func (c *Client) ExportAccess(ctx context.Context, w io.Writer, format, table string) error {
 	q := url.Values{}
 	add(q, "format", format)

@@ -11,10 +11,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// Page says which stretch of a list is wanted. The zero Page is all of it.
+// Page selects a page of a list. The zero Page selects the whole list.
 type Page struct {
-	After string // the cursor: what comes after this row
-	Limit int    // at most so many rows; 0: all
+	After string // cursor: continue after this item
+	Limit int    // maximum number of items; 0 for no limit
 }
 
 func (p Page) query() url.Values {
@@ -34,15 +34,15 @@ func add(q url.Values, key, value string) {
 
 func esc(s string) string { return url.PathEscape(s) }
 
-// AuditFilter chooses audit records. Fields that are given must all match.
+// AuditFilter selects audit records. A record must match all the fields that are set.
 type AuditFilter struct {
-	Oldest bool // the oldest first; else the newest
+	Oldest bool // list the oldest record first instead of the newest
 	Object string
 	By     string
-	Action string // how it begins
+	Action string // matched as a prefix
 }
 
-// Audit gives who changed what; the cursor is a record's number.
+// Audit lists the global audit log. The cursor is a record's sequence number.
 func (c *Client) Audit(ctx context.Context, f AuditFilter, p Page) iter.Seq2[wire.AuditRecord, error] {
 	q := p.query()
 	if f.Oldest {
@@ -54,7 +54,8 @@ func (c *Client) Audit(ctx context.Context, f AuditFilter, p Page) iter.Seq2[wir
 	return rows[wire.AuditRecord](ctx, c, http.MethodGet, "/audit", q, nil)
 }
 
-// Trail gives what was done or looked at about an account; next is that of the answer before, 0 at first.
+// Trail returns a page of an account's audit log of changes and views, newest first. next is the Next field of the
+// previous page, or 0 for the first page.
 func (c *Client) Trail(ctx context.Context, login mail.Login, next uint64, limit int) (wire.Trail, error) {
 	q := url.Values{"limit": {strconv.Itoa(limit)}}
 	if next > 0 {

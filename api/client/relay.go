@@ -12,7 +12,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// RelaySenders tells who sends the most since then, or with no time within the last hour.
+// RelaySenders returns the customers and servers that have sent the most mail since the given time, or in the last
+// hour if since is zero.
 func (c *Client) RelaySenders(ctx context.Context, since time.Time, limit int) (wire.RelaySenders, error) {
 	q := url.Values{}
 	if !since.IsZero() {
@@ -24,7 +25,7 @@ func (c *Client) RelaySenders(ctx context.Context, since time.Time, limit int) (
 	return call[wire.RelaySenders](ctx, c, http.MethodGet, "/relay/senders", q, nil)
 }
 
-// Usage gives what accounts did by month, and what that costs, in order of login.
+// Usage lists the monthly traffic and charges of accounts, sorted by login.
 func (c *Client) Usage(ctx context.Context, f wire.UsageFilter) iter.Seq2[wire.Usage, error] {
 	q := url.Values{}
 	add(q, "from", f.From)
@@ -33,8 +34,8 @@ func (c *Client) Usage(ctx context.Context, f wire.UsageFilter) iter.Seq2[wire.U
 	return rows[wire.Usage](ctx, c, http.MethodGet, "/usage", q, nil)
 }
 
-// ExplainRelay answers why an account's mail is not leaving. of is the account, an address or
-// server of it, or the ID of a message.
+// ExplainRelay diagnoses why an account's outbound mail is not being sent. subject is the account, one of its
+// domains, addresses or servers, or the ID of a queued message.
 func (c *Client) ExplainRelay(ctx context.Context, subject string) (wire.RelayExplain, error) {
 	return c.ExplainRelayTo(ctx, subject, "")
 }

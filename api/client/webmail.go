@@ -19,7 +19,7 @@ func folderPath(login mail.Login, folder int64) string {
 	return fmt.Sprintf("%s/folders/%d", mailPath(login), folder)
 }
 
-// Place is where a message is in an account's folders.
+// Place identifies a message in an account's mailbox by folder ID and UID.
 type Place struct {
 	Login       mail.Login
 	Folder, UID int64
@@ -29,7 +29,7 @@ func (p Place) path() string {
 	return fmt.Sprintf("%s/letters/%d", folderPath(p.Login, p.Folder), p.UID)
 }
 
-// Letters gives a stretch of a folder, or what is found in one.
+// Letters lists or searches the messages in a folder, one page at a time.
 func (c *Client) Letters(ctx context.Context, login mail.Login, folder int64, filter wire.LetterQuery) (wire.Letters, error) {
 	q := url.Values{"before": {strconv.FormatInt(filter.Before, 10)}, "limit": {strconv.Itoa(filter.Limit)}}
 	add(q, "words", filter.Words)
@@ -37,15 +37,15 @@ func (c *Client) Letters(ctx context.Context, login mail.Login, folder int64, fi
 	return call[wire.Letters](ctx, c, http.MethodGet, folderPath(login, folder)+"/letters", q, nil)
 }
 
-// Letter gives a message as people read it. That does not mark it as seen.
+// Letter returns a mailbox message, decoded for display. It does not mark the message as seen.
 func (c *Client) Letter(ctx context.Context, msg Place) (wire.Letter, error) {
 	return call[wire.Letter](ctx, c, http.MethodGet, msg.path(), nil, nil)
 }
 
-// Download is an answer that is read while it comes. Its caller closes it.
+// Download is a streamed response body. The caller must close it.
 type Download struct {
 	io.ReadCloser
-	Name string // under which it is saved
+	Name string // suggested file name
 }
 
 func (c *Client) download(ctx context.Context, path string, q url.Values) (Download, error) {
@@ -53,26 +53,28 @@ func (c *Client) download(ctx context.Context, path string, q url.Values) (Downl
 	if err != nil {
 		return Download{}, err
 	}
-	_, params, _ := mime.ParseMediaType(resp.Header.Get("Content-Disposition")) // a page has none
+	_, params, _ := mime.ParseMediaType(resp.Header.Get("Content-Disposition")) // absent for LetterPage
 	return Download{resp.Body, params["filename"]}, nil
 }
 
-// LetterPage gives a message as cleaned HTML, to be shown with wire.LetterPolicy.
+// LetterPage returns a message as sanitized HTML, which must be served with the Content Security Policy from
+// wire.LetterPolicy.
 func (c *Client) LetterPage(ctx context.Context, msg Place, remoteImages bool) (Download, error) {
 	return c.download(ctx, msg.path()+"/html", url.Values{"remote_pictures": {strconv.FormatBool(remoteImages)}})
 }
 
-// LetterSource gives the whole message as it has come.
+// LetterSource returns the raw source of a mailbox message.
 func (c *Client) LetterSource(ctx context.Context, msg Place) (Download, error) {
 	return c.download(ctx, msg.path()+"/source", nil)
 }
 
-// LetterFile gives an attachment.
+// LetterFile returns the attachment with the given part number.
 func (c *Client) LetterFile(ctx context.Context, msg Place, part int64) (Download, error) {
 	return c.download(ctx, fmt.Sprintf("%s/files/%d", msg.path(), part), nil)
 }
 
-// Draft begins a message: the answer to one, or a new one where to has no UID. all: for its other recipients, too.
+// Draft returns a prefilled reply to original, or a new message if original.UID is 0. If replyAll is true, the
+// reply also goes to the other recipients.
 func (c *Client) Draft(ctx context.Context, original Place, replyAll bool) (wire.Draft, error) {
 	q := url.Values{"folder": {strconv.FormatInt(original.Folder, 10)}, "uid": {strconv.FormatInt(original.UID, 10)}, "all": {strconv.FormatBool(replyAll)}}
 	return call[wire.Draft](ctx, c, http.MethodGet, mailPath(original.Login)+"/draft", q, nil)

@@ -52,16 +52,16 @@ func (h *AdviceHandler) Register(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/advice", "accounts", "advise-account", "Get setup instructions for the customer, in the account's language", endpoint.ScopeRead)), h.advise)
 }
 
-// adviceBuilder writes the advice for one account.
+// adviceBuilder builds the setup instructions for one account.
 type adviceBuilder struct {
 	catalog      i18n.Catalog
 	replacer     *strings.Replacer
-	serverType   string // see wire.Advice
+	serverType   string // see wire.Advice.Server
 	sources      []wire.Snippet
-	mxHosts      []string // for MX records, the best first
-	maxSize      int64    // message that we take, bytes; 0: not known
+	mxHosts      []string // hostnames for MX records, most preferred first
+	maxSize      int64    // largest accepted message in bytes; 0 if unknown
 	mailboxOnly  bool     // see needsNoServer
-	providerAddr string   // his address at the provider
+	providerAddr string   // the account's email address at the provider's domain
 	ports        mailboxPorts
 	out          wire.Advice
 }
@@ -81,7 +81,8 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 		return nil, err
 	}
 	addrs, missing, unbound, err := h.Addresses.PushSources(ctx)
-	// Who has no domain yet may be about to set up a server, and is told how wherever that can be said.
+	// A customer without domains may be about to set up a server, so they get the server instructions if all source
+	// IPs are fixed.
 	mailboxOnly := needsNoServer(h.Node.Directory(), acct, domains) && (len(domains) > 0 || len(unbound) > 0)
 	if err == nil && len(unbound) > 0 && !mailboxOnly {
 		err = mail.Fail(mail.Conflict, fmt.Sprintf("customers cannot allowlist node %s because it has no fixed source IP; set delivery.source_addresses on that node first", strings.Join(unbound, ", ")))
@@ -127,8 +128,8 @@ func (h *AdviceHandler) advise(ctx context.Context, in *struct {
 
 const maxShownDomains = 5
 
-// write has the steps in the order in which no mail is lost while a domain moves here: first his
-// server takes our mail, then the MX records lead to us, and then nobody else is let in.
+// write adds the sections on inbound mail, in an order that loses no mail during a migration. First the customer's
+// server accepts mail from the provider, then the MX records are changed, and only then are other hosts blocked.
 func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domain, addresses, guessableHosts string) {
 	shown, names := domains, []string{}
 	if !a.mailboxOnly {
@@ -180,12 +181,12 @@ func (a *adviceBuilder) write(acct *directory.Account, domains []directory.Domai
 	if acct.Filtered {
 		a.addSection("fields", []string{"fields", "fields-summary"}, a.selectSnippets(junkFolderSnippets, "exchange", "microsoft365", "sieve"))
 	}
-	if clientSetup := a.clientSetupParagraphs(); len(clientSetup) > 0 && len(shown) < len(domains) { // some of them are boxes
+	if clientSetup := a.clientSetupParagraphs(); len(clientSetup) > 0 && len(shown) < len(domains) { // some domains deliver to the mailbox
 		a.addSection("box", clientSetup, nil)
 	}
 }
 
-// writeMailboxOnly is for a customer who needs no server.
+// writeMailboxOnly adds the sections for a customer who needs no mail server.
 func (a *adviceBuilder) writeMailboxOnly(domains []directory.Domain) {
 	a.out.Text, a.out.Missing = a.text("intro-box"), nil
 	a.addSection("box", append([]string{"box"}, a.clientSetupParagraphs()...), nil)
@@ -194,7 +195,7 @@ func (a *adviceBuilder) writeMailboxOnly(domains []directory.Domain) {
 	}
 }
 
-// formatSources are the addresses in words: 192.0.2.1, 192.0.2.9 (from 15 January 2027).
+// formatSources formats the source IPs for the customer, as in "192.0.2.1, 192.0.2.9 (from 15 January 2027)".
 func (a *adviceBuilder) formatSources(addrs []netip.Addr, upcoming []topology.UpcomingSource) string {
 	var parts []string
 	for _, addr := range addrs {
@@ -220,7 +221,8 @@ func (a *adviceBuilder) addSection(title string, paragraphs []string, snippets [
 	a.out.Sections = append(a.out.Sections, n)
 }
 
-// selectSnippets gives some snippets in order, those for the customer's server first.
+// selectSnippets returns the snippets for the given kinds in that order, except that the one for the customer's
+// server software comes first.
 func (a *adviceBuilder) selectSnippets(snippets []wire.Snippet, kinds ...string) []wire.Snippet {
 	if i := slices.Index(kinds, a.serverType); i > 0 {
 		kinds = slices.Concat(kinds[i:i+1], kinds[:i], kinds[i+1:])
@@ -234,7 +236,7 @@ func (a *adviceBuilder) selectSnippets(snippets []wire.Snippet, kinds ...string)
 	return out
 }
 
-// recipientSnippets let a server refuse recipients that it does not have.
+// recipientSnippets configure a server to reject unknown recipients.
 var recipientSnippets = []wire.Snippet{
 	{For: "postfix", Text: "# /etc/postfix/main.cf: this is the default; do not leave it empty\nlocal_recipient_maps = proxy:unix:passwd.byname $alias_maps\n" +
 		"# if Postfix relays to another server, verify recipients there\nsmtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, reject_unauth_destination, reject_unverified_recipient, " + topology.PostfixClientAccess + "\nunverified_recipient_reject_code = 550\n"},
@@ -245,14 +247,15 @@ var recipientSnippets = []wire.Snippet{
 	{For: "microsoft365", Text: "# Exchange Online PowerShell: an authoritative domain rejects unknown recipients\nGet-AcceptedDomain | Set-AcceptedDomain -DomainType Authoritative\n"},
 }
 
-// junkFolderSnippets move marked mail to a folder.
+// junkFolderSnippets configure a server to move mail tagged as spam to the Junk folder.
 var junkFolderSnippets = []wire.Snippet{
 	{For: "exchange", Text: "# Exchange Management Shell: move spam to the Junk folder\nNew-TransportRule -Name \"Marked by provider\" -HeaderContainsMessageHeader X-Spam-Flag -HeaderContainsWords YES -SetSCL 6\n"},
 	{For: "microsoft365", Text: "# Exchange Online PowerShell: move spam to the Junk folder\nNew-TransportRule -Name \"Marked by provider\" -HeaderContainsMessageHeader X-Spam-Flag -HeaderContainsWords YES -SetSCL 6\n"},
 	{For: "sieve", Text: "# Sieve, for Dovecot and Cyrus\nrequire \"fileinto\";\nif header :is \"X-Spam-Flag\" \"YES\" { fileinto \"Junk\"; }\n"},
 }
 
-// detectServerType says by its banner what a server is, as snippets call it.
+// detectServerType identifies the server software from an SMTP banner. It returns a value of wire.Snippet.For, or
+// "" if the software is unknown.
 func detectServerType(banner string) string {
 	banner = strings.ToLower(banner)
 	for _, signature := range [][2]string{{".outlook.com", "microsoft365"}, {"microsoft esmtp", "exchange"}, {"postfix", "postfix"}, {"exim", "exim"}} {
@@ -263,7 +266,8 @@ func detectServerType(banner string) string {
 	return ""
 }
 
-// findGuessableHosts names hosts that spammers try, as "mail.jansen.example (192.0.2.10)".
+// findGuessableHosts looks up the hostnames that spammers commonly try, mail.DOMAIN and mx.DOMAIN. It lists the
+// existing ones in the form "mail.jansen.example = 192.0.2.10".
 func (h *AdviceHandler) findGuessableHosts(ctx context.Context, domains []directory.Domain) string {
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// mailboxPorts is where customers collect their mail.
+// mailboxPorts is the host and ports at which customers fetch their mail.
 type mailboxPorts struct {
 	host       string
-	imap, pop3 []string // ports, as formatPorts gives them
+	imap, pop3 []string // as returned by formatPorts
 }
 
 func (h *AdviceHandler) mailboxPorts() mailboxPorts {
@@ -23,7 +23,8 @@ func (h *AdviceHandler) mailboxPorts() mailboxPorts {
 	return mailboxPorts{h.Hostname, formatPorts(imap.Addrs(true), imap.Addrs(false), service.HasTLS()), formatPorts(pop3.Addrs(true), pop3.Addrs(false), service.HasTLS())}
 }
 
-// formatPorts names ports as mail programs do: 993 (SSL/TLS), 143 (STARTTLS). What only this machine reaches nobody is told.
+// formatPorts formats listener ports as mail clients label them: "993 (SSL/TLS)", "143 (STARTTLS)". Loopback
+// listeners are omitted.
 func formatPorts(implicitTLS, plain []net.Addr, hasTLS bool) (out []string) {
 	add := func(addrs []net.Addr, suffix string) {
 		for _, a := range addrs {
@@ -42,7 +43,8 @@ func formatPorts(implicitTLS, plain []net.Addr, hasTLS bool) (out []string) {
 	return out
 }
 
-// clientSetupParagraphs names the paragraphs with the settings of a mail program; none: it can reach nothing.
+// clientSetupParagraphs returns the catalog keys of the paragraphs on mail client settings, or nil if no IMAP or
+// POP3 listener is reachable.
 func (a *adviceBuilder) clientSetupParagraphs() []string {
 	p := &a.ports
 	if p.host == "" || len(p.imap)+len(p.pop3) == 0 {

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// mxSnippet has the MX records that lead to us, as a file of a zone has them.
+// mxSnippet returns MX records, in zone file format, that point the domains to hosts.
 func mxSnippet(domains []directory.Domain, hosts []string) wire.Snippet {
 	var b strings.Builder
 	for _, d := range domains[:min(len(domains), maxShownDomains)] {
@@ -23,8 +23,9 @@ func mxSnippet(domains []directory.Domain, hosts []string) wire.Snippet {
 	return wire.Snippet{For: "dns", Text: b.String()}
 }
 
-// sizeSnippets let a server take messages of so many bytes. On the way they get some fields, so
-// there is a tenth more room. Postfix delivers nothing if a mailbox may be smaller than a message.
+// sizeSnippets returns configuration that lets a server accept messages of maxSize bytes, plus 10% for headers
+// added in transit. The Postfix snippet also removes the mailbox size limits, because Postfix delivers nothing if
+// they are below the message size limit.
 func sizeSnippets(maxSize int64) []wire.Snippet {
 	maxSize += maxSize / 10
 	mb := (maxSize + 1e6 - 1) / 1e6
@@ -36,12 +37,12 @@ func sizeSnippets(maxSize int64) []wire.Snippet {
 	}
 }
 
-// missingSendingRecords are what the domains lack in DNS so that their mail may leave from here: SPF, and the
-// keys that wait for their record. Where DNS does not answer they are left out.
+// missingSendingRecords returns the DNS records that the domains still need for outbound mail: a corrected SPF
+// record and the records of pending DKIM keys. The SPF record is omitted if its lookup fails.
 func (h *AdviceHandler) missingSendingRecords(ctx context.Context, domains []directory.Domain) (out []wire.Snippet) {
 	addrs, _, _, err := h.Addresses.OutboundSources(ctx)
 	if err != nil || len(addrs) == 0 {
-		return nil // nobody can say from where his mail leaves
+		return nil // the outbound source IPs are unknown
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.ProbeTimeout())
 	defer cancel()
@@ -63,7 +64,7 @@ func (h *AdviceHandler) missingSendingRecords(ctx context.Context, domains []dir
 	return out
 }
 
-// unpublishedKeys are the records of a domain's DKIM keys that do not sign yet.
+// unpublishedKeys returns the zone file entries for a domain's DKIM keys that are not active yet.
 func (h *AdviceHandler) unpublishedKeys(login mail.Login, domain mail.Domain) string {
 	keys, err := h.Node.Relay().DKIM(login, domain)
 	if err != nil || keys == nil {

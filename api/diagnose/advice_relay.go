@@ -11,20 +11,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// ServiceAddrs is where customers find the relay, each as HOST:PORT; nothing: they cannot.
+// ServiceAddrs lists the HOST:PORT addresses of the SMTP services for customers. An empty list means that the
+// service is not available.
 type ServiceAddrs struct {
-	Relay []string // takes their mail
-	ODMR  []string // hands it out by ATRN
+	Relay []string // submission of outbound mail
+	ODMR  []string // retrieval of queued mail with ATRN
 }
 
-// relayConfig is what the settings for sending are made of.
+// relayConfig holds the values for a customer's smarthost configuration.
 type relayConfig struct {
 	host, port string
-	servers    []string // of the customer, that are known by their address
-	user       string   // by which another one logs in
+	servers    []string // the customer's servers that are registered by IP address
+	user       string   // the username with which other servers authenticate
 }
 
-// loadRelayConfig finds out how a customer sends.
+// loadRelayConfig returns the smarthost settings for an account. The username is its first sending account, or else
+// its login.
 func (h *AdviceHandler) loadRelayConfig(login mail.Login, hostPort string) (r relayConfig, err error) {
 	r.host, r.port, _ = net.SplitHostPort(hostPort)
 	r.user = string(login)
@@ -39,7 +41,8 @@ func (h *AdviceHandler) loadRelayConfig(login mail.Login, hostPort string) (r re
 	return r, err
 }
 
-// writeRelay tells how the customer sends through us, and how he asks for his mail.
+// writeRelay adds the sections on sending mail through the provider and on requesting queued mail with ETRN or
+// ATRN.
 func (a *adviceBuilder) writeRelay(ctx context.Context, h *AdviceHandler, login mail.Login, domains []directory.Domain, useDNS bool) error {
 	addrs := h.ServiceAddrs()
 	var names []string
@@ -80,14 +83,14 @@ func (a *adviceBuilder) writeRelay(ctx context.Context, h *AdviceHandler, login 
 	return nil
 }
 
-// substitute fills in more names.
+// substitute replaces placeholders in all catalog texts. pairs alternates between placeholders and their values.
 func (a *adviceBuilder) substitute(pairs ...string) {
 	for name, text := range a.catalog {
 		a.catalog[name] = strings.NewReplacer(pairs...).Replace(text)
 	}
 }
 
-// snippets are the settings of mail servers that send all mail for the world through us.
+// snippets returns configuration that makes a mail server use the provider as the smarthost for all outbound mail.
 func (r relayConfig) snippets() []wire.Snippet {
 	replacer := strings.NewReplacer("{host}", r.host, "{port}", r.port, "{user}", r.user)
 	templates := relayByAuthSnippets
@@ -109,7 +112,7 @@ var relayByIPSnippets = []wire.Snippet{
 	{For: "sendmail", Text: "dnl # /etc/mail/sendmail.mc\ndefine(`SMART_HOST', `[{host}]')dnl\ndefine(`RELAY_MAILER_ARGS', `TCP $h {port}')dnl\n"},
 }
 
-// relayByAuthSnippets has SECRET where the customer puts his.
+// relayByAuthSnippets configure a smarthost with SMTP AUTH. The customer replaces SECRET with their password.
 var relayByAuthSnippets = []wire.Snippet{
 	{For: "postfix", Text: "# /etc/postfix/main.cf\nrelayhost = [{host}]:{port}\nsmtp_tls_security_level = encrypt\nsmtp_sasl_auth_enable = yes\nsmtp_sasl_security_options = noanonymous\nsmtp_sasl_password_maps = hash:/etc/postfix/provider\n" +
 		"# required for authentication on Debian and Ubuntu: apt install libsasl2-modules\n" +
@@ -122,8 +125,8 @@ var relayByAuthSnippets = []wire.Snippet{
 		"# /etc/mail/authinfo, readable only by root; then run: makemap hash /etc/mail/authinfo < /etc/mail/authinfo\nAuthInfo:{host} \"U:{user}\" \"I:{user}\" \"P:SECRET\" \"M:PLAIN\"\n"},
 }
 
-// odmrSnippets are for programs that collect mail by ATRN. Debian's list of services has no name for
-// the port, and Exim's manual another one.
+// odmrSnippets returns configuration for programs that fetch mail with ATRN. The port is given as a number, because
+// Debian's /etc/services has no name for it and Exim's manual uses a different one.
 func odmrSnippets(hostPort string, login mail.Login, domains []string) []wire.Snippet {
 	host, port, _ := net.SplitHostPort(hostPort)
 	return []wire.Snippet{

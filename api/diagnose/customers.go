@@ -32,7 +32,7 @@ func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
 	} else {
 		found, err = h.searchVisible(c, in.Text, after, in.Limit+1)
 	}
-	if err != nil && mail.KindOf(err) != mail.Broken { // the others are told
+	if err != nil && mail.KindOf(err) != mail.Broken { // return the accounts that are not corrupt
 		return nil, err
 	}
 	out := wire.Customers{Rows: []wire.Customer{}}
@@ -51,7 +51,7 @@ func (h *FindHandler) findCustomers(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.Customers]{Body: out}, nil
 }
 
-// searchVisible is for callers who see some accounts only: those are few.
+// searchVisible searches the accounts of a customer or partner. There are few of them, so it tests each one.
 func (h *FindHandler) searchVisible(c endpoint.Caller, text string, after mail.Login, limit int) (out []directory.Account, err error) {
 	for a := range h.Accounts.VisibleAccounts(c, after, &err) {
 		matches, serr := h.Node.Directory().Matches(&a, text)
@@ -67,7 +67,7 @@ func (h *FindHandler) searchVisible(c endpoint.Caller, text string, after mail.L
 	return out, err
 }
 
-// maxCustomerDomains is how many domains stand in a line.
+// maxCustomerDomains is the number of domains shown per customer in the list.
 const maxCustomerDomains = 3
 
 func (h *FindHandler) customerToWire(a *directory.Account, now time.Time) (wire.Customer, error) {

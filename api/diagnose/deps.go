@@ -1,5 +1,6 @@
-// Package diagnose serves the API's diagnostics: status, the overview, explanations, setup advice, search, header
-// analysis and route tests. Each has its own handler type.
+// Package diagnose serves the API's diagnostics: node status (StatusHandler), the cluster overview
+// (OverviewHandler), explanations of mail problems (ExplainHandler), setup advice (AdviceHandler), search
+// (FindHandler), top senders and header analysis (SenderHandler), and route tests (RouteHandler).
 package diagnose
 
 import (
@@ -31,7 +32,7 @@ type Node interface {
 	History() history.Reader
 	Learned() learned.Reader
 	Settings() (spool.Settings, directory.Limits)
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }
 
 // Enforcer is the part of access.Enforcer that this package uses.
@@ -52,7 +53,7 @@ type Mirror interface {
 
 // Relay is the part of sending.Relay that this package uses.
 type Relay interface {
-	Plan(*directory.Account) relay.Plan // how much an account may send
+	Plan(*directory.Account) relay.Plan // an account's sending limits
 }
 
 // RuleStore is the part of filtering.RuleStore that this package uses.

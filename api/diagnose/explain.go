@@ -25,7 +25,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxCheckedDomains bounds the look-ups of one explanation; the rest is shown
+// maxCheckedDomains limits how many domains one request checks over the network. Any others are reported as
 // unchecked.
 const maxCheckedDomains = 20
 
@@ -54,42 +54,43 @@ func (h *ExplainHandler) RegisterExplain(a huma.API) {
 	endpoint.Register(a, endpoint.WithoutViewAudit(endpoint.ForAccount(endpoint.ByLogin, endpoint.Operation("GET", "/accounts/{login}/explain", "accounts", "explain-account", "Diagnose an account's inbound mail, with a verdict and advice for each check", endpoint.ScopeRead))), h.explain)
 }
 
-// inboundExplainer gathers the facts of one account, then judges them.
+// inboundExplainer diagnoses one account's inbound mail. It first collects the account's state and then runs the
+// checks on it.
 type inboundExplainer struct {
 	h              *ExplainHandler
 	now            time.Time
 	acct           *directory.Account
 	route          directory.Route
 	queue          spool.Queue
-	queueExists    bool // the queue has a row
+	queueExists    bool // the queue has a record
 	suspension     *spool.Suspension
 	usage          quota.Usage
 	quotaBytes     int64
 	settings       spool.Settings
 	presence       directory.Presence
 	probe          *probeResult
-	problem        *spool.DeliveryProblem // its server takes nothing
+	problem        *spool.DeliveryProblem // set if the customer's server refuses all mail
 	replies        queuedReplies
-	failedForward  *failedForward // a forward that leads nowhere
-	failedRoute    *routeChange   // the route was changed, and nothing was taken since
+	failedForward  *failedForward // a forward whose mail bounces; nil if there is none
+	failedRoute    *routeChange   // a route change since which delivery has been failing; nil if there is none
 	rejected       rejectionStats
-	openCase       *port25.Case       // that is open
-	bypassedDomain mail.Domain        // a host of it leads past the filter
-	rejectedRcpt   *rejectedRecipient // the address that was asked about, if its mail is refused
-	untriedRoute   *routeChange       // likewise, and nothing was to be brought since, so that it may be right
+	openCase       *port25.Case       // an open abuse case; nil if there is none
+	bypassedDomain mail.Domain        // a domain with a hostname that bypasses the filter
+	rejectedRcpt   *rejectedRecipient // set if mail for the address in the request is rejected
+	untriedRoute   *routeChange       // a route change with neither a delivery nor a known failure since; nil if there is none
 	out            wire.Explain
 
-	heldByRule   bool      // a rule keeps some of his mail
-	forCustomer  bool      // asks himself
-	mailboxOnly  bool      // see needsNoServer
-	serverless   bool      // that, and nothing waits from a time when a domain was pushed
-	mailboxBytes int64     // bytes
-	leasedSince  mail.Time // since when a POP3 client has the queue; 0: none has
+	heldByRule   bool // a rule holds some of the account's mail
+	forCustomer  bool // the caller is restricted to this account
+	mailboxOnly  bool // see needsNoServer
+	serverless   bool // mailboxOnly, and no mail is left in the push queue
+	mailboxBytes int64
+	leasedSince  mail.Time // when a POP3 client leased the queue; 0 if there is no lease
 
-	presenceErr error // why it is not known who is online
+	presenceErr error // error from reading the online status
 
-	bounced, quarantined int       // messages that went back to their senders, and those in quarantine
-	requeueDeadline      mail.Time // how long the last of the former can be brought back
+	bounced, quarantined int       // message counts
+	requeueDeadline      mail.Time // until when the most recently bounced message can be requeued
 }
 
 func (h *ExplainHandler) explain(ctx context.Context, in *struct {
@@ -111,7 +112,8 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	if err := e.loadRecipient(in.Address); err != nil {
 		return nil, err
 	}
-	// A customer must not have this server connect at his pace to where his DNS leads.
+	// Customers get no probe. Otherwise they could make this server connect, as often as they like, to any host
+	// that their DNS points to.
 	if err := e.probeNetwork(ctx, in.DNS, in.Probe && endpoint.CallerOf(ctx).Account == ""); err != nil {
 		return nil, err
 	}
@@ -122,7 +124,7 @@ func (h *ExplainHandler) explain(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.Explain]{Body: e.out}, nil
 }
 
-// loadState takes what the rows know.
+// loadState reads the account's records from the state store.
 func (e *inboundExplainer) loadState(login mail.Login) error {
 	node := e.h.Node
 	var err error
@@ -168,7 +170,7 @@ func (e *inboundExplainer) loadState(login mail.Login) error {
 	return nil
 }
 
-// probeNetwork asks the outside world, all questions at once.
+// probeNetwork runs the DNS checks and the connection test concurrently.
 func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bool) error {
 	domains, err := e.h.Node.Directory().DomainsOf(e.acct.Login)
 	if err != nil {
@@ -181,7 +183,7 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 	e.serverless = e.mailboxOnly && e.queue.Messages == 0
 	pushed := pushedDomains(domains)
 	if len(pushed) == 0 {
-		pushed = domains // what still waits goes their way
+		pushed = domains // mail that is still queued uses their routes
 	}
 	var first *directory.Domain
 	if len(pushed) > 0 {
@@ -206,8 +208,9 @@ func (e *inboundExplainer) probeNetwork(ctx context.Context, useDNS, useProbe bo
 	return e.findRouteChange(pushed)
 }
 
-// runChecks puts what is likelier to be the reason first, for the first of the worst
-// is the summary. Mail that waits has come in, so what keeps it is on the way out.
+// runChecks runs all checks and sets the overall verdict and summary. The summary is the first check with the worst
+// verdict, so likelier causes come first. If mail is queued, it was accepted, so the delivery checks then precede
+// the intake checks.
 func (e *inboundExplainer) runChecks() error {
 	bounces, err := e.checkBounces()
 	if err != nil {
@@ -242,7 +245,7 @@ func (e *inboundExplainer) runChecks() error {
 		checks = slices.Insert(checks, 1, intakeChecks...)
 	}
 	checks = slices.Insert(checks, 1, ruleChecks...)
-	if c, ok := e.checkRecipient(); ok { // somebody asks about him alone
+	if c, ok := e.checkRecipient(); ok { // the caller asked about this recipient specifically
 		checks = slices.Insert(checks, 1, c)
 	}
 	for _, c := range checks {
@@ -262,7 +265,7 @@ func (e *inboundExplainer) runChecks() error {
 	return nil
 }
 
-// deliveryChecks are the checks of how mail gets from here to the customer.
+// deliveryChecks returns the checks on delivery from this server to the customer.
 func (e *inboundExplainer) deliveryChecks(bounces wire.Check) []wire.Check {
 	if e.serverless {
 		checks := []wire.Check{e.checkActive(), e.checkMailboxOnly(), bounces}
@@ -273,25 +276,26 @@ func (e *inboundExplainer) deliveryChecks(bounces wire.Check) []wire.Check {
 	}
 	checks := []wire.Check{e.checkActive(), e.checkHold(), e.checkServer(), e.checkRoute(), e.checkPort25(), e.checkBanner(), e.checkOpenRelay(), e.checkLastAttempt(),
 		bounces, e.checkNextAttempt(), e.checkQueue(), e.checkPresence(), e.checkDuplicateLogin(), e.checkDebounce()}
-	if e.failedRoute != nil { // what follows is said about the new place
+	if e.failedRoute != nil { // the other checks describe the new route
 		checks = prioritizeCheck(checks, "route")
 	}
-	if e.isOffline() { // then nothing else can be known of his server, and nothing need be wrong with it
+	if e.isOffline() { // an offline customer's server cannot be checked, and may be fine
 		checks = prioritizeCheck(checks, "presence")
 	}
 	return checks
 }
 
-// prioritizeCheck puts one check before the others but that of the account.
+// prioritizeCheck moves the named check to second place, after the account check.
 func prioritizeCheck(checks []wire.Check, name string) []wire.Check {
 	i := slices.IndexFunc(checks, func(c wire.Check) bool { return c.Name == name })
 	c := checks[i]
 	return slices.Insert(slices.Delete(checks, i, i+1), 1, c)
 }
 
-// checkMirrors tells of one that makes no copies, which nobody notices until he needs them.
+// checkMirrors warns about a mirror that makes no copies because its key is missing. The customer would otherwise
+// not notice until they needed the copies.
 func (e *inboundExplainer) checkMirrors() (wire.Check, bool) {
-	for m := range e.h.Mirror.Catalog().Mirrors(e.acct.Login, nil, new(error)) { // status tells of one that is damaged
+	for m := range e.h.Mirror.Catalog().Mirrors(e.acct.Login, nil, new(error)) { // the status reports corrupt mirrors
 		if !e.h.Mirror.HasSecret(m.Key.ID) {
 			return endpoint.NewCheck("mirror", wire.Warn, "if all nodes are up, the mirror needs a new password: bsmtpd mirror show "+string(m.Domain),
 				"no reachable node has the mirror key for %s, so its mail is not being mirrored", m.Domain), true
@@ -300,7 +304,7 @@ func (e *inboundExplainer) checkMirrors() (wire.Check, bool) {
 	return wire.Check{}, false
 }
 
-// checkQuarantine tells of what the filter keeps from the account, if there is some.
+// checkQuarantine reports the number of quarantined messages. It returns false if there are none.
 func (e *inboundExplainer) checkQuarantine() (wire.Check, bool, error) {
 	q, _, err := e.h.Node.Spool().Queue(spool.QuarantineQueue(e.acct.Login))
 	if err != nil && mail.KindOf(err) != mail.Broken || q.Messages == 0 {
@@ -311,7 +315,8 @@ func (e *inboundExplainer) checkQuarantine() (wire.Check, bool, error) {
 		"%s in quarantine", endpoint.Plural(int(q.Messages), "message")), true, nil
 }
 
-// checkSPF is about the mail that the customer sends by this server: the worst of his domains' records.
+// checkSPF returns the worst SPF result among the account's domains, which affects the mail that the customer sends
+// through this server. ok is false if none was checked.
 func (e *inboundExplainer) checkSPF() (worst wire.Check, ok bool) {
 	for _, d := range e.out.Domains {
 		for _, c := range d.Checks {

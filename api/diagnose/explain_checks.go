@@ -16,7 +16,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// formatAgo is how long ago t was.
+// formatAgo formats the time since t, as in "5 min ago".
 func (e *inboundExplainer) formatAgo(t mail.Time) string { return e.formatElapsed(t) + " ago" }
 func (e *inboundExplainer) formatElapsed(t mail.Time) string {
 	return formatAge(max(0, mail.At(e.now).Sub(t)))
@@ -30,7 +30,8 @@ func (e *inboundExplainer) checkActive() wire.Check {
 	return endpoint.NewCheck("account", wire.OK, "", "the account is active")
 }
 
-// checkIntake is about this server, whoever the mail is for: its customers call one by one.
+// checkIntake checks whether this server accepts new mail at all. That is not specific to the account, but
+// customers report such an outage individually.
 func (e *inboundExplainer) checkIntake() wire.Check {
 	if err := e.h.Admit(); err != nil {
 		return endpoint.NewCheck("intake", wire.Bad, "this affects all customers; for details: bsmtpd status", "this server is not accepting new mail: %v", err)
@@ -75,12 +76,13 @@ func (e *inboundExplainer) checkDomains() wire.Check {
 	return endpoint.NewCheck("domains", wire.Skipped, "", "%s; MX records not checked", endpoint.Plural(len(e.out.Domains), "domain"))
 }
 
-// checkBypass tells of a way past the filter that the watch has found, and that MX records do not show.
+// checkBypass warns if the DNS monitor found a hostname through which senders can bypass the filter. The MX check
+// does not detect this.
 func (e *inboundExplainer) checkBypass() (_ wire.Check, found bool) {
 	if domaindns.DisabledReason(e.h.DNS) != "" || e.acct.Inactive != "" {
 		return wire.Check{}, false
 	}
-	var err error // of a damaged row the watch's own list tells
+	var err error // ignored; the DNS monitor's list reports corrupt records
 	for status := range e.h.DNS.Findings().Statuses(e.acct.Login, findings.Key{}, &err) {
 		if f, faulty := status.Faults.Find(findings.Host); faulty && status.Removed == 0 {
 			e.bypassedDomain = status.Domain
@@ -148,7 +150,7 @@ func (e *inboundExplainer) checkBanner() wire.Check {
 	return endpoint.NewCheck("banner", wire.OK, "", "the banner is not masked by a firewall")
 }
 
-// outcomeTexts are what became of an attempt, in words.
+// outcomeTexts describes each outcome of a delivery attempt.
 var outcomeTexts = map[spool.Outcome]string{
 	spool.OutcomeDone:        "completed with a reply for every message",
 	spool.OutcomeFailed:      "failed",
@@ -157,7 +159,7 @@ var outcomeTexts = map[spool.Outcome]string{
 	spool.OutcomeExpired:     "the session expired without reporting a result",
 }
 
-// causeTexts are what an attempt is made for, in words.
+// causeTexts describes each cause of a delivery attempt.
 var causeTexts = map[spool.Cause]string{
 	spool.CauseLogin:    "customer came online",
 	spool.CauseOperator: "operator request",
@@ -169,7 +171,7 @@ var causeTexts = map[spool.Cause]string{
 	spool.CauseSweep:    "queue sweep",
 }
 
-// lastAttemptFailed reports whether the last attempt did not get through.
+// lastAttemptFailed reports whether the last delivery attempt failed, lost its connection or expired.
 func (e *inboundExplainer) lastAttemptFailed() bool {
 	q := &e.queue
 	return q.Failures > 0 || q.LastOutcome == spool.OutcomeFailed || q.LastOutcome == spool.OutcomeLost || q.LastOutcome == spool.OutcomeExpired
@@ -203,14 +205,14 @@ func (e *inboundExplainer) checkLastAttempt() wire.Check {
 	return endpoint.NewCheck("last-attempt", wire.OK, "", "%s", text)
 }
 
-// isDelivering reports a session that is at work.
+// isDelivering reports whether a delivery session has an unexpired claim on the queue.
 func (e *inboundExplainer) isDelivering() bool {
 	c := e.queue.Claim
 	return c != nil && c.Until > mail.At(e.now)
 }
 
-// checkActiveSession is about a session at work. That one works says nothing of the mail while it has not handed over any:
-// where those before it failed, this one is likely to.
+// checkActiveSession reports on the running delivery session. If earlier attempts failed, this one probably will
+// too, so the verdict is then OK only once it has delivered a message.
 func (e *inboundExplainer) checkActiveSession() wire.Check {
 	const name, advice = "last-attempt", "check again when the session has ended"
 	q := &e.queue
@@ -225,7 +227,7 @@ func (e *inboundExplainer) checkActiveSession() wire.Check {
 	}
 }
 
-// describeLastOutcome is what became of the last attempt that has ended.
+// describeLastOutcome describes the result of the last completed delivery attempt.
 func (e *inboundExplainer) describeLastOutcome() string {
 	q := &e.queue
 	text := orUnknown(outcomeTexts[q.LastOutcome])
@@ -262,7 +264,7 @@ func (e *inboundExplainer) checkPresence() wire.Check {
 	return endpoint.NewCheck("presence", wire.Warn, e.offlineAdvice(), "the customer has been offline for %s, since %s", e.formatElapsed(p.Since), formatUTC(p.Since))
 }
 
-// offlineAdvice says what becomes of the mail of somebody who is offline.
+// offlineAdvice explains what happens to the mail of a customer who is offline.
 func (e *inboundExplainer) offlineAdvice() string {
 	const pushed = "delivered when the customer comes online"
 	if e.queue.Messages == 0 || e.out.Queue == nil {
@@ -275,7 +277,7 @@ func (e *inboundExplainer) offlineAdvice() string {
 	return fmt.Sprintf("this is normal for dial-up customers; %s %s for %s; mail is kept indefinitely and %s", endpoint.Plural(int(e.queue.Messages), "message"), wait, formatAge(max(0, e.now.Sub(e.out.Queue.Oldest))), pushed)
 }
 
-// duplicateLoginWindow is how long a double login is worth a warning.
+// duplicateLoginWindow is how long a duplicate login causes a warning.
 const duplicateLoginWindow = 24 * time.Hour
 
 func (e *inboundExplainer) checkDuplicateLogin() wire.Check {
@@ -335,7 +337,7 @@ func (e *inboundExplainer) checkQuota() wire.Check {
 
 func (e *inboundExplainer) checkHold() wire.Check {
 	h, action := e.queue.Hold, "the queue was put on hold"
-	undo := fmt.Sprintf("bsmtpd queue release account/%s", e.acct.Login) // its messages alone leave it held
+	undo := fmt.Sprintf("bsmtpd queue release account/%s", e.acct.Login) // releasing only the messages would leave the queue on hold
 	if h == nil && e.suspension != nil {
 		h, action, undo = &e.suspension.Hold, "delivery for "+string(e.suspension.Scope)+" was suspended", "bsmtpd delivery resume "+string(e.suspension.Scope)
 	}
@@ -355,7 +357,7 @@ func (e *inboundExplainer) checkHold() wire.Check {
 	return endpoint.NewCheck("hold", wire.Bad, "to resume delivery: "+undo, "%s", text)
 }
 
-// checkHeldMessages tells of messages that are held one by one.
+// checkHeldMessages reports n individually held messages.
 func (e *inboundExplainer) checkHeldMessages(n int64) wire.Check {
 	v, subject, verb := wire.Warn, fmt.Sprintf("%d of %s", n, endpoint.Plural(int(e.queue.Messages), "message")), "is on hold"
 	switch {

@@ -12,27 +12,27 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Bounds of the look at what became of forwarded mail.
+// Limits for checking the results of forwarded mail.
 const (
 	forwardLookback   = 7 * 24 * time.Hour
-	maxForwardHistory = 500 // messages that are looked at
-	maxForwards       = 100 // forwards that are asked about
+	maxForwardHistory = 500 // history entries searched
+	maxForwards       = 100 // forwards checked
 )
 
-// failedForward is a place to which a customer's mail is forwarded, and which does not take it.
+// failedForward describes a forward whose destination rejects the mail.
 type failedForward struct {
 	from, to   mail.Address
-	keepCopy   bool // he gets that mail, too
+	keepCopy   bool // the customer also receives a copy
 	bounces    int
 	lastBounce mail.Time
-	replyText  string // the other server's
+	replyText  string // the remote server's reply for the last bounce
 }
 
-// checkForwards tells of one whose mail comes back; ok false: he has none. That is lost to him, and his own server is
-// well: nothing else here would tell.
+// checkForwards reports a forward whose mail bounces. No other check would detect this: the customer misses the
+// mail even though their own server works. ok is false if the account has no forwards.
 func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
 	var forwards []relay.Forward
-	var err error // of a damaged one the list of forwards tells
+	var err error // ignored; the forward list reports corrupt records
 	for f := range e.h.Node.Relay().Forwards(e.acct.Login, &err) {
 		if forwards = append(forwards, f); len(forwards) == maxForwards {
 			break
@@ -52,12 +52,13 @@ func (e *inboundExplainer) checkForwards() (c wire.Check, ok bool) {
 		"mail for %s is forwarded to %s, where %s bounced, most recently %s: %s", failure.from, failure.to, endpoint.Plural(failure.bounces, "message"), e.formatAgo(failure.lastBounce), failure.replyText), true
 }
 
-// findFailedForward looks for the place that has refused mail last, and taken none since.
+// findFailedForward returns the forward destination with the most recent bounce and no delivery since, or nil if
+// there is none.
 func (e *inboundExplainer) findFailedForward(forwards []relay.Forward) *failedForward {
 	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, Since: mail.At(e.now).Add(-forwardLookback)}
 	page, err := e.h.Node.History().Search(q, history.Cursor{}, maxForwardHistory)
 	if err != nil {
-		return nil // a hint; the history itself tells of its damage
+		return nil // best effort; a history search reports the error
 	}
 	failures, lastDelivered := map[mail.Address]*failedForward{}, map[mail.Address]mail.Time{}
 	for _, entry := range page.Entries {
@@ -84,7 +85,7 @@ func (e *inboundExplainer) findFailedForward(forwards []relay.Forward) *failedFo
 		}
 	}
 	var latest *failedForward
-	for to, failure := range failures { // of two at one moment either will do
+	for to, failure := range failures { // ties are broken arbitrarily
 		if failure.lastBounce > lastDelivered[to] && (latest == nil || failure.lastBounce > latest.lastBounce) {
 			latest = failure
 		}
@@ -92,7 +93,8 @@ func (e *inboundExplainer) findFailedForward(forwards []relay.Forward) *failedFo
 	return latest
 }
 
-// findForward is the forward that is still there by which a message went to a place, and the address that it was for.
+// findForward returns the existing forward through which a message reached the destination to, and the original
+// recipient. events is the message's history. It returns nil if there is no such forward.
 func findForward(forwards []relay.Forward, events []history.Event, to mail.Address) (*relay.Forward, mail.Address) {
 	for _, event := range events {
 		if event.Kind != history.Forwarded && event.Kind != history.Copied {

@@ -25,8 +25,8 @@ var explainEN string
 //go:embed explain_nl.txt
 var explainNL string
 
-// translator puts an explanation into words for the customer himself: what is wrong, that nothing is lost,
-// and what he can do. The provider's people read them to him on the telephone.
+// translator adds customer-facing text to an explanation: what is wrong, that no mail is lost, and what the
+// customer can do. Help desk staff also read this text to customers on the phone.
 type translator struct {
 	*inboundExplainer
 	catalog i18n.Catalog
@@ -57,11 +57,12 @@ func (e *inboundExplainer) localize(locale string) {
 	}
 }
 
-// localizeOutbound says to the customer what keeps his mail from leaving.
+// localizeOutbound adds customer-facing text in the given locale to the checks of outbound mail. If locale is
+// empty, it only clears their quoted text.
 func localizeOutbound(checks []wire.Check, locale string) {
 	if locale == "" {
 		for i := range checks {
-			checks[i].Said = "" // it stands in what was found
+			checks[i].Said = "" // already part of Found
 		}
 		return
 	}
@@ -72,19 +73,20 @@ func localizeOutbound(checks []wire.Check, locale string) {
 		key := "out-" + c.Name + "-" + string(c.Verdict)
 		switch {
 		case c.Name != "refused":
-		case c.Verdict == wire.Warn && hasCase && strings.Contains(c.Said, " while case "): // that does not pass by itself
+		case c.Verdict == wire.Warn && hasCase && strings.Contains(c.Said, " while case "): // an abuse case does not end automatically
 			key = "out-for-case-warn"
 		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "454 "):
 			key = "out-guesses-warn"
 		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "535 "):
 			key = "out-device-warn"
-		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "450 4.1.2 "): // DNS does not know the domain: that may go on for days
+		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "450 4.1.2 "): // the recipient domain is not in DNS, which may last for days
 			key = "out-no-domain-warn"
-		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "5"): // it was not trusted then, and is again
+		case c.Verdict == wire.Warn && strings.HasPrefix(c.Said, "5"): // the server's reputation has since been restored
 			key = "out-forgiven-warn"
 		case c.Verdict == wire.Bad && strings.HasPrefix(c.Said, "535 "):
 			key = "out-password-bad"
-		case strings.HasPrefix(c.Said, "4") || strings.HasPrefix(c.Said, "535 "): // nothing is lost, and nobody has a bounce
+		// the mail stays on the customer's server and has not bounced
+		case strings.HasPrefix(c.Said, "4") || strings.HasPrefix(c.Said, "535 "):
 			key = "out-put-off-" + string(c.Verdict)
 		}
 		if c.Says = catalog[key]; c.Says == "" {
@@ -96,7 +98,7 @@ func localizeOutbound(checks []wire.Check, locale string) {
 	}
 }
 
-// outboundSummary is what the customer hears of all that, in one sentence.
+// outboundSummary returns a one-sentence summary of the outbound checks for the customer, or "" if locale is empty.
 func outboundSummary(checks []wire.Check, worst wire.Verdict, locale string) string {
 	if locale == "" {
 		return ""
@@ -116,19 +118,20 @@ func explainCatalog(locale string) i18n.Catalog {
 	return i18n.Parse(explainEN)
 }
 
-// phrase are what a sentence is chosen by and filled with.
+// phrase selects the catalog text for a check and holds the values for its placeholders.
 type phrase struct {
-	key       string // without one: the check's name and verdict
-	adviceKey string // another one's advice
+	key       string // catalog key; defaults to the check's name and verdict
+	adviceKey string // catalog key for the advice; defaults to key
 	age       time.Duration
-	count     int    // what it counts
-	quote     string // by somebody else, or an operator's reason
+	count     int    // number of messages
+	quote     string // untranslated text, such as a server's reply or an operator's reason
 	domain    string
 
-	from, to string // of a forward
+	from, to string // addresses, such as a forward's source and destination
 }
 
-// translate writes the sentences of a check. d is the domain that it is about; nil: the whole account.
+// translate sets the customer-facing fields of a check: Says, Do and Said. d is the domain that was checked, or nil
+// for a check of the whole account.
 func (t *translator) translate(c *wire.Check, d *wire.DomainCheck) {
 	p := t.phraseFor(c, d)
 	key := cmp.Or(p.key, c.Name+"-"+string(c.Verdict))
@@ -142,7 +145,7 @@ func (t *translator) translate(c *wire.Check, d *wire.DomainCheck) {
 	c.Said = p.quote
 }
 
-// formerRoute is where his mail went before the route was changed.
+// formerRoute returns the route before a failed route change, or "" if there was no such change.
 func (t *translator) formerRoute() string {
 	if t.failedRoute == nil {
 		return ""
@@ -150,7 +153,7 @@ func (t *translator) formerRoute() string {
 	return displayRoute(t.failedRoute.oldRoute)
 }
 
-// displayRoute is a route as people tell it: the port that all use goes without saying.
+// displayRoute formats a route for customers, without its TLS mode or the default port.
 func displayRoute(r directory.Route) string {
 	r.TLS = ""
 	if r.Port == directory.DefaultPort {
@@ -159,8 +162,8 @@ func displayRoute(r directory.Route) string {
 	return r.String()
 }
 
-// domainFor names the domain that a finding is about: one that stands for the account is that of the first
-// domain with the same.
+// domainFor returns the domain to name in a check's text. For an account-wide check, that is the first domain with
+// the same check and verdict, or else the login.
 func (t *translator) domainFor(c *wire.Check, d *wire.DomainCheck) string {
 	if d != nil {
 		return string(d.Domain)
@@ -180,7 +183,7 @@ func (t *translator) queuedText() string {
 		return t.catalog["waiting-none"]
 	}
 	name := "waiting"
-	if t.rejected.last != nil { // then something is lost to him, unless it is sent again
+	if t.rejected.last != nil { // rejected mail is lost unless the sender resends it
 		name = "waiting-less"
 	}
 	s, _ := t.catalog.Translate(name, "count", strconv.FormatInt(t.queue.Messages, 10))
@@ -210,7 +213,8 @@ func (t *translator) formatAge(d time.Duration) string {
 
 func (t *translator) elapsed(at mail.Time) time.Duration { return max(0, mail.At(t.now).Sub(at)) }
 
-// phraseFor finds what a check's own name and verdict do not tell.
+// phraseFor returns the phrase for a check. The zero phrase selects the default text for the check's name and
+// verdict.
 func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 	isProblem := c.Verdict == wire.Warn || c.Verdict == wire.Bad
 	switch c.Name {
@@ -286,7 +290,7 @@ func (t *translator) phraseFor(c *wire.Check, d *wire.DomainCheck) phrase {
 	return phrase{}
 }
 
-// mxPhrase is about the MX records of a domain, or of all.
+// mxPhrase returns the phrase for the MX check of d, or of all domains if d is nil.
 func (t *translator) mxPhrase(c *wire.Check, d *wire.DomainCheck) phrase {
 	if d == nil {
 		var faulty []*wire.DomainCheck
@@ -320,7 +324,8 @@ func (t *translator) mxPhrase(c *wire.Check, d *wire.DomainCheck) phrase {
 	return phrase{key: key, domain: string(d.Domain)}
 }
 
-// hasBadMX reports a domain that surely has no MX records: that they could not be looked up is no more than a warning.
+// hasBadMX reports whether a domain's MX check has the verdict Bad. This distinguishes missing MX records from a
+// failed lookup, which is only a warning.
 func hasBadMX(d *wire.DomainCheck) bool {
 	return slices.ContainsFunc(d.Checks, func(c wire.Check) bool { return c.Name == "mx" && c.Verdict == wire.Bad })
 }
@@ -357,7 +362,7 @@ func (t *translator) probePhrase(c *wire.Check) phrase {
 		return phrase{key: "port25-moved"}
 	case t.probe.Err == nil:
 		return phrase{key: "port25-refused", quote: t.probe.banner}
-	case t.presence.LastEvent != 0 && !t.presence.Online: // whoever refuses at that address, his line is down
+	case t.presence.LastEvent != 0 && !t.presence.Online: // the customer is offline, so any refusal came from another host
 	case !(errors.As(t.probe.Err, &timeout) && timeout.Timeout()) && strings.Contains(t.probe.Err.Error(), "refused"):
 		return phrase{key: "port25-closed"}
 	}
@@ -381,13 +386,13 @@ func (t *translator) attemptPhrase(isProblem bool) phrase {
 		p.key = "last-attempt-refused"
 	case t.lastAttemptFailed() && t.isOffline():
 		p.key = "last-attempt-bad"
-	case isProblem && hasReplyClass(reason, '5') && !t.replies.permanent: // nothing of it is kept
+	case isProblem && hasReplyClass(reason, '5') && !t.replies.permanent: // none of the rejected mail is still queued
 		p.key = "last-attempt-returned"
 	}
 	return p
 }
 
-// queuePhrase is about what waits, and when it goes on.
+// queuePhrase returns the phrase for the presence, queue and next-attempt checks.
 func (t *translator) queuePhrase(c *wire.Check) phrase {
 	q, now := &t.queue, mail.At(t.now)
 	switch {
@@ -417,7 +422,7 @@ func (t *translator) queuePhrase(c *wire.Check) phrase {
 	return phrase{key: "next-attempt-later", age: q.Next.Sub(now)}
 }
 
-// rejectionKey is how sentences call what a server that takes nothing says that about.
+// rejectionKey returns the catalog key suffix for the reason why a server refuses all mail.
 func rejectionKey(r spool.Rejection) string {
 	if class := replyclass.RefineClass(replyclass.Class(r.Category), r.Reply); remedies[class] != "" {
 		return class.String()

@@ -12,13 +12,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// pushedDomains are those of some domains whose mail goes to a server.
+// pushedDomains returns the domains whose mail is pushed to the customer's server.
 func pushedDomains(domains []directory.Domain) []directory.Domain {
 	return slices.DeleteFunc(slices.Clone(domains), func(d directory.Domain) bool { return !d.IsPushed() })
 }
 
-// needsNoServer reports an account whose mail all stays in its mailbox. One without domains that has a fixed
-// address or a route is meant to have a server, and lacks its domain.
+// needsNoServer reports whether all of an account's mail stays in its mailbox. An account with a fixed IP address
+// or route but no domains is assumed to have a server whose domain has not been added yet.
 func needsNoServer(dir directory.Reader, acct *directory.Account, domains []directory.Domain) bool {
 	if len(domains) > 0 {
 		return len(pushedDomains(domains)) == 0
@@ -26,7 +26,7 @@ func needsNoServer(dir directory.Reader, acct *directory.Account, domains []dire
 	return accounts.ProviderAddress(dir, acct.Login) != "" && directory.RouteOf(acct, nil) == directory.Route{}
 }
 
-// loadMailbox finds out how much the mailbox holds, and whether a POP3 client keeps the push waiting.
+// loadMailbox reads the size of the mailbox, and whether a POP3 lease is blocking delivery.
 func (e *inboundExplainer) loadMailbox() error {
 	mailboxQueue, _, err := e.h.Node.Spool().Queue(spool.MailboxQueue(e.acct.Login))
 	if err = endpoint.IgnoreCorrupt(err); err != nil {
@@ -40,12 +40,12 @@ func (e *inboundExplainer) loadMailbox() error {
 	return err
 }
 
-// isMostlyMailbox reports an account in which deleting makes more room than a push does.
+// isMostlyMailbox reports whether deleting mailbox mail would free more quota than delivering the queue.
 func (e *inboundExplainer) isMostlyMailbox() bool {
 	return e.serverless || e.mailboxBytes > e.queue.Bytes
 }
 
-// checkNoDomain is the check of the domains of an account that has none.
+// checkNoDomain returns the domains check for an account without domains.
 func (e *inboundExplainer) checkNoDomain() wire.Check {
 	advice := fmt.Sprintf("add a domain: bsmtpd domain add DOMAIN --account %s", e.acct.Login)
 	switch providerAddr := accounts.ProviderAddress(e.h.Node.Directory(), e.acct.Login); {
@@ -57,7 +57,7 @@ func (e *inboundExplainer) checkNoDomain() wire.Check {
 	return endpoint.NewCheck("domains", wire.Bad, advice, "the account has no domain, so it cannot receive mail")
 }
 
-// noDomainPhrase is the same for the customer.
+// noDomainPhrase returns the customer-facing phrase for checkNoDomain.
 func (t *translator) noDomainPhrase() phrase {
 	switch providerAddr := accounts.ProviderAddress(t.h.Node.Directory(), t.acct.Login); {
 	case t.mailboxOnly:
@@ -68,12 +68,12 @@ func (t *translator) noDomainPhrase() phrase {
 	return phrase{key: "domains-none"}
 }
 
-// checkMailboxOnly stands in the place of all checks of the way to a server.
+// checkMailboxOnly replaces the delivery checks for an account that needs no mail server.
 func (e *inboundExplainer) checkMailboxOnly() wire.Check {
 	return endpoint.NewCheck("mailbox", wire.OK, "", "all mail is stored in the mailbox for the customer to fetch; no mail server is needed")
 }
 
-// findMailboxRejection is findRecipientRejection for a domain that is not pushed.
+// findMailboxRejection implements findRecipientRejection for a domain whose mail is not pushed.
 func (h *ExplainHandler) findMailboxRejection(to mail.Address, dest directory.Destination) (*rejectedRecipient, error) {
 	if expansion, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || expansion != nil || dest.Accepts(to) {
 		return nil, err

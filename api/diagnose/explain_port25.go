@@ -12,10 +12,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// blockTexts are the blocks of a case for the help desk.
+// blockTexts describes the blocks of an abuse case to help desk staff.
 var blockTexts = map[string]string{"port": "port 25 is blocked", "filter": "the customer's connection is filtered", "relay": "outbound mail is deferred"}
 
-// caseCheck tells of an open case.
+// caseCheck returns a failed check that describes an open abuse case.
 func caseCheck(name string, rec *port25.Record, c *port25.Case, now mail.Time) wire.Check {
 	out := access.CaseToWire(rec, c, now)
 	problem, advice := out.Address+" is an open relay", "the customer must secure the server, clear its queue and request a retest"
@@ -33,7 +33,7 @@ func caseCheck(name string, rec *port25.Record, c *port25.Case, now mail.Time) w
 		"case %d is open: %s; %s; queued inbound mail is still delivered", c.Number, problem, strings.Join(blocks, ", "))
 }
 
-// checkOpenRelay tells of an open case, or else of the latest test.
+// checkOpenRelay reports an open abuse case or, if there is none, the latest passed open relay test.
 func (e *inboundExplainer) checkOpenRelay() wire.Check {
 	const name = "open-relay"
 	rec, err := e.h.Enforcer.Reader().Record(e.acct.Login)
@@ -59,7 +59,7 @@ func (e *inboundExplainer) checkOpenRelay() wire.Check {
 	return endpoint.NewCheck(name, wire.OK, "", "%s passed the open relay test %s", last.Address, e.formatAgo(last.Since))
 }
 
-// casePhrase is the same for the customer.
+// casePhrase returns the customer-facing phrase for checkOpenRelay.
 func (t *translator) casePhrase() phrase {
 	if t.openCase != nil && t.openCase.HasComplaint {
 		return phrase{key: "open-relay-abused"}
@@ -67,7 +67,7 @@ func (t *translator) casePhrase() phrase {
 	return phrase{}
 }
 
-// checkCases are those that keep an account's mail from leaving.
+// checkCases reports the abuse cases that block an account's outbound mail.
 func (e *outboundExplainer) checkCases() (out []wire.Check, err error) {
 	rec, err := e.h.Enforcer.Reader().Record(e.acct.Login)
 	if err != nil {

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	progressPageSize = 500    // of the history are read at once
-	maxProgressCount = 20_000 // are counted
+	progressPageSize = 500    // history entries per search
+	maxProgressCount = 20_000 // maximum deliveries counted
 )
 
-// describeProgress tells how far the session is that has the queue now: a slow server looks like a dead one
-// to who waits for it.
+// describeProgress describes the progress of the running delivery session, so that a user can distinguish a slow
+// server from a dead one.
 func (e *inboundExplainer) describeProgress() string {
 	c := e.queue.Claim
 	text := fmt.Sprintf("a delivery session on node %s has been running for %s", c.Node, e.formatElapsed(c.Since))
@@ -29,14 +29,15 @@ func (e *inboundExplainer) describeProgress() string {
 	return fmt.Sprintf("%d of %s sent, %s per message; %s", sent, total, formatAverage(mail.At(e.now).Sub(c.Since), sent), text)
 }
 
-// countSentSince counts what the history knows to be delivered since then. A session sends in order of
-// arrival, so the last of it stands first there.
+// countSentSince counts the account's inbound messages delivered since the given time, up to maxProgressCount. A
+// session sends in order of arrival and the history lists the newest first, so the scan can stop at the first older
+// delivery.
 func (e *inboundExplainer) countSentSince(since mail.Time) (sent int) {
 	q := &history.Query{Login: e.acct.Login, State: history.StateDelivered, Direction: history.Inbound}
 	for cursor, more := (history.Cursor{}), true; more && sent < maxProgressCount; {
 		page, err := e.h.Node.History().Search(q, cursor, progressPageSize)
 		if err != nil {
-			return sent // a hint; the history itself tells of its damage
+			return sent // best effort; a history search reports the error
 		}
 		for i := range page.Entries {
 			events := page.Entries[i].Events
@@ -50,7 +51,7 @@ func (e *inboundExplainer) countSentSince(since mail.Time) (sent int) {
 	return min(sent, maxProgressCount)
 }
 
-// formatAverage is the time that one of several took.
+// formatAverage formats the duration total/n.
 func formatAverage(total time.Duration, n int) string {
 	switch avg := total / time.Duration(n); {
 	case avg >= 10*time.Second:

@@ -13,16 +13,16 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// rejectedRecipient is an address of a customer whose mail is refused, though all is well with the others.
+// rejectedRecipient describes a single customer address whose mail is rejected.
 type rejectedRecipient struct {
 	to       mail.Address
-	unlisted bool // it is missing in a list, and not on a server
+	unlisted bool // the address is missing from a list, rather than unknown to the customer's server
 	finding  string
 	advice   string
 }
 
-// findRecipientRejection tells of it; nil: mail for the address is taken, as far as the filter knows. It goes by the same as
-// (*filter.Transaction).exists.
+// findRecipientRejection returns why mail for an address is rejected, or nil if the stored data gives no reason to
+// reject it. It follows the same logic as (*filter.Transaction).verifyRecipient.
 func (h *ExplainHandler) findRecipientRejection(acct *directory.Account, to mail.Address) (*rejectedRecipient, error) {
 	dest, err := h.Node.Directory().Lookup(to)
 	d := dest.Domain
@@ -35,7 +35,7 @@ func (h *ExplainHandler) findRecipientRejection(acct *directory.Account, to mail
 		return nil, nil
 	}
 	if expansion, err := h.Node.Relay().Expand(h.Node.Directory(), to, dest); err != nil || expansion != nil && !expansion.DeliversTo(acct.Login) {
-		return nil, err // his server need not know it
+		return nil, err // a forwarded address need not exist on the customer's server
 	}
 	_, layers, err := h.Settings.Layers(policy.Scope{Login: d.Login, Domain: d.Name})
 	if err != nil {
@@ -67,7 +67,7 @@ func (h *ExplainHandler) findRecipientRejection(acct *directory.Account, to mail
 	return nil, nil
 }
 
-// loadRecipient looks at the one that somebody has asked about.
+// loadRecipient checks the recipient address in the request, if there is one, and sets e.rejectedRcpt.
 func (e *inboundExplainer) loadRecipient(text string) error {
 	if text == "" {
 		return nil

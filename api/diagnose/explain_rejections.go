@@ -12,7 +12,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// rejectionStats is mail for the account that its senders have back, though nothing was wrong with it.
+// rejectionStats summarizes legitimate mail for the account that was rejected; see
+// inboundExplainer.checkRejections.
 type rejectionStats struct {
 	last  *history.Entry
 	count int64
@@ -21,16 +22,17 @@ type rejectionStats struct {
 
 const (
 	inboundRejectionLookback = 24 * time.Hour
-	maxRejectionScan         = 500 // attempts that are looked at
+	maxRejectionScan         = 500 // history entries searched
 )
 
-// checkRejections tells of it; ok false: there was none. Spam that is refused, and mail for addresses that do not exist, is
-// no news.
+// checkRejections warns about recent mail that was rejected because the account was over quota or disabled, or the
+// message was too large. Rejections of spam and unknown recipients are normal and are ignored. ok is false if there
+// was no such mail.
 func (e *inboundExplainer) checkRejections() (c wire.Check, ok bool) {
 	q := &history.Query{Login: e.acct.Login, Direction: history.Inbound, State: history.StateRefused, Since: mail.At(e.now).Add(-inboundRejectionLookback)}
 	page, err := e.h.Node.History().Search(q, history.Cursor{}, maxRejectionScan)
 	if err != nil {
-		return c, false // a hint; the history itself tells of its damage
+		return c, false // best effort; a history search reports the error
 	}
 	for i := range page.Entries {
 		entry := &page.Entries[i]

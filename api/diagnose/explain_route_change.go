@@ -11,21 +11,21 @@ import (
 	"bsmtpd/mail"
 )
 
-// routeChange is a change of the route after which no mail was taken. Who looks for the cause at the customer's looks at the
-// wrong place then.
+// routeChange is a route change since which no mail has been delivered. Reporting it keeps an operator from
+// searching for the cause on the customer's side.
 type routeChange struct {
-	at            mail.Time // the last change
+	at            mail.Time // time of the latest change
 	by            string
-	oldRoute      directory.Route // where mail went before
-	lastSuccess   mail.Time       // when some was last taken there; 0: it is not known
-	revertCommand string          // the command
+	oldRoute      directory.Route // the route before the changes
+	lastSuccess   mail.Time       // last delivery over oldRoute; 0 if unknown
+	revertCommand string          // command line that restores oldRoute
 }
 
-// maxRouteAuditRecords bounds how much of an account's trail is read for that.
+// maxRouteAuditRecords limits how much of an account's audit log findRouteChange reads.
 const maxRouteAuditRecords = 200
 
-// findRouteChange reads the audit for it. All routes that were tried since mail was last taken are passed over: what counts is
-// where it was taken.
+// findRouteChange searches the audit log for route changes since the last successful delivery, and sets
+// e.failedRoute or e.untriedRoute. It skips intermediate routes, so oldRoute is the route that last worked.
 func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
 	hasDomainRoute := len(domains) > 0 && domains[0].Route != (directory.Route{})
 	page, err := e.h.Node.Directory().AccountAuditPage(e.acct, 0, maxRouteAuditRecords)
@@ -64,23 +64,24 @@ func (e *inboundExplainer) findRouteChange(domains []directory.Domain) error {
 	}
 	switch {
 	case e.failedRoute == nil:
-	case e.failedRoute.oldRoute == e.route: // it is back
+	case e.failedRoute.oldRoute == e.route: // the change was reverted
 		e.failedRoute = nil
-	case !e.isRouteFailing(): // nobody knows that it is wrong
+	case !e.isRouteFailing(): // no evidence that the new route is wrong
 		e.failedRoute, e.untriedRoute = nil, e.failedRoute
 	}
 	return nil
 }
 
-// checkUntriedRoute is the finding about a new route over which no mail has gone yet: that something answers there does not say
-// that it takes this customer's mail.
+// checkUntriedRoute warns about a new route over which no mail has been delivered yet. A server that responds there
+// does not necessarily accept this customer's mail.
 func (e *inboundExplainer) checkUntriedRoute() wire.Check {
 	return endpoint.NewCheck("route", wire.Warn, fmt.Sprintf("test whether the new server accepts the customer's mail: bsmtpd account route %s %s --dry-run", e.acct.Login, routeArg(e.acct.Route)),
 		"at %s, %s changed the route from %s to %s; no mail has been sent over the new route yet", formatUTC(e.untriedRoute.at), e.untriedRoute.by, e.untriedRoute.oldRoute, e.route)
 }
 
-// accountRevertCommand is the command that has mail go where it went with the account as it was. Where it went to his address
-// there is no route to give: one that names the address would stay when he gets another.
+// accountRevertCommand returns the command line that restores the effective route of old. If mail went to the
+// account's fixed IP address, the command restores that address instead of setting a route to it, because an
+// explicit route would not follow later address changes.
 func (e *inboundExplainer) accountRevertCommand(old *directory.Account) string {
 	current := *e.acct
 	if current.Route = old.Route; directory.RouteOf(&current, nil) == directory.RouteOf(old, nil) {
@@ -96,7 +97,7 @@ func (e *inboundExplainer) accountRevertCommand(old *directory.Account) string {
 	return text
 }
 
-// routeArg is a route as a command takes it.
+// routeArg formats a route as a command-line argument.
 func routeArg(r directory.Route) string {
 	if r == (directory.Route{}) {
 		return `""`
@@ -104,7 +105,8 @@ func routeArg(r directory.Route) string {
 	return r.String()
 }
 
-// isRouteFailing reports whether the server at the route takes nothing, as far as anybody knows.
+// isRouteFailing reports whether there is evidence that the new route does not work: the server refuses all mail,
+// the probe failed, or attempts have failed since the change.
 func (e *inboundExplainer) isRouteFailing() bool {
 	switch p := e.probe; {
 	case e.problem != nil && e.problem.Since >= e.failedRoute.at:
@@ -115,7 +117,8 @@ func (e *inboundExplainer) isRouteFailing() bool {
 	return e.queue.LastAttempt > e.failedRoute.at && e.queue.Failures > 0
 }
 
-// checkFailedRoute is the finding about it. Of a customer who is offline nobody knows whether his server is there.
+// checkFailedRoute reports e.failedRoute. If the customer is offline it is only a warning, because the new route
+// may still be correct.
 func (e *inboundExplainer) checkFailedRoute() wire.Check {
 	change, v := e.failedRoute, wire.Bad
 	if e.isOffline() {
@@ -133,7 +136,7 @@ func (e *inboundExplainer) checkFailedRoute() wire.Check {
 
 func formatUTC(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04 UTC") }
 
-// isOffline reports whether the customer's line is down, which is no fault where people dial up.
+// isOffline reports whether the customer is known to be offline, which is normal for dial-up customers.
 func (e *inboundExplainer) isOffline() bool {
 	return e.presenceErr == nil && e.presence.LastEvent != 0 && !e.presence.Online
 }

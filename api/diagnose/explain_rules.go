@@ -15,11 +15,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxRulesShown bounds the rules that an explanation names.
+// maxRulesShown limits the number of rules in an explanation.
 const maxRulesShown = 5
 
-// ruleCheck tells of a rule, and how much of somebody's mail it keeps. What a rule looks for, who has made it and why
-// is not for customers.
+// ruleCheck returns a check that describes a rule and the number of the account's messages that it holds. Customers
+// are not shown the rule's conditions, author or reason.
 func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, forCustomer bool) wire.Check {
 	v, text := wire.Warn, fmt.Sprintf("%s (%s %s; added by %s: %s)", r.ID, r.Spec.Verb(), r.Spec.When, r.By, r.Reason)
 	advice := fmt.Sprintf("to remove the rule: bsmtpd rule remove %d", r.ID)
@@ -43,7 +43,8 @@ func ruleCheck(r *rulebook.Rule, held int64, now mail.Time, forCustomer bool) wi
 	return endpoint.NewCheck("rule", v, advice, "%s", text)
 }
 
-// ruleChecks tell of the rules that keep some of somebody's mail, and of those in force that single him out.
+// ruleChecks returns checks, most severe first, for the rules that hold some of an account's mail and for the
+// active rules for which targets returns true.
 func (h *ExplainHandler) ruleChecks(held map[rulebook.ID]int64, targets func(*rulebook.Matcher) bool, forCustomer bool) (out []wire.Check, err error) {
 	rules, _, err := h.Rules.Rulebook().Rules()
 	now := h.Node.Now()
@@ -56,7 +57,7 @@ func (h *ExplainHandler) ruleChecks(held map[rulebook.ID]int64, targets func(*ru
 	return out[:min(len(out), maxRulesShown)], err
 }
 
-// checkRules are those about the mail that an account gets.
+// checkRules reports the operator rules that affect an account's inbound mail.
 func (e *inboundExplainer) checkRules() ([]wire.Check, error) {
 	if e.h.Rules == nil {
 		return nil, nil
@@ -82,7 +83,7 @@ func (e *inboundExplainer) checkRules() ([]wire.Check, error) {
 	}, e.forCustomer)
 }
 
-// checkRules are those about the mail that an account sends.
+// checkRules reports the operator rules that affect an account's outbound mail.
 func (e *outboundExplainer) checkRules() ([]wire.Check, error) {
 	if e.h.Rules == nil {
 		return nil, nil
@@ -93,7 +94,7 @@ func (e *outboundExplainer) checkRules() ([]wire.Check, error) {
 	}, e.callerAccount != "")
 }
 
-// checkRules tells of mail that stays held though its rule has ended, and of rules that stop all mail.
+// checkRules warns about mail that is still held by an ended rule, and about active rules that match all mail.
 func (c *healthChecker) checkRules() {
 	for i := range c.rules {
 		switch r := &c.rules[i]; {

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// remedies say what to do about a server that takes nothing, by what it says that about.
+// remedies maps the reason why a server refuses all mail to the advice for fixing it.
 var remedies = map[replyclass.Class]string{
 	replyclass.AuthRequired: "the customer's server must accept mail for its own domains without authentication (Exchange: \"Anonymous users\" on the receive connector)",
 	replyclass.TLSRequired:  "the customer's server requires TLS, but its STARTTLS is missing or broken; the customer must fix TLS or stop requiring it",
@@ -26,8 +26,8 @@ var remedies = map[replyclass.Class]string{
 	replyclass.AllMail:    "check that the route points to the right server; if it does, the customer must find out why the server refuses all mail",
 }
 
-// checkServer says whether the customer's server takes mail at all. That stays true while he is
-// offline.
+// checkServer checks whether the customer's server refuses all mail, a domain or a recipient. It uses stored
+// replies, so it also works while the customer is offline.
 func (e *inboundExplainer) checkServer() wire.Check {
 	problem := e.problem
 	if problem == nil && e.rejectsOneDomain() {
@@ -61,32 +61,33 @@ func (e *inboundExplainer) describeUnknownUser() string {
 	return fmt.Sprintf("the server reports %s as an unknown user: %s", e.replies.unknownUser.Address, e.replies.unknownUser.LastReply)
 }
 
-// remedy is what to do about a refusal.
+// remedy returns the advice for a rejection by the customer's server.
 func (e *inboundExplainer) remedy(class replyclass.Class, r mail.Reply) string {
 	return strings.ReplaceAll(remedies[replyclass.RefineClass(class, r)], "LOGIN", string(e.acct.Login))
 }
 
-// rejectsOneDomain reports a server that takes mail, and none for one of his domains.
+// rejectsOneDomain reports whether the customer's server accepts mail in general but denies relaying for one of the
+// account's domains.
 func (e *inboundExplainer) rejectsOneDomain() bool {
 	return e.problem == nil && e.failedRoute == nil && e.replies.deniedDomain != "" && e.queue.LastAttempt > e.acct.Changed
 }
 
-// maxReplyScan bounds the waiting messages that are looked at for what was said of them.
+// maxReplyScan limits the number of queued messages whose stored replies loadReplies examines.
 const maxReplyScan = 100
 
-// queuedReplies is what his server has said of the oldest mail that waits.
+// queuedReplies summarizes the replies of the customer's server for the oldest queued messages.
 type queuedReplies struct {
-	refused      bool        // it has answered for some of it, and not taken that
-	permanent    bool        // it will not take it either, and yet it is kept
-	deniedDomain mail.Domain // that it does not take for one of its own,
-	deniedSince  mail.Time   // the oldest mail for that
+	refused      bool        // the server deferred or rejected at least one recipient
+	permanent    bool        // a recipient got a permanent reply but is still queued
+	deniedDomain mail.Domain // the first domain for which the server denied relaying
+	deniedSince  mail.Time   // arrival time of the oldest message denied for that domain
 	deniedReply  mail.Reply
 
 	unknownUser spool.Recipient // the first recipient that is deferred as an unknown user
 }
 
 func (e *inboundExplainer) loadReplies() {
-	var err error // what is damaged is told by lists of messages
+	var err error // ignored; the message list reports corrupt records
 	n := 0
 	for m := range e.h.Node.Spool().Messages(spool.AccountQueue(e.acct.Login), 0, &err) {
 		for _, to := range m.To {
@@ -107,7 +108,8 @@ func (e *inboundExplainer) loadReplies() {
 	}
 }
 
-// relayDeniedDomain is the domain that his server does not take for one of its own; empty: it says no such thing.
+// relayDeniedDomain returns the domain that the customer's server does not treat as local, or "" if the server has
+// not denied relaying.
 func (e *inboundExplainer) relayDeniedDomain() mail.Domain {
 	switch {
 	case e.rejectsOneDomain():
@@ -120,10 +122,10 @@ func (e *inboundExplainer) relayDeniedDomain() mail.Domain {
 	return e.replies.deniedDomain
 }
 
-// maxBounceCount bounds how many returned messages are counted.
+// maxBounceCount limits how many bounced messages are counted.
 const maxBounceCount = 10_000
 
-// checkBounces counts what went back to its senders and can still be brought back.
+// checkBounces reports the account's bounced messages that are still in the trash and can be requeued.
 func (e *inboundExplainer) checkBounces() (wire.Check, error) {
 	var err error
 	n, last := 0, spool.TrashEntry{}
@@ -132,7 +134,7 @@ func (e *inboundExplainer) checkBounces() (wire.Check, error) {
 		if len(r.Bounced) == 0 || queues.IsFromFormerAccount(e.acct, &r) {
 			continue
 		}
-		if r.Message.From.IsNull() { // nobody is told of these, nor would anybody notice
+		if r.Message.From.IsNull() { // no bounce is sent for these, so their loss would go unnoticed
 			if notices++; r.At >= lastNotice.At {
 				lastNotice = r
 			}

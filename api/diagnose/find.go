@@ -38,13 +38,13 @@ func (h *FindHandler) RegisterFind(a huma.API) {
 	endpoint.Register(a, endpoint.Operation("GET", "/find", "messages", "find", "Search for customers and recent messages by email address, domain, login, IP address or queue ID", endpoint.ScopeRead), h.findAny)
 }
 
-// Bounds of what is found.
+// Limits for search results.
 const (
-	maxHits        = 10   // messages from somebody, and to him; accounts
-	maxAttemptScan = 1000 // attempts at them that are read: a server that is put off comes again and again
+	maxHits        = 10   // per search: messages by sender, messages by recipient, accounts
+	maxAttemptScan = 1000 // history entries per search; a deferred message can have many attempts
 )
 
-// search for whatever somebody has typed.
+// finder collects the results of one free-text search.
 type finder struct {
 	h   *FindHandler
 	dir directory.Reader
@@ -65,14 +65,14 @@ func (h *FindHandler) findAny(ctx context.Context, in *struct {
 		f.addHint("Complaints about any customer's mail can name this IP address. " +
 			"To identify the customer from the message headers, run: bsmtpd header check FILE")
 	}
-	if err != nil && mail.KindOf(err) != mail.Broken { // a damaged row hides nothing but itself
+	if err != nil && mail.KindOf(err) != mail.Broken { // a corrupt record does not hide the other results
 		return nil, err
 	}
 	return &endpoint.Response[wire.Found]{Body: f.Found}, nil
 }
 
-// isSourceIP reports whether mail leaves our servers from an address, to customers or to the world. Nodes that
-// are not reached are left out.
+// isSourceIP reports whether ip is one of the cluster's source IPs for pushes or outbound mail. Unreachable nodes
+// are not included.
 func (h *FindHandler) isSourceIP(ctx context.Context, ip netip.Addr) bool {
 	members, err := h.Addresses.MemberPools(ctx)
 	if err != nil {
@@ -113,7 +113,8 @@ func (f *finder) addAccount(login mail.Login, reason string) {
 	}
 }
 
-// findMessage finds one in the history, or in the queues: letters of our own have no history.
+// findMessage searches for an ID in the history, and then in the queues, because locally generated notices have no
+// history entry.
 func (f *finder) findMessage(id history.AttemptID) error {
 	entries, err := f.h.Node.History().Lookup(id, "")
 	if err != nil {
@@ -144,7 +145,7 @@ func (f *finder) addAttempt(row wire.HistoryRow) {
 	f.Hits = append(f.Hits, wire.Hit{Kind: wire.HitMessage, Name: row.ID, Time: row.Time, Sender: row.Sender, Recipients: row.Recipients, Account: row.Account, State: row.State, Verdict: row.Verdict, Text: row.Reason})
 }
 
-// searchHistory gives the newest of a search, and looks no further than one stretch of the history.
+// searchHistory adds the newest messages that match q to the results. It reads only one page of the history.
 func (f *finder) searchHistory(description string, q *history.Query) error {
 	q.AllAccounts = q.Login == ""
 	f.addSearched(description)
@@ -166,7 +167,8 @@ func (f *finder) searchHistory(description string, q *history.Query) error {
 	return err
 }
 
-// mailingServiceHint is for who looks for the sender that people see: the history has that of the envelope.
+// mailingServiceHint is shown when a search for a sender finds nothing. Users search for the From header, but the
+// history records the envelope sender.
 const mailingServiceHint = "Invoices and newsletters are often sent through a mailing service and are listed under its address. Search for the recipient instead."
 
 func (f *finder) findEmail(text string) error {
@@ -194,7 +196,8 @@ func (f *finder) findEmail(text string) error {
 	return err
 }
 
-// describeRecipient says whose an address is, and whether its mail is refused.
+// describeRecipient returns the text for an account found by its email address, including the reason if mail for
+// that address is rejected.
 func (f *finder) describeRecipient(acct *directory.Account, a mail.Address) string {
 	if rejection, err := f.h.Explain.findRecipientRejection(acct, a); err == nil && rejection != nil {
 		return rejection.finding + "; " + rejection.advice
@@ -212,7 +215,7 @@ func (f *finder) findDomain(d mail.Domain) error {
 		f.addAccount(record.Login, "owns "+string(d))
 		return nil
 	}
-	if login, err := mail.ParseLogin(string(d)); err == nil { // logins may have dots
+	if login, err := mail.ParseLogin(string(d)); err == nil { // a login may contain dots
 		if a, err := f.dir.Account(login); err == nil && a != nil {
 			f.addAccount(login, "")
 			return nil
@@ -233,7 +236,8 @@ func (f *finder) findDomain(d mail.Domain) error {
 	return f.findParentDomain(d)
 }
 
-// findParentDomain finds whose domain a host name is in: bounces and logs name mail.jansen.example.
+// findParentDomain searches for the customer who owns a parent domain of host, because bounces and logs contain
+// hostnames such as mail.jansen.example.
 func (f *finder) findParentDomain(host mail.Domain) error {
 	for _, d, more := strings.Cut(string(host), "."); more && strings.Contains(d, "."); _, d, more = strings.Cut(d, ".") {
 		record, err := f.dir.Domain(mail.Domain(d))
@@ -266,7 +270,7 @@ func (f *finder) findIP(ip netip.Addr) error {
 	return f.searchHistory("messages received from "+ip.String(), &history.Query{Client: netip.PrefixFrom(ip, ip.BitLen())})
 }
 
-// findByPrefix finds logins, and domains, that begin so.
+// findByPrefix searches for logins and domains that start with text.
 func (f *finder) findByPrefix(text string) error {
 	f.addSearched(fmt.Sprintf("a customer whose login begins with %q", text))
 	login, err := mail.ParseLogin(text)

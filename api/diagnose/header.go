@@ -23,8 +23,8 @@ type SenderHandler struct {
 	Addresses *topology.Addresses
 }
 
-// RegisterHeader adds the check of a summary field. The keys are secret, so the message's fields
-// come here, and its text stays where it is.
+// RegisterHeader adds the endpoint that verifies the filter's summary header. The signing keys are secret, so the
+// server must do the check. The client sends only the header fields, not the body.
 func (h *SenderHandler) RegisterHeader(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("POST", "/header/check", "messages", "check-header",
 		"Check from its headers whether a message passed through this system", endpoint.ScopeRead)), h.checkHeader)
@@ -37,7 +37,7 @@ func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.H
 	}
 	id := policy.Identity{MessageID: in.Body.MessageID, Date: in.Body.Date, From: in.Body.From}
 	result, sum := policy.Absent, policy.Summary{}
-	for _, value := range in.Body.Summary { // a forged one may stand beside ours
+	for _, value := range in.Body.Summary { // there may be a forged header as well as the genuine one
 		summary, status := policy.VerifySummary(value, keys, id)
 		if result == policy.Absent || status == policy.Genuine {
 			result, sum = status, summary
@@ -51,7 +51,7 @@ func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.H
 		out.Means = "the message cannot be traced because it has no Received headers"
 		out.Advice = "ask for the message source (\"Internet headers\"). To look up an address or name: bsmtpd find ADDRESS"
 	}
-	if result == policy.Genuine { // what others have written says nothing
+	if result == policy.Genuine { // the contents of an unverified header cannot be trusted
 		out.Verdict, out.Score, out.Node, out.Time = sum.Verdict.String(), sum.Score, sum.Node, sum.At.Std()
 	}
 	if err := h.traceOrigin(endpoint.CallerOf(ctx), in.Body.Received, &out); err != nil {
@@ -60,7 +60,7 @@ func (h *SenderHandler) checkHeader(ctx context.Context, in *struct{ Body wire.H
 	return &endpoint.Response[wire.HeaderCheck]{Body: out}, nil
 }
 
-// describeStatus says what a result means, and what to do.
+// describeStatus returns the explanation and the advice for the result of verifying a summary header.
 func (h *SenderHandler) describeStatus(status policy.SummaryStatus) (meaning, advice string) {
 	sources := "our servers (\"bsmtpd delivery sources\" lists their addresses)"
 	if addrs := h.Sources(); len(addrs) > 0 {

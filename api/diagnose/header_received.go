@@ -17,16 +17,16 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// hop is what a Received field tells of one step of a message.
+// hop is one parsed Received header.
 type hop struct {
-	client netip.Addr // who has brought it
-	by     string     // to which server
-	to     string     // empty: it is not told, or was taken out
+	client netip.Addr // the sending host
+	by     string     // name of the receiving server
+	to     string     // the recipient; empty if absent or redacted
 	at     time.Time
 }
 
-// parseReceived reads a Received field (RFC 5321 section 4.4). It is false for one that names no address or
-// time, such as those that servers write of what they do themselves.
+// parseReceived parses a Received header (RFC 5321 section 4.4). ok is false if it has no client IP address or no
+// date, as in the headers that servers add for internal steps.
 func parseReceived(field string) (h hop, ok bool) {
 	field = strings.Join(strings.Fields(field), " ")
 	semicolon := strings.LastIndexByte(field, ';')
@@ -37,7 +37,7 @@ func parseReceived(field string) (h hop, ok bool) {
 	if !strings.HasPrefix(strings.ToLower(from), "from ") {
 		return h, false
 	}
-	// The name that the client gives itself stands first, and may be an address, too: the last one counts.
+	// Use the last IP address. The client's HELO name comes first and may also be an address.
 	for _, word := range strings.FieldsFunc(from, func(r rune) bool { return strings.ContainsRune(" ()[]", r) }) {
 		if ip, err := netip.ParseAddr(strings.TrimPrefix(word, "IPv6:")); err == nil {
 			h.client = ip.Unmap().WithZone("")
@@ -54,17 +54,19 @@ func parseReceived(field string) (h hop, ok bool) {
 	return h, err == nil && h.client.IsValid()
 }
 
-// A message is in the history when it was taken, which is after the time in its Received field: the
-// sooner the likelier. Clocks of nodes differ by little.
+// searchWindows are the periods after a Received header's date in which the history is searched, shortest and
+// likeliest first. The history records when a message was accepted, which is later than that date. Node clocks
+// differ only slightly.
 var searchWindows = []time.Duration{time.Minute, 20 * time.Minute}
 
 const (
 	maxClockSkew  = 5 * time.Second
 	maxHops       = 30
-	maxCandidates = 500 // attempts of one client that are compared
+	maxCandidates = 500 // history entries compared per client
 )
 
-// isOwnHost reports whether a server is one of this cluster: they are called mx1 and mx2 of one domain.
+// isOwnHost reports whether name appears to be a node of this cluster. It accepts any host in the same parent
+// domain as an MX host or this server, because nodes typically have names such as mx1 and mx2.
 func (h *SenderHandler) isOwnHost(name string) bool {
 	_, domain, _ := strings.Cut(name, ".")
 	return slices.ContainsFunc(append(h.Addresses.MXHosts(), h.Hostname), func(own string) bool {
@@ -73,9 +75,11 @@ func (h *SenderHandler) isOwnHost(name string) bool {
 	})
 }
 
-// findInHistory looks for the message in the history, by who brought it, when, and for whom. Whoever complains
-// may have taken the recipient out: then only the field counts that one of ours has written, for his computer
-// may have brought others to others.
+// findInHistory searches the history for a message by the client, time and recipient in its Received headers. It
+// returns the entry, or nil, and the parsed headers.
+//
+// A complainant may have redacted the recipient. A search without a recipient uses only the headers added by this
+// cluster, because the client in another header may have sent other messages to other recipients.
 func (h *SenderHandler) findInHistory(c endpoint.Caller, received []string) (*wire.HistoryRow, []hop, error) {
 	var hops []hop
 	for _, field := range received[:min(len(received), maxHops)] {
@@ -98,8 +102,8 @@ func (h *SenderHandler) findInHistory(c endpoint.Caller, received []string) (*wi
 	return nil, hops, nil
 }
 
-// findAccepted is the message that was taken from a client soonest after a time. Only where there is none, a clock that is behind
-// may have put it before.
+// findAccepted returns the first message accepted from a hop's client at or after the hop's time. If there is none,
+// it returns one from just before that time, to allow for a slow clock, or else nil.
 func (h *SenderHandler) findAccepted(c endpoint.Caller, step hop, to string, window time.Duration) (*wire.HistoryRow, error) {
 	q := &history.Query{AllAccounts: c.Account == "", Login: c.Account, Client: netip.PrefixFrom(step.client, step.client.BitLen()),
 		Since: mail.At(step.at.Add(-maxClockSkew)), Until: mail.At(step.at.Add(window))}
@@ -111,7 +115,7 @@ func (h *SenderHandler) findAccepted(c endpoint.Caller, step hop, to string, win
 		return nil, err
 	}
 	var last *wire.HistoryRow
-	for _, e := range slices.Backward(page.Entries) { // the newest stands first
+	for _, e := range slices.Backward(page.Entries) { // oldest first
 		if row := tracking.EntryToWire(&e); row.State != "refused" && !tracking.HidesEntry(h.Node.Directory(), c, &e) {
 			if last = &row; !row.Time.Before(step.at) {
 				break
@@ -121,8 +125,9 @@ func (h *SenderHandler) findAccepted(c endpoint.Caller, step hop, to string, win
 	return last, nil
 }
 
-// warnIfAmbiguous says that others came from the same address in the same seconds: without the recipient in the header nobody can
-// tell them apart, and somebody is going to be stopped.
+// warnIfAmbiguous adds a warning to out if other messages arrived from the same IP address within seconds and the
+// headers do not name the recipient. The messages cannot be distinguished then, so the wrong sender might be
+// blocked.
 func (h *SenderHandler) warnIfAmbiguous(hops []hop, row *wire.HistoryRow, out *wire.HeaderCheck) error {
 	client, err := netip.ParseAddr(row.Client)
 	if err != nil || slices.ContainsFunc(hops, func(step hop) bool { return slices.Contains(row.Recipients, step.to) }) {
@@ -145,7 +150,8 @@ func (h *SenderHandler) warnIfAmbiguous(hops []hop, row *wire.HistoryRow, out *w
 	return nil
 }
 
-// traceOrigin says whose a message is that has no field of the filter: customers' mail to the world has none.
+// traceOrigin uses the Received headers to find the customer who sent or received a message. It is needed for
+// messages without a summary header, which include all outbound mail.
 func (h *SenderHandler) traceOrigin(c endpoint.Caller, received []string, out *wire.HeaderCheck) error {
 	row, hops, err := h.findInHistory(c, received)
 	if err != nil {
@@ -175,8 +181,9 @@ func (h *SenderHandler) traceOrigin(c endpoint.Caller, received []string, out *w
 	return h.adviseBlocking(row, "--account "+string(row.Account)+" --sent", out)
 }
 
-// traceLocalSender tells of a message that one customer's server has brought for another. Spam has other people's names on it, and
-// the filter's field and the history name him who got it.
+// traceLocalSender handles a message that one customer's server sent to another customer, and reports whether that
+// is the case. It identifies the sender by IP address, because spam has forged addresses, and the summary header
+// and the history name only the receiving account.
 func (h *SenderHandler) traceLocalSender(hops []hop, row *wire.HistoryRow, out *wire.HeaderCheck) (bool, error) {
 	addr, err := netip.ParseAddr(row.Client)
 	if err != nil {
@@ -197,7 +204,7 @@ func (h *SenderHandler) traceLocalSender(hops []hop, row *wire.HistoryRow, out *
 	return true, err
 }
 
-// adviseBlocking says how to stop what has sent a message, and how to find the rest of it.
+// adviseBlocking sets advice on how to find a sender's other mail and block the server that sent it.
 func (h *SenderHandler) adviseBlocking(row *wire.HistoryRow, searchArgs string, out *wire.HeaderCheck) error {
 	out.Sender = row.Account
 	server, err := h.sendingServer(row)
@@ -213,12 +220,12 @@ func (h *SenderHandler) adviseBlocking(row *wire.HistoryRow, searchArgs string, 
 	return nil
 }
 
-// sendingServer names the server that has sent a message, as its trust is set; empty: it is one of several
-// that log in.
+// sendingServer returns the name of the server that sent a message, as used to set its reputation. It returns "" if
+// that is unknown, as when the account has several servers that authenticate.
 func (h *SenderHandler) sendingServer(row *wire.HistoryRow) (string, error) {
 	addr, err := netip.ParseAddr(row.Client)
 	if err != nil {
-		return "", nil // it was written down as a network
+		return "", nil // the history recorded only the network
 	}
 	r := senderRanking{h: h, now: h.Node.Now(), since: mail.At(row.Time.Add(-time.Hour)), byClient: map[relay.Client]*wire.RelaySender{}}
 	c, err := r.resolveClient(senderKey{login: row.Account, addr: addr})
@@ -232,7 +239,7 @@ func (h *SenderHandler) sendingServer(row *wire.HistoryRow) (string, error) {
 	return stats.Servers[0], nil
 }
 
-// describeUntraced tells of a message that the history does not know. Its lowest fields may be made up.
+// describeUntraced explains a message that is not in the history. Its earliest Received headers may be forged.
 func (h *SenderHandler) describeUntraced(c endpoint.Caller, hops []hop, out *wire.HeaderCheck) error {
 	out.Means = "this message did not pass through our servers: no history entry matches its Received headers"
 	out.Advice = "to report abuse, contact the owner of the IP address in the topmost trusted Received header. " +
@@ -252,7 +259,8 @@ func (h *SenderHandler) describeUntraced(c endpoint.Caller, hops []hop, out *wir
 	return nil
 }
 
-// ownerOfIP is the customer who has an address: of his line, or of a server that may send.
+// ownerOfIP returns the account that has a as a fixed IP address or as a registered sending server, or "" if there
+// is none.
 func (h *SenderHandler) ownerOfIP(a netip.Addr) (mail.Login, error) {
 	login, err := h.Node.Directory().ByAddress(a)
 	if login != "" || err != nil {

@@ -17,18 +17,18 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// formatAgo is how long ago t was.
+// formatAgo formats the time since t, as in "5 min ago".
 func (e *outboundExplainer) formatAgo(t mail.Time) string     { return e.formatElapsed(t) + " ago" }
 func (e *outboundExplainer) formatElapsed(t mail.Time) string { return formatAge(max(0, e.now.Sub(t))) }
 
-// withQuote adds what the customer himself may read as it stands: others' words, a name or an address. The rest of
-// a finding is for operators, and in English.
+// withQuote sets the part of a check that is shown to the customer verbatim, such as a server's reply, a name or an
+// address. The rest of the finding is English text for operators.
 func withQuote(c wire.Check, quote string) wire.Check {
 	c.Said = quote
 	return c
 }
 
-// checkMessage is about the message that was asked about.
+// checkMessage reports why the message named in the request is still queued.
 func (e *outboundExplainer) checkMessage() ([]wire.Check, error) {
 	var out []wire.Check
 	for i := range e.queues {
@@ -60,7 +60,8 @@ func (e *outboundExplainer) checkActive() ([]wire.Check, error) {
 	return []wire.Check{endpoint.NewCheck("account", wire.OK, "", "%s belongs to account %s, which is active", e.subject, e.acct.Login)}, nil
 }
 
-// describeClient is what people call a client: not all of them are servers.
+// describeClient returns a display name for a relay client, which is either a server or an account that sends with
+// its own password.
 func describeClient(c relay.Client) string {
 	if c.Server == "" {
 		return fmt.Sprintf("account %s (password login)", c.Login)
@@ -68,7 +69,8 @@ func describeClient(c relay.Client) string {
 	return "server " + c.String()
 }
 
-// isRelevant reports a server that may have to do with what was asked: of one message, the server that has sent it.
+// isRelevant reports whether a client is relevant to the request. If the request names a message, only the server
+// that sent it is relevant.
 func (e *outboundExplainer) isRelevant(c relay.Client) bool {
 	for i := range e.queues {
 		if m := e.queues[i].requested; m != nil {
@@ -78,7 +80,7 @@ func (e *outboundExplainer) isRelevant(c relay.Client) bool {
 	return true
 }
 
-// checkReputation has a line for each server that something speaks against.
+// checkReputation returns a check for each of the account's servers that is marked suspect or unsafe.
 func (e *outboundExplainer) checkReputation() ([]wire.Check, error) {
 	var out []wire.Check
 	var err error
@@ -133,7 +135,7 @@ func (e *outboundExplainer) checkLimits() ([]wire.Check, error) {
 		if l.Until == 0 {
 			continue
 		}
-		if l.Server != "" { // that it is suspect is told already
+		if l.Server != "" { // checkReputation already reports the suspect server
 			okText = fmt.Sprintf("no account limit has been reached; %s can send to new recipients again after %s", l.Scope, relay.FormatTime(l.Until))
 			continue
 		}
@@ -153,8 +155,8 @@ func (e *outboundExplainer) checkLimits() ([]wire.Check, error) {
 	return out, nil
 }
 
-// Refusals are worth a look for a day, and the latest of them alone. Of those for now nothing need be done, unless they
-// go on: servers that were put off come again within this time (Postfix after 67 minutes at most).
+// Only the latest rejections of the last day are shown. A deferral needs no action unless it recurs: a deferred
+// server retries within clientRetryWindow (Postfix after at most 67 minutes).
 const (
 	outboundRejectionLookback = 24 * time.Hour
 	maxRejectionsShown        = 5
@@ -194,8 +196,8 @@ func (e *outboundExplainer) checkRejections() ([]wire.Check, error) {
 	return out, nil
 }
 
-// checkWrongPort is about a server of the customer that brings mail for the world to the MX: there it is a stranger, though it
-// is registered.
+// checkWrongPort detects a customer's server that sends outbound mail to the MX listener, which denies relaying
+// even to registered servers.
 func (e *outboundExplainer) checkWrongPort() []wire.Check {
 	for entry := range e.rejectedAttempts() {
 		c, registered, err := e.h.Node.Relay().ByAddress(entry.Client)
@@ -211,23 +213,23 @@ func (e *outboundExplainer) checkWrongPort() []wire.Check {
 }
 
 const (
-	maxSenderDomains  = 3                               // domains of an account in whose names strangers are looked for
-	notRegisteredText = "ask your provider to register" // is what these hear
+	maxSenderDomains  = 3                               // domains per account that rejectedAttempts searches
+	notRegisteredText = "ask your provider to register" // part of the SMTP reply to an unregistered server
 )
 
-// checkUnregistered are servers that have wanted to send in the account's name, and that nobody has registered:
-// a customer's second line has another address, and so has his first after a change.
+// checkUnregistered reports unregistered hosts that tried to send mail from the account's domains. This happens
+// when a customer has a second line or their IP address changes.
 func (e *outboundExplainer) checkUnregistered() ([]wire.Check, error) {
 	var out []wire.Check
 	var seen []netip.Addr
 	for entry := range e.rejectedAttempts() {
 		replyText := entry.Reply + entry.Reason
-		viaSubmission := strings.Contains(replyText, notRegisteredText) // at the relay; whoever forges his name hears the same at the MX
+		viaSubmission := strings.Contains(replyText, notRegisteredText) // at the MX listener, a forger is rejected just like the customer
 		if !viaSubmission && !(strings.Contains(replyText, "relay access denied") && e.isCustomerIP(entry.Client)) || slices.Contains(seen, entry.Client) || len(seen) == maxRejectionsShown {
 			continue
 		}
 		if _, registered, err := e.h.Node.Relay().ByAddress(entry.Client); registered || err != nil {
-			continue // by now
+			continue // registered since then
 		}
 		seen = append(seen, entry.Client)
 		advice := fmt.Sprintf("if this is the customer's server, register it: bsmtpd relay server add %s %s", e.acct.Login, entry.Client)
@@ -240,7 +242,7 @@ func (e *outboundExplainer) checkUnregistered() ([]wire.Check, error) {
 	return out, nil
 }
 
-// isCustomerIP reports an address of the customer's line.
+// isCustomerIP reports whether a is one of the account's fixed IP addresses or the address of an online session.
 func (e *outboundExplainer) isCustomerIP(a netip.Addr) bool {
 	dir := e.h.Node.Directory()
 	if login, err := dir.ByAddress(a); err == nil && login == e.acct.Login {
@@ -251,8 +253,8 @@ func (e *outboundExplainer) isCustomerIP(a netip.Addr) bool {
 	return err == nil && slices.ContainsFunc(p.Sessions, func(s directory.Session) bool { return s.IsOnline() && s.Address == a })
 }
 
-// rejectedAttempts are attempts of the last day to send in the account's name, that were refused before anybody knew whose
-// they are. They are hints: the history itself tells of its damage.
+// rejectedAttempts yields the last day's rejected attempts with a sender in the account's domains, including those
+// rejected before an account was identified. It is best effort and ignores errors, which a history search reports.
 func (e *outboundExplainer) rejectedAttempts() iter.Seq[*history.Entry] {
 	return func(yield func(*history.Entry) bool) {
 		domains, _ := e.h.Node.Directory().DomainsOf(e.acct.Login)
@@ -271,7 +273,8 @@ func (e *outboundExplainer) rejectedAttempts() iter.Seq[*history.Entry] {
 	}
 }
 
-// wasAcceptedSince reports whether mail of that sender, and to that recipient if one was named, was taken after all.
+// wasAcceptedSince reports whether outbound mail was accepted after a rejection, with the same sender and, if the
+// rejection has one, the same recipient.
 func (e *outboundExplainer) wasAcceptedSince(r *relay.Rejection) bool {
 	q := &history.Query{Login: e.acct.Login, Direction: history.Outbound, Since: r.At, From: history.NewPattern(string(r.From)),
 		Verdicts: 1<<history.Accept | 1<<history.Tag}
@@ -279,30 +282,32 @@ func (e *outboundExplainer) wasAcceptedSince(r *relay.Rejection) bool {
 		q.To = history.NewPattern(string(r.To))
 	}
 	page, err := e.h.Node.History().Search(q, history.Cursor{}, 1)
-	return err == nil && len(page.Entries) > 0 // a hint; the history itself tells of its damage
+	return err == nil && len(page.Entries) > 0 // best effort; a history search reports the error
 }
 
-// isReputationRestored reports whether the sender was not trusted when it was refused, and is again: that is over.
+// isReputationRestored reports whether the client has become safe again since the rejection.
 func (e *outboundExplainer) isReputationRestored(r *relay.Rejection) bool {
 	s, err := e.h.Node.Relay().Reputation(r.Client)
 	return err == nil && s != nil && s.StatusAt(e.now) == relay.Safe && s.Since > r.At
 }
 
-// isRetryable reports a refusal after which the mail stays on the customer's server: one for now, or of its password.
+// isRetryable reports whether the mail stays queued on the customer's server after a rejection, as it does after a
+// deferral or an authentication failure.
 func isRetryable(r *relay.Rejection) bool { return r.Reply.Temporary() || r.Reply.Code == 535 }
 
-// isAccountLoginFailure reports somebody who could not log in with the account's own name: others may, so that their mail leaves
-// does not mean that it is over.
+// isAccountLoginFailure reports whether a rejection is a failed login with the account's own username. Several
+// devices may share that name, so mail accepted later does not show that the problem is fixed.
 func isAccountLoginFailure(r *relay.Rejection) bool {
 	return r.Client.Server == "" && (r.Reply.Code == 535 || r.Reply.Code == 454)
 }
 
-// isFromUnknownIP reports a wrong password that may be a stranger's.
+// isFromUnknownIP reports whether a rejection is a failed login from an unfamiliar IP address, which may not be the
+// customer's.
 func isFromUnknownIP(r *relay.Rejection) bool {
 	return strings.HasSuffix(r.Reply.Text, relay.UnknownAddressSuffix)
 }
 
-// rejectionAdvice says what to do about a reply of ours.
+// rejectionAdvice returns the advice for a rejection that this server sent to a customer's server.
 func rejectionAdvice(r *relay.Rejection) string {
 	switch s := r.Reply.Status; {
 	case s == mail.Status{4, 1, 2}:
@@ -328,7 +333,7 @@ func rejectionAdvice(r *relay.Rejection) string {
 	return "the reply describes the problem with the message or address; the sender received a bounce"
 }
 
-// maxQueuesShown are the queues that are told of one by one.
+// maxQueuesShown is the number of outbound queues that are reported individually.
 const maxQueuesShown = 5
 
 func (e *outboundExplainer) checkQueues() ([]wire.Check, error) {
@@ -381,7 +386,7 @@ func (e *outboundExplainer) checkServers() ([]wire.Check, error) {
 	return []wire.Check{endpoint.NewCheck("sender", wire.OK, "", "registered servers: %s; other clients must authenticate", joinNames(names, 5))}, nil
 }
 
-// joinNames names the first few.
+// joinNames joins up to limit names with commas, and appends the number of any others.
 func joinNames(names []string, limit int) string {
 	text := ""
 	for i, n := range names[:min(len(names), limit)] {

@@ -21,24 +21,24 @@ import (
 	"bsmtpd/spool"
 )
 
-// outboundChecks are what may keep a customer's mail from leaving, the likelier reasons first: the
-// first of the worst findings is the summary. outbound_checks.go has them; each gives none, one or
-// several.
+// outboundChecks lists the checks for an account's outbound mail. The summary is the first result with the worst
+// verdict, so likelier causes come first. Each function returns any number of results. Most are in
+// outbound_checks.go.
 var outboundChecks = []func(*outboundExplainer) ([]wire.Check, error){
-	(*outboundExplainer).checkMessage,    // the message that was asked about
-	(*outboundExplainer).checkActive,     // the account
-	(*outboundExplainer).checkReputation, // its servers
-	(*outboundExplainer).checkRules,      // those of operators
-	(*outboundExplainer).checkCases,      // an open relay, or abuse
-	(*outboundExplainer).checkLimits,     // how much it may send
-	(*outboundExplainer).checkRejections, // what its servers heard lately
+	(*outboundExplainer).checkMessage,    // the message named in the request
+	(*outboundExplainer).checkActive,     // account status
+	(*outboundExplainer).checkReputation, // server reputation
+	(*outboundExplainer).checkRules,      // operator rules
+	(*outboundExplainer).checkCases,      // open relay and abuse cases
+	(*outboundExplainer).checkLimits,     // sending limits
+	(*outboundExplainer).checkRejections, // recent rejections of the account's servers
 	(*outboundExplainer).checkUnregistered,
-	(*outboundExplainer).checkQueues,  // what was taken, and waits for others
-	(*outboundExplainer).checkServers, // who may send at all
+	(*outboundExplainer).checkQueues,  // accepted mail that is queued for remote servers
+	(*outboundExplainer).checkServers, // registered servers
 }
 
-// messageChecks are those for who asks about a message that was taken, and waits: what others heard, and how much more
-// may be sent, has no part in that.
+// messageChecks lists the checks for a request about one queued message. That message was already accepted, so
+// rejections and sending limits are irrelevant.
 var messageChecks = outboundChecks[:3]
 
 // RegisterRelayExplain adds the outbound explanation endpoints to the API.
@@ -46,29 +46,29 @@ func (h *ExplainHandler) RegisterRelayExplain(a huma.API) {
 	endpoint.Register(a, endpoint.ForAccount(endpoint.ByCaller, endpoint.Operation("GET", "/relay/explain", "relay", "explain-relay", "Diagnose an account's outbound mail, with a verdict and advice for each check", endpoint.ScopeRead)), h.explainRelay)
 }
 
-// outboundExplainer gathers the facts about what an account sends.
+// outboundExplainer diagnoses one account's outbound mail.
 type outboundExplainer struct {
 	h             *ExplainHandler
 	now           mail.Time
-	subject       string // as it was asked
+	subject       string // the search text from the request
 	acct          *directory.Account
-	id            mail.ID    // of the message that was asked about; 0: none was
-	callerAccount mail.Login // who asks, and sees no other's mail; empty: the provider
+	id            mail.ID    // the message named in the request; 0 if there is none
+	callerAccount mail.Login // the account to which the caller is restricted; empty for the provider
 
 	queues     []outboundQueue
-	heldByRule map[rulebook.ID]int64 // how much of that mail each rule keeps
-	partial    bool                  // there are more messages than were looked at
+	heldByRule map[rulebook.ID]int64 // number of the account's outbound messages held by each rule
+	partial    bool                  // the queue scan stopped at maxMessageScan
 }
 
-// outboundQueue is an account's mail in one queue to the world.
+// outboundQueue summarizes an account's mail in one outbound queue.
 type outboundQueue struct {
 	spool.Queue
 	messages, held int
-	hold           *spool.Hold // of one that is held
-	paused         *spool.Hold // of the queue, or of delivery there
-	resumeCommand  string      // the command that ends that
+	hold           *spool.Hold // the hold on one of the held messages
+	paused         *spool.Hold // the queue's hold or suspension; nil if there is none
+	resumeCommand  string      // command line that ends paused
 	oldest         mail.Time
-	lastReply      mail.Reply // the other server's, about one of its recipients
+	lastReply      mail.Reply // the remote server's reply for one of the recipients
 	requested      *spool.Message
 }
 
@@ -113,7 +113,8 @@ func (h *ExplainHandler) explainRelay(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.RelayExplain]{Body: out}, nil
 }
 
-// resolveAccount finds the account that is asked about. Who has one hears of no other.
+// resolveAccount returns the account to which e.subject refers. A caller restricted to an account gets the same
+// not-found error for any other result.
 func (e *outboundExplainer) resolveAccount(c endpoint.Caller) (mail.Login, error) {
 	login, err := e.findOwner()
 	if err == nil && login == "" {
@@ -125,7 +126,8 @@ func (e *outboundExplainer) resolveAccount(c endpoint.Caller) (mail.Login, error
 	return login, err
 }
 
-// notFoundHint says who knows of what is not here: mail that has left, and people in the world.
+// notFoundHint suggests a command for a subject that was not found, such as a remote address or a message that has
+// left the queue.
 func (e *outboundExplainer) notFoundHint() string {
 	if strings.Contains(e.subject, "@") {
 		return "; to trace mail sent to this address: bsmtpd history search --sent --to " + e.subject
@@ -145,7 +147,7 @@ func (e *outboundExplainer) findOwner() (mail.Login, error) {
 		a, err := mail.ParseAddress(idn.AddressToASCII(strings.Trim(e.subject, "<>")))
 		if err == nil {
 			d, err := node.Directory().Lookup(a)
-			if err == nil && d.Account != nil && strings.HasPrefix(e.subject, "<") { // the ID of a message often has its sender's domain
+			if err == nil && d.Account != nil && strings.HasPrefix(e.subject, "<") { // a Message-ID often uses the sender's domain
 				if login, err := e.findByMessageID(); login != "" || err != nil {
 					return login, err
 				}
@@ -167,7 +169,7 @@ func (e *outboundExplainer) findOwner() (mail.Login, error) {
 		}
 		return c.Login, err
 	}
-	name, _, _ := strings.Cut(e.subject, "/") // jansen/exchange
+	name, _, _ := strings.Cut(e.subject, "/") // a sending account, such as jansen/exchange
 	if login, err := mail.ParseLogin(name); err == nil {
 		if a, err := node.Directory().Account(login); err != nil || a != nil {
 			return login, err
@@ -204,14 +206,14 @@ func loginOfAccount(a *directory.Account) mail.Login {
 	return a.Login
 }
 
-// maxHeaderScan bounds the messages whose texts are opened for one answer.
+// maxHeaderScan limits how many messages one request opens to read their headers.
 const maxHeaderScan = 2000
 
-// findByMessageID finds the message that waits for the world and has this Message-ID in its header: people copy
-// it from their mail program.
+// findByMessageID searches the outbound queues for a message whose Message-ID header is e.subject, which users copy
+// from their mail client. It sets e.id and returns the sender's account, or returns "" if there is no match.
 func (e *outboundExplainer) findByMessageID() (login mail.Login, err error) {
 	rd, want, opened := e.h.Node.Spool(), strings.Trim(e.subject, "<>"), 0
-	scanned := 0 // at rows; a text costs more
+	scanned := 0 // records read; opening a message costs more and has its own limit
 	for q := range rd.Queues(spool.OutboundQueue(""), &err) {
 		if !q.Name.IsOutbound() {
 			break
@@ -228,7 +230,7 @@ func (e *outboundExplainer) findByMessageID() (login mail.Login, err error) {
 			}
 			content, oerr := rd.Open(&m)
 			if oerr != nil {
-				continue // its text is damaged, which others tell
+				continue // corrupt content is reported elsewhere
 			}
 			messageID := mimeparse.Open(content, mimeparse.Primary).Header.Get("Message-ID")
 			content.Close()
@@ -244,10 +246,10 @@ func (e *outboundExplainer) findByMessageID() (login mail.Login, err error) {
 	return "", err
 }
 
-// maxMessageScan bounds the messages that one answer looks at.
+// maxMessageScan limits how many message records one request scans.
 const maxMessageScan = 50_000
 
-// scanQueues finds what waits of the account in queues to the world.
+// scanQueues collects the account's mail in the outbound queues into e.queues.
 func (e *outboundExplainer) scanQueues() error {
 	rd := e.h.Node.Spool()
 	n := 0
@@ -292,12 +294,13 @@ func (e *outboundExplainer) scanQueues() error {
 	}
 	slices.SortStableFunc(e.queues, func(a, b outboundQueue) int { return cmp.Compare(a.oldest, b.oldest) })
 	if mail.KindOf(err) == mail.Broken {
-		err = nil // the others are told of
+		err = nil // report the messages that are not corrupt
 	}
 	return err
 }
 
-// attempts is how often a message was tried, also where its turn never came, for nobody answered.
+// attempts returns the number of delivery attempts for a message, including queue attempts that failed before the
+// message could be sent.
 func (q *outboundQueue) attempts(m *spool.Message) int {
 	if q.Failing && m.Arrived <= q.LastAttempt {
 		return max(m.Attempts, q.Failures)
@@ -305,7 +308,7 @@ func (q *outboundQueue) attempts(m *spool.Message) int {
 	return m.Attempts
 }
 
-// lastResult are what the other server said last.
+// lastResult returns the remote server's last reply, or else the queue's last error.
 func (q *outboundQueue) lastResult() string {
 	return cmp.Or(q.lastReply.String(), q.LastReason, "not attempted yet")
 }

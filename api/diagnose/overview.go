@@ -47,7 +47,7 @@ func (h *OverviewHandler) RegisterOverview(a huma.API) {
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/overview", "status", "overview", "Get a system overview: problems and advice, queued mail by reason, traffic and nodes", endpoint.ScopeRead)), h.overview)
 }
 
-// overviewCaches are figures that are kept ready.
+// overviewCaches holds the cached statistics of an OverviewHandler.
 type overviewCaches struct {
 	queues, senders, clients *statsCache[*queueStats]
 	system                   *statsCache[*systemStats]
@@ -58,7 +58,7 @@ func (h *OverviewHandler) Init() {
 	h.caches = overviewCaches{newStatsCache(h.CountQueues), newStatsCache(h.CountSenders), newStatsCache(h.countClients), newStatsCache(h.collectSystemStats)}
 }
 
-// Close returns when nothing is counted any more: the rows may be closed then.
+// Close stops the background scans and waits for them to finish. The state store may be closed afterward.
 func (h *OverviewHandler) Close() {
 	h.caches.queues.close()
 	h.caches.senders.close()
@@ -66,16 +66,16 @@ func (h *OverviewHandler) Close() {
 	h.caches.system.close()
 }
 
-// systemStats is what the nodes and the rows tell beside the queues.
+// systemStats holds the overview data other than queue statistics.
 type systemStats struct {
 	cluster   wire.Cluster
 	lastSweep mail.Time
 	gauges    gauges
-	disk      Disk // of this node
+	disk      Disk // this node's disk
 	trash     wire.Waiting
 }
 
-// collectSystemStats asks all nodes, which takes a while where one does not answer.
+// collectSystemStats gathers the systemStats. It queries all nodes, so it is slow if one does not respond.
 func (h *OverviewHandler) collectSystemStats(stop <-chan struct{}) (out *systemStats, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -114,7 +114,7 @@ func (h *OverviewHandler) collectSystemStats(stop <-chan struct{}) (out *systemS
 	return out, err
 }
 
-// standaloneCluster is the cluster of a node that is none.
+// standaloneCluster describes a standalone server as a cluster with one member.
 func (h *OverviewHandler) standaloneCluster() wire.Cluster {
 	m := wire.ClusterMember{Node: h.NodeName, Role: wire.RoleLeader, Reachable: true, DiskFree: -1, Version: h.Version, Reasons: h.NotReady()}
 	m.Ready = len(m.Reasons) == 0
@@ -135,7 +135,7 @@ func (h *OverviewHandler) overview(ctx context.Context, _ *struct{}) (*endpoint.
 		out.Reasons = []wire.Reason{}
 	}
 	checker := healthChecker{h: h, queues: stats, system: system, now: h.Node.Now(), nodesByWarning: map[string][]string{}}
-	if checker.suspensions, err = h.Node.Spool().Suspensions(); err != nil { // read now: who lifts one looks at once
+	if checker.suspensions, err = h.Node.Spool().Suspensions(); err != nil { // not cached, so that ending a suspension shows immediately
 		return nil, err
 	}
 	if checker.rules, _, err = h.Rulebook.AllRules(""); err != nil {
@@ -150,7 +150,7 @@ func severity(v wire.Verdict) int {
 	return slices.Index([]wire.Verdict{wire.OK, wire.Warn, wire.Bad}, v)
 }
 
-// flow is how much mail came and went here.
+// flow returns the number of incoming and outgoing messages per minute.
 func (h *OverviewHandler) flow() wire.Flow {
 	out := wire.Flow{In: []int64{}, Out: []int64{}}
 	if h.Flow == nil {

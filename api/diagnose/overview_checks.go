@@ -19,9 +19,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// healthChecker is what an operator would look at if he had the time. Each check is about one thing, says what
-// follows from it and what to do, and is told once although several things are wrong with it: the
-// alerts of deploy/prometheus wake people, this tells who comes.
+// healthChecker runs the health checks of the overview. Each check covers one subject and reports the problem, its
+// impact and the remedy. A subject is reported once, even if it has several problems. The alerts in
+// deploy/prometheus page an operator; these checks then help with the diagnosis.
 type healthChecker struct {
 	h        *OverviewHandler
 	queues   *queueStats
@@ -32,15 +32,15 @@ type healthChecker struct {
 	suspensions []spool.Suspension
 	rules       []wire.Rule
 
-	warnings       []string            // what nodes warn of, in the order in which it was met
-	nodesByWarning map[string][]string // and which do
+	warnings       []string            // distinct node warnings, in the order first seen
+	nodesByWarning map[string][]string // the nodes that report each warning
 }
 
-// Bounds of what is normal.
+// Warning thresholds.
 const (
-	lowDiskBytes      = 10 << 30 // bytes; a node refuses mail much later
+	lowDiskBytes      = 10 << 30 // well above the level at which a node stops accepting mail
 	maxClockOffset    = 10 * time.Second
-	certExpiryWarning = 7 * 24 * time.Hour // it is renewed long before
+	certExpiryWarning = 7 * 24 * time.Hour // certificates are normally renewed much earlier
 	maxMissedSweeps   = 2
 )
 
@@ -65,7 +65,7 @@ func (c *healthChecker) report(name string, v wire.Verdict, subject, finding, re
 	c.findings = append(c.findings, wire.Finding{Check: wire.Check{Name: name, Verdict: v, Found: finding, Advice: advice}, Why: reason, About: subject})
 }
 
-// reportOK tells a check that found nothing; name is all that anybody reads of it.
+// reportOK records a passed check, for which only the name is displayed.
 func (c *healthChecker) reportOK(name string) { c.report(name, wire.OK, "", "", "", "") }
 
 func (c *healthChecker) checkLeader() {
@@ -85,7 +85,7 @@ func (c *healthChecker) checkLeader() {
 
 func (c *healthChecker) checkMember(m *wire.ClusterMember) {
 	subject := "member/" + m.Node
-	if m.Node == c.h.NodeName { // as it is now: somebody has just changed something, and looks whether it helped
+	if m.Node == c.h.NodeName { // bypass the cache, so that an operator sees the effect of a fix immediately
 		m.Reasons, m.Warnings = c.h.NotReady(), c.h.Warnings()
 		m.Ready = len(m.Reasons) == 0
 	}
@@ -114,7 +114,7 @@ func (c *healthChecker) checkMember(m *wire.ClusterMember) {
 	}
 	for _, w := range m.Warnings {
 		if strings.HasPrefix(w, wire.Refusing) || strings.HasPrefix(w, wire.WrongClock) {
-			continue // the checks above have told it
+			continue // already reported by the checks above
 		}
 		if c.nodesByWarning[w] == nil {
 			c.warnings = append(c.warnings, w)
@@ -147,7 +147,8 @@ func describeIPFault(fault string) (problem, advice string) {
 	return "is " + fault, ""
 }
 
-// reportWarnings tells once what several nodes warn of: their configurations are alike.
+// reportWarnings reports each node warning once, with the nodes that have it. Nodes have similar configurations, so
+// they often share warnings.
 func (c *healthChecker) reportWarnings() {
 	for _, w := range c.warnings {
 		nodes := c.nodesByWarning[w]
@@ -170,9 +171,10 @@ func (c *healthChecker) checkVersions() {
 	c.reportOK("versions")
 }
 
-// checkSettings finds settings that one node has otherwise than another: mostly a change that was not made everywhere.
+// checkSettings reports settings that differ between nodes, usually because a change was not applied to all of
+// them.
 func (c *healthChecker) checkSettings() {
-	settings := map[string]map[string][]string{} // by name and value: the nodes
+	settings := map[string]map[string][]string{} // node names, by setting and value
 	for _, m := range c.system.cluster.Members {
 		for name, value := range m.Rules {
 			if settings[name] == nil {
@@ -234,7 +236,7 @@ func (c *healthChecker) checkQueues() {
 	}
 }
 
-// joinLogins names the first few accounts.
+// joinLogins joins up to maxNamesShown logins with commas, and appends the number of any others.
 func joinLogins(logins []mail.Login) string {
 	names := make([]string, len(logins))
 	for i := range logins {
@@ -270,8 +272,8 @@ func (c *healthChecker) checkSuspensions() {
 	c.reportOK("delivery")
 }
 
-// checkSuspects names the customers' servers that may send little now. Those that were stopped harm nobody any
-// more, and may stay so for weeks.
+// checkSuspects reports customer servers that are rate limited as suspect. Blocked (unsafe) servers are omitted,
+// because they do no further harm and may stay blocked for weeks.
 func (c *healthChecker) checkSuspects() {
 	var names []string
 	var err error
@@ -296,7 +298,8 @@ func (c *healthChecker) checkSuspects() {
 
 const maxNamesShown = 5
 
-// checkNAS tells of access servers that have fallen silent: their customers' mail waits for the timer.
+// checkNAS reports a NAS that has stopped sending login events. Its customers' mail then waits for the next
+// scheduled retry.
 func (c *healthChecker) checkNAS() {
 	for _, name := range slices.Sorted(maps.Keys(c.queues.presence.byNAS)) {
 		nas := c.queues.presence.byNAS[name]
@@ -313,7 +316,7 @@ func (c *healthChecker) checkNAS() {
 	}
 }
 
-// gauges are figures of this node's own metrics, by name and label.
+// gauges holds values of this node's metrics, by metric name and label value.
 type gauges map[string]map[string]float64
 
 var watchedGauges = []string{"engine_works", "dnsbl_off", "quarantine_untold_seconds"}
@@ -343,7 +346,7 @@ func (h *OverviewHandler) readGauges() gauges {
 
 const maxDigestDelay = 30 * time.Hour
 
-// checkScanners are what looks at mail, as this node meets it.
+// checkScanners checks the scanners, DNSBLs and quarantine digests, based on this node's metrics.
 func (c *healthChecker) checkScanners() {
 	node := c.h.NodeName
 	g := c.system.gauges

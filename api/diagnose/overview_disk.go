@@ -10,13 +10,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Disk is the file system of the data directory, in bytes.
+// Disk describes the file system that contains the data directory. Sizes are in bytes.
 type Disk struct {
-	Total, Free int64 // Total 0: not known
-	DataDir     int64 // what the data directory has of it
+	Total, Free int64 // Total is 0 if unknown
+	DataDir     int64 // space used by the data directory
 }
 
-// isLowOnDisk reports a disk of which somebody must hear what would free it.
+// isLowOnDisk reports whether any node is low on disk space or this node is not admitting mail, so that the
+// overview needs advice on freeing space.
 func (s *systemStats) isLowOnDisk(h *OverviewHandler) bool {
 	if s.disk.Total > 0 && s.disk.Free < lowDiskBytes || h.Admit() != nil {
 		return true
@@ -29,7 +30,7 @@ func (s *systemStats) isLowOnDisk(h *OverviewHandler) bool {
 	return false
 }
 
-// measureTrash counts what was removed and still takes room.
+// measureTrash counts the removed and deleted messages that still use disk space.
 func (h *OverviewHandler) measureTrash(stop <-chan struct{}) (out wire.Waiting, err error) {
 	for r := range h.Search.FindTrash(&queues.Matcher{State: wire.StateTrash, IncludeDeleted: true}, queues.Cursor{}, &err) {
 		if out.Messages++; out.Messages%endpoint.PageSize == 0 && isClosed(stop) {
@@ -43,7 +44,8 @@ func (h *OverviewHandler) measureTrash(stop <-chan struct{}) (out wire.Waiting, 
 	return out, err
 }
 
-// checkDisk tells of one that fills. That new mail is refused is wrong, not only worth a look: its senders wait.
+// checkDisk warns if a node is low on disk space. The verdict is Bad once the node defers new mail, because that
+// delays senders.
 func (c *healthChecker) checkDisk(m *wire.ClusterMember) {
 	free, name := m.DiskFree, "disk of "+m.Node
 	if free < 0 && m.Node == c.h.NodeName && c.system.disk.Total > 0 {
@@ -60,7 +62,8 @@ func (c *healthChecker) checkDisk(m *wire.ClusterMember) {
 	c.report(name, wire.Warn, "removed", fmt.Sprintf("Low disk space on %s: %s free", m.Node, mail.Size(free)), "The node stops accepting mail when the disk is nearly full.", c.freeSpaceAdvice(m))
 }
 
-// refusalReason is why a node takes no new mail though it works otherwise; empty: it does.
+// refusalReason returns why an otherwise healthy node is deferring new mail for lack of disk space, or "" if it is
+// not.
 func (c *healthChecker) refusalReason(m *wire.ClusterMember) string {
 	if m.Node == c.h.NodeName {
 		if err := c.h.Admit(); mail.KindOf(err) == mail.LowSpace {
@@ -76,7 +79,7 @@ func (c *healthChecker) refusalReason(m *wire.ClusterMember) string {
 	return ""
 }
 
-// freeSpaceAdvice names what frees space, with how much that is.
+// freeSpaceAdvice lists what uses a node's disk space, how much it uses, and how to free it.
 func (c *healthChecker) freeSpaceAdvice(m *wire.ClusterMember) string {
 	text := ""
 	if d := c.system.disk; m.Node == c.h.NodeName && d.Total > 0 {

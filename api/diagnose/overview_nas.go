@@ -7,17 +7,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// presenceStats is who is offline, and how access servers tell of that.
+// presenceStats lists the offline customers and summarizes the activity of each NAS.
 type presenceStats struct {
-	offline map[mail.Login]mail.Time // since when
+	offline map[mail.Login]mail.Time // when each customer went offline
 	byNAS   map[string]*nasStats
 }
 
-// nasStats is what is heard of one.
+// nasStats summarizes the login events from one NAS (network access server).
 type nasStats struct {
-	lastSeen mail.Time // it told of a session
-	online   int       // sessions, as far as is known
-	started  int       // in the day before it was last heard
+	lastSeen mail.Time // time of its latest event
+	online   int       // sessions believed to be online
+	started  int       // sessions started within the last nasWindow
 }
 
 func (h *OverviewHandler) scanPresence(stop <-chan struct{}) (presenceStats, error) {
@@ -51,26 +51,26 @@ func (h *OverviewHandler) scanPresence(stop <-chan struct{}) (presenceStats, err
 			}
 		}
 	}
-	if mail.KindOf(err) == mail.Broken { // a damaged row is begun anew by the next event
+	if mail.KindOf(err) == mail.Broken { // the next login event replaces a corrupt record
 		err = nil
 	}
 	return out, err
 }
 
-// An access server is silent when nothing was heard of it for as long as minSilence, and for as long as
-// usually brings minMissedEvents.
+// A NAS counts as silent if it has sent no event for at least minSilence, and for longer than it normally takes to
+// send minMissedEvents.
 const (
 	nasWindow       = 24 * time.Hour
 	minSilence      = time.Hour
 	minMissedEvents = 20
 )
 
-// silence says for how long nothing was heard, if that is worth a word.
+// silence returns the time since the NAS's last event, and whether that is unusually long.
 func (nas *nasStats) silence(now mail.Time) (time.Duration, bool) {
 	quiet := now.Sub(nas.lastSeen)
 	if nas.started < minMissedEvents || quiet < minSilence || quiet > nasWindow {
 		return quiet, false
 	}
-	meanInterval := (nasWindow - quiet) / time.Duration(nas.started) // between two
+	meanInterval := (nasWindow - quiet) / time.Duration(nas.started) // between logins
 	return quiet, quiet > minMissedEvents*meanInterval
 }

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// Somebody has made the filter stricter on one node of three.
+// One of three nodes has stricter filter defaults than the others.
 func TestDifferingSettingIsReported(t *testing.T) {
 	member := func(node, defaults string) wire.ClusterMember {
 		return wire.ClusterMember{Node: node, Rules: map[string]string{"filter.defaults": defaults, "smtpd.postmaster": ""}}
@@ -46,7 +46,8 @@ func TestSilentNASIsReported(t *testing.T) {
 	}
 }
 
-// Whoever looks at night looks at one node, and what the others warn of counts as much. What several say is told once.
+// An operator usually checks only one node, so its overview must include the warnings of the others. A warning
+// shared by several nodes is reported once.
 func TestOtherNodesWarningsAreReported(t *testing.T) {
 	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 4 << 20, MemTableBytes: 4 << 20})
 	if err != nil {

@@ -14,14 +14,15 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// probeResult is what a route said when it was tried.
+// probeResult is the result of a test connection to a route.
 type probeResult struct {
 	remote string // address:port
-	banner string // its first line, as it was sent
+	banner string // first line of the greeting, as received
 	Err    error
 }
 
-// ProbeRoute connects to the route of an account or its domain as a push would, reads the banner and leaves. d may be nil.
+// ProbeRoute connects to the route of an account or its domain as a push would, reads the banner and disconnects. d
+// may be nil.
 func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account, d *directory.Domain) probeResult {
 	route := directory.RouteOf(acct, d)
 	timeout := h.ProbeTimeout()
@@ -39,12 +40,12 @@ func (h *ExplainHandler) ProbeRoute(ctx context.Context, acct *directory.Account
 		t.Hosts = append(t.Hosts, a.String())
 	}
 	c := smtpclient.Client{Host: h.Host, Self: &smtpclient.Identity{Hostname: h.Hostname}, Sources: smtpclient.NewSources(h.Sources()),
-		RouteGuards: h.Addresses.RouteGuard, ConnectTimeout: 2 * timeout, GreetingTimeout: 2 * timeout, ConnContext: ctx} // ctx ends it before
+		RouteGuards: h.Addresses.RouteGuard, ConnectTimeout: 2 * timeout, GreetingTimeout: 2 * timeout, ConnContext: ctx} // ctx expires before these timeouts
 	remote, banner, err := c.FetchBanner(ctx, t)
 	return probeResult{remote.String(), banner, err}
 }
 
-// connectAdvice turns a failure to connect into something to do.
+// connectAdvice returns the advice for a failed connection to a route.
 func connectAdvice(err error, route directory.Route) string {
 	port := strconv.Itoa(int(route.Port))
 	var timeout net.Error
@@ -60,7 +61,7 @@ func connectAdvice(err error, route directory.Route) string {
 	return "check the route, and ask the customer whether the server is running and reachable"
 }
 
-// formatAge is a duration as people say it.
+// formatAge formats a duration in a single unit, such as "5 min" or "3 days".
 func formatAge(d time.Duration) string {
 	switch {
 	case d < 2*time.Minute:

@@ -19,18 +19,18 @@ import (
 	"bsmtpd/spool"
 )
 
-// queueStats is all mail that waits, as it was counted at one moment.
+// queueStats is a snapshot of statistics on all queued mail.
 type queueStats struct {
 	at               time.Time
 	Total            wire.Waiting
-	mailboxes        wire.Waiting // mail in mailboxes; not part of total
+	mailboxes        wire.Waiting // mail in mailboxes; not included in Total
 	quarantined      int64
 	unscheduled      int64
-	refusing         []mail.Login    // whose servers take nothing
-	smarthostRefused spool.QueueName // the first to the world that a smarthost refuses; empty: none
-	deferringAll     []mail.Login    // whose servers have put off all that came, for long
-	deferringSome    []mail.Login    // whose servers take mail, but not all of it, for long
-	rows             []wire.QueueAge // queues with mail, quarantines excepted
+	refusing         []mail.Login    // accounts whose server refuses all mail
+	smarthostRefused spool.QueueName // first outbound queue that a smarthost refuses; empty if there is none
+	deferringAll     []mail.Login    // accounts whose server has deferred all mail for over longDeferral
+	deferringSome    []mail.Login    // accounts whose server has deferred some mail for over longDeferral
+	rows             []wire.QueueAge // nonempty queues, except quarantines
 	reasons          []wire.Reason
 	presence         presenceStats
 }
@@ -40,14 +40,15 @@ func (h *OverviewHandler) RegisterQueueStats(a huma.API) {
 	endpoint.Register(a, endpoint.WithFreshness(endpoint.AllowStale, endpoint.Operation("GET", "/waiting", "queues", "list-waiting", "List queued mail by queue, sender domain or client, sorted and broken down by age; counts are at most ten seconds old", endpoint.ScopeRead)), h.listQueueStats)
 }
 
-// longDeferral is for how long a customer's server may say "later" to everything before somebody hears of it:
-// greylisting and a full disk end sooner.
+// longDeferral is how long a customer's server may defer mail before the overview warns about it. Greylisting and a
+// full disk usually end sooner.
 const longDeferral = 12 * time.Hour
 
-// errStopped ends a count that nobody waits for.
+// errStopped is returned by a scan that was interrupted by shutdown.
 var errStopped = errors.New("the server is shutting down")
 
-// CountQueues looks at every queue and every message.
+// CountQueues computes per-queue statistics by scanning every queue and message. It returns early if stop is
+// closed.
 func (h *OverviewHandler) CountQueues(stop <-chan struct{}) (*queueStats, error) {
 	now := h.Node.Now()
 	out := &queueStats{at: time.Now()}
@@ -97,7 +98,8 @@ func (h *OverviewHandler) CountQueues(stop <-chan struct{}) (*queueStats, error)
 	return out, nil
 }
 
-// defersSome reports a server that has taken mail since the oldest came, and not that: it may lack one of his domains.
+// defersSome reports whether a queue's server has accepted other mail since the oldest message arrived. The server
+// may then be missing one of the customer's domains.
 func defersSome(q *spool.Queue, oldest time.Time) bool {
 	return q.Hold == nil && q.Held == 0 && q.Claim == nil && !q.Failing && q.LastOutcome == spool.OutcomeDone && q.LastSuccess.Std().After(oldest)
 }
@@ -118,7 +120,7 @@ func (s *queueStats) add(row wire.QueueAge) {
 	}
 }
 
-// sumReasons counts why mail waits.
+// sumReasons fills s.reasons with the number of queues and messages for each reason why mail is queued.
 func (s *queueStats) sumReasons() {
 	byReason := map[string]*wire.Reason{}
 	for i := range s.rows {
@@ -140,7 +142,7 @@ func (s *queueStats) sumReasons() {
 	})
 }
 
-// toQueueAge is a queue with the one reason for which it waits.
+// toQueueAge converts a queue summary to a wire.QueueAge, choosing the main reason why its mail is queued.
 func toQueueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time.Time) wire.QueueAge {
 	out := wire.QueueAge{Name: q.Queue, Account: q.Account, Messages: q.Messages, Bytes: q.Bytes, Oldest: q.Oldest, Quota: q.QuotaPercent}
 	copy(out.Ages[:], q.Ages)
@@ -172,7 +174,7 @@ func toQueueAge(q *wire.QueueSummary, offline map[mail.Login]mail.Time, now time
 	return out
 }
 
-// classifyReason sorts the last words of a server, or of the network.
+// classifyReason maps a queue's last SMTP reply or network error to one of the wire.Waits constants.
 func classifyReason(text string, failing bool) string {
 	switch {
 	case hasReplyClass(text, '4'):
@@ -189,12 +191,12 @@ func classifyReason(text string, failing bool) string {
 	return wire.WaitsFailing
 }
 
-// hasReplyClass reports words that begin with an SMTP code of a class.
+// hasReplyClass reports whether text starts with an SMTP reply code whose first digit is class.
 func hasReplyClass(text string, class byte) bool {
 	return len(text) > 3 && text[0] == class && '0' <= text[1] && text[1] <= '9' && '0' <= text[2] && text[2] <= '9' && (text[3] == ' ' || text[3] == '-')
 }
 
-// CountSenders sums up waiting mail by the domains that it is from.
+// CountSenders computes statistics on queued mail, grouped by sender domain.
 func (h *OverviewHandler) CountSenders(stop <-chan struct{}) (*queueStats, error) {
 	return h.countMessages(stop, func(msg *spool.MessageSummary) (string, error) {
 		if len(msg.From) == 0 {
@@ -204,7 +206,8 @@ func (h *OverviewHandler) CountSenders(stop <-chan struct{}) (*queueStats, error
 	})
 }
 
-// countMessages sums up waiting mail by a name for each message.
+// countMessages computes statistics on queued mail, grouped by the name that groupBy returns. It skips mailboxes
+// and quarantines.
 func (h *OverviewHandler) countMessages(stop <-chan struct{}, groupBy func(*spool.MessageSummary) (string, error)) (*queueStats, error) {
 	now := h.Node.Now()
 	out := &queueStats{at: time.Now()}
@@ -252,13 +255,14 @@ func (h *OverviewHandler) countMessages(stop <-chan struct{}, groupBy func(*spoo
 	return out, nil
 }
 
-// maxSenders bounds the domains or clients that are counted one by one.
+// At most maxSenders domains or clients are counted individually. The rest are grouped as otherSenders.
 const (
 	maxSenders   = 100_000
 	otherSenders = "others"
 )
 
-// sortKeys are what a view can be sorted by, the greatest first.
+// sortKeys maps each value of wire.QueuesView.Sort to its sort key. Rows are sorted by descending key, then by
+// name.
 var sortKeys = map[string]func(*wire.QueueAge) int64{
 	"messages": func(r *wire.QueueAge) int64 { return r.Messages },
 	"oldest":   func(r *wire.QueueAge) int64 { return -int64(mail.At(r.Oldest)) },
@@ -332,7 +336,7 @@ func (h *OverviewHandler) listQueueStats(ctx context.Context, in *wire.QueuesVie
 	return &endpoint.Response[wire.QueuesPage]{Body: out}, nil
 }
 
-// countClients sums up waiting mail by who has brought it.
+// countClients computes statistics on queued mail, grouped by client IP address.
 func (h *OverviewHandler) countClients(stop <-chan struct{}) (*queueStats, error) {
 	return h.countMessages(stop, func(msg *spool.MessageSummary) (string, error) {
 		addr, err := h.Search.ClientAddr(msg.ID, func() (*spool.Message, error) {

@@ -11,10 +11,11 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// inspectRemoteTimeout is how long servers elsewhere may take to be looked at.
+// inspectRemoteTimeout limits the time for checking all the mail servers of a remote domain.
 const inspectRemoteTimeout = 90 * time.Second
 
-// checkRemoteDomain looks at the servers of a domain in the world as mail for it would.
+// checkRemoteDomain connects to a remote domain's mail servers as a delivery would, and reports their TLS policy
+// and any problems.
 func (h *RouteHandler) checkRemoteDomain(ctx context.Context, in *struct {
 	Domain string `path:"domain"`
 }) (*endpoint.Response[wire.Travel], error) {

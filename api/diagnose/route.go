@@ -19,8 +19,8 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// A new route is tried before it is taken: route_tester.go has how. That lets customers change theirs,
-// and route_fence.go has where they cannot have this server connect.
+// A new route is tested before it is saved (see route_tester.go), which makes it safe for customers to change their
+// own. A guard restricts where their routes may connect (see api/topology/route_guard.go).
 
 // RouteHandler tests routes to customer servers and remote domains, and saves a customer's tested route.
 type RouteHandler struct {
@@ -101,7 +101,8 @@ func (h *RouteHandler) setDomainRoute(ctx context.Context, in *struct {
 	})
 }
 
-// testAndSave tries a route for domains of an account, and takes it unless something speaks against that.
+// testAndSave tests whether the route of acct or d accepts mail for domains. Unless the request is a dry run, it
+// then calls save if the test did not fail or the provider forces the change.
 func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteOrder, acct *directory.Account, d *directory.Domain, domains []mail.Domain, save func() error) (*endpoint.Response[wire.RouteTrial], error) {
 	c := endpoint.CallerOf(ctx)
 	if req.Anyway && c.Account != "" {
@@ -128,26 +129,28 @@ func (h *RouteHandler) testAndSave(ctx context.Context, req *wire.RouteOrder, ac
 	return &endpoint.Response[wire.RouteTrial]{Body: out}, save()
 }
 
-// Bounds of what customers can have tried, by each node.
+// Per-node limits on route tests by customers.
 const (
-	MaxRouteTestsPerHour    = 12 // of an account in an hour
+	MaxRouteTestsPerHour    = 12 // per account
 	maxRouteTestAccounts    = 10_000
-	maxConcurrentRouteTests = 8 // of all of them
+	maxConcurrentRouteTests = 8 // across all accounts
 )
 
-// routeTestLimiter counts what customers have tried.
+// routeTestLimiter rate limits the route tests of customers.
 type routeTestLimiter struct {
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	running int
 	byLogin map[mail.Login]routeTestWindow
 }
 
+// routeTestWindow counts an account's route tests in the hour that begins at start.
 type routeTestWindow struct {
 	start time.Time
 	count int
 }
 
-// acquire counts a try, and says if it is one too many; done must be called after it.
+// acquire counts a route test, or returns mail.Limit if a limit is reached. The caller must call release when the
+// test ends.
 func (r *routeTestLimiter) acquire(login mail.Login, now time.Time) (release func(), err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

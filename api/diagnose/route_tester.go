@@ -25,20 +25,20 @@ var routeEN string
 //go:embed route_nl.txt
 var routeNL string
 
-// Bounds of one trial. Some servers let strangers wait for their greeting.
+// Timeouts for a route test. Some servers delay their greeting for unknown clients.
 const (
-	routeTestTimeout    = 30 * time.Second // for all of it
-	routeConnectTimeout = 10 * time.Second // for each address and look-up
-	routeReplyTimeout   = 15 * time.Second // for each answer
+	routeTestTimeout    = 30 * time.Second // for the whole test
+	routeConnectTimeout = 10 * time.Second // per connection attempt or DNS lookup
+	routeReplyTimeout   = 15 * time.Second // per reply
 )
 
-// routeTester connects to a route as a push would and asks whether it takes mail for domains. No mail
-// is sent.
+// routeTester connects to a route as a push would and checks whether the server accepts recipients in the
+// customer's domains. It sends no mail.
 type routeTester struct {
 	h       *RouteHandler
 	acct    *directory.Account
 	route   directory.Route
-	guard   *smtpclient.RouteGuard // nil for an operator's route
+	guard   *smtpclient.RouteGuard // nil for a route set by an operator
 	release func()
 	catalog i18n.Catalog
 	sources string
@@ -73,7 +73,8 @@ func (h *RouteHandler) newRouteTester(ctx context.Context, locale string, acct *
 	return t, err
 }
 
-// addCheck adds a check: a sentence, and what to do about it.
+// addCheck appends a check whose finding and advice are the catalog texts for key and adviceKey. args are pairs of
+// placeholder names and values.
 func (t *routeTester) addCheck(name string, v wire.Verdict, key, adviceKey string, args ...string) {
 	args = append(args, "route", t.route.String(), "host", t.route.Host, "port", fmt.Sprint(t.route.Port), "sources", t.sources)
 	c := wire.Check{Name: name, Verdict: v}
@@ -99,7 +100,8 @@ func (t *routeTester) run(ctx context.Context, domains []mail.Domain) {
 	}
 }
 
-// checkAddress looks at the route before anybody is spoken to.
+// checkAddress resolves the route and checks it against the guard before any connection is made. It reports whether
+// the test can continue.
 func (t *routeTester) checkAddress(ctx context.Context) bool {
 	const name = "address"
 	if t.route.Host == "" {
@@ -131,8 +133,8 @@ func (t *routeTester) checkAddress(ctx context.Context) bool {
 	return true
 }
 
-// reportBlocked says why mail cannot go to an address, and which to give. Most who hear of it have given the one that their
-// server has in their own network.
+// reportBlocked adds a check that explains why the guard blocks an address and which one to use instead. The usual
+// mistake is to enter the server's private LAN address.
 func (t *routeTester) reportBlocked(name string, a netip.Addr) {
 	key, adviceKey, publicIP := "inside", "inside", ""
 	if a = a.Unmap(); a.IsPrivate() || a.IsLinkLocalUnicast() {
@@ -146,7 +148,7 @@ func (t *routeTester) reportBlocked(name string, a netip.Addr) {
 	t.addCheck(name, wire.Bad, key, adviceKey, "address", a.String(), "line", publicIP)
 }
 
-// causeText are the words of an error without those that name what was looked up.
+// causeText returns the text of the error that err wraps, which omits the name that was looked up.
 func causeText(err error) string {
 	if cause := errors.Unwrap(err); cause != nil {
 		return cause.Error()
@@ -154,7 +156,7 @@ func causeText(err error) string {
 	return err.Error()
 }
 
-// connect greets the server; nil: that did not work, and a check says why.
+// connect opens an SMTP session and adds a check with the result. It returns nil on failure.
 func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	const name = "server"
 	h := t.h.Host
@@ -189,8 +191,8 @@ func (t *routeTester) connect(ctx context.Context) *smtpclient.Conn {
 	return nil
 }
 
-// checkDomains finds out for which domains the server takes mail. Each gets a transaction of its own: some
-// servers take one recipient only from the empty sender.
+// checkDomains tests whether the server accepts mail for each domain. It uses one transaction per domain, because
+// some servers allow only one recipient for the null sender.
 func (t *routeTester) checkDomains(c *smtpclient.Conn, domains []mail.Domain) {
 	if len(domains) == 0 {
 		t.addCheck("domain", wire.Skipped, "none", "none")
@@ -223,7 +225,7 @@ func (t *routeTester) reportReply(d mail.Domain, stage replyclass.Stage, r mail.
 	switch {
 	case r.Positive():
 		v, key = wire.OK, "domain"
-	case replyclass.IsRelayDenied(r): // also with a code for now
+	case replyclass.IsRelayDenied(r): // even with a 4xx code
 		key, adviceKey = "stranger", replyclass.RelayDenied.String()
 	case r.Temporary():
 		v, key, adviceKey = wire.Warn, "later", "later"

@@ -8,25 +8,25 @@ import (
 	"bsmtpd/mail"
 )
 
-// Figures that cost a look at every row are kept ready while somebody looks.
+// Statistics that need a full scan are cached and refreshed for as long as clients request them.
 const (
-	maxCacheAge      = 10 * time.Second // none is older
-	cacheIdleTimeout = time.Minute      // nobody has asked for so long: nobody looks any more
+	maxCacheAge      = 10 * time.Second // target maximum age of a cached value
+	cacheIdleTimeout = time.Minute      // refreshing stops after this long without a request
 )
 
-// statsCache counts something again and again while somebody asks for it, so that nobody waits but the
-// first. What it knows is dropped when nobody does: of 100,000 queues it takes some 30 MB.
+// statsCache recomputes a value in the background while it is being requested, so that only the first request has
+// to wait. An idle cache drops its value, which takes about 30 MB for 100,000 queues.
 type statsCache[T any] struct {
-	compute func(stop <-chan struct{}) (T, error) // ends early when stop is closed
+	compute func(stop <-chan struct{}) (T, error) // returns early if stop is closed
 
 	stop chan struct{}
 	wg   sync.WaitGroup
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	closed  bool
 	running bool
 	lastGet time.Time
-	ready   chan struct{} // closed when there is something
+	ready   chan struct{} // closed once the first result is available
 	value   T
 	err     error
 }
@@ -35,7 +35,7 @@ func newStatsCache[T any](compute func(stop <-chan struct{}) (T, error)) *statsC
 	return &statsCache[T]{compute: compute, stop: make(chan struct{})}
 }
 
-// get gives what was counted last.
+// get returns the latest value. If the cache is idle, it starts the refresh loop and waits for the first result.
 func (c *statsCache[T]) get(ctx context.Context) (T, error) {
 	c.mu.Lock()
 	c.lastGet = time.Now()
@@ -72,7 +72,8 @@ func (c *statsCache[T]) run() {
 			close(c.ready)
 		}
 		c.mu.Unlock()
-		// The next one is there before this is too old, unless counting takes more than 4 s.
+		// Schedule the next computation to finish before this value reaches maxCacheAge. That holds unless a
+		// computation takes more than 4 seconds.
 		select {
 		case <-c.stop:
 			return
@@ -89,7 +90,7 @@ func (c *statsCache[T]) run() {
 	}
 }
 
-// close returns when nothing is read any more.
+// close stops the refresh loop and waits for it to exit.
 func (c *statsCache[T]) close() {
 	c.mu.Lock()
 	if !c.closed {

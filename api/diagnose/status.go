@@ -105,7 +105,8 @@ func (h *StatusHandler) status(ctx context.Context, _ *struct{}) (*endpoint.Resp
 	return &endpoint.Response[wire.Status]{Body: out}, err
 }
 
-// addRules warns of mail that nobody will deliver unless somebody sees to it.
+// addRules adds the operator rules to out. It warns about mail held by ended rules, which is not delivered until an
+// operator releases it.
 func (h *StatusHandler) addRules(out *wire.Status) error {
 	rules, corrupt, err := h.Rulebook.AllRules("")
 	if out.Rules = rules; corrupt != nil {
@@ -120,7 +121,7 @@ func (h *StatusHandler) addRules(out *wire.Status) error {
 	return err
 }
 
-// countHeld counts the messages of a queue that are held, as a list of them would.
+// countHeld counts the messages of a queue that the message list would show as held.
 func (h *StatusHandler) countHeld(q *spool.Queue, suspensions queues.Suspensions, now mail.Time) (int64, error) {
 	switch {
 	case !q.Name.IsPushed():
@@ -130,7 +131,7 @@ func (h *StatusHandler) countHeld(q *spool.Queue, suspensions queues.Suspensions
 	case q.Held == 0:
 		return 0, nil
 	}
-	// Some of these holds may be over; then the row has not heard of it yet.
+	// q.Held may still include expired holds, so count the messages.
 	var err error
 	held := int64(0)
 	for a := range queues.AgesByQueue(queues.Arrivals(h.Node.Spool(), q.Name, true, false, &err), now) {

@@ -26,7 +26,7 @@ func (h *SenderHandler) RegisterRelaySenders(a huma.API) {
 
 const (
 	defaultSendersPeriod = time.Hour
-	maxSenderScan        = 1_000_000 // messages that one answer counts
+	maxSenderScan        = 1_000_000 // history entries scanned per request and direction
 )
 
 func (h *SenderHandler) listTopSenders(ctx context.Context, in *struct {
@@ -65,9 +65,9 @@ func (h *SenderHandler) listTopSenders(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.RelaySenders]{Body: out}, nil
 }
 
-// compareSenders orders senders: first those that are not trusted and yet have sent something, then by what was taken
-// from them. What was refused has harmed nobody: a program that tries one mistyped address again and again
-// is no spammer.
+// compareSenders ranks senders. Suspect or unsafe senders with accepted mail come first, and then the senders with
+// the most accepted recipients. Rejected attempts only break ties, because they did no harm: a program that keeps
+// retrying a mistyped address is not a spammer.
 func compareSenders(a, b *wire.RelaySender) int {
 	suspicion := func(s *wire.RelaySender) int {
 		if s.Status != relay.Safe.String() && s.Recipients > 0 {
@@ -78,13 +78,14 @@ func compareSenders(a, b *wire.RelaySender) int {
 	return cmp.Or(cmp.Compare(suspicion(b), suspicion(a)), cmp.Compare(b.Recipients, a.Recipients), cmp.Compare(b.Refused, a.Refused))
 }
 
-// senderRanking counts what customers send. The history has it message by message, with the address from which
-// each came: all that log in for an account are one client, without a Server.
+// senderRanking totals the mail that customers have sent, per client. It uses the history, which identifies a
+// sending server only by IP address. All clients that authenticate for an account therefore count as one, with an
+// empty Server.
 type senderRanking struct {
 	h          *SenderHandler
 	now, since mail.Time
 	byClient   map[relay.Client]*wire.RelaySender
-	seen       map[mail.ID]bool // messages that were counted: one may go to the world and to customers here
+	seen       map[mail.ID]bool // messages already counted; a message may have both remote and local recipients
 	partial    bool
 }
 
@@ -95,7 +96,8 @@ func (r *senderRanking) statsFor(c relay.Client) *wire.RelaySender {
 	return r.byClient[c]
 }
 
-// countHistory takes what left for the world, or what customers here have got from others' servers.
+// countHistory adds the history entries for one direction: outbound mail, or inbound mail that came from a
+// customer's server.
 func (r *senderRanking) countHistory(ctx context.Context, direction history.Direction) error {
 	rd := r.h.Node.History()
 	clients := map[senderKey]relay.Client{}
@@ -119,7 +121,7 @@ func (r *senderRanking) countHistory(ctx context.Context, direction history.Dire
 					return err
 				}
 			}
-			if clients[k].Login != "" { // else it came from the world
+			if clients[k].Login != "" { // otherwise the sender is external
 				r.add(clients[k], e)
 			}
 		}
@@ -134,14 +136,14 @@ func (r *senderRanking) countHistory(ctx context.Context, direction history.Dire
 	return ctx.Err()
 }
 
-// senderKey is who has sent something, as the history has it.
+// senderKey identifies a sender as the history records it.
 type senderKey struct {
 	login      mail.Login
 	addr       netip.Addr
-	prefixBits uint8 // not 0: of many that were refused, the network alone is known
+	prefixBits uint8 // nonzero for aggregated rejections, which record only a network
 }
 
-// resolveClient is the registered server that it came from, or else the account.
+// resolveClient returns the registered server that key identifies, or else a client with only the login.
 func (r *senderRanking) resolveClient(key senderKey) (relay.Client, error) {
 	rd, out := r.h.Node.Relay(), relay.Client{Login: key.login}
 	if key.login == "" && key.prefixBits != 0 {
@@ -156,7 +158,7 @@ func (r *senderRanking) resolveClient(key senderKey) (relay.Client, error) {
 	}
 	net, err := key.addr.Prefix(int(key.prefixBits))
 	if err != nil {
-		return out, nil // an address that is none
+		return out, nil // invalid address or prefix
 	}
 	for server := range rd.Servers(key.login, &err) {
 		switch {
@@ -173,7 +175,7 @@ func (r *senderRanking) resolveClient(key senderKey) (relay.Client, error) {
 	return out, err
 }
 
-// add counts an attempt.
+// add adds a history entry to a client's totals.
 func (r *senderRanking) add(c relay.Client, e *history.Entry) {
 	stats := r.statsFor(c)
 	if e.At.Std().After(stats.Last) {
@@ -193,7 +195,7 @@ func (r *senderRanking) add(c relay.Client, e *history.Entry) {
 	r.seen[e.AttemptID.ID] = true
 	stats.Messages++
 	stats.Bytes += e.Size
-	if !e.Outbound { // how its recipient has it is his business
+	if !e.Outbound { // the state of local mail depends on the recipient, not the sender
 		return
 	}
 	if e.State == history.StateWaiting {
@@ -204,10 +206,11 @@ func (r *senderRanking) add(c relay.Client, e *history.Entry) {
 	}
 }
 
-// countHeld counts what is held of their mail, which stands in the queues alone.
+// countHeld counts each sender's held outbound messages. It scans the queues, because the history does not record
+// holds.
 func (r *senderRanking) countHeld() (err error) {
 	rd := r.h.Node.Spool()
-	n, seen := 0, map[mail.ID]bool{} // a message waits once for each domain
+	n, seen := 0, map[mail.ID]bool{} // a message is queued once per recipient domain
 	for q := range rd.Queues(spool.OutboundQueue(""), &err) {
 		if !q.Name.IsOutbound() {
 			break
@@ -225,7 +228,7 @@ func (r *senderRanking) countHeld() (err error) {
 			}
 			seen[m.ID] = true
 			c := relay.Client{Login: m.Sender.Login, Server: m.Sender.Server}
-			if r.byClient[c] == nil { // it has logged in, or is not registered any more
+			if r.byClient[c] == nil { // the server authenticated, or is no longer registered
 				c.Server = ""
 			}
 			if stats := r.byClient[c]; stats != nil {
@@ -239,7 +242,8 @@ func (r *senderRanking) countHeld() (err error) {
 	return err
 }
 
-// addServerInfo says which servers a client stands for, how they are trusted, and what they usually send.
+// addServerInfo adds to a client's totals the names of the servers that it represents, their worst reputation and
+// their usual sending rate.
 func (r *senderRanking) addServerInfo(c relay.Client) error {
 	stats, rd := r.byClient[c], r.h.Node.Relay()
 	worst := relay.Safe
@@ -248,7 +252,7 @@ func (r *senderRanking) addServerInfo(c relay.Client) error {
 			worst = max(worst, rep.StatusAt(r.now))
 		}
 	}
-	addReputation(c) // also of one that has sent nothing: all was refused
+	addReputation(c) // needed if all its mail was rejected, so that it has no send rate
 	var err error
 	for rate := range rd.SendRates(c.Login, &err) {
 		if rate.Client != c {
@@ -261,7 +265,7 @@ func (r *senderRanking) addServerInfo(c relay.Client) error {
 		addReputation(rate.Client)
 	}
 	stats.Status = worst.String()
-	if len(stats.Servers) == 0 { // all that it sent was refused
+	if len(stats.Servers) == 0 { // all its mail was rejected
 		stats.Servers = []string{cmp.Or(c.Server, endpoint.PasswordServer)}
 	}
 	return err
