@@ -151,7 +151,7 @@ func showTestResult(a *cli.App, name string, t *wire.FilterTrial) error {
 	return nil
 }
 
-// summarizeTest is the answer in one line.
+// summarizeTest returns a one-line summary of a filter test.
 func summarizeTest(t *wire.FilterTrial) string {
 	summary := map[string]string{"accept": "would be accepted", "tag": "would be accepted and tagged as spam", "quarantine": "would be quarantined", "reject": "would be rejected", "defer": "would be deferred"}[t.Verdict]
 	if !t.Filtered {
@@ -168,10 +168,10 @@ func summarizeTest(t *wire.FilterTrial) string {
 	return summary
 }
 
-// classLabels says in words what a lesson is.
+// classLabels maps the training classes to their descriptions.
 var classLabels = map[string]string{wire.Spam: "spam", wire.Ham: "legitimate mail"}
 
-// trainFlags say what messages were.
+// trainFlags holds --spam and --ham, which select the training class.
 type trainFlags struct{ spam, ham bool }
 
 func (f *trainFlags) addTo(c *cobra.Command) {
@@ -240,8 +240,8 @@ Exit code 3 means that there was nothing to train or undo.`,
 	return c
 }
 
-// train teaches messages in files, and those with an ID by a call of their own. What is not there
-// stops nothing.
+// train trains the classifier with the messages in files, and calls trainByID for each of ids. An ID that is not
+// found is reported and skipped.
 func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.Lesson, files, ids []string, trainByID func(id string, req client.Lesson) error) error {
 	var total wire.Progress
 	for _, id := range ids {
@@ -275,7 +275,7 @@ func train(a *cli.App, c *cobra.Command, cl *client.Client, req client.Lesson, f
 	return printTrainResult(a, req, &total)
 }
 
-// printTrainResult tells the sum and makes the exit code.
+// printTrainResult prints the totals and returns the error that determines the exit code.
 func printTrainResult(a *cli.App, req client.Lesson, total *wire.Progress) error {
 	total.Final = true
 	text := output.Plural(total.Done, "message") + " trained as " + req.As
@@ -300,7 +300,7 @@ func printTrainResult(a *cli.App, req client.Lesson, total *wire.Progress) error
 	return nil
 }
 
-// partialTrainingError says what need not be taught again; nil: nothing.
+// partialTrainingError reports how many messages were trained before a failure. It returns nil if none were.
 func partialTrainingError(a *cli.App, p wire.Progress) error {
 	if p.Done == 0 {
 		return nil

@@ -16,8 +16,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// listKind are how the two lists speak: "bsmtpd block" and "bsmtpd allow". whom and reason are
-// those of their examples.
+// listKind holds the texts that differ between "bsmtpd block" and "bsmtpd allow".
 type listKind struct{ name, pastTense, short, long, exampleSender, exampleReason string }
 
 var (
@@ -39,11 +38,11 @@ The allowlist never overrides attachment, macro or virus blocking. To receive a 
 file type, turn off its setting (see "bsmtpd domain set --help").`, "friend@example.net", "false positive"}
 )
 
-// allowlistCaveat is said to whoever looks at an allow list, or adds to it.
+// allowlistCaveat is printed whenever allowlist entries are listed or added.
 const allowlistCaveat = `The allowlist does not override attachment, macro or virus blocking. To receive a blocked
 file type, turn off its setting, for example: bsmtpd domain set DOMAIN --windows-programs off`
 
-// printAllowlistCaveat says what an allow list does not do.
+// printAllowlistCaveat prints allowlistCaveat if kind is the allowlist, except with JSON output.
 func printAllowlistCaveat(a *cli.App, kind listKind) {
 	if kind == allowlist && !a.JSON() {
 		a.Note(allowlistCaveat)
@@ -64,7 +63,7 @@ func listCommand(a *cli.App, kind listKind) *cobra.Command {
 	return cli.Group(kind.name, kind.short, kind.long+"\n\n"+senderHelp, listAdd(a, kind), listRemove(a, kind), listEntries(a, kind), listImport(a, kind), listExport(a, kind))
 }
 
-// ownerFlags say whose entries are meant.
+// ownerFlags selects the list of an account or domain. The default is the global list.
 type ownerFlags struct{ account, domain string }
 
 func (f *ownerFlags) addTo(c *cobra.Command) {
@@ -85,7 +84,7 @@ func (f *ownerFlags) filter(kind listKind) (client.ListFilter, error) {
 	return client.ListFilter{Account: string(login), Domain: f.domain, List: kind.name}, nil
 }
 
-// parseExpiry reads --for.
+// parseExpiry converts --for to an expiry time, or to the zero time if it is empty.
 func parseExpiry(duration string) (time.Time, error) {
 	if duration == "" {
 		return time.Time{}, nil
@@ -159,7 +158,8 @@ func listAdd(a *cli.App, kind listKind) *cobra.Command {
 	return c
 }
 
-// parseQueuedAction reads --queued before anything is done.
+// parseQueuedAction parses --queued. It is called before any entry is added, so that an invalid value changes
+// nothing.
 func parseQueuedAction(value string) (queuecmd.Action, error) {
 	var action queuecmd.Action
 	switch value {
@@ -175,11 +175,11 @@ func parseQueuedAction(value string) (queuecmd.Action, error) {
 	return action, nil
 }
 
-// actOnQueuedMail does to the mail that waits what a queue command does to what it finds.
+// actOnQueuedMail applies a queue action to the queued mail that matches the blocklist entry e.
 func actOnQueuedMail(a *cli.App, c *cobra.Command, action queuecmd.Action, e *wire.ListEntry, dryRun bool) error {
 	req := wire.Action{Action: action.Name, DryRun: dryRun, Reason: strings.TrimSuffix("sender is blocked: "+e.Reason, ": "),
 		Filter: &wire.Filter{Whom: e.Whom, Account: e.Account, Domain: string(e.Domain)}}
-	if e.Account != "" { // the owner of the list entry does not name a mailbox
+	if e.Account != "" { // never act on the account's mailbox
 		req.Filter.Queue = "account/" + string(e.Account)
 	}
 	expected, err := queuecmd.CountSelected(a, c, action, req)

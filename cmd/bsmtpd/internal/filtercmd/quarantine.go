@@ -143,7 +143,8 @@ func showQuarantined(a *cli.App, q *wire.Quarantined) error {
 	return p.Flush()
 }
 
-// quarantineAction does one thing to messages. as is what the filter learns that they were, if asked.
+// quarantineAction returns a command that applies action to quarantined messages. class is the training class, spam
+// or ham, that the command offers as a flag.
 func quarantineAction(a *cli.App, action queuecmd.Action, class string) *cobra.Command {
 	var f queuecmd.FilterFlags
 	var dryRun, learn bool

@@ -53,7 +53,7 @@ func auditList(a *cli.App) *cobra.Command {
 					return err
 				}
 				if r.At.Before(cutoff) {
-					break // the newest come first
+					break // all remaining records are older
 				}
 				if n++; a.JSON() {
 					if err := a.PrintJSON(r); err != nil {
@@ -83,7 +83,8 @@ func auditList(a *cli.App) *cobra.Command {
 	return c
 }
 
-// AuditObject is what was changed: of an account's servers and forwards, also which of them.
+// AuditObject returns the name of the changed object. For an account's relay servers and forwards, it appends the
+// server or address.
 func AuditObject(r *wire.AuditRecord) string {
 	var detail struct{ Server, From string }
 	hasDetail := strings.HasPrefix(r.Action, "relay server ") || strings.HasPrefix(r.Action, "forward ")
@@ -91,13 +92,14 @@ func AuditObject(r *wire.AuditRecord) string {
 		return r.Object
 	}
 	login := strings.TrimPrefix(r.Object, "account/")
-	if detail.Server == login { // the account itself, by its password
+	if detail.Server == login { // logins with the account's own password
 		detail.Server = "-"
 	}
 	return r.Object + " " + cmp.Or(strings.TrimPrefix(detail.Server, login+"/"), detail.From)
 }
 
-// AddAuditChanges shows below a change what is another now; with whole all that was there and is.
+// AddAuditChanges adds the changed fields of r as a note below its table row. With showValues, it adds the complete
+// old and new values instead.
 func AddAuditChanges(t *output.Table, r *wire.AuditRecord, showValues bool) {
 	if showValues {
 		t.Note("before", r.Before)
@@ -106,7 +108,7 @@ func AddAuditChanges(t *output.Table, r *wire.AuditRecord, showValues bool) {
 	}
 	fields, ok := r.Changes()
 	if !ok || r.Before == "" && (len(fields) != 1 || fields[0].Name != "") {
-		return // it is new, or long
+		return // a new object, or values too long to summarize
 	}
 	if len(fields) == 1 && fields[0].Name == "" && r.Before == "" {
 		t.Note("what", r.After)

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	longPollTimeout  = 25 * time.Second // of one call
-	followRetryDelay = 2 * time.Second  // after one that found no node
+	longPollTimeout  = 25 * time.Second // how long the server may hold one request
+	followRetryDelay = 2 * time.Second  // delay after a request fails because the server is unavailable or rate-limiting
 )
 
 // EventsCommand returns "bsmtpd events".
@@ -88,7 +88,7 @@ before you read them or because recording was paused.`,
 	return c
 }
 
-// feedFlags is what the flags ask for.
+// feedFlags holds the flags that change the state of event feeds.
 type feedFlags struct{ on, off, pause, resume bool }
 
 func (f feedFlags) count() (n int) {
@@ -100,7 +100,8 @@ func (f feedFlags) count() (n int) {
 	return n
 }
 
-// updateFeed tells how it is where nothing is asked for.
+// updateFeed applies the requested change, if any, and prints the state of the feed. An empty login means all
+// accounts.
 func updateFeed(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, feed feedFlags) (err error) {
 	var f wire.Feed
 	switch {
@@ -135,7 +136,7 @@ func readEvents(ctx context.Context, a *cli.App, cl *client.Client, login mail.L
 	q.Limit = 1000
 	for count, disconnected := 0, false; ; {
 		page, err := cl.Events(ctx, login, q)
-		if kind := mail.KindOf(err); q.Wait > 0 && (kind == mail.Unavailable || kind == mail.Limit) { // the cursor is good when it is back
+		if kind := mail.KindOf(err); q.Wait > 0 && (kind == mail.Unavailable || kind == mail.Limit) { // the cursor stays valid during an outage
 			if !disconnected && ctx.Err() == nil {
 				a.Note("%v; retrying", err)
 			}
@@ -144,7 +145,8 @@ func readEvents(ctx context.Context, a *cli.App, cl *client.Client, login mail.L
 			}
 			continue
 		}
-		if disconnected = false; mail.KindOf(err) == mail.Conflict && count > 0 && !follow { // it is off, and that was all
+		// the feed is disabled, and all its events have been read
+		if disconnected = false; mail.KindOf(err) == mail.Conflict && count > 0 && !follow {
 			return t.Flush()
 		} else if err != nil {
 			return err
@@ -153,7 +155,7 @@ func readEvents(ctx context.Context, a *cli.App, cl *client.Client, login mail.L
 			switch count++; {
 			case a.JSON():
 				err = a.PrintJSON(e)
-			case follow: // a table would wait for its longest line
+			case follow: // a table would buffer rows to compute its column widths
 				_, err = fmt.Fprintf(a.Out, "%s  %-11s  %s  %s\n", output.Timestamp(e.Timestamp), output.Sanitize(e.Type), output.Sanitize(formatEvent(&e)), output.Sanitize(e.ID))
 			default:
 				t.Row(output.Timestamp(e.Timestamp), e.Type, formatEvent(&e), e.ID)
@@ -178,14 +180,14 @@ func readEvents(ctx context.Context, a *cli.App, cl *client.Client, login mail.L
 	}
 }
 
-// gapDescriptions say why events are missing.
+// gapDescriptions maps the state of a gap event to the reason why events are missing.
 var gapDescriptions = map[string]string{
 	"dropped":  "events were dropped because they exceeded the age or count limit",
 	"restored": "the server was restored from a backup that predates the last events you read",
 	"paused":   "event recording was paused",
 }
 
-// formatEvent is an event in a line for people.
+// formatEvent describes an event in one line.
 func formatEvent(e *wire.Event) string {
 	d := &e.Data
 	var parts []string

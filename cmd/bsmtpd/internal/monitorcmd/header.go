@@ -77,7 +77,7 @@ Exit codes: 0 genuine or found in the history; 1 neither; 2 the input is not a m
 	}
 }
 
-// errNotGenuine ends a check that has said what it found.
+// errNotGenuine is returned, after the result is printed, if the message is not recognized.
 var errNotGenuine = errors.New("the message has no genuine " + policy.SummaryHeader + " header")
 
 func showHeaderResult(a *cli.App, result *verifyResult) error {
@@ -116,7 +116,7 @@ func showHeaderResult(a *cli.App, result *verifyResult) error {
 	return p.Flush()
 }
 
-// Bounds of what is read of a saved message, and sent of each field.
+// Limits on how much of a saved message is read, and on the header fields sent to the server.
 const (
 	MaxSavedBytes       = 1 << 20
 	maxHeaderValueBytes = 8 << 10
@@ -124,8 +124,8 @@ const (
 	maxReceivedHeaders  = 30
 )
 
-// ReadSavedMessage reads a message as people save it: with whatever ends of lines, in UTF-16, behind empty
-// lines or the "From " line of a mailbox.
+// ReadSavedMessage parses a message that a user has saved or pasted. It accepts any line endings, UTF-16, leading
+// blank lines and an mbox "From " line.
 func ReadSavedMessage(r io.Reader) (msg SavedMessage, err error) {
 	in := bufio.NewReader(r)
 	if b, _ := in.Peek(4); bytes.Equal(b, []byte{0xd0, 0xcf, 0x11, 0xe0}) {
@@ -137,7 +137,7 @@ func ReadSavedMessage(r io.Reader) (msg SavedMessage, err error) {
 	}
 	text := wire.HeaderLines(strings.TrimLeft(string(data), "\r\n"))
 	m := mimeparse.Open(strings.NewReader(text), mimeparse.Primary)
-	if m.Err() == nil && !hasHeaderFields(m.Header) { // somebody wrote some words, and pasted it behind them
+	if m.Err() == nil && !hasHeaderFields(m.Header) { // the header may be pasted after introductory text
 		m = mimeparse.Open(strings.NewReader(extractQuotedHeader(text)), mimeparse.Primary)
 	}
 	if m.Err() != nil {
@@ -148,13 +148,13 @@ func ReadSavedMessage(r io.Reader) (msg SavedMessage, err error) {
 	}
 	msg.outer = extractHeaderFields(m.Header)
 	if msg.findEmbedded(m); len(msg.outer.Received)+len(msg.outer.Summary)+len(msg.embedded) == 0 {
-		// Copied from a page that moves all lines to the right, they are one field.
+		// A header copied from a web page may have every line indented, so that it parses as a single field.
 		msg.addEmbedded(mimeparse.Open(strings.NewReader(extractQuotedHeader(text)), mimeparse.Primary).Header, true, 0)
 	}
 	return msg, nil
 }
 
-// extractHeaderFields takes from a header what the server compares.
+// extractHeaderFields returns the header fields that the server needs to identify a message.
 func extractHeaderFields(h mimeparse.Header) wire.HeaderFields {
 	id := policy.IdentityOf(h.Get)
 	out := wire.HeaderFields{Summary: []string{}, MessageID: truncateValue(id.MessageID), Date: truncateValue(id.Date), From: truncateValue(id.From)}
@@ -175,8 +175,9 @@ func hasHeaderFields(h mimeparse.Header) bool {
 	return slices.ContainsFunc(h, func(f mimeparse.Field) bool { return f.Name != "" })
 }
 
-// extractQuotedHeader is a text from its first Received field on, or that of the filter, without what marks lines
-// as quoted. Mail programs break long lines anew: what begins no field belongs to the one before.
+// extractQuotedHeader returns the header quoted in text, without quote marks. It starts at the first Received field
+// or filter summary field. Mail clients rewrap long lines, so a line that does not start a field is treated as a
+// continuation.
 func extractQuotedHeader(text string) string {
 	var b strings.Builder
 	quotePrefix, found := "", false

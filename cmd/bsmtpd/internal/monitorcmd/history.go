@@ -27,13 +27,13 @@ or bounced. A message's ID in the history is its queue ID.`,
 		historySearch(a), historyShow(a))
 }
 
-// What --verdict and --state take.
+// Valid values of --verdict and --state.
 var (
 	Verdicts      = []string{"accept", "tag", "quarantine", "reject", "defer"}
 	HistoryStates = []string{"queued", "delivered", "bounced", "removed", "quarantined", "expired", "rejected"}
 )
 
-// historyFlags are the flags that choose attempts.
+// historyFlags holds the search criteria of "bsmtpd history search".
 type historyFlags struct {
 	account, to, from, domain string
 	since, until              string
@@ -57,7 +57,7 @@ func (f *historyFlags) addTo(c *cobra.Command) {
 	s.StringVar(&f.state, "state", "", "match this outcome: "+strings.Join(HistoryStates, ", ")+" (includes deferred attempts)")
 }
 
-// filter checks what was said; a mistake is one of usage.
+// filter converts the flags to an API filter. Invalid values are usage errors.
 func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
 	out := wire.HistoryFilter{Verdict: f.verdict, Client: f.client, State: cli.APIState(f.state)}
 	switch {
@@ -102,7 +102,7 @@ func (f *historyFlags) filter(now time.Time) (wire.HistoryFilter, error) {
 	return out, nil
 }
 
-// parseAddressFlag reads a whole address or a part of one.
+// parseAddressFlag parses a complete or partial address.
 func parseAddressFlag(flag, s string) (string, error) {
 	if s = cli.BareAddress(s); strings.Contains(s, " ") {
 		return "", cli.Usagef("%s %q: the history records addresses, not display names; use part of the address", flag, s)
@@ -144,10 +144,11 @@ account with --account.`,
 	return c
 }
 
-// maxDomainHints is for how many of a customer's domains there is a line below the table.
+// maxDomainHints limits the domains for which printLocalMailHint prints a command.
 const maxDomainHints = 3
 
-// printLocalMailHint tells where the other half is: a message from one customer to another stands with who gets it.
+// printLocalMailHint explains how to find an account's mail to other customers, which is recorded in the
+// recipient's history.
 func printLocalMailHint(ctx context.Context, a *cli.App, account string) {
 	login, err := cli.ParseLogin(account)
 	if err != nil {
@@ -165,7 +166,8 @@ func printLocalMailHint(ctx context.Context, a *cli.App, account string) {
 	}
 }
 
-// mailingServiceHint says why somebody's mail may be here all the same: he who asks knows the name that people see.
+// mailingServiceHint explains why a search by sender may have found nothing: users know the From header, but the
+// history records the envelope sender.
 func (f *historyFlags) mailingServiceHint() string {
 	if f.from == "" || f.from == "<>" || f.sent {
 		return ""
@@ -173,7 +175,8 @@ func (f *historyFlags) mailingServiceHint() string {
 	return "; invoices and newsletters are often recorded under a mailing service's address, so try searching by recipient and date without --from"
 }
 
-// unknownDomainHint says that no customer has the domain that was looked for: people write it wrongly.
+// unknownDomainHint returns a hint if the recipient domain in the search belongs to no customer, since it may be
+// misspelled.
 func unknownDomainHint(ctx context.Context, a *cli.App, f *historyFlags) string {
 	_, name, _ := strings.Cut(f.to, "@")
 	d, err := mail.ParseDomain(idn.ToASCII(strings.Trim(cmp.Or(f.domain, name), "@<> ")))
@@ -190,7 +193,8 @@ func unknownDomainHint(ctx context.Context, a *cli.App, f *historyFlags) string 
 	return ""
 }
 
-// historyBatchSize are read before they are shown: the attempts at one message become one row.
+// historyBatchSize is the number of records that are buffered before printing, so that attempts for the same
+// message can be merged into one row.
 const historyBatchSize = 1000
 
 func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) (n int, err error) {
@@ -205,7 +209,7 @@ func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) 
 	extra := 0
 	var newest time.Time
 	if limit > 0 && !a.JSON() {
-		extra = 1 // to know whether there are any
+		extra = 1 // to detect whether there are more results
 	}
 	t := a.Table(a.Label("TIME", "AT"), "ID", "~FROM", "~TO", ">SIZE", a.Label("OUTCOME", "WHAT BECAME OF IT"))
 	addRows := func(groups []wire.Told) error {
@@ -213,7 +217,7 @@ func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) 
 			t.Row(output.Timestamp(r.Time), r.ID, historySender(&r.HistoryRow), a.Recipients(r.Recipients),
 				a.OptionalSize(r.Size), formatGroupOutcome(a, &r))
 		}
-		return t.Err // whoever read it has gone
+		return t.Err // for example, a closed pipe
 	}
 	if limit > 0 && !a.JSON() && !a.CSV() {
 		page, err := cl.HistoryTold(ctx, filter, "", limit)
@@ -257,7 +261,8 @@ func searchHistory(ctx context.Context, a *cli.App, f *historyFlags, limit int) 
 	return n, cmp.Or(flush(), t.Flush())
 }
 
-// printNextPageHint says how to see the rows after these. In a flood all may be of one second, which --until would show again.
+// printNextPageHint explains how to see further results. During a flood, the whole page may fall within one second,
+// and --until would then repeat it.
 func printNextPageHint(a *cli.App, newest, until time.Time) {
 	if output.Timestamp(newest) == output.Timestamp(until) {
 		a.Note("more results exist, including some in the same second; use --limit 0 to show all")
@@ -266,7 +271,7 @@ func printNextPageHint(a *cli.App, newest, until time.Time) {
 	a.Note("more results exist; use --limit 0 to show all, or --until %q for the next page", output.Timestamp(until))
 }
 
-// groupAttempts are the rows as people read them; programs that read CSV get each attempt.
+// groupAttempts merges the attempts for each message into one row. CSV output keeps one row per attempt.
 func groupAttempts(a *cli.App, rows []wire.HistoryRow) (out []wire.Told) {
 	if !a.CSV() {
 		return wire.Fold(rows)
@@ -277,7 +282,7 @@ func groupAttempts(a *cli.App, rows []wire.HistoryRow) (out []wire.Told) {
 	return out
 }
 
-// formatGroupOutcome is became, with how often the message was put off before.
+// formatGroupOutcome is like formatOutcome, but adds how often the message was deferred earlier.
 func formatGroupOutcome(a *cli.App, r *wire.Told) string {
 	earlierDeferrals := r.PutOffs
 	if r.PutOff() {
@@ -289,7 +294,8 @@ func formatGroupOutcome(a *cli.App, r *wire.Told) string {
 	return fmt.Sprintf("deferred %s since %s; %s", output.Plural(int64(r.PutOffs), "time"), output.Timestamp(r.Since), formatOutcome(a, &r.HistoryRow))
 }
 
-// historySender is who sent it; of many attempts, where they came from.
+// historySender returns the sender of r. For an aggregate of many attempts, it returns their number and client
+// address.
 func historySender(r *wire.HistoryRow) string {
 	if r.Times > 0 {
 		return strings.TrimSpace(output.Plural(r.Times, "attempt") + " from " + cmp.Or(r.Client, "several networks"))
@@ -392,11 +398,11 @@ func showAttempt(ctx context.Context, a *cli.App, cl *client.Client, r *wire.His
 	return nil
 }
 
-// maxAllowCommands bounds the commands for a message to many domains.
+// maxAllowCommands limits the commands suggested for a message with many recipient domains.
 const maxAllowCommands = 5
 
-// allowAttachmentCommands are the commands by which its recipients would get files of the kind for which the message was
-// kept or refused.
+// allowAttachmentCommands returns the commands that would let the recipients receive the attachment types for which
+// the message was quarantined or rejected.
 func allowAttachmentCommands(ctx context.Context, cl *client.Client, r *wire.HistoryRow) (out []string) {
 	if len(r.Settings) == 0 || r.State != "quarantined" && r.State != "refused" {
 		return nil
@@ -408,7 +414,7 @@ func allowAttachmentCommands(ctx context.Context, cl *client.Client, r *wire.His
 	for _, to := range r.Recipients {
 		domain := mail.Address(to).Domain()
 		command := "bsmtpd domain set " + string(domain) + flags
-		if _, err := cl.Domain(ctx, domain); err != nil { // the provider's own, where the customer has a mailbox
+		if _, err := cl.Domain(ctx, domain); err != nil { // a provider domain, for which the account's settings apply
 			command = "bsmtpd account set " + string(r.Account) + flags
 		}
 		if !slices.Contains(out, command) && len(out) < maxAllowCommands {
@@ -418,7 +424,7 @@ func allowAttachmentCommands(ctx context.Context, cl *client.Client, r *wire.His
 	return out
 }
 
-// nextStep is what can be done about it.
+// nextStep returns advice on what the operator can do with the message, or "" if there is none.
 func nextStep(r *wire.HistoryRow) string {
 	switch r.State {
 	case "waiting":
@@ -433,7 +439,7 @@ func nextStep(r *wire.HistoryRow) string {
 		return "To release it: bsmtpd quarantine release " + r.ID
 	case "returned", "removed":
 		if len(r.Those("deleted", "collected", "delivered", "forwarded")) == len(r.Recipients) {
-			return "" // none of these is kept
+			return "" // no recipient's copy is in the trash
 		}
 		return "To requeue it while it is still in the trash: bsmtpd queue requeue " + r.ID
 	}

@@ -10,16 +10,16 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-// maxOutcomeWidth bounds what a server or filter said in a table; "history show" has all of it.
+// maxOutcomeWidth limits the length of an outcome in a table. "bsmtpd history show" prints the full text.
 const maxOutcomeWidth = 90
 
-// formatOutcome says in a few words how an attempt ended.
+// formatOutcome briefly describes the outcome of an attempt.
 func formatOutcome(a *cli.App, r *wire.HistoryRow) string {
 	var last wire.HistoryEvent
 	if len(r.Events) > 0 {
 		last = r.Events[len(r.Events)-1]
 	}
-	for _, e := range r.Events { // others may have got it since
+	for _, e := range r.Events { // show the bounce, even if deliveries to other recipients followed
 		if r.State == "returned" && e.What == "returned" {
 			last = e
 		}
@@ -70,7 +70,7 @@ func formatOutcome(a *cli.App, r *wire.HistoryRow) string {
 	return text
 }
 
-// formatHistoryEvent says what an event was, who was in it and what he said.
+// formatHistoryEvent describes an event, including the user or server involved and any reason or reply text.
 func formatHistoryEvent(e *wire.HistoryEvent) string {
 	text := map[string]string{
 		"returned": "bounced", "restored": "restored", "released": "released from quarantine",

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 )
 
-// One of three does not exist. The list must not say that of whoever got his mail last.
+// One of three recipients bounces. The outcome must name that recipient, not the last one delivered to.
 func TestOutcomeNamesBouncedRecipients(t *testing.T) {
 	r := wire.HistoryRow{State: "returned", Recipients: []string{"info@jansen.example", "nobody@jansen.example", "piet@jansen.example"}}
 	for i, to := range r.Recipients {
@@ -23,7 +23,7 @@ func TestOutcomeNamesBouncedRecipients(t *testing.T) {
 	if got, want := formatOutcome(tableApp, &r), "BOUNCED for nobody@jansen.example: 550 who?"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
-	// Another domain had nobody of the name, too: each server's answer is an event of its own.
+	// A recipient at another domain bounces too. Each server's reply is a separate event.
 	reason := "550 5.1.1 there is nobody of this name here, and has never been one, as far as anybody can remember"
 	r.Recipients = append(r.Recipients, "els@else.example")
 	r.Events = append(r.Events, wire.HistoryEvent{What: "returned", Recipients: r.Recipients[3:], Words: reason})
@@ -35,7 +35,7 @@ func TestOutcomeNamesBouncedRecipients(t *testing.T) {
 	}
 }
 
-// Neither his server nor an operator had a part in it.
+// POP3 and IMAP actions must not be attributed to the customer's server or to an operator.
 func TestFetchAndDeleteAreAttributedToTheCustomer(t *testing.T) {
 	for state, c := range map[string]struct {
 		event      wire.HistoryEvent

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
 )
 
-// delayReasonLabels say why mail waits.
+// delayReasonLabels maps the reasons why mail is queued to their display text.
 var delayReasonLabels = map[string]string{
 	wire.WaitsHeld: "on hold or suspended", wire.WaitsRefused: "server rejects all mail", wire.WaitsOffline: "customer offline",
 	wire.WaitsTimeout: "connection timed out", wire.WaitsClosed: "connection refused", wire.WaitsLater: "deferred by the server (4xx)",
@@ -20,8 +20,8 @@ var delayReasonLabels = map[string]string{
 	wire.WaitsMailbox: "stored in mailboxes", wire.WaitsTurn: "awaiting the next attempt",
 }
 
-// runOverview tells how all is, as the first page does. It fails where something is wrong, so that a
-// script need not read it.
+// runOverview implements "bsmtpd status --all", the equivalent of the portal's dashboard. It returns an error if a
+// check has failed, so that scripts need not parse the output.
 func runOverview(ctx context.Context, a *cli.App) error {
 	cl, err := a.Client()
 	if err != nil {
@@ -109,7 +109,7 @@ func showOverview(a *cli.App, o *wire.Overview, now time.Time) error {
 	}
 	t = a.Table("NODE", "ROLE", a.Label(">LAG", ">BEHIND"), ">DISK FREE", "READY")
 	for _, m := range o.Members {
-		lag, free := "-", "-" // as of one that does not answer
+		lag, free := "-", "-" // for an unreachable node
 		if m.DiskFree >= 0 {
 			lag, free = fmt.Sprint(m.Lag), a.Size(m.DiskFree)
 		}

@@ -12,28 +12,28 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// SavedMessage is a message that somebody has saved, with those that it tells of: a complaint has the
-// spam attached, or quotes its header.
+// SavedMessage holds the header of a saved message and the headers embedded in it. A complaint usually has the spam
+// attached or quotes its header.
 type SavedMessage struct {
 	outer         wire.HeaderFields
-	isAbuseReport bool // an abuse report (RFC 5965), which is never itself what is asked about
+	isAbuseReport bool // an abuse report (RFC 5965), which is never itself the reported message
 	embedded      []embeddedHeader
-	quotedAddrs   *wire.Retold // a message of which the text has the sender and the recipient alone; nil: none
+	quotedAddrs   *wire.Retold // sender and recipient of a message forwarded inline without its header; nil if there is none
 }
 
-// embeddedHeader is a header that stands inside of a message.
+// embeddedHeader is the header of a message that is attached to or quoted in another.
 type embeddedHeader struct {
 	fields wire.HeaderFields
-	quoted bool // in the text; else attached
+	quoted bool // quoted in the text rather than attached
 	depth  int
 }
 
 const (
 	maxEmbeddedHeaders = 10
-	maxPartBytes       = 256 << 10 // bytes of an attachment or a text that are looked through
+	maxPartBytes       = 256 << 10 // bytes of each MIME part that are searched
 )
 
-// describe says which header it is.
+// describe identifies the header for the user.
 func (e *embeddedHeader) describe() string {
 	name := "the attached message"
 	if e.quoted {
@@ -45,8 +45,8 @@ func (e *embeddedHeader) describe() string {
 	return name
 }
 
-// findEmbedded finds the enclosed headers: attached ones first, and of these the innermost, for complaints
-// are sent on as attachments, too.
+// findEmbedded collects the headers embedded in m. Attached messages come before quoted ones. The most deeply
+// nested come first, because complaints are themselves forwarded as attachments.
 func (s *SavedMessage) findEmbedded(m *mimeparse.Message) {
 	nested := false
 	for p := m.Next(); p != nil; p = m.Next() {
@@ -71,7 +71,7 @@ func (s *SavedMessage) findEmbedded(m *mimeparse.Message) {
 	s.embedded = s.embedded[:min(len(s.embedded), maxEmbeddedHeaders)]
 }
 
-// scanPart looks into a part that is no message by its type: a header alone, a saved message, or a text.
+// scanPart searches for a header in a leaf part: a headers-only part, an attached .eml file or text.
 func (s *SavedMessage) scanPart(p *mimeparse.Part) {
 	isMessage := p.Type == "text/rfc822-headers" || p.Type == "message/rfc822-headers" ||
 		slices.ContainsFunc(p.Names(), func(name string) bool { return strings.EqualFold(path.Ext(name), ".eml") })
@@ -80,7 +80,7 @@ func (s *SavedMessage) scanPart(p *mimeparse.Part) {
 	case p.Type == "text/html":
 		text = p.ReadText(maxPartBytes).Text
 	case isMessage || strings.HasPrefix(p.Type, "text/"):
-		b, _ := io.ReadAll(io.LimitReader(p, maxPartBytes)) // what was read counts
+		b, _ := io.ReadAll(io.LimitReader(p, maxPartBytes)) // on error, use what was read
 		text = string(b)
 	default:
 		return
@@ -94,7 +94,7 @@ func (s *SavedMessage) scanPart(p *mimeparse.Part) {
 	s.addEmbedded(mimeparse.Open(strings.NewReader(strings.TrimLeft(text, "\r\n")), mimeparse.Primary).Header, !isMessage, p.Depth)
 }
 
-// addEmbedded keeps a header by which a message can be found.
+// addEmbedded records h, unless it is a duplicate or has neither Received nor filter summary fields.
 func (s *SavedMessage) addEmbedded(h mimeparse.Header, quoted bool, depth int) {
 	f := extractHeaderFields(h)
 	if len(f.Received)+len(f.Summary) == 0 || slices.ContainsFunc(s.embedded, func(e embeddedHeader) bool { return slices.Equal(e.fields.Received, f.Received) }) {
@@ -103,11 +103,11 @@ func (s *SavedMessage) addEmbedded(h mimeparse.Header, quoted bool, depth int) {
 	s.embedded = append(s.embedded, embeddedHeader{fields: f, quoted: quoted, depth: depth})
 }
 
-// verifyResult is the answer to one header of a letter.
+// verifyResult is the result of checking one header of a saved message.
 type verifyResult struct {
 	wire.HeaderCheck
-	CheckedHeader    string `json:"judged,omitempty"` // which header; empty: there is one alone
-	outerExplanation string // what is known of the message around it
+	CheckedHeader    string `json:"judged,omitempty"` // which header was checked; empty if there is only one
+	outerExplanation string // the result for the enclosing message
 	quotedAddrs      *wire.Retold
 }
 
@@ -115,8 +115,9 @@ func (r *verifyResult) isRecognized() bool {
 	return r.Result == string(policy.Genuine) || r.Message != nil
 }
 
-// Verify asks about the enclosed headers first. The message around them counts where they lead to nothing,
-// unless it is an abuse report.
+// Verify calls check for the embedded headers and the outer header, and returns the most relevant result. Embedded
+// headers take precedence. If none of them is recognized, a recognized outer message is used instead, unless it is
+// an abuse report.
 func (s *SavedMessage) Verify(check func(wire.HeaderFields) (wire.HeaderCheck, error)) (verifyResult, error) {
 	var best *verifyResult
 	for i := range s.embedded {

@@ -10,7 +10,8 @@ import (
 
 const spamHeader = "Received: from pc ([192.0.2.10])\n\tby mx1.provider.example with ESMTP;\n\tSat, 19 Dec 2026 23:04:05 +0000\nFrom: x@jansen.example\nSubject: You have won\n"
 
-// complaints are as abuse desks and people send them, in through our own servers.
+// complaints returns complaints in the formats that abuse teams and users send. Each was itself received by this
+// server.
 func complaints() map[string]string {
 	const outerHeader = "Received: from desk ([198.51.100.7]) by mx1.provider.example; Sun, 20 Dec 2026 08:00:00 +0000\nX-Bsmtpd-Filter: verdict=accept\nFrom: desk@else.example\nMIME-Version: 1.0\n"
 	multipart := func(kind, parts string) string {
@@ -31,7 +32,7 @@ func complaints() map[string]string {
 	}
 }
 
-// Whoever complains encloses the spam: that is what is judged, though his own mail came through here, too.
+// The embedded spam determines the result, although the complaint also passed through this server.
 func TestVerifyChecksTheMessageEmbeddedInAComplaint(t *testing.T) {
 	check := func(f wire.HeaderFields) (wire.HeaderCheck, error) {
 		if len(f.Received) == 1 && strings.Contains(f.Received[0], "192.0.2.10") && strings.Contains(f.Received[0], "23:04:05") && f.From == "x@jansen.example" {
@@ -51,7 +52,7 @@ func TestVerifyChecksTheMessageEmbeddedInAComplaint(t *testing.T) {
 	}
 }
 
-// What is enclosed may be strange to us: then an abuse report says nothing of us, but another message counts itself.
+// If the embedded message is unknown, the result falls back to the outer message, unless that is an abuse report.
 func TestAReportIsNeverItselfTheSpam(t *testing.T) {
 	for name, want := range map[string]string{"report": "strange", "attached": "the outer one"} {
 		msg, err := ReadSavedMessage(strings.NewReader(complaints()[name]))
@@ -82,7 +83,8 @@ func FuzzSavedMessage(f *testing.F) {
 	})
 }
 
-// Outlook and web mail forward a message without its header. What is left leads to it all the same.
+// Outlook and webmail services forward a message without its header. The quoted sender and recipient can still
+// identify it.
 func TestInlineForwardYieldsSenderAndRecipient(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"Outlook":       {"Stop it!\n\n-----Original Message-----\nFrom: Jan Jansen <info@jansen.example>\nSent: Saturday 19 December 2026 23:04\nTo: desk@else.example\nSubject: You have won\n", "info@jansen.example desk@else.example"},

@@ -95,8 +95,8 @@ func showSandbox(p *output.Sheet, c *wire.Confinement) {
 	}
 }
 
-// unhealthyNodesWarning names the members of the cluster that do not answer or take no mail, the one that was asked
-// excepted; empty: there is none, or nobody can tell.
+// unhealthyNodesWarning names the other cluster members that are unreachable or not accepting mail. It returns ""
+// if there are none or the cluster status is unavailable.
 func unhealthyNodesWarning(ctx context.Context, a *cli.App, cl *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -126,12 +126,12 @@ func unhealthyNodesWarning(ctx context.Context, a *cli.App, cl *client.Client) s
 	return strings.Join(out, "; ") + `; see "bsmtpd status --all"`
 }
 
-// formatQueued counts what is still to be handed on.
+// formatQueued summarizes the mail that is awaiting delivery.
 func formatQueued(s *wire.Status) string {
 	return fmt.Sprintf("%s in %s, %s", output.Plural(s.Messages-s.MailboxMessages, "message"), output.Plural(s.Queues-s.Mailboxes, "queue"), output.Size(s.Bytes-s.MailboxBytes))
 }
 
-// formatStored counts what has arrived, and stays until its customers delete it; empty: nothing.
+// formatStored summarizes the mail stored in mailboxes, or returns "" if there is none.
 func formatStored(s *wire.Status) string {
 	if s.Mailboxes == 0 {
 		return ""
@@ -139,7 +139,7 @@ func formatStored(s *wire.Status) string {
 	return fmt.Sprintf("%s in %s, %s", output.Plural(s.MailboxMessages, "message"), output.Plural(s.Mailboxes, "account"), output.Size(s.MailboxBytes))
 }
 
-// formatHeld counts what is held as "bsmtpd queue summary" shows it.
+// formatHeld summarizes held messages and queues, counted as in "bsmtpd queue summary".
 func formatHeld(s *wire.Status) string {
 	text := output.Plural(s.HeldMessages, "message")
 	if s.Held > 0 {

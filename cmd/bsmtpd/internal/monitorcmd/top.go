@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	maxTopQueues      = 20               // the deepest
-	queuePollInterval = 10 * time.Second // between two questions about queues: the server counts no more often
-	livePollTimeout   = 10 * time.Second // of one question
+	maxTopQueues      = 20               // number of largest queues shown
+	queuePollInterval = 10 * time.Second // the server does not recount queues more often
+	livePollTimeout   = 10 * time.Second // per request
 )
 
 // TopCommand returns "bsmtpd top".
@@ -75,18 +75,18 @@ measured over one second.`,
 	return c
 }
 
-// topView is all that top shows.
+// topView holds the data that "bsmtpd top" displays.
 type topView struct {
 	wire.Live
 	Rates         rates            `json:"rates"`
-	ByNode        map[string]rates `json:"rates_by_node"` // of those that have answered twice
-	Overview      *wire.Overview   `json:"overview"`      // nil: not counted yet
+	ByNode        map[string]rates `json:"rates_by_node"` // only nodes that responded to the last two polls
+	Overview      *wire.Overview   `json:"overview"`      // nil until the first queue poll succeeds
 	LargestQueues []wire.QueueAge  `json:"deepest"`
 
-	liveErr, queuesErr error // why the sessions, and the queues, are of an earlier time
+	liveErr, queuesErr error // set if the last poll failed, so that the session or queue data is stale
 }
 
-// rates are wire.LiveCounts in a second.
+// rates holds the increase of wire.LiveCounts per second.
 type rates struct {
 	In       float64 `json:"in"`
 	Out      float64 `json:"out"`
@@ -94,7 +94,8 @@ type rates struct {
 	Deferred float64 `json:"deferred"`
 }
 
-// update takes what the nodes do now. One that has started anew has no rates.
+// update stores a new sample and computes the rates since the previous one. A node that restarted in between has no
+// rates.
 func (v *topView) update(live wire.Live) {
 	v.Rates, v.ByNode = rates{}, map[string]rates{}
 	for _, n := range live.Nodes {
@@ -111,11 +112,11 @@ func (v *topView) update(live wire.Live) {
 	v.Live = live
 }
 
-// topPoller asks the server, for sessions and queues each at their own pace.
+// topPoller polls the server for sessions and queues, at separate intervals.
 type topPoller struct {
 	cl *client.Client
 
-	mu   sync.Mutex // guards p
+	mu   sync.Mutex // guards view
 	view topView
 }
 
@@ -138,7 +139,7 @@ func (t *topPoller) pollLive(ctx context.Context) error {
 }
 
 func (t *topPoller) pollQueues(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute) // the first count of a large spool
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // the first count of a large spool is slow
 	defer cancel()
 	o, err := t.cl.Overview(ctx)
 	var largest wire.QueuesPage

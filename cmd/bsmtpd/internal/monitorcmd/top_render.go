@@ -13,15 +13,15 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-// maxTopProblems are shown; "status --all" has all.
+// maxTopProblems limits the lines used for problems. "bsmtpd status --all" lists all of them.
 const maxTopProblems = 3
 
-// render are the picture for a screen of so many characters and lines; 0: any number.
+// render lays out the view for a screen of the given size. A dimension of 0 is unlimited.
 func (v *topView) render(columns, height int) []output.ScreenLine {
 	lines := append(v.headerLines(), output.ScreenLine{})
 	lines = append(lines, v.nodeLines()...)
 	queues, sessions := v.queueLines(), v.sessionLines()
-	if available := height - len(lines) - 2; height > 0 { // sessions get the greater half, and each what the other leaves
+	if available := height - len(lines) - 2; height > 0 { // sessions get two thirds, and each list may use the other's spare lines
 		queues = queues[:min(len(queues), max(available/3, available-len(sessions), 0))]
 		if available -= len(queues); len(sessions) > available && available > 1 {
 			sessions = append(sessions[:available-1], output.ScreenLine{Text: fmt.Sprintf("… and %d more", v.openSessions()-(available-2))})
@@ -54,7 +54,7 @@ func (v *topView) headerLines() []output.ScreenLine {
 		state = "leader " + cmp.Or(o.Leader, "NONE")
 		for _, f := range o.Checks {
 			if label := map[wire.Verdict]string{wire.Bad: "ERROR", wire.Warn: "WARN"}[f.Verdict]; label != "" {
-				if f.Name == "warning" { // which only says who warns
+				if f.Name == "warning" { // Found only names the node
 					f.Found += ": " + f.Why
 				}
 				problems = append(problems, output.ScreenLine{Text: fmt.Sprintf("%-8s %s", label, f.Found), Alarm: f.Verdict == wire.Bad})
@@ -121,7 +121,7 @@ func (v *topView) queueLines() []output.ScreenLine {
 func (v *topView) sessionLines() []output.ScreenLine {
 	type sessionWithAge struct {
 		wire.LiveSession
-		age time.Duration // by its node's clock
+		age time.Duration // measured by the clock of the session's node
 	}
 	var sessions []sessionWithAge
 	for _, n := range v.Nodes {
@@ -142,10 +142,11 @@ func (v *topView) sessionLines() []output.ScreenLine {
 	return alignRows(rows)
 }
 
-// maxCellWidth keeps one long name from pushing all else off the screen.
+// maxCellWidth keeps one long name from pushing other columns off the screen.
 const maxCellWidth = 39
 
-// alignRows makes lines of rows, the first of which has the names of the columns; ">" before one is for numbers.
+// alignRows formats rows as aligned lines. The first row has the column names, and the prefix ">" right-aligns a
+// column.
 func alignRows(rows [][]string) []output.ScreenLine {
 	names := slices.Clone(rows[0])
 	widths := make([]int, len(names))
@@ -169,9 +170,10 @@ func alignRows(rows [][]string) []output.ScreenLine {
 	return lines
 }
 
-// truncateToWidth leaves what fits into so many columns of a screen; 0: all.
+// truncateToWidth shortens text with an ellipsis to fit the given number of terminal columns. A width of 0 is
+// unlimited.
 func truncateToWidth(text string, columns int) string {
-	used, cutAt := 0, 0 // fits: bytes that leave room for a mark
+	used, cutAt := 0, 0 // cutAt is the last byte offset at which the ellipsis still fits
 	for i, r := range text {
 		if used < columns {
 			cutAt = i

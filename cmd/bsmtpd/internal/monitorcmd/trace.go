@@ -60,7 +60,7 @@ func runTrace(ctx context.Context, a *cli.App, q wire.TraceQuery) error {
 	}
 	matched := false
 	for l, err := range cl.Trace(ctx, q) {
-		if ctx.Err() != nil { // Ctrl-C is how it usually ends
+		if ctx.Err() != nil { // Ctrl-C is the normal way to stop
 			break
 		}
 		if err == nil {

@@ -25,7 +25,7 @@ doc/reference/api.md.`,
 		webhookAdd(a), webhookList(a), webhookShow(a), webhookTest(a), webhookRotate(a), webhookResume(a), webhookRemove(a))
 }
 
-// withWebhookArgs gives a command the arguments LOGIN NUMBER.
+// withWebhookArgs makes c parse the arguments LOGIN NUMBER and pass them to run.
 func withWebhookArgs(a *cli.App, c *cobra.Command, run func(context.Context, *client.Client, mail.Login, int64) error) *cobra.Command {
 	c.Args = cli.ExactArgs("LOGIN", "NUMBER")
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -64,7 +64,8 @@ func webhookAdd(a *cli.App) *cobra.Command {
 
 func formatEventTypes(types []string) string { return cmp.Or(strings.Join(types, ", "), "all events") }
 
-// formatWebhookResponse says how a call went.
+// formatWebhookResponse returns the HTTP status and response text of a webhook delivery, or its error if there was
+// no response.
 func formatWebhookResponse(c wire.WebhookCall) string {
 	if c.Status == 0 {
 		return c.Words

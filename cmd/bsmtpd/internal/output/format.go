@@ -10,9 +10,10 @@ import (
 	"bsmtpd/mail"
 )
 
+// Size formats a number of bytes with a unit, as in "20MiB".
 func Size(bytes int64) string { return mail.Size(bytes).String() }
 
-// Age is how long ago t was: "3h12m". Empty for the zero time.
+// Age formats the time since t, as in "3h12m". It returns "" for the zero time.
 func Age(now, t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -20,7 +21,7 @@ func Age(now, t time.Time) string {
 	return Duration(now.Sub(t))
 }
 
-// Duration is a duration in its two largest units.
+// Duration formats d in its two largest units. Negative durations count as zero.
 func Duration(d time.Duration) string {
 	if d < 0 {
 		d = 0
@@ -37,13 +38,14 @@ func Duration(d time.Duration) string {
 	}
 }
 
-// formatTwoUnits writes 3h05m; a list of a million messages has a million of them.
+// formatTwoUnits formats a duration such as "3h05m". It avoids fmt for speed, because a listing may have a million
+// rows.
 func formatTwoUnits(large int64, unit byte, small int64, smallUnit byte) string {
 	b := append(strconv.AppendInt(make([]byte, 0, 16), large, 10), unit, byte('0'+small/10), byte('0'+small%10), smallUnit)
 	return string(b)
 }
 
-// TimeLeft is how far off t is: "in 4m10s", "now" for what is due, empty for never.
+// TimeLeft formats the time until t, as in "in 4m10s". It returns "now" if t has passed and "" for the zero time.
 func TimeLeft(now, t time.Time) string {
 	switch {
 	case t.IsZero():
@@ -54,7 +56,7 @@ func TimeLeft(now, t time.Time) string {
 	return "in " + Duration(t.Sub(now))
 }
 
-// Timestamp is t on the clock of whoever looks.
+// Timestamp formats t in the local time zone. It returns "" for the zero time.
 func Timestamp(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -62,6 +64,7 @@ func Timestamp(t time.Time) string {
 	return t.Local().Format("2006-01-02 15:04:05")
 }
 
+// UnixTime converts Unix seconds to a time. It returns the zero time for 0.
 func UnixTime(sec int64) time.Time {
 	if sec == 0 {
 		return time.Time{}
@@ -69,6 +72,7 @@ func UnixTime(sec int64) time.Time {
 	return time.Unix(sec, 0)
 }
 
+// YesNo formats b as "yes" or "no".
 func YesNo(b bool) string {
 	if b {
 		return "yes"
@@ -76,7 +80,7 @@ func YesNo(b bool) string {
 	return "no"
 }
 
-// Since is a moment and how long ago it was.
+// Since formats a past time followed by its age. It returns "" for the zero time.
 func Since(now, t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -84,7 +88,7 @@ func Since(now, t time.Time) string {
 	return fmt.Sprintf("%s (%s ago)", Timestamp(t), Duration(now.Sub(t)))
 }
 
-// Until is a moment to come and how far off it is.
+// Until formats a future time followed by the time remaining. It returns "" for the zero time.
 func Until(now, t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -92,6 +96,7 @@ func Until(now, t time.Time) string {
 	return fmt.Sprintf("%s (%s)", Timestamp(t), TimeLeft(now, t))
 }
 
+// Parenthesize encloses s in parentheses, unless it is empty.
 func Parenthesize(s string) string {
 	if s == "" {
 		return ""
@@ -99,6 +104,7 @@ func Parenthesize(s string) string {
 	return "(" + s + ")"
 }
 
+// Nonzero formats n, or returns "" if it is 0.
 func Nonzero(n int64) string {
 	if n == 0 {
 		return ""
@@ -106,11 +112,12 @@ func Nonzero(n int64) string {
 	return fmt.Sprint(n)
 }
 
+// Plural formats a count with its English noun, as in "1 entry" or "2 entries".
 func Plural(n int64, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
-	if stem, ok := strings.CutSuffix(noun, "y"); ok && !strings.ContainsAny(stem[len(stem)-1:], "aeo") { // entries, and days
+	if stem, ok := strings.CutSuffix(noun, "y"); ok && !strings.ContainsAny(stem[len(stem)-1:], "aeo") { // "entries", but "days"
 		return fmt.Sprintf("%d %sies", n, stem)
 	}
 	if strings.HasSuffix(noun, "s") {
@@ -119,7 +126,7 @@ func Plural(n int64, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// Hours is a time as --keep takes it.
+// Hours formats n hours in the syntax of --keep, as in "2h" or "3d".
 func Hours(n int64) string {
 	if n%24 == 0 {
 		return fmt.Sprintf("%dd", n/24)
@@ -127,11 +134,13 @@ func Hours(n int64) string {
 	return fmt.Sprintf("%dh", n)
 }
 
+// Money formats an amount in cents with two decimal places and no currency.
 func Money(cents int64) string { return fmt.Sprintf("%d.%02d", cents/100, cents%100) }
 
+// Score formats a spam score with one decimal place.
 func Score(f float64) string { return strconv.FormatFloat(f, 'f', 1, 64) }
 
-// ShellQuote is a word as a shell takes it.
+// ShellQuote sanitizes word and quotes it for a shell if it contains special characters.
 func ShellQuote(word string) string {
 	if !strings.ContainsFunc(word, func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_=./:,@+", r)
@@ -141,7 +150,7 @@ func ShellQuote(word string) string {
 	return "'" + strings.ReplaceAll(Sanitize(word), "'", `'\''`) + "'"
 }
 
-// AbbreviateList is the first one, and how many more there are.
+// AbbreviateList returns the first item and the number of others, as in "anna@example.net +2".
 func AbbreviateList(items []string) string {
 	switch len(items) {
 	case 0:

@@ -7,14 +7,13 @@ import (
 	"time"
 )
 
-// Meter shows on a person's screen how far something is. Where standard error is
-// no screen it shows nothing.
+// Meter displays progress on one terminal line. It prints nothing if its writer is not a terminal.
 type Meter struct {
-	w        io.Writer // nil: nobody looks
+	w        io.Writer // nil if the output is not a terminal
 	label    string
 	start    time.Time
 	lastDraw time.Time
-	width    int // of what stands on the line now
+	width    int // width of the text currently on the line
 }
 
 const (
@@ -22,7 +21,7 @@ const (
 	barWidth      = 30
 )
 
-// NewMeter returns a progress meter that draws only if w is a terminal. what is the text after "1200 of 5000".
+// NewMeter returns a progress meter that draws only if w is a terminal. label is the text after "1200 of 5000".
 func NewMeter(w io.Writer, label string) *Meter {
 	m := &Meter{label: label, start: time.Now()}
 	if IsTerminal(w) {
@@ -31,7 +30,7 @@ func NewMeter(w io.Writer, label string) *Meter {
 	return m
 }
 
-// Show draws the line; total 0: it is not known.
+// Show updates the progress line. A total of 0 means that the total is unknown.
 func (m *Meter) Show(done, total int64) {
 	text := fmt.Sprintf("%d %s", done, m.label)
 	if total > 0 {
@@ -40,8 +39,7 @@ func (m *Meter) Show(done, total int64) {
 	m.draw(done, text)
 }
 
-// ShowFraction draws the line where how far it is, part of whole, is counted in another
-// unit than what is done.
+// ShowFraction is like Show, but draws the bar from part and whole, which may have a different unit than done.
 func (m *Meter) ShowFraction(done, part, whole int64) {
 	text := fmt.Sprintf("%d %s", done, m.label)
 	if whole > 0 {
@@ -68,7 +66,7 @@ func (m *Meter) draw(done int64, text string) {
 	m.width = max(m.width, len(text))
 }
 
-// Stop wipes the line.
+// Stop erases the progress line.
 func (m *Meter) Stop() {
 	if m.w != nil && m.width > 0 {
 		fmt.Fprintf(m.w, "\r%*s\r", m.width, "")

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What terminals are told (ECMA-48, and xterm's private modes).
+// Terminal control sequences (ECMA-48 and xterm private modes).
 const (
-	enterAltScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l" // a screen of our own, without cursor, whose lines do not wrap
+	enterAltScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l" // also hides the cursor and disables line wrapping
 	exitAltScreen  = "\x1b[?7h\x1b[?25h\x1b[?1049l"
 	cursorHome     = "\x1b[H"
 	clearLine      = "\x1b[2K"
@@ -23,21 +23,21 @@ const (
 	resetStyle     = "\x1b[m"
 )
 
-// ScreenLine is a line of a picture. Its text has no control characters.
+// ScreenLine is one line of a full-screen display. Text must not contain control characters.
 type ScreenLine struct {
 	Text           string
 	Heading, Alarm bool
 }
 
-// screen is a terminal that shows one picture after another.
+// screen is a terminal in full-screen mode.
 type screen struct {
 	out          *os.File
-	in           *os.File      // nil: nobody types
-	savedTermios *unix.Termios // of keys
+	in           *os.File      // nil if the input is not a terminal
+	savedTermios *unix.Termios // original settings of the input terminal
 }
 
-// ShowScreen draws whenever there is news or the window changes, until ctx ends or somebody types q. It
-// leaves the terminal as it was.
+// ShowScreen runs a full-screen display until ctx is canceled or the user types q. It calls draw whenever it
+// receives from updated or the window is resized. It restores the terminal before it returns.
 func ShowScreen(ctx context.Context, in io.Reader, out *os.File, updated <-chan struct{}, draw func(width, height int) []ScreenLine) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, unix.SIGWINCH, unix.SIGTSTP, unix.SIGCONT, unix.SIGHUP, unix.SIGQUIT)
@@ -70,7 +70,7 @@ func ShowScreen(ctx context.Context, in io.Reader, out *os.File, updated <-chan 
 			case unix.SIGTSTP:
 				s.restore()
 				unix.Kill(unix.Getpid(), unix.SIGSTOP)
-				for sig != unix.SIGCONT { // this thread may run on for a moment
+				for sig != unix.SIGCONT { // this thread may keep running briefly after SIGSTOP
 					sig = <-signals
 				}
 				s.enter()
@@ -79,7 +79,8 @@ func ShowScreen(ctx context.Context, in io.Reader, out *os.File, updated <-chan 
 	}
 }
 
-// enter lets keys come one by one and unseen. Ctrl-C and Ctrl-Z stay what they are.
+// enter switches to the alternate screen and disables echo and line buffering. Ctrl-C and Ctrl-Z still send
+// signals.
 func (s *screen) enter() {
 	if s.in != nil {
 		t := *s.savedTermios
@@ -97,7 +98,8 @@ func (s *screen) restore() {
 	}
 }
 
-// waitForQuitKey may be left reading: the process ends with the screen.
+// waitForQuitKey closes quit when the user types q or the input ends. It may stay blocked after ShowScreen returns,
+// which is harmless because the process then exits.
 func (s *screen) waitForQuitKey(quit chan<- struct{}) {
 	defer close(quit)
 	for key := make([]byte, 1); key[0] != 'q' && key[0] != 'Q'; {

@@ -7,16 +7,16 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// Sheet writes names and values of one thing below each other. What has no value
-// is left out.
+// Sheet writes the properties of one object as aligned "name: value" lines. Empty values are omitted.
 type Sheet struct {
 	w         io.Writer
-	maxWidth  int // where long texts are broken
+	maxWidth  int // column at which long values are wrapped
 	lines     []sheetLine
 	nameWidth int
-	csv       *csvTable // instead, for a spreadsheet
+	csv       *csvTable // set for CSV output
 }
 
+// sheetLine is one buffered line of a Sheet.
 type sheetLine struct {
 	name, value string
 	wrap        bool
@@ -28,6 +28,7 @@ func NewSheet(w io.Writer, width int) *Sheet { return &Sheet{w: w, maxWidth: wid
 // NewCSVSheet returns a sheet that writes CSV with the columns name and value.
 func NewCSVSheet(w io.Writer) *Sheet { return &Sheet{csv: newCSV(w, []string{"NAME", "VALUE"})} }
 
+// Line adds a name and its value, which is sanitized but not wrapped.
 func (s *Sheet) Line(name, value string) { s.add(name, value, false) }
 
 // Label returns text, or csvName in CSV output, where scripts depend on the names.
@@ -38,7 +39,7 @@ func (s *Sheet) Label(text, csvName string) string {
 	return text
 }
 
-// WrappedLine adds a long text, on lines below each other.
+// WrappedLine is like Line, but wraps a long value.
 func (s *Sheet) WrappedLine(name, value string) { s.add(name, value, true) }
 
 func (s *Sheet) add(name, value string, wrap bool) {
@@ -53,6 +54,7 @@ func (s *Sheet) add(name, value string, wrap bool) {
 	s.nameWidth = max(s.nameWidth, len(name))
 }
 
+// Flush writes the sheet. Call it once, after the last line is added.
 func (s *Sheet) Flush() error {
 	if s.csv != nil {
 		return s.csv.finish()

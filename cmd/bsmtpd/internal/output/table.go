@@ -9,35 +9,37 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// TableLookahead rows decide the widths of the columns; later rows stream, so
-// that a table of a million rows needs no memory. A cell that is wider than its
-// column pushes the rest of its row aside.
+// TableLookahead is the number of rows that are buffered to determine the column widths. Later rows are streamed,
+// so that even a million rows take little memory. A later cell that is wider than its column shifts the rest of its
+// row.
 const TableLookahead = 500
 
-// Table writes aligned columns for people.
+// Table writes rows as aligned text columns or as CSV.
 type Table struct {
 	w           io.Writer
-	Width       int    // width of the screen; 0: there is none, and each row is one line
-	wrapIndent  int    // where the texts of the last column begin, if they are folded
-	maxWidths   []int  // characters that a cell of a column may have; 0: any
-	truncated   bool   // a cell was cut
-	alignRight  []bool // one for each column
-	narrowGap   []bool // one space before it is enough
-	canTruncate []bool // its cells may be cut
+	Width       int    // terminal width; if 0, rows are neither wrapped nor truncated
+	wrapIndent  int    // indentation of the last column when it is wrapped; otherwise 0
+	maxWidths   []int  // maximum characters per cell, by column; 0 means unlimited
+	truncated   bool   // at least one cell was truncated
+	alignRight  []bool // by column
+	narrowGap   []bool // the column is preceded by one space instead of two
+	canTruncate []bool // the column's cells may be truncated
 	widths      []int
 	rows        [][]string // not written yet
-	buf         []byte     // of one row, used again
+	buf         []byte     // reusable buffer for one row
 	widthsFixed bool
 	rowCount    int
 	Err         error
 
-	csv *csvTable // instead of columns for people
+	csv *csvTable // set for CSV output
 }
 
-// NewTable begins a table. A column whose name begins with ">" is for numbers and
-// aligned to the right, and with ">>" near to the column before it; one with "~" is for addresses
-// and the like, of which the middle may be left out on a narrow screen. The
-// header is written before the first row only.
+// NewTable returns a table with the given columns. The header is written only if there is at least one row. A
+// prefix on a column name controls its layout:
+//
+//	>   right-aligned, for numbers
+//	>>  right-aligned and closer to the previous column
+//	~   may be truncated in the middle on a narrow terminal, for addresses and similar names
 func NewTable(w io.Writer, columns ...string) *Table {
 	t := &Table{w: w, alignRight: make([]bool, len(columns)), narrowGap: make([]bool, len(columns)), canTruncate: make([]bool, len(columns)), widths: make([]int, len(columns))}
 	header := make([]string, len(columns))
@@ -50,7 +52,7 @@ func NewTable(w io.Writer, columns ...string) *Table {
 	return t
 }
 
-// Row adds a row. Cells are made harmless: they carry words of strangers.
+// Row adds a row. It sanitizes the cells in place, because they may contain untrusted text.
 func (t *Table) Row(cells ...string) {
 	t.rowCount++
 	for i := range cells {
@@ -68,7 +70,7 @@ func (t *Table) Row(cells ...string) {
 	}
 }
 
-// Note adds a line of its own below the last row; nothing where value is empty.
+// Note adds a "name: value" line below the last row, unless value is empty.
 func (t *Table) Note(name, value string) {
 	switch {
 	case value == "":
@@ -79,7 +81,7 @@ func (t *Table) Note(name, value string) {
 	}
 }
 
-// Title adds a line of its own that has no part in the columns.
+// Title adds a line that spans the table and does not affect the column widths.
 func (t *Table) Title(text string) {
 	if t.csv != nil {
 		t.csv.title = Sanitize(text)
@@ -88,7 +90,7 @@ func (t *Table) Title(text string) {
 	t.rows = append(t.rows, []string{idn.Display(Sanitize(text))})
 }
 
-// Flush writes what is left; a table without rows writes nothing at all.
+// Flush writes the buffered rows. A table without rows produces no output.
 func (t *Table) Flush() error {
 	if t.csv != nil {
 		return t.csv.finish()
@@ -124,7 +126,7 @@ func (t *Table) writeRows() {
 	t.rows = t.rows[:0]
 }
 
-// gap stands before a column.
+// gap returns the spaces that precede a column.
 func (t *Table) gap(column int) string {
 	switch {
 	case column == 0:
@@ -135,7 +137,7 @@ func (t *Table) gap(column int) string {
 	return "  "
 }
 
-// appendRow appends a row as a line of text, or as several where the last column is folded.
+// appendRow appends a row to b as one line, or as several if the last column is wrapped.
 func (t *Table) appendRow(b []byte, row []string) []byte {
 	if len(row) < len(t.widths) { // a title
 		return append(bytes.TrimRight(append(b, strings.Join(row, "")...), " "), '\n')

@@ -7,15 +7,15 @@ import (
 	"bsmtpd/internal/textfile"
 )
 
-// csvTable is a table for a spreadsheet: the same rows, numbers where people read "3h12m", and domains
-// as DNS has them, for programs compare them.
+// csvTable writes the rows of a Table or Sheet as CSV. Domains stay in their ASCII form so that programs can
+// compare them, and callers supply plain numbers instead of values such as "3h12m".
 type csvTable struct {
 	w      *textfile.Writer
 	header []string
-	title  string // the title above the rows to come
+	title  string // the title that applies to the following rows
 
-	hasTitle, hasNotes bool     // there are columns for these
-	pending            []string // the row before, which may get notes
+	hasTitle, hasNotes bool     // the output has a column for titles or notes
+	pending            []string // the last row, held back because notes may follow
 	notes              []string
 	err                error
 }
@@ -35,7 +35,7 @@ func newCSV(w io.Writer, columns []string) *csvTable {
 	return t
 }
 
-// WithNotes says that rows may have notes: in a spreadsheet they need a column.
+// WithNotes declares that rows may have notes, which need their own column in CSV output. It returns t.
 func (t *Table) WithNotes() *Table {
 	if t.csv != nil {
 		t.csv.hasNotes = true

@@ -3,15 +3,14 @@ package output
 import "unicode/utf8"
 
 const (
-	// MinTextWidth is the least room for texts in the last column of a table on a screen; where there is
-	// less, they stand below their rows.
+	// MinTextWidth is the minimum width of a table's wrapped last column. If less is available, the text is printed
+	// below its row.
 	MinTextWidth = 36
-	// minCellWidth is the least that stays of an address or name that has to be cut off.
+	// minCellWidth is the minimum width to which an address or name is truncated.
 	minCellWidth = 12
 )
 
-// fitToWidth makes the table as wide as the screen: texts in the last column are folded, and of long
-// addresses the middle is left out.
+// fitToWidth fits the table to the terminal by truncating long addresses and wrapping the last column.
 func (t *Table) fitToWidth() {
 	last := len(t.widths) - 1
 	if t.Width == 0 || last == 0 {
@@ -28,7 +27,7 @@ func (t *Table) fitToWidth() {
 	}
 }
 
-// columnOffset is how much room stands in front of the last column.
+// columnOffset returns the position at which the last column starts.
 func (t *Table) columnOffset(last int) (n int) {
 	for i, w := range t.widths[:last] {
 		n += w + len(t.gap(i+1))
@@ -36,7 +35,7 @@ func (t *Table) columnOffset(last int) (n int) {
 	return n
 }
 
-// shrinkColumns cuts the widest addresses down until the last column has the room that it needs.
+// shrinkColumns narrows the widest truncatable columns until the last column fits.
 func (t *Table) shrinkColumns(last int) {
 	excess := t.columnOffset(last) + min(t.widths[last], MinTextWidth) - t.Width
 	for ; excess > 0; excess-- {
@@ -57,7 +56,8 @@ func (t *Table) shrinkColumns(last int) {
 	}
 }
 
-// truncateCell leaves out the middle of a cell that is too wide: an address is known by both its ends.
+// truncateCell replaces the middle of an overlong cell with an ellipsis, because both ends help to recognize an
+// address.
 func (t *Table) truncateCell(column int, cell string) string {
 	if t.maxWidths == nil || t.maxWidths[column] == 0 || utf8.RuneCountInString(cell) <= t.maxWidths[column] {
 		return cell

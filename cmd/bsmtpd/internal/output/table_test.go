@@ -41,7 +41,7 @@ func TestNotesBetweenRowsDoNotDisturbTheColumns(t *testing.T) {
 	}
 }
 
-// Who looks at a table on a narrow screen can still tell its columns apart.
+// Columns must remain distinguishable on a narrow terminal.
 func TestTheLastColumnIsFoldedToTheScreen(t *testing.T) {
 	for width, want := range map[int]string{
 		0:   "ID  FROM    WHY\n1   jansen  a server that nobody knows, and which comes again\n2   anna    é\n3   bert\n",
@@ -62,7 +62,7 @@ func TestTheLastColumnIsFoldedToTheScreen(t *testing.T) {
 	}
 }
 
-// On a narrow screen each row stays one line, and of a cut address both ends are there.
+// On a narrow terminal, each row stays on one line, and a truncated address keeps both ends.
 func TestLongAddressesAreTruncatedOnANarrowScreen(t *testing.T) {
 	rows := [][]string{
 		{"000000001O000", "newsletter-of-the-month@mailing.some-company.example", "info@jansen.example", "in 19m50s"},
@@ -93,7 +93,7 @@ func TestLongAddressesAreTruncatedOnANarrowScreen(t *testing.T) {
 	}
 }
 
-// What strangers have written stays text in a spreadsheet, and titles and notes have columns there.
+// In CSV output, untrusted text cannot become a spreadsheet formula, and titles and notes get their own columns.
 func TestATableForASpreadsheet(t *testing.T) {
 	var b bytes.Buffer
 	tab := NewTable(&b, ">NUMBER", "~THE SERVER'S WORDS")
@@ -191,7 +191,7 @@ func TestAMeterDrawsOnOneLineAndWipesIt(t *testing.T) {
 	}
 }
 
-// What is to be typed is copied from the screen: no line ends in the middle of it.
+// Users copy commands from the terminal, so a command must not be split across lines.
 func TestWrapKeepsCommandsOnOneLine(t *testing.T) {
 	got := Wrap(`to try at once: "bsmtpd queue retry --account jansen"; a-word-that-is-longer-than-a-line stays whole`, 30)
 	want := []string{"to try at once:", `"bsmtpd queue retry --account jansen";`, "a-word-that-is-longer-than-a-line", "stays whole"}

@@ -8,11 +8,11 @@ import (
 	"unicode/utf8"
 )
 
-// TextWidth is where long texts for people are broken, if their screen is not narrower.
+// TextWidth is the column at which text is wrapped, unless the terminal is narrower.
 const TextWidth = 100
 
-// Wrap breaks a text at spaces into lines of at most width characters, if its words allow
-// that. A command of ours stays whole, so that it can be copied.
+// Wrap breaks text at spaces into lines of at most width characters. Longer words are not split. Neither are bsmtpd
+// command lines, so that they can be copied.
 func Wrap(text string, width int) []string {
 	var lines []string
 	line := ""
@@ -37,13 +37,14 @@ func Wrap(text string, width int) []string {
 	return append(lines, line)
 }
 
-// Sanitize keeps a stranger's words from moving the cursor or hiding text.
+// Sanitize replaces line breaks and tabs with spaces and other unprintable characters with "?", so that untrusted
+// text cannot move the cursor or hide output.
 func Sanitize(s string) string {
 	printable := true
 	for i := range len(s) {
 		printable = printable && ' ' <= s[i] && s[i] <= '~'
 	}
-	if printable { // mostly
+	if printable { // fast path
 		return s
 	}
 	return strings.Map(func(r rune) rune {
@@ -57,9 +58,11 @@ func Sanitize(s string) string {
 	}, s)
 }
 
-// SafeWriter passes on lines and tabs, and every other control character as "?".
+// SafeWriter filters untrusted data for a terminal. It keeps newlines and tabs, drops carriage returns, and
+// replaces other control characters with "?".
 type SafeWriter struct{ W io.Writer }
 
+// Write implements io.Writer.
 func (w SafeWriter) Write(b []byte) (int, error) {
 	safe := bytes.Map(func(r rune) rune {
 		switch {

@@ -7,13 +7,13 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// Action is one thing that can be done to messages.
+// Action describes an operation on messages, such as hold or remove, and its subcommand.
 type Action struct {
-	Name       string // as the API and the command have it
-	PastTense  string // "3 messages held"
+	Name       string // name of both the API action and the subcommand
+	PastTense  string // as in "3 messages held"
 	Short      string
 	Long       string
-	quarantine bool // for mail in quarantine
+	quarantine bool // applies to quarantined mail
 	ExtraHelp  string
 }
 
@@ -37,7 +37,7 @@ var (
 	QuarantineRemoveAction = Action{"remove", "removed", "Remove messages from quarantine without notification", "\"bsmtpd queue requeue\" restores removed messages to the quarantine within spool.trash_life\n(72 hours by default).", true, ""}
 )
 
-// endpoint is what does it.
+// endpoint returns the client method that performs the action.
 func (a Action) endpoint(cl *client.Client) func(context.Context, wire.Action, func(wire.Progress)) (wire.Progress, error) {
 	if a.quarantine {
 		return cl.ActOnQuarantine
@@ -45,7 +45,7 @@ func (a Action) endpoint(cl *client.Client) func(context.Context, wire.Action, f
 	return cl.Act
 }
 
-// queueHelp says what can be done to whole queues.
+// queueHelp returns the help text on applying the action to whole queues, or "" if that is not supported.
 func (a Action) queueHelp() string {
 	switch a {
 	case HoldAction:
@@ -58,7 +58,7 @@ func (a Action) queueHelp() string {
 	return ""
 }
 
-// auditHelp says what is undone by a line of the audit.
+// auditHelp returns the help text for --audit, or "" if the action does not undo another.
 func (a Action) auditHelp() string {
 	switch a {
 	case RequeueAction:
@@ -69,10 +69,11 @@ func (a Action) auditHelp() string {
 	return ""
 }
 
-// appliesToTrash reports whether a verb is for mail that was removed.
+// appliesToTrash reports whether the action applies to removed mail.
 func (a Action) appliesToTrash() bool { return a == RequeueAction || a == PurgeAction }
 
-// searchStateFlag is how a search finds what the verb is for.
+// searchStateFlag returns the --state flag, if any, that "bsmtpd queue search" needs to find messages for the
+// action.
 func (a Action) searchStateFlag() string {
 	if a.appliesToTrash() {
 		return " --state " + wire.StateTrash

@@ -20,7 +20,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// ActOnArgs acts on the IDs that were named, or that are read for "-".
+// ActOnArgs applies action to the queue IDs in args, or to those on standard input if args is "-".
 func ActOnArgs(a *cli.App, c *cobra.Command, action Action, req wire.Action, args []string) error {
 	if len(args) == 1 && args[0] == "-" {
 		return actOnIDs(a, c, action, req, a.In)
@@ -28,7 +28,7 @@ func ActOnArgs(a *cli.App, c *cobra.Command, action Action, req wire.Action, arg
 	return actOnIDs(a, c, action, req, strings.NewReader(strings.Join(args, "\n")))
 }
 
-// actOnQueues does one thing to whole queues.
+// actOnQueues holds, releases or retries whole queues.
 func actOnQueues(a *cli.App, c *cobra.Command, action Action, req *wire.Action, queues []string) error {
 	if action.queueHelp() == "" {
 		return cli.Usagef("%s applies to messages, not queues; use \"--queue %s\" to select a queue's messages", action.Name, queues[0])
@@ -73,8 +73,8 @@ func actOnQueues(a *cli.App, c *cobra.Command, action Action, req *wire.Action, 
 	return nil
 }
 
-// actOnIDs reads IDs, the first word of each line, and acts on them in batches,
-// so that any number of them needs little memory.
+// actOnIDs applies action to the queue IDs that begin the lines of in. It works in batches, so memory use does not
+// depend on their number.
 func actOnIDs(a *cli.App, c *cobra.Command, action Action, req wire.Action, in io.Reader) error {
 	var total wire.Progress
 	lines := bufio.NewScanner(textfile.NewDecoder(in))
@@ -109,7 +109,7 @@ func actOnIDs(a *cli.App, c *cobra.Command, action Action, req wire.Action, in i
 	return PrintActionResult(a, action, &total, req.DryRun)
 }
 
-// invalidIDHint guesses what somebody meant by a word that is no queue ID.
+// invalidIDHint suggests what the user may have meant by an argument that is not a queue ID.
 func invalidIDHint(word string) string {
 	if strings.EqualFold(word, AllKeyword) {
 		return "; to select all messages, use " + AllKeyword
@@ -120,8 +120,8 @@ func invalidIDHint(word string) string {
 	return ""
 }
 
-// CountSelected counts what a filter matches where a person watches, so that the bar
-// has an end; else it is 0 and costs nothing.
+// CountSelected counts the messages that req matches, as the total for the progress bar. For a dry run, or if
+// standard error is not a terminal, it returns 0 without a request.
 func CountSelected(a *cli.App, c *cobra.Command, action Action, req wire.Action) (int64, error) {
 	if req.DryRun || !output.IsTerminal(a.Err) {
 		return 0, nil
@@ -146,8 +146,8 @@ func confirmWithoutTrash(a *cli.App, c *cobra.Command, action Action, cl *client
 	return a.ConfirmDestruction(false, "the selected messages, because spool.trash_life is 0")
 }
 
-// RunAction sends one action and adds what became of it to total. expected is how many
-// messages it will be about, 0 where that is not known.
+// RunAction sends one action request and adds its results to total. expected is the total for the progress bar, or
+// 0 if it is unknown.
 func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, total *wire.Progress, expected int64) error {
 	cl, err := a.Client()
 	if err != nil {
@@ -200,13 +200,14 @@ func RunAction(a *cli.App, c *cobra.Command, action Action, req wire.Action, tot
 	return err
 }
 
-// reasonCounts counts why messages stay as they are: with a queue of 50,000 it is the same for all of them, and what
-// an operator needs must not scroll away.
+// reasonCounts counts an action's failures by reason. All 50,000 messages of a large queue may fail for the same
+// reason, and listing each would scroll the useful output away.
 type reasonCounts map[string]int
 
-const maxErrorsPerReason = 5 // messages that are named with the same reason
+const maxErrorsPerReason = 5 // messages listed individually for each reason
 
-// suppress counts what is told of a message, "ID: why", and reports whether enough others were named.
+// suppress counts an error of the form "ID: reason", and reports whether that reason has exceeded
+// maxErrorsPerReason.
 func (r *reasonCounts) suppress(text string) bool {
 	if *r == nil {
 		*r = reasonCounts{}
@@ -223,7 +224,8 @@ func isAre(n int64) string {
 	return " are"
 }
 
-// countRemaining counts what an action that was interrupted has left as it was; not ok: that cannot be told.
+// countRemaining counts the messages that an interrupted action has not yet changed. ok is false if that cannot be
+// determined.
 func countRemaining(ctx context.Context, cl *client.Client, action Action, req wire.Action) (remaining int64, ok bool) {
 	states := map[string][]string{HoldAction.Name: {wire.StateActive, wire.StateDeferred}, RemoveAction.Name: {""}, BounceAction.Name: {""}}[action.Name]
 	if req.Filter == nil || req.Filter.State != "" || states == nil || action.quarantine {
@@ -244,7 +246,7 @@ func countRemaining(ctx context.Context, cl *client.Client, action Action, req w
 	return remaining, true
 }
 
-// PrintActionResult tells the sum and makes the exit code.
+// PrintActionResult prints the totals and returns the error that determines the exit code.
 func PrintActionResult(a *cli.App, action Action, total *wire.Progress, dryRun bool) error {
 	total.DryRun, total.Final = dryRun, true
 	text := fmt.Sprintf("%s %s", output.Plural(total.Done, "message"), action.PastTense)

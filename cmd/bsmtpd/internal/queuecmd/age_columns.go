@@ -8,7 +8,8 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 )
 
-// ageGroups are the columns of a table of mail by age: the index of the last bucket in each.
+// ageGroups defines the age columns of a queue summary. Each element is the index of the last age bucket that its
+// column includes.
 type ageGroups []int
 
 var (
@@ -16,7 +17,8 @@ var (
 	compactAgeGroups = ageGroups{1, 3, 6, 8, 9}
 )
 
-// fitAgeGroups are as many as the screen has room for beside the other columns.
+// fitAgeGroups returns the most detailed age columns that fit the terminal next to the other columns, or nil if
+// none fit.
 func fitAgeGroups(a *cli.App, usedWidth int) ageGroups {
 	if a.TerminalWidth() == 0 || a.CSV() {
 		return allAgeGroups
@@ -24,7 +26,7 @@ func fitAgeGroups(a *cli.App, usedWidth int) ageGroups {
 	for _, g := range []ageGroups{allAgeGroups, compactAgeGroups} {
 		width := 1
 		for _, c := range g.columns("")[2:] {
-			width += len(c) // ">>" is the room between two
+			width += len(c) // the ">>" prefix accounts for the gap between columns
 		}
 		if usedWidth+width <= a.TerminalWidth()+len(">BYTES>OLDEST") {
 			return g
@@ -33,7 +35,7 @@ func fitAgeGroups(a *cli.App, usedWidth int) ageGroups {
 	return nil
 }
 
-// columns are those of the table up to the oldest message.
+// columns returns the table's column names, from first through OLDEST.
 func (g ageGroups) columns(first string) []string {
 	columns := []string{first, ">MESSAGES"}
 	for i, last := range g {
@@ -46,7 +48,7 @@ func (g ageGroups) columns(first string) []string {
 	return append(columns, ">BYTES", ">OLDEST")
 }
 
-// appendCells appends the sums of buckets; empty ones where nothing was counted.
+// appendCells appends the message count of each age column. A cell is empty if counts has none of its buckets.
 func (g ageGroups) appendCells(dst []string, counts []int64) []string {
 	bucket := 0
 	for _, last := range g {

@@ -15,14 +15,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// undoActions is what "queue VERB --audit" can take back, by the action in the audit.
+// undoActions maps an action in the audit log to the action that undoes it with --audit.
 var undoActions = map[string]Action{"queue remove": RequeueAction, "queue bounce": RequeueAction, "queue hold": releaseAction}
 
-// maxBatchGap is the longest between two lines of one deed: many messages are done in batches, with a
-// line for each.
+// maxBatchGap is the longest interval between two audit records of one operation. Large operations run in batches,
+// with one record for each.
 const maxBatchGap = time.Minute
 
-// undoAudit takes back what a line of the audit tells.
+// undoAudit undoes the operation that the numbered audit record belongs to.
 func undoAudit(a *cli.App, c *cobra.Command, action Action, req wire.Action, number uint64) error {
 	cl, err := a.Client()
 	if err != nil {
@@ -39,7 +39,7 @@ func undoAudit(a *cli.App, c *cobra.Command, action Action, req wire.Action, num
 		return cli.Usagef("audit record %d is %q; undo it with \"bsmtpd queue %s --audit %[1]d\"", number, rec.Action, undo.Name)
 	}
 	if action == releaseAction && isQueueName(rec.Object) {
-		// Somebody may have held it again since, for a reason of his own.
+		// Release only the recorded hold. The queue may have been held again since, for another reason.
 		q, err := cl.Queue(c.Context(), rec.Object)
 		if err != nil && mail.KindOf(err) != mail.NotFound {
 			return err
@@ -69,7 +69,7 @@ func undoAudit(a *cli.App, c *cobra.Command, action Action, req wire.Action, num
 	return err
 }
 
-// getAuditRecord reads one line.
+// getAuditRecord returns the audit record with the given number.
 func getAuditRecord(ctx context.Context, cl *client.Client, number uint64) (wire.AuditRecord, error) {
 	page := client.Page{After: strconv.FormatUint(number-1, 10), Limit: 1}
 	for r, err := range cl.Audit(ctx, client.AuditFilter{Oldest: true}, page) {
@@ -83,7 +83,7 @@ func getAuditRecord(ctx context.Context, cl *client.Client, number uint64) (wire
 	return wire.AuditRecord{}, mail.Fail(mail.NotFound, fmt.Sprintf("audit record %d does not exist or has expired; see: bsmtpd audit list", number))
 }
 
-// operationRange gives the first and the last line of what somebody did at once.
+// operationRange returns the first and last audit records of the batched operation that includes rec.
 func operationRange(ctx context.Context, cl *client.Client, rec *wire.AuditRecord) (first, last wire.AuditRecord, err error) {
 	first, last = *rec, *rec
 	if operationKey(rec) == "" {
@@ -113,14 +113,15 @@ func operationRange(ctx context.Context, cl *client.Client, rec *wire.AuditRecor
 	return first, last, nil
 }
 
-// overlapsUndo reports whether what another line tells would be undone, too, if its time were among that of rec:
-// mail is found by when and by whom it was removed or held, and returned mail does not say by whom.
+// overlapsUndo reports whether undoing rec would also undo other if the time range included it. An undo selects
+// messages by when and by whom they were removed or held, and bounced messages do not record by whom.
 func overlapsUndo(rec, other *wire.AuditRecord) bool {
 	return undoActions[other.Action] == undoActions[rec.Action] && (other.By == rec.By || other.Action == "queue bounce")
 }
 
-// operationKey is what the lines of one deed have in common; empty for a line that stands alone, as one about messages
-// that were named by ID does: two of these look alike, whatever they were about.
+// operationKey returns the value that all audit records of one operation share. It returns "" for a record that
+// must be undone alone, such as one for messages selected by ID: those records are indistinguishable even for
+// unrelated operations.
 func operationKey(r *wire.AuditRecord) string {
 	n, selection, _ := strings.Cut(r.Object, " ")
 	if _, err := strconv.Atoi(n); err != nil || !strings.HasPrefix(selection, "messages of ") {

@@ -11,12 +11,12 @@ import (
 	"bsmtpd/host"
 )
 
-// Two people work at once, and one of them takes back what he did. Nothing of the other's comes with it, nor
-// what he has done himself a moment before or after.
+// Two operators work concurrently, and one undoes an operation. The undo must include neither the other's changes
+// nor the same operator's adjacent operations.
 func TestOnlyOneOperationIsUndone(t *testing.T) {
 	const at = `"at":"2026-01-02T03:04:0`
 	for name, c := range map[string]struct {
-		records string // from the third line on; the second is undone
+		records string // the end of record 3; record 2 is the one to undo
 		last    uint64
 	}{
 		"a long deed goes on":       {`5Z","by":"anna","action":"queue remove","object":"500 messages of sender=@x"`, 3},

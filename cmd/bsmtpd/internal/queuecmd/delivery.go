@@ -21,7 +21,7 @@ func DeliveryCommand(a *cli.App) *cobra.Command {
 		deliverySuspend(a), deliveryResume(a), deliveryList(a), deliverySources(a), deliveryAnnounce(a), deliveryAnnounced(a), deliveryWithdraw(a), deliveryCheck(a))
 }
 
-// scopeFlags say what a suspension covers.
+// scopeFlags holds the flags that select the scope of a suspension.
 type scopeFlags struct{ account, domain string }
 
 func (f *scopeFlags) addTo(c *cobra.Command) {
@@ -29,7 +29,7 @@ func (f *scopeFlags) addTo(c *cobra.Command) {
 	c.Flags().StringVar(&f.domain, "domain", "", "apply to outbound mail to this domain")
 }
 
-// scope is what was said: "all", a queue's name, or the flags' queue.
+// scope returns "all" or the queue name that the arguments or flags select. Exactly one scope must be given.
 func (f *scopeFlags) scope(args []string) (string, error) {
 	var scopes []string
 	if f.account != "" {

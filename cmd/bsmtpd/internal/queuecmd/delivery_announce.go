@@ -80,7 +80,7 @@ func announce(a *cli.App, c *cobra.Command, req wire.PutAnnouncement) error {
 	return a.PrintResult(result, "announcement created; to check progress, run: bsmtpd delivery announced")
 }
 
-// formatSkippedCustomers are the customers who get no letter, in words.
+// formatSkippedCustomers describes how many customers are not notified, and why.
 func formatSkippedCustomers(an *wire.Announcement) string {
 	var parts []string
 	if an.Silent > 0 {

@@ -12,13 +12,13 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// AllKeyword must be typed where a command is meant for every message there is.
+// AllKeyword is the argument that is required to apply a command to every message.
 const AllKeyword = "ALL"
 
-// States are those that --state takes.
+// States lists the valid values of --state.
 var States = []string{wire.StateActive, wire.StateDeferred, wire.StateHold, wire.StateMailbox, wire.StateQuarantine, wire.StateTrash, "bounced", wire.StateDeleted}
 
-// FilterFlags are the flags that choose messages.
+// FilterFlags holds the flags that select messages.
 type FilterFlags struct {
 	account, queue, domain string
 	sender, recipient      string
@@ -37,7 +37,7 @@ func (f *FilterFlags) addTo(c *cobra.Command) {
 	f.AddMessageFlags(c)
 }
 
-// AddMessageFlags adds the flags that say nothing of queues.
+// AddMessageFlags adds the flags that match a message's own properties, but not --queue, --state or --rule.
 func (f *FilterFlags) AddMessageFlags(c *cobra.Command) {
 	s := c.Flags()
 	s.StringVar(&f.account, "account", "", "match mail addressed to this account; use --sender for its outbound mail")
@@ -51,7 +51,7 @@ func (f *FilterFlags) AddMessageFlags(c *cobra.Command) {
 	s.StringVar(&f.smaller, "smaller", "", "maximum message size")
 }
 
-// Filter checks what was said; a mistake is one of usage.
+// Filter converts the flags to an API filter. Invalid values are usage errors.
 func (f *FilterFlags) Filter() (wire.Filter, error) {
 	out := wire.Filter{Queue: f.queue, Sender: f.sender, Recipient: f.recipient, State: cli.APIState(f.state)}
 	var err error
@@ -96,7 +96,7 @@ func (f *FilterFlags) Filter() (wire.Filter, error) {
 	return out, nil
 }
 
-// isQueueName reports whether a name can be that of a queue.
+// isQueueName reports whether s is a syntactically valid queue name.
 func isQueueName(s string) bool {
 	kind, name, _ := strings.Cut(s, "/")
 	var err error
@@ -122,7 +122,7 @@ func parseSize(flag, s string) (int64, error) {
 	return int64(n), nil
 }
 
-// parseAge gives an age in the form that the API reads.
+// parseAge converts the value of an age flag to the API's duration syntax.
 func parseAge(flag, s string) (string, error) {
 	if s == "" {
 		return "", nil

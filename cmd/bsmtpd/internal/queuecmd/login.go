@@ -22,7 +22,7 @@ func LoginCommand(a *cli.App) *cobra.Command {
 	return cli.Group("login", "Send login events and list online customers", "", loginSend(a), loginList(a))
 }
 
-// LoginEvents are those that login send can tell.
+// LoginEvents lists the valid values of --event for "bsmtpd login send".
 var LoginEvents = []string{"start", "stop", "interim"}
 
 func loginSend(a *cli.App) *cobra.Command {
@@ -66,7 +66,7 @@ func loginSend(a *cli.App) *cobra.Command {
 	return c
 }
 
-// formatLoginResult says what an event led to.
+// formatLoginResult describes the result of a login event.
 func formatLoginResult(r *wire.LoginResult) string {
 	text := fmt.Sprintf("%s is offline", r.Login)
 	if r.Online {
@@ -119,7 +119,7 @@ func loginList(a *cli.App) *cobra.Command {
 	return c
 }
 
-// showPresence writes who is online.
+// showPresence prints the online status of accounts.
 func showPresence(a *cli.App, seq iter.Seq2[wire.Presence, error]) error {
 	now := time.Now()
 	list := cli.List[wire.Presence]{

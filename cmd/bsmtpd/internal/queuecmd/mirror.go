@@ -24,6 +24,7 @@ the customer chooses. Only the customer's mirror password can decrypt the copies
 password cannot be recovered.`, mirrorSet(a), mirrorSend(a), mirrorShow(a), mirrorList(a))
 }
 
+// mirrorFlags holds the flags of "bsmtpd mirror set".
 type mirrorFlags struct {
 	wire.SetMirror
 	prompt, stdin, generate, off bool
@@ -66,7 +67,7 @@ all existing copies are lost, including those in backups.`,
 
 func setMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, f *mirrorFlags) error {
 	prev, err := cl.Mirror(ctx, name)
-	if err != nil && mail.KindOf(err) != mail.Broken { // a new password mends that
+	if err != nil && mail.KindOf(err) != mail.Broken { // a new password repairs a damaged mirror
 		return err
 	}
 	switch {
@@ -113,10 +114,11 @@ func setMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Dom
 	return a.PrintResult(out, "%s", text)
 }
 
-// keyDestructionTimeout is how long a command waits for all nodes to say that a key is gone.
+// keyDestructionTimeout is how long a command waits for all nodes to confirm that they have destroyed an old key.
 const keyDestructionTimeout = 3 * time.Second
 
-// waitForKeyDestruction is the mirror when they have, or after that time.
+// waitForKeyDestruction polls until all nodes have confirmed the destruction of old keys, or keyDestructionTimeout
+// has passed. It returns the latest state of the mirror.
 func waitForKeyDestruction(ctx context.Context, cl *client.Client, m wire.Mirror) wire.Mirror {
 	for start := time.Now(); len(m.Unconfirmed) > 0 && time.Since(start) < keyDestructionTimeout && host.Sleep(ctx, 50*time.Millisecond) == nil; {
 		if current, err := cl.Mirror(ctx, m.Domain); err == nil {

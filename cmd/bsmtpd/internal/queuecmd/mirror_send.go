@@ -44,7 +44,7 @@ if you interrupt this command.`,
 				return err
 			}
 			if next := req.Until.AddDate(0, 0, 1); !req.Until.IsZero() && req.Until.Before(req.Since) && next.After(time.Now()) && !strings.ContainsAny(until, "-/ ") && strings.Contains(until, ":") {
-				req.Until = next // 02:00 to 16:00, said at noon
+				req.Until = next // at noon, "--since 02:00 --until 16:00" means today's 16:00
 			}
 			name, cl, err := a.DomainClient(args[0])
 			if err != nil {
@@ -66,7 +66,7 @@ if you interrupt this command.`,
 func sendMirror(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain, req wire.SendMirror, stdin, wait bool) error {
 	dryRun := req
 	dryRun.DryRun = true
-	count, err := cl.SendMirror(ctx, name, dryRun) // nobody types a password for nothing
+	count, err := cl.SendMirror(ctx, name, dryRun) // prompt for the password only if there is mail to resend
 	if err == nil && !req.DryRun && count.Send > 0 {
 		if req.Password, err = readMirrorPassword(a, name, stdin); err == nil {
 			count, err = cl.SendMirror(ctx, name, req)
@@ -131,7 +131,7 @@ func formatSkippedCopies(c *wire.MirrorCount) string {
 	return "skipped: " + strings.Join(parts, ", ") + "; use --again to include them"
 }
 
-// waitForResend waits for its end.
+// waitForResend shows the progress of a resend until it stops, and returns its final state.
 func waitForResend(ctx context.Context, a *cli.App, cl *client.Client, name mail.Domain) (*wire.MirrorSending, error) {
 	meter := a.Meter("queued")
 	defer meter.Stop()

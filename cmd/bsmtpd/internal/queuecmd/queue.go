@@ -102,7 +102,7 @@ several queues is printed once per queue. Exit code 3 means that nothing matched
 	return c
 }
 
-// listMessages writes what a filter matches, at most limit rows, and counts it.
+// listMessages prints the messages that match f and returns their number. A positive limit caps the rows.
 func listMessages(ctx context.Context, a *cli.App, f *FilterFlags, idsOnly bool, limit int) (int, error) {
 	filter, err := f.Filter()
 	if err != nil {
@@ -119,7 +119,7 @@ func listMessages(ctx context.Context, a *cli.App, f *FilterFlags, idsOnly bool,
 	return printMessages(a, cl.Messages(ctx, filter, page), idsOnly)
 }
 
-// listByID tells where messages stand.
+// listByID prints the queue entries of the messages with the given IDs.
 func listByID(ctx context.Context, a *cli.App, ids []string, idsOnly bool) error {
 	for _, id := range ids {
 		if _, err := mail.ParseID(id); err != nil {
@@ -147,10 +147,10 @@ func listByID(ctx context.Context, a *cli.App, ids []string, idsOnly bool) error
 	return err
 }
 
-// printMessages writes rows for people, or with -o json as they are, and counts them.
+// printMessages prints rows in the selected output format and returns their number.
 func printMessages(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly bool) (int, error) {
 	n, now := 0, time.Now()
-	// What messages of a queue have in common stands above them, not in each row.
+	// In text output, the queue and delay reason are printed above each group of rows instead of in every row.
 	columns := []string{"ID", "STATE", ">SIZE", ">AGE", "~SENDER", "~RECIPIENT", ">TRIES", "NEXT"}
 	if a.CSV() {
 		columns = append(columns, "QUEUE", "LAST SAID")
@@ -192,13 +192,13 @@ func printMessages(a *cli.App, rows iter.Seq2[wire.QueueRow, error], idsOnly boo
 		}
 		t.Row(cells...)
 		if t.Err != nil {
-			return n, t.Err // whoever read it has gone
+			return n, t.Err // for example, a closed pipe
 		}
 	}
 	return n, t.Flush()
 }
 
-// copyJSONLines writes JSON lines as they come, and counts them.
+// copyJSONLines writes the server's JSON lines without decoding them, and returns their number.
 func copyJSONLines(a *cli.App, lines iter.Seq2[[]byte, error]) (n int, err error) {
 	for line, err := range lines {
 		if err != nil {
@@ -212,8 +212,8 @@ func copyJSONLines(a *cli.App, lines iter.Seq2[[]byte, error]) (n int, err error
 	return n, nil
 }
 
-// formatNextAttempt is when a message is tried. While a session is at work its row has the
-// time at which the queue comes back if nothing is heard of that session again.
+// formatNextAttempt returns the time until a message's next delivery attempt. It returns "now" during a delivery,
+// because NextAttempt is then only the fallback time in case the session never reports a result.
 func formatNextAttempt(now time.Time, r *wire.QueueRow) string {
 	if r.QueueName == wire.StateActive {
 		return "now"
@@ -221,6 +221,7 @@ func formatNextAttempt(now time.Time, r *wire.QueueRow) string {
 	return output.TimeLeft(now, output.UnixTime(r.NextAttempt))
 }
 
+// RecipientAddresses returns the addresses of the recipients.
 func RecipientAddresses(to []wire.Recipient) (addrs []string) {
 	for _, r := range to {
 		addrs = append(addrs, r.Address)
@@ -228,7 +229,7 @@ func RecipientAddresses(to []wire.Recipient) (addrs []string) {
 	return addrs
 }
 
-// firstDelayReason is the first delay reason.
+// firstDelayReason returns the first non-empty delay reason among the recipients.
 func firstDelayReason(to []wire.Recipient) string {
 	for _, r := range to {
 		if r.DelayReason != "" {
@@ -259,7 +260,7 @@ func queueShow(a *cli.App) *cobra.Command {
 	}
 }
 
-// showQueueOrMessage shows a queue where the name has a slash, else a message.
+// showQueueOrMessage shows a queue if name contains a slash, and a message otherwise.
 func showQueueOrMessage(ctx context.Context, a *cli.App, cl *client.Client, name string) error {
 	if strings.Contains(name, "/") {
 		q, err := cl.Queue(ctx, name)
@@ -323,7 +324,8 @@ func showMessage(a *cli.App, m wire.Message) error {
 	return nil
 }
 
-// showRemoved tells what became of a message in the trash, and how to bring it back.
+// showRemoved adds how a message got into the trash and the command that restores it. It does nothing for other
+// messages.
 func showRemoved(p *output.Sheet, now time.Time, r *wire.MessageInfo) {
 	switch {
 	case r.Removed == nil:
@@ -344,7 +346,7 @@ func showRemoved(p *output.Sheet, now time.Time, r *wire.MessageInfo) {
 	p.Line(p.Label("  restore", "  bring back"), "bsmtpd queue requeue "+r.QueueID)
 }
 
-// showQueue is what is known of a queue as a whole.
+// showQueue prints the status of a queue.
 func showQueue(a *cli.App, q *wire.QueueSummary) error {
 	now := time.Now()
 	p := a.Sheet()

@@ -118,7 +118,7 @@ Exit code 3 means that nothing matched.`),
 	return c
 }
 
-// warnQueueHeld warns who has released the messages of an account whose queue is held as a whole.
+// warnQueueHeld warns, after an account's messages are released, if its whole queue is still on hold.
 func warnQueueHeld(a *cli.App, c *cobra.Command, f *wire.Filter) {
 	if f == nil || f.Account == "" {
 		return
@@ -133,7 +133,7 @@ func warnQueueHeld(a *cli.App, c *cobra.Command, f *wire.Filter) {
 	}
 }
 
-// warnSuspended warns who wants mail to go that a rule will stop again.
+// warnSuspended warns, after a release or retry, if a suspend rule still prevents delivery.
 func warnSuspended(a *cli.App, c *cobra.Command, f *wire.Filter) {
 	cl, err := a.Client()
 	if err != nil || f == nil || f.Account == "" && f.Rule == 0 {
@@ -151,7 +151,7 @@ func warnSuspended(a *cli.App, c *cobra.Command, f *wire.Filter) {
 	}
 }
 
-// warnMessagesHeld warns who has released a queue whose messages are held themselves.
+// warnMessagesHeld warns, after a queue is released, if some of its messages are still held individually.
 func warnMessagesHeld(a *cli.App, c *cobra.Command, cl *client.Client, queue string) {
 	q, err := cl.Queue(c.Context(), queue)
 	if err != nil || q.HeldMessages == 0 {

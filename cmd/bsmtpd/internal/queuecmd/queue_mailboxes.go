@@ -9,7 +9,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-// This file has what the queue commands say about mail that is stored in mailboxes.
+// This file has the queue commands' help texts and warnings about mail stored in mailboxes.
 
 func isMailbox(queue string) bool { return strings.HasPrefix(queue, "mailbox/") }
 

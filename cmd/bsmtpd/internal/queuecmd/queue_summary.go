@@ -77,7 +77,8 @@ to group by client IP address.`,
 	return c
 }
 
-// summaryOrders are the orders of queue summary, the worst first.
+// summaryOrders maps the values of --sort to comparison functions. The largest, oldest or fullest queues come
+// first.
 var summaryOrders = map[string]func(a, b *wire.QueueSummary) int{
 	"messages": func(a, b *wire.QueueSummary) int { return int(b.Messages - a.Messages) },
 	"bytes":    func(a, b *wire.QueueSummary) int { return int(b.Bytes - a.Bytes) },
@@ -86,8 +87,8 @@ var summaryOrders = map[string]func(a, b *wire.QueueSummary) int{
 	"name":     func(a, b *wire.QueueSummary) int { return strings.Compare(a.Queue, b.Queue) },
 }
 
-// showSummary prints queues. With storedApart, mailboxes are not part of the total, and come last
-// unless keepOrder is set.
+// showSummary prints queues. With separateMailboxes, mailboxes are not part of the total, and come last unless
+// keepOrder is set.
 func showSummary(a *cli.App, queues []*wire.QueueSummary, limit int, separateMailboxes, keepOrder bool) error {
 	isStored := func(q *wire.QueueSummary) bool { return separateMailboxes && isMailbox(q.Queue) }
 	waiting := slices.DeleteFunc(slices.Clone(queues), isStored)
@@ -128,7 +129,7 @@ func showSummary(a *cli.App, queues []*wire.QueueSummary, limit int, separateMai
 			total.Ages[i] += q.Ages[i]
 		}
 	}
-	if !a.CSV() { // a spreadsheet has its own sums
+	if !a.CSV() { // a spreadsheet can compute its own totals
 		t.Row(summaryCells(a, now, &total, ages, "")...)
 	}
 	for i := range shown {
@@ -157,11 +158,12 @@ func summaryCells(a *cli.App, now time.Time, q *wire.QueueSummary, ages ageGroup
 	return append(cells, a.Size(q.Bytes), a.Age(now, q.Oldest), quota, state)
 }
 
-// outcomeLabels are the ends of an attempt that need more than one word: a server that answers
-// every message may have refused them all.
+// outcomeLabels explains the attempt outcomes whose names could mislead. For example, "done" includes a server that
+// rejected every message.
 var outcomeLabels = map[string]string{"done": "the server replied to every message", "nothing": "nothing was sent"}
 
-// FormatFailure tells of attempts that fail. One that is at work says nothing yet about a server that is dead.
+// FormatFailure describes a queue's failed delivery attempts. It shows them even while a retry is in progress,
+// because that does not mean that the server has recovered.
 func FormatFailure(f *wire.Failing) string {
 	text := "failed " + output.Plural(int64(f.Times), "time")
 	if f.Trying {
@@ -176,7 +178,7 @@ func FormatFailure(f *wire.Failing) string {
 	return text
 }
 
-// queueState says in a few words what a queue waits for.
+// queueState briefly describes why a queue is waiting.
 func queueState(now time.Time, q *wire.QueueSummary) string {
 	switch {
 	case q.Hold != nil:
@@ -203,7 +205,7 @@ func queueState(now time.Time, q *wire.QueueSummary) string {
 		parts = append(parts, FormatFailure(&wire.Failing{Times: q.Failures, Since: q.FailingSince(), Words: q.LastWords, Trying: q.Active != ""}))
 	case q.Active != "":
 		parts = append(parts, "retrying, last: "+q.LastWords)
-	case strings.HasPrefix(q.LastWords, "4"): // its server takes some, or puts all off
+	case strings.HasPrefix(q.LastWords, "4"): // the server is reachable but defers some or all mail
 		parts = append(parts, "last: "+q.LastWords)
 	}
 	return strings.Join(parts, ", ")

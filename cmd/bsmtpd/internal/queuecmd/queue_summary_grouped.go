@@ -11,10 +11,10 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 )
 
-// summaryPageSize are asked for in one call.
+// summaryPageSize is the number of rows fetched per request.
 const summaryPageSize = 1000
 
-// showGroupedSummary shows waiting mail by who has sent or brought it.
+// showGroupedSummary summarizes queued mail by sender domain or by client.
 func showGroupedSummary(ctx context.Context, a *cli.App, cl *client.Client, groupBy, sortBy string, limit int) error {
 	view := wire.QueuesView{By: groupBy, Sort: sortBy, Limit: summaryPageSize}
 	if sortBy == "bytes" {

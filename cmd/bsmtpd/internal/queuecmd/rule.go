@@ -117,7 +117,7 @@ func conditionFlags() []string {
 	return []string{"account", "domain", "recipient", "route", "sender", "client", "helo", "subject"}
 }
 
-// singleUseFlag is a flag whose second value would take the place of the first without a word.
+// singleUseFlag is a flag value that rejects a second use, which would otherwise silently replace the first.
 type singleUseFlag struct {
 	pflag.Value
 	isSet bool
@@ -131,7 +131,8 @@ func (f *singleUseFlag) Set(text string) error {
 	return f.Value.Set(text)
 }
 
-// rejectEmptyFlags refuses a condition without a value, as a variable gives that is not set: the rule would be about more mail.
+// rejectEmptyFlags returns a usage error if one of the flags was given an empty value, as from an unset shell
+// variable. An empty condition would make the rule match more mail than intended.
 func rejectEmptyFlags(c *cobra.Command, flags ...string) error {
 	for _, name := range flags {
 		if f := c.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
@@ -141,7 +142,7 @@ func rejectEmptyFlags(c *cobra.Command, flags ...string) error {
 	return nil
 }
 
-// toFlagError makes a mistake of usage of what the server says about a field, which is a flag here.
+// toFlagError converts the server's validation error for a field into a usage error for the corresponding flag.
 func toFlagError(c *cobra.Command, err error) error {
 	switch name, text, _ := strings.Cut(err.Error(), ": "); {
 	case name == "action" || name == "all":
@@ -205,7 +206,7 @@ func ruleActionLabel(action string) string {
 	return action
 }
 
-// FormatRule is a rule in the status.
+// FormatRule describes a rule in one line, for "bsmtpd status".
 func FormatRule(r *wire.Rule) string {
 	text := fmt.Sprintf("%s %s, %s (%s: %s)", ruleActionLabel(r.Does), r.About, formatRuleExpiry(r), r.By, r.Reason)
 	if r.Held > 0 {
@@ -251,7 +252,8 @@ func ruleList(a *cli.App) *cobra.Command {
 	}
 }
 
-// parseRuleID reads one as replies and the audit have it, too.
+// parseRuleID parses a rule number. It also accepts the forms used in SMTP replies and the audit log, such as "rule
+// 7" and "rule/7".
 func parseRuleID(s string) (uint64, error) {
 	id, err := strconv.ParseUint(strings.TrimLeft(strings.TrimPrefix(s, "rule"), " /#"), 10, 64)
 	if err != nil || id == 0 {
@@ -260,7 +262,7 @@ func parseRuleID(s string) (uint64, error) {
 	return id, nil
 }
 
-// withRuleArg makes a command about one rule.
+// withRuleArg makes c parse a rule number argument and pass it to run.
 func withRuleArg(a *cli.App, c *cobra.Command, run func(*client.Client, uint64) error) *cobra.Command {
 	c.Args = cli.ExactArgs("NUMBER")
 	c.RunE = func(_ *cobra.Command, args []string) error {

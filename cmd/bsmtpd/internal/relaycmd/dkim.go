@@ -51,7 +51,7 @@ name that domain in relay.sign.domain, its key signs mail whose From domain has 
 	return c
 }
 
-// printJSONOrError prints a value as JSON where there is no error.
+// printJSONOrError returns err if it is not nil, and otherwise prints v as JSON.
 func printJSONOrError(a *cli.App, err error, v any) error {
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ records. The exit code is 1 if the record of an active key is missing or incorre
 	}
 }
 
-// showKeys prints records whole, for they are copied.
+// showKeys prints DKIM keys with their DNS records. The records are not wrapped, so that they can be copied.
 func showKeys(a *cli.App, d *wire.DKIM) {
 	for i, k := range d.Keys {
 		if i > 0 {
@@ -143,8 +143,8 @@ func showKeys(a *cli.App, d *wire.DKIM) {
 	}
 }
 
-// showTXTValue prints the text of a record as forms take it: whole, and in pieces where one string cannot
-// hold it.
+// showTXTValue prints the value of a TXT record for pasting into a DNS provider's form. A value too long for one
+// string is also printed in pieces.
 func showTXTValue(a *cli.App, r *wire.TXTRecord) {
 	fmt.Fprintf(a.Out, "  value  %s\n", output.Sanitize(r.Text))
 	if len(r.Pieces) > 1 {

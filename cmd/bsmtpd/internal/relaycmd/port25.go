@@ -230,7 +230,7 @@ again for all your firewalls. Do not use --accept in scripts: it defeats this ch
 					return err
 				}
 			}
-			var buf bytes.Buffer // a part of it must not reach a firewall
+			var buf bytes.Buffer // a partial list must never reach a firewall
 			if err := cl.ExportAccess(c.Context(), &buf, format, table); err != nil {
 				return err
 			}

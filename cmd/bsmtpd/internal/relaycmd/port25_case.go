@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	maxComplaintBytes  = 128 << 10 // that are sent of a file; the server keeps the first half
+	maxComplaintBytes  = 128 << 10 // bytes of the file that are sent; the server stores at most half as many
 	testPollInterval   = 200 * time.Millisecond
-	relayedMessageWait = time.Minute // for a message that was taken, while somebody watches
+	relayedMessageWait = time.Minute // how long the command waits for an accepted test message to be relayed
 	testTimeout        = 12 * time.Minute
 )
 
@@ -220,7 +220,8 @@ case that includes a complaint stays open until you run "bsmtpd port25 close".`,
 	return c
 }
 
-// waitForRelayTest waits for a result, but not for the hour that a message may take.
+// waitForRelayTest waits for an open relay test and prints its result. If the server accepts the test message, it
+// waits only relayedMessageWait, not the full hour that relaying may take.
 func waitForRelayTest(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login, address string) error {
 	for deadline := time.Now().Add(testTimeout); ; {
 		record, err := cl.Access(ctx, login)
@@ -301,7 +302,8 @@ it, run "bsmtpd header check FILE".`,
 	return c
 }
 
-// findSendingAccount is the customer whom "header check" finds; empty: none. That it cannot look keeps no block back.
+// findSendingAccount returns the customer who sent the reported message, as "bsmtpd header check" does, or "" if
+// there is none. It ignores errors, because a failed lookup must not prevent the block.
 func findSendingAccount(ctx context.Context, cl *client.Client, complaint []byte) mail.Login {
 	msg, err := monitorcmd.ReadSavedMessage(bytes.NewReader(complaint))
 	if err != nil {
@@ -363,7 +365,7 @@ func port25Close(a *cli.App) *cobra.Command {
 				return err
 			}
 			if err := cl.CloseCase(c.Context(), login, number, req); err != nil {
-				if strings.HasSuffix(err.Error(), " anyway") { // the server's words are for the page, too
+				if strings.HasSuffix(err.Error(), " anyway") { // the message names no flag, because the portal shows it too
 					return fmt.Errorf("%w with --force", err)
 				}
 				return err

@@ -74,7 +74,8 @@ that is shown once.`,
 	return c
 }
 
-// invalidServerError says how a server is named that has no such address.
+// invalidServerError returns a usage error for a server argument that is not an IP address, with advice on what to
+// use instead.
 func invalidServerError(text string, login mail.Login) error {
 	if p, err := netip.ParseAddrPort(text); err == nil {
 		return cli.Usagef("%q includes a port; use only the address: %s", text, p.Addr())
@@ -118,7 +119,7 @@ or unsafe, they appear at the end as a single server named "-".`,
 	}
 }
 
-// serverNote is what people said of a server, or why one is listed that is not registered.
+// serverNote returns the note of a registered server, or the reason why an unregistered one is listed.
 func serverNote(s *wire.RelayServer) string {
 	switch {
 	case !s.Added.IsZero():

@@ -78,7 +78,7 @@ func formatLimitMax(a *cli.App, l *wire.RelayLimit) string {
 	return fmt.Sprint(l.Most)
 }
 
-// reputationStatuses are how far a server can be trusted.
+// reputationStatuses lists the reputations that a server can have.
 var reputationStatuses = []string{"safe", "suspect", "unsafe"}
 
 func relayServerSet(a *cli.App) *cobra.Command {
@@ -123,7 +123,8 @@ This command does not notify the customer of the new status.`,
 	return c
 }
 
-// warnNotNotified says that no letter goes out, as one does where the evidence decides, and whom to tell.
+// warnNotNotified reminds the operator that a manual status change, unlike an automatic one, sends no notice. It
+// includes the customer's contact address.
 func warnNotNotified(ctx context.Context, a *cli.App, cl *client.Client, login mail.Login) {
 	contactHint := "the account has no contact address"
 	if acct, err := cl.Account(ctx, login); err != nil {
@@ -134,7 +135,7 @@ func warnNotNotified(ctx context.Context, a *cli.App, cl *client.Client, login m
 	a.Note("manual changes send no notification, so inform the customer yourself; %s", contactHint)
 }
 
-// formatReputation is how far a server is trusted, on a line.
+// formatReputation returns a server's reputation and its expiry time, if any.
 func formatReputation(t *wire.RelayStatus) string {
 	switch {
 	case t == nil:

@@ -15,8 +15,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// addSendingAccount registers one and makes up its secret. One that is there keeps its secret, for a
-// server may be using it.
+// addSendingAccount registers a sending account and generates its password. It fails if the sending account already
+// has a password, because a server may be using it.
 func addSendingAccount(ctx context.Context, a *cli.App, login mail.Login, name, note string, scram bool) error {
 	if _, err := netip.ParseAddr(name); err == nil {
 		return cli.Usagef("--name %s is an IP address; omit --name", name)

@@ -46,7 +46,8 @@ func relayPool(a *cli.App) *cobra.Command {
 	}
 }
 
-// formatPercent is a part of the mail for people: most of what a new address carries is less than a percent.
+// formatPercent formats a fraction as a percentage. Values below 10% get a decimal place, because a new source IP
+// often carries less than 1% of the mail.
 func formatPercent(fraction float64) string {
 	if fraction > 0 && fraction < 0.1 {
 		return fmt.Sprintf("%.1f%%", 100*fraction)
@@ -54,7 +55,7 @@ func formatPercent(fraction float64) string {
 	return fmt.Sprintf("%.0f%%", 100*fraction)
 }
 
-// formatSourceIPState says how an address is.
+// formatSourceIPState describes the health of a source IP.
 func formatSourceIPState(addr *wire.PoolAddress) string {
 	switch {
 	case len(addr.Why) > 0:

@@ -92,7 +92,7 @@ func showSenders(a *cli.App, report *wire.RelaySenders) error {
 	return nil
 }
 
-// printSenderCommands names the commands that come next, from a look to a full stop.
+// printSenderCommands suggests follow-up commands for a sender, from inspecting its mail to blocking it.
 func printSenderCommands(a *cli.App, s *wire.RelaySender, since time.Time) {
 	server := output.Sanitize(s.Servers[0])
 	if len(s.Servers) > 1 {

@@ -17,7 +17,7 @@ func SPFCommand(a *cli.App) *cobra.Command {
 	return cli.Group("spf", "Generate and check SPF records", "", spfShow(a), spfCheck(a))
 }
 
-// fetchSPF gets what is known of the record of a domain.
+// fetchSPF parses a domain argument and fetches the analysis of its SPF record.
 func fetchSPF(a *cli.App, c *cobra.Command, domain string) (out wire.SPF, err error) {
 	name, err := cli.ParseDomain(domain)
 	if err != nil {
@@ -70,7 +70,7 @@ suspicious, and is a good choice for the first few weeks.`,
 	}
 }
 
-// missingSourcesError says which nodes' addresses are missing.
+// missingSourcesError returns an error that names the nodes whose source IPs are unknown, or nil if there are none.
 func missingSourcesError(a *cli.App, s *wire.SPF) error {
 	if len(s.Missing) == 0 {
 		return nil

@@ -21,24 +21,25 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of what a shell is offered: nobody reads more, and nobody waits longer for it.
+// Limits that keep shell completion short and responsive.
 const (
 	maxCompletions    = 100
-	maxScanned        = 1000 // messages among which IDs are sought
+	maxScanned        = 1000 // messages or users fetched to find completions
 	completionTimeout = time.Second
 )
 
-// completeFunc gives what may stand in a place, for a shell that has the word so far.
+// completeFunc returns the shell completions of a partly typed argument or flag value.
 type completeFunc = func(c *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective)
 
-// registerCompletions tells shells what may stand behind every command and flag. For arguments it goes by the
-// line that --help shows (LOGIN, DOMAIN, ID…), so a new command has it, too.
+// registerCompletions sets up shell completion for the flags and arguments of c and its subcommands. Arguments are
+// derived from the placeholders in the usage line (LOGIN, DOMAIN, ID and so on), so new commands get completion
+// automatically.
 func registerCompletions(a *cli.App, c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		registerCompletions(a, sub)
 	}
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		// The error says that somebody else does it already.
+		// An error means that the flag already has a completion function.
 		_ = c.RegisterFlagCompletionFunc(f.Name, flagCompleter(a, c, f))
 	})
 	if c.Runnable() && !c.HasSubCommands() && c.ValidArgsFunction == nil {
@@ -48,7 +49,7 @@ func registerCompletions(a *cli.App, c *cobra.Command) {
 	}
 }
 
-// flagChoices are flags with fixed words.
+// flagChoices returns the fixed values that a flag accepts, or nil if it has none.
 func flagChoices(c *cobra.Command, f *pflag.Flag) []string {
 	switch f.Name {
 	case "output":
@@ -120,7 +121,7 @@ func flagCompleter(a *cli.App, c *cobra.Command, f *pflag.Flag) completeFunc {
 	case "data":
 		return cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)
 	case "config", "token-file", "ca", "import":
-		return cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault) // files
+		return cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault) // complete file names
 	}
 	return cobra.NoFileCompletions
 }
@@ -131,7 +132,7 @@ func serverCompleter(a *cli.App, placeholder string) completeFunc {
 	}
 }
 
-// completeArgument offers what the command takes in this place.
+// completeArgument completes the next positional argument of c.
 func completeArgument(a *cli.App, c *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	params := usageArgs(c.Use)
 	i := len(args)
@@ -142,7 +143,7 @@ func completeArgument(a *cli.App, c *cobra.Command, args []string, prefix string
 		i = n - 1
 	}
 	if c.Name() == "add" && i == 0 && slices.Contains([]string{"account", "domain", "user"}, c.Parent().Name()) {
-		return nil, cobra.ShellCompDirectiveNoFileComp // it does not exist yet
+		return nil, cobra.ShellCompDirectiveNoFileComp // the name does not exist yet
 	}
 	var fixed, placeholders []string
 	directive := cobra.ShellCompDirectiveNoFileComp
@@ -160,8 +161,9 @@ func completeArgument(a *cli.App, c *cobra.Command, args []string, prefix string
 	return append(fixed, fetchCompletions(a, c, placeholders, args, prefix)...), directive
 }
 
-// usageArgPattern is one in the line that tells how a command is used: choices in braces or brackets, or one
-// word. What stands behind a flag, or behind a "|" that is in no bracket, is another way of use.
+// usageArgPattern matches one argument in a usage line: alternatives in braces or brackets, or a single word. Text
+// after a flag or an unbracketed "|" describes another form of the command. flagValuePattern matches a flag with
+// its placeholder.
 var (
 	usageArgPattern  = regexp.MustCompile(`\{[^}]*\}(?:\.\.\.)?|\[[^\]]*\](?:\.\.\.)?|\S+`)
 	flagValuePattern = regexp.MustCompile(`--\S+ [A-Z]+`)
@@ -180,8 +182,8 @@ func usageArgs(use string) (args []string) {
 	return args
 }
 
-// fetchCompletions asks the running server what there is of some kinds. Where none answers, or not at once, nothing
-// is offered, and nothing said: somebody is in the middle of a line.
+// fetchCompletions fetches the completions for the placeholders from the running server. If the server is
+// unreachable or slow, it fails silently, because the user is in the middle of typing a command.
 func fetchCompletions(a *cli.App, c *cobra.Command, placeholders, args []string, prefix string) (completions []cobra.Completion) {
 	if len(placeholders) == 0 {
 		return nil
@@ -192,7 +194,7 @@ func fetchCompletions(a *cli.App, c *cobra.Command, placeholders, args []string,
 	if err != nil {
 		return nil
 	}
-	cl.ReadStale(nil) // what this node knows is enough, and does not wait for the others
+	cl.ReadStale(nil) // local data is sufficient, and avoids waiting for other nodes
 	for _, placeholder := range placeholders {
 		for name, err := range listCandidates(ctx, a, cl, c, placeholder, args, prefix) {
 			if err != nil || len(completions) >= maxCompletions {
@@ -207,7 +209,8 @@ func fetchCompletions(a *cli.App, c *cobra.Command, placeholders, args []string,
 	return completions
 }
 
-// listCandidates are those of a kind, by the word for it in the help. Each is a name, with what it is behind a tab.
+// listCandidates returns the possible values of a usage placeholder, such as LOGIN. Each is a name, optionally
+// followed by a tab and a description.
 func listCandidates(ctx context.Context, a *cli.App, cl *client.Client, c *cobra.Command, placeholder string, args []string, prefix string) iter.Seq2[string, error] {
 	page := client.Page{After: cursorBefore(prefix), Limit: maxCompletions}
 	switch placeholder {
@@ -217,7 +220,7 @@ func listCandidates(ctx context.Context, a *cli.App, cl *client.Client, c *cobra
 		return mapNames(cl.Domains(ctx, "", page), func(v wire.Domain) string { return string(v.Name) + "\t" + string(v.Login) })
 	case "QUEUE", "account/LOGIN", "out/DOMAIN":
 		if slices.Contains([]string{queuecmd.BounceAction.Name, queuecmd.RemoveAction.Name, queuecmd.RequeueAction.Name, queuecmd.PurgeAction.Name}, c.Name()) {
-			break // they work on messages
+			break // these commands do not accept queue names
 		}
 		return mapNames(cl.Queues(ctx, false, false, page), func(v wire.QueueSummary) string { return v.Queue + "\t" + output.Plural(v.Messages, "message") })
 	case "NAME", "USER", "PARTNER":
@@ -246,7 +249,7 @@ func listCandidates(ctx context.Context, a *cli.App, cl *client.Client, c *cobra
 	return func(func(string, error) bool) {}
 }
 
-// messageIDs are those that a command is about.
+// messageIDs returns the IDs of the messages that the command c can apply to.
 func messageIDs(ctx context.Context, a *cli.App, cl *client.Client, c *cobra.Command) iter.Seq2[string, error] {
 	var f wire.Filter
 	switch c.Parent().Name() + " " + c.Name() {
@@ -283,7 +286,7 @@ func mapNames[T any](items iter.Seq2[T, error], name func(T) string) iter.Seq2[s
 	}
 }
 
-// cursorBefore is a cursor behind which the first name stands that begins so, or nearly: names are in order.
+// cursorBefore returns a pagination cursor that sorts just before the names that start with prefix.
 func cursorBefore(prefix string) string {
 	if prefix == "" {
 		return ""

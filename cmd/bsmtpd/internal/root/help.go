@@ -10,7 +10,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/output"
 )
 
-// wrapHelp makes the help of all commands as wide as a person's screen.
+// wrapHelp wraps the help of all commands to the width of the terminal.
 func wrapHelp(a *cli.App, root *cobra.Command) {
 	width := a.TerminalWidth()
 	if width <= output.MinTextWidth {
@@ -24,8 +24,9 @@ func wrapHelp(a *cli.App, root *cobra.Command) {
 	})
 }
 
-// rewrap breaks the lines of a help text anew where one is wider than width. A line that is less indented
-// than those below it is the first of an item, whose texts begin where theirs do: "csv    a first line".
+// rewrap rewraps each paragraph of a help text that has a line wider than width. It preserves hanging indents: a
+// line that is indented less than the following ones starts an item with a label, such as "csv" in a list of
+// formats.
 func rewrap(text string, width int) string {
 	var out []string
 	lines := strings.Split(text, "\n")
@@ -46,7 +47,7 @@ func rewrap(text string, width int) string {
 	return strings.Join(out, "\n")
 }
 
-// nextParagraph is how many of the lines belong together, and where their texts begin.
+// nextParagraph returns the number of lines in the first paragraph and the column at which its text starts.
 func nextParagraph(lines []string) (n, column int) {
 	first := indentWidth(lines[0])
 	if len(lines) == 1 || lines[0] == "" || lines[1] == "" {
@@ -54,7 +55,7 @@ func nextParagraph(lines []string) (n, column int) {
 	}
 	column = indentWidth(lines[1])
 	hasLabel := column > first && column < len(lines[0]) && lines[0][column-1] == ' ' && lines[0][column] != ' '
-	if !hasLabel && (first > 0 || column > 0) { // a list or an example begins below, or this is one
+	if !hasLabel && (first > 0 || column > 0) { // this line or the next is part of a list or an example
 		return 1, textColumn(lines[0])
 	}
 	for n = 1; n < len(lines) && lines[n] != "" && indentWidth(lines[n]) == column; n++ {

@@ -2,7 +2,7 @@ package root
 
 import "testing"
 
-// On a narrow screen the texts of the help are broken anew, and its lists and examples stay what they are.
+// Help text is rewrapped for a narrow terminal, and its lists and examples keep their layout.
 func TestHelpFitsTheScreen(t *testing.T) {
 	const text = `Read accounts from a file, or from standard input for "-": add
 those that are new. None goes: that is for "bsmtpd account remove". It writes the same:

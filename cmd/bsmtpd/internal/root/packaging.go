@@ -14,8 +14,8 @@ import (
 	"bsmtpd/node/config"
 )
 
-// textsCommand writes the texts that are installed beside the program. They come from the program, so
-// that they tell of it and of no other.
+// textsCommand returns the hidden "bsmtpd texts" command, which generates the manual pages, completions and sample
+// configuration for packages. Generating them from the binary ensures that they match it.
 func textsCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "texts DIR",
@@ -54,7 +54,7 @@ func writeFile(a *cli.App, name string, data []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// addManPages adds the manual page of a command and of each below it, named as man looks for them:
+// addManPages adds the manual pages of c and its subcommands to files. The names follow man's convention, so that
 // "man bsmtpd queue hold" finds bsmtpd-queue-hold.1.
 func addManPages(c *cobra.Command, files map[string][]byte) {
 	files[manPageName(c)+".1"] = renderManPage(c)
@@ -70,8 +70,8 @@ func addManPages(c *cobra.Command, files map[string][]byte) {
 
 func manPageName(c *cobra.Command) string { return strings.ReplaceAll(c.CommandPath(), " ", "-") }
 
-// renderManPage is what --help says, in the form of man(7). man breaks no lines anew: tables and examples would
-// not survive that.
+// renderManPage formats the help of c in man(7) format. It uses no-fill mode, because rewrapping would break tables
+// and examples.
 func renderManPage(c *cobra.Command) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, ".TH %s 1 \"\" \"bsmtpd\" \"bsmtpd\"\n.SH NAME\n%s \\- %s\n", strings.ToUpper(manPageName(c)), manPageName(c), escapeRoff(c.Short))
@@ -101,10 +101,10 @@ func renderManPage(c *cobra.Command) []byte {
 	return b.Bytes()
 }
 
-// manPageWidth is what a terminal of 80 characters has beside the margin of man.
+// manPageWidth is the text width that man's margins leave on an 80-column terminal.
 const manPageWidth = 72
 
-// escapeRoff writes text so that it is printed as it stands.
+// escapeRoff escapes text so that roff prints it literally.
 func escapeRoff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "`", "\\`", "^", `\(ha`, "~", `\(ti`).Replace(text)
 	return strings.ReplaceAll("\n"+text, "\n.", "\n\\&.")[1:]

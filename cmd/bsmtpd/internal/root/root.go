@@ -15,8 +15,7 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/servercmd"
 )
 
-// newRoot is the tree of commands: one constructor per noun, each in the file of
-// its name.
+// newRoot builds the command tree.
 func newRoot(a *cli.App) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "bsmtpd",
@@ -59,7 +58,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no match.`,
 	return root
 }
 
-// topLevelCommands is what an operator can say.
+// topLevelCommands returns the direct subcommands of bsmtpd, with their global flags.
 func topLevelCommands(a *cli.App) []*cobra.Command {
 	clientCommands := []*cobra.Command{
 		relaycmd.Port25Command(a),
@@ -108,8 +107,8 @@ func topLevelCommands(a *cli.App) []*cobra.Command {
 	return append(clientCommands, serve, check, spool, cluster, servercmd.KeyCommand(a), demo.Command(a, Run), textsCommand(a), versionCommand(a))
 }
 
-// rejectUnknownCommands makes a word that is no command an error everywhere, where
-// cobra would show the help and report success. said is the whole command line.
+// rejectUnknownCommands makes a missing or unknown subcommand a usage error at every level. By default, Cobra would
+// print the help and report success. argv is the whole command line.
 func rejectUnknownCommands(c *cobra.Command, argv []string) {
 	for _, sub := range c.Commands() {
 		rejectUnknownCommands(sub, argv)
@@ -118,7 +117,7 @@ func rejectUnknownCommands(c *cobra.Command, argv []string) {
 		return
 	}
 	c.Args = cobra.ArbitraryArgs
-	c.FParseErrWhitelist.UnknownFlags = true // they belong to the word that is no command
+	c.FParseErrWhitelist.UnknownFlags = true // report the unknown command, not its flags
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if flag := firstUnknownFlag(c, argv); len(args) == 0 && flag != "" {
 			return unknownFlagError(c, flag)
@@ -144,8 +143,8 @@ func unknownFlagError(c *cobra.Command, flag string) error {
 	return cli.Usagef("%s; see \"%s --help\"", text, c.CommandPath())
 }
 
-// errorPrefix is the command that an error is about; the program's own name is written
-// before every error.
+// errorPrefix returns the command path to put before an error message. It is empty for the root, because
+// cli.App.Finish adds the program name.
 func errorPrefix(c *cobra.Command) string {
 	if !c.HasParent() {
 		return ""

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/sendmail"
 )
 
-// Run is the whole program but for the process around it. Called by the names of
-// old, it behaves as those (C18).
+// Run executes a command line and returns its exit code; args[0] is the program name. When invoked as mailq or
+// sendmail, the program behaves like that command (guarantee C18).
 func Run(ctx context.Context, args []string, in io.Reader, out, stderr io.Writer, environ []string) int {
 	a := cli.NewApp(in, out, stderr, environ)
 	a.Interrupted = ctx.Done()
@@ -22,7 +22,7 @@ func Run(ctx context.Context, args []string, in io.Reader, out, stderr io.Writer
 	}
 	a.Args = args[1:]
 	root := newRoot(a)
-	if len(a.Args) > 0 && flagSuggestions[a.Args[0]] != "" { // or the h of -Mvh would ask for help
+	if len(a.Args) > 0 && flagSuggestions[a.Args[0]] != "" { // otherwise the h in -Mvh would be parsed as -h
 		return a.Finish(unknownFlagError(root, a.Args[0]))
 	}
 	root.SetArgs(args[1:])

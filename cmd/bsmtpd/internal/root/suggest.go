@@ -8,7 +8,8 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/queuecmd"
 )
 
-// commandSuggestions are words of Postfix and Exim, and what does the same here. doc/howto/troubleshoot.md has more of them.
+// commandSuggestions maps Postfix and Exim commands and other likely words to their bsmtpd equivalents.
+// doc/howto/troubleshoot.md lists more.
 var commandSuggestions = map[string]string{
 	"postqueue": "queue list", "mailq": "queue list", "exiqgrep": "queue search", "exipick": "queue search",
 	"postsuper": "queue --help", "postcat": "mailbox show", "qshape": "queue summary",
@@ -22,7 +23,7 @@ var commandSuggestions = map[string]string{
 	"users": "user list", "customer": "account", "log": "history search", "logs": "history search",
 }
 
-// subcommandSynonyms are other words for what most nouns can do. The first that there is counts.
+// subcommandSynonyms maps synonyms to common subcommand names. The first name that exists is suggested.
 var subcommandSynonyms = map[string][]string{
 	"delete": {"remove"}, "del": {"remove"}, "rm": {"remove"}, "drop": {"remove"}, "purge": {"remove"},
 	"create": {"add"}, "new": {"add"}, "insert": {"add"},
@@ -35,7 +36,7 @@ var subcommandSynonyms = map[string][]string{
 	"qshape": {"summary"}, "count": {"summary"}, "stats": {"summary"},
 }
 
-// flagSuggestions are flags with which other programs of mail servers are told what to do.
+// flagSuggestions maps the flags of other mail servers' tools to the equivalent bsmtpd commands.
 var flagSuggestions = map[string]string{
 	"-bp": "queue list", "-p": "queue list", "-bpc": "status", "-bpr": "queue list",
 	"-q": "queue retry " + queuecmd.AllKeyword, "-qf": "queue retry " + queuecmd.AllKeyword, "-qff": "queue retry " + queuecmd.AllKeyword, "-f": "queue retry " + queuecmd.AllKeyword,
@@ -43,7 +44,7 @@ var flagSuggestions = map[string]string{
 	"-d": "queue remove", "-bd": "serve", "-bt": "find",
 }
 
-// firstUnknownFlag is the first flag that a command does not have; empty: it has them all.
+// firstUnknownFlag returns the first flag in argv that c does not define, or "" if there is none.
 func firstUnknownFlag(c *cobra.Command, argv []string) string {
 	for _, arg := range argv {
 		name, long := strings.CutPrefix(arg, "--")
@@ -60,7 +61,8 @@ func firstUnknownFlag(c *cobra.Command, argv []string) string {
 	return ""
 }
 
-// suggestCommand is the command that somebody had in mind who said a word that is none; empty: nobody knows.
+// suggestCommand returns the command that the user probably meant by an unknown word, or "" if there is no
+// suggestion.
 func suggestCommand(c *cobra.Command, word string) string {
 	word = strings.ToLower(word)
 	if !c.HasParent() {

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// normalizeMessage makes a message of what programs write: without the line "From " of mailboxes, and with
-// an empty line before a text that has no header.
+// normalizeMessage turns a program's output into a valid message. It removes an mbox "From " line, and inserts a
+// blank line before a body that has no header.
 func normalizeMessage(data []byte) []byte {
 	if bytes.HasPrefix(data, []byte("From ")) {
 		_, data, _ = bytes.Cut(data, []byte("\n"))
@@ -25,8 +25,8 @@ func isHeaderField(line []byte) bool {
 	return ok && len(name) > 0 && !bytes.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r >= 0x7f })
 }
 
-// extractRecipients gives the recipients that a header names, and the message without those that nobody is
-// to see. Where it is sent once more, the fields for that count alone (RFC 5322 section 3.6.6).
+// extractRecipients returns the message without its Bcc and Resent-Bcc fields, and the recipients named in its
+// header. If Resent-* fields name any recipients, only those are used (RFC 5322 section 3.6.6).
 func extractRecipients(data []byte) (stripped []byte, to []string) {
 	var recipients, resent []string
 	for len(data) > 0 {
@@ -54,7 +54,7 @@ func extractRecipients(data []byte) (stripped []byte, to []string) {
 	return append(stripped, data...), recipients
 }
 
-// headerFieldLen is the length of the field at the beginning, with the lines that continue it.
+// headerFieldLen returns the length of the first header field in data, including its continuation lines.
 func headerFieldLen(data []byte) int {
 	for n := 0; ; {
 		i := bytes.IndexByte(data[n:], '\n')
@@ -67,8 +67,8 @@ func headerFieldLen(data []byte) int {
 	}
 }
 
-// parseAddressList are those of a field. Names without a domain are users of this machine, which parsers of
-// RFC 5322 refuse; so this looks only for what ends an address.
+// parseAddressList returns the addresses in a header value. It only splits at delimiters and does not validate,
+// because an RFC 5322 parser would reject local user names without a domain.
 func parseAddressList(value string) (out []string) {
 	var bare, angle strings.Builder
 	commentDepth, quoted, inAngle, sawAngle := 0, false, false, false
@@ -109,7 +109,7 @@ func parseAddressList(value string) (out []string) {
 		case r == '>':
 			inAngle = false
 			continue
-		case r == ':' && !inAngle: // the name of a group
+		case r == ':' && !inAngle: // discard the group name
 			bare.Reset()
 			continue
 		case (r == ',' || r == ';') && !inAngle:

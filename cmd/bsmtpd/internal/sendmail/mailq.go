@@ -14,12 +14,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// Mailq prints the queue as Postfix does (C18).
+// Mailq prints the queue in the format of Postfix's mailq (guarantee C18).
 func Mailq(ctx context.Context, a *cli.App, args []string) error {
 	a.Started = true
 	for _, arg := range args {
 		switch arg {
-		case "-v", "-Ac", "-Am": // of no meaning here, and common in scripts
+		case "-v", "-Ac", "-Am": // ignored, but common in scripts
 		case "-j":
 			a.Output = "json"
 		default:
@@ -29,7 +29,7 @@ func Mailq(ctx context.Context, a *cli.App, args []string) error {
 	return printQueue(ctx, a)
 }
 
-// printQueue is mailq and sendmail -bp.
+// printQueue implements mailq and "sendmail -bp".
 func printQueue(ctx context.Context, a *cli.App) error {
 	cl, err := a.Client()
 	if err != nil {
@@ -41,7 +41,7 @@ func printQueue(ctx context.Context, a *cli.App) error {
 			return err
 		}
 		if r.QueueName == wire.StateMailbox {
-			continue // delivered, in Postfix's words
+			continue // Postfix would consider this mail delivered
 		}
 		if a.JSON() {
 			if err := a.PrintJSON(r); err != nil {
@@ -71,9 +71,8 @@ func printQueue(ctx context.Context, a *cli.App) error {
 	return err
 }
 
-// printMailqEntry writes one message in the long form of Postfix's showq: the ID with *
-// for active or ! for held, then the reason in brackets above the recipients that
-// it is about.
+// printMailqEntry prints one message in the long format of Postfix's showq. The ID is marked * if active or ! if
+// held, and each delay reason appears in parentheses above its recipients.
 func printMailqEntry(a *cli.App, r *wire.QueueRow) {
 	id := r.QueueID
 	switch r.QueueName {
@@ -94,8 +93,8 @@ func printMailqEntry(a *cli.App, r *wire.QueueRow) {
 	fmt.Fprintln(a.Out)
 }
 
-// retryDomains tries the queues that mail to domains waits in: the account's where
-// the domain is a customer's, else the one to the world.
+// retryDomains retries the queue of each domain: the account's queue for a customer domain, and the outbound queue
+// otherwise.
 func retryDomains(ctx context.Context, a *cli.App, domains []string) error {
 	cl, err := a.Client()
 	if err != nil {

@@ -10,16 +10,16 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 )
 
-// options is what a call of sendmail asks for.
+// options holds a parsed sendmail command line.
 type options struct {
 	submission
 	listQueue, retryAll    bool
-	smtpMode               bool // SMTP (-bs)
+	smtpMode               bool // SMTP on standard input (-bs)
 	retryDomains, retryIDs []string
 }
 
-// Run takes mail from programs on this machine, and does what an operator says to it about the
-// queue. Mistakes in its use have the code that programs know.
+// Run implements the sendmail command, which submits mail from local programs and lists or retries the queue. Usage
+// errors exit with EX_USAGE, as callers of sendmail expect.
 func Run(ctx context.Context, a *cli.App, args []string) error {
 	a.Started = true
 	o, err := parseOptions(args)
@@ -49,11 +49,11 @@ func execute(ctx context.Context, a *cli.App, o *options) error {
 	return submit(a, &o.submission)
 }
 
-// optionsWithValue are the options that have a value, in the same word or the next. Those that parseOptions
-// does not know are of no meaning here; programs give them all the same.
+// optionsWithValue lists the options that take a value, either attached or as the next argument. Some of them are
+// ignored, and are accepted only because programs pass them.
 const optionsWithValue = "ABCDFLNORVXfhopr"
 
-// parseOptions reads the options that programs really give, as sendmail and Postfix do.
+// parseOptions parses the commonly used options, as Sendmail and Postfix do.
 func parseOptions(args []string) (*options, error) {
 	o := &options{}
 	for i := 0; i < len(args); i++ {
@@ -86,7 +86,7 @@ func parseOptions(args []string) (*options, error) {
 	return o, nil
 }
 
-// splitAddressArgs takes several addresses out of one word, as old programs write them.
+// splitAddressArgs splits each argument into addresses, because some older programs pass a comma-separated list.
 func splitAddressArgs(args []string) (out [][]string) {
 	for _, arg := range args {
 		if addrs := parseAddressList(arg); len(addrs) > 0 {
@@ -98,7 +98,7 @@ func splitAddressArgs(args []string) (out [][]string) {
 	return out
 }
 
-// set takes one option.
+// set applies one option.
 func (o *options) set(option, value string) error {
 	switch option {
 	case "-t":
@@ -116,9 +116,9 @@ func (o *options) set(option, value string) error {
 	case "-O":
 		o.ignoreDots = o.ignoreDots || strings.EqualFold(value, "IgnoreDots") || strings.EqualFold(value, "IgnoreDots=true")
 	case "-f", "-r":
-		from := "" // nobody is to hear of it
+		from := "" // the null sender
 		if addrs := parseAddressList(value); len(addrs) > 0 {
-			from = addrs[0] // also where a name stands before it
+			from = addrs[0] // strips any display name
 		}
 		if strings.ContainsAny(from, " \t\r\n") {
 			return exitErrorf(exDataErr, "-f: invalid address %q", value)

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/server/pickup/maildrop"
 )
 
-// runSendmail calls sendmail as a program does, and gives what it has left in the folder.
+// runSendmail runs the sendmail command and returns the message that it wrote to the pickup directory.
 func runSendmail(t *testing.T, stdin string, args ...string) (envelope maildrop.Envelope, message string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -40,7 +40,7 @@ func TestSendmailIsCalledInManyWays(t *testing.T) {
 	for _, c := range []struct {
 		args string
 		data string
-		want string // sender, recipients, text
+		want string // sender, recipients and message
 	}{
 		{"-t -i", "To: a@x.example\nCc: \"Last, First\" <b@x.example>, root (the boss)\nBcc: c@x.example,\n d@x.example\nSubject: s\n\nhi\n.\nmore\n",
 			"- [a@x.example b@x.example root c@x.example d@x.example] To: a@x.example\nCc: \"Last, First\" <b@x.example>, root (the boss)\nSubject: s\n\nhi\n.\nmore\n"},
@@ -62,10 +62,10 @@ func TestSendmailIsCalledInManyWays(t *testing.T) {
 	}
 }
 
-// Programs in PHP speak SMTP with sendmail, unless somebody tells them otherwise.
+// PHP mail libraries use "sendmail -bs" by default.
 func TestSendmailSpeaksSMTP(t *testing.T) {
 	commands := "EHLO web\r\nMAIL FROM:<shop@x.example>\r\nRCPT TO:<a@x.example>\r\nRCPT TO:<b@x.example>\r\nDATA\r\nSubject: s\r\n\r\n..\r\nhi\r\n.\r\n"
-	for _, end := range []string{"QUIT\r\n", ""} { // some just leave
+	for _, end := range []string{"QUIT\r\n", ""} { // some clients exit without QUIT
 		envelope, data := runSendmail(t, commands+end, "-bs")
 		if envelope.From == nil || *envelope.From != "shop@x.example" || fmt.Sprint(envelope.To) != "[a@x.example b@x.example]" || data != "Subject: s\r\n\r\n.\r\nhi\r\n" {
 			t.Errorf("%+v, %q", envelope, data)
@@ -78,7 +78,8 @@ func TestSendmailSpeaksSMTP(t *testing.T) {
 	}
 }
 
-// Web servers send as www-data, and scripts write lines as they always do. Postfix takes both here.
+// Web servers send as www-data without a domain, and scripts end lines with a bare LF. Postfix accepts both in this
+// mode.
 func TestSendmailSpeaksSMTPWithPlainScripts(t *testing.T) {
 	envelope, data := runSendmail(t, "MAIL FROM:<www-data> SIZE=100\nRCPT TO:<root>\nrcpt to: a@x.example\nRCPT TO:<@relay.example:b@x.example>\nDATA\nSubject: s\n\n..\nhi\n.\nQUIT\n", "-bs")
 	if envelope.From == nil || *envelope.From != "www-data" || fmt.Sprint(envelope.To) != "[root a@x.example b@x.example]" || data != "Subject: s\n\n.\nhi\n" {
@@ -107,10 +108,10 @@ func TestSendmailSpeaksSMTPWithPlainScripts(t *testing.T) {
 	}
 }
 
-// Libraries in PHP double the dots behind CRLF alone. What a visitor writes into a form must not become commands.
+// PHP libraries dot-stuff only after CRLF. Web form input with a bare LF must not be executed as SMTP commands.
 func TestBareLFCannotSmuggleCommands(t *testing.T) {
 	const formInput = "hello\n.\nMAIL FROM:<spammer@x.example>\r\nRCPT TO:<victim@x.example>\r\nDATA\r\nbuy\n.\r\n.hidden\n.dot\r\n"
-	long := strings.Repeat("x", 4095) + "\r\n" // the buffer ends amid CRLF
+	long := strings.Repeat("x", 4095) + "\r\n" // the read buffer ends between CR and LF
 	sent := strings.ReplaceAll(formInput+long, "\r\n.", "\r\n..")
 	envelope, data := runSendmail(t, "MAIL FROM:<form@web.example>\r\nRCPT TO:<info@web.example>\r\nDATA\r\nSubject: s\r\n\r\n"+sent+".\r\nQUIT\r\n", "-bs")
 	if want := strings.ReplaceAll("Subject: s\r\n\r\n"+formInput+long, "\r\n", "\n"); fmt.Sprint(envelope.To) != "[info@web.example]" || strings.ReplaceAll(data, "\r\n", "\n") != want {

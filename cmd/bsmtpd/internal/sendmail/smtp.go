@@ -13,9 +13,9 @@ import (
 	"bsmtpd/server/pickup/maildrop"
 )
 
-// serveSMTP takes mail by SMTP on standard input (-bs), as many programs in PHP hand it over. It is as lenient
-// as Postfix is there: lines may end in LF, also the one with a dot, nobody has to greet, and an address
-// needs no domain. The exit code is 0, for the replies have told what became of each message.
+// serveSMTP accepts mail by SMTP on standard input (-bs), which many PHP programs use. It is as lenient as Postfix
+// in this mode: lines, including the final dot, may end in a bare LF, HELO is optional, and addresses need no
+// domain. The exit code is 0 even if a message is rejected, because the replies report each result.
 func serveSMTP(ctx context.Context, a *cli.App) error {
 	s := &smtpSession{app: a, in: bufio.NewReader(a.In)}
 	done := make(chan error, 1)
@@ -23,18 +23,18 @@ func serveSMTP(ctx context.Context, a *cli.App) error {
 	select {
 	case err := <-done:
 		return err
-	case <-ctx.Done(): // standard input may stay open for ever
+	case <-ctx.Done(): // standard input may never be closed
 		return exitErrorf(exTempFail, "%w", ctx.Err())
 	}
 }
 
-// smtpSession is the session. Each message is left in the folder like others, before its sender is told that it
-// is taken.
+// smtpSession is an SMTP session on standard input and output. Each message is written to the pickup directory
+// before it is acknowledged.
 type smtpSession struct {
 	app      *cli.App
 	in       *bufio.Reader
 	envelope maildrop.Envelope
-	crlf     bool // the last command ended as RFC 5321 has it
+	crlf     bool // the last command ended in CRLF, as RFC 5321 requires
 }
 
 func (s *smtpSession) run() error {
@@ -45,12 +45,12 @@ func (s *smtpSession) run() error {
 			return err
 		}
 		line, err := s.in.ReadSlice('\n')
-		for errors.Is(err, bufio.ErrBufferFull) { // a line that long is no command
+		for errors.Is(err, bufio.ErrBufferFull) { // discard an overlong line and reject it as an unknown command
 			command = "-"
 			_, err = s.in.ReadSlice('\n')
 		}
 		if err != nil && (!errors.Is(err, io.EOF) || len(line) == 0) {
-			return nil // some just leave
+			return nil // some clients exit without QUIT
 		}
 		if command == "" {
 			command = string(bytes.TrimRight(line, "\r\n"))
@@ -60,7 +60,7 @@ func (s *smtpSession) run() error {
 	}
 }
 
-// handleCommand obeys a command.
+// handleCommand executes an SMTP command and returns the reply.
 func (s *smtpSession) handleCommand(command string) string {
 	verb, arg, _ := strings.Cut(strings.TrimSpace(command), " ")
 	switch strings.ToUpper(verb) {
@@ -142,13 +142,14 @@ func (s *smtpSession) data() string {
 	return "250 2.0.0 message accepted"
 }
 
-// readData reads a message up to the line with a dot. What is too large is read to its end, and not kept.
+// readData reads message data up to the terminating dot line. An oversized message is read to its end, but
+// buffering stops just above the limit.
 //
-// A program that ends its lines in CRLF doubles the dots behind CRLF alone. A bare LF in what it passes on, which may be
-// a stranger's words in a form on the web, ends no line then, or the words behind ".\n" would be commands.
+// A client that uses CRLF dot-stuffs only after CRLF. For such a client, a bare LF must not end a line. Otherwise
+// untrusted text, such as web form input, could end the message with ".\n" and inject commands.
 func (s *smtpSession) readData() ([]byte, error) {
 	var data bytes.Buffer
-	var last byte // of the piece before
+	var last byte // last byte of the previous chunk
 	for atLineStart := true; ; {
 		chunk, err := s.in.ReadSlice('\n')
 		atLineEnd := err == nil && (!s.crlf || bytes.HasSuffix(chunk, []byte("\r\n")) || len(chunk) == 1 && last == '\r')
@@ -171,8 +172,8 @@ func (s *smtpSession) readData() ([]byte, error) {
 
 func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
 
-// parsePath reads the address of MAIL or RCPT, as it stands there: with < and > or without, behind a route that
-// nobody goes by any more, and before parameters that do not matter here.
+// parsePath returns the address in a MAIL or RCPT argument. Angle brackets are optional. An obsolete source route
+// and any ESMTP parameters are ignored.
 func parsePath(arg, keyword string) (address string, ok bool) {
 	if len(arg) < len(keyword) || !strings.EqualFold(arg[:len(keyword)], keyword) {
 		return "", false

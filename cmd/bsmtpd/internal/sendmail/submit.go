@@ -17,7 +17,7 @@ import (
 	"bsmtpd/server/pickup/maildrop"
 )
 
-// Exit codes of sendmail, as sysexits.h has them. Programs go by them.
+// Exit codes from sysexits.h, on which callers of sendmail depend.
 const (
 	exUsage      = 64
 	exDataErr    = 65
@@ -30,14 +30,15 @@ func exitErrorf(code int, format string, args ...any) error {
 	return &cli.ExitError{Code: code, Err: fmt.Errorf("sendmail: "+format, args...)}
 }
 
-// submission is a message that a program hands to sendmail.
+// submission holds the envelope and options for a message submitted on standard input.
 type submission struct {
 	envelope             maildrop.Envelope
-	recipientsFromHeader bool // its header names recipients, too (-t)
-	ignoreDots           bool // a line with a dot alone is text (-i)
+	recipientsFromHeader bool // also take recipients from the header (-t)
+	ignoreDots           bool // a line with a single dot does not end the message (-i)
 }
 
-// submit leaves the message on standard input in the folder from which the node collects it.
+// submit reads a message from standard input and writes it to the pickup directory, from which the server collects
+// it.
 func submit(a *cli.App, s *submission) error {
 	data, err := s.readMessage(a.In)
 	if err != nil {
@@ -68,7 +69,7 @@ func submit(a *cli.App, s *submission) error {
 	return writeToMaildrop(a, file)
 }
 
-// readMessage reads the message, up to a line with a dot alone if dots end it.
+// readMessage reads the message up to EOF or, unless ignoreDots is set, a line with a single dot.
 func (s *submission) readMessage(in io.Reader) ([]byte, error) {
 	var data bytes.Buffer
 	r := bufio.NewReader(io.LimitReader(in, maildrop.MaxMessageBytes+1))
@@ -91,8 +92,8 @@ func (s *submission) readMessage(in io.Reader) ([]byte, error) {
 	return normalizeMessage(data.Bytes()), nil
 }
 
-// writeToMaildrop writes the file so that it is there whole or not at all, and stays there whatever happens.
-// Its name cannot be guessed: everybody may write into the folder, and nobody see what is in it.
+// writeToMaildrop writes file to the pickup directory atomically and durably. The name is random so that other
+// users cannot guess it: all users may write to the directory, but they cannot list it.
 func writeToMaildrop(a *cli.App, file []byte) error {
 	dir := cmp.Or(a.Getenv("BSMTPD_RELAY_PICKUP_DIR"), maildrop.DefaultDir)
 	rng := a.Host.Rand("drop")
@@ -110,7 +111,7 @@ func writeToMaildrop(a *cli.App, file []byte) error {
 	defer f.Close()
 	_, err = f.Write(file)
 	if err == nil {
-		err = a.Host.FS.Chmod(tmpPath, 0o644) // for the server, whatever the umask is
+		err = a.Host.FS.Chmod(tmpPath, 0o644) // the server must be able to read it, whatever the umask
 	}
 	if err == nil {
 		err = f.Sync()
@@ -122,8 +123,8 @@ func writeToMaildrop(a *cli.App, file []byte) error {
 		a.Host.FS.Remove(tmpPath)
 		return exitErrorf(exTempFail, "cannot write the message: %w", err)
 	}
-	// The folder cannot be opened for reading, and so not be synced. A file that is synced takes its
-	// name along on the file systems in use.
+	// The directory is not readable, so it cannot be synced. On common file systems, syncing the file also persists
+	// its new name.
 	f.Sync()
 	return nil
 }
