@@ -7,11 +7,10 @@ import (
 	"bsmtpd/host"
 )
 
-// Bounds are the first and last entry of a log, 0 where it is empty, and the term
-// that stands beside it.
+// Bounds holds the first and last index of a log, which are 0 if it is empty, and the Raft term stored with it.
 type Bounds struct{ First, Last, Term uint64 }
 
-// CurrentTermKey is where raft keeps its term, as raft-wal writes it.
+// CurrentTermKey is the stable store key of Raft's current term. The value uses raft-wal's encoding.
 const CurrentTermKey = "CurrentTerm"
 
 func decodeTerm(b []byte) uint64 {
@@ -21,7 +20,7 @@ func decodeTerm(b []byte) uint64 {
 	return binary.LittleEndian.Uint64(b)
 }
 
-// Bounds gives those of now.
+// Bounds returns the log's current index range and term.
 func (l *Log) Bounds() (b Bounds, err error) {
 	var ferr, lerr, terr error
 	b.First, ferr = l.FirstIndex()
@@ -30,7 +29,7 @@ func (l *Log) Bounds() (b Bounds, err error) {
 	return b, errors.Join(ferr, lerr, terr)
 }
 
-// CreateEmpty makes a log without entries, of which raft knows the term.
+// CreateEmpty creates a log in dir that has no entries and records the given Raft term.
 func CreateEmpty(fsys host.FS, dir string, term uint64) error {
 	m := metaFile{fs: fsys}
 	if _, err := m.Load(dir); err != nil {

@@ -6,22 +6,22 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// entryCache keeps the entries that were written last: raft reads each again for every
-// follower and, where this node follows, to apply it. An entry that is read from the
-// files is copied twice. Of what is kept the data is shared with chunks.
+// entryCache caches the most recently written entries. Raft rereads each entry once per follower, and a follower
+// rereads it to apply it. Reading an entry from a segment would copy it twice. Cached entries share their data with
+// the body store's chunks.
 type entryCache struct {
-	mu      sync.Mutex // guards what follows
-	entries []raft.Log // side by side in the log
+	mu      sync.Mutex // guards the fields below
+	entries []raft.Log // consecutive entries
 	bytes   int
 }
 
-// Bounds of what recent keeps; the last entry always.
+// Limits of entryCache. The newest entry is always kept, whatever its size.
 const (
-	maxCacheBytes   = 4 << 20 // bytes
+	maxCacheBytes   = 4 << 20
 	maxCacheEntries = 1024
 )
 
-// add keeps entries that are durable, and are not changed any more.
+// add caches entries that are durable. The caller must not modify them afterward.
 func (c *entryCache) add(logs []*raft.Log) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -39,25 +39,25 @@ func (c *entryCache) add(logs []*raft.Log) {
 	c.evict(n)
 }
 
-// evict forgets the first entries; mu is held.
+// evict drops the n oldest entries. The caller holds c.mu.
 func (c *entryCache) evict(n int) {
 	for i := range n {
 		c.bytes -= len(c.entries[i].Data)
-		c.entries[i] = raft.Log{} // the rest of the array may live long
+		c.entries[i] = raft.Log{} // release the data; the backing array may be long-lived
 	}
 	if c.entries = c.entries[n:]; len(c.entries) == 0 {
 		c.entries = nil
 	}
 }
 
-// reset is called before entries are cut off.
+// reset empties the cache. It is called before the log is truncated.
 func (c *entryCache) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.evict(len(c.entries))
 }
 
-// get gives an entry that is kept.
+// get copies a cached entry to dst and reports whether it was found.
 func (c *entryCache) get(index uint64, dst *raft.Log) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

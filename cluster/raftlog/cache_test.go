@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What is kept is the end of the log, side by side, and no more than the bounds.
+// The cache holds the newest consecutive entries, within its limits.
 func TestTheNewestEntriesAreKept(t *testing.T) {
 	var r entryCache
 	next := uint64(1)
@@ -50,14 +50,14 @@ func TestTheNewestEntriesAreKept(t *testing.T) {
 	wantRange(next-1, next-1)
 	write(1, 10)
 	wantRange(next-1, next-1)
-	next -= 1 // the log was cut off and goes on otherwise
+	next -= 1 // the tail is truncated and replaced by other entries
 	r.reset()
 	if r.get(next, &l) || r.bytes != 0 {
 		t.Fatal("an entry is kept that was cut off", r.bytes)
 	}
 	write(3, 10)
 	wantRange(next-3, next-1)
-	next += 100 // a snapshot has overtaken the log
+	next += 100 // a snapshot supersedes the log
 	write(3, 10)
 	wantRange(next-3, next-1)
 }

@@ -18,17 +18,17 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// CheckResult is what a look at the whole log found.
+// CheckResult describes the condition of a log on disk, as found by Check.
 type CheckResult struct {
 	fs            host.FS
 	dir           string
 	meta          walMeta
 	segments      []segmentCheck
-	Synced        uint64 // the last entry that is known to have been synced; 0: it is not known
-	MarkerProblem string // what is wrong with the file that says so; empty: nothing
+	Synced        uint64 // last index known to have been synced; 0 if unknown
+	MarkerProblem string // why the sync marker file is unusable; empty if it is valid
 }
 
-// First is the first entry of the log, or 0.
+// First returns the first index of the log, or 0 if it is empty.
 func (c *CheckResult) First() uint64 {
 	if c.Last() == 0 {
 		return 0
@@ -36,7 +36,7 @@ func (c *CheckResult) First() uint64 {
 	return c.segments[0].info.MinIndex
 }
 
-// Last is the last entry of the log, or 0.
+// Last returns the last index of the log, or 0 if it is empty.
 func (c *CheckResult) Last() uint64 {
 	for _, s := range slices.Backward(c.segments) {
 		if s.isSealed() {
@@ -49,13 +49,13 @@ func (c *CheckResult) Last() uint64 {
 	return 0
 }
 
-// Bounds are where it begins and ends.
+// Bounds returns the log's index range and term.
 func (c *CheckResult) Bounds() Bounds {
 	return Bounds{c.First(), c.Last(), decodeTerm(c.meta.Stable[CurrentTermKey])}
 }
 
-// GetLog reads an entry of a log that nobody writes to. It knows those in segments
-// that were read whole: see Check.
+// GetLog reads an entry of a log that is not being written. It finds only entries in segments that Check read in
+// full, with withPositions set.
 func (c *CheckResult) GetLog(index uint64, dst *raft.Log) error {
 	for _, s := range c.segments {
 		i, found := slices.BinarySearchFunc(s.positions, index, func(p entryPos, index uint64) int { return cmp.Compare(p.index, index) })
@@ -67,7 +67,7 @@ func (c *CheckResult) GetLog(index uint64, dst *raft.Log) error {
 	return raft.ErrLogNotFound
 }
 
-// readEntry reads the entry at a place of the segment.
+// readEntry reads, decrypts and decodes the segment's entry at pos.
 func (s *segmentCheck) readEntry(fsys host.FS, dir string, pos entryPos, dst *raft.Log) error {
 	if s.cipher == nil {
 		return fmt.Errorf("%s: %s", s.name, s.failure)
@@ -87,7 +87,7 @@ func (s *segmentCheck) readEntry(fsys host.FS, dir string, pos entryPos, dst *ra
 	return (&wal.BinaryCodec{}).Decode(b, dst)
 }
 
-// tail is the segment that is written to, or nil.
+// tail returns the unsealed last segment, or nil if there is none.
 func (c *CheckResult) tail() *segmentCheck {
 	if n := len(c.segments); n > 0 && !c.segments[n-1].isSealed() {
 		return &c.segments[n-1]
@@ -95,11 +95,10 @@ func (c *CheckResult) tail() *segmentCheck {
 	return nil
 }
 
-// SegmentCount is how many there are.
+// SegmentCount returns the number of segments in the log.
 func (c *CheckResult) SegmentCount() int { return len(c.segments) }
 
-// TornBytes is how many bytes stand behind the last entry, of a write that was never
-// completed.
+// TornBytes returns the number of bytes that an incomplete write left after the last valid batch.
 func (c *CheckResult) TornBytes() int64 {
 	if t := c.tail(); t != nil && t.dataEnd > t.batchEnd {
 		return t.dataEnd - t.batchEnd
@@ -107,9 +106,9 @@ func (c *CheckResult) TornBytes() int64 {
 	return 0
 }
 
-// Check looks at the log in dir and changes nothing. Segments with entries behind
-// the one given are read whole, and the others glanced at (checkSegment); with 0 all
-// are read.
+// Check inspects the log in dir without modifying it. It reads the tail and all segments with entries after
+// afterIndex in full, so 0 reads everything. Other segments get only a quick check (see checkSegment). If
+// withPositions is set, it records the entry positions that GetLog needs.
 func Check(fsys host.FS, keys *atrest.Keys, dir string, afterIndex uint64, withPositions bool) (*CheckResult, error) {
 	c := &CheckResult{fs: fsys, dir: dir}
 	m := metaFile{fs: fsys}
@@ -128,9 +127,9 @@ func Check(fsys host.FS, keys *atrest.Keys, dir string, afterIndex uint64, withP
 	return c, err
 }
 
-// Problems are the reasons not to go on with this log. All commands up to an entry
-// stand in the rows for sure, and may be damaged here; harmless says so then. Bodies
-// among them may still stand here alone: whoever reads one hears that it is damaged.
+// Problems returns the defects that make the log unusable, and separately the harmless ones. Damage to entries up
+// to snapshotIndex can be harmless because their commands are durable in the state store. Such entries may still
+// hold the only copy of a message body. That damage is reported when the body is read.
 func (c *CheckResult) Problems(snapshotIndex uint64) (problems, harmless []string) {
 	for i, s := range c.segments {
 		name := path.Join(c.dir, s.name)
@@ -158,12 +157,15 @@ func (c *CheckResult) Problems(snapshotIndex uint64) (problems, harmless []strin
 	return problems, harmless
 }
 
-// Repair makes a sound log ready for raft-wal, which leaves three things as the end
-// of a process left them. What was written last may not be on the disk yet, and
-// would be applied and noted as synced all the same: see again. What follows the last batch would be read as frames once new
-// batches have been written over its beginning, so it is zeroed. And a segment
-// that was full when its end was not yet noted takes no entry any more, so that
-// the node would stop at the first: the end is noted and the next segment begun.
+// Repair prepares a log that has no Problems for opening, and describes the repairs it made. It handles three
+// effects of a crash that raft-wal ignores:
+//
+//   - The last batch may not be on disk yet, but would be applied and recorded as synced. Repair syncs it (see
+//     resyncLastBatch).
+//   - Bytes after the last batch would be parsed as frames once new batches had partly overwritten them. Repair
+//     zeroes them.
+//   - A full segment that the meta file does not yet list as sealed accepts no entries, so the first append would
+//     stop the node. Repair records it as sealed and adds the next segment.
 func (c *CheckResult) Repair() (repairs []string, err error) {
 	t := c.tail()
 	if t == nil {
@@ -196,11 +198,10 @@ func (c *CheckResult) Repair() (repairs []string, err error) {
 	return append(repairs, fmt.Sprintf("%s was full; %s is next", t.name, segment.FileName(next))), nil
 }
 
-// resyncLastBatch makes the last batch and the names in the log's folder durable. The
-// process may have been killed before its fsync. Or that failed, and now the kernel
-// takes for clean what it could not write: a sync alone would do nothing, so the
-// same bytes are written once more. One batch is enough, for the next is only
-// written when that before it is synced.
+// resyncLastBatch makes the last batch and the log's directory entries durable. The process may have been killed
+// before its fsync. The fsync may also have failed, after which the kernel treats the unwritten pages as clean.
+// Another sync would then do nothing, so the same bytes are rewritten first. One batch is enough, because a batch
+// is written only after the previous one is synced.
 func (c *CheckResult) resyncLastBatch(t *segmentCheck) error {
 	if c.Last() <= c.Synced || t.last == 0 {
 		return host.SyncDir(c.fs, c.dir)

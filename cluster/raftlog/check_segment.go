@@ -20,9 +20,9 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-const scanBufferBytes = 256 << 10 // of a segment that are read at once
+const scanBufferBytes = 256 << 10 // read size when scanning a segment
 
-// indexRange is a range of them, both ends included.
+// indexRange is an inclusive range of log indexes.
 type indexRange struct{ first, last uint64 }
 
 func (r indexRange) String() string {
@@ -32,37 +32,36 @@ func (r indexRange) String() string {
 	return fmt.Sprintf("entries %d to %d", r.first, r.last)
 }
 
-// segmentCheck is what a look at one segment found. Whoever writes to it compares
-// no checksum (segments.walk), and takes the first frame that he cannot
-// understand for the place where the power failed: whatever stands behind is
-// overwritten. A batch is only written when the one before is synced, so that is
-// right where no good batch follows; everything else is damage.
+// segmentCheck is the result of checking one segment.
+//
+// The check is needed because the writer (segmentFiler.scanTail) verifies no checksums. It treats the first invalid
+// frame as a torn write and overwrites everything after it. A batch is written only after the previous one is
+// synced, so this is correct only if no valid batch follows. Anything else is corruption.
 type segmentCheck struct {
 	info   types.SegmentInfo
-	name   string // of the file
+	name   string // file name
 	keys   *atrest.Keys
-	cipher *segmentCipher // nil: it has no good batch, or only a glance was taken
+	cipher *segmentCipher // nil if there is no valid batch, or after a quick check
 
-	withPositions bool       // places are wanted
-	positions     []entryPos // of the entries in good batches; none where there was only a glance
+	withPositions bool       // record entry positions
+	positions     []entryPos // entries in valid batches; empty after a quick check
 
-	unverified []entryPos // of the entries in bad batches, as far as they can be told apart
+	unverified []entryPos // entries in invalid batches, as far as their frames can be parsed
 
-	last        uint64 // the last entry of the last good batch; 0: there is none
-	batchStart  int64  // where that batch begins; 0: it is the first, and the header belongs to it
-	batchEnd    int64  // where that batch ends
-	indexOffset int64  // where the places stand in that batch; 0: the segment is not full
-	dataEnd     int64  // where the last byte behind that is not zero; at most end: nothing is there
+	last        uint64 // last index in the last valid batch; 0 if there is none
+	batchStart  int64  // offset of the last valid batch; 0 for the first, which includes the header
+	batchEnd    int64  // end offset of the last valid batch
+	indexOffset int64  // offset of the segment index in that batch; 0 if the segment is not full
+	dataEnd     int64  // offset after the last nonzero byte; at most batchEnd if only zeros follow
 
-	corrupt []indexRange // that cannot be read or are not what was written, with good ones behind
-	failure string       // why the segment as a whole cannot be used
-	torn    bool         // a frame in the middle cannot be understood: a writer stops there
+	corrupt []indexRange // unreadable or altered entries that are followed by valid ones
+	failure string       // why the whole segment is unusable; empty if it is usable
+	torn    bool         // an invalid frame precedes valid batches; the writer would stop there
 }
 
-// checkSegment looks at all batches of a segment, unless it is full and has no entry
-// behind the one given: at such a one there is only a glance. The rows hold its
-// entries, and to read all the mail in them would make a start long. Whoever reads
-// that mail compares it with its own checksum (chunks).
+// checkSegment verifies all batches of a segment. A sealed segment with no entries after afterIndex gets only a
+// quick check: its entries are already in the state store, and reading all the mail in them would slow down
+// startup. Message bodies have their own checksums, which the body store verifies on reading.
 func checkSegment(fsys host.FS, keys *atrest.Keys, dir string, info types.SegmentInfo, afterIndex uint64, withPositions bool) segmentCheck {
 	s := segmentCheck{info: info, name: segment.FileName(info), keys: keys, withPositions: withPositions}
 	f, err := fsys.Open(path.Join(dir, s.name))
@@ -70,7 +69,7 @@ func checkSegment(fsys host.FS, keys *atrest.Keys, dir string, info types.Segmen
 		if s.isSealed() {
 			s.failure = "it is missing"
 		}
-		return s // raft-wal makes the newest segment after its meta file
+		return s // raft-wal creates the newest segment after updating the meta file
 	}
 	if err == nil {
 		defer f.Close()
@@ -94,7 +93,7 @@ func checkSegment(fsys host.FS, keys *atrest.Keys, dir string, info types.Segmen
 
 func (s *segmentCheck) isSealed() bool { return !s.info.SealTime.IsZero() }
 
-// nextIndex is the entry that should come after the last one.
+// nextIndex returns the index expected after the last valid entry.
 func (s *segmentCheck) nextIndex() uint64 {
 	if s.last == 0 {
 		return s.info.BaseIndex
@@ -104,7 +103,7 @@ func (s *segmentCheck) nextIndex() uint64 {
 
 func (s *segmentCheck) checkSealed() {
 	cut, _ := slices.BinarySearchFunc(s.positions, s.info.MaxIndex+1, func(p entryPos, index uint64) int { return cmp.Compare(p.index, index) })
-	s.positions = s.positions[:cut] // others have taken the place of those behind
+	s.positions = s.positions[:cut] // entries after MaxIndex were truncated and replaced
 	if s.last < s.info.MaxIndex {
 		s.corrupt = append(s.corrupt, indexRange{s.nextIndex(), s.info.MaxIndex})
 	} else if len(s.corrupt) == 0 && s.info.IndexStart != uint64(s.indexOffset) {
@@ -156,7 +155,7 @@ func (s *segmentCheck) read(file io.ReaderAt) error {
 	return err
 }
 
-// quickCheck looks whether a full segment has its header and its length.
+// quickCheck verifies only the header and file size of a sealed segment.
 func (s *segmentCheck) quickCheck(f vfs.File) error {
 	header, err := readHeader(f)
 	if err != nil {
@@ -173,26 +172,26 @@ func (s *segmentCheck) quickCheck(f vfs.File) error {
 	return err
 }
 
-// batch is a try to read one.
+// batch is the result of an attempt to read one batch of entries.
 type batch struct {
 	valid       bool
-	empty       bool // zeros, or the end of the file
-	wellFormed  bool // the frames can be understood, but the checksum is another
+	empty       bool // only zeros or EOF were found
+	wellFormed  bool // the frames parse, even if the checksum does not match
 	first, last uint64
-	end         int64 // behind it; where not good, where reading ended
+	end         int64 // offset after the batch; if it is invalid, where parsing stopped
 	indexOffset int64
 	positions   []entryPos
 }
 
-// entryPos is where an entry stands in its segment, behind its frame's header.
+// entryPos locates an entry in its segment, excluding the frame header.
 type entryPos struct {
 	index  uint64
 	offset int64
 	len    int64
 }
 
-// readBatch reads the batch at an offset, whose first entry is to be want; 0:
-// whatever it is.
+// readBatch reads the batch at off. Its first index must be want, unless want is 0. If first is set, the checksum
+// also covers the segment header.
 func readBatch(f *readWindow, off int64, want uint64, first bool, header []byte) (batch, error) {
 	b := batch{end: off, first: want}
 	sum := uint32(0)
@@ -214,7 +213,7 @@ func readBatch(f *readWindow, off int64, want uint64, first bool, header []byte)
 		case kind == segment.FrameCommit && !malformed:
 			b.end += frameHeaderLen
 			if b.last == 0 && b.indexOffset != 0 && want != 0 {
-				b.last = want - 1 // only the places: the end of the log was to be cut off here
+				b.last = want - 1 // an index-only batch, written when the log's tail was truncated
 			}
 			b.wellFormed = b.last != 0
 			b.valid = b.wellFormed && uint32(n) == sum
@@ -248,7 +247,7 @@ func readBatch(f *readWindow, off int64, want uint64, first bool, header []byte)
 	}
 }
 
-// readWindow is a piece of a file in memory, which moves along with the reading.
+// readWindow buffers a sliding window of a file.
 type readWindow struct {
 	f      io.ReaderAt
 	buf    []byte
@@ -256,8 +255,8 @@ type readWindow struct {
 	filled int
 }
 
-// bytes gives at most n bytes from an offset, at most scanBufferBytes, fewer at the end
-// of the file. They are good until the next call.
+// bytes returns n bytes at off, or fewer at the end of the file, and never more than scanBufferBytes. The slice is
+// valid until the next call.
 func (w *readWindow) bytes(off int64, n int) ([]byte, error) {
 	if off < w.offset || off+int64(n) > w.offset+int64(w.filled) {
 		filled, err := w.f.ReadAt(w.buf, off)
@@ -270,7 +269,7 @@ func (w *readWindow) bytes(off int64, n int) ([]byte, error) {
 	return b[:min(n, len(b))], nil
 }
 
-// updateCRC adds n bytes to a checksum and says how many there were.
+// updateCRC adds up to n bytes at off to sum, and returns the number of bytes read.
 func (w *readWindow) updateCRC(off, n int64, sum *uint32) (int64, error) {
 	var done int64
 	for done < n {
@@ -284,13 +283,13 @@ func (w *readWindow) updateCRC(off, n int64, sum *uint32) (int64, error) {
 	return done, nil
 }
 
-// findNextValidBatch looks for a good batch behind a bad one at an offset: one is only begun
-// when all before it are synced, so it means that something was damaged later. A
-// stranger's message could hold what looks like a batch with right numbers and
-// checksum; with it a torn end would be refused, which is the safe side.
+// findNextValidBatch searches for a valid batch after the invalid one at off. A batch is started only after all
+// earlier ones are synced, so finding one proves corruption rather than a torn write. A crafted message could
+// imitate a batch with the right indexes and checksum. A torn tail would then be rejected as corrupt, which errs on
+// the safe side.
 func (s *segmentCheck) findNextValidBatch(f *readWindow, off int64, bad batch) (batch, error) {
 	acceptable := func(b batch) bool { return b.valid && b.first >= s.nextIndex() }
-	// The frames are whole, or it is the commit frame that cannot be understood.
+	// First assume that all frames are intact, or that only the commit frame is invalid.
 	for _, next := range []int64{bad.end, bad.end + frameHeaderLen} {
 		if b, err := readBatch(f, next, 0, false, nil); err != nil || acceptable(b) {
 			s.torn = s.torn || !bad.wellFormed
@@ -312,7 +311,7 @@ func (s *segmentCheck) findNextValidBatch(f *readWindow, off int64, bad batch) (
 	}
 }
 
-// nonZeroEnd is where the last byte that is not zero ends, from an offset on.
+// nonZeroEnd returns the offset after the file's last nonzero byte, or from if only zeros follow that offset.
 func nonZeroEnd(f *readWindow, from int64) (int64, error) {
 	last := from
 	for off := from; ; {

@@ -21,14 +21,14 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// fixture is a log of small segments on a disk in memory.
+// fixture is a log with small segments on an in-memory file system.
 type fixture struct {
 	t            *testing.T
 	fs           *vfs.MemFS
 	log          *Log
 	keys         *atrest.Keys
-	segmentBytes int    // bytes
-	synced       uint64 // the last entry that was acknowledged
+	segmentBytes int
+	synced       uint64 // last acknowledged index
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -86,15 +86,14 @@ func (f *fixture) add(n int) {
 	}
 }
 
-// fill stores some hundred entries, in several segments.
+// fill stores about 150 entries, which span several segments.
 func (f *fixture) fill(rng *rand.Rand) {
 	for f.synced < 150 {
 		f.add(1 + rng.IntN(4))
 	}
 }
 
-// crash is the disk as it is now, without what raft-wal does in the background
-// from here on.
+// crash returns a fixture with a copy of the current disk, unaffected by raft-wal's later background work.
 func (f *fixture) crash() *fixture {
 	return &fixture{t: f.t, fs: f.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))}), synced: f.synced, keys: f.keys, segmentBytes: f.segmentBytes}
 }
@@ -107,7 +106,7 @@ func (f *fixture) segments() []string {
 			out = append(out, path.Join("log", n))
 		}
 	}
-	slices.Sort(out) // a disk in memory gives them in any order
+	slices.Sort(out) // the in-memory file system lists files in arbitrary order
 	return out
 }
 
@@ -125,7 +124,7 @@ func (f *fixture) write(name string, data []byte) {
 	}
 }
 
-// checkIntact says what of the acknowledged entries is missing or changed.
+// checkIntact returns an error if an acknowledged entry is missing or altered.
 func (f *fixture) checkIntact() error {
 	last, err := f.log.LastIndex()
 	if err != nil || last < f.synced {
@@ -143,8 +142,7 @@ func (f *fixture) checkIntact() error {
 	return nil
 }
 
-// Whatever is done to the segments of a log: it is refused, or it still has every
-// entry that was synced.
+// After any damage to a segment, the log is either rejected or still has every synced entry.
 func TestADamagedLogIsRefusedOrWhole(t *testing.T) {
 	rng := rand.New(rand.NewPCG(11, 12))
 	f := newFixture(t)
@@ -195,8 +193,8 @@ func TestADamagedLogIsRefusedOrWhole(t *testing.T) {
 	}
 }
 
-// Without the mark, which a power cut may leave behind the log, a bad batch with a
-// good one behind it is no torn end.
+// An invalid batch followed by a valid one is reported as corruption even without the sync marker, which may lag
+// after a power failure.
 func TestABadBatchBeforeAGoodOneIsNoTornEnd(t *testing.T) {
 	rng := rand.New(rand.NewPCG(13, 14))
 	f := newFixture(t)
@@ -212,7 +210,7 @@ func TestABadBatchBeforeAGoodOneIsNoTornEnd(t *testing.T) {
 		data := crashed.read(name)
 		off := before + rng.IntN(bad-before)
 		if i < bad-before && i < 40 {
-			off = bad - 1 - i // the commit frame, too
+			off = bad - 1 - i // also damage the commit frame
 		}
 		orig := data[off]
 		if data[off] ^= 1 << rng.IntN(8); i%2 == 0 {
@@ -227,8 +225,7 @@ func TestABadBatchBeforeAGoodOneIsNoTornEnd(t *testing.T) {
 	}
 }
 
-// A write that the power did not let be completed is no damage, wherever it ends,
-// and the log goes on from there.
+// A write torn at any offset by a power failure is not corruption, and the log accepts further entries.
 func TestATornEndIsClearedAndTheLogGoesOn(t *testing.T) {
 	f := newFixture(t)
 	f.add(3)
@@ -241,7 +238,7 @@ func TestATornEndIsClearedAndTheLogGoesOn(t *testing.T) {
 		for _, middle := range []bool{false, true} {
 			crashed := &fixture{t: t, fs: intact.fs.CrashClone(vfs.CrashCloneCfg{}), synced: 3, keys: f.keys, segmentBytes: f.segmentBytes}
 			data := bytes.Clone(after)
-			if middle { // the blocks came to the disk in another order
+			if middle { // the blocks reached the disk out of order
 				clear(data[before:off])
 			} else {
 				clear(data[off:])
@@ -268,9 +265,8 @@ func TestATornEndIsClearedAndTheLogGoesOn(t *testing.T) {
 	}
 }
 
-// A process is killed before its fsync, and the next one reads from the kernel's
-// memory what is not on the disk. It applies that and notes it as synced; when the
-// power fails then, the log must not be shorter than the note.
+// A process is killed before its fsync. The next process reads the unsynced entries from the page cache, applies
+// them and records them as synced. After a subsequent power failure, the log must not be shorter than the marker.
 func TestWhatAKilledProcessDidNotSyncIsSyncedBeforeItIsBelieved(t *testing.T) {
 	f := newFixture(t)
 	f.add(3)
@@ -297,7 +293,7 @@ func TestWhatAKilledProcessDidNotSyncIsSyncedBeforeItIsBelieved(t *testing.T) {
 	}
 }
 
-// A segment that was full when the process died takes no more; the next is begun.
+// If the tail segment was full at the crash, the log continues in a new segment.
 func TestALogGoesOnAfterASegmentWasFull(t *testing.T) {
 	f := newFixture(t)
 	meta := f.read("log/" + metaFileName)
@@ -305,12 +301,12 @@ func TestALogGoesOnAfterASegmentWasFull(t *testing.T) {
 		f.add(1)
 		info := f.firstSegment()
 		for checkSegment(f.files(), nil, "log", info, 0, false).indexOffset != 0 && len(f.segments()) == 1 {
-			time.Sleep(time.Millisecond) // raft-wal begins the next in the background
+			time.Sleep(time.Millisecond) // raft-wal creates the next segment in the background
 		}
 	}
 	crashed := f.crash()
-	crashed.write("log/"+metaFileName, meta)      // as it was before the end was noted
-	for _, name := range crashed.segments()[1:] { // none, where its name was not on the disk yet
+	crashed.write("log/"+metaFileName, meta)      // the meta file from before the segment was sealed
+	for _, name := range crashed.segments()[1:] { // empty if the new directory entry was not yet on disk
 		crashed.fs.Remove(name)
 	}
 	crashed.open()
@@ -322,7 +318,7 @@ func TestALogGoesOnAfterASegmentWasFull(t *testing.T) {
 	}
 }
 
-// First is the first segment as it was begun.
+// firstSegment returns the description of the first segment, marked as unsealed.
 func (f *fixture) firstSegment() types.SegmentInfo {
 	m := metaFile{fs: f.files()}
 	state, err := m.Load("log")

@@ -15,36 +15,36 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// The form of a segment is raft-wal's: a header, then frames. Numbers are little-endian.
+// Segments use raft-wal's format: a header followed by frames. Integers are little-endian. The header is:
 //
 //	8 bytes  magic
-//	8 bytes  the first entry
-//	8 bytes  the number of the segment
-//	8 bytes  1: in clear. Or 1 byte 2, 3 bytes that tell its data key from others, and 4 of that key's number
+//	8 bytes  first index
+//	8 bytes  segment ID
+//	8 bytes  unencrypted: 1; encrypted: 2 (1 byte), key check value (3 bytes), data key ID (4 bytes)
 //
-// Entries that were written and synced together are a batch: frames of entries, at the end of the
-// segment one with the places of all of them, and a commit frame with the checksum
-// of the batch (that of the first batch is over the file's header, too). Where the end
-// of the log is cut off in the middle of the newest segment, that ends with a batch of
-// its own for the places, and the meta file names an earlier entry as its last.
+// Entries that were written and synced together form a batch. A batch consists of entry frames and a commit frame
+// that holds the batch's checksum. The checksum of the first batch also covers the header. The last batch of a
+// sealed segment has an index frame, with the offsets of all entries, before its commit frame. If the log's tail is
+// truncated within the newest segment, that segment ends with an index-only batch, and the meta file records an
+// earlier entry as its last. A frame is:
 //
-//	1 byte   type, 0 where nothing was written yet
+//	1 byte   type; 0 in unwritten space
 //	3 bytes  0
-//	4 bytes  length of what follows; in a commit frame the CRC-32C, nothing follows
-//	         what follows, with zeros up to a multiple of 8 bytes
+//	4 bytes  payload length; in a commit frame, which has no payload, the CRC-32C
+//	         payload, zero-padded to a multiple of 8 bytes
 //
-// An entry is
+// An entry is:
 //
 //	uvarint  index; term; type
-//	uvarint  length of the data, and the data
-//	uvarint  length of the extensions, and those
-//	         the time, as time.Time writes it
+//	uvarint  data length, followed by the data
+//	uvarint  extensions length, followed by the extensions
+//	         timestamp, from time.Time.MarshalBinary
 //
-// Nobody gives raft extensions, so they are this file's own and no reader gets them: first the counter with
-// which encrypted data begin, then zeros that let a large batch end with a block of the disk.
+// bsmtpd passes no extensions to Raft, so this package uses that field and hides it from readers. It holds the
+// initial counter of encrypted data, followed by zeros that align the end of a large batch with a disk block.
 //
-// Data are encrypted by AES-CTR and not sealed: one damaged byte would make all messages of an entry
-// unreadable, where it spoils one now. Checksums find damage as they do in clear.
+// Data is encrypted with AES-CTR, without authentication. With authentication, one damaged byte would make all
+// messages in an entry unreadable instead of one. Checksums detect damage as they do in unencrypted segments.
 const (
 	segmentHeaderLen = 32
 	segmentMagic     = 0x58eb6b0d
@@ -56,14 +56,14 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// paddedLen is how much room so many bytes take behind the header of their frame.
+// paddedLen returns the size of an n-byte frame payload including its padding.
 func paddedLen(n int64) int64 { return (n + frameHeaderLen - 1) &^ (frameHeaderLen - 1) }
 
-// segmentCipher is what the data in one segment are encrypted with.
+// segmentCipher encrypts and decrypts the entry data of one segment.
 type segmentCipher struct {
-	keyID  uint32       // number of the data key; 0: they are in clear
-	block  cipher.Block // nil then
-	header []byte       // of the segment
+	keyID  uint32       // data key ID; 0 if the segment is unencrypted
+	block  cipher.Block // nil if the segment is unencrypted
+	header []byte       // the encoded segment header
 }
 
 func newSegmentCipher(keys *atrest.Keys, keyID uint32, info types.SegmentInfo) (*segmentCipher, error) {
@@ -86,10 +86,10 @@ func newSegmentCipher(keys *atrest.Keys, keyID uint32, info types.SegmentInfo) (
 	return &segmentCipher{keyID, block, binary.LittleEndian.AppendUint32(b, keyID)}, err
 }
 
-// ErrHeader says that no entry of a segment is read, though all may be whole.
+// ErrHeader reports an invalid segment header. None of the segment's entries is read, although they may be intact.
 var ErrHeader = errors.New("its header is damaged, or it belongs to another log")
 
-// cipherFromHeader is the lock of a segment that has such a header.
+// cipherFromHeader verifies a segment's header and returns the cipher that it specifies.
 func cipherFromHeader(keys *atrest.Keys, header [segmentHeaderLen]byte, info types.SegmentInfo) (*segmentCipher, error) {
 	keyID := uint32(0)
 	if header[24] == encryptedFormat {
@@ -105,7 +105,7 @@ func cipherFromHeader(keys *atrest.Keys, header [segmentHeaderLen]byte, info typ
 	return c, nil
 }
 
-// counterLen is how much of the extensions is the counter.
+// counterLen returns the length of the CTR counter in an entry's extensions, or 0 if the segment is unencrypted.
 func (c *segmentCipher) counterLen() int {
 	if c.block == nil {
 		return 0
@@ -115,8 +115,7 @@ func (c *segmentCipher) counterLen() int {
 
 var errEntry = errors.New("the entry cannot be decoded")
 
-// decrypt makes of an entry as it stands in the file what raft-wal decodes: in clear, and without extensions.
-// It uses the same memory.
+// decrypt converts a stored entry, in place, to the form that raft-wal decodes: plaintext without extensions.
 func (c *segmentCipher) decrypt(entry []byte) ([]byte, error) {
 	rest := entry
 	for range 3 {

@@ -1,8 +1,11 @@
-// Package raftlog is the Raft log on this node's disk: its files, how far they were synced,
-// and what is to be said of one that was damaged or not written to its end.
+// Package raftlog stores a node's Raft log on disk, records how far it has been synced, and detects corruption and
+// torn writes.
 //
-// raft-wal keeps the list of the files, and they have its form; what it leaves to be desired is made up for here. See
-// doc/design/storage.md.
+// [Log] and [StableStore] implement Raft's storage interfaces. [Check] inspects a log before it is opened, and
+// returns a [CheckResult]. [Reader] reads one segment file, and [Salvager] recovers entries from a damaged log.
+//
+// The raft-wal library maintains the list of segments and defines their format. This package supplies the checks,
+// crash recovery and encryption that it lacks. See doc/design/storage.md.
 package raftlog
 
 import (
@@ -22,55 +25,54 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Options say how a log is kept, and who is told what.
+// Options holds the settings and callbacks of a Log.
 type Options struct {
 	FS           host.FS
-	Keys         *atrest.Keys // nil: nothing is encrypted
+	Keys         *atrest.Keys // nil disables encryption
 	Dir          string
-	SegmentBytes int    // bytes of a file: see SegmentBytes
-	LastIndex    uint64 // the last entry, as Checked.Last gives it
-	SingleNode   bool   // entries are not read again soon: there is nobody to send them to
+	SegmentBytes int    // segment file size; see the function SegmentBytes
+	LastIndex    uint64 // the result of CheckResult.Last
+	SingleNode   bool   // disables the entry cache, because there are no followers to replicate to
 	Retrier      *fulldisk.Retrier
 	Logger       hclog.Logger
 
-	// FatalError is why the node writes nothing any more; nil: it does. Fail is told of an error
-	// after which nobody knows what the disk holds.
+	// FatalError returns the error that has stopped the node from writing, or nil. Fail is called with an error
+	// that leaves the contents of the disk unknown.
 	FatalError func() error
 	Fail       func(error)
 
-	// Compact sees to it that nobody needs the entries up to one, and cuts off as many of their
-	// files as may go (TruncateFront).
+	// Compact ensures that the entries up to last are no longer needed, and removes as many of their segments as
+	// possible with TruncateFront.
 	Compact func(last uint64) error
 
-	// OnStored is told how long it took to make so many entries durable.
+	// OnStored is called after each batch with the number of entries and the time it took to make them durable.
 	OnStored func(entries int, elapsed time.Duration)
 }
 
-// Log is the log on disk. An error while writing to it is never retried:
-// after a failed fsync nobody knows what the disk holds, so the node stops.
+// Log is the Raft log on disk. A write error is never retried: after a failed fsync the contents of the disk are
+// unknown, so the node stops.
 type Log struct {
 	*wal.WAL
 	opts Options
 
-	// Writing is under way while entries are made durable.
+	// Writing runs while entries are being written and synced.
 	Writing fulldisk.Stopwatch
 
-	// sem holds a token while the log is changed. raft-wal has a mutex for that; who
-	// waits for it in a simulation, while another waits for a slow disk, would stop
-	// the world.
-	sem chan struct{} // 1 deep
+	// sem serializes changes to the log. raft-wal has its own mutex, but in a simulation a goroutine that waits for
+	// a mutex while its holder waits for a slow disk would stop the simulated clock.
+	sem chan struct{} // capacity 1
 
 	segments *segmentFiler
 	meta     *metaFile
 	marker   *syncMarker
 	recent   entryCache
 
-	superseded atomic.Pointer[supersededTail] // nil: no snapshot has, or the log has gone on since
+	superseded atomic.Pointer[supersededTail] // non-nil only between MarkSuperseded and the next append
 }
 
 var _ raft.LogStore = (*Log)(nil)
 
-// Open opens a log that was checked and mended.
+// Open opens a log. The caller must have run Check and CheckResult.Repair.
 func Open(o Options) (*Log, error) {
 	l := &Log{opts: o, sem: make(chan struct{}, 1), meta: &metaFile{fs: o.FS, retrier: o.Retrier}}
 	var err error
@@ -83,25 +85,25 @@ func Open(o Options) (*Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the Raft log in %s: %w", o.Dir, errors.Join(err, l.marker.Close()))
 	}
-	if last, err := l.LastIndex(); err != nil || last != o.LastIndex { // what follows would be written over
+	if last, err := l.LastIndex(); err != nil || last != o.LastIndex { // later entries would be overwritten
 		return nil, errors.Join(fmt.Errorf("open the Raft log in %s: it ends with entry %d, but ended with entry %d when it was checked", o.Dir, last, o.LastIndex), err, l.Close())
 	}
 	return l, nil
 }
 
-// Close closes the files.
+// Close closes the segments and the sync marker.
 func (l *Log) Close() error { return errors.Join(l.WAL.Close(), l.marker.Close()) }
 
-// Run notes durably, every now and then, how far the log is synced, until stop is closed.
+// Run periodically flushes the sync marker to disk until stop is closed.
 func (l *Log) Run(stop <-chan struct{}) { l.marker.run(stop) }
 
-// CheckDir is an error once the files cannot be found where they were.
+// CheckDir returns an error if the log's directory was removed, moved or unmounted.
 func (l *Log) CheckDir() error { return l.marker.checkExists() }
 
 // StoreLog implements raft.LogStore.
 func (l *Log) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs implements raft.LogStore: durable when it returns.
+// StoreLogs implements raft.LogStore. The entries are durable when it returns.
 func (l *Log) StoreLogs(logs []*raft.Log) error {
 	if err := l.opts.FatalError(); err != nil {
 		return err
@@ -127,7 +129,8 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// store lets raft-wal see to the order of the entries and of the files, and keeps their data from it.
+// store appends entries through raft-wal, which enforces their order and rotates segments. raft-wal receives only
+// stubs, and the data reaches the writer through segmentFiler.pending.
 func (l *Log) store(logs []*raft.Log) error {
 	stubs := make([]*raft.Log, len(logs))
 	for i, e := range logs {
@@ -144,13 +147,13 @@ func (l *Log) withLock(fn func() error) error {
 	return fn()
 }
 
-// remove cuts entries off the log.
+// remove deletes the entries from first to last, inclusive.
 func (l *Log) remove(first, last uint64) error {
 	l.recent.reset()
 	return l.withLock(func() error { return l.WAL.DeleteRange(first, last) })
 }
 
-// TruncateFront removes all entries up to one, which is the last of its file.
+// TruncateFront removes all entries up to and including last, which is the last index of a segment.
 func (l *Log) TruncateFront(last uint64) error {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -159,18 +162,17 @@ func (l *Log) TruncateFront(last uint64) error {
 	return l.remove(first, last)
 }
 
-// SealedSegments gives the files that take no more entries, the oldest first, and how many there are
-// in all.
+// SealedSegments returns the sealed segments, oldest first, and the total number of segments.
 func (l *Log) SealedSegments() (sealed []types.SegmentInfo, total int) { return l.meta.sealed() }
 
-// Tail is the file that takes entries; false: the next one is being begun.
+// Tail returns the segment that receives new entries. It returns false while the next segment is being created.
 func (l *Log) Tail() (types.SegmentInfo, bool) { return l.meta.tail() }
 
-// RequestSeal lets that file end with the next entries, however empty it is.
+// RequestSeal causes the next write to seal the tail segment, even if it is not full.
 func (l *Log) RequestSeal() { l.segments.sealRequested.Store(true) }
 
-// DeleteRange implements raft.LogStore. From the front less may be cut than is asked
-// for: see Options.Cut.
+// DeleteRange implements raft.LogStore. At the front of the log it may remove fewer entries than requested; see
+// Options.Compact.
 func (l *Log) DeleteRange(first, last uint64) error {
 	logLast, err := l.LastIndex()
 	switch {
@@ -194,8 +196,8 @@ func (l *Log) DeleteRange(first, last uint64) error {
 	return err
 }
 
-// lastAfterTruncate is the last entry of a log that begins with one and is cut off from
-// another on; 0: it has none any more.
+// lastAfterTruncate returns the last index of a log that starts at logFirst, once the entries from first onward are
+// removed. It returns 0 if none remain.
 func lastAfterTruncate(logFirst, first uint64) uint64 {
 	if first <= logFirst {
 		return 0

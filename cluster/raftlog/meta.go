@@ -18,17 +18,18 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// metaFile is raft-wal's MetaStore: a small file that is replaced as a whole. It
-// changes when a segment is begun or ended, and at elections.
+// metaFile implements raft-wal's MetaStore with a small file that is replaced as a whole. The file changes when a
+// segment is created or sealed, and at elections.
 type metaFile struct {
 	fs      host.FS
-	retrier *fulldisk.Retrier // nil: nothing waits
+	retrier *fulldisk.Retrier // nil disables retries
 	name    string
 
-	mu   sync.Mutex // guards meta; held while the file is written, which nobody waits for but writers
+	mu   sync.Mutex // guards meta; held while the file is written, which delays only writers
 	meta walMeta
 }
 
+// walMeta is the content of the meta file: the segment list and Raft's stable store.
 type walMeta struct {
 	State  types.PersistentState `cbor:"1,keyasint"`
 	Stable map[string][]byte     `cbor:"2,keyasint,omitempty"`
@@ -41,9 +42,8 @@ const (
 	maxMetaFile  = 1 << 20
 )
 
-// Load implements types.MetaStore. Segments without their meta file would be
-// deleted by raft-wal as left-overs; that must not happen to a log whose meta
-// file was lost.
+// Load implements types.MetaStore. It fails if there are segments but no meta file, because raft-wal would delete
+// the segments as leftovers.
 func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -77,8 +77,7 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 	return meta.State, nil
 }
 
-// sealed gives the segments that are full, the oldest first, and how many there are
-// in all.
+// sealed returns the sealed segments, oldest first, and the total number of segments.
 func (m *metaFile) sealed() (sealed []types.SegmentInfo, total int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -107,15 +106,15 @@ func (m *metaFile) CommitState(s types.PersistentState) error {
 	return m.write()
 }
 
-// checksumTag stands before the CRC-32C at the end of the meta file.
+// checksumTag precedes the CRC-32C at the end of the meta file.
 const checksumTag = "crc:"
 
 func appendChecksum(data []byte) []byte {
 	return binary.BigEndian.AppendUint32(append(data, checksumTag...), crc32.Checksum(data, castagnoli))
 }
 
-// stripChecksum is data without its checksum. A file of the time before there was one
-// has none.
+// stripChecksum verifies and removes the checksum at the end of data. Data in the older format, which has no
+// checksum, is returned unchanged.
 func stripChecksum(data []byte) ([]byte, error) {
 	off := len(data) - len(checksumTag) - 4
 	if off < 0 || string(data[off:off+len(checksumTag)]) != checksumTag {

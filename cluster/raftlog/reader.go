@@ -21,29 +21,30 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Reader reads the entries of one segment, also while more are written. The last of its users closes it: raft-wal
-// closes what it cuts off when nobody uses its newest state any more, and a reader of an older one may still come.
+// Reader reads the entries of one segment, and may be used while entries are appended. It is reference-counted, and
+// the last reference closes the file. This is necessary because raft-wal closes a truncated segment as soon as its
+// newest state is unused, although a goroutine with an older state may still read it.
 type Reader struct {
 	info    types.SegmentInfo
 	file    vfs.File
 	durable atomic.Pointer[layout]
-	refs    atomic.Int64 // 0: the file is closed
-	closed  atomic.Bool  // the first user has gone
+	refs    atomic.Int64 // 0 once the file is closed
+	closed  atomic.Bool  // Close has released the initial reference
 	bufPool *sync.Pool   // of *[]byte
 }
 
 var _ types.SegmentReader = (*Reader)(nil)
 
-// layout is what stands in a segment at one time. It is never changed.
+// layout is an immutable description of a segment's contents at one point in time.
 type layout struct {
-	cipher      *segmentCipher // nil: nothing was written
-	last        uint64         // entry; 0: there is none
-	end         int64          // of the last batch
-	indexOffset int64          // where the places of the entries stand in the file; 0: it is not full, and
-	offsets     []uint32       // these are the places
+	cipher      *segmentCipher // nil if the segment is empty
+	last        uint64         // last index; 0 if the segment is empty
+	end         int64          // end offset of the last batch
+	indexOffset int64          // file offset of the segment index; 0 until the segment is sealed
+	offsets     []uint32       // entry offsets, used while indexOffset is 0
 }
 
-// initialReadBytes is read of an entry whose length is not known yet.
+// initialReadBytes is the size of the first read of an entry, whose length is not yet known.
 const initialReadBytes = 4 << 10
 
 func newReader(file vfs.File, info types.SegmentInfo, l layout, bufPool *sync.Pool) *Reader {
@@ -53,7 +54,7 @@ func newReader(file vfs.File, info types.SegmentInfo, l layout, bufPool *sync.Po
 	return r
 }
 
-// OpenRetained opens a full file of the log that was kept in another folder.
+// OpenRetained opens a sealed segment that was retained in dir, outside the log's directory.
 func OpenRetained(fsys host.FS, keys *atrest.Keys, dir string, info types.SegmentInfo) (*Reader, error) {
 	return openSealed(fsys, keys, dir, info, new(sync.Pool))
 }
@@ -75,7 +76,7 @@ func openSealed(fsys host.FS, keys *atrest.Keys, dir string, info types.SegmentI
 	return newReader(f, info, l, bufPool), nil
 }
 
-// readHeader gives zeros for what a file does not have of it.
+// readHeader reads a segment header. If the file is too short, the missing bytes are zero.
 func readHeader(f io.ReaderAt) (header [segmentHeaderLen]byte, err error) {
 	if _, err = f.ReadAt(header[:], 0); err == io.EOF {
 		err = nil
@@ -104,7 +105,7 @@ func (r *Reader) GetLog(index uint64) (*types.PooledBuffer, error) {
 	return &types.PooledBuffer{Bs: entry, CloseFn: func() { r.bufPool.Put(b) }}, nil
 }
 
-// read reads an entry into memory, which it enlarges.
+// read reads and decrypts an entry into *buf, which it grows as needed.
 func (r *Reader) read(l *layout, index uint64, buf *[]byte) ([]byte, error) {
 	off, err := r.entryOffset(l, index-r.info.BaseIndex)
 	if err != nil {
@@ -130,7 +131,7 @@ func (r *Reader) read(l *layout, index uint64, buf *[]byte) ([]byte, error) {
 	return l.cipher.decrypt(b[frameHeaderLen:end])
 }
 
-// entryOffset is where the frame of an entry begins; the first is number 0.
+// entryOffset returns the file offset of an entry's frame. The segment's first entry has ordinal 0.
 func (r *Reader) entryOffset(l *layout, ordinal uint64) (int64, error) {
 	if l.indexOffset == 0 && ordinal < uint64(len(l.offsets)) {
 		return int64(l.offsets[ordinal]), nil
@@ -147,7 +148,7 @@ func readFull(f io.ReaderAt, p []byte, off int64) error {
 	return nil
 }
 
-// Entry reads an entry.
+// Entry reads and decodes the entry at index.
 func (r *Reader) Entry(index uint64, dst *raft.Log) error {
 	raw, err := r.GetLog(index)
 	if err != nil {
@@ -157,7 +158,7 @@ func (r *Reader) Entry(index uint64, dst *raft.Log) error {
 	return new(wal.BinaryCodec).Decode(raw.Bs, dst)
 }
 
-// Acquire makes the caller a user; false: there are none any more.
+// Acquire adds a reference. It returns false if the file is already closed.
 func (r *Reader) Acquire() bool {
 	for {
 		n := r.refs.Load()
@@ -170,7 +171,7 @@ func (r *Reader) Acquire() bool {
 	}
 }
 
-// Release ends that.
+// Release drops a reference, and closes the file if it was the last.
 func (r *Reader) Release() error {
 	if r.refs.Add(-1) > 0 {
 		return nil
@@ -178,7 +179,7 @@ func (r *Reader) Release() error {
 	return r.file.Close()
 }
 
-// Close is Release for whoever has opened it, however often he says so.
+// Close releases the reference that was created when the Reader was opened. Further calls do nothing.
 func (r *Reader) Close() error {
 	if r.closed.Swap(true) {
 		return nil

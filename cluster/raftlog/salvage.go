@@ -32,10 +32,11 @@ type Salvager struct {
 
 	fs       host.FS
 	keys     *atrest.Keys
-	segments []segmentFile // by first entry
+	segments []segmentFile // sorted by first index
 	scanned  []*segmentCheck
 }
 
+// segmentFile identifies a segment and the directory that contains it.
 type segmentFile struct {
 	dir  string
 	info types.SegmentInfo
@@ -98,7 +99,7 @@ func (s *Salvager) scan(f segmentFile) *segmentCheck {
 		return s.scanned[i]
 	}
 	c := checkSegment(s.fs, s.keys, f.dir, f.info, 0, true)
-	if c.cipher == nil && c.failure == "" && len(c.unverified) > 0 { // it has no good batch
+	if c.cipher == nil && c.failure == "" && len(c.unverified) > 0 { // the segment has no valid batch
 		if file, err := s.fs.Open(name); err == nil {
 			if header, err := readHeader(file); err == nil {
 				c.cipher, _ = cipherFromHeader(s.keys, header, f.info)

@@ -19,40 +19,40 @@ import (
 )
 
 const (
-	// MaxSegmentBytes is the most bytes that one has, but for the last write to it.
+	// MaxSegmentBytes is the largest segment size limit. The last write to a segment may exceed the limit.
 	MaxSegmentBytes = 64 << 20
 
-	minSegmentBytes = 64 << 10 // of a log that is kept very short, as in tests
+	minSegmentBytes = 64 << 10 // for very short logs, as in tests
 )
 
-// SegmentBytes is how large the files are of a log of which so much is kept, and that is cut
-// whenever so much has come: each takes a file descriptor and a part of the meta file.
+// SegmentBytes returns the segment size for a log that keeps retain bytes and is compacted after every compactEvery
+// bytes. The size grows with both, because each segment costs a file descriptor and space in the meta file.
 func SegmentBytes(retain, compactEvery int64) int {
 	return int(max(minSegmentBytes, min(max(retain/8, compactEvery/64), MaxSegmentBytes)))
 }
 
-// segmentFiler are the files of the log. raft-wal decides which there are, and what is in them is written and read
-// here: its own writer copies each entry twice, and cannot encrypt.
+// segmentFiler creates, opens and deletes segment files for raft-wal, which decides which segments exist. It
+// supplies this package's reader and writer, because raft-wal's writer copies each entry twice and cannot encrypt.
 type segmentFiler struct {
-	*segment.Filer // lists and removes them
+	*segment.Filer // lists and deletes segments
 	files          walFS
 	dir            string
 	keys           *atrest.Keys
-	sealRequested  atomic.Bool // see Log.EndTail
-	readPool       sync.Pool   // memory of readers
+	sealRequested  atomic.Bool // see Log.RequestSeal
+	readPool       sync.Pool   // read buffers
 
-	// Of whoever has the log's turn.
-	pending  []*raft.Log // the entries that raft-wal is given without their data, which it would copy
-	writeBuf []byte      // of pen; nil until something is written
+	// pending and writeBuf are guarded by Log.sem.
+	pending  []*raft.Log // the entries being stored; raft-wal gets stubs, because it would copy the data
+	writeBuf []byte      // batchWriter's buffer; nil until the first write
 
-	mu   sync.Mutex // guards used
+	mu   sync.Mutex // guards byID
 	byID map[uint64]*segmentState
 }
 
-// segmentState is a file that is on the disk.
+// segmentState tracks the data key and reader of a segment that exists on disk.
 type segmentState struct {
-	keyID  uint32 // of its data, or of those that are about to be written
-	empty  bool   // none are
+	keyID  uint32 // key of the data that has been or is about to be written
+	empty  bool   // no write has started
 	reader *Reader
 }
 
@@ -81,7 +81,7 @@ func (s *segmentFiler) Create(info types.SegmentInfo) (types.SegmentWriter, erro
 	return s.newWriter(info, out, layout{})
 }
 
-// RecoverTail implements types.SegmentFiler, for a segment that was checked and mended.
+// RecoverTail implements types.SegmentFiler. The segment must have been checked and repaired.
 func (s *segmentFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
 	out, err := s.files.OpenWriter(s.dir, segment.FileName(info))
 	if err != nil {
@@ -94,7 +94,8 @@ func (s *segmentFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter,
 	return s.newWriter(info, out, l)
 }
 
-// scanTail finds the entries of a segment that is not full. Behind the last batch there are zeros: see Mend.
+// scanTail finds the entries of an unsealed segment. It relies on CheckResult.Repair having zeroed everything after
+// the last batch.
 func (s *segmentFiler) scanTail(file io.ReaderAt, info types.SegmentInfo) (l layout, err error) {
 	f := &readWindow{f: file, buf: make([]byte, scanBufferBytes)}
 	var offsets []uint32
@@ -124,7 +125,8 @@ func (s *segmentFiler) scanTail(file io.ReaderAt, info types.SegmentInfo) (l lay
 	return l, err
 }
 
-// newWriter gives the file that is written to a reader, which stays when it is full.
+// newWriter returns a writer for the tail segment. It opens the file again for a Reader, which remains open after
+// the segment is sealed.
 func (s *segmentFiler) newWriter(info types.SegmentInfo, out types.WritableFile, l layout) (types.SegmentWriter, error) {
 	var f vfs.File
 	err := s.files.Retry("the next Raft log segment", func() (err error) {
@@ -143,7 +145,7 @@ func (s *segmentFiler) newWriter(info types.SegmentInfo, out types.WritableFile,
 func (s *segmentFiler) Delete(base, id uint64) error {
 	err := s.Filer.Delete(base, id)
 	if _, serr := s.files.fs.Stat(path.Join(s.dir, segment.FileName(types.SegmentInfo{BaseIndex: base, ID: id}))); err != nil && serr == nil {
-		return err // it stays until the next start, and so does its key
+		return err // the file remains until the next start, so its key is still in use
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,8 +163,8 @@ func (s *segmentFiler) track(r *Reader) {
 	s.byID[r.info.ID] = seg
 }
 
-// newCipher chooses the key of a segment that gets its first entries. Whoever makes another key the current one and
-// then asks which are in use hears of it.
+// newCipher selects the current data key for a segment's first write. It records the key under s.mu, so a caller
+// that rotates the key and then lists the keys in use cannot miss it.
 func (s *segmentFiler) newCipher(info types.SegmentInfo) (*segmentCipher, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -171,7 +173,7 @@ func (s *segmentFiler) newCipher(info types.SegmentInfo) (*segmentCipher, error)
 	return newSegmentCipher(s.keys, seg.keyID, info)
 }
 
-// newBatchWriter begins a batch at a place.
+// newBatchWriter starts a batch at file offset off.
 func (s *segmentFiler) newBatchWriter(out io.WriterAt, off int64) batchWriter {
 	if s.writeBuf == nil {
 		s.writeBuf = host.AlignedBuffer(int(min(writeBufferBytes, 2*s.files.segmentBytes)))
@@ -180,7 +182,8 @@ func (s *segmentFiler) newBatchWriter(out io.WriterAt, off int64) batchWriter {
 	return batchWriter{out: out, random: s.keys.FillRandom, buf: s.writeBuf, base: off - int64(skip), start: skip, end: skip, crcEnd: skip, batchStart: off}
 }
 
-// SegmentKey is the number of the data key of a segment; 0: it is in clear. false: nothing is written in it, or it is gone.
+// SegmentKey returns the ID of a segment's data key, or 0 if the segment is unencrypted. ok is false if the segment
+// is empty or has been deleted.
 func (l *Log) SegmentKey(info types.SegmentInfo) (key uint32, ok bool) {
 	l.segments.mu.Lock()
 	defer l.segments.mu.Unlock()
@@ -190,7 +193,8 @@ func (l *Log) SegmentKey(info types.SegmentInfo) (key uint32, ok bool) {
 	return 0, false
 }
 
-// BytesByKey gives the bytes of all segments by the number of their data key, one at least for each that is in use.
+// BytesByKey returns the total size of the segments for each data key ID. Every key in use has a size of at least
+// 1.
 func (l *Log) BytesByKey() map[uint32]int64 {
 	l.segments.mu.Lock()
 	defer l.segments.mu.Unlock()

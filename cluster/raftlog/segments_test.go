@@ -31,7 +31,8 @@ func newKeys(seed uint64) *atrest.Keys {
 	return k
 }
 
-// randomBatches are batches of entries of all sizes that follow one: empty ones, and some that are more than a pen holds.
+// randomBatches returns batches of entries that follow the index after. Entry sizes range from zero to more than
+// the write buffer.
 func randomBatches(rng *rand.Rand, after uint64, batches int) (all [][]*raft.Log) {
 	random := rand.NewChaCha8([32]byte{byte(rng.Uint32())})
 	for range batches {
@@ -68,7 +69,7 @@ func wantEntries(t *testing.T, reader string, get func(uint64, *raft.Log) error,
 	}
 }
 
-// Builds before this one have raft-wal write and read the files, so a node goes there and back on the same log.
+// Older builds use raft-wal's own reader and writer, so an unencrypted log must survive upgrades and downgrades.
 func TestALogInClearIsWrittenAndReadInTurnWithRaftWal(t *testing.T) {
 	tier.LongUnderRace(t)
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -118,7 +119,7 @@ func TestALargeBatchEndsWithABlockOfTheDisk(t *testing.T) {
 	}
 }
 
-// Encryption is switched on, and its key is exchanged; the node dies after each.
+// Encryption is enabled and then the key is rotated, with a crash after each step.
 func TestEachSegmentHasOneKeyAndAllAreRead(t *testing.T) {
 	tier.LongUnderRace(t)
 	rng := rand.New(rand.NewPCG(2, 2))
@@ -141,7 +142,7 @@ func TestEachSegmentHasOneKeyAndAllAreRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantEntries(t, "verify", checked.GetLog, all)
-		for _, e := range slices.Concat(next[1:]...) { // the first batch ends the segment with the key before
+		for _, e := range slices.Concat(next[1:]...) { // the first batch seals the segment that uses the previous key
 			found := func(name string) bool { return bytes.Contains(f.read(name), e.Data[:32]) }
 			if len(e.Data) >= 32 && slices.ContainsFunc(f.segments(), found) != (key == 0) {
 				t.Fatalf("key %d, entry %d: in clear where it should not be, or not where it should", key, e.Index)
@@ -159,7 +160,7 @@ func TestEachSegmentHasOneKeyAndAllAreRead(t *testing.T) {
 	}
 }
 
-// With another key all would be read as noise, and sent to other nodes.
+// With the wrong key, entries would decrypt to garbage and be replicated to other nodes.
 func TestALogIsNotOpenedWithoutItsKey(t *testing.T) {
 	f := newFixtureWith(t, newKeys(1), 32<<10)
 	f.fill(rand.New(rand.NewPCG(1, 1)))
@@ -172,7 +173,7 @@ func TestALogIsNotOpenedWithoutItsKey(t *testing.T) {
 	}
 }
 
-// An end that was torn is written again at the same place: two texts under one key stream would give each other away.
+// A torn tail is rewritten at the same offset. Reusing the key stream there would leak both plaintexts.
 func TestTheSameEntryAtTheSamePlaceIsEncryptedAnew(t *testing.T) {
 	f := newFixtureWith(t, newKeys(1), 32<<10)
 	f.add(1)
@@ -222,8 +223,7 @@ func TestSegmentsAreReadWhileTheyFill(t *testing.T) {
 	readers.Wait()
 }
 
-// raft-wal may close a segment that somebody reads, and give one that is closed to
-// somebody who is about to read.
+// raft-wal may close a segment during a read, and may hand a closed segment to a new reader.
 func TestASegmentIsClosedByItsLastReader(t *testing.T) {
 	file := &closeCounter{}
 	r := newReader(file, types.SegmentInfo{}, layout{}, nil)
@@ -246,7 +246,7 @@ type closeCounter struct {
 
 func (c *closeCounter) Close() error { c.closes++; return nil }
 
-// Whatever a disk gives back for an entry, raft-wal's decoder does not trip over what it is handed.
+// FuzzEntry checks that no stored bytes that decrypt accepts can crash raft-wal's decoder.
 func FuzzEntry(f *testing.F) {
 	var b bytes.Buffer
 	new(wal.BinaryCodec).Encode(&raft.Log{Index: 300, Data: []byte("text"), Extensions: make([]byte, 20)}, &b)

@@ -6,13 +6,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// StableStore keeps raft's term and vote beside the log. raft panics where a term cannot be saved,
-// which would end the process in the middle of its orderly stop: a node whose log
-// could not be written loses its lead, and stands for election again at once.
+// StableStore stores Raft's term and vote in the log's meta file.
 //
-// So a failure is told to the node, which must stop, and raft goes on. That is
-// safe: a vote that cannot be saved is still not given, and a failed node adds
-// nothing to its log, nor does one that has given up waiting for room.
+// Raft panics if it cannot save a term. That would kill the process during an orderly shutdown, because a node that
+// cannot write its log loses leadership and immediately starts an election. SetUint64 therefore reports a failure
+// to the node, which must stop, and returns success to Raft. This is safe: a vote that cannot be saved is still not
+// granted, and a node appends nothing to its log once it has failed or has given up waiting for disk space.
 type StableStore struct{ *Log }
 
 var _ raft.StableStore = StableStore{}

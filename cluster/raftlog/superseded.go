@@ -2,16 +2,14 @@ package raftlog
 
 import "github.com/hashicorp/raft"
 
-// supersededTail is the end of a log that a snapshot has overtaken, and that raft still
-// believes to be there (v1.8.0 keeps the index of the last entry in memory, and
-// installSnapshot does not change it). The leader sends what follows the snapshot, and
-// raft would look for the entry before it, and for those of the old end, and refuse.
-// So it is told of the snapshot's entry, and of others that are to be cut off.
+// supersededTail describes log entries that were discarded for an installed snapshot but that Raft still assumes to
+// exist. (Raft v1.8.0 caches the last index, and installSnapshot does not update it.) When the leader sends the
+// entries after the snapshot, Raft would fail to read the preceding entry and the old tail, and reject them. GetLog
+// therefore synthesizes the snapshot's last entry, and placeholders up to last that Raft will truncate.
 type supersededTail struct{ index, term, last uint64 }
 
-// MarkSuperseded is called before raft removes the log, for it has taken a snapshot up to an entry. A
-// second one may come before the log goes on: raft still believes in the end that the first has
-// overtaken.
+// MarkSuperseded must be called before Raft deletes the log after installing a snapshot that ends at index. If a
+// second snapshot arrives before the next append, the earlier last index is kept, because Raft still has it cached.
 func (l *Log) MarkSuperseded(index, term uint64) error {
 	last, err := l.LastIndex()
 	if err != nil {
@@ -37,7 +35,7 @@ func (l *Log) GetLog(index uint64, dst *raft.Log) error {
 		}
 		return l.WAL.GetLog(index, dst)
 	}
-	*dst = raft.Log{Index: index, Type: raft.LogNoop} // of no term that there is
+	*dst = raft.Log{Index: index, Type: raft.LogNoop} // term 0 conflicts with every real entry
 	if index == s.index {
 		dst.Term = s.term
 	}

@@ -16,22 +16,20 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The mark says which entry of the log was synced last. The log alone cannot: a
-// last batch whose checksum is wrong may be one that the power did not let be
-// completed, of which nobody was told, or one that was acknowledged and damaged
-// since. Also a newest segment that is gone looks like one that was never begun.
+// The sync marker file records the last log index that was synced. The log alone cannot show this. A last batch
+// with a wrong checksum may be a torn write that was never acknowledged, or an acknowledged batch that was damaged
+// later. Likewise, a lost newest segment is indistinguishable from a segment that was never created.
 //
-// It is written after each sync of the log, so it stands in the kernel's memory
-// when the process dies and is exact then. It is synced markerSyncInterval later, so a power
-// cut costs what was synced in that time; only where the disk also damages the end
-// of the log in that same moment is the mark too late to tell.
+// The marker is written after each sync of the log, so after a process crash it is in the page cache and exact. It
+// is synced markerSyncInterval later, so after a power failure it may lag by that interval. This hides damage only
+// if the end of the log is corrupted at the same moment. A marker record is:
 //
-//	8 bytes  number of this writing, big-endian
-//	8 bytes  the entry
-//	4 bytes  CRC-32C of the 16 bytes before
+//	8 bytes  sequence number of the write, big-endian
+//	8 bytes  log index
+//	4 bytes  CRC-32C of the preceding 16 bytes
 //
-// The file has several places for that, each in a sector and a page of its own.
-// While one is synced another is written, and a third is durable.
+// The file has three slots for records, each in its own sector and page. While one slot is being synced, another is
+// written and the third is durable.
 const (
 	markerName         = "synced"
 	markerSlots        = 3
@@ -40,22 +38,22 @@ const (
 	markerSyncInterval = time.Second
 )
 
-// syncMarker is the open file.
+// syncMarker writes the sync marker file.
 type syncMarker struct {
 	fs   host.FS
 	name string
 	f    vfs.File
-	wake chan struct{} // 1 deep: something was written
+	wake chan struct{} // capacity 1; signals an unsynced write
 	fail func(error)
 
-	mu    sync.Mutex // guards the rest, and writing, which nobody else waits for
+	mu    sync.Mutex // guards the fields below and serializes writes; only writers wait for it
 	seq   uint64
 	slot  int64
 	index uint64
 }
 
-// readMarker gives the last entry that is known to have been synced; 0 if it is not
-// known. wrong says what is wrong with the file.
+// readMarker returns the last index known to have been synced, or 0 if it is unknown. problem is set if the marker
+// file is missing or damaged.
 func readMarker(fsys host.FS, dir string) (index uint64, problem string, err error) {
 	name := path.Join(dir, markerName)
 	data, err := host.ReadFile(fsys, name, markerSlots*markerStride)
@@ -72,7 +70,7 @@ func readMarker(fsys host.FS, dir string) (index uint64, problem string, err err
 	return index, "", nil
 }
 
-// latestMarker gives what was written last, and in how many places something stands.
+// latestMarker returns the newest record in a marker file and the number of valid slots.
 func latestMarker(data []byte) (seq, index uint64, validSlots int) {
 	for off := 0; off+markerLen <= len(data); off += markerStride {
 		b := data[off : off+markerLen]
@@ -87,7 +85,8 @@ func latestMarker(data []byte) (seq, index uint64, validSlots int) {
 	return seq, index, validSlots
 }
 
-// openMarker opens the file for writing, and makes it anew where it says nothing.
+// openMarker opens the marker file for writing. It recreates the file if it is missing or invalid, or does not
+// record index.
 func openMarker(fsys host.FS, dir string, index uint64, fail func(error)) (*syncMarker, error) {
 	name := path.Join(dir, markerName)
 	m := &syncMarker{fs: fsys, name: name, wake: make(chan struct{}, 1), fail: fail}
@@ -106,7 +105,7 @@ func openMarker(fsys host.FS, dir string, index uint64, fail func(error)) (*sync
 		}
 	}
 	m.index = index
-	for slot := range int64(markerSlots) { // not over the one that counts
+	for slot := range int64(markerSlots) { // do not overwrite the newest record
 		if binary.BigEndian.Uint64(data[slot*markerStride:]) == m.seq {
 			m.slot = (slot + 1) % markerSlots
 		}
@@ -121,7 +120,7 @@ func encodeMarker(seq, index uint64) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// record writes down that the log is synced up to an entry.
+// record writes, without syncing the marker, that the log is synced up to index.
 func (m *syncMarker) record(index uint64) {
 	m.mu.Lock()
 	m.seq++
@@ -137,7 +136,7 @@ func (m *syncMarker) record(index uint64) {
 	}
 }
 
-// rewind is for a log whose end is about to be cut off: durable when it returns.
+// rewind durably lowers the marker to index. It must be called before the log's tail is truncated.
 func (m *syncMarker) rewind(index uint64) error {
 	m.mu.Lock()
 	prev := m.index
@@ -149,7 +148,7 @@ func (m *syncMarker) rewind(index uint64) error {
 	return m.f.SyncData()
 }
 
-// run makes what was noted durable every now and then until stop is closed.
+// run syncs the marker markerSyncInterval after a write, until stop is closed.
 func (m *syncMarker) run(stop <-chan struct{}) {
 	for {
 		select {
@@ -174,9 +173,8 @@ func (m *syncMarker) run(stop <-chan struct{}) {
 	}
 }
 
-// checkExists is an error once the file cannot be found by its name. Files that were removed
-// or moved away take writes and fsyncs as before, and what was acknowledged with
-// them would be lost at the next start without a word.
+// checkExists returns an error if the marker file's path no longer exists. Writes and fsyncs still succeed on open
+// files that were removed or moved, so acknowledged entries would be silently lost at the next start.
 func (m *syncMarker) checkExists() error {
 	if _, err := m.fs.Stat(m.name); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s no longer exists: the data directory was removed, moved or unmounted while the node was running; restore it before the next start", m.name)

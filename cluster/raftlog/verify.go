@@ -18,8 +18,8 @@ var errChecksum = errors.New("its batch does not match its checksum")
 // raft.ErrLogNotFound if that entry has left the log.
 func (l *Log) Verify(first, last uint64) (bad uint64, err error) {
 	var checked *Reader
-	var verifiedTo uint64 // the last entry of the batch that was checked in it
-	var file *readWindow  // of that segment
+	var verifiedTo uint64 // last index of the batch most recently verified in checked
+	var file *readWindow  // buffers the file of checked
 	for index := first; index <= last && !l.recent.get(index, new(raft.Log)); index++ {
 		r := l.segments.readerOf(index)
 		if r != nil && r == checked && index <= verifiedTo {

@@ -13,16 +13,15 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Suffix ends the names of the files.
+// Suffix is the file name extension of segments.
 const Suffix = ".wal"
 
 const writeCategory = vfs.WriteCategoryUnspecified
 
-// walFS lets raft-wal write through host.FS, so that a simulation can take its
-// disk away.
+// walFS adapts host.FS to raft-wal's file system interface, so that simulations can inject disk failures.
 type walFS struct {
 	fs           host.FS
-	segmentBytes int64 // bytes
+	segmentBytes int64
 	*fulldisk.Retrier
 }
 
@@ -35,8 +34,8 @@ func (w walFS) ListDir(dir string) ([]string, error) {
 	return names, err
 }
 
-// Create implements types.VFS: the file's name is durable when it returns.
-// raft-wal does not come back to a segment that could not be begun, so it waits.
+// Create implements types.VFS. The directory entry is durable when it returns. It waits and retries if resources
+// are exhausted, because raft-wal never retries a failed segment creation.
 func (w walFS) Create(dir, name string, size uint64) (f types.WritableFile, err error) {
 	err = w.Retry("the next Raft log segment", func() error {
 		f, err = w.create(dir, name, size)
@@ -54,7 +53,7 @@ func (w walFS) create(dir, name string, size uint64) (types.WritableFile, error)
 	if err != nil {
 		return nil, err
 	}
-	// Room that is taken now cannot be missing when mail must be written.
+	// Preallocate now, so that the space is available when mail must be written.
 	err = fulldisk.Preallocate(f, 0, int64(size), true)
 	if err == nil {
 		err = errors.Join(f.Sync(), host.SyncDir(w.fs, dir))
@@ -66,7 +65,7 @@ func (w walFS) create(dir, name string, size uint64) (types.WritableFile, error)
 	} else {
 		err = derr
 	}
-	// It may have taken what room there was, and is begun again from nothing.
+	// The partial file may have used up the free space, and a retry starts from scratch.
 	return nil, errors.Join(err, w.fs.Remove(fullPath))
 }
 
@@ -83,7 +82,7 @@ func (w walFS) OpenReader(dir, name string) (types.ReadableFile, error) {
 	return w.fs.Open(path.Join(dir, name))
 }
 
-// OpenWriter implements types.VFS. OpenReadWrite would make a missing file.
+// OpenWriter implements types.VFS. It checks that the file exists, because OpenReadWrite would create it.
 func (w walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	fullPath := path.Join(dir, name)
 	if _, err := w.fs.Stat(fullPath); err != nil {
@@ -93,15 +92,15 @@ func (w walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A crash may have come before the segment had its room.
+	// A crash may have interrupted the preallocation.
 	if err := fulldisk.Preallocate(f, 0, w.segmentBytes, true); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return w.openDirect(fullPath, f, w.segmentBytes)
 }
 
-// openDirect makes a segment that is written to go past the kernel's cache, where much is
-// written at once. The last write to a segment may need more room than was taken for it.
+// openDirect wraps a writable segment so that large writes bypass the page cache. The result preallocates more
+// space on demand, because the last write to a segment may extend past allocated.
 func (w walFS) openDirect(name string, f vfs.File, allocated int64) (types.WritableFile, error) {
 	second, err := w.fs.OpenReadWrite(name, writeCategory)
 	if err != nil {
@@ -113,8 +112,8 @@ func (w walFS) openDirect(name string, f vfs.File, allocated int64) (types.Writa
 	return walFile{&fulldisk.PreallocFile{File: f, Retrier: w.Retrier, Label: "the Raft log", Allocated: allocated}}, nil
 }
 
-// walFile writes a segment. Its room is taken before; syncing data brings along the length,
-// and that is all there is to it.
+// walFile is a writable segment file. Sync only syncs data: the space is preallocated, and the only other metadata
+// that matters is the file size, which a data sync includes.
 type walFile struct{ *fulldisk.PreallocFile }
 
 func (f walFile) Sync() error { return f.File.SyncData() }

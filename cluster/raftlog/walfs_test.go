@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fdLimitFS has no descriptor for the second opening of a new segment, once.
+// fdLimitFS fails the second OpenReadWrite call with EMFILE.
 type fdLimitFS struct {
 	host.FS
 	opened int
@@ -24,7 +24,7 @@ func (f *fdLimitFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs
 	return f.FS.OpenReadWrite(name, c, o...)
 }
 
-// What waits for room or a descriptor begins the segment again from nothing.
+// A retry after running out of disk space or file descriptors must be able to create the segment from scratch.
 func TestASegmentThatCouldNotBeBegunCanBeBegunAgain(t *testing.T) {
 	disk := vfs.NewMem()
 	if err := disk.MkdirAll("log", 0o700); err != nil {
@@ -43,7 +43,7 @@ func TestASegmentThatCouldNotBeBegunCanBeBegunAgain(t *testing.T) {
 	}
 }
 
-// noPreallocFS cannot set room aside, and has no more while it is full.
+// noPreallocFS does not support preallocation, and fails writes with ENOSPC while full is set.
 type noPreallocFS struct {
 	host.FS
 	full bool
@@ -78,7 +78,7 @@ func TestSegmentIsZeroFilledWithoutPreallocation(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.Close()
-	disk.full = true // what it has it keeps
+	disk.full = true // reopening must need no new space and keep the contents
 	g, err := walFS{fs: disk, segmentBytes: 3<<20 + 17}.OpenWriter("", "1"+Suffix)
 	if err != nil {
 		t.Fatal(err)

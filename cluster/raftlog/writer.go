@@ -16,16 +16,16 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// tailWriter is the segment that is written to, and after that a reader of it. Only one goroutine writes.
+// tailWriter appends to the newest segment, and serves as its reader after it is sealed. Only one goroutine writes.
 type tailWriter struct {
 	*Reader
 	filer *segmentFiler
-	out   types.WritableFile // nil: it is full
+	out   types.WritableFile // nil once the segment is sealed
 }
 
 var _ types.SegmentWriter = (*tailWriter)(nil)
 
-// Append implements types.SegmentWriter. The entries have no data: see segments.storing.
+// Append implements types.SegmentWriter. The stubs carry no data; the entries are in segmentFiler.pending.
 func (t *tailWriter) Append(stubs []types.LogEntry) error {
 	logs := t.filer.pending
 	if len(logs) != len(stubs) || logs[0].Index != stubs[0].Index {
@@ -37,8 +37,7 @@ func (t *tailWriter) Append(stubs []types.LogEntry) error {
 	return t.write(logs, t.filer.sealRequested.Swap(false))
 }
 
-// ForceSeal implements types.SegmentWriter: the end of the log is cut off, in the middle
-// of this segment.
+// ForceSeal implements types.SegmentWriter. It is called when the log's tail is truncated within this segment.
 func (t *tailWriter) ForceSeal() (index uint64, err error) {
 	if t.out != nil {
 		err = t.write(nil, true)
@@ -46,7 +45,8 @@ func (t *tailWriter) ForceSeal() (index uint64, err error) {
 	return uint64(t.durable.Load().indexOffset), err
 }
 
-// write makes a batch durable. With last, or when the segment is full or has an old key, it ends there.
+// write writes and syncs one batch. It seals the segment if seal is set, the segment is full, or its key is no
+// longer current.
 func (t *tailWriter) write(logs []*raft.Log, seal bool) error {
 	if t.out == nil {
 		return types.ErrSealed
@@ -61,7 +61,7 @@ func (t *tailWriter) write(logs []*raft.Log, seal bool) error {
 		w.write(l.cipher.header)
 	}
 	for i, e := range logs {
-		l.offsets, l.last = append(l.offsets, uint32(w.offset())), e.Index // no reader looks behind those that it was given
+		l.offsets, l.last = append(l.offsets, uint32(w.offset())), e.Index // safe: readers never index past the length of their own slice
 		w.writeEntry(e, l.cipher, i == len(logs)-1)
 	}
 	indexBytes := frameHeaderLen + paddedLen(int64(len(l.offsets))*offsetLen)
@@ -100,33 +100,33 @@ func (t *tailWriter) Sealed() (bool, uint64, error) {
 // LastIndex implements types.SegmentWriter.
 func (t *tailWriter) LastIndex() uint64 { return t.durable.Load().last }
 
-// Close implements types.SegmentWriter. raft-wal calls it when nobody appends.
+// Close implements types.SegmentWriter. raft-wal never calls it during an append.
 func (t *tailWriter) Close() error { return errors.Join(t.closeOutput(), t.Reader.Close()) }
 
-// writeBufferBytes are written at once, at most.
+// writeBufferBytes is the maximum size of one write to a segment.
 const writeBufferBytes = 2 << 20
 
-// batchWriter writes one batch. Data are copied once, or encrypted instead, into memory that lies on the blocks as the
-// file does: from there the disk can take them.
+// batchWriter writes one batch. It copies or encrypts the data once, into a buffer with the same block alignment as
+// the file, so that the buffer can be written with direct I/O.
 type batchWriter struct {
 	out        io.WriterAt
 	random     func([]byte)
-	buf        []byte // aligned
-	base       int64  // where in the file that begins
-	start      int    // memory[from:to] is to be written
+	buf        []byte // block-aligned
+	base       int64  // file offset of buf[0]
+	start      int    // buf[start:end] has yet to be written
 	end        int
-	batchStart int64 // where the batch does
+	batchStart int64 // file offset of the batch
 	crc        uint32
-	crcEnd     int // memory[summed:to] is not in sum yet
+	crcEnd     int // buf[crcEnd:end] is not yet included in crc
 	err        error
 }
 
-// offset is the place in the file of the next byte.
+// offset returns the file offset of the next byte.
 func (w *batchWriter) offset() int64 { return w.base + int64(w.end) }
 
 func (w *batchWriter) write(p []byte) { w.writeEncrypted(p, nil) }
 
-// writeEncrypted is put, through a stream if there is one.
+// writeEncrypted appends p to the batch, encrypting it if stream is not nil.
 func (w *batchWriter) writeEncrypted(p []byte, stream cipher.Stream) {
 	for len(p) > 0 {
 		if w.end == len(w.buf) {
@@ -143,12 +143,12 @@ func (w *batchWriter) writeEncrypted(p []byte, stream cipher.Stream) {
 	}
 }
 
-// writeZeros puts less than a block of them.
+// writeZeros appends n zero bytes. n must be less than the block size.
 func (w *batchWriter) writeZeros(n int64) { w.write(zeroBlock[:n]) }
 
 var zeroBlock [host.BlockSize]byte
 
-// checksum is that of the batch so far.
+// checksum returns the CRC of the batch so far.
 func (w *batchWriter) checksum() uint32 {
 	w.crc, w.crcEnd = crc32.Update(w.crc, castagnoli, w.buf[w.crcEnd:w.end]), w.end
 	return w.crc
@@ -167,8 +167,8 @@ func (w *batchWriter) writeFrameHeader(kind byte, value uint32) {
 	w.write(b[:])
 }
 
-// writeEntry puts the frame of one. The last of a large batch is made so long that the batch ends with a block: then
-// the next can go past the kernel's cache as a whole, in one write to the disk instead of three.
+// writeEntry appends an entry frame. The last entry of a large batch is padded so that the batch ends on a block
+// boundary. The whole next batch can then bypass the page cache, in one disk write instead of three.
 func (w *batchWriter) writeEntry(e *raft.Log, c *segmentCipher, last bool) {
 	header := make([]byte, 0, 4*binary.MaxVarintLen64)
 	for _, n := range [...]uint64{e.Index, e.Term, uint64(e.Type), uint64(len(e.Data))} {
@@ -198,14 +198,14 @@ func (w *batchWriter) writeEntry(e *raft.Log, c *segmentCipher, last bool) {
 	w.write(header)
 	w.writeEncrypted(e.Data, stream)
 	extensions := int64(len(counter)) + padding
-	w.write([]byte{byte(extensions) | 0x80, byte(extensions >> 7)}) // a uvarint of two bytes, however small
+	w.write([]byte{byte(extensions) | 0x80, byte(extensions >> 7)}) // a uvarint padded to two bytes
 	w.write(counter)
 	w.writeZeros(padding)
 	w.write(timestamp)
 	w.writeZeros(paddedLen(n) - n)
 }
 
-// writeIndex puts the frame with the places of all entries.
+// writeIndex appends the index frame, which holds the offsets of all entries in the segment.
 func (w *batchWriter) writeIndex(offsets []uint32) {
 	b := make([]byte, 0, len(offsets)*offsetLen)
 	for _, p := range offsets {
@@ -217,7 +217,7 @@ func (w *batchWriter) writeIndex(offsets []uint32) {
 	w.writeZeros(paddedLen(n) - n)
 }
 
-// commit ends the batch, and writes what is left of it.
+// commit appends the commit frame and flushes the buffer.
 func (w *batchWriter) commit() error {
 	w.writeFrameHeader(segment.FrameCommit, w.checksum())
 	w.flush()

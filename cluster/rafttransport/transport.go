@@ -9,17 +9,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Transport is raft's transport, and a second way by which a follower hears what is
-// committed. The leader tells that with its next entries, or CommitTimeout later; but a
-// follower whose batch it has answered knows it already, and somebody waits for it.
+// Transport is a Raft transport with a faster way for a follower to learn the commit index. The leader normally
+// sends it with the next entries, or after CommitTimeout. But a follower that has received the leader's reply to a
+// forwarded batch already has proof of the commit, and a caller is waiting for the batch to be applied.
 //
-// So the follower hands raft the call that its leader could have made: nothing after
-// the batch's entry, up to which all is committed. Raft checks it as any other: it
-// counts in the leader's term only, and only if the follower's log has that very entry,
-// by index and term, and so all that the leader's log has before it.
+// NotifyCommit therefore injects an AppendEntries request that the leader could have sent: no new entries, and
+// everything committed up to the batch's entry. Raft validates it like any other request. It takes effect only in
+// the leader's term, and only if the follower's log has an entry with that index and term, which implies that all
+// earlier entries match the leader's.
 type Transport struct {
 	*raft.NetworkTransport
-	intercept func(raft.RPC) (handled bool) // sees what comes from other nodes before raft does
+	intercept func(raft.RPC) (handled bool) // called for each incoming request before Raft receives it
 	rpcs      chan raft.RPC
 	closed    chan struct{}
 	once      sync.Once
@@ -31,7 +31,8 @@ var (
 	_ raft.WithPreVote = (*Transport)(nil)
 )
 
-// New wraps a transport. meets sees each incoming request first, and returns true if it has answered it.
+// New wraps a transport. intercept is called first for each incoming request, and returns true if it has answered
+// it.
 func New(inner *raft.NetworkTransport, intercept func(raft.RPC) bool) *Transport {
 	return &Transport{NetworkTransport: inner, intercept: intercept, rpcs: make(chan raft.RPC), closed: make(chan struct{})}
 }
@@ -39,7 +40,7 @@ func New(inner *raft.NetworkTransport, intercept func(raft.RPC) bool) *Transport
 // Start begins to process requests from other nodes. The node's voting restrictions must be in place.
 func (t *Transport) Start() { go t.forwardLoop() }
 
-// forwardLoop gives raft what comes from other nodes.
+// forwardLoop passes incoming requests to Raft, unless intercept handles them.
 func (t *Transport) forwardLoop() {
 	for {
 		select {
@@ -61,7 +62,7 @@ func (t *Transport) deliver(ctx context.Context, rpc raft.RPC) {
 	}
 }
 
-// NotifyCommit lets raft know of an entry that a leader has committed in its term.
+// NotifyCommit informs the local Raft instance that leader has committed the entry at index in its own term.
 func (t *Transport) NotifyCommit(ctx context.Context, leader string, term, index uint64) {
 	name := []byte(leader)
 	t.deliver(ctx, raft.RPC{
@@ -69,7 +70,7 @@ func (t *Transport) NotifyCommit(ctx context.Context, leader string, term, index
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: name, Addr: name},
 			Term:      term, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: index,
 		},
-		RespChan: make(chan raft.RPCResponse, 1), // nobody asks for it
+		RespChan: make(chan raft.RPCResponse, 1), // the response is never read
 	})
 }
 

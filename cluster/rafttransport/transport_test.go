@@ -20,7 +20,7 @@ func (noopFSM) Apply(*raft.Log) any                 { return nil }
 func (noopFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
 func (noopFSM) Restore(r io.ReadCloser) error       { return r.Close() }
 
-// pipeLayer carries raft between two ends in one process.
+// pipeLayer is an in-process raft.StreamLayer based on net.Pipe.
 type pipeLayer struct {
 	name     raft.ServerAddress
 	incoming chan net.Conn
@@ -28,7 +28,7 @@ type pipeLayer struct {
 	closed   chan struct{}
 
 	mu     sync.Mutex
-	dialed []net.Conn // were dialled from here
+	dialed []net.Conn // outgoing connections
 }
 
 func (p *pipeLayer) Accept() (net.Conn, error) {
@@ -67,8 +67,8 @@ func (p *pipeLayer) Addr() net.Addr  { return p }
 func (p *pipeLayer) Network() string { return "pipe" }
 func (p *pipeLayer) String() string  { return string(p.name) }
 
-// A leader that never tells what it has committed, but with the next entry: its
-// follower believes what it is told of a batch of its own, and nothing that cannot be.
+// The leader sends its commit index only with new entries. The follower must accept a valid NotifyCommit, and
+// ignore a stale term or a missing entry.
 func TestNotifyCommitAdvancesFollower(t *testing.T) {
 	synctest.Test(t, testNotifyCommit)
 }
@@ -92,7 +92,7 @@ func testNotifyCommit(t *testing.T) {
 		c.LocalID, c.Logger = conf.Servers[i].ID, hclog.NewNullLogger()
 		c.CommitTimeout, c.LeaderLeaseTimeout = time.Hour, 50*time.Millisecond
 		c.HeartbeatTimeout, c.ElectionTimeout = 50*time.Millisecond, 50*time.Millisecond
-		if i == 1 { // it never stands for election
+		if i == 1 { // the follower never starts an election
 			c.HeartbeatTimeout, c.ElectionTimeout = time.Hour, time.Hour
 		}
 		store := raft.NewInmemStore()
@@ -131,7 +131,7 @@ func testNotifyCommit(t *testing.T) {
 	name := string(trans[0].LocalAddr())
 	for desc, pos := range map[string][2]uint64{"an entry of an earlier term": {term - 1, index}, "an entry that is not there": {term, index + 1}} {
 		trans[1].NotifyCommit(t.Context(), name, pos[0], pos[1])
-		// raft takes one call after the other: the second says that the first is over.
+		// Raft handles requests sequentially, so the first is complete when the second is accepted.
 		trans[1].NotifyCommit(t.Context(), name, term-1, index)
 		if follower.CommitIndex() >= index {
 			t.Error("the follower believes", desc)

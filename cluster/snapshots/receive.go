@@ -13,15 +13,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// receiver writes a stream that another node sends to a file.
+// receiver saves a snapshot stream from another node to a file.
 type receiver struct {
 	store    *Store
 	id       string
-	f        vfs.File // nil: it is closed
+	f        vfs.File // nil once closed
 	verifier *dump.Verifier
 }
 
-// minFreeBytes is what a disk must have left beside a stream and the rows made of it.
+// minFreeBytes is the disk space that must remain after storing a stream and the state built from it.
 const minFreeBytes = 64 << 20
 
 func newReceiver(store *Store, id string) (*receiver, error) {
@@ -37,19 +37,19 @@ func (r *receiver) Write(p []byte) (int, error) {
 	if err := r.verifier.Update(p); err != nil {
 		return 0, err
 	}
-	n, err := r.f.Write(bytes.Clone(p)) // the file system may change what it is given
+	n, err := r.f.Write(bytes.Clone(p)) // the file system may modify the buffer
 	if err != nil {
 		return n, fmt.Errorf("save the received snapshot: %w", err)
 	}
 	return n, nil
 }
 
-// checkHeader refuses a stream that this node cannot take.
+// checkHeader rejects a stream that comes from another cluster or does not fit on the disk.
 func (s *Store) checkHeader(header dump.Header) error {
 	if header.Cluster != s.node.Cluster {
 		return mail.Fail(mail.Denied, fmt.Sprintf("node %s of cluster %s sent a snapshot to node %s of cluster %s", header.Node, header.Cluster, s.node.Name, s.node.Cluster))
 	}
-	// Once as they come, once as the rows they become.
+	// The data is stored twice: as the stream file and as the state built from it.
 	need := uint64(header.Bytes)*2 + minFreeBytes
 	if u, err := s.fs.GetDiskUsage(s.dir); err == nil && u.TotalBytes > 0 && u.AvailBytes < need {
 		return mail.Fail(mail.Limit, fmt.Sprintf("the disk of %s has %s free, but %s is needed for the snapshot from node %s; free some space", s.dir, mail.Size(u.AvailBytes), mail.Size(need), header.Node))
@@ -57,7 +57,7 @@ func (s *Store) checkHeader(header dump.Header) error {
 	return nil
 }
 
-// close makes the file durable, if it is what was sent.
+// close verifies that the stream is complete and intact, and makes its file durable.
 func (r *receiver) close() (size int64, err error) {
 	if size, err = r.verifier.Finish(); err == nil {
 		err = r.f.Sync()
@@ -87,7 +87,8 @@ func (s *Store) remove(id, suffix string) error {
 	return nil
 }
 
-// DiscardStreams removes all streams, in an order that leaves none that looks whole.
+// DiscardStreams removes all received streams. It removes the install files first, so that a crash cannot leave a
+// missing stream marked as complete.
 func (s *Store) DiscardStreams() error {
 	for _, suffix := range []string{installSuffix, streamSuffix} {
 		ids, err := s.ids(suffix)

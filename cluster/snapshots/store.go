@@ -1,5 +1,5 @@
-// Package snapshots keeps what a node has promised of its rows, and the rows that another node
-// sends until they are taken in.
+// Package snapshots implements Raft's snapshot store. [Store] holds the metadata of local snapshots, and snapshot
+// streams received from other nodes until they are installed.
 package snapshots
 
 import (
@@ -19,43 +19,43 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Store keeps snapshots for raft. Each is a promise, not a copy: the state database was
-// flushed and holds everything up to an index. What is kept is the promise, one
-// small file; the rows stay where they are. raft does not read it back at a
-// restart (NoSnapshotRestoreOnStart): it goes on from the rows.
+// Store implements raft.SnapshotStore. A local snapshot copies no data. It is a small metadata file which records
+// that the state store has been flushed up to an index. Raft does not restore it at startup
+// (NoSnapshotRestoreOnStart), but continues from the state store.
 //
-// A follower that is too far behind is sent the rows as they are when it is sent
-// them, which is some entries later than the promise: those it skips when the log
-// brings them. It keeps them in a file until they are taken in:
+// A follower that is too far behind receives a stream of the current state, which may include some entries after
+// the snapshot's index. The follower skips those entries when they are replicated. It keeps the stream in a file
+// until it is installed. The directory contains:
 //
-//	ID.json     the promise ID: an index and a term
-//	ID.rows     a stream that was received, or a part of one
-//	ID.install  it was received whole: a promise once its rows are taken in
-//	tables/     is made of it meanwhile
+//	ID.json     snapshot metadata; ID consists of an index and a term
+//	ID.rows     a received stream, possibly incomplete
+//	ID.install  metadata of a complete stream, which becomes a snapshot once installed
+//	tables/     tables built from the stream during installation
 type Store struct {
 	fs       host.FS
-	streamFS vfs.FS // for the files of streams
+	streamFS vfs.FS // used for stream files
 	dir      string
 	node     Node
 }
 
-// Node is what there is to know of the node that a store belongs to.
+// Node holds the identity and callbacks of the node that owns a Store.
 type Node struct {
-	Cluster, Name string // whose rows are taken
+	Cluster, Name string // only streams from Cluster are accepted
 
-	// NewStream makes a copy of the rows for a follower.
+	// NewStream returns a stream of the current state for a follower.
 	NewStream func() (*dump.Stream, error)
 
 	// Accept returns an error if a received snapshot that ends at index must be refused.
 	Accept func(index uint64) error
 }
 
-// New are the snapshots of a node that serves. What it receives goes through rows, which may encrypt it.
+// New returns the snapshot store of a running node. Received streams are stored through streamFS, which may encrypt
+// them.
 func New(fsys host.FS, streamFS vfs.FS, dir string, node Node) *Store {
 	return &Store{fs: fsys, streamFS: streamFS, dir: dir, node: node}
 }
 
-// NewOffline are those in a folder, for whoever only looks, or makes promises.
+// NewOffline returns a store that can inspect dir and save metadata, but cannot send or receive streams.
 func NewOffline(fsys host.FS, dir string) *Store { return New(fsys, fsys, dir, Node{}) }
 
 var _ raft.SnapshotStore = (*Store)(nil)
@@ -71,8 +71,8 @@ const (
 
 func (s *Store) filePath(id, suffix string) string { return path.Join(s.dir, id+suffix) }
 
-// Create implements raft.SnapshotStore. What is written to the sink, if anything, is
-// a stream of another node.
+// Create implements raft.SnapshotStore. Any data written to the sink is a stream from another node; a local
+// snapshot writes none.
 func (s *Store) Create(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
 	configurationIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	return &sink{store: s, meta: raft.SnapshotMeta{
@@ -81,10 +81,10 @@ func (s *Store) Create(version raft.SnapshotVersion, index, term uint64, configu
 	}}, nil
 }
 
-// ID sorts as the index does.
+// ID returns a snapshot ID. IDs sort lexically by index.
 func ID(index, term uint64) string { return fmt.Sprintf("%020d-%d", index, term) }
 
-// List implements raft.SnapshotStore: newest first.
+// List implements raft.SnapshotStore. It returns the newest snapshot first.
 func (s *Store) List() ([]*raft.SnapshotMeta, error) { return s.list(metaSuffix) }
 
 func (s *Store) list(suffix string) ([]*raft.SnapshotMeta, error) {
@@ -96,7 +96,7 @@ func (s *Store) list(suffix string) ([]*raft.SnapshotMeta, error) {
 	for _, id := range ids {
 		meta, err := s.read(id, suffix)
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // it was dropped meanwhile
+			continue // removed since the directory was listed
 		}
 		if err != nil {
 			return nil, err
@@ -106,11 +106,10 @@ func (s *Store) list(suffix string) ([]*raft.SnapshotMeta, error) {
 	return out, nil
 }
 
-// PendingInstalls are streams that are here as a whole, and not taken in to the end.
+// PendingInstalls returns the streams that were received completely but are not yet fully installed.
 func (s *Store) PendingInstalls() ([]*raft.SnapshotMeta, error) { return s.list(installSuffix) }
 
-// CountStreams tells how many streams are here as a whole, and how many files with rows, which
-// may be parts.
+// CountStreams returns the number of complete streams, and the number of stream files including partial ones.
 func (s *Store) CountStreams() (complete, total int, err error) {
 	streams, err := s.ids(streamSuffix)
 	pending, werr := s.ids(installSuffix)
@@ -122,13 +121,13 @@ func (s *Store) OpenStream(id string) (vfs.File, error) {
 	return s.streamFS.Open(s.filePath(id, streamSuffix))
 }
 
-// IsStream reports whether a file of the folder holds rows.
+// IsStream reports whether name is the name of a stream file.
 func IsStream(name string) bool { return strings.HasSuffix(name, streamSuffix) }
 
-// TablesDir is the folder in which tables are made of a stream.
+// TablesDir returns the directory in which state store tables are built from a stream.
 func (s *Store) TablesDir() string { return path.Join(s.dir, tablesDir) }
 
-// RemoveTables removes what a crash has left there.
+// RemoveTables removes TablesDir, including any tables left by a crash.
 func (s *Store) RemoveTables() error {
 	if err := s.fs.RemoveAll(s.TablesDir()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -156,7 +155,7 @@ func (s *Store) write(meta *raft.SnapshotMeta, suffix string) error {
 	return host.WriteFile(s.fs, s.filePath(meta.ID, suffix), data)
 }
 
-// ids are those of the files with a suffix, the newest first.
+// ids returns the snapshot IDs of the files with the given suffix, newest first.
 func (s *Store) ids(suffix string) ([]string, error) {
 	names, err := s.fs.List(s.dir)
 	if err != nil {
@@ -173,13 +172,13 @@ func (s *Store) ids(suffix string) ([]string, error) {
 	return ids, nil
 }
 
-// SaveMeta makes a promise durable and drops older ones.
+// SaveMeta durably stores a snapshot's metadata, and removes all but the newest maxSnapshots.
 func (s *Store) SaveMeta(meta *raft.SnapshotMeta) error {
 	metas, err := s.List()
 	if err != nil {
 		return err
 	}
-	// One that was begun before rows came from another node: raft would go back to it.
+	// Reject a local snapshot that was started before a newer one was received. Raft would revert to it.
 	if newest := LastIndex(metas); meta.Index < newest {
 		return fmt.Errorf("the snapshot at entry %d is older than the existing snapshot at entry %d", meta.Index, newest)
 	}
@@ -198,7 +197,8 @@ func (s *Store) SaveMeta(meta *raft.SnapshotMeta) error {
 	return nil
 }
 
-// LastIndex is the entry up to which a snapshot promises the rows to be durable.
+// LastIndex returns the index up to which the state store is durable according to metas, the result of List. It
+// returns 0 if there is no snapshot.
 func LastIndex(metas []*raft.SnapshotMeta) uint64 {
 	if len(metas) == 0 {
 		return 0
@@ -206,15 +206,14 @@ func LastIndex(metas []*raft.SnapshotMeta) uint64 {
 	return metas[0].Index
 }
 
-// SingleNodeMeta is the promise from which raft goes on as the only node: that all up to an
-// entry is here, and that nobody else is to be asked.
+// SingleNodeMeta returns snapshot metadata that makes Raft continue after index with node as the only member.
 func SingleNodeMeta(node string, index, term uint64) *raft.SnapshotMeta {
 	return &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, ID: ID(index, term), Index: index, Term: term, ConfigurationIndex: index,
 		Configuration: raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(node), Address: raft.ServerAddress(node)}}}}
 }
 
-// Open implements raft.SnapshotStore: a stream that was received, for raft.FSM, or a
-// new one of this node's rows for a follower.
+// Open implements raft.SnapshotStore. It returns either a received stream for raft.FSM to install, or a new stream
+// of this node's state for a follower.
 func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, err := s.read(id, installSuffix)
 	if err == nil {
@@ -238,17 +237,17 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, stream, nil
 }
 
-// sink takes a promise, or a stream, from raft.
+// sink implements raft.SnapshotSink for both local snapshots and received streams.
 type sink struct {
 	store    *Store
 	meta     raft.SnapshotMeta
-	receiver *receiver // nil: it is a promise
+	receiver *receiver // nil for a local snapshot
 }
 
 // ID implements raft.SnapshotSink.
 func (s *sink) ID() string { return s.meta.ID }
 
-// Write implements io.Writer: a part of a stream.
+// Write implements io.Writer. It stores the next part of a received stream.
 func (s *sink) Write(p []byte) (int, error) {
 	if s.receiver == nil {
 		err := s.store.node.Accept(s.meta.Index)
@@ -270,7 +269,7 @@ func (s *sink) Cancel() error {
 	return s.receiver.cancel()
 }
 
-// Close makes the promise, or the stream, durable.
+// Close makes the snapshot metadata and any received stream durable.
 func (s *sink) Close() error {
 	if s.receiver == nil {
 		return s.store.SaveMeta(&s.meta)

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// newDisk is a disk with an empty folder for snapshots.
+// newDisk returns an in-memory file system with an empty snapshot directory.
 func newDisk(t *testing.T) host.FS {
 	t.Helper()
 	fsys := host.MemFS(vfs.NewMem())
@@ -25,7 +25,7 @@ func newDisk(t *testing.T) host.FS {
 	return fsys
 }
 
-// newStreamData is a copy of some rows of cluster c1.
+// newStreamData returns a snapshot stream with 100 records from cluster c1.
 func newStreamData(t *testing.T) []byte {
 	t.Helper()
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})

@@ -12,36 +12,38 @@ import (
 	"bsmtpd/spool"
 )
 
-// windowMinutes are kept: a day.
+// windowMinutes is the number of minutes for which counts are kept.
 const windowMinutes = 24 * 60
 
 const minute = mail.Time(60_000_000)
 
-// Counter counts how much mail came and went in each minute of the last day, for people who look.
-// Each replica applies all entries, so each can count by itself; the minute is that of the entry,
-// also when it is applied again after a start. What was counted is written in the same change of
-// the rows as the entries, so that none counts twice and none is missed. It costs a batch of
-// entries one small row, and no row of the machine.
+// Counter counts the mail that entered and left the queues in each minute of the last day, for display.
 //
-//	own/flow            the minute from which on all was counted
-//	own/flow<place, 2>  a minute: minute, in, out, kept, refused, as varints
+// Every node applies all log entries, so each counts independently. Mail is counted in the minute of its entry's
+// timestamp, even if the entry is replayed after a restart. The counts are written in the same transaction as the
+// entries' changes, so each entry counts exactly once. This costs one small node-local record per batch of entries,
+// and no replicated record.
 //
-// Rows that came from another node as a whole (cluster/snapshot_install.go) say nothing of how they came about:
-// then it begins anew.
+//	own/flow           the minute since which the counts are complete
+//	own/flow<slot, 2>  one minute, as varints: minute, in, out, quarantined, rejected
+//
+// Counting restarts after a snapshot from another node is installed (cluster/snapshot_install.go), because a
+// snapshot does not show the traffic that led to it.
 type Counter struct {
-	mu         sync.Mutex // guards the rest
-	since      int64      // minutes since 1970
+	mu         sync.Mutex // guards the fields below
+	since      int64      // when counting started, in minutes since 1970
 	buckets    [windowMinutes]bucket
-	dirty      []int // places in all that are to be written
-	sinceDirty bool  // since is to be written
+	dirty      []int // indexes of the buckets that need to be written
+	sinceDirty bool  // since needs to be written
 }
 
+// bucket holds the counts of one minute.
 type bucket struct {
 	minute int64
 	spool.Flow
 }
 
-// Load reads what was counted before a start.
+// Load replaces the counts with those saved in the state store.
 func (c *Counter) Load(r kv.Reader, now mail.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -52,7 +54,7 @@ func (c *Counter) Load(r kv.Reader, now mail.Time) error {
 		var n [5]int64
 		for i := range n {
 			x, size := binary.Varint(v)
-			if size <= 0 { // of another form: it is written anew
+			if size <= 0 { // a record in another format is overwritten later
 				break
 			}
 			n[i], v = x, v[size:]
@@ -65,20 +67,20 @@ func (c *Counter) Load(r kv.Reader, now mail.Time) error {
 			c.buckets[n[0]%windowMinutes] = bucket{n[0], spool.Flow{In: n[1], Out: n[2], Quarantined: n[3], Rejected: n[4]}}
 		}
 	}
-	if err != nil && !kv.IsDamage(err) { // the counts behind a damaged block start again
+	if err != nil && !kv.IsDamage(err) { // counts after a damaged block restart at zero
 		return fmt.Errorf("read traffic statistics: %w", err)
 	}
 	return nil
 }
 
-// Add counts what an entry of this time has moved.
+// Add counts the traffic of a log entry whose timestamp is now.
 func (c *Counter) Add(now mail.Time, flow spool.Flow) {
 	unixMinute := int64(now / minute)
 	slot := int(unixMinute % windowMinutes)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.since == 0 {
-		c.since = unixMinute // these are the first rows there are
+		c.since = unixMinute // the state store is new
 	}
 	if flow == (spool.Flow{}) {
 		return
@@ -93,7 +95,7 @@ func (c *Counter) Add(now mail.Time, flow spool.Flow) {
 	}
 }
 
-// Write puts into tx what was counted since the last call.
+// Write stores in tx the counts that have changed since the last call.
 func (c *Counter) Write(tx kv.Tx) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,8 +122,8 @@ func (c *Counter) Write(tx kv.Tx) error {
 	return nil
 }
 
-// Minutes tells how much mail came and went, minute by minute from a time on up to now: a day, or as
-// long as this node has counted.
+// Minutes returns the counts for each minute up to now, and the time of the first minute. They cover one day, or
+// less if this node started counting more recently.
 func (c *Counter) Minutes(now mail.Time) (from mail.Time, minutes []spool.Flow) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

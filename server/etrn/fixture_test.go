@@ -33,7 +33,7 @@ type fixture struct {
 	now     mail.Time
 	lastID  mail.ID
 
-	requestErr error         // returned by Ask instead of applying the command
+	requestErr error         // returned by RequestDelivery instead of applying the command
 	pushErr    error         // returned by push
 	pushes     []pushRequest // calls of push
 	pushed     bool          // the function that push returned was called

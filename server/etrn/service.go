@@ -1,6 +1,6 @@
-// Package etrn lets customers ask for their mail by SMTP: with ETRN, with a message to themselves,
-// or over a connection that they have made (ATRN). It knows who may ask, and for which domains;
-// the mail itself goes as it always does, by delivery.
+// Package etrn lets customers request delivery of their queued mail over SMTP: with ETRN, with a message to
+// themselves, or over their own connection with ATRN. [Service] authorizes requests and resolves their domains.
+// Package delivery sends the mail.
 package etrn
 
 import (
@@ -19,21 +19,21 @@ import (
 	"bsmtpd/spool"
 )
 
-// Queue makes queues due; cluster.Node does.
+// Queue makes queues due for delivery. cluster.Node implements it.
 type Queue interface {
 	RequestDelivery(ctx context.Context, c spool.RequestDelivery) (spool.RequestResult, error)
 }
 
-// QueueReader are the queues as this node knows them.
+// QueueReader reads queue records from this node's state store.
 type QueueReader interface {
 	Queue(name spool.QueueName) (spool.Queue, bool, error)
 }
 
-// PushFunc claims an account's queue for a connection that its server has made, and gives what pushes the
-// mail of some domains over it; nil: of all. delivery.Pusher.Turn is one.
+// PushFunc claims an account's queue for ATRN. It returns a function that delivers the mail for domains, or all
+// mail if domains is nil, over the customer's connection. delivery.Pusher.ClaimATRN is a PushFunc.
 type PushFunc func(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error)
 
-// Deps are what a Desk works with.
+// Deps holds the dependencies of a Service.
 type Deps struct {
 	Directory directory.Reader
 	Relay     relay.Reader
@@ -44,19 +44,19 @@ type Deps struct {
 	Metrics   *metric.Registry
 }
 
-// Service is a node's. Make it with New.
+// Service handles on-demand delivery requests. Each node has one, created with New.
 type Service struct {
 	Deps
 	requests *prometheus.CounterVec
 }
 
-// New makes a desk.
+// New returns a Service and registers its metrics.
 func New(deps Deps) *Service {
 	return &Service{deps, deps.Metrics.CounterVec("turn_asked_total", "ETRN and ATRN requests, by cause and result.", "cause", "result")}
 }
 
-// AccountByAddress says whose a client is by its address alone: that of an account, or of one of its
-// registered servers. Empty: nobody's.
+// AccountByAddress returns the account that has the IP address a, either as its own or as a registered relay
+// server. It returns "" if there is none.
 func (s *Service) AccountByAddress(a netip.Addr) (mail.Login, error) {
 	a = a.WithZone("").Unmap()
 	login, err := s.Directory.ByAddress(a)
@@ -67,11 +67,12 @@ func (s *Service) AccountByAddress(a netip.Addr) (mail.Login, error) {
 	return client.Login, err
 }
 
-// ETRN lets an account's mail be pushed to its server because it asks for one of its domains
-// (RFC 1985), and says how many messages are waiting. That is all mail of the account: fetchmail
-// asks for no more domains when it hears that there is nothing for one. "@" in front of the name
-// stands for the domains below it. An error is a *mail.Error: Invalid, Denied where the domain is
-// not the account's, or Conflict where the provider holds the mail.
+// ETRN triggers delivery of an account's queue if name matches one of its domains (RFC 1985), and returns the
+// number of waiting messages. A leading "@" also matches subdomains. The request covers all of the account's mail,
+// because fetchmail requests no further domains once one is reported empty.
+//
+// Errors are *mail.Error: Invalid for a malformed name, Denied if the domain is not the account's, or Conflict if
+// the provider has put the mail on hold.
 func (s *Service) ETRN(ctx context.Context, login mail.Login, name string) (waiting int64, err error) {
 	if _, err := s.Domains(login, name); err != nil {
 		return 0, err
@@ -79,8 +80,8 @@ func (s *Service) ETRN(ctx context.Context, login mail.Login, name string) (wait
 	return s.requestDelivery(ctx, login, spool.CauseETRN)
 }
 
-// Wake lets the mail of an account be pushed because it has sent a message to itself (B7). While its
-// server answers, that message alone does it.
+// Wake triggers delivery for an account that has sent a message to itself (guarantee B7). It does nothing unless
+// the queue is failing, because otherwise the new message triggers delivery.
 func (s *Service) Wake(ctx context.Context, login mail.Login) {
 	if q, _, err := s.Spool.Queue(spool.AccountQueue(login)); err == nil && !q.Failing {
 		return
@@ -88,11 +89,11 @@ func (s *Service) Wake(ctx context.Context, login mail.Login) {
 	s.requestDelivery(ctx, login, spool.CauseWakeup)
 }
 
-// maxATRNDomains bounds what one ATRN asks for.
+// maxATRNDomains is the maximum number of domains in one ATRN command.
 const maxATRNDomains = 100
 
-// ATRN is Push for the domains that a customer has named, with commas between them (RFC 2645).
-// An error is Denied if one of them is not his.
+// ATRN calls Push for the comma-separated domains in names, or for all domains if names is empty (RFC 2645). It
+// returns mail.Denied if any of them does not belong to the account.
 func (s *Service) ATRN(ctx context.Context, login mail.Login, names string) (func(c net.Conn, stop <-chan struct{}), error) {
 	var domains []mail.Domain
 	if names != "" {
@@ -152,8 +153,9 @@ func (s *Service) recordRequest(login mail.Login, cause spool.Cause, result stri
 	s.requests.WithLabelValues(cause.String(), result).Inc()
 }
 
-// Domains are those of an account that a name stands for: the domain itself, or the one in which a
-// host of that name is, for mail programs give their host's name where nobody has set a domain.
+// Domains returns the account's domains that match name. "@domain" matches the domain and its subdomains. Any other
+// name matches itself or the closest enclosing domain, because clients send their host name if no domain is
+// configured.
 func (s *Service) Domains(login mail.Login, name string) ([]mail.Domain, error) {
 	name, subdomains := strings.CutPrefix(name, "@")
 	domain, err := mail.ParseDomain(name)
@@ -180,7 +182,8 @@ func (s *Service) Domains(login mail.Login, name string) ([]mail.Domain, error) 
 	return out, nil
 }
 
-// enclosingDomain is the customer's domain that a name is, or is in.
+// enclosingDomain returns the closest hosted domain that equals or contains name, or nil if there is none or it
+// belongs to another account.
 func (s *Service) enclosingDomain(login mail.Login, name mail.Domain) ([]mail.Domain, error) {
 	for more := true; more; {
 		record, err := s.Directory.Domain(name)

@@ -12,21 +12,21 @@ import (
 	"github.com/emersion/go-imap/v2/imapserver"
 )
 
-// adapterConn is the connection that go-imap thinks it has, with a client who is logged in from the start.
-// It gets one command at a time, so when it reads, it has answered all before.
+// adapterConn is the connection that go-imap serves. It presents a preauthenticated client and supplies one command
+// at a time, so when go-imap reads the next command, it has answered all earlier ones.
 type adapterConn struct {
-	net.Conn    // for its addresses
+	net.Conn    // used only for its addresses
 	s           *session
-	pending     string // of the command
-	discardLine bool   // the line that it writes next is not for the client
-	panicMsg    string // it has caught a panic
+	pending     string // the part of the current command that go-imap has not read
+	discardLine bool   // drop the next line that go-imap writes
+	panicMsg    string // set if go-imap has recovered a panic
 	closed      chan struct{}
 	closeOnce   func()
 }
 
-// serveAuthenticated returns when the session is over.
+// serveAuthenticated runs go-imap for a logged-in client until the session ends.
 func (s *session) serveAuthenticated() {
-	a := &adapterConn{Conn: s.conn, s: s, discardLine: true, closed: make(chan struct{})} // he has been greeted
+	a := &adapterConn{Conn: s.conn, s: s, discardLine: true, closed: make(chan struct{})} // drop go-imap's greeting
 	a.closeOnce = sync.OnceFunc(func() { close(a.closed) })
 	server := imapserver.New(&imapserver.Options{
 		Caps:   imap.CapSet{imap.CapIMAP4rev1: {}},
@@ -38,7 +38,7 @@ func (s *session) serveAuthenticated() {
 	server.Serve(&singleConnListener{conn: a})
 	if <-a.closed; a.panicMsg != "" {
 		s.abort(errSessionEnded)
-		panic(a.panicMsg) // the door counts it, and tells the operator
+		panic(a.panicMsg) // mailbox.Listener counts and logs the panic
 	}
 }
 
@@ -61,8 +61,8 @@ func (a *adapterConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// encode is a command as the library gets it. It would ask for a message before it knows that there is a
-// place for it, so it is given an empty one: Append takes the real one from the wire.
+// encode formats the command for go-imap. The message of an APPEND is replaced by an empty literal, because go-imap
+// would request it before checking that it can be stored. Append reads the real message from the transport.
 func (c *command) encode(hasMessage bool) string {
 	if hasMessage {
 		return c.tag + " " + c.verb + c.args + "{0+}\r\n\r\n"
@@ -78,8 +78,9 @@ func (a *adapterConn) Write(p []byte) (int, error) {
 	return a.s.write(p)
 }
 
-// Printf hears of panics, and of errors that are no *imap.Error. As the backend gives none of these, they
-// are about a date or a name that cannot be read, and the client would be told of a bug in the server.
+// Printf implements go-imap's logger, which receives panics and errors other than *imap.Error. The backend returns
+// only *imap.Error, so such an error means an unparsable date or name. Printf responds with BAD, where go-imap
+// would report a server bug.
 func (a *adapterConn) Printf(format string, args ...any) {
 	switch {
 	case strings.HasPrefix(format, "panic"):
@@ -90,18 +91,20 @@ func (a *adapterConn) Printf(format string, args ...any) {
 	}
 }
 
-// Close is the last that the library does.
+// Close signals that go-imap has finished with the session.
 func (a *adapterConn) Close() error {
 	a.closeOnce()
 	return nil
 }
 
-// Its deadlines are for a whole command or literal, and would cut off a slow line. The wire has its own.
+// SetDeadline and its two variants do nothing. go-imap's deadlines cover a whole command or literal, and would
+// disconnect slow clients. The transport sets its own.
 func (*adapterConn) SetDeadline(time.Time) error      { return nil }
 func (*adapterConn) SetReadDeadline(time.Time) error  { return nil }
 func (*adapterConn) SetWriteDeadline(time.Time) error { return nil }
 
-// singleConnListener is a listener with one connection: the library takes them in no other way.
+// singleConnListener is a net.Listener that returns one connection. go-imap accepts connections only from a
+// listener.
 type singleConnListener struct {
 	conn     net.Conn
 	accepted bool
@@ -118,13 +121,13 @@ func (l *singleConnListener) Accept() (net.Conn, error) {
 func (l *singleConnListener) Close() error   { return nil }
 func (l *singleConnListener) Addr() net.Addr { return l.conn.LocalAddr() }
 
-// backend is a session as the library calls it. Its errors are *imap.Error.
+// backend adapts a session to go-imap's session interface. Its methods return errors of type *imap.Error.
 type backend struct{ *session }
 
-var _ imapserver.SessionIMAP4rev2 = backend{} // which is: with NAMESPACE and MOVE
+var _ imapserver.SessionIMAP4rev2 = backend{} // adds NAMESPACE and MOVE
 
 func (backend) Close() error { return nil }
 
-// The library never gets these commands.
+// Login and Idle are never called, because the session handles these commands itself.
 func (backend) Login(_, _ string) error                              { return bad("unknown command") }
 func (backend) Idle(*imapserver.UpdateWriter, <-chan struct{}) error { return bad("unknown command") }

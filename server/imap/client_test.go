@@ -15,7 +15,7 @@ import (
 	"bsmtpd/test/mailboxtest"
 )
 
-// testServer is a node that speaks IMAP.
+// testServer is a node that serves IMAP.
 type testServer struct {
 	*mailboxtest.Fixture
 	t        *testing.T
@@ -31,7 +31,7 @@ func newTestServer(t *testing.T, opts mailboxtest.Options) *testServer {
 
 func crlf(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") }
 
-// deliver lets a message arrive in the mailbox of jansen, and queue in his queue.
+// deliver adds a message to jansen's mailbox. enqueue adds one to the account's queue.
 func (s *testServer) deliver(text string) {
 	s.Enqueue(spool.MailboxQueue("jansen"), crlf(text), "jansen@example.net")
 }
@@ -46,7 +46,7 @@ type client struct {
 	r    *bufio.Reader
 }
 
-// dial connects; the greeting is not read.
+// dial connects without reading the greeting.
 func (s *testServer) dial(secure bool) *client {
 	c := &client{t: s.t, conn: s.Dial(s.Service.IMAP(), secure)}
 	if c.r = bufio.NewReader(c.conn); secure {
@@ -55,7 +55,7 @@ func (s *testServer) dial(secure bool) *client {
 	return c
 }
 
-// login gives a client that has a folder selected.
+// login returns a logged-in client that has selected folder.
 func (s *testServer) login(folder string) *client {
 	c := s.dial(false)
 	c.want(`LOGIN jansen "`+mailboxtest.Password+`"`, "a OK")
@@ -74,7 +74,8 @@ var literalPattern = regexp.MustCompile(`\{(\d+)\}\r\n$`)
 
 const closedMarker = "(closed)\r\n"
 
-// readResponse reads one with its literals, or what there is of it and closed.
+// readResponse reads one response including its literals. If the connection closes, it returns the partial response
+// followed by closedMarker.
 func (c *client) readResponse() string {
 	var all strings.Builder
 	for {
@@ -94,7 +95,7 @@ func (c *client) readResponse() string {
 	}
 }
 
-// readUntil reads responses up to one that begins so, or to the end.
+// readUntil reads responses until one starts with any of the prefixes or the connection closes.
 func (c *client) readUntil(prefixes ...string) string {
 	var all strings.Builder
 	for {

@@ -13,35 +13,37 @@ import (
 	"github.com/emersion/go-imap/v2"
 )
 
-// Bounds of a command.
+// Limits of a command.
 const (
-	maxCommandBytes    = 48 << 10 // bytes, with all literals but a message; the library gives up at 50 KiB
-	maxTagBytes        = 200      // bytes, and so has a verb
-	maxNesting         = 32       // of parentheses
-	maxSearchOperators = 500      // ORs and NOTs of a search: the library calls itself for each
+	maxCommandBytes    = 48 << 10 // including all literals except an APPEND message; go-imap's limit is 50 KiB
+	maxTagBytes        = 200      // also limits the verb
+	maxNesting         = 32       // levels of parentheses
+	maxSearchOperators = 500      // OR and NOT operators per search; go-imap recurses for each
 
-	// A literal that was refused and comes all the same is read up to here. It is the greatest max_message.
+	// maxDiscardBytes is the largest rejected literal that is read and discarded if the client sends it anyway. It
+	// equals the largest allowed max_message.
 	maxDiscardBytes = 500 << 20
 )
 
-// errTooLong ends a session: nobody knows where the next command begins, or wants to wait for it.
+// errTooLong ends the session, because the start of the next command is unknown or too far away.
 var errTooLong = errors.New("command too long")
 
-// command is one line whose quotes are closed, and in which literals have become quoted strings. So
-// whoever gives up on it and goes to the end of the line never takes a stranger's text for a command.
+// command is an IMAP command reduced to one line, with balanced quotes and with literals converted to quoted
+// strings. A parser that skips to the end of the line after an error therefore never executes untrusted data as a
+// command.
 type command struct {
-	tag  string // "*": it has none
-	verb string // in capitals: "UID FETCH"
-	args string // with the blank before them; of an APPEND up to its message, which is wire.announced
+	tag  string // "*" if there is no valid tag
+	verb string // upper case, such as "UID FETCH"
+	args string // includes the leading space; excludes an APPEND message, which is transport.pendingLiteral
 }
 
-// literal is the announcement of one.
+// literal is the state of a literal that the client has announced.
 type literal struct {
 	remaining int64
-	sending   bool // the client does not wait to be asked (RFC 7888), or has been
+	sending   bool // it is non-synchronizing (RFC 7888), or the continuation request has been sent
 }
 
-// readCommand reads the next. After an *imap.Error the client gets that, and may go on.
+// readCommand reads the next command. An *imap.Error is sent to the client, and the session can continue.
 func (t *transport) readCommand() (c command, err error) {
 	c.tag = "*"
 	if err := cmp.Or(t.ctx.Err(), t.discardLiterals()); err != nil {
@@ -75,7 +77,7 @@ func (t *transport) readCommand() (c command, err error) {
 	return c, err
 }
 
-// parseCommand reads the first line of a command.
+// parseCommand splits the first line of a command into tag, verb and arguments.
 func parseCommand(line string) (command, error) {
 	tag, rest, _ := strings.Cut(line, " ")
 	if !isAtom(tag) || strings.Contains(tag, "+") || len(tag) > maxTagBytes {
@@ -97,7 +99,7 @@ func isAtom(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune(`(){%*"\]`, r) })
 }
 
-// normalize refuses what the library must not see, and drops blanks that are too many for it.
+// normalize rejects arguments that are unsafe for go-imap, and removes extra spaces that it would not accept.
 func (c *command) normalize() error {
 	if len(c.args) > maxCommandBytes {
 		return no(imap.ResponseCodeTooBig, "command exceeds %d bytes", maxCommandBytes)
@@ -142,7 +144,7 @@ func (c *command) normalize() error {
 	return nil
 }
 
-// splitArgs are the arguments of a command that has only atoms and strings.
+// splitArgs returns the arguments of a command that takes only atoms and strings.
 func (c *command) splitArgs() (args []string) {
 	for rest := c.args; ; {
 		if rest = strings.TrimLeft(rest, " "); rest == "" {
@@ -163,7 +165,8 @@ func quote(s string) string {
 	return `"` + strings.ReplaceAll(strings.ReplaceAll(s, `\`, `\\`), `"`, `\"`) + `"`
 }
 
-// unquote reads the quoted string with which s begins. n is its length there, or -1 if it does not end.
+// unquote decodes the quoted string at the start of s. n is the number of bytes consumed, or -1 if the string is
+// unterminated.
 func unquote(s string) (text string, n int) {
 	var b strings.Builder
 	for i := 1; i < len(s); i++ {
@@ -178,7 +181,8 @@ func unquote(s string) (text string, n int) {
 	return b.String(), -1
 }
 
-// readLine reads one, without its end. One that the connection's end has cut off is none.
+// readLine reads a line and strips its line ending and trailing spaces. A line truncated by a disconnect is an
+// error.
 func (t *transport) readLine() (string, error) {
 	var line []byte
 	for {
@@ -194,7 +198,7 @@ func (t *transport) readLine() (string, error) {
 	}
 }
 
-// readCommandLine reads a line, and takes off the announcement of a literal.
+// readCommandLine reads a line. If it ends with a literal's size, that is removed and recorded in pendingLiteral.
 func (t *transport) readCommandLine() (string, error) {
 	t.pendingLiteral = nil
 	line, err := t.readLine()
@@ -213,7 +217,7 @@ func (t *transport) readCommandLine() (string, error) {
 	return line[:i], nil
 }
 
-// discardLiterals passes over the rest of a command that was refused, if the client sends it all the same.
+// discardLiterals skips the rest of a rejected command if the client is sending it anyway.
 func (t *transport) discardLiterals() error {
 	for t.pendingLiteral != nil && t.pendingLiteral.sending {
 		if t.pendingLiteral.remaining > maxDiscardBytes {
@@ -230,7 +234,7 @@ func (t *transport) discardLiterals() error {
 	return nil
 }
 
-// literalReader reads the literal that is announced. The first Read asks for it.
+// literalReader reads the pending literal. The first Read sends the continuation request if one is needed.
 type literalReader struct{ *transport }
 
 func (r literalReader) Read(p []byte) (int, error) {

@@ -10,14 +10,14 @@ import (
 	"bsmtpd/test/mailboxtest"
 )
 
-// uidValidityPattern is the time at which a folder was made.
+// uidValidityPattern matches UIDVALIDITY values, which depend on the folder's creation time.
 var uidValidityPattern = regexp.MustCompile(`(UIDVALIDITY|APPENDUID|COPYUID) \d+`)
 
-// TestDialogues plays the files of testdata/dialogue:
+// TestDialogues runs the scripts in testdata/dialogue. The commands are:
 //
-//	keep, queue     the text arrives in the mailbox, or in the queue
-//	append FOLDER   a client puts it there
-//	say NAME        the client of that name, logged in, gives each line as a command
+//	keep, queue     deliver the input to the mailbox or to the queue
+//	append FOLDER   upload the input with APPEND
+//	say NAME        send each input line as a command from the logged-in client NAME
 func TestDialogues(t *testing.T) {
 	datadriven.Walk(t, "testdata/dialogue", func(t *testing.T, path string) {
 		s, clients := newTestServer(t, mailboxtest.Options{}), map[string]*client{}

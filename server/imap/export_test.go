@@ -1,6 +1,7 @@
 package imap
 
-// For the tests that need a simulated network: simtest imports this package.
+// Exports for tests that need a simulated network. They must be external tests because simtest imports this
+// package.
 const (
 	LoginTimeout       = loginTimeout
 	IdlePollInterval   = idlePollInterval
@@ -11,5 +12,5 @@ const (
 	MaxBufferedBytes   = maxBufferedBytes
 )
 
-// ScanSlots has a value for each turn that is taken.
+// ScanSlots returns the semaphore that limits concurrent message scans.
 func (p *Protocol) ScanSlots() chan struct{} { return p.scanSlots }

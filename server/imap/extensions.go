@@ -7,20 +7,21 @@ import (
 	"github.com/emersion/go-imap/v2"
 )
 
-// Times of IDLE.
+// Intervals used during IDLE.
 const (
-	idlePollInterval      = 30 * time.Second // without a hint
-	idleKeepAliveInterval = 2 * time.Minute  // something is said, or routers at home forget the connection
+	idlePollInterval      = 30 * time.Second // checks for changes in case a notification was missed
+	idleKeepAliveInterval = 2 * time.Minute  // keeps home routers from dropping the connection
 )
 
-// extensionHandler is what does a command of a customer that the library does not know, or not well. nil: it does.
+// extensionHandler returns the handler for an authenticated command that go-imap does not support adequately. It
+// returns nil if go-imap should handle the current command.
 func (s *session) extensionHandler() func() error {
 	switch s.cmd.verb {
 	case "IDLE":
 		return s.idle
 	case "GETQUOTA", "GETQUOTAROOT", "SETQUOTA":
 		return s.quota
-	case "ENABLE": // it would switch on what is not offered
+	case "ENABLE": // go-imap would enable extensions that are not advertised
 		return func() error { s.writeLine("* ENABLED"); return nil }
 	case "LOGIN", "AUTHENTICATE", "STARTTLS":
 		return func() error { return bad("already logged in") }
@@ -28,7 +29,7 @@ func (s *session) extensionHandler() func() error {
 	return nil
 }
 
-// idle tells news as it comes, until the client says a line (RFC 2177).
+// idle implements IDLE (RFC 2177). It sends updates as they occur until the client sends a line.
 func (s *session) idle() error {
 	if s.cmd.args != "" {
 		return bad("IDLE takes no arguments")
@@ -63,7 +64,7 @@ func (s *session) idle() error {
 	return nil
 }
 
-// sendUpdatesUntil returns when heard is closed, or the session is over.
+// sendUpdatesUntil sends folder updates and keepalives until lineRead is closed or the session ends.
 func (s *session) sendUpdatesUntil(lineRead, changed <-chan struct{}) {
 	poll, keepAlive := time.NewTicker(idlePollInterval), time.NewTicker(idleKeepAliveInterval)
 	defer poll.Stop()
@@ -86,7 +87,7 @@ func (s *session) sendUpdatesUntil(lineRead, changed <-chan struct{}) {
 	}
 }
 
-// quota tells of the one root that all folders have, and the queue (RFC 9208).
+// quota implements the QUOTA commands (RFC 9208). One quota root covers all folders and the queue.
 func (s *session) quota() error {
 	args := s.cmd.splitArgs()
 	switch {

@@ -15,11 +15,11 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// maxSections is how many one FETCH may ask of a message: each may be a walk through all of it.
+// maxSections limits the body sections in one FETCH, because each may require reading the whole message.
 const maxSections = 100
 
-// Fetch passes over a message that cannot be read, and says so at the end: it must not keep the others
-// from the client.
+// Fetch implements FETCH. It skips an unreadable message and reports the error at the end, so that the client still
+// gets the other messages.
 func (s backend) Fetch(w *imapserver.FetchWriter, set imap.NumSet, o *imap.FetchOptions) error {
 	ranges, err := s.view.resolve(set)
 	switch {
@@ -58,8 +58,8 @@ func (s backend) Fetch(w *imapserver.FetchWriter, set imap.NumSet, o *imap.Fetch
 	return s.checkExpunged(cmp.Or(err, readErr), missing, set)
 }
 
-// markSeen comes when the texts have left: programs that fetch what is unseen would not ask again for one
-// that broke off. Where it cannot be stored he has his mail all the same.
+// markSeen sets \Seen after the messages have been sent, because a client that fetches unseen mail would not retry
+// an interrupted transfer otherwise. A failure to store the flag does not fail the command.
 func (s *session) markSeen(uids []folders.UID) {
 	if len(uids) == 0 || s.w.Flush() != nil || s.closeErr != nil {
 		return
@@ -70,8 +70,8 @@ func (s *session) markSeen(uids []folders.UID) {
 	}
 }
 
-// fetch answers for one message; marked: its flags are told, asked for or not. After an error either
-// nothing was said of it, or the session is over.
+// fetch sends the FETCH response for one message. If sendFlags is set, it includes the flags even if they were not
+// requested. After an error, either no response was started or the session has ended.
 func (s *session) fetch(w *imapserver.FetchWriter, i int, e *folders.Entry, o *imap.FetchOptions, sendFlags bool) error {
 	msg, sections, err := s.prepareFetch(e, o)
 	if err != nil {
@@ -103,7 +103,7 @@ func (s *session) fetch(w *imapserver.FetchWriter, i int, e *folders.Entry, o *i
 	for _, p := range sections {
 		dst := m.WriteBodySection(p.section, p.size)
 		if err = cmp.Or(p.send(dst, msg), dst.Close()); err != nil {
-			// Its size is said. Whatever came now would be taken for the rest of the text.
+			// The literal's size has been sent, so the client would treat any further output as message data.
 			if s.closeErr == nil && mail.KindOf(err) != mail.NotFound {
 				s.logFailure(err)
 			}
@@ -117,7 +117,7 @@ func (s *session) fetch(w *imapserver.FetchWriter, i int, e *folders.Entry, o *i
 	return s.closeErr
 }
 
-// prepareFetch reads as much of a message as must be known before the first word about it is said.
+// prepareFetch reads as much of a message as is needed before its FETCH response can start.
 func (s *session) prepareFetch(e *folders.Entry, o *imap.FetchOptions) (msg *messageReader, sections []sectionRange, err error) {
 	if !o.RFC822Size && !o.Envelope && o.BodyStructure == nil && len(o.BodySection) == 0 {
 		return nil, nil, nil
@@ -142,7 +142,7 @@ func (s *session) prepareFetch(e *folders.Entry, o *imap.FetchOptions) (msg *mes
 	return msg, sections, err
 }
 
-// acquireScanSlot is one of those that searches take.
+// acquireScanSlot waits for one of the node's scan slots, which FETCH shares with SEARCH.
 func (s *session) acquireScanSlot() (release func(), err error) {
 	select {
 	case s.protocol.scanSlots <- struct{}{}:
@@ -152,19 +152,19 @@ func (s *session) acquireScanSlot() (release func(), err error) {
 	}
 }
 
-// sectionRange is a section of a message, measured.
+// sectionRange holds the position and size of a requested body section.
 type sectionRange struct {
 	section  *imap.FetchItemBodySection
-	from, to int64 // in the text
-	skip     int64 // of the fields that are chosen from there
-	size     int64 // that is sent
+	from, to int64 // byte range in the message
+	skip     int64 // bytes of the filtered header fields to skip
+	size     int64 // bytes to send
 }
 
 func (p *sectionRange) filtersHeaders() bool {
 	return len(p.section.HeaderFields)+len(p.section.HeaderFieldsNot) > 0
 }
 
-// resolveSection finds a section (RFC 3501 section 6.4.5). One that the message does not have is empty.
+// resolveSection locates a body section (RFC 3501 section 6.4.5). A section that does not exist is empty.
 func (msg *messageReader) resolveSection(b *imap.FetchItemBodySection) (p sectionRange, err error) {
 	p = sectionRange{section: b, to: msg.Size}
 	if len(b.Part) > 0 || b.Specifier != imap.PartSpecifierNone {
@@ -199,7 +199,7 @@ func (p *sectionRange) send(dst io.Writer, msg *messageReader) error {
 	return err
 }
 
-// writeHeaderFields writes the fields of a header that are asked for, as they stand, and the empty line.
+// writeHeaderFields writes the selected header fields verbatim, followed by the blank line.
 func (p *sectionRange) writeHeaderFields(dst io.Writer, msg *messageReader) error {
 	if err := msg.seek(p.from); err != nil {
 		return err
@@ -229,7 +229,8 @@ func (p *sectionRange) writeHeaderFields(dst io.Writer, msg *messageReader) erro
 	}
 }
 
-// rangeWriter counts what is written to it, and passes on a stretch of that.
+// rangeWriter counts all bytes written to it. It discards the first skip bytes and forwards the next size bytes to
+// dst.
 type rangeWriter struct {
 	dst        io.Writer
 	skip, size int64

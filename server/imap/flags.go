@@ -10,22 +10,22 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// flagRecent no message has here: it would take a command of the log to look at a folder, and RFC 9051 has
-// done away with it.
+// flagRecent is never set on a message. Maintaining it would cost a Raft command whenever a folder is opened, and
+// RFC 9051 has dropped it.
 const flagRecent = `\Recent`
 
-// systemFlags are in the order of the bits of folders.Flags.
+// systemFlags returns the IMAP system flags in the bit order of folders.Flags.
 func systemFlags() []imap.Flag {
 	return []imap.Flag{imap.FlagSeen, imap.FlagAnswered, imap.FlagFlagged, imap.FlagDeleted, imap.FlagDraft}
 }
 
-// parseFlags reads what a client wants to store.
+// parseFlags validates flags from a client and converts them to a FlagSet.
 func parseFlags(flags []imap.Flag) (m folders.FlagSet, err error) {
 	for _, f := range flags {
 		switch i := slices.Index(systemFlags(), f); {
 		case i >= 0:
 			m.Flags |= 1 << i
-		case strings.EqualFold(string(f), flagRecent): // programs that copy from another server bring it along
+		case strings.EqualFold(string(f), flagRecent): // ignored; clients send it when copying from another server
 		case f[0] == '\\':
 			return m, bad("unknown flag %s", f)
 		case len(m.Keywords) > folders.MaxKeywords:
@@ -56,7 +56,7 @@ func flagsOf(m folders.FlagSet) (all []imap.Flag) {
 	return all
 }
 
-// flags are those that messages of the folder may have, and those that the client can store.
+// flags returns the folder's flag lists for the FLAGS and PERMANENTFLAGS responses.
 func (v *view) flags() (all, permanent []imap.Flag) {
 	all = flagsOf(folders.FlagSet{Flags: ^folders.Flags(0), Keywords: v.keywords})
 	if v.readOnly {
@@ -65,7 +65,8 @@ func (v *view) flags() (all, permanent []imap.Flag) {
 	return all, append(slices.Clone(all), imap.FlagWildcard)
 }
 
-// announceKeywords tells the client of keywords before he sees them on a message.
+// announceKeywords sends updated FLAGS and PERMANENTFLAGS responses if any keyword is new to the client. It must
+// precede a response that uses the keywords.
 func (s *session) announceKeywords(keywords []string) {
 	v, known := s.view, len(s.view.keywords)
 	for _, k := range keywords {
@@ -113,7 +114,7 @@ func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.S
 	if v.readOnly {
 		return errReadOnly()
 	}
-	if flags.Silent { // he knows what he does, but not what others have done
+	if flags.Silent { // suppress updates for this change, but not for changes by other sessions
 		for i, e := range s.entries(ranges, &err) {
 			if e != nil && digestOf(e.FlagSet) == v.slots[i].flags {
 				v.slots[i].flags = digestOf(e.FlagSet.With(op, flagSet))
@@ -137,9 +138,10 @@ func (s backend) Store(_ *imapserver.FetchWriter, set imap.NumSet, flags *imap.S
 
 func errReadOnly() error { return no("READ-ONLY", "folder is open read-only") }
 
-// checkExpunged ends a command some of whose messages may have left. Who names them by UID is told so at
-// once. Who does by sequence number cannot be: he gets what is there, and NO (RFC 2180 sections 4.1.2, 4.2.3).
-// The words are those of the RFC, for which programs look.
+// checkExpunged returns the result of a command whose messages may have been expunged. A UID command succeeds,
+// because EXPUNGE responses can be sent immediately. That is not allowed with sequence numbers, so the client gets
+// the remaining messages and NO (RFC 2180 sections 4.1.2 and 4.2.3). The response text is taken from the RFC
+// because clients match on it.
 func (s *session) checkExpunged(err error, missing bool, set imap.NumSet) error {
 	if _, bySequence := set.(imap.SeqSet); err == nil && missing && bySequence {
 		return no("EXPUNGEISSUED", "some of the requested messages no longer exist")

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// maxPatternBytes is of how many bytes the patterns of a LIST may be together.
+// maxPatternBytes limits the combined length of the patterns in one LIST command.
 const maxPatternBytes = 1 << 10
 
 func (backend) Namespace() (*imap.NamespaceData, error) {
@@ -46,7 +46,7 @@ func (s backend) Unsubscribe(name string) error {
 	return s.manageFolder(folders.Manage{Op: folders.Unsubscribe, Name: name})
 }
 
-// Rename of INBOX moves its mail to a new folder (RFC 3501 section 6.3.5).
+// Rename implements RENAME. Renaming INBOX moves its messages to a new folder (RFC 3501 section 6.3.5).
 func (s backend) Rename(name, to string, _ *imap.RenameOptions) error {
 	if folders.NormalizeName(name) != folders.InboxName {
 		return s.manageFolder(folders.Manage{Op: folders.Rename, Name: name, NewName: to})
@@ -74,11 +74,11 @@ func (s backend) Status(name string, o *imap.StatusOptions) (*imap.StatusData, e
 		return nil, s.toIMAPError(err)
 	}
 	data := s.status(&f)
-	data.Mailbox = name // he finds the answer by his own spelling
+	data.Mailbox = name // the client matches the response by its own spelling of the name
 	return data, nil
 }
 
-// checkStatusOptions refuses what the row of a folder does not know.
+// checkStatusOptions rejects STATUS items that the folder record does not track.
 func checkStatusOptions(o *imap.StatusOptions) error {
 	if o != nil && (o.Size || o.NumDeleted || o.DeletedStorage) {
 		return bad("STATUS SIZE and DELETED are not supported")
@@ -91,16 +91,16 @@ func (s *session) status(f *folders.Folder) *imap.StatusData {
 		NumUnseen: new(uint32(f.Unseen)), NumRecent: new(uint32(0)), AppendLimit: new(uint32(s.conn.Service().MaxMessageBytes()))}
 }
 
-// listNode is a name that a list may show.
+// listNode describes a name that LIST or LSUB may return.
 type listNode struct {
-	folder             *folders.Folder // nil: it is only above others, or only subscribed to
+	folder             *folders.Folder // nil if the name is only an implicit parent or a subscription
 	subscribed         bool
-	hasChildren        bool // there is a folder below it
-	hasSubscribedChild bool // a name below it is subscribed to
-	hasUnmatchedChild  bool // one of these does not match the patterns
+	hasChildren        bool // a descendant folder exists
+	hasSubscribedChild bool // a descendant is subscribed
+	hasUnmatchedChild  bool // a subscribed descendant does not match the patterns
 }
 
-// buildTree has the names of folders and subscriptions, and those above them.
+// buildTree returns a node for every folder, every subscription and all their ancestors, keyed by name.
 func buildTree(list []folders.Folder, subscribed []string, matches func(string) bool) map[string]listNode {
 	nodes := map[string]listNode{}
 	eachAncestor := func(name string, update func(*listNode)) {
@@ -127,12 +127,12 @@ func buildTree(list []folders.Folder, subscribed []string, matches func(string) 
 	return nodes
 }
 
-// List is LIST with the options of RFC 5258, 5819 and 6154, and LSUB.
+// List implements LSUB, and LIST with the options of RFC 5258, RFC 5819 and RFC 6154.
 func (s backend) List(w *imapserver.ListWriter, reference string, patterns []string, o *imap.ListOptions) error {
 	if err := checkStatusOptions(o.ReturnStatus); err != nil {
 		return err
 	}
-	if len(patterns) == 0 { // he asks for the separator
+	if len(patterns) == 0 { // a request for the hierarchy delimiter
 		return s.toIMAPError(w.WriteList(&imap.ListData{Attrs: []imap.MailboxAttr{imap.MailboxAttrNoSelect}, Delim: folders.Separator}))
 	}
 	matches, err := compilePatterns(reference, patterns)
@@ -194,7 +194,8 @@ func (s *session) listData(name string, n listNode, o *imap.ListOptions) *imap.L
 	return data
 }
 
-// compilePatterns knows the names that patterns stand for. That of the library takes years for "*a*a*a*a*a*a*a*a*b".
+// compilePatterns returns a function that matches folder names against LIST patterns. go-imap's matcher takes
+// exponential time on patterns such as "*a*a*a*a*a*a*a*a*b".
 func compilePatterns(reference string, patterns []string) (func(name string) bool, error) {
 	var exprs []string
 	size := 0

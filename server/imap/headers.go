@@ -13,14 +13,15 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// token is a piece of a structured field.
+// token is a lexical token of a structured header field.
 type token struct {
-	kind       byte // a special, '"' for a quoted string, '(' for a comment, 0 for a word
+	kind       byte // the special character, '"' for a quoted string, '(' for a comment, or 0 for a word
 	text       string
-	afterSpace bool // white space stands before it
+	afterSpace bool // preceded by white space
 }
 
-// tokenize cuts a field at specials. It never gives up: what is not closed ends with the field.
+// tokenize splits a header value into tokens, using the given special characters. It never fails: an unterminated
+// string or comment extends to the end of the value.
 func tokenize(s, specials string) iter.Seq[token] {
 	return func(yield func(token) bool) {
 		for stops := specials + " \t\"("; ; {
@@ -48,7 +49,8 @@ func tokenize(s, specials string) iter.Seq[token] {
 	}
 }
 
-// parseComment is to a comment what unquote is to a string.
+// parseComment returns the text of the parenthesized comment at the start of s. n is the number of bytes consumed,
+// or -1 if the comment is unterminated.
 func parseComment(s string) (text string, n int) {
 	for i, depth := 0, 0; i < len(s); i++ {
 		switch s[i] {
@@ -65,7 +67,7 @@ func parseComment(s string) (text string, n int) {
 	return s[1:], -1
 }
 
-// phrase gathers tokens as they were written.
+// phrase concatenates tokens, with a space wherever the header had white space.
 type phrase []byte
 
 func (p *phrase) add(t token) {
@@ -75,8 +77,8 @@ func (p *phrase) add(t token) {
 	*p = append(*p, t.text...)
 }
 
-// parseParams reads a field such as Content-Type. Its value and the names are in lower case; nothing is
-// decoded, for that is the client's to do.
+// parseParams parses a header value with parameters, such as Content-Type. It lowercases the main value and the
+// parameter names. Decoding is left to the client.
 func parseParams(field string) (value string, params map[string]string) {
 	var name string
 	var text phrase
@@ -114,13 +116,13 @@ func envelopeOf(h mimeparse.Header) *imap.Envelope {
 	return e
 }
 
-// dateOf is zero where there is none that can be read.
+// dateOf returns the time in the Date header, or the zero time if it is missing or unparsable.
 func dateOf(h mimeparse.Header) time.Time {
 	field := h.Get("date")
 	if date, err := netmail.ParseDate(field); err == nil {
 		return date
 	}
-	for _, layout := range []string{"Mon, 2 Jan 2006 15:04:05", "2 Jan 2006 15:04:05", time.ANSIC} { // without a zone
+	for _, layout := range []string{"Mon, 2 Jan 2006 15:04:05", "2 Jan 2006 15:04:05", time.ANSIC} { // formats without a time zone
 		if date, err := time.Parse(layout, field); err == nil {
 			return date
 		}
@@ -128,7 +130,7 @@ func dateOf(h mimeparse.Header) time.Time {
 	return time.Time{}
 }
 
-// stripAngleBrackets is what stands between the first < and the last >: the library puts them back.
+// stripAngleBrackets returns the text between the first < and the last >. go-imap adds the brackets again.
 func stripAngleBrackets(ids string) string {
 	if i, j := strings.IndexByte(ids, '<'), strings.LastIndexByte(ids, '>'); 0 <= i && i < j {
 		return ids[i+1 : j]
@@ -136,7 +138,8 @@ func stripAngleBrackets(ids string) string {
 	return ids
 }
 
-// toUTF8 leaves encoded words as they are. Raw bytes become UTF-8, as which the library encodes them.
+// toUTF8 converts a header value with raw 8-bit bytes to UTF-8, which go-imap assumes when encoding it. An ASCII
+// value, including its encoded words, is returned unchanged.
 func toUTF8(s string) string {
 	if strings.ContainsFunc(s, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return mimeparse.DecodeWords(s)
@@ -144,8 +147,8 @@ func toUTF8(s string) string {
 	return s
 }
 
-// parseAddresses reads a field as RFC 3501 section 7.4.2 wants it told: an address without a host begins a
-// group, and an empty one ends it.
+// parseAddresses parses an address header into the ENVELOPE form of RFC 3501 section 7.4.2. An address without a
+// host starts a group, and an empty address ends it.
 func parseAddresses(field string) (addrs []imap.Address) {
 	var a addressBuilder
 	inGroup := false
@@ -157,7 +160,7 @@ func parseAddresses(field string) (addrs []imap.Address) {
 			a.spec, a.hasAngle, a.inAngle = nil, true, true
 		case t.kind == '>':
 			a.inAngle = false
-		case a.inAngle && t.kind == ':' && len(a.spec) > 0 && a.spec[0] == '@': // a route
+		case a.inAngle && t.kind == ':' && len(a.spec) > 0 && a.spec[0] == '@': // drop a source route
 			a.spec = nil
 		case t.kind == ':' && !a.hasAngle && !inGroup && len(a.name) > 0:
 			addrs, a, inGroup = append(addrs, imap.Address{Mailbox: string(a.name)}), addressBuilder{}, true
@@ -178,14 +181,14 @@ func parseAddresses(field string) (addrs []imap.Address) {
 	return addrs
 }
 
-// addressBuilder is one that is being read.
+// addressBuilder accumulates the parts of an address during parsing.
 type addressBuilder struct {
 	name, spec        phrase
 	comment           string
-	hasAngle, inAngle bool // it has a <, and not yet its >
+	hasAngle, inAngle bool // a < was seen; its > has not been seen yet
 }
 
-// placeholderHost is the host of an address that has none, which would else begin a group.
+// placeholderHost replaces a missing domain, because an address without a host would start a group.
 const placeholderHost = "missing.invalid"
 
 func (a *addressBuilder) appendTo(addrs []imap.Address) []imap.Address {

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/server/mailbox"
 )
 
-// handlePreAuth does a command of a stranger.
+// handlePreAuth executes a command from an unauthenticated client.
 func (s *session) handlePreAuth() error {
 	verb, args := s.cmd.verb, s.cmd.splitArgs()
 	switch {
@@ -17,7 +17,7 @@ func (s *session) handlePreAuth() error {
 		return nil
 	case verb == "STARTTLS" && len(args) == 0:
 		return s.startTLS()
-	case slices.Contains([]string{"GET", "POST", "PUT", "HEAD", "OPTIONS"}, s.cmd.tag): // a page has sent a browser here
+	case slices.Contains([]string{"GET", "POST", "PUT", "HEAD", "OPTIONS"}, s.cmd.tag): // a web page has directed a browser to this port
 		s.bye("this is an IMAP server")
 		return errResponded
 	case verb != "LOGIN" && verb != "AUTHENTICATE":
@@ -34,7 +34,7 @@ func (s *session) handlePreAuth() error {
 	return s.finishLogin(s.conn.LogIn(s.ctx, args[0], args[1]))
 }
 
-// canAuthenticate reports whether a password may come.
+// canAuthenticate reports whether the client may send a password on this connection.
 func (s *session) canAuthenticate() bool { return s.secure || s.conn.AllowsPlaintext() }
 
 func (s *session) startTLS() error {
@@ -45,7 +45,7 @@ func (s *session) startTLS() error {
 		return bad("TLS already active")
 	}
 	s.writeLine("%s OK begin TLS", s.cmd.tag)
-	s.r.Discard(s.r.Buffered()) // anybody on the line may have put it behind the command
+	s.r.Discard(s.r.Buffered()) // an attacker may have injected plaintext after STARTTLS
 	if s.w.Flush() == nil {
 		s.abort(s.handshake())
 	}
@@ -61,7 +61,7 @@ func (s *session) handshake() error {
 	return nil
 }
 
-// authenticate is SASL; said is the initial response, if there is one (RFC 4959).
+// authenticate implements AUTHENTICATE. initialResponse holds the SASL initial response, if any (RFC 4959).
 func (s *session) authenticate(mechanism string, initialResponse []string) error {
 	if !s.conn.SupportsMechanism(mechanism) {
 		return no(imap.ResponseCodeCannot, "unsupported authentication mechanism")
@@ -82,7 +82,8 @@ func (s *session) authenticate(mechanism string, initialResponse []string) error
 	return s.finishLogin(sess, err)
 }
 
-// finishLogin answers a login. Programs ask their user for another password at AUTHENTICATIONFAILED alone.
+// finishLogin opens the mailbox and responds to a login attempt. Only a denied login gets AUTHENTICATIONFAILED, the
+// code that makes clients prompt for another password.
 func (s *session) finishLogin(sess *mailbox.Session, err error) error {
 	if err == nil {
 		s.mailbox, err = sess.OpenMailbox(s.ctx)

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// targetFolder is a folder into which mail is to be put.
+// targetFolder returns the destination folder of an APPEND, COPY or MOVE.
 func (s *session) targetFolder(name string) (folders.Folder, error) {
 	f, err := s.mailbox.FolderByName(name)
 	switch {
@@ -25,7 +25,7 @@ func (s *session) targetFolder(name string) (folders.Folder, error) {
 	return f, s.toIMAPError(err)
 }
 
-// Append asks for the message when it is known that it can be kept.
+// Append implements APPEND. It requests the message from the client only after checking that it can be stored.
 func (s backend) Append(name string, _ imap.LiteralReader, o *imap.AppendOptions) (*imap.AppendData, error) {
 	size := s.pendingLiteral.remaining
 	if limit := s.conn.Service().MaxMessageBytes(); size > limit {
@@ -56,8 +56,8 @@ func (s backend) Append(name string, _ imap.LiteralReader, o *imap.AppendOptions
 
 var errTrailingData = errors.New("unexpected data after the APPEND message")
 
-// appendReader reads the message of an APPEND. It gives the last bytes only if the command ends there: nothing
-// is kept of one that is refused.
+// appendReader reads the message of an APPEND. It returns the final bytes only if the command ends after the
+// literal, so a rejected command stores nothing.
 type appendReader struct {
 	*transport
 	err error
@@ -84,14 +84,15 @@ func (r *appendReader) Read(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// Expunge is also a part of CLOSE, which tells nothing.
+// Expunge implements EXPUNGE and UID EXPUNGE. It sends no responses itself, because it is also called for CLOSE,
+// which is silent.
 func (s backend) Expunge(_ *imapserver.ExpungeWriter, set *imap.UIDSet) (err error) {
 	v := s.view
 	if v.readOnly {
 		return errReadOnly()
 	}
 	var deleted []folders.UID
-	if set == nil { // also those of which he has not heard yet
+	if set == nil { // include messages not yet announced to the client
 		for e := range s.mailbox.Entries(v.folder, folders.UIDRange{From: 1, To: folders.MaxUID}, &err) {
 			if e.FlagSet.Flags&folders.Deleted != 0 {
 				deleted = append(deleted, e.UID)
@@ -115,7 +116,8 @@ func (s backend) Copy(set imap.NumSet, name string) (*imap.CopyData, error) {
 	return s.transfer(set, name, (*mailbox.Mailbox).Copy)
 }
 
-// Move tells the new numbers before the old ones go, also of a part (RFC 6851 section 4.3).
+// Move implements MOVE. It sends COPYUID before the EXPUNGE responses, even if only some messages were moved (RFC
+// 6851 section 4.3).
 func (s backend) Move(w *imapserver.MoveWriter, set imap.NumSet, name string) error {
 	if s.view.readOnly {
 		return errReadOnly()
@@ -128,7 +130,7 @@ func (s backend) Move(w *imapserver.MoveWriter, set imap.NumSet, name string) er
 	return err
 }
 
-// transfer copies or moves. Its data is nil if no message was.
+// transfer copies or moves messages with op. The CopyData is nil if no message was transferred.
 func (s *session) transfer(set imap.NumSet, name string, op transferFunc) (*imap.CopyData, error) {
 	ranges, err := s.view.resolve(set)
 	if err != nil {
@@ -156,6 +158,7 @@ func (s *session) transfer(set imap.NumSet, name string, op transferFunc) (*imap
 	return &imap.CopyData{UIDValidity: to.UIDValidity, SourceUIDs: toUIDSet(result.UIDs), DestUIDs: toUIDSet(result.DestUIDs)}, s.toIMAPError(err)
 }
 
+// transferFunc is the signature of Mailbox.Copy and Mailbox.Move.
 type transferFunc func(b *mailbox.Mailbox, ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error)
 
 func toUIDSet(uids []folders.UID) (set imap.UIDSet) {

@@ -13,45 +13,45 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// Bounds of a message's structure. What is beyond them is still in the text of the part around it.
+// Limits on the parsed MIME structure. Content beyond them remains available as data of the enclosing part.
 const (
-	maxDepth       = 30        // of parts in parts
-	maxParts       = 1000      // of all levels
-	maxFieldBytes  = 32 << 10  // bytes that are kept of one field
-	maxHeaderBytes = 512 << 10 // and of all fields of all parts
+	maxDepth       = 30        // levels of nested parts
+	maxParts       = 1000      // total across all levels
+	maxFieldBytes  = 32 << 10  // bytes retained per header field
+	maxHeaderBytes = 512 << 10 // bytes retained of all header fields in all parts
 )
 
-// part says where a message, or a part of one, stands in the text. IMAP counts bytes as they are stored,
-// which mail/mimeparse does not tell; and the library's own reader holds all of a message, and gives up on a
-// broken one.
+// part holds the offsets and metadata of a message or MIME part. IMAP needs offsets into the stored bytes, which
+// mail/mimeparse does not provide. go-imap's parser buffers the whole message and fails on malformed input.
 type part struct {
 	start, bodyStart, end int64
-	lines                 int64            // of the body
-	header                mimeparse.Header // the fields of envelope and structure
+	lines                 int64            // number of body lines
+	header                mimeparse.Header // only the fields needed for ENVELOPE and BODYSTRUCTURE
 
 	mediaType, subtype string // in lower case
 	params             map[string]string
-	parts              []*part // of a multipart: one at least
-	inner              *part   // of a message/rfc822
+	parts              []*part // children of a multipart, which has at least one
+	inner              *part   // the message inside a message/rfc822 part
 }
 
-// scanner goes through a text once, line by line.
+// scanner parses the MIME structure of a message in one pass, line by line.
 type scanner struct {
 	r       *bufio.Reader
 	err     error
-	line    []byte // or a piece of a long one; empty at the end
-	midLine bool   // it is not the first piece
-	offset  int64  // where it stands
-	lines   int64  // that have ended before it
-	eolLen  int64  // bytes by which the last of them has
-	afterCR bool   // the piece before it ends in CR
+	line    []byte // the current line, or a fragment of a long one; empty at EOF
+	midLine bool   // line continues the previous fragment
+	offset  int64  // offset of line in the message
+	lines   int64  // number of complete lines before line
+	eolLen  int64  // length of the most recent line ending
+	afterCR bool   // the previous fragment ended in CR
 
-	boundaries  []string // of the multiparts around it
+	boundaries  []string // boundaries of the enclosing multiparts, outermost first
 	parts       int
 	headerBytes int
 }
 
-// scan reads a message, or only its header. Its errors are those of r, never about the message.
+// scan parses a message's header and, if withParts is set, its MIME structure. It returns only read errors;
+// malformed content is not an error.
 func scan(r io.Reader, withParts bool) (*part, error) {
 	s := &scanner{r: bufio.NewReader(r)}
 	s.advance()
@@ -82,7 +82,8 @@ func (s *scanner) advance() {
 	}
 }
 
-// delimiter says of which multipart the line is one, or -1; last: no part follows.
+// delimiter returns the nesting level of the multipart whose boundary is on the current line, or -1 if there is
+// none. last reports a closing delimiter.
 func (s *scanner) delimiter() (level int, last bool) {
 	if s.midLine || !bytes.HasPrefix(s.line, []byte("--")) {
 		return -1, false
@@ -114,7 +115,7 @@ func (s *scanner) skipPart() {
 func isBlankLine(line []byte) bool    { return string(line) == "\r\n" || string(line) == "\n" }
 func isContinuation(line []byte) bool { return line[0] == ' ' || line[0] == '\t' }
 
-// readHeader begins a part.
+// readHeader reads a header section and returns the part that it starts.
 func (s *scanner) readHeader() *part {
 	p := &part{start: s.offset}
 	s.parts++
@@ -129,7 +130,8 @@ func (s *scanner) readHeader() *part {
 	return p
 }
 
-// readField reads one with all its lines, and keeps it if it is the first of a name that IMAP tells of.
+// readField reads a header field with its continuation lines. It adds the field to p if IMAP reports it and it is
+// the first with that name.
 func (s *scanner) readField(p *part) {
 	before, rest, _ := bytes.Cut(s.line, []byte(":"))
 	name := strings.ToLower(string(bytes.TrimRight(before, " \t")))
@@ -160,7 +162,7 @@ func isReportedHeader(name string) bool {
 	return false
 }
 
-// readBody reads the rest of a part; usual is its type if it names none.
+// readBody reads the body of p, including nested parts. defaultType applies if p has no valid Content-Type.
 func (s *scanner) readBody(p *part, depth int, defaultType string) {
 	first := s.lines
 	media, params := parseParams(p.header.Get("content-type"))
@@ -175,26 +177,26 @@ func (s *scanner) readBody(p *part, depth int, defaultType string) {
 		if canDescend {
 			s.readMultipart(p, depth)
 		}
-		if len(p.parts) == 0 { // IMAP has no words for that, and so its text can be seen
+		if len(p.parts) == 0 { // IMAP cannot describe an empty multipart; as text, its content stays visible
 			p.mediaType, p.subtype, p.params = "text", "plain", nil
 		}
 	case media != "message/rfc822":
 	case canDescend && encoding != "base64" && encoding != "quoted-printable":
 		p.inner = s.readHeader()
 		s.readBody(p.inner, depth+1, "text/plain")
-	default: // a client would expect its envelope
+	default: // for message/rfc822, clients would expect an envelope
 		p.mediaType, p.subtype = "application", "octet-stream"
 	}
 	s.skipPart()
 	p.end, p.lines = s.offset, s.lines-first
-	if len(s.line) > 0 && p.end > p.bodyStart { // the end of the last line is the delimiter's (RFC 2046 section 5.1.1)
+	if len(s.line) > 0 && p.end > p.bodyStart { // the last line ending belongs to the delimiter (RFC 2046 section 5.1.1)
 		p.end, p.lines = max(p.end-s.eolLen, p.bodyStart), max(p.lines-1, 0)
 	}
 }
 
 func (s *scanner) readMultipart(p *part, depth int) {
 	boundary, defaultType := p.params["boundary"], "text/plain"
-	if boundary == "" { // in pieces, by RFC 2231
+	if boundary == "" { // it may be split into RFC 2231 continuations
 		_, params, _ := mime.ParseMediaType(p.header.Get("content-type"))
 		boundary = params["boundary"]
 	}
@@ -229,10 +231,11 @@ func (p *part) encoding() string {
 	return encoding
 }
 
-// section says from where to where one of a message is.
+// section returns the byte range of a body section of the message p. The range is empty if the section does not
+// exist.
 func (p *part) section(path []int, specifier imap.PartSpecifier) (from, to int64) {
 	for i, n := range path {
-		isMessage := i == 0 // a message that is no multipart is its own first part
+		isMessage := i == 0 // a non-multipart message is its own part 1
 		if i > 0 && p.inner != nil {
 			p, isMessage = p.inner, true
 		}
@@ -254,7 +257,7 @@ func (p *part) section(path []int, specifier imap.PartSpecifier) (from, to int64
 	return p.bodyStart, p.end
 }
 
-// structure is BODYSTRUCTURE.
+// structure returns the part's BODYSTRUCTURE.
 func (p *part) structure() imap.BodyStructure {
 	var disposition *imap.BodyStructureDisposition
 	if value, params := parseParams(p.header.Get("content-disposition")); value != "" {

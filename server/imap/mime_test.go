@@ -60,7 +60,7 @@ func checkCommands(t *testing.T, data []byte) {
 	}
 }
 
-// FuzzUntrustedInput takes its bytes for a message, and for what a client says.
+// FuzzUntrustedInput parses its input both as a message and as client commands.
 func FuzzUntrustedInput(f *testing.F) {
 	f.Add([]byte("To: a: \"b\" <@c:d@e> (f);\r\nContent-Type: multipart/digest; boundary=\"b\"\r\n\r\n--b\r\n\r\nSubject: x\r\n y\r\n\r\nz\r\n--b--\r\n"))
 	f.Add([]byte("a LOGIN {1}\r\nb \"c\\\"\"\r\nd UID SEARCH ( OR  1 2 )\r\ne APPEND {1+}\r\nf {2+}\r\ngh\r\n"))

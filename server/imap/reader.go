@@ -7,25 +7,27 @@ import (
 	"bsmtpd/server/mailbox"
 )
 
-// maxBufferedBytes is up to how many bytes a message is read at once. Then it cannot leave while it is sent.
+// maxBufferedBytes is the size of the largest message that is read into memory whole. Removing such a message
+// cannot interrupt its transfer.
 const maxBufferedBytes = 64 << 10
 
-// messageReader reads a letter from any place. A large one can be read forwards only: to go back is to begin again.
+// messageReader provides seekable access to a stored message. A large message is streamed, so seeking backward
+// reopens it.
 type messageReader struct {
 	*mailbox.Message
 	buffered []byte
-	r        io.Reader // nil: it has to be opened
+	r        io.Reader // nil if the message must be opened
 	offset   int64
 
-	root     *part // nil: not scanned yet
-	hasParts bool  // root has its parts, not only its header
+	root     *part // nil until the message is scanned
+	hasParts bool  // root includes the MIME structure, not only the header
 
-	// acquireSlot waits until much may be read that the client does not get: his line does not slow that down. nil: the caller
-	// has a turn.
+	// acquireSlot waits for a scan slot. Slots limit large reads whose data is not sent to the client, because the
+	// network does not throttle them. It is nil if the caller already holds a slot.
 	acquireSlot func() (release func(), err error)
 }
 
-// withScanSlot does work that reads so many bytes and sends none.
+// withScanSlot runs work, which reads n bytes without sending them. It holds a scan slot if n is large.
 func (m *messageReader) withScanSlot(n int64, work func() error) error {
 	if m.acquireSlot == nil || n <= maxBufferedBytes {
 		return work()
@@ -61,7 +63,7 @@ func (m *messageReader) seek(offset int64) (err error) {
 	})
 }
 
-// Read goes on from where seek has gone.
+// Read reads from the current offset. seek must be called first.
 func (m *messageReader) Read(p []byte) (int, error) {
 	if m.r == nil {
 		return 0, io.ErrUnexpectedEOF
@@ -73,7 +75,8 @@ func (m *messageReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// scan fills root; deep: with all parts, for which all of the text is read.
+// scan parses the header into m.root. If withParts is set, it reads the whole message to parse the MIME structure
+// too.
 func (m *messageReader) scan(withParts bool) error {
 	if m.root != nil && (m.hasParts || !withParts) {
 		return nil

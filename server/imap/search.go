@@ -19,19 +19,20 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// Bounds of searching.
+// Limits of SEARCH.
 const (
-	maxConcurrentScans = 2   // messages that a node reads for it at one time; searches take turns
-	maxSearchKeys      = 600 // of one search
-	maxSearchTerms     = 32  // of these, BODY and TEXT
+	maxConcurrentScans = 2   // messages that a node scans concurrently, shared by all sessions
+	maxSearchKeys      = 600 // search keys per command
+	maxSearchTerms     = 32  // BODY and TEXT keys per command
 	searchTimeout      = 2 * time.Minute
 	searchChunkBytes   = 16 << 10
 
-	// So often the client is told that it goes on. That keeps him waiting, and finds out if he has gone.
+	// searchProgressInterval is the interval between progress responses. They keep the client from timing out, and
+	// detect a disconnect.
 	searchProgressInterval = 5 * time.Second
 )
 
-// search is one SEARCH.
+// search holds the state of one SEARCH command.
 type search struct {
 	*session
 	keyCount int
@@ -44,24 +45,24 @@ type search struct {
 	current candidate
 }
 
-// searchTerm is a string that is looked for in the body.
+// searchTerm is the string of a BODY or TEXT search key.
 type searchTerm struct {
 	text        []byte // in lower case
-	matchHeader bool   // or in the header
+	matchHeader bool   // also search the message header (TEXT)
 }
 
-// candidate is the message that is looked at. Of its text no more is read than tests ask for.
+// candidate is the message being tested. Its content is read only as far as the predicates require.
 type candidate struct {
 	*folders.Entry
 	index   int
 	message *mailbox.Message
 	opened  bool
 	header  mimeparse.Header
-	found   []bool // for each word; nil: the body was not read
+	found   []bool // one result per search term; nil until the body is read
 	err     error
 }
 
-// predicate is about the candidate. After an error of that its answer means nothing.
+// predicate tests the current candidate. The result is meaningless if candidate.err is set.
 type predicate func() bool
 
 func (s backend) Search(kind imapserver.NumKind, c *imap.SearchCriteria, o *imap.SearchOptions) (*imap.SearchData, error) {
@@ -84,7 +85,7 @@ func (s backend) Search(kind imapserver.NumKind, c *imap.SearchCriteria, o *imap
 		q.current = candidate{Entry: e, index: i}
 		hit := q.keepAlive() && matches()
 		switch kind := mail.KindOf(q.current.err); {
-		case kind == mail.NotFound || kind == mail.Broken: // one must not hide all others
+		case kind == mail.NotFound || kind == mail.Broken: // one unreadable message must not fail the search
 			continue
 		case q.current.err != nil:
 			return nil, s.toIMAPError(q.current.err)
@@ -104,7 +105,8 @@ func (s backend) Search(kind imapserver.NumKind, c *imap.SearchCriteria, o *imap
 	return data, s.toIMAPError(err)
 }
 
-// candidateRanges are the slots outside of which nothing can match: programs ask for "UID 4711:*" all day.
+// candidateRanges returns the slots that can possibly match c. This speeds up searches such as "UID 4711:*", which
+// clients send constantly.
 func (q *search) candidateRanges(c *imap.SearchCriteria) []slotRange {
 	ranges := []slotRange{{0, len(q.view.slots)}}
 	if len(c.UID) > 0 {
@@ -115,7 +117,7 @@ func (q *search) candidateRanges(c *imap.SearchCriteria) []slotRange {
 	return ranges
 }
 
-// compile makes one test of criteria. Those come first that read least.
+// compile combines search criteria into one predicate. The tests that read the least data run first.
 func (q *search) compile(c *imap.SearchCriteria) predicate {
 	preds := q.entryPredicates(c)
 	if c.Larger > 0 || c.Smaller > 0 {
@@ -137,7 +139,7 @@ func (q *search) compile(c *imap.SearchCriteria) predicate {
 	for i := range c.Or {
 		a, b := q.compile(&c.Or[i][0]), q.compile(&c.Or[i][1])
 		preds = append(preds, func() bool { return a() || b() })
-		q.keyCount-- // its sides have counted
+		q.keyCount-- // only the operands count as keys
 	}
 	for i, text := range slices.Concat(c.Body, c.Text) {
 		n := len(q.terms)
@@ -148,7 +150,7 @@ func (q *search) compile(c *imap.SearchCriteria) predicate {
 	return func() bool { return !slices.ContainsFunc(preds, func(t predicate) bool { return !t() }) }
 }
 
-// entryPredicates are the tests that need nothing of the message.
+// entryPredicates returns the predicates that need only the folder entry, not the message.
 func (q *search) entryPredicates(c *imap.SearchCriteria) (preds []predicate) {
 	addSet := func(set imap.NumSet) {
 		ranges, _ := q.view.ranges(set)
@@ -172,8 +174,8 @@ func (q *search) entryPredicates(c *imap.SearchCriteria) (preds []predicate) {
 	return preds
 }
 
-// headerContains looks for a text in lower case in the fields of a name. An address is found though comments
-// and blanks stand in it.
+// headerContains reports whether a header field with the given name contains text, which must be in lower case. An
+// address matches even if it contains comments or white space.
 func headerContains(h mimeparse.Header, name, text string) bool {
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
 	return slices.ContainsFunc(h.All(name), func(field string) bool {
@@ -182,13 +184,14 @@ func headerContains(h mimeparse.Header, name, text string) bool {
 	})
 }
 
-// inDateRange compares the day of a time, in its own zone, with days that may be zero.
+// inDateRange reports whether the date of t, in its own time zone, is in [since, before). A zero bound is ignored.
 func inDateRange(t, since, before time.Time) bool {
 	day := time.Date(t.Year(), t.Month(), t.Day(), 0, 0, 0, 0, time.UTC)
 	return !t.IsZero() && !day.Before(since) && (before.IsZero() || day.Before(before))
 }
 
-// keepAlive reports whether the search may. If not, the candidate has the error.
+// keepAlive sends a progress response if one is due, and reports whether the search may continue. If not,
+// q.current.err holds the reason.
 func (q *search) keepAlive() bool {
 	if now := time.Now(); now.After(q.nextProgress) {
 		q.nextProgress = now.Add(searchProgressInterval)
@@ -198,7 +201,7 @@ func (q *search) keepAlive() bool {
 	return q.canContinue()
 }
 
-// canContinue is keepAlive without a word to the client.
+// canContinue is like keepAlive but sends nothing to the client.
 func (q *search) canContinue() bool {
 	if q.current.err = cmp.Or(q.current.err, q.closeErr, q.ctx.Err()); q.current.err == nil && time.Now().After(q.deadline) {
 		q.current.err = mail.Fail(mail.Limit, "search timed out; narrow it, for example by date")
@@ -206,7 +209,8 @@ func (q *search) canContinue() bool {
 	return q.current.err == nil
 }
 
-// withScanSlot does work when it is the search's turn. No turn is held while a client is waited for.
+// withScanSlot waits for a scan slot and runs work, unless the search ends first. No slot is held while writing to
+// the client.
 func (q *search) withScanSlot(work func()) {
 	for q.keepAlive() {
 		select {
@@ -220,7 +224,7 @@ func (q *search) withScanSlot(work func()) {
 	}
 }
 
-// loadMessage reports whether the candidate has its letter.
+// loadMessage loads the candidate's message record if necessary, and reports whether it succeeded.
 func (q *search) loadMessage() bool {
 	if q.current.message == nil && q.current.err == nil {
 		q.current.message, q.current.err = q.mailbox.Message(q.current.Copy(q.view.folder))
@@ -248,7 +252,8 @@ func (q *search) open() {
 	q.current.header, q.current.err = q.reader.Header, q.reader.Err()
 }
 
-// bodyMatches says which words are found. It reads the message once for all of them.
+// bodyMatches returns, for each search term, whether the candidate contains it. The message is read once for all
+// terms.
 func (q *search) bodyMatches() []bool {
 	if q.current.found == nil {
 		q.header()
@@ -258,7 +263,7 @@ func (q *search) bodyMatches() []bool {
 	return q.current.found
 }
 
-// scanMessage looks into headers and texts, but not into pictures and other files.
+// scanMessage searches the candidate's headers and text parts. It skips images and other binary content.
 func (q *search) scanMessage() {
 	for topLevel := true; q.needsMore(); topLevel = false {
 		p := q.reader.Next()
@@ -275,7 +280,7 @@ func (q *search) scanMessage() {
 	q.current.err = cmp.Or(q.current.err, q.reader.Err())
 }
 
-// needsMore reports whether there is a reason to read on, and time.
+// needsMore reports whether any term is still unmatched and the search may continue.
 func (q *search) needsMore() bool { return slices.Contains(q.current.found, false) && q.canContinue() }
 
 func (q *search) scanText(p *mimeparse.Part) {
@@ -283,7 +288,7 @@ func (q *search) scanText(p *mimeparse.Part) {
 	if e, name := charset.Lookup(p.Charset); e != nil && name != "utf-8" && !strings.EqualFold(p.Charset, "us-ascii") {
 		r = e.NewDecoder().Reader(p)
 	}
-	overlap := 0 // a word may stand across two pieces, in letters that are longer as capitals
+	overlap := 0 // a term may span two chunks, and may take more bytes in upper case
 	for _, w := range q.terms {
 		overlap = max(overlap, utf8.UTFMax*len(w.text))
 	}
@@ -298,7 +303,8 @@ func (q *search) scanText(p *mimeparse.Part) {
 	}
 }
 
-// matchTerms notes the words that are in a text; top: it is of the message's own header.
+// matchTerms records the search terms that occur in text. topLevel means that text is from the message's main
+// header, which only TEXT keys match.
 func (q *search) matchTerms(text []byte, topLevel bool) {
 	text = bytes.ToLower(text)
 	for i, w := range q.terms {

@@ -1,12 +1,13 @@
-// Package imap shows customers their folders by IMAP4rev1 (RFC 3501).
+// Package imap serves customers' folders over IMAP4rev1 (RFC 3501). [Protocol] handles the connections of a
+// mailbox.Listener.
 //
-// The library go-imap reads the commands of a client who has logged in, and writes most answers. It does
-// not have the connection. That is the wire's (transport.go), which cuts what comes into commands that are
-// bounded and safe to hand on (command.go). The session lets a customer in (login.go), answers some
-// commands itself (extensions.go), and gives the library the others, one at a time (adapter.go). Why, is told
-// in doc/design/mailbox.md.
+// The go-imap library parses the commands of authenticated clients and writes most responses, but has no direct
+// access to the connection. The transport (transport.go) owns it, and splits the input into commands that are
+// limited in size and safe to pass on (command.go). The session authenticates the client (login.go), handles some
+// commands itself (extensions.go), and passes the others to go-imap one at a time (adapter.go). See
+// doc/design/mailbox.md for the reasons.
 //
-// What a client knows of the selected folder is a view (view.go).
+// A view (view.go) tracks the state of the selected folder as reported to the client.
 package imap
 
 import (
@@ -24,21 +25,21 @@ import (
 	"bsmtpd/server/mailbox"
 )
 
-// Bounds of a session.
+// Limits of a session.
 const (
-	loginTimeout     = time.Minute // from the connection on
-	maxBadCommands   = 20          // commands in a row that make no sense
-	maxLoginFailures = 3           // that fail
+	loginTimeout     = time.Minute // measured from the start of the connection
+	maxBadCommands   = 20          // consecutive invalid commands
+	maxLoginFailures = 3
 )
 
-// Protocol is IMAP, for a mailbox.Listener. Make it with New.
+// Protocol implements mailbox.Protocol for IMAP. Create it with New.
 type Protocol struct {
-	scanSlots chan struct{} // has a value for each message that is being searched, or passed through for a piece of it
+	scanSlots chan struct{} // semaphore for messages being scanned by SEARCH or FETCH
 }
 
 var _ mailbox.Protocol = (*Protocol)(nil)
 
-// New makes a node's.
+// New returns the Protocol that all IMAP connections of a node share.
 func New() *Protocol { return &Protocol{scanSlots: make(chan struct{}, maxConcurrentScans)} }
 
 // BusyResponse implements mailbox.Protocol.
@@ -46,19 +47,19 @@ func (*Protocol) BusyResponse() string {
 	return "* BYE [UNAVAILABLE] too many connections; try again in a minute\r\n"
 }
 
-// session is one connection. One goroutine at a time has it.
+// session is the state of one IMAP connection. Only one goroutine uses it at a time.
 type session struct {
 	*transport
 	protocol *Protocol
 	conn     *mailbox.Conn
 
-	cmd           command // that is being answered
+	cmd           command // the current command
 	loginFailures int
 	badCommands   int
 
-	mailbox     *mailbox.Mailbox // nil: nobody has logged in
-	view        *view            // nil: no folder is selected
-	lastFetched *messageReader   // of the last FETCH, for clients that take a message in pieces
+	mailbox     *mailbox.Mailbox // nil before login
+	view        *view            // nil if no folder is selected
+	lastFetched *messageReader   // kept between FETCH commands, for clients that fetch a message in pieces
 }
 
 // Serve implements mailbox.Protocol.
@@ -79,14 +80,16 @@ func (p *Protocol) Serve(ctx context.Context, c *mailbox.Conn) {
 	}
 }
 
-// nextCommand reads commands until there is one that is the caller's to answer. false: the session is over.
+// nextCommand reads the next command for the caller into s.cmd. It answers LOGOUT, CAPABILITY, ID and malformed
+// commands itself. It returns false when the session has ended.
 func (s *session) nextCommand() bool {
 	for s.closeErr == nil {
 		var err error
 		if s.cmd, err = s.readCommand(); s.cmd.verb != "FETCH" && s.cmd.verb != "UID FETCH" {
 			s.lastFetched = nil
 		}
-		// If it is refused before the library has left the old folder, what he has sent ahead must not hit that.
+		// If the command is rejected before go-imap deselects the old folder, pipelined commands must not modify
+		// that folder.
 		if s.view != nil && (s.cmd.verb == "SELECT" || s.cmd.verb == "EXAMINE") {
 			s.view.readOnly = true
 		}
@@ -102,7 +105,7 @@ func (s *session) nextCommand() bool {
 		case s.cmd.verb == "CAPABILITY" && s.cmd.args == "":
 			s.writeLine("* CAPABILITY %s", s.capabilities())
 			s.respond(nil)
-		case s.cmd.verb == "ID": // RFC 2971. What he says of himself changes nothing
+		case s.cmd.verb == "ID": // RFC 2971; the client's parameters are ignored
 			s.writeLine(`* ID ("name" "bsmtpd")`)
 			s.respond(nil)
 		default:
@@ -112,7 +115,8 @@ func (s *session) nextCommand() bool {
 	return false
 }
 
-// capabilities are those that work. The library would add some that half do.
+// capabilities returns the CAPABILITY list for the session's state. go-imap's own list would include incomplete
+// extensions.
 func (s *session) capabilities() string {
 	caps := "IMAP4rev1 LITERAL- ID IDLE NAMESPACE UNSELECT UIDPLUS MOVE CHILDREN SPECIAL-USE CREATE-SPECIAL-USE " +
 		"LIST-EXTENDED LIST-STATUS ESEARCH QUOTA QUOTA=RES-STORAGE"
@@ -128,10 +132,10 @@ func (s *session) capabilities() string {
 	return caps + " SASL-IR AUTH=" + strings.Join(s.conn.Mechanisms(), " AUTH=")
 }
 
-// errResponded is of a command that has got its last line, or is to get none.
+// errResponded means that the command's tagged response has been sent already or must be omitted.
 var errResponded = errors.New("command already answered")
 
-// respond ends the command.
+// respond sends the tagged response for the current command, which is OK if err is nil.
 func (s *session) respond(err error) {
 	if err == errResponded {
 		return
@@ -150,7 +154,7 @@ func (s *session) respond(err error) {
 	}
 }
 
-// handleReadError ends a session from which nothing more can be read.
+// handleReadError ends the session after a read error, with a BYE response if there is a reason to give.
 func (s *session) handleReadError(err error) {
 	switch cause := context.Cause(s.ctx); {
 	case mail.KindOf(cause) == mail.Denied:
@@ -167,7 +171,7 @@ func (s *session) handleReadError(err error) {
 	}
 }
 
-// validate ends the session of a customer who would not be let in now.
+// validate ends the session if the customer is no longer authorized.
 func (s *session) validate() error {
 	err := s.mailbox.Validate()
 	if mail.KindOf(err) == mail.Denied {
@@ -177,7 +181,8 @@ func (s *session) validate() error {
 	return err
 }
 
-// toIMAPError is an error as a client gets it, with a code of RFC 5530. nil stays nil.
+// toIMAPError converts err to an *imap.Error with an RFC 5530 response code, and logs internal errors. It returns
+// nil if err is nil.
 func (s *session) toIMAPError(err error) error {
 	if err == nil || errors.As(err, new(*imap.Error)) {
 		return err
@@ -214,17 +219,17 @@ func (s *session) logFailure(err error) {
 	s.conn.Log.Warn("IMAP command failed", "account", string(login), "command", s.cmd.verb, "error", err)
 }
 
-// no refuses a command that makes sense.
+// no returns a NO response, which rejects a well-formed command.
 func no(code imap.ResponseCode, format string, args ...any) error {
 	return &imap.Error{Type: imap.StatusResponseTypeNo, Code: code, Text: sanitizeText(fmt.Sprintf(format, args...))}
 }
 
-// bad refuses one that makes none.
+// bad returns a BAD response, which rejects an invalid command.
 func bad(format string, args ...any) error {
 	return &imap.Error{Type: imap.StatusResponseTypeBad, Text: sanitizeText(fmt.Sprintf(format, args...))}
 }
 
-// sanitizeText makes words fit for the end of a line.
+// sanitizeText reduces msg to at most 400 printable ASCII characters, for use as response text.
 func sanitizeText(msg string) string {
 	return fmt.Sprintf("%.400s", strings.Map(func(r rune) rune {
 		if r > unicode.MaxASCII || unicode.IsControl(r) {

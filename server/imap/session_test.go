@@ -19,12 +19,12 @@ import (
 
 const loginCommand = `LOGIN jansen "` + mailboxtest.Password + `"`
 
-// largeMessage is a message of about so many bytes, with a word at its end.
+// largeMessage returns a message of about size bytes that ends with the word "einde".
 func largeMessage(size int) string {
 	return "Subject: large\r\n\r\n" + strings.Repeat(strings.Repeat("x", 98)+"\r\n", size/100) + "einde\r\n"
 }
 
-// withSimulatedServer gives an office whose time and line are simulated.
+// withSimulatedServer runs test against a server with a simulated clock and network link.
 func withSimulatedServer(t *testing.T, line simtest.Link, test func(*testing.T, *testServer)) {
 	synctest.Test(t, func(t *testing.T) {
 		network, addr := simtest.NewNet(), netip.MustParseAddr("127.0.0.1")
@@ -40,7 +40,7 @@ func TestAPasswordWaitsForTLS(t *testing.T) {
 	c.want(`ID ("name" "Outlook")`, "* ID (", "a OK")
 	c.want("XYZZY", "a BAD")
 	c.want(loginCommand, "a NO [PRIVACYREQUIRED]")
-	c.want("STARTTLS\r\nb LOGOUT", "a OK") // a stranger on the line has added that
+	c.want("STARTTLS\r\nb LOGOUT", "a OK") // LOGOUT is injected by an attacker
 	c.startTLS(s.TLS)
 	if got := c.want("CAPABILITY", "AUTH=PLAIN", "a OK"); strings.Contains(got, "STARTTLS") {
 		t.Error(got)
@@ -117,7 +117,7 @@ func TestOverQuotaOrPartialAppendStoresNothing(t *testing.T) {
 	c := s.login("INBOX")
 	c.want("APPEND INBOX {2000000}", "a NO [OVERQUOTA]")
 	c.want("APPEND INBOX {12}", "+ ")
-	c.send("Subject: x\r\n") // and not the end of the command
+	c.send("Subject: x\r\n") // omit the CRLF that ends the command
 	c.conn.(interface{ CloseWrite() error }).CloseWrite()
 	c.readUntil()
 	s.login("INBOX").want("STATUS INBOX (MESSAGES)", "MESSAGES 0")
@@ -188,7 +188,7 @@ func TestInterruptedFetchNeverAppearsComplete(t *testing.T) {
 		io.CopyN(io.Discard, c.r, 1000)
 		c.conn.Close()
 		time.Sleep(time.Second)
-		other.want("FETCH 1 FLAGS", "FLAGS ()") // he would not ask again for one that is seen
+		other.want("FETCH 1 FLAGS", "FLAGS ()") // a client would not refetch a message marked \Seen
 
 		c = s.login("INBOX")
 		c.send("a FETCH 1 BODY[]\r\n")

@@ -11,27 +11,27 @@ import (
 	"bsmtpd/server/mailbox"
 )
 
-// These are for one piece, not for a command or an answer: a line may be as slow as it likes.
+// These timeouts apply to each read or write, not to a whole command or response, so slow connections keep working.
 const (
-	readTimeout  = 35 * time.Minute // RFC 3501 section 5.4 asks for 30
-	writeTimeout = 10 * time.Minute // a modem takes ten seconds
+	readTimeout  = 35 * time.Minute // RFC 3501 section 5.4 requires at least 30 minutes
+	writeTimeout = 10 * time.Minute // one write takes ten seconds over a modem
 )
 
-// errSessionEnded is of a session that has said all.
+// errSessionEnded is the closeErr of a session that has sent its last response.
 var errSessionEnded = errors.New("session ended")
 
-// transport is a connection with its buffers and its clocks.
+// transport manages the buffers and deadlines of a client connection.
 type transport struct {
 	ctx           context.Context
 	netConn       net.Conn // the connection, or TLS over it
 	r             *bufio.Reader
 	w             *mailbox.PooledWriter
 	secure        bool
-	loginDeadline time.Time // it ends then, however busy it is; zero: never
+	loginDeadline time.Time // absolute read deadline, regardless of activity; zero after login
 
-	pendingLiteral *literal // at the end of the last line, and not read yet
-	concurrentRead bool     // another goroutine reads than writes
-	closeErr       error    // why nothing more is written
+	pendingLiteral *literal // the unread literal announced by the last line, or nil
+	concurrentRead bool     // reads and writes happen on different goroutines
+	closeErr       error    // why the session ended; once set, nothing more is written
 }
 
 func newTransport(ctx context.Context, c *mailbox.Conn) *transport {
@@ -40,7 +40,8 @@ func newTransport(ctx context.Context, c *mailbox.Conn) *transport {
 	return t
 }
 
-// flushingReader sends what was answered before it waits: commands may come many at a time.
+// flushingReader flushes buffered responses before it reads from the network, so responses to pipelined commands
+// are sent together.
 type flushingReader struct{ *transport }
 
 func (r flushingReader) Read(p []byte) (int, error) {
@@ -54,13 +55,13 @@ func (r flushingReader) Read(p []byte) (int, error) {
 		deadline = time.Now().Add(readTimeout)
 	}
 	r.netConn.SetReadDeadline(deadline)
-	if err := r.ctx.Err(); err != nil { // it may have ended before that
+	if err := r.ctx.Err(); err != nil { // the new deadline may have replaced the one set on cancellation
 		return 0, err
 	}
 	return r.netConn.Read(p)
 }
 
-// deadlineWriter waits for a slow line as long as that takes something.
+// deadlineWriter renews the deadline for each write, so a slow connection stays open while it makes progress.
 type deadlineWriter struct{ *transport }
 
 func (w deadlineWriter) Write(p []byte) (int, error) {
@@ -72,7 +73,7 @@ func (w deadlineWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// write adds to the answer.
+// write buffers response data.
 func (t *transport) write(p []byte) (int, error) {
 	if t.closeErr != nil {
 		return 0, t.closeErr
@@ -80,20 +81,20 @@ func (t *transport) write(p []byte) (int, error) {
 	return t.w.Write(p)
 }
 
-// writeLine adds a line to the answer. Who says many looks at over.
+// writeLine buffers a response line. Callers that write many lines should check closeErr.
 func (t *transport) writeLine(format string, args ...any) {
 	if t.closeErr == nil {
 		fmt.Fprintf(t.w, format+"\r\n", args...)
 	}
 }
 
-// bye says the last line.
+// bye sends a BYE response and ends the session.
 func (t *transport) bye(msg string) {
 	t.writeLine("* BYE %s", msg)
 	t.abort(errSessionEnded)
 }
 
-// abort ends the session without another byte, even in the midst of a literal.
+// abort ends the session and blocks further output, even in the middle of a literal.
 func (t *transport) abort(cause error) {
 	if t.closeErr == nil {
 		t.closeErr = cause
@@ -102,6 +103,6 @@ func (t *transport) abort(cause error) {
 
 func (t *transport) close() {
 	if t.w.Flush() == nil && t.secure {
-		t.netConn.Close() // OpenSSL takes an end without TLS's own for an attack
+		t.netConn.Close() // OpenSSL treats a missing close_notify as an attack
 	}
 }

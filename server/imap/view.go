@@ -14,33 +14,35 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// Bounds of a view.
+// Limits of a view.
 const (
-	batchEntries = 256  // that are read at a time: rows are not held while a client is waited for
-	maxKeywords  = 1000 // that a client is told of by FLAGS
+	batchEntries = 256  // entries read at a time, so that no iterator stays open while writing to the client
+	maxKeywords  = 1000 // keywords listed in a FLAGS response
 )
 
-// view is what a client has been told of the selected folder. It takes eight bytes for a message.
+// view is the state of the selected folder as last reported to the client. It uses eight bytes per message.
 type view struct {
 	folder      folders.FolderID
 	readOnly    bool
-	slots       []slot      // by sequence number, less one
-	uidNext     folders.UID // messages from here on are news
-	changeSeq   uint64      // of the folder, when it was last compared
-	needsResync bool        // he was told of marks that may not have been stored: all are to be compared
-	hasExpunged bool        // some slots are gone
+	slots       []slot      // indexed by sequence number minus one
+	uidNext     folders.UID // first UID not yet announced to the client
+	changeSeq   uint64      // the folder's ChangeSeq at the last comparison
+	needsResync bool        // compare all flags, because some that were reported may not have been stored
+	hasExpunged bool        // some slots are marked expunged
 	keywords    []string
 }
 
+// slot is one message in a view.
 type slot struct {
 	uid   folders.UID
 	flags flagDigest
 }
 
-// flagDigest tells whether marks are others than they were.
+// flagDigest is a hash of a message's flags and keywords, used to detect changes.
 type flagDigest uint32
 
-// expunged is the digest of a message that has left. It keeps its number until the client may be told.
+// expunged is the digest of a removed message. The message keeps its sequence number until an EXPUNGE response may
+// be sent.
 const expunged flagDigest = 0
 
 func digestOf(m folders.FlagSet) flagDigest {
@@ -51,17 +53,17 @@ func digestOf(m folders.FlagSet) flagDigest {
 	return flagDigest(sum<<6 | 1<<5 | uint32(m.Flags))
 }
 
-// slotRange is slots that stand together; to is behind the last.
+// slotRange is the half-open range [from, to) of slot indexes.
 type slotRange struct{ from, to int }
 
-// index is that of the first slot whose number is not less.
+// index returns the index of the first slot whose UID is at least uid.
 func (v *view) index(uid uint64) int {
 	i, _ := slices.BinarySearchFunc(v.slots, uid, func(s slot, uid uint64) int { return cmp.Compare(uint64(s.uid), uid) })
 	return i
 }
 
-// ranges are the slots of a set, in order and each once. It costs the same however wide its ranges are.
-// beyond reports a range of sequence numbers that are all too great.
+// ranges converts a sequence or UID set to sorted, disjoint slot ranges. The cost does not depend on their width.
+// outOfRange reports that a range of sequence numbers lies entirely past the last message.
 func (v *view) ranges(set imap.NumSet) (ranges []slotRange, outOfRange bool) {
 	count := uint64(len(v.slots))
 	bounds := func(a, b uint32, star uint64) (uint64, uint64) {
@@ -93,7 +95,7 @@ func (v *view) ranges(set imap.NumSet) (ranges []slotRange, outOfRange bool) {
 	return merged, outOfRange
 }
 
-// resolve are the slots that a command is about.
+// resolve is like ranges, but returns a BAD response for sequence numbers that are out of range.
 func (v *view) resolve(set imap.NumSet) ([]slotRange, error) {
 	ranges, outOfRange := v.ranges(set)
 	if outOfRange {
@@ -111,8 +113,8 @@ func (v *view) uids(ranges []slotRange) (uids []folders.UID) {
 	return uids
 }
 
-// entries gives slots with their entries as they are now; nil for one that is gone. Its loop may wait for
-// the client, and ends with an error when the session is over.
+// entries yields the index and current folder entry of each slot in ranges. The entry is nil if the message has
+// been removed. The loop body may block on the client. If the session ends, iteration stops and *err is set.
 func (s *session) entries(ranges []slotRange, err *error) iter.Seq2[int, *folders.Entry] {
 	return func(yield func(int, *folders.Entry) bool) {
 		v := s.view
@@ -143,7 +145,7 @@ func (s *session) entries(ranges []slotRange, err *error) iter.Seq2[int, *folder
 	}
 }
 
-// Select reads the entries of a folder, and no message.
+// Select implements SELECT and EXAMINE. It reads the folder's entries but no messages.
 func (s backend) Select(name string, o *imap.SelectOptions) (*imap.SelectData, error) {
 	f, err := s.mailbox.FolderByName(name)
 	if err != nil {
@@ -170,21 +172,22 @@ func (s backend) Unselect() error {
 	return nil
 }
 
-// Poll is called before the last line of a command that went well.
+// Poll sends pending updates. go-imap calls it before the tagged response of a successful command.
 func (s backend) Poll(_ *imapserver.UpdateWriter, expunge bool) error {
 	s.sendUpdates(expunge)
 	return nil
 }
 
-// sendUpdates tells the client what has changed in his folder; expunge: also what has left, which changes
-// sequence numbers (RFC 3501 section 7.4.1). What cannot be read now he is told the next time.
+// sendUpdates sends untagged responses for changes to the selected folder. It sends EXPUNGE responses only if
+// expunge is set, because they change sequence numbers (RFC 3501 section 7.4.1). After a read error, the next call
+// sends the remaining updates.
 func (s *session) sendUpdates(expunge bool) {
 	v := s.view
 	if v == nil {
 		return
 	}
 	f, err := s.mailbox.Folder(v.folder)
-	if mail.KindOf(err) == mail.NotFound { // to who has it open, a folder that was removed is empty
+	if mail.KindOf(err) == mail.NotFound { // a deleted folder appears empty while it is selected
 		f, err, v.needsResync = folders.Folder{UIDNext: v.uidNext}, nil, true
 	}
 	changed := err == nil && (f.ChangeSeq != v.changeSeq || v.needsResync)
@@ -204,7 +207,7 @@ func (s *session) sendUpdates(expunge bool) {
 	}
 }
 
-// syncFlags tells of other marks, and notes which messages are gone.
+// syncFlags sends changed flags to the client, and marks removed messages as expunged.
 func (s *session) syncFlags(f *folders.Folder) (err error) {
 	v := s.view
 	s.announceKeywords(f.Keywords)

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// symlinkSwapFS is a user who may write into the watched directory. Before each step that the
-// server takes in bad/ he puts a link to another directory in its place.
+// symlinkSwapFS simulates an attacker with write access to the watched directory. Before each operation on bad/, it
+// replaces bad/ with a symbolic link to another directory.
 type symlinkSwapFS struct {
 	host.FS
 	swap func()
@@ -79,7 +79,7 @@ func TestALinkInPlaceOfBadIsNeverFollowed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// More than are kept, so that the oldest are removed.
+	// Exceed maxBadFiles, so that pruning would remove the oldest.
 	for i := range maxBadFiles + 2 {
 		if err := os.WriteFile(fmt.Sprintf("%s/%04d.reason", private, i), nil, 0o600); err != nil {
 			t.Fatal(err)

@@ -8,17 +8,17 @@ import (
 	"strings"
 )
 
-// client is one network of RADIUS clients.
+// client is a network of RADIUS clients and their shared secret.
 type client struct {
 	network netip.Prefix
 	secret  []byte
 }
 
-// clients are the known ones, the smallest network first.
+// clients lists the configured RADIUS clients, most specific network first.
 type clients []client
 
-// newClients reads a list; an empty one is that of an unconfigured node. All
-// errors are told at once, each with its key.
+// newClients parses the configured clients, or the defaults if list is empty. It reports all errors together, each
+// with its configuration key.
 func newClients(list []Client) (clients, error) {
 	if len(list) == 0 {
 		list = defaultClients()
@@ -70,7 +70,7 @@ func parseNetwork(s string) (netip.Prefix, error) {
 	return p.Masked(), nil
 }
 
-// isLoopback reports a network within this machine.
+// isLoopback reports whether p contains only loopback addresses.
 func isLoopback(p netip.Prefix) bool {
 	if p.Addr().Is4() {
 		return p.Addr().IsLoopback() && p.Bits() >= 8
@@ -78,7 +78,7 @@ func isLoopback(p netip.Prefix) bool {
 	return p.Addr().IsLoopback() && p.IsSingleIP()
 }
 
-// find gives the client of an address, or nil.
+// find returns the most specific client that matches a, or nil.
 func (cs clients) find(a netip.Addr) *client {
 	a = a.Unmap().WithZone("")
 	for i := range cs {

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// DefaultSecret is the RADIUS secret of an unconfigured node. The whole world
-// knows it, so it is good for clients on this machine only.
+// DefaultSecret is the RADIUS secret of an unconfigured node. It is publicly known, so it is allowed only for
+// loopback clients.
 const DefaultSecret = "testing123"
 
 const maxClients = 4096
 
-// Config is how logins are learned of. The HTTP hook belongs to the API.
+// Config configures the sources of login events. The HTTP hook is part of the API.
 type Config struct {
 	StripRealm bool          `key:"strip_realm" default:"true" reload:"yes" doc:"Strip the realm from login names, so that jansen@example.net and EXAMPLE\\jansen become jansen. If disabled, such names are treated as unknown logins."`
 	SessionTTL time.Duration `key:"session_life" default:"48h" reload:"yes" doc:"Time without events after which a session expires, on the assumption that its Stop was lost. An Interim-Update restores the session. Set this longer than the interim interval, or longer than the longest session if the NAS sends no interim updates. 0: sessions last until a Stop or a NAS restart. The leader's value applies to the whole cluster."`
@@ -23,7 +23,7 @@ type Config struct {
 	Files      Files         `key:"files" doc:"Login event files that scripts drop into a directory. Write each file, then rename it to NAME.login. It contains lines such as \"start jansen 192.0.2.10\" and \"stop jansen\"."`
 }
 
-// Radius is the settings of the accounting server.
+// Radius configures the RADIUS accounting server.
 type Radius struct {
 	Listen    string        `key:"listen" default:"127.0.0.1:18130" doc:"UDP address and port for accounting requests. Empty: RADIUS is disabled."`
 	Clients   []Client      `key:"clients" reload:"yes" doc:"Clients allowed to send requests. The most specific matching network applies. Empty: localhost with the publicly known secret testing123, suitable only for testing."`
@@ -32,32 +32,31 @@ type Radius struct {
 	Timeout   time.Duration `key:"timeout" default:"5s" doc:"Timeout for committing an event. A request that times out gets no response."`
 }
 
-// Client is one access server, or a network of them.
+// Client configures one network access server (NAS), or a network of them.
 type Client struct {
 	Network    string `key:"network" default:"" doc:"Address or network, for example 192.0.2.1 or 192.0.2.0/24."`
 	Secret     string `key:"secret" default:"" secret:"yes" doc:"The secret shared with the client."`
 	SecretFile string `key:"secret_file" path:"read" default:"" doc:"File containing the secret. Alternative to secret."`
 }
 
-// String leaves the secret out.
+// String describes the client without its secret.
 func (c Client) String() string { return "client " + c.Network }
 
-// GoString leaves the secret out.
+// GoString describes the client without its secret.
 func (c Client) GoString() string { return c.String() }
 
-// Files is the settings of the watched directory.
+// Files configures the directory that is watched for login files.
 type Files struct {
 	Dir            string        `key:"dir" path:"drop" default:"logins" doc:"Directory to watch, absolute or relative to the data directory. Invalid files are moved to its bad/ subdirectory, along with a file that gives the reason. Empty: disabled."`
 	RescanInterval time.Duration `key:"rescan" default:"10s" doc:"How often to rescan the directory, in addition to file system notifications."`
 }
 
-// defaultClients are those of an empty list.
+// defaultClients returns the clients used if none are configured.
 func defaultClients() []Client {
 	return []Client{{Network: "127.0.0.0/8", Secret: DefaultSecret}, {Network: "::1/128", Secret: DefaultSecret}}
 }
 
-// Warnings are what an operator should change although it works; each text begins with
-// its key.
+// Warnings describes settings that are valid but should be changed. Each warning starts with the configuration key.
 func (c Config) Warnings() []string {
 	usesDefault := func(cl Client) bool { return cl.Secret == DefaultSecret }
 	if c.Radius.Listen == "" || len(c.Radius.Clients) > 0 && !slices.ContainsFunc(c.Radius.Clients, usesDefault) {
@@ -67,7 +66,7 @@ func (c Config) Warnings() []string {
 		"set a new secret (openssl rand -hex 16) here and in FreeRADIUS, or leave login.radius.listen empty if you do not use RADIUS accounting"}
 }
 
-// Check reports every impossible value; each text begins with its key.
+// Check reports all invalid settings. Each error starts with the configuration key.
 func (c Config) Check() error {
 	var errs []error
 	add := func(key, format string, args ...any) {

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// dropLogInterval bounds the log lines about dropped packets: one per reason in
-// this time. Whoever floods the port must not flood the log.
+// dropLogInterval is the minimum time between log lines about packets dropped for the same reason. It keeps a
+// packet flood from flooding the log.
 const dropLogInterval = 10 * time.Second
 
-// dropLogger logs dropped packets, seldom.
+// dropLogger logs dropped packets at a limited rate.
 type dropLogger struct {
 	log        *slog.Logger
-	mu         sync.Mutex // guards last and more
+	mu         sync.Mutex // guards lastLogged and suppressed
 	lastLogged map[string]time.Time
-	suppressed map[string]int64 // since last, by reason; reasons are few and fixed
+	suppressed map[string]int64 // drops since the last log line, by reason; the set of reasons is small and fixed
 }
 
 func (d *dropLogger) record(reason, from, detail string) {

@@ -21,21 +21,21 @@ const (
 	reasonSuffix = ".reason"
 	badDir       = "bad"
 	dirMode      = 0o750
-	maxNameBytes = 200  // of a login file
-	maxBadFiles  = 1000 // files kept in bad/, each with its reason
+	maxNameBytes = 200  // length of a login file's name
+	maxBadFiles  = 1000 // files kept in bad/, not counting their reason files
 	fileTimeout  = 10 * time.Second
 )
 
-// progress is how far the one file got whose events could not all be committed.
-// It is only in memory: after a crash the file is told from its beginning, and
-// an event that is told twice does no harm (directory.Event.Apply).
+// progress records how much of a partly processed login file has been committed. It is kept only in memory. After a
+// crash the whole file is processed again, which is safe because repeated events are harmless (see
+// directory.Event.Apply).
 type progress struct {
 	name    string
 	sum     [sha256.Size]byte
-	applied int // events
+	applied int // number of events committed
 }
 
-// watchFiles reads dropped files until ctx ends.
+// watchFiles processes files in the watched directory until ctx is canceled.
 func (s *Server) watchFiles(ctx context.Context) error {
 	var p progress
 	host.WatchDir(ctx, s.host.FS, s.dir, s.cfg.Files.RescanInterval, func() { s.readFiles(ctx, &p) }, func(err error) {
@@ -44,8 +44,8 @@ func (s *Server) watchFiles(ctx context.Context) error {
 	return nil
 }
 
-// readFiles takes the files in order of name. One that cannot be committed or
-// removed stops the pass: those behind it must not overtake it.
+// readFiles processes the login files in name order. It stops at a file that cannot be committed or removed, so
+// that later files do not overtake it.
 func (s *Server) readFiles(ctx context.Context, p *progress) {
 	names, err := s.host.FS.List(s.dir)
 	if err != nil {
@@ -76,8 +76,8 @@ func (s *Server) readFiles(ctx context.Context, p *progress) {
 	}
 }
 
-// readFile tells the events of one file and removes it, or moves it to bad/. An
-// error means: later again.
+// readFile submits the events of one file and removes it, or moves it to bad/ if it is invalid. An error means that
+// the file should be retried.
 func (s *Server) readFile(ctx context.Context, p *progress, name string) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -91,7 +91,7 @@ func (s *Server) readFile(ctx context.Context, p *progress, name string) (err er
 	case errors.As(err, &bad):
 		return s.moveToBadDir(name, bad.reason)
 	case errors.Is(err, fs.ErrNotExist):
-		return nil // somebody took it back
+		return nil // removed since the directory was listed
 	case err != nil:
 		return err
 	}
@@ -129,7 +129,7 @@ func (s *Server) submitFileEvent(ctx context.Context, e directory.Event, from st
 	return err
 }
 
-// badFileError says why a file can never be read.
+// badFileError reports that a login file is permanently unreadable.
 type badFileError struct{ reason string }
 
 func (e *badFileError) Error() string { return e.reason }
@@ -151,7 +151,7 @@ func (s *Server) loadFile(path, name string) ([]byte, error) {
 	return data, err
 }
 
-// makeDir makes the watched directory, and bad/ in it.
+// makeDir creates the watched directory and its bad/ subdirectory.
 func (s *Server) makeDir() error {
 	if err := s.host.FS.MkdirAll(s.dir, dirMode); err != nil {
 		return err
@@ -163,8 +163,8 @@ func (s *Server) makeDir() error {
 	return bad.Close()
 }
 
-// openBadDir opens bad/. Whoever may write into the watched directory could put a link there,
-// and so have the server write and remove elsewhere: a directory takes its place.
+// openBadDir opens bad/, replacing a symbolic link with a directory. Otherwise a user with write access to the
+// watched directory could make the server write and delete files elsewhere.
 func (s *Server) openBadDir() (host.Dir, error) {
 	for tries := 3; ; tries-- {
 		bad, err := s.host.FS.OpenSubdir(s.dir, badDir)
@@ -178,8 +178,8 @@ func (s *Server) openBadDir() (host.Dir, error) {
 	}
 }
 
-// moveToBadDir moves a file to bad/ with the reason beside it. The reason is written
-// first: a crash in between leaves the file where it is found again.
+// moveToBadDir moves a file to bad/ and adds a reason file. The reason is written first, so a crash in between
+// leaves the login file to be processed again.
 func (s *Server) moveToBadDir(name, reason string) error {
 	bad, err := s.openBadDir()
 	if err != nil {
@@ -200,7 +200,7 @@ func (s *Server) moveToBadDir(name, reason string) error {
 	return nil
 }
 
-// badFileName is a name for bad/ that leaves room for its reason's.
+// badFileName returns a file's name in bad/, shortened if necessary so that the reason suffix fits.
 func badFileName(name string) string {
 	if len(name) <= maxNameBytes {
 		return name
@@ -224,7 +224,7 @@ func (s *Server) pruneBadDir(bad host.Dir) {
 	for _, n := range names {
 		base, isReason := strings.CutSuffix(n, reasonSuffix)
 		if !isReason {
-			continue // every file has its reason
+			continue // every bad file has a reason file
 		}
 		if info, err := bad.Stat(n); err == nil {
 			entries = append(entries, entry{base, info.ModTime()})

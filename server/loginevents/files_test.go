@@ -24,7 +24,7 @@ import (
 
 const dir = "/data/logins/"
 
-// dropFile puts a file into the watched directory as a careful script does.
+// dropFile writes a file and renames it into the watched directory.
 func (f *fixture) dropFile(name, content string) {
 	f.t.Helper()
 	file, err := f.fs.Create("/data/"+"part", vfs.WriteCategoryUnspecified)
@@ -39,7 +39,7 @@ func (f *fixture) dropFile(name, content string) {
 	}
 }
 
-// waitForScan waits until the directory was looked at.
+// waitForScan waits until the directory has been rescanned.
 func (f *fixture) waitForScan() {
 	time.Sleep(10 * time.Second)
 	synctest.Wait()
@@ -93,7 +93,8 @@ func TestALoginFileMayComeFromWindows(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.dropFile("1.login", "\ufeffstart jansen\r\n")                                                     // Notepad
 		f.dropFile("2.login", "\xff\xfe"+strings.Join(strings.Split("stop jansen\r\n", ""), "\x00")+"\x00") // a redirection in PowerShell
-		f.dropFile("3.login", "\"start jansen\" \r\n\u00a0stop jansen\r\n\x1a")                             // "echo", a web page, "copy"
+		// quotes from echo, a no-break space from a web page, Ctrl-Z from copy
+		f.dropFile("3.login", "\"start jansen\" \r\n\u00a0stop jansen\r\n\x1a")
 		f.waitForScan()
 		if got := f.eventSummaries(); !slices.Equal(got, []string{"start jansen", "stop jansen", "start jansen", "stop jansen"}) {
 			t.Errorf("heard %q; log: %s", got, f.log)
@@ -141,9 +142,8 @@ func TestABadFileIsSetAsideWhole(t *testing.T) {
 	})
 }
 
-// Whoever may write into the directory must not learn by that what the server can
-// read and he cannot: a link is not followed, and of a misplaced secret nothing is
-// repeated.
+// Write access to the directory must not reveal files that only the server can read. Symbolic links are not
+// followed, and errors do not quote a misplaced secret.
 func TestALinkIsNotFollowedAndASecretIsNotRepeated(t *testing.T) {
 	const secret = "5f1d0a77c0ffee"
 	system, data := host.System(), t.TempDir()

@@ -27,11 +27,11 @@ import (
 
 var errLeader = mail.Fail(mail.Unavailable, "no leader")
 
-// fakeRecorder is the directory as a fake: it writes down what it is told.
+// fakeRecorder is a Recorder that collects events in memory.
 type fakeRecorder struct {
 	mu      sync.Mutex
 	events  []directory.Event
-	respond func(n int, e directory.Event) (directory.EventResult, error) // n counts from 1; nil: every login triggers
+	respond func(n int, e directory.Event) (directory.EventResult, error) // n counts from 1; if nil, every login triggers a push
 	delay   time.Duration
 }
 
@@ -56,14 +56,13 @@ func (r *fakeRecorder) recorded() []directory.Event {
 	return append([]directory.Event(nil), r.events...)
 }
 
-// datagram is one packet on its way.
+// datagram is a UDP packet and its peer address.
 type datagram struct {
 	b    []byte
 	from net.Addr
 }
 
-// fakeSocket is a made-up UDP socket: the server reads what arrives, and what it
-// sends can be looked at.
+// fakeSocket is an in-memory UDP socket. The server reads from in and writes to out.
 type fakeSocket struct {
 	in, out     chan datagram
 	interrupted chan struct{} // closed by SetReadDeadline and Close
@@ -99,8 +98,7 @@ func (s *fakeSocket) LocalAddr() net.Addr {
 	return net.UDPAddrFromAddrPort(netip.MustParseAddrPort("127.0.0.1:18130"))
 }
 
-// fakeHost is a host of one socket and a file system in memory that tells of no
-// change.
+// fakeHost provides one fake socket and an in-memory file system without change notifications.
 type fakeHost struct {
 	*fakeSocket
 	host.FS
@@ -120,7 +118,7 @@ func (h fakeHost) Watch(string) (<-chan struct{}, io.Closer, error) {
 	return nil, nil, errors.ErrUnsupported
 }
 
-// fixture is a running server and the access network around it.
+// fixture is a Server with a fake network, file system and Recorder.
 type fixture struct {
 	t        *testing.T
 	recorder *fakeRecorder
@@ -140,7 +138,7 @@ func testConfig() Config {
 	}
 }
 
-// withFixture runs a story in a bubble of its own.
+// withFixture runs test against a running server in a synctest bubble.
 func withFixture(t *testing.T, test func(f *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -175,7 +173,7 @@ func newFixture(t *testing.T, cfg Config) *fixture {
 	return f
 }
 
-// packet makes an Accounting-Request of jansen's session s1 at nas1.
+// packet returns an Accounting-Request for jansen's session s1 on nas1.
 func (f *fixture) packet(status rfc2866.AcctStatusType, change ...func(p *radius.Packet)) *radius.Packet {
 	f.lastID++
 	p := &radius.Packet{Code: radius.CodeAccountingRequest, Identifier: f.lastID, Secret: []byte(DefaultSecret)}
@@ -199,8 +197,8 @@ func encode(t testing.TB, p *radius.Packet) []byte {
 	return b
 }
 
-// send delivers bytes from a client of this machine and gives what came back
-// once everything is quiet; nil for no answer.
+// send delivers a packet from a loopback client and waits until the server is idle. It returns the response, or nil
+// if there is none.
 func (f *fixture) send(b []byte) []byte { return f.sendFrom(b, "127.0.0.1:4000") }
 
 func (f *fixture) sendFrom(b []byte, from string) []byte {
@@ -219,7 +217,7 @@ func (f *fixture) received() []byte {
 	}
 }
 
-// count reads a counter with its label values, "name{a,b}".
+// count returns the sum of the named counter's series that have the given label values.
 func (f *fixture) count(name string, values ...string) float64 {
 	f.t.Helper()
 	families, err := f.reg.Gatherer().Gather()

@@ -6,15 +6,15 @@ import (
 	"sync"
 )
 
-// maxNASNames bounds the access servers whose addresses are remembered.
+// maxNASNames limits the number of NAS identifiers that are tracked.
 const maxNASNames = 4096
 
-// nasNameTracker finds access servers that share a NAS-Identifier: many makes leave the factory with one. The restart of one
-// ends the sessions of all that have its name, and its customers are taken for two logins of one.
+// nasNameTracker warns about access servers that share a NAS-Identifier, as is common with factory defaults.
+// Restarting one of them ends the sessions of all, and their customers can be mistaken for duplicate logins.
 type nasNameTracker struct {
 	log   *slog.Logger
-	mu    sync.Mutex            // guards known
-	addrs map[string]netip.Addr // the first address that had a name; invalid: it was told of
+	mu    sync.Mutex            // guards addrs
+	addrs map[string]netip.Addr // first address seen for each name; invalid once a conflict has been logged
 }
 
 func (n *nasNameTracker) observe(name string, addr netip.Addr) {

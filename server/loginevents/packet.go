@@ -25,11 +25,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// errNoStatus: RFC 2866 section 5.1 wants an Acct-Status-Type in every request.
+// errNoStatus reports a request without the Acct-Status-Type that RFC 2866 section 5.1 requires.
 var errNoStatus = errors.New("no Acct-Status-Type")
 
-// statusKinds are the accounting records that say who is online. The others
-// (tunnels, failures) are answered and say nothing.
+// statusKinds maps the accounting status types that affect online status to event kinds. Other types, such as
+// tunnel and failure records, are acknowledged and ignored.
 var statusKinds = map[rfc2866.AcctStatusType]directory.EventKind{
 	rfc2866.AcctStatusType_Value_Start:         directory.EventStart,
 	rfc2866.AcctStatusType_Value_Stop:          directory.EventStop,
@@ -38,16 +38,16 @@ var statusKinds = map[rfc2866.AcctStatusType]directory.EventKind{
 	rfc2866.AcctStatusType_Value_AccountingOff: directory.EventOff,
 }
 
-// accounting is what an Accounting-Request says.
+// accounting is a parsed Accounting-Request.
 type accounting struct {
-	event    directory.Event // Kind 0: nothing about a login
-	userName string          // User-Name as it came
-	nasID    string          // NAS-Identifier; empty: none
-	nasAddr  netip.Addr      // NAS-IP-Address, or that of IPv6; invalid: none
+	event    directory.Event // Kind is 0 if the request is not a login event
+	userName string          // User-Name, not normalized
+	nasID    string          // NAS-Identifier; empty if absent
+	nasAddr  netip.Addr      // NAS-IP-Address or NAS-IPv6-Address; invalid if absent
 }
 
-// readAccounting reads a request of the client at source. The login is left as
-// it came: see Normalise.
+// readAccounting parses a request from the client at source. It does not convert the user name to a login; see
+// Normalize.
 func readAccounting(p *radius.Packet, source netip.Addr) (accounting, error) {
 	status, err := rfc2866.AcctStatusType_Lookup(p)
 	if err != nil {
@@ -70,9 +70,9 @@ func readAccounting(p *radius.Packet, source netip.Addr) (accounting, error) {
 	}, nil
 }
 
-// eventTime is Event-Timestamp less Acct-Delay-Time; 0 where there is none. Some access
-// servers put the time of sending into a repeated packet, and this undoes it. Where
-// they do not, it is early, which makes no repeated packet newer.
+// eventTime returns Event-Timestamp minus Acct-Delay-Time, or 0 if there is no timestamp. The subtraction corrects
+// for access servers that stamp a retransmission with its send time. For other servers the result is too early,
+// which never makes a retransmission appear newer.
 func eventTime(p *radius.Packet) mail.Time {
 	timestamp, err := rfc2869.EventTimestamp_Lookup(p)
 	if err != nil {
@@ -81,20 +81,21 @@ func eventTime(p *radius.Packet) mail.Time {
 	return mail.At(timestamp.Add(-time.Duration(rfc2866.AcctDelayTime_Get(p)) * time.Second))
 }
 
-// unsetClockAge is how far behind a clock is that was never set: many access servers have no battery, and begin in 1970 or 2000
-// after a power cut, until NTP tells them.
+// unsetClockAge is the lag beyond which a NAS clock is considered unset. Many access servers have no clock battery,
+// and after a power failure start in 1970 or 2000 until NTP corrects them.
 const unsetClockAge = 10 * 365 * 24 * time.Hour
 
-// fixUnsetClock gives an event the time by our clock where that of its access server was not set. It would be older than all that
-// came before the power cut, and a login that has the session ID of one of then would be taken for a repeated packet.
+// fixUnsetClock derives an event's time from the local clock if the NAS clock is unset. Otherwise the event would
+// appear older than all events before the power failure, and a login that reuses a session ID would be mistaken for
+// a retransmission.
 func fixUnsetClock(e *directory.Event, received time.Time) {
 	if e.At != 0 && received.Sub(e.At.Std()) > unsetClockAge {
 		e.At = mail.At(received.Add(-e.Delay))
 	}
 }
 
-// nasName is what the access server calls itself (RFC 2865 section 4.1 wants
-// NAS-Identifier or NAS-IP-Address), else where its packet came from.
+// nasName returns the NAS-Identifier or NAS address, one of which RFC 2865 section 4.1 requires. It falls back to
+// the packet's source address.
 func nasName(p *radius.Packet, source netip.Addr) string {
 	if id := attributeText(rfc2865.NASIdentifier_Get(p)); id != "" {
 		return id
@@ -114,8 +115,8 @@ func nasAddress(p *radius.Packet) netip.Addr {
 	return netip.Addr{}
 }
 
-// framedAddress is the customer's address: IPv4, else IPv6, else the first
-// address of a delegated prefix that is one address long.
+// framedAddress returns the customer's IP address. It tries Framed-IP-Address, Framed-IPv6-Address, and a
+// Framed-IPv6-Prefix of length 128, in that order.
 func framedAddress(p *radius.Packet) netip.Addr {
 	if a, ok := netip.AddrFromSlice(rfc2865.FramedIPAddress_Get(p)); ok && isAssigned(a) {
 		return a.Unmap()
@@ -133,16 +134,16 @@ func framedAddress(p *radius.Packet) netip.Addr {
 	return netip.Addr{}
 }
 
-// isAssigned reports a real address. RFC 2865 section 5.8: 255.255.255.255 lets the
-// user choose, 255.255.255.254 the access server.
+// isAssigned reports whether a is a real address rather than a placeholder. In RFC 2865 section 5.8,
+// 255.255.255.255 lets the user choose the address and 255.255.255.254 lets the NAS choose.
 func isAssigned(a netip.Addr) bool {
 	return !a.IsUnspecified() && a != netip.AddrFrom4([4]byte{255, 255, 255, 255}) && a != netip.AddrFrom4([4]byte{255, 255, 255, 254})
 }
 
-// attributeText makes printable UTF-8 of an attribute; bytes that are not become hex, so
-// that two different values stay different. At most 253 bytes.
+// attributeText converts an attribute to at most 253 bytes of printable UTF-8. A binary value is hex-encoded, after
+// hashing if it is long, so that distinct values remain distinct.
 func attributeText(b []byte) string {
-	b = bytes.TrimRight(b, "\x00") // some access servers count C's last byte
+	b = bytes.TrimRight(b, "\x00") // some access servers include the C string terminator
 	if utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return string(b)
 	}
@@ -153,8 +154,8 @@ func attributeText(b []byte) string {
 	return "sha256:" + hex.EncodeToString(sum[:])
 }
 
-// Normalize makes a login of the name that a source gave: lower case, and with
-// stripRealm without "@realm" behind it or "DOMAIN\" before it.
+// Normalize converts a user name from an event source to a lowercase login. If stripRealm is set, it removes an
+// "@realm" suffix and a "DOMAIN\" prefix.
 func Normalize(name string, stripRealm bool) (mail.Login, error) {
 	name = strings.TrimSpace(name)
 	if stripRealm {
@@ -166,8 +167,8 @@ func Normalize(name string, stripRealm bool) (mail.Login, error) {
 	return mail.ParseLogin(name)
 }
 
-// trimPadding cuts off what stands behind the length that a packet gives itself: RFC
-// 2865 section 3 says that it is padding. nil: not a packet.
+// trimPadding removes the bytes beyond a packet's Length field, which are padding (RFC 2865 section 3). It returns
+// nil if the length is invalid.
 func trimPadding(b []byte) []byte {
 	if len(b) < 20 {
 		return nil
@@ -179,9 +180,8 @@ func trimPadding(b []byte) []byte {
 	return b[:n]
 }
 
-// isAuthentic checks the Request Authenticator (RFC 2866 section 3), or of a
-// Status-Server the Message-Authenticator, which it must have (RFC 5997
-// section 3).
+// isAuthentic verifies the Request Authenticator (RFC 2866 section 3) or, for Status-Server, the mandatory
+// Message-Authenticator (RFC 5997 section 3).
 func isAuthentic(raw, secret []byte) bool {
 	if radius.Code(raw[0]) != radius.CodeStatusServer {
 		return radius.IsAuthenticRequest(raw, secret)
@@ -203,9 +203,9 @@ func isAuthentic(raw, secret []byte) bool {
 	return false
 }
 
-// encodeResponse answers a request. RFC 2865 section 5.33: Proxy-State goes back as it
-// came, in order. The answer to a Status-Server is signed as that is: some proxies
-// believe no other, and take the server for dead.
+// encodeResponse returns the response to a request. Proxy-State attributes are copied unchanged and in order (RFC
+// 2865 section 5.33). A response to Status-Server includes a Message-Authenticator, because some proxies otherwise
+// ignore it and consider the server down.
 func encodeResponse(request *radius.Packet) ([]byte, error) {
 	p := request.Response(radius.CodeAccountingResponse)
 	isStatusServer := request.Code == radius.CodeStatusServer
@@ -218,7 +218,7 @@ func encodeResponse(request *radius.Packet) ([]byte, error) {
 		}
 	}
 	if isStatusServer {
-		b, err := p.MarshalBinary() // p has the authenticator of the request until it is encoded
+		b, err := p.MarshalBinary() // p holds the request's authenticator until Encode
 		if err != nil {
 			return nil, err
 		}

@@ -20,7 +20,7 @@ const (
 	maxLineBytes = 1024
 )
 
-// lineError says what is wrong with which line, the first being 1.
+// lineError is an error in a line of a login file. Lines are numbered from 1.
 type lineError struct {
 	line int
 	text string
@@ -28,17 +28,18 @@ type lineError struct {
 
 func (e *lineError) Error() string { return fmt.Sprintf("line %d: %s", e.line, e.text) }
 
-// fileEvent is one event of a file and the line it stands on.
+// fileEvent is an event from a login file, with its line number.
 type fileEvent struct {
 	line  int
 	event directory.Event
 }
 
-// parseFile reads lines "start LOGIN [ADDRESS]" and "stop LOGIN [ADDRESS]".
-// Empty lines and those that begin with # are skipped; table tells how files may be saved.
-// A file with one bad line gives nothing but the error. It names the line and
-// repeats nothing of one that does not begin like an event: a password or token
-// may stand there by mistake, and errors are kept and logged.
+// parseFile parses lines of the form "start LOGIN [ADDRESS]" and "stop LOGIN [ADDRESS]". It skips blank lines and
+// lines that start with #. See textfile.Decode for the accepted encodings.
+//
+// If any line is invalid, parseFile returns no events. The error gives the line number, but quotes nothing from a
+// line that does not start like an event. Such a line may be a misplaced password or token, and errors are stored
+// and logged.
 func parseFile(data []byte, stripRealm bool) ([]fileEvent, error) {
 	data, err := textfile.Decode(data)
 	if err != nil {
@@ -71,7 +72,7 @@ func parseLine(line []byte, stripRealm bool) (directory.Event, error) {
 	if !utf8.Valid(line) || bytes.ContainsFunc(line, func(r rune) bool { return unicode.IsControl(r) && r != '\t' }) {
 		return e, fmt.Errorf("not plain text")
 	}
-	fields := strings.Fields(strings.Trim(textfile.Trim(string(line)), `"`)) // which "echo" on Windows leaves there
+	fields := strings.Fields(strings.Trim(textfile.Trim(string(line)), `"`)) // echo on Windows keeps the quotes
 	if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
 		return e, nil
 	}

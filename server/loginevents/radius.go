@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	readBufferBytes = 4 << 20 // of the socket: what a restarting access server sends at once
+	readBufferBytes = 4 << 20 // socket receive buffer, sized for the burst from a restarting NAS
 	readRetryDelay  = 100 * time.Millisecond
 )
 
-// Why packets get no answer.
+// Reasons for dropping a packet, used in metrics and logs.
 const (
 	dropClient        = "client"
 	dropAuthenticator = "authenticator"
@@ -33,7 +33,7 @@ const (
 	dropPanic         = "panic"
 )
 
-// request is an authentic packet of a known client.
+// request is an authenticated packet from a configured client.
 type request struct {
 	raw      []byte
 	from     net.Addr
@@ -43,12 +43,12 @@ type request struct {
 	received time.Time
 }
 
-// serveRadius answers accounting requests (RFC 2866). One goroutine reads and
-// throws out what is not for us; a bounded number of workers wait for commits.
+// serveRadius serves accounting requests (RFC 2866). One goroutine reads packets and drops invalid ones. A fixed
+// pool of workers commits the events and responds.
 func (s *Server) serveRadius(ctx context.Context) error {
 	queue := make(chan request, s.cfg.Radius.QueueSize)
 	cache := newReplyCache()
-	// Requests in work finish after ctx has ended, for a while.
+	// Requests in progress have stopGrace to finish after ctx is canceled.
 	workCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	var workers sync.WaitGroup
@@ -110,7 +110,7 @@ func (s *Server) readRadius(ctx context.Context, queue chan<- request, cache *re
 	}
 }
 
-// admit lets authentic packets of known clients through, as a copy.
+// admit checks that a packet is authentic and from a configured client, and returns a request with a copy of it.
 func (s *Server) admit(b []byte, from net.Addr) (request, bool) {
 	source, err := netip.ParseAddrPort(from.String())
 	if err != nil {
@@ -142,7 +142,7 @@ func (s *Server) admit(b []byte, from net.Addr) (request, bool) {
 		key: keyOf(raw, source), received: time.Now()}, true
 }
 
-// handleRequest works on one request and returns what it sent, nil for nothing.
+// handleRequest processes one request and returns its response, or nil if there is none.
 func (s *Server) handleRequest(ctx context.Context, r request) (reply []byte) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -163,20 +163,20 @@ func (s *Server) handleRequest(ctx context.Context, r request) (reply []byte) {
 		return nil
 	}
 	if _, err := s.conn.WriteTo(reply, r.from); err != nil {
-		// The client asks again, and then gets the reply from memory.
+		// The client will retransmit and get the cached response.
 		s.log.Warn("cannot send RADIUS response", "to", r.from.String(), "error", err)
 	}
 	s.metrics.latency.Observe(time.Since(r.received).Seconds())
 	return reply
 }
 
-// recordAccounting records an Accounting-Request and reports whether it may be answered.
-// What can never be recorded is answered too: sending it again would not help.
+// recordAccounting records an Accounting-Request and reports whether to acknowledge it. A request that can never be
+// recorded is also acknowledged, because retransmitting it would not help.
 func (s *Server) recordAccounting(ctx context.Context, p *radius.Packet, r request) bool {
 	a, err := readAccounting(p, r.source)
 	if err != nil {
 		s.drop(dropStatus, r.from.String(), err.Error())
-		return true // a proxy would send it for ever, and keep back all that came later
+		return true // otherwise a proxy would retransmit it forever and hold back later requests
 	}
 	s.nasNames.observe(a.nasID, a.nasAddr)
 	e := a.event

@@ -207,7 +207,7 @@ func TestProxyStateAndPaddingAndStatusServer(t *testing.T) {
 		if !radius.IsAuthenticResponse(answer, raw, p.Secret) {
 			t.Fatal("Status-Server has no answer")
 		}
-		// RFC 5997 section 3: signed over the answer with the authenticator of the request.
+		// The signature covers the response with the request's authenticator (RFC 5997 section 3).
 		signed := append([]byte(nil), answer...)
 		copy(signed[4:20], raw[4:20])
 		clear(signed[22:38])
@@ -357,7 +357,7 @@ func TestAttributesAreReadAsAccessServersWriteThem(t *testing.T) {
 	}
 }
 
-// An access server without a battery has had a power cut: its clock begins anew, and so do its session IDs.
+// After a power failure, a NAS without a clock battery resets both its clock and its session IDs.
 func TestAClockThatWasNotSetHidesNoLogin(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		sendAt := func(when time.Time, delay time.Duration) {
@@ -366,12 +366,12 @@ func TestAClockThatWasNotSetHidesNoLogin(t *testing.T) {
 				rfc2866.AcctDelayTime_Set(p, rfc2866.AcctDelayTime(delay/time.Second))
 			})))
 		}
-		slow := time.Now().Add(-48 * time.Hour) // a clock that is only wrong is compared with itself
+		slow := time.Now().Add(-48 * time.Hour) // timestamps from a merely inaccurate clock are kept
 		sendAt(slow, 0)
 		time.Sleep(time.Hour)
 		sendAt(time.Unix(86460, 0), 0)
 		time.Sleep(time.Minute)
-		sendAt(time.Unix(86460, 0), time.Minute) // the same again
+		sendAt(time.Unix(86460, 0), time.Minute) // a retransmission
 		events := f.recorder.recorded()
 		if len(events) != 3 || events[0].At != mail.At(slow) || events[1].At.Sub(events[0].At) < 48*time.Hour || events[2].At != events[1].At {
 			t.Errorf("heard %+v", events)

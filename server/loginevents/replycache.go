@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// A retransmission has the source, Identifier and Authenticator of its request
-// (RFC 5080 section 2.2.2). While the request is worked on it is ignored; for
-// replyTTL afterwards it gets the same answer again.
+// Limits of replyCache. A retransmission has the same source, Identifier and Authenticator as the original request
+// (RFC 5080 section 2.2.2). It is ignored while the original is in progress, and gets the cached response for
+// replyTTL afterward.
 const (
 	replyTTL   = 30 * time.Second
 	maxReplies = 16384
 )
 
+// requestKey identifies a request and its retransmissions.
 type requestKey struct {
 	from          netip.AddrPort
 	code          byte
@@ -21,20 +22,21 @@ type requestKey struct {
 	authenticator [16]byte
 }
 
-// keyOf takes the key from a packet that wire has let through.
+// keyOf returns the key of a packet that trimPadding has accepted.
 func keyOf(raw []byte, from netip.AddrPort) requestKey {
 	k := requestKey{from: from, code: raw[0], identifier: raw[1]}
 	copy(k.authenticator[:], raw[4:20])
 	return k
 }
 
-// replyCache knows the requests in flight and those just answered.
+// replyCache detects retransmissions by tracking requests that are in progress or recently answered.
 type replyCache struct {
-	mu       sync.Mutex            // guards all below; nobody waits while holding it
-	byKey    map[requestKey][]byte // nil: in flight
-	expiries []replyExpiry         // in order of time
+	mu       sync.Mutex            // guards the fields below; never held while blocking
+	byKey    map[requestKey][]byte // the response, or nil while the request is in progress
+	expiries []replyExpiry         // earliest first
 }
 
+// replyExpiry records when a cached response expires.
 type replyExpiry struct {
 	key     requestKey
 	expires time.Time
@@ -42,8 +44,8 @@ type replyExpiry struct {
 
 func newReplyCache() *replyCache { return &replyCache{byKey: map[requestKey][]byte{}} }
 
-// begin reports whether the request is new; then end must follow. Otherwise
-// reply is what to send again, or nil while the first is in flight.
+// begin reports whether a request is new, in which case the caller must call end. Otherwise it returns the response
+// to resend, or nil if the original is still in progress.
 func (c *replyCache) begin(k requestKey) (reply []byte, isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,8 +57,8 @@ func (c *replyCache) begin(k requestKey) (reply []byte, isNew bool) {
 	return nil, true
 }
 
-// end keeps the reply; nil: there was none, so that a retransmission is a new
-// try.
+// end caches the response to a request. A nil reply removes the request, so that a retransmission is processed as
+// new.
 func (c *replyCache) end(k requestKey, reply []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

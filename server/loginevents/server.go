@@ -1,5 +1,6 @@
-// Package loginevents learns that a customer is online or offline: from RADIUS
-// accounting and from files dropped into a directory. The HTTP hook is in api.
+// Package loginevents receives events about customers going online and offline. [Server] reads them from RADIUS
+// accounting and from files in a watched directory, and passes them to a [Recorder]. The HTTP hook for the same
+// events is in package api.
 package loginevents
 
 import (
@@ -25,12 +26,11 @@ const (
 	sourceFile   = "file"
 )
 
-// stopGrace is how long requests that are being worked on may finish at a stop.
+// stopGrace is how long requests in progress may continue during shutdown.
 const stopGrace = 2 * time.Second
 
-// Recorder takes what was learned. Login returns when the event is committed;
-// mail.Unavailable when it was not, or nobody knows; mail.Invalid for an event
-// that never can be.
+// Recorder stores login events. Login returns once the event is committed. It returns mail.Unavailable if the
+// commit failed or its outcome is unknown, and mail.Invalid if the event can never be recorded.
 type Recorder interface {
 	Login(ctx context.Context, e directory.Event) (directory.EventResult, error)
 }
@@ -61,11 +61,11 @@ func newMetrics(r *metric.Registry) *metrics {
 	}
 }
 
-// Server learns logins from all sources that are configured.
+// Server receives login events from all configured sources.
 type Server struct {
 	cfg     Config
 	host    host.Host
-	dir     string // the watched directory; empty: none
+	dir     string // the watched directory; empty if disabled
 	events  Recorder
 	log     *slog.Logger
 	metrics *metrics
@@ -74,17 +74,17 @@ type Server struct {
 	nasNames nasNameTracker
 
 	settings atomic.Pointer[settings]
-	conn     net.PacketConn // nil: no RADIUS
+	conn     net.PacketConn // nil if RADIUS is disabled
 }
 
-// settings are what SetConfig changes.
+// settings holds the reloadable part of the configuration.
 type settings struct {
 	clients    clients
 	stripRealm bool
 }
 
-// New makes a server; Listen and Run follow. cfg has passed Check. A relative
-// Files.Dir is below dataDir.
+// New returns a Server. Call Listen and then Run to start it. cfg must have passed Check. A relative Files.Dir is
+// resolved against dataDir.
 func New(cfg Config, h host.Host, dataDir string, events Recorder, log *slog.Logger, reg *metric.Registry) *Server {
 	s := &Server{cfg: cfg, host: h, events: events, log: log, metrics: newMetrics(reg), drops: dropLogger{log: log}, nasNames: nasNameTracker{log: log}}
 	if s.dir = cfg.Files.Dir; s.dir != "" && s.dir[0] != '/' {
@@ -94,8 +94,8 @@ func New(cfg Config, h host.Host, dataDir string, events Recorder, log *slog.Log
 	return s
 }
 
-// SetConfig changes what can be changed while the server runs: the clients and
-// the realm rule. A list with errors changes nothing and is logged.
+// SetConfig reloads the client list and StripRealm. If the list is invalid, it logs the error and keeps the
+// previous settings.
 func (s *Server) SetConfig(cfg Config) {
 	cs, err := newClients(cfg.Radius.Clients)
 	if err != nil {
@@ -107,7 +107,7 @@ func (s *Server) SetConfig(cfg Config) {
 	s.settings.Store(&settings{cs, cfg.StripRealm})
 }
 
-// Listen opens the RADIUS port and makes the watched directory.
+// Listen opens the RADIUS socket and creates the watched directory.
 func (s *Server) Listen() error {
 	if s.dir != "" {
 		if err := s.makeDir(); err != nil {
@@ -125,13 +125,13 @@ func (s *Server) Listen() error {
 		return fmt.Errorf("login.radius.listen: cannot listen on %s/udp: %w; %s", s.cfg.Radius.Listen, err, host.ListenHint(err))
 	}
 	if c, ok := conn.(interface{ SetReadBuffer(int) error }); ok {
-		c.SetReadBuffer(readBufferBytes) // a smaller one is no error: less of a flood is kept
+		c.SetReadBuffer(readBufferBytes) // best effort; a smaller buffer only drops more of a burst
 	}
 	s.conn = conn
 	return nil
 }
 
-// Addrs is what Listen opened: the RADIUS address, or nothing.
+// Addrs returns the address of the RADIUS socket, or nil if none is open.
 func (s *Server) Addrs() []net.Addr {
 	if s.conn == nil {
 		return nil
@@ -139,7 +139,7 @@ func (s *Server) Addrs() []net.Addr {
 	return []net.Addr{s.conn.LocalAddr()}
 }
 
-// Close gives up what Listen opened, for when Run is never called.
+// Close closes the socket opened by Listen. It is needed only if Run is never called.
 func (s *Server) Close() error {
 	if s.conn == nil {
 		return nil
@@ -147,7 +147,7 @@ func (s *Server) Close() error {
 	return s.conn.Close()
 }
 
-// Run works until ctx ends; then requests in work have stopGrace to finish.
+// Run serves until ctx is canceled. Requests in progress then have stopGrace to finish.
 func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if s.conn != nil {
@@ -159,8 +159,8 @@ func (s *Server) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// submit gives an event to the directory, and counts and logs what became of it.
-// from is where it came from: a client's address, a file and line.
+// submit passes an event to the Recorder, and counts and logs the outcome. from is the client's address, or the
+// file name and line.
 func (s *Server) submit(ctx context.Context, e directory.Event, from string) (directory.EventResult, error) {
 	result, err := s.events.Login(ctx, e)
 	outcome := outcomeOf(result, err)
@@ -185,7 +185,7 @@ func (s *Server) submit(ctx context.Context, e directory.Event, from string) (di
 		s.metrics.duplicates.WithLabelValues(duplicateLoginNames[result.DuplicateLogin]).Inc()
 		attrs = append(attrs, slog.String("double", duplicateLoginNames[result.DuplicateLogin]))
 	case result.Duplicate, e.Kind == directory.EventInterim && outcome == directory.OutcomeNoted:
-		level = slog.LevelDebug // many, and they change nothing
+		level = slog.LevelDebug // these events are frequent and change nothing
 	}
 	switch {
 	case e.Kind == directory.EventOn || e.Kind == directory.EventOff:
@@ -207,7 +207,7 @@ func outcomeOf(result directory.EventResult, err error) string {
 	return result.Outcome()
 }
 
-// isPermanent reports an error that the same event would meet again.
+// isPermanent reports whether retrying the event would fail with the same error.
 func isPermanent(err error) bool { return mail.KindOf(err) == mail.Invalid }
 
 var kindNames = map[directory.EventKind]string{

@@ -13,11 +13,11 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// An access server asks one of our addresses, and throws away what comes from another.
+// A NAS discards responses that do not come from the address to which it sent the request.
 func TestAnAccessServerIsAnsweredFromTheAddressItAsked(t *testing.T) {
 	cfg := testConfig()
 	cfg.Files.Dir = ""
-	cfg.Radius.Listen = ":0" // all addresses, as ":1813" in deploy/bsmtpd.yaml
+	cfg.Radius.Listen = ":0" // all addresses, like ":1813" in deploy/bsmtpd.yaml
 	cfg.Radius.Clients = []Client{{Network: "127.0.0.0/8", Secret: "s"}, {Network: "::1", Secret: "s"}}
 	f := newFixture(t, cfg)
 	f.server = New(cfg, host.System(), t.TempDir(), f.recorder, f.server.log, metric.New())
@@ -29,7 +29,7 @@ func TestAnAccessServerIsAnsweredFromTheAddressItAsked(t *testing.T) {
 	go func() { done <- f.server.Run(ctx) }()
 	_, port, _ := net.SplitHostPort(f.server.Addrs()[0].String())
 	addrs := []string{"127.0.0.1", "127.0.0.2"}
-	if c, err := net.ListenPacket("udp", "[::1]:0"); err == nil { // a machine with IPv6
+	if c, err := net.ListenPacket("udp", "[::1]:0"); err == nil { // the host supports IPv6
 		c.Close()
 		addrs = append(addrs, "::1")
 	}

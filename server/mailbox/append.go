@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	maxInMemoryBytes = 32 << 10   // a larger message comes into a file: its line may be slow, and many may come at once
-	tempPrefix       = "mailbox-" // of the names of those files
+	maxInMemoryBytes = 32 << 10   // larger uploads go to a file, because they may be slow and numerous
+	tempPrefix       = "mailbox-" // name prefix of temporary files
 )
 
-// CheckAppend says why a message of a size cannot be put into a folder now: mail.Invalid if it is too large for
-// any, OverQuota, or the node's own trouble.
+// CheckAppend checks whether a message of the given size can be stored now. It returns mail.Invalid if the message
+// exceeds the size limit, mail.OverQuota if the account is full, or the reason why the node cannot accept mail.
 func (m *Mailbox) CheckAppend(size int64) error {
 	if limit := m.service.MaxMessageBytes(); size > limit {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("message exceeds the size limit of %s", mail.Size(limit)))
@@ -42,13 +42,15 @@ func (m *Mailbox) CheckAppend(size int64) error {
 	return err
 }
 
-// The quota counts texts, and a text may be one byte. The rows of a message take room on every node all the same.
+// An account may have one message per quotaPerMessage bytes of quota, and at least minMessageLimit. The quota
+// counts only message data, but even a one-byte message has records that use space on every node.
 const (
 	quotaPerMessage = 1 << 10
 	minMessageLimit = 1000
 )
 
-// checkMessageLimit says why a customer cannot make so many more messages himself. Mail that comes is not asked.
+// checkMessageLimit returns mail.OverQuota if n more messages would exceed the account's message limit. The limit
+// applies to uploads and copies, not to incoming mail.
 func (m *Mailbox) checkMessageLimit(n int) error {
 	_, quotaBytes, err := m.Quota()
 	if err != nil {
@@ -61,8 +63,8 @@ func (m *Mailbox) checkMessageLimit(n int) error {
 	return err
 }
 
-// Append puts a message into a folder, and gives its number. Exactly size bytes are read of text, unless
-// it does not fit; lines that end in LF alone get their CR. date 0 is now.
+// Append stores a message in a folder and returns its UID. It reads exactly size bytes from r, unless CheckAppend
+// rejects the message. Bare LFs are converted to CRLF. A zero date means the current time.
 func (m *Mailbox) Append(ctx context.Context, folder folders.FolderID, r io.Reader, size int64, date mail.Time, flags folders.FlagSet) (folders.UID, error) {
 	if size <= 0 {
 		return 0, mail.Fail(mail.Invalid, "the message is empty")
@@ -93,7 +95,7 @@ func (m *Mailbox) Append(ctx context.Context, folder folders.FolderID, r io.Read
 	return m.store.AppendMail(ctx, c, io.NewSectionReader(f, 0, c.Size))
 }
 
-// copyWithCRLF copies size bytes, with a CR before each LF that has none, and says how many that made.
+// copyWithCRLF copies size bytes from src, converting bare LFs to CRLF, and returns the number of bytes written.
 func copyWithCRLF(dst io.Writer, src io.Reader, size int64) (written int64, err error) {
 	r, w := bufio.NewReader(io.LimitReader(src, size)), bufio.NewWriter(dst)
 	for last := byte(0); size > 0; {
@@ -113,7 +115,7 @@ func copyWithCRLF(dst io.Writer, src io.Reader, size int64) (written int64, err 
 			last = '\n'
 		}
 		w.Write(line)
-		if _, err := w.WriteString(eol); err != nil { // it keeps the first
+		if _, err := w.WriteString(eol); err != nil { // also reports an error from the preceding Write
 			return 0, err
 		}
 		written += int64(len(line) + len(eol))
@@ -121,7 +123,8 @@ func copyWithCRLF(dst io.Writer, src io.Reader, size int64) (written int64, err 
 	return written, w.Flush()
 }
 
-// removeTempFiles removes what an earlier run has left: no mail, for nothing in it was acknowledged.
+// removeTempFiles removes temporary files left by an earlier run. No mail is lost, because those uploads were never
+// acknowledged.
 func (s *Service) removeTempFiles() error {
 	fsys, dir := s.deps.Host.FS, s.deps.TempDir
 	if err := fsys.MkdirAll(dir, 0o700); err != nil {

@@ -6,16 +6,16 @@ import (
 	"sync"
 )
 
-// chunkBytes is a record of TLS.
+// chunkBytes is the size of pooled buffers, equal to the payload of one TLS record.
 const chunkBytes = 16 << 10
 
-// Buffers are shared by a desk's sessions: most of them wait most of the time.
+// Buffers pools I/O buffers among a Service's sessions, most of which are usually idle.
 type Buffers struct{ writers, chunks sync.Pool }
 
-// Buffers are the desk's.
+// Buffers returns the service's buffer pool.
 func (s *Service) Buffers() *Buffers { return &s.buffers }
 
-// WithChunk lends memory for a text on its way.
+// WithChunk calls fn with a pooled buffer for copying message data. fn must not retain it.
 func (b *Buffers) WithChunk(fn func([]byte) error) error {
 	chunk, ok := b.chunks.Get().(*[chunkBytes]byte)
 	if !ok {
@@ -25,13 +25,13 @@ func (b *Buffers) WithChunk(fn func([]byte) error) error {
 	return fn(chunk[:])
 }
 
-// NewWriter makes one.
+// NewWriter returns a PooledWriter that writes to dst.
 func (b *Buffers) NewWriter(dst io.Writer) *PooledWriter {
 	return &PooledWriter{dst: dst, pool: &b.writers}
 }
 
-// PooledWriter gathers answers as a bufio.Writer does, and like that takes nothing more after an error. It has a
-// buffer only while something is in it.
+// PooledWriter buffers output like bufio.Writer, and likewise rejects all writes after an error. It holds a pooled
+// buffer only while it has unflushed data.
 type PooledWriter struct {
 	dst  io.Writer
 	pool *sync.Pool
@@ -54,13 +54,13 @@ func (w *PooledWriter) Write(p []byte) (int, error) { return w.buffer().Write(p)
 // WriteString implements io.StringWriter.
 func (w *PooledWriter) WriteString(s string) (int, error) { return w.buffer().WriteString(s) }
 
-// Flush sends what was gathered.
+// Flush writes the buffered data and returns the buffer to the pool.
 func (w *PooledWriter) Flush() error {
 	if w.buf == nil {
 		return nil
 	}
 	if err := w.buf.Flush(); err != nil {
-		return err // the buffer stays, and remembers it
+		return err // keep the buffer, which retains the error
 	}
 	w.buf.Reset(nil)
 	w.pool.Put(w.buf)

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config is how customers reach their mail, under the key mailbox.
+// Config configures POP3 and IMAP access. It is the "mailbox" section of the configuration.
 type Config struct {
 	POP3 POP3 `key:"pop3" doc:"POP3 access to the mailbox and the queue, intended for servers and connectors that fetch mail."`
 	IMAP IMAP `key:"imap" doc:"IMAP access to the mailbox and its folders. The queue appears as the folder Waiting."`
@@ -28,32 +28,32 @@ type Config struct {
 	KeepDeleted mail.Size `key:"keep_deleted" default:"1GiB" reload:"yes" doc:"For each account, up to this much mail that the customer has deleted by POP3, IMAP or webmail is kept for spool.trash_life, so that an operator can restore it. It does not count against the quota; the oldest is evicted first. Use the same value on all nodes. 0: deleted mail is destroyed at once."`
 }
 
-// POP3 is where it listens.
+// POP3 holds the POP3 listen addresses.
 type POP3 struct {
 	Listen    []string `key:"listen" default:"127.0.0.1:2110" doc:"Listen addresses (host:port) for POP3 with STLS, usually port 110. Empty: disabled."`
 	ListenTLS []string `key:"listen_tls" default:"" doc:"Listen addresses (host:port) for POP3 with implicit TLS, usually port 995."`
 }
 
-// IMAP is where it listens.
+// IMAP holds the IMAP listen addresses.
 type IMAP struct {
 	Listen    []string `key:"listen" default:"127.0.0.1:2143" doc:"Listen addresses (host:port) for IMAP with STARTTLS, usually port 143. Empty: disabled."`
 	ListenTLS []string `key:"listen_tls" default:"" doc:"Listen addresses (host:port) for IMAP with implicit TLS, usually port 993."`
 }
 
-// Where they listen if nobody says where. A second server on one machine finds these taken.
+// The default listen addresses. They may already be in use by another instance on the same host.
 const (
 	defaultPOP3 = "127.0.0.1:2110"
 	defaultIMAP = "127.0.0.1:2143"
 )
 
-// ListenSetting is the addresses of one setting.
+// ListenSetting describes one setting that holds listen addresses.
 type ListenSetting struct {
-	Key         string // below mailbox
+	Key         string // configuration key, relative to "mailbox"
 	Addresses   []string
 	ImplicitTLS bool
 }
 
-// ListenSettings are all that are listened on.
+// ListenSettings returns all POP3 and IMAP listen settings.
 func (c Config) ListenSettings() []ListenSetting {
 	return []ListenSetting{
 		{"pop3.listen", c.POP3.Listen, false}, {"pop3.listen_tls", c.POP3.ListenTLS, true},
@@ -61,7 +61,8 @@ func (c Config) ListenSettings() []ListenSetting {
 	}
 }
 
-// KeyRequiringTLS is the key of addresses at which no customer could log in without a certificate; empty: there are none.
+// KeyRequiringTLS returns the key of the first listen setting on which no customer could log in without a server
+// certificate, or "" if there is none.
 func (c Config) KeyRequiringTLS() string {
 	plaintext, _ := mail.ParseNetworks(c.PlaintextFrom)
 	if slices.ContainsFunc(plaintext, func(p netip.Prefix) bool { return !p.Addr().IsLoopback() }) {
@@ -78,7 +79,7 @@ func (c Config) KeyRequiringTLS() string {
 	return ""
 }
 
-// Check says what is wrong, one error per key.
+// Check reports all invalid settings, each with its configuration key.
 func (c Config) Check() error {
 	var errs []error
 	failIf := func(cond bool, key, format string, args ...any) {
@@ -104,7 +105,7 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// settings are a Config made ready for use. They do not change.
+// settings is an immutable Config with its networks parsed.
 type settings struct {
 	Config
 	plaintext, proxies networks
@@ -112,7 +113,7 @@ type settings struct {
 
 func newSettings(c Config) *settings {
 	s := &settings{Config: c}
-	s.plaintext, _ = mail.ParseNetworks(c.PlaintextFrom) // Check has seen them
+	s.plaintext, _ = mail.ParseNetworks(c.PlaintextFrom) // already validated by Check
 	s.proxies, _ = mail.ParseNetworks(c.Proxies)
 	return s
 }

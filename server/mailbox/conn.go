@@ -24,8 +24,8 @@ import (
 
 const proxyHeaderTimeout = 5 * time.Second
 
-// Authenticator finds out who it is that gives a name and a password; auth.Authenticator does. Its errors: mail.Denied
-// for a wrong one, Limit and Unavailable where he has to come again.
+// Authenticator verifies login credentials. It is backed by auth.Authenticator. It returns mail.Denied for wrong
+// credentials, and mail.Limit or mail.Unavailable if the client should retry later.
 type Authenticator interface {
 	Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error)
 	Mechanisms(secure bool) []string
@@ -37,36 +37,36 @@ type Authenticator interface {
 	Watch(ctx context.Context, g credentials.Grant, revoked func(error)) (stop func())
 }
 
-// SASLExchange is one attempt to sign in by SASL.
+// SASLExchange is one SASL authentication attempt.
 type SASLExchange interface {
 	sasl.Server
-	// Grant is the result of the login, once Next was done. After an error it holds only the client.
+	// Grant returns the result of the login once Next has reported done. After an error it holds only the client.
 	Grant() credentials.Grant
 }
 
-// Conn is a client's connection, below TLS: the protocol says when that begins.
+// Conn is a POP3 or IMAP client connection beneath any TLS layer. The Protocol decides when to start TLS.
 type Conn struct {
 	net.Conn
 	Client      netip.Addr
-	ImplicitTLS bool         // it begins with TLS
-	TLS         *tls.Config  // nil: there is no certificate
-	Log         *slog.Logger // knows protocol and client
+	ImplicitTLS bool         // the connection starts with a TLS handshake
+	TLS         *tls.Config  // nil if there is no certificate
+	Log         *slog.Logger // includes the protocol and client address
 
 	listener *Listener
 	slot     *host.ConnSlot
-	session  *Session // nil: nobody has logged in
+	session  *Session // nil before login
 
-	cancel  context.CancelCauseFunc // ends the context of Protocol.Serve
-	unwatch func()                  // stops watching the credential of visit
+	cancel  context.CancelCauseFunc // cancels the context of Protocol.Serve
+	unwatch func()                  // stops watching the session's credential
 
-	// For the log of a client that does not come so far.
+	// The remaining fields are used to log why a client did not log in.
 	receivedData  bool
 	secure        bool
-	diagnosis     string // what has kept him, where that is known
-	failureLogged bool   // a refused login has a line of its own
+	diagnosis     string // what prevented the login, if known
+	failureLogged bool   // a failed login has already been logged
 }
 
-// setup finds out who is there.
+// setup determines the client's address, from the PROXY header if one is required, and sets TLS and Log.
 func (c *Conn) setup() error {
 	svc := c.listener.service
 	if c.Client = addressOf(c.RemoteAddr()); svc.settings.Load().proxies.contains(c.Client) {
@@ -98,7 +98,8 @@ func (c *Conn) release() {
 	c.slot.Release()
 }
 
-// noLoginReason is empty for who only looks whether the port is open, as load balancers do.
+// noLoginReason returns the likely reason why the client did not log in. It returns "" if there is nothing to log,
+// as for a load balancer's port check.
 func (c *Conn) noLoginReason() string {
 	switch {
 	case c.failureLogged || c.diagnosis != "":
@@ -113,7 +114,7 @@ func (c *Conn) noLoginReason() string {
 
 // Read implements net.Conn.
 func (c *Conn) Read(p []byte) (int, error) {
-	const handshake = 22 // the first byte of TLS
+	const handshake = 22 // TLS record type
 	n, err := c.Conn.Read(p)
 	if !c.receivedData && n > 0 {
 		if c.receivedData = true; p[0] == handshake && !c.ImplicitTLS {
@@ -123,7 +124,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// StartTLS begins TLS, which has until a time for that, and gives the connection over it.
+// StartTLS performs the TLS handshake, which must finish by deadline, and returns the encrypted connection.
 func (c *Conn) StartTLS(ctx context.Context, deadline time.Time) (net.Conn, error) {
 	t := tls.Server(c, c.TLS)
 	t.SetDeadline(deadline)
@@ -138,34 +139,35 @@ func (c *Conn) StartTLS(ctx context.Context, deadline time.Time) (net.Conn, erro
 	return t, err
 }
 
-// Service is that at whose door the connection has come.
+// Service returns the Service that accepted the connection.
 func (c *Conn) Service() *Service { return c.listener.service }
 
-// AllowsPlaintext reports whether a password may come over this connection without TLS.
+// AllowsPlaintext reports whether the client may log in without TLS.
 func (c *Conn) AllowsPlaintext() bool {
 	return c.listener.service.settings.Load().plaintext.contains(c.Client)
 }
 
-// Mechanisms are those of SASL, for a connection over which a password may come.
+// Mechanisms returns the SASL mechanisms to offer once the client is allowed to send a password.
 func (c *Conn) Mechanisms() []string { return c.listener.service.deps.Auth.Mechanisms(true) }
 
-// LogIn lets in who knows an account's password. A wrong one takes a second. Its errors are in words for
-// the client: mail.Denied if he is not let in, any other if he is to come again.
+// LogIn authenticates the client with a name and password. A wrong password causes a one-second delay. Error texts
+// are meant for the client. mail.Denied means that the login was refused; any other error is temporary.
 func (c *Conn) LogIn(ctx context.Context, name, password string) (*Session, error) {
 	g, err := c.listener.service.deps.Auth.Authenticate(ctx, name, password, c.Client)
 	return c.finishLogin(ctx, g, err)
 }
 
-// ErrAuthCanceled is of a client that ends a login by SASL, or says what is no response.
+// ErrAuthCanceled means that the client canceled a SASL exchange or sent invalid base64.
 var ErrAuthCanceled = errors.New("authentication canceled or invalid base64")
 
-// SupportsMechanism reports whether a mechanism of SASL is offered.
+// SupportsMechanism reports whether a SASL mechanism is offered.
 func (c *Conn) SupportsMechanism(mechanism string) bool {
 	return slices.ContainsFunc(c.Mechanisms(), func(m string) bool { return strings.EqualFold(m, mechanism) })
 }
 
-// Authenticate is LogIn by SASL, as POP3 (RFC 5034) and IMAP (RFC 4959) have it. said is the initial response, if there
-// is one; ask sends a challenge and gives the line that comes back. Both are in base64. An error of ask is passed on.
+// Authenticate is like LogIn but uses SASL, as specified for POP3 (RFC 5034) and IMAP (RFC 4959). encoded holds the
+// initial response, if any. prompt sends a challenge and returns the client's response. Challenges and responses
+// are in base64. An error from prompt is returned unchanged.
 func (c *Conn) Authenticate(ctx context.Context, mechanism string, encoded []string, prompt func(challenge string) (string, error)) (*Session, error) {
 	x, err := c.listener.service.deps.Auth.Begin(ctx, mechanism, c.Client)
 	if err != nil {
@@ -178,7 +180,7 @@ func (c *Conn) Authenticate(ctx context.Context, mechanism string, encoded []str
 		case encoded[0] == "=":
 			response = []byte{}
 		default:
-			if response, err = base64.StdEncoding.DecodeString(encoded[0]); err != nil { // as "*" is not
+			if response, err = base64.StdEncoding.DecodeString(encoded[0]); err != nil { // includes "*", which cancels
 				return nil, ErrAuthCanceled
 			}
 		}
@@ -194,7 +196,8 @@ func (c *Conn) Authenticate(ctx context.Context, mechanism string, encoded []str
 	}
 }
 
-// finishLogin makes a visit of what the desk has said.
+// finishLogin creates a Session from the Authenticator's result. It enforces the per-account connection limit and
+// watches for revocation of the credential.
 func (c *Conn) finishLogin(ctx context.Context, g credentials.Grant, err error) (*Session, error) {
 	client := g.Client
 	if err == nil && client.Server != "" {
@@ -204,7 +207,8 @@ func (c *Conn) finishLogin(ctx context.Context, g credentials.Grant, err error) 
 		c.failureLogged = true
 		c.Log.Info("mailbox login failed", "account", string(client.Login), "why", err)
 		var e *mail.Error
-		if errors.As(err, &e) && e.Kind == mail.Denied && e.Status == (mail.Status{}) { // else the account is closed, and he may hear it
+		// a status means a disabled account, which may be revealed
+		if errors.As(err, &e) && e.Kind == mail.Denied && e.Status == (mail.Status{}) {
 			err = mail.Fail(mail.Denied, "username or password is wrong")
 		}
 		return nil, err
@@ -222,7 +226,7 @@ func (c *Conn) finishLogin(ctx context.Context, g credentials.Grant, err error) 
 	}
 	if c.session == nil {
 		c.slot.MarkBusy()
-	} else { // his last try has come so far, and no further
+	} else { // an earlier login on this connection authenticated but then failed
 		c.unwatch()
 		svc.addCount(svc.sessions, c.session.Login, -1)
 	}

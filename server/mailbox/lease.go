@@ -16,52 +16,57 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// Times of a loan.
+// Lease intervals and timeouts.
 const (
 	renewInterval     = folders.LeaseTTL / 3
-	safeLeaseDuration = folders.LeaseTTL * 2 / 3 // from when it was asked for: clocks differ
+	safeLeaseDuration = folders.LeaseTTL * 2 / 3 // measured from the request, with a margin for clock differences
 
-	// A client that has hung up and calls again may be faster than the end of its loan.
+	// acquireTimeout is how long a login waits for an existing lease. A client may reconnect before its previous
+	// lease has been released.
 	acquireTimeout = 2 * time.Second
 
-	// So long a login waits for a push to end. Then he gets the mailbox alone.
+	// leasePushTimeout is how long a login waits for a push to stop. After that, the client gets the mailbox
+	// without the queue.
 	leasePushTimeout = 5 * time.Second
 )
 
-// maxListings is how many copies are offered of the mailbox, and of the queue; the others when these have gone.
-// The quota is no bound: a small message may have a thousand.
+// maxListings limits the copies that a lease lists from the mailbox, and separately from the queue. The rest are
+// listed once these have been removed. The quota does not bound the number, because a small message can have a
+// thousand recipients.
 const maxListings = 250_000
 
-// Lease is an account's new mail in the hands of one client: what is in its Inbox and in its queue when
-// he comes. Nothing of that is pushed, and no other gets a loan, until Return.
+// Lease gives one POP3 client exclusive access to the mail that is in an account's inbox and queue at login. Until
+// Release, none of that mail is pushed and no other client can acquire a lease.
 type Lease struct {
 	*Session
-	Listings []Listing // the oldest first
+	Listings []Listing // oldest first
 
-	// Context ends when a renewal in the background finds that somebody else has the mail: the connection is to end.
-	// Where Letter finds it first, its error says so, and the client can be told why.
+	// Context is canceled when a background renewal finds that the lease is lost. The connection must then be
+	// closed. If Message detects the loss first, it returns an error that can be sent to the client.
 	Context context.Context
 
 	sessionID   mail.ID
 	markLost    func()
-	lastActive  atomic.Int64 // when the client last did something, in Unix nanoseconds
-	lastRenewed atomic.Int64 // when the last renewal that was granted was asked for
+	lastActive  atomic.Int64 // time of the client's last activity, in Unix nanoseconds
+	lastRenewed atomic.Int64 // when the last successful renewal was requested, in Unix nanoseconds
 	stopRenewal context.CancelFunc
 	renewer     sync.WaitGroup
 	released    bool
 }
 
-// Listing is one copy, as lists tell of it.
+// Listing describes one recipient's copy of a message in a POP3 listing.
 type Listing struct {
 	folders.Copy
-	Size    int64 // of its Letter
+	Size    int64 // equals Message.Size
 	arrived mail.Time
 }
 
-// UIDL is the copy's for ever, on every node: 30 letters, digits and a dot.
+// UIDL returns the copy's unique ID, which is permanent and the same on every node. It has 30 characters,
+// alphanumeric except for one dot.
 func (l *Listing) UIDL() string { return uidl(l.Copy, l.arrived) }
 
-// AcquireLease takes the mail; mail.Exists: another client has it. No text of a message is read.
+// AcquireLease locks and lists the account's mail without reading any message data. It returns mail.Exists if
+// another client holds the lease.
 func (s *Session) AcquireLease(ctx context.Context) (*Lease, error) {
 	leaseCtx, markLost := context.WithCancel(context.Background())
 	l := &Lease{Session: s, Context: leaseCtx, markLost: markLost, stopRenewal: func() {}}
@@ -86,13 +91,14 @@ func (s *Session) AcquireLease(ctx context.Context) (*Lease, error) {
 	return l, nil
 }
 
-// acquire asks for the loan. It is counted in the desk's borrows if it is granted.
+// acquire requests the lease, retrying for up to acquireTimeout. A granted lease remains counted in Service.leases.
 func (l *Lease) acquire(ctx context.Context) (folders.LeaseResult, error) {
 	svc := l.service
 	for start, delay := time.Now(), initialPollDelay; ; delay *= 2 {
 		c := folders.AcquireLease{Login: l.Login, Node: svc.deps.Node}
-		// One of this node that nobody here has is from before a restart, or its end was not committed. It
-		// is read first: whoever has it has been counted by then, and is until it is over.
+		// A lease that names this node but belongs to no local session is stale: the node restarted, or the release
+		// was not committed. The lease must be read before the count, because a live holder is counted from before
+		// its lease exists until after it is released.
 		existing, err := svc.deps.Folders.Lease(l.Login)
 		if svc.addCount(svc.leases, l.Login, 1) == 1 && err == nil && existing.Node == svc.deps.Node {
 			c.StaleSession = existing.Session
@@ -114,7 +120,8 @@ func (l *Lease) acquire(ctx context.Context) (folders.LeaseResult, error) {
 	}
 }
 
-// waitForPush waits for the push that was asked to end, and does without the queue if it goes on.
+// waitForPush waits for the running push, which has been asked to stop. If it continues past leasePushTimeout, the
+// queue is dropped from the lease.
 func (l *Lease) waitForPush(ctx context.Context) (folders.LeaseResult, error) {
 	for start, delay := time.Now(), initialPollDelay; time.Since(start) < leasePushTimeout && host.Sleep(ctx, delay) == nil; delay = min(2*delay, 100*time.Millisecond) {
 		if q, _, err := l.service.deps.Spool.Queue(spool.AccountQueue(l.Login)); err != nil || q.Claim == nil {
@@ -128,7 +135,7 @@ func (l *Lease) waitForPush(ctx context.Context) (folders.LeaseResult, error) {
 	return result, err
 }
 
-// loadListings finds what is offered.
+// loadListings fills Listings from the mailbox and optionally the queue, omitting copies filed in other folders.
 func (l *Lease) loadListings(includeQueue bool) (err error) {
 	filed := map[folders.Copy]bool{}
 	for c := range l.service.deps.Folders.FiledCopies(l.Login, &err) {
@@ -138,7 +145,7 @@ func (l *Lease) loadListings(includeQueue bool) (err error) {
 	if includeQueue {
 		queues = append(queues, spool.AccountQueue(l.Login))
 	}
-	var last mail.Address // most are for the one before, and share his address
+	var last mail.Address // lets consecutive listings for the same recipient share one string
 	for _, name := range queues {
 		if err != nil {
 			return err
@@ -157,8 +164,8 @@ func (l *Lease) loadListings(includeQueue bool) (err error) {
 				}
 			}
 		}
-		// One row must not keep the others from him. A damaged file hides many, and a program that misses
-		// their identifiers gets them all again.
+		// One corrupt record must not block access to the other messages. A damaged file remains an error, because
+		// it hides many messages, and a client that misses their UIDLs would later download them all again.
 		var damage interface{ Damaged() }
 		if mail.KindOf(err) == mail.Broken && !errors.As(err, &damage) {
 			err = nil
@@ -168,7 +175,7 @@ func (l *Lease) loadListings(includeQueue bool) (err error) {
 	return err
 }
 
-// Touch notes that the client is there: it has said something, or takes what it is sent.
+// Touch records client activity, such as sending a command or receiving data.
 func (l *Lease) Touch() { l.lastActive.Store(time.Now().UnixNano()) }
 
 func (l *Lease) renewLoop(ctx context.Context) {
@@ -203,8 +210,8 @@ func errLeaseLost() error {
 	return mail.Fail(mail.Exists, "mailbox lock lost to another client or to a delivery to your server; log in again")
 }
 
-// Message is that of the visit, if the mail is surely still his: else he and his server might both get it.
-// mail.Exists: it is not.
+// Message is like Session.Message, but first confirms that the lease is still held. Otherwise the message could be
+// both fetched and pushed. It returns mail.Exists if the lease is lost.
 func (l *Lease) Message(ctx context.Context, c folders.Copy) (*Message, error) {
 	if time.Since(time.Unix(0, l.lastRenewed.Load())) > safeLeaseDuration {
 		if _, err := l.renew(ctx, false); err != nil {
@@ -221,8 +228,8 @@ func (l *Lease) Message(ctx context.Context, c folders.Copy) (*Message, error) {
 	return l.Session.Message(c)
 }
 
-// Release takes away the copies that the client keeps, and ends the loan. Without an error all of that is
-// committed; with one, what is left is offered again. A second call does nothing.
+// Release deletes the collected copies and ends the lease. If it returns nil, both are committed. After an error,
+// the remaining copies are listed again at the next login. Further calls do nothing.
 func (l *Lease) Release(ctx context.Context, collected []folders.Copy) error {
 	if l.released {
 		return nil
@@ -232,7 +239,7 @@ func (l *Lease) Release(ctx context.Context, collected []folders.Copy) error {
 	defer svc.addCount(svc.leases, l.Login, -1)
 	defer l.renewer.Wait()
 	defer l.stopRenewal()
-	ctx = context.WithoutCancel(ctx) // a node that stops still does it
+	ctx = context.WithoutCancel(ctx) // finish even during shutdown
 	for {
 		c := folders.ReleaseLease{Login: l.Login, Collected: collected[:min(len(collected), folders.MaxEntries)], By: l.actor, KeepLimit: svc.keepLimit()}
 		if collected = collected[len(c.Collected):]; len(collected) == 0 {
@@ -240,7 +247,7 @@ func (l *Lease) Release(ctx context.Context, collected []folders.Copy) error {
 		}
 		l.Touch()
 		removed, err := svc.deps.Store.ReleaseLease(ctx, c)
-		if mail.KindOf(err) == mail.Unavailable { // as when the leader has died. It does no harm twice
+		if mail.KindOf(err) == mail.Unavailable { // for example, the leader failed; the command is idempotent
 			removed, err = svc.deps.Store.ReleaseLease(ctx, c)
 		}
 		if svc.metrics.collected.Add(float64(removed)); err != nil || len(collected) == 0 {

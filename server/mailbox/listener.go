@@ -13,30 +13,30 @@ import (
 	"bsmtpd/host"
 )
 
-// shutdownGrace is how long a node that stops lets a client hear the end of what it has begun.
+// shutdownGrace is how long a connection may keep sending its response during shutdown.
 const shutdownGrace = 3 * time.Second
 
-// Listener is the addresses of one protocol.
+// Listener holds the listening sockets of one protocol, POP3 or IMAP.
 type Listener struct {
 	service              *Service
-	protocol             string // the key of its settings
+	protocol             string // "pop3" or "imap", as in the configuration
 	plainAddrs, tlsAddrs []string
-	defaultAddr          string // nobody has asked for this address: it may be taken
+	defaultAddr          string // failing to listen on this address is only a warning
 	sockets              []socket
 }
 
 type socket struct {
 	net.Listener
-	implicitTLS bool // TLS begins with the connection
+	implicitTLS bool // connections start with a TLS handshake
 }
 
-// POP3 is the door of that protocol.
+// POP3 returns the POP3 listener.
 func (s *Service) POP3() *Listener { return s.listeners[0] }
 
-// IMAP is the door of that protocol.
+// IMAP returns the IMAP listener.
 func (s *Service) IMAP() *Listener { return s.listeners[1] }
 
-// Listen removes leftovers, reads the certificate and opens every address.
+// Listen loads the certificate, removes stale temporary files and opens all listening sockets.
 func (s *Service) Listen() (err error) {
 	cfg := s.settings.Load()
 	if s.certs, err = host.LoadCerts(s.deps.Host.FS, s.deps.Log, cfg.TLSCert, cfg.TLSKey); err != nil {
@@ -71,7 +71,7 @@ func (l *Listener) listen(key string, addresses []string, implicitTLS bool) erro
 	return nil
 }
 
-// Close gives up the addresses of a desk whose doors never ran.
+// Close closes the listening sockets. It is needed only if Listener.Run is never called.
 func (s *Service) Close() error {
 	for _, l := range s.listeners {
 		l.close()
@@ -85,7 +85,7 @@ func (l *Listener) close() {
 	}
 }
 
-// Addrs is where the door is open, with TLS first or without.
+// Addrs returns the addresses of either the implicit TLS sockets or the plaintext sockets.
 func (l *Listener) Addrs(implicitTLS bool) (addrs []net.Addr) {
 	for _, p := range l.sockets {
 		if p.implicitTLS == implicitTLS {
@@ -98,19 +98,20 @@ func (l *Listener) Addrs(implicitTLS bool) (addrs []net.Addr) {
 // HasTLS reports whether there is a certificate.
 func (s *Service) HasTLS() bool { return s.certs != nil }
 
-// CertWarning is what an operator has to do about it; empty: nothing.
+// CertWarning returns a warning for the operator about the certificate, or "" if there is none.
 func (s *Service) CertWarning() string { return s.certs.Warning() }
 
-// Protocol is what is spoken at a door.
+// Protocol serves the connections that a Listener accepts.
 type Protocol interface {
-	// Serve has a connection until it returns. When ctx ends a read that waits fails, and after a moment all do.
-	// The cause of ctx is a mail.Denied error if the client's credential was revoked.
+	// Serve handles one connection, which it owns until it returns. When ctx is canceled, a blocked read fails, and
+	// the connection is closed after shutdownGrace. The cause of ctx is a mail.Denied error if the client's
+	// credential was revoked.
 	Serve(ctx context.Context, c *Conn)
-	// BusyResponse is the line, with its end, for a client for whom there is no place.
+	// BusyResponse returns the line, including CRLF, that is sent when the connection limit is reached.
 	BusyResponse() string
 }
 
-// Run serves until ctx ends, and returns when all connections have.
+// Run serves until ctx is canceled, and returns when all connections have ended.
 func (l *Listener) Run(ctx context.Context, p Protocol) error {
 	var wg sync.WaitGroup
 	for _, sock := range l.sockets {
@@ -122,7 +123,7 @@ func (l *Listener) Run(ctx context.Context, p Protocol) error {
 	return nil
 }
 
-// acceptLoop takes connections and never waits for one.
+// acceptLoop accepts connections and serves each in its own goroutine. It never waits for a client.
 func (l *Listener) acceptLoop(ctx context.Context, sock socket, p Protocol, wg *sync.WaitGroup) {
 	for delay := time.Duration(0); ; {
 		nc, err := sock.Accept()
@@ -144,7 +145,7 @@ func (l *Listener) acceptLoop(ctx context.Context, sock socket, p Protocol, wg *
 			continue
 		}
 		l.service.metrics.refused.WithLabelValues("connections").Inc()
-		if !sock.implicitTLS { // a new connection has room for a line
+		if !sock.implicitTLS { // one line fits in a new connection's send buffer
 			nc.SetWriteDeadline(time.Now().Add(10 * time.Millisecond))
 			nc.Write([]byte(p.BusyResponse()))
 		}

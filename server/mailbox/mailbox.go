@@ -13,26 +13,27 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// A push that is asked to end has so long for that, and is looked at after such a pause, then after longer ones.
+// pushStopTimeout is how long to wait for a push that has been asked to stop. Polling starts after initialPollDelay
+// and then backs off.
 const (
 	pushStopTimeout  = 15 * time.Second
 	initialPollDelay = 2 * time.Millisecond
 )
 
-// Mailbox is the folders of a visit's account. It holds nothing, and there is nothing to close. A change
-// of many messages is several commands: after an error a part of it may be done.
+// Mailbox gives a Session access to its account's folders. It holds no resources and need not be closed. An
+// operation on many messages uses several commands, so it may be partly applied after an error.
 type Mailbox struct {
 	*Session
 	reader folders.Reader
 	store  Store
 }
 
-// OpenMailbox opens the folders. The first time that takes a look at each message of the account.
+// OpenMailbox returns the account's Mailbox. The first call for an account indexes all of its messages.
 func (s *Session) OpenMailbox(ctx context.Context) (*Mailbox, error) {
 	deps := &s.service.deps
 	if deps.Barrier != nil {
-		// What he has done through another node he wants to see here. Where they are out of reach,
-		// old mail is better than none.
+		// Catch up with changes that the customer made through other nodes. If the cluster is unreachable, stale
+		// data is better than none.
 		barrierCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		_ = deps.Barrier(barrierCtx)
 		cancel()
@@ -43,7 +44,7 @@ func (s *Session) OpenMailbox(ctx context.Context) (*Mailbox, error) {
 	return &Mailbox{Session: s, reader: deps.Folders, store: deps.Store}, nil
 }
 
-// ensureIndexed lets the folders show all mail, unless they do.
+// ensureIndexed builds the account's folder index unless it is already complete.
 func (s *Session) ensureIndexed(ctx context.Context) error {
 	deps := &s.service.deps
 	indexed, err := deps.Folders.IsIndexed(s.Login, s.accountCreated)
@@ -53,8 +54,8 @@ func (s *Session) ensureIndexed(ctx context.Context) error {
 	return conflictAsUnavailable(err)
 }
 
-// Validate is that of the visit. The folders must follow the mail, too, which they do not while a
-// cluster goes back to an older release.
+// Validate is like Session.Validate, but also requires the folder index to be current. The index is not maintained
+// while the cluster is downgraded to an older protocol version.
 func (m *Mailbox) Validate() error {
 	if err := m.Session.Validate(); err != nil {
 		return err
@@ -66,8 +67,8 @@ func (m *Mailbox) Validate() error {
 	return err
 }
 
-// Watch gives a channel that has a value when something may be another in the folders, until stop is
-// called. That is a hint: who waits on it looks now and then without.
+// Watch returns a channel that signals possible changes to the account's folders until stop is called. The signal
+// is only a hint, so callers must also poll.
 func (m *Mailbox) Watch() (changed <-chan struct{}, stop func()) {
 	svc, c := m.service, make(chan struct{}, 1)
 	svc.mu.Lock()
@@ -85,15 +86,15 @@ func (m *Mailbox) Watch() (changed <-chan struct{}, stop func()) {
 	}
 }
 
-// Folders are all, the oldest first.
+// Folders returns all folders, oldest first.
 func (m *Mailbox) Folders() ([]folders.Folder, error) { return m.reader.Folders(m.Login) }
 
-// Folder is one as it is now; mail.NotFound: it was removed.
+// Folder returns the current state of a folder, or mail.NotFound if it has been removed.
 func (m *Mailbox) Folder(id folders.FolderID) (folders.Folder, error) {
 	return m.reader.Folder(m.Login, id)
 }
 
-// FolderByName is the folder of a name, or mail.NotFound.
+// FolderByName returns the named folder, or mail.NotFound.
 func (m *Mailbox) FolderByName(name string) (folders.Folder, error) {
 	if name = folders.NormalizeName(name); name == folders.InboxName {
 		return m.Folder(folders.Inbox)
@@ -108,28 +109,30 @@ func (m *Mailbox) FolderByName(name string) (folders.Folder, error) {
 	return folders.Folder{}, err
 }
 
-// Subscriptions are the names that the customer wants to see, sorted.
+// Subscriptions returns the sorted names of the subscribed folders.
 func (m *Mailbox) Subscriptions() ([]string, error) {
 	record, err := m.reader.Mailbox(m.Login)
 	return record.Subscribed, err
 }
 
-// Entry is folders.Reader's.
+// Entry returns the folder entry with the given UID, and whether it exists.
 func (m *Mailbox) Entry(folder folders.FolderID, uid folders.UID) (folders.Entry, bool, error) {
 	return m.reader.Entry(m.Login, folder, uid)
 }
 
-// Entries is folders.Reader's: do not wait for a client in its loop.
+// Entries iterates over a folder's entries in a UID range; see folders.Reader.Entries. The loop body must not block
+// on a client.
 func (m *Mailbox) Entries(folder folders.FolderID, s folders.UIDRange, err *error) iter.Seq[folders.Entry] {
 	return m.reader.Entries(m.Login, folder, s, err)
 }
 
-// NewestFirst is folders.Reader's.
+// NewestFirst iterates over a folder's entries in descending UID order; see folders.Reader.NewestFirst.
 func (m *Mailbox) NewestFirst(folder folders.FolderID, below folders.UID, err *error) iter.Seq[folders.Entry] {
 	return m.reader.NewestFirst(m.Login, folder, below, err)
 }
 
-// ManageFolder makes, renames or subscribes to a folder, with the errors of folders.Manage. c.Login is set here.
+// ManageFolder applies a folder operation such as create, rename or subscribe. It sets c.Login and returns the
+// errors of folders.Manage.
 func (m *Mailbox) ManageFolder(ctx context.Context, c folders.Manage) error {
 	c.Login = m.Login
 	return command.Do(ctx, m.store, c)
@@ -153,7 +156,7 @@ func (m *Mailbox) RemoveFolder(ctx context.Context, name string) error {
 	return m.ManageFolder(ctx, folders.Manage{Op: folders.Remove, Name: name})
 }
 
-// UIDs are the numbers of the messages that are in a folder, and were when it was read.
+// UIDs returns the UIDs of the messages in a folder, excluding those added since f was read.
 func (m *Mailbox) UIDs(f *folders.Folder) (uids []folders.UID, err error) {
 	for e := range m.Entries(f.ID, folders.UIDRange{From: 1, To: f.UIDNext - 1}, &err) {
 		uids = append(uids, e.UID)
@@ -161,7 +164,7 @@ func (m *Mailbox) UIDs(f *folders.Folder) (uids []folders.UID, err error) {
 	return uids, err
 }
 
-// StoreFlags changes the marks of messages.
+// StoreFlags sets, adds or clears flags on messages.
 func (m *Mailbox) StoreFlags(ctx context.Context, folder folders.FolderID, uids []folders.UID, op folders.FlagOp, flags folders.FlagSet) error {
 	for batch := range slices.Chunk(uids, folders.MaxEntries) {
 		if err := command.Do(ctx, m.store, folders.StoreFlags{Selection: m.selection(folder, batch), Op: op, FlagSet: flags}); err != nil {
@@ -175,8 +178,8 @@ func (m *Mailbox) selection(folder folders.FolderID, uids []folders.UID) folders
 	return folders.Selection{Login: m.Login, Folder: folder, UIDs: uids}
 }
 
-// Delete throws messages away, and says which; marked: those of them that have the flag
-// Deleted. mail.Conflict: they are being pushed, and that does not end.
+// Delete deletes messages and returns their UIDs. If onlyFlagged is set, it deletes only those with the Deleted
+// flag. It returns mail.Conflict if they are being pushed and the push does not stop in time.
 func (m *Mailbox) Delete(ctx context.Context, folder folders.FolderID, uids []folders.UID, onlyFlagged bool) ([]folders.UID, error) {
 	result, err := inBatches(ctx, uids, folders.MaxEntries, func(batch []folders.UID) (folders.EditResult, error) {
 		return m.store.DeleteMail(ctx, folders.Delete{Selection: m.selection(folder, batch), OnlyFlagged: onlyFlagged, By: m.actor, KeepLimit: m.service.keepLimit()})
@@ -184,14 +187,13 @@ func (m *Mailbox) Delete(ctx context.Context, folder folders.FolderID, uids []fo
 	return result.UIDs, err
 }
 
-// Move moves messages to another folder. Those of Waiting are then not pushed any more. Done tells
-// which have moved, also beside an error.
+// Move moves messages to another folder. Messages moved out of Waiting are no longer pushed. The result lists the
+// moved messages even if there is an error.
 func (m *Mailbox) Move(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error) {
 	return m.transfer(ctx, uids, folders.Transfer{Selection: m.selection(from, nil), To: to, Move: true, By: m.actor})
 }
 
-// Copy copies messages to another folder. Where that fails, the copies that were made are taken back
-// (RFC 3501 section 6.4.7).
+// Copy copies messages to another folder. On failure it deletes the copies already made (RFC 3501 section 6.4.7).
 func (m *Mailbox) Copy(ctx context.Context, from folders.FolderID, uids []folders.UID, to folders.FolderID) (folders.EditResult, error) {
 	result, err := m.transfer(ctx, uids, folders.Transfer{Selection: m.selection(from, nil), To: to})
 	if err != nil {
@@ -212,7 +214,8 @@ func (m *Mailbox) transfer(ctx context.Context, uids []folders.UID, c folders.Tr
 	})
 }
 
-// inBatches does something with so many messages at a time, and asks again while they are being pushed.
+// inBatches calls apply for up to batchSize UIDs at a time. While a batch is being pushed, it retries for up to
+// pushStopTimeout.
 func inBatches(ctx context.Context, uids []folders.UID, batchSize int, apply func([]folders.UID) (folders.EditResult, error)) (total folders.EditResult, err error) {
 	for batch := range slices.Chunk(uids, batchSize) {
 		result, err := apply(batch)

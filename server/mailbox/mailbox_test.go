@@ -53,7 +53,7 @@ func TestALargeMailboxIsInItsFoldersBeforeItsCustomerComes(t *testing.T) {
 func TestWhatIsStoredHasWholeLinesAndWhatBreaksOffIsNotStored(t *testing.T) {
 	withFixture(t, func(t *testing.T, fx *mailboxtest.Fixture) {
 		b := openMailbox(t, fx)
-		// The ends of lines fall on each side of the end of a buffer.
+		// These lengths place the line endings on both sides of a buffer boundary.
 		for _, line := range []int{0, 4094, 4095, 4096, 300_000} {
 			x := strings.Repeat("x", line)
 			text, want := x+"\r\n"+x+"\n\n\r\nlast", x+"\r\n"+x+"\r\n\r\n\r\nlast"

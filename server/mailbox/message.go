@@ -15,19 +15,19 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// Message is one recipient's copy of a message, as customers get it: behind the fields that tell its
-// envelope. Its size is known without a look at its text.
+// Message is one recipient's copy of a message as served to the customer, with envelope headers prepended. Its size
+// is computed without reading the message data.
 type Message struct {
 	folders.Copy
-	From    mail.Address // of the envelope
+	From    mail.Address // envelope sender
 	Arrived mail.Time
-	Size    int64 // bytes that Open gives
+	Size    int64 // number of bytes that Open returns
 
 	record spool.Message
 	spool  spool.Reader
 }
 
-// Message finds a copy; mail.NotFound: it has left.
+// Message looks up a copy. It returns mail.NotFound if the copy has been removed or is on hold.
 func (s *Session) Message(c folders.Copy) (*Message, error) {
 	item := c.Item(s.Login)
 	m, ok, err := s.service.deps.Spool.Message(item.Queue, item.ID)
@@ -44,7 +44,7 @@ func (s *Session) Message(c folders.Copy) (*Message, error) {
 
 func errGone() error { return mail.Fail(mail.NotFound, "the message no longer exists") }
 
-// Programs that sort a whole domain's mail differ in the field in which they look for the recipient.
+// The envelope headers. The recipient appears in three, because multidrop clients differ in which they use.
 const (
 	returnPathPrefix  = "Return-Path: <"
 	deliveredToPrefix = ">\r\nDelivered-To: "
@@ -60,7 +60,7 @@ func sizeFor(m *spool.Message, to mail.Address) int64 {
 	return m.Size + int64(envelopeBytes+len(m.From)+3*len(to))
 }
 
-// envelopeHeaders stands before the text, but for a message that its customer has stored himself.
+// envelopeHeaders returns the headers to prepend, or "" for a message that the customer uploaded.
 func (m *Message) envelopeHeaders() string {
 	if folders.IsPlaceholder(m.To) {
 		return ""
@@ -69,9 +69,9 @@ func (m *Message) envelopeHeaders() string {
 	return returnPathPrefix + string(m.From) + deliveredToPrefix + to + originalToPrefix + to + envelopeToPrefix + to + "\r\n"
 }
 
-// Open gives the text, with CRLF at the end of its lines and without zero bytes. It holds nothing open, and
-// may be read slowly. Where it cannot give all of Size it ends with an error, not with io.EOF: mail.NotFound
-// if the message has left meanwhile.
+// Open returns a reader for the message, with CRLF line endings and no NUL bytes. The reader holds no resources and
+// may be read slowly. If it cannot supply Size bytes, it returns an error other than io.EOF, which is mail.NotFound
+// if the message has been removed.
 func (m *Message) Open() (io.Reader, error) {
 	data, err := m.spool.ReadSmall(&m.record)
 	var stored io.Reader = bytes.NewReader(data)
@@ -86,7 +86,7 @@ func (m *Message) Open() (io.Reader, error) {
 	return io.MultiReader(strings.NewReader(envelope), r), nil
 }
 
-// notFoundOr is err if the message is still there.
+// notFoundOr returns mail.NotFound if the message has been removed, and err otherwise.
 func (m *Message) notFoundOr(err error) error {
 	if _, ok, merr := m.spool.Message(m.record.Queue, m.ID); merr == nil && !ok {
 		return errGone()
@@ -94,21 +94,22 @@ func (m *Message) notFoundOr(err error) error {
 	return err
 }
 
-// messageReader reads what is stored, and changes bytes of it but not their number.
+// messageReader reads a stored message, renaming existing envelope headers and replacing NUL bytes. It never
+// changes the length.
 type messageReader struct {
 	msg       *Message
 	src       *bufio.Reader
 	remaining int64
-	inHeader  bool   // fields are still looked at
-	midLine   bool   // in a line of the header
-	line      []byte // what was read of that, and is not given yet
+	inHeader  bool   // header lines are still being inspected
+	midLine   bool   // in the middle of a long header line
+	line      []byte // the part of the current header line not yet returned
 }
 
 func (r *messageReader) Read(p []byte) (n int, err error) {
 	for n < len(p) && err == nil && (r.inHeader || len(r.line) > 0) {
 		if len(r.line) == 0 {
 			if err = r.nextLine(); len(r.line) > 0 {
-				err = nil // it is met again behind this line
+				err = nil // the error recurs after this line
 			}
 		}
 		c := copy(p[n:], r.line)
@@ -119,7 +120,7 @@ func (r *messageReader) Read(p []byte) (n int, err error) {
 		more, err = r.src.Read(p[n:])
 		n += more
 	}
-	for rest := p[:n]; ; { // Outlook hangs at a zero byte, and fetches nothing behind it
+	for rest := p[:n]; ; { // Outlook hangs at a NUL byte and fetches nothing after it
 		i := bytes.IndexByte(rest, 0)
 		if i < 0 {
 			break
@@ -147,8 +148,8 @@ func (r *messageReader) nextLine() (err error) {
 	return err
 }
 
-// renameEnvelopeHeader renames a field that came with the message and would be taken for one of its envelope:
-// any sender could steer how a customer's mail is sorted. The new name is as long as the old one.
+// renameEnvelopeHeader renames, in place, a header of the original message that could be mistaken for an envelope
+// header. Otherwise any sender could control how a customer's mail is sorted. The new name has the same length.
 func renameEnvelopeHeader(line []byte) {
 	for _, f := range [...]struct{ name, replacement string }{
 		{"Return-Path", "Old-RetPath"},
@@ -165,9 +166,8 @@ func renameEnvelopeHeader(line []byte) {
 	}
 }
 
-// uidl is a copy's for ever (RFC 1939, UIDL). It is made of what was stored when the message
-// came, and never changes. An ID alone comes again after a backup was restored; with the microsecond
-// of its arrival it does not.
+// uidl returns the permanent unique ID of a copy (RFC 1939, UIDL). It depends only on values stored at arrival.
+// Message IDs can repeat after a backup is restored, so it includes a hash of the arrival time in microseconds.
 func uidl(c folders.Copy, arrived mail.Time) string {
 	var buf [8 + 256]byte
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(buf[:0], uint64(arrived)), c.To...))

@@ -6,11 +6,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxIndexQueue is how many accounts may wait to be opened. Others are when they grow again, or when somebody comes.
+// maxIndexQueue limits the accounts waiting for background indexing. Others are indexed when their mailbox grows
+// again or is first opened.
 const maxIndexQueue = 64
 
-// ScheduleIndex is told of a mailbox that has become large. Its folders are opened now, so that its customer does
-// not wait for that when he first comes. It never waits.
+// ScheduleIndex queues a large mailbox for background indexing, so that the customer's first access is not delayed.
+// It never blocks.
 func (s *Service) ScheduleIndex(login mail.Login) {
 	select {
 	case s.indexQueue <- login:
@@ -18,7 +19,7 @@ func (s *Service) ScheduleIndex(login mail.Login) {
 	}
 }
 
-// Run opens those folders until ctx ends.
+// Run indexes the mailboxes queued by ScheduleIndex until ctx is canceled.
 func (s *Service) Run(ctx context.Context) error {
 	for {
 		select {

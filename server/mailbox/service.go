@@ -1,11 +1,11 @@
-// Package mailbox lets customers at their mail. It is what POP3 (server/pop3), IMAP (server/imap)
-// and the web pages (api) share.
+// Package mailbox gives customers access to their mail. Its [Service] is shared by POP3 (server/pop3), IMAP
+// (server/imap) and webmail (api).
 //
-// A connection comes through a Door and becomes a Visit when its customer has logged in. A visit has
-// either the folders (Box), or all new mail to itself for a while (Loan). Both give a Letter: one
-// recipient's copy of a message, the same to the byte whoever asks.
+// A [Listener] accepts a [Conn], which gets a [Session] when the customer logs in. A session either opens the
+// folders ([Mailbox]) or takes a temporary exclusive lock on all new mail ([Lease]). Both return a [Message]: one
+// recipient's copy of a message, byte for byte the same in every protocol.
 //
-// Errors are *mail.Error. Words says what of one a customer is told.
+// Errors are *mail.Error. [ClientText] returns the text that may be shown to a customer.
 package mailbox
 
 import (
@@ -28,8 +28,8 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// Store makes changes, and returns when they are committed and applied here; cluster.Node does.
-// After an error of Kind Unavailable it is open whether one was made.
+// Store proposes mailbox commands, and returns once they are committed and applied locally. cluster.Node implements
+// it. After a mail.Unavailable error, the outcome is unknown.
 type Store interface {
 	command.Proposer
 	IndexFolders(context.Context, folders.Index) (done bool, err error)
@@ -38,10 +38,10 @@ type Store interface {
 	ReleaseLease(context.Context, folders.ReleaseLease) (removed int, err error)
 }
 
-// Deps are what a Desk works with.
+// Deps holds the dependencies of a Service.
 type Deps struct {
 	Host     host.Host
-	Hostname string // of this server, for greetings
+	Hostname string // this server's name in greetings
 	Node     string
 	TempDir  string // for large messages; files named mailbox-* in it are removed
 
@@ -53,32 +53,34 @@ type Deps struct {
 	Limits    func() directory.Limits
 	Auth      Authenticator
 
-	// Admit says whether mail may be stored now: see smtpd.Deps. nil: it may.
+	// Admit returns an error if the node cannot store mail now; see smtpd.Deps. If it is nil, mail is always
+	// admitted.
 	Admit func() error
 
-	// Barrier returns when this node knows what the others knew a second ago; nil: there are no others.
+	// Barrier waits until this node's state is at most one second behind the cluster. It is nil if there are no
+	// other nodes.
 	Barrier func(context.Context) error
 
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }
 
-// Service is a node's. Make it with New.
+// Service manages the mailbox listeners, sessions and leases of a node. Create it with New.
 type Service struct {
 	deps       Deps
 	settings   atomic.Pointer[settings]
 	metrics    metrics
-	certs      *host.CertReloader // nil: there is no TLS
+	certs      *host.CertReloader // nil if TLS is not configured
 	slots      *host.ConnLimiter
 	listeners  []*Listener
-	indexQueue chan mail.Login // see Grown
+	indexQueue chan mail.Login // see ScheduleIndex
 	tempSeq    atomic.Uint64   // numbers temporary files
 	buffers    Buffers
 
-	mu       sync.Mutex // guards the rest; held for map operations only
+	mu       sync.Mutex // guards the fields below; held only for map operations
 	sessions map[mail.Login]int
 	watchers map[mail.Login]map[chan struct{}]struct{}
-	leases   map[mail.Login]int // loans that are held here, or asked for
+	leases   map[mail.Login]int // leases held or being requested on this node
 }
 
 type metrics struct {
@@ -89,7 +91,7 @@ type metrics struct {
 	panics      prometheus.Counter
 }
 
-// New makes a desk. It opens nothing; see Listen.
+// New returns a Service. Call Listen to open its sockets.
 func New(c Config, deps Deps) *Service {
 	s := &Service{deps: deps, slots: host.NewConnLimiter(c.MaxConnections, 0), indexQueue: make(chan mail.Login, maxIndexQueue),
 		sessions: map[mail.Login]int{}, watchers: map[mail.Login]map[chan struct{}]struct{}{}, leases: map[mail.Login]int{}, metrics: metrics{
@@ -107,19 +109,19 @@ func New(c Config, deps Deps) *Service {
 	return s
 }
 
-// SetConfig takes new settings. Addresses, certificate files and the number of connections stay.
+// SetConfig reloads the settings, except for listen addresses, certificate paths and MaxConnections.
 func (s *Service) SetConfig(c Config) { s.settings.Store(newSettings(c)) }
 
-// Hostname is this server's.
+// Hostname returns the server's name for greetings.
 func (s *Service) Hostname() string { return s.deps.Hostname }
 
-// MaxMessageBytes is how many bytes a message may have that is put into a folder.
+// MaxMessageBytes returns the size limit for messages uploaded to a folder.
 func (s *Service) MaxMessageBytes() int64 { return int64(s.settings.Load().MaxMessage) }
 
 // keepLimit returns how many bytes of an account's deleted mail stay restorable.
 func (s *Service) keepLimit() int64 { return int64(s.settings.Load().KeepDeleted) }
 
-// NotifyChanged is told that the folders of an account are others. It never waits.
+// NotifyChanged signals an account's watchers that its folders have changed. It never blocks.
 func (s *Service) NotifyChanged(login mail.Login) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,7 +133,7 @@ func (s *Service) NotifyChanged(login mail.Login) {
 	}
 }
 
-// addCount adds to a number of one of the desk's maps, and gives it.
+// addCount adds n to an account's count in s.sessions or s.leases, and returns the new count.
 func (s *Service) addCount(counts map[mail.Login]int, login mail.Login, n int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,8 +145,8 @@ func (s *Service) addCount(counts map[mail.Login]int, login mail.Login, n int) i
 	return n
 }
 
-// ClientText is what a customer is told of an error: not the names of nodes and files. ours: it is none of
-// his doing, and belongs into the log.
+// ClientText returns the text to show a customer for err, which omits node and file names. internal reports a
+// server-side failure, which the caller should log.
 func ClientText(err error) (msg string, internal bool) {
 	var e *mail.Error
 	if errors.As(err, &e) {
@@ -158,7 +160,8 @@ func ClientText(err error) (msg string, internal bool) {
 	return "temporary server error; try again in a minute", true
 }
 
-// conflictAsUnavailable is an error of the first command of a visit: a Conflict there says that a member is older.
+// conflictAsUnavailable converts mail.Conflict to mail.Unavailable. From an index or lease command, Conflict means
+// that a node is at an older protocol version.
 func conflictAsUnavailable(err error) error {
 	if mail.KindOf(err) == mail.Conflict {
 		return &mail.Error{Op: "open the mailbox", Kind: mail.Unavailable, Err: err}

@@ -5,19 +5,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// Session is a customer who has been let in.
+// Session is an authorized client's access to one account's mail.
 type Session struct {
 	Login mail.Login
 
 	service        *Service
-	actor          string    // for the history: "IMAP from 192.0.2.1"
-	accountCreated mail.Time // his account
+	actor          string    // recorded in the message history, such as "IMAP from 192.0.2.1"
+	accountCreated mail.Time // distinguishes the account from a later one with the same login
 
-	validate func() error // checks the credential of the login; nil: the caller of Desk.Visit has authorized the client
+	validate func() error // checks the login's credential; nil if the caller of NewSession authorized the client
 }
 
-// NewSession lets somebody at an account's mail of whom the caller knows that he may. by is who that is, for
-// the history.
+// NewSession returns a Session for an account. The caller must have authorized the client. actor identifies the
+// client in the message history.
 func (s *Service) NewSession(login mail.Login, actor string) (*Session, error) {
 	a, err := s.deps.Directory.Account(login)
 	if err != nil {
@@ -29,8 +29,8 @@ func (s *Service) NewSession(login mail.Login, actor string) (*Session, error) {
 	return &Session{Login: login, service: s, actor: actor, accountCreated: a.Created}, nil
 }
 
-// Validate is asked before each thing that a client wants. mail.Denied: the account was closed or removed
-// since he came, or has another password; his connection is to end.
+// Validate must be called before each client request. It returns mail.Denied if the account has been disabled or
+// removed, or its password changed, since the login. The connection must then be closed.
 func (s *Session) Validate() error {
 	if s.validate != nil {
 		return s.validate()
@@ -47,7 +47,7 @@ func (s *Session) account() (*directory.Account, error) {
 	return a, err
 }
 
-// Quota is how many bytes the account holds, mailbox and queue together, and how many it may.
+// Quota returns the bytes used by the account's mailbox and queue together, and the limit.
 func (s *Session) Quota() (used, limit int64, err error) {
 	a, err := s.account()
 	if err != nil {
