@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// CertPollInterval is how often the files are looked at, at most.
+	// CertPollInterval is the minimum time between two checks of the certificate files.
 	CertPollInterval  = 10 * time.Second
-	certLogInterval   = time.Hour // how often the log hears that the same is wrong with them
+	certLogInterval   = time.Hour // minimum time before the same load error is logged again
 	maxCertBytes      = 1 << 20
-	certExpiryWarning = 14 * 24 * time.Hour // the end of a certificate of a year; others sooner
+	certExpiryWarning = 14 * 24 * time.Hour // warn this long before expiry; less for short-lived certificates
 )
 
-// CertReloader holds the certificate and takes a new one when its files change. The
-// files are looked at during a handshake, so nothing runs while nobody comes.
+// CertReloader holds a TLS certificate and reloads it when its files change. The files are checked during
+// handshakes, so no background goroutine is needed.
 type CertReloader struct {
 	fs                FS
 	certFile, keyFile string
@@ -25,29 +25,31 @@ type CertReloader struct {
 	conf              *tls.Config
 
 	current    atomic.Pointer[certState]
-	refreshing atomic.Bool // one handshake looks, the others go on with what is held
+	refreshing atomic.Bool // set while one handshake checks the files; the others use current
 }
 
+// certState is an immutable snapshot of the certificate in use and the result of the latest check.
 type certState struct {
 	cert      *tls.Certificate
-	files     certPEM // that it came from
+	files     certPEM // the file contents that cert was parsed from
 	checkedAt time.Time
-	loadErr   string    // why the files of now are not in use
-	loggedAt  time.Time // when the log heard of that
+	loadErr   string    // why the current files could not be loaded; empty if they were
+	loggedAt  time.Time // when loadErr was last logged
 }
 
-// certPEM are read whole each time: tools that unpack or copy them give new ones the time and size of the old.
+// certPEM holds the contents of the certificate and key files. Changes are detected by content, because tools that
+// unpack or copy files can leave the modification time and size unchanged.
 type certPEM struct{ cert, key string }
 
-// LoadCerts reads the files for the first time. Without files it returns nil. Errors
-// begin with the names that the two settings have everywhere, tls_cert and tls_key.
+// LoadCerts loads a certificate and returns its CertReloader, or nil if certFile is empty. Errors begin with
+// tls_cert and tls_key, the names of the two settings in every configuration section.
 func LoadCerts(fs FS, log *slog.Logger, certFile, keyFile string) (*CertReloader, error) {
 	if certFile == "" {
 		return nil, nil
 	}
 	c := &CertReloader{fs: fs, certFile: certFile, keyFile: keyFile, log: log}
-	// Exchange Online gives up a connection on which a session ticket comes after the
-	// handshake, and its mail waits for hours. No client misses them.
+	// Exchange Online drops the connection if a session ticket arrives after the handshake, which delays its mail
+	// for hours. No client needs session tickets.
 	c.conf = &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: c.getCertificate, SessionTicketsDisabled: true}
 	contents, err := c.readFiles()
 	if err == nil {
@@ -59,14 +61,15 @@ func LoadCerts(fs FS, log *slog.Logger, certFile, keyFile string) (*CertReloader
 	return c, nil
 }
 
-// Config is for a server: TLS 1.2 or later, otherwise as the library thinks best.
+// Config returns a server configuration that requires TLS 1.2 or later, disables session tickets and otherwise uses
+// the defaults of crypto/tls.
 func (c *CertReloader) Config() *tls.Config { return c.conf }
 
 func (c *CertReloader) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return c.refresh().cert, nil
 }
 
-// refresh gives what is held, after a look at the files if it is time.
+// refresh returns the current state, after checking the files if CertPollInterval has passed.
 func (c *CertReloader) refresh() *certState {
 	cur := c.current.Load()
 	if time.Since(cur.checkedAt) < CertPollInterval || !c.refreshing.CompareAndSwap(false, true) {
@@ -94,8 +97,9 @@ func (c *CertReloader) refresh() *certState {
 
 func (s *certState) notAfter() time.Time { return s.cert.Leaf.NotAfter }
 
-// Warning says what an operator has to do before other programs trust this certificate no more; empty: nothing.
-// Whoever renews certificates does it when a third of their life is left.
+// Warning returns a message for the operator if the certificate is about to expire or its replacement cannot be
+// loaded, and "" otherwise. Renewal tools act when a third of the lifetime is left, so the warning starts no
+// earlier than the last sixth.
 func (c *CertReloader) Warning() string {
 	if c == nil {
 		return ""

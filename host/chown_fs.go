@@ -12,10 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// InheritOwner gives files in which all that root makes below dir belongs to the owner of the
-// directory that it is made in: what root does once for a server, such as restoring a
-// backup, must not keep out the user that the server runs as. For everybody else, and on
-// file systems that are not the system's, it is files.
+// InheritOwner returns a file system in which everything that root creates under dir gets the owner of its parent
+// directory. A one-time task run as root, such as restoring a backup, must not lock out the server's user.
+// InheritOwner returns fsys unchanged if the process is not root or fsys is not the real file system.
 func InheritOwner(fsys FS, dir string) FS {
 	if _, isSystem := fsys.(systemFS); !isSystem || os.Geteuid() != 0 {
 		return fsys
@@ -23,6 +22,7 @@ func InheritOwner(fsys FS, dir string) FS {
 	return chownFS{fsys, filepath.Clean(dir)}
 }
 
+// chownFS is the FS that InheritOwner returns.
 type chownFS struct {
 	FS
 	dir string
@@ -40,8 +40,8 @@ func (c chownFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, o ..
 	return chownOpened(c, name, f, err)
 }
 
-// Lock implements vfs.FS. A process loses its lock when it closes any descriptor of the
-// file, so a new file is passed on before it is locked, and one that is there is left alone.
+// Lock implements vfs.FS. A process loses its lock when it closes any descriptor of the file, so the owner of a new
+// file is set before locking, and an existing file keeps its owner.
 func (c chownFS) Lock(name string) (io.Closer, error) {
 	if _, err := os.Lstat(name); errors.Is(err, fs.ErrNotExist) {
 		f, err := c.Create(name, vfs.WriteCategoryUnspecified)
@@ -66,7 +66,7 @@ func chownOpened(c chownFS, name string, f vfs.File, err error) (vfs.File, error
 
 // MkdirAll implements vfs.FS.
 func (c chownFS) MkdirAll(dir string, mode os.FileMode) error {
-	var created []string // the innermost first
+	var created []string // missing directories, innermost first
 	for d := filepath.Clean(dir); ; d = filepath.Dir(d) {
 		if _, err := os.Lstat(d); !errors.Is(err, fs.ErrNotExist) || d == filepath.Dir(d) {
 			break
@@ -80,9 +80,9 @@ func (c chownFS) MkdirAll(dir string, mode os.FileMode) error {
 	return err
 }
 
-// chown gives what has just been made to the owner of its directory. Who may write there could
-// have put a link in its place, to a file that he must not get: only what stands there itself,
-// under this one name, is passed on.
+// chown gives a newly created file or directory the owner of its parent directory. A user with write access to the
+// parent could have replaced the entry with a link to take over another file. Therefore only directories and
+// regular files with a single hard link are changed, and symbolic links are not followed.
 func (c chownFS) chown(name string) error {
 	if name = filepath.Clean(name); name != c.dir && !strings.HasPrefix(name, c.dir+"/") {
 		return nil
@@ -107,7 +107,8 @@ func (c chownFS) chown(name string) error {
 		return nil
 	}
 	err = unix.Fchown(fd, int(parent.Uid), int(parent.Gid))
-	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOTSUP) { // a root that may not, or files without owners
+	// restricted root, or a file system without owners
+	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOTSUP) {
 		return nil
 	}
 	return err

@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// lockEnv names a file that the test, run once more by itself, tries to lock.
+// lockEnv is the environment variable that names the file that the test's subprocess tries to lock.
 const lockEnv = "BSMTPD_TEST_LOCK"
 
-// What root locks in another user's directory stays locked, and is that user's.
+// A file that root locks in another user's directory stays locked and is owned by that user.
 func TestALockOfRootHoldsInADirectoryOfAnother(t *testing.T) {
 	if name := os.Getenv(lockEnv); name != "" {
 		if c, err := InheritOwner(System().FS, filepath.Dir(name)).Lock(name); err == nil {
@@ -30,7 +30,7 @@ func TestALockOfRootHoldsInADirectoryOfAnother(t *testing.T) {
 		t.Skip(err)
 	}
 	name := filepath.Join(dir, "LOCK")
-	for range 2 { // a new file, and one that is there
+	for range 2 { // first a new file, then an existing one
 		c, err := InheritOwner(System().FS, dir).Lock(name)
 		if err != nil {
 			t.Fatal(err)

@@ -6,36 +6,36 @@ import (
 	"sync"
 )
 
-// ConnLimiter are the connections that a listener has at one time. Where all are taken, one on
-// which nobody is at work makes room for whoever comes: of the network that has the most
-// of them the one that has waited longest. So who holds connections and does nothing with
-// them keeps nobody out, whether he has one address or some.
+// ConnLimiter limits the concurrent connections of a listener. When all slots are taken, a new connection evicts
+// the longest-idle connection of the network with the most idle connections. A client that holds idle connections
+// therefore cannot lock others out, even from several addresses.
 type ConnLimiter struct {
-	maxConns          int // may be taken at one time
-	maxIdlePerNetwork int // of them those of one network on which nobody is at work; 0: all
+	maxConns          int // total number of slots
+	maxIdlePerNetwork int // limit on the idle connections of one network; 0 for no limit
 
-	mu    sync.Mutex // guards the rest, and those of each Place; nothing is closed while it is held
+	mu    sync.Mutex // guards the fields below and each ConnSlot; not held while closing connections
 	seq   uint64
 	slots map[*ConnSlot]struct{}
 	idle  map[netip.Prefix]int
 }
 
-// NewConnLimiter gives so many places, and of them each to one network at most: 0 is no bound.
+// NewConnLimiter returns a limiter with maxConns slots. It rejects connections from a network that already has
+// maxIdlePerNetwork idle ones, unless that argument is 0.
 func NewConnLimiter(maxConns, maxIdlePerNetwork int) *ConnLimiter {
 	return &ConnLimiter{maxConns: maxConns, maxIdlePerNetwork: maxIdlePerNetwork, slots: map[*ConnSlot]struct{}{}, idle: map[netip.Prefix]int{}}
 }
 
-// ConnSlot is that of one connection.
+// ConnSlot is the slot that one connection holds in a ConnLimiter.
 type ConnSlot struct {
 	limiter *ConnLimiter
 	network netip.Prefix
 	evict   func()
-	busy    int    // how much of it is under way
-	idleSeq uint64 // it waits, in order
+	busy    int    // number of operations in progress; 0 if idle
+	idleSeq uint64 // the limiter's seq when the connection last became idle
 }
 
-// Acquire takes a place for a connection; nil: there is none. drop closes the connection,
-// if it has to make room.
+// Acquire returns a slot for a new connection, or nil if none is available. The limiter calls evict to close the
+// connection if a later connection takes over the slot.
 func (l *ConnLimiter) Acquire(from net.Addr, evict func()) *ConnSlot {
 	s := &ConnSlot{limiter: l, network: clientNetwork(from), evict: evict}
 	l.mu.Lock()
@@ -60,7 +60,7 @@ func (l *ConnLimiter) Acquire(from net.Addr, evict func()) *ConnSlot {
 	return s
 }
 
-// pickVictim is who makes room; nil: somebody is at work on all connections.
+// pickVictim returns the slot to evict, or nil if all connections are busy.
 func (l *ConnLimiter) pickVictim() (victim *ConnSlot) {
 	for s := range l.slots { //deterministic: no two have waited since the same turn
 		if s.busy > 0 {
@@ -97,15 +97,15 @@ func (l *ConnLimiter) remove(s *ConnSlot) {
 	}
 }
 
-// Release gives the place back. It may be called more than once.
+// Release frees the slot. It may be called more than once.
 func (s *ConnSlot) Release() {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
 	s.limiter.remove(s)
 }
 
-// SetClient counts the connection as one of another client. A reverse proxy's connection uses it
-// when the client behind the proxy becomes known. It does not enforce the limit for one network.
+// SetClient attributes the connection to a different client address. It is used when the client behind a reverse
+// proxy becomes known. It does not enforce the per-network limit.
 func (s *ConnSlot) SetClient(from net.Addr) {
 	network := clientNetwork(from)
 	s.limiter.mu.Lock()
@@ -117,7 +117,7 @@ func (s *ConnSlot) SetClient(from net.Addr) {
 	s.network = network
 }
 
-// MarkBusy keeps the place until done is called.
+// MarkBusy protects the connection from eviction until done is called.
 func (s *ConnSlot) MarkBusy() (done func()) {
 	s.addBusy(1)
 	return sync.OnceFunc(func() { s.addBusy(-1) })
@@ -139,10 +139,10 @@ func (s *ConnSlot) addBusy(delta int) {
 	}
 }
 
-// clientNetwork is what one customer of a provider has: an address of IPv4, or a /64.
+// clientNetwork returns the address range that one subscriber typically controls: an IPv4 address or an IPv6 /64.
 func clientNetwork(from net.Addr) netip.Prefix {
 	addrPort, err := netip.ParseAddrPort(from.String())
-	if err != nil { // a socket of this machine
+	if err != nil { // Unix domain socket
 		return netip.Prefix{}
 	}
 	a := addrPort.Addr().Unmap().WithZone("")

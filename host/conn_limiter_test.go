@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// testLimiter are connections and who of them had to go.
+// testLimiter is a ConnLimiter that records the addresses of evicted connections.
 type testLimiter struct {
 	*ConnLimiter
 	evicted []string
@@ -30,20 +30,20 @@ func TestIdleConnectionIsEvicted(t *testing.T) {
 	l := &testLimiter{ConnLimiter: NewConnLimiter(4, 0)}
 	hook := l.acquire("192.0.2.1:1")
 	first := l.acquire("[2001:db8::1]:1")
-	l.acquire("[2001:db8::2]:1") // the same /64, and so the same customer
+	l.acquire("[2001:db8::2]:1") // same /64, so the same client network
 	l.acquire("198.51.100.1:1")
 	l.wantEvicted(t)
 	l.acquire("203.0.113.1:1")
 	l.wantEvicted(t, "[2001:db8::1]:1")
-	first.Release() // the connection was closed, and its place is another's
+	first.Release() // no effect: the slot was already evicted
 
-	// All have one now: who has waited longest goes, unless he is at work.
+	// Each network now has one connection, so the oldest connection that is not busy is evicted.
 	done := hook.MarkBusy()
 	l.acquire("203.0.113.2:1")
 	l.wantEvicted(t, "[2001:db8::2]:1")
 	done()
 	done()
-	for i := range 4 { // the hook has waited since a moment ago
+	for i := range 4 { // hook has only just become idle
 		l.acquire(fmt.Sprint("203.0.113.3:", i))
 	}
 	l.wantEvicted(t, "198.51.100.1:1", "203.0.113.1:1", "203.0.113.3:0", "203.0.113.3:1")

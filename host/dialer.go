@@ -8,21 +8,22 @@ import (
 	"time"
 )
 
-// Limits on a dial through the configured resolver. What is left of the caller's time is for the fallback.
+// Timeouts for dialing through the configured resolver. The rest of the caller's time is left for the fallback to
+// the system resolver.
 const (
 	nameLookupTimeout  = 2 * time.Second
 	nameConnectTimeout = 5 * time.Second
 )
 
-// WithResolver returns a Host that sends its lookups to dns, including those for names that are dialled.
+// WithResolver returns a Host that sends its lookups to dns, including lookups of names passed to Dial.
 //
-// Only the installation's own services are dialled by name: cluster peers, scanners and RADIUS servers. All other
-// callers look the name up themselves, because they check the address. These services are often known only to
-// /etc/hosts or to a container's DNS, so a dialled name is resolved in this order:
+// Only the installation's own services are dialed by name: cluster peers, scanners and RADIUS servers. All other
+// callers resolve the name first, because they check the address. These services are often listed only in
+// /etc/hosts or in a container's DNS, so a dialed name is resolved in this order:
 //
 //  1. by the system alone if it is in /etc/hosts, is localhost, or has no dot and so needs a search domain;
 //  2. by dns;
-//  3. by the system, if dns gave no address that accepts the connection.
+//  3. by the system, if dns returned no address that accepts the connection.
 func (h Host) WithResolver(dns DNS) Host {
 	n := resolvingNet{Net: h.Net, dns: dns}
 	n.system, _ = h.DNS.(*resolver)
@@ -47,7 +48,7 @@ func (n resolvingNet) Dial(ctx context.Context, network string, local netip.Addr
 	return n.Net.Dial(ctx, network, local, address)
 }
 
-// needsLookup reports whether name is one for the configured resolver.
+// needsLookup reports whether name should be sent to the configured resolver.
 func (n resolvingNet) needsLookup(name string) bool {
 	if _, err := netip.ParseAddr(name); err == nil || !strings.Contains(name, ".") {
 		return false

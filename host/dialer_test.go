@@ -11,7 +11,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// recordingNet records the dialled addresses, and connects only to 192.0.2.1.
+// recordingNet records the dialed addresses and connects only to 192.0.2.1.
 type recordingNet struct {
 	Net
 	dialled []string

@@ -11,37 +11,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Dir is a directory that was opened in one where strangers may put things. It stays
-// the same directory whatever its name comes to mean, and no link in it is followed.
+// Dir is an open subdirectory of a directory that untrusted users can write to. It refers to the same directory
+// even if its name is later replaced, and it does not follow symbolic links inside it.
 type Dir interface {
 	List() ([]string, error)
 	Stat(name string) (fs.FileInfo, error)
 
-	// Write replaces a file as WriteFile does.
+	// Write replaces a file atomically, as WriteFile does.
 	Write(name string, data []byte) error
-	// MoveIn moves what is called name in the directory around the folder into it.
+	// MoveIn moves the entry name from the parent directory into this directory as newName.
 	MoveIn(name, newName string) error
-	// RemoveAll removes a file, or a directory with what is in it.
+	// RemoveAll removes a file, or a directory and its contents.
 	RemoveAll(name string) error
 
 	Close() error
 }
 
-// ErrSymlink is OpenFolder's answer to a link to a directory.
+// ErrSymlink is returned by FS.OpenSubdir if the name is a symbolic link.
 var ErrSymlink = errors.New("a symbolic link, which is not followed")
 
-// systemDir is a Folder of the system. Both directories are held open, and names are
-// looked up in them alone.
+// systemDir is a Dir on the real file system. It keeps the directory and its parent open and resolves names only
+// relative to them.
 type systemDir struct {
 	parent *os.File
 	dir    *os.Root
-	file   *os.File // dir as a file, for syncing it and for moving into it
+	file   *os.File // dir opened as a file, for fsync and renameat
 }
 
 var _ Dir = (*systemDir)(nil)
 
-// OpenSubdir looks at the name after it has opened the directory: if it is that directory's
-// own, it was no link when it was opened either.
+// OpenSubdir implements FS. It calls Lstat after opening the directory: if the name refers directly to the opened
+// directory, the open was not redirected by a symbolic link.
 func (systemFS) OpenSubdir(parent, name string) (Dir, error) {
 	root, err := os.OpenRoot(parent)
 	if err != nil {
@@ -67,8 +67,7 @@ func (systemFS) OpenSubdir(parent, name string) (Dir, error) {
 	return d, nil
 }
 
-// openSystemDir opens a directory and the one around it. What it gives is to be closed after an
-// error, too.
+// openSystemDir opens the subdirectory name and its parent root. The caller must close d even after an error.
 func openSystemDir(root *os.Root, name string) (d *systemDir, info fs.FileInfo, err error) {
 	d = &systemDir{}
 	if d.dir, err = root.OpenRoot(name); err != nil {
@@ -100,7 +99,7 @@ func (d *systemDir) Write(name string, data []byte) error {
 	if err := d.dir.RemoveAll(tmp); err != nil {
 		return err
 	}
-	// O_EXCL: a link that somebody has put there since is not written through.
+	// O_EXCL prevents writing through a link that was created since the removal above.
 	w, err := d.dir.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
 	if err != nil {
 		return err
@@ -140,7 +139,7 @@ func (d *systemDir) Close() error {
 	return errors.Join(errs...)
 }
 
-// memDir is a Folder in memory, where there are neither links nor strangers.
+// memDir is a Dir on an in-memory file system, which has no symbolic links or untrusted users.
 type memDir struct {
 	fs          vfs.FS
 	parent, dir string

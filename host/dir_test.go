@@ -19,7 +19,7 @@ func TestDirSurvivesRename(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	// From now on the name leads elsewhere, and so does a name within.
+	// Replace the directory's name with a symbolic link, and plant another link inside the directory.
 	if err := errors.Join(os.Rename(bad, renamed), os.Symlink(foreign, bad), os.WriteFile(filepath.Join(renamed, "old"), nil, 0o600),
 		os.Symlink(filepath.Join(foreign, "old"), filepath.Join(renamed, "note.tmp"))); err != nil {
 		t.Fatal(err)

@@ -3,14 +3,15 @@ package host
 import "unsafe"
 
 const (
-	// BlockSize is the unit in which writes go past the kernel's cache: see Direct.
+	// BlockSize is the alignment, in bytes, of writes that bypass the page cache; see Direct.
 	BlockSize = 4096
 
-	// MinDirectWrite is the size from which on they do. Smaller ones are soon read again, and cost little in the cache.
+	// MinDirectWrite is the size of the smallest write that bypasses the page cache. Smaller writes are soon read
+	// back and are cheap to cache.
 	MinDirectWrite = 64 << 10
 )
 
-// AlignedBuffer is memory of whole blocks, n bytes at least.
+// AlignedBuffer returns a buffer of at least n bytes whose address and length are multiples of BlockSize.
 func AlignedBuffer(n int) []byte {
 	n = (n + BlockSize - 1) &^ (BlockSize - 1)
 	b := make([]byte, n+BlockSize)
@@ -18,5 +19,5 @@ func AlignedBuffer(n int) []byte {
 	return b[skip : skip+n : skip+n]
 }
 
-// blockOffset is how far behind the beginning of a block memory begins.
+// blockOffset returns the address of b modulo BlockSize.
 func blockOffset(b []byte) int { return int(uintptr(unsafe.Pointer(&b[0])) % BlockSize) }

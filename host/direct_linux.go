@@ -8,18 +8,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// directFile writes what is large past the kernel's cache.
+// directFile is a file whose large writes bypass the page cache.
 type directFile struct {
 	vfs.File
-	uncached vfs.File // the same file, and past the cache; nil: the file system cannot
+	uncached vfs.File // the same file with O_DIRECT; nil if the file system rejects direct writes
 }
 
-// Direct makes large writes to f go past the kernel's cache, where the system can.
-// again is the same file, opened once more; it is closed with f. Only one goroutine
-// may write, and only what lies on the blocks of memory as it will on those of the file (Aligned) goes that way.
+// Direct returns a file whose large writes to f bypass the page cache, if the system supports that. reopened must
+// be the same file opened a second time; Direct takes ownership of it. Only one goroutine may write. A write
+// bypasses the cache only if its buffer has the same offset within a block as its file position; see AlignedBuffer.
 //
-// A log of mail is written once and little of it is read. In the cache each page of
-// it costs more processor time than all else on the way of a large message.
+// The Raft log is written once and rarely read. Caching its pages costs more CPU time than all other processing of
+// a large message.
 func Direct(f, reopened vfs.File) (vfs.File, error) {
 	if !setDirect(reopened.Fd()) {
 		return f, reopened.Close()
@@ -39,8 +39,8 @@ func setDirect(fd uintptr) bool {
 	return err == nil
 }
 
-// WriteAt implements vfs.File. Whole blocks go past the cache, what is before and
-// behind them through it; so no block is ever written in both ways at once.
+// WriteAt implements vfs.File. Whole blocks bypass the page cache and the partial blocks at either end go through
+// it, so no block is written both ways at once.
 func (d *directFile) WriteAt(p []byte, off int64) (int, error) {
 	if len(p) < MinDirectWrite || d.uncached == nil || blockOffset(p) != int(off%BlockSize) {
 		return d.File.WriteAt(p, off)
@@ -51,7 +51,7 @@ func (d *directFile) WriteAt(p []byte, off int64) (int, error) {
 		return n, err
 	}
 	_, err := d.uncached.WriteAt(p[start:end], off+int64(start))
-	if errors.Is(err, syscall.EINVAL) { // blocks are larger here, or it is not possible at all
+	if errors.Is(err, syscall.EINVAL) { // larger alignment required, or no direct I/O support
 		err, d.uncached, end = d.uncached.Close(), nil, start
 	}
 	if err != nil {

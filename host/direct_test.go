@@ -12,8 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// What is appended in pieces of all sizes is read as it was written, also while it
-// is being written.
+// Data appended in chunks of any size reads back unchanged, even while the file is open for writing.
 func TestDirectWritesRoundTrip(t *testing.T) {
 	for name, fs := range map[string]vfs.FS{"disk": vfs.Default, "memory": vfs.NewMem()} {
 		t.Run(name, func(t *testing.T) {
@@ -30,13 +29,13 @@ func TestDirectWritesRoundTrip(t *testing.T) {
 			}
 			rng := rand.New(rand.NewPCG(1, 2))
 			var want []byte
-			for range 3 { // opened again with an end anywhere
+			for range 3 { // reopen the file at an arbitrary length
 				f, err := Direct(open(), open())
 				if err != nil {
 					t.Fatal(err)
 				}
 				for range 12 {
-					skip := []int{len(want) % BlockSize, len(want) % BlockSize, rng.IntN(BlockSize)}[rng.IntN(3)] // some lie otherwise than in the file
+					skip := []int{len(want) % BlockSize, len(want) % BlockSize, rng.IntN(BlockSize)}[rng.IntN(3)] // some buffers are misaligned
 					p := AlignedBuffer(4 * MinDirectWrite)[skip:][:rng.IntN(3*MinDirectWrite)]
 					for i := range p {
 						p[i] = byte(rng.Uint32())

@@ -5,7 +5,8 @@ import (
 	"syscall"
 )
 
-// AllocatedSize is how much room a file takes: more than its size where that was set aside for it, as for a log.
+// AllocatedSize returns the disk space that a file uses, in bytes. It exceeds the size of a preallocated file, such
+// as a Raft log segment.
 func AllocatedSize(f fs.FileInfo) int64 {
 	if st, ok := f.Sys().(*syscall.Stat_t); ok {
 		return st.Blocks * 512

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The log's next file has its room before a byte is written to it.
+// The next Raft log segment uses disk space before anything is written to it.
 func TestAllocatedSizeIncludesPreallocation(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {

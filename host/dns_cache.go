@@ -7,20 +7,20 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Bounds of answers.
+// Limits of dnsCache.
 const (
 	maxCacheTTL     = 10 * time.Second
-	maxCacheEntries = 10_000 // questions, twice
+	maxCacheEntries = 10_000 // in each of the two generations
 )
 
-// dnsCache are those of the last moments. Whoever takes a message asks whether its domain exists, the
-// planner asks whose servers it has, and the session asks where they are: the same question three
-// times within a second, and for thousands of new domains that is a fifth of all work.
+// dnsCache caches DNS answers for a few seconds. Accepting a message, planning its delivery and opening the session
+// send the same query three times within a second. With thousands of new domains, these queries are a fifth of all
+// work.
 //
-// Only records are remembered, never that there are none: a domain that was just set up works at once.
-// And only those that say where mail goes: who repairs any other looks at once whether it is right.
+// Negative answers are not cached, so a newly set up domain works immediately. Only MX, A and AAAA records are
+// cached, because a user who fixes any other record rechecks it right away.
 type dnsCache struct {
-	mu                sync.Mutex // guards what follows; nothing waits under it
+	mu                sync.Mutex // guards the fields below; never held while blocking
 	current, previous map[cacheKey]cacheEntry
 }
 
@@ -44,7 +44,7 @@ func (c *dnsCache) get(key cacheKey, now time.Time) (lookupResult, bool) {
 	return entry.lookupResult, ok && now.Before(entry.expires)
 }
 
-// put remembers an answer for as long as its records say, and not long.
+// put caches an MX, A or AAAA answer for the smallest TTL of its records, up to maxCacheTTL.
 func (c *dnsCache) put(key cacheKey, res lookupResult, now time.Time) {
 	if key.qtype != dns.TypeMX && key.qtype != dns.TypeA && key.qtype != dns.TypeAAAA {
 		return
@@ -64,5 +64,5 @@ func (c *dnsCache) put(key cacheKey, res lookupResult, now time.Time) {
 	c.current[key] = cacheEntry{res, now.Add(ttl)}
 }
 
-// newCacheKey is a question as it is remembered: names are the same in capitals.
+// newCacheKey returns the cache key of a query. Names are case-insensitive.
 func newCacheKey(fqdn string, qtype uint16) cacheKey { return cacheKey{dns.CanonicalName(fqdn), qtype} }

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// hookFS calls back before every change of a disk and after it.
+// hookFS calls hook before and after every change to the file system.
 type hookFS struct {
 	vfs.FS
 	hook func()
@@ -57,8 +57,8 @@ func (f *hookFile) Sync() error {
 	return f.File.Sync()
 }
 
-// After a power cut at any moment, whatever of the unsynced the disk kept, the
-// file is the old one or the new one; and the new one once WriteFile has returned.
+// After a power failure at any point, the file has its old or new content, whichever unsynced data survives. Once
+// WriteFile has returned, it has the new content.
 func TestWriteFileIsAtomic(t *testing.T) {
 	before, after := bytes.Repeat([]byte("old"), 3000), bytes.Repeat([]byte("newer"), 4000)
 	for _, exists := range []bool{true, false} {

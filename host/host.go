@@ -1,10 +1,10 @@
-// Package host is the interface to the operating system: the network, DNS, files, child processes
-// and randomness. All I/O of the server goes through a Host, which package node passes to each
-// component. [System] provides the real one; simulations supply their own. Code that calls the
+// Package host is the interface to the operating system: the network, DNS, files, child processes and randomness.
+// All I/O of the server goes through a [Host], which combines a [Net], a [DNS] and an [FS], and which package node
+// passes to each component. [System] provides the real one; simulations supply their own. Code that calls the
 // operating system belongs here.
 //
-// Time is not part of a Host. Service packages use package time, which testing/synctest can fake,
-// and state packages take the time as an argument.
+// Time is not part of a Host. Service packages use package time, which testing/synctest can fake, and state
+// packages take the time as an argument.
 //
 // Sub-package:
 //
@@ -23,30 +23,29 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Host is one machine as its programs see it.
+// Host provides the operating system services of one real or simulated machine.
 type Host struct {
 	Net Net
 	DNS DNS
 	FS  FS
 
-	// Name is the host's full name; "localhost" where it is not known.
+	// Name returns the full host name, or "localhost" if it is unknown.
 	Name func() string
 
-	// MaxOpenFiles is how many files and connections this process may have open.
-	// nil: nobody knows.
+	// MaxOpenFiles returns the limit on this process's open files and connections. It is nil if the limit is
+	// unknown.
 	MaxOpenFiles func() uint64
 
-	// StartWorker starts this program once more, as a process that only looks into files (WorkerFlag), and
-	// gives its input and output. Close ends it, and tells how it ended. nil: there are no
-	// processes, as in a simulation.
+	// StartWorker starts this program as an attachment inspection worker (see WorkerFlag) and returns the worker's
+	// standard input and output. Close kills the worker and returns its exit status. StartWorker is nil if the host
+	// cannot start processes, as in a simulation.
 	StartWorker func() (io.ReadWriteCloser, error)
 
-	// KeyCommand runs the command that gives the operator's key, and returns what it prints.
+	// KeyCommand runs the shell command that supplies the operator's key and returns its standard output.
 	KeyCommand func(command string) ([]byte, error)
 
-	// Rand gives each named part of the program its own stream of chance, so
-	// that one part drawing more does not change another. In production the
-	// stream is cryptographically strong.
+	// Rand returns a separate random number generator for each named component, so that drawing more numbers in one
+	// component does not affect another. In production the generators are cryptographically secure.
 	Rand func(name string) *rand.Rand
 }
 
@@ -54,48 +53,45 @@ type Host struct {
 type Net interface {
 	Listen(network, address string) (net.Listener, error)
 
-	// ListenPacket opens a socket for datagrams. An answer that is written to the
-	// address which came with a datagram leaves from the one that was asked.
+	// ListenPacket opens a datagram socket. A reply written to an address that ReadFrom returned is sent from the
+	// local address that received the request.
 	ListenPacket(network, address string) (net.PacketConn, error)
 
-	// Dial connects. local is the source address, or the zero Addr for any.
+	// Dial connects to address. local is the source address, or the zero Addr to let the system choose.
 	Dial(ctx context.Context, network string, local netip.Addr, address string) (net.Conn, error)
 }
 
-// FS is the file system: pebble's interface, and what else the product needs.
+// FS is Pebble's file system interface, extended with the other operations that the server needs.
 type FS interface {
 	vfs.FS
 
-	// InodesFree gives the free inodes of path's file system and their number.
-	// total 0: the file system does not count them.
+	// InodesFree returns the free and total inodes of the file system that contains path. total is 0 if the file
+	// system does not count inodes.
 	InodesFree(path string) (free, total uint64, err error)
 
-	// Watch sends a value some time after anything in dir has changed. A hint:
-	// changes can be merged or missed, so look at the directory from time to
-	// time as well. Close ends it.
+	// Watch sends on changed some time after anything in dir changes, until stop is closed. Notifications can be
+	// merged or lost, so the caller must also scan the directory periodically.
 	Watch(dir string) (changed <-chan struct{}, stop io.Closer, err error)
 
-	// OpenRegular opens a regular file in a directory where strangers may put
-	// things: not a link, wherever it points, and nothing that would block, such
-	// as a pipe. For those the error is ErrNotRegular.
+	// OpenRegular opens a regular file in a directory that untrusted users can write to. It returns ErrNotRegular
+	// for any symbolic link and for special files, such as a FIFO, that could block.
 	OpenRegular(name string) (io.ReadCloser, error)
 
-	// OpenOwned is OpenPlain for files whose owner counts.
+	// OpenOwned is like OpenRegular but also returns the file's owner.
 	OpenOwned(name string) (*OwnedFile, error)
 
-	// OpenSubdir opens the directory called name in a directory where strangers may put
-	// things, and makes it if it is not there. For a link, wherever it points, the error
-	// is ErrSymlink.
+	// OpenSubdir opens the subdirectory name of parent, creating it if necessary. Untrusted users may have write
+	// access to parent, so it returns ErrSymlink if name is any symbolic link.
 	OpenSubdir(parent, name string) (Dir, error)
 
-	// Chmod sets the permission bits of a file, where the system has them.
+	// Chmod sets the permission bits of a file, if the file system has them.
 	Chmod(name string, mode uint32) error
 }
 
-// ErrNotRegular is OpenPlain's answer to what is no regular file.
+// ErrNotRegular is returned by FS.OpenRegular for anything other than a regular file.
 var ErrNotRegular = errors.New("not a regular file")
 
-// ReadFile reads a whole file of at most limit bytes.
+// ReadFile reads a whole file. It returns a *LimitError if the file is larger than limit bytes.
 func ReadFile(fs vfs.FS, name string, limit int64) ([]byte, error) {
 	f, err := fs.Open(name)
 	if err != nil {
@@ -104,7 +100,7 @@ func ReadFile(fs vfs.FS, name string, limit int64) ([]byte, error) {
 	return readAll(f, name, limit)
 }
 
-// ReadRegular is ReadFile for a directory where strangers may put things.
+// ReadRegular is like ReadFile but uses FS.OpenRegular, for directories that untrusted users can write to.
 func ReadRegular(fs FS, name string, limit int64) ([]byte, error) {
 	f, err := fs.OpenRegular(name)
 	if err != nil {
@@ -125,8 +121,8 @@ func readAll(f io.ReadCloser, name string, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// WriteFile replaces a file so that after a crash the old or the new content is
-// there, never a part: temporary file, fsync, rename, fsync of the directory.
+// WriteFile replaces a file atomically: after a crash, the file has either the old or the new content. It writes
+// and syncs a temporary file, renames it, and syncs the directory.
 func WriteFile(fs vfs.FS, name string, data []byte) error {
 	tmp := name + ".tmp"
 	f, err := fs.Create(tmp, vfs.WriteCategoryUnspecified)
@@ -149,7 +145,7 @@ func WriteFile(fs vfs.FS, name string, data []byte) error {
 	return SyncDir(fs, fs.PathDir(name))
 }
 
-// SyncDir makes the names in dir durable.
+// SyncDir makes the directory entries of dir durable.
 func SyncDir(fs vfs.FS, dir string) error {
 	d, err := fs.OpenDir(dir)
 	if err != nil {
@@ -162,15 +158,16 @@ func SyncDir(fs vfs.FS, dir string) error {
 	return err
 }
 
-// LimitError says that a file is larger than its reader takes.
+// LimitError reports that a file exceeds the caller's size limit.
 type LimitError struct {
 	Name  string
 	Limit int64
 }
 
+// Error implements error.
 func (e *LimitError) Error() string { return "file " + e.Name + " exceeds the size limit" }
 
-// Sleep waits for d or until ctx ends, and then returns ctx's error.
+// Sleep waits for d and returns nil. If ctx is done first, it returns ctx's error.
 func Sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

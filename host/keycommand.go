@@ -15,18 +15,18 @@ import (
 	"time"
 )
 
-// KeyHelperFlag is the first of two arguments of this program when it is to run the command that gives the operator's
-// key, and do nothing else; the second is that command. See WorkerFlag for its form.
+// KeyHelperFlag, as the first argument, starts this program as the key helper, which only runs the command that
+// supplies the operator's key. The second argument is that command. WorkerFlag explains the leading hyphen.
 const KeyHelperFlag = "-ask-for-the-key"
 
-// Bounds of that command.
+// Limits of the key command.
 const (
 	keyCommandTimeout = 30 * time.Second
 	maxKeyStdout      = 64 << 10
-	maxKeyStderr      = 300 // of what it says when it fails
+	maxKeyStderr      = 300 // bytes of standard error quoted when the command fails
 )
 
-// runKeyCommand gives what the command prints. No error has any of that.
+// runKeyCommand runs command in a shell and returns its standard output. Errors never include that output.
 func runKeyCommand(ctx context.Context, command string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, keyCommandTimeout)
 	defer cancel()
@@ -34,11 +34,11 @@ func runKeyCommand(ctx context.Context, command string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", command)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = stdout, stderr, time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // with what it has started
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // the whole process group
 	switch err := cmd.Run(); {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return nil, fmt.Errorf("timed out after %s", keyCommandTimeout)
-	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // an agent that it has left behind
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // a background agent may keep the pipes open
 		if detail := strings.Join(strings.Fields(string(stderr.data)), " "); detail != "" {
 			return nil, fmt.Errorf("%w: %q", err, detail)
 		}
@@ -49,7 +49,7 @@ func runKeyCommand(ctx context.Context, command string) ([]byte, error) {
 	return stdout.data, nil
 }
 
-// limitedBuffer keeps the beginning of what is written.
+// limitedBuffer keeps the first limit bytes written to it and discards the rest.
 type limitedBuffer struct {
 	limit     int
 	data      []byte
@@ -63,13 +63,14 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// keyResponse is a line from the process of KeyHelperFlag. Any byte asks for one.
+// keyResponse is one JSON line from the key helper, which writes a response for each byte that it reads.
 type keyResponse struct {
 	Text  []byte
 	Error string
 }
 
-// ServeKeyCommand is that process. It ends with its input, and so with its parent, and ends the command then.
+// ServeKeyCommand is the main loop of the key helper: it runs command once for each byte read from in. When in is
+// closed, as it is when the parent exits, ServeKeyCommand kills any running command and returns.
 func ServeKeyCommand(command string, in io.Reader, out io.Writer) {
 	ctx, cancel := context.WithCancel(context.Background())
 	requests := make(chan struct{})
@@ -94,18 +95,19 @@ func ServeKeyCommand(command string, in io.Reader, out io.Writer) {
 	}
 }
 
-// KeyProcess runs one command for a process that is going to be confined, which its children would be, too.
+// KeyProcess is a helper process that runs the key command outside the sandbox. The server starts it before
+// entering the sandbox, which later child processes would inherit.
 type KeyProcess struct {
 	command string
 
-	mu      sync.Mutex // one question at a time
+	mu      sync.Mutex // serializes requests
 	stdin   *os.File
 	stdout  *os.File
 	decoder *json.Decoder
-	err     error // why it answers no more
+	err     error // why the helper stopped responding; permanent once set
 }
 
-// StartKeyProcess starts this program again with KeyHelperFlag. Close it.
+// StartKeyProcess starts this program again with KeyHelperFlag. The caller must close the result.
 func StartKeyProcess(command string) (*KeyProcess, error) {
 	program, err := executablePath()
 	if err != nil {
@@ -126,11 +128,11 @@ func StartKeyProcess(command string) (*KeyProcess, error) {
 	if err := withoutPrivileges(cmd.Start); err != nil {
 		return nil, errors.Join(err, stdin.Close(), stdout.Close())
 	}
-	go cmd.Wait() // no zombie stays
+	go cmd.Wait() // reap the child
 	return &KeyProcess{command: command, stdin: stdin, stdout: stdout, decoder: json.NewDecoder(stdout)}, nil
 }
 
-// Run is Host.KeyCommand. p may be nil: the server was started without a command.
+// Run implements Host.KeyCommand. p is nil if the server was started without a key command; Run then fails.
 func (p *KeyProcess) Run(command string) ([]byte, error) {
 	if p == nil || command != p.command {
 		return nil, errors.New("the key command has changed since startup; restart the server")
@@ -153,10 +155,10 @@ func (p *KeyProcess) Run(command string) ([]byte, error) {
 	return resp.Text, nil
 }
 
-// Close lets the process end.
+// Close closes the pipes, which makes the helper exit.
 func (p *KeyProcess) Close() error { return errors.Join(p.stdin.Close(), p.stdout.Close()) }
 
-// IsInDir reports whether a file stands in a directory or below it, also by way of links.
+// IsInDir reports whether name is in dir or one of its subdirectories, after resolving symbolic links.
 func IsInDir(dir, name string) bool {
 	resolve := func(name string) string {
 		if target, err := filepath.EvalSymlinks(name); err == nil {

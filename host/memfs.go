@@ -6,8 +6,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// MemFS makes an FS of one of pebble's file systems in memory, for tests and
-// simulations. It counts no inodes and never tells of changes.
+// MemFS adapts an in-memory Pebble file system to FS, for tests and simulations. It does not count inodes, and its
+// Watch never reports a change.
 func MemFS(fs vfs.FS) FS { return memFS{fs} }
 
 type memFS struct{ vfs.FS }

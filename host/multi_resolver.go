@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-// MultiResolver is what a DNS may know beside that: it stands for name servers that can be asked each by itself.
-// Who wants a second opinion needs that, for a DNS is content with the first answer.
+// MultiResolver is an optional interface of a DNS whose name servers can be queried individually. Confirming an
+// answer with a second server requires it, because a DNS returns the first answer that it gets.
 type MultiResolver interface {
 	Resolvers() []Resolver
 }
 
-// Resolver is one name server.
+// Resolver is a DNS that queries a single name server.
 type Resolver struct {
 	Address string
 	DNS
@@ -19,8 +19,9 @@ type Resolver struct {
 
 var _ MultiResolver = (*resolver)(nil)
 
-// Resolvers implements Several. A server that is named twice is there once. So is one at 127.0.0.1 and ::1 with the
-// same port, which is what an empty resolv.conf means; it is asked at both, for it may listen at one.
+// Resolvers implements MultiResolver. Duplicate servers are merged. So are 127.0.0.1 and ::1 with the same port,
+// the default for an empty resolv.conf. That Resolver tries both addresses, because the server may listen on only
+// one.
 func (r *resolver) Resolvers() (out []Resolver) {
 	byDaemon := map[string]*resolver{}
 	for _, server := range r.serverAddrs(r.files.config()) {

@@ -11,9 +11,9 @@ import (
 	"syscall"
 )
 
-// SimplifyError says a failure of the network, of TLS or of DNS in words for an operator:
-// no names of system calls, and no addresses, for the caller knows better which of
-// them matters. It unwraps to err. Other errors are given back as they are.
+// SimplifyError rewords a network, TLS or DNS error for operators. It omits system call names, and also addresses,
+// because the caller is better placed to name the relevant one. The result wraps err. Other errors are returned
+// unchanged.
 func SimplifyError(err error) error {
 	msg := describeError(err)
 	if err == nil || msg == err.Error() {
@@ -30,7 +30,7 @@ type simplifiedError struct {
 func (e *simplifiedError) Error() string { return e.msg }
 func (e *simplifiedError) Unwrap() error { return e.err }
 
-// ListenHint is what to do where an address cannot be listened on.
+// ListenHint returns advice for the operator on how to fix an error from Listen.
 func ListenHint(err error) string {
 	switch {
 	case errors.Is(err, syscall.EACCES):
@@ -82,7 +82,7 @@ func describeDNSError(e *net.DNSError) string {
 	return "DNS: " + e.Err
 }
 
-// stripPackageNames is an error's text without the name of the Go package that it comes from.
+// stripPackageNames returns the text of err without the prefixes "tls: " and "x509: ".
 func stripPackageNames(err error) string {
 	s := err.Error()
 	for _, name := range []string{"tls: ", "x509: "} {

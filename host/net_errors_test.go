@@ -41,7 +41,7 @@ func TestSimplifyError(t *testing.T) {
 	if SimplifyError(nil) != nil {
 		t.Error("no failure became one")
 	}
-	_, err := System().Net.Dial(context.Background(), "tcp", netip.Addr{}, "127.0.0.1:1") // nobody listens there
+	_, err := System().Net.Dial(context.Background(), "tcp", netip.Addr{}, "127.0.0.1:1") // closed port
 	if got := SimplifyError(err); got.Error() != "connection refused" {
 		t.Errorf("the system's own refusal is said as %q", got)
 	}

@@ -9,15 +9,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OwnedFile is a file that somebody has put into a directory where everybody may.
+// OwnedFile is an open file from a world-writable directory, together with its owner.
 type OwnedFile struct {
 	io.ReadCloser
-	UID  int    // its owner, who has written it
-	User string // his name; empty: he has none
+	UID  int    // the owner, who wrote the file
+	User string // the owner's user name; empty if UID has none
 }
 
-// OpenOwned is OpenPlain for files whose owner counts. One that has a second name is refused:
-// whoever gave it that need not be its owner.
+// OpenOwned implements FS. It rejects a file with several hard links, because a user other than the owner may have
+// created the link.
 func (f systemFS) OpenOwned(name string) (*OwnedFile, error) {
 	r, err := f.OpenRegular(name)
 	if err != nil {
@@ -38,7 +38,7 @@ func (f systemFS) OpenOwned(name string) (*OwnedFile, error) {
 	return d, nil
 }
 
-// OpenOwned gives all files to root.
+// OpenOwned implements FS. It reports root as the owner of every file.
 func (m memFS) OpenOwned(name string) (*OwnedFile, error) {
 	r, err := m.OpenRegular(name)
 	if err != nil {

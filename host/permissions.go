@@ -14,14 +14,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ExplainPermissionError explains an error about a data directory where the cause is that the user who runs
-// this program may not read or write something in it: what that is, whose, and what to type.
-// It is nil where the cause is another, and on file systems that are not the system's.
+// ExplainPermissionError explains an err that was caused by the current user lacking access to something in the
+// data directory dir. The result names the path, its owner and a command that fixes the problem. It is nil if err
+// has another cause or fsys is not the real file system.
 func ExplainPermissionError(fsys FS, dir string, err error) error {
 	if _, isSystem := fsys.(systemFS); err == nil || !isSystem {
 		return nil
 	}
-	// Some have made text of it.
+	// Some errors include their cause only as text.
 	if !errors.Is(err, fs.ErrPermission) && !strings.Contains(err.Error(), syscall.EACCES.Error()) {
 		return nil
 	}
@@ -31,7 +31,7 @@ func ExplainPermissionError(fsys FS, dir string, err error) error {
 		switch {
 		case deniedPath != "":
 			return fs.SkipAll
-		case e != nil && e.IsDir() && (e.Name() == "lost+found" || e.Name() == "logins"): // of others by nature
+		case e != nil && e.IsDir() && (e.Name() == "lost+found" || e.Name() == "logins"): // normally owned by other users
 			return fs.SkipDir
 		case err != nil && errors.Is(err, fs.ErrPermission), e != nil && !canAccess(name, e.IsDir()):
 			deniedPath = name
@@ -45,7 +45,7 @@ func ExplainPermissionError(fsys FS, dir string, err error) error {
 	return permissionError(dir, deniedPath)
 }
 
-// canAccess reports whether this process may do with a file what a server does.
+// canAccess reports whether this process may read and write name and, if it is a directory, search it.
 func canAccess(name string, isDir bool) bool {
 	mode := uint32(unix.R_OK | unix.W_OK)
 	if isDir {
@@ -57,7 +57,7 @@ func canAccess(name string, isDir bool) bool {
 func permissionError(dir, deniedPath string) error {
 	currentUser, group := UserName(os.Geteuid()), groupName(os.Getegid())
 	owner, err := fileOwner(deniedPath)
-	if err != nil { // a folder above it bars the way
+	if err != nil { // a parent directory denies access
 		return fmt.Errorf("cannot access %s as user %s; give that user search permission on the parent directories (see namei -l %s)", deniedPath, currentUser, deniedPath)
 	}
 	dirOwner, err := fileOwner(dir)
@@ -85,7 +85,7 @@ func fileOwner(name string) (uid int, err error) {
 	return int(s.Uid), nil
 }
 
-// UserName is the name of a user, or his number.
+// UserName returns the name of the user uid, or the number if the user has no name.
 func UserName(uid int) string {
 	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
 		return u.Username

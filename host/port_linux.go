@@ -6,12 +6,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// bindNoPort lets the system choose the port of a connection when it knows the other end.
-// Chosen before, at bind, a port serves one connection whoever is at its other end, also
-// for the minute after it has ended: a storm of logins would use up the 28,000 ports of
-// a source address within seconds, and further customers would count as not to be reached.
+// bindNoPort makes the kernel choose the source port at connect instead of at bind. A port chosen at bind cannot be
+// shared between destinations, and stays reserved for a minute after the connection ends. A burst of logins would
+// then exhaust the 28,000 ports of a source address within seconds, and further customers would appear unreachable.
 func bindNoPort(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
-		unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1) // without it all works as well, for fewer
+		// best effort: a failure only limits the number of connections
+		unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
 	})
 }

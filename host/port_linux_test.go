@@ -8,8 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A source address can have more connections than there are ports: each port is
-// chosen when the other end is known.
+// The source port is chosen at connect, so a source address can have more connections than there are ports.
 func TestAPortIsChosenWhenTheOtherEndIsKnown(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

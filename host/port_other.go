@@ -4,5 +4,5 @@ package host
 
 import "syscall"
 
-// bindNoPort is known on Linux only.
+// bindNoPort does nothing on systems other than Linux.
 func bindNoPort(string, string, syscall.RawConn) error { return nil }

@@ -6,8 +6,7 @@ import (
 	"math/rand/v2"
 )
 
-// RandReader reads from a stream of chance, for what wants an io.Reader. As with the
-// stream itself, one goroutine at a time.
+// RandReader returns an io.Reader that reads random bytes from r. Like r, it is not safe for concurrent use.
 func RandReader(r *rand.Rand) io.Reader { return randReader{r} }
 
 type randReader struct{ r *rand.Rand }

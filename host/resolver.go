@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	ednsBufferSize = 1232 // what passes every network in one piece (RFC 9715)
-	maxCNAMEs      = 16   // CNAMEs that are followed in an answer
+	ednsBufferSize = 1232 // avoids IP fragmentation (RFC 9715)
+	maxCNAMEs      = 16   // longest CNAME chain followed in a response
 
-	// firstQueryTimeout is how long an answer is first waited for. A question that was lost, as many are when
-	// thousands of queues begin, would cost the whole time that resolv.conf allows.
+	// firstQueryTimeout is the timeout of the first attempt at each server. Many queries are lost when thousands of
+	// queues start at once, and each loss would otherwise cost the full timeout from resolv.conf.
 	firstQueryTimeout = time.Second
 )
 
-// resolver asks the name servers of the machine's resolv.conf.
+// resolver is a stub resolver that queries the name servers in resolv.conf, or a fixed list of servers.
 type resolver struct {
 	files   resolverFiles
-	port    string   // of the servers
-	servers []string // with their ports; nil: those of the file
+	port    string   // port of the servers in resolv.conf
+	servers []string // host:port addresses; nil to use resolv.conf
 
 	cache dnsCache
 }
@@ -43,7 +43,7 @@ func systemDNS() *resolver {
 	return &resolver{files: resolverFiles{confPath: resolvConf, hostsPath: hostsFile}, port: "53"}
 }
 
-// NewDNS asks these name servers, and knows nothing of the machine's files.
+// NewDNS returns a DNS that queries the given name servers and ignores resolv.conf and the hosts file.
 func NewDNS(servers []netip.AddrPort) DNS {
 	r := &resolver{}
 	for _, s := range servers {
@@ -52,7 +52,7 @@ func NewDNS(servers []netip.AddrPort) DNS {
 	return r
 }
 
-// serverAddrs is the name servers with their ports.
+// serverAddrs returns the host:port addresses of the name servers.
 func (r *resolver) serverAddrs(conf dns.ClientConfig) (out []string) {
 	if r.servers != nil {
 		return r.servers
@@ -63,10 +63,10 @@ func (r *resolver) serverAddrs(conf dns.ClientConfig) (out []string) {
 	return out
 }
 
-// lookupResult is what a question brought.
+// lookupResult is the answer to a DNS query.
 type lookupResult struct {
-	records []dns.RR // of the type that was asked for
-	name    string   // whose records they are: the one that was asked for, or what it is an alias of
+	records []dns.RR // only records of the requested type
+	name    string   // owner name of the records, after following CNAMEs
 	signed  bool
 }
 
@@ -84,8 +84,8 @@ func (r *resolver) MX(ctx context.Context, domain string) ([]*net.MX, bool, erro
 	return out, res.signed, nil
 }
 
-// Addrs asks for both families at once. One that fails matters only where the other has
-// nothing: then nobody can say that the host has no address.
+// Addrs implements DNS. It queries A and AAAA records concurrently. A failed query matters only if the other one
+// returns no address: the error is then temporary, because the host may have an address.
 func (r *resolver) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error) {
 	if list := r.files.lookupHost(name); len(list) > 0 {
 		return list, false, nil
@@ -114,7 +114,7 @@ func (r *resolver) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, 
 		return out, (v4.signed || err4 != nil) && (v6.signed || err6 != nil), nil
 	case !IsNotFound(err4):
 		return nil, false, err4
-	case !IsNotFound(err6) || errors.Is(err6, ErrNoRecord): // it exists, if one of them says so
+	case !IsNotFound(err6) || errors.Is(err6, ErrNoRecord): // the name exists if either answer says so
 		return nil, false, err6
 	}
 	return nil, false, err4
@@ -154,7 +154,7 @@ func (r *resolver) PTR(ctx context.Context, addr netip.Addr) ([]string, error) {
 	return out, err
 }
 
-// toFQDN is a name as it is asked for.
+// toFQDN converts name to a fully qualified ASCII name and reports whether it is valid.
 func toFQDN(name string) (string, bool) {
 	name = strings.TrimSuffix(name, ".")
 	if strings.ContainsFunc(name, func(r rune) bool { return r > 0x7f }) {
@@ -171,9 +171,9 @@ func toFQDN(name string) (string, bool) {
 	return dns.Fqdn(name), ok
 }
 
-// lookup asks the servers in turn: all of them for a moment, and then as often and as long as
-// resolv.conf says. Only an answer that is certain ends it; a server that cannot tell is followed by
-// the next.
+// lookup queries the servers in order, first with firstQueryTimeout and then with the timeout and number of
+// attempts from resolv.conf. It stops at the first definitive answer. After any other result it tries the next
+// server.
 func (r *resolver) lookup(ctx context.Context, name string, qtype uint16) (lookupResult, error) {
 	fqdn, ok := toFQDN(name)
 	if !ok {
@@ -213,19 +213,19 @@ func (r *resolver) lookup(ctx context.Context, name string, qtype uint16) (looku
 	return lookupResult{}, temporaryDNSError(name, lastErr)
 }
 
-// temporaryDNSError is the error of a question that nobody has answered.
+// temporaryDNSError returns the error for a query that got no usable answer.
 func temporaryDNSError(name string, err error) error {
 	var netErr net.Error
 	timedOut := errors.Is(err, context.DeadlineExceeded) || errors.As(err, &netErr) && netErr.Timeout()
 	return &net.DNSError{Err: fmt.Sprint(describeError(err)), UnwrapErr: err, Name: name, IsTimeout: timedOut, IsTemporary: true}
 }
 
-// exchange asks one server: by UDP, and by TCP if the answer does not fit. A server that
-// does not know EDNS is asked without it.
+// exchange queries one server over UDP, and over TCP if the response is truncated. If the server does not support
+// EDNS, the query is repeated without it.
 func exchange(ctx context.Context, server, fqdn string, qtype uint16, timeout time.Duration) (*dns.Msg, error) {
 	q := new(dns.Msg)
 	q.SetQuestion(fqdn, qtype)
-	q.AuthenticatedData = true // "tell me whether it was signed" (RFC 6840 section 5.7)
+	q.AuthenticatedData = true // request the AD bit in the response (RFC 6840 section 5.7)
 	q.SetEdns0(ednsBufferSize, false)
 	m, err := sendQuery(ctx, "udp", server, q, timeout)
 	if err == nil && (m.Rcode == dns.RcodeFormatError || m.Rcode == dns.RcodeNotImplemented || m.Rcode == dns.RcodeBadVers) {
@@ -267,8 +267,7 @@ func sendQuery(ctx context.Context, network, server string, q *dns.Msg, timeout 
 	return m, err
 }
 
-// parseResponse takes what belongs to the question out of an answer: the records of the name, or of
-// the name that it is an alias of.
+// parseResponse extracts the records of type qtype for fqdn from a response, following CNAMEs.
 func parseResponse(m *dns.Msg, fqdn string, qtype uint16) (lookupResult, error) {
 	name := fqdn
 	for range maxCNAMEs {
@@ -276,7 +275,7 @@ func parseResponse(m *dns.Msg, fqdn string, qtype uint16) (lookupResult, error) 
 			_, isCNAME := rr.(*dns.CNAME)
 			return isCNAME && strings.EqualFold(rr.Header().Name, name)
 		})
-		if i < 0 || qtype == dns.TypeCNAME { // who asks for an alias wants the record itself
+		if i < 0 || qtype == dns.TypeCNAME { // a CNAME query returns the CNAME record itself
 			break
 		}
 		name = m.Answer[i].(*dns.CNAME).Target

@@ -11,7 +11,7 @@ import (
 
 var _ DANEResolver = (*resolver)(nil)
 
-// TLSA implements DNSKeys.
+// TLSA implements DANEResolver.
 func (r *resolver) TLSA(ctx context.Context, name string) ([]TLSA, bool, error) {
 	res, err := r.lookup(ctx, name, dns.TypeTLSA)
 	if err != nil {
@@ -29,8 +29,8 @@ func (r *resolver) TLSA(ctx context.Context, name string) ([]TLSA, bool, error) 
 	return out, res.signed, nil
 }
 
-// CNAME implements DNSKeys. The question for the addresses was asked before, so the resolver on this
-// machine has the answer; only for an alias it needs another one.
+// CNAME implements DANEResolver. It starts with an A query, which the local resolver has cached from the preceding
+// address lookup. Only an alias needs a new query.
 func (r *resolver) CNAME(ctx context.Context, name string) (string, bool, error) {
 	res, err := r.lookup(ctx, name, dns.TypeA)
 	if err != nil && (!IsNotFound(err) || res.name == "") {

@@ -11,23 +11,24 @@ import (
 	"github.com/miekg/dns"
 )
 
-// The machine's own files about names.
+// resolvConf and hostsFile are the system's resolver configuration files.
 const resolvConf, hostsFile = "/etc/resolv.conf", "/etc/hosts"
 
-// resolverFilesPollInterval is how long a change of the two files may go unseen.
+// resolverFilesPollInterval is the minimum time between checks of resolv.conf and the hosts file.
 const resolverFilesPollInterval = 5 * time.Second
 
-// resolverFiles are the machine's own files about names. They are read again when they change.
+// resolverFiles caches the contents of resolv.conf and the hosts file, and rereads them when they change.
 type resolverFiles struct {
-	confPath, hostsPath string // their paths
+	confPath, hostsPath string
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	checkedAt time.Time
 	stamps    [2]fileStamp
 	conf      dns.ClientConfig
 	hosts     map[string][]netip.Addr
 }
 
+// fileStamp is the metadata used to detect that a file has changed.
 type fileStamp struct {
 	modTime time.Time
 	size    int64
@@ -41,13 +42,13 @@ func statStamp(path string) fileStamp {
 	return fileStamp{info.ModTime(), info.Size()}
 }
 
-// refresh reads what has changed; n.mu is held.
+// refresh rereads the files that have changed. The caller must hold f.mu.
 func (f *resolverFiles) refresh() {
 	if f.hosts != nil && time.Since(f.checkedAt) < resolverFilesPollInterval {
 		return
 	}
 	stamps := [2]fileStamp{statStamp(f.confPath), statStamp(f.hostsPath)}
-	// A file that has moved out of sight is not an empty one.
+	// If a file now links to a path outside the sandbox, keep its old contents instead of treating it as empty.
 	if f.hosts == nil || stamps[0] != f.stamps[0] && !isOutsideSandbox(f.confPath) {
 		f.conf = readResolvConf(f.confPath)
 	}
@@ -57,7 +58,7 @@ func (f *resolverFiles) refresh() {
 	f.stamps, f.checkedAt = stamps, time.Now()
 }
 
-// config gives the name servers, at least one, with their timeout in seconds.
+// config returns the resolver configuration. It has at least one server, and its timeout is in seconds.
 func (f *resolverFiles) config() dns.ClientConfig {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -65,7 +66,7 @@ func (f *resolverFiles) config() dns.ClientConfig {
 	return f.conf
 }
 
-// lookupHost gives the addresses of a name that no server is asked for.
+// lookupHost returns the addresses of a localhost name or a name in the hosts file, and nil for other names.
 func (f *resolverFiles) lookupHost(name string) []netip.Addr {
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
 	f.mu.Lock()
@@ -87,7 +88,7 @@ func readResolvConf(path string) dns.ClientConfig {
 			conf = c
 		}
 	}
-	if len(conf.Servers) == 0 { // resolv.conf(5)
+	if len(conf.Servers) == 0 { // the default in resolv.conf(5)
 		conf.Servers = []string{"127.0.0.1", "::1"}
 	}
 	conf.Timeout, conf.Attempts = min(max(conf.Timeout, 1), 30), min(max(conf.Attempts, 1), 5)

@@ -15,7 +15,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// startNameServer is a name server on loopback, and a resolver whose machine's files name it.
+// startNameServer starts a name server on loopback and returns a resolver whose resolv.conf points to it.
 func startNameServer(t *testing.T, handler func(network string, q dns.Question, m *dns.Msg)) *resolver {
 	t.Helper()
 	udp, tcp := listenUDPAndTCP(t)
@@ -24,7 +24,7 @@ func startNameServer(t *testing.T, handler func(network string, q dns.Question, 
 			m := new(dns.Msg).SetReply(q)
 			m.RecursionAvailable = true
 			handler(network, q.Question[0], m)
-			if len(m.Question) > 0 { // else it is lost
+			if len(m.Question) > 0 { // the handler clears Question to simulate packet loss
 				w.WriteMsg(m)
 			}
 		})
@@ -50,7 +50,7 @@ func startNameServer(t *testing.T, handler func(network string, q dns.Question, 
 	return r
 }
 
-// listenUDPAndTCP is a port that is free for both.
+// listenUDPAndTCP listens on the same free port with UDP and TCP.
 func listenUDPAndTCP(t *testing.T) (net.PacketConn, net.Listener) {
 	t.Helper()
 	for range 100 {
@@ -84,7 +84,7 @@ func TestServerFailureIsTemporary(t *testing.T) {
 	}
 }
 
-// The machine's files allow one attempt of 30 seconds: a packet that gets lost must not cost that.
+// The test's resolv.conf allows one attempt of 30 seconds. A lost packet must not cost that much time.
 func TestLostQueryIsRetriedEarly(t *testing.T) {
 	var queries atomic.Int32
 	r := startNameServer(t, func(_ string, _ dns.Question, m *dns.Msg) {

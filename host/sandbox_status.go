@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SandboxStatus is what a process has given up: see package sandbox. Nodes tell it to each other.
+// SandboxStatus describes the restrictions in effect for a process; see package sandbox. Nodes report it to each
+// other.
 type SandboxStatus struct {
 	User             string   `json:"user"`
 	Root             bool     `json:"root"`
@@ -23,7 +24,8 @@ type SandboxStatus struct {
 	NoSeccompReason  string   `json:"why_no_seccomp,omitempty"`
 }
 
-// ErrOutsideSandbox is why a file cannot be opened that its owner and mode would allow. It is an fs.ErrPermission.
+// ErrOutsideSandbox reports that the sandbox denies access to a file whose owner and mode would allow it. It
+// matches fs.ErrPermission.
 var ErrOutsideSandbox error = sandboxError{}
 
 type sandboxError struct{}
@@ -34,7 +36,8 @@ func (sandboxError) Error() string {
 
 func (sandboxError) Unwrap() error { return unix.EACCES }
 
-// wrapSandboxError gives err its cause, where that is the confinement. access(2) knows nothing of landlock.
+// wrapSandboxError replaces a permission error with ErrOutsideSandbox if the sandbox caused it. The test relies on
+// access(2) ignoring Landlock.
 func wrapSandboxError(name string, err error) error {
 	if errors.Is(err, unix.EACCES) && unix.Faccessat(unix.AT_FDCWD, name, unix.R_OK, unix.AT_EACCESS) == nil {
 		return &fs.PathError{Op: "open", Path: name, Err: ErrOutsideSandbox}
@@ -54,9 +57,10 @@ func (s systemFS) List(dir string) ([]string, error) {
 	return names, wrapSandboxError(dir, err)
 }
 
-// CheckSandboxAccess is an ErrOutsideSandbox if that keeps this process from a file or a folder, and else nil.
+// CheckSandboxAccess returns an error that wraps ErrOutsideSandbox if the sandbox denies access to a file or
+// directory, and nil in all other cases.
 func CheckSandboxAccess(fsys FS, name string) error {
-	if info, err := fsys.Stat(name); err != nil || !info.IsDir() && !info.Mode().IsRegular() { // a pipe would block
+	if info, err := fsys.Stat(name); err != nil || !info.IsDir() && !info.Mode().IsRegular() { // opening a FIFO would block
 		return nil
 	}
 	f, err := fsys.Open(name)
@@ -73,7 +77,7 @@ func isOutsideSandbox(name string) bool {
 	return CheckSandboxAccess(systemFS{vfs.Default}, name) != nil
 }
 
-// ResolverFileWarnings tells of the machine's files about names that have come to lead out of sight.
+// ResolverFileWarnings returns warnings if resolv.conf or the hosts file now links to a path outside the sandbox.
 func ResolverFileWarnings(fsys FS) (out []string) {
 	for _, name := range []string{resolvConf, hostsFile} {
 		if err := CheckSandboxAccess(fsys, name); err != nil {

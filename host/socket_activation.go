@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	firstInheritedFD = 3 // behind stdin, stdout and stderr
+	firstInheritedFD = 3 // after stdin, stdout and stderr
 	maxInheritedFDs  = 256
 )
 
-// InheritedSockets is a Net that has the sockets which a service manager has bound for this process
-// (sd_listen_fds(3)). Who listens on the address of one gets it.
+// InheritedSockets is a Net that supports socket activation (sd_listen_fds(3)). Listening on the address of a
+// socket that the service manager has bound returns that socket.
 type InheritedSockets struct {
 	Net
 
-	mu     sync.Mutex // guards left
+	mu     sync.Mutex // guards unused
 	unused []inheritedSocket
 }
 
@@ -34,8 +34,8 @@ type inheritedSocket struct {
 	packetConn net.PacketConn
 }
 
-// InheritSockets takes them, by the values of LISTEN_PID and LISTEN_FDS. Those that were meant for another
-// process are none.
+// InheritSockets takes over the sockets passed by the service manager. pid and count are the values of LISTEN_PID
+// and LISTEN_FDS. If pid names another process, no sockets are inherited.
 func InheritSockets(n Net, pid, count string) (*InheritedSockets, error) {
 	socks := &InheritedSockets{Net: n}
 	if pid != strconv.Itoa(os.Getpid()) {
@@ -64,7 +64,7 @@ func inheritSocket(fd int) (s inheritedSocket, err error) {
 		return s, errors.New("is not a listening socket: set Accept=no in the socket unit")
 	}
 	f := os.NewFile(uintptr(fd), "socket")
-	defer f.Close() // package net makes a copy, which no child gets
+	defer f.Close() // package net duplicates the descriptor with close-on-exec set
 	var addr net.Addr
 	if sockType == unix.SOCK_DGRAM {
 		if s.packetConn, err = net.FilePacketConn(f); err == nil {
@@ -83,8 +83,8 @@ func inheritSocket(fd int) (s inheritedSocket, err error) {
 	return s, nil
 }
 
-// take gives the socket for an address. 0.0.0.0, :: and no host stand for each other, as they do
-// for package net, unless there is a socket for each.
+// take removes and returns the unused socket for an address. As in package net, 0.0.0.0, :: and an empty host are
+// equivalent, but an exact match is preferred.
 func (socks *InheritedSockets) take(network, address string) (s inheritedSocket, found bool) {
 	socks.mu.Lock()
 	defer socks.mu.Unlock()
@@ -130,7 +130,7 @@ func (socks *InheritedSockets) ListenPacket(network, address string) (net.Packet
 	return c, socks.addMismatchHint(network, address, err)
 }
 
-// addMismatchHint adds to the error of an address the socket that may have been meant for it.
+// addMismatchHint adds a hint to err if an unused inherited socket has the same port as address.
 func (socks *InheritedSockets) addMismatchHint(network, address string, err error) error {
 	socks.mu.Lock()
 	defer socks.mu.Unlock()
@@ -143,7 +143,8 @@ func (socks *InheritedSockets) addMismatchHint(network, address string, err erro
 	return err
 }
 
-// CheckAllUsed is an error if nobody has listened on one of the sockets: who connects there would wait for ever.
+// CheckAllUsed returns an error if an inherited socket has no listener. Clients that connect to such a socket would
+// wait forever.
 func (socks *InheritedSockets) CheckAllUsed() (err error) {
 	socks.mu.Lock()
 	defer socks.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// System is the real machine.
+// System returns the Host of the real machine.
 func System() Host {
 	return Host{
 		Net:  systemNet{},
@@ -30,7 +30,7 @@ func System() Host {
 			if unix.Getrlimit(unix.RLIMIT_NOFILE, &r) != nil {
 				return 0
 			}
-			return uint64(r.Cur) // FreeBSD has it with a sign
+			return uint64(r.Cur) // signed on FreeBSD
 		},
 		StartWorker: newWorkerStarter(),
 		KeyCommand:  func(command string) ([]byte, error) { return runKeyCommand(context.Background(), command) },
@@ -46,19 +46,21 @@ func systemHostname() string {
 	return name
 }
 
+// cryptoSource is a rand.Source backed by crypto/rand.
 type cryptoSource struct{}
 
-// Uint64 draws from the operating system; crypto/rand.Read never fails.
+// Uint64 implements rand.Source. crypto/rand.Read never fails.
 func (cryptoSource) Uint64() uint64 {
 	var b [8]byte
 	crand.Read(b[:])
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// GenerateRSAKey draws a key from the operating system. It is no part of a Host, for package rsa takes chance
-// from nobody else; a test gets the same keys each time by testing/cryptotest.
+// GenerateRSAKey generates a key from the operating system's randomness. It is not part of Host, because package
+// rsa ignores other random sources. Tests get reproducible keys with testing/cryptotest.
 func GenerateRSAKey(bits int) (*rsa.PrivateKey, error) { return rsa.GenerateKey(crand.Reader, bits) }
 
+// systemNet is the real network.
 type systemNet struct{}
 
 var _ Net = systemNet{}
@@ -84,6 +86,7 @@ func (systemNet) Dial(ctx context.Context, network string, local netip.Addr, add
 	return d.DialContext(ctx, network, address)
 }
 
+// systemFS is the real file system.
 type systemFS struct{ vfs.FS }
 
 var _ FS = systemFS{}
@@ -96,10 +99,10 @@ func (systemFS) InodesFree(path string) (free, total uint64, err error) {
 	return uint64(st.Ffree), uint64(st.Files), nil
 }
 
-// OpenRegular looks at what it has opened: the name may mean something else by then.
+// OpenRegular implements FS. It checks the type of the open file, because the name can be replaced at any time.
 func (systemFS) OpenRegular(name string) (io.ReadCloser, error) {
 	f, err := os.OpenFile(name, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
-	if errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO) { // a link, a socket
+	if errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENXIO) { // symbolic link or socket
 		return nil, ErrNotRegular
 	}
 	if err != nil {
@@ -132,7 +135,7 @@ func (systemFS) Watch(dir string) (<-chan struct{}, io.Closer, error) {
 				if !ok {
 					return
 				}
-			case _, ok := <-w.Errors: // an overflow: something has changed
+			case _, ok := <-w.Errors: // an event queue overflow implies a change
 				if !ok {
 					return
 				}

@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// SetKeepAlive breaks a connection on which nothing is sent if the other side's system does not
-// answer for so long. Its programs may take their time.
+// SetKeepAlive enables TCP keepalives, so that an idle connection fails if the peer's kernel does not respond for
+// timeout. A slow application on the peer does not trigger the timeout.
 func SetKeepAlive(c net.Conn, timeout time.Duration) {
 	if c, ok := c.(interface {
 		SetKeepAliveConfig(net.KeepAliveConfig) error
 	}); ok {
-		interval := max(timeout/6, time.Second) // the system counts in seconds
+		interval := max(timeout/6, time.Second) // the kernel's resolution is one second
 		c.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: interval, Interval: interval, Count: 5})
 	}
 }
 
-// Unacked is how many bytes that were written to a connection have not reached the other side
-// yet, as far as is known. On a line that is gone they never do.
+// Unacked returns the number of bytes written to c that the peer has not acknowledged, or 0 if that is unknown. If
+// the peer's link is down, the bytes stay unacknowledged.
 func Unacked(c net.Conn) int {
 	switch c := c.(type) {
 	case interface{ Unacked() int }:
@@ -31,8 +31,8 @@ func Unacked(c net.Conn) int {
 	return 0
 }
 
-// Abort closes a connection for good: what has not reached the other side yet never does.
-// After a mere Close the system would go on sending it, for minutes.
+// Abort resets a connection and discards data that has not reached the peer. After a plain Close, the kernel would
+// keep sending that data for minutes.
 func Abort(c net.Conn) error {
 	if c, ok := c.(interface{ SetLinger(seconds int) error }); ok {
 		c.SetLinger(0)

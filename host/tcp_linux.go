@@ -6,8 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sendQueueLen is how many bytes a socket keeps because the other side has not said that it has
-// them.
+// sendQueueLen returns the number of unacknowledged bytes in a socket's send queue.
 func sendQueueLen(c syscall.RawConn) (n int) {
 	c.Control(func(fd uintptr) {
 		n, _ = unix.IoctlGetInt(int(fd), unix.TIOCOUTQ)

@@ -4,5 +4,5 @@ package host
 
 import "syscall"
 
-// sendQueueLen is known on Linux only.
+// sendQueueLen returns 0 on systems other than Linux.
 func sendQueueLen(syscall.RawConn) int { return 0 }

@@ -39,8 +39,8 @@ func TestUnackedBytesAreThoseThatTheOtherSideHasNotTaken(t *testing.T) {
 	}
 }
 
-// fillSocketBuffers writes until there is no room any more on either side, where nobody reads, and says
-// how much. One write that is late may have met a machine that did nothing for a while.
+// fillSocketBuffers writes to a peer that does not read until the buffers on both sides are full, and returns the
+// number of bytes sent. It waits for three consecutive timeouts, because a stalled machine can cause a single one.
 func fillSocketBuffers(c net.Conn) (sent int) {
 	for timeouts := 0; timeouts < 3; {
 		c.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
@@ -53,7 +53,7 @@ func fillSocketBuffers(c net.Conn) (sent int) {
 	return sent
 }
 
-// A message whose end was still on its way must not be complete after all.
+// A message whose end is still in the send queue must not be completed after Abort.
 func TestWhatHasNotArrivedNeverDoesAfterAnAbort(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -7,21 +7,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pktinfoConn is a UDP socket of all addresses of this machine that answers from the one
-// that was asked. The system would choose by the way back, and whoever has asked another
-// address throws such an answer away.
+// pktinfoConn is a UDP socket on the wildcard address that sends each reply from the address that received the
+// request. Otherwise the kernel would choose the source address by route, and clients discard a reply from an
+// unexpected address.
 type pktinfoConn struct {
 	*net.UDPConn
 }
 
-// pktinfoAddr is where a datagram came from, and the address of ours that it was sent to. An
-// answer to it leaves from there.
+// pktinfoAddr is the source of a datagram together with the local address that received it. A reply is sent from
+// that local address.
 type pktinfoAddr struct {
 	net.UDPAddr
-	local netip.Addr // invalid: not known, the system chooses
+	local netip.Addr // zero if unknown; the kernel then chooses
 }
 
-// withPacketInfo makes a socket an answering one if it hears more than one address.
+// withPacketInfo wraps c in a pktinfoConn if it is a UDP socket bound to the wildcard address.
 func withPacketInfo(c net.PacketConn) net.PacketConn {
 	u, ok := c.(*net.UDPConn)
 	if !ok {
@@ -36,7 +36,7 @@ func withPacketInfo(c net.PacketConn) net.PacketConn {
 	}
 	enabled := false
 	raw.Control(func(fd uintptr) {
-		// A socket for both families needs both; one for IPv4 refuses the second.
+		// A dual-stack socket needs both options. An IPv4 socket rejects the second.
 		err4 := unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_PKTINFO, 1)
 		err6 := unix.SetsockoptInt(int(fd), unix.SOL_IPV6, unix.IPV6_RECVPKTINFO, 1)
 		enabled = err4 == nil || err6 == nil
@@ -47,7 +47,7 @@ func withPacketInfo(c net.PacketConn) net.PacketConn {
 	return pktinfoConn{u}
 }
 
-// maxOOBBytes is more than what the system says beside a datagram, for both families.
+// maxOOBBytes is large enough for the IPv4 and IPv6 control messages of a datagram.
 const maxOOBBytes = 128
 
 func (c pktinfoConn) ReadFrom(b []byte) (int, net.Addr, error) {
@@ -60,7 +60,8 @@ func (c pktinfoConn) ReadFrom(b []byte) (int, net.Addr, error) {
 	return n, &pktinfoAddr{*net.UDPAddrFromAddrPort(from), parseDestAddr(oob[:oobLen], from.Addr().Is4())}, nil
 }
 
-// parseDestAddr reads the address that a datagram was sent to, if one can answer from it.
+// parseDestAddr returns a datagram's destination address from its control messages. It returns the zero Addr if the
+// address is missing or is multicast, which cannot be the source of a reply.
 func parseDestAddr(oob []byte, is4 bool) netip.Addr {
 	msgs, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {
@@ -70,7 +71,7 @@ func parseDestAddr(oob []byte, is4 bool) netip.Addr {
 		var addr netip.Addr
 		switch {
 		case is4 && m.Header.Level == unix.SOL_IP && m.Header.Type == unix.IP_PKTINFO && len(m.Data) >= unix.SizeofInet4Pktinfo:
-			addr = netip.AddrFrom4([4]byte(m.Data[8:12])) // struct in_pktinfo: index, local address, address in the header
+			addr = netip.AddrFrom4([4]byte(m.Data[8:12])) // struct in_pktinfo: ipi_ifindex, ipi_spec_dst, ipi_addr
 		case !is4 && m.Header.Level == unix.SOL_IPV6 && m.Header.Type == unix.IPV6_PKTINFO && len(m.Data) >= unix.SizeofInet6Pktinfo:
 			addr = netip.AddrFrom16([16]byte(m.Data[:16]))
 		default:
@@ -97,7 +98,7 @@ func (c pktinfoConn) WriteTo(b []byte, to net.Addr) (int, error) {
 		}
 		if n, _, err := c.WriteMsgUDP(b, oob, &peer.UDPAddr); err == nil {
 			return n, nil
-		} // a broadcast was answered, or the address is gone: the system chooses
+		} // the address is a broadcast address or was removed, so let the kernel choose
 	}
 	return c.UDPConn.WriteTo(b, &peer.UDPAddr)
 }

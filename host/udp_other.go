@@ -4,5 +4,6 @@ package host
 
 import "net"
 
-// withPacketInfo is done on Linux only; elsewhere name one address to listen on.
+// withPacketInfo returns c unchanged on systems other than Linux. There, listen on a specific address to control
+// the source address of replies.
 func withPacketInfo(c net.PacketConn) net.PacketConn { return c }

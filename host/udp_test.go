@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A client that has connected its socket hears only the address that it asked.
+// A connected UDP socket accepts replies only from the address that it sent to.
 func TestUDPReplyUsesRequestDestinationAsSource(t *testing.T) {
 	for _, c := range []struct{ network, listen, dest string }{
 		{"udp", ":0", "127.0.0.1"}, {"udp", ":0", "127.0.0.2"}, {"udp", ":0", "::1"},
@@ -15,7 +15,7 @@ func TestUDPReplyUsesRequestDestinationAsSource(t *testing.T) {
 	} {
 		s, err := System().Net.ListenPacket(c.network, c.listen)
 		if err != nil {
-			t.Logf("%s %s: %v", c.network, c.listen, err) // a machine without IPv6
+			t.Logf("%s %s: %v", c.network, c.listen, err) // the machine has no IPv6
 			continue
 		}
 		defer s.Close()

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// WatchDir calls look for a directory at once, when the system reports a change there, and every so often even
-// if it does not, until ctx ends. unwatched is told, once, why there will be no reports; it may be nil.
+// WatchDir calls scan immediately, whenever the system reports a change in dir, and after each interval without
+// one, until ctx is done. If dir cannot be watched, it calls onWatchError once and only polls. onWatchError may be
+// nil.
 func WatchDir(ctx context.Context, fs FS, dir string, interval time.Duration, scan func(), onWatchError func(error)) {
 	changed, stop, err := fs.Watch(dir)
 	if err == nil {

@@ -15,12 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WorkerFlag is the one argument of this program when it is to look into files and do nothing else.
-// It begins like a flag: a test binary that somebody starts so by mistake does not know it and
-// ends, where it would run its tests after any other word, and start itself again in them.
+// WorkerFlag, as the only argument, starts this program as an attachment inspection worker. The leading hyphen
+// makes a test binary that is started this way by mistake exit with an unknown flag error. Otherwise the binary
+// would run its tests and start itself recursively.
 const WorkerFlag = "-look-into-files"
 
-// newWorkerStarter gives what starts this program again with WorkerFlag.
+// newWorkerStarter returns the implementation of Host.StartWorker for the real machine.
 func newWorkerStarter() func() (io.ReadWriteCloser, error) {
 	var once sync.Once
 	return func() (io.ReadWriteCloser, error) {
@@ -29,8 +29,8 @@ func newWorkerStarter() func() (io.ReadWriteCloser, error) {
 	}
 }
 
-// startWorker starts one. It gets two pipes, and nothing else of ours: no environment, directory,
-// terminal or descriptor.
+// startWorker starts a worker process that is connected only by pipes. It inherits no environment, working
+// directory, terminal or other file descriptors.
 func startWorker() (io.ReadWriteCloser, error) {
 	program, err := executablePath()
 	if err != nil {
@@ -62,13 +62,14 @@ func startWorker() (io.ReadWriteCloser, error) {
 	return w, nil
 }
 
-// worker is a child process. It is waited for from its start on, so it never stays as a zombie.
+// worker is a child process that inspects attachments. A goroutine waits for it from the start, so it never remains
+// a zombie.
 type worker struct {
 	stdin, stdout *os.File
 	cmd           exec.Cmd
 	stderr        headTailBuffer
 	exited        chan struct{}
-	err           error // how it ended, after that
+	err           error // result of cmd.Wait; valid once exited is closed
 }
 
 // Read implements io.Reader.
@@ -77,10 +78,10 @@ func (w *worker) Read(b []byte) (int, error) { return w.stdout.Read(b) }
 // Write implements io.Writer.
 func (w *worker) Write(b []byte) (int, error) { return w.stdin.Write(b) }
 
-// Close ends the process, whatever it does, and waits until it is gone. The error tells how it
-// ended, and what it said last.
+// Close kills the process and waits for it to exit. The error contains the exit status and an excerpt of standard
+// error.
 func (w *worker) Close() error {
-	w.cmd.Process.Kill() // an error: it has ended
+	w.cmd.Process.Kill() // fails if the process has already exited
 	<-w.exited
 	w.stdin.Close()
 	w.stdout.Close()
@@ -90,13 +91,15 @@ func (w *worker) Close() error {
 	return w.err
 }
 
-// maxStderrBytes is how much is kept of the beginning and of the end of what a cell says: the former
-// is why a Go program crashes, and all its goroutines follow.
+// maxStderrBytes is how much is kept from each end of a worker's standard error. The beginning matters because a
+// crashing Go program prints the cause first, followed by all goroutine stacks.
 const maxStderrBytes = 2 << 10
 
+// headTailBuffer keeps the first and last maxStderrBytes written to it.
 type headTailBuffer struct{ head, tail []byte }
 
-// Write implements io.Writer. Only exec's goroutine calls it, and it has ended when Wait returns.
+// Write implements io.Writer. It needs no lock: its only caller is a goroutine of package exec that finishes before
+// Wait returns.
 func (h *headTailBuffer) Write(b []byte) (int, error) {
 	n := min(len(b), maxStderrBytes-len(h.head))
 	h.head = append(h.head, b[:n]...)
@@ -111,7 +114,7 @@ func (h *headTailBuffer) String() string {
 	return strings.ToValidUTF8(string(bytes.TrimSpace(append(h.head[:len(h.head):len(h.head)], h.tail...))), "?")
 }
 
-// CPUTime is the processor time that this process has used.
+// CPUTime returns the user and system CPU time that this process has used.
 func CPUTime() time.Duration {
 	var u unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &u) != nil {

@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// executablePath is this program as it runs, also where an upgrade has put another one in its place.
+// executablePath returns a path to the running executable, even if an upgrade has replaced its file.
 func executablePath() (string, error) { return "/proc/self/exe", nil }
 
-// setInheritedCloseOnExec sees to it that no child gets what this process was started with beside stdin,
-// stdout and stderr. What Go opens is never passed on.
+// setInheritedCloseOnExec keeps child processes from inheriting the descriptors that this process was started with,
+// other than stdin, stdout and stderr. Descriptors that Go opens are already close-on-exec.
 func setInheritedCloseOnExec() {
 	entries, _ := os.ReadDir("/proc/self/fd")
 	for _, f := range entries {
@@ -22,12 +22,13 @@ func setInheritedCloseOnExec() {
 	}
 }
 
-// withoutPrivileges runs start on a thread that hands no capabilities on. A service has one for
-// port 25, and a child could not always give it up: systemd may forbid the call for that.
+// withoutPrivileges runs start on a thread without ambient capabilities, so that the child inherits none. The
+// service has a capability for binding port 25, and the child cannot always drop it, because systemd may forbid the
+// necessary system call.
 func withoutPrivileges(start func() error) error {
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
 		done <- start()
 	}()

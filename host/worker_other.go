@@ -4,10 +4,10 @@ package host
 
 import "os"
 
-// executablePath is the file of this program.
+// executablePath returns the path of this program's executable.
 func executablePath() (string, error) { return os.Executable() }
 
-// What follows is known on Linux only.
+// The following functions are stubs for features that are implemented only on Linux.
 
 func setInheritedCloseOnExec()                   {}
 func withoutPrivileges(start func() error) error { return start() }

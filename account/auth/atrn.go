@@ -16,15 +16,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// ATRNAuthenticator signs in customers' servers that collect their mail by ATRN (RFC 2645). They know
-// CRAM-MD5, which needs a secret that is kept in clear: so they have one that was drawn for this and
-// opens nothing else.
+// ATRNAuthenticator authenticates customer servers that collect their mail with ATRN (RFC 2645). These servers use
+// CRAM-MD5, which requires a secret stored in cleartext. They therefore have a separate generated secret that is
+// valid only for ATRN.
 type ATRNAuthenticator struct{ auth *Authenticator }
 
-// ForATRN is the desk for the listener that offers ATRN, and for no other.
+// ForATRN returns the authenticator for the ATRN listener. No other listener may use it.
 func (a *Authenticator) ForATRN() ATRNAuthenticator { return ATRNAuthenticator{a} }
 
-// Mechanisms are as those of a Desk, with CRAM-MD5 on any line: it does not tell the secret.
+// Mechanisms returns the SASL mechanisms to offer. CRAM-MD5 is offered even on insecure connections, because it
+// does not reveal the secret.
 func (a ATRNAuthenticator) Mechanisms(secure bool) []string {
 	if secure {
 		return []string{"CRAM-MD5", "PLAIN", "LOGIN"}
@@ -32,7 +33,7 @@ func (a ATRNAuthenticator) Mechanisms(secure bool) []string {
 	return []string{"CRAM-MD5"}
 }
 
-// Begin starts an exchange by one of them.
+// Begin starts a SASL exchange with the given mechanism.
 func (a ATRNAuthenticator) Begin(ctx context.Context, mechanism string, from netip.Addr) (Exchange, error) {
 	base := attempt{auth: a.auth, ctx: ctx, from: from}
 	if mechanism == "CRAM-MD5" {
@@ -41,7 +42,7 @@ func (a ATRNAuthenticator) Begin(ctx context.Context, mechanism string, from net
 	return a.auth.begin(ctx, mechanism, from, a.authenticate)
 }
 
-// authenticate takes the drawn secret by PLAIN and LOGIN, too, and else the account's password.
+// authenticate checks a PLAIN or LOGIN password against the ATRN secret, and then against the account's password.
 func (a ATRNAuthenticator) authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error) {
 	id, secret, err := a.auth.lookupATRNSecret(name)
 	if err != nil {
@@ -53,7 +54,7 @@ func (a ATRNAuthenticator) authenticate(ctx context.Context, name, password stri
 	return a.auth.Authenticate(ctx, name, password, from)
 }
 
-// lookupATRNSecret is the secret by which an account's server collects mail; empty: there is none.
+// lookupATRNSecret resolves a username and returns the account's ATRN secret, or "" if there is none.
 func (a *Authenticator) lookupATRNSecret(name string) (identity, string, error) {
 	id, err := a.lookup(name)
 	if err != nil || id.account == nil || id.Server != "" {
@@ -72,7 +73,8 @@ func atrnGrant(id *identity) credentials.Grant {
 	return credentials.Grant{Client: id.Client, AccountCreated: id.account.Created, SetAt: id.setAt, ATRN: true}
 }
 
-// cramMD5Exchange is CRAM-MD5 (RFC 2195). Nobody guesses 130 bits, so guesses are not counted.
+// cramMD5Exchange implements CRAM-MD5 (RFC 2195). Failures are not rate limited, because a 130-bit secret cannot be
+// guessed.
 type cramMD5Exchange struct {
 	attempt
 	challenge []byte

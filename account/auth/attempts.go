@@ -11,8 +11,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxAttempts is how many attempts of one network are in progress at a time. It leaves half of the
-// RADIUS requests to other networks.
+// maxAttempts limits the concurrent login attempts from one network. It leaves half of the RADIUS request slots to
+// other networks.
 const maxAttempts = maxRadiusRequests / 2
 
 var errBusy = errors.New("too many concurrent logins; try again in a minute")
@@ -22,7 +22,7 @@ func withQueueTimeout(ctx context.Context) (context.Context, context.CancelFunc)
 	return context.WithTimeoutCause(ctx, queueTimeout, errBusy)
 }
 
-// queueError is the temporary error for a context of withQueueTimeout that has ended.
+// queueError returns the temporary error to report when a context from withQueueTimeout is done.
 func queueError(ctx context.Context) error {
 	if errors.Is(context.Cause(ctx), errBusy) {
 		return mail.Fail(mail.Limit, errBusy.Error())
@@ -30,12 +30,11 @@ func queueError(ctx context.Context) error {
 	return unavailable(ctx.Err())
 }
 
-// withRateLimit runs check under the wrong-password limit. check must record a failure with guesses.wrong
-// before it returns.
+// withRateLimit runs check under the wrong-password limit. check must record any failure with
+// guessLimiter.recordFailure before it returns.
 //
-// Each attempt in progress reserves capacity for one failure. An attempt that finds all capacity reserved
-// waits for their results, so concurrent guesses stop at the limit and concurrent correct logins all
-// succeed.
+// Each attempt in progress reserves capacity for one failure. If all capacity is reserved, an attempt waits for the
+// others to finish. Concurrent guesses therefore stop at the limit, and concurrent correct logins all succeed.
 func (a *Authenticator) withRateLimit(ctx context.Context, cfg *settings, id *identity, from netip.Addr, check func() error) error {
 	waitCtx, cancel := withQueueTimeout(ctx)
 	defer cancel()
@@ -98,9 +97,10 @@ func (g *guessLimiter) release(keys []string) {
 	g.released = make(chan struct{})
 }
 
-// isExempt reports whether a login is accepted without the wrong-password limit, because its password is remembered
-// and the account has logged in from that network. A guesser there who is over the limit could test any number of
-// passwords against the remembered one. So other passwords fill a much larger bucket, which ends the exemption.
+// isExempt reports whether a login bypasses the wrong-password limit because its password is cached as correct and
+// the account has logged in from that network before. A rate-limited attacker on that network could otherwise test
+// any number of passwords against the cache. Uncached passwords therefore fill a separate, much larger bucket, and
+// the exemption ends when it is full.
 func (g *guessLimiter) isExempt(cfg *settings, id *identity, from netip.Addr, cached bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -125,8 +125,8 @@ func (g *guessLimiter) isExempt(cfg *settings, id *identity, from netip.Addr, ca
 	return cached && !b.full
 }
 
-// acquireClientHashSlot waits until the password of who may be hashed. A network never gets all slots, so that it
-// cannot delay the others. Nor does an account with an imported hash, which may take seconds.
+// acquireClientHashSlot waits for a slot in which to hash the password of id. One network never gets all slots, so
+// that it cannot delay the others. Nor does an account with an imported hash, which may take seconds to verify.
 func (a *Authenticator) acquireClientHashSlot(ctx context.Context, id *identity, from netip.Addr) (free func(), err error) {
 	waitCtx, cancel := withQueueTimeout(ctx)
 	defer cancel()
@@ -157,8 +157,8 @@ func (a *Authenticator) acquireClientHashSlot(ctx context.Context, id *identity,
 	return free, nil
 }
 
-// CheckCode runs the check of a second-factor code under the wrong-password limit. An error of kind
-// mail.Denied counts as a wrong password. login is an account's, or "person/NAME".
+// CheckCode runs check, which verifies a second-factor code, under the wrong-password limit. An error of kind
+// mail.Denied counts as a wrong password. login is an account's login, or "person/NAME" for a portal user.
 func (a *Authenticator) CheckCode(ctx context.Context, login mail.Login, from netip.Addr, check func() error) error {
 	cfg, id := a.settings.Load(), &identity{Client: relay.Client{Login: login}, account: &directory.Account{Login: login}}
 	return a.withRateLimit(ctx, cfg, id, from, func() error {

@@ -1,8 +1,10 @@
-// Package auth finds out who it is that gives a name and a password. It knows no mail: SMTP asks
-// it now, and whoever else lets customers in.
+// Package auth authenticates usernames and passwords for SMTP and every other service that customers log in to. It
+// does not handle mail. [Authenticator] is the main type, [Exchange] is one SASL exchange, and [ATRNAuthenticator]
+// serves the ATRN listener.
 //
-// A password is looked for in what was right or wrong before (password_cache.go), then compared with what is
-// kept (package credentials), or asked for elsewhere (radius.go). Who guesses is made to wait (guess_limiter.go).
+// A password is first looked up in a cache of earlier results (password_cache.go). It is then compared with the
+// stored hash (package credentials) or sent to a RADIUS server (radius.go). Password guessing is rate limited
+// (guess_limiter.go).
 package auth
 
 import (
@@ -28,36 +30,37 @@ import (
 	"bsmtpd/mail"
 )
 
-// Deps are what a Desk works with.
+// Deps holds the dependencies of an Authenticator.
 type Deps struct {
 	Host     host.Host
-	Hostname string // of this server, for challenges
+	Hostname string // this server's name, for challenges and RADIUS requests
 
 	Secrets   credentials.Reader
 	Directory directory.Reader
 	Proposer  command.Proposer
 
-	// CatchUp returns when this node knows what the others knew a second ago; nil: there are no others.
+	// CatchUp waits until this node's state is at most one second behind the cluster. It is nil if there are no
+	// other nodes.
 	CatchUp func(context.Context) error
 
-	// OnWrongPassword hears of each wrong password of a customer's server that has one, and where it came from; nil: nobody does. It
-	// never waits.
+	// OnWrongPassword, if not nil, is called with the client address for each wrong password for a sending account
+	// that has a secret. It must not block.
 	OnWrongPassword func(relay.Client, netip.Addr)
 
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }
 
-// Bounds that nobody needs to set.
+// Limits that are not configurable.
 const (
-	failureDelay  = time.Second // a wrong password is answered after this, so that no time tells why
-	maxWaiting    = 1000        // clients that wait for a check
+	failureDelay  = time.Second // minimum duration of a failed login, so that timing does not reveal the cause
+	maxWaiting    = 1000        // clients waiting for a hash slot
 	queueTimeout  = 20 * time.Second
 	rehashTimeout = 3 * time.Second
-	secretLen     = 26 // of 32 characters each: 130 bits
+	secretLen     = 26 // characters from an alphabet of 32, or 130 bits
 )
 
-// Authenticator is a node's. Make it with New.
+// Authenticator verifies passwords and rate limits password guessing. Each node has one, created by New.
 type Authenticator struct {
 	deps      Deps
 	settings  atomic.Pointer[settings]
@@ -66,16 +69,17 @@ type Authenticator struct {
 	limiter   guessLimiter
 	radius    radiusClient
 	rechecks  recheckTable
-	hashSlots chan struct{} // holds a token for each check under way
-	waiting   atomic.Int64  // for one
+	hashSlots chan struct{} // holds a token for each hash computation in progress
+	waiting   atomic.Int64  // number of clients waiting for a hash slot
 
 	attempts   *semaphores // attempts in progress, by network
-	hashShares *semaphores // shares of checks; see acquireClientHashSlot
+	hashShares *semaphores // hash slots in use, by network or account; see acquireClientHashSlot
 
-	randMu sync.Mutex // guards chance
+	randMu sync.Mutex // guards rand
 	rand   io.Reader
 }
 
+// settings is a Config with its trusted networks parsed.
 type settings struct {
 	Config
 	trusted []netip.Prefix
@@ -87,7 +91,7 @@ type metrics struct {
 	guessing *prometheus.CounterVec
 }
 
-// New makes a desk.
+// New returns an Authenticator and registers its metrics.
 func New(c Config, deps Deps) *Authenticator {
 	a := &Authenticator{deps: deps, hashSlots: make(chan struct{}, c.MaxChecks), rand: host.RandReader(deps.Host.Rand("signin")), metrics: metrics{
 		attempts: deps.Metrics.CounterVecWithValues("signin_total", "Login attempts, by result: right, wrong, closed (correct password, but the account is disabled or the secret was "+
@@ -103,9 +107,9 @@ func New(c Config, deps Deps) *Authenticator {
 	return a
 }
 
-// SetConfig takes new settings, but for the number of checks.
+// SetConfig applies a new configuration, except for MaxChecks.
 func (a *Authenticator) SetConfig(c Config) {
-	trusted, _ := mail.ParseNetworks(c.Trusted) // Check has seen them
+	trusted, _ := mail.ParseNetworks(c.Trusted) // validated by Config.Check
 	a.settings.Store(&settings{c, trusted})
 }
 
@@ -117,7 +121,7 @@ func (a *Authenticator) randomBytes(n int) []byte {
 	return b
 }
 
-// GenerateSecret makes up a password that nobody can guess and anybody can type.
+// GenerateSecret returns a random 130-bit password that is easy to type.
 func (a *Authenticator) GenerateSecret() string {
 	const alphabet = "abcdefghijkmnpqrstuvwxyz23456789"
 	b := a.randomBytes(secretLen)
@@ -127,8 +131,8 @@ func (a *Authenticator) GenerateSecret() string {
 	return string(b)
 }
 
-// HashPassword makes the form in which a password is kept. scram: SCRAM-SHA-256 is to work with it, too.
-// drawn: it comes from Secret.
+// HashPassword hashes a password for storage. If scram is set, the hash also supports SCRAM-SHA-256. generated
+// indicates that the password comes from GenerateSecret.
 func (a *Authenticator) HashPassword(ctx context.Context, password string, scram, generated bool) (pwhash.Hash, error) {
 	release, err := a.acquireHashSlot(ctx)
 	if err != nil {
@@ -147,7 +151,7 @@ func (a *Authenticator) HashPassword(ctx context.Context, password string, scram
 	return h, nil
 }
 
-// acquireHashSlot waits until a password may be computed.
+// acquireHashSlot waits for one of the slots that limit concurrent password hashing.
 func (a *Authenticator) acquireHashSlot(ctx context.Context) (release func(), err error) {
 	if a.waiting.Add(1) > maxWaiting {
 		a.waiting.Add(-1)
@@ -170,23 +174,23 @@ func unavailable(err error) error {
 	return &mail.Error{Op: "authenticate", Kind: mail.Unavailable, Err: err}
 }
 
-// reportGuessing is called when somebody begins to be made to wait.
+// reportGuessing logs and counts that an address or account has reached the wrong-password limit.
 func (a *Authenticator) reportGuessing(scope, subject string) {
 	a.metrics.guessing.WithLabelValues(scope).Inc()
 	a.deps.Log.Warn("password guessing detected; rate limiting logins", scope, subject)
 }
 
-// IsKnownAddress reports whether a customer has logged in at this node from an address lately.
+// IsKnownAddress reports whether the account has recently logged in to this node from the network of an address.
 func (a *Authenticator) IsKnownAddress(login mail.Login, from netip.Addr) bool {
 	a.limiter.mu.Lock()
 	defer a.limiter.mu.Unlock()
 	return a.limiter.isKnownSource(loginSource{login: login, network: clientNetwork(from)})
 }
 
-// Authenticate checks a name and a password from a client address. Its errors are *mail.Error:
-// Denied for a wrong name or password, Limit and Unavailable if the client must retry, and Conflict for a
-// secret that was revoked with its issuer. After an error the grant holds only the client, which is safe to
-// log; see client.known.
+// Authenticate checks a name and a password from a client address. Its errors are *mail.Error: Denied for a wrong
+// name or password, Limit and Unavailable if the client must retry, and Conflict for a secret that was revoked
+// because its issuer no longer manages the account. After an error the grant holds only the client, which is safe
+// to log; see identity.loggableClient.
 func (a *Authenticator) Authenticate(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error) {
 	start := time.Now()
 	id, err := a.checkLogin(ctx, name, password, from)
@@ -195,7 +199,7 @@ func (a *Authenticator) Authenticate(ctx context.Context, name, password string,
 			return credentials.Grant{Client: id.loggableClient()}, unavailable(err)
 		}
 		id, err = a.retryAfterCatchUp(ctx, id, name, password, from, err)
-		if a.deps.OnWrongPassword != nil && mail.KindOf(err) == mail.Denied && !isDisabled(err) && id.Server != "" && id.hash != "" { // not those that somebody makes up
+		if a.deps.OnWrongPassword != nil && mail.KindOf(err) == mail.Denied && !isDisabled(err) && id.Server != "" && id.hash != "" { // only for sending accounts that exist
 			a.deps.OnWrongPassword(id.Client, from)
 		}
 	}
@@ -205,7 +209,8 @@ func (a *Authenticator) Authenticate(ctx context.Context, name, password string,
 	return a.newGrant(&id, password), nil
 }
 
-// retryAfterCatchUp asks once more if another node knows of a new password or name.
+// retryAfterCatchUp waits for this node to catch up with the cluster, and repeats a failed check if the name now
+// resolves to a different client or hash.
 func (a *Authenticator) retryAfterCatchUp(ctx context.Context, prev identity, name, password string, from netip.Addr, deniedErr error) (identity, error) {
 	if a.deps.CatchUp == nil {
 		return prev, deniedErr
@@ -235,7 +240,7 @@ func (a *Authenticator) countResult(err error) error {
 	return err
 }
 
-// checkLogin looks whether a password is right, without a pause.
+// checkLogin resolves a username and checks its password, without the failure delay.
 func (a *Authenticator) checkLogin(ctx context.Context, name, password string, from netip.Addr) (identity, error) {
 	id, err := a.lookup(name)
 	if err != nil {
@@ -244,7 +249,7 @@ func (a *Authenticator) checkLogin(ctx context.Context, name, password string, f
 	return id, a.checkPassword(ctx, &id, password, from)
 }
 
-// checkPassword says whether it is the password of somebody who was found.
+// checkPassword checks the password of a resolved identity, using the cache and the wrong-password limit.
 func (a *Authenticator) checkPassword(ctx context.Context, id *identity, password string, from netip.Addr) error {
 	cfg := a.settings.Load()
 	key := a.cache.keyFor(id, password)
@@ -289,8 +294,8 @@ func (a *Authenticator) verify(ctx context.Context, cfg *settings, id *identity,
 	return id.checkEnabled()
 }
 
-// comparePassword asks whoever knows the password, when it is his turn. Meanwhile another session of the
-// same client may have had the answer.
+// comparePassword verifies a password with RADIUS or against the stored hash. After waiting for a hash slot it
+// checks the cache again, because another session of the same client may have stored the result.
 func (a *Authenticator) comparePassword(ctx context.Context, cfg *settings, id *identity, password string, key cacheKey, from netip.Addr) (bool, error) {
 	switch {
 	case password == "" || len(password) > pwhash.MaxPasswordBytes:
@@ -321,8 +326,7 @@ func (a *Authenticator) comparePassword(ctx context.Context, cfg *settings, id *
 	return ok, nil
 }
 
-// rehash keeps a password that came from another system as our own are. If it fails, the next login
-// tries again.
+// rehash replaces an imported hash with a hash in the default scheme. If that fails, the next login retries.
 func (a *Authenticator) rehash(ctx context.Context, id *identity, password string) {
 	ctx, cancel := context.WithTimeout(ctx, rehashTimeout)
 	defer cancel()

@@ -30,7 +30,7 @@ func TestUsernameForms(t *testing.T) {
 			f.wantLogin(name, "goed geheim", customerAddr, "jansen/exchange")
 		}
 		for _, name := range []string{"", "/", "@", "jansen/", "piet", "piet@provider.example", "jansen/office", "jansen/a/b", "jan sen", strings.Repeat("j", 5000)} {
-			if name != "jansen/" { // an empty server is the account
+			if name != "jansen/" { // an empty sending account name means the account itself
 				f.wantLogin(name, "goed zo", customerAddr, "denied")
 			}
 		}
@@ -40,8 +40,8 @@ func TestUsernameForms(t *testing.T) {
 	})
 }
 
-// Why no mail of a customer's server leaves is to be known here, too. Strangers who make up names or guess at
-// accounts must not cause alarm.
+// A wrong password for a sending account is reported, because it explains why the customer's server cannot send.
+// Unknown names and guesses at the main password must not raise an alarm.
 func TestSendingAccountWrongPasswordIsReported(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.setPassword("jansen", "goed zo")
@@ -56,7 +56,8 @@ func TestSendingAccountWrongPasswordIsReported(t *testing.T) {
 	})
 }
 
-// One password, as browsers, Macs and older mail programs send it, and as older systems kept it.
+// A password matches in the encodings that browsers, Macs and older mail clients send, and that older systems
+// hashed.
 func TestPasswordMatchesInAllEncodings(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		encodings := []string{"M\u00fcsst \u20ac5 goed", "Mu\u0308sst \u20ac5 goed", "M\xfcsst \x805 goed"}
@@ -71,9 +72,9 @@ func TestPasswordMatchesInAllEncodings(t *testing.T) {
 			}
 		}
 		f.wantLogin("jansen", "Musst \u20ac5 goed", customerAddr, "denied")
-		f.putSecret("jansen", "{SHA}Zp1lti/c0rEmCTdApsFx8y8FeOU=", "") // brought from a system that had the letters of Windows
+		f.putSecret("jansen", "{SHA}Zp1lti/c0rEmCTdApsFx8y8FeOU=", "") // imported hash of the Windows-1252 form
 		f.wantLogin("jansen", encodings[0], customerAddr, "jansen")
-		f.wantLogin("jansen", encodings[2], customerAddr, "jansen") // and now it is kept as ours are
+		f.wantLogin("jansen", encodings[2], customerAddr, "jansen") // after the rehash
 	})
 }
 
@@ -90,7 +91,7 @@ func TestPasswordChangeOrRemovalIsImmediate(t *testing.T) {
 	})
 }
 
-// Somebody who gets the login of a customer that has left does not get his password with it.
+// A new account that reuses a removed account's login does not inherit its password.
 func TestANewAccountHasNothingOfAnOldOneOfItsName(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.setPassword("jansen", "goed zo")
@@ -106,7 +107,7 @@ func TestANewAccountHasNothingOfAnOldOneOfItsName(t *testing.T) {
 	})
 }
 
-// Only who knows the password hears that an account is closed.
+// Only a client with the correct password learns that the account is disabled.
 func TestDisabledAccountCannotLogIn(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.setPassword("jansen", "goed zo")
@@ -198,7 +199,7 @@ func TestGuessingIsLimitedWithoutLockingOutCustomer(t *testing.T) {
 		if n := guess(otherAddr, 100); n < 75 || f.metricValue("signin_guessing_total") != 1 || !strings.Contains(f.log.String(), "198.51.100.7/32") {
 			t.Errorf("of 100 guesses from one address %d were refused unseen; alarms %v; log %s", n, f.metricValue("signin_guessing_total"), f.log.String())
 		}
-		// The right password is not looked at from there either, but later it is.
+		// A neighboring address is not affected by the limit.
 		f.wantLogin("jansen", "goed zo", netip.MustParseAddr("198.51.100.8"), "jansen")
 		for i := range 100 {
 			guess(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 5)
@@ -206,14 +207,14 @@ func TestGuessingIsLimitedWithoutLockingOutCustomer(t *testing.T) {
 		if got := f.metricValue("signin_guessing_total"); got != 2 {
 			t.Errorf("%v alarms after guesses from everywhere, want a second one", got)
 		}
-		time.Sleep(11 * time.Minute) // nothing is remembered as right any more
+		time.Sleep(11 * time.Minute) // the cached acceptance has expired
 		f.wantLogin("jansen", "goed zo", customerAddr, "jansen")
 		time.Sleep(time.Hour)
 		f.wantLogin("jansen", "goed zo", otherAddr, "jansen")
 	})
 }
 
-// A telephone with last year's password tries for ever, and the customer beside it must get in.
+// A phone that keeps retrying an old password must not lock out the customer on the same address.
 func TestTheSameWrongPasswordCountsOnce(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.setPassword("jansen", "goed zo")

@@ -10,12 +10,13 @@ import (
 	"bsmtpd/internal/textfile"
 )
 
-// normalizePassword gives a password in the form in which it is kept: UTF-8, and ü as one letter (RFC 8265 section 4.2).
+// normalizePassword converts a password to the form that is hashed: UTF-8 in Normalization Form C (RFC 8265 section
+// 4.2).
 func normalizePassword(password string) string { return norm.NFC.String(textfile.ToUTF8(password)) }
 
-// passwordEncodings are the bytes in which programs send one password, as it came first. Browsers write UTF-8; older mail
-// programs and the systems from which hashes and RADIUS servers were taken over wrote letters of Windows, and some
-// write ü as u with two dots. A password of ASCII has one.
+// passwordEncodings returns the distinct encodings of a password to try: as received, as NFC UTF-8, and as
+// Windows-1252. Browsers send UTF-8, and some clients decompose accented characters. Older mail clients use
+// Windows-1252, as may imported hashes and legacy RADIUS servers. An ASCII password has only one encoding.
 func passwordEncodings(password string) []string {
 	out := []string{password}
 	if !slices.ContainsFunc([]byte(password), func(b byte) bool { return b >= utf8.RuneSelf }) {
@@ -32,7 +33,7 @@ func passwordEncodings(password string) []string {
 	return out
 }
 
-// matchAny asks whether one of a password's spellings is right.
+// matchAny reports whether match accepts any of the candidates. It stops at the first error.
 func matchAny(candidates []string, match func(string) (bool, error)) (ok bool, err error) {
 	for _, p := range candidates {
 		if ok, err = match(p); ok || err != nil {

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/account/auth/pwhash"
 )
 
-// A customer types the same keys in his telephone, in Outlook and on a Mac, and each sends other octets.
+// A phone, Outlook and a Mac send different bytes for the same typed password.
 func TestAPasswordWithAccentsIsRightInEveryProgram(t *testing.T) {
 	const password = "Zürich, 5 € für Café"
 	toWindows1252 := func(s string) string {
@@ -37,7 +37,7 @@ func TestAPasswordWithAccentsIsRightInEveryProgram(t *testing.T) {
 	wantAccepted := func(name string, h pwhash.Hash, input string) {
 		t.Helper()
 		f.putSecret("jansen", h, "")
-		for range 2 { // a hash of another system becomes ours with the first
+		for range 2 { // the first login rehashes an imported hash
 			if _, err := f.auth.checkLogin(t.Context(), "jansen", input, customerAddr); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config is how customers sign in, under the key signin.
+// Config holds the authentication settings, under the configuration key signin.
 type Config struct {
 	Scram      bool          `key:"scram" default:"false" reload:"yes" doc:"Also offer SCRAM-SHA-256. It works only with secrets that were set with --scram. Many mail servers, including Postfix, prefer it when it is offered, so enable it only if all customers have such secrets."`
 	MaxChecks  int           `key:"checks" default:"2" doc:"Maximum number of concurrent password checks, 1 to 64. Each uses 19 MiB of memory and about 50 ms of CPU time; further checks wait. One client address can use all slots but one."`
@@ -19,7 +19,7 @@ type Config struct {
 	Radius     RadiusConfig  `key:"radius" doc:"RADIUS authentication for accounts without a local password. If no servers are set, these accounts cannot log in."`
 }
 
-// RadiusConfig is the settings of the provider's RADIUS servers.
+// RadiusConfig holds the settings for the provider's RADIUS servers.
 type RadiusConfig struct {
 	Servers              []RadiusServer `key:"servers" reload:"yes" doc:"RADIUS servers, tried in order. An unresponsive server moves to the end of the list for one minute."`
 	Timeout              time.Duration  `key:"timeout" default:"2s" reload:"yes" doc:"Timeout for each request. Each server is tried twice. If none responds, the client gets a temporary failure (454), never a wrong-password error."`
@@ -28,22 +28,22 @@ type RadiusConfig struct {
 	RequireAuthenticator bool           `key:"authenticator" default:"true" reload:"yes" doc:"Require a Message-Authenticator in responses. Without it, responses can be forged (CVE-2024-3596). FreeRADIUS sends it as of version 3.2.5."`
 }
 
-// RadiusServer is one server.
+// RadiusServer is the address and shared secret of a RADIUS server.
 type RadiusServer struct {
 	Address    string `key:"address" default:"" doc:"HOST:PORT, usually port 1812."`
 	Secret     string `key:"secret" default:"" secret:"yes" doc:"RADIUS shared secret."`
 	SecretFile string `key:"secret_file" path:"read" default:"" doc:"File that contains the shared secret, as an alternative to secret."`
 }
 
-// String leaves the secret out.
+// String implements fmt.Stringer. It omits the secret.
 func (s RadiusServer) String() string { return "server " + s.Address }
 
-// GoString leaves the secret out.
+// GoString implements fmt.GoStringer. It omits the secret.
 func (s RadiusServer) GoString() string { return s.String() }
 
 const maxRadiusServers = 10
 
-// Check reports every impossible value; each text begins with its key.
+// Check reports all invalid settings. Each message begins with the setting's key.
 func (c Config) Check() error {
 	var errs []error
 	rejectIf := func(invalid bool, format string, args ...any) {

@@ -16,13 +16,14 @@ import (
 type FailureRecorder struct {
 	Directory      directory.Reader
 	Relay          relay.Reader
-	IsKnownAddress func(mail.Login, netip.Addr) bool             // reports whether the account has logged in from there
+	IsKnownAddress func(mail.Login, netip.Addr) bool             // reports whether the account has logged in from the address
 	Sessions       func(mail.Login) ([]directory.Session, error) // returns the account's network sessions
 	Record         func(relay.Client, mail.Reply)
 }
 
-// RecordWrongPassword writes down that a customer's server has a wrong password: then none of its mail leaves, and its own log
-// alone would tell. From elsewhere it may be somebody who guesses.
+// RecordWrongPassword records a wrong password for a sending account. The customer's server then cannot send any
+// mail, which would otherwise show only in its own log. A failure from an unknown address is marked as such,
+// because it may be password guessing.
 func (f *FailureRecorder) RecordWrongPassword(c relay.Client, from netip.Addr) {
 	r := mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "username or password is wrong"}
 	if !f.isCustomerAddress(c.Login, from.Unmap().WithZone("")) {
@@ -31,8 +32,9 @@ func (f *FailureRecorder) RecordWrongPassword(c relay.Client, from netip.Addr) {
 	f.Record(c, r)
 }
 
-// RecordRejection writes down who could not log in at a place of the customer's: he calls because "nobody can send", and an
-// old telephone there may be why. What strangers guess elsewhere says nothing about him.
+// RecordRejection records a failed login from one of the customer's own addresses. It helps to explain why a
+// customer cannot send, for example because a phone on their network has an old password. Failures from other
+// addresses are ignored, because they say nothing about the customer.
 func (f *FailureRecorder) RecordRejection(c relay.Client, from netip.Addr, err error) {
 	var e *mail.Error
 	if c.Login == "" || !errors.As(err, &e) {
@@ -40,11 +42,11 @@ func (f *FailureRecorder) RecordRejection(c relay.Client, from netip.Addr, err e
 	}
 	var r mail.Reply
 	switch {
-	case e.Kind == mail.Limit && strings.Contains(e.Error(), RateLimitText): // the desk may be busy, too
+	case e.Kind == mail.Limit && strings.Contains(e.Error(), RateLimitText): // mail.Limit can also mean overload
 		r = mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: RateLimitText}
 	case e.Kind == mail.Conflict:
 		r = mail.Reply{Code: 454, Status: mail.Status{4, 7, 0}, Text: "the secret was revoked"}
-	case e.Kind == mail.Denied && e.Status == mail.Status{} && c.Server == "": // of a server RecordWrongPassword has told
+	case e.Kind == mail.Denied && e.Status == mail.Status{} && c.Server == "": // RecordWrongPassword covers sending accounts
 		r = mail.Reply{Code: 535, Status: mail.Status{5, 7, 8}, Text: "username or password is wrong"}
 	default:
 		return
@@ -55,7 +57,7 @@ func (f *FailureRecorder) RecordRejection(c relay.Client, from netip.Addr, err e
 	}
 }
 
-// isCustomerAddress reports an address that a customer has, or has logged in from.
+// isCustomerAddress reports whether a is assigned to the account, or the account has logged in from it.
 func (f *FailureRecorder) isCustomerAddress(login mail.Login, a netip.Addr) bool {
 	if f.IsKnownAddress(login, a) {
 		return true

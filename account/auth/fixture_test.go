@@ -32,7 +32,7 @@ func (nopLogger) Infof(string, ...any)              {}
 func (nopLogger) Errorf(string, ...any)             {}
 func (nopLogger) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
 
-// fixture is a desk with real rows, which change at once.
+// fixture is an Authenticator on a real state store, to which commands are applied synchronously.
 type fixture struct {
 	t     testing.TB
 	auth  *Authenticator
@@ -41,9 +41,9 @@ type fixture struct {
 	cfg   Config
 	log   bytes.Buffer
 
-	mu            sync.Mutex // guards rows while they are changed
+	mu            sync.Mutex // serializes writes to store
 	catchUp       func(context.Context) error
-	failedClients []string // servers that had a wrong password
+	failedClients []string // clients passed to OnWrongPassword
 }
 
 var (
@@ -103,7 +103,7 @@ func (f *fixture) putAccount(login mail.Login, change ...func(*directory.Account
 	})
 }
 
-// setPassword sets one, in a form that is quickly checked.
+// setPassword sets a client's password, using a hash that is fast to verify.
 func (f *fixture) setPassword(name, password string) {
 	f.t.Helper()
 	h, err := pwhash.NewScram(password, []byte("salt"), true)
@@ -145,13 +145,13 @@ func (f *fixture) ProposeCommand(ctx context.Context, req command.Request) (any,
 	return nil, req.Unsupported()
 }
 
-// RenewSecret implements Keeper.
+// RenewSecret applies a credentials.Renew command to the store.
 func (f *fixture) RenewSecret(_ context.Context, c credentials.Renew) error {
 	f.apply(func(tx kv.Tx) error { return c.Apply(tx) })
 	return nil
 }
 
-// tryLogin signs in; the answer is who it is, or the kind of the error with its first words.
+// tryLogin logs in and returns the client's name, or the kind and text of the error.
 func (f *fixture) tryLogin(name, password string, from netip.Addr) string {
 	f.t.Helper()
 	client, err := f.auth.Check(f.t.Context(), name, password, from)
@@ -185,7 +185,7 @@ func (f *fixture) metricValue(name string) (n float64) {
 
 func counterValue(m *dto.Metric) float64 { return m.GetCounter().GetValue() }
 
-// withFixture runs a test in time that takes none.
+// withFixture runs fn with a fake clock, and then checks that no password was logged.
 func withFixture(t *testing.T, fn func(f *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

@@ -15,13 +15,14 @@ import (
 // watchInterval is the longest time that a connection stays open after its credential was revoked.
 const watchInterval = 5 * time.Second
 
-// Check is Authenticate for callers that keep nothing open.
+// Check is like Authenticate, for callers that keep no session open and so need no Grant.
 func (a *Authenticator) Check(ctx context.Context, name, password string, from netip.Addr) (relay.Client, error) {
 	g, err := a.Authenticate(ctx, name, password, from)
 	return g.Client, err
 }
 
-// newGrant describes a login with the secret that find read. password is empty if the mechanism does not reveal it.
+// newGrant describes a login with the secret that lookup read. password is empty if the mechanism does not reveal
+// it.
 func (a *Authenticator) newGrant(id *identity, password string) credentials.Grant {
 	g := credentials.Grant{Client: id.Client, SetAt: id.setAt}
 	if id.account != nil {
@@ -86,8 +87,9 @@ func (a *Authenticator) secretSetAt(g credentials.Grant) (mail.Time, error) {
 	return s.SetAt, nil
 }
 
-// Watch validates a grant in the background, so that idle connections and long transfers end too. It calls revoked
-// at most once, with the error of Validate. stop ends the watch and waits for it; it may be called repeatedly.
+// Watch validates a grant in the background, so that revocation also ends idle connections and long transfers. It
+// calls onRevoked at most once, with the error from Validate. stop ends the watch and waits for it; it may be
+// called repeatedly.
 func (a *Authenticator) Watch(ctx context.Context, g credentials.Grant, onRevoked func(error)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})

@@ -170,7 +170,7 @@ func TestARadiusPasswordIsRecheckedAtTheIntervalButNotEndedByAnOutage(t *testing
 	if f.wantValid("later", g, false); f.requests.Load() != before {
 		t.Error("a rejected password was sent again")
 	}
-	f.wantLogin("jansen", "old", customerAddr, mail.Denied.String()) // although the login cache has it
+	f.wantLogin("jansen", "old", customerAddr, mail.Denied.String()) // despite the password cache
 }
 
 func TestALoginWithAnotherPasswordTriggersARecheck(t *testing.T) {

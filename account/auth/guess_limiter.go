@@ -9,33 +9,33 @@ import (
 	"bsmtpd/mail"
 )
 
-// guessLimiter makes those wait who try passwords. Each address has a bucket into which its wrong
-// passwords fall, and which runs empty within an hour; so has each account, for those who try it from
-// many addresses. While a bucket is full, nothing is looked at but one further try whenever there is
-// room again.
+// guessLimiter rate limits password guessing with leaky buckets that drain within an hour. Each client network has
+// a bucket for its wrong passwords. So does each account, to stop guessing from many addresses. While a bucket is
+// full, attempts are rejected without a check until it has drained enough for one more.
 //
-// A customer must not be locked out by others, nor by a device of his that has an old password:
-//   - the same wrong password counts once (memory.note);
-//   - a password that is remembered as right is not held up where the customer has logged in before;
-//   - where he has logged in before, his account's bucket does not count, and the address has ten
-//     times the room.
+// Neither an attacker nor a device with an old password may lock the customer out:
+//   - the same wrong password counts only once (see passwordCache.put);
+//   - a password cached as correct bypasses the limit on a network that the account has logged in from;
+//   - on such a network, the account's bucket does not apply and the network's bucket has ten times the capacity.
 type guessLimiter struct {
 	onLimit func(scope, subject string)
 
-	mu        sync.Mutex // guards the rest
+	mu        sync.Mutex // guards the fields below
 	buckets   map[string]*bucket
-	lastLogin map[loginSource]time.Time // from where an account has logged in, and when
+	lastLogin map[loginSource]time.Time // time of the latest successful login
 
 	reserved map[string]int // attempts in progress, by bucket key
-	released chan struct{}  // closed and replaced when one of them ends
+	released chan struct{}  // closed and replaced whenever an attempt ends
 }
 
+// bucket is a leaky bucket of wrong passwords.
 type bucket struct {
-	level     float64 // wrong passwords that have not run out
+	level     float64 // wrong passwords that had not drained by updatedAt
 	updatedAt time.Time
-	full      bool // and somebody was told
+	full      bool // the limit was reached and reported; cleared at half capacity
 }
 
+// loginSource is an account and a network that it has logged in from.
 type loginSource struct {
 	login   mail.Login
 	network netip.Prefix
@@ -45,7 +45,7 @@ type loginSource struct {
 const (
 	guessWindow     = time.Hour
 	knownSourceTTL  = 30 * 24 * time.Hour
-	limitMultiplier = 10 // times as many for an account, and for an address where the customer is at home
+	limitMultiplier = 10 // capacity factor for an account's bucket and for a known network's bucket
 	maxBuckets      = 50_000
 	maxKnownSources = 100_000
 )
@@ -55,18 +55,18 @@ func (g *guessLimiter) init(onLimit func(scope, subject string)) {
 	g.reserved, g.released = map[string]int{}, make(chan struct{})
 }
 
-// clientNetwork is what one customer has: an IPv4 address, or the /64 of his line.
+// clientNetwork returns the address range that one subscriber typically controls: an IPv4 address or an IPv6 /64.
 func clientNetwork(a netip.Addr) netip.Prefix {
 	a = a.Unmap().WithZone("")
 	bits := 32
 	if a.Is6() {
 		bits = 64
 	}
-	p, _ := a.Prefix(bits) // of an invalid address: one that all such share
+	p, _ := a.Prefix(bits) // all invalid addresses share the zero prefix
 	return p
 }
 
-// capacities are the buckets that a try falls into, by key, with their room.
+// capacities returns the keys and capacities of the buckets that an attempt counts against.
 func (g *guessLimiter) capacities(cfg *settings, id *identity, from netip.Addr) map[string]float64 {
 	for _, p := range cfg.trusted {
 		if p.Contains(from.Unmap()) {
@@ -84,7 +84,8 @@ func (g *guessLimiter) capacities(cfg *settings, id *identity, from netip.Addr) 
 	return out
 }
 
-// isKnownSource reports whether an account has logged in from there lately: g.mu is held.
+// isKnownSource reports whether there was a successful login from src within knownSourceTTL. The caller must hold
+// g.mu.
 func (g *guessLimiter) isKnownSource(src loginSource) bool {
 	if last, ok := g.lastLogin[src]; ok && time.Since(last) < knownSourceTTL {
 		return true
@@ -92,7 +93,7 @@ func (g *guessLimiter) isKnownSource(src loginSource) bool {
 	return !src.main && g.isKnownSource(loginSource{src.login, src.network, true}) // the main password counts for the sending accounts too
 }
 
-// drain lets a bucket run empty until now.
+// drain lowers the level for the time since the last update.
 func (b *bucket) drain(capacity float64) {
 	now := time.Now()
 	b.level = max(0, b.level-capacity*float64(now.Sub(b.updatedAt))/float64(guessWindow))
@@ -100,17 +101,17 @@ func (b *bucket) drain(capacity float64) {
 	b.full = b.full && b.level > capacity/2
 }
 
-// RateLimitText begins what somebody is told who has to wait.
+// RateLimitText is the start of the error text for a rate-limited login.
 const RateLimitText = "too many wrong passwords"
 
-// check refuses a try while a bucket is full.
+// check returns a mail.Limit error if one of the attempt's buckets is full.
 func (g *guessLimiter) check(cfg *settings, id *identity, from netip.Addr) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.checkLocked(cfg, id, from)
 }
 
-// checkLocked is may for callers that hold g.mu.
+// checkLocked is like check, but the caller must hold g.mu.
 func (g *guessLimiter) checkLocked(cfg *settings, id *identity, from netip.Addr) error {
 	var wait time.Duration
 	for key, capacity := range g.capacities(cfg, id, from) {
@@ -127,7 +128,8 @@ func (g *guessLimiter) checkLocked(cfg *settings, id *identity, from netip.Addr)
 	return mail.Fail(mail.Limit, fmt.Sprintf(RateLimitText+"; try again in %s", max(wait, time.Second).Round(time.Second)))
 }
 
-// remaining is how many more wrong passwords are looked at, and when there is another try after them.
+// remaining returns how many more wrong passwords are allowed, and the wait for the next attempt after those. n is
+// -1 for a trusted address.
 func (g *guessLimiter) remaining(cfg *settings, id *identity, from netip.Addr) (n int, wait time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -173,7 +175,8 @@ func (g *guessLimiter) recordFailure(cfg *settings, id *identity, from netip.Add
 	}
 }
 
-// evictBuckets forgets what has run empty, or else anybody: g.mu is held.
+// evictBuckets shrinks the bucket table when it reaches maxBuckets. It drops drained buckets and some that are not
+// full, or all buckets as a last resort. The caller must hold g.mu.
 func (g *guessLimiter) evictBuckets() {
 	if len(g.buckets) < maxBuckets {
 		return
@@ -188,7 +191,7 @@ func (g *guessLimiter) evictBuckets() {
 	}
 }
 
-// recordSuccess notes where a customer is at home.
+// recordSuccess records the client's network as a known source for the account.
 func (g *guessLimiter) recordSuccess(id *identity, from netip.Addr) {
 	if id.revoked {
 		return

@@ -12,18 +12,18 @@ import (
 	"bsmtpd/mail"
 )
 
-// identity is whom a name means, and what is known of him.
+// identity is the client that a username resolves to, with its account and stored secret.
 type identity struct {
 	relay.Client
-	username string             // the name, in lower case
-	account  *directory.Account // nil: there is none
-	hash     pwhash.Hash        // empty: no password is kept here
+	username string             // the name as sent, trimmed and in lower case
+	account  *directory.Account // nil if the account does not exist
+	hash     pwhash.Hash        // empty if there is no local password
 	setAt    mail.Time          // when hash was set
 	revoked  bool               // the partner who set hash no longer manages the account
 }
 
-// lookup says whom a name means. People type the login in any case, with the realm of their line or
-// the provider's domain behind it, or any address of theirs.
+// lookup resolves a username. It accepts the login in upper or lower case, optionally followed by an access realm
+// or the provider's domain, and any email address of the account.
 func (a *Authenticator) lookup(name string) (identity, error) {
 	id := identity{username: strings.ToLower(strings.TrimSpace(name))}
 	client, ok, err := a.resolveUsername(id.username)
@@ -84,11 +84,12 @@ func cutLast(s, sep string) (before, after string, found bool) {
 	return s, "", false
 }
 
-// elsewhere: his password is known by RADIUS, if at all, and may change there at any time.
+// lacksLocalHash reports whether no password is stored locally. The password, if any, is then in RADIUS, where it
+// can change at any time.
 func (id *identity) lacksLocalHash() bool { return id.hash == "" }
 
-// loggableClient is the part of the typed name that names something that exists. Only this part of a failed
-// login may be logged or stored, because people type passwords as names.
+// loggableClient returns the part of the username that refers to an existing account or sending account. Only this
+// part of a failed login may be logged or stored, because users sometimes type their password as the username.
 func (id *identity) loggableClient() relay.Client {
 	switch {
 	case id.account == nil:
@@ -102,8 +103,8 @@ func (id *identity) loggableClient() relay.Client {
 // minLoggedNameLen is the length from which the first two characters of an unknown name are logged.
 const minLoggedNameLen = 6
 
-// deniedError says for the log what is wrong. A name that nobody has is shown by its beginning only:
-// people type passwords there.
+// deniedError returns the reason for a failed login, for the log. It shows only the start of an unknown username,
+// which may be a password typed into the wrong field.
 func (id *identity) deniedError() error {
 	if id.account == nil {
 		shown, n := id.username, utf8.RuneCountInString(id.username)
@@ -121,7 +122,7 @@ func (id *identity) deniedError() error {
 	return mail.Fail(mail.Denied, fmt.Sprintf("wrong password for %s", id.Client))
 }
 
-// statusDisabled is the status for accounts that are: "user account disabled" in the registry of RFC 5248.
+// statusDisabled is the enhanced status code "user account disabled" in the registry of RFC 5248.
 var statusDisabled = mail.Status{5, 7, 13}
 
 func isDisabled(err error) bool {
@@ -129,7 +130,8 @@ func isDisabled(err error) bool {
 	return errors.As(err, &e) && e.Status == statusDisabled
 }
 
-// checkEnabled is asked once the password was right: strangers do not hear of closed accounts.
+// checkEnabled returns an error if the account is disabled or the secret is revoked. It is called only after a
+// correct password, so that unauthenticated clients cannot discover disabled accounts.
 func (id *identity) checkEnabled() error {
 	if id.account.Inactive == "" && id.revoked {
 		return errRevoked(id.Client)

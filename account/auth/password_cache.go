@@ -8,19 +8,20 @@ import (
 	"time"
 )
 
-// passwordCache knows which passwords were right and which were wrong. A proof is a keyed digest of the
-// client, the hash that is kept of his password, and what he said; the key dies with the process. So
-// nothing in it can be turned back, and once the password is changed or removed, nothing in it counts.
+// passwordCache caches the results of password checks. An entry's key is an HMAC of the client, the stored hash and
+// the submitted password. The HMAC key exists only in this process, so the entries do not reveal passwords.
+// Changing or removing a password invalidates its entries.
 type passwordCache struct {
 	hmacKey []byte
 
-	mu       sync.Mutex // guards the rest
+	mu       sync.Mutex // guards the fields below
 	current  map[cacheKey]cacheEntry
-	previous map[cacheKey]cacheEntry // those before; they go when young is full
+	previous map[cacheKey]cacheEntry // the older generation; dropped when current is full
 }
 
 type cacheKey [sha256.Size]byte
 
+// checkResult is the outcome of a password check.
 type checkResult uint8
 
 const (
@@ -31,13 +32,13 @@ const (
 
 type cacheEntry struct {
 	result   checkResult
-	external bool // it was somebody else's word
+	external bool // there was no local hash, so any answer came from RADIUS
 	storedAt time.Time
 }
 
 const (
-	maxCacheEntries  = 50_000      // of each age: some 10 MB at most
-	externalCacheTTL = time.Minute // for what others have said
+	maxCacheEntries  = 50_000      // per generation; about 10 MB at most
+	externalCacheTTL = time.Minute // maximum lifetime of a RADIUS result
 )
 
 func (c *passwordCache) init(key []byte) { c.hmacKey, c.current = key, map[cacheKey]cacheEntry{} }
@@ -55,7 +56,8 @@ func (c *passwordCache) keyFor(id *identity, password string) (key cacheKey) {
 	return cacheKey(h.Sum(nil))
 }
 
-// get gives what is known. A right password is believed for so long; a wrong one stays wrong.
+// get returns the cached result for key. An acceptance expires after ttl, and a local rejection never does.
+// External results expire after at most externalCacheTTL.
 func (c *passwordCache) get(key cacheKey, ttl time.Duration) checkResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,7 +79,8 @@ func (c *passwordCache) get(key cacheKey, ttl time.Duration) checkResult {
 	return entry.result
 }
 
-// put keeps an answer; false: it was known before, so it is no new guess.
+// put caches a result. It returns false if the same result was already cached, which means that the attempt is not
+// a new guess.
 func (c *passwordCache) put(key cacheKey, result checkResult, external bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

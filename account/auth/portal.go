@@ -18,11 +18,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// CheckUser says whether it is the password of somebody of the provider, or of a partner. hash is
-// what is kept of it; empty: there is no such person. Errors are as of Check.
+// CheckUser checks the password of a staff or partner user. hash is the user's stored hash, or empty if the user
+// does not exist. It returns the same errors as Check.
 func (a *Authenticator) CheckUser(ctx context.Context, name string, hash pwhash.Hash, password string, from netip.Addr) error {
 	start := time.Now()
-	// No login has a slash, so nobody's customer is meant.
+	// Account logins contain no slash, so this name cannot collide with one.
 	id := identity{Client: relay.Client{Login: mail.Login("person/" + name)}, username: "person/" + name, hash: hash}
 	if hash != "" {
 		id.account = &directory.Account{Login: id.Login}
@@ -36,8 +36,8 @@ func (a *Authenticator) CheckUser(ctx context.Context, name string, hash pwhash.
 	return a.countResult(err)
 }
 
-// RemainingAttempts implements what the API asks for who was wrong: how many more wrong passwords are looked at, and how
-// long it takes until there is another try; -1: nobody counts them.
+// RemainingAttempts returns how many more wrong passwords are allowed, and the wait for the next attempt after
+// those. remaining is -1 if the address is not rate limited. The API calls it after a failed login.
 func (a *Authenticator) RemainingAttempts(name string, from netip.Addr) (remaining int, wait time.Duration) {
 	id, err := a.lookup(name)
 	if err != nil || id.account == nil {
@@ -46,11 +46,11 @@ func (a *Authenticator) RemainingAttempts(name string, from netip.Addr) (remaini
 	return a.limiter.remaining(a.settings.Load(), &id, from)
 }
 
-// IsDisabled reports an error of Check that says that the account is closed. The password was right.
+// IsDisabled reports whether an error from Check means that the password was correct but the account is disabled.
 func (a *Authenticator) IsDisabled(err error) bool { return isDisabled(err) }
 
-// LimitMailRequest counts a letter that somebody wants sent, as a wrong password is counted. mail.Limit: he has
-// asked for too many.
+// LimitMailRequest counts a request for an email, such as a login link, against the client's wrong-password limit.
+// It returns mail.Limit if the client has made too many.
 func (a *Authenticator) LimitMailRequest(from netip.Addr) error {
 	cfg, id := a.settings.Load(), identity{username: "a letter"}
 	return a.withRateLimit(context.Background(), cfg, &id, from, func() error {
@@ -59,7 +59,7 @@ func (a *Authenticator) LimitMailRequest(from netip.Addr) error {
 	})
 }
 
-// Codes of a second factor are those of RFC 6238, as all programs on telephones make them.
+// Two-factor authentication uses TOTP (RFC 6238) with the parameters that all authenticator apps support.
 const (
 	totpPeriod       = 30 * time.Second
 	totpSecretBytes  = 20 // RFC 4226 section 4: 160 bits
@@ -67,12 +67,12 @@ const (
 	recoveryCodeLen  = 10
 )
 
-// NewTOTPSecret makes up the secret of a second factor, in base32.
+// NewTOTPSecret returns a random TOTP secret in base32.
 func (a *Authenticator) NewTOTPSecret() credentials.Cleartext {
 	return credentials.Cleartext(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(a.randomBytes(totpSecretBytes)))
 }
 
-// NewRecoveryCodes makes up codes for the day when the telephone is gone.
+// NewRecoveryCodes returns random codes with which a user can log in after losing their authenticator app.
 func (a *Authenticator) NewRecoveryCodes() []string {
 	out := make([]string, numRecoveryCodes)
 	for i := range out {
@@ -81,8 +81,8 @@ func (a *Authenticator) NewRecoveryCodes() []string {
 	return out
 }
 
-// TOTPStep says for which step of time a code is right; 0: for none near now. The clocks of
-// telephones differ, so the code before and the one after will do.
+// TOTPStep returns the time step for which code is valid, or 0 if there is none. To allow for clock skew, it tries
+// the steps before and after now as well.
 func (a *Authenticator) TOTPStep(secret credentials.Cleartext, code string, now time.Time) uint64 {
 	code = strings.Join(strings.Fields(code), "")
 	for _, skew := range []time.Duration{0, -totpPeriod, totpPeriod} {

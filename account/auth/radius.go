@@ -22,20 +22,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// radiusClient asks the provider's RADIUS servers whether a password is right (RFC 2865, PAP).
+// radiusClient verifies passwords with the provider's RADIUS servers, using PAP (RFC 2865).
 type radiusClient struct {
 	host        host.Host
 	log         *slog.Logger
 	hostname    string
 	randomBytes func(n int) []byte
-	slots       chan struct{} // holds a token for each question under way
+	slots       chan struct{} // holds a token for each request in progress
 
-	mu       sync.Mutex // guards the rest
+	mu       sync.Mutex // guards the fields below
 	failedAt map[string]time.Time
 	charset  charset
 }
 
-// charset are those in which a password with accents was right last.
+// charset is the encoding in which RADIUS last accepted a non-ASCII password.
 type charset uint8
 
 const (
@@ -55,7 +55,7 @@ const (
 	radiusTries           = 2
 	maxRadiusRequests     = 64
 	radiusDeadTime        = time.Minute
-	maxPAPBytes           = 128 // bytes of a password
+	maxPAPBytes           = 128 // maximum password length
 	radiusUnavailableText = "RADIUS authentication is unavailable"
 )
 
@@ -65,8 +65,8 @@ func (r *radiusClient) init(deps Deps, randomBytes func(int) []byte) {
 	r.slots, r.failedAt = make(chan struct{}, maxRadiusRequests), map[string]time.Time{}
 }
 
-// verify asks whether a password is right. One with accents is asked for in two spellings at most, for many
-// servers close a line after a few wrong passwords: first in the letters that were right last.
+// verify reports whether RADIUS accepts a password. It tries a non-ASCII password in at most two encodings, because
+// many servers lock the subscriber out after a few failures. The most recently accepted encoding is tried first.
 func (r *radiusClient) verify(ctx context.Context, cfg *RadiusConfig, login mail.Login, password string) (bool, error) {
 	encodings := passwordEncodings(password)
 	if len(encodings) == 1 {
@@ -74,7 +74,7 @@ func (r *radiusClient) verify(ctx context.Context, cfg *RadiusConfig, login mail
 	}
 	r.mu.Lock()
 	switch {
-	case len(encodings) > 2 && r.charset == charsetWindows1252: // ü came as two letters, which hardly any server has
+	case len(encodings) > 2 && r.charset == charsetWindows1252: // received in decomposed form, which few servers store
 		encodings = []string{encodings[2], encodings[0]}
 	case len(encodings) > 2:
 		encodings = []string{encodings[1], encodings[0]}
@@ -93,8 +93,8 @@ func (r *radiusClient) verify(ctx context.Context, cfg *RadiusConfig, login mail
 	})
 }
 
-// query gives the word of the first server that answers. An error says that none has, or that the
-// servers are not as they are set up: nothing is known of the password then.
+// query returns the answer of the first server that responds. An error means that the servers are unreachable or
+// misconfigured, and says nothing about the password.
 func (r *radiusClient) query(ctx context.Context, cfg *RadiusConfig, login mail.Login, password string) (bool, error) {
 	if len(password) > maxPAPBytes {
 		return false, nil
@@ -119,7 +119,7 @@ func (r *radiusClient) query(ctx context.Context, cfg *RadiusConfig, login mail.
 	return false, unavailable(fmt.Errorf("%s: %w", radiusUnavailableText, err))
 }
 
-// sortServers puts servers last that were silent a moment ago.
+// sortServers returns a copy of servers with the recently unresponsive ones last.
 func (r *radiusClient) sortServers(servers []RadiusServer) []RadiusServer {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,7 +140,7 @@ func (r *radiusClient) updateHealth(address string, answered bool) {
 	if answered {
 		delete(r.failedAt, address)
 	} else if r.failedAt[address] = time.Now(); len(r.failedAt) > maxRadiusServers {
-		clear(r.failedAt) // of settings before
+		clear(r.failedAt) // drop servers from earlier configurations
 	}
 }
 
@@ -155,7 +155,7 @@ func (r *radiusClient) queryServer(ctx context.Context, cfg *RadiusConfig, s Rad
 	}
 	defer conn.Close()
 	for range radiusTries {
-		// The same packet each time: a server that was only slow answers from its memory.
+		// Retransmit the identical packet, so that a slow server can answer from its duplicate cache.
 		if _, err = conn.Write(request); err != nil {
 			continue
 		}
@@ -171,8 +171,8 @@ func (r *radiusClient) queryServer(ctx context.Context, cfg *RadiusConfig, s Rad
 	return false, err
 }
 
-// buildRequest is an Access-Request with a Message-Authenticator (RFC 3579 section 3.2), which stands
-// first, for it is filled in when the packet is complete.
+// buildRequest returns an Access-Request with a Message-Authenticator (RFC 3579 section 3.2). That attribute comes
+// first, so that it can be filled in at a fixed offset after encoding.
 func (r *radiusClient) buildRequest(secret []byte, name, password string) ([]byte, error) {
 	random := r.randomBytes(17)
 	p := radius.Packet{Code: radius.CodeAccessRequest, Identifier: random[0], Authenticator: [16]byte(random[1:]), Secret: secret}
@@ -200,7 +200,7 @@ func signPacket(packet, secret []byte) []byte {
 	return m.Sum(nil)
 }
 
-// readResponse waits for the answer to a request, and passes over what is none.
+// readResponse waits for the response to request, skipping invalid and unrelated packets.
 func readResponse(conn net.Conn, secret, request []byte, strict bool) (accepted bool, err error) {
 	var lastErr error
 	buf := make([]byte, radius.MaxPacketLength)
@@ -231,7 +231,8 @@ func readResponse(conn net.Conn, secret, request []byte, strict bool) (accepted 
 	}
 }
 
-// checkMessageAuthenticator checks an answer's Message-Authenticator. strict: there must be one.
+// checkMessageAuthenticator verifies the Message-Authenticator of a response. If strict is set, the attribute is
+// required.
 func checkMessageAuthenticator(response, secret, request []byte, strict bool) error {
 	b := slices.Clone(response)
 	copy(b[4:radiusHeaderBytes], request[4:radiusHeaderBytes])

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// startRadiusServer answers Access-Requests as a test says.
+// startRadiusServer starts a server that answers Access-Requests with handler, and returns its address.
 func startRadiusServer(t *testing.T, handler func(p *radius.Packet) (reply *radius.Packet, sign bool)) string {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -42,7 +42,7 @@ func startRadiusServer(t *testing.T, handler func(p *radius.Packet) (reply *radi
 			}
 			if sign {
 				reply.Add(messageAuthenticator, make([]byte, 16))
-				b, _ := reply.MarshalBinary() // with the authenticator of the request
+				b, _ := reply.MarshalBinary() // still contains the request authenticator
 				reply.Set(messageAuthenticator, signPacket(b, []byte("s3cret")))
 			}
 			if b, err := reply.Encode(); err == nil {
@@ -76,10 +76,10 @@ func TestRadiusVerifiesAccountsWithoutLocalPassword(t *testing.T) {
 	f.wantLogin("jansen", "fout", customerAddr, "denied")
 	f.wantLogin("jansen", strings.Repeat("x", 200), customerAddr, "denied")
 	f.wantLogin("piet", "goed hier", customerAddr, "piet")
-	f.wantLogin("piet", "goed zo", customerAddr, "denied") // has one here, so nobody else is asked
+	f.wantLogin("piet", "goed zo", customerAddr, "denied") // piet has a local password, so RADIUS is not used
 }
 
-// Silence, and answers that nobody may believe, say nothing of the password.
+// A missing or unauthenticated RADIUS response is a temporary failure, not a wrong password.
 func TestASilentRadiusServerIsNoWrongPassword(t *testing.T) {
 	silent := func(*radius.Packet) (*radius.Packet, bool) { return nil, false }
 	forged := func(p *radius.Packet) (*radius.Packet, bool) {
@@ -119,7 +119,7 @@ func TestTheNextRadiusServerIsAsked(t *testing.T) {
 	}
 }
 
-// Access servers lock a line after a few wrong passwords, and a mail program tries its old one all day.
+// RADIUS servers lock a subscriber out after a few failures, and a mail client retries an old password all day.
 func TestAccentedPasswordNeedsFewRequests(t *testing.T) {
 	toWindows1252 := func(s string) string {
 		s, err := charmap.Windows1252.NewEncoder().String(s)
@@ -146,7 +146,7 @@ func TestAccentedPasswordNeedsFewRequests(t *testing.T) {
 		}{{"a telephone", strings.Clone}, {"an old Outlook", toWindows1252}, {"a Mac", norm.NFD.String}} {
 			program, encode := tc.program, tc.encode
 			if serverEncoding == "a Mac's letters" && program != "a Mac" {
-				continue // only who types them so gets in, as ever
+				continue // a password stored decomposed matches only if it is sent decomposed
 			}
 			for try := range 2 {
 				requests.Store(0)

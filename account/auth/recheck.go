@@ -16,8 +16,8 @@ import (
 const (
 	maxRecheckAccounts  = 50_000                // in each generation of the table
 	maxRecheckPasswords = 8                     // per account; the oldest is dropped
-	maxRechecks         = maxRadiusRequests / 4 // concurrent ones, so that an outage leaves slots for logins
-	recheckRetry        = 30 * time.Second      // after RADIUS did not answer
+	maxRechecks         = maxRadiusRequests / 4 // concurrent rechecks; leaves slots for logins during an outage
+	recheckRetry        = 30 * time.Second      // retry delay if RADIUS did not answer
 )
 
 func (r *RadiusConfig) recheckEnabled() bool { return r.RecheckInterval > 0 && len(r.Servers) > 0 }
@@ -25,11 +25,12 @@ func (r *RadiusConfig) recheckEnabled() bool { return r.RecheckInterval > 0 && l
 // recheckTable holds the latest RADIUS answer for each password that sessions on this node use. All sessions with
 // one password share its rechecks. A password that is not in the table is due, so eviction only costs a request.
 type recheckTable struct {
-	mu                sync.Mutex // guards the rest, and all entries
+	mu                sync.Mutex // guards the fields below and all entries
 	current, previous map[mail.Login][]*recheckEntry
 	running           int
 }
 
+// recheckEntry is the recheck state of one password.
 type recheckEntry struct {
 	digest      cacheKey
 	result      checkResult
@@ -45,7 +46,7 @@ func (e *recheckEntry) isDue(interval time.Duration) bool {
 	return e.result != resultRejected && (e.requestedAt.IsZero() || time.Since(e.requestedAt) >= interval)
 }
 
-// entries returns an account's entries and keeps them in the young generation.
+// entries returns an account's entries and promotes them to the current generation.
 func (t *recheckTable) entries(login mail.Login) []*recheckEntry {
 	entries, ok := t.current[login]
 	if !ok && t.previous[login] != nil {
@@ -121,7 +122,7 @@ func (a *Authenticator) verifyRadius(ctx context.Context, cfg *RadiusConfig, log
 	return accepted, nil
 }
 
-// recheckRejected reports whether RADIUS has rejected a password since the login cache stored it as correct.
+// recheckRejected reports whether RADIUS has rejected a password since the password cache stored it as correct.
 func (a *Authenticator) recheckRejected(id *identity, password string) bool {
 	if !id.lacksLocalHash() {
 		return false
@@ -133,10 +134,11 @@ func (a *Authenticator) recheckRejected(id *identity, password string) bool {
 	return e != nil && e.result == resultRejected
 }
 
-// Recheck returns mail.Denied if RADIUS no longer accepts the password that opened a session. It sends a request only
-// when one is due, and returns nil if RADIUS does not answer. Its only other error is for the end of ctx.
+// Recheck returns mail.Denied if RADIUS no longer accepts the password that opened a session. It sends a request
+// only when one is due, and returns nil if RADIUS does not answer. The only other error occurs when ctx is done.
 //
-// opened is the time of the login, if another node may have verified it. A rejection from before then does not count.
+// loginTime is the time of the login if another node may have verified it, and zero otherwise. A rejection from
+// before then does not count.
 func (a *Authenticator) Recheck(ctx context.Context, login mail.Login, password credentials.Cleartext, loginTime time.Time) error {
 	cfg := &a.settings.Load().Radius
 	if !cfg.recheckEnabled() {

@@ -14,19 +14,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// Exchange is one attempt to sign in by SASL (RFC 4422). Its errors are those of Check, and
-// mail.Invalid where the client does not keep to the mechanism.
+// Exchange is one SASL authentication exchange (RFC 4422). It returns the errors of Authenticator.Check, and
+// mail.Invalid if the client violates the mechanism.
 type Exchange interface {
 	sasl.Server
-	// Client is who has signed in, once Next was done.
+	// Client returns the authenticated client, once Next has reported done.
 	Client() relay.Client
-	// Grant is the result of the login, once Next was done.
+	// Grant returns the result of the login, once Next has reported done.
 	Grant() credentials.Grant
 }
 
-// Mechanisms are those that a client may use, the best first. secure: nobody listens to the
-// connection. Else there are none, for all would tell the password or let somebody take the
-// connection over.
+// Mechanisms returns the SASL mechanisms to offer, strongest first. secure indicates that the connection is safe
+// from eavesdropping. An insecure connection gets none, because each mechanism would reveal the password or allow
+// session hijacking.
 func (a *Authenticator) Mechanisms(secure bool) []string {
 	switch {
 	case !secure:
@@ -37,12 +37,12 @@ func (a *Authenticator) Mechanisms(secure bool) []string {
 	return []string{"PLAIN", "LOGIN"}
 }
 
-// Begin starts an exchange by one of them.
+// Begin starts a SASL exchange with the given mechanism.
 func (a *Authenticator) Begin(ctx context.Context, mechanism string, from netip.Addr) (Exchange, error) {
 	return a.begin(ctx, mechanism, from, a.Authenticate)
 }
 
-// authFunc is Desk.Authenticate, or a substitute.
+// authFunc is Authenticator.Authenticate or its ATRN variant.
 type authFunc func(ctx context.Context, name, password string, from netip.Addr) (credentials.Grant, error)
 
 func (a *Authenticator) begin(ctx context.Context, mechanism string, from netip.Addr, authenticate authFunc) (Exchange, error) {
@@ -58,7 +58,7 @@ func (a *Authenticator) begin(ctx context.Context, mechanism string, from netip.
 	return nil, mail.Fail(mail.Invalid, "unsupported authentication mechanism")
 }
 
-// attempt is what all mechanisms have.
+// attempt holds the state that all SASL mechanisms share.
 type attempt struct {
 	auth         *Authenticator
 	ctx          context.Context
@@ -76,7 +76,7 @@ func (a *attempt) check(name, password string) (err error) {
 	return err
 }
 
-// checkAuthzID refuses who has signed in as one, and wants to act as another (RFC 4616 section 2).
+// checkAuthzID rejects an authorization identity that differs from the authenticated client (RFC 4616 section 2).
 func (a *attempt) checkAuthzID(name string) error {
 	if name == "" {
 		return nil
@@ -91,12 +91,12 @@ func (a *attempt) checkAuthzID(name string) error {
 	return nil
 }
 
-// plainExchange is RFC 4616.
+// plainExchange implements the PLAIN mechanism (RFC 4616).
 type plainExchange struct{ attempt }
 
 func (p *plainExchange) Next(response []byte) (challenge []byte, done bool, err error) {
 	if response == nil {
-		return nil, false, nil // the client waits to be asked
+		return nil, false, nil // no initial response, so send an empty challenge
 	}
 	parts := bytes.Split(response, []byte{0})
 	if len(parts) != 3 {
@@ -108,8 +108,8 @@ func (p *plainExchange) Next(response []byte) (challenge []byte, done bool, err 
 	return nil, true, p.checkAuthzID(string(parts[0]))
 }
 
-// loginExchange is the mechanism without a standard that older mail programs know alone. They want just
-// these words.
+// loginExchange implements the nonstandard LOGIN mechanism, which is all that some older mail clients support. They
+// require these exact prompts.
 type loginExchange struct {
 	attempt
 	name     string

@@ -17,13 +17,13 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// saslProvider is a desk, or that for ATRN.
+// saslProvider is an *Authenticator or an ATRNAuthenticator.
 type saslProvider interface {
 	Mechanisms(secure bool) []string
 	Begin(context.Context, string, netip.Addr) (Exchange, error)
 }
 
-// runExchange lets a client say what it has to say; the answer is each challenge, and the end.
+// runExchange sends inputs as the client's responses and returns the challenges followed by the outcome.
 func (f *fixture) runExchange(provider saslProvider, mechanism string, inputs ...any) string {
 	f.t.Helper()
 	x, err := provider.Begin(f.t.Context(), mechanism, customerAddr)
@@ -97,7 +97,7 @@ func TestScram(t *testing.T) {
 			{"jansen", "goed zo", "signed in as jansen"},
 			{"jansen@provider.example", "goed zo", "signed in as jansen"},
 			{"jansen", "fout", "denied"},
-			{"piet", "goed ook", "denied"}, // he has no keys
+			{"piet", "goed ook", "denied"}, // piet has no SCRAM keys
 			{"nobody", "goed zo", "denied"},
 		} {
 			if got := f.runScram(c.name, c.password); got != c.want {
@@ -107,7 +107,7 @@ func TestScram(t *testing.T) {
 		if got := f.runExchange(f.auth, "SCRAM-SHA-256", nil, "nonsense"); got != `"" invalid` {
 			t.Errorf("nonsense: %s", got)
 		}
-		// Who asks twice for a name that nobody has gets the same salt, as for any other.
+		// An unknown name gets the same salt each time, as a known name does.
 		salt := func(name string) string {
 			return strings.SplitN(f.runExchange(f.auth, "SCRAM-SHA-256", "n,,n="+name+",r=abc"), ",", 2)[1]
 		}
@@ -147,7 +147,7 @@ func (f *fixture) runScram(name, password string) string {
 	}
 }
 
-// RFC 2195 has this example: tim, with tanstaaftanstaaf.
+// The secret is from the example in RFC 2195.
 func TestASecretForATRNOpensNothingElse(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.putSecret("jansen", "", "tanstaaftanstaaf")
@@ -188,14 +188,14 @@ func TestASecretForATRNOpensNothingElse(t *testing.T) {
 	})
 }
 
-// Whatever a client says, it is told what is wrong, and is signed in only by the right password.
+// For any client input, errors have a specific kind and only the correct password authenticates.
 func FuzzExchange(f *testing.F) {
 	fx := newFixture(f)
 	fx.setPassword("jansen", "goed zo")
 	fx.cfg.Scram, fx.cfg.Trusted = true, []string{"192.0.2.0/24"}
 	fx.auth.SetConfig(fx.cfg)
 	ctx, cancel := context.WithCancel(context.Background())
-	cancel() // nobody waits after a wrong password
+	cancel() // skip the failure delay
 	f.Add(uint8(0), []byte("\x00jansen\x00goed zo"), []byte(""))
 	f.Add(uint8(1), []byte("jansen"), []byte("goed zo"))
 	f.Add(uint8(2), []byte("n,,n=jansen,r=fyko+d2lbbFgONRv9qkxdawL"), []byte("c=biws,r=x,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="))

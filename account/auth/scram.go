@@ -11,14 +11,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// scramExchange is SCRAM-SHA-256 (RFC 5802, RFC 7677). The password never comes here, so nothing of it
-// is remembered, and each wrong one counts as a guess.
+// scramExchange implements SCRAM-SHA-256 (RFC 5802, RFC 7677). The server never receives the password, so results
+// are not cached and every failure counts as a new guess.
 type scramExchange struct {
 	attempt
 	conv *scram.ServerConversation
 
 	id            identity
-	err           error // of the look-up, or of the wrong-password limit
+	err           error // from the lookup or the wrong-password limit
 	challenged    bool  // the challenge was sent, so the next response has the proof
 	authenticated bool
 }
@@ -34,8 +34,8 @@ func newScram(a attempt) (Exchange, error) {
 	return x, nil
 }
 
-// lookupCredentials gives those of a name. One that has none gets some, and fails at the end as a wrong password
-// does.
+// lookupCredentials returns the SCRAM keys for a username. A name without keys gets fake ones, so that the exchange
+// fails at the end as it does for a wrong password.
 func (x *scramExchange) lookupCredentials(name string) (scram.StoredCredentials, error) {
 	if x.id, x.err = x.auth.lookup(name); x.err == nil {
 		x.err = x.auth.limiter.check(x.auth.settings.Load(), &x.id, x.from)
@@ -53,7 +53,7 @@ func (x *scramExchange) Next(response []byte) (challenge []byte, done bool, err 
 	switch {
 	case response == nil:
 		return nil, false, nil
-	case x.authenticated: // the client has seen our signature, and answers with nothing
+	case x.authenticated: // the client's empty response to the server signature
 		return nil, true, nil
 	}
 	start := time.Now()

@@ -10,7 +10,7 @@ import (
 type semaphores struct {
 	size int
 
-	mu   sync.Mutex // guards used, and users in its values
+	mu   sync.Mutex // guards used and each semaphore's users
 	used map[string]*semaphore
 }
 

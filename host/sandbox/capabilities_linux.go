@@ -11,24 +11,24 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/psx"
 )
 
-// Sets of capabilities, a bit for each.
+// Capability sets, as bit masks.
 const (
 	bindCaps = 1 << unix.CAP_NET_BIND_SERVICE
 
-	// Whoever has these may have been reaching his data, certificates or local mail by them.
+	// A process that has these may depend on them to access its data, certificates or local mail.
 	fileCaps = 1<<unix.CAP_CHOWN | 1<<unix.CAP_DAC_OVERRIDE | 1<<unix.CAP_DAC_READ_SEARCH | 1<<unix.CAP_FOWNER
 
-	// Root's cells become nobody, and must be ended all the same.
+	// Under root, workers switch to the user nobody, and the server must still be able to kill them.
 	workerCaps = 1<<unix.CAP_SETUID | 1<<unix.CAP_SETGID | 1<<unix.CAP_KILL
 )
 
-// allCapabilityNames has their names in the order of their numbers: capabilities(7).
+// allCapabilityNames lists the names from capabilities(7) in numeric order.
 const allCapabilityNames = "chown dac_override dac_read_search fowner fsetid kill setgid setuid setpcap linux_immutable net_bind_service " +
 	"net_broadcast net_admin net_raw ipc_lock ipc_owner sys_module sys_rawio sys_chroot sys_ptrace sys_pacct sys_admin sys_boot sys_nice " +
 	"sys_resource sys_time sys_tty_config mknod lease audit_write audit_control setfcap mac_override mac_admin syslog wake_alarm " +
 	"block_suspend audit_read perfmon bpf checkpoint_restore"
 
-// permittedCaps are the capabilities that this process has, or may take up.
+// permittedCaps returns the permitted capability set of this process.
 func permittedCaps() (uint64, error) {
 	var sets [2]unix.CapUserData
 	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0])
@@ -46,7 +46,7 @@ func capabilityNames() []string {
 	return out
 }
 
-// limitCaps gives up all other capabilities. The kernel has them for each thread.
+// limitCaps drops all capabilities except keep. Capabilities are per thread, so it changes every thread.
 func limitCaps(keep uint32) error {
 	permitted, err := permittedCaps()
 	if err != nil || permitted == 0 {
@@ -65,7 +65,8 @@ func limitCaps(keep uint32) error {
 	return nil
 }
 
-// checkProcTasks says why the threads of this process cannot be found. In a build with cgo, psx would kill it for that.
+// checkProcTasks returns an error if the threads of this process cannot be listed in /proc. In a cgo build, package
+// psx would kill the process in that case.
 func checkProcTasks() error {
 	if _, err := os.Stat(fmt.Sprintf("/proc/%d/task", os.Getpid())); err != nil {
 		return fmt.Errorf("/proc is not mounted or belongs to another PID namespace: %w", err)
@@ -73,7 +74,7 @@ func checkProcTasks() error {
 	return nil
 }
 
-// prctlAllThreads is prctl(2).
+// prctlAllThreads calls prctl(2) on every thread.
 func prctlAllThreads(option, value uintptr) error {
 	if err := checkProcTasks(); err != nil {
 		return err
@@ -84,7 +85,8 @@ func prctlAllThreads(option, value uintptr) error {
 	return nil
 }
 
-// dropCapabilities leaves those that a server may be depending on. No program that it starts gets more.
+// dropCapabilities drops all capabilities that the server cannot be depending on. It also sets no_new_privs, so
+// that child processes cannot gain any.
 func dropCapabilities() error {
 	if err := prctlAllThreads(unix.PR_SET_NO_NEW_PRIVS, 1); err != nil {
 		return err
@@ -101,7 +103,8 @@ func dropCapabilities() error {
 	return nil
 }
 
-// withBindCapability changes the user, which would take all capabilities.
+// withBindCapability calls switchUser and retains CAP_NET_BIND_SERVICE. Switching users normally clears all
+// capabilities.
 func withBindCapability(switchUser func() error) error {
 	if err := prctlAllThreads(unix.PR_SET_KEEPCAPS, 1); err != nil {
 		return err

@@ -1,8 +1,9 @@
-// Package sandbox takes from this process, for good, what it does not need: root, capabilities,
-// files (landlock) and system calls (seccomp).
+// Package sandbox irreversibly drops what the process does not need: root, capabilities, file access (Landlock) and
+// system calls (seccomp). [ConfineNode] restricts a server according to a [Policy], [ConfineWorker] restricts an
+// attachment inspection worker, and [User] switches to an unprivileged user.
 //
-// All of it holds for the whole process and for its children, so it is no part of a host.Host:
-// only a main may call it.
+// The restrictions apply to the whole process and its children, so they are not part of host.Host. Only a program's
+// main code may apply them.
 package sandbox
 
 import (
@@ -13,27 +14,27 @@ import (
 	"bsmtpd/host"
 )
 
-// Mode says whether one part of the confinement is to be.
+// Mode selects whether a sandbox feature is used.
 type Mode string
 
-// As the configuration writes them.
+// The modes, as spelled in the configuration.
 const (
-	Auto    Mode = "auto"    // where the system can
-	Require Mode = "require" // or the node does not start
+	Auto    Mode = "auto"    // use the feature if the system supports it
+	Require Mode = "require" // refuse to start without the feature
 	Off     Mode = "off"
 )
 
-// Policy is what a node wants, and what it needs of the files beside the system's own.
+// Policy selects a node's sandbox features and lists the paths that it needs in addition to system files.
 type Policy struct {
 	Privileges, Landlock, Seccomp Mode
 
-	ReadPaths []string // files, which may be replaced, and folders
-	WriteDirs []string // folders
-	DropDirs  []string // folders into which others put things, of any kind
+	ReadPaths []string // readable directories and files; the files may be replaced at run time
+	WriteDirs []string // writable directories
+	DropDirs  []string // directories in which other users create files of any type
 }
 
-// ConfineNode confines a server that has bound its ports and made its folders. An error: what is
-// required cannot be had.
+// ConfineNode sandboxes a server that has already bound its ports and created its directories. It returns an error
+// if a required feature is unavailable.
 func ConfineNode(p Policy) (status host.SandboxStatus, err error) {
 	status.User, status.Root = host.UserName(os.Geteuid()), os.Geteuid() == 0
 	apply := func(key string, mode Mode, enable func() error) (enabled bool, reason string) {

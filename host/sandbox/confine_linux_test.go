@@ -19,8 +19,8 @@ import (
 
 const envDir = "CONFINE_TEST_DIR"
 
-// runInSubprocess runs the test again in a process of its own, for what is given up does not come back. There it
-// gives the folder with the things; here nothing.
+// runInSubprocess reruns the test in a subprocess, because sandboxing cannot be undone. In the subprocess it
+// returns a directory that contains entries (see createTree). In the parent it returns "".
 func runInSubprocess(t *testing.T, entries ...string) (dir string) {
 	t.Helper()
 	if dir := os.Getenv(envDir); dir != "" {
@@ -37,7 +37,7 @@ func runInSubprocess(t *testing.T, entries ...string) (dir string) {
 	return ""
 }
 
-// startLockedThread gives what runs a function on a thread that exists now.
+// startLockedThread starts an OS thread and returns a function that runs its argument on that thread.
 func startLockedThread() func(func()) {
 	work, done := make(chan func()), make(chan struct{})
 	go func() {
@@ -117,12 +117,15 @@ func TestDisabledOrUnavailableFeaturesAreReported(t *testing.T) {
 	}
 }
 
-// denySyscall is a service manager's filter that forbids one call.
+// denySyscall installs a filter that forbids one system call, as a service manager might.
 func denySyscall(sysno uint32) error {
 	return filter{bpfLoad(offsetSyscall), bpfJumpEq(sysno, 1, 0), bpfReturn(unix.SECCOMP_RET_ALLOW)}.install(unix.EPERM)
 }
 
-// BenchmarkSyscall tells what the filter costs. Its process has it afterwards: go test ./host/sandbox -run - -bench .
+// BenchmarkSyscall measures the overhead of the seccomp filter. The filter stays installed in the process, so run
+// the benchmark alone:
+//
+//	go test ./host/sandbox -run - -bench .
 func BenchmarkSyscall(b *testing.B) {
 	calls := func(b *testing.B) {
 		b.Run("by its number", func(b *testing.B) {

@@ -15,25 +15,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What may be done, by the kind of place.
+// Landlock access rights for each kind of path.
 const (
 	accessRead      = ll.AccessFSReadFile | ll.AccessFSReadDir
 	accessExec      = accessRead | ll.AccessFSExecute
 	accessOverwrite = ll.AccessFSWriteFile | ll.AccessFSTruncate
 
-	// Refer: files of the log are linked into the shelf, and rows that came are moved into place.
+	// AccessFSRefer is needed to link Raft log segments into shelf/ and to move a received state store into place.
 	accessWrite = accessRead | accessOverwrite | ll.AccessFSMakeReg | ll.AccessFSMakeDir | ll.AccessFSMakeSock | ll.AccessFSRemoveFile | ll.AccessFSRemoveDir | ll.AccessFSRefer
-	// To set aside a link or a pipe is to make one.
+	// Moving a symbolic link or FIFO aside requires the right to create one.
 	accessDropDir = accessWrite | ll.AccessFSMakeSym | ll.AccessFSMakeFifo
 
-	fileAccessMask = ll.AccessFSReadFile | ll.AccessFSExecute | accessOverwrite // the others are for folders only
+	fileAccessMask = ll.AccessFSReadFile | ll.AccessFSExecute | accessOverwrite // the other rights apply only to directories
 )
 
-// landlockConfig is all that landlock knows of files, and not of sockets: those of clamd and milters come
-// and go with their folders, and mail would wait.
+// landlockConfig selects all Landlock file restrictions except those on connecting to sockets. The sockets of clamd
+// and milters are recreated along with their directories, so restricting them would delay mail.
 func landlockConfig() landlock.Config { return landlock.V5.BestEffort() }
 
-// checkLandlock says why this kernel's is of no use.
+// checkLandlock returns an error that explains why Landlock is unusable, or nil if it is usable.
 func checkLandlock() error {
 	if err := checkProcTasks(); err != nil {
 		return err
@@ -65,16 +65,17 @@ func (v pathSet) rules() (out []landlock.Rule) {
 	allow(accessExec, v.exec...)
 	allow(accessWrite, v.write...)
 	allow(accessDropDir, v.drop...)
-	allow(accessOverwrite, "/dev/null", "/proc") // see setWorkerAttrs; no rule can name a process that is still to come
+	allow(accessOverwrite, "/dev/null", "/proc") // for setWorkerAttrs; a rule cannot name a future process
 	return out
 }
 
-// restrictPaths takes all other files from all threads.
+// restrictPaths denies all threads access to files outside v.
 func restrictPaths(v pathSet) error {
 	if err := checkLandlock(); err != nil {
 		return err
 	}
-	// Go reads these once, when they are first needed, from wherever system and environment say.
+	// Load the root certificates and the local time zone now. Go reads them on first use, from paths that depend on
+	// the system and the environment.
 	x509.SystemCertPool()
 	_ = time.Local.String()
 
@@ -85,8 +86,9 @@ func restrictPaths(v pathSet) error {
 	return landlockConfig().RestrictPaths(rules...)
 }
 
-// dryRunRules tries the rules on a thread of its own, for there is no way back: on some file systems,
-// such as 9p, landlock does not know a folder again, and a relative name may have no whole one that this user can follow.
+// dryRunRules applies the rules to a disposable thread and checks that names can still be opened, because the
+// restriction cannot be undone. On some file systems, such as 9p, Landlock does not recognize an allowed directory.
+// Also, a relative path may have no absolute form that this user can traverse.
 func dryRunRules(rules []landlock.Rule, names []string) error {
 	rulesetFD, _, err := landlock.Config{HandledAccessFS: landlockConfig().HandledAccessFS}.BestEffort().NewRulesetFD(rules...)
 	if err != nil {
@@ -95,7 +97,7 @@ func dryRunRules(rules []landlock.Rule, names []string) error {
 	defer unix.Close(rulesetFD)
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		err := errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), ll.LandlockRestrictSelf(rulesetFD, 0))
 		for _, name := range names {
 			f, openErr := os.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0)
@@ -110,7 +112,8 @@ func dryRunRules(rules []landlock.Rule, names []string) error {
 	return <-done
 }
 
-// denyAllPaths takes all files. It is a second wall behind the cell's filter, so a kernel without it is no news.
+// denyAllPaths denies access to all files. It only backs up the worker's seccomp filter, so a kernel without
+// Landlock is not an error.
 func denyAllPaths() error {
 	if checkLandlock() != nil {
 		return nil

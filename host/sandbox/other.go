@@ -4,7 +4,7 @@ package sandbox
 
 import "errors"
 
-// What follows is known on Linux only. The other user and a cell's limits for files remain.
+// The following are stubs for Linux-only features. Switching users and a worker's file limits still work.
 
 var errNotLinux = errors.New("only supported on Linux")
 

@@ -10,30 +10,31 @@ import (
 
 const selfExe = "/proc/self/exe"
 
-// pathSet is what a node sees of the files. Nothing in it but named is a link, and all of it exists.
+// pathSet lists the paths that a node may access. Except for configured, the paths exist and have their symbolic
+// links resolved.
 //
-// Landlock holds on to a file and not to its name, so what is replaced while the node runs is
-// seen only by the folder around it.
+// A Landlock rule applies to a file, not to its name. A file that is replaced at run time therefore stays
+// accessible only through a rule for its directory.
 type pathSet struct {
 	read, write, drop []string
-	exec              []string // for cells: this program and, if it has some, its libraries
+	exec              []string // this program and any shared libraries, for starting workers
 
-	configured []string // what the plan names, as it does: all of it must still be seen
+	configured []string // paths as written in the Policy; all must stay accessible
 }
 
-// systemFiles are those of the system that are read while a node runs, and may lead elsewhere.
-// They bring all of /etc, where they are replaced by rename.
+// systemFiles returns the system files that a node reads at run time, which may be symbolic links. They are
+// replaced by rename, so all of /etc must be readable.
 func systemFiles() []string {
 	return []string{"/etc/resolv.conf", "/etc/hosts", "/etc/nsswitch.conf", "/etc/passwd", "/etc/group"}
 }
 
-// systemDirs are read if they are there.
+// systemDirs returns the system paths that stay readable if they exist.
 func systemDirs() []string {
 	return []string{
 		"/etc", "/proc", "/sys/fs/cgroup", "/sys/kernel/mm/transparent_hugepage", "/sys/devices/system/cpu", "/dev/null", "/dev/urandom", // runtimes and metrics
-		"/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/usr/lib/locale/TZ", os.Getenv("ZONEINFO"), // portal.zone
-		"/run/systemd/resolve", "/run/resolvconf", "/run/NetworkManager", // where resolv.conf may come to lead
-		"/run/systemd/userdb", "/var/lib/sss/mc", "/var/lib/extrausers", // whose a file of local mail is
+		"/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/usr/lib/locale/TZ", os.Getenv("ZONEINFO"), // for the portal.zone setting
+		"/run/systemd/resolve", "/run/resolvconf", "/run/NetworkManager", // possible link targets of resolv.conf
+		"/run/systemd/userdb", "/var/lib/sss/mc", "/var/lib/extrausers", // for looking up the owners of local mail files
 	}
 }
 
@@ -50,12 +51,12 @@ func allowedPaths(p Policy) (v pathSet) {
 	return v
 }
 
-// summary is what an operator is told of it.
+// summary returns the readable and writable paths to show to the operator.
 func (v pathSet) summary() (reads, writes []string) {
 	return outermostPaths(slices.Concat(v.read, existingPaths(v.exec))), outermostPaths(slices.Concat(v.write, v.drop))
 }
 
-// outermostPaths sorts names, and leaves out those that are below others.
+// outermostPaths returns names sorted, without duplicates and without paths that are inside another one.
 func outermostPaths(names []string) (out []string) {
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		if !slices.ContainsFunc(out, func(dir string) bool { return strings.HasPrefix(name, dir+"/") }) {
@@ -65,7 +66,7 @@ func outermostPaths(names []string) (out []string) {
 	return out
 }
 
-// realPath is a whole name without links; empty: there is no such file.
+// realPath returns the absolute path of name with symbolic links resolved, or "" if the file does not exist.
 func realPath(name string) string {
 	if name == "" {
 		return ""
@@ -77,7 +78,7 @@ func realPath(name string) string {
 	return resolved
 }
 
-// absPath is filepath.Abs, but leaves ".." for the system to follow: behind a link it leads elsewhere.
+// absPath is like filepath.Abs but keeps "..", which cannot be removed lexically after a symbolic link.
 func absPath(name string) string {
 	if filepath.IsAbs(name) {
 		return name
@@ -100,8 +101,8 @@ func isDir(name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// symlinkTargets is where the links in a folder lead: somebody has moved the log to another disk.
-// A confined node cannot make a link there, and so widen what it sees after its next start.
+// symlinkTargets returns the targets of the symbolic links in dir. An operator may use one to move the Raft log to
+// another disk. A sandboxed node cannot create such links, so it cannot widen its own access for the next start.
 func symlinkTargets(dir string) (out []string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
@@ -112,13 +113,16 @@ func symlinkTargets(dir string) (out []string) {
 	return existingPaths(out)
 }
 
-// maxSymlinks are followed in one name, as by Linux.
+// maxSymlinks is the number of symbolic links followed in one path, as on Linux.
 const maxSymlinks = 40
 
-// containingDirs gives the folders in which the next file of this name will stand: its own, that of each
-// link that leads to it (certbot's live and archive), and the one that holds a folder to which a link
-// on the way leads (Kubernetes' ..data, or current → v1). For a folder it is that folder. The root is
-// never among them, for that would be everything.
+// containingDirs returns the directories in which a replacement for the file name may appear:
+//   - the file's own directory;
+//   - the directory of each symbolic link to the file (certbot's live and archive);
+//   - the parent of each directory that a link in the path points to (Kubernetes' ..data, or current → v1).
+//
+// If name is a directory, the result is that directory. The root directory is never returned for a file, because it
+// would allow everything.
 func containingDirs(name string) (out []string) {
 	if isDir(name) {
 		return existingPaths([]string{name})
@@ -129,7 +133,7 @@ func containingDirs(name string) (out []string) {
 		rest = rest[1:]
 		target, err := os.Readlink(next)
 		if err != nil {
-			if len(rest) == 0 || !isDir(next) { // the file, or the first of what is still to come
+			if len(rest) == 0 || !isDir(next) { // the file itself, or the first component that does not exist yet
 				break
 			}
 			cur = next
@@ -151,8 +155,8 @@ func containingDirs(name string) (out []string) {
 	return slices.DeleteFunc(out, func(dir string) bool { return dir == "/" })
 }
 
-// libraryDirs are the folders of those that this process has loaded. An upgrade of the system puts
-// new ones there, and the next cell needs them.
+// libraryDirs returns the directories of the shared libraries that this process has loaded. A system upgrade
+// installs new versions there, which the next worker needs.
 func libraryDirs() (out []string) {
 	maps, _ := os.ReadFile("/proc/self/maps")
 	for line := range strings.Lines(string(maps)) {

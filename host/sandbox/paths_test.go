@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// createTree makes files, and links where there is an arrow.
+// createTree creates the entries as files in a temporary directory. "name → target" creates a symbolic link, and
+// "$" expands to the directory.
 func createTree(t *testing.T, entries ...string) (dir string) {
 	t.Helper()
 	dir = realPath(t.TempDir())

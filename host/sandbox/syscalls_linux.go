@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// runtimeSyscalls is what Go's runtime does in a program that reads and writes what is open. A C
-// library (cgo) starts threads in its own way. clone stands beside it.
+// runtimeSyscalls returns the system calls that the Go runtime needs in a program that only uses descriptors that
+// are already open. It includes the calls with which a C library (cgo) starts threads. clone has a separate rule.
 func runtimeSyscalls() []uint32 {
 	return append(legacyRuntimeSyscalls(),
 		unix.SYS_READ, unix.SYS_WRITE, unix.SYS_CLOSE,
@@ -23,8 +23,8 @@ func runtimeSyscalls() []uint32 {
 		unix.SYS_EXIT, unix.SYS_EXIT_GROUP)
 }
 
-// nodeSyscalls is what a server does beside that, with the near kin that another version of Go or of
-// a library may take instead. clone, socket and ioctl stand beside it.
+// nodeSyscalls returns the system calls that a server needs, including close variants that another version of Go or
+// of a library may use instead. clone, socket and ioctl have separate rules.
 func nodeSyscalls() []uint32 {
 	files := []uint32{
 		unix.SYS_OPENAT, unix.SYS_OPENAT2, unix.SYS_FCNTL, unix.SYS_FLOCK, unix.SYS_LSEEK, unix.SYS_DUP, unix.SYS_DUP3, unix.SYS_CLOSE_RANGE,
@@ -45,9 +45,9 @@ func nodeSyscalls() []uint32 {
 	process := []uint32{
 		unix.SYS_GETUID, unix.SYS_GETEUID, unix.SYS_GETGID, unix.SYS_GETEGID, unix.SYS_GETGROUPS, unix.SYS_CAPGET,
 		unix.SYS_UNAME, unix.SYS_SYSINFO, unix.SYS_CLOCK_GETRES, unix.SYS_GETRLIMIT, unix.SYS_PRLIMIT64, unix.SYS_PRCTL, unix.SYS_MLOCK, unix.SYS_MUNLOCK,
-		unix.SYS_SETITIMER, unix.SYS_TIMER_CREATE, unix.SYS_TIMER_SETTIME, unix.SYS_TIMER_DELETE, // profiles
+		unix.SYS_SETITIMER, unix.SYS_TIMER_CREATE, unix.SYS_TIMER_SETTIME, unix.SYS_TIMER_DELETE, // profiling
 	}
-	// A cell has this filter, too, until it has its own.
+	// A worker inherits this filter and needs these calls until it has installed its own.
 	workers := []uint32{
 		unix.SYS_PIPE2, unix.SYS_SETSID, unix.SYS_CHDIR, unix.SYS_EXECVE, unix.SYS_SET_TID_ADDRESS,
 		unix.SYS_WAIT4, unix.SYS_WAITID, unix.SYS_KILL, unix.SYS_TKILL, unix.SYS_PIDFD_OPEN, unix.SYS_PIDFD_SEND_SIGNAL,
@@ -57,19 +57,20 @@ func nodeSyscalls() []uint32 {
 	return slices.Concat(runtimeSyscalls(), files, network, process, workers, legacyNodeSyscalls())
 }
 
-// installWorkerFilter lets a cell start threads, and no processes.
+// installWorkerFilter installs the worker's seccomp filter, which allows new threads but not new processes.
 func installWorkerFilter() error {
 	f := newFilter(runtimeSyscalls())
 	f.allowMasked(unix.SYS_CLONE, unix.CLONE_THREAD, unix.CLONE_THREAD)
 	return f.install(unix.EPERM)
 }
 
-// installNodeFilter answers ENOSYS, at which a library that tries a new call goes back to the old one.
+// installNodeFilter installs the server's seccomp filter. Denied calls fail with ENOSYS, so that a library that
+// tries a newer system call falls back to the older one.
 func installNodeFilter() error {
 	const namespaces = unix.CLONE_NEWNS | unix.CLONE_NEWUSER | unix.CLONE_NEWPID | unix.CLONE_NEWNET | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS | unix.CLONE_NEWCGROUP
 	f := newFilter(nodeSyscalls())
 	f.allowMasked(unix.SYS_CLONE, namespaces, 0)
-	f.allowOneOf(unix.SYS_SOCKET, 0, unix.AF_INET, unix.AF_INET6, unix.AF_UNIX, unix.AF_NETLINK) // netlink: the zone in fe80::1%eth0
+	f.allowOneOf(unix.SYS_SOCKET, 0, unix.AF_INET, unix.AF_INET6, unix.AF_UNIX, unix.AF_NETLINK) // netlink resolves the zone in fe80::1%eth0
 	f.allowOneOf(unix.SYS_IOCTL, 1, unix.SIOCOUTQ, unix.SIOCINQ, unix.TCGETS, unix.TIOCGWINSZ)
 	return f.install(unix.ENOSYS)
 }

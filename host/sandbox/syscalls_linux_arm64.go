@@ -4,7 +4,7 @@ import "golang.org/x/sys/unix"
 
 const auditArch = unix.AUDIT_ARCH_AARCH64
 
-// This machine has none of the old calls.
+// arm64 has none of the legacy system calls.
 
 func legacyRuntimeSyscalls() []uint32 { return nil }
 func legacyNodeSyscalls() []uint32    { return nil }

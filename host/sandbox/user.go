@@ -11,15 +11,15 @@ import (
 	"syscall"
 )
 
-// User is whom a process can run as.
+// User is a system user that the process can switch to.
 type User struct {
 	Name     string
 	uid, gid int
 	groups   []int
 }
 
-// TargetUser looks for a user by name or number; nil: this process runs as that one already. A number
-// that the system has no name for, as is usual in containers, is its own group.
+// TargetUser looks up a user by name or UID. It returns nil if the process already runs as that user. A UID without
+// a passwd entry, as is common in containers, is also used as the GID.
 func TargetUser(name string) (*User, error) {
 	u, err := lookupUser(name)
 	switch {
@@ -61,7 +61,8 @@ func lookupUser(name string) (*User, error) {
 	return &User{Name: name, uid: ids[0], gid: ids[1], groups: ids[2:]}, nil
 }
 
-// CreateDir makes a folder for the user, who may have no right to, unless something is there.
+// CreateDir creates dir with u as its owner, unless the path exists. The user may lack permission to create it
+// after the switch.
 func (u *User) CreateDir(dir string) (created bool, err error) {
 	dir = filepath.Clean(dir)
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
@@ -76,7 +77,8 @@ func (u *User) CreateDir(dir string) (created bool, err error) {
 	return true, os.Lchown(dir, u.uid, u.gid)
 }
 
-// Switch gives up root. Of its rights the one to bind low ports stays, until Node takes it.
+// Switch changes from root to u. The process keeps the capability to bind privileged ports until ConfineNode drops
+// it.
 func (u *User) Switch() error {
 	if err := withBindCapability(u.setIDs); err != nil {
 		return fmt.Errorf("cannot switch to user %s: %w", u.Name, err)

@@ -6,12 +6,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nobodyID is a user and a group without any rights.
+// nobodyID is the UID and GID of the unprivileged user nobody.
 const nobodyID = 65534
 
-// ConfineWorker takes from this process what nobody needs who only reads and writes what is open: files,
-// sockets, other programs, rights, and more memory than so many bytes beside what it has. refused
-// is what this system does not let it give up.
+// ConfineWorker restricts this process to reading and writing descriptors that are already open. It can no longer
+// open files or sockets, run programs, use privileges, or allocate more than maxMemory additional bytes. failures
+// describes the restrictions that could not be applied on this system.
 func ConfineWorker(maxMemory int64) (failures []string) {
 	try := func(step string, err error) {
 		if err != nil {

@@ -9,21 +9,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setWorkerAttrs gives the process a name of its own, and makes it the first to go when the machine is
-// out of memory. Without either all works as well.
+// setWorkerAttrs sets the process name and makes the process the preferred victim of the OOM killer. Both steps are
+// best effort.
 func setWorkerAttrs() {
 	os.WriteFile("/proc/self/comm", []byte("bsmtpd-files"), 0)
 	os.WriteFile("/proc/self/oom_score_adj", []byte("900"), 0)
 }
 
-// limitMemory bounds what may be written to. Go reserves much more than it uses, so a limit for
-// addresses (RLIMIT_AS) would be no bound for memory.
+// limitMemory limits writable memory to its current size plus extra bytes. RLIMIT_AS is unsuitable, because Go
+// reserves much more address space than it uses.
 func limitMemory(extra int64) error {
 	b, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
 		return err
 	}
-	f := bytes.Fields(b) // proc_pid_statm(5): the sixth is data and stack, in pages
+	f := bytes.Fields(b) // proc_pid_statm(5): the sixth field is data plus stack, in pages
 	if len(f) < 6 {
 		return fmt.Errorf("cannot parse /proc/self/statm: %q", b)
 	}

@@ -11,14 +11,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Limits.
+// Limits of Put.
 const (
 	MaxBatch         = 500 // items in one Put
-	MinATRNSecretLen = 16  // characters of a drawn secret
+	MinATRNSecretLen = 16  // characters
 	maxATRNSecretLen = 64
 )
 
-// Put sets secrets. The items are independent: one that fails leaves the others.
+// Put is the command that sets secrets. Each item succeeds or fails independently.
 type Put struct {
 	Items []Item `cbor:"1,keyasint"`
 	By    string `cbor:"2,keyasint"`
@@ -30,22 +30,22 @@ func (Put) Result() (_ []PutResult) { return }
 // Item is one secret to set.
 type Item struct {
 	Login      mail.Login  `cbor:"1,keyasint"`
-	Server     string      `cbor:"2,keyasint,omitempty"` // the sending account; empty: the account itself
+	Server     string      `cbor:"2,keyasint,omitempty"` // the sending account; empty for the account itself
 	Hash       pwhash.Hash `cbor:"3,keyasint,omitempty"`
-	ATRNSecret Cleartext   `cbor:"4,keyasint,omitempty"` // instead of Hash: what it collects mail by
+	ATRNSecret Cleartext   `cbor:"4,keyasint,omitempty"` // set instead of Hash to store an ATRN secret
 }
 
-// Client is whose secret it is.
+// Client returns the client that the secret belongs to.
 func (it *Item) Client() relay.Client { return relay.Client{Login: it.Login, Server: it.Server} }
 
-// PutResult says what became of an item.
+// PutResult is the outcome of one Item.
 type PutResult struct {
-	Created   bool   // there was none before
-	ErrorKind uint8  `cbor:"Kind"` // a mail.Kind when it failed
-	ErrorText string `cbor:"Text"` // why; empty: done
+	Created   bool   // the client had no such secret before
+	ErrorKind uint8  `cbor:"Kind"` // the mail.Kind of the failure
+	ErrorText string `cbor:"Text"` // empty on success
 }
 
-// Err is the failure as an error, or nil.
+// Err returns the item's error, or nil if it succeeded.
 func (r *PutResult) Err() error {
 	if r.ErrorText == "" {
 		return nil
@@ -57,8 +57,8 @@ func failedResult(kind mail.Kind, format string, args ...any) PutResult {
 	return PutResult{ErrorKind: uint8(kind), ErrorText: fmt.Sprintf(format, args...)}
 }
 
-// Apply sets the secrets. made says when a client's account was made, or that there is no such
-// client.
+// Apply sets the secrets. accountCreated returns the creation time of a client's account, or mail.NotFound if the
+// client does not exist.
 func (c Put) Apply(tx kv.Tx, now mail.Time, accountCreated func(relay.Client) (mail.Time, error)) ([]PutResult, error) {
 	out := make([]PutResult, len(c.Items))
 	for i := range c.Items {
@@ -94,8 +94,8 @@ func (c Put) Apply(tx kv.Tx, now mail.Time, accountCreated func(relay.Client) (m
 	return out, nil
 }
 
-// validate asks only what every build asks alike. Which forms of hashes there are is no matter of the
-// rows: a newer node may know more.
+// validate makes only checks that give the same result in every build. It does not check the hash scheme, because a
+// newer node may support more schemes.
 func (it *Item) validate() error {
 	isATRN := it.ATRNSecret != ""
 	switch {
@@ -111,18 +111,18 @@ func (it *Item) validate() error {
 	return nil
 }
 
-// Remove takes a secret away: the client cannot sign in any more.
+// Remove is the command that deletes a secret, so that the client can no longer log in with it.
 type Remove struct {
 	Login  mail.Login `cbor:"1,keyasint"`
 	Server string     `cbor:"2,keyasint,omitempty"`
-	ATRN   bool       `cbor:"3,keyasint,omitempty"` // the one that mail is collected by
+	ATRN   bool       `cbor:"3,keyasint,omitempty"` // remove the ATRN secret instead of the password
 	By     string     `cbor:"4,keyasint"`
 }
 
 // NoResult implements command.WithoutResult.
 func (Remove) NoResult() {}
 
-// Apply does it; mail.NotFound: there is none.
+// Apply deletes the secret. It returns mail.NotFound if there is none.
 func (c Remove) Apply(tx kv.Tx) error {
 	k := key(secretPrefix, relay.Client{Login: c.Login, Server: c.Server})
 	if c.ATRN {
@@ -138,7 +138,7 @@ func (c Remove) Apply(tx kv.Tx) error {
 	return tx.Delete(k)
 }
 
-// Renew keeps the same password in a better form, once somebody has said it.
+// Renew is the command that replaces a hash with a stronger hash of the same password after a successful login.
 type Renew struct {
 	Login   mail.Login  `cbor:"1,keyasint"`
 	Server  string      `cbor:"2,keyasint,omitempty"`
@@ -149,7 +149,7 @@ type Renew struct {
 // NoResult implements command.WithoutResult.
 func (Renew) NoResult() {}
 
-// Apply does it, unless the secret is another by now.
+// Apply replaces the hash, unless the stored hash no longer equals OldHash.
 func (c Renew) Apply(tx kv.Tx) error {
 	client := relay.Client{Login: c.Login, Server: c.Server}
 	it := Item{Login: c.Login, Server: c.Server, Hash: c.Hash}
@@ -164,10 +164,10 @@ func (c Renew) Apply(tx kv.Tx) error {
 	return tx.Set(key(secretPrefix, client), kv.Encode(s))
 }
 
-// DeleteServer removes what a sending account signs in by.
+// DeleteServer deletes the secret of a sending account.
 func DeleteServer(tx kv.Tx, c relay.Client) error { return tx.Delete(key(secretPrefix, c)) }
 
-// DeleteAccount removes all that is kept of an account.
+// DeleteAccount deletes all secrets of an account and its sending accounts.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	if err := kv.DeletePrefix(tx, key(secretPrefix, relay.Client{Login: login})); err != nil {
 		return err

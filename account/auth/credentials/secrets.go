@@ -1,7 +1,9 @@
-// Package credentials keeps by what secret each client signs in: an account by its password, a sending
-// account (jansen/exchange) by a secret of its own that nobody else uses.
+// Package credentials stores the secrets that clients log in with. An account has a password, and each sending
+// account (such as jansen/exchange) has a separate secret. Both are stored as a [Secret]; an [ATRNSecret] is for
+// collecting mail. [Reader] reads the records, [Put], [Remove] and [Renew] change them, and a [Grant] describes a
+// successful login.
 //
-// It is pure: passwords come to it as hashes, and what was drawn was drawn by who proposes it.
+// The package is deterministic: the proposer of a command hashes passwords and generates secrets.
 package credentials
 
 import (
@@ -14,29 +16,29 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows, which leave with their account:
+// Key layout. The records are deleted with their account.
 //
 //	Ps/<login>\0<server>  Secret
-//	Pt/<login>\0          Turning
+//	Pt/<login>\0          ATRNSecret
 const (
 	secretPrefix = "Ps/"
 	atrnPrefix   = "Pt/"
 )
 
-// Secret is what a client has to know.
+// Secret is the stored password hash of an account or sending account.
 type Secret struct {
 	Client relay.Client `cbor:"-"`
 
 	Hash           pwhash.Hash `cbor:"1,keyasint"`
 	SetAt          mail.Time   `cbor:"2,keyasint"`
 	By             string      `cbor:"3,keyasint,omitempty"`
-	AccountCreated mail.Time   `cbor:"4,keyasint,omitempty"` // when its account was made: a later one of that name has nothing of it
+	AccountCreated mail.Time   `cbor:"4,keyasint,omitempty"` // keeps a later account with the same login from inheriting the secret
 
-	Revoked mail.Time `cbor:"5,keyasint,omitempty"` // when RevokeIssued revoked it; 0: it is valid. Since protocol version 15
+	Revoked mail.Time `cbor:"5,keyasint,omitempty"` // when RevokeIssued revoked the secret, or 0; requires protocol version 15
 }
 
-// ATRNSecret is what a customer's server has to know who collects mail by ATRN (RFC 2645). CRAM-MD5
-// needs it as it is, so it was drawn, and is good for nothing else.
+// ATRNSecret is the secret with which a customer's server collects mail by ATRN (RFC 2645). CRAM-MD5 needs it in
+// cleartext, so it is randomly generated and valid for nothing else.
 type ATRNSecret struct {
 	Secret         Cleartext `cbor:"1,keyasint"`
 	SetAt          mail.Time `cbor:"2,keyasint"`
@@ -44,7 +46,7 @@ type ATRNSecret struct {
 	AccountCreated mail.Time `cbor:"4,keyasint,omitempty"`
 }
 
-// Cleartext is a secret that does not show itself in a log or an error text.
+// Cleartext is an unhashed secret that is redacted when formatted for logs or errors.
 type Cleartext string
 
 // String implements fmt.Stringer.
@@ -57,10 +59,10 @@ func key(prefix string, c relay.Client) []byte {
 	return append(append(append([]byte(prefix), c.Login...), 0), c.Server...)
 }
 
-// Reader reads the rows. A row that does not decode is mail.Broken.
+// Reader reads secrets from the state store. It returns mail.Broken for a record that cannot be decoded.
 type Reader struct{ R kv.Reader }
 
-// Secret is that of a client; nil: there is none.
+// Secret returns a client's secret, or nil if there is none.
 func (r Reader) Secret(c relay.Client) (*Secret, error) {
 	s, err := getRecord[Secret](r.R, secretPrefix, c)
 	if s != nil {
@@ -69,12 +71,12 @@ func (r Reader) Secret(c relay.Client) (*Secret, error) {
 	return s, err
 }
 
-// ATRNSecret is what an account's server signs in by to collect mail; nil: there is none.
+// ATRNSecret returns an account's ATRN secret, or nil if there is none.
 func (r Reader) ATRNSecret(login mail.Login) (*ATRNSecret, error) {
 	return getRecord[ATRNSecret](r.R, atrnPrefix, relay.Client{Login: login})
 }
 
-// List gives the secrets of an account: first its own, then those of its sending accounts by name.
+// List iterates over an account's own secret and then those of its sending accounts, ordered by name.
 func (r Reader) List(login mail.Login, err *error) iter.Seq[Secret] {
 	prefix := key(secretPrefix, relay.Client{Login: login})
 	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Secret, error) {

@@ -59,7 +59,7 @@ func TestSecretsAreSetOneByOneAndLeaveWithTheirAccount(t *testing.T) {
 		t.Errorf("a command shows its secrets: %s", text)
 	}
 
-	// A password that was changed meanwhile is not renewed.
+	// Renew has no effect if the password has changed in the meantime.
 	for _, prev := range []pwhash.Hash{"$1$old", "$1$one"} {
 		if err := (Renew{Login: "jansen", OldHash: prev, Hash: "$argon2id$" + prev}).Apply(tx); err != nil {
 			t.Fatal(err)

@@ -1,8 +1,9 @@
-// Package oidc asks another server who somebody of the provider is: OpenID Connect Core 1.0, with the
-// code flow (section 3.1) and PKCE (RFC 7636).
+// Package oidc implements single sign-on for the provider's staff with OpenID Connect Core 1.0, using the
+// authorization code flow (section 3.1) and PKCE (RFC 7636). An [Issuer] is the client of the identity provider,
+// and returns the authenticated [User].
 //
-// Nothing of a question is kept here, so the answer may come to another node. The browser keeps a random
-// text, and state, nonce and verifier are digests of it: only who has it can use the answer.
+// The server keeps no state for a login in progress, so the callback may arrive at any node. The browser keeps a
+// random seed from which the state, nonce and PKCE verifier are derived, so only that browser can redeem the code.
 package oidc
 
 import (
@@ -32,62 +33,63 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config says whom is believed, and about what.
+// Config identifies the identity provider and maps its groups to roles.
 type Config struct {
-	Issuer       string // https://login.provider.example; empty: nobody
+	Issuer       string // such as https://login.provider.example; empty to disable single sign-on
 	ClientID     string
-	ClientSecret string // of this client; empty: it has none
-	RedirectURL  string // where browsers come back to
-	GroupsClaim  string // that has somebody's groups
+	ClientSecret string // empty for a public client
+	RedirectURL  string // callback URL to which the browser returns
+	GroupsClaim  string // name of the claim that lists a user's groups
 
-	OperatorGroups, HelpdeskGroups []string // groups
+	OperatorGroups, HelpdeskGroups []string // groups that grant each role
 }
 
-// String leaves the secret out.
+// String implements fmt.Stringer. It omits the client secret.
 func (c Config) String() string { return "issuer " + c.Issuer }
 
-// User is somebody whom the issuer knows. Only Issuer and Subject together are his own.
+// User is a user authenticated by the identity provider. Only Issuer and Subject together identify the user
+// uniquely.
 type User struct {
 	Issuer, Subject, Name string
 	Operator, Helpdesk    bool
 	AuthTime              time.Time // auth_time of the ID token; zero if it has none
 }
 
-// Bounds.
+// Limits.
 const (
 	requestTimeout   = 10 * time.Second // for one request to the issuer
-	discoveryTTL     = time.Hour        // that it is believed about its own addresses; keys are looked for when they change
+	discoveryTTL     = time.Hour        // cache lifetime of the discovery document; keys are fetched when they change
 	seedBytes        = 32
-	maxNameLen       = 64 // letters
+	maxNameLen       = 64 // characters
 	maxAddrs         = 4
 	maxHeaderBytes   = 32 << 10
 	maxResponseBytes = 1 << 20
 )
 
-// Issuer is the server that is asked. Make it with New.
+// Issuer is the client of an OpenID Connect identity provider. Create it with New.
 type Issuer struct {
 	host host.Host
 	http *http.Client
 
-	mu      sync.Mutex // guards the rest; nothing is asked while it is held
+	mu      sync.Mutex // guards the fields below; not held during requests
 	cfg     Config
-	cached  *oidc.Provider // nil: not asked yet
+	cached  *oidc.Provider // nil until discovery has succeeded
 	expires time.Time
 	rand    io.Reader
 }
 
-// New makes one that believes nobody until SetConfig.
+// New returns an Issuer that is disabled until SetConfig is called.
 func New(h host.Host) *Issuer {
 	i := &Issuer{host: h, rand: host.RandReader(h.Rand("issuer"))}
 	i.http = &http.Client{Timeout: requestTimeout,
-		// The client's secret must not follow a redirection to somebody else.
+		// Do not follow redirects, which could send the client secret to another host.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: limitedTransport{&http.Transport{DialContext: i.dial, MaxResponseHeaderBytes: maxHeaderBytes, IdleConnTimeout: time.Minute,
 			TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12}}}}
 	return i
 }
 
-// limitedTransport cuts off answers that are longer than any issuer's.
+// limitedTransport truncates response bodies at maxResponseBytes.
 type limitedTransport struct{ http.RoundTripper }
 
 func (t limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -122,7 +124,7 @@ func (i *Issuer) dial(ctx context.Context, _, address string) (net.Conn, error) 
 	return nil, err
 }
 
-// SetConfig takes new settings.
+// SetConfig applies a new configuration.
 func (i *Issuer) SetConfig(c Config) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -132,14 +134,14 @@ func (i *Issuer) SetConfig(c Config) {
 	i.cfg = c
 }
 
-// Enabled reports whether anybody is believed.
+// Enabled reports whether an identity provider is configured.
 func (i *Issuer) Enabled() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.cfg.Issuer != ""
 }
 
-// provider is what the issuer says about itself, and the settings of now.
+// provider returns the identity provider's metadata, from the cache or by discovery, and the current configuration.
 func (i *Issuer) provider(ctx context.Context) (*oidc.Provider, Config, error) {
 	i.mu.Lock()
 	p, expires, cfg := i.cached, i.expires, i.cfg
@@ -153,7 +155,7 @@ func (i *Issuer) provider(ctx context.Context) (*oidc.Provider, Config, error) {
 	fresh, err := oidc.NewProvider(oidc.ClientContext(ctx, i.http), cfg.Issuer)
 	switch {
 	case err != nil && p != nil:
-		return p, cfg, nil // what it said before is likely to be so still
+		return p, cfg, nil // the expired metadata is probably still correct
 	case err != nil:
 		return nil, cfg, unavailableError(cfg, err)
 	}
@@ -169,7 +171,7 @@ func unavailableError(cfg Config, err error) error {
 	return &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("identity provider %s is unavailable: %w", cfg.Issuer, host.SimplifyError(err))}
 }
 
-// derive gives what stands for a text that only the browser has.
+// derive returns the state, nonce or verifier, as selected by label, for the browser's seed.
 func derive(seed, label string) string {
 	h := hmac.New(sha256.New, []byte(seed))
 	h.Write([]byte(label))
@@ -180,16 +182,16 @@ func (i *Issuer) oauthConfig(p *oidc.Provider, cfg Config) *oauth2.Config {
 	var metadata struct {
 		Scopes []string `json:"scopes_supported"`
 	}
-	p.Claims(&metadata) // who does not say it gets the usual ones
+	p.Claims(&metadata) // on failure, only the standard scopes are requested
 	scopes := []string{oidc.ScopeOpenID, "profile", "email"}
 	if slices.Contains(metadata.Scopes, "groups") {
-		scopes = append(scopes, "groups") // others refuse a scope that they do not know
+		scopes = append(scopes, "groups") // only if advertised: some providers reject unknown scopes
 	}
 	return &oauth2.Config{ClientID: cfg.ClientID, ClientSecret: cfg.ClientSecret, Endpoint: p.Endpoint(), RedirectURL: cfg.RedirectURL, Scopes: scopes}
 }
 
-// AuthURL says where somebody proves who he is, and what his browser keeps until it comes back. again: he is
-// to prove it anew, although the issuer knows him.
+// AuthURL returns the authorization URL and a seed that the browser must keep until the callback. If forceLogin is
+// set, the user must authenticate again even if they have a session at the identity provider.
 func (i *Issuer) AuthURL(ctx context.Context, forceLogin bool) (url, seed string, err error) {
 	p, cfg, err := i.provider(ctx)
 	if err != nil {
@@ -208,7 +210,8 @@ func (i *Issuer) AuthURL(ctx context.Context, forceLogin bool) (url, seed string
 	return i.oauthConfig(p, cfg).AuthCodeURL(derive(seed, "state"), opts...), seed, nil
 }
 
-// Redeem gives whom the issuer has meant. mail.Denied: nobody, or the answer is to another question.
+// Redeem exchanges an authorization code and returns the authenticated user. It returns mail.Denied if the code or
+// ID token is invalid, or if the response does not belong to seed.
 func (i *Issuer) Redeem(ctx context.Context, seed, state, code string) (User, error) {
 	if len(seed) != base64.RawURLEncoding.EncodedLen(seedBytes) || code == "" || subtle.ConstantTimeCompare([]byte(state), []byte(derive(seed, "state"))) != 1 {
 		return User{}, mail.Fail(mail.Denied, "the sign-on response does not match a request from this browser; log in again")
@@ -240,7 +243,8 @@ func (i *Issuer) Redeem(ctx context.Context, seed, state, code string) (User, er
 	return i.loadUser(ctx, p, cfg, id, token)
 }
 
-// loadUser reads what is said of somebody. The groups may stand in the token, or have to be asked for.
+// loadUser builds a User from the claims of the ID token. If the token has no groups claim, it queries the UserInfo
+// endpoint.
 func (i *Issuer) loadUser(ctx context.Context, p *oidc.Provider, cfg Config, id *oidc.IDToken, token *oauth2.Token) (User, error) {
 	userClaims := claims{}
 	if err := id.Claims(&userClaims); err != nil {
@@ -274,12 +278,12 @@ func (i *Issuer) loadUser(ctx context.Context, p *oidc.Provider, cfg Config, id 
 	return User{Issuer: id.Issuer, Subject: id.Subject, Name: userClaims.displayName(id.Subject), Operator: inAnyGroup(cfg.OperatorGroups), Helpdesk: inAnyGroup(cfg.HelpdeskGroups), AuthTime: authTime}, nil
 }
 
-// claims are what is said of somebody, in whatever type the issuer likes.
+// claims holds the claims about a user. Their JSON types vary between identity providers.
 type claims map[string]any
 
 func (c claims) text(name string) string { s, _ := c[name].(string); return stripUnprintable(s) }
 
-// list is a claim of several texts, or of one.
+// list returns the values of a claim that is a string or an array of strings.
 func (c claims) list(name string) (out []string) {
 	if s, ok := c[name].(string); ok {
 		return []string{s}
@@ -293,7 +297,8 @@ func (c claims) list(name string) (out []string) {
 	return out
 }
 
-// displayName is how people call him. It proves nothing, so an address that nobody has verified is left out.
+// displayName returns the name to show for a user. It skips an unverified email address, which proves nothing about
+// the user.
 func (c claims) displayName(subject string) string {
 	address := ""
 	if v := c["email_verified"]; v == true || v == "true" {
@@ -303,7 +308,7 @@ func (c claims) displayName(subject string) string {
 	return string(name[:min(len(name), maxNameLen)])
 }
 
-// stripUnprintable leaves out what does not show.
+// stripUnprintable removes invalid UTF-8, invisible characters and surrounding white space.
 func stripUnprintable(s string) string {
 	return strings.TrimSpace(strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) || unicode.Is(unicode.Cf, r) {

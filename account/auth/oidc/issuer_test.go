@@ -13,7 +13,7 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// callback is somebody's browser that was sent to the issuer and back.
+// callback holds the values that a browser presents when it returns from the identity provider.
 type callback struct{ seed, state, code string }
 
 func authorize(t *testing.T, i *Issuer) callback {
@@ -42,7 +42,7 @@ func startIssuer(t *testing.T) (*harness.OIDCIssuer, Config) {
 		GroupsClaim: "groups", OperatorGroups: []string{"mail-admins"}, HelpdeskGroups: []string{"support", "sales"}}
 }
 
-// The question is one node's, the answer comes to the other.
+// The login starts on one node and the callback arrives at another.
 func TestRedeemValidatesTokenAndReturnsUser(t *testing.T) {
 	idp, c := startIssuer(t)
 	one, two := New(host.System()), New(host.System())

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// What a hash that was made elsewhere may cost. Whoever wants more would stop the others' logins.
+// Cost limits for imported Argon2 hashes. A more expensive hash would stall other logins.
 const (
 	maxArgonMemory = 64 << 10 // KiB
 	maxArgonTime   = 10
@@ -18,9 +18,10 @@ const (
 
 var errTooExpensive = errors.New("verification would take too much time or memory")
 
+// argonKeyFunc is argon2.Key or argon2.IDKey.
 type argonKeyFunc func(password, salt []byte, time, memory uint32, threads uint8, keyLen uint32) []byte
 
-// argonParser reads "v=19$m=19456,t=2,p=1$SALT$KEY".
+// argonParser returns a parser for "v=19$m=19456,t=2,p=1$SALT$KEY".
 func argonParser(deriveKey argonKeyFunc) func(string) (verifier, error) {
 	return func(rest string) (verifier, error) {
 		parts := strings.Split(rest, "$")
@@ -47,5 +48,5 @@ func argonParser(deriveKey argonKeyFunc) func(string) (verifier, error) {
 	}
 }
 
-// minKeyBytes is less than any form has; a shorter key would be right by chance.
+// minKeyBytes is less than the key length of any real scheme. A shorter key could match by accident.
 const minKeyBytes = 12

@@ -6,11 +6,11 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-// maxBcryptCost is a cost of two seconds.
+// maxBcryptCost is the highest accepted bcrypt cost, which takes about two seconds to verify.
 const maxBcryptCost = 14
 
-// bcryptParser reads "COST$SALTKEY". The letters a, b and y name repairs of old programs; the hashes
-// are the same.
+// bcryptParser returns a parser for "COST$SALTKEY". The prefixes $2a$, $2b$ and $2y$ mark bug fixes in old
+// implementations; the algorithm is the same.
 func bcryptParser(prefix string) func(string) (verifier, error) {
 	return func(rest string) (verifier, error) {
 		encoded := []byte(prefix + rest)

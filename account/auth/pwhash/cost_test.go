@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The bounds are those of doc/howto/import.md.
+// The limits are documented in doc/howto/import.md.
 func TestTheCostOfEverySchemeIsBounded(t *testing.T) {
 	const argonTail = "$c2FsdHNhbHQ$c2FsdHNhbHRzYWx0c2FsdA"
 	key := strings.Repeat("A", 43)

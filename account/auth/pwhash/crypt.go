@@ -11,13 +11,13 @@ import (
 	"strings"
 )
 
-// The forms of crypt(3) in shadow files. They are weak, or slow to no purpose, and give way to
-// argon2id at the first good login.
+// This file implements the crypt(3) schemes of shadow files. They are weak or needlessly slow, so they are replaced
+// with Argon2id at the first successful login.
 
-// cryptAlphabet is the alphabet in which crypt(3) writes six bits.
+// cryptAlphabet is the base64 alphabet of crypt(3).
 const cryptAlphabet = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
-// appendCrypt writes the lowest 6·n bits of 24, the lowest first.
+// appendCrypt appends n characters that encode the low 6·n bits of the 24-bit value abc, least significant first.
 func appendCrypt(dst []byte, a, b, c byte, n int) []byte {
 	for w := uint(a)<<16 | uint(b)<<8 | uint(c); n > 0; n-- {
 		dst, w = append(dst, cryptAlphabet[w&63]), w>>6
@@ -29,7 +29,7 @@ func constantTimeEqual(got []byte, want string) bool {
 	return subtle.ConstantTimeCompare(got, []byte(want)) == 1
 }
 
-// splitSaltKey reads "SALT$KEY".
+// splitSaltKey parses "SALT$KEY".
 func splitSaltKey(rest string, maxSalt, keyChars int) (salt, key string, err error) {
 	salt, key, _ = strings.Cut(rest, "$")
 	if len(key) != keyChars || strings.Trim(key, cryptAlphabet) != "" {
@@ -38,7 +38,8 @@ func splitSaltKey(rest string, maxSalt, keyChars int) (salt, key string, err err
 	return salt[:min(len(salt), maxSalt)], key, nil
 }
 
-// md5CryptParser is for FreeBSD's form ($1$), and Apache's, which differs in the name alone.
+// md5CryptParser returns a parser for FreeBSD's MD5-crypt ($1$) or Apache's ($apr1$), which differ only in the
+// prefix.
 func md5CryptParser(prefix string) func(string) (verifier, error) {
 	return func(rest string) (verifier, error) {
 		salt, key, err := splitSaltKey(rest, 8, 22)
@@ -73,7 +74,7 @@ func md5Crypt(prefix, password, salt string) []byte {
 	return appendCrypt(appendCrypt(out, s[4], s[10], s[5], 4), 0, 0, s[11], 2)
 }
 
-// cryptRound is one of the many rounds that all these forms do.
+// cryptRound computes round i of the main loop that MD5-crypt and SHA-crypt share.
 func cryptRound(i int, s, password, salt string, sum func(...string) string) string {
 	first, last := s, password
 	if i%2 == 1 {
@@ -92,7 +93,7 @@ func cryptRound(i int, s, password, salt string, sum func(...string) string) str
 // repeatToLen repeats s until it has n bytes.
 func repeatToLen(s string, n int) string { return strings.Repeat(s, n/len(s)+1)[:n] }
 
-// shaCrypt is what the two forms of Ulrich Drepper's "Unix crypt using SHA-256 and SHA-512" differ in.
+// shaCrypt holds the parameters of one variant of Ulrich Drepper's "Unix crypt using SHA-256 and SHA-512".
 type shaCrypt struct {
 	hash     func() hash.Hash
 	keyChars int
@@ -104,7 +105,8 @@ var (
 	sha512Crypt = shaCrypt{sha512.New, 86, func(s string) []byte { return appendCrypt(encodePermuted(s, 1), 0, 0, s[63], 2) }}
 )
 
-// encodePermuted writes all whole groups of three: a byte of each third, which take turns to be the first.
+// encodePermuted encodes all complete three-byte groups of the digest s. Each group takes one byte from each third
+// of s, in an order that rotates by step from one group to the next.
 func encodePermuted(s string, step int) (out []byte) {
 	third := len(s) / 3
 	for i := range third {
@@ -119,7 +121,7 @@ const (
 	minShaRounds     = 1000
 )
 
-// shaCryptParser reads "[rounds=N$]SALT$KEY".
+// shaCryptParser returns a parser for "[rounds=N$]SALT$KEY".
 func shaCryptParser(variant shaCrypt) func(string) (verifier, error) {
 	return func(rest string) (verifier, error) {
 		rounds := defaultShaRounds

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// digests are the forms of LDAP (RFC 2307) and Dovecot, {NAME}VALUE: one round of a hash over the
-// password and, in those that have one, the salt behind the value.
+// digests lists the {NAME}VALUE schemes of LDAP (RFC 2307) and Dovecot. Each hashes the password and any salt once.
+// The salt follows the digest in VALUE.
 var digests = map[string]struct {
 	hash   func() hash.Hash
 	salted bool
@@ -24,7 +24,8 @@ var digests = map[string]struct {
 	"MD5": {md5.New, false}, "PLAIN-MD5": {md5.New, false}, "LDAP-MD5": {md5.New, false}, "SMD5": {md5.New, true},
 }
 
-// parseDigest reads "NAME}VALUE". The value is in base64, or in hex where it has the length for that.
+// parseDigest parses "NAME}VALUE". VALUE is read as hex if it is valid hex of sufficient length, and as base64
+// otherwise.
 func parseDigest(rest string) (verifier, error) {
 	name, value, ok := strings.Cut(rest, "}")
 	d, known := digests[name]

@@ -24,7 +24,7 @@ func decodeScheme(name, value string) (scheme, decoded string, err error) {
 		return name, value, nil
 	}
 	if err != nil {
-		return "", "", fmt.Errorf("the value is not valid %s", encoding) // err would quote a part of it
+		return "", "", fmt.Errorf("the value is not valid %s", encoding) // err would quote part of the secret
 	}
 	if _, digest := digests[scheme]; digest && (scheme != "MD5" || !strings.HasPrefix(string(raw), "$1$")) {
 		return scheme, hex.EncodeToString(raw), nil

@@ -19,7 +19,7 @@ import (
 type Line struct {
 	Number  int
 	Name    string
-	Hash    string    // as written in the file; see Brought
+	Hash    string    // as written in the file; see Import
 	Expires time.Time // when shadow(5) disables the login; zero if never
 }
 
@@ -28,10 +28,10 @@ const maxLineBytes = 64 << 10
 // radiusPassword matches a password attribute in FreeRADIUS's users(5).
 var radiusPassword = regexp.MustCompile(`(?im)^[^#:\n]*\s[a-z0-9]+-Password\s*[:=]?=`)
 
-// ReadFile reads files of passwords as other systems have them: shadow, htpasswd, Dovecot's
-// passwd-file, and tables whose first line names a column for the login and one for the hash.
-// An error is a *textfile.Error; unless that is Fatal, the next line can be read. Errors never quote
-// a value. The Line that comes with an error has its Name set if the name could be read.
+// ReadFile iterates over a password file from another system: shadow, htpasswd, Dovecot's passwd-file, or a table
+// whose header row names a login column and a hash column. Errors are of type *textfile.Error, and iteration
+// continues unless Fatal is set. Errors never quote a value. The Line that accompanies an error has its Name set if
+// the name could be read.
 func ReadFile(file io.Reader, warn textfile.WarnFunc) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
 		in := bufio.NewReaderSize(textfile.NewDecoder(file), maxLineBytes)
@@ -80,7 +80,7 @@ func parsePasswdLine(text textfile.Line) (Line, error) {
 		return Line{Number: text.Number}, errors.New("missing colon between login and hash")
 	}
 	line := Line{Number: text.Number, Name: name, Hash: rest}
-	if strings.HasPrefix(rest, scramPrefix) { // which has colons itself
+	if strings.HasPrefix(rest, scramPrefix) { // a SCRAM hash contains colons
 		return line, nil
 	}
 	fields := strings.Split(rest, ":")
@@ -93,7 +93,7 @@ func parsePasswdLine(text textfile.Line) (Line, error) {
 		return line, errors.New("the line ends in white space; remove it, or add a colon if it is part of the password")
 	case cleartext && len(fields) == 1 && fields[0] != "":
 		return line, errors.New("the password may contain a colon; encode it as {PLAIN.B64}, or remove the last field")
-	case len(fields) == 7 && !slices.ContainsFunc(fields, isText): // shadow
+	case len(fields) == 7 && !slices.ContainsFunc(fields, isText): // shadow(5) format
 		line.Expires = shadowExpiry(fields)
 	case len(fields) > 5:
 		for extra := range strings.FieldsSeq(strings.Trim(strings.Join(fields[5:], ":"), ":")) {
@@ -129,7 +129,7 @@ func shadowExpiry(fields []string) time.Time {
 // It matches whole names, because user tables also have unrelated columns such as token_validity.
 var restrictingColumn = regexp.MustCompile(`(?i)^(status|suspended|deleted|(account[ _-]?)?expir.*|(valid[ _-]?)?until|valid[ _-]?to)$`)
 
-// Columns of tables, as people name them, in order of preference.
+// Recognized column names, in order of preference.
 var (
 	nameColumns     = []string{"login", "username", "user name", "user_name", "user", "account", "gebruiker", "gebruikersnaam", "email", "e-mail", "name"}
 	hashColumns     = []string{"hash", "password hash", "password_hash", "password", "passwd", "secret", "wachtwoord"}
@@ -137,7 +137,7 @@ var (
 	disabledColumns = []string{"inactive", "disabled", "locked"}
 )
 
-// headerMatcher tells the first line of a table.
+// headerMatcher returns a matcher for the header row of a password table.
 func headerMatcher() textfile.HeaderMatcher { return textfile.MatchColumns(nameColumns, hashColumns) }
 
 // tableSchema selects the columns to read: the login, the hash, and the columns that qualify them.
@@ -199,7 +199,7 @@ func readTable(in io.Reader, warn textfile.WarnFunc, yield func(Line, error) boo
 	}
 }
 
-// parseRow reads a table row. at maps its cells to names, which come from tableSchema.
+// parseRow parses a table row. indexes maps each cell to its position in names, which comes from tableSchema.
 func parseRow(names []string, indexes []int, cells []string) (line Line, err error) {
 	line.Name, line.Hash = cells[slices.Index(indexes, 0)], cells[slices.Index(indexes, 1)]
 	for k := 2; k < len(names); k++ {

@@ -1,7 +1,7 @@
-// Package pwhash knows the forms in which passwords are kept: our own, and those that people bring
-// with them from other systems.
+// Package pwhash creates and verifies password hashes. A [Hash] is an Argon2id or SCRAM-SHA-256 hash created here,
+// or a hash imported from another system with [ReadFile] and [Import].
 //
-// It is pure: salts are given to it.
+// The package is deterministic: the caller supplies the salts.
 package pwhash
 
 import (
@@ -13,7 +13,7 @@ import (
 	"golang.org/x/crypto/argon2"
 )
 
-// Hash is a password as it is kept. In a log or an error text it does not show itself.
+// Hash is an encoded password hash. When formatted for logs or errors, it shows only its scheme.
 type Hash string
 
 // String implements fmt.Stringer.
@@ -22,15 +22,15 @@ func (h Hash) String() string { return "[" + h.Scheme() + "]" }
 // GoString implements fmt.GoStringer.
 func (h Hash) GoString() string { return h.String() }
 
-// Limits.
+// Sizes in bytes.
 const (
-	MaxPasswordBytes = 256 // bytes
-	MaxHashBytes     = 512 // bytes
+	MaxPasswordBytes = 256
+	MaxHashBytes     = 512
 	SaltBytes        = 16
 )
 
-// What a password that is set here costs to check, as OWASP advises: 19 MiB and, on a usual
-// processor, 50 ms.
+// Argon2id parameters for new hashes, as recommended by OWASP. A check takes 19 MiB and about 50 ms on a typical
+// CPU.
 const (
 	defaultArgonMemory = 19 << 10 // KiB
 	defaultArgonTime   = 2
@@ -39,18 +39,18 @@ const (
 
 const argon2idPrefix = "$argon2id$"
 
-// New makes the form in which a password is kept. salt has SaltBytes that nobody can guess.
+// New hashes a password with Argon2id. salt must be SaltBytes random bytes.
 func New(password string, salt []byte) Hash {
 	key := argon2.IDKey([]byte(password), salt, defaultArgonTime, defaultArgonMemory, 1, defaultKeyBytes)
 	return Hash(fmt.Sprintf("%sv=%d$m=%d,t=%d,p=1$%s$%s", argon2idPrefix, argon2.Version, defaultArgonMemory, defaultArgonTime,
 		base64.RawStdEncoding.EncodeToString(salt), base64.RawStdEncoding.EncodeToString(key)))
 }
 
-// verifier is a hash that was read: whether a password is the one.
+// verifier reports whether a password matches a parsed hash.
 type verifier func(password string) bool
 
-// schemes are the forms that Read knows. The first that begins as a hash does counts. A form's name
-// stands in lists and in the audit.
+// schemes lists the formats that parse supports. The first matching prefix wins. Scheme names appear in listings
+// and in the audit log.
 var schemes = []struct {
 	prefix, name string
 	parse        func(rest string) (verifier, error)
@@ -88,7 +88,7 @@ func parse(h Hash) (scheme string, verify verifier, err error) {
 
 var errUnknownFormat = errors.New("unknown hash format")
 
-// Scheme is the name of a hash's form; "unknown" for others.
+// Scheme returns the name of the hash's scheme, or "unknown".
 func (h Hash) Scheme() string {
 	for _, s := range schemes {
 		if strings.HasPrefix(string(h), s.prefix) {
@@ -98,8 +98,8 @@ func (h Hash) Scheme() string {
 	return "unknown"
 }
 
-// Verify reports whether a password is the one that is kept. It takes as long as the form wants. An
-// error says that the hash is damaged, or was kept by a newer build.
+// Verify reports whether password matches the hash. Its running time depends on the hash's cost parameters. An
+// error means that the hash is corrupt or was stored by a newer build.
 func (h Hash) Verify(password string) (bool, error) {
 	_, verify, err := parse(h)
 	if err != nil {
@@ -108,7 +108,8 @@ func (h Hash) Verify(password string) (bool, error) {
 	return len(password) <= MaxPasswordBytes && verify(password), nil
 }
 
-// IsCurrent reports a form that is kept as it is. Others give way to New when the password is known.
+// IsCurrent reports whether the hash needs no upgrade. Other hashes are replaced using New once the password is
+// known.
 func (h Hash) IsCurrent() bool {
 	return strings.HasPrefix(string(h), scramPrefix) ||
 		strings.HasPrefix(string(h), fmt.Sprintf("%sv=%d$m=%d,t=%d,p=1$", argon2idPrefix, argon2.Version, defaultArgonMemory, defaultArgonTime))

@@ -11,7 +11,7 @@ import (
 
 const longPassword = "geheim wachtwoord, langer dan vierenzestig letters, want dat telt bij sha-crypt mee, ja"
 
-// What openssl passwd, crypt(3) and LDAP tools have made of passwords is understood.
+// Hashes produced by openssl passwd, crypt(3) and LDAP tools can be imported and verified.
 func TestHashesOfOtherSystemsAreKnown(t *testing.T) {
 	for _, c := range []struct{ scheme, text, password string }{
 		{"md5-crypt", "$1$saltsalt$qjXMvbEw8oaL.CzflDtaK/", "password"},
@@ -89,8 +89,7 @@ func TestNewHashIsCurrent(t *testing.T) {
 	}
 }
 
-// A client of the same library, which does as RFC 5802 says, can sign in with the keys; so can
-// PLAIN.
+// A SCRAM hash works both with the library's RFC 5802 client and with PLAIN.
 func TestScramKeysServeBothWays(t *testing.T) {
 	h, err := NewScram("pâsswörd", []byte("0123456789abcdef"), true)
 	if err != nil {

@@ -5,17 +5,17 @@ import (
 	"strings"
 )
 
-// Why a line of a password file has nothing to bring.
+// Errors for password file entries that have nothing to import.
 var (
 	ErrLocked  = errors.New("the login is locked or has no password in the source file")
 	errNotHash = errors.New("not a recognized hash; prefix a cleartext password with {PLAIN}")
 )
 
-// wrapperSchemes are names before a hash that has a form by itself.
+// wrapperSchemes lists the {SCHEME} names that can precede a hash that has its own prefix.
 var wrapperSchemes = []string{"CRYPT", "BLF-CRYPT", "MD5-CRYPT", "SHA256-CRYPT", "SHA512-CRYPT", "ARGON2I", "ARGON2ID", "MD5"}
 
-// Import reads the hash of a password file of another system. Where it is a password in clear,
-// which only {PLAIN} or {CLEARTEXT} say, password is that, to be kept by New.
+// Import parses the hash field of another system's password file. If the field is marked as cleartext with {PLAIN},
+// {CLEARTEXT} or {CLEAR}, Import returns the password instead, for the caller to hash with New.
 func Import(text string) (h Hash, password string, err error) {
 	name, value, _ := strings.Cut(text, "}")
 	if name, hasScheme := strings.CutPrefix(name, "{"); hasScheme {
@@ -55,7 +55,7 @@ func Import(text string) (h Hash, password string, err error) {
 	return h, "", err
 }
 
-// convertDovecotScram reads "ROUNDS,SALT,STOREDKEY,SERVERKEY".
+// convertDovecotScram converts Dovecot's "ROUNDS,SALT,STOREDKEY,SERVERKEY" to the format described at scramPrefix.
 func convertDovecotScram(value string) string {
 	if p := strings.Split(value, ","); len(p) == 4 {
 		return scramPrefix + p[0] + ":" + p[1] + "$" + p[2] + ":" + p[3]
@@ -63,7 +63,7 @@ func convertDovecotScram(value string) string {
 	return scramPrefix + value
 }
 
-// unsupportedHashError says more of forms that many have.
+// unsupportedHashError returns the error for an unrecognized hash, with specific advice for common formats.
 func unsupportedHashError(text string) error {
 	switch {
 	case strings.HasPrefix(text, "$y$"), strings.HasPrefix(text, "$7$"), strings.HasPrefix(text, "$gy$"):

@@ -15,21 +15,21 @@ import (
 	"github.com/xdg-go/stringprep"
 )
 
-// Keys for SCRAM-SHA-256 (RFC 7677) stand in the form that PostgreSQL has, too:
-// SCRAM-SHA-256$ROUNDS:SALT$STOREDKEY:SERVERKEY. They are kept in place of argon2id, not beside it:
-// who has stolen both would guess by the weaker one.
+// scramPrefix starts a hash that holds SCRAM-SHA-256 keys (RFC 7677) in PostgreSQL's format,
+// SCRAM-SHA-256$ROUNDS:SALT$STOREDKEY:SERVERKEY. The keys are stored instead of an Argon2id hash, not alongside
+// one, because an attacker with both would crack the weaker.
 const scramPrefix = "SCRAM-SHA-256$"
 
-// Rounds of PBKDF2. RFC 7677 wants 4096 at least, and the client has to do them, too: for a secret
-// that was drawn they are enough.
+// PBKDF2 iteration counts. The client has to compute them too, so generated secrets use 4096, the minimum in RFC
+// 7677, which is enough for a random secret.
 const (
 	generatedSecretRounds = 4096
 	userPasswordRounds    = 600_000
 	maxRounds             = 1_000_000
 )
 
-// NewScram makes the form of a password that also SCRAM-SHA-256 can check. drawn: a machine has
-// made it up, and nobody can guess it.
+// NewScram returns a password hash that also supports SCRAM-SHA-256. generated indicates a random password, which
+// needs fewer iterations.
 func NewScram(password string, salt []byte, generated bool) (Hash, error) {
 	rounds := userPasswordRounds
 	if generated {
@@ -43,7 +43,7 @@ func NewScram(password string, salt []byte, generated bool) (Hash, error) {
 	return Hash(fmt.Sprintf("%s%d:%s$%s:%s", scramPrefix, rounds, b64(salt), b64(k.StoredKey), b64(k.ServerKey))), nil
 }
 
-// deriveScramKeys does what a client does (RFC 5802 section 3).
+// deriveScramKeys computes StoredKey and ServerKey from a password (RFC 5802 section 3).
 func deriveScramKeys(password string, f scram.KeyFactors) (scram.StoredCredentials, error) {
 	prepared, err := stringprep.SASLprep.Prepare(password)
 	if err != nil {
@@ -62,7 +62,7 @@ func deriveScramKeys(password string, f scram.KeyFactors) (scram.StoredCredentia
 	return scram.StoredCredentials{KeyFactors: f, StoredKey: stored[:], ServerKey: sign("Server Key")}, nil
 }
 
-// ScramKeys gives the keys; false: there are none.
+// ScramKeys returns the SCRAM keys in h, or false if h is not a valid SCRAM hash.
 func (h Hash) ScramKeys() (scram.StoredCredentials, bool) {
 	rest, ok := strings.CutPrefix(string(h), scramPrefix)
 	if !ok {
@@ -106,8 +106,8 @@ func parseScram(rest string) (verifier, error) {
 	}, nil
 }
 
-// FakeScramKeys gives keys for a name that has none, the same each time: so nobody learns by SCRAM which
-// names there are. by is a secret of the server.
+// FakeScramKeys returns deterministic keys for a name that has none, so that SCRAM does not reveal which names
+// exist. secret must be known only to the server.
 func FakeScramKeys(name string, secret []byte) scram.StoredCredentials {
 	derive := func(label string) []byte {
 		m := hmac.New(sha256.New, secret)

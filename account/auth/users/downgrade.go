@@ -6,7 +6,8 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// DeletePasskeys removes so many of all, for a release that does not know them; it says how many.
+// DeletePasskeys deletes up to limit passkey and index records, for a downgrade to a version without passkeys, and
+// returns their number.
 func DeletePasskeys(tx kv.Tx, limit int) (n int, err error) {
 	var keys [][]byte
 	for _, prefix := range []string{passkeyPrefix, passkeyIndexPrefix} {

@@ -8,16 +8,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxExpireBatch bounds one Expire.
+// MaxExpireBatch is the maximum value of Expire.Limit.
 const MaxExpireBatch = 2000
 
-// Expire removes sessions that have ended, and what accounts that have gone have left.
+// Expire is the command that deletes expired sessions and the records left behind by removed accounts.
 type Expire struct {
-	Limit int `cbor:"1,keyasint"` // rows of each kind
+	Limit int `cbor:"1,keyasint"` // maximum number of records of each kind
 }
 
-// Apply does it, and says how many it were. made is when an account was made; 0: there is none. What is kept of
-// an account whose row is damaged (mail.Broken) stays.
+// Apply deletes the records and returns their number. createdAt returns an account's creation time, or 0 if the
+// account does not exist. If it returns mail.Broken for a corrupt account, that account's records are kept.
 func (c Expire) Apply(tx kv.Tx, now mail.Time, createdAt func(mail.Login) (mail.Time, error)) (int, error) {
 	if c.Limit < 1 || c.Limit > MaxExpireBatch {
 		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d sessions at once; use 1 to %d", c.Limit, MaxExpireBatch))
@@ -34,7 +34,7 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time, createdAt func(mail.Login) (mail.
 	return ended + orphans + passkeys, err
 }
 
-// prunePasskeys removes those of accounts that are not there any more.
+// prunePasskeys deletes the passkeys of removed accounts.
 func (c Expire) prunePasskeys(tx kv.Tx, createdAt func(mail.Login) (mail.Time, error)) (n int, err error) {
 	var stale []Passkey
 	for p := range (Reader{tx}).Passkeys(kindAccount, &err) {
@@ -81,7 +81,7 @@ func (c Expire) pruneSessions(tx kv.Tx, now mail.Time) (n int, err error) {
 	return n, nil
 }
 
-// pruneOrphans removes factors and partners of accounts that are not there any more.
+// pruneOrphans deletes the TOTP records of removed accounts, and the referrals that are no longer current.
 func (c Expire) pruneOrphans(tx kv.Tx, createdAt func(mail.Login) (mail.Time, error)) (int, error) {
 	var stale [][]byte
 	collect := func(prefix string, keep func(value []byte, createdAt mail.Time) (bool, error)) (err error) {
@@ -104,7 +104,7 @@ func (c Expire) pruneOrphans(tx kv.Tx, createdAt func(mail.Login) (mail.Time, er
 		}
 		return err
 	}
-	// A row that does not decode stays: whoever needs it hears of it.
+	// Keep undecodable records, so that the error is reported when they are needed.
 	if err := collect(totpPrefix+kindAccount, func(v []byte, createdAt mail.Time) (bool, error) {
 		var f TOTP
 		return kv.Decode(v, &f) != nil || f.OwnerCreated == createdAt, nil

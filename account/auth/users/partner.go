@@ -8,12 +8,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// Referral says that an account is a partner's customer.
+// Referral records that an account is a partner's customer.
 type Referral struct {
 	Partner        string    `cbor:"1,keyasint"`
-	AccountCreated mail.Time `cbor:"2,keyasint"` // when the account was made
+	AccountCreated mail.Time `cbor:"2,keyasint"`
 	Since          mail.Time `cbor:"3,keyasint"`
-	PartnerCreated mail.Time `cbor:"4,keyasint,omitempty"` // when the partner was added: a later one of that name has nobody
+	PartnerCreated mail.Time `cbor:"4,keyasint,omitempty"` // keeps a later partner with the same name from inheriting the account
 }
 
 func referralKey(login mail.Login) []byte { return []byte(referralPrefix + string(login)) }
@@ -24,7 +24,7 @@ func partnerAccountKey(name string, login mail.Login) []byte {
 	return append(partnerAccountsPrefix(name), login...)
 }
 
-// AssignPartner gives an account to a partner, or with an empty one to nobody.
+// AssignPartner is the command that assigns an account to a partner. An empty Partner removes the assignment.
 type AssignPartner struct {
 	Login   mail.Login `cbor:"1,keyasint"`
 	Partner string     `cbor:"2,keyasint,omitempty"`
@@ -34,7 +34,8 @@ type AssignPartner struct {
 // NoResult implements command.WithoutResult.
 func (AssignPartner) NoResult() {}
 
-// Apply does it; of is when the account was made. was is the partner that it had.
+// Apply stores the assignment and returns the previous partner, if any. accountCreated is the account's creation
+// time.
 func (c AssignPartner) Apply(tx kv.Tx, now, accountCreated mail.Time) (previous string, err error) {
 	old, err := Reader{tx}.Referral(c.Login)
 	if err = ignoreUndecodable(err); err != nil {
@@ -66,15 +67,15 @@ func (c AssignPartner) Apply(tx kv.Tx, now, accountCreated mail.Time) (previous 
 	return previous, referralTable.Put(tx, referralKey(c.Login), Referral{Partner: c.Partner, AccountCreated: accountCreated, Since: now, PartnerCreated: p.Created})
 }
 
-// isCurrent reports whether account and partner are still those that it was said of. of is when the
-// account was made.
+// isCurrent reports whether the referral applies to the present account and partner, rather than to earlier ones
+// with the same names. accountCreated is the present account's creation time.
 func (ref *Referral) isCurrent(r kv.Reader, accountCreated mail.Time) (bool, error) {
 	p, err := Reader{r}.User(ref.Partner)
 	return p != nil && p.Role == Partner && p.Created == ref.PartnerCreated && ref.AccountCreated == accountCreated, ignoreUndecodable(err)
 }
 
-// PartnerOf is the name of the partner whose customer an account is; empty: it is nobody's. of is when
-// the account was made.
+// PartnerOf returns the name of an account's partner, or "" if it has none. accountCreated is the account's
+// creation time.
 func (r Reader) PartnerOf(login mail.Login, accountCreated mail.Time) (string, error) {
 	ref, err := r.Referral(login)
 	if err != nil || ref == nil {
@@ -86,12 +87,13 @@ func (r Reader) PartnerOf(login mail.Login, accountCreated mail.Time) (string, e
 	return ref.Partner, nil
 }
 
-// Referral is what was said of an account, be it there or not; nil: nothing.
+// Referral returns the stored referral for a login, even if it is stale, or nil if there is none.
 func (r Reader) Referral(login mail.Login) (*Referral, error) {
 	return referralTable.Get(r.R, referralKey(login))
 }
 
-// Customers gives the accounts of a partner after a login, by login. Some may have gone since.
+// Customers iterates in order over the logins of a partner's accounts that sort after the given login. It may
+// include removed accounts.
 func (r Reader) Customers(partner string, after mail.Login, errp *error) iter.Seq[mail.Login] {
 	return func(yield func(mail.Login) bool) {
 		prefix := partnerAccountsPrefix(partner)

@@ -10,30 +10,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// Passkey is a key on somebody's device, by which he logs in without password and code: the device has
-// asked him who he is.
+// Passkey is a WebAuthn credential on a user's device. It replaces both the password and the TOTP code, because the
+// device verifies the user.
 type Passkey struct {
-	Digest       Digest    `cbor:"-"` // of its ID
+	Digest       Digest    `cbor:"-"` // SHA-256 of ID
 	Principal    Principal `cbor:"1,keyasint"`
-	OwnerCreated mail.Time `cbor:"2,keyasint,omitempty"` // as of a Session
-	ID           []byte    `cbor:"3,keyasint"`           // as the device calls it
+	OwnerCreated mail.Time `cbor:"2,keyasint,omitempty"` // see Session.OwnerCreated
+	ID           []byte    `cbor:"3,keyasint"`           // credential ID chosen by the device
 	PublicKey    []byte    `cbor:"4,keyasint"`           // SubjectPublicKeyInfo
-	Name         string    `cbor:"5,keyasint"`           // that he gave it
+	Name         string    `cbor:"5,keyasint"`           // label chosen by the user
 	Created      mail.Time `cbor:"6,keyasint"`
 
-	LastChallenge mail.Time `cbor:"7,keyasint,omitempty"` // when the question was that it has answered last: none is good twice
+	LastChallenge mail.Time `cbor:"7,keyasint,omitempty"` // issue time of the last challenge answered; prevents replay
 	LastUsed      mail.Time `cbor:"8,keyasint,omitempty"`
-	SignCount     uint32    `cbor:"9,keyasint,omitempty"` // as the device counts; many do not
+	SignCount     uint32    `cbor:"9,keyasint,omitempty"` // the device's signature counter; 0 on many devices
 }
 
-// Bounds of passkeys.
+// Passkey limits.
 const (
-	MaxPasskeys          = 20   // of one person
+	MaxPasskeys          = 20   // per principal
 	maxCredentialIDBytes = 1023 // Web Authentication, section 4: Credential ID
 	maxPublicKeyBytes    = 2 << 10
 )
 
-// PasskeyDigest is the Digest of a passkey, by what the device calls it.
+// PasskeyDigest returns the Digest of a credential ID.
 func PasskeyDigest(id []byte) Digest { return sha256.Sum256(id) }
 
 func passkeyKey(d Digest) []byte { return append([]byte(passkeyPrefix), d[:]...) }
@@ -44,7 +44,7 @@ func passkeyIndexKey(principal Principal, digest Digest) []byte {
 	return append(passkeyIndexOf(principal), digest[:]...)
 }
 
-// Passkey is one by its digest; nil: there is none.
+// Passkey returns the passkey with digest d, or nil if there is none.
 func (r Reader) Passkey(d Digest) (*Passkey, error) {
 	p, err := passkeyTable.Get(r.R, passkeyKey(d))
 	if p != nil {
@@ -53,7 +53,8 @@ func (r Reader) Passkey(d Digest) (*Passkey, error) {
 	return p, err
 }
 
-// Passkeys gives those of somebody; "account/" those of all of a kind.
+// Passkeys iterates over a principal's passkeys. A bare prefix such as "account/" selects all principals of that
+// kind, and "" selects all.
 func (r Reader) Passkeys(principal Principal, errp *error) iter.Seq[Passkey] {
 	prefix := passkeyIndexOf(principal)
 	if principal == "" || strings.HasSuffix(string(principal), "/") {
@@ -61,13 +62,13 @@ func (r Reader) Passkeys(principal Principal, errp *error) iter.Seq[Passkey] {
 	}
 	return kv.ScanFunc(r.R, kv.Prefix(prefix), errp, func(k, _ []byte) (*Passkey, error) {
 		if len(k) < len(Digest{}) {
-			return nil, nil // no passkey has such a key
+			return nil, nil // skip a malformed index key
 		}
 		return r.Passkey(Digest(k[len(k)-len(Digest{}):]))
 	})
 }
 
-// PutPasskey gives somebody another passkey.
+// PutPasskey is the command that registers a passkey for a principal.
 type PutPasskey struct {
 	Principal    Principal `cbor:"1,keyasint"`
 	OwnerCreated mail.Time `cbor:"2,keyasint,omitempty"`
@@ -80,7 +81,8 @@ type PutPasskey struct {
 // NoResult implements command.WithoutResult.
 func (PutPasskey) NoResult() {}
 
-// Apply does it. mail.Exists: the passkey is known already; mail.Limit: he has too many.
+// Apply stores the passkey. It returns mail.Exists if the passkey is already registered, and mail.Limit if the
+// principal has MaxPasskeys.
 func (c PutPasskey) Apply(tx kv.Tx, now mail.Time) error {
 	if err := c.Principal.validate(); err != nil {
 		return err
@@ -114,10 +116,10 @@ func (c PutPasskey) Apply(tx kv.Tx, now mail.Time) error {
 	return tx.Set(passkeyIndexKey(c.Principal, d), nil)
 }
 
-// RemovePasskey takes one of somebody's passkeys, or all.
+// RemovePasskey is the command that deletes one or all of a principal's passkeys.
 type RemovePasskey struct {
 	Principal Principal `cbor:"1,keyasint"`
-	Digest    Digest    `cbor:"2,keyasint,omitempty"` // empty: all
+	Digest    Digest    `cbor:"2,keyasint,omitempty"` // zero to delete all
 	By        string    `cbor:"3,keyasint"`
 	Reason    string    `cbor:"4,keyasint,omitempty"`
 }
@@ -125,7 +127,7 @@ type RemovePasskey struct {
 // NoResult implements command.WithoutResult.
 func (RemovePasskey) NoResult() {}
 
-// Apply does it, and gives the names of those that went. mail.NotFound: there is none.
+// Apply deletes the passkeys and returns their names. It returns mail.NotFound if none matches.
 func (c RemovePasskey) Apply(tx kv.Tx) (names []string, err error) {
 	if err := c.Principal.validate(); err != nil {
 		return nil, err
@@ -153,7 +155,7 @@ func (c RemovePasskey) Apply(tx kv.Tx) (names []string, err error) {
 	return names, err
 }
 
-// scanDigests are the ends of keys, at most so many.
+// scanDigests returns the digests at the end of up to limit index keys under prefix.
 func scanDigests(tx kv.Tx, prefix []byte, limit int, errp *error) (out []Digest) {
 	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), errp) {
 		if len(out) == limit {
@@ -173,7 +175,8 @@ func deletePasskey(tx kv.Tx, principal Principal, d Digest) error {
 	return tx.Delete(passkeyIndexKey(principal, d))
 }
 
-// consumeChallenge uses up the answer of a passkey.
+// consumeChallenge records a passkey login. To prevent replay, it rejects a challenge that is not newer than the
+// passkey's last one.
 func (c StartSession) consumeChallenge(tx kv.Tx, now mail.Time) error {
 	p, err := Reader{tx}.Passkey(c.Passkey)
 	if err != nil {

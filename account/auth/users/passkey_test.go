@@ -11,7 +11,7 @@ func (fx *fixture) addPasskey(p User, id string) error {
 	return PutPasskey{Principal: UserPrincipal(p.Name), OwnerCreated: p.Created, ID: []byte(id), PublicKey: []byte("key"), Name: "my " + id, By: "person/" + p.Name}.Apply(fx.tx, fx.now)
 }
 
-// passkeyNames are the passkeys that somebody has.
+// passkeyNames returns the names of a principal's passkeys.
 func (fx *fixture) passkeyNames(principal Principal) (out []string) {
 	fx.t.Helper()
 	var err error
@@ -34,7 +34,7 @@ func TestPasskeyNeedsNoTOTPAndCannotBeReplayed(t *testing.T) {
 		})
 	}
 	_, err := fx.logIn(marloes, nil)
-	fx.wantKind(err, mail.Denied) // a code is needed
+	fx.wantKind(err, mail.Denied) // a TOTP code is required
 	challengeTime := fx.now
 	fx.advance(time.Second)
 	d, err := logIn(marloes, challengeTime)
@@ -71,7 +71,7 @@ func TestPasskeysAreRemovedWithTheirOwner(t *testing.T) {
 		t.Errorf("marloes has gone, and left %q", remaining)
 	}
 
-	// An account of the same name is another one.
+	// A new account with the same login does not inherit passkeys.
 	jansen := AccountPrincipal("jansen")
 	for _, p := range []PutPasskey{{OwnerCreated: 1, ID: []byte("old")}, {OwnerCreated: 2, ID: []byte("new")}} {
 		p.Principal, p.PublicKey, p.Name = jansen, []byte("key"), string(p.ID)

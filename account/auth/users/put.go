@@ -8,8 +8,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Put adds or changes a person. Fields that are empty stay as they are. Another role or password, and
-// being closed, end his sessions.
+// Put is the command that creates or updates a user. Empty fields are left unchanged. Changing the role or
+// password, or disabling the user, ends the user's sessions.
 type Put struct {
 	Name     string       `cbor:"1,keyasint"`
 	Role     Role         `cbor:"2,keyasint,omitempty"`
@@ -23,7 +23,7 @@ type Put struct {
 // NoResult implements command.WithoutResult.
 func (Put) NoResult() {}
 
-// Apply does it, and gives the person before and after; was is nil for a new one.
+// Apply stores the user and returns the old and new records. old is nil for a new user.
 func (c Put) Apply(tx kv.Tx, now mail.Time) (old, user *User, err error) {
 	name, err := CheckName(c.Name)
 	if err == nil && name != c.Name {
@@ -79,7 +79,7 @@ func checkUserLimit(tx kv.Tx) (err error) {
 	return err
 }
 
-// Remove takes a person away, with his sessions, his second factor and his passkeys.
+// Remove is the command that deletes a user along with their sessions, TOTP secret and passkeys.
 type Remove struct {
 	Name   string `cbor:"1,keyasint"`
 	By     string `cbor:"2,keyasint"`
@@ -89,7 +89,7 @@ type Remove struct {
 // NoResult implements command.WithoutResult.
 func (Remove) NoResult() {}
 
-// Apply does it; mail.NotFound: there is none.
+// Apply deletes the user. It returns mail.NotFound if the user does not exist.
 func (c Remove) Apply(tx kv.Tx) error {
 	v, err := tx.Get(userKey(c.Name))
 	if err == nil && v == nil {
@@ -104,7 +104,7 @@ func (c Remove) Apply(tx kv.Tx) error {
 	return tx.Delete(userKey(c.Name))
 }
 
-// PurgePrincipal removes what is kept of somebody who has gone: his sessions, his second factor and his passkeys.
+// PurgePrincipal deletes the sessions, TOTP secret and passkeys of a removed principal.
 func PurgePrincipal(tx kv.Tx, principal Principal) error {
 	if _, err := deleteSessions(tx, principal, Digest{}); err != nil {
 		return err

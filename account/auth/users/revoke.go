@@ -22,7 +22,8 @@ func (c StartSession) MinProtocol() int {
 	return 0
 }
 
-// WithoutCredential returns the command without the fields that record the session's credential, for older members.
+// WithoutCredential returns the command without the fields that record the session's credential, for nodes at an
+// older protocol version.
 func (c StartSession) WithoutCredential() StartSession {
 	c.Session.SealedPassword, c.Session.Passkey, c.Session.InheritedSince = nil, Digest{}, 0
 	return c

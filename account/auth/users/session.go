@@ -10,33 +10,34 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxSessionLifetime bounds a session.
+// MaxSessionLifetime is the maximum value of StartSession.Lifetime.
 const MaxSessionLifetime = 30 * 24 * time.Hour
 
-// How often somebody is sent a link: letters that he has not asked for are a nuisance.
+// Rate limits for login links, which protect users from unsolicited email.
 const (
 	minLinkInterval = time.Minute
-	maxLinks        = 3 // that he has and that are still good
+	maxLinks        = 3 // unexpired links per principal
 )
 
-// StartSession begins a session, or with Link offers one.
+// StartSession is the command that creates a session or, if Session.Link is set, a single-use login link.
 type StartSession struct {
-	Session  Session       `cbor:"1,keyasint"` // without its times
+	Session  Session       `cbor:"1,keyasint"` // Apply sets Since and Expires
 	Digest   Digest        `cbor:"2,keyasint"`
 	Lifetime time.Duration `cbor:"3,keyasint"`
 
-	// By what he proves who he is, beside the password that was right.
-	LinkDigest   Digest `cbor:"4,keyasint,omitempty"` // a link that he has: it is used up
-	TOTPStep     uint64 `cbor:"5,keyasint,omitempty"` // of the code that he gave
-	RecoveryCode Digest `cbor:"6,keyasint,omitempty"` // of the spare code that he gave: it is used up
+	// Single-use credentials, which the command consumes. The proposer has already checked any password.
+	LinkDigest   Digest `cbor:"4,keyasint,omitempty"` // the login link being redeemed
+	TOTPStep     uint64 `cbor:"5,keyasint,omitempty"` // time step of the submitted TOTP code
+	RecoveryCode Digest `cbor:"6,keyasint,omitempty"` // digest of the submitted recovery code
 
-	// Or by a passkey, instead of password and code.
+	// A passkey login, which replaces the password and the code.
 	Passkey       Digest    `cbor:"7,keyasint,omitempty"`
-	ChallengeTime mail.Time `cbor:"8,keyasint,omitempty"` // the question that it has answered: it is used up
-	SignCount     uint32    `cbor:"9,keyasint,omitempty"` // that the device tells
+	ChallengeTime mail.Time `cbor:"8,keyasint,omitempty"` // issue time of the answered challenge, which is consumed
+	SignCount     uint32    `cbor:"9,keyasint,omitempty"` // signature counter reported by the device
 }
 
-// Apply does it. mail.Denied: the link or the code was used before, or one is needed.
+// Apply stores the session. It returns mail.Denied if a link or code has already been used, or if a required code
+// is missing.
 func (c StartSession) Apply(tx kv.Tx, now mail.Time) error {
 	s := c.Session
 	if err := s.Principal.validate(); err != nil {
@@ -55,7 +56,7 @@ func (c StartSession) Apply(tx kv.Tx, now mail.Time) error {
 	}
 	switch {
 	case s.AwaitingTOTP:
-		// Whoever mistypes the code begins again at once.
+		// No rate limit applies, because a user who mistypes the code starts over immediately.
 	case s.Link:
 		if err := checkLinkRate(tx, s.Principal, now); err != nil {
 			return err
@@ -75,7 +76,8 @@ func (c StartSession) Apply(tx kv.Tx, now mail.Time) error {
 	return tx.Set(sessionIndexKey(s.Principal, c.Digest), nil)
 }
 
-// checkUserUnchanged refuses a person who was changed between his password and this command.
+// checkUserUnchanged rejects the login if the user was removed, disabled or given a new password since the password
+// check.
 func (c StartSession) checkUserUnchanged(tx kv.Tx) error {
 	name := c.Session.Principal.User()
 	if name == "" {
@@ -88,7 +90,7 @@ func (c StartSession) checkUserUnchanged(tx kv.Tx) error {
 	return err
 }
 
-// consumeCredentials uses up what somebody proves himself by.
+// consumeCredentials marks the login's passkey challenge, link, TOTP code or recovery code as used.
 func (c StartSession) consumeCredentials(tx kv.Tx, now mail.Time) error {
 	principal := c.Session.Principal
 	if c.Passkey != (Digest{}) {
@@ -116,7 +118,7 @@ func (c StartSession) consumeCredentials(tx kv.Tx, now mail.Time) error {
 	return totpTable.Put(tx, totpKey(principal), *totp)
 }
 
-// checkLinkRate refuses a link to somebody who was just sent one.
+// checkLinkRate returns mail.Limit if the principal was just sent a login link or already has maxLinks.
 func checkLinkRate(tx kv.Tx, principal Principal, now mail.Time) (err error) {
 	n := 0
 	for s := range (Reader{tx}).Sessions(principal, &err) {
@@ -130,7 +132,8 @@ func checkLinkRate(tx kv.Tx, principal Principal, now mail.Time) (err error) {
 	return ignoreUndecodable(err)
 }
 
-// evictSessions ends the oldest session of somebody who has too many; first those that were only begun.
+// evictSessions deletes sessions so that a new one fits within MaxSessions. Logins that await a TOTP code go first,
+// then the oldest sessions.
 func evictSessions(tx kv.Tx, principal Principal) (err error) {
 	var sessions []Session
 	for s := range (Reader{tx}).Sessions(principal, &err) {
@@ -170,9 +173,9 @@ func deleteSession(tx kv.Tx, s *Session) error {
 	return tx.Delete(sessionIndexKey(s.Principal, s.Digest))
 }
 
-// EndSessions ends a session, or all of somebody.
+// EndSessions is the command that ends one session or all sessions of a principal.
 type EndSessions struct {
-	Digest    Digest    `cbor:"1,keyasint,omitempty"` // this one; with Who: all but this one
+	Digest    Digest    `cbor:"1,keyasint,omitempty"` // the session to end or, if Principal is set, to keep
 	Principal Principal `cbor:"2,keyasint,omitempty"`
 	By        string    `cbor:"3,keyasint,omitempty"`
 }
@@ -180,7 +183,7 @@ type EndSessions struct {
 // Result implements command.WithResult.
 func (EndSessions) Result() (_ int) { return }
 
-// Apply does it, and says how many have ended.
+// Apply deletes the sessions and returns their number.
 func (c EndSessions) Apply(tx kv.Tx) (int, error) {
 	if c.Principal != "" {
 		return deleteSessions(tx, c.Principal, c.Digest)
@@ -211,7 +214,7 @@ func deleteSessions(tx kv.Tx, principal Principal, except Digest) (n int, err er
 	return n, nil
 }
 
-// ViewAccount lets a session see the pages of an account as its customer does.
+// ViewAccount is the command that lets a session view an account's portal as the customer sees it.
 type ViewAccount struct {
 	Digest Digest     `cbor:"1,keyasint"`
 	Login  mail.Login `cbor:"2,keyasint"`
@@ -222,9 +225,9 @@ type ViewAccount struct {
 // NoResult implements command.WithoutResult.
 func (ViewAccount) NoResult() {}
 
-const maxViewedAccounts = 100 // accounts of one session; the first is looked at no more
+const maxViewedAccounts = 100 // per session; the oldest entry is dropped
 
-// Apply does it; news: he did not before.
+// Apply adds the account to the session's ViewedAccounts and reports whether it was new.
 func (c ViewAccount) Apply(tx kv.Tx, now mail.Time) (added bool, err error) {
 	s, err := Reader{tx}.Session(c.Digest)
 	if err == nil && (s == nil || s.Expires <= now || s.Link) {
@@ -238,18 +241,18 @@ func (c ViewAccount) Apply(tx kv.Tx, now mail.Time) (added bool, err error) {
 	return true, sessionTable.Put(tx, sessionKey(c.Digest), *s)
 }
 
-// ViewMessage says that somebody is about to read a customer's message. The machine writes that into the
-// audit, and whoever asks for the text gets it afterwards.
+// ViewMessage is the command that records that a user is about to read a customer's message. The state machine
+// writes an audit log entry, and only then is the message returned.
 type ViewMessage struct {
 	By         string `cbor:"1,keyasint"`
-	Message    string `cbor:"2,keyasint"`           // queue and ID
-	HeaderOnly bool   `cbor:"3,keyasint,omitempty"` // only that
+	Message    string `cbor:"2,keyasint"`           // queue and message ID
+	HeaderOnly bool   `cbor:"3,keyasint,omitempty"` // only the header is read
 }
 
 // NoResult implements command.WithoutResult.
 func (ViewMessage) NoResult() {}
 
-// Check refuses one that names nobody, or nothing.
+// Check returns an error if the user or message is missing, or if they are too long.
 func (c ViewMessage) Check() error {
 	if c.By == "" || c.Message == "" || len(c.By)+len(c.Message) > maxViewMessageBytes {
 		return mail.Fail(mail.Invalid, "a message view needs a user and a message ID")
@@ -257,4 +260,4 @@ func (c ViewMessage) Check() error {
 	return nil
 }
 
-const maxViewMessageBytes = 1000 // bytes
+const maxViewMessageBytes = 1000 // combined length of By and Message

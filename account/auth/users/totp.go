@@ -10,15 +10,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// How often a code may be tried.
+// Limits on TOTP attempts and recovery codes.
 const (
 	MaxTOTPAttempts     = 5
 	initialLockout      = 15 * time.Minute
-	maxLockoutDoublings = 4 // doublings: whoever has the password guesses five codes in four hours
+	maxLockoutDoublings = 4 // limits an attacker who has the password to five guesses in four hours
 	MaxRecoveryCodes    = 20
 )
 
-// consumeCode takes a code that was right, and refuses one that was used before.
+// consumeCode marks a verified TOTP or recovery code as used and resets the lockout. It rejects a missing or reused
+// code.
 func (t *TOTP) consumeCode(step uint64, recoveryCode Digest) error {
 	switch {
 	case recoveryCode != Digest{}:
@@ -38,7 +39,8 @@ func (t *TOTP) consumeCode(step uint64, recoveryCode Digest) error {
 	return nil
 }
 
-// CountTOTPAttempt is said before a code is looked at, so that all nodes together allow so many.
+// CountTOTPAttempt is the command that counts an attempt before its code is checked, so that the limit applies
+// across all nodes.
 type CountTOTPAttempt struct {
 	Principal Principal `cbor:"1,keyasint"`
 }
@@ -46,7 +48,7 @@ type CountTOTPAttempt struct {
 // NoResult implements command.WithoutResult.
 func (CountTOTPAttempt) NoResult() {}
 
-// Apply counts it; mail.Limit: it is one too many.
+// Apply counts the attempt. It returns mail.Limit if the principal is locked out.
 func (c CountTOTPAttempt) Apply(tx kv.Tx, now mail.Time) error {
 	t, err := Reader{tx}.TOTP(c.Principal)
 	if err != nil || t == nil {
@@ -65,11 +67,11 @@ func (c CountTOTPAttempt) Apply(tx kv.Tx, now mail.Time) error {
 	return totpTable.Put(tx, totpKey(c.Principal), *t)
 }
 
-// PutTOTP gives somebody a second factor, or takes it.
+// PutTOTP is the command that enables or disables two-factor authentication for a principal.
 type PutTOTP struct {
 	Principal     Principal             `cbor:"1,keyasint"`
-	Secret        credentials.Cleartext `cbor:"2,keyasint,omitempty"` // empty: he has none any more
-	Step          uint64                `cbor:"3,keyasint,omitempty"` // of the code by which he has shown that it works
+	Secret        credentials.Cleartext `cbor:"2,keyasint,omitempty"` // empty to disable
+	Step          uint64                `cbor:"3,keyasint,omitempty"` // time step of the code that confirmed the setup
 	RecoveryCodes []Digest              `cbor:"4,keyasint,omitempty"`
 	OwnerCreated  mail.Time             `cbor:"5,keyasint,omitempty"`
 	By            string                `cbor:"6,keyasint"`
@@ -79,8 +81,9 @@ type PutTOTP struct {
 // NoResult implements command.WithoutResult.
 func (PutTOTP) NoResult() {}
 
-// Apply does it; mail.NotFound: there is none to take. mail.Exists: he has one, whose spare codes somebody
-// has written down.
+// Apply stores or deletes the TOTP record. It returns mail.NotFound if there is none to delete. It returns
+// mail.Exists instead of overwriting a record, because that would invalidate the recovery codes that the user has
+// saved.
 func (c PutTOTP) Apply(tx kv.Tx, now mail.Time) error {
 	if err := c.Principal.validate(); err != nil {
 		return err

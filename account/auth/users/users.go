@@ -1,8 +1,9 @@
-// Package users keeps who may look at the pages, and who is logged in: operators and partners by
-// name, customers by their account, and readers of one address. It also keeps their second factor.
+// Package users stores portal users and their sessions. A [Principal] is a staff or partner [User], a customer
+// account, or the reader of a single address. Principals have [Session], [TOTP] and [Passkey] records, and a
+// [Referral] assigns an account to a partner. [Reader] reads the records.
 //
-// It is pure: secrets are drawn, and codes compared, by who proposes its commands; what may be used
-// once is used up here.
+// The package is deterministic: the proposer of a command generates secrets and verifies codes. Applying the
+// command consumes single-use credentials.
 package users
 
 import (
@@ -18,19 +19,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows:
+// Key layout:
 //
-//	Pp/<name>             Person
-//	Px/<digest>           Session, by the SHA-256 of its token
-//	Py/<who>\0<digest>    empty: the sessions of somebody
-//	Pf/<who>              Factor
-//	Pk/<digest>           Passkey, by the SHA-256 of its ID
-//	Pd/<who>\0<digest>    empty: the passkeys of somebody
-//	Pb/<login>            Brought: which partner an account belongs to
-//	Pc/<partner>\0<login> empty: the accounts of a partner
+//	Pp/<name>                 User
+//	Px/<digest>               Session, by the SHA-256 of its token
+//	Py/<principal>\0<digest>  empty: index of a principal's sessions
+//	Pf/<principal>            TOTP
+//	Pk/<digest>               Passkey, by the SHA-256 of its ID
+//	Pd/<principal>\0<digest>  empty: index of a principal's passkeys
+//	Pb/<login>                Referral: the account's partner
+//	Pc/<partner>\0<login>     empty: index of a partner's accounts
 //
-// What is kept of an account names the time at which it was made, so a later one of that name has
-// nothing of it; Expire clears away what is left.
+// An account's records include its creation time, so a later account with the same login does not inherit them.
+// Expire deletes the stale records.
 const (
 	userPrefix         = "Pp/"
 	sessionPrefix      = "Px/"
@@ -46,32 +47,32 @@ const (
 const (
 	MaxName       = 64
 	MaxUsers      = 10_000
-	MaxSessions   = 50 // of one person at a time; the oldest makes room
+	MaxSessions   = 50 // per principal; the oldest session is evicted
 	maxFieldBytes = 200
 )
 
-// Role says what a person may do.
+// Role determines a user's permissions.
 type Role string
 
-// The roles. A customer needs none: what is his account's is his.
+// The roles. Customers have no role; they have access to their own account.
 const (
-	Operator Role = "operator" // everything
-	Helpdesk Role = "helpdesk" // sees all but the text of mail, and tries queues again
-	Partner  Role = "partner"  // as a customer, for the accounts that he brought
+	Operator Role = "operator" // full access
+	Helpdesk Role = "helpdesk" // may view everything except message content, and retry queues
+	Partner  Role = "partner"  // has a customer's access to the assigned accounts
 )
 
-// Valid reports a role that there is.
+// Valid reports whether r is a known role.
 func (r Role) Valid() bool { return r == Operator || r == Helpdesk || r == Partner }
 
-// Principal is somebody who can log in:
+// Principal identifies a party that can log in:
 //
-//	person/marloes           of the provider, or a partner
+//	person/marloes           a staff user or partner
 //	account/jansen           a customer
-//	reader/info@jansen.nl    who reads one address
-//	oidc/<digest>            of the provider, whom another server vouches for: see OIDCPrincipal
+//	reader/info@jansen.nl    the reader of a single address
+//	oidc/<digest>            a staff user who uses single sign-on; see OIDCPrincipal
 type Principal string
 
-// The kinds of Who.
+// Prefixes of the kinds of Principal.
 const (
 	kindUser    = "person/"
 	kindAccount = "account/"
@@ -79,13 +80,13 @@ const (
 	kindOIDC    = "oidc/"
 )
 
-// UserPrincipal, AccountPrincipal and ReaderPrincipal name somebody.
+// UserPrincipal, AccountPrincipal and ReaderPrincipal return a Principal of the corresponding kind.
 func UserPrincipal(name string) Principal            { return Principal(kindUser + name) }
 func AccountPrincipal(login mail.Login) Principal    { return Principal(kindAccount + string(login)) }
 func ReaderPrincipal(address mail.Address) Principal { return Principal(kindReader + string(address)) }
 
-// OIDCPrincipal names whom a server vouches for. Only the issuer and its subject together are a person's own:
-// addresses and names get new owners, and another issuer has the same subjects.
+// OIDCPrincipal returns the principal of a single sign-on user. Only the issuer and subject together identify a
+// user: names and email addresses can be reassigned, and different issuers can use the same subject.
 func OIDCPrincipal(issuer, subject string) Principal {
 	sum := sha256.Sum256([]byte(issuer + "\x00" + subject))
 	return Principal(kindOIDC + hex.EncodeToString(sum[:oidcDigestBytes]))
@@ -93,20 +94,20 @@ func OIDCPrincipal(issuer, subject string) Principal {
 
 const oidcDigestBytes = 16
 
-// User is the name of a person; empty: it is none.
+// User returns the user's name, or "" if p is not a staff or partner user.
 func (p Principal) User() string { return p.nameOfKind(kindUser) }
 
-// Account is the login of a customer; empty: it is none.
+// Account returns the account's login, or "" if p is not an account.
 func (p Principal) Account() mail.Login { return mail.Login(p.nameOfKind(kindAccount)) }
 
-// Reader is the address of a reader; empty: it is none.
+// Reader returns the reader's address, or "" if p is not a reader.
 func (p Principal) Reader() mail.Address { return mail.Address(p.nameOfKind(kindReader)) }
 
-// OIDCDigest is the digest of somebody whom another server vouches for; empty: it is none.
+// OIDCDigest returns the digest of the issuer and subject, or "" if p is not a single sign-on user.
 func (p Principal) OIDCDigest() string { return p.nameOfKind(kindOIDC) }
 
-// AuditName is how the audit names somebody: for whom another server vouches, by the name that it gives
-// him and what tells him from others who call themselves so.
+// AuditName returns the principal's name for the audit log. For a single sign-on user it is the given display name
+// plus the start of the digest, which distinguishes users with the same name.
 func (p Principal) AuditName(name string) string {
 	if p.OIDCDigest() == "" {
 		return string(p)
@@ -129,74 +130,75 @@ func (p Principal) validate() error {
 	return nil
 }
 
-// User is somebody of the provider, or a partner.
+// User is a member of the provider's staff, or a partner.
 type User struct {
 	Name          string       `cbor:"-"`
 	Role          Role         `cbor:"1,keyasint"`
-	Hash          pwhash.Hash  `cbor:"2,keyasint,omitempty"` // of the password; empty: he cannot log in with one
+	Hash          pwhash.Hash  `cbor:"2,keyasint,omitempty"` // password hash; empty if the user has no password
 	Email         mail.Address `cbor:"3,keyasint,omitempty"`
-	PasswordSetAt mail.Time    `cbor:"4,keyasint,omitempty"` // the password
+	PasswordSetAt mail.Time    `cbor:"4,keyasint,omitempty"`
 	Created       mail.Time    `cbor:"5,keyasint,omitempty"`
 	By            string       `cbor:"6,keyasint,omitempty"`
-	Disabled      bool         `cbor:"7,keyasint,omitempty"` // he may not log in
+	Disabled      bool         `cbor:"7,keyasint,omitempty"` // the user may not log in
 }
 
-// Digest is the SHA-256 of a session's token, or of a spare code.
+// Digest is the SHA-256 of a session token, recovery code or passkey ID.
 type Digest [32]byte
 
-// Session is one log-in.
+// Session is a portal session, or a pending login if Link is set.
 type Session struct {
 	Digest       Digest    `cbor:"-"`
 	Principal    Principal `cbor:"1,keyasint"`
 	Since        mail.Time `cbor:"2,keyasint"`
 	Expires      mail.Time `cbor:"3,keyasint"`
 	ClientAddr   string    `cbor:"4,keyasint,omitempty"` // the client's address
-	OwnerCreated mail.Time `cbor:"5,keyasint,omitempty"` // when the account or person was made: a later one of that name is another
+	OwnerCreated mail.Time `cbor:"5,keyasint,omitempty"` // creation time of the account or user, to detect reuse of the name
 
-	// Of whom another server vouches for: what it said of him at log-in.
+	// Role and Name come from the identity provider at login. They are set only for single sign-on.
 	Role Role   `cbor:"6,keyasint,omitempty"`
 	Name string `cbor:"7,keyasint,omitempty"`
 
-	// Link is a log-in that was only offered: it is good for one Enter. It went out by mail, or with
-	// Half to somebody whose password was right and who has to give a code.
+	// Link marks a pending login that one StartSession can redeem. Its token was sent by email or, if AwaitingTOTP
+	// is set, returned to a user who gave the correct password and must still enter a code.
 	Link         bool `cbor:"8,keyasint,omitempty"`
 	AwaitingTOTP bool `cbor:"10,keyasint,omitempty"`
 
-	// ViewedAccounts are accounts whose pages he looks at as the customer sees them. The customer's trail
-	// tells of it.
+	// ViewedAccounts lists the accounts whose portal this session views as the customer sees it. The access is
+	// recorded in each account's audit log.
 	ViewedAccounts []mail.Login `cbor:"9,keyasint,omitempty"`
 
-	// PasswordSetAt is when the password was set that counted at log-in. Another one since, or none, ends the
-	// session: a time of the session itself would let one live whose log-in and the change crossed.
+	// PasswordSetAt is when the password that was current at login was set. Changing or removing that password ends
+	// the session. Comparing with the session's start time instead would miss a change that raced with the login.
 	PasswordSetAt mail.Time `cbor:"11,keyasint,omitempty"`
-	// ViaEmailLink is a session that began by a link in a letter.
+	// ViaEmailLink reports that the session was opened with an emailed login link.
 	ViaEmailLink bool `cbor:"12,keyasint,omitempty"`
-	// ViaPasskey is a session that began by a passkey, which is as good as a password and a code.
+	// ViaPasskey reports that the session was opened with a passkey, which counts as both a password and a second
+	// factor.
 	ViaPasskey bool `cbor:"13,keyasint,omitempty"`
 
-	// The credential that opened the session, since protocol version 15.
+	// The credential that opened the session. These fields require protocol version 15.
 	Passkey        Digest `cbor:"20,keyasint,omitzero"`
 	SealedPassword []byte `cbor:"21,keyasint,omitempty"` // the RADIUS password, encrypted with a key derived from the token
 
-	// InheritedSince is the login time of an older session that could read the link; 0 if there was none. It replaces
-	// Since as the time of the login.
+	// InheritedSince is the login time of an older session that could read this session's login link, or 0 if there
+	// was none. It replaces Since as the time of the login.
 	InheritedSince mail.Time `cbor:"22,keyasint,omitempty"`
 }
 
-// TOTP is a second proof of who somebody is (RFC 6238), beside the password.
+// TOTP holds a principal's two-factor authentication state (RFC 6238).
 type TOTP struct {
-	Secret        credentials.Cleartext `cbor:"1,keyasint"`           // in base32, as people type it
-	LastStep      uint64                `cbor:"2,keyasint"`           // of the code that was used last: none is good twice
-	RecoveryCodes []Digest              `cbor:"3,keyasint,omitempty"` // codes for the day when the telephone is gone
+	Secret        credentials.Cleartext `cbor:"1,keyasint"`           // in base32, as entered in an authenticator app
+	LastStep      uint64                `cbor:"2,keyasint"`           // time step of the last code used; prevents replay
+	RecoveryCodes []Digest              `cbor:"3,keyasint,omitempty"` // digests of the unused recovery codes
 	EnabledAt     mail.Time             `cbor:"4,keyasint"`
-	OwnerCreated  mail.Time             `cbor:"5,keyasint,omitempty"` // as of a Session
+	OwnerCreated  mail.Time             `cbor:"5,keyasint,omitempty"` // see Session.OwnerCreated
 
-	Attempts     int       `cbor:"6,keyasint,omitempty"` // since the last right code, or the last wait
-	FirstAttempt mail.Time `cbor:"7,keyasint,omitempty"` // when they began
-	Lockouts     int       `cbor:"8,keyasint,omitempty"` // since the last right code: each is longer
+	Attempts     int       `cbor:"6,keyasint,omitempty"` // attempts since the last correct code or lockout period
+	FirstAttempt mail.Time `cbor:"7,keyasint,omitempty"` // time of the first of those attempts
+	Lockouts     int       `cbor:"8,keyasint,omitempty"` // lockouts since the last correct code; each doubles the period
 }
 
-// CheckName gives a person's name as it is kept.
+// CheckName validates a user name and returns it trimmed and in lower case, as it is stored.
 func CheckName(name string) (string, error) {
 	name = strings.ToLower(strings.TrimSpace(name))
 	ok := name != "" && len(name) <= MaxName
@@ -215,20 +217,21 @@ func sessionIndexOf(p Principal) []byte            { return append([]byte(sessio
 func userKey(name string) []byte                   { return []byte(userPrefix + name) }
 func totpKey(p Principal) []byte                   { return []byte(totpPrefix + string(p)) }
 
-// Reader reads the rows. A row that does not decode is mail.Broken.
+// Reader reads this package's records from the state store. It returns mail.Broken for a record that cannot be
+// decoded.
 type Reader struct{ R kv.Reader }
 
-// User is one by name; nil: there is none.
+// User returns the named user, or nil if there is none.
 func (r Reader) User(name string) (*User, error) {
 	return userTable.Get(r.R, userKey(name))
 }
 
-// Users gives those after a name, by name.
+// Users iterates in name order over the users whose names sort after the given one.
 func (r Reader) Users(after string, errp *error) iter.Seq[User] {
 	return userTable.ScanAfter(r.R, after, errp)
 }
 
-// Session is the one of a token; nil: there is none.
+// Session returns the session whose token has digest d, or nil if there is none.
 func (r Reader) Session(d Digest) (*Session, error) {
 	s, err := sessionTable.Get(r.R, sessionKey(d))
 	if s != nil {
@@ -237,8 +240,8 @@ func (r Reader) Session(d Digest) (*Session, error) {
 	return s, err
 }
 
-// Sessions gives those of somebody; "person/" those of all of a kind, and "" of everybody. Links are
-// among them.
+// Sessions iterates over a principal's sessions, including login links. A bare prefix such as "person/" selects all
+// principals of that kind, and "" selects all.
 func (r Reader) Sessions(p Principal, errp *error) iter.Seq[Session] {
 	prefix := sessionIndexOf(p)
 	if p == "" || strings.HasSuffix(string(p), "/") {
@@ -246,13 +249,13 @@ func (r Reader) Sessions(p Principal, errp *error) iter.Seq[Session] {
 	}
 	return kv.ScanFunc(r.R, kv.Prefix(prefix), errp, func(k, _ []byte) (*Session, error) {
 		if len(k) < len(Digest{}) {
-			return nil, nil // no session has such a key
+			return nil, nil // skip a malformed index key
 		}
 		return r.Session(Digest(k[len(k)-len(Digest{}):]))
 	})
 }
 
-// TOTP is the second factor of somebody; nil: he has none.
+// TOTP returns a principal's TOTP record, or nil if there is none.
 func (r Reader) TOTP(p Principal) (*TOTP, error) {
 	return totpTable.Get(r.R, totpKey(p))
 }

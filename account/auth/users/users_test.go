@@ -12,7 +12,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// fixture is a few rows and a clock.
+// fixture is a state store transaction and a fake clock.
 type fixture struct {
 	t          *testing.T
 	tx         kv.Tx
@@ -49,7 +49,7 @@ func (fx *fixture) put(c Put) (User, error) {
 	return *is, nil
 }
 
-// addUser lets somebody in whose password is set now.
+// addUser creates a user with a password.
 func (fx *fixture) addUser(name string, r Role) User {
 	fx.t.Helper()
 	p, err := fx.put(Put{Name: name, Role: r, Hash: "$a$hash", By: "op"})
@@ -59,7 +59,7 @@ func (fx *fixture) addUser(name string, r Role) User {
 
 func (fx *fixture) nextDigest() Digest { fx.lastDigest++; return Digest{fx.lastDigest} }
 
-// logIn begins a session of a person as he was when his password was looked at.
+// logIn starts a session. p is the user record as it was at the password check.
 func (fx *fixture) logIn(p User, change func(*StartSession)) (Digest, error) {
 	c := StartSession{Digest: fx.nextDigest(), Lifetime: time.Hour, Session: Session{Principal: UserPrincipal(p.Name), OwnerCreated: p.Created, PasswordSetAt: p.PasswordSetAt}}
 	if change != nil {
@@ -68,7 +68,7 @@ func (fx *fixture) logIn(p User, change func(*StartSession)) (Digest, error) {
 	return c.Digest, fx.applyAtomically(c)
 }
 
-// applyAtomically applies a command as a node does: one that is refused leaves no trace.
+// applyAtomically applies a command as a node does: a rejected command changes nothing.
 func (fx *fixture) applyAtomically(c StartSession) error {
 	tx := kv.NewOverlay(fx.tx)
 	if err := c.Apply(tx, fx.now); err != nil {
@@ -111,7 +111,7 @@ func TestUserChangesEndSessions(t *testing.T) {
 		if n := fx.countSessions(UserPrincipal("marloes")); (n == 0) != c.ends || fx.countSessions(UserPrincipal("pieter")) != 1 {
 			t.Errorf("%s: %d sessions are left, and %d of pieter", name, n, fx.countSessions(UserPrincipal("pieter")))
 		}
-		// Who gave his password before the change, and comes in after it.
+		// This login's password was checked before the change, but its command is applied after it.
 		if _, err := fx.logIn(marloes, nil); (mail.KindOf(err) == mail.Denied) != (c.ends && name != "a role") {
 			t.Errorf("%s: a log-in that crossed it: %v", name, err)
 		}
@@ -148,7 +148,7 @@ func TestRecreatedUserInheritsNothing(t *testing.T) {
 	}
 }
 
-// One damaged account is no reason to keep everybody's sessions for ever.
+// One corrupt account record must not keep all other sessions from expiring.
 func TestDamagedAccountDoesNotBlockExpiry(t *testing.T) {
 	fx := newFixture(t)
 	p := fx.addUser("marloes", Operator)
@@ -202,7 +202,7 @@ func TestTOTPLockoutDoubles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// After 15, 30, 60 and 120 minutes, then each four hours.
+	// The lockouts last 15, 30, 60 and 120 minutes, and then four hours each.
 	if attempts != 50 {
 		t.Errorf("%d codes were tried in a day", attempts)
 	}
@@ -246,7 +246,7 @@ func TestLoginLinkIsSingleUseAndRateLimited(t *testing.T) {
 	fx.wantKind(err, 0)
 }
 
-// Others may ask for letters as often as they like: who knows his password comes in.
+// Requests for login links, which anyone can make, do not block a login with password and code.
 func TestLoginLinkDoesNotBlockTOTPLogin(t *testing.T) {
 	fx := newFixture(t)
 	p := fx.addUser("marloes", Operator)
@@ -287,7 +287,7 @@ func TestSessionLimitEvictsOldest(t *testing.T) {
 	}
 }
 
-// Who has a password and no telephone begins log-ins as often as he likes, and ends nobody else's by that.
+// An attacker who has the password but not the second factor cannot evict sessions by starting many logins.
 func TestLogInsThatWereOnlyBegunEndNoSession(t *testing.T) {
 	fx := newFixture(t)
 	p := fx.addUser("marloes", Operator)

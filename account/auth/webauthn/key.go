@@ -10,16 +10,17 @@ import (
 	"crypto/x509"
 )
 
-// Algorithms are the numbers by which browsers are asked for keys (IANA, COSE Algorithms), the best first:
-// Ed25519, ECDSA with P-256, and RSA, which Windows has without a newer chip.
+// Algorithms lists the IANA COSE algorithm identifiers offered to browsers, in order of preference: Ed25519, ECDSA
+// with P-256, and RSA, which Windows uses without a recent TPM.
 var Algorithms = [...]int{-8, -7, -257}
 
 const (
-	maxKeyBytes = 2 << 10 // bytes
+	maxKeyBytes = 2 << 10
 	minRSABits  = 2048
 	maxRSABits  = 8192
 )
 
+// publicKey is a passkey's Ed25519, ECDSA P-256 or RSA public key.
 type publicKey struct{ crypto.PublicKey }
 
 func parsePublicKey(data []byte) (publicKey, error) {

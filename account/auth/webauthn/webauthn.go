@@ -1,8 +1,8 @@
-// Package webauthn reads what browsers answer for a passkey: Web Authentication Level 3
-// (https://www.w3.org/TR/webauthn-3/), section 7, without attestation, for nobody asks here who made
-// the device.
+// Package webauthn verifies passkey responses as specified in section 7 of Web Authentication Level 3
+// (https://www.w3.org/TR/webauthn-3/). A [RelyingParty] verifies a [Registration] or an [Assertion]. Attestation is
+// not verified, because the maker of the device does not matter here.
 //
-// It is pure: whoever asks draws the random part of a question and gives the time.
+// The package is deterministic: the caller supplies the time and the random part of a challenge.
 package webauthn
 
 import (
@@ -15,43 +15,44 @@ import (
 	"bsmtpd/mail"
 )
 
-// RelyingParty is where the passkeys are good.
+// RelyingParty identifies the site for which passkeys are valid.
 type RelyingParty struct {
-	Origin string // of its pages, as browsers write it: https://mail.example.net
-	Host   string // the relying party
+	Origin string // the portal's origin, such as https://mail.example.net
+	Host   string // the relying party ID
 }
 
-// Registration is what a browser tells of a new passkey. The browser takes the key out of the authenticator's data,
-// which nobody has signed either.
+// Registration is the browser's response to a request to create a passkey. The browser extracts PublicKey from
+// AuthenticatorData. Trusting that copy loses nothing, because AuthenticatorData is not signed either.
 type Registration struct {
 	ClientData, AuthenticatorData []byte
 	PublicKey                     []byte // SubjectPublicKeyInfo (RFC 5280, section 4.1)
 }
 
-// Assertion is what a passkey answers at a log-in.
+// Assertion is the browser's response to a passkey login challenge.
 type Assertion struct {
 	ClientData, AuthenticatorData, Signature []byte
 }
 
-// Flags of an authenticator, section 6.1.
+// Authenticator data flags (Web Authentication, section 6.1).
 const (
 	flagUserPresent        = 1 << 0
 	flagUserVerified       = 1 << 2
 	flagAttestedCredential = 1 << 6
 )
 
-// The authenticator's data, section 6.1, and with a new passkey 6.5.1.
+// Offsets in the authenticator data (Web Authentication, section 6.1) and in the attested credential data of a new
+// passkey (section 6.5.1).
 const (
 	signCountOffset = sha256.Size + 1
 	minAuthDataLen  = signCountOffset + 4
-	idLenOffset     = minAuthDataLen + 16 // behind the model of the authenticator
+	idLenOffset     = minAuthDataLen + 16 // after the AAGUID
 	idOffset        = idLenOffset + 2
 
-	// MaxCredentialIDBytes bounds what an authenticator calls a passkey: "a Credential ID [...] at most 1023 bytes long".
+	// MaxCredentialIDBytes is the specification's limit: "a Credential ID [...] at most 1023 bytes long".
 	MaxCredentialIDBytes = 1023
 )
 
-// VerifyRegistration gives the ID of a new passkey. question is what was asked.
+// VerifyRegistration verifies that reg is a response to challenge and returns the credential ID of the new passkey.
 func (rp RelyingParty) VerifyRegistration(reg Registration, challenge []byte) (id []byte, err error) {
 	if _, err := rp.verifyResponse("webauthn.create", reg.ClientData, reg.AuthenticatorData, challenge); err != nil {
 		return nil, err
@@ -70,8 +71,8 @@ func (rp RelyingParty) VerifyRegistration(reg Registration, challenge []byte) (i
 	return a[idOffset : idOffset+size], nil
 }
 
-// VerifyAssertion says whether an answer is that of a passkey, by its key. count is how often the device says that the
-// passkey was used; many always say 0.
+// VerifyAssertion verifies that a is a response to challenge, signed by the passkey with the given public key. It
+// returns the device's signature counter, which is always 0 on many devices.
 func (rp RelyingParty) VerifyAssertion(a Assertion, challenge, key []byte) (signCount uint32, err error) {
 	signCount, err = rp.verifyResponse("webauthn.get", a.ClientData, a.AuthenticatorData, challenge)
 	if err != nil {
@@ -88,7 +89,7 @@ func (rp RelyingParty) VerifyAssertion(a Assertion, challenge, key []byte) (sign
 	return signCount, nil
 }
 
-// ChallengeOf is what a browser says that it was asked. Nothing is believed of it yet.
+// ChallengeOf returns the unverified challenge in clientData, or nil if the data is malformed.
 func ChallengeOf(clientData []byte) []byte {
 	c, err := parseClientData(clientData)
 	if err != nil {
@@ -97,7 +98,7 @@ func ChallengeOf(clientData []byte) []byte {
 	return c.rawChallenge
 }
 
-// verifyResponse is what both answers have in common.
+// verifyResponse makes the checks that registrations and assertions share.
 func (rp RelyingParty) verifyResponse(kind string, clientJSON, authData, challenge []byte) (signCount uint32, err error) {
 	c, err := parseClientData(clientJSON)
 	rpIDHash := sha256.Sum256([]byte(rp.Host))
@@ -118,7 +119,7 @@ func (rp RelyingParty) verifyResponse(kind string, clientJSON, authData, challen
 	return binary.BigEndian.Uint32(authData[signCountOffset:]), nil
 }
 
-// clientData is section 5.8.1.
+// clientData is CollectedClientData (Web Authentication, section 5.8.1).
 type clientData struct {
 	Type        string `json:"type"`
 	Challenge   string `json:"challenge"`

@@ -27,7 +27,7 @@ func TestPasskeyRegistersAndLogsIn(t *testing.T) {
 	if n, err := relyingParty.VerifyAssertion(Assertion{client, authData, signature}, []byte("two"), key); n != 7 || err != nil {
 		t.Errorf("%d, %v", n, err)
 	}
-	// The answer for a new one is none for a log-in.
+	// A registration response is not a valid assertion.
 	client, authData, _ = p.Register([]byte("two"))
 	if _, err := relyingParty.VerifyAssertion(Assertion{client, authData, signature}, []byte("two"), key); mail.KindOf(err) != mail.Denied {
 		t.Error(err)
