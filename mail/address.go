@@ -7,22 +7,21 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of domain names, and of addresses, in octets. RFC 5321 section 4.5.3.1 has less
-// for a local part and a path, and wants none where that is possible: forwarders and lists
-// put whole addresses into local parts.
+// Length limits of domains and addresses, in octets. RFC 5321 section 4.5.3.1 gives smaller sizes for the local
+// part and the path, but recommends imposing no limit where possible. Forwarders and mailing lists embed whole
+// addresses in local parts.
 const (
 	maxDomainBytes  = 255
 	maxLabelBytes   = 63
-	maxAddressBytes = 990 // with "To: <" and quotes it still is a line of a header
+	maxAddressBytes = 990 // still fits on a header line with "To: <" and quotes
 )
 
-// Domain is a mail domain in the form in which domains are compared and stored:
-// lower case, no trailing dot. International domains stand as A-labels
-// ("xn--..."); whoever reads one from outside converts it first.
+// Domain is a mail domain in the canonical form used for comparison and storage: lower case, without a trailing
+// dot. Internationalized domains use A-labels ("xn--..."), so external input must be converted first.
 type Domain string
 
-// Login is an account's access login name, the name that RADIUS reports.
-// It is the account's identity everywhere. ParseLogin says which are legal.
+// Login is an account's login name, as reported by RADIUS. It identifies the account everywhere. See ParseLogin for
+// the syntax.
 type Login string
 
 // Address is a mailbox "local@domain" with its domain as in Domain. The local
@@ -30,14 +29,13 @@ type Login string
 // is the null reverse-path <> of RFC 5321 section 4.5.5.
 type Address string
 
-// Null is the reverse-path of a notification, which must never be answered
-// with another notification.
+// Null is the reverse-path of a DSN, which must never be answered with another DSN.
 const Null Address = ""
 
 // IsNull reports whether a is the null reverse-path.
 func (a Address) IsNull() bool { return a == Null }
 
-// Local is the part before the last @.
+// Local returns the part before the last @.
 func (a Address) Local() string {
 	i := strings.LastIndexByte(string(a), '@')
 	if i < 0 {
@@ -46,7 +44,7 @@ func (a Address) Local() string {
 	return string(a[:i])
 }
 
-// Domain is the part after the last @, empty for the null reverse-path.
+// Domain returns the part after the last @, or "" for the null reverse-path.
 func (a Address) Domain() Domain {
 	i := strings.LastIndexByte(string(a), '@')
 	if i < 0 {
@@ -55,8 +53,8 @@ func (a Address) Domain() Domain {
 	return Domain(a[i+1:])
 }
 
-// IsOffice reports a name that exists wherever mail is taken: RFC 5321 section 4.5.1 wants a postmaster, and RFC 2142
-// section 4 complaints to arrive at abuse. Who refuses them is soon on block lists.
+// IsOffice reports whether a is a role address that every mail domain must accept: postmaster (RFC 5321 section
+// 4.5.1) or abuse (RFC 2142 section 4). Servers that reject them soon end up on blocklists.
 func (a Address) IsOffice() bool {
 	local := UnquoteLocal(a.Local())
 	return strings.EqualFold(local, "postmaster") || strings.EqualFold(local, "abuse")
@@ -65,8 +63,8 @@ func (a Address) IsOffice() bool {
 // NeedsUTF8 reports whether a can only be sent with SMTPUTF8 (RFC 6531).
 func (a Address) NeedsUTF8() bool { return !isASCII(string(a)) }
 
-// Wire is a as commands and headers carry it. A local part with dots where RFC 5321
-// section 4.1.2 has none gets quotes, which do not change whose it is.
+// Wire formats a for SMTP commands and headers. A local part with dots where RFC 5321 section 4.1.2 forbids them is
+// quoted, which does not change its meaning.
 func (a Address) Wire() string {
 	local := a.Local()
 	if local == "" || local[0] != '.' && local[len(local)-1] != '.' && !strings.Contains(local, "..") || local[0] == '"' {
@@ -75,7 +73,7 @@ func (a Address) Wire() string {
 	return `"` + local + `"` + string(a[len(local):])
 }
 
-// QuoteLocal makes a local part of any text in one line, with quotes where it needs them.
+// QuoteLocal converts any single-line string to a local part, quoting it if necessary.
 func QuoteLocal(s string) string {
 	if checkLocal(s) == nil {
 		return s
@@ -83,8 +81,7 @@ func QuoteLocal(s string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(s) + `"`
 }
 
-// UnquoteLocal gives the meaning of a quoted local part: "jansen" in quotes is jansen
-// (RFC 5321 section 4.1.2).
+// UnquoteLocal removes the quotes and backslash escapes from a quoted local part (RFC 5321 section 4.1.2).
 func UnquoteLocal(local string) string {
 	if len(local) < 2 || local[0] != '"' {
 		return local
@@ -102,10 +99,9 @@ func UnquoteLocal(local string) string {
 	return b.String()
 }
 
-// ParseAddress reads a mailbox without angle brackets. The local part is a
-// dot-string or a quoted string of RFC 5321 section 4.1.2, UTF-8 included
-// (RFC 6531); the domain is a host name in any case, or an address literal
-// in brackets. The error says which part is wrong.
+// ParseAddress parses a mailbox without angle brackets. The local part is a dot-string or a quoted string (RFC 5321
+// section 4.1.2) and may contain UTF-8 (RFC 6531). The domain is a case-insensitive host name or a bracketed
+// address literal. The error says which part is invalid.
 func ParseAddress(s string) (Address, error) {
 	if len(s) > maxAddressBytes {
 		return "", fmt.Errorf("the address is %d bytes long; the maximum is %d", len(s), maxAddressBytes)
@@ -134,9 +130,8 @@ func ParseAddress(s string) (Address, error) {
 	return Address(local + "@" + string(d)), nil
 }
 
-// ParseDomain reads a host name and returns it in lower case without its
-// trailing dot. UTF-8 labels pass unchanged in case; convert them with IDNA
-// before they are compared.
+// ParseDomain parses a host name and returns it in lower case without a trailing dot. UTF-8 labels are not
+// converted to A-labels; apply IDNA before comparing them.
 func ParseDomain(s string) (Domain, error) {
 	s = strings.TrimSuffix(s, ".")
 	switch {
@@ -145,7 +140,7 @@ func ParseDomain(s string) (Domain, error) {
 	case !utf8.ValidString(s):
 		return "", errors.New("the domain is not valid UTF-8")
 	}
-	s = strings.ToLower(s) // which can make it longer
+	s = strings.ToLower(s) // can increase the length in bytes
 	if len(s) > maxDomainBytes {
 		return "", fmt.Errorf("the domain is %d bytes long; the maximum is %d", len(s), maxDomainBytes)
 	}
@@ -167,7 +162,7 @@ func checkLabel(label string) error {
 		return fmt.Errorf("label %q begins or ends with a hyphen", label)
 	}
 	for _, r := range label {
-		// The underscore is no host name character, but mail domains have it.
+		// Underscores are not valid in host names, but occur in real mail domains.
 		if r >= 0x80 || r == '-' || r == '_' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' {
 			continue
 		}
@@ -176,8 +171,8 @@ func checkLabel(label string) error {
 	return nil
 }
 
-// checkLiteral checks an address literal's characters: dcontent of RFC 5321
-// section 4.1.3, without angle brackets, between brackets.
+// checkLiteral checks that an address literal consists of dcontent (RFC 5321 section 4.1.3) in square brackets. It
+// also rejects angle brackets.
 func checkLiteral(domain string) error {
 	n := len(domain)
 	if n < 3 || domain[n-1] != ']' {
@@ -201,7 +196,7 @@ func checkLocal(local string) error {
 		return checkQuoted(local)
 	}
 	for _, r := range local {
-		if r != '.' && !isAtext(r) { // dots may stand anywhere; see Address.Wire
+		if r != '.' && !isAtext(r) { // dots are allowed anywhere; see Address.Wire
 			return fmt.Errorf("the local part contains invalid character %q", r)
 		}
 	}
@@ -231,7 +226,7 @@ func checkQuoted(local string) error {
 	return nil
 }
 
-// isControl reports what moves a terminal's cursor, in ASCII and beyond it.
+// isControl reports whether r is DEL or a C0 or C1 control character, which a terminal would interpret.
 func isControl(r rune) bool { return r < 0x20 || 0x7f <= r && r < 0xa0 }
 
 func isAtext(r rune) bool {
@@ -250,12 +245,11 @@ func isASCII(s string) bool {
 
 const maxLoginBytes = 64
 
-// ParseLogin reads a login name: 1 to 64 of the characters a-z, 0-9, dot,
-// hyphen, underscore and plus, upper case made lower, no dot or hyphen first.
-// That keeps it usable as the local part of the account's own address and as a
-// file name.
+// ParseLogin parses a login name and converts it to lower case. A login has 1 to 64 of the characters a-z, 0-9,
+// dot, hyphen, underscore and plus, and does not start with a dot, hyphen or plus. That keeps it usable as a file
+// name and as the local part of the account's own address.
 func ParseLogin(s string) (Login, error) {
-	if isASCII(s) { // the Kelvin sign's lower case is a k
+	if isASCII(s) { // otherwise ToLower would turn the Kelvin sign into k
 		s = strings.ToLower(s)
 	}
 	if s == "" {

@@ -6,10 +6,10 @@ import (
 	"unicode/utf8"
 )
 
-// Most are from RFC 5321 section 4.1.2 and 4.1.3, RFC 5322 appendix A and RFC 6531.
+// Most cases are from RFC 5321 sections 4.1.2 and 4.1.3, RFC 5322 appendix A and RFC 6531.
 func TestParseAddress(t *testing.T) {
 	label := strings.Repeat("d", 63)
-	for _, c := range []struct{ in, want string }{ // want empty: refused
+	for _, c := range []struct{ in, want string }{ // an empty want means that parsing fails
 		{"Smith@bar.com", "Smith@bar.com"},
 		{"Jones@XYZ.COM", "Jones@xyz.com"},
 		{"userc@d.bar.org.", "userc@d.bar.org"},
@@ -65,7 +65,7 @@ func TestParseAddress(t *testing.T) {
 	}
 }
 
-// What is sent on is an address for servers that know no dots at odd places.
+// A relayed address must be valid even for servers that reject misplaced dots.
 func TestOddDotsAreQuotedOnTheWire(t *testing.T) {
 	for in, want := range map[string]string{
 		"a.b@c": "a.b@c", "a.@c": `"a."@c`, ".a@c": `".a"@c`, "a..b@c": `"a..b"@c`, `"a..b"@c`: `"a..b"@c`, `""@c`: `""@c`, "": "",
@@ -91,7 +91,7 @@ func TestParseLogin(t *testing.T) {
 		{strings.Repeat("a", 64), strings.Repeat("a", 64)},
 		{"", ""}, {".a", ""}, {"-a", ""}, {"+a", ""}, {"a.", ""}, {"a..b", ""}, {"a b", ""}, {"a/b", ""}, {"../etc/passwd", ""}, {"a@b", ""},
 		{"a\x00", ""}, {"jän", ""}, {"a\xff", ""}, {strings.Repeat("a", 65), ""},
-		{"\u212aees", ""}, // the Kelvin sign's lower case is k: another login's name
+		{"\u212aees", ""}, // the Kelvin sign lowercases to k, which would yield another login
 	} {
 		got, err := ParseLogin(c.in)
 		if (err == nil) != (c.want != "") || string(got) != c.want {

@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// ParseDuration reads how long something takes, as people write it in the configuration, in
-// commands and in the API: what time.ParseDuration reads, and d (24 h) and w (7 d). None is
-// negative.
+// ParseDuration parses a duration from the configuration, the command line or the API. It accepts the syntax of
+// time.ParseDuration and the units d (24h) and w (7d). It rejects negative durations.
 func ParseDuration(s string) (time.Duration, error) {
 	errInvalid := fmt.Errorf("%q is not a duration; use a value such as 30s, 20m, 4h or 5d", s)
 	for unit, hours := range map[string]float64{"d": 24, "w": 7 * 24} {
@@ -31,7 +30,7 @@ func ParseDuration(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// FormatDuration leaves out the units that are zero: 20m, not 20m0s.
+// FormatDuration formats d without trailing zero units: "20m", not "20m0s".
 func FormatDuration(d time.Duration) string {
 	if d >= 48*time.Hour && d%(24*time.Hour) == 0 {
 		return fmt.Sprintf("%dd", d/(24*time.Hour))

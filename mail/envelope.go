@@ -1,9 +1,8 @@
-// Package mail defines the types that all other packages share: addresses, envelopes, SMTP
-// replies, queue IDs and errors. Any package may import it, and it imports only the standard
-// library.
+// Package mail defines the types that all other packages share: Address, Domain, Login, Envelope, Reply, the queue
+// ID, Time, Size and Error. Any package may import it, and it imports only the standard library.
 //
-// Its sub-packages implement mail protocols and formats. Code belongs there if it does not depend
-// on accounts or on the queue.
+// Its sub-packages implement mail protocols and formats. Code belongs there if it does not depend on accounts or on
+// the queue.
 //
 //	idn                   internationalized domain names
 //	mimeparse             MIME parser
@@ -25,7 +24,7 @@ import (
 	"strings"
 )
 
-// Envelope is what MAIL and RCPT said: where a message comes from and goes to.
+// Envelope holds the sender, recipients and parameters from a message's MAIL and RCPT commands.
 type Envelope struct {
 	From     Address     `cbor:"1,keyasint"`
 	To       []Recipient `cbor:"2,keyasint"`
@@ -42,8 +41,8 @@ type Recipient struct {
 	Notify   Notify  `cbor:"3,keyasint,omitempty"`
 }
 
-// Return says how much of a message a failure notification returns
-// (RFC 3461 section 4.3). Zero: not asked, then the headers.
+// Return is the RET parameter, which selects how much of a message a failure DSN includes (RFC 3461 section 4.3).
+// Zero means unspecified, in which case only the headers are returned.
 type Return uint8
 
 // The values of RET.
@@ -53,11 +52,11 @@ const (
 	ReturnFull
 )
 
-// Notify says when a recipient's sender wants a notification (RFC 3461 section
-// 4.1). Zero: not asked, then on failure and delay.
+// Notify is the NOTIFY parameter, which selects the events that cause a DSN for a recipient (RFC 3461 section 4.1).
+// Zero means unspecified, which is treated as failure and delay.
 type Notify uint8
 
-// The values of NOTIFY; Never stands alone.
+// The values of NOTIFY. NotifyNever cannot be combined with the others.
 const (
 	NotifyNever Notify = 1 << iota
 	NotifySuccess
@@ -65,36 +64,38 @@ const (
 	NotifyDelay
 )
 
-// OnFailure reports whether a failure is to be notified.
+// OnFailure reports whether a failure causes a DSN.
 func (n Notify) OnFailure() bool { return n == 0 || n&NotifyFailure != 0 }
 
-// OnDelay reports whether a delay is to be notified.
+// OnDelay reports whether a delay causes a DSN.
 func (n Notify) OnDelay() bool { return n == 0 || n&NotifyDelay != 0 }
 
-// OnSuccess reports whether a delivery is to be notified.
+// OnSuccess reports whether a successful delivery causes a DSN.
 func (n Notify) OnSuccess() bool { return n&NotifySuccess != 0 }
 
-// TLS is what a message's sender wishes for its way (RFC 8689). Zero: what the recipient's domain does.
+// TLS is the sender's TLS requirement for a message (RFC 8689). Zero means that the recipient domain's policy
+// applies.
 type TLS uint8
 
-// The wishes.
+// The TLS requirements.
 const (
 	TLSAsUsual  TLS = iota
-	TLSRequired     // MAIL had REQUIRETLS: encrypted and to a known server at each step, or not at all
-	TLSOptional     // the message says "TLS-Required: No": it shall arrive, whatever is wrong with TLS
+	TLSRequired     // MAIL had REQUIRETLS: every hop must be encrypted and authenticated
+	TLSOptional     // the message has "TLS-Required: No": deliver it even if TLS fails
 )
 
-// ID names an accepted message for ever: the place in the replicated log where
-// it was accepted. IDs grow in order of acceptance and are never used again.
-// The upper 48 bits are the log index, the lower 16 the place in the entry.
+// ID is the permanent queue ID of an accepted message. The upper 48 bits are the index of the Raft log entry that
+// stored it, and the lower 16 bits are its position in that entry. IDs increase in order of acceptance and are
+// never reused.
 type ID uint64
 
 const idPositionBits = 16
 
-// MaxPlace is the largest place an entry of the log can give out.
+// MaxPlace is the highest position within a log entry that an ID can encode.
 const MaxPlace = 1<<idPositionBits - 1
 
-// NewID is the ID of the message at a place in the log entry of an index.
+// NewID returns the ID of the message at a position in the log entry with the given index. It panics if either is
+// out of range.
 func NewID(index uint64, position int) ID {
 	if index >= 1<<(64-idPositionBits) || position < 0 || position > MaxPlace {
 		panic(fmt.Sprintf("mail: no ID for index %d position %d: log entry too large", index, position))
@@ -104,14 +105,14 @@ func NewID(index uint64, position int) ID {
 
 var idEncoding = base32.HexEncoding.WithPadding(base32.NoPadding)
 
-// String is the ID as people see it: 13 characters that sort as the IDs do.
+// String formats the ID as 13 characters that sort in the same order as the IDs.
 func (id ID) String() string {
 	var b [8]byte
 	binary.BigEndian.PutUint64(b[:], uint64(id))
 	return idEncoding.EncodeToString(b[:])
 }
 
-// ParseID reads what String wrote, in either case.
+// ParseID parses the format of ID.String, ignoring case.
 func ParseID(s string) (ID, error) {
 	b, err := idEncoding.DecodeString(strings.ToUpper(s))
 	if err != nil || len(b) != 8 {

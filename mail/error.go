@@ -5,8 +5,7 @@ import (
 	"strings"
 )
 
-// Kind says what sort of failure an Error is. Callers decide on the Kind, people
-// read the text.
+// Kind classifies an Error. Callers branch on the Kind; the error text is for humans.
 type Kind uint8
 
 // The kinds of failure.
@@ -15,23 +14,22 @@ const (
 	Invalid          // the input is wrong; the same call fails again
 	NotFound         // no such account, domain, queue or message
 	Exists           // the name is taken
-	Conflict         // the thing is in use, claimed or not empty
-	OverQuota        // the account is full
-	Limit            // a limit of the server or of the caller is reached; later it may pass
-	Unavailable      // not committed in time, no leader, shutting down; try again
-	LowSpace         // the disk is at its watermark
+	Conflict         // the object is in use, claimed or not empty
+	OverQuota        // the account's quota is exhausted
+	Limit            // a server or caller limit is reached; a later retry may succeed
+	Unavailable      // commit timeout, no leader, or shutdown; retry later
+	LowSpace         // free disk space is at its low watermark
 	Denied           // not allowed for this caller
 	Broken           // a stored record or a file is damaged
 )
 
-// ErrEnding is the cause of an Unavailable that does not pass while this process lives:
-// it is shutting down.
+// ErrEnding is the cause of an Unavailable error during shutdown. Retrying in the same process will not succeed.
 var ErrEnding = errors.New("the node is shutting down")
 
 var kindNames = [...]string{"other", "invalid", "not-found", "exists", "conflict", "over-quota",
 	"limit", "unavailable", "low-space", "denied", "broken"}
 
-// String is the kind's name in JSON.
+// String returns the name used for the kind in JSON.
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {
 		return kindNames[k]
@@ -39,7 +37,7 @@ func (k Kind) String() string {
 	return kindNames[Other]
 }
 
-// ParseKind reads what String wrote; an unknown name is Other.
+// ParseKind parses the format of Kind.String. It returns Other for an unknown name.
 func ParseKind(s string) Kind {
 	for i, n := range kindNames {
 		if n == s {
@@ -49,18 +47,17 @@ func ParseKind(s string) Kind {
 	return Other
 }
 
-// Error says what was being done, what kind of failure it is, the status for a
-// reply where one is fixed, and the cause.
+// Error describes a failure by its operation, kind, optional enhanced status code and cause.
 type Error struct {
-	Op     string // "quota.Charge"; empty where it adds nothing
+	Op     string // such as "quota.Charge"; may be empty
 	Kind   Kind
-	Status Status // zero: chosen from Kind by whoever replies
+	Status Status // if zero, the code that builds the reply derives it from Kind
 	Err    error
 }
 
 var _ error = (*Error)(nil)
 
-// Error is the text for people: the cause, with the operation before it.
+// Error returns the text of the cause, prefixed with the operation.
 func (e *Error) Error() string {
 	var b strings.Builder
 	if e.Op != "" {
@@ -75,11 +72,11 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Unwrap gives the cause to errors.Is and errors.As.
+// Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// KindOf is the Kind of the first Error in err's chain; Broken where there is none
-// but something in the chain says that it is Damaged, as kv.DamageError does; else Other.
+// KindOf returns the Kind of the first Error in err's chain. If there is none, it returns Broken if an error in the
+// chain has a Damaged method, as kv.DamageError does, and Other otherwise.
 func KindOf(err error) Kind {
 	var e *Error
 	if errors.As(err, &e) {
@@ -92,5 +89,5 @@ func KindOf(err error) Kind {
 	return Other
 }
 
-// Fail makes an Error from a kind and a text.
+// Fail returns an Error with the given kind and text.
 func Fail(kind Kind, text string) *Error { return &Error{Kind: kind, Err: errors.New(text)} }

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 )
 
-// ParseNetworks reads addresses and networks, as settings have them.
+// ParseNetworks parses a configured list of IP addresses and CIDR networks.
 func ParseNetworks(list []string) (out []netip.Prefix, err error) {
 	for _, s := range list {
 		p, perr := netip.ParsePrefix(s)

@@ -8,20 +8,21 @@ import (
 	"unicode"
 )
 
-// minUnitlessQuota is below what nobody means octets: "50" was to be 50MiB.
+// minUnitlessQuota is the smallest nonzero quota accepted without a unit. A smaller number is unlikely to mean
+// bytes: "50" probably means 50MiB.
 const minUnitlessQuota = 10_000
 
-// ParseQuota reads the room that somebody gives a customer, as ParseSize does and as spreadsheets write
-// it: "52.428.800" and "1,5 GiB". What can mean two things is an error that says what to write.
+// ParseQuota parses a customer's quota. It accepts the units of ParseSize and spreadsheet number formats such as
+// "52.428.800" and "1,5 GiB". For ambiguous input it returns an error that suggests what to write.
 func ParseQuota(s string) (Size, error) {
 	text := strings.Map(func(r rune) rune {
-		if unicode.IsSpace(r) || r == '\'' { // between thousands, or in front of a unit
+		if unicode.IsSpace(r) || r == '\'' { // a thousands separator, or space before the unit
 			return -1
 		}
 		return r
 	}, s)
 	num, unit := cutUnit(text)
-	if !strings.ContainsAny(s, "0123456789") { // "unlimited"
+	if !strings.ContainsAny(s, "0123456789") { // such as "unlimited"
 		return 0, fmt.Errorf("%q is not a size; use a value such as 20MiB or 1.5GiB, or 0 for the default quota", s)
 	}
 	if strings.ContainsAny(num, "eE") {
@@ -34,7 +35,7 @@ func ParseQuota(s string) (Size, error) {
 	var n int64
 	f, err := strconv.ParseFloat(num, 64)
 	if whole, werr := strconv.ParseInt(num, 10, 64); werr == nil && (unit == 0 || whole <= math.MaxInt64/unit) {
-		n = whole * max(unit, 1) // which a float may not hold
+		n = whole * max(unit, 1) // a float64 might lose precision
 	} else if f *= float64(max(unit, 1)); f < math.MaxInt64 {
 		n = int64(f)
 	}
@@ -47,7 +48,7 @@ func ParseQuota(s string) (Size, error) {
 	return Size(n), nil
 }
 
-// cutUnit gives the number in front of a unit, and the unit's octets; 0: there is none.
+// cutUnit splits s into the number and the size of its unit in bytes, which is 0 if there is no unit.
 func cutUnit(s string) (string, int64) {
 	for _, u := range sizeUnits {
 		if n := len(s) - len(u.name); n > 0 && strings.EqualFold(s[n:], u.name) {
@@ -57,8 +58,8 @@ func cutUnit(s string) (string, int64) {
 	return s, 0
 }
 
-// normalizeNumber gives a number without marks between thousands, and with a point before its fraction. Not
-// sure: its only mark may be either.
+// normalizeNumber removes thousands separators and uses a point as the decimal separator. It returns false if the
+// separators are ambiguous, as in "1,500".
 func normalizeNumber(s string) (string, bool) {
 	last := strings.LastIndexAny(s, ".,")
 	if last < 0 {
@@ -88,7 +89,8 @@ func hasThousandsGroups(s, sep string) bool {
 	return true
 }
 
-// Exact is the size in as few letters as ParseQuota reads back to the octet: "50MiB", "1GB", "12345B".
+// Exact returns the shortest string with a whole number that ParseQuota parses to exactly s, such as "50MiB", "1GB"
+// or "12345B".
 func (s Size) Exact() string {
 	best := strconv.FormatInt(int64(s), 10)
 	if s <= 0 {

@@ -9,17 +9,17 @@ import (
 // Status is an enhanced status code (RFC 3463): class, subject, detail.
 type Status [3]uint8
 
-// String is the code as replies and notifications carry it: "5.2.2".
+// String formats the code as in SMTP replies and DSNs, such as "5.2.2".
 func (s Status) String() string { return fmt.Sprintf("%d.%d.%d", s[0], s[1], s[2]) }
 
-// Reply is one SMTP reply. Code 0 means that there was none.
+// Reply is an SMTP reply. Code 0 means that no reply was received.
 type Reply struct {
 	Code   int    `cbor:"1,keyasint,omitempty"`
 	Status Status `cbor:"2,keyasint,omitempty"`
 	Text   string `cbor:"3,keyasint,omitempty"` // without code and enhanced code; lines joined by "\n"
 }
 
-// String is the reply on one line.
+// String formats the reply on one line.
 func (r Reply) String() string {
 	text := strings.ReplaceAll(r.Text, "\n", " ")
 	if r.Code == 0 {
@@ -31,17 +31,17 @@ func (r Reply) String() string {
 	return strings.TrimSpace(fmt.Sprintf("%d %s %s", r.Code, r.Status, text))
 }
 
-// Temporary reports a 4xx reply.
+// Temporary reports whether r is a 4xx reply.
 func (r Reply) Temporary() bool { return r.Code/100 == 4 }
 
-// Permanent reports a 5xx reply.
+// Permanent reports whether r is a 5xx reply.
 func (r Reply) Permanent() bool { return r.Code/100 == 5 }
 
-// Positive reports a 2xx reply.
+// Positive reports whether r is a 2xx reply.
 func (r Reply) Positive() bool { return r.Code/100 == 2 }
 
-// ParseStatus splits an enhanced status code off the front of a reply's text.
-// Without one it returns the zero Status and the text as it was.
+// ParseStatus splits a leading enhanced status code from a reply text. If there is none, it returns the zero Status
+// and the unchanged text.
 func ParseStatus(text string) (Status, string) {
 	word, rest, _ := strings.Cut(text, " ")
 	parts := strings.Split(word, ".")

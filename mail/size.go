@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Size is a number of bytes that people write as "20MiB", "1.5GiB" or "4096".
+// Size is a number of bytes with a text form such as "20MiB", "1.5GiB" or "4096".
 type Size int64
 
 var sizeUnits = []struct {
@@ -18,8 +18,8 @@ var sizeUnits = []struct {
 	{"TB", 1e12}, {"GB", 1e9}, {"MB", 1e6}, {"kB", 1e3}, {"B", 1},
 }
 
-// ParseSize reads a size. KiB, MiB, GiB and TiB are powers of 1024; kB, MB, GB
-// and TB powers of 1000; no unit means bytes. Units may be in any case.
+// ParseSize parses a size. KiB, MiB, GiB and TiB are powers of 1024; kB, MB, GB and TB are powers of 1000; no unit
+// means bytes. Units are case-insensitive.
 func ParseSize(s string) (Size, error) {
 	num, unit := strings.TrimSpace(s), int64(1)
 	for _, u := range sizeUnits {
@@ -35,8 +35,8 @@ func ParseSize(s string) (Size, error) {
 	return Size(f * float64(unit)), nil
 }
 
-// String is the size with the largest binary unit that keeps it exact to a
-// tenth: "20 MiB" is written "20MiB".
+// String formats the size in the largest binary unit that fits, rounded to one decimal place, such as "20MiB" or
+// "1.5KiB".
 func (s Size) String() string {
 	for _, u := range sizeUnits[:4] {
 		if int64(s) >= u.bytes {
@@ -47,7 +47,8 @@ func (s Size) String() string {
 	return strconv.FormatInt(int64(s), 10) + "B"
 }
 
-// AsSet is the size as somebody has set it: "1GB", and not "953.7MiB".
+// AsSet formats the size as it was probably configured, using a decimal unit for round decimal values: "1GB" rather
+// than "953.7MiB".
 func (s Size) AsSet() string {
 	for _, u := range sizeUnits[4:7] {
 		if s > 0 && int64(s)%u.bytes == 0 && int64(s)%(1<<20) != 0 {
@@ -57,7 +58,7 @@ func (s Size) AsSet() string {
 	return s.String()
 }
 
-// UnmarshalText lets configuration and JSON carry sizes as people write them.
+// UnmarshalText parses a size in the configuration or in JSON with ParseSize.
 func (s *Size) UnmarshalText(text []byte) error {
 	v, err := ParseSize(string(text))
 	if err == nil {

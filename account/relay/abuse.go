@@ -9,11 +9,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxAbuseBatch is how many rows of each kind one Testify has.
+// MaxAbuseBatch is the maximum number of observations, and of rejections, in one RecordAbuse command.
 const MaxAbuseBatch = 200
 
-// RecordAbuse brings what the nodes have seen of customers' servers: what speaks against them, and
-// what of their mail was refused.
+// RecordAbuse is the command that stores the abuse evidence and the rejections that a node has collected for
+// customers' servers.
 type RecordAbuse struct {
 	Observations []Observation `cbor:"1,keyasint,omitempty"`
 	Thresholds   []Threshold   `cbor:"2,keyasint,omitempty"`
@@ -23,29 +23,30 @@ type RecordAbuse struct {
 // Result implements command.WithResult.
 func (RecordAbuse) Result() (_ []StatusChange) { return }
 
-// Observation is evidence that a node has seen some times.
+// Observation is a piece of evidence and the number of times a node observed it.
 type Observation struct {
 	Evidence Evidence `cbor:"1,keyasint"`
 	Count    int      `cbor:"2,keyasint"`
 }
 
-// UnknownAddressSuffix ends the reply to a wrong password of a server that came from an address nobody knows as the customer's.
+// UnknownAddressSuffix ends the reply text for a server's wrong password if the attempt came from an IP address
+// that is not known to belong to the customer.
 const UnknownAddressSuffix = ", from an address that is not known as the customer's"
 
-// Rejection is what a client heard instead of "queued", one or many times.
+// Rejection records a negative SMTP reply that a client received Count times.
 type Rejection struct {
 	Client Client       `cbor:"1,keyasint"`
 	Reply  mail.Reply   `cbor:"2,keyasint"`
-	From   mail.Address `cbor:"3,keyasint,omitempty"` // of the last
+	From   mail.Address `cbor:"3,keyasint,omitempty"` // sender of the latest rejected message
 	To     mail.Address `cbor:"4,keyasint,omitempty"`
 	Count  int          `cbor:"5,keyasint"`
-	At     mail.Time    `cbor:"6,keyasint,omitempty"` // of the last, when it was written down
+	At     mail.Time    `cbor:"6,keyasint,omitempty"` // when the latest occurrence was recorded
 }
 
-// maxRejections are kept of an account.
+// maxRejections is the number of rejections stored per account.
 const maxRejections = 12
 
-// StatusChange is a server whose status has become another.
+// StatusChange describes a change in a server's reputation status.
 type StatusChange struct {
 	Client Client
 	From   Status `cbor:"Was"`
@@ -53,7 +54,8 @@ type StatusChange struct {
 	Reason string `cbor:"Why"`
 }
 
-// Apply does it for the accounts that there are.
+// Apply stores the observations and rejections and returns the resulting status changes. It skips entries whose
+// account does not exist.
 func (c RecordAbuse) Apply(tx kv.Tx, now mail.Time, accountExists func(mail.Login) (bool, error)) ([]StatusChange, error) {
 	if len(c.Observations) > MaxAbuseBatch || len(c.Rejections) > MaxAbuseBatch {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("too many observations in one command: %d and %d (limit %d)", len(c.Observations), len(c.Rejections), MaxAbuseBatch))
@@ -92,7 +94,8 @@ func (c RecordAbuse) Apply(tx kv.Tx, now mail.Time, accountExists func(mail.Logi
 	return out, nil
 }
 
-// save writes it down beside the others of the account: equal words of a server stand there once.
+// save puts r at the front of the account's rejections. Similar replies to the same server are merged into one
+// entry.
 func (r Rejection) save(tx kv.Tx, now mail.Time) error {
 	all, err := (Reader{tx}).Rejections(r.Client.Login)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
@@ -107,12 +110,13 @@ func (r Rejection) save(tx kv.Tx, now mail.Time) error {
 	return tx.Set(accountKey(rejectionPrefix, r.Client.Login), kv.Encode(all))
 }
 
-// isSimilar reports replies that say the same, perhaps with other numbers.
+// isSimilar reports whether the two replies differ at most in the numbers and addresses in their text.
 func (r *Rejection) isSimilar(o *Rejection) bool {
 	return r.Reply.Code == o.Reply.Code && r.Reply.Status == o.Reply.Status && ReplyPattern(r.Reply.Text) == ReplyPattern(o.Reply.Text)
 }
 
-// ReplyPattern is a text without its numbers and addresses, by which equal ones are known.
+// ReplyPattern returns text without digits and without addresses in angle brackets, so that similar replies compare
+// equal.
 func ReplyPattern(text string) string {
 	b, inAddress := make([]byte, 0, len(text)), false
 	for i := range len(text) {
@@ -128,7 +132,7 @@ func ReplyPattern(text string) string {
 	return string(b)
 }
 
-// Rejections is what an account's servers heard lately, the latest first.
+// Rejections returns the recent rejections of an account's servers, newest first.
 func (r Reader) Rejections(login mail.Login) ([]Rejection, error) {
 	v, err := r.R.Get(accountKey(rejectionPrefix, login))
 	if err != nil || v == nil {
@@ -141,8 +145,8 @@ func (r Reader) Rejections(login mail.Login) ([]Rejection, error) {
 	return all, nil
 }
 
-// MarkNotified notes that people hear of a server's status, which it has since then. mail.NotFound: it is
-// another by now, or they have heard.
+// MarkNotified records that a notice is being sent for the server status that began at since. It fails with
+// mail.NotFound if the status has changed in the meantime or the notice was already sent.
 func MarkNotified(tx kv.Tx, c Client, since mail.Time) error {
 	rep, _, err := loadReputation(tx, c)
 	if err != nil {
@@ -155,7 +159,8 @@ func MarkNotified(tx kv.Tx, c Client, since mail.Time) error {
 	return tx.Set(clientKey(reputationPrefix, c), kv.Encode(rep))
 }
 
-// SetStatus is an operator's word about a server. Suspect ends by itself, as it does by evidence.
+// SetStatus is the command with which an operator sets a server's status. Suspect expires after SuspectTTL, just as
+// when it results from evidence.
 type SetStatus struct {
 	Client Client `cbor:"1,keyasint"`
 	Status Status `cbor:"2,keyasint,omitempty"`
@@ -166,7 +171,7 @@ type SetStatus struct {
 // NoResult implements command.WithoutResult.
 func (SetStatus) NoResult() {}
 
-// Apply does it, and gives what was.
+// Apply sets the status and returns the previous one.
 func (c SetStatus) Apply(tx kv.Tx, now mail.Time) (old Status, err error) {
 	if c.Status > Unsafe || len(c.Reason) > maxNoteBytes {
 		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("invalid status %d, or the reason is too long: %d bytes (limit %d)", c.Status, len(c.Reason), maxNoteBytes))
@@ -177,6 +182,6 @@ func (c SetStatus) Apply(tx kv.Tx, now mail.Time) (old Status, err error) {
 	}
 	old = rep.StatusAt(now)
 	rep.setStatus(now, c.Status, cmp.Or(c.By, "an operator"), c.Reason)
-	profile.suspectWindow, profile.count = window{}, 0 // what it has sent until now is no burst any more
+	profile.suspectWindow, profile.count = window{}, 0 // mail sent so far no longer counts toward a burst
 	return old, putReputation(tx, rep, &profile)
 }

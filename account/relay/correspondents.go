@@ -11,31 +11,32 @@ import (
 	"bsmtpd/mail"
 )
 
-// People to whom a server writes are remembered for two weeks, so that those who know each other
-// do not wait when it becomes suspect (R6). Each is a number of 32 bits in one of the rows of the
-// server, and each row holds so many at most. Where one is full, a newcomer takes the place of the
-// latest newcomer: a night of spam does not drive out those whom the server has long written to.
+// A server's recipients are remembered for two weeks, so that mail to established correspondents is not delayed
+// when the server becomes suspect. Each recipient is stored as a 32-bit hash in one of the server's buckets. In a
+// full bucket, a new entry replaces the most recently added one, so a spam run does not evict long-standing
+// correspondents.
 const (
 	correspondentTTL           = 14 * 24 * time.Hour
-	correspondentBuckets       = 64 // rows of one server
-	maxCorrespondentsPerBucket = 64 // people in each
+	correspondentBuckets       = 64 // records per server
+	maxCorrespondentsPerBucket = 64
 
-	// MaxTrackedRecipients is how many recipients a message has whose sender may know them.
+	// MaxTrackedRecipients is the largest number of recipients for which a message's correspondents are checked and
+	// recorded.
 	MaxTrackedRecipients = 10
 )
 
-// CorrespondentID is a recipient as relay.Submission names him.
+// CorrespondentID is the hash that identifies a recipient in a Submission.
 type CorrespondentID uint32
 
-// CorrespondentIDOf is who has an address.
+// CorrespondentIDOf returns the ID of an address, ignoring case.
 func CorrespondentIDOf(a mail.Address) CorrespondentID {
 	h := fnv.New32a()
 	h.Write([]byte(strings.ToLower(string(a))))
 	return CorrespondentID(h.Sum32())
 }
 
-// correspondent is a person whom a server has written to, with the days since 1970 of the first
-// message and the last.
+// correspondent is a recipient to which a server has sent mail, with the dates of the first and last message in
+// days since 1970.
 type correspondent struct {
 	id                CorrespondentID
 	firstDay, lastDay uint16
@@ -49,7 +50,7 @@ func correspondentKey(c Client, id CorrespondentID) []byte {
 	return append(append(clientKey(correspondentPrefix, c), 0), byte(id%correspondentBuckets))
 }
 
-// decodeCorrespondents leaves out whom the server has not written to for too long.
+// decodeCorrespondents decodes a bucket and omits the entries not used within correspondentTTL.
 func decodeCorrespondents(row []byte, today uint16) []correspondent {
 	bucket := make([]correspondent, 0, len(row)/correspondentBytes+1)
 	for ; len(row) >= correspondentBytes; row = row[correspondentBytes:] {
@@ -61,9 +62,11 @@ func decodeCorrespondents(row []byte, today uint16) []correspondent {
 	return bucket
 }
 
-// CheckCorrespondents reports whether a server has long written to all of these: while it is suspect, since a
-// day before that. Those of them whom it is to remember are in meets; most days there are none, so
-// that the command which stores the message has little to do.
+// CheckCorrespondents reports whether all recipients are established correspondents of the server. That requires a
+// first message before today or, for a suspect server, before the day on which it became suspect.
+//
+// updates lists the recipients whose entries must be added or refreshed. It is usually empty, which leaves little
+// work for the command that stores the message.
 func (r Reader) CheckCorrespondents(c Client, now mail.Time, to []mail.Address) (allKnown bool, updates []CorrespondentID, err error) {
 	if len(to) == 0 || len(to) > MaxTrackedRecipients {
 		return false, nil, nil
@@ -94,7 +97,8 @@ func (r Reader) CheckCorrespondents(c Client, now mail.Time, to []mail.Address) 
 	return allKnown, updates, nil
 }
 
-// recordCorrespondent remembers that a server writes to somebody. Most days there is nothing to write.
+// recordCorrespondent records that the server sent mail to the recipient today. It writes nothing if that is
+// already recorded.
 func recordCorrespondent(tx kv.Tx, c Client, id CorrespondentID, now mail.Time) error {
 	key, today := correspondentKey(c, id), dayOf(now)
 	row, err := tx.Get(key)

@@ -13,47 +13,46 @@ import (
 	"bsmtpd/mail"
 )
 
-// The keys that sign customers' mail (RFC 6376).
+// dkimPrefix is the key prefix of the DKIM keys that sign customers' mail (RFC 6376).
 //
 //	Rk/<login>\0<domain>  DKIM
 //
-// An account signs with keys of its own domains alone, so that nobody speaks in the name of
-// another customer. The provider's own have no login.
+// An account signs only with the keys of its own domains, so that one customer cannot impersonate another. The
+// provider's keys have an empty login.
 const dkimPrefix = "Rk/"
 
-// DKIM is the keys of a domain, the newest first: there are at most two. While a new one waits
-// until its record is in DNS, the one before signs; then that one's record stays there until the
-// mail which it has signed has arrived.
+// DKIM holds a domain's signing keys, at most two, newest first. The old key keeps signing until the new key's DNS
+// record is published. The old DNS record must then remain until the mail signed with it has been delivered.
 type DKIM struct {
 	Login  mail.Login  `cbor:"-"`
 	Domain mail.Domain `cbor:"-"`
 	Keys   []DKIMKey   `cbor:"1,keyasint"`
 }
 
-// DKIMKey is the secrets that belong to one selector, and to its twin.
+// DKIMKey holds the private RSA key of a selector and the private key of the matching Ed25519 selector.
 type DKIMKey struct {
 	Selector    string    `cbor:"1,keyasint"`
 	RSA         []byte    `cbor:"2,keyasint"`           // PKCS #1
-	Ed25519     []byte    `cbor:"3,keyasint,omitempty"` // the seed; empty: it signs with RSA alone
+	Ed25519     []byte    `cbor:"3,keyasint,omitempty"` // seed; empty to sign with RSA only
 	Added       mail.Time `cbor:"4,keyasint"`
 	By          string    `cbor:"5,keyasint,omitempty"`
-	ActiveSince mail.Time `cbor:"6,keyasint,omitempty"` // since then it signs; 0: its record is awaited
-	Forced      bool      `cbor:"7,keyasint,omitempty"` // somebody said so, whatever DNS says
-	RetainUntil mail.Time `cbor:"8,keyasint,omitempty"` // another one signs now, and the record may go then; 0: none does
+	ActiveSince mail.Time `cbor:"6,keyasint,omitempty"` // when it started signing; 0 while waiting for its DNS record
+	Forced      bool      `cbor:"7,keyasint,omitempty"` // activated manually, regardless of DNS
+	RetainUntil mail.Time `cbor:"8,keyasint,omitempty"` // when its DNS record may be removed; 0 until the key is replaced
 }
 
-// selectors take turns.
+// selectors are the two DKIM selectors, which successive keys use alternately.
 var selectors = [2]string{"bsmtp1", "bsmtp2"}
 
-// Ed25519Selector is the selector of the Ed25519 key: two keys never share one (RFC 8463 section 3).
+// Ed25519Selector returns the selector of the Ed25519 key. Two keys never share a selector (RFC 8463 section 3).
 func (k *DKIMKey) Ed25519Selector() string { return k.Selector + "e" }
 
-// ActiveKey is the key that signs now; nil: none does.
+// ActiveKey returns the current signing key, or nil if there is none.
 func (d *DKIM) ActiveKey() *DKIMKey {
 	return d.find(func(k *DKIMKey) bool { return k.ActiveSince != 0 && k.RetainUntil == 0 })
 }
 
-// PendingKey is the key whose record is awaited; nil: there is none.
+// PendingKey returns the key that is waiting for its DNS record, or nil if there is none.
 func (d *DKIM) PendingKey() *DKIMKey {
 	return d.find(func(k *DKIMKey) bool { return k.ActiveSince == 0 })
 }
@@ -73,7 +72,7 @@ func dkimKey(login mail.Login, domain mail.Domain) []byte {
 	return append(accountKey(dkimPrefix, login), domain...)
 }
 
-// DKIM reads the keys of an account's domain; nil: there are none.
+// DKIM returns the keys of an account's domain, or nil if there are none.
 func (r Reader) DKIM(login mail.Login, domain mail.Domain) (*DKIM, error) {
 	v, err := r.R.Get(dkimKey(login, domain))
 	if err != nil || v == nil {
@@ -82,7 +81,7 @@ func (r Reader) DKIM(login mail.Login, domain mail.Domain) (*DKIM, error) {
 	return decodeDKIM(login, domain, v)
 }
 
-// DKIMs gives those of all of an account's domains in order of name.
+// DKIMs iterates over the keys of all of an account's domains, ordered by domain name.
 func (r Reader) DKIMs(login mail.Login, err *error) iter.Seq[DKIM] {
 	prefix := accountKey(dkimPrefix, login)
 	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*DKIM, error) {
@@ -90,7 +89,8 @@ func (r Reader) DKIMs(login mail.Login, err *error) iter.Seq[DKIM] {
 	})
 }
 
-// SigningDomains lists the domains that have keys, by account and name. It starts behind after, unless that is nil.
+// SigningDomains iterates over the domains that have DKIM keys, ordered by account and name. If after is not nil,
+// it starts with the domain that follows it.
 func (r Reader) SigningDomains(after *directory.AccountDomain, err *error) iter.Seq[directory.AccountDomain] {
 	return func(yield func(directory.AccountDomain) bool) {
 		from := []byte(dkimPrefix)
@@ -114,7 +114,8 @@ func decodeDKIM(login mail.Login, domain mail.Domain, v []byte) (*DKIM, error) {
 	return d, nil
 }
 
-// PutDKIM gives a domain a new key. The secrets are in it, for all nodes sign with them.
+// PutDKIM is the command that adds a signing key to a domain. It carries the private keys, because every node signs
+// with them.
 type PutDKIM struct {
 	Login   mail.Login  `cbor:"1,keyasint"`
 	Domain  mail.Domain `cbor:"2,keyasint"`
@@ -127,12 +128,12 @@ type PutDKIM struct {
 func (PutDKIM) Result() (_ string) { return }
 
 const (
-	maxRSAKeyBytes = 4096 // bytes
+	maxRSAKeyBytes = 4096
 	seedBytes      = 32
 )
 
-// Apply does it, and gives the selector. Whether the domain is the account's has been looked at.
-// A key that signed before the one that signs now makes room when its time is over.
+// Apply adds the key as pending and returns its selector. A replaced key is deleted if its retention time has
+// passed. The caller must have checked that the domain belongs to the account.
 func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
 	if len(c.RSA) == 0 || len(c.RSA) > maxRSAKeyBytes || len(c.Ed25519) != 0 && len(c.Ed25519) != seedBytes {
 		return "", mail.Fail(mail.Invalid, "invalid DKIM signing key")
@@ -160,30 +161,32 @@ func (c PutDKIM) Apply(tx kv.Tx, now mail.Time) (string, error) {
 	return k.Selector, tx.Set(dkimKey(c.Login, c.Domain), kv.Encode(d))
 }
 
-// ChangeDKIM lets a key sign, or removes it.
+// ChangeDKIM is the command that activates or removes a DKIM key.
 type ChangeDKIM struct {
 	Login     mail.Login  `cbor:"1,keyasint"`
 	Domain    mail.Domain `cbor:"2,keyasint"`
-	Selector  string      `cbor:"3,keyasint"` // empty: all, where they are removed
+	Selector  string      `cbor:"3,keyasint"` // with Remove, empty means all keys
 	Remove    bool        `cbor:"4,keyasint,omitempty"`
 	Forced    bool        `cbor:"5,keyasint,omitempty"` // see DKIMKey
 	By        string      `cbor:"6,keyasint,omitempty"`
-	RSAPrefix []byte      `cbor:"7,keyasint,omitempty"` // the beginning of the key that was looked at: a later one may have the selector
+	RSAPrefix []byte      `cbor:"7,keyasint,omitempty"` // identifies the checked key; a later key may reuse the selector
 }
 
 // NoResult implements command.WithoutResult.
 func (ChangeDKIM) NoResult() {}
 
-// RSAPrefix is so much of a secret as tells keys apart.
+// RSAPrefix returns enough leading bytes of the RSA key to distinguish it from other keys.
 func (k *DKIMKey) RSAPrefix() []byte {
 	const prefixLen = 64 // the modulus begins within the first 12 bytes
 	return k.RSA[:min(len(k.RSA), prefixLen)]
 }
 
-// verificationGrace is how long receivers may take to look at a signature, beside the time on its way.
+// verificationGrace is the time allowed for receivers to verify a signature, in addition to the time the message
+// spends in the queue.
 const verificationGrace = 2 * 24 * time.Hour
 
-// Apply does it. Mail is on its way for at most life. changed: it was not so before.
+// Apply activates or removes the key and reports whether anything changed. queueLifetime is the longest time that
+// mail can be in transit, and determines how long the replaced key is retained.
 func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, queueLifetime time.Duration) (changed bool, err error) {
 	d, err := Reader{tx}.DKIM(c.Login, c.Domain)
 	if err != nil && (!c.Remove || c.Selector != "" || mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
@@ -216,12 +219,12 @@ func (c ChangeDKIM) Apply(tx kv.Tx, now mail.Time, queueLifetime time.Duration) 
 	return true, tx.Set(dkimKey(c.Login, c.Domain), kv.Encode(d))
 }
 
-// DeleteDomain removes what is kept of an account's domain, which is its no more.
+// DeleteDomain deletes the DKIM keys, SPF status and forwards of a domain that no longer belongs to the account.
 func DeleteDomain(tx kv.Tx, login mail.Login, domain mail.Domain) error {
 	return errors.Join(tx.Delete(dkimKey(login, domain)), tx.Delete(spfProblemKey(login, domain)), deleteForwards(tx, login, domain))
 }
 
-// deleteDKIM removes all keys of an account.
+// deleteDKIM deletes all DKIM keys of an account.
 func deleteDKIM(tx kv.Tx, login mail.Login) error {
 	return kv.DeletePrefix(tx, accountKey(dkimPrefix, login))
 }

@@ -11,20 +11,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// Listing is what block lists say of a customer's server, since they last had it.
+// Listing is the DNSBL status of a customer's server that is or was listed.
 //
 //	Rp/<login>\0<server>  Listing
 type Listing struct {
-	Lists      []string  `cbor:"1,keyasint,omitempty"` // none: it was taken off
-	NotifiedAt mail.Time `cbor:"2,keyasint"`           // when the customer heard that it is listed
+	Lists      []string  `cbor:"1,keyasint,omitempty"` // empty if the server was delisted
+	NotifiedAt mail.Time `cbor:"2,keyasint"`           // when the customer was notified of the listing
 }
 
 const listingPrefix = "Rp/"
 
-// Bounds of a Listing.
+// Limits on listings and their notices.
 const (
 	maxLists         = 50
-	renotifyInterval = 7 * 24 * time.Hour // after that time he hears of it again, if it was off in between
+	renotifyInterval = 7 * 24 * time.Hour // minimum time between notices when a problem recurs
 )
 
 func listingKey(c Client) []byte { return append(accountKey(listingPrefix, c.Login), c.Server...) }
@@ -32,13 +32,14 @@ func listingKey(c Client) []byte { return append(accountKey(listingPrefix, c.Log
 // listingTable treats a damaged record as absent.
 var listingTable = kv.Table[Listing]{Prefix: listingPrefix}
 
-// Listing reads it; nil: no list had the server lately, or its row is damaged, and is written anew.
+// Listing returns a server's DNSBL status. It returns nil if no listing is recorded or the record is damaged, in
+// which case the next listing overwrites it.
 func (r Reader) Listing(c Client) (*Listing, error) {
 	return listingTable.Get(r.R, listingKey(c))
 }
 
-// Diff says whether it is news that these lists have a server, and whether the customer is to hear
-// of it. l is what was known; nil: nothing.
+// Diff compares the DNSBLs that currently list a server with the stored status l, which may be nil. It reports
+// whether they differ and whether the customer should be notified.
 func (l *Listing) Diff(lists []string, now mail.Time) (changed, notify bool) {
 	switch {
 	case l == nil:
@@ -49,15 +50,16 @@ func (l *Listing) Diff(lists []string, now mail.Time) (changed, notify bool) {
 	return !slices.Equal(l.Lists, lists), false
 }
 
-// RecordListings notes which block lists have a customer's server; none: it was taken off.
+// RecordListings is the command that stores which DNSBLs list a customer's server. Empty Lists means that the
+// server was delisted.
 type RecordListings struct {
 	Login mail.Login `cbor:"1,keyasint"`
 	Name  string     `cbor:"2,keyasint"`
 	Lists []string   `cbor:"3,keyasint,omitempty"`
 }
 
-// Apply does it, and says whether the customer is to hear of it. mail.NotFound: it is no news, or
-// there is no such server any more.
+// Apply stores the listings and reports whether the customer should be notified. It fails with mail.NotFound if
+// nothing changed or the server no longer exists.
 func (c RecordListings) Apply(tx kv.Tx, now mail.Time) (notify bool, err error) {
 	client := Client{c.Login, c.Name}
 	if len(c.Lists) > maxLists {
@@ -83,7 +85,7 @@ func (c RecordListings) Apply(tx kv.Tx, now mail.Time) (notify bool, err error) 
 	return notify, listingTable.Put(tx, listingKey(client), updated)
 }
 
-// Addresses gives all servers that are known by their addresses.
+// Addresses iterates over all servers that are registered by IP address.
 func (r Reader) Addresses(err *error) iter.Seq2[netip.Addr, Client] {
 	return func(yield func(netip.Addr, Client) bool) {
 		for k, v := range r.R.Scan([]byte(addressPrefix), kv.PrefixEnd([]byte(addressPrefix)), err) {

@@ -1,16 +1,16 @@
 package relay
 
-// AbuseKind is what speaks against a server that sends; numbers are stored.
+// AbuseKind is a type of evidence against a sending server. The numeric values are stored and must not change.
 type AbuseKind uint8
 
-// The offences.
+// The kinds of abuse.
 const (
-	SentVirus         AbuseKind = 1 // a scanner knows what it has sent
-	SentSpam          AbuseKind = 2 // our filter is sure that it is spam
-	RejectedAsSpam    AbuseKind = 3 // a server elsewhere refused it as spam
+	SentVirus         AbuseKind = 1 // a virus scanner flagged its mail
+	SentSpam          AbuseKind = 2 // the local filter classified its mail as certain spam
+	RejectedAsSpam    AbuseKind = 3 // a remote server rejected its mail as spam
 	UnknownRecipients AbuseKind = 4 // too many of its recipients do not exist
-	Burst             AbuseKind = 5 // it sends far more than it ever has
-	Blocklisted       AbuseKind = 6 // its address is in a block list
+	Burst             AbuseKind = 5 // its sending rate is far above its previous peak
+	Blocklisted       AbuseKind = 6 // its IP address is on a DNSBL
 )
 
 var abuseDescriptions = [...]string{"", "it has sent a virus", "it has sent spam", "others call its mail spam", "many of its recipients do not exist",
@@ -18,7 +18,7 @@ var abuseDescriptions = [...]string{"", "it has sent a virus", "it has sent spam
 
 var abuseLabels = [...]string{"", "virus", "spam", "called-spam", "strangers", "burst", "block-list"}
 
-// Label is the offence in one word, for metrics and the names of sentences.
+// Label returns a one-word name for use in metrics and message catalog keys.
 func (k AbuseKind) Label() string {
 	if int(k) < len(abuseLabels) && k > 0 {
 		return abuseLabels[k]
@@ -26,7 +26,7 @@ func (k AbuseKind) Label() string {
 	return "unknown"
 }
 
-// String is the offence in words, for people.
+// String returns a human-readable description of the abuse.
 func (k AbuseKind) String() string {
 	if int(k) < len(abuseDescriptions) {
 		return abuseDescriptions[k]
@@ -34,9 +34,9 @@ func (k AbuseKind) String() string {
 	return "unknown"
 }
 
-// Evidence is one time that it was seen.
+// Evidence is one observed instance of abuse by a client.
 type Evidence struct {
 	Client Client    `cbor:"1,keyasint"`
 	Kind   AbuseKind `cbor:"2,keyasint"`
-	Detail string    `cbor:"3,keyasint,omitempty"` // for people: which virus, what the other server said
+	Detail string    `cbor:"3,keyasint,omitempty"` // human-readable, such as the virus name or the remote reply
 }

@@ -9,26 +9,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// Expansion is where mail for an address goes, behind all the forwards that it meets here.
+// Expansion is the result of following all local forwards for an address.
 type Expansion struct {
-	Via     []mail.Address // whose mail is forwarded on it, as plain addresses: who meets one again has a circle
+	Via     []mail.Address // the forwarded addresses, normalized; used to detect loops
 	Targets []Target
 
-	loop mail.Address // that leads back to itself
+	loop mail.Address // an address that forwards back to itself, if any
 }
 
-// Target is one place where it arrives.
+// Target is a final recipient of an Expansion.
 type Target struct {
 	To          mail.Address
-	Destination directory.Destination // Unknown: it leaves for the world
+	Destination directory.Destination // its Kind is Unknown for a remote address
 }
 
-// HasRemoteTarget reports whether the way ends at a remote address.
+// HasRemoteTarget reports whether any target is a remote address.
 func (x *Expansion) HasRemoteTarget() bool {
 	return slices.ContainsFunc(x.Targets, func(t Target) bool { return t.Destination.Kind == directory.Unknown })
 }
 
-// DeliveredToHeaders are the fields by which a server that gets the message again sees that it has had it.
+// DeliveredToHeaders returns a Delivered-To header for each forwarded address. They reveal a loop if the message
+// comes back.
 func (x *Expansion) DeliveredToHeaders() string {
 	var b strings.Builder
 	for _, a := range x.Via {
@@ -37,19 +38,19 @@ func (x *Expansion) DeliveredToHeaders() string {
 	return b.String()
 }
 
-// ForwardSender is how a message leaves that is forwarded to the world.
+// ForwardSender describes the envelope sender of a message that is forwarded to a remote domain.
 type ForwardSender struct {
-	From        mail.Address // of its envelope; empty: as it came
-	Original    mail.Address // whom From stands for, if it does not say so itself
-	SuppressDSN bool         // nobody can be told when it fails
+	From        mail.Address // new envelope sender; empty to keep the original
+	Original    mail.Address // the original sender, if From does not encode it
+	SuppressDSN bool         // a DSN could not reach the sender
 
 	// NoSender is set if the message must not leave, because every available sender domain would
 	// authenticate an unproven author.
 	NoSender bool
 }
 
-// Notify is what is asked for a recipient in the world. What the sender has asked for counts as long
-// as somebody would hear of it. Nobody hears of success: where the mail goes is the customer's business.
+// Notify returns the NOTIFY value for a remote target. The sender's request is kept unless DSNs are suppressed.
+// Success is never reported, because the forwarding target is private to the customer.
 func (s ForwardSender) Notify(requested mail.Notify) mail.Notify {
 	if s.SuppressDSN || requested == mail.NotifySuccess {
 		return mail.NotifyNever
@@ -57,16 +58,18 @@ func (s ForwardSender) Notify(requested mail.Notify) mail.Notify {
 	return requested &^ mail.NotifySuccess
 }
 
-// Bounds of one way. What would go beyond stays where it is.
+// Limits of one expansion. If they are exceeded, the mail is delivered to the forwarding address instead of to the
+// remaining targets.
 const (
 	maxExpansionTargets = 50
 	maxExpansionSteps   = 200
 )
 
-// Expand says where mail for an address goes; nil: it stays. d is whose it is.
+// Expand follows the forwards for the address to, whose directory entry is d. It returns nil if the address is not
+// forwarded.
 //
-// No mail is lost on it: what leads in a circle, to a closed account or to a mailbox that is not
-// there stays with the customer who forwards it there.
+// Expansion never loses mail. If a forward leads to a loop, a disabled account or a nonexistent mailbox, the mail
+// is delivered to the customer who owns that forward.
 func (r Reader) Expand(dir directory.Reader, to mail.Address, d directory.Destination) (*Expansion, error) {
 	x := expander{dir: dir, state: r}
 	f, err := x.lookupForward(to, d)
@@ -76,23 +79,23 @@ func (r Reader) Expand(dir directory.Reader, to mail.Address, d directory.Destin
 	return &x.result, x.expand(to, d, f)
 }
 
-// DeliversTo reports whether a customer whose mail goes this way gets it himself, too.
+// DeliversTo reports whether any target belongs to the given account.
 func (x *Expansion) DeliversTo(login mail.Login) bool {
 	return slices.ContainsFunc(x.Targets, func(t Target) bool { return t.Destination.Account != nil && t.Destination.Account.Login == login })
 }
 
-// expander follows forwards.
+// expander holds the state of one forward expansion.
 type expander struct {
 	dir      directory.Reader
 	state    Reader
-	proposed *Forward // that is to be made, as if it were there; nil: none
+	proposed *Forward // a forward being validated, treated as if stored; may be nil
 
 	result Expansion
-	path   []mail.Address // from the first one to here
+	path   []mail.Address // from the original address to the current one
 	steps  int
 }
 
-// lookupForward is what is to be done with mail for an address; nil: it stays.
+// lookupForward returns the forward that applies to an address, or nil if there is none.
 func (x *expander) lookupForward(to mail.Address, d directory.Destination) (*Forward, error) {
 	names := []mail.Address{""}
 	switch d.Kind {
@@ -113,10 +116,10 @@ func (x *expander) lookupForward(to mail.Address, d directory.Destination) (*For
 	return nil, nil
 }
 
-// expand goes on from an address whose mail is forwarded.
+// expand applies the forward f to the address a and expands each of its targets.
 func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) error {
 	current := NormalizeAddress(a)
-	if f.From == "" { // a mailbox has many names
+	if f.From == "" { // a mailbox has many addresses, so identify it by login
 		current = mail.Address(f.Login)
 	}
 	x.path = append(x.path, current)
@@ -136,7 +139,7 @@ func (x *expander) expand(a mail.Address, d directory.Destination, f *Forward) e
 	return nil
 }
 
-// expandTarget goes to one target, and says whether mail can go there.
+// expandTarget expands one target of a forward and reports whether mail can be delivered to it.
 func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
 	if x.steps++; x.steps > maxExpansionSteps || len(x.result.Targets) >= maxExpansionTargets {
 		return false, nil
@@ -152,7 +155,7 @@ func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
 		x.result.loop = NormalizeAddress(a)
 		return false, nil
 	case slices.Contains(x.result.Via, NormalizeAddress(a)):
-		return true, nil // by another branch
+		return true, nil // already expanded on another branch
 	}
 	f, err := x.lookupForward(a, d)
 	if err != nil {
@@ -161,7 +164,7 @@ func (x *expander) expandTarget(a mail.Address) (deliverable bool, err error) {
 	switch {
 	case f != nil:
 		return true, x.expand(a, d, f)
-	case x.proposed == nil && !d.Accepts(a): // who looks for circles wants to know of the domain all the same
+	case x.proposed == nil && !d.Accepts(a): // checkLoop needs the target's domain even if the address is rejected
 		return false, nil
 	}
 	x.addTarget(a, d)
@@ -174,11 +177,11 @@ func (x *expander) addTarget(a mail.Address, d directory.Destination) {
 	}
 }
 
-// wildcardLocalPart is a name that has no forward of its own.
+// wildcardLocalPart represents any local part that has no forward of its own.
 const wildcardLocalPart = "*"
 
-// checkLoop refuses a forward by which mail for an address would come back to it. That of a
-// whole domain is tried with each name that has a forward of its own somewhere on the way, too.
+// checkLoop returns an error if the proposed forward would create a loop. A domain-wide forward is also tested with
+// each local part that has its own forward in a domain along the path.
 func checkLoop(x expander, from mail.Address) error {
 	names := []mail.Address{from}
 	if isDomain(from) {
@@ -222,7 +225,7 @@ func checkLoop(x expander, from mail.Address) error {
 	return nil
 }
 
-// forwardedLocalParts are the local parts that have a forward of their own at the domain of an address.
+// forwardedLocalParts returns the local parts in a's domain that have their own forward.
 func (x *expander) forwardedLocalParts(a mail.Address) (names []string, err error) {
 	d, err := x.dir.Lookup(a)
 	if err != nil || d.Kind != directory.Customer {

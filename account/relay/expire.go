@@ -8,22 +8,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// Usage is kept for two years, and people whom a server has written to for two weeks. Rows past that are
-// looked for by whoever keeps house, a stretch at a time, and named in a command that deletes them.
+// Usage records are retained for two years and correspondents for two weeks. Background maintenance scans for
+// expired records in batches and lists them in an Expire command, which deletes them.
 
-// MaxExpire is how many rows one Expire may name.
+// MaxExpire is the maximum number of keys in one Expire command.
 const MaxExpire = 1000
 
-// Expire deletes those of the rows that it names that are past their life.
+// Expire is the command that deletes the listed records if they have expired.
 type Expire struct {
 	Keys [][]byte `cbor:"1,keyasint"`
 }
 
-// expiringPrefixes are the rows that have a life, in order.
+// expiringPrefixes are the prefixes of the records that expire, in key order.
 var expiringPrefixes = [...]string{correspondentPrefix, usagePrefix}
 
-// ExpiredKeys looks at the next rows after a key (nil: from the first on), and gives those that an Expire may
-// name, at most MaxExpire. last is where to go on; nil: these were the last.
+// ExpiredKeys scans up to scanLimit records that follow the key after (from the start if it is nil), and returns at
+// most MaxExpire expired keys. last is the cursor for the next call, or nil if the scan is complete.
 func (r Reader) ExpiredKeys(after []byte, now mail.Time, scanLimit int) (expired [][]byte, last []byte, err error) {
 	cutoff := expiryCutoffAt(now)
 	for _, prefix := range expiringPrefixes {
@@ -49,7 +49,7 @@ func (r Reader) ExpiredKeys(after []byte, now mail.Time, scanLimit int) (expired
 	return expired, nil, nil
 }
 
-// Apply deletes them, and says how many.
+// Apply deletes the expired records and returns their number.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	if len(c.Keys) > MaxExpire {
 		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire))
@@ -71,7 +71,8 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	return n, nil
 }
 
-// expiryCutoff is what rows have to be of to stay.
+// expiryCutoff holds the oldest retained usage month and the current day, which determine whether a record has
+// expired.
 type expiryCutoff struct {
 	month Month
 	today uint16
@@ -81,7 +82,7 @@ func expiryCutoffAt(now mail.Time) expiryCutoff {
 	return expiryCutoff{OldestRetainedMonth(now), dayOf(now)}
 }
 
-// isExpired reports a row that nobody needs any more. Other rows than the mortal ones never are.
+// isExpired reports whether a record has expired. It is always false for keys outside expiringPrefixes.
 func (c expiryCutoff) isExpired(key, value []byte) bool {
 	if bytes.HasPrefix(key, []byte(correspondentPrefix)) {
 		return len(decodeCorrespondents(value, c.today)) == 0

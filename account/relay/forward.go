@@ -11,32 +11,33 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of forwards. A mailbox has many names and one forward, under a name that no address has.
+// Keys of forward records. A mailbox has many addresses but only one forward, which is stored under
+// mailboxForwardName. That name cannot collide with an address.
 //
-//	Rf/<login>\0<address>  Forward; the address has its local part in lower case, or none: a whole domain
+//	Rf/<login>\0<address>  Forward; the local part is in lower case, or empty for a whole domain
 const (
 	forwardPrefix      = "Rf/"
 	mailboxForwardName = "mailbox"
 )
 
-// Bounds of forwards.
+// Limits on forwards.
 const (
-	MaxForwards       = 1000 // of an account
-	MaxForwardTargets = 10   // to which one leads
+	MaxForwards       = 1000 // per account
+	MaxForwardTargets = 10   // per forward
 )
 
-// Forward sends the mail for an address of a customer on to other places.
+// Forward redirects the mail for a customer's address to other addresses.
 type Forward struct {
 	Login mail.Login   `cbor:"-"`
-	From  mail.Address `cbor:"-"` // @domain: all addresses there that have no forward of their own; empty: the account's mailbox
+	From  mail.Address `cbor:"-"` // "@domain" matches addresses without their own forward; empty means the account's mailbox
 
-	To       []mail.Address `cbor:"1,keyasint"`           // @domain: the same name there
-	KeepCopy bool           `cbor:"2,keyasint,omitempty"` // the customer gets it, too
+	To       []mail.Address `cbor:"1,keyasint"`           // "@domain" keeps the local part
+	KeepCopy bool           `cbor:"2,keyasint,omitempty"` // also deliver to the customer
 	Added    mail.Time      `cbor:"3,keyasint"`
 	By       string         `cbor:"4,keyasint,omitempty"`
 }
 
-// Targets are the places to which mail for an address goes.
+// Targets returns the addresses to which f forwards mail for rcpt.
 func (f *Forward) Targets(rcpt mail.Address) []mail.Address {
 	out := make([]mail.Address, len(f.To))
 	for i, to := range f.To {
@@ -49,7 +50,7 @@ func (f *Forward) Targets(rcpt mail.Address) []mail.Address {
 
 func isDomain(a mail.Address) bool { return strings.HasPrefix(string(a), "@") }
 
-// ParseAddressOrDomain reads an address, or @domain for all that are there.
+// ParseAddressOrDomain parses an address, or "@domain" for all addresses in a domain.
 func ParseAddressOrDomain(s string) (mail.Address, error) {
 	name, wholeDomain := strings.CutPrefix(s, "@")
 	if !wholeDomain {
@@ -59,7 +60,8 @@ func ParseAddressOrDomain(s string) (mail.Address, error) {
 	return mail.Address("@" + d), err
 }
 
-// NormalizeAddress is an address as it is compared: local parts of customers are so without case and quotes.
+// NormalizeAddress returns the form in which customers' addresses are compared: the local part is unquoted and in
+// lower case.
 func NormalizeAddress(a mail.Address) mail.Address {
 	return mail.Address(strings.ToLower(mail.UnquoteLocal(a.Local())) + "@" + string(a.Domain()))
 }
@@ -71,7 +73,7 @@ func forwardKey(login mail.Login, from mail.Address) []byte {
 	return append(accountKey(forwardPrefix, login), from...)
 }
 
-// forward reads one by the name under which it stands; nil: there is none.
+// forward returns the forward stored under from, or nil if there is none.
 func (r Reader) forward(login mail.Login, from mail.Address) (*Forward, error) {
 	v, err := r.R.Get(forwardKey(login, from))
 	if err != nil || v == nil {
@@ -80,7 +82,7 @@ func (r Reader) forward(login mail.Login, from mail.Address) (*Forward, error) {
 	return decodeForward(login, from, v)
 }
 
-// Forwards gives those of an account, its mailbox's last.
+// Forwards iterates over an account's forwards in key order, including the forward of its mailbox.
 func (r Reader) Forwards(login mail.Login, err *error) iter.Seq[Forward] {
 	prefix := accountKey(forwardPrefix, login)
 	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Forward, error) {
@@ -92,7 +94,7 @@ func (r Reader) Forwards(login mail.Login, err *error) iter.Seq[Forward] {
 	})
 }
 
-// HasForwards reports whether anybody has one.
+// HasForwards reports whether any account has a forward.
 func (r Reader) HasForwards() (bool, error) {
 	return kv.Any(r.R, kv.Prefix(forwardPrefix))
 }
@@ -105,21 +107,21 @@ func decodeForward(login mail.Login, from mail.Address, v []byte) (*Forward, err
 	return f, nil
 }
 
-// PutForward makes a forward, or another one of it. It begins with the next message.
+// PutForward is the command that creates or replaces a forward. It takes effect with the next message.
 type PutForward struct {
 	Login       mail.Login     `cbor:"1,keyasint"`
-	From        mail.Address   `cbor:"2,keyasint"` // also a name of his mailbox
+	From        mail.Address   `cbor:"2,keyasint"` // may be an address of the account's mailbox
 	To          []mail.Address `cbor:"3,keyasint"`
 	KeepCopy    bool           `cbor:"4,keyasint,omitempty"`
-	MaxForwards int            `cbor:"5,keyasint"`           // forwards that the account may have
-	Provider    []mail.Domain  `cbor:"6,keyasint,omitempty"` // whose addresses are mailboxes
+	MaxForwards int            `cbor:"5,keyasint"`           // the account's limit
+	Provider    []mail.Domain  `cbor:"6,keyasint,omitempty"` // provider domains, whose addresses are mailboxes
 	By          string         `cbor:"7,keyasint"`
 }
 
 // NoResult implements command.WithoutResult.
 func (PutForward) NoResult() {}
 
-// RemoveForward ends a forward: mail for the address stays with the customer.
+// RemoveForward is the command that deletes a forward, so that mail for the address is delivered to the customer.
 type RemoveForward struct {
 	Login    mail.Login    `cbor:"1,keyasint"`
 	From     mail.Address  `cbor:"2,keyasint"`
@@ -130,7 +132,7 @@ type RemoveForward struct {
 // NoResult implements command.WithoutResult.
 func (RemoveForward) NoResult() {}
 
-// Apply does it; was is what there was before.
+// Apply validates and stores the forward. It returns the previous forward, if any, and the new one.
 func (c PutForward) Apply(tx kv.Tx, now mail.Time) (old, updated *Forward, err error) {
 	dir := directory.Reader{R: tx, ProviderDomains: c.Provider}
 	from, err := forwardSource(dir, c.Login, c.From)
@@ -156,10 +158,10 @@ func (c PutForward) Apply(tx kv.Tx, now mail.Time) (old, updated *Forward, err e
 	return old, updated, tx.Set(forwardKey(c.Login, from), kv.Encode(updated))
 }
 
-// isDecodeError is a row that does not decode, over which one may write.
+// isDecodeError reports whether err means that a single record cannot be decoded. Such a record may be overwritten.
 func isDecodeError(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// parseTargets checks the targets.
+// parseTargets validates c.To and returns it without duplicates.
 func (c *PutForward) parseTargets() ([]mail.Address, error) {
 	if len(c.To) == 0 || len(c.To) > MaxForwardTargets {
 		return nil, mail.Fail(mail.Invalid, fmt.Sprintf("a forward cannot have %d destinations; specify 1 to %d", len(c.To), MaxForwardTargets))
@@ -182,7 +184,8 @@ func (c *PutForward) parseTargets() ([]mail.Address, error) {
 	return out, nil
 }
 
-// forwardSource gives the name under which the forward of an address stands, if the address is the account's.
+// forwardSource returns the Forward.From value for the address s. It fails if the address does not belong to the
+// account.
 func forwardSource(dir directory.Reader, login mail.Login, s mail.Address) (mail.Address, error) {
 	from, err := ParseAddressOrDomain(string(s))
 	if err != nil {
@@ -207,7 +210,7 @@ func forwardSource(dir directory.Reader, login mail.Login, s mail.Address) (mail
 	return NormalizeAddress(from), nil
 }
 
-// Owner is the account whose an address or @domain is; empty: it is no customer's.
+// Owner returns the account that owns an address or "@domain", or "" if there is none.
 func Owner(dir directory.Reader, from mail.Address) (mail.Login, error) {
 	d, err := lookupDestination(dir, from)
 	if err != nil || d.Account == nil {
@@ -226,7 +229,7 @@ func lookupDestination(dir directory.Reader, from mail.Address) (directory.Desti
 	return dir.Lookup(wildcardLocalPart + from)
 }
 
-// checkLimit refuses one forward more than there may be.
+// checkLimit returns an error if the account has reached its limit of forwards.
 func (c *PutForward) checkLimit(tx kv.Tx) (err error) {
 	n := 0
 	for range (Reader{tx}).Forwards(c.Login, &err) {
@@ -241,7 +244,7 @@ func (c *PutForward) checkLimit(tx kv.Tx) (err error) {
 	return nil
 }
 
-// Apply does it, and gives what there was; mail.NotFound: nothing.
+// Apply deletes the forward and returns it. It fails with mail.NotFound if there is none.
 func (c RemoveForward) Apply(tx kv.Tx) (*Forward, error) {
 	from, err := forwardSource(directory.Reader{R: tx, ProviderDomains: c.Provider}, c.Login, c.From)
 	if err != nil {
@@ -259,7 +262,7 @@ func (c RemoveForward) Apply(tx kv.Tx) (*Forward, error) {
 	return old, tx.Delete(forwardKey(c.Login, from))
 }
 
-// deleteForwards removes those of an account; of one domain, or all if it is empty.
+// deleteForwards deletes an account's forwards in one domain, or all of them if domain is empty.
 func deleteForwards(tx kv.Tx, login mail.Login, domain mail.Domain) (err error) {
 	prefix := accountKey(forwardPrefix, login)
 	var keys [][]byte

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/mail/srs"
 )
 
-// fixture has the customers jansen, piet and gone, each with a domain, and a provider.
+// fixture is a state store with a provider domain and the accounts jansen, piet and gone, each with one domain.
 type fixture struct {
 	t           *testing.T
 	tx          kv.Tx
@@ -64,7 +64,7 @@ func (f *fixture) dir() directory.Reader {
 	return directory.Reader{R: f.tx, ProviderDomains: []mail.Domain{"provider.example"}}
 }
 
-// addForward is the command as people say it: "info@jansen.example > jan@else.example x@piet.example keep".
+// addForward applies a PutForward written as "info@jansen.example > jan@else.example x@piet.example keep".
 func (f *fixture) addForward(spec string) error {
 	from, rest, _ := strings.Cut(spec, " > ")
 	c := PutForward{From: mail.Address(from), MaxForwards: f.maxForwards, Provider: f.dir().ProviderDomains, By: "op"}
@@ -83,7 +83,7 @@ func (f *fixture) addForward(spec string) error {
 	return err
 }
 
-// expand is where mail for an address arrives.
+// expand returns the sorted final recipients of an address, or "stays" if it is not forwarded.
 func (f *fixture) expand(to mail.Address) string {
 	f.t.Helper()
 	d, err := f.dir().Lookup(to)
@@ -126,7 +126,7 @@ func TestForwardExpansion(t *testing.T) {
 		`"info"@jansen.example`:        "Boss@else.example jan@else.example",
 		"Anna.B@jansen.example":        "Anna.B@new.example",
 		"sales@jansen.example":         "Boss@else.example jan@else.example piet@provider.example sales@jansen.example",
-		"lost@jansen.example":          "lost@jansen.example", // nobody is there
+		"lost@jansen.example":          "lost@jansen.example", // the target mailbox does not exist
 		"old@jansen.example":           "jan@else.example old@jansen.example",
 		"jansen+news@provider.example": "jan@else.example",
 		"piet@provider.example":        "stays",
@@ -169,7 +169,7 @@ func TestExistingLoopDeliversLocally(t *testing.T) {
 	if err := f.addForward("info@jansen.example > info@piet.example"); err != nil {
 		t.Fatal(err)
 	}
-	// As if the domain had come later.
+	// Bypass the loop check, as if the domain had been added after the forward.
 	back := Forward{To: []mail.Address{"info@jansen.example"}}
 	if err := f.tx.Set(forwardKey("piet", "info@piet.example"), kv.Encode(back)); err != nil {
 		t.Fatal(err)

@@ -4,27 +4,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// Limit is one that an account has, and how much of it is used.
+// Limit describes one of an account's sending limits and how much of it is used.
 type Limit struct {
-	Name  string // messages, volume, recipients, and whose
-	Scope string // which of them, for people; empty: all
+	Name  string // LimitMessages, LimitVolume or LimitRecipients
+	Scope string // human-readable description of the mail it covers; empty for all mail
 
-	Server string // that is suspect, and has this limit alone
+	Server string // the suspect server to which the limit applies, if any
 
 	Used  int64
-	Max   int64     // 0: any
-	Until mail.Time // it is reached, and there is room again from then on; 0: there is room
+	Max   int64     // 0 means unlimited
+	Until mail.Time // when sending is possible again; 0 if the limit is not reached
 }
 
-// Names of limits.
+// Values of Limit.Name.
 const (
-	LimitMessages   = "messages"   // in Span
-	LimitVolume     = "volume"     // bytes in this month
-	LimitRecipients = "recipients" // of one message
+	LimitMessages   = "messages"   // per RateWindow
+	LimitVolume     = "volume"     // bytes per calendar month
+	LimitRecipients = "recipients" // per message
 )
 
-// Limits are those of an account, by the plan that it has. Each domain in whose name it has sent
-// this month has one, and each server that is suspect.
+// Limits returns an account's limits under plan p. They include a volume limit for each domain from which the
+// account has sent this month, and a rate limit for each suspect server.
 func (r Reader) Limits(login mail.Login, p Plan, now mail.Time) ([]Limit, error) {
 	c, err := readRateCounters(r.R, login, now)
 	if err != nil {

@@ -8,30 +8,32 @@ import (
 	"bsmtpd/mail"
 )
 
-// pickupPrefix are the files that local programs have left on a node, and whose mail is stored. A row
-// goes when its file has gone: were the node to die between the two, it would take the mail twice.
+// pickupPrefix is the key prefix of the markers for files that local programs submitted on a node and whose
+// messages are already stored. A marker is deleted only after its file. Otherwise a crash between storing the
+// message and removing the file would enqueue the message twice.
 //
-//	Rd/<node>\0<name>  nothing
+//	Rd/<node>\0<name>  marker
 const pickupPrefix = "Rd/"
 
-// Bounds of Taken.
+// Limits of a Pickup.
 const (
 	maxPickupNameBytes = 100
-	MaxRemovedFiles    = 1000 // of one command
+	MaxRemovedFiles    = 1000 // per command
 )
 
-// Pickup notes that the mail in a file is stored.
+// Pickup records that the message in a locally submitted file has been stored.
 type Pickup struct {
 	Node    string   `cbor:"1,keyasint"`
-	Name    string   `cbor:"2,keyasint"`           // of the file; no other ever has it
-	Removed []string `cbor:"3,keyasint,omitempty"` // files whose mail was stored before, and that are removed
+	Name    string   `cbor:"2,keyasint"`           // file name, never reused
+	Removed []string `cbor:"3,keyasint,omitempty"` // previously picked-up files that have since been removed
 }
 
 func pickupKey(node, name string) []byte {
 	return append(accountKey(pickupPrefix, mail.Login(node)), name...)
 }
 
-// Apply notes it. mail.Exists: the mail was stored before.
+// Apply stores the file's marker and deletes the markers of p.Removed. It fails with mail.Exists if the message was
+// already stored.
 func (p Pickup) Apply(tx kv.Tx) error {
 	if p.Node == "" || p.Name == "" || len(p.Name) > maxPickupNameBytes || len(p.Removed) > MaxRemovedFiles {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("invalid pickup file name %q on node %q, or too many names (%d)", p.Name, p.Node, len(p.Removed)))
@@ -51,7 +53,7 @@ func (p Pickup) Apply(tx kv.Tx) error {
 	return tx.Set(pickupKey(p.Node, p.Name), []byte{1})
 }
 
-// PickedUpFiles gives the names of a node's files whose mail is stored.
+// PickedUpFiles iterates over the names of a node's files whose messages are already stored.
 func (r Reader) PickedUpFiles(node string, err *error) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		prefix := accountKey(pickupPrefix, mail.Login(node))
@@ -63,11 +65,12 @@ func (r Reader) PickedUpFiles(node string, err *error) iter.Seq[string] {
 	}
 }
 
-// IsPickedUp reports whether the mail in a node's file is stored.
+// IsPickedUp reports whether the message in a node's file is already stored.
 func (r Reader) IsPickedUp(node, name string) (bool, error) {
 	v, err := r.R.Get(pickupKey(node, name))
 	return v != nil, err
 }
 
-// Undo takes the note of the file back: nobody had room for its mail, which is tried again.
+// Undo deletes the file's marker so that the pickup is retried. It is used when no recipient had enough quota for
+// the message.
 func (p Pickup) Undo(tx kv.Tx) error { return tx.Delete(pickupKey(p.Node, p.Name)) }

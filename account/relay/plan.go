@@ -2,30 +2,30 @@ package relay
 
 import "time"
 
-// RateWindow is the time in which messages are counted: no more than the limit leave in any stretch of
-// it, wherever it begins.
+// RateWindow is the length of the sliding window for message rate limits. No interval of this length contains more
+// messages than the limit.
 const RateWindow = 5 * time.Minute
 
-// Plan is how much an account may send. The numbers are the configuration's, and travel with each
-// message, so that all replicas count by the same ones. 0 is no limit.
+// Plan holds an account's sending limits; 0 means unlimited. The values come from the configuration and are carried
+// in each message's command, so that all replicas apply the same limits.
 type Plan struct {
-	// Bytes in a calendar month (UTC) in the name of one domain: Volume, and beside it InboundMultiplier
-	// times what has come for the domain in that month.
+	// Each domain may send Volume bytes per calendar month (UTC), plus InboundMultiplier times the bytes it
+	// received in that month.
 	Volume            int64 `cbor:"1,keyasint,omitempty"`
 	InboundMultiplier int64 `cbor:"2,keyasint,omitempty"`
 
-	// Messages in Span.
-	Messages              int `cbor:"3,keyasint,omitempty"` // of the account
-	UnknownSenderMessages int `cbor:"4,keyasint,omitempty"` // and of them those of unknown senders
-	SuspectMessages       int `cbor:"5,keyasint,omitempty"` // of each suspect server, towards people whom it has not written to before
+	// Messages per RateWindow.
+	Messages              int `cbor:"3,keyasint,omitempty"` // for the whole account
+	UnknownSenderMessages int `cbor:"4,keyasint,omitempty"` // the share that may come from unknown senders
+	SuspectMessages       int `cbor:"5,keyasint,omitempty"` // per suspect server, to new recipients
 
-	// Recipients of one message.
+	// Recipients per message.
 	MaxRecipients              int `cbor:"6,keyasint,omitempty"`
-	MaxUnknownSenderRecipients int `cbor:"7,keyasint,omitempty"` // of an unknown sender
+	MaxUnknownSenderRecipients int `cbor:"7,keyasint,omitempty"` // if the sender is unknown
 }
 
-// RecipientLimit is how many a message may have. An unknown sender is one in whose name the account
-// gets no mail.
+// RecipientLimit returns the maximum number of recipients per message. A sender is unknown if the account does not
+// receive mail for it.
 func (p *Plan) RecipientLimit(unknownSender bool) int {
 	if unknownSender && p.MaxUnknownSenderRecipients > 0 && (p.MaxRecipients == 0 || p.MaxUnknownSenderRecipients < p.MaxRecipients) {
 		return p.MaxUnknownSenderRecipients

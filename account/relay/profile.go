@@ -7,32 +7,32 @@ import (
 	"bsmtpd/mail"
 )
 
-// BurstPolicy says from where on a server sends far more than it ever has. The numbers travel with each
-// message, as those of its plan do.
+// BurstPolicy defines the sending rate above which a server's traffic counts as a burst. Like the Plan, it is
+// carried in each message's command.
 type BurstPolicy struct {
-	MinRecipients int `cbor:"1,keyasint,omitempty"` // recipients in an hour that are none, whoever sends; 0: there are no bursts
-	Multiplier    int `cbor:"2,keyasint,omitempty"` // of the busiest hour of the last weeks
+	MinRecipients int `cbor:"1,keyasint,omitempty"` // this many recipients per hour are never a burst; 0 disables detection
+	Multiplier    int `cbor:"2,keyasint,omitempty"` // applied to the busiest hour of recent weeks
 }
 
 const (
 	hourMicros   = int64(time.Hour / time.Microsecond)
 	weekMicros   = 7 * 24 * hourMicros
-	historyWeeks = 5 // that are looked back over: this one and four whole ones
+	historyWeeks = 5 // the current week and four full weeks
 )
 
-// sendProfile is what is read and written with each message of a server: how it is trusted, in short,
-// and what it usually sends. Standing tells the rest.
+// sendProfile is the per-server record that is read and written for every message. It holds a summary of the
+// server's status and its usual sending rate. The details are in Reputation.
 type sendProfile struct {
 	unsafe       bool
-	suspectSince mail.Time // of being suspect
-	suspectUntil mail.Time // and its end
+	suspectSince mail.Time // start of the suspect status
+	suspectUntil mail.Time // end of the suspect status
 
-	suspectWindow window // messages that were charged while it was suspect
+	suspectWindow window // messages to new recipients while suspect
 
-	hour  uint32               // since 1970
-	count uint32               // recipients in it
-	week  uint32               // since 1970
-	peaks [historyWeeks]uint32 // the busiest hour of each, by number modulo weeks
+	hour  uint32               // current hour, counted from 1970
+	count uint32               // recipients in that hour
+	week  uint32               // current week, counted from 1970
+	peaks [historyWeeks]uint32 // recipients in each week's busiest hour, indexed by week % historyWeeks
 }
 
 func (p *sendProfile) status(now mail.Time) Status {
@@ -45,7 +45,7 @@ func (p *sendProfile) status(now mail.Time) Status {
 	return Safe
 }
 
-// peak is the busiest hour that is over.
+// peak returns the number of recipients in the busiest completed hour.
 func (p *sendProfile) peak() (peak uint32) {
 	for _, n := range p.peaks {
 		peak = max(peak, n)
@@ -53,13 +53,13 @@ func (p *sendProfile) peak() (peak uint32) {
 	return peak
 }
 
-// burstThreshold is how many recipients in an hour are still no burst.
+// burstThreshold returns the largest number of recipients per hour that is not a burst.
 func (p *sendProfile) burstThreshold(b BurstPolicy) uint32 {
 	return uint32(max(b.MinRecipients, b.Multiplier*int(p.peak())))
 }
 
-// advance brings h to now. What was above the bound raises it only to there: a night of spam must not
-// make the next one usual.
+// advance moves the profile to the current hour and week. A completed hour raises the peak at most to the burst
+// threshold, so that one spam run does not make the next appear normal.
 func (p *sendProfile) advance(now mail.Time, b BurstPolicy) {
 	hour, week := uint32(int64(now)/hourMicros), uint32(int64(now)/weekMicros)
 	if hour > p.hour {
@@ -74,7 +74,7 @@ func (p *sendProfile) advance(now mail.Time, b BurstPolicy) {
 	}
 }
 
-// closeHour ends the hour's count.
+// closeHour updates the week's peak with the hour's count and resets the count.
 func (p *sendProfile) closeHour(b BurstPolicy) {
 	peak := &p.peaks[p.week%historyWeeks]
 	*peak = max(*peak, min(p.count, p.burstThreshold(b)))
@@ -100,7 +100,7 @@ func (p *sendProfile) encode() []byte {
 	return b
 }
 
-// decodeProfile reads a row; ok: there is a sound one.
+// decodeProfile decodes a profile record. ok is false if the record is missing or malformed.
 func decodeProfile(row []byte) (p sendProfile, ok bool) {
 	if len(row) != profileBytes {
 		return p, false

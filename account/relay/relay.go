@@ -1,8 +1,10 @@
-// Package relay decides what customers may send to the world: who they are, how much they may
-// send, and how far their servers are trusted.
+// Package relay holds the replicated state that governs customers' outbound mail: who may send (Client, Server),
+// sending limits (Plan, Submission, Usage), sender reputation (Reputation), signing keys (DKIM) and forwards
+// (Forward). Reader reads this state.
 //
-// It is pure: rows and the time are given to it. filter/outbound asks it before a message is taken, and
-// the command that stores the message asks once more, so that limits are exact over all nodes.
+// The package is deterministic: the caller supplies the state and the time. filter/outbound checks the limits
+// before a message is accepted. The command that stores the message checks them again, so that they are exact
+// across all nodes.
 package relay
 
 import (
@@ -13,13 +15,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Client is who sends: an account, by one of its servers.
+// Client identifies a sender by account and server.
 type Client struct {
-	Login  mail.Login `cbor:"1,keyasint"`
-	Server string     `cbor:"2,keyasint,omitempty"` // a registered address, or the name of a sending account; empty: the account itself, by its password
+	Login mail.Login `cbor:"1,keyasint"`
+	// registered IP address or sending account name; empty if the account's own password was used
+	Server string `cbor:"2,keyasint,omitempty"`
 }
 
-// String is the client as people write it, and as a sending account signs in: jansen/exchange.
+// String returns the client in the form "jansen/exchange", which is also the user name of a sending account.
 func (c Client) String() string {
 	if c.Server == "" {
 		return string(c.Login)
@@ -27,7 +30,7 @@ func (c Client) String() string {
 	return string(c.Login) + "/" + c.Server
 }
 
-// ParseClient reads what String wrote.
+// ParseClient parses the format of Client.String.
 func ParseClient(s string) (Client, error) {
 	name, server, hasServer := strings.Cut(s, "/")
 	login, err := mail.ParseLogin(name)
@@ -41,11 +44,11 @@ func ParseClient(s string) (Client, error) {
 	return Client{Login: login, Server: server}, err
 }
 
-// MaxServerNameBytes bounds the name of a server.
+// MaxServerNameBytes is the maximum length of a server name.
 const MaxServerNameBytes = 45
 
-// ParseServerName gives the name of a server in its canonical form: an address as netip writes it, or
-// a word in lower case.
+// ParseServerName returns the canonical form of a server name: an IP address as formatted by netip, or a lower-case
+// name.
 func ParseServerName(s string) (string, error) {
 	if a, err := netip.ParseAddr(s); err == nil {
 		return ServerNameForAddr(a)
@@ -60,7 +63,7 @@ func ParseServerName(s string) (string, error) {
 	return s, nil
 }
 
-// ServerNameForAddr gives the name of a server that is known by its address.
+// ServerNameForAddr returns the name of a server that is identified by its IP address.
 func ServerNameForAddr(a netip.Addr) (string, error) {
 	a = a.Unmap()
 	if !a.IsValid() || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() {

@@ -11,19 +11,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// Status is how far a server is trusted; numbers are stored.
+// Status is the trust level of a sending server. The numeric values are stored and must not change.
 type Status uint8
 
-// The statuses.
+// The trust levels.
 const (
-	Safe    Status = 0 // nothing speaks against it
-	Suspect Status = 1 // it has sent spam or a virus, or broken rules: it may send little, but to those whom it knows
-	Unsafe  Status = 2 // it is certain to be a gateway for spam: nothing of it leaves until an operator says so
+	Safe    Status = 0 // not restricted
+	Suspect Status = 1 // sent spam or a virus, or broke rules; rate-limited except to known correspondents
+	Unsafe  Status = 2 // a confirmed spam source; its mail is blocked until an operator intervenes
 )
 
 var statusNames = [...]string{"safe", "suspect", "unsafe"}
 
-// String is the status's name in commands and JSON.
+// String returns the name used for the status in commands and JSON.
 func (s Status) String() string {
 	if int(s) < len(statusNames) {
 		return statusNames[s]
@@ -31,7 +31,7 @@ func (s Status) String() string {
 	return "unknown"
 }
 
-// ParseStatus reads what String wrote.
+// ParseStatus parses the format of Status.String.
 func ParseStatus(s string) (Status, error) {
 	if i := slices.Index(statusNames[:], s); i >= 0 {
 		return Status(i), nil
@@ -39,23 +39,24 @@ func ParseStatus(s string) (Status, error) {
 	return 0, mail.Fail(mail.Invalid, fmt.Sprintf("status %q is unknown; use %s", s, strings.Join(statusNames[:], ", ")))
 }
 
-// Actor is who holds the mail of unsafe servers, and judges by evidence, in rows and the audit.
+// Actor is the name under which automatic actions appear in records and the audit log: holds on the mail of unsafe
+// servers, and status changes based on evidence.
 const Actor = "relay"
 
-// SuspectTTL is how long nothing must speak against a suspect server until it is safe again.
+// SuspectTTL is the time without new evidence after which a suspect server becomes safe again.
 const SuspectTTL = 48 * time.Hour
 
-// Threshold is how much evidence of a kind makes a server what it is then. Those of the proposer
-// travel with the evidence, so that all replicas judge alike.
+// Threshold gives a server the specified Status once Count pieces of evidence of one Kind have accumulated. The
+// proposer sends its thresholds with the evidence, so that all replicas reach the same result.
 type Threshold struct {
 	Kind   AbuseKind     `cbor:"1,keyasint"`
 	Count  int           `cbor:"2,keyasint"`
-	Within time.Duration `cbor:"3,keyasint"` // since the first of them
+	Within time.Duration `cbor:"3,keyasint"` // measured from the first piece of evidence
 	Status Status        `cbor:"4,keyasint"`
 }
 
-// Thresholds are those in use. One message may be a mistake of a filter, here or elsewhere, and a
-// virus may come by a friend; what goes on and on is a gateway.
+// Thresholds are the thresholds in use. A single message may be a false positive of a local or remote filter, and a
+// virus may have come from a friend, so only sustained abuse makes a server unsafe.
 var Thresholds = []Threshold{
 	{SentVirus, 1, day, Suspect},
 	{SentVirus, 20, day, Unsafe},
@@ -70,43 +71,43 @@ var Thresholds = []Threshold{
 
 const day = 24 * time.Hour
 
-// Reputation is what speaks against a server, and what follows from it.
+// Reputation holds the evidence against a server and the resulting status.
 type Reputation struct {
 	Client Client `cbor:"-"`
 
-	Status       Status    `cbor:"1,keyasint,omitempty"` // as it was decided Since; see At
+	Status       Status    `cbor:"1,keyasint,omitempty"` // as set at Since; use StatusAt for the current status
 	Since        mail.Time `cbor:"2,keyasint,omitempty"`
-	By           string    `cbor:"3,keyasint,omitempty"` // the operator who has decided; empty: the evidence
+	By           string    `cbor:"3,keyasint,omitempty"` // the operator who set the status; empty if set by evidence
 	Reason       string    `cbor:"4,keyasint,omitempty"`
-	LastEvidence mail.Time `cbor:"5,keyasint,omitempty"` // of what speaks against it; Clean later a suspect is safe
-	Notified     bool      `cbor:"6,keyasint,omitempty"` // people have heard of it
+	LastEvidence mail.Time `cbor:"5,keyasint,omitempty"` // a suspect server becomes safe SuspectTTL after this
+	Notified     bool      `cbor:"6,keyasint,omitempty"` // no notice of this status is pending
 
 	Tallies  []Tally          `cbor:"7,keyasint,omitempty"`
-	Evidence []EvidenceRecord `cbor:"8,keyasint,omitempty"` // the latest, the newest last
+	Evidence []EvidenceRecord `cbor:"8,keyasint,omitempty"` // recent evidence, newest last
 }
 
-// Tally counts what was seen of one kind since First. It begins anew when that is a day ago.
+// Tally counts the evidence of one kind since First. It restarts when First is more than a day old.
 type Tally struct {
 	Kind  AbuseKind `cbor:"1,keyasint"`
 	First mail.Time `cbor:"2,keyasint"`
 	Count int       `cbor:"3,keyasint"`
 }
 
-// EvidenceRecord is evidence as it is kept: equal words stand there once.
+// EvidenceRecord is stored evidence. Evidence with the same kind and detail shares one record.
 type EvidenceRecord struct {
 	Kind   AbuseKind `cbor:"1,keyasint"`
 	Detail string    `cbor:"2,keyasint,omitempty"`
-	At     mail.Time `cbor:"3,keyasint"` // the last time
+	At     mail.Time `cbor:"3,keyasint"` // latest occurrence
 	Count  int       `cbor:"4,keyasint"`
 }
 
-// Bounds of what is kept of evidence.
+// Limits on stored evidence.
 const (
 	maxEvidenceRecords = 8
-	maxDetailBytes     = 300 // bytes of its words
+	maxDetailBytes     = 300
 )
 
-// StatusAt is the status at a moment: a suspect server is safe again by itself.
+// StatusAt returns the status at the given time, taking the expiry of Suspect into account.
 func (r *Reputation) StatusAt(now mail.Time) Status {
 	if r.Status == Suspect && now >= r.suspectExpiry() {
 		return Safe
@@ -114,7 +115,8 @@ func (r *Reputation) StatusAt(now mail.Time) Status {
 	return r.Status
 }
 
-// SuspectUntil is when a suspect server is safe again if nothing more is heard; 0: that does not come by itself.
+// SuspectUntil returns when a suspect server becomes safe if there is no further evidence. It returns 0 if the
+// server is not suspect.
 func (r *Reputation) SuspectUntil(now mail.Time) mail.Time {
 	if r.StatusAt(now) == Suspect {
 		return r.suspectExpiry()
@@ -124,10 +126,10 @@ func (r *Reputation) SuspectUntil(now mail.Time) mail.Time {
 
 func (r *Reputation) suspectExpiry() mail.Time { return r.LastEvidence.Add(SuspectTTL) }
 
-// applyEvidence takes evidence that was seen some times, and reports whether the status is another now.
+// applyEvidence records count occurrences of e and reports whether the status changed.
 func (r *Reputation) applyEvidence(now mail.Time, e *Evidence, count int, thresholds []Threshold) bool {
 	old := r.StatusAt(now)
-	if old == Safe && r.Status != Safe { // what was is forgiven
+	if old == Safe && r.Status != Safe { // the suspect status has expired, so discard the old evidence
 		*r = Reputation{Client: r.Client}
 	}
 	detail := truncate(e.Detail, maxDetailBytes)
@@ -175,7 +177,7 @@ func (r *Reputation) recordEvidence(now mail.Time, kind AbuseKind, detail string
 	r.Evidence = append(r.Evidence, rec)
 }
 
-// setStatus is what an operator says. What spoke against the server is forgotten when it is safe.
+// setStatus applies an operator's decision. Setting Safe discards the evidence.
 func (r *Reputation) setStatus(now mail.Time, status Status, by, reason string) {
 	if status == Safe {
 		r.Tallies, r.Evidence = nil, nil
@@ -190,10 +192,10 @@ func truncate(s string, limit int) string {
 	return s
 }
 
-// FormatTime is a time as replies and people have it, with its zone.
+// FormatTime formats t in UTC, with the zone name, for SMTP replies and other human-readable text.
 func FormatTime(t mail.Time) string { return t.Std().UTC().Format("2006-01-02 15:04:05 UTC") }
 
-// Reputation reads what speaks against a server; nil: nothing ever did.
+// Reputation returns a server's reputation, or nil if none was ever recorded.
 func (r Reader) Reputation(c Client) (*Reputation, error) {
 	v, err := r.R.Get(clientKey(reputationPrefix, c))
 	if err != nil || v == nil {
@@ -210,8 +212,8 @@ func decodeReputation(c Client, v []byte) (*Reputation, error) {
 	return rep, nil
 }
 
-// Reputations gives all that there are, of an account or, with none, of all. Damaged ones are left
-// out, and *err says so at the end.
+// Reputations iterates over the reputations of an account's servers, or of all servers if login is empty. It skips
+// damaged records and reports them in *err at the end.
 func (r Reader) Reputations(login mail.Login, err *error) iter.Seq[Reputation] {
 	prefix := []byte(reputationPrefix)
 	if login != "" {
@@ -223,7 +225,8 @@ func (r Reader) Reputations(login mail.Login, err *error) iter.Seq[Reputation] {
 	})
 }
 
-// putReputation writes it, and what the next message of the server goes by.
+// putReputation stores rep and copies its status into the stored profile, against which the server's next message
+// is checked.
 func putReputation(tx kv.Tx, rep *Reputation, profile *sendProfile) error {
 	profile.unsafe, profile.suspectSince, profile.suspectUntil = rep.Status == Unsafe, 0, 0
 	if rep.Status == Suspect {
@@ -235,7 +238,8 @@ func putReputation(tx kv.Tx, rep *Reputation, profile *sendProfile) error {
 	return tx.Set(clientKey(reputationPrefix, rep.Client), kv.Encode(rep))
 }
 
-// loadReputation reads a server's rows in order to change them. One that is damaged begins anew.
+// loadReputation reads a server's reputation and profile for an update. A missing or undecodable record is returned
+// as an empty one.
 func loadReputation(tx kv.Tx, c Client) (*Reputation, sendProfile, error) {
 	rep, err := Reader{tx}.Reputation(c)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {

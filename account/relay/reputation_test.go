@@ -16,8 +16,8 @@ func (k AbuseKind) drawEvidence(t *rapid.T) Evidence {
 	return Evidence{Kind: k, Detail: rapid.SampledFrom([]string{"", "Eicar", "550 spam"}).Draw(t, "words")}
 }
 
-// Whatever is heard of a server in whatever order, evidence alone never makes it better before two
-// clean days, nothing but an operator ends its being unsafe, and the row stays small.
+// For any sequence of evidence, a server's status does not improve until two days pass without evidence, only an
+// operator can end the unsafe status, and the record stays small.
 func TestAServerIsTrustedAgainAfterTwoCleanDaysOrByAnOperator(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		now, rep := monday, &Reputation{Client: Client{"jansen", "192.0.2.10"}}

@@ -7,15 +7,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// SendRate is how much a client sends, as bursts are judged by it.
+// SendRate summarizes the sending history of a client, as recorded for burst detection.
 type SendRate struct {
 	Client     Client
-	LastActive mail.Time // the hour in which it last sent begins then
-	HourlyPeak int       // recipients in the busiest hour of the weeks before this one, or of its first week
+	LastActive mail.Time // start of the hour in which it last sent mail
+	HourlyPeak int       // recipients in the busiest hour of previous weeks, or else of this week
 }
 
-// SendRates gives those of an account's clients that have ever sent. A row that is damaged is left out: the
-// next message begins it anew.
+// SendRates iterates over the rates of an account's clients that have ever sent mail. It skips damaged records,
+// which the client's next message overwrites.
 func (r Reader) SendRates(login mail.Login, err *error) iter.Seq[SendRate] {
 	return func(yield func(SendRate) bool) {
 		prefix := accountKey(profilePrefix, login)
@@ -31,8 +31,8 @@ func (r Reader) SendRates(login mail.Login, err *error) iter.Seq[SendRate] {
 	}
 }
 
-// baseline is the busiest hour of whole weeks: that of a week which runs may be the flood that somebody
-// looks at.
+// baseline returns the hourly peak of the completed weeks. The current week is used only if they have none, because
+// it may contain the very flood that is being investigated.
 func (p *sendProfile) baseline() (peak uint32) {
 	for i, n := range p.peaks {
 		if uint32(i) != p.week%historyWeeks {

@@ -10,17 +10,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package. Those of an account begin with its login, so that they can move with
-// it.
+// Key prefixes of this package. An account's keys start with its login, so that its records can be moved together.
 //
 //	Rs/<login>\0<server>  Server
-//	Ra/<address>          login: whose registered server it is, an index of those above
+//	Ra/<address>          login that registered the IP address; an index of Rs/
 //
-//	Rlc/<login>\0                       counts: what an account has sent within Span
-//	Rlh/<login>\0<server>               habit: what each server sends, and whether it may
-//	Rlk/<login>\0<server>\0<number>     people whom it knows
-//	Rlr/<login>\0                       Refusals: what was refused lately
-//	Rls/<login>\0<server>               Standing: what speaks against it
+//	Rlc/<login>\0                       rateCounters: the account's messages within RateWindow
+//	Rlh/<login>\0<server>               sendProfile: the server's sending rate and status
+//	Rlk/<login>\0<server>\0<number>     one bucket of the server's correspondents
+//	Rlr/<login>\0                       []Rejection: recent rejections
+//	Rls/<login>\0<server>               Reputation
 //	Ru/<login>\0<month><domain>         Usage
 const (
 	serverPrefix  = "Rs/"
@@ -34,24 +33,24 @@ const (
 	usagePrefix         = "Ru/"
 )
 
-// MaxServers bounds what an account can register; a plan may allow fewer.
+// MaxServers is the maximum number of servers per account. A plan may allow fewer.
 const MaxServers = 100
 
-// Server is a server of a customer that may send: one that is known by its address, or a sending
-// account, which signs in with a secret of its own.
+// Server is a customer's server that may relay mail. It is either identified by its IP address, or is a sending
+// account that authenticates with its own password.
 type Server struct {
 	Login mail.Login `cbor:"-"`
 	Name  string     `cbor:"-"` // see Client.Server
 
-	Note  string    `cbor:"1,keyasint,omitempty"` // for people
+	Note  string    `cbor:"1,keyasint,omitempty"` // free-form description
 	Added mail.Time `cbor:"2,keyasint"`
 	By    string    `cbor:"3,keyasint,omitempty"`
 }
 
-// Client is the server as a sender.
+// Client returns the server's identity as a sender.
 func (s *Server) Client() Client { return Client{s.Login, s.Name} }
 
-// Address is that of a server that is known by it; invalid: it is a sending account.
+// Address returns the server's IP address, or the zero Addr for a sending account.
 func (s *Server) Address() netip.Addr {
 	a, _ := netip.ParseAddr(s.Name)
 	return a
@@ -70,10 +69,10 @@ func clientKey(prefix string, c Client) []byte {
 
 func addressKey(a netip.Addr) []byte { return a.Unmap().AppendTo([]byte(addressPrefix)) }
 
-// Reader reads the rows.
+// Reader reads this package's records from the state store.
 type Reader struct{ R kv.Reader }
 
-// Server reads one; nil: there is none.
+// Server returns a registered server, or nil if there is none.
 func (r Reader) Server(c Client) (*Server, error) {
 	v, err := r.R.Get(serverKey(c))
 	if err != nil || v == nil {
@@ -82,7 +81,7 @@ func (r Reader) Server(c Client) (*Server, error) {
 	return decodeServer(c, v)
 }
 
-// Servers gives those of an account in order of name.
+// Servers iterates over an account's servers, ordered by name.
 func (r Reader) Servers(login mail.Login, err *error) iter.Seq[Server] {
 	prefix := accountKey(serverPrefix, login)
 	return kv.ScanFunc(r.R, kv.Prefix(prefix), err, func(k, v []byte) (*Server, error) {
@@ -90,7 +89,7 @@ func (r Reader) Servers(login mail.Login, err *error) iter.Seq[Server] {
 	})
 }
 
-// ByAddress says whose registered server has an address.
+// ByAddress returns the client registered with an IP address, and whether there is one.
 func (r Reader) ByAddress(a netip.Addr) (Client, bool, error) {
 	if !a.IsValid() {
 		return Client{}, false, nil
@@ -111,19 +110,19 @@ func decodeServer(c Client, v []byte) (*Server, error) {
 	return s, nil
 }
 
-// PutServer registers a server, or changes what is noted of it.
+// PutServer is the command that registers a server or updates its note.
 type PutServer struct {
 	Login      mail.Login `cbor:"1,keyasint"`
 	Name       string     `cbor:"2,keyasint"`
 	Note       string     `cbor:"3,keyasint,omitempty"`
-	MaxServers int        `cbor:"4,keyasint"` // servers that the account may have
+	MaxServers int        `cbor:"4,keyasint"` // the account's limit
 	By         string     `cbor:"5,keyasint"`
 }
 
 // NoResult implements command.WithoutResult.
 func (PutServer) NoResult() {}
 
-// RemoveServer takes a server's right to send.
+// RemoveServer is the command that revokes a server's permission to relay.
 type RemoveServer struct {
 	Login mail.Login `cbor:"1,keyasint"`
 	Name  string     `cbor:"2,keyasint"`
@@ -133,10 +132,10 @@ type RemoveServer struct {
 // NoResult implements command.WithoutResult.
 func (RemoveServer) NoResult() {}
 
-const maxNoteBytes = 200 // bytes
+const maxNoteBytes = 200
 
-// Apply does it; was is what there was before. Whether the account is there, and whose the address
-// is otherwise, has been looked at.
+// Apply stores the server and returns the previous record, if any, and the new one. The caller must have checked
+// that the account exists and that the IP address is not otherwise assigned to another account.
 func (c PutServer) Apply(tx kv.Tx, now mail.Time) (old, updated *Server, err error) {
 	name, err := ParseServerName(c.Name)
 	if err != nil {
@@ -171,7 +170,7 @@ func (c PutServer) Apply(tx kv.Tx, now mail.Time) (old, updated *Server, err err
 	return old, updated, tx.Set(serverKey(updated.Client()), kv.Encode(updated))
 }
 
-// checkLimit refuses one server more than there may be.
+// checkLimit returns an error if the account has reached its limit of servers.
 func (c *PutServer) checkLimit(tx kv.Tx) (err error) {
 	n := 0
 	for range (Reader{tx}).Servers(c.Login, &err) {
@@ -186,7 +185,7 @@ func (c *PutServer) checkLimit(tx kv.Tx) (err error) {
 	return nil
 }
 
-// Apply does it, and gives what there was; mail.NotFound: nothing.
+// Apply deletes the server and returns it. It fails with mail.NotFound if there is none.
 func (c RemoveServer) Apply(tx kv.Tx) (*Server, error) {
 	name, err := ParseServerName(c.Name)
 	if err != nil {
@@ -214,12 +213,12 @@ func deleteServer(tx kv.Tx, s *Server) error {
 	return errors.Join(tx.Delete(listingKey(s.Client())), tx.Delete(serverKey(s.Client())))
 }
 
-// PurgeAccount removes all that is kept of an account.
+// PurgeAccount deletes all of an account's relay records, including its usage.
 func PurgeAccount(tx kv.Tx, login mail.Login) error {
 	return errors.Join(DeleteAccount(tx, login), kv.DeletePrefix(tx, accountKey(usagePrefix, login)))
 }
 
-// DeleteAccount removes all but the usage of an account, for which there may be no bill yet.
+// DeleteAccount deletes an account's relay records except its usage, which may not have been billed yet.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	return errors.Join(deleteServers(tx, login), deleteDKIM(tx, login), deleteForwards(tx, login, ""))
 }

@@ -7,13 +7,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// SPFProblem is that a customer's domain does not say in DNS that this server may send its mail, or
-// did not lately.
+// SPFProblem records that the SPF record of a customer's domain does not authorize this server, or previously did
+// not.
 //
-//	Rr/<login>\0<domain>  Unpublished
+//	Rr/<login>\0<domain>  SPFProblem
 type SPFProblem struct {
-	NotifiedAt mail.Time `cbor:"1,keyasint"`           // when the customer heard of it
-	Resolved   bool      `cbor:"2,keyasint,omitempty"` // it says so now
+	NotifiedAt mail.Time `cbor:"1,keyasint"`           // when the customer was notified
+	Resolved   bool      `cbor:"2,keyasint,omitempty"` // the SPF record is correct now
 }
 
 const spfProblemPrefix = "Rr/"
@@ -25,13 +25,15 @@ func spfProblemKey(login mail.Login, d mail.Domain) []byte {
 // spfProblemTable treats a damaged record as absent.
 var spfProblemTable = kv.Table[SPFProblem]{Prefix: spfProblemPrefix}
 
-// SPFProblem reads it; nil: all was well lately, or the row is damaged, and is written anew.
+// SPFProblem returns a domain's SPF problem. It returns nil if none is recorded or the record is damaged, in which
+// case the next problem overwrites it.
 func (r Reader) SPFProblem(login mail.Login, d mail.Domain) (*SPFProblem, error) {
 	return spfProblemTable.Get(r.R, spfProblemKey(login, d))
 }
 
-// Diff says whether it is news that the record is wrong, or right, and whether the customer is to
-// hear of it: at once, and in a week not again. u is what was known; nil: nothing.
+// Diff compares the result of an SPF check with the stored status p, which may be nil. It reports whether they
+// differ and whether the customer should be notified. A new problem is notified immediately, but at most once per
+// renotifyInterval.
 func (p *SPFProblem) Diff(failing bool, now mail.Time) (changed, notify bool) {
 	switch {
 	case p == nil:
@@ -42,14 +44,15 @@ func (p *SPFProblem) Diff(failing bool, now mail.Time) (changed, notify bool) {
 	return failing == p.Resolved, false
 }
 
-// RecordSPFStatus notes whether a domain's record lets this server send.
+// RecordSPFStatus is the command that stores whether a domain's SPF record authorizes this server.
 type RecordSPFStatus struct {
 	Login   mail.Login  `cbor:"1,keyasint"`
-	Domain  mail.Domain `cbor:"2,keyasint"` // of the account, as its caller has made sure
+	Domain  mail.Domain `cbor:"2,keyasint"` // the caller has checked that the account owns it
 	Failing bool        `cbor:"3,keyasint,omitempty"`
 }
 
-// Apply does it, and says whether the customer is to hear of it. mail.NotFound: it is no news.
+// Apply stores the status and reports whether the customer should be notified. It fails with mail.NotFound if
+// nothing changed.
 func (c RecordSPFStatus) Apply(tx kv.Tx, now mail.Time) (notify bool, err error) {
 	old, err := Reader{tx}.SPFProblem(c.Login, c.Domain)
 	if err != nil {

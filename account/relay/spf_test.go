@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// A record that is repaired and broken again, as by somebody who tries, brings no letter each time.
+// Repeatedly fixing and breaking an SPF record, as when experimenting, does not cause a notice each time.
 func TestSPFProblemIsNotifiedAtMostWeekly(t *testing.T) {
 	db := openStore(t)
 	now := mail.At(time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC))

@@ -10,21 +10,21 @@ import (
 	"bsmtpd/mail/srs"
 )
 
-// What senders of forwarded mail stand for that have only a name in their address: newsletters
-// have some that are as long as an address can be.
+// srsSenderPrefix is the key prefix of the original senders for SRS addresses that contain only a token. Tokens are
+// needed because some senders, such as newsletters, already use addresses of the maximum length.
 //
-//	Rn/<day><name>  the address; the day is big-endian
+//	Rn/<day><token>  original address; the day is big-endian
 const srsSenderPrefix = "Rn/"
 
-// maxPrunedPerPut is how many expired ones leave with each that comes.
+// maxPrunedPerPut is the maximum number of expired SRS senders deleted each time one is stored.
 const maxPrunedPerPut = 4
 
 func srsSenderKey(day int64, name string) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte(srsSenderPrefix), uint64(day)), name...)
 }
 
-// PutSRSSender keeps what the sender of a forwarded message stands for, as long as he leads back.
-// sender is from srs.Keys.Named.
+// PutSRSSender stores from as the original address behind sender, for as long as sender is valid. sender must come
+// from srs.Keys.ForwardToken.
 func PutSRSSender(tx kv.Tx, now mail.Time, sender, from mail.Address) error {
 	keys, err := Reader{tx}.SRSKeys()
 	if err != nil {
@@ -42,8 +42,8 @@ func PutSRSSender(tx kv.Tx, now mail.Time, sender, from mail.Address) error {
 	return err
 }
 
-// ReverseSRS tells to whom a notification for the sender of a forwarded message goes. The errors are
-// those of srs.
+// ReverseSRS returns the original sender, who should receive a DSN sent to the SRS address to. It returns the
+// errors of package srs.
 func (r Reader) ReverseSRS(to mail.Address, now mail.Time) (mail.Address, error) {
 	keys, err := r.SRSKeys()
 	if err != nil {

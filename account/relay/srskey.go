@@ -7,26 +7,26 @@ import (
 	"bsmtpd/mail/srs"
 )
 
-// srsKeyring make the senders of forwarded mail, and know them again (srs). Older ones stay as long as there can
-// be something that they have made.
+// srsKeyring holds the keys that sign and verify SRS addresses. An old key is retained as long as addresses signed
+// with it can be valid.
 var srsKeyring = keyring.Ring{Prefix: "RK/", Retention: srs.MaxAge}
 
-// PutKey adds a key, which is used from now on.
+// PutKey is the command that adds an SRS key, which becomes the signing key.
 type PutKey keyring.Put
 
 // Result implements command.WithResult.
 func (PutKey) Result() (_ uint32) { return }
 
-// Apply keeps the key and gives it its number.
+// Apply stores the key and returns the number assigned to it.
 func (c PutKey) Apply(tx kv.Tx, now mail.Time) (uint32, error) {
 	return srsKeyring.Put(tx, now, keyring.Put(c))
 }
 
-// Keys gives all of them, the newest first. One that does not decode has no Secret.
+// Keys returns all SRS keys, newest first. A key that cannot be decoded has no Secret.
 func (r Reader) Keys() ([]keyring.Key, error) { return srsKeyring.Keys(r.R) }
 
-// SRSKeys are those that make senders, for srs. There are none as long as there was no time to
-// make one.
+// SRSKeys returns the usable secrets in the form that package srs needs. The result is empty until the first key
+// has been generated.
 func (r Reader) SRSKeys() (srs.Keys, error) {
 	keys, err := r.Keys()
 	var out srs.Keys

@@ -9,70 +9,70 @@ import (
 	"bsmtpd/mail"
 )
 
-// Envelope is a message that a customer brings, on its way to the world.
+// Envelope describes an outbound message that a customer submits.
 type Envelope struct {
 	Client Client
-	From   mail.Address   // of the envelope
-	To     []mail.Address // elsewhere
-	Addr   netip.Addr     // from where it comes
+	From   mail.Address   // envelope sender
+	To     []mail.Address // remote recipients
+	Addr   netip.Addr     // the client's IP address
 	Helo   string
 	Local  bool // from a program on this machine, which may use any author address
 }
 
-// IsEmptyRequiredHeader reports a field without a value that a message must have (RFC 5322 section 3.6). It is left out, for
-// receivers refuse a message that has it twice as they do one that lacks it.
+// IsEmptyRequiredHeader reports whether field is a required header (RFC 5322 section 3.6) with an empty value. Such
+// a header is dropped before a replacement is added, because receivers reject duplicate as well as missing headers.
 func IsEmptyRequiredHeader(field []byte) bool {
 	name, value, _ := bytes.Cut(field, []byte(":"))
 	return IsRequiredHeader(bytes.TrimRight(name, " \t")) && len(bytes.TrimSpace(value)) == 0
 }
 
-// IsRequiredHeader reports the name of a field that is added where a customer's message lacks it.
+// IsRequiredHeader reports whether name is a header that is added if a submitted message lacks it.
 func IsRequiredHeader(name []byte) bool {
 	return bytes.EqualFold(name, []byte("From")) || bytes.EqualFold(name, []byte("Date")) || bytes.EqualFold(name, []byte("Message-ID"))
 }
 
-// IsBccHeader reports whether a header field of this name tells of recipients whom the others are not to
-// see (RFC 5322 section 3.6.3).
+// IsBccHeader reports whether name is a header that lists blind recipients (RFC 5322 section 3.6.3).
 func IsBccHeader(name []byte) bool {
 	return bytes.EqualFold(name, []byte("Bcc")) || bytes.EqualFold(name, []byte("Resent-Bcc"))
 }
 
-// OutboundResult is what becomes of it.
+// OutboundResult is the result of the outbound checks for an accepted message.
 type OutboundResult struct {
-	PrependHeaders   string // header fields, each with its CRLF, that go in front of it
+	PrependHeaders   string // header fields to prepend, each ending in CRLF
 	TLS              mail.TLS
 	Submission       Submission
-	UnroutableSender bool // its sender has no address in the world: no answer reaches him
+	UnroutableSender bool // the sender has no public address, so replies cannot reach it
 }
 
-// Submission is what the command that stores a message has to know in order to count it. What differs
-// from node to node, such as limits from the configuration, is in it, so that all replicas decide
-// alike.
+// Submission holds the data that the command storing a message needs to charge it against the sending limits. It
+// includes everything that can differ between nodes, such as the configured limits, so that all replicas reach the
+// same result.
 type Submission struct {
 	Client     Client      `cbor:"1,keyasint"`
-	Author     mail.Domain `cbor:"2,keyasint,omitempty"` // of the From field
-	Recipients int         `cbor:"3,keyasint"`           // recipients elsewhere
+	Author     mail.Domain `cbor:"2,keyasint,omitempty"` // domain of the From header
+	Recipients int         `cbor:"3,keyasint"`           // number of remote recipients
 
-	Bounce        bool        `cbor:"4,keyasint,omitempty"` // it tells one sender what became of his mail, and counts for nothing
-	AccountDomain mail.Domain `cbor:"5,keyasint,omitempty"` // that of the account in whose name it speaks; empty: an unknown sender
+	Bounce        bool        `cbor:"4,keyasint,omitempty"` // a DSN to a single recipient, which is not charged
+	AccountDomain mail.Domain `cbor:"5,keyasint,omitempty"` // the account's domain that is charged; empty for an unknown sender
 	Plan          Plan        `cbor:"6,keyasint,omitzero"`
 	BurstPolicy   BurstPolicy `cbor:"7,keyasint,omitzero"`
-	HoldUnsafe    bool        `cbor:"8,keyasint,omitempty"` // what an unsafe server sends is taken and held
+	HoldUnsafe    bool        `cbor:"8,keyasint,omitempty"` // accept and hold an unsafe server's mail instead of rejecting it
 
-	// Of the recipients: whether the server knows them all, and whom it is to remember (Reader.Knows).
+	// The results of Reader.CheckCorrespondents: whether all recipients are established correspondents, and which
+	// of them must be recorded.
 	AllKnown       bool              `cbor:"9,keyasint,omitempty"`
 	Correspondents []CorrespondentID `cbor:"10,keyasint,omitempty"`
 }
 
-// ChargeResult is what Charge says of a message.
+// ChargeResult is the result of Submission.Charge.
 type ChargeResult struct {
-	Rejection     *mail.Reply // it has to wait with its sender, or is refused; nothing was counted
-	HoldReason    string      // it is taken, and must not leave: why
-	BecameSuspect bool        // its server is suspect from now on
+	Rejection     *mail.Reply // set if the message is deferred or rejected; nothing was charged
+	HoldReason    string      // set if the message is accepted but must be held
+	BecameSuspect bool        // this message made its server suspect
 }
 
-// Charge counts a message of size bytes, or says why it has to wait. The reply then names the
-// limit, and when it ends; nothing is counted.
+// Charge counts a message of size bytes against the sending limits. If a limit is reached, it charges nothing and
+// returns a reply that names the limit and the time to retry.
 func (s *Submission) Charge(tx kv.Tx, now mail.Time, size int64) (ChargeResult, error) {
 	state, err := s.readState(tx, now)
 	if err != nil {
@@ -114,13 +114,14 @@ func (s *Submission) Charge(tx kv.Tx, now mail.Time, size int64) (ChargeResult, 
 	return out, tx.Set(clientKey(profilePrefix, s.Client), profile.encode())
 }
 
-// CheckLimits is what Charge would say now, by the rows as a node has them. Nothing is counted.
+// CheckLimits returns the rejection that Charge would return given the node's local state, or nil. It charges
+// nothing.
 func (s *Submission) CheckLimits(r kv.Reader, now mail.Time, size int64) (*mail.Reply, error) {
 	state, err := s.readState(r, now)
 	return s.decide(&state, now, size).Rejection, err
 }
 
-// limitState is what a message is judged by.
+// limitState holds the records against which a message is checked.
 type limitState struct {
 	profile sendProfile
 	counts  rateCounters
@@ -172,12 +173,12 @@ func (s *Submission) readProfile(r kv.Reader, now mail.Time) (sendProfile, error
 	return profile, nil
 }
 
-// rateCounters are the messages of an account within Span.
+// rateCounters counts an account's messages within RateWindow: all of them, and those from unknown senders.
 type rateCounters struct{ all, unknown window }
 
 func readRateCounters(r kv.Reader, login mail.Login, now mail.Time) (c rateCounters, err error) {
 	row, err := r.Get(accountKey(rateCounterPrefix, login))
-	if len(row) == 2*windowBytes { // another begins anew
+	if len(row) == 2*windowBytes { // a record of any other length is treated as empty
 		c.all, row = decodeWindow(row)
 		c.unknown, _ = decodeWindow(row)
 	}
@@ -190,7 +191,7 @@ func (c *rateCounters) encode() []byte {
 	return c.unknown.appendTo(c.all.appendTo(make([]byte, 0, 2*windowBytes)))
 }
 
-// checkPlan names the first limit of the plan that a message of size bytes would pass.
+// checkPlan returns a 4xx reply for the first plan limit that a message of size bytes would exceed, or nil.
 func (s *Submission) checkPlan(state *limitState, now mail.Time, size int64) *mail.Reply {
 	p, c, usage := &s.Plan, &state.counts, &state.usage
 	if limit := p.RecipientLimit(s.AccountDomain == ""); limit > 0 && s.Recipients > limit {
@@ -209,7 +210,7 @@ func (s *Submission) checkPlan(state *limitState, now mail.Time, size int64) *ma
 	return nil
 }
 
-// volumeLimit is how many bytes may leave in a month; 0: any.
+// volumeLimit returns the monthly limit on outbound bytes, or 0 if there is none.
 func (p *Plan) volumeLimit(u *Usage) int64 {
 	if p.Volume == 0 {
 		return 0
@@ -228,7 +229,7 @@ func (s *Submission) deferReply(format string, args ...any) *mail.Reply {
 	return &mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: fmt.Sprintf(format, args...)}
 }
 
-// checkSuspectLimit is the answer to a suspect server that has sent as much as it may.
+// checkSuspectLimit returns a 4xx reply if a suspect server has reached its rate limit, and nil otherwise.
 func (s *Submission) checkSuspectLimit(profile *sendProfile) *mail.Reply {
 	limit := s.Plan.SuspectMessages
 	if limit == 0 || profile.suspectWindow.sum() < limit {
@@ -243,7 +244,7 @@ func blockedReply(c Client) *mail.Reply {
 		Text: fmt.Sprintf("server %s is blocked for sending spam; fix the cause, then ask your provider to unblock it", c)}
 }
 
-// recordBurst makes a server suspect that sends far more than it ever has. It reports whether that is news.
+// recordBurst marks the server as suspect because of a burst. It reports whether the status changed.
 func (s *Submission) recordBurst(tx kv.Tx, now mail.Time, profile *sendProfile) (bool, error) {
 	rep, _, err := loadReputation(tx, s.Client)
 	if err != nil {
@@ -254,9 +255,8 @@ func (s *Submission) recordBurst(tx kv.Tx, now mail.Time, profile *sendProfile) 
 	return changed, putReputation(tx, rep, profile)
 }
 
-// CheckMail is what is known when a message begins: it refuses servers that may send nothing. How much an
-// account has sent does not matter before somebody elsewhere is named, for mail between customers has
-// no limits.
+// CheckMail runs at MAIL and rejects blocked servers. Sending limits are not checked until there is a remote
+// recipient, because they do not apply to mail between customers.
 func (s *Submission) CheckMail(r kv.Reader, now mail.Time) (*mail.Reply, error) {
 	profile, err := s.readProfile(r, now)
 	if err == nil && profile.unsafe && !s.HoldUnsafe {
@@ -269,10 +269,12 @@ func (s *Submission) rateLimitReply(c *rateCounters) *mail.Reply {
 	return s.deferReply("rate limit reached: account %s has sent %d messages in 5 minutes; try again after %s", s.Client.Login, c.all.sum(), FormatTime(c.all.availableAt(s.Plan.Messages)))
 }
 
-// CheckRcpt says whether one more recipient may be named, with the others of the message in s. Accounts that
-// have sent as much as they may hear of it here, before anybody reads the message.
+// CheckRcpt runs at RCPT and returns nil if the recipient is allowed. s must describe all recipients so far,
+// including the new one. An account that has reached its rate limit is deferred here, before the message is
+// transferred.
 func (s *Submission) CheckRcpt(r kv.Reader, now mail.Time) (*mail.Reply, error) {
-	tooManyRecipients := func(format string, args ...any) (*mail.Reply, error) { // RFC 5321 section 4.5.3.1.10: the message goes to the others
+	// RFC 5321 section 4.5.3.1.10: earlier recipients still get the message
+	tooManyRecipients := func(format string, args ...any) (*mail.Reply, error) {
 		return &mail.Reply{Code: 452, Status: mail.Status{4, 5, 3}, Text: fmt.Sprintf(format, args...)}, nil
 	}
 	if limit := s.Plan.RecipientLimit(s.AccountDomain == ""); limit > 0 && s.Recipients > limit && !s.Bounce {

@@ -20,8 +20,7 @@ func openStore(t testing.TB) *kv.Store {
 	return db
 }
 
-// BenchmarkCharge is what a message costs that a customer sends, in a batch of twenty, among a
-// hundred customers.
+// BenchmarkCharge measures the cost of charging one message, with batches of 20 messages and 100 accounts.
 func BenchmarkCharge(b *testing.B) {
 	db := openStore(b)
 	logins := make([]mail.Login, 100)
@@ -30,7 +29,7 @@ func BenchmarkCharge(b *testing.B) {
 	}
 	paid := Plan{Messages: 1 << 15, UnknownSenderMessages: 1 << 15, SuspectMessages: 10, MaxRecipients: 500, MaxUnknownSenderRecipients: 500}
 	now := mail.Time(1_766_313_960_000_000)
-	var durations []time.Duration // the median says what it takes on a busy machine, too
+	var durations []time.Duration // the median is meaningful even on a busy machine
 	i := 0
 	for b.Loop() {
 		tx := db.BeginSized(8 << 10)
@@ -48,7 +47,7 @@ func BenchmarkCharge(b *testing.B) {
 			i++
 			now += 20_000
 		}
-		if err := tx.Commit(); err != nil { // the messages' own rows are committed with these
+		if err := tx.Commit(); err != nil { // not timed, because the messages' own records share this commit
 			b.Fatal(err)
 		}
 	}

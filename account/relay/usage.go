@@ -10,13 +10,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// Usage is what an account has got and sent in a month, in the name of one of its domains. What
-// the filter keeps in quarantine is not got, and bounces are not sent.
+// Usage is the monthly inbound and outbound traffic of one of an account's domains. Quarantined inbound mail and
+// outbound bounces are not counted.
 type Usage struct {
 	In, Out Traffic
 }
 
-// Traffic is messages, and their bytes. A message counts once, however many get it.
+// Traffic counts messages and their bytes. A message counts once, regardless of the number of recipients.
 type Traffic struct{ Messages, Bytes int64 }
 
 func (t *Traffic) add(size int64) { t.Messages, t.Bytes = t.Messages+1, t.Bytes+size }
@@ -37,7 +37,7 @@ func (u *Usage) encode() []byte {
 	return b
 }
 
-// decodeUsage reads a row. One that cannot be, counts from the beginning: no mail waits for that.
+// decodeUsage decodes a usage record. A malformed record counts as zero, so that it does not delay mail.
 func decodeUsage(row []byte) (u Usage) {
 	if len(row) != usageBytes {
 		return u
@@ -48,7 +48,7 @@ func decodeUsage(row []byte) (u Usage) {
 	return u
 }
 
-// CountInbound counts a message of size bytes that has come for an account's domain.
+// CountInbound adds a received message of size bytes to the usage of an account's domain.
 func CountInbound(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain, size int64) error {
 	key := usageKey(login, MonthOf(now), domain)
 	row, err := tx.Get(key)
@@ -60,8 +60,8 @@ func CountInbound(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain,
 	return tx.Set(key, u.encode())
 }
 
-// UsageRecord is what an account did with a domain in a month. Domain is empty for what it sent in names
-// that are not its own.
+// UsageRecord is the usage of one account, month and domain. Domain is empty for mail sent from domains that the
+// account does not own.
 type UsageRecord struct {
 	Login  mail.Login
 	Month  Month
@@ -69,12 +69,13 @@ type UsageRecord struct {
 	Usage
 }
 
-// Usage gives what an account did, by month and domain; with a month, in that one alone.
+// Usage iterates over an account's usage, ordered by month and domain. A non-empty month restricts it to that
+// month.
 func (r Reader) Usage(login mail.Login, month Month, err *error) iter.Seq[UsageRecord] {
 	return r.scanUsage(usageKey(login, month, ""), err)
 }
 
-// AllUsage is Used of all accounts, in order of login.
+// AllUsage iterates over the usage of all accounts, ordered by login.
 func (r Reader) AllUsage(err *error) iter.Seq[UsageRecord] {
 	return r.scanUsage([]byte(usagePrefix), err)
 }

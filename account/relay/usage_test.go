@@ -61,8 +61,8 @@ func update[T any](t *testing.T, db *kv.Store, do func(tx kv.Tx) (T, error)) T {
 	return out
 }
 
-// Usage is there for the month that it is and two years before, and people for two weeks. An expiry
-// takes nothing else, whatever it names.
+// Usage is retained for the current month and two years before it, and correspondents for two weeks. Expire deletes
+// no other records, even if it lists their keys.
 func TestExpireDeletesOnlyExpiredRecords(t *testing.T) {
 	db, state := openStore(t), Reader{}
 	state.R = db
@@ -109,7 +109,7 @@ func TestExpireDeletesOnlyExpiredRecords(t *testing.T) {
 		}
 		return fmt.Sprintf("%d rows of usage from %s on, %d of people", len(months), slices.Min(months), correspondents)
 	}
-	if iterations := prune(now); iterations != 2 { // 63 rows, 25 at a time
+	if iterations := prune(now); iterations != 2 { // 63 records, 25 at a time
 		t.Errorf("it took %d more turns", iterations)
 	}
 	if got, want := remaining(), "50 rows of usage from 2024-12 on, 2 of people"; got != want {
@@ -123,7 +123,7 @@ func TestExpireDeletesOnlyExpiredRecords(t *testing.T) {
 	if n := update(t, db, func(tx kv.Tx) (int, error) { return Expire{all}.Apply(tx, now) }); n != 0 || err != nil {
 		t.Errorf("%d rows went that are needed, %v", n, err)
 	}
-	prune(now.Add(2 * time.Hour)) // the year is over
+	prune(now.Add(2 * time.Hour)) // crosses into the next year
 	if got, want := remaining(), "48 rows of usage from 2025-01 on, 1 of people"; got != want {
 		t.Errorf("there are %s; expected %s", got, want)
 	}

@@ -7,23 +7,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// A window counts messages in slots of half a minute. It looks back over the slots that Span can
-// touch, so that no stretch of that length has more than the limit; what it costs is that a
-// message counts for up to one slot longer.
+// A window counts messages in 30-second slots. It covers every slot that an interval of length RateWindow can
+// overlap, so no such interval exceeds the limit. In exchange, a message may count for up to one slot too long.
 const (
 	slotMicros = int64(30 * time.Second / time.Microsecond)
 	numSlots   = int64(RateWindow/(30*time.Second)) + 1
 )
 
-// window is what was counted: in the slot last, and in those before it.
+// window is a sliding-window counter over the numSlots slots that end with lastSlot.
 type window struct {
 	lastSlot int64
-	counts   [numSlots]uint16 // by slot number modulo slots
+	counts   [numSlots]uint16 // indexed by slot number % numSlots
 }
 
 func slotOf(now mail.Time) int64 { return int64(now) / slotMicros }
 
-// advance forgets what is too old.
+// advance moves the window to now and clears the expired slots.
 func (w *window) advance(now mail.Time) {
 	slot := slotOf(now)
 	if slot-w.lastSlot >= numSlots {
@@ -34,7 +33,7 @@ func (w *window) advance(now mail.Time) {
 	}
 }
 
-// sum is how many there are; at comes first.
+// sum returns the number of messages in the window. Call advance first.
 func (w *window) sum() (n int) {
 	for _, c := range w.counts {
 		n += int(c)
@@ -42,14 +41,14 @@ func (w *window) sum() (n int) {
 	return n
 }
 
-// add counts one more.
+// add counts a message in the current slot.
 func (w *window) add() {
 	if c := &w.counts[w.lastSlot%numSlots]; *c < 1<<16-1 {
 		*c++
 	}
 }
 
-// availableAt is when there is room for one more below a limit that is reached now.
+// availableAt returns the time at which the count, which has reached limit, falls below it again.
 func (w *window) availableAt(limit int) mail.Time {
 	n := w.sum()
 	for slot := w.lastSlot - numSlots + 1; slot <= w.lastSlot; slot++ {
@@ -60,8 +59,8 @@ func (w *window) availableAt(limit int) mail.Time {
 	return mail.Time((w.lastSlot + numSlots) * slotMicros)
 }
 
-// windowBytes is the size of a window in a row. Rows that are written with each message are plain
-// numbers, which cost a tenth of what CBOR does.
+// windowBytes is the encoded size of a window. Records that are written for every message use fixed-width integers,
+// which cost a tenth as much as CBOR.
 const windowBytes = 8 + 2*int(numSlots)
 
 func (w *window) appendTo(b []byte) []byte {
@@ -72,7 +71,7 @@ func (w *window) appendTo(b []byte) []byte {
 	return b
 }
 
-// decodeWindow takes one off the front of a row.
+// decodeWindow decodes a window from the start of b and returns the remaining bytes.
 func decodeWindow(b []byte) (w window, rest []byte) {
 	w.lastSlot = int64(binary.BigEndian.Uint64(b) & (1<<63 - 1))
 	for i := range w.counts {

@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Whenever messages come, no five minutes have more than the limit, and who hears until when he
-// must wait is let in then.
+// For any arrival times, no five-minute interval exceeds the limit, and a deferred client is admitted at the retry
+// time it was given.
 func TestNoFiveMinutesHaveMoreThanTheLimit(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		limit := rapid.IntRange(1, 20).Draw(t, "limit")

@@ -1,5 +1,5 @@
-// Package idn turns international domains from the letters in which people write them into those of
-// DNS, and back where nobody can be misled.
+// Package idn converts internationalized domain names from Unicode to their ASCII form, and back for display when
+// the Unicode form cannot be mistaken for another name.
 package idn
 
 import (
@@ -13,15 +13,15 @@ import (
 const (
 	acePrefix = "xn--"
 
-	// What is longer is no name in DNS, in whatever letters, and would take minutes: the time for a label
-	// grows with the square of its length, and a cell of a file may hold a megabyte.
+	// Longer input cannot be a DNS name in any script, and converting it could take minutes: the time is quadratic
+	// in the label length, and a field of an imported file may hold a megabyte.
 	maxDomain = 2000
 	maxLabel  = 63
 )
 
-// IsInvisible reports a character that people do not see and did not type, though it comes along when they
-// copy an address: from a contact of Windows, say, or from a web page. The two that join letters, or keep
-// them apart, belong to the words of some languages.
+// IsInvisible reports whether r is an invisible formatting character that users pick up unknowingly when they copy
+// an address, for example from a Windows contact or a web page. The zero-width joiner and non-joiner are excluded,
+// because they are part of the spelling in some languages.
 func IsInvisible(r rune) bool {
 	switch {
 	case r == 0xad, r == 0x200b, r == 0x200e, r == 0x200f, r == 0x2060, r == 0xfeff:
@@ -30,7 +30,8 @@ func IsInvisible(r rune) bool {
 	return 0x202a <= r && r <= 0x202e || 0x2066 <= r && r <= 0x2069
 }
 
-// StripInvisible is what people see of a text that they have typed or copied.
+// StripInvisible removes invisible characters and surrounding white space from user input. ASCII input is returned
+// unchanged.
 func StripInvisible(s string) string {
 	if isASCII(s) {
 		return s
@@ -43,8 +44,8 @@ func StripInvisible(s string) string {
 	}, s))
 }
 
-// ToASCII is a domain as DNS has it: bäcker.example is xn--bcker-gra.example. What is ASCII comes back as it
-// is, and what can be no domain as people see it.
+// ToASCII converts a domain to A-labels: bäcker.example becomes xn--bcker-gra.example. ASCII input is returned
+// unchanged. An invalid domain is returned with only its invisible characters removed.
 func ToASCII(domain string) string {
 	if len(domain) > maxDomain || isASCII(domain) {
 		return domain
@@ -55,7 +56,7 @@ func ToASCII(domain string) string {
 	if a, err := idna.Lookup.ToASCII(domain); err == nil {
 		return a
 	}
-	// Beside an international label there may be one that is only known in mail, such as mail_1.
+	// Convert each label separately, because IDNA rejects some labels that occur in mail, such as mail_1.
 	labels := strings.Split(domain, ".")
 	for i, label := range labels {
 		switch a, err := idna.Lookup.ToASCII(label); {
@@ -69,17 +70,17 @@ func ToASCII(domain string) string {
 	return strings.Join(labels, ".")
 }
 
-// AddressToASCII is ToASCII for what stands behind the last @ of an address, or for a domain.
+// AddressToASCII applies ToASCII to the part of s after the last @, or to all of s if it has no @.
 func AddressToASCII(s string) string {
 	s = StripInvisible(s)
 	at := strings.LastIndexByte(s, '@') + 1
 	return s[:at] + ToASCII(s[at:])
 }
 
-// Display gives a text for people, in which the labels of domains stand in their own letters. One that
-// could be taken for another stays as it is; see shown.
+// Display replaces the A-labels in text with their Unicode form. A label that could be mistaken for another is left
+// unchanged; see displayLabel.
 func Display(text string) string {
-	if !strings.Contains(text, acePrefix) { // mostly
+	if !strings.Contains(text, acePrefix) { // the common case
 		return text
 	}
 	var out strings.Builder
@@ -108,8 +109,9 @@ func isLabelRune(r rune) bool {
 	return r >= 0x80 || r == '-' || r == '_' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z'
 }
 
-// displayLabel gives a label in its own letters, if what people see leads back to it and is of one script.
-// Scripts from right to left are left out: beside others, screens put them into an order of their own.
+// displayLabel returns the Unicode form of an A-label and whether it is safe to show. It must convert back to the
+// same label, use a single script and not resemble a Latin word. Right-to-left scripts are excluded, because
+// displays reorder them next to other text.
 func displayLabel(label string) (string, bool) {
 	if len(label) > maxLabel || !strings.HasPrefix(label, acePrefix) {
 		return "", false
@@ -124,7 +126,8 @@ func displayLabel(label string) (string, bool) {
 	return u, isSingleScript(u) && !isLatinConfusable(u)
 }
 
-// allowedScripts are those that are shown. What Japanese, Koreans and Chinese mix is one.
+// allowedScripts returns the scripts that are displayed in Unicode. The combinations used in Japanese, Korean and
+// Chinese each count as one script.
 func allowedScripts() [][]*unicode.RangeTable {
 	return [][]*unicode.RangeTable{
 		{unicode.Latin}, {unicode.Cyrillic}, {unicode.Greek}, {unicode.Armenian}, {unicode.Georgian}, {unicode.Thai}, {unicode.Devanagari},
@@ -138,7 +141,7 @@ func isSingleScript(label string) bool {
 		for _, r := range label {
 			switch {
 			case r == '-' || '0' <= r && r <= '9':
-			case r == 'ー' && len(script) == 3: // as long as the vowel before it
+			case r == 'ー' && len(script) == 3: // the Japanese long vowel mark
 			case !unicode.In(r, script...) || latin && isRareLatin(r):
 				return false
 			}
@@ -147,12 +150,13 @@ func isSingleScript(label string) bool {
 	})
 }
 
-// isRareLatin reports Latin letters that no language's everyday words have, or that lack nothing but a dot.
+// isRareLatin reports whether r is a Latin character that is not in everyday use in any language, or that differs
+// from a common one only by a missing dot.
 func isRareLatin(r rune) bool {
 	return r == 'ı' || r == 'ĸ' || 0x180 <= r && r < 0x1e00 && !strings.ContainsRune("șțǎǐǒǔơư", r) || r >= 0x1f00
 }
 
-// isLatinConfusable reports a word of another alphabet, all of whose letters could be Latin ones.
+// isLatinConfusable reports whether all non-ASCII characters in label are homoglyphs of Latin characters.
 func isLatinConfusable(label string) bool {
 	return !strings.ContainsFunc(label, func(r rune) bool {
 		return r >= 0x80 && !strings.ContainsRune("асԁеһіјӏорԛѕԝхуъьҽпгѵѡкмтвнзԍɡ"+"αβεικνορτυχωγηѐёїӧӑӓӗ", r)

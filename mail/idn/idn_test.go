@@ -10,7 +10,7 @@ import (
 func TestToASCIIAndDisplay(t *testing.T) {
 	for typed, want := range map[string][2]string{
 		"café.example":           {"xn--caf-dma.example", "café.example"},
-		"CAFE\u0301.Example":     {"xn--caf-dma.example", "café.example"}, // in capitals, and as a Macintosh writes it
+		"CAFE\u0301.Example":     {"xn--caf-dma.example", "café.example"}, // upper case, and decomposed as on macOS
 		"info@bücher.example":    {"info@xn--bcher-kva.example", "info@bücher.example"},
 		"jörg@café.example":      {"jörg@xn--caf-dma.example", "jörg@café.example"},
 		"日本語テスト。example":         {"xn--zckzah9945czlbtz6h.example", "日本語テスト.example"},
@@ -21,12 +21,12 @@ func TestToASCIIAndDisplay(t *testing.T) {
 		"a b.é":                  {"a b.é", "a b.é"},
 		"":                       {"", ""},
 		"аррӏе.example":          {"xn--80ak6aa92e.example", "xn--80ak6aa92e.example"}, // all Cyrillic
-		"pаypal.example":         {"xn--pypal-4ve.example", "xn--pypal-4ve.example"},   // one letter is
-		"tımes.example":          {"xn--tmes-lza.example", "xn--tmes-lza.example"},     // without its dot
+		"pаypal.example":         {"xn--pypal-4ve.example", "xn--pypal-4ve.example"},   // one Cyrillic character
+		"tımes.example":          {"xn--tmes-lza.example", "xn--tmes-lza.example"},     // dotless i
 		"☃.example":              {"xn--n3h.example", "xn--n3h.example"},
 		"אבג.example":            {"xn--4dbcd.example", "xn--4dbcd.example"},
 		"xn--caf-dma.example":    {"xn--caf-dma.example", "café.example"},
-		"xn--zz.example":         {"xn--zz.example", "xn--zz.example"}, // not a form of anything
+		"xn--zz.example":         {"xn--zz.example", "xn--zz.example"}, // invalid Punycode
 		"xn--jansen-.example":    {"xn--jansen-.example", "xn--jansen-.example"},
 		"mail_1.café.example":    {"mail_1.xn--caf-dma.example", "mail_1.café.example"},
 		"mx.café.xn--zz.":        {"mx.xn--caf-dma.xn--zz.", "mx.café.xn--zz."},
@@ -44,17 +44,17 @@ func TestToASCIIAndDisplay(t *testing.T) {
 	}
 }
 
-// Who copies an address from a contact or a web page takes along what he cannot see. An entry of a list with
-// it would never match, and he would see no difference.
+// An address copied from a contact or a web page may contain invisible characters. A list entry with them would
+// never match, although it appears correct.
 func TestInvisibleCharactersAreStripped(t *testing.T) {
 	for copied, want := range map[string]string{
-		"\u202aanna@jansen.example\u202c":       "anna@jansen.example", // as Windows gives it
+		"\u202aanna@jansen.example\u202c":       "anna@jansen.example", // as copied from Windows
 		"\u2068anna\u200b@jansen.example\u2069": "anna@jansen.example",
 		"anna@jansen\u00ad.example\u00a0":       "anna@jansen.example",
 		"\ufeffjansen.example":                  "jansen.example",
 		"jansen.example\u200f":                  "jansen.example",
 		"\u202ajörg@café.example\u202c":         "jörg@xn--caf-dma.example",
-		"می\u200cخواهم@jansen.example":          "می\u200cخواهم@jansen.example", // how a word is written
+		"می\u200cخواهم@jansen.example":          "می\u200cخواهم@jansen.example", // the non-joiner is part of the spelling
 	} {
 		if got := AddressToASCII(copied); got != want {
 			t.Errorf("%+q is read as %+q, want %+q", copied, got, want)
@@ -62,7 +62,7 @@ func TestInvisibleCharactersAreStripped(t *testing.T) {
 	}
 }
 
-// A file with one endless cell does not keep the server busy for minutes.
+// A huge field in an imported file must not keep the server busy for minutes.
 func TestWhatIsTooLongForADomainStaysAsItIs(t *testing.T) {
 	var long strings.Builder
 	for i := range 300_000 {
@@ -82,7 +82,7 @@ func FuzzDisplay(f *testing.F) {
 		if again := Display(shown); again != shown {
 			t.Errorf("%q is shown as %q, and that as %q", s, shown, again)
 		}
-		// Whoever types what he sees means what was there.
+		// The displayed form must convert back to the original domain.
 		if a, err := idna.Lookup.ToASCII(s); err == nil && isASCII(s) && a == s && len(s) < 255 && ToASCII(shown) != s {
 			t.Errorf("%q is shown as %q, which is %q", s, shown, ToASCII(shown))
 		}

@@ -5,17 +5,17 @@ import (
 	"strings"
 )
 
-// maxAddresses is how many addresses are read of one field.
+// maxAddresses is the maximum number of addresses parsed for one header name.
 const maxAddresses = 1000
 
-// Address is an address of a header field as programs show it. Either may be nonsense, or
-// missing: what a program shows counts, not what is allowed. A Name may hold an address, too.
+// Address is a header address as a mail client would display it, whether or not it is valid. Either field may be
+// malformed or empty, and Name may itself contain an address.
 type Address struct {
-	Name string // the display name, decoded; else a comment, or the name of the group
-	Addr string // local part@domain, without <> and white space
+	Name string // the decoded display name, or else a comment or the group name
+	Addr string // local@domain, without angle brackets and white space
 }
 
-// Domain returns what stands behind the last @, in lower case.
+// Domain returns the part after the last @, in lower case.
 func (a Address) Domain() string {
 	i := strings.LastIndexByte(a.Addr, '@')
 	if i < 0 {
@@ -24,11 +24,11 @@ func (a Address) Domain() string {
 	return strings.ToLower(strings.Trim(a.Addr[i+1:], ". <>;,"))
 }
 
-// appendAddresses reads a list such as `"Anna B." <anna@example.net>, Team: bob@example.net;`.
-// Nonsense between two commas is an address, too, with what was found of it.
+// appendAddresses parses a list such as `"Anna B." <anna@example.net>, Team: bob@example.net;` and appends the
+// addresses to list. A malformed element yields an Address with whatever could be extracted.
 func appendAddresses(list []Address, s string) []Address {
 	var r addressReader
-	tailLen := len(s) - strings.LastIndexByte(s, '>') // so long is s behind the last >
+	tailLen := len(s) - strings.LastIndexByte(s, '>') // length of s from its last > to the end
 	for len(s) > 0 && len(list) < maxAddresses {
 		n := 1
 		switch s[0] {
@@ -51,7 +51,7 @@ func appendAddresses(list []Address, s string) []Address {
 			}
 			r.addr, r.angle = strings.Trim(s[:n], "<>"), true
 		case ':':
-			if r.literal = r.literal || bytes.IndexByte(r.phrase, '[') >= 0; r.literal { // of an IPv6 address
+			if r.literal = r.literal || bytes.IndexByte(r.phrase, '[') >= 0; r.literal { // a colon inside an IPv6 literal
 				r.phrase = append(r.phrase, ':')
 				break
 			}
@@ -71,7 +71,7 @@ func appendAddresses(list []Address, s string) []Address {
 	return r.flush(list)
 }
 
-// addressReader gathers one address.
+// addressReader accumulates the components of one address.
 type addressReader struct {
 	phrase  []byte
 	group   string
@@ -79,10 +79,10 @@ type addressReader struct {
 	addr    string
 	angle   bool
 	quoted  bool
-	literal bool // [ stands in words
+	literal bool // phrase contains [
 }
 
-// flush adds what was gathered, and begins anew.
+// flush appends the accumulated address to list and resets r.
 func (r *addressReader) flush(list []Address) []Address {
 	if len(r.phrase) == 0 && !r.angle && r.comment == "" && r.group == "" {
 		return list
@@ -98,7 +98,7 @@ func (r *addressReader) flush(list []Address) []Address {
 	if quoted || !strings.ContainsAny(phrase, " \t") {
 		return appendAddress(list, phrase, names[1:]...)
 	}
-	// No <>, and several words: Anna anna@example.net.
+	// Several words without angle brackets, as in "Anna anna@example.net".
 	phrase = strings.ReplaceAll(strings.ReplaceAll(phrase, " @", "@"), "@ ", "@")
 	var rest, addrs []string
 	for word := range strings.FieldsSeq(phrase) {
@@ -118,7 +118,7 @@ func (r *addressReader) flush(list []Address) []Address {
 	return list
 }
 
-// appendAddress takes the first name that there is.
+// appendAddress appends addr with the first non-empty name, unless both are empty.
 func appendAddress(list []Address, addr string, names ...string) []Address {
 	a := Address{Addr: addr}
 	for _, name := range names {
@@ -132,7 +132,7 @@ func appendAddress(list []Address, addr string, names ...string) []Address {
 	return append(list, a)
 }
 
-// commentEnd is the length of the comment at the beginning of s. Comments may be nested.
+// commentEnd returns the length of the possibly nested comment at the start of s.
 func commentEnd(s string) int {
 	depth := 0
 	for i := 0; i < len(s); i++ {

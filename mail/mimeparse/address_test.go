@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// TestAddressesAreReadAsProgramsShowThem has the tricks of those who write in others' names.
+// The cases include tricks that are used to spoof senders.
 func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 	for _, c := range []struct {
 		value string
@@ -44,7 +44,7 @@ func TestAddressesAreReadAsProgramsShowThem(t *testing.T) {
 	}
 }
 
-// Who sends a header of hundreds of kilobytes must not keep a processor busy with it.
+// A crafted header of hundreds of kilobytes must not consume excessive CPU time.
 func TestNoAddressTakesLongerThanItsLength(t *testing.T) {
 	const size = 1 << 20
 	measure := func(value string) time.Duration {

@@ -5,46 +5,46 @@ import (
 	"strings"
 )
 
-// Anomalies is a set of what was strange about a message. Most wanted mail has none, and some
-// has one or two: an oddity is a hint, not a verdict.
+// Anomalies is a set of irregularities found in a message. Most legitimate mail has none, but some has one or two,
+// so an anomaly is only a hint.
 type Anomalies uint64
 
-// What can be strange. The comment says what a recipient's program may make of it.
+// The anomalies. Where mail clients differ, the comment gives the possible interpretations.
 const (
-	BadHeaderLine         Anomalies = 1 << iota // a line of a header is no field: skipped, or the end of the header
+	BadHeaderLine         Anomalies = 1 << iota // a header line is not a field: skipped, or ends the header
 	ConflictingTypes                            // several Content-Type fields that differ
 	ConflictingEncodings                        // several Content-Transfer-Encoding fields that differ
 	ConflictingBoundaries                       // a Content-Type with several boundaries
-	LooseBoundary                               // a line begins like a delimiter, and goes on: text, or a delimiter
-	EncodedMultipart                            // a multipart in base64 or quoted-printable: read as it is, or decoded
-	InnerPadding                                // base64 goes on behind its end: a second piece, or the same one
+	LooseBoundary                               // a delimiter line has trailing text: content, or a delimiter
+	EncodedMultipart                            // a multipart in base64 or quoted-printable: parsed raw, or decoded
+	InnerPadding                                // base64 data after padding: a new sequence, or a continuation
 
-	NoBoundary     // a multipart without a boundary, or one that never comes
+	NoBoundary     // a multipart's boundary is undeclared or never appears
 	PartialMessage // message/partial: the rest is in other messages
-	LongHeader     // a header beyond MaxHeaderBytes or MaxFields: what is left out may be what counts
-	TooDeep        // more than MaxDepth levels: what is below is given as it is
-	TooManyParts   // more than MaxParts: the rest is given as one; or more than a View has
-	LongBoundary   // a boundary beyond MaxBoundary, which is not looked for
+	LongHeader     // exceeds MaxHeaderBytes or MaxFields; dropped fields may matter
+	TooDeep        // more than MaxDepth levels; deeper content is returned unparsed
+	TooManyParts   // over MaxParts (the rest is one part) or MaxSummaryParts
+	LongBoundary   // a boundary longer than MaxBoundary, which is ignored
 
-	NoCloseDelimiter   // the last boundary of a multipart is missing
-	PartAfterClose     // parts behind the last boundary: shown by some programs
-	OutsideText        // text outside of all parts, and more than a few lines for old programs
-	BadBase64          // base64 with characters that do not belong there
-	BadQuotedPrintable // quoted-printable with = before what is no number
-	EmbeddedFile       // uuencode in plain text, or base64 outside of all parts
-	UnknownEncoding    // a Content-Transfer-Encoding that nobody knows
-	UnknownCharset     // a charset that nobody knows: read as Latin-1
-	WrongCharset       // text that is not in the charset which it states
-	LongText           // more text than View or ReadText keep
+	NoCloseDelimiter   // a multipart has no close delimiter
+	PartAfterClose     // parts after the close delimiter, which some clients show
+	OutsideText        // a preamble or epilogue longer than maxPreambleBytes
+	BadBase64          // base64 with invalid characters
+	BadQuotedPrintable // quoted-printable with an invalid = escape
+	EmbeddedFile       // uuencode in plain text, or base64 outside any part
+	UnknownEncoding    // an unknown Content-Transfer-Encoding
+	UnknownCharset     // an unknown charset, decoded as UTF-8 or Latin-1
+	WrongCharset       // text that is not in its declared charset
+	LongText           // Summarize or ReadText truncated the text
 )
 
-// Classes of oddities.
+// Classes of anomalies.
 const (
-	// ambiguousMask ones have another reading, which Second gives.
+	// ambiguousMask contains the anomalies that Alternate mode interprets differently.
 	ambiguousMask = BadHeaderLine | ConflictingTypes | ConflictingEncodings | ConflictingBoundaries | LooseBoundary | EncodedMultipart | InnerPadding | NoBoundary
-	// unreadableMask ones may hide something from us that a recipient's program shows.
+	// unreadableMask contains the anomalies that may hide content that a mail client would show.
 	unreadableMask = NoBoundary | PartialMessage | LongHeader | TooDeep | TooManyParts | LongBoundary
-	// uninspectedMask ones mean that some of the content was not parsed at all.
+	// uninspectedMask contains the anomalies that leave some content unparsed.
 	uninspectedMask = unreadableMask &^ NoBoundary
 )
 
@@ -56,20 +56,21 @@ var anomalyNames = [...]string{
 	"unknown transfer encoding", "unknown charset", "wrong charset", "long text",
 }
 
-// Has says whether all of the others are in the set.
+// Has reports whether a contains every anomaly in mask.
 func (a Anomalies) Has(mask Anomalies) bool { return a&mask == mask }
 
-// Unreadable says that the structure could not be read to its end. Such a message is never
-// "clean", whatever was found in it.
+// Unreadable reports whether the structure could not be parsed completely. Such a message must never be considered
+// clean, even if nothing was found in it.
 func (a Anomalies) Unreadable() bool { return a&unreadableMask != 0 }
 
 // Uninspected reports whether some content was not parsed, because a limit was reached or the rest is in other messages.
 func (a Anomalies) Uninspected() bool { return a&uninspectedMask != 0 }
 
-// Ambiguous says that programs may read the message in two ways. Read it again with Second.
+// Ambiguous reports whether mail clients may interpret the message in two ways. If so, parse it again in Alternate
+// mode.
 func (a Anomalies) Ambiguous() bool { return a&ambiguousMask != 0 }
 
-// Names names each oddity, in a fixed order.
+// Names returns the names of the anomalies, in a fixed order.
 func (a Anomalies) Names() []string {
 	names := make([]string, 0, bits.OnesCount64(uint64(a)))
 	for i, name := range anomalyNames {
@@ -80,5 +81,5 @@ func (a Anomalies) Names() []string {
 	return names
 }
 
-// String gives the words with commas between them.
+// String returns the names separated by commas.
 func (a Anomalies) String() string { return strings.Join(a.Names(), ", ") }

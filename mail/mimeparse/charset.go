@@ -11,8 +11,8 @@ import (
 	"golang.org/x/net/html/charset"
 )
 
-// charsetLabel returns the name by which package charset knows a charset, and an empty one for those
-// that toUTF8 reads itself: UTF-8, its part ASCII, and all that nobody knows.
+// charsetLabel returns package charset's name for a charset. It returns "" for the charsets that toUTF8 handles
+// directly: UTF-8, ASCII and unknown ones.
 func charsetLabel(name string) (string, Anomalies) {
 	name = strings.ToLower(strings.Trim(name, " \t\"'"))
 	switch name {
@@ -20,7 +20,7 @@ func charsetLabel(name string) (string, Anomalies) {
 		return "", 0
 	case "utf-7", "unicode-1-1-utf-7":
 		return "utf-7", 0
-	case "cp932": // names that Windows has for its code pages
+	case "cp932": // Windows code page names
 		return "shift_jis", 0
 	case "cp936":
 		return "gbk", 0
@@ -31,7 +31,7 @@ func charsetLabel(name string) (string, Anomalies) {
 	}
 	e, label := charset.Lookup(name)
 	switch {
-	case e == nil || label == "replacement": // the latter has no characters, but is dangerous to decode
+	case e == nil || label == "replacement": // "replacement" marks a charset that is unsafe to decode
 		return "", UnknownCharset
 	case label == "utf-8":
 		return "", 0
@@ -39,16 +39,16 @@ func charsetLabel(name string) (string, Anomalies) {
 	return label, 0
 }
 
-// decodeCharset returns text in UTF-8. A charset that nobody knows, or that the text is not in,
-// never ends the inspection.
+// decodeCharset converts text to UTF-8. It never fails, so that an unknown or wrong charset cannot stop the
+// inspection.
 func decodeCharset(text []byte, name string) string {
 	s, _ := toUTF8(text, name)
 	return s
 }
 
-// toUTF8 returns text in UTF-8, and what was strange about its charset.
+// toUTF8 converts text from the named charset to UTF-8 and returns any charset anomalies.
 func toUTF8(text []byte, name string) (string, Anomalies) {
-	if isASCII(text) && !strings.Contains(name, "7") { // so it is in nearly all charsets
+	if isASCII(text) && !strings.Contains(name, "7") { // ASCII is the same in nearly all charsets, but not in UTF-7
 		return string(text), 0
 	}
 	label, anomalies := charsetLabel(name)
@@ -72,8 +72,8 @@ func toUTF8(text []byte, name string) (string, Anomalies) {
 	return string(decoded), anomalies
 }
 
-// isASCII says whether text has only characters that are the same in nearly all charsets: no
-// high bit, and no escape to another one.
+// isASCII reports whether text has the same meaning in nearly all charsets: it contains no 8-bit bytes, no ESC
+// (which switches charsets) and no NUL.
 func isASCII(text []byte) bool {
 	rest := text
 	for ; len(rest) >= 8; rest = rest[8:] {
@@ -89,8 +89,8 @@ func isASCII(text []byte) bool {
 	return bytes.IndexByte(text, 0x1B) < 0 && bytes.IndexByte(text, 0) < 0
 }
 
-// decodeUTF8OrLatin1 takes for UTF-8 what is UTF-8, and any other byte for the character of that number in
-// Latin-1, or windows-1252 where Latin-1 has only control characters.
+// decodeUTF8OrLatin1 keeps valid UTF-8 sequences and decodes every other byte as Latin-1, or as windows-1252 where
+// Latin-1 has control characters.
 func decodeUTF8OrLatin1[T string | []byte](text T) string {
 	s := string(text)
 	var b strings.Builder
@@ -108,13 +108,13 @@ func decodeUTF8OrLatin1[T string | []byte](text T) string {
 	return b.String()
 }
 
-// windows1252 has the characters 0x80 to 0x9F.
+// windows1252 maps the bytes 0x80 to 0x9F to code points.
 var windows1252 = [32]uint16{
 	0x20AC, 0x81, 0x201A, 0x0192, 0x201E, 0x2026, 0x2020, 0x2021, 0x02C6, 0x2030, 0x0160, 0x2039, 0x0152, 0x8D, 0x017D, 0x8F,
 	0x90, 0x2018, 0x2019, 0x201C, 0x201D, 0x2022, 0x2013, 0x2014, 0x02DC, 0x2122, 0x0161, 0x203A, 0x0153, 0x9D, 0x017E, 0x0178,
 }
 
-// decodeUTF7 decodes UTF-7 (RFC 2152), which package charset does not know: +AGE-.
+// decodeUTF7 decodes UTF-7 (RFC 2152), such as "+AGE-", which package charset does not support.
 func decodeUTF7(text []byte) string {
 	var b strings.Builder
 	for {
@@ -136,7 +136,7 @@ func decodeUTF7(text []byte) string {
 		text = rest[n:]
 		if len(text) > 0 && text[0] == '-' {
 			text = text[1:]
-			if n == 0 { // +- is a plus
+			if n == 0 { // "+-" encodes a plus sign
 				b.WriteByte('+')
 			}
 		}

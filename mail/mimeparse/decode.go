@@ -2,26 +2,26 @@ package mimeparse
 
 import "bytes"
 
-// Decoders write into the memory that they read from: a byte of text gives at most one byte
-// of content, and it is written when its last character was read.
+// The decoders work in place. This is safe because each input byte yields at most one output byte, which is written
+// only after all of its input has been read.
 
-// base64Decoder decodes pieces of one text. Characters that do not belong there are skipped.
+// base64Decoder decodes a base64 stream in chunks. It skips invalid characters.
 type base64Decoder struct {
 	bits      uint32
-	count     int // characters in bits
+	count     int // number of characters accumulated in bits
 	padded    bool
 	mode      Mode
 	anomalies Anomalies
 }
 
-// Values of characters that are no digits of base64.
+// Entries of base64Values for characters outside the base64 alphabet.
 const (
 	base64Invalid = 64 + iota
 	base64Space
 	base64Padding
 )
 
-// base64Values has the value of each character; - and _ are those of RFC 4648 section 5.
+// base64Values maps each character to its value. It includes the URL-safe - and _ (RFC 4648 section 5).
 var base64Values = func() (table [256]byte) {
 	for i := range table {
 		table[i] = base64Invalid
@@ -35,7 +35,7 @@ var base64Values = func() (table [256]byte) {
 	return table
 }()
 
-// decode returns the content of the next piece, in the memory of the piece.
+// decode decodes the next chunk in place and returns the result.
 func (d *base64Decoder) decode(data []byte) []byte {
 	out := 0
 	for i := 0; i < len(data); i++ {
@@ -62,7 +62,7 @@ func (d *base64Decoder) decode(data []byte) []byte {
 		case base64Padding:
 			d.padded = true
 			if d.mode == Primary {
-				d.bits, d.count = 0, 0 // what follows is a second piece
+				d.bits, d.count = 0, 0 // any further data starts a new sequence
 			}
 			continue
 		}
@@ -84,7 +84,7 @@ func (d *base64Decoder) decode(data []byte) []byte {
 	return data[:out]
 }
 
-// checkInnerPadding notes that text follows behind the padding.
+// checkInnerPadding records InnerPadding if data follows padding.
 func (d *base64Decoder) checkInnerPadding() {
 	if d.padded {
 		d.anomalies |= InnerPadding
@@ -92,13 +92,13 @@ func (d *base64Decoder) checkInnerPadding() {
 	}
 }
 
-// qpDecoder decodes pieces of one text in quoted-printable.
+// qpDecoder decodes a quoted-printable stream in chunks.
 type qpDecoder struct {
-	rest      []byte // the end of the last piece, which began with =
+	rest      []byte // incomplete escape at the end of the previous chunk
 	anomalies Anomalies
 }
 
-// decode returns the content of the next piece. What is no escape stays as it is.
+// decode decodes the next chunk. Invalid escapes are passed through.
 func (d *qpDecoder) decode(data []byte) []byte {
 	if len(d.rest) > 0 {
 		data = append(d.rest, data...)
@@ -107,7 +107,7 @@ func (d *qpDecoder) decode(data []byte) []byte {
 	return d.decodeChunk(data, false)
 }
 
-// finish returns what was held back at the end of the text.
+// finish decodes the bytes that are still held back at the end of the stream.
 func (d *qpDecoder) finish() []byte {
 	data := d.rest
 	d.rest = nil
@@ -127,13 +127,13 @@ func (d *qpDecoder) decodeChunk(data []byte, atEOF bool) []byte {
 		}
 		length, value, isByte := parseQPEscape(data[i:], atEOF)
 		switch {
-		case length == 0: // the next piece decides
+		case length == 0: // need the next chunk
 			d.rest = append([]byte(nil), data[i:]...)
 			return data[:out]
 		case isByte:
 			data[out] = value
 			out++
-		case value == '=': // no escape
+		case value == '=': // invalid escape
 			d.anomalies |= BadQuotedPrintable
 			data[out] = '='
 			out++
@@ -143,8 +143,8 @@ func (d *qpDecoder) decodeChunk(data []byte, atEOF bool) []byte {
 	return data[:out]
 }
 
-// parseQPEscape reads what begins with = at the beginning of text: a byte, a soft line break, or
-// neither (then the length is that of = alone). Length 0 asks for more text.
+// parseQPEscape parses the sequence that starts with = at the beginning of data: an encoded byte, a soft line
+// break, or an invalid escape (length 1, value '='). Length 0 means that more input is needed.
 func parseQPEscape(data []byte, atEOF bool) (length int, value byte, isByte bool) {
 	if len(data) >= 3 {
 		high, low := hexDigit(data[1]), hexDigit(data[2])
@@ -152,7 +152,7 @@ func parseQPEscape(data []byte, atEOF bool) (length int, value byte, isByte bool
 			return 3, high<<4 | low, true
 		}
 	}
-	// White space between = and the end of the line was added on the way (RFC 2045 section 6.7).
+	// White space between = and the line end is transport padding (RFC 2045 section 6.7).
 	i := 1
 	for i < len(data) && i < maxPadding && (data[i] == ' ' || data[i] == '\t' || data[i] == '\r') {
 		i++

@@ -5,23 +5,23 @@ import (
 	"strings"
 )
 
-// Files stand in texts, too: uuencoded ones in plain text, which several programs show as
-// attachments, and base64 in what is left of a message whose structure is broken.
+// Files can also be embedded in text: uuencoded in plain text, which several mail clients show as an attachment, or
+// as base64 in the unparsed remainder of a malformed message.
 
 const (
-	maxBeginLine = 300 // bytes of "begin 644 name"
-	minBase64Run = 60  // characters of base64 at the beginning of a line, which no word has
+	maxBeginLine = 300 // maximum bytes in a "begin 644 name" line
+	minBase64Run = 60  // base64 characters at the start of a line that mark a file; longer than any word
 )
 
 var uuBeginMarker = []byte("\nbegin ")
 
-// fileMarker is a file that stands in a text.
+// fileMarker describes the start of a file embedded in text.
 type fileMarker struct {
 	encoding transferEncoding
 	name     string
 }
 
-// embeddedFile is the part that such a file becomes.
+// embeddedFile is the decoding state of a Part that represents an embedded file.
 type embeddedFile struct {
 	fileMarker
 	parent *Part
@@ -29,8 +29,8 @@ type embeddedFile struct {
 	base64 base64Decoder
 }
 
-// findEmbeddedFile looks for a file in a piece of text. It returns what of the piece is text, and
-// notes the file that follows.
+// findEmbeddedFile searches a chunk of text for the start of an embedded file and returns the text before it. If it
+// finds one, it ends the part and sets p.nextFile.
 func (p *Part) findEmbeddedFile(text []byte) []byte {
 	bol := p.content.bol
 	for from := 0; ; {
@@ -59,7 +59,7 @@ func (p *Part) findEmbeddedFile(text []byte) []byte {
 	}
 }
 
-// nextCandidateLine returns where the next line begins that may begin a file, and -1 if there is none.
+// nextCandidateLine returns the offset of the next line that may start a file, or -1 if there is none.
 func (p *Part) nextCandidateLine(text []byte, from int) int {
 	if p.malformed {
 		i := bytes.IndexByte(text[from:], '\n')
@@ -78,7 +78,8 @@ func (p *Part) nextCandidateLine(text []byte, from int) int {
 	return -1
 }
 
-// parseFileMarker says whether a file begins with this line, and how long the line is that tells its name.
+// parseFileMarker checks whether line starts an embedded file. length is that of the uuencode "begin" line, if any.
+// decided is false if more input is needed.
 func (p *Part) parseFileMarker(line []byte) (f fileMarker, length int, decided bool) {
 	if p.malformed && base64Values[line[0]] < 64 {
 		n := 0
@@ -110,8 +111,8 @@ func (p *Part) parseFileMarker(line []byte) (f fileMarker, length int, decided b
 	return fileMarker{encoding: encodingUU, name: strings.TrimSpace(name)}, end + 1, true
 }
 
-// nextEmbeddedPart returns the part that comes behind a part in the same text: the file that was found,
-// or the rest of the text behind a file, without the white space between them.
+// nextEmbeddedPart returns the part that follows p in the same body, or nil. That is either an embedded file, or
+// the text after such a file without its leading white space.
 func (m *Message) nextEmbeddedPart(p *Part) *Part {
 	if p.nextFile.encoding != encodingIdentity {
 		m.shared.anomalies |= EmbeddedFile
@@ -142,7 +143,7 @@ func (m *Message) nextEmbeddedPart(p *Part) *Part {
 	return nil
 }
 
-// decodeEmbedded returns the content of the next piece of a file that stands in a text.
+// decodeEmbedded decodes the next chunk of an embedded file.
 func (p *Part) decodeEmbedded(text []byte) []byte {
 	var out []byte
 	var used int
@@ -159,8 +160,8 @@ func (p *Part) decodeEmbedded(text []byte) []byte {
 	return out
 }
 
-// base64RunLength says how much of text is base64, and whether it ends there: at a character that
-// does not belong there, or at an empty line.
+// base64RunLength returns the length of the base64 data at the start of text, and whether an invalid character or
+// an empty line ends it there.
 func base64RunLength(text []byte, bol *bool) (length int, ended bool) {
 	for i, c := range text {
 		v := base64Values[c]
@@ -172,16 +173,17 @@ func base64RunLength(text []byte, bol *bool) (length int, ended bool) {
 	return len(text), false
 }
 
-// uuDecoder decodes pieces of one uuencoded file.
+// uuDecoder decodes a uuencoded file in chunks.
 type uuDecoder struct {
 	inLine     bool
-	remaining  int // bytes that the line still has
+	remaining  int // bytes still to decode from this line
 	bits       uint32
-	count      int // characters in bits
-	endMatched int // letters of "end" that were read
+	count      int // number of characters accumulated in bits
+	endMatched int // characters of "end" matched so far
 }
 
-// decode returns the content in the memory of text, and how much of text belongs to the file.
+// decode decodes text in place. It also returns how many input bytes belong to the file, and whether the file has
+// ended.
 func (d *uuDecoder) decode(text []byte) (content []byte, used int, ended bool) {
 	out := 0
 	for i, c := range text {
@@ -193,7 +195,7 @@ func (d *uuDecoder) decode(text []byte) (content []byte, used int, ended bool) {
 			d.inLine, d.count = false, 0
 		case c == '\r':
 		case d.endMatched > 0:
-			if d.endMatched == len("end") || c != "end"[d.endMatched] { // it was a word of a text
+			if d.endMatched == len("end") || c != "end"[d.endMatched] { // ordinary text, not the "end" line
 				return text[:out], i, true
 			}
 			d.endMatched++

@@ -5,20 +5,20 @@ import (
 	"unicode/utf8"
 )
 
-// DecodeWords returns a value of a header as people read it: encoded words (RFC 2047) decoded,
-// raw UTF-8 as it is, other raw bytes as Latin-1. What is broken stays as it is.
+// DecodeWords converts a header value to UTF-8 for display. It decodes encoded words (RFC 2047), keeps raw UTF-8
+// and treats other raw bytes as Latin-1. Malformed encoded words are left unchanged.
 func DecodeWords(s string) string {
 	if !strings.Contains(s, "=?") {
 		return ensureUTF8(s)
 	}
 	var b strings.Builder
-	var pending []byte // words of one charset that follow each other: a character may be cut in two
+	var pending []byte // adjacent words in the same charset, because a character may span two words
 	pendingCharset, afterWord := "", false
 	flush := func() {
 		b.WriteString(decodeCharset(pending, pendingCharset))
 		pending = pending[:0]
 	}
-	tailLen := len(s) - strings.LastIndex(s, "?=") // so long is s behind the end of the last word
+	tailLen := len(s) - strings.LastIndex(s, "?=") // length of s from its last "?=" to the end
 	for {
 		start := strings.Index(s, "=?")
 		if start < 0 || len(s)-start < tailLen {
@@ -31,7 +31,7 @@ func DecodeWords(s string) string {
 			s, afterWord = s[start+2:], false
 			continue
 		}
-		// White space between two encoded words is no text (RFC 2047 section 6.2).
+		// White space between two encoded words is ignored (RFC 2047 section 6.2).
 		if !afterWord || strings.Trim(s[:start], " \t") != "" {
 			flush()
 			b.WriteString(ensureUTF8(s[:start]))
@@ -47,8 +47,8 @@ func DecodeWords(s string) string {
 	return b.String()
 }
 
-// parseEncodedWord reads the word =?charset?encoding?text?= at the beginning of s. White space in
-// the text is not allowed, and all programs bear it. Its length is 0 if it is none.
+// parseEncodedWord parses =?charset?encoding?text?= at the start of s and returns length 0 if there is none. Like
+// all mail clients, it tolerates white space in the text, although that is invalid.
 func parseEncodedWord(s string) (charset string, text []byte, length int) {
 	charset, rest, ok := strings.Cut(s[2:], "?")
 	if !ok || len(rest) < 2 || !strings.Contains("BbQq", rest[:1]) || rest[1] != '?' || len(charset) > 64 || strings.ContainsAny(charset, " \t") {
@@ -60,7 +60,7 @@ func parseEncodedWord(s string) (charset string, text []byte, length int) {
 	}
 	data := rest[2 : 2+end]
 	length = 2 + len(charset) + 1 + 2 + end + 2
-	charset, _, _ = strings.Cut(charset, "*") // the language of RFC 2231 section 5
+	charset, _, _ = strings.Cut(charset, "*") // strip the language suffix (RFC 2231 section 5)
 	if rest[0]|0x20 == 'q' {
 		return charset, unescape(strings.ReplaceAll(data, "_", " "), '='), length
 	}
@@ -68,7 +68,7 @@ func parseEncodedWord(s string) (charset string, text []byte, length int) {
 	return charset, d.decode([]byte(data)), length
 }
 
-// unescape replaces =XX or %XX by the byte it stands for.
+// unescape decodes the =XX or %XX escapes in s.
 func unescape(s string, escapeChar byte) []byte {
 	b := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
@@ -85,7 +85,7 @@ func unescape(s string, escapeChar byte) []byte {
 	return b
 }
 
-// hexDigit is the value of a digit, and 16 or more if it is none.
+// hexDigit returns the value of a hexadecimal digit, or 16 for any other character.
 func hexDigit(c byte) byte {
 	switch {
 	case '0' <= c && c <= '9':
@@ -98,7 +98,7 @@ func hexDigit(c byte) byte {
 	return 16
 }
 
-// ensureUTF8 returns s if it is UTF-8, and else takes what is not for Latin-1.
+// ensureUTF8 returns s with any bytes that are invalid UTF-8 decoded as Latin-1.
 func ensureUTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s

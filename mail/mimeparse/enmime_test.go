@@ -21,7 +21,8 @@ func readCorpusFile(t testing.TB, name string) []byte {
 	return data
 }
 
-// knownDifferences are the messages of which we think otherwise, and why.
+// knownDifferences lists the messages that this parser deliberately interprets differently from enmime, with the
+// reasons.
 var knownDifferences = map[string]string{
 	"ham/cjk/big5-base64.1":                  "base64 is cut off; what is there counts",
 	"ham/cjk/iso-2022-jp.2":                  "the charset lies",
@@ -43,10 +44,10 @@ var knownDifferences = map[string]string{
 	"spam/bsmtp":                                         "refused there",
 }
 
-// TestCorpusMatchesEnmime compares the walk over all messages of the corpus with what
-// github.com/jhillyerd/enmime/v2 v2.5.0 made of them. Its words are in testdata/enmime.txt, for
-// the module would bring eleven others: a line for each part with depth, type, name and a sum
-// over the content. Text is compared in UTF-8, without regard to white space.
+// TestCorpusMatchesEnmime compares the parts of every corpus message with the output of
+// github.com/jhillyerd/enmime/v2 v2.5.0. That output is stored in testdata/enmime.txt, because the module has
+// eleven dependencies. The file has one line per part with its depth, type, name and content checksum. Text is
+// compared in UTF-8, ignoring differences in white space.
 func TestCorpusMatchesEnmime(t *testing.T) {
 	text, err := os.ReadFile("testdata/enmime.txt")
 	if err != nil {
@@ -73,8 +74,8 @@ func TestCorpusMatchesEnmime(t *testing.T) {
 	compare()
 }
 
-// describeLikeEnmime describes the parts of a message as testdata/enmime.txt does. enmime does not look
-// into messages inside the message, nor at text outside of parts.
+// describeLikeEnmime describes the parts of a message in the format of testdata/enmime.txt. Like enmime, it ignores
+// the contents of attached messages, preambles and epilogues.
 func describeLikeEnmime(message []byte) string {
 	var b strings.Builder
 	m := Open(bytes.NewReader(message), Primary)

@@ -5,21 +5,21 @@ import (
 	"strings"
 )
 
-// What is kept of one header. Fields that say who wrote a message or what a part is are kept
-// for as long again: they are what somebody would hide behind megabytes of others.
+// Limits on the retained portion of one header. They are doubled for fields that identify the author or the type of
+// a part, because an attacker would hide those after megabytes of other fields.
 const (
-	MaxHeaderBytes = 256 << 10 // bytes
+	MaxHeaderBytes = 256 << 10
 	MaxFields      = 2000
 )
 
-// Field is a header field. Both strings are as they stand in the message; the value is unfolded,
-// without white space around it. A line that is no field has no Name.
+// Field is a header field. Name and Value are not decoded, but Value is unfolded and trimmed of white space. A line
+// that is not a valid field has an empty Name.
 type Field struct{ Name, Value string }
 
-// Header has the fields of a message or part in their order.
+// Header holds the fields of a message or part, in order.
 type Header []Field
 
-// Get returns the value of the first field of that name, in whatever case.
+// Get returns the value of the first field with the given name, ignoring case.
 func (h Header) Get(name string) string {
 	for i := range h {
 		if len(h[i].Name) == len(name) && strings.EqualFold(h[i].Name, name) {
@@ -29,7 +29,7 @@ func (h Header) Get(name string) string {
 	return ""
 }
 
-// All returns the values of all fields of that name.
+// All returns the values of all fields with the given name.
 func (h Header) All(name string) []string {
 	var values []string
 	for i := range h {
@@ -40,10 +40,10 @@ func (h Header) All(name string) []string {
 	return values
 }
 
-// Decoded returns the value of the first field of that name as people read it: DecodeWords.
+// Decoded is like Get, but applies DecodeWords to the value.
 func (h Header) Decoded(name string) string { return DecodeWords(h.Get(name)) }
 
-// Addresses returns the addresses in all fields of that name.
+// Addresses returns the addresses in all fields with the given name.
 func (h Header) Addresses(name string) []Address {
 	var list []Address
 	for i := range h {
@@ -54,17 +54,17 @@ func (h Header) Addresses(name string) []Address {
 	return list
 }
 
-// span is where a field stands in the bytes of a header that is being read.
+// span locates a field in headerReader.text by the end of its name, the start of its value, and its end.
 type span struct{ name, value, end int }
 
-// headerReader gathers headers. It keeps its memory from one to the next.
+// headerReader parses headers, reusing memory from one to the next.
 type headerReader struct {
 	text  strings.Builder
 	spans []span
-	limit int // of text, for the field that is being read
+	limit int // maximum length of text while reading the current field
 }
 
-// reset makes room for the header that stands in the buffer.
+// reset clears hr and preallocates space for the header at the start of buffered.
 func (hr *headerReader) reset(buffered []byte) {
 	length := bytes.Index(buffered, []byte("\n\r\n"))
 	if length < 0 {
@@ -81,15 +81,15 @@ func (hr *headerReader) reset(buffered []byte) {
 	}
 }
 
-// read reads a header with the empty line behind it. It ends also at a delimiter, and at the
-// end of the text.
+// read reads a header and the empty line that ends it. It also stops at a multipart delimiter or at the end of the
+// input.
 func (hr *headerReader) read(s *source, mode Mode) (Header, Anomalies) {
 	if s.r == s.w {
 		s.fill()
 	}
 	hr.reset(s.buf[s.r:s.w])
 	var anomalies Anomalies
-	keep := false // the last field is kept
+	keep := false // whether the current field is being retained
 	for {
 		if len(s.boundaries) > 0 && s.atDelimiter() {
 			break
@@ -110,8 +110,8 @@ func (hr *headerReader) read(s *source, mode Mode) (Header, Anomalies) {
 			keep = hr.beginField(text, colon, &anomalies)
 		case isFirst && isMboxFromLine(text):
 		default:
-			// Some programs skip such a line, for others the body begins here. Most do the
-			// latter where nothing was before it, and where it looks like a delimiter.
+			// Some mail clients skip a malformed line, and others start the body there. Most start the body if it
+			// is the first line or resembles a delimiter.
 			anomalies |= BadHeaderLine
 			if (isFirst || bytes.HasPrefix(text, newlineDashes[1:])) != (mode == Alternate) {
 				s.unread(line)
@@ -132,7 +132,7 @@ func (hr *headerReader) read(s *source, mode Mode) (Header, Anomalies) {
 	return hr.header(), anomalies
 }
 
-// trimEOL cuts off the end of a line.
+// trimEOL removes trailing CR and LF characters.
 func trimEOL(line []byte) []byte {
 	n := len(line)
 	for n > 0 && (line[n-1] == '\n' || line[n-1] == '\r') {
@@ -141,8 +141,8 @@ func trimEOL(line []byte) []byte {
 	return line[:n]
 }
 
-// nameEnd is where the name of a field ends, and 0 if the line is no field. White space before
-// the colon is obsolete (RFC 5322 section 4.5.3), and all programs bear it.
+// nameEnd returns the length of the field name, or 0 if line is not a header field. White space before the colon is
+// obsolete syntax (RFC 5322 section 4.5.3) that all mail clients accept.
 func nameEnd(line []byte) int {
 	for i, c := range line {
 		switch {
@@ -160,7 +160,7 @@ func nameEnd(line []byte) int {
 	return 0
 }
 
-// isMboxFromLine knows the line that mailboxes have before a message.
+// isMboxFromLine reports whether line is the separator that precedes a message in an mbox file.
 func isMboxFromLine(line []byte) bool {
 	return bytes.HasPrefix(line, []byte("From ")) || bytes.HasPrefix(line, []byte(">From "))
 }
@@ -185,7 +185,8 @@ func (hr *headerReader) beginField(line []byte, colon int, anomalies *Anomalies)
 	return true
 }
 
-// continueField adds a line to the last field. What is too long is cut.
+// continueField appends a line to the current field. If that would exceed the limit, it drops the line and returns
+// false.
 func (hr *headerReader) continueField(line []byte, anomalies *Anomalies) bool {
 	if hr.text.Len()+len(line) > hr.limit {
 		*anomalies |= LongHeader
@@ -196,7 +197,7 @@ func (hr *headerReader) continueField(line []byte, anomalies *Anomalies) bool {
 	return true
 }
 
-// isCriticalField says whether a field tells who wrote a message, or how it is built.
+// isCriticalField reports whether a field identifies the author or determines the MIME structure.
 func isCriticalField(name []byte) bool {
 	switch len(name) {
 	case len("From"):
@@ -211,7 +212,7 @@ func isCriticalField(name []byte) bool {
 	return false
 }
 
-// header makes strings of what was gathered: one for all fields.
+// header returns the accumulated fields, which all share one underlying string.
 func (hr *headerReader) header() Header {
 	if len(hr.spans) == 0 {
 		return nil

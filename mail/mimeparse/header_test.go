@@ -9,7 +9,7 @@ import (
 	"testing/iotest"
 )
 
-// TestAHeaderKeepsItsFieldsInOrder whatever stands between them.
+// Fields keep their order even with malformed lines between them.
 func TestAHeaderKeepsItsFieldsInOrder(t *testing.T) {
 	m := Open(strings.NewReader("From anna Thu Oct  3 16:04:23 1991\nSubject: a\n\tb  \n c\nfrom : x@y\nnonsense\nX-Empty:\nFROM:z@y\n\nbody: x"), Primary)
 	if got, want := fmt.Sprintf("%q", m.Header), `[{"Subject" "a\tb   c"} {"from" "x@y"} {"" "nonsense"} {"X-Empty" ""} {"FROM" "z@y"}]`; got != want {
@@ -20,7 +20,7 @@ func TestAHeaderKeepsItsFieldsInOrder(t *testing.T) {
 	}
 }
 
-// TestDecodeWords even broken ones.
+// The cases include malformed encoded words.
 func TestDecodeWords(t *testing.T) {
 	for value, want := range map[string]string{
 		"plain":                                   "plain",
@@ -44,7 +44,7 @@ func TestDecodeWords(t *testing.T) {
 	}
 }
 
-// TestABrokenReaderIsNotTheMessagesFault tells its error, and what came before it.
+// Summarize returns a read error together with the content that preceded it.
 func TestABrokenReaderIsNotTheMessagesFault(t *testing.T) {
 	broken := errors.New("the disk is gone")
 	v, err := Summarize(io.MultiReader(strings.NewReader("Subject: x\n\nhel"), iotest.ErrReader(broken)), Primary)

@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	maxHTML  = 4 << 20  // bytes that are read to find the text: HTML may be nothing but tags
-	maxToken = 64 << 10 // bytes of a tag, comment or text; longer tags are left out, mostly pictures
+	maxHTML  = 4 << 20  // maximum bytes of HTML read, since it may contain only tags
+	maxToken = 64 << 10 // maximum bytes per tag, comment or text; longer tags, mostly images, are skipped
 )
 
-// readHTML turns HTML into the text that people see.
+// readHTML extracts the text and links of an HTML part.
 func (p *Part) readHTML(limit int) Text {
 	source := &htmlSource{Reader: io.LimitReader(contentReader{p}, maxHTML)}
 	source.Reader = p.decodeHTML(source.Reader)
@@ -40,15 +40,15 @@ func (p *Part) readHTML(limit int) Text {
 	return Text{HTML: true, Text: string(bytes.TrimSpace(w.text)), Links: w.links, Hidden: string(bytes.TrimSpace(w.hidden))}
 }
 
-// ReadHTML reads a part that was not read yet as the HTML that it is, in UTF-8, up to about limit bytes.
-// whole says that this is all of it.
+// ReadHTML returns up to about limit bytes of an unread part's HTML source, in UTF-8. complete is false if the
+// source was truncated.
 func (p *Part) ReadHTML(limit int) (source string, complete bool) {
-	text, _ := io.ReadAll(io.LimitReader(p.decodeHTML(contentReader{p}), int64(limit)+1)) // what can be decoded
+	text, _ := io.ReadAll(io.LimitReader(p.decodeHTML(contentReader{p}), int64(limit)+1)) // use whatever could be decoded
 	return decodeUTF8OrLatin1(text[:min(len(text), limit)]), len(text) <= limit
 }
 
-// decodeHTML returns HTML in UTF-8, or in what the writer takes for it. HTML may tell its
-// charset itself.
+// decodeHTML returns a reader that converts the HTML to UTF-8, unless htmlWriter can handle its charset directly.
+// If the part declares no charset, a declaration inside the HTML is used.
 func (p *Part) decodeHTML(r io.Reader) io.Reader {
 	if len(p.pending) == 0 {
 		p.pending = p.readChunk()
@@ -64,7 +64,7 @@ func (p *Part) decodeHTML(r io.Reader) io.Reader {
 		label = ""
 	}
 	switch label {
-	case "", "windows-1252": // the writer reads these
+	case "", "windows-1252": // htmlWriter decodes these
 		return r
 	case "utf-7":
 		text, _ := io.ReadAll(io.LimitReader(r, MaxText))
@@ -74,10 +74,10 @@ func (p *Part) decodeHTML(r io.Reader) io.Reader {
 	return e.NewDecoder().Reader(r)
 }
 
-// htmlSource is HTML from which something can be skipped.
+// htmlSource is a reader of HTML that supports skipping and pushing back input.
 type htmlSource struct {
 	io.Reader
-	pending []byte // comes first
+	pending []byte // returned before reading from Reader
 }
 
 func (s *htmlSource) Read(b []byte) (int, error) {
@@ -89,7 +89,7 @@ func (s *htmlSource) Read(b []byte) (int, error) {
 	return s.Reader.Read(b)
 }
 
-// skipPast leaves out everything to the end of the next mark.
+// skipPast discards input up to and including the next occurrence of delim.
 func (s *htmlSource) skipPast(delim string) {
 	buf := make([]byte, 4096)
 	kept := 0
@@ -107,8 +107,8 @@ func (s *htmlSource) skipPast(delim string) {
 	}
 }
 
-// resume goes on behind a token that is longer than maxToken: of a text the rest is read, the
-// rest of anything else is left out.
+// resume returns a new tokenizer after a token exceeded maxToken. The rest of a text token is still read; the rest
+// of a tag or comment is skipped.
 func (s *htmlSource) resume(z *html.Tokenizer, last html.TokenType) *html.Tokenizer {
 	s.pending = append(append([]byte(nil), z.Buffered()...), s.pending...)
 	switch {

@@ -2,10 +2,10 @@ package mimeparse
 
 import "bytes"
 
-// The tokenizer says where a tag begins and ends. What is in it is read here, for most tags have
-// nothing that counts, and a newsletter has thousands.
+// The tokenizer only finds the start and end of each tag. Names and attributes are parsed here for speed, because a
+// newsletter has thousands of tags and most contain nothing relevant.
 
-// htmlName is the name of an element or attribute in lower case, as far as it can be a known one.
+// htmlName is a lower-case element or attribute name. It is empty if the name is too long to be relevant.
 type htmlName struct {
 	buf    [12]byte
 	length int
@@ -13,7 +13,7 @@ type htmlName struct {
 
 func (n *htmlName) bytes() []byte { return n.buf[:n.length] }
 
-// readHTMLName reads a name up to white space or one of the given signs.
+// readHTMLName reads a name up to white space or a character in delims.
 func readHTMLName(text []byte, delims string) (n htmlName, rest []byte) {
 	i := 0
 	for ; i < len(text) && text[i] > ' ' && (text[i] >= 'a' || bytes.IndexByte([]byte(delims), text[i]) < 0); i++ {
@@ -25,23 +25,23 @@ func readHTMLName(text []byte, delims string) (n htmlName, rest []byte) {
 			n.buf[i] = c
 		}
 	}
-	if n.length = i; i > len(n.buf) { // no known one
+	if n.length = i; i > len(n.buf) { // longer than any relevant name
 		n = htmlName{}
 	}
 	return n, text[i:]
 }
 
-// tagName reads the name of an element, which stands behind < or </.
+// tagName reads the element name from tag, which starts after < or </.
 func tagName(tag []byte) (name htmlName, rest []byte) { return readHTMLName(tag, "/>") }
 
-// nextAttribute reads one attribute, as HTML has them: key, key=value, key="value".
+// nextAttribute reads one HTML attribute of the form key, key=value or key="value".
 func nextAttribute(text []byte) (key htmlName, value, rest []byte, ok bool) {
 	text = bytes.TrimLeft(text, " \t\r\n\f/")
 	if len(text) == 0 || text[0] == '>' {
 		return key, nil, nil, false
 	}
 	key, rest = readHTMLName(text[:], "/>=")
-	if len(rest) == len(text) { // a stray =
+	if len(rest) == len(text) { // = without a name
 		rest = rest[1:]
 	}
 	text = bytes.TrimLeft(rest, " \t\r\n\f")

@@ -8,24 +8,23 @@ import (
 	"golang.org/x/net/html"
 )
 
-// htmlWriter gathers what HTML shows.
+// htmlWriter collects the visible text, hidden text and links of an HTML document.
 type htmlWriter struct {
 	limit        int
 	full         bool
 	text         []byte
 	hidden       []byte
-	pendingSpace bool // white space stands before what comes next
+	pendingSpace bool // a space must precede the next word
 
 	links     []Link
-	openLink  int // the a that is open, plus 1
-	linkStart int // where its text begins
+	openLink  int // 1 + the index in links of the open <a>; 0 if none
+	linkStart int // offset of that link's text in text
 
-	skippedTag  string // the element that is open and has no text for people, such as a script
-	hiddenTag   string // the element that is open and hides its text
-	hiddenDepth int    // how many of that name are open
+	skippedTag  string // the open element whose content is not text, such as script
+	hiddenTag   string // the open element that hides its text
+	hiddenDepth int    // number of open elements named hiddenTag
 }
 
-// handleToken takes the next piece of HTML.
 func (w *htmlWriter) handleToken(z *html.Tokenizer, kind html.TokenType) {
 	switch kind {
 	case html.TextToken:
@@ -47,7 +46,6 @@ func (w *htmlWriter) handleToken(z *html.Tokenizer, kind html.TokenType) {
 	}
 }
 
-// startTag begins an element.
 func (w *htmlWriter) startTag(tag []byte) {
 	switch string(tag) {
 	case "script", "style", "title", "noframes":
@@ -56,14 +54,13 @@ func (w *htmlWriter) startTag(tag []byte) {
 		w.endLink()
 	}
 	if w.hiddenTag != "" && string(tag) == w.hiddenTag {
-		if w.hiddenDepth++; w.hiddenTag == "p" || w.hiddenTag == "li" { // the next one ends the last
+		if w.hiddenDepth++; w.hiddenTag == "p" || w.hiddenTag == "li" { // a new <p> or <li> closes the previous one
 			w.hiddenTag = ""
 		}
 	}
 	w.breakLine(tag)
 }
 
-// endTag ends an element.
 func (w *htmlWriter) endTag(tag []byte) {
 	if string(tag) == w.skippedTag {
 		w.skippedTag = ""
@@ -79,7 +76,7 @@ func (w *htmlWriter) endTag(tag []byte) {
 	w.breakLine(tag)
 }
 
-// breakLine begins a line where an element stands on its own.
+// breakLine starts a new line at a block element, and separates table cells with a space.
 func (w *htmlWriter) breakLine(tag []byte) {
 	switch string(tag) {
 	case "br", "p", "div", "tr", "li", "ul", "ol", "table", "h1", "h2", "h3", "h4", "h5", "h6",
@@ -93,7 +90,7 @@ func (w *htmlWriter) breakLine(tag []byte) {
 	}
 }
 
-// scanAttributes looks for addresses, and for styles that hide an element.
+// scanAttributes collects a tag's URLs and detects attributes that hide the element.
 func (w *htmlWriter) scanAttributes(tag, text []byte) {
 	for {
 		key, value, rest, ok := nextAttribute(text)
@@ -122,7 +119,8 @@ func (w *htmlWriter) scanAttributes(tag, text []byte) {
 	}
 }
 
-// isVoid knows the elements that have no end, and those that hold everything.
+// isVoid reports whether the element has no end tag, or encloses the whole document. Such elements are never
+// treated as hidden.
 func isVoid(tag []byte) bool {
 	switch string(tag) {
 	case "img", "br", "hr", "input", "meta", "link", "base", "area", "col", "wbr", "body", "html":
@@ -131,18 +129,18 @@ func isVoid(tag []byte) bool {
 	return false
 }
 
-// isHiddenStyle says whether a style keeps text from people's eyes.
+// isHiddenStyle reports whether a style attribute makes text invisible.
 func isHiddenStyle(style []byte) bool {
 	if len(style) > 4096 {
 		style = style[:4096]
 	}
-	if bytes.IndexByte(style, '0') < 0 && !bytes.ContainsAny(style, "nNhH") { // of none and hidden
+	if bytes.IndexByte(style, '0') < 0 && !bytes.ContainsAny(style, "nNhH") { // cannot contain "0", "none" or "hidden"
 		return false
 	}
 	normalized := make([]byte, 0, 256)
 	for _, c := range style {
 		if c > ' ' {
-			normalized = append(normalized, c|0x20) // in lower case; : and ; stay
+			normalized = append(normalized, c|0x20) // lowercases; : and ; are unaffected
 		}
 	}
 	for _, pattern := range [...]string{"display:none", "visibility:hidden", "font-size:0", "opacity:0", "max-height:0"} {
@@ -157,7 +155,7 @@ func isHiddenStyle(style []byte) bool {
 	return false
 }
 
-// write adds text, with one space for any white space.
+// write appends text, collapsing each run of white space to one space.
 func (w *htmlWriter) write(text []byte) {
 	dst := &w.text
 	if w.hiddenTag != "" {
@@ -185,7 +183,7 @@ func (w *htmlWriter) write(text []byte) {
 	}
 }
 
-// writeWord adds a piece without white space, as far as there is room.
+// writeWord appends a word to dst, or sets w.full if that would exceed the limit.
 func (w *htmlWriter) writeWord(dst *[]byte, word []byte) {
 	if len(w.text)+len(w.hidden)+len(word)+1 > w.limit {
 		w.full = true
@@ -198,7 +196,7 @@ func (w *htmlWriter) writeWord(dst *[]byte, word []byte) {
 	*dst = append(*dst, word...)
 }
 
-// endLink gives the a that is open the text that it has.
+// endLink closes the open <a> element, if any, and stores its link text.
 func (w *htmlWriter) endLink() {
 	if w.openLink > 0 {
 		w.links[w.openLink-1].Text = string(bytes.TrimSpace(w.text[min(w.linkStart, len(w.text)):]))

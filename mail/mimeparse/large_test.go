@@ -11,7 +11,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// repeatReader gives the same text again and again, n bytes in all.
+// repeatReader repeats text for a total of n bytes.
 type repeatReader struct {
 	text string
 	n, i int
@@ -37,11 +37,11 @@ const (
 	mixedHead  = "From: a@example.net\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n"
 )
 
-// pathologicalMessages are messages of any size that somebody may send, and what has to be said of each.
+// pathologicalMessages are templates for hostile messages of any size, with their expected anomalies.
 var pathologicalMessages = []struct {
 	name string
 	head string
-	body string // again and again
+	body string // repeated
 	want Anomalies
 }{
 	{"attachment", mixedHead + "--b\r\nContent-Type: application/zip\r\nContent-Transfer-Encoding: base64\r\n\r\n", base64Line, NoCloseDelimiter},
@@ -67,7 +67,7 @@ var pathologicalMessages = []struct {
 	{"a charset that lies", "Content-Type: text/html; charset=utf-16\r\n\r\n", "<p>\xD8\x00", LongText},
 }
 
-// TestMemoryIsBoundedWhateverTheSize reads 6 MB of each monster, and has the heap measured.
+// TestMemoryIsBoundedWhateverTheSize parses 6 MiB of each pathological message and measures the heap.
 func TestMemoryIsBoundedWhateverTheSize(t *testing.T) {
 	tier.NoRace(t)
 	const size, bound = 6 << 20, 2 << 20
@@ -96,7 +96,7 @@ func TestMemoryIsBoundedWhateverTheSize(t *testing.T) {
 	}
 }
 
-// heapSampler measures, now and then, what is alive on the heap.
+// heapSampler is a reader that periodically samples the live heap size and records the peak.
 type heapSampler struct {
 	io.Reader
 	reads int
@@ -113,7 +113,7 @@ func (s *heapSampler) Read(b []byte) (int, error) {
 	return s.Reader.Read(b)
 }
 
-// typicalMessage is a plain message of 4 KiB with a header as long as they are today.
+// typicalMessage returns a 4 KiB plain-text message with a header of realistic length.
 func typicalMessage() []byte {
 	var text bytes.Buffer
 	for i := range 12 {
@@ -128,7 +128,7 @@ func typicalMessage() []byte {
 	return text.Bytes()
 }
 
-// BenchmarkSummarize reads header, structure and text. One Message reads all, as a server would.
+// BenchmarkSummarize parses the header, structure and text. It reuses one Message, as a server would.
 func BenchmarkSummarize(b *testing.B) {
 	newsletter := strings.Repeat("<tr><td style='color:red; font-size:12px'><a href='https://example.net/x?y=z&amp;a=b'>An offer</a></td>"+
 		"<td>for everybody &amp; everything</td></tr>\r\n", 250)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// describeParts describes the parts of a message in a line each.
+// describeParts describes the parts of a message, one per line.
 func describeParts(message string, mode Mode) (string, Anomalies) {
 	var b strings.Builder
 	m := Open(strings.NewReader(message), mode)
@@ -27,8 +27,7 @@ func describeParts(message string, mode Mode) (string, Anomalies) {
 	return b.String(), m.Anomalies()
 }
 
-// TestWhatCanBeReadInTwoWaysIsReadInBoth has a message for each trick, what most programs make
-// of it, and what others do.
+// Each case is an ambiguous message with its interpretation by most mail clients and by the others.
 func TestWhatCanBeReadInTwoWaysIsReadInBoth(t *testing.T) {
 	for _, c := range []struct {
 		name, message, primary, alternate string
@@ -68,7 +67,7 @@ func TestWhatCanBeReadInTwoWaysIsReadInBoth(t *testing.T) {
 	}
 }
 
-// TestNothingIsLostOfABrokenMessage has structures that other parsers refuse.
+// The cases are structures that other parsers reject.
 func TestNothingIsLostOfABrokenMessage(t *testing.T) {
 	const head = "Content-Type: multipart/mixed; boundary=a\n\n"
 	run := strings.Repeat("TVqQ", 20)
@@ -112,7 +111,7 @@ func TestNothingIsLostOfABrokenMessage(t *testing.T) {
 	}
 }
 
-// TestAPartHasAllItsNames looks for each name that some program would take.
+// Names must return every file name that some mail client would use.
 func TestAPartHasAllItsNames(t *testing.T) {
 	for _, c := range []struct {
 		header string
@@ -137,7 +136,7 @@ func TestAPartHasAllItsNames(t *testing.T) {
 	}
 }
 
-// TestWinmailIsKnownByItsContent whatever it calls itself.
+// TNEF is detected regardless of the declared type.
 func TestWinmailIsKnownByItsContent(t *testing.T) {
 	p := Open(strings.NewReader("Content-Type: image/png\nContent-Transfer-Encoding: base64\n\neJ8+IgEC"), Primary).Next()
 	if !p.IsTNEF() {
@@ -148,7 +147,7 @@ func TestWinmailIsKnownByItsContent(t *testing.T) {
 	}
 }
 
-// TestEachAnomalyHasAName so that the history can tell it.
+// The history records anomalies by name.
 func TestEachAnomalyHasAName(t *testing.T) {
 	all := LongText<<1 - 1
 	if names := all.Names(); len(names) != len(anomalyNames) || names[len(names)-1] != "long text" || !all.Has(NoCloseDelimiter) {

@@ -1,16 +1,16 @@
-// Package mimeparse reads a message as its recipient's mail program might: its header, its parts as
-// streams of decoded content, and its text.
+// Package mimeparse is a lenient, streaming MIME parser that interprets a message as the recipient's mail client
+// might. A Message provides the Header and each Part as a stream of decoded content.
 //
-// It never gives up. What is strange is noted as an oddity, and a message whose structure could
-// not be read to its end is Unreadable, never clean. Memory is bounded, whatever the size.
+// Parsing never fails. Irregularities are recorded as Anomalies, and a message whose structure cannot be parsed
+// completely is Unreadable, never clean. Memory use is bounded regardless of message size.
 //
 //	m := mimeparse.Open(r, mimeparse.Primary)
 //	for p := m.Next(); p != nil; p = m.Next() {
 //		// p.Type, p.Names(), p.Header; p is an io.Reader of the decoded content
 //	}
-//	// m.Oddities(), m.Err()
+//	// m.Anomalies(), m.Err()
 //
-// Look does it all for rules and the classifier.
+// Summarize parses a whole message into a Summary for the filter rules and the classifier.
 package mimeparse
 
 import (
@@ -18,57 +18,58 @@ import (
 	"io"
 )
 
-// Limits of the walk. Behind them the rest is given as it is, and an oddity is noted.
+// Parser limits. Content beyond them is returned unparsed, and an anomaly is recorded.
 const (
-	MaxDepth    = 50     // levels of multiparts and messages inside messages
-	MaxParts    = 10_000 // parts of all levels
-	MaxBoundary = 1000   // bytes of a boundary
+	MaxDepth    = 50     // nesting levels of multiparts and attached messages
+	MaxParts    = 10_000 // total parts at all levels
+	MaxBoundary = 1000   // bytes in a boundary
 )
 
-// maxPreambleBytes is how long the line for old programs is at most, or what a mailing list adds.
+// maxPreambleBytes is the longest preamble or epilogue that is considered normal, such as a note for non-MIME
+// clients or a mailing list footer.
 const maxPreambleBytes = 2000
 
-// Mode is a way to read what can be read in two ways. First is what most programs do. Where
-// Oddities.Ambiguous, read the message again with Second, and inspect that too.
+// Mode selects how an ambiguous message is interpreted. Primary follows most mail clients. If Anomalies.Ambiguous
+// is true, also parse and inspect the message in Alternate mode.
 type Mode int
 
-// The readings.
+// The parsing modes.
 const (
 	Primary Mode = iota
 	Alternate
 )
 
-// Message reads one message from its beginning to its end.
+// Message parses one message in a single pass.
 type Message struct {
 	Header Header
 
 	src          source
 	headerReader headerReader
 	mode         Mode
-	depth        int // of its first part
+	depth        int // nesting depth of its first part
 	shared       *sharedState
 
-	part         *Part    // the last one that Next has returned
-	inner        *Message // the message inside of it
+	part         *Part    // the part most recently returned by Next
+	inner        *Message // parser for the content nested in part
 	started      bool
-	betweenParts bool // text outside of all parts may follow
+	betweenParts bool // a preamble or epilogue may follow
 }
 
-// sharedState is what a message has in common with those inside of it.
+// sharedState is the state that a message shares with its nested messages.
 type sharedState struct {
 	anomalies Anomalies
 	parts     int
 }
 
-// Open reads the header of a message. Parts are read as Next asks for them.
+// Open reads the header of a message. The parts are read on demand by Next.
 func Open(r io.Reader, mode Mode) *Message {
 	m := &Message{shared: new(sharedState)}
 	m.open(r, mode)
 	return m
 }
 
-// Reset makes m read another message, with the memory that it has: some 100 KiB at most. It saves
-// most allocations. What m gave before stays valid, but for parts.
+// Reset starts parsing another message. It reuses m's buffers, at most about 100 KiB, which avoids most
+// allocations. Values returned earlier remain valid, except for Parts.
 func (m *Message) Reset(r io.Reader, mode Mode) {
 	*m.shared = sharedState{}
 	m.depth = 0
@@ -92,18 +93,18 @@ func (m *Message) readHeader() Header {
 	return h
 }
 
-// Anomalies returns what was strange up to here. It is complete when Next has returned nil.
+// Anomalies returns the anomalies found so far. The set is complete once Next has returned nil.
 func (m *Message) Anomalies() Anomalies { return m.shared.anomalies }
 
-// Err returns the error of the reader that Open was given: then the message was not read to
-// its end. It is nil for whatever the message does.
+// Err returns the error of the underlying reader, which means that the message was not read completely. Malformed
+// content never causes an error.
 func (m *Message) Err() error { return m.src.err }
 
-// Size returns how many bytes of the message were read up to here.
+// Size returns the number of bytes read so far.
 func (m *Message) Size() int64 { return m.src.size }
 
-// Next returns the next part, and nil behind the last one. The first is the message itself,
-// with its own header. What was not read of the part before is skipped.
+// Next returns the next part, or nil after the last one. The first part is the message itself, with the message
+// header. Unread content of the previous part is skipped.
 func (m *Message) Next() *Part {
 	if m.inner != nil {
 		if p := m.inner.Next(); p != nil {
@@ -156,15 +157,15 @@ func (m *Message) Next() *Part {
 			m.shared.anomalies |= PartAfterClose
 		}
 		b.seen = true
-		if m.src.atEnd() { // it should have been the last one
+		if m.src.atEnd() { // this should have been a close delimiter
 			continue
 		}
 		return m.beginPart(m.readHeader())
 	}
 }
 
-// openNested opens what the last part holds, if that has to be decoded first, and returns its first
-// part: a message inside the message, or a multipart in base64.
+// openNested starts a nested parser if the current part's content must be decoded before it is parsed, as for an
+// attached message or a base64 multipart. It returns the first nested part, or nil.
 func (m *Message) openNested() *Part {
 	p := m.part
 	if p.started || p.Kind != NestedMessage && !p.encodedMultipart {
@@ -183,7 +184,7 @@ func (m *Message) openNested() *Part {
 	return m.inner.Next()
 }
 
-// closeBoundaries forgets the multiparts from the given one on. Their text has ended.
+// closeBoundaries ends the open multiparts at index from and deeper, and records any missing delimiters.
 func (m *Message) closeBoundaries(from int) {
 	for _, b := range m.src.boundaries[from:] {
 		switch {
@@ -196,7 +197,7 @@ func (m *Message) closeBoundaries(from int) {
 	m.src.boundaries = m.src.boundaries[:from]
 }
 
-// nextOutsidePart returns the text outside of parts that follows, if there is any.
+// nextOutsidePart returns the preamble or epilogue that follows, or nil if it is blank.
 func (m *Message) nextOutsidePart() *Part {
 	for {
 		data := m.src.readChunk()

@@ -5,17 +5,17 @@ import (
 	"strings"
 )
 
-// maxParams is how many parameters of a field are read.
+// maxParams is the maximum number of parameters parsed per field.
 const maxParams = 100
 
-// param is a parameter as it stands in a field, without quotes.
+// param is a header parameter, unquoted but not decoded.
 type param struct {
 	key, value string
-	altValue   string // as programs read it that take quotes and spaces otherwise
+	altValue   string // the value in mail clients that treat quotes and spaces differently
 }
 
-// parseParams splits a value such as `text/plain; charset="utf-8"` into what stands before the
-// first semicolon, in lower case, and the parameters. Nothing is refused.
+// parseParams splits a value such as `text/plain; charset="utf-8"` into the lower-cased text before the first
+// semicolon and the parameters. It accepts any input.
 func parseParams(value string) (first string, params []param) {
 	first, rest, _ := strings.Cut(value, ";")
 	first = strings.Trim(first, " \t\"'<>")
@@ -39,7 +39,7 @@ func parseParams(value string) (first string, params []param) {
 	return strings.ToLower(first), params
 }
 
-// mediaType returns the type that programs take a broken one for.
+// mediaType returns the declared type, or the type that mail clients assume if it is missing or incomplete.
 func mediaType(declared, value string) string {
 	switch {
 	case declared == "", declared == "text" && !strings.Contains(strings.ToLower(value), "html"):
@@ -63,8 +63,8 @@ func nextParam(s string) (param, string) {
 	if len(s) > 0 && s[0] == '"' {
 		if value, rest, closed := cutQuoted(s); closed {
 			p := param{key: key, value: value}
-			// What stands between the last quote and the semicolon: "invoice.pdf".exe, or a
-			// parameter without a semicolon before it.
+			// Handle text between the closing quote and the next semicolon: either a suffix, as in
+			// "invoice.pdf".exe, or another parameter whose semicolon is missing.
 			tail, after, _ := strings.Cut(rest, ";")
 			if tail = strings.TrimSpace(tail); tail == "" || strings.IndexByte(tail, '=') >= 0 {
 				return p, rest
@@ -83,7 +83,7 @@ func nextParam(s string) (param, string) {
 	return p, rest
 }
 
-// cutQuoted reads the quoted string at the beginning of s. Without a last quote it goes to the end.
+// cutQuoted parses the quoted string at the start of s. Without a closing quote, it extends to the end of s.
 func cutQuoted(s string) (value, rest string, closed bool) {
 	end := strings.IndexAny(s[1:], `"\`)
 	if end < 0 {
@@ -105,8 +105,8 @@ func cutQuoted(s string) (value, rest string, closed bool) {
 	return b.String(), "", false
 }
 
-// paramValue returns the first value that a parameter has, or the last one. Several says that there
-// are others.
+// paramValue returns a parameter's first value in Primary mode and its last value in Alternate mode. conflicting is
+// true if more than one value is possible.
 func paramValue(params []param, key string, mode Mode) (value string, conflicting bool) {
 	found := false
 	for _, p := range params {
@@ -130,8 +130,8 @@ func paramValue(params []param, key string, mode Mode) (value string, conflictin
 	return value, conflicting
 }
 
-// extendedParamValue returns the value of a parameter that comes in pieces or with a charset:
-// key*=utf-8”a%20b, key*0=, key*1*= (RFC 2231).
+// extendedParamValue returns the value of an RFC 2231 parameter, which has a charset (key*=) or continuations
+// (key*0=, key*1*=).
 func extendedParamValue(params []param, key string) string {
 	type piece struct {
 		number  int
@@ -170,7 +170,7 @@ func extendedParamValue(params []param, key string) string {
 	return decodeCharset(text, charset)
 }
 
-// atoi reads a small number, and takes anything else for 0.
+// atoi parses a small decimal number and returns 0 for any other input.
 func atoi(s string) int {
 	n := 0
 	for _, c := range []byte(s) {

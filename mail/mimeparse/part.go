@@ -7,19 +7,18 @@ import (
 	"strings"
 )
 
-// Kind says how a part belongs to the message.
+// Kind is the role of a part in the MIME structure.
 type Kind int
 
 // The kinds. Only Leaf and Outside have content of their own.
 const (
 	Leaf          Kind = iota
 	Multipart          // its parts follow, one level deeper
-	NestedMessage      // a message inside the message: its parts follow, one level deeper
-	Outside            // text before, between or behind the parts of a multipart, which most programs do not show
+	NestedMessage      // an attached message; its parts follow, one level deeper
+	Outside            // a multipart's preamble or epilogue, which most mail clients do not show
 )
 
-// Part is a part of a message, and a reader of its decoded content. It can be read until the
-// next call of Next.
+// Part is a MIME part and a reader of its decoded content. It can be read until the next call of Message.Next.
 type Part struct {
 	Kind        Kind
 	Depth       int
@@ -32,26 +31,26 @@ type Part struct {
 	m                 *Message
 	typeParams        []param // of Content-Type
 	dispositionParams []param // of Content-Disposition
-	boundary          string  // of a multipart, with -- before it
-	encodedMultipart  bool    // a multipart that is to be decoded
+	boundary          string  // multipart boundary, prefixed with --
+	encodedMultipart  bool    // a multipart that must be decoded before parsing
 
-	content      *stream // own, or that of the text in which this part stands
+	content      *stream // ownStream, or the stream of the text in which the part is embedded
 	ownStream    stream
 	offset       int64  // where the part begins in content
 	pending      []byte // decoded and not yet read
-	decodedBytes int64  // bytes that were decoded
+	decodedBytes int64
 	started      bool
 	ended        bool
 
-	scanEmbedded bool          // files may stand in this text
-	malformed    bool          // this is what no program can read as it was meant
-	nextFile     fileMarker    // what follows behind this text
-	file         *embeddedFile // this part stands in a text
+	scanEmbedded bool          // search this text for embedded files
+	malformed    bool          // unstructured content that no mail client can show as intended
+	nextFile     fileMarker    // the embedded file that follows this text
+	file         *embeddedFile // set if this part is an embedded file
 }
 
 var _ io.Reader = (*Part)(nil)
 
-// beginPart makes the part of a header that has just been read.
+// beginPart creates the Part for a header that has just been read.
 func (m *Message) beginPart(h Header) *Part {
 	p := &Part{m: m, Header: h, Depth: m.depth + len(m.src.boundaries)}
 	m.part = p
@@ -80,7 +79,7 @@ func (m *Message) beginPart(h Header) *Part {
 	return p
 }
 
-// open makes the reader of the content.
+// open sets up the part's content stream.
 func (p *Part) open() {
 	encoding, anomalies := parseTransferEncoding(p.Encoding)
 	p.m.shared.anomalies |= anomalies
@@ -89,7 +88,8 @@ func (p *Part) open() {
 	p.scanEmbedded = p.Type == "text/plain" || encoding == encodingUU
 }
 
-// singleField returns the value of a field that should stand there once.
+// singleField returns the value of a field that should occur only once: the first value in Primary mode, the last
+// in Alternate mode.
 func (m *Message) singleField(h Header, name string) (value string, conflicting bool) {
 	found := false
 	for i := range h {
@@ -107,7 +107,7 @@ func (m *Message) singleField(h Header, name string) (value string, conflicting 
 	return value, conflicting
 }
 
-// initKind decides whether other parts are inside.
+// initKind determines whether the part contains other parts, and sets p.Kind.
 func (p *Part) initKind() {
 	m := p.m
 	isMultipart := strings.HasPrefix(p.Type, "multipart/")
@@ -127,15 +127,15 @@ func (p *Part) initKind() {
 	}
 }
 
-// initMultipart looks for the boundary. Without one the content is given as it is, and files
-// in it are found.
+// initMultipart determines the multipart's boundary. If there is none, the content is returned unparsed and
+// searched for embedded files.
 func (p *Part) initMultipart() {
 	m := p.m
 	delim, conflicting := paramValue(p.typeParams, "boundary", m.mode)
 	if conflicting {
 		m.shared.anomalies |= ConflictingBoundaries
 	}
-	delim = strings.TrimRight(delim, " \t") // as it is from the lines
+	delim = strings.TrimRight(delim, " \t") // delimiter lines are trimmed in the same way
 	if len(delim) > MaxBoundary {
 		m.shared.anomalies |= LongBoundary
 		delim = ""
@@ -165,7 +165,7 @@ func (p *Part) initMultipart() {
 	m.betweenParts = true
 }
 
-// Read gives the decoded content, and io.EOF at its end.
+// Read reads the decoded content. Multipart and NestedMessage parts have none.
 func (p *Part) Read(b []byte) (int, error) {
 	if p.Kind == Multipart || p.Kind == NestedMessage {
 		return 0, io.EOF
@@ -173,7 +173,7 @@ func (p *Part) Read(b []byte) (int, error) {
 	return contentReader{p}.Read(b)
 }
 
-// contentReader reads a part, whatever its kind.
+// contentReader reads the content of a part of any Kind.
 type contentReader struct{ p *Part }
 
 func (c contentReader) Read(b []byte) (int, error) {
@@ -191,15 +191,14 @@ func (c contentReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// readChunk gives the next piece of the content; empty: there is none.
+// readChunk returns the next chunk of decoded content, or nil at the end.
 func (p *Part) readChunk() []byte {
 	b := p.decodeChunk()
 	p.decodedBytes += int64(len(b))
 	return b
 }
 
-// Peek returns the first n bytes of what Read gives next, or as many as there are. They are
-// valid until the next call of any method.
+// Peek returns up to n bytes of content without consuming them. They are valid until the next call of any method.
 func (p *Part) Peek(n int) []byte {
 	if p.Kind == Multipart || p.Kind == NestedMessage {
 		return nil
@@ -220,7 +219,7 @@ func (p *Part) Peek(n int) []byte {
 	return p.pending[:min(n, len(p.pending))]
 }
 
-// takeChunk returns what next would, and before it what was read and not yet given.
+// takeChunk is like readChunk, but first returns any pending bytes.
 func (p *Part) takeChunk() []byte {
 	if data := p.pending; len(data) > 0 {
 		p.pending = nil
@@ -249,7 +248,7 @@ func (p *Part) decodeChunk() []byte {
 	return nil
 }
 
-// skip leaves the part behind.
+// skip discards the rest of the part's content.
 func (p *Part) skip() {
 	if p.Kind == Multipart && !p.encodedMultipart {
 		return
@@ -263,9 +262,8 @@ func (p *Part) skip() {
 	p.ended = true
 }
 
-// Names returns all names under which a program may save the part, without doubles: of
-// Content-Disposition and Content-Type, decoded and as they stand there. The most likely one
-// is the first.
+// Names returns the distinct file names under which a mail client might save the part, the most likely first. They
+// come from Content-Disposition and Content-Type, in both decoded and raw form.
 func (p *Part) Names() []string {
 	if p.file != nil {
 		if p.file.name == "" {
@@ -298,13 +296,13 @@ func (p *Part) Names() []string {
 	return names
 }
 
-// IsTNEF says whether the part is a winmail.dat, in which Outlook packs attachments.
+// IsTNEF reports whether the part is a winmail.dat file, in which Outlook packs attachments.
 func (p *Part) IsTNEF() bool {
 	return p.Type == "application/ms-tnef" || p.Type == "application/vnd.ms-tnef" ||
 		bytes.Equal(p.Peek(4), []byte{0x78, 0x9F, 0x3E, 0x22})
 }
 
-// IsText says that people read the part: text/plain or text/html that is no attachment.
+// IsText reports whether the part is body text: text/plain or text/html, and not an attachment.
 func (p *Part) IsText() bool {
 	return p.Kind == Leaf && (p.Type == "text/plain" || p.Type == "text/html") && p.Disposition != "attachment"
 }

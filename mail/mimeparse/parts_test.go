@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// crlf writes the lines of a message as they come over SMTP.
+// crlf converts line endings to CRLF, as in SMTP.
 func crlf(text string) string { return strings.ReplaceAll(text, "\n", "\r\n") }
 
 const sampleMessage = `From: =?utf-8?q?J=C3=B6rg?= <joerg@example.net>, "Anna, B." <anna@example.org>
@@ -40,7 +40,7 @@ d29ybGQ=
 --outer--
 `
 
-// TestNextWalksAllParts walks over an ordinary letter with an attachment.
+// TestNextWalksAllParts iterates over an ordinary message with an attachment.
 func TestNextWalksAllParts(t *testing.T) {
 	m := Open(strings.NewReader(crlf(sampleMessage)), Primary)
 	if got := m.Header.Get("subject"); got != "the invoice" {
@@ -72,7 +72,6 @@ func TestNextWalksAllParts(t *testing.T) {
 	}
 }
 
-// TestSummarizeExtractsText reads the texts of the same letter.
 func TestSummarizeExtractsText(t *testing.T) {
 	v, err := Summarize(strings.NewReader(crlf(sampleMessage)), Primary)
 	if err != nil || len(v.Texts) != 2 {

@@ -29,7 +29,7 @@ func corpusMessages(t testing.TB) (all [][]byte) {
 	return all
 }
 
-// complexMessage has most of what a part can be.
+// complexMessage contains most kinds of parts.
 const complexMessage = `Content-Type: multipart/mixed; boundary=a; boundary=b
 no field
 
@@ -62,7 +62,8 @@ TVqQAAMAAAAEAAAA//8AALgAAAAAAAAAQAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
 late
 `
 
-// transcript reads everything that a message gives, with a buffer that is so large at first.
+// transcript parses a message with the given initial buffer size. It returns a dump of all results and the total
+// content length.
 func transcript(message []byte, mode Mode, buffer int) (text string, total int) {
 	var b strings.Builder
 	m := &Message{shared: new(sharedState)}
@@ -78,8 +79,8 @@ func transcript(message []byte, mode Mode, buffer int) (text string, total int) 
 	return b.String(), total
 }
 
-// FuzzMessage holds what is true whatever the bytes are: reading ends without a panic, gives the
-// same however the bytes come, and never more than there are; nothing of the message is unread.
+// FuzzMessage checks that, for any input, parsing ends without a panic, does not depend on the buffer size, returns
+// no more bytes than the input has, and consumes all of it.
 func FuzzMessage(f *testing.F) {
 	f.Add([]byte(crlf(sampleMessage)))
 	f.Add([]byte(complexMessage))
@@ -119,7 +120,7 @@ func checkInvariants(t *testing.T, message []byte) {
 	}
 }
 
-// FuzzValue reads any bytes as the value of a header field.
+// FuzzValue parses arbitrary bytes as a header value.
 func FuzzValue(f *testing.F) {
 	for _, seed := range []string{
 		`"Anna, B." <anna@example.net>, Team: bob@example.net (Bob (jr)), <c@d>;`, `a@b <c@d> <e@f>, "x`, `=?utf-8?q?a=40b?= <c@d>`,

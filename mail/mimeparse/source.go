@@ -6,47 +6,47 @@ import (
 	"strings"
 )
 
-// The buffer is all that a message costs while it is read, whatever its size.
-// It begins small, for most messages are.
+// The read buffer is all the memory that streaming a message needs, regardless of its size. It starts small,
+// because most messages are small.
 const (
 	initialBufferSize   = 8 << 10
 	maxBufferSize       = 64 << 10
-	maxNestedBufferSize = 16 << 10 // of a message inside the message: there may be MaxDepth of them
+	maxNestedBufferSize = 16 << 10 // per nested message, of which MaxDepth may be open
 )
 
-// maxEmptyReads is how often in a row a reader may give nothing before it counts as broken.
+// maxEmptyReads is the number of consecutive empty reads after which a reader is considered broken.
 const maxEmptyReads = 100
 
-// maxPadding is how much white space may follow a boundary on its line. A line with more is
-// taken for one that only begins like a delimiter.
+// maxPadding is the maximum amount of trailing white space examined after a boundary or a quoted-printable soft
+// line break.
 const maxPadding = 256
 
-// source is the text of a message in a buffer, and the boundaries at which the body
-// that is being read may end.
+// source buffers the raw message and tracks the boundaries at which the current body may end.
 type source struct {
 	in        io.Reader
 	buf       []byte
 	r, w      int
-	maxBuffer int   // that buf may become
-	size      int64 // bytes that in has given
-	eof       bool  // in has no more
-	err       error // why, if it is not io.EOF
+	maxBuffer int   // maximum size of buf
+	size      int64 // total bytes read
+	eof       bool  // the reader is exhausted or has failed
+	err       error // read error other than io.EOF
 
-	boundaries []boundary // of the multiparts that are open, the innermost last
+	boundaries []boundary // of the open multiparts, innermost last
 	bol        bool       // buf[r:] is the beginning of a line
-	loose      bool       // a line that only begins like a delimiter is one
+	loose      bool       // accept delimiter lines with trailing text
 	anomalies  Anomalies
 }
 
-// boundary is a delimiter line of RFC 2046 section 5.1.1.
+// boundary holds the delimiter line (RFC 2046 section 5.1.1) and the state of an open multipart.
 type boundary struct {
 	line           string // begins with --
-	hasOutsideText bool   // text stands outside of its parts
-	seen           bool   // a part has begun with it
-	closed         bool   // its last line has come
+	hasOutsideText bool   // it has a preamble or epilogue
+	seen           bool   // a delimiter has started a part
+	closed         bool   // the close delimiter was read
 }
 
-// delimiter says which boundary a line is, and whether it is the last one (--boundary--).
+// delimiter identifies a matched line by its index in source.boundaries and whether it is a close delimiter
+// (--boundary--).
 type delimiter struct {
 	index   int
 	isClose bool
@@ -60,8 +60,8 @@ func (s *source) reset(in io.Reader, mode Mode, maxBuffer int) {
 	*s = source{in: in, buf: buf, maxBuffer: maxBuffer, loose: mode == Alternate, boundaries: s.boundaries[:0], bol: true}
 }
 
-// fill fills the buffer, or learns that the text has ended. False means that neither can be: the
-// buffer is full, or the end is known. What was taken from the buffer before is no longer valid.
+// fill reads more input and reports whether it added data or reached EOF. It returns false if the buffer is full or
+// EOF had already been reached. It invalidates earlier slices of the buffer.
 func (s *source) fill() bool {
 	if s.eof {
 		return false
@@ -101,7 +101,7 @@ func (s *source) fill() bool {
 	return s.w > oldLen || s.eof
 }
 
-// readLine returns the next line with its end, or as much of it as fits into the buffer.
+// readLine returns the next line including its line ending, or as much of it as fits in the buffer.
 func (s *source) readLine() []byte {
 	scanned := 0
 	for {
@@ -121,9 +121,9 @@ func (s *source) readLine() []byte {
 	}
 }
 
-// readChunk returns the next bytes of the body, as they stand there, and nil at its end: at a
-// delimiter line or where the text ends. They are valid until the next call. The end of the
-// line before a delimiter belongs to the delimiter (RFC 2046 section 5.1.1).
+// readChunk returns the next raw bytes of the body, or nil at a delimiter line or the end of the input. The bytes
+// are valid until the next call. The line ending before a delimiter belongs to the delimiter (RFC 2046 section
+// 5.1.1).
 func (s *source) readChunk() []byte {
 	for {
 		data := s.buf[s.r:s.w]
@@ -150,8 +150,8 @@ func (s *source) readChunk() []byte {
 	}
 }
 
-// findDelimiter says how much of data certainly belongs to the body. If that is nothing, found
-// says whether a delimiter line stands here; the end of the line before it is then taken.
+// findDelimiter returns how many bytes of data certainly belong to the body. If cut is 0, found reports whether a
+// delimiter line is next, in which case the line ending before it has been consumed.
 func (s *source) findDelimiter(data []byte) (cut int, found bool) {
 	if s.bol {
 		matched, decided := s.startsWithDelimiter(data)
@@ -183,7 +183,8 @@ func (s *source) findDelimiter(data []byte) (cut int, found bool) {
 
 var newlineDashes = []byte("\n--")
 
-// partialDelimiterLen is how many bytes at the end of data may be the end of the line before a delimiter.
+// partialDelimiterLen returns how many bytes at the end of data may be the start of a delimiter, including its
+// leading line ending.
 func (s *source) partialDelimiterLen(data []byte) int {
 	if s.eof {
 		return 0
@@ -207,8 +208,8 @@ func (s *source) partialDelimiterLen(data []byte) int {
 	return n - i
 }
 
-// startsWithDelimiter says whether a delimiter line begins data, which is the beginning of a line. It is
-// not sure if more of the line is needed.
+// startsWithDelimiter reports whether the line at the start of data is a delimiter. decided is false if more input
+// is needed.
 func (s *source) startsWithDelimiter(data []byte) (matched, decided bool) {
 	if len(s.boundaries) == 0 || len(data) > 1 && (data[0] != '-' || data[1] != '-') {
 		return false, true
@@ -217,8 +218,8 @@ func (s *source) startsWithDelimiter(data []byte) (matched, decided bool) {
 	return matched, decided
 }
 
-// match finds the boundary whose delimiter line begins data, the inner before the outer. For most
-// programs the line has nothing else; by RFC 2046 section 5.1.1 it may go on.
+// match finds the boundary whose delimiter starts data, trying inner boundaries first. Most mail clients require
+// the line to end there. RFC 2046 section 5.1.1 allows trailing text, which is accepted if s.loose is set.
 func (s *source) match(data []byte) (d delimiter, matched, decided bool) {
 	longest := 0
 	for i := len(s.boundaries) - 1; i >= 0; i-- {
@@ -255,7 +256,7 @@ func (s *source) match(data []byte) (d delimiter, matched, decided bool) {
 	return d, longest > 0 && s.loose, true
 }
 
-// atDelimiter says whether a delimiter line stands at the beginning of this line.
+// atDelimiter reports whether the current line is a delimiter.
 func (s *source) atDelimiter() bool {
 	for {
 		matched, decided := s.startsWithDelimiter(s.buf[s.r:s.w])
@@ -265,10 +266,10 @@ func (s *source) atDelimiter() bool {
 	}
 }
 
-// isFullyBuffered says that all of the text is in the buffer.
+// isFullyBuffered reports whether all remaining input is in the buffer.
 func (s *source) isFullyBuffered() bool { return s.eof }
 
-// atEnd says whether nothing follows.
+// atEnd reports whether all input has been consumed.
 func (s *source) atEnd() bool {
 	for s.r == s.w {
 		if !s.fill() {
@@ -278,11 +279,10 @@ func (s *source) atEnd() bool {
 	return false
 }
 
-// unread gives back what line or piece has just returned.
+// unread pushes back data that readLine or readChunk has just returned.
 func (s *source) unread(data []byte) { s.r -= len(data) }
 
-// readDelimiter takes the delimiter line at which a body has ended. False means that the text has
-// ended instead.
+// readDelimiter consumes the delimiter line that ended a body. It returns false if the input ended instead.
 func (s *source) readDelimiter() (delimiter, bool) {
 	if !s.bol {
 		return delimiter{}, false
@@ -309,8 +309,8 @@ func (s *source) skipLine() {
 	}
 }
 
-// guessBoundary finds the boundary of a multipart that states none, or one that is not in sight: a line
-// with -- before a line that begins like a field of a part.
+// guessBoundary infers the boundary of a multipart whose declared boundary is missing or does not appear near the
+// start. It searches for a line that starts with -- and is followed by a Content- header.
 func (s *source) guessBoundary(declared string) string {
 	for s.w-s.r < initialBufferSize && s.fill() {
 	}

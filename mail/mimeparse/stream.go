@@ -1,17 +1,17 @@
 package mimeparse
 
-// transferEncoding is how content is packed for its way (RFC 2045 section 6).
+// transferEncoding is a Content-Transfer-Encoding (RFC 2045 section 6).
 type transferEncoding int
 
 const (
 	encodingIdentity transferEncoding = iota
 	encodingBase64
 	encodingQP
-	encodingUU // uuencode: a file in a text, with a name
+	encodingUU // uuencode, handled as a named file embedded in text
 )
 
-// parseTransferEncoding knows the words of Content-Transfer-Encoding. Content in one that nobody knows is
-// given as it is.
+// parseTransferEncoding parses a Content-Transfer-Encoding value. Content in an unknown encoding is passed through
+// unchanged.
 func parseTransferEncoding(name string) (transferEncoding, Anomalies) {
 	switch name {
 	case "", "7bit", "8bit", "binary":
@@ -26,19 +26,19 @@ func parseTransferEncoding(name string) (transferEncoding, Anomalies) {
 	return encodingIdentity, UnknownEncoding
 }
 
-// stream is the decoded content of one body. Several parts may read it, one after the other:
-// a text, the file in it, and the text behind.
+// stream is the decoded content of one body. Several parts may read it in sequence: a text, a file embedded in it,
+// and the text after the file.
 type stream struct {
 	m        *Message
 	encoding transferEncoding
 	base64   base64Decoder
 	qp       qpDecoder
-	size     int64 // of what was read, still encoded
+	size     int64 // encoded bytes read so far
 	eof      bool
 
-	rest     []byte // was given back
-	needMore bool   // rest is too short to say what it is: give it together with what follows
-	bol      bool   // what comes next is the beginning of a line
+	rest     []byte // pushed-back bytes
+	needMore bool   // rest is too short to classify; return it with the next chunk
+	bol      bool   // the next byte starts a line
 }
 
 // next returns the next decoded bytes, and nil at the end. They are valid until the next call.
@@ -67,7 +67,7 @@ func (s *stream) next() []byte {
 	return rest
 }
 
-// decode returns the content of the next raw bytes, which are nil at the end.
+// decode decodes the next raw chunk. raw is nil at the end of the body.
 func (s *stream) decode(raw []byte) []byte {
 	switch s.encoding {
 	case encodingBase64:
@@ -84,15 +84,15 @@ func (s *stream) decode(raw []byte) []byte {
 	return raw
 }
 
-// unread returns bytes that next has just given, to be given again.
+// unread pushes back bytes that next has just returned.
 func (s *stream) unread(data []byte) { s.rest = data }
 
-// unreadPartial gives back the beginning of a line that is too short to say what it is.
+// unreadPartial pushes back the start of a line that is too short to classify without more input.
 func (s *stream) unreadPartial(data []byte) {
 	s.rest, s.needMore = append([]byte(nil), data...), true
 }
 
-// skip reads to the end without looking.
+// skip discards the rest of the body without decoding it.
 func (s *stream) skip() {
 	for !s.eof {
 		raw := s.m.src.readChunk()

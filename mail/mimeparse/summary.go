@@ -5,25 +5,27 @@ import (
 	"strings"
 )
 
-// Limits of a View.
+// Limits of a Summary.
 const (
-	MaxText         = 128 << 10 // bytes of all texts
-	MaxSummaryParts = 1000      // parts that are listed
+	MaxText         = 128 << 10 // total bytes in Texts
+	MaxSummaryParts = 1000      // entries in Parts
 )
 
-// Summary is what rules and the classifier ask of a message: bounded, whatever its size.
+// Summary holds what the filter rules and the classifier need from a message. Its size is bounded regardless of the
+// message size.
 type Summary struct {
 	Header    Header
-	Parts     []PartInfo // the first MaxSummaryParts parts in their order
-	Texts     []Text     // of those parts that people read
+	Parts     []PartInfo // the first MaxSummaryParts parts, in order
+	Texts     []Text     // text of the parts that a mail client displays
 	Anomalies Anomalies
-	Size      int64 // bytes of the message
+	Size      int64 // message size in bytes
 
-	// Uninspected says that even a walk with Message.Next misses content. More parts than MaxSummaryParts do not cause that.
+	// Uninspected is set if even iterating with Message.Next would miss content. Exceeding MaxSummaryParts does not
+	// set it.
 	Uninspected bool
 }
 
-// PartInfo describes a part whose content was left behind.
+// PartInfo describes a part without holding its content.
 type PartInfo struct {
 	Kind        Kind
 	Depth       int
@@ -32,10 +34,10 @@ type PartInfo struct {
 	Disposition string
 	Encoding    string
 	Names       []string
-	Size        int64 // bytes of its content as they stand in the message, still encoded
+	Size        int64 // encoded content size in bytes
 }
 
-// cloneStrings copies what stands in the part's header, which would stay in memory with it.
+// cloneStrings copies p's strings, so that they do not keep the part's whole header in memory.
 func (p *PartInfo) cloneStrings() {
 	for _, s := range []*string{&p.Type, &p.Charset, &p.Disposition, &p.Encoding} {
 		*s = strings.Clone(*s)
@@ -45,13 +47,13 @@ func (p *PartInfo) cloneStrings() {
 	}
 }
 
-// Summarize reads a message and keeps what a View has. An error is one of r; the View then has what
-// came before it.
+// Summarize parses a message into a Summary. Any error comes from r, and the Summary then covers the input before
+// it.
 func Summarize(r io.Reader, mode Mode) (Summary, error) {
 	return Open(r, mode).Summarize()
 }
 
-// Summarize reads the rest of the message, of which no part may have been asked for yet.
+// Summarize parses the rest of the message into a Summary. Next must not have been called.
 func (m *Message) Summarize() (Summary, error) {
 	summary := Summary{Header: m.Header}
 	remaining, unlisted := MaxText, Anomalies(0)
@@ -67,7 +69,7 @@ func (m *Message) Summarize() (Summary, error) {
 			Kind: p.Kind, Depth: p.Depth, Type: p.Type, Charset: p.Charset,
 			Disposition: p.Disposition, Encoding: p.Encoding, Names: p.Names(),
 		}
-		if len(summary.Parts) > 0 { // the first part's header stays anyhow
+		if len(summary.Parts) > 0 { // the first part's header is retained anyway
 			info.cloneStrings()
 		}
 		summary.Parts = append(summary.Parts, info)
@@ -90,8 +92,8 @@ func (m *Message) Summarize() (Summary, error) {
 	return summary, m.Err()
 }
 
-// isOnlyContent says that a text outside of all parts is all that there is: the boundary has not come.
-// Then people read it.
+// isOnlyContent reports whether a preamble is the entire content because the boundary never appeared. Mail clients
+// display it in that case.
 func (p *Part) isOnlyContent() bool {
 	open := p.m.src.boundaries
 	return len(open) > 0 && !open[len(open)-1].seen && p.m.src.atEnd()

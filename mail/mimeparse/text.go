@@ -5,44 +5,45 @@ import (
 	"strings"
 )
 
-// Text is what people read of a part, in UTF-8. Lines end with \n.
+// Text is the displayed text of a part, in UTF-8 with \n line endings.
 type Text struct {
-	Part  int // its index in View.Parts
+	Part  int // index in Summary.Parts
 	HTML  bool
 	Text  string
-	Links []Link // in their order; MaxLinks at most
-	// Hidden is text that the HTML keeps from people's eyes.
+	Links []Link // in order; at most MaxLinks
+	// Hidden is the text that the HTML makes invisible.
 	Hidden string
 }
 
-// MaxLinks is how many links are kept of a part.
+// MaxLinks is the maximum number of links collected per part.
 const MaxLinks = 500
 
-// Link is an address in a text.
+// Link is a URL found in a text.
 type Link struct {
-	Tag  string // the element that has it: a, area, img, form and so on; empty in plain text
-	URL  string // as it stands there
-	Text string // what people see of an a; it is a part of Text.Text, too
+	Tag  string // HTML element, such as a, area, img or form; empty in plain text
+	URL  string // not normalized
+	Text string // visible text of an <a> element; also included in Text.Text
 }
 
-// ReadText reads the text of a part that was not read yet, and keeps at most limit bytes of it.
+// ReadText returns the text of an unread part, truncated to limit bytes.
 func (p *Part) ReadText(limit int) Text {
 	if p.Type == "text/html" {
 		return p.readHTML(limit)
 	}
 	text, anomalies := toUTF8(p.readUpTo(limit), p.Charset)
 	p.m.shared.anomalies |= anomalies
-	if strings.IndexByte(text, '\r') >= 0 { // of a charset with wide characters
+	if strings.IndexByte(text, '\r') >= 0 { // readUpTo does not strip CR from UTF-16
 		text = strings.ReplaceAll(text, "\r", "")
 	}
 	return Text{Text: text, Links: appendPlainLinks(nil, text)}
 }
 
-// readUpTo returns at most limit bytes of content. Lines lose their \r, if it is a character of its own.
+// readUpTo returns at most limit bytes of content. It removes \r bytes, except in UTF-16, where they may be part of
+// another character.
 func (p *Part) readUpTo(limit int) []byte {
 	wide := len(p.Charset) >= 6 && strings.EqualFold(p.Charset[:6], "utf-16")
 	var buf []byte
-	aliased := false // all is in the buffer, which is not overwritten any more
+	aliased := false // buf points into the source buffer, which will not be refilled
 	for {
 		chunk := p.takeChunk()
 		if chunk == nil {
@@ -70,7 +71,7 @@ func (p *Part) readUpTo(limit int) []byte {
 	}
 }
 
-// stripCR takes each \r out of text, in its own memory.
+// stripCR removes every \r from text in place.
 func stripCR(text []byte) []byte {
 	out := bytes.IndexByte(text, '\r')
 	if out < 0 {
@@ -86,7 +87,7 @@ func stripCR(text []byte) []byte {
 	}
 }
 
-// appendPlainLinks finds the addresses that programs make links of.
+// appendPlainLinks appends the URLs in plain text that mail clients turn into links.
 func appendPlainLinks(links []Link, text string) []Link {
 	for len(links) < MaxLinks {
 		i := strings.Index(text, "://")

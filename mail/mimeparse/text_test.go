@@ -7,13 +7,13 @@ import (
 	"unicode/utf8"
 )
 
-// extractText reads one part of the given type.
+// extractText returns the text of a single-part message with the given content type.
 func extractText(kind, content string) (Text, Anomalies) {
 	v, _ := Summarize(strings.NewReader("Content-Type: "+kind+"\r\n\r\n"+content), Primary)
 	return v.Texts[0], v.Anomalies
 }
 
-// TestTextIsReadInItsCharset and in another one where it lies.
+// The cases include wrongly declared charsets, which need a fallback.
 func TestTextIsReadInItsCharset(t *testing.T) {
 	for _, c := range []struct {
 		kind, content, want string
@@ -44,7 +44,7 @@ func TestTextIsReadInItsCharset(t *testing.T) {
 	}
 }
 
-// TestHTMLToText, with the links and what is hidden beside it.
+// TestHTMLToText also checks the extracted links and hidden text.
 func TestHTMLToText(t *testing.T) {
 	pixel := "<img src='data:image/png;base64," + strings.Repeat("AAAA", maxToken) + "'>"
 	for _, c := range []struct{ content, want, hidden, links string }{
@@ -73,7 +73,6 @@ func TestHTMLToText(t *testing.T) {
 	}
 }
 
-// TestLinksOfPlainTextAreFound where programs make them.
 func TestLinksOfPlainTextAreFound(t *testing.T) {
 	got, _ := extractText("text/plain", "see https://x.example/a?b=c. Or <http://y.example>, (ftp://z.example)! And :// is none, nor http://")
 	want := "[{ https://x.example/a?b=c } { http://y.example } { ftp://z.example }]"
@@ -82,7 +81,7 @@ func TestLinksOfPlainTextAreFound(t *testing.T) {
 	}
 }
 
-// FuzzText reads any bytes as a text of any type and charset.
+// FuzzText parses arbitrary bytes as text of an arbitrary type and charset.
 func FuzzText(f *testing.F) {
 	f.Add("text/html; charset=utf-7", "<a href='x' style=display:none>+AGE- &lt; <!-- </a>")
 	f.Add("text/plain; charset=utf-16", "h\x00\r\x00\n\x00")

@@ -12,10 +12,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-// writeRandomTree writes a part with whatever is in it, and adds the content of each leaf to leaves.
+// writeRandomTree writes a random MIME tree and appends the content of each leaf to leaves.
 func writeRandomTree(t *rapid.T, b *bytes.Buffer, depth int, leaves *[]string) {
 	if depth < 4 && rapid.IntRange(0, 2).Draw(t, "kind") == 0 {
-		// Each boundary is the beginning of those inside: the nastiest that is allowed.
+		// Each boundary is a prefix of the nested ones, which is the hardest case to parse.
 		boundary := strings.Repeat("b", depth+1)
 		fmt.Fprintf(b, "Content-Type: multipart/mixed; boundary=%q\r\n\r\npreamble", boundary)
 		for range rapid.IntRange(1, 4).Draw(t, "parts") {
@@ -35,7 +35,7 @@ func writeRandomTree(t *rapid.T, b *bytes.Buffer, depth int, leaves *[]string) {
 	b.WriteString("Content-Type: application/octet-stream\r\n")
 	switch rapid.IntRange(0, 2).Draw(t, "encoding") {
 	case 0:
-		content = strings.ReplaceAll(content, "\n--", "\n") // it would be a boundary
+		content = strings.ReplaceAll(content, "\n--", "\n") // avoid an accidental delimiter
 		content = strings.ReplaceAll("."+content, "\n--", "\n")
 		b.WriteString("\r\n" + content)
 	case 1:
@@ -80,14 +80,13 @@ func TestEveryByteOfALeafIsHandedOut(t *testing.T) {
 				t.Errorf("leaf %d\n got %q\nwant %q", i, got[i], want[i])
 			}
 		}
-		// To a message the boundaries of one inside it look loose.
+		// To the outer parser, the delimiters of a nested message appear to be its own with trailing text.
 		if m.Anomalies()&^LooseBoundary != 0 {
 			t.Errorf("odd: %s", m.Anomalies())
 		}
 	})
 }
 
-// TestAnAuthorIsFoundBehindMegabytesOfHeader whatever somebody puts before him.
 func TestAnAuthorIsFoundBehindMegabytesOfHeader(t *testing.T) {
 	for _, filler := range []string{"X-Nothing: " + textLine, "X-Nothing: x\r\n " + strings.Repeat(" "+textLine, 20_000), "X:\r\n"} {
 		v, _ := Summarize(strings.NewReader(strings.Repeat(filler, 2<<20/len(filler)+1)+"From: boss@bank.example\r\n\r\nhi"), Primary)

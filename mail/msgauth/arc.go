@@ -12,41 +12,40 @@ import (
 	"bsmtpd/mail"
 )
 
-// ARC is what the servers say that have passed a message on, each of which has sealed what
-// it saw (RFC 8617). That it passes proves who has sealed it, and no more: whoever wants to
-// can seal.
+// ARC is the result of verifying the chain of authentication results that forwarders have sealed (RFC 8617). Pass
+// proves only who sealed the message, because anyone can add a seal.
 type ARC struct {
 	Result  Result
-	Reason  string        // why it does not pass
-	Sealers []mail.Domain // the first one first
-	// Vouched are the author domains for which a sealer on our list saw DMARC pass, and from
-	// whom the message came to us by such sealers only. It is empty if the chain does not pass.
+	Reason  string        // why the result is not Pass
+	Sealers []mail.Domain // oldest first
+	// Vouched lists the author domains for which a trusted sealer recorded a DMARC pass, provided that all later
+	// sealers are also trusted. It is empty if the chain does not pass.
 	Vouched []mail.Domain
 }
 
-// arcHeaders are the ARC fields of a message as they stand there.
+// arcHeaders holds the unparsed ARC header fields of a message.
 type arcHeaders struct{ seals, signatures, results []field }
 
 func (s *arcHeaders) isPresent() bool { return len(s.seals)+len(s.signatures)+len(s.results) > 0 }
 
-// arcSet is what one server has added.
+// arcSet is the three ARC headers that one server added.
 type arcSet struct {
 	seal, signature, results field
 
-	tags             tags // of the seal
+	tags             tags // tags of the ARC-Seal
 	domain, selector string
 	algorithm        string
 	sig              []byte
 	failure          *failure
 }
 
-// arcChain is a complete one, in order; or the reason why there is none.
+// arcChain holds the ARC sets in instance order, or the reason why the chain is invalid.
 type arcChain struct {
 	sets    []*arcSet
 	failure *failure
 }
 
-// signatureFields finds what a message is signed with.
+// signatureFields returns the DKIM-Signature and ARC headers to verify.
 func (h *Header) signatureFields() (dkim []field, arc arcHeaders) {
 	for _, f := range h.fields {
 		switch {
@@ -69,8 +68,8 @@ func (h *Header) signatureFields() (dkim []field, arc arcHeaders) {
 	return dkim, arc
 }
 
-// selectSignatures finds the signatures that are looked at where there are too many. Whoever passes a message
-// on signs above the others: so those come first that may stand for an author.
+// selectSignatures chooses maxSignatures signatures to verify when there are more. It prefers signatures that may
+// align with an author domain, because forwarders add theirs above the author's.
 func (h *Header) selectSignatures(dkim []field) []field {
 	authors, _, _ := h.authorDomains()
 	var aligned, rest []field
@@ -86,8 +85,8 @@ func (h *Header) selectSignatures(dkim []field) []field {
 	return append(aligned, rest...)[:maxSignatures]
 }
 
-// parse puts the sets in order, and gives the newest signature of the message for a check: the
-// older ones may be wrong, for others have changed the message since.
+// parse orders the ARC sets and returns the newest ARC-Message-Signature for verification. Older ones may be
+// invalid, because later servers may have modified the message.
 func (s *arcHeaders) parse() (arcChain, *signature) {
 	n := len(s.seals)
 	if !s.isPresent() {
@@ -126,8 +125,8 @@ func (s *arcHeaders) parse() (arcChain, *signature) {
 	return arcChain{sets: list}, newest
 }
 
-// arcInstance is the number of a set; zero if there is none. Results begin with it, and are no
-// list of tags behind it.
+// arcInstance returns the instance number (i=) of an ARC header, or 0 if it has none. ARC-Authentication-Results
+// starts with the number, but the rest of it is not a tag list.
 func arcInstance(f field, isResults bool) int {
 	var number string
 	if isResults {
@@ -151,7 +150,7 @@ func arcInstance(f field, isResults bool) int {
 	return int(n)
 }
 
-// parseSeal reads the seal.
+// parseSeal parses and validates the tags of the set's ARC-Seal.
 func (s *arcSet) parseSeal(first bool) *failure {
 	t, err := parseTags(string(s.seal.value()))
 	if err != nil {
@@ -178,8 +177,8 @@ func (s *arcSet) parseSeal(first bool) *failure {
 	return nil
 }
 
-// verifyARC checks the seals, and whether anybody whom we believe has vouched for an author.
-// newest is the signature of the message, which has been checked.
+// verifyARC verifies the seals and collects the author domains for which trusted sealers vouch. newest is the
+// latest ARC-Message-Signature, which must already have been checked.
 func (v *Verifier) verifyARC(ctx context.Context, c arcChain, newest *signature) ARC {
 	if len(c.sets) == 0 && c.failure == nil {
 		return ARC{Result: None}
@@ -196,7 +195,7 @@ func (v *Verifier) verifyARC(ctx context.Context, c arcChain, newest *signature)
 		fail = v.verifySeals(ctx, c.sets)
 	}
 	if fail != nil {
-		out.Result, out.Reason = Fail, fail.reason // RFC 8617 section 4.4 knows none, fail and pass
+		out.Result, out.Reason = Fail, fail.reason // RFC 8617 section 4.4 defines only none, fail and pass
 		if fail.result == TempError {
 			out.Result = TempError
 		}
@@ -211,7 +210,7 @@ func (v *Verifier) verifyARC(ctx context.Context, c arcChain, newest *signature)
 	return out
 }
 
-// verifySeals checks the seal of each set. It covers the sets before it, and its own.
+// verifySeals verifies each ARC-Seal, which covers its own set and all earlier ones.
 func (v *Verifier) verifySeals(ctx context.Context, list []*arcSet) *failure {
 	keys := make([]*signature, len(list))
 	for i, s := range list {

@@ -8,7 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// arcSuite is a scenario of arc-validation.yml. Some names of cases stand there twice.
+// arcSuite is a scenario in arc-validation.yml. Tests is not a map because some case names occur twice.
 type arcSuite struct {
 	Tests yaml.Node
 	TXT   map[string]string `yaml:"txt-records"`
@@ -16,8 +16,7 @@ type arcSuite struct {
 
 type arcCase struct{ Description, Message, CV string }
 
-// arcDeviations are the cases that were written for a draft and that the standard decides
-// otherwise.
+// arcDeviations are the cases, written for a draft, whose result differs under the final standard.
 var arcDeviations = map[string]string{
 	"ams_fields_c_na":    "without c= a signature is simple/simple (RFC 6376 section 3.5); this one was made relaxed/relaxed",
 	"ams_fields_h_empty": "a signature must cover From (RFC 6376 section 5.4)",
@@ -40,7 +39,7 @@ func TestARCConformanceSuite(t *testing.T) {
 					t.Fatal(err)
 				}
 				want := Result(strings.ToLower(strings.TrimSpace(c.CV)))
-				if reason := arcDeviations[name]; reason != "" || want == "" { // it is empty where a seal says cv=fail
+				if reason := arcDeviations[name]; reason != "" || want == "" { // want is empty if a seal has cv=fail
 					want = Fail
 				}
 				p := v.Verify(t.Context(), Message{Open: func() io.Reader { return strings.NewReader(c.Message) }})

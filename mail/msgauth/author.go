@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// parseDomain reads a stranger's domain. Letters beyond ASCII become A-labels (RFC 5890).
+// parseDomain parses a domain from untrusted input and converts non-ASCII labels to A-labels (RFC 5890).
 func parseDomain(s string) (mail.Domain, error) {
 	if strings.ContainsFunc(s, func(r rune) bool { return r >= 0x80 }) {
 		a, err := idna.Lookup.ToASCII(s)
@@ -23,8 +23,8 @@ func parseDomain(s string) (mail.Domain, error) {
 	return mail.ParseDomain(s)
 }
 
-// authorDomains are the domains in all From fields: whichever a mail program shows must be among
-// them. fields is how many there are; the error says why there may be more authors than these.
+// authorDomains returns the domains in all From headers, so that they include whichever one a mail client displays.
+// fields is the number of From headers. An error explains why the list may be incomplete.
 func (h *Header) authorDomains() (list []mail.Domain, fields int, err error) {
 	for _, f := range h.fields {
 		if !f.hasName("from") {
@@ -50,14 +50,14 @@ func (h *Header) authorDomains() (list []mail.Domain, fields int, err error) {
 	return list, fields, err
 }
 
-// addressDomains gives what stands behind each @ that belongs to an address: in angle
-// brackets, behind them, or where there are none; but not in names, comments and quotes. It
-// forgives more than RFC 5322 does, since mail programs do.
+// addressDomains returns the domain after each @ that belongs to an address: inside angle brackets, after them, or
+// in an address without brackets. It ignores display names, comments and quoted strings. Like mail clients, it is
+// more lenient than RFC 5322.
 func addressDomains(value []byte) []string {
 	var out []string
-	var text []byte // since the last bracket
+	var text []byte // text since the last bracket
 	angle := false
-	open := [2]bool{true, true} // a quote or comment may still end
+	open := [2]bool{true, true} // false once an unterminated quote or comment, respectively, is found
 	for i := 0; i < len(value); i++ {
 		switch c := value[i]; {
 		case c == '"' && open[0]:
@@ -72,7 +72,7 @@ func addressDomains(value []byte) []string {
 				text = append(text, ' ')
 				i += n - 1
 			}
-		case c == '<' && !angle: // before it is a name
+		case c == '<' && !angle: // the preceding text is a display name
 			text, angle = text[:0], true
 		case c == '<', c == '>':
 			out = append(out, domainsAfterAt(text)...)
@@ -90,11 +90,11 @@ func addressDomains(value []byte) []string {
 	return append(out, domainsAfterAt(text)...)
 }
 
-// maxAddresses is how many are read. So many domains are too many authors, and one author
-// does not stand there so often.
+// maxAddresses is the number of addresses after which parsing stops. That many distinct domains exceed maxAuthors,
+// and a genuine header does not repeat one author so often.
 const maxAddresses = 1000
 
-// domainsAfterAt gives the word behind each @.
+// domainsAfterAt returns the word after each @.
 func domainsAfterAt(text []byte) []string {
 	var out []string
 	for {
@@ -111,7 +111,7 @@ func domainsAfterAt(text []byte) []string {
 	}
 }
 
-// quotedLen is the length of the quoted string at the beginning of s; zero if it does not end.
+// quotedLen returns the length of the quoted string at the start of s, or 0 if it is unterminated.
 func quotedLen[S []byte | string](s S) int {
 	for i := 1; i < len(s); i++ {
 		switch s[i] {
@@ -124,8 +124,7 @@ func quotedLen[S []byte | string](s S) int {
 	return 0
 }
 
-// commentLen is the length of the comment at the beginning of s, with those in it; zero if it
-// does not end.
+// commentLen returns the length of the possibly nested comment at the start of s, or 0 if it is unterminated.
 func commentLen[S []byte | string](s S) int {
 	depth := 0
 	for i := 0; i < len(s); i++ {

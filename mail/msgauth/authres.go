@@ -8,10 +8,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// Limits of the text, in octets.
+// Limits for generated headers, in octets.
 const (
-	maxLineBytes  = 78  // lines are folded behind it (RFC 5322 section 2.1.1)
-	maxValueBytes = 255 // of what strangers have named; the rest is cut off
+	maxLineBytes  = 78  // longer lines are folded (RFC 5322 section 2.1.1)
+	maxValueBytes = 255 // longer sender-supplied values are truncated
 )
 
 // resultsWriter writes an Authentication-Results field (RFC 8601 section 2.2).
@@ -20,7 +20,8 @@ type resultsWriter struct {
 	lineStart int // where the current line begins
 }
 
-// writeWord adds a word, which has no white space, behind a space or on the next line.
+// writeWord appends the concatenated parts, which must contain no white space, after a space or on a new folded
+// line.
 func (w *resultsWriter) writeWord(parts ...string) {
 	n := 1
 	for _, p := range parts {
@@ -41,7 +42,7 @@ func (w *resultsWriter) fold() {
 	w.lineStart = len(w.buf) - 1
 }
 
-// writeResult begins the result of a method on a line of its own.
+// writeResult starts a new line with "method=result".
 func (w *resultsWriter) writeResult(method string, r Result) {
 	w.buf = append(w.buf, ';')
 	w.fold()
@@ -50,8 +51,8 @@ func (w *resultsWriter) writeResult(method string, r Result) {
 	w.buf = append(w.buf, r...)
 }
 
-// quoteValue makes a value of anything: as it is if it is a word, else in quotes. What could end
-// those, or have a meaning for a reader who does not know quotes, becomes a question mark.
+// quoteValue returns s unchanged if it is a simple token, and quoted otherwise. Characters that could end the
+// quoted string, or mislead a parser that ignores quotes, are replaced with question marks.
 func quoteValue(s string) string {
 	isToken, quoted := s != "", []byte{'"'}
 	for i := range len(s) {
@@ -74,7 +75,7 @@ func quoteValue(s string) string {
 	return string(append(quoted, '"'))
 }
 
-// resultsHeader writes what was found.
+// resultsHeader formats report as an Authentication-Results header.
 func (v *Verifier) resultsHeader(report *Report) string {
 	w := &resultsWriter{buf: make([]byte, 0, 512)}
 	w.buf = append(w.buf, "Authentication-Results:"...)
@@ -120,10 +121,11 @@ func (v *Verifier) resultsHeader(report *Report) string {
 	return string(append(w.buf, '\r', '\n'))
 }
 
-// IsForged says whether a raw header field is an Authentication-Results with our name, which a
-// stranger has put there: nobody may take it for ours (RFC 8601 section 5). So is one whose
-// name cannot be read, for a reader might find ours in it, and one with the name of a neighbour: of
-// several nodes each has its own, and customers believe all of them.
+// IsForged reports whether a raw header field of an incoming message is an Authentication-Results header that could
+// be mistaken for this server's (RFC 8601 section 5). That is the case if its authserv-id:
+//   - is this server's;
+//   - cannot be parsed, because another parser might find this server's name in it; or
+//   - is in this server's parent domain, because each node has its own name and customers trust all of them.
 func (v *Verifier) IsForged(raw []byte) bool {
 	f := field{raw, bytes.IndexByte(raw, ':')}
 	if !f.hasName("authentication-results") {
@@ -141,7 +143,7 @@ func (v *Verifier) IsForged(raw []byte) bool {
 
 func normalizeName(s string) string { return strings.ToLower(strings.TrimSuffix(s, ".")) }
 
-// dmarcPassDomains finds the authors for whom an ARC-Authentication-Results says that DMARC passed.
+// dmarcPassDomains returns the author domains with dmarc=pass in an ARC-Authentication-Results value.
 func dmarcPassDomains(results string) []mail.Domain {
 	var out []mail.Domain
 	for part := range strings.SplitSeq(stripCommentsAndQuotes(results), ";") {
@@ -159,8 +161,8 @@ func dmarcPassDomains(results string) []mail.Domain {
 	return out
 }
 
-// stripCommentsAndQuotes is a structured value without its comments, and without quotes. What is in quotes has
-// no white space or semicolon then, for it is one word.
+// stripCommentsAndQuotes removes the comments and quotation marks from a structured header value. White space and
+// semicolons in a quoted string become question marks, so that it remains one token.
 func stripCommentsAndQuotes(s string) string {
 	if !strings.ContainsAny(s, `"(`) {
 		return s

@@ -39,7 +39,7 @@ func TestResultsHeaderFormat(t *testing.T) {
 	}
 }
 
-// checkResultsHeader fails if a field could be read as more than one, or as other results.
+// checkResultsHeader fails the test if p.Header could be parsed as several headers or with different results.
 func checkResultsHeader(t *testing.T, p Report) {
 	t.Helper()
 	text, ok := strings.CutSuffix(p.Header, "\r\n")
@@ -56,7 +56,7 @@ func checkResultsHeader(t *testing.T, p Report) {
 	if err != nil || id != "mx.example.net" {
 		t.Fatalf("another reader: %q %v: %s", id, err, p.Header)
 	}
-	n := 1 + max(len(p.DKIM), 1) // DMARC
+	n := 1 + max(len(p.DKIM), 1) // one DMARC result plus the DKIM results
 	if p.SPF.Result != "" {
 		n++
 	}
@@ -92,7 +92,7 @@ func TestAForgedFieldIsFound(t *testing.T) {
 		"Authentication-Results: ; spf=pass\r\n":                             true,
 		"Authentication-Results: (never closed mx.example.net; spf=pass\r\n": true,
 		"Authentication-Results: mx.example.org; x=\"mx.example.net\"\r\n":   false,
-		"Authentication-Results: MX2.example.net; spf=pass\r\n":              true, // another node's
+		"Authentication-Results: MX2.example.net; spf=pass\r\n":              true, // another node's authserv-id
 		"Authentication-Results: mx.anexample.net; spf=pass\r\n":             false,
 		"ARC-Authentication-Results: i=1; mx.example.net; spf=pass\r\n":      false,
 		"X: mx.example.net\r\n":                                              false,

@@ -12,7 +12,7 @@ import (
 	"github.com/emersion/go-msgauth/dkim"
 )
 
-// typicalHeader is what a message of today has before its text.
+// typicalHeader is a realistic message header.
 const typicalHeader = "Received: from mail.shop.example (mail.shop.example [192.0.2.1])\r\n\tby mx.example.net with ESMTPS id 0123456789\r\n" +
 	"\tfor <info@jansen.example>; Fri, 18 Dec 2026 12:00:00 +0000\r\nReceived: by mail.shop.example (Postfix, from userid 1000)\r\n" +
 	"\tid 4ABCDEF; Fri, 18 Dec 2026 12:00:00 +0000\r\nDate: Fri, 18 Dec 2026 12:00:00 +0000\r\nFrom: \"The shop\" <anna@shop.example>\r\n" +
@@ -62,7 +62,7 @@ func BenchmarkSPF(b *testing.B) {
 	}
 }
 
-// BenchmarkCrypto is what a signature costs at least: the sums and the check.
+// BenchmarkCrypto measures the minimum cost of a signature: hashing and RSA verification.
 func BenchmarkCrypto(b *testing.B) {
 	text := []byte(typicalMessage(4 << 10))
 	k := publicKey{rsa: &rsaKey().PublicKey}

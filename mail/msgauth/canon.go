@@ -9,8 +9,8 @@ import (
 	"io"
 )
 
-// appendField adds a field as it is signed (RFC 6376 section 3.4.1 and 3.4.2). A line end
-// without CR counts as a whole one: on the wire it was.
+// appendField appends the canonical form of a header field (RFC 6376 sections 3.4.1 and 3.4.2). A bare LF is
+// treated as the CRLF that it was on the wire.
 func appendField(dst []byte, f field, relaxed bool) []byte {
 	if !relaxed {
 		for line := range bytes.Lines(f.raw) {
@@ -43,8 +43,8 @@ func trimEOL(line []byte) []byte {
 	return bytes.TrimSuffix(bytes.TrimSuffix(line, []byte("\n")), []byte("\r"))
 }
 
-// appendSignature adds the field that holds the signature itself: without the value of its
-// tag b, and without a line end (RFC 6376 section 3.7).
+// appendSignature appends the canonical form of the signature header itself, without the value of its b= tag and
+// without the final CRLF (RFC 6376 section 3.7).
 func appendSignature(dst []byte, f field, relaxed bool) []byte {
 	offset := f.colon + 1
 	for part := range bytes.SplitSeq(f.value(), []byte(";")) {
@@ -60,20 +60,19 @@ func appendSignature(dst []byte, f field, relaxed bool) []byte {
 	return bytes.TrimSuffix(appendField(dst, f, relaxed), []byte("\r\n"))
 }
 
-// bodyHash makes the hash of a body, which it gets in pieces (RFC 6376 section 3.4.3 and
-// 3.4.4). Empty lines wait as a number until something follows, for those at the end do not
-// count, and there may be any number of them.
+// bodyHash canonicalizes and hashes a body incrementally (RFC 6376 sections 3.4.3 and 3.4.4). Empty lines are only
+// counted until more content follows, because trailing ones are not hashed and their number is unbounded.
 type bodyHash struct {
 	hash         hash.Hash
 	relaxed      bool
-	pendingEOLs  int64 // line ends that wait
-	pendingCR    bool  // a CR waits
-	pendingSpace bool  // relaxed: white space waits
-	nonEmpty     bool  // something was not empty
+	pendingEOLs  int64 // line endings not yet hashed
+	pendingCR    bool  // a CR that may start a CRLF
+	pendingSpace bool  // white space not yet hashed (relaxed only)
+	nonEmpty     bool  // the body has a non-empty line
 	out          []byte
 }
 
-// Octets that are read, and hashed, at once.
+// Buffer sizes in bytes.
 const (
 	readBufferSize = 8 << 10
 	hashBufferSize = 4 << 10
@@ -97,7 +96,7 @@ func (b *bodyHash) write(p []byte) {
 	}
 }
 
-// writeFragment takes a piece of a line. A CR at its end may belong to the line end.
+// writeFragment hashes part of a line. It holds back a trailing CR, which may belong to the line ending.
 func (b *bodyHash) writeFragment(p []byte) {
 	if len(p) == 0 {
 		return
@@ -110,7 +109,7 @@ func (b *bodyHash) writeFragment(p []byte) {
 	b.writeCanonical(p)
 }
 
-// flushBareCR lets a CR go that belonged to no line end.
+// flushBareCR hashes a pending CR that turned out not to be part of a line ending.
 func (b *bodyHash) flushBareCR() {
 	if b.pendingCR {
 		b.pendingCR = false
@@ -132,7 +131,7 @@ func (b *bodyHash) writeCanonical(p []byte) {
 		return
 	}
 	if n := len(p); n > 0 && !b.pendingSpace && p[n-1] != ' ' && bytes.IndexByte(p, '\t') < 0 && !bytes.Contains(p, []byte("  ")) {
-		b.flushEOLs() // most lines are as they should be
+		b.flushEOLs() // fast path: most lines are already canonical
 		b.put(p)
 		return
 	}
@@ -157,7 +156,7 @@ func (b *bodyHash) writeCanonical(p []byte) {
 	}
 }
 
-// flushEOLs lets the line ends go that were not the last.
+// flushEOLs hashes the pending line endings, which are now known not to be trailing.
 func (b *bodyHash) flushEOLs() {
 	b.nonEmpty = true
 	for ; b.pendingEOLs > 0; b.pendingEOLs-- {
@@ -175,7 +174,7 @@ func (b *bodyHash) put(p []byte) {
 	b.out = append(b.out, p...)
 }
 
-// putBytes is put without memory of its own.
+// putBytes is like put, but its argument needs no heap allocation.
 func (b *bodyHash) putBytes(p ...byte) {
 	b.reserve(len(p))
 	b.out = append(b.out, p...)
@@ -188,7 +187,8 @@ func (b *bodyHash) reserve(n int) {
 	}
 }
 
-// sum ends the body. An empty one is a line end if it is simple, and nothing if relaxed.
+// sum ends the body and returns its hash. An empty body is hashed as CRLF in simple canonicalization, and as
+// nothing in relaxed.
 func (b *bodyHash) sum() []byte {
 	b.flushBareCR()
 	if b.nonEmpty || !b.relaxed {
@@ -198,10 +198,10 @@ func (b *bodyHash) sum() []byte {
 	return b.hash.Sum(nil)
 }
 
-// errHeaderTooLong is why the body of a message with an endless header is not read.
+// errHeaderTooLong means that the body was not read because the header exceeds maxHeaderBytes.
 var errHeaderTooLong = errors.New("the header is too long")
 
-// hashBody reads a body to its end.
+// hashBody writes the whole body to each of the hashes.
 func hashBody(ctx context.Context, body io.Reader, hashes ...*bodyHash) error {
 	if body == nil {
 		return errHeaderTooLong

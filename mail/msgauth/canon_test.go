@@ -19,7 +19,7 @@ func TestBodyCanonicalization(t *testing.T) {
 		{"a\rb \r c\r", "a\rb \r c\r\r\n", "a\rb \r c\r\r\n"},
 		{"\r\r\n", "\r\r\n", "\r\r\n"},
 	} {
-		for i := range len(c.body) + 1 { // wherever it is parted
+		for i := range len(c.body) + 1 { // every split point
 			for relaxed, want := range map[bool]string{true: c.relaxed, false: c.simple} {
 				b := newBodyHash(relaxed)
 				b.write([]byte(c.body[:i]))

@@ -16,41 +16,40 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxSignedHeaders is how many names of fields a signature may list.
+// maxSignedHeaders is the maximum number of names in a signature's h= tag.
 const maxSignedHeaders = 1000
 
-// Signature is what a DKIM signature says and whether it is right (RFC 6376).
+// Signature is the verification result of one DKIM signature (RFC 6376).
 type Signature struct {
-	Domain   mail.Domain // that takes the responsibility; empty if it cannot be read
+	Domain   mail.Domain // signing domain (d=); empty if malformed
 	Selector string
 	Result   Result
-	Reason   string // why it does not pass
+	Reason   string // why the result is not Pass
 
-	sigPrefix string // of its text, to tell it from others of the same domain
-	fromCount int    // From fields that it covers
+	sigPrefix string // start of b=, to distinguish signatures of the same domain
+	fromCount int    // number of From headers that it covers
 }
 
-// signature is one that is being checked: a DKIM-Signature or an ARC-Message-Signature.
+// signature is a DKIM-Signature or ARC-Message-Signature under verification.
 //
-// The tests ask go-msgauth for a second opinion on DKIM. It does not do the work itself because
-// it keeps no ARC, and knows neither the selector of a result nor what is too weak from what is
-// wrong; and because it holds all empty lines of a text until another line comes, and copies
-// them with each read: 16 MB of them take 12 s and 9 GB.
+// The tests cross-check DKIM results against go-msgauth. That library is not used here because it lacks ARC, does
+// not report the selector, and does not distinguish weak signatures from invalid ones. It also buffers consecutive
+// empty lines and copies them on every read: 16 MB of them take 12 s and 9 GB.
 type signature struct {
 	field
 	tags
 	domain, selector string
 	algorithm        string
-	headerNames      []string // of the signed fields, in lower case
-	simple           [2]bool  // how the header and the body are signed
+	headerNames      []string // signed headers (h=), in lower case
+	simple           [2]bool  // whether the header and the body use simple canonicalization
 	bodySum, sig     []byte
 
 	key     publicKey
-	failure *failure // nil as long as nothing is wrong
+	failure *failure // nil until a check fails
 }
 
-// parseSignature reads what both kinds have in common. The result always has a fault or all
-// that is needed.
+// parseSignature parses the tags common to DKIM and ARC signatures. The result is either complete or has failure
+// set.
 func parseSignature(f field) *signature {
 	s := &signature{field: f}
 	t, err := parseTags(string(f.value()))
@@ -65,7 +64,7 @@ func parseSignature(f field) *signature {
 	return s
 }
 
-// parseSigner reads who has signed, with which key and how. A domain that is none is empty.
+// parseSigner returns the d=, s= and a= tags. signer is empty if d= is not a valid domain.
 func parseSigner(t tags) (signer, selector, algorithm string) {
 	d, err := parseDomain(stripSpace(t.get("d")))
 	if err != nil {
@@ -116,7 +115,7 @@ func (s *signature) parse() *failure {
 	return s.checkTimes()
 }
 
-// checkTimes checks when it was made and how long it holds.
+// checkTimes checks the syntax of the t= and x= tags, and that the signature has not expired.
 func (s *signature) checkTimes() *failure {
 	var timestamps [2]int64
 	for i, name := range []string{"t", "x"} {
@@ -139,7 +138,7 @@ func isSelector(s string) bool {
 	return err == nil
 }
 
-// parseDKIM reads a DKIM-Signature.
+// parseDKIM parses a DKIM-Signature header.
 func parseDKIM(f field) *signature {
 	s := parseSignature(f)
 	if s.failure != nil && s.failure.result != Policy {
@@ -157,14 +156,14 @@ func parseDKIM(f field) *signature {
 	return s
 }
 
-// matchesIdentity says whether the domain of an identity is the signature's, or one below it.
+// matchesIdentity reports whether the domain of identity is the signing domain or, if allowed, a subdomain of it.
 func (s *signature) matchesIdentity(identity string, allowSubdomain bool) bool {
 	identity = stripSpace(identity)
 	d, err := parseDomain(identity[strings.LastIndexByte(identity, '@')+1:])
 	return err == nil && (string(d) == s.domain || allowSubdomain && strings.HasSuffix(string(d), "."+s.domain))
 }
 
-// fetchKeys asks for the keys of all, at the same time where DNS has to be asked.
+// fetchKeys looks up the public key of each signature. Uncached DNS lookups run concurrently.
 func (v *Verifier) fetchKeys(ctx context.Context, list []*signature) {
 	ctx, cancel := context.WithTimeout(ctx, v.settings.Timeout)
 	defer cancel()
@@ -183,7 +182,7 @@ func (v *Verifier) fetchKeys(ctx context.Context, list []*signature) {
 	wg.Wait()
 }
 
-// verifyHashes checks signatures of the message, which it reads once for all of them.
+// verifyHashes verifies the body hash and header signature of each entry in list. It reads the body only once.
 func verifyHashes(ctx context.Context, h *Header, body io.Reader, list []*signature) {
 	var sums [2]*bodyHash // relaxed, simple
 	var hashes []*bodyHash
@@ -226,10 +225,11 @@ func canonIndex(simple bool) int {
 	return 0
 }
 
-// headerIndex tells where the fields of a name are: the last one, and for each the one above it.
+// headerIndex locates header fields by name. last gives the bottommost field with a name, and prev links each field
+// to the previous one with the same name.
 type headerIndex struct {
 	last map[string]int
-	prev []int // -1: none
+	prev []int // -1 if there is none
 }
 
 func (h *Header) index() headerIndex {
@@ -245,10 +245,10 @@ func (h *Header) index() headerIndex {
 	return idx
 }
 
-// headerSum is the hash of the signed fields: of those with the same name the last one first
-// (RFC 6376 section 5.4.2).
+// headerSum returns the hash of the signed headers. Headers with the same name are taken from the bottom up (RFC
+// 6376 section 5.4.2).
 func (s *signature) headerSum(h *Header, idx headerIndex) []byte {
-	next := make(map[string]int, len(s.headerNames)) // the next place
+	next := make(map[string]int, len(s.headerNames)) // index of the next unused field with each name
 	sum := sha256.New()
 	buf := make([]byte, 0, 1<<10)
 	for _, name := range s.headerNames {
@@ -271,7 +271,7 @@ func (s *signature) headerSum(h *Header, idx headerIndex) []byte {
 	return sum.Sum(nil)
 }
 
-// verifySignatures checks what a message is signed with: DKIM and ARC.
+// verifySignatures verifies a message's DKIM signatures and ARC chain.
 func (v *Verifier) verifySignatures(ctx context.Context, h *Header, body io.Reader, dkim []field, arc arcHeaders) ([]Signature, ARC) {
 	list := make([]*signature, 0, len(dkim)+1)
 	for _, f := range dkim {

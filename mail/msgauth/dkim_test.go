@@ -53,7 +53,7 @@ func edRecord(k ed25519.PublicKey) string {
 	return "v=DKIM1; k=ed25519; p=" + base64.StdEncoding.EncodeToString(k)
 }
 
-// sampleMessage is a message with what signatures have trouble with.
+// sampleMessage contains the edge cases of canonicalization.
 const sampleMessage = "From: Anna <anna@shop.example>\r\nTo: info@jansen.example\r\nReceived: from a\r\n  by  b\r\n" +
 	"Subject:  A  long\r\n\tsubject \r\nX-Empty:\r\n\r\nDear  Mr Jansen, \r\n\r\n two\ttabs\t\r\n \r\n\r\n\r\n"
 
@@ -79,7 +79,7 @@ func signWith(t testing.TB, message string, o dkim.SignOptions) string {
 	return out.String()
 }
 
-// shopZone is a zone with the keys of shop.example: s1, s2 and others that are odd.
+// shopZone returns a zone with shop.example's SPF and DMARC records and its keys s1 (RSA) and s2 (Ed25519).
 func shopZone() *zone {
 	return newZone(
 		"s1._domainkey.shop.example "+rsaRecord(&rsaKey().PublicKey),
@@ -105,18 +105,18 @@ func TestASignatureHoldsForWhatWasSignedAndNothingElse(t *testing.T) {
 				HeaderCanonicalization: dkim.Canonicalization(head), BodyCanonicalization: dkim.Canonicalization(body)})
 			for _, change := range []struct {
 				from, to string
-				simple   Result // where that part is simple
+				simple   Result // expected if the changed part uses simple canonicalization
 				relaxed  Result
 				part     int
 			}{
 				{"", "", Pass, Pass, 0},
-				{"\r\n", "\n", Pass, Pass, 0}, // a file whose line ends were changed
+				{"\r\n", "\n", Pass, Pass, 0}, // a file with converted line endings
 				{"Anna", "Anne", Fail, Fail, 0},
 				{"To: info", "To:  info", Fail, Pass, 0},
 				{"\r\n\tsubject", " subject", Fail, Pass, 0},
 				{"Subject: ", "SUBJECT : ", Fail, Pass, 0},
-				{"To: ", "Cc: x@y.example\r\nTo: ", Fail, Fail, 0}, // it was signed as absent
-				{"To: ", "Received: later\r\nTo: ", Pass, Pass, 0}, // the last of a name was signed
+				{"To: ", "Cc: x@y.example\r\nTo: ", Fail, Fail, 0}, // Cc was signed as absent
+				{"To: ", "Received: later\r\nTo: ", Pass, Pass, 0}, // only the bottommost Received was signed
 				{"Dear  Mr", "Dear Mr", Fail, Pass, 1},
 				{"\r\n \r\n", "\r\n\r\n", Fail, Pass, 1},
 				{"tabs\t\r\n", "tabs\r\n", Fail, Pass, 1},
@@ -150,7 +150,8 @@ func TestASignatureHoldsForWhatWasSignedAndNothingElse(t *testing.T) {
 	}
 }
 
-// Our Received field is younger than all signatures, and those that forbid another one still hold.
+// This server's Received header is added after all signatures, and must not break a signature that oversigns
+// Received.
 func TestOurOwnFieldsBreakNoSignature(t *testing.T) {
 	v := New(shopZone(), Settings{})
 	m := "Received: from client.example\r\n by mx.example.net\r\n" +
@@ -195,7 +196,7 @@ func TestWeakSignaturesAreAMatterOfPolicy(t *testing.T) {
 		{"sha1", "a=rsa-sha256", "a=rsa-sha1", Policy},
 		{"a short key", "s=s1", "s=short", Policy},
 		{"a giant key", "s=s1", "s=giant", Policy},
-		{"a key with an empty part", "s=s1", "s=loose", Fail}, // the changed selector was signed
+		{"a key with an empty part", "s=s1", "s=loose", Fail}, // the key parses, but changing s= breaks the signature
 		{"no key", "s=s1", "s=none", PermError},
 		{"a key that was withdrawn", "s=s1", "s=gone", PermError},
 		{"a key that cannot be read", "s=s1", "s=barf", PermError},
@@ -203,7 +204,7 @@ func TestWeakSignaturesAreAMatterOfPolicy(t *testing.T) {
 		{"a key for other sums", "s=s1", "s=sha1", PermError},
 		{"DNS that fails", "s=s1", "s=down", TempError},
 		{"a key of another kind", "s=s1", "s=s2", PermError},
-		{"a key among other records", "s=s1", "s=wild", Fail}, // the changed selector was signed
+		{"a key among other records", "s=s1", "s=wild", Fail}, // the key is found, but changing s= breaks the signature
 		{"an identity below a domain with an exact key", "s=s1", "s=exact; i=a@x.shop.example", PermError},
 		{"an identity elsewhere", "v=1;", "v=1; i=a@bank.example;", PermError},
 		{"another version", "v=1;", "v=2;", PermError},
@@ -227,8 +228,8 @@ func TestWeakSignaturesAreAMatterOfPolicy(t *testing.T) {
 	}
 }
 
-// Keys that were in DNS when the messages of the corpus were made, from the tests that they
-// come from.
+// corpusKeys are the keys that were in DNS when the corpus messages were signed, taken from the test suites that
+// supplied the messages.
 var corpusKeys = []string{
 	"dkim._domainkey.highsecure.ru p=MIGfMA0GCSqGSIb3DQEBAQUAA4GNADCBiQKBgQDK4ZQYky30GH0Ak9OQ1fv3IdFNbpOtpa4S/PR20ZLgPXfd/FCA//ztUmu7kHlELI+/+4f8W+xX0oZlOc/cFxhopRjXZMlSsQqmWOZ40/GxWFBtcqafKu78FCqO7URqZUmMCM5Jlp4zt/yzH3dbYNG3i5PVlB5QtQnZvY+dvBL3dwIDAQAB",
 	"dkim._domainkey.cacophony.za.org v=DKIM1; k=rsa; p=MIGfMA0GCSqGSIb3DQEBAQUAA4GNADCBiQKBgQDXtxBE5IiNRMcq2/lc2zErfdCvDFyQNBnMjbOjBQrPST2k4fdGbtpe5Iu5uS01Met+dAEf94XL8I0hwmYw+n70PP834zfJGi2egwGqrakpaWsCDPvIJZLkxJCJKQRA/zrQ622uEXdvYixVbsEGVw7U4wAGSmT5rU2eU1y63AlOlQIDAQAB",
@@ -284,7 +285,8 @@ func TestRealMailIsJudgedAsByOthers(t *testing.T) {
 	t.Log(results)
 }
 
-// compareWithGoMsgauth asks another implementation. It refuses some messages as a whole.
+// compareWithGoMsgauth cross-checks the DKIM results against go-msgauth, skipping messages that it rejects
+// entirely.
 func compareWithGoMsgauth(t *testing.T, path string, b []byte, z *zone, p Report) {
 	list, err := dkim.VerifyWithOptions(bytes.NewReader(b), &dkim.VerifyOptions{MaxVerifications: maxSignatures,
 		LookupTXT: func(name string) ([]string, error) { return z.TXT(t.Context(), name) }})

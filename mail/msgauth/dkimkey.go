@@ -14,14 +14,14 @@ import (
 	"bsmtpd/host"
 )
 
-// Bits of an RSA key. Less is no proof (RFC 8301 section 3.2); more costs us more than a
-// sender can want.
+// Accepted RSA key sizes. Shorter keys are insecure (RFC 8301 section 3.2). Longer keys cost more to verify than
+// any sender can justify.
 const (
 	minRSABits = 1024
 	maxRSABits = 4096
 )
 
-// failure is why something does not pass. A nil *fault is a pass.
+// failure is the result and reason of a check that did not pass. A nil *failure means pass.
 type failure struct {
 	result Result
 	reason string
@@ -31,16 +31,16 @@ func failf(r Result, format string, args ...any) *failure {
 	return &failure{r, fmt.Sprintf(format, args...)}
 }
 
-// publicKey is a public key with what its owner allows (RFC 6376 section 3.6.1).
+// publicKey is a DKIM public key with the restrictions from its key record (RFC 6376 section 3.6.1).
 type publicKey struct {
 	rsa          *rsa.PublicKey
 	ed25519      ed25519.PublicKey
-	noSubdomains bool // it signs for its domain, and for none below
+	noSubdomains bool // t=s: not valid for identities in subdomains
 }
 
-// parseKey reads a key record.
+// parseKey parses a DKIM key record.
 func parseKey(record string) (publicKey, *failure) {
-	t, err := parseTagList(record, true) // people write them by hand
+	t, err := parseTagList(record, true) // lenient, because these records are written by hand
 	if err != nil {
 		return publicKey{}, failf(PermError, "malformed key record: %v", err)
 	}
@@ -86,7 +86,7 @@ func parseKey(record string) (publicKey, *failure) {
 	return k, nil
 }
 
-// parseRSAKey knows both forms that are in use (erratum 3017 of RFC 6376).
+// parseRSAKey accepts both encodings in use, PKIX and PKCS #1 (RFC 6376, erratum 3017). It returns nil on failure.
 func parseRSAKey(b []byte) *rsa.PublicKey {
 	if k, err := x509.ParsePKIXPublicKey(b); err == nil {
 		r, _ := k.(*rsa.PublicKey)
@@ -113,7 +113,7 @@ func (k publicKey) verify(algorithm string, sum, signature []byte) *failure {
 	return failf(Fail, "signature verification failed: signed headers were modified or the key does not match")
 }
 
-// lookupKey asks for the key of a signature.
+// lookupKey fetches a signature's public key from DNS.
 func (v *Verifier) lookupKey(ctx context.Context, selector, domain string) (publicKey, *failure) {
 	r := v.dns.lookup(ctx, keyName(selector, domain))
 	if r.err != nil && !host.IsNotFound(r.err) {
@@ -126,8 +126,8 @@ const domainKeyInfix = "._domainkey."
 
 func keyName(selector, domain string) string { return selector + domainKeyInfix + domain }
 
-// firstValidKey finds the key among the records of a name. Of several the first that is one
-// counts: a domain whose wildcard answers with its SPF record has keys all the same.
+// firstValidKey returns the first TXT record that is a valid key. Other records are skipped, because a domain's
+// wildcard may also return its SPF record.
 func firstValidKey(records []string) (publicKey, *failure) {
 	lastFailure := failf(PermError, "key not found")
 	for _, r := range records {

@@ -11,39 +11,39 @@ import (
 	"bsmtpd/mail"
 )
 
-// DMARC is whether the authors whom a reader sees have to do with the message (RFC 9989).
+// DMARC is the result of checking whether the From domains authorized the message (RFC 9989).
 type DMARC struct {
 	Result Result
-	Reason string // why it does not pass
-	// Policy is what the authors' domains ask for if it fails: the strictest of those that do
-	// not pass, or of all if all do.
+	Reason string // why the result is not Pass
+	// Policy is the requested handling on failure: the strictest policy of the author domains that do not pass, or
+	// of all of them if all pass.
 	Policy  DMARCPolicy
-	Authors []Author // each domain in From, once
-	// Vouched says that it fails here, but that a sealer on our list saw each author pass
-	// before the message was passed on.
+	Authors []Author // the distinct From domains
+	// Vouched is set if DMARC fails here, but a trusted ARC sealer recorded a pass for each failing author before
+	// forwarding the message.
 	Vouched bool
 }
 
-// Author is a domain in From.
+// Author is the DMARC result for one From domain.
 type Author struct {
 	Domain mail.Domain
-	Result Result // None: it has no policy
-	Reason string // why it does not pass
+	Result Result // None if the domain has no policy
+	Reason string // why the result is not Pass
 	Policy DMARCPolicy
-	// What has proved this domain or its organisation, with a policy or without one.
+	// Whether SPF and DKIM passed for an aligned domain. They are set even if there is no policy.
 	SPF, DKIM    bool
-	Inconclusive bool // DNS did not answer for all that might prove it
+	Inconclusive bool // a DNS lookup that might have authenticated it failed
 }
 
-// identity is a domain that SPF or DKIM has proved, or might have if DNS had answered.
+// identity is a domain that SPF or DKIM authenticated, or might have authenticated but for a DNS failure.
 type identity struct {
 	domain    mail.Domain
 	spf       bool
-	tempError bool // DNS did not answer
+	tempError bool // a DNS lookup failed
 }
 
-// checkDMARC asks for each author. One alone decides. Of several each must pass, or the message
-// fails, for nobody knows which of them a mail program shows (section 11.5).
+// checkDMARC evaluates DMARC for each author domain. If there are several, all must pass, because a mail client may
+// display any of them (RFC 9989 section 11.5).
 func (v *Verifier) checkDMARC(ctx context.Context, h *Header, s SPF, signatures []Signature, arc ARC, owned []mail.Domain) DMARC {
 	ctx, cancel := context.WithTimeout(ctx, v.settings.Timeout)
 	defer cancel()
@@ -57,7 +57,7 @@ func (v *Verifier) checkDMARC(ctx context.Context, h *Header, s SPF, signatures 
 		identities = append(identities, identity{s.Domain, true, s.Result == TempError})
 	}
 	for _, k := range signatures {
-		// A signature that does not cover each From field says nothing of the one that is shown.
+		// A signature counts only if it covers every From header, since any of them may be displayed.
 		if (k.Result == Pass || k.Result == TempError) && k.Domain != "" && k.fromCount >= fromCount {
 			identities = append(identities, identity{k.Domain, false, k.Result == TempError})
 		}
@@ -99,7 +99,7 @@ func (v *Verifier) checkDMARC(ctx context.Context, h *Header, s SPF, signatures 
 	return out
 }
 
-// checkAuthor asks whether any identity that is known belongs to the domain of an author.
+// checkAuthor evaluates DMARC for the author domain d by checking whether any identity aligns with it.
 func (v *Verifier) checkAuthor(ctx context.Context, d mail.Domain, identities []identity) Author {
 	r, err := v.discoverPolicy(ctx, d)
 	out := Author{Domain: d, Policy: r.p, Inconclusive: err != nil}
@@ -130,9 +130,9 @@ func (v *Verifier) checkAuthor(ctx context.Context, d mail.Domain, identities []
 	return out
 }
 
-// isAligned says whether two domains are the same, or of one organisation unless it must be
-// strict (section 4.4). An organisation is at or above its domains, so that others need no
-// questions: a stranger cannot make us ask for his names.
+// isAligned reports whether two domains are identical or, unless strict is set, have the same organizational domain
+// (RFC 9989 section 4.4). A domain outside the author's organizational domain needs no lookup, so a sender cannot
+// trigger queries for unrelated names.
 func (v *Verifier) isAligned(ctx context.Context, author, other mail.Domain, strict bool) (bool, error) {
 	if strict || author == other {
 		return author == other, nil
@@ -145,13 +145,13 @@ func (v *Verifier) isAligned(ctx context.Context, author, other mail.Domain, str
 	return err == nil && otherOrg == org, err
 }
 
-// isWithin says whether d is top or a domain below it.
+// isWithin reports whether d is parent or a subdomain of it.
 func isWithin(d, parent mail.Domain) bool {
 	return d == parent || strings.HasSuffix(string(d), "."+string(parent))
 }
 
-// discoverPolicy finds the record that applies to an author's domain, with the wish for it in p
-// (section 4.10.1). It is void if there is none.
+// discoverPolicy returns the DMARC record that applies to an author domain, with the effective policy in its p
+// field (RFC 9989 section 4.10.1). noPolicy is set if there is none.
 func (v *Verifier) discoverPolicy(ctx context.Context, d mail.Domain) (dmarcRecord, error) {
 	r, ok, err := v.lookupDMARC(ctx, d)
 	if err != nil || ok {
@@ -161,7 +161,7 @@ func (v *Verifier) discoverPolicy(ctx context.Context, d mail.Domain) (dmarcReco
 	if err != nil || len(path) == 0 {
 		return dmarcRecord{noPolicy: true}, err
 	}
-	top := path[len(path)-1] // it is a suffix that others register in, if the organisation has none
+	top := path[len(path)-1] // the public suffix's record, used if the organizational domain has none
 	org := orgDomain(d, path)
 	for _, s := range path {
 		if s.domain == org {
@@ -180,7 +180,7 @@ func (v *Verifier) discoverPolicy(ctx context.Context, d mail.Domain) (dmarcReco
 	return r, nil
 }
 
-// lookupDMARC gives the record of one domain. Several are as good as none.
+// lookupDMARC returns the DMARC record published for exactly d. Multiple records count as none.
 func (v *Verifier) lookupDMARC(ctx context.Context, d mail.Domain) (dmarcRecord, bool, error) {
 	list, err := v.dns.TXT(ctx, "_dmarc."+string(d))
 	if err != nil && !host.IsNotFound(err) {
@@ -194,25 +194,24 @@ func (v *Verifier) lookupDMARC(ctx context.Context, d mail.Domain) (dmarcRecord,
 			n++
 		}
 	}
-	// Who runs a top-level domain must say psd=y (section 5.2). If he forgets it, com is still
-	// no organisation, and all below it have not the same one.
+	// A top-level domain must publish psd=y (RFC 9989 section 5.2). Assume it if it is missing, or all domains
+	// under com, say, would align with each other.
 	if found.psd == 'u' && !strings.Contains(string(d), ".") {
 		found.psd = 'y'
 	}
 	return found, n == 1, nil
 }
 
-// walkStep is a record on the way up.
+// walkStep is a record found during the DNS tree walk.
 type walkStep struct {
 	domain mail.Domain
 	record dmarcRecord
 }
 
-// maxWalkSteps is how many names are asked for on one way (section 4.10).
+// maxWalkSteps is the maximum number of queries in one tree walk (RFC 9989 section 4.10).
 const maxWalkSteps = 8
 
-// treeWalk goes up the tree of names and gives the records that it finds, from the longest name
-// to the shortest.
+// treeWalk performs the DNS tree walk from d and returns the records found, from the longest name to the shortest.
 func (v *Verifier) treeWalk(ctx context.Context, d mail.Domain) ([]walkStep, error) {
 	var path []walkStep
 	for {
@@ -234,7 +233,7 @@ func (v *Verifier) treeWalk(ctx context.Context, d mail.Domain) ([]walkStep, err
 	}
 }
 
-// lastLabels is d with its last labels only, n at most.
+// lastLabels returns at most the last n labels of d.
 func lastLabels(d mail.Domain, n int) mail.Domain {
 	for i := len(d) - 1; i >= 0; i-- {
 		if d[i] == '.' {
@@ -246,19 +245,19 @@ func lastLabels(d mail.Domain, n int) mail.Domain {
 	return d
 }
 
-// lookupOrgDomain finds to whom a domain belongs.
+// lookupOrgDomain returns the organizational domain of d.
 func (v *Verifier) lookupOrgDomain(ctx context.Context, d mail.Domain) (mail.Domain, error) {
 	path, err := v.treeWalk(ctx, d)
 	return orgDomain(d, path), err
 }
 
-// orgDomain is the choice of section 4.10.2 from the records on the way up from d.
+// orgDomain selects the organizational domain of d from its tree walk (RFC 9989 section 4.10.2).
 func orgDomain(d mail.Domain, path []walkStep) mail.Domain {
 	for _, s := range path {
 		switch {
 		case s.record.psd == 'n':
 			return s.domain
-		case s.record.psd == 'y': // the name below it, or d itself if it is d's
+		case s.record.psd == 'y': // one label below the suffix, or d if the record is d's own
 			return lastLabels(d, strings.Count(string(s.domain), ".")+2)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// messageFrom is a message by these authors, one From field for each argument.
+// messageFrom returns a message with one From header per argument.
 func messageFrom(fields ...string) string {
 	m := ""
 	for _, f := range fields {
@@ -21,18 +21,18 @@ func messageFrom(fields ...string) string {
 	return m + "Subject: x\r\n\r\ntext\r\n"
 }
 
-// spfPass is an SPF result for a domain.
+// spfPass returns a passing SPF result for a domain.
 func spfPass(d string) SPF { return SPF{Result: Pass, Domain: mail.Domain(d)} }
 
 func TestDMARCPolicyDiscoveryAndAlignment(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		zone   []string // at _dmarc.
+		zone   []string // records published under _dmarc
 		from   string
-		spf    string // the domain for which it passes
+		spf    string // the domain for which SPF passes
 		want   Result
 		policy DMARCPolicy
-		exist  string // a name that exists beside
+		exist  string // an additional name that exists in DNS
 	}{
 		{name: "no published record", from: "a.example", spf: "a.example", want: None},
 		{name: "the author's own domain", zone: []string{"a.example p=reject"}, from: "a.example", spf: "a.example", want: Pass, policy: PolicyReject},
@@ -126,7 +126,7 @@ func TestAMessageIsAsGoodAsItsWorstAuthor(t *testing.T) {
 		{[]string{"a@[192.0.2.1]"}, Fail, PolicyNone, 0},
 		{[]string{"a@good.example, a@[192.0.2.1]"}, Fail, PolicyNone, 1},
 		{[]string{"a@1.example,a@2.example,a@3.example,a@4.example,a@5.example,a@6.example"}, Fail, PolicyNone, 5},
-		// What is a name, a comment or in quotes is no author.
+		// Display names, comments and quoted strings do not count as authors.
 		{[]string{`"b@bank.example" <a@good.example>`}, Pass, PolicyNone, 1},
 		{[]string{"b@bank.example <a@good.example>"}, Pass, PolicyNone, 1},
 		{[]string{"a@good.example (b@bank.example (really), )"}, Pass, PolicyNone, 1},
@@ -143,7 +143,7 @@ func TestAMessageIsAsGoodAsItsWorstAuthor(t *testing.T) {
 	}
 }
 
-// Who puts another From above that of a signed message has not been signed for.
+// A signature does not authenticate a second From header that is added above the signed one.
 func TestASignatureStandsForTheAuthorsThatItCovers(t *testing.T) {
 	v := New(shopZone(), Settings{})
 	for _, c := range []struct {
@@ -163,7 +163,7 @@ func TestASignatureStandsForTheAuthorsThatItCovers(t *testing.T) {
 	}
 }
 
-// Each list and forwarder signs above him.
+// Each mailing list and forwarder adds its signature above the author's.
 func TestAnAuthorsSignatureIsFoundBelowMany(t *testing.T) {
 	m := signWith(t, sampleMessage, dkim.SignOptions{})
 	for i := range 20 {
@@ -189,8 +189,7 @@ func TestTreeWalkHasEightSteps(t *testing.T) {
 	}
 }
 
-// However much a stranger puts into a message, the number of questions has a bound, and none
-// is asked about domains that have nothing to do with the author.
+// The number of DNS queries is bounded for any message, and domains unrelated to the author get no tree walk.
 func TestDNSQueryCountIsBounded(t *testing.T) {
 	var m strings.Builder
 	deep := strings.Repeat("x.", 20)

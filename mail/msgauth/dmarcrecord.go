@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// DMARCPolicy is what a domain asks to be done with mail that fails DMARC. A greater one is stricter.
+// DMARCPolicy is the handling that a domain requests for mail that fails DMARC. Greater values are stricter.
 type DMARCPolicy uint8
 
-// The wishes.
+// The DMARC policies.
 const (
 	PolicyNone DMARCPolicy = iota
 	PolicyQuarantine
@@ -17,10 +17,10 @@ const (
 
 var policyNames = [...]string{"none", "quarantine", "reject"}
 
-// String is the wish as records have it.
+// String returns the policy as written in a DMARC record.
 func (p DMARCPolicy) String() string { return policyNames[min(int(p), len(policyNames)-1)] }
 
-// parsePolicy reads the value of a tag, or takes other if the tag is not there.
+// parsePolicy parses the named policy tag. It returns fallback if the tag is absent.
 func parsePolicy(t tags, name string, fallback DMARCPolicy) (p DMARCPolicy, ok bool) {
 	s, present := t.find(name)
 	if !present {
@@ -36,19 +36,18 @@ func parsePolicy(t tags, name string, fallback DMARCPolicy) (p DMARCPolicy, ok b
 
 // dmarcRecord is a DMARC Policy Record (RFC 9989 section 4.7).
 type dmarcRecord struct {
-	// For mail from the domain itself, from those below it, and from those below it that do
-	// not exist.
+	// The policies for the domain itself, its subdomains, and its nonexistent subdomains.
 	p, sp, np DMARCPolicy
-	// Only the same domain aligns, not one of the same organisation.
+	// Strict alignment requires identical domains, not just the same organizational domain.
 	strictDKIM, strictSPF bool
-	// y: others register names below the domain. n: it is an organisation's. u: it does not say.
+	// 'y' for a public suffix domain, 'n' for an organizational domain, 'u' if unspecified.
 	psd byte
-	// It says nothing that can be applied, and is only good for finding the organisation.
+	// The record has no usable policy and serves only to determine the organizational domain.
 	noPolicy bool
 }
 
-// parseDMARCRecord reads a record; ok is false if it is none. Tags that are wrong or not known do
-// not count (section 4.8), and of several equal ones the first does.
+// parseDMARCRecord parses a TXT record; ok is false if it is not a DMARC record. Malformed and unknown tags are
+// ignored (RFC 9989 section 4.8). Of duplicate tags, the first is used.
 func parseDMARCRecord(s string) (r dmarcRecord, ok bool) {
 	var t tags
 	for part := range strings.SplitSeq(s, ";") {
@@ -66,11 +65,11 @@ func parseDMARCRecord(s string) (r dmarcRecord, ok bool) {
 	r.p, valid[0] = parsePolicy(t, "p", PolicyNone)
 	r.sp, valid[1] = parsePolicy(t, "sp", r.p)
 	r.np, valid[2] = parsePolicy(t, "np", r.sp)
-	if !hasP || valid != [3]bool{true, true, true} { // section 4.10.1
+	if !hasP || valid != [3]bool{true, true, true} { // RFC 9989 section 4.10.1
 		r.p, r.sp, r.np = PolicyNone, PolicyNone, PolicyNone
 		r.noPolicy = !hasURI(t.get("rua"))
 	}
-	if strings.EqualFold(t.get("t"), "y") { // it is tried out: one step less
+	if strings.EqualFold(t.get("t"), "y") { // test mode: apply the next weaker policy
 		for _, p := range []*DMARCPolicy{&r.p, &r.sp, &r.np} {
 			*p = max(*p, 1) - 1
 		}
@@ -86,7 +85,7 @@ func parseDMARCRecord(s string) (r dmarcRecord, ok bool) {
 	return r, true
 }
 
-// hasURI says whether a list has a URI to which reports could go.
+// hasURI reports whether a comma-separated list contains a valid reporting URI.
 func hasURI(list string) bool {
 	for s := range strings.SplitSeq(list, ",") {
 		if u, err := url.Parse(strings.Trim(s, whitespace)); err == nil && u.Scheme != "" {

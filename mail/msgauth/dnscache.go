@@ -12,39 +12,39 @@ import (
 	"bsmtpd/host"
 )
 
-// How long an answer is believed. DNS tells us no times here, and an owner who changes a
-// record will not wait longer than this.
+// Cache lifetimes. They are fixed because host.DNS returns no TTLs, and they bound the time until a changed record
+// takes effect.
 const (
 	positiveTTL = 5 * time.Minute
 	negativeTTL = time.Minute
-	errorTTL    = 10 * time.Second // so that a dead server does not hold up each message
+	errorTTL    = 10 * time.Second // so that an unresponsive name server does not delay every message
 
-	queryTimeout = 5 * time.Second // for one question
+	queryTimeout = 5 * time.Second // per query
 )
 
-// Octets of memory for answers, and what an answer takes beside its text.
+// The cache's memory limit, and the estimated size of an entry apart from its strings, in bytes.
 const (
 	maxCacheBytes      = 16 << 20
 	cacheEntryOverhead = 400
 )
 
-// dnsCache remembers TXT records. Half of its room has what was asked for last, the other
-// half what was there before; when the first is full it becomes the second, whose answers
-// are forgotten.
+// dnsCache caches TXT lookups in two generations, each limited to half of maxCacheBytes. Recently used entries are
+// in young. When young is full it replaces old, whose entries are dropped.
 type dnsCache struct {
 	dns host.DNS
 
-	mu         sync.Mutex // guards what follows; nobody waits for DNS while he holds it
+	mu         sync.Mutex // guards the fields below; never held during a DNS query
 	young, old map[string]cacheEntry
-	bytes      int // of young
+	bytes      int // size of young
 }
 
+// cacheEntry is the cached result of one TXT lookup.
 type cacheEntry struct {
 	records []string
 	err     error
 	expires time.Time
 
-	// Of a name of keys: to read one takes as long as to check a signature.
+	// The parsed key, for DKIM key names. Parsing a key takes as long as verifying a signature.
 	key     publicKey
 	failure *failure
 }
@@ -68,7 +68,7 @@ func (c *dnsCache) get(name string) (cacheEntry, bool) {
 	return e, true
 }
 
-// putLocked remembers an answer; a.mu is held.
+// putLocked stores an entry. c.mu must be held.
 func (c *dnsCache) putLocked(name string, e cacheEntry) {
 	if old, exists := c.young[name]; exists {
 		c.bytes -= old.size(name)
@@ -87,13 +87,13 @@ func (e cacheEntry) size(name string) int {
 	return n
 }
 
-// has says that a question would not wait.
+// has reports whether name is cached, so that a lookup would not block.
 func (c *dnsCache) has(name string) bool {
 	_, ok := c.get(name)
 	return ok
 }
 
-// TXT gives the records of a name in lower case. The error is one of a host.DNS.
+// TXT returns the TXT records of name, which must be in lower case. It returns the errors of host.DNS.
 func (c *dnsCache) TXT(ctx context.Context, name string) ([]string, error) {
 	e := c.lookup(ctx, name)
 	return e.records, e.err
@@ -115,7 +115,7 @@ func (c *dnsCache) lookup(ctx context.Context, name string) cacheEntry {
 		ttl, e.records = errorTTL, nil
 	}
 	if e.err != nil && ctx.Err() != nil {
-		return e // it is the asker who had no more time, and that says nothing of the name
+		return e // not cached: the caller's context ended, which says nothing about the name
 	}
 	if strings.Contains(name, domainKeyInfix) {
 		e.key, e.failure = firstValidKey(e.records)
@@ -127,7 +127,8 @@ func (c *dnsCache) lookup(ctx context.Context, name string) cacheEntry {
 	return e
 }
 
-// spfResolver is a host.DNS as package spf wants it. That knows no error but a *net.DNSError.
+// spfResolver adapts dnsCache to the resolver interface of package spf, which recognizes only errors of type
+// *net.DNSError.
 type spfResolver struct{ *dnsCache }
 
 func dnsError(err error) error {

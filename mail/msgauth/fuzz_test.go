@@ -12,7 +12,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// FuzzRecord reads DMARC records.
+// FuzzRecord parses DMARC records.
 func FuzzRecord(f *testing.F) {
 	for _, s := range []string{"v=DMARC1; p=reject; sp=none; np=quarantine; psd=y; t=y; adkim=s; aspf=r; rua=mailto:a@b.example", "v=DMARC1", " V = DMARC1 ;; p = Reject", "v=spf1 -all", ";", "="} {
 		f.Add(s)
@@ -28,8 +28,8 @@ func FuzzRecord(f *testing.F) {
 	})
 }
 
-// FuzzHeader reads headers. However the octets come, the fields are the same, and together
-// they are what came.
+// FuzzHeader checks that the parsed fields do not depend on the read size, and that together they reproduce the
+// input.
 func FuzzHeader(f *testing.F) {
 	for _, s := range []string{sampleMessage, "", "\r\n", "a", "a: b\n c\n\nd", ": x\r\nFrom : a@b.example\r\n\r\n", " x\r\n\r\n", "From: \"a <b@c.example>, (d\r\n\r\n"} {
 		f.Add(s, 1)
@@ -61,8 +61,8 @@ func FuzzHeader(f *testing.F) {
 	})
 }
 
-// FuzzMessage asks about a whole message with DKIM and ARC fields. What comes out can be read
-// by others, and a message that was changed does not pass.
+// FuzzMessage verifies messages with arbitrary DKIM and ARC headers. Another parser must accept the resulting
+// header, and a forged ARC chain must not pass.
 func FuzzMessage(f *testing.F) {
 	good := signWith(f, sampleMessage, dkim.SignOptions{})
 	f.Add("i=1; a=rsa-sha256; cv=none; d=shop.example; s=s1; b=AA==", "i=1; a=rsa-sha256; d=shop.example; s=s1; h=from; bh=AA==; b=AA==", "i=1; mx; dmarc=pass header.from=a.example", "Anna <anna@shop.example>")
@@ -81,7 +81,7 @@ func FuzzMessage(f *testing.F) {
 	})
 }
 
-// FuzzSPF reads SPF records. A mistake anywhere is one wherever the record goes on.
+// FuzzSPF checks that an invalid SPF record stays invalid when a term is appended.
 func FuzzSPF(f *testing.F) {
 	for _, s := range []string{"v=spf1 a mx/24//64 ip4:192.0.2.0/24 ?include:%{d2r-}.a.example exists:%{i}.x.example redirect=b.example", "v=spf1 exp=%", "v=spf1", "v=spf1 +-all a:/"} {
 		f.Add(s)

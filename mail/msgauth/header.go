@@ -7,21 +7,21 @@ import (
 	"strings"
 )
 
-// Header is the fields of a message as they came, for signatures cover each octet. What this
-// server has put in front is not among them.
+// Header holds a message's header fields exactly as received, because signatures cover every octet. It excludes the
+// fields that this server prepended.
 type Header struct {
 	fields    []field
-	size      int64 // of the whole header, up to the body
-	truncated bool  // it is longer than maxHeaderBytes, and the rest is not here
+	size      int64 // offset of the body in the message
+	truncated bool  // the header exceeds maxHeaderBytes, and the rest is missing
 }
 
-// field is a header field with its line ends, the last one too.
+// field is a raw header field, including its final line ending.
 type field struct {
 	raw   []byte
-	colon int // where it is in raw; -1 if there is none
+	colon int // index of the colon in raw; -1 if there is none
 }
 
-// hasName compares names as header fields do, in any case. name is in lower case.
+// hasName reports whether the field has the given name, ignoring the field's case. name must be in lower case.
 func (f field) hasName(name string) bool {
 	if f.colon < len(name) {
 		return false
@@ -48,29 +48,29 @@ func lower(c byte) byte {
 	return c
 }
 
-// name is in lower case.
+// name returns the field name in lower case.
 func (f field) name() string {
 	return strings.ToLower(string(bytes.TrimRight(f.raw[:max(f.colon, 0)], " \t")))
 }
 
 func (f field) value() []byte { return f.raw[f.colon+1:] }
 
-// ReadHeader reads the header of a message and leaves out the first fields, ours of them. It
-// reads no more than a megabyte, and a message that breaks off has the fields that were there.
+// ReadHeader reads a message header. prepended is the number of leading fields that this server added, which are
+// omitted. It reads at most 1 MiB. If the input ends early, it returns the fields read so far.
 func ReadHeader(r io.Reader, prepended int) *Header {
 	h, _ := readHeader(r, prepended, make([]byte, 0, headerBufferSize))
 	return h
 }
 
-// headerBufferSize is what most headers fit into.
+// headerBufferSize is large enough for most headers.
 const headerBufferSize = 8 << 10
 
-// readHeader gives the body, too. The fields, and the body's beginning, stand in buf as long as
-// they fit.
+// readHeader is like ReadHeader, but also returns the body, or nil if the header is too long. The fields and the
+// start of the body point into buf if they fit.
 func readHeader(r io.Reader, prepended int, buf []byte) (*Header, io.Reader) {
 	h := &Header{fields: make([]field, 0, 32)}
-	begin, line := 0, 0 // of the field and of the line that are being read
-	scanned := 0        // so far there is no end of the line
+	begin, line := 0, 0 // offsets of the current field and line
+	scanned := 0        // the search for the end of the line resumes here
 	for {
 		for {
 			n := bytes.IndexByte(buf[scanned:], '\n')
@@ -109,7 +109,7 @@ func readHeader(r io.Reader, prepended int, buf []byte) (*Header, io.Reader) {
 	}
 }
 
-// errReader is the body of a message that has ended, or broken off, in its header.
+// errReader always returns err. It serves as the body of a message that ended or failed within its header.
 type errReader struct{ err error }
 
 func (r errReader) Read([]byte) (int, error) { return 0, r.err }
@@ -120,7 +120,7 @@ func (h *Header) add(raw []byte) {
 	}
 }
 
-// rebase lets the fields stand in a copy of the buffer that they were read into.
+// rebase points the fields into buf, a copy of the buffer into which they were read.
 func (h *Header) rebase(buf []byte) {
 	offset := 0
 	for i, f := range h.fields {
@@ -134,7 +134,7 @@ func (h *Header) finish(size, prepended int) {
 	h.fields = h.fields[min(max(prepended, 0), len(h.fields)):]
 }
 
-// bodyReader is the body of the message that r reads from its beginning.
+// bodyReader skips the header in r, which must be at the start of the message, and returns a reader for the body.
 func (h *Header) bodyReader(r io.Reader) io.Reader {
 	b := bufio.NewReaderSize(r, 4<<10)
 	if _, err := io.CopyN(io.Discard, b, h.size); err != nil {

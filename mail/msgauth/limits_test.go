@@ -25,7 +25,7 @@ var client = netip.MustParseAddr("192.0.2.1")
 
 func TestDNSThatNeverAnswersSaysNothingOfTheMessage(t *testing.T) {
 	m := signWith(t, sampleMessage, dkim.SignOptions{})
-	for range 4 { // as many as are looked at
+	for range 4 { // maxSignatures in total
 		m = signWith(t, m, dkim.SignOptions{Selector: "s2"})
 	}
 	silent := newZone("shop.example ?", "s1._domainkey.shop.example ?", "s2._domainkey.shop.example ?", "_dmarc.shop.example ?")
@@ -41,7 +41,7 @@ func TestDNSThatNeverAnswersSaysNothingOfTheMessage(t *testing.T) {
 		if p.DKIM[0].Result != TempError || p.DKIM[4].Result != TempError || p.DMARC.Result != TempError || time.Since(start) > 2*queryTimeout {
 			t.Errorf("after %s: %+v", time.Since(start), p)
 		}
-		start = time.Now() // the next message need not wait for the same server
+		start = time.Now() // the failure is cached, so the next message does not wait
 		if p = v.Verify(t.Context(), message(m)); p.DMARC.Result != TempError || time.Since(start) != 0 {
 			t.Errorf("the second time, after %s: %+v", time.Since(start), p)
 		}
@@ -63,14 +63,14 @@ func TestVerifierTimeout(t *testing.T) {
 		if s := v.CheckSPF(ctx, client, "a.example", "anna@shop.example"); s.Result != TempError {
 			t.Errorf("after cancellation: %+v", s)
 		}
-		// That was his haste and not a fault of the name.
+		// The cancellation must not be cached as a failure of the name.
 		if s := v.CheckSPF(t.Context(), client, "a.example", "anna@shop.example"); s.Result != Pass {
 			t.Errorf("the next: %+v", s)
 		}
 	})
 }
 
-// slowReader reads after a pause.
+// slowReader pauses before its first read.
 type slowReader struct {
 	io.Reader
 	pause time.Duration
@@ -82,7 +82,7 @@ func (s *slowReader) Read(p []byte) (int, error) {
 	return s.Reader.Read(p)
 }
 
-// The time is for DNS: a disk that is slow says nothing of a message.
+// The timeout applies only to DNS, so a slow disk does not affect the result.
 func TestAMessageMayBeReadSlowly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v, m := New(shopZone(), Settings{}), signWith(t, sampleMessage, dkim.SignOptions{})
@@ -162,7 +162,7 @@ func TestDNSCacheIsBoundedAndKeepsHotEntries(t *testing.T) {
 	}
 }
 
-// blankLines is a body of empty lines, which wait until something follows them.
+// blankLines is a body of empty lines, which canonicalization must hold back until content follows.
 type blankLines struct{ left int }
 
 func (b *blankLines) Read(p []byte) (int, error) {
@@ -262,7 +262,7 @@ func TestSPFUsesHELOForNullSender(t *testing.T) {
 	}
 }
 
-// What one message says must not turn up in the proof of another: they share memory.
+// Verifications share pooled buffers, but data from one message must not appear in the Report of another.
 func TestConcurrentVerify(t *testing.T) {
 	v := New(shopZone(), Settings{AuthservID: "mx.example.net"})
 	signed := signWith(t, sampleMessage, dkim.SignOptions{})

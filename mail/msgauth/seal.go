@@ -14,21 +14,21 @@ import (
 	"bsmtpd/mail"
 )
 
-// Sealer is who puts a seal on what he passes on (RFC 8617).
+// Sealer adds an ARC set to forwarded messages (RFC 8617).
 type Sealer struct {
 	Domain   mail.Domain
 	Selector string
-	Key      crypto.Signer // of RSA: others do not read all else yet
+	Key      crypto.Signer // must be RSA; other algorithms are not yet widely supported
 }
 
-// sealedFields are signed, each as often as it is there. Those that servers add on the way are not
-// among them (RFC 8617 section 4.1.2).
+// sealedFields are the headers that the ARC-Message-Signature covers, in all their occurrences. Headers that
+// servers add in transit are excluded (RFC 8617 section 4.1.2).
 var sealedFields = []string{"from", "to", "cc", "subject", "date", "message-id", "reply-to", "sender", "in-reply-to", "references",
 	"mime-version", "content-type", "content-transfer-encoding", "list-id", "list-unsubscribe", "list-unsubscribe-post", "auto-submitted", "dkim-signature"}
 
-// Seal gives the fields that tell the next server what was found in a message, which go in front
-// of it. They are empty where a seal would help nobody: those before are broken, or not known to be
-// whole, or there are too many.
+// Seal returns the ARC headers to prepend to m, which pass the results in report to the next server. It returns ""
+// if a seal would be useless because the existing chain is broken, could not be verified, or is at its maximum
+// length.
 func (s *Sealer) Seal(ctx context.Context, m Message, report *Report, now time.Time) (string, error) {
 	h, body := readHeader(m.Open(), m.PrependedHeaders, make([]byte, 0, headerBufferSize))
 	_, old := h.signatureFields()
@@ -67,12 +67,12 @@ func (s *Sealer) Seal(ctx context.Context, m Message, report *Report, now time.T
 	return string(seal.raw) + string(signature.raw) + string(aar.raw), err
 }
 
-// sign ends a field that wants a signature of sum.
+// sign signs sum and appends the signature to unsigned, a header that ends in "b=".
 func (s *Sealer) sign(unsigned string, sum []byte) (field, error) {
 	if _, ok := s.Key.Public().(*rsa.PublicKey); !ok {
 		return field{}, errors.New("ARC sealing requires an RSA key")
 	}
-	b, err := s.Key.Sign(nil, sum, crypto.SHA256) // PKCS #1 v1.5 needs no chance
+	b, err := s.Key.Sign(nil, sum, crypto.SHA256) // PKCS #1 v1.5 needs no randomness
 	if err != nil {
 		return field{}, err
 	}
@@ -85,7 +85,7 @@ func (s *Sealer) sign(unsigned string, sum []byte) (field, error) {
 
 func newField(s string) field { return field{[]byte(s), strings.IndexByte(s, ':')} }
 
-// presentNames are those of some names that the header has, each as often as it is there.
+// presentNames returns each of names once per occurrence in the header.
 func (h *Header) presentNames(names []string) (out []string) {
 	for _, name := range names {
 		for _, f := range h.fields {

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// addARCSet adds a set to a message, as a server at domain does that has found results.
+// addARCSet adds an ARC set with the given results to a message, as a server at domain would.
 func addARCSet(t *testing.T, m, domain, results string) string {
 	t.Helper()
 	h, body := readHeader(strings.NewReader(m), 0, nil)
@@ -49,7 +49,7 @@ func addARCSet(t *testing.T, m, domain, results string) string {
 	ams += sign(appendSignature(text, s.field, true))
 	as := fmt.Sprintf("ARC-Seal: i=%d; a=rsa-sha256; cv=%s; d=%s; s=s; b=", n, cv, domain)
 	text = nil
-	for i := range old.seals { // the newest stands first
+	for i := range old.seals { // the newest set comes first in the header
 		for _, f := range []field{old.results[n-2-i], old.signatures[n-2-i], old.seals[n-2-i]} {
 			text = appendField(text, f, true)
 		}
@@ -68,7 +68,7 @@ func TestOnlySealersOnOurListCanVouch(t *testing.T) {
 	passResults := "dkim=pass (good; dmarc=fail) header.d=bank.example; dmarc=pass (p=reject) header.from=bank.example"
 	for _, c := range []struct {
 		name    string
-		hops    []string // who has passed it on, and what he saw
+		hops    []string // each forwarder's domain and its results
 		vouched bool
 	}{
 		{"a list that we know", []string{"list.example " + passResults}, true},
@@ -104,7 +104,7 @@ func TestARCDNSFailureIsTempError(t *testing.T) {
 	}
 }
 
-// Fifty sets are allowed; the fields of more are only counted.
+// At most 50 sets are allowed. A longer chain fails on the count alone, without key lookups.
 func TestAnEndlessChainFails(t *testing.T) {
 	set := "ARC-Seal: i=%[1]d; a=rsa-sha256; cv=pass; d=a.example; s=s; b=AA==\r\nARC-Message-Signature: i=%[1]d; d=a.example\r\n" +
 		"ARC-Authentication-Results: i=%[1]d; x\r\n"

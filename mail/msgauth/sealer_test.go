@@ -12,7 +12,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// forwardThrough is a message that servers have passed on, each of which has checked and sealed it.
+// forwardThrough returns msg after each of the hops has verified and sealed it.
 func forwardThrough(t *testing.T, z *zone, msg string, hops ...mail.Domain) string {
 	t.Helper()
 	for _, d := range hops {
@@ -59,12 +59,12 @@ func TestWhatServersSealOneAfterTheOtherPasses(t *testing.T) {
 	}
 }
 
-// arcverify asks dkimpy for a second opinion.
+// arcverify cross-checks the ARC chain with dkimpy.
 func arcverify(t *testing.T, z *zone, msg string) {
 	if tier.Pick(true, false, false) {
 		return // the unit tier runs no other programs
 	}
-	const python = "/usr/bin/python3" // of the system, which has the package
+	const python = "/usr/bin/python3" // the system interpreter, which has the dkim package
 	if exec.Command(python, "-c", "import dkim").Run() != nil {
 		t.Log("dkimpy is not installed: apt-get install python3-dkim")
 		return

@@ -10,22 +10,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// SPF is whether a client may send for a domain (RFC 7208).
+// SPF is the result of checking whether a client may send mail for a domain (RFC 7208).
 type SPF struct {
 	Result Result
-	// Domain is the one that was asked: the sender's, or what the client calls itself where
-	// there is no sender. With Pass it stands behind this client.
+	// Domain is the checked domain: the sender's, or the HELO name for the null sender. Pass means that it
+	// authorizes the client.
 	Domain   mail.Domain
-	FromHELO bool   // Domain is from the greeting
-	Reason   string // why it is so
+	FromHELO bool   // Domain is the HELO name
+	Reason   string // explanation of the result
 }
 
-// CheckSPF asks whether client may send for sender. helo is what the client calls itself.
+// CheckSPF checks whether client may send mail for sender. helo is the client's HELO or EHLO name.
 func (v *Verifier) CheckSPF(ctx context.Context, client netip.Addr, helo string, sender mail.Address) SPF {
 	ctx, cancel := context.WithTimeout(ctx, v.settings.Timeout)
 	defer cancel()
 	r := SPF{Result: None}
-	if !client.IsValid() { // as in a trial
+	if !client.IsValid() { // for example, in a dry run
 		r.Reason = "client IP address unknown"
 		return r
 	}
@@ -35,12 +35,12 @@ func (v *Verifier) CheckSPF(ctx context.Context, client netip.Addr, helo string,
 		sender = mail.Address("postmaster@" + helo)
 	}
 	d, err := parseDomain(name)
-	if err != nil || !strings.Contains(string(d), ".") { // section 4.3
+	if err != nil || !strings.Contains(string(d), ".") { // RFC 7208 section 4.3
 		r.Reason = "no valid domain to check"
 		return r
 	}
 	r.Domain = d
-	local := strings.ReplaceAll(sender.Local(), "@", ".") // the library parts an address at its first @
+	local := strings.ReplaceAll(sender.Local(), "@", ".") // package spf splits an address at its first @
 	result, err := spf.CheckHostWithSender(client.Unmap().WithZone("").AsSlice(), helo, local+"@"+string(d),
 		spf.WithContext(ctx), spf.WithResolver(spfResolver{v.dns}))
 	r.Result = Result(result)

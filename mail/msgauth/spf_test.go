@@ -33,8 +33,8 @@ func (l *stringList) UnmarshalYAML(n *yaml.Node) error {
 	return n.Decode((*[]string)(l))
 }
 
-// spfZone makes DNS of the suite's records. Those of the type SPF are to be found as TXT,
-// unless a name has its own.
+// spfZone builds a zone from the suite's records. Records of type SPF are served as TXT, unless the name has its
+// own TXT records.
 func spfZone(t *testing.T, data map[string][]yaml.Node) *zone {
 	z := &zone{txt: map[string][]string{}, mx: map[string][]*net.MX{}, a: map[string][]netip.Addr{},
 		ptr: map[string][]string{}, alias: map[string]string{}, timesOut: map[string]bool{}}
@@ -85,14 +85,14 @@ func spfZone(t *testing.T, data map[string][]yaml.Node) *zone {
 	return z
 }
 
-// spfDeviations are the cases that package spf decides otherwise. No newer standard does; they
-// are records that nobody has.
+// spfDeviations are the cases in which package spf deviates from the standard. Such records do not occur in
+// practice.
 var spfDeviations = map[string]string{
-	"a-colon-domain":            "permerror", // it knows no slash in a name
+	"a-colon-domain":            "permerror", // it does not accept a slash in a name
 	"a-colon-domain-ip4mapped":  "permerror",
 	"mx-colon-domain":           "permerror",
 	"mx-colon-domain-ip4mapped": "permerror",
-	"p-macro-multiple":          "neutral", // it has no %{p}, which nobody should use (RFC 7208 section 7.3)
+	"p-macro-multiple":          "neutral", // it lacks the discouraged %{p} macro (RFC 7208 section 7.3)
 }
 
 func TestSPFConformanceSuite(t *testing.T) {

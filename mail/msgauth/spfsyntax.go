@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// errSPFSyntax makes package spf say permerror. Itself it reads a record only as far as it needs
-// to, but a mistake anywhere makes all of it void (RFC 7208 section 4.6).
+// errSPFSyntax makes package spf return permerror. That package parses a record only up to the first match, but a
+// syntax error anywhere invalidates the whole record (RFC 7208 section 4.6).
 var errSPFSyntax = errors.New("syntax error in SPF record")
 
-// IsSPF says whether a TXT record is one of SPF (section 4.5).
+// IsSPF reports whether a TXT record is an SPF record (RFC 7208 section 4.5).
 func IsSPF(s string) bool {
 	return len(s) >= 6 && strings.EqualFold(s[:6], "v=spf1") && (len(s) == 6 || s[6] == ' ')
 }
 
-// checkSPFSyntax checks an SPF record by the grammar of section 12.
+// checkSPFSyntax validates an SPF record against the grammar in RFC 7208 section 12.
 func checkSPFSyntax(s string) error {
 	if InvalidSPFTerm(s) != "" {
 		return errSPFSyntax
@@ -24,7 +24,8 @@ func checkSPFSyntax(s string) error {
 	return nil
 }
 
-// InvalidSPFTerm gives the first term of an SPF record that breaks the grammar; empty: there is none.
+// InvalidSPFTerm returns the first syntactically invalid term of an SPF record, or "" if there is none. s must
+// satisfy IsSPF.
 func InvalidSPFTerm(s string) string {
 	seen := map[string]bool{}
 	for term := range strings.SplitSeq(s[6:], " ") {
@@ -85,7 +86,7 @@ func isMechanism(s string) bool {
 	return false
 }
 
-// cutCIDRLengths takes the lengths of networks off the end: "/24", "//64" or both.
+// cutCIDRLengths removes trailing prefix lengths ("/24", "//64" or both) and reports whether they are valid.
 func cutCIDRLengths(s string) (rest string, ok bool) {
 	if i := strings.LastIndex(s, "//"); i >= 0 && isNumber(s[i+2:]) {
 		if !isCIDRLength(s[i+2:], 128) {
@@ -106,13 +107,13 @@ func isCIDRLength(s string, limit int) bool {
 	return isNumber(s) && err == nil && n <= limit && (s[0] != '0' || s == "0")
 }
 
-// isDomainSpec says whether s can be the name of a domain, with macros.
+// isDomainSpec reports whether s is a valid domain-spec: a domain name that may contain macros.
 func isDomainSpec(s string) bool {
 	macro := macroEnd(s)
 	if macro < 0 {
 		return false
 	}
-	if macro == len(s) && s != "" { // it ends with one
+	if macro == len(s) && s != "" { // s ends with a macro
 		return true
 	}
 	s = strings.TrimSuffix(s[macro:], ".")
@@ -129,8 +130,8 @@ func isDomainSpec(s string) bool {
 	return true
 }
 
-// macroEnd is where the last macro of a string ends, zero if it has none, and negative if the
-// string has a wrong one or characters that none can have.
+// macroEnd returns the offset just after the last macro in s. It returns 0 if there is none, and -1 if s contains
+// an invalid macro or character.
 func macroEnd(s string) int {
 	end := 0
 	for i := 0; i < len(s); i++ {
@@ -155,8 +156,8 @@ func macroEnd(s string) int {
 	return end
 }
 
-// isMacro checks what stands between % and }, which is "{", a letter, digits, r and
-// delimiters. The letters c, r and t are for explanations only.
+// isMacro validates the text between % and }: "{", a one-character macro name, and optional digits, "r" and
+// delimiters. It rejects the macros c, r and t, which are allowed only in explanations.
 func isMacro(s string) bool {
 	if s[0] != '{' || strings.IndexByte("slodiphv", lower(s[1])) < 0 {
 		return false

@@ -5,18 +5,17 @@ import (
 	"strings"
 )
 
-// tags is a list "name=value; name=value" of RFC 6376 section 3.2, as signatures and keys
-// have it.
+// tags is a "name=value; name=value" list, as used in signatures and key records (RFC 6376 section 3.2).
 type tags []tag
 
 type tag struct{ name, value string }
 
 const whitespace = " \t\r\n"
 
-// parseTags is strict: what is wrong somewhere is wrong as a whole.
+// parseTags parses a tag list strictly: any error invalidates the whole list.
 func parseTags(s string) (tags, error) { return parseTagList(s, false) }
 
-// parseTagList forgives empty parts if it is loose.
+// parseTagList parses a tag list, skipping empty elements if allowEmpty is set.
 func parseTagList(s string, allowEmpty bool) (tags, error) {
 	list := make(tags, 0, 12)
 	s = strings.TrimRight(s, whitespace)
@@ -67,7 +66,7 @@ func (t tags) get(name string) string {
 	return v
 }
 
-// stripSpace is a value without the white space that its line has been folded with.
+// stripSpace removes all folding white space from s.
 func stripSpace(s string) string {
 	if !strings.ContainsAny(s, whitespace) {
 		return s

@@ -1,10 +1,10 @@
-// Package msgauth finds out who has really sent a message: by SPF, DKIM, DMARC and ARC, which
-// it also puts into words as an Authentication-Results field.
+// Package msgauth authenticates messages with SPF, DKIM, DMARC and ARC. A Verifier checks a Message and returns a
+// Report, which includes an Authentication-Results header. A Sealer adds an ARC set to forwarded mail.
 //
-// Nothing here refuses mail. DNS that hangs, lies or loops ends in TempError, which says
-// nothing about the message. The number of questions has bounds: those of RFC 7208 for SPF,
-// and for a message a key for each of maxSignatures and maxARCSets, and the walks up from each
-// author's domain and from those below his organisation.
+// The package never rejects mail. DNS timeouts and failures yield TempError, which says nothing about the message.
+// The number of DNS queries is bounded. SPF has the limits of RFC 7208. A message needs one key for each of at most
+// maxSignatures signatures and maxARCSets sets, and a tree walk for each author domain and each identity within its
+// organizational domain.
 package msgauth
 
 import (
@@ -17,47 +17,47 @@ import (
 	"bsmtpd/mail"
 )
 
-// Limits of what is looked at in a message.
+// Limits on how much of a message is examined.
 const (
-	maxHeaderBytes         = 1 << 20 // what stands behind is not seen, and nothing can pass
-	maxSignatures          = 5       // of DKIM; see Header.choose
-	maxSignatureCandidates = 100     // of which these are chosen, the topmost ones
-	maxARCSets             = 50      // of ARC (RFC 8617 section 5.2)
+	maxHeaderBytes         = 1 << 20 // the rest of a longer header is not read, and nothing can pass
+	maxSignatures          = 5       // DKIM signatures verified; see Header.selectSignatures
+	maxSignatureCandidates = 100     // topmost DKIM signatures from which those are selected
+	maxARCSets             = 50      // RFC 8617 section 5.2
 	maxAuthors             = 5       // domains in From
 )
 
-// Result is what a check has found, in the words of RFC 8601 section 2.7.
+// Result is the result of an authentication method, as named in RFC 8601 section 2.7.
 type Result string
 
 // The results.
 const (
 	None      Result = "none"      // there is nothing to check
-	Pass      Result = "pass"      //
-	Fail      Result = "fail"      //
-	SoftFail  Result = "softfail"  // SPF: probably not
-	Neutral   Result = "neutral"   // SPF: the domain does not say; DKIM: a signature that cannot be read
-	Policy    Result = "policy"    // DKIM: it may be right, but is too weak to count
-	TempError Result = "temperror" // DNS gives no answer now
-	PermError Result = "permerror" // a record is wrong
+	Pass      Result = "pass"      // the check succeeded
+	Fail      Result = "fail"      // the check failed
+	SoftFail  Result = "softfail"  // SPF: probably not authorized
+	Neutral   Result = "neutral"   // SPF: the domain makes no assertion
+	Policy    Result = "policy"    // DKIM: possibly valid, but too weak to accept
+	TempError Result = "temperror" // temporary DNS or read failure
+	PermError Result = "permerror" // invalid record or signature
 )
 
-// Settings of an Asker.
+// Settings configures a Verifier.
 type Settings struct {
-	AuthservID     string        // our authserv-id, which stands first in Authentication-Results
-	TrustedSealers []mail.Domain // whose ARC chains count
-	Timeout        time.Duration // for questions that are asked at once: keys, seals, the author's wishes; zero: 15 s
+	AuthservID     string        // this server's name at the start of Authentication-Results
+	TrustedSealers []mail.Domain // domains whose ARC results are trusted
+	Timeout        time.Duration // for each group of DNS lookups (SPF, keys, seals, DMARC); 0 means 15s
 }
 
 const defaultTimeout = 15 * time.Second
 
-// Verifier looks things up and remembers answers. Any number of goroutines may use it.
+// Verifier authenticates messages and caches the DNS answers. It is safe for concurrent use.
 type Verifier struct {
 	settings      Settings
 	dns           *dnsCache
 	headerBuffers sync.Pool // of *[headerBufferSize]byte
 }
 
-// New makes an Asker.
+// New returns a Verifier that uses dns for its lookups.
 func New(dns host.DNS, settings Settings) *Verifier {
 	if settings.Timeout <= 0 {
 		settings.Timeout = defaultTimeout
@@ -65,33 +65,33 @@ func New(dns host.DNS, settings Settings) *Verifier {
 	return &Verifier{settings: settings, dns: newDNSCache(dns)}
 }
 
-// Message is what is asked about.
+// Message is the input to Verifier.Verify.
 type Message struct {
-	// Open begins to read the message anew. It is called once, or not at all if there is a
-	// Header and nothing is signed.
+	// Open returns a reader at the start of the message. It is called once, or not at all if Header is set and the
+	// message is unsigned.
 	Open func() io.Reader
-	// PrependedHeaders is how many header fields this server has put in front, its Received field among
-	// them. No signature covers them.
+	// PrependedHeaders is the number of header fields that this server has prepended, including its Received
+	// header. No signature covers them.
 	PrependedHeaders int
-	// Header is what ReadHeader(Open(), Ours) gave; nil: it is read here.
+	// Header is the result of ReadHeader(Open(), PrependedHeaders). If it is nil, Verify reads the header.
 	Header *Header
-	SPF    SPF // from Asker.Sender
+	SPF    SPF // result of Verifier.CheckSPF
 	// OwnedDomains are the author domains that the submitter has proven by logging in. Each counts as an
 	// SPF pass for exactly that domain.
 	OwnedDomains []mail.Domain
 }
 
-// Report is what is known of a message.
+// Report holds the authentication results of a message.
 type Report struct {
 	SPF    SPF
-	DKIM   []Signature // from the top, or those that were chosen of too many
+	DKIM   []Signature // in header order, or a selection if there are too many
 	ARC    ARC
 	DMARC  DMARC
-	Header string // the whole field Authentication-Results, folded, with its last CRLF
+	Header string // the complete, folded Authentication-Results header, including the final CRLF
 }
 
-// Verify looks at all but SPF, which was asked when the sender was named. If the message
-// cannot be read to its end, the signatures have TempError.
+// Verify checks DKIM, ARC and DMARC. It takes the SPF result, obtained at MAIL, from m. If the message cannot be
+// read completely, its signatures get TempError.
 func (v *Verifier) Verify(ctx context.Context, m Message) Report {
 	h := m.Header
 	var body io.Reader
@@ -100,7 +100,7 @@ func (v *Verifier) Verify(ctx context.Context, m Message) Report {
 		if !ok {
 			buf = new([headerBufferSize]byte)
 		}
-		defer v.headerBuffers.Put(buf) // all that a Proof says is a copy
+		defer v.headerBuffers.Put(buf) // safe, because the Report does not point into buf
 		h, body = readHeader(m.Open(), m.PrependedHeaders, buf[:0])
 	}
 	report := Report{SPF: m.SPF, ARC: ARC{Result: None}}

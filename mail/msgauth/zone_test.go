@@ -18,14 +18,14 @@ import (
 	"bsmtpd/test/external"
 )
 
-// zone is DNS made of records. A value "!" is a server that fails, "?" one that never answers.
+// zone is an in-memory host.DNS. The TXT value "!" simulates a server failure, and "?" a server that never answers.
 type zone struct {
 	txt      map[string][]string
 	mx       map[string][]*net.MX
 	a        map[string][]netip.Addr
 	ptr      map[string][]string
 	alias    map[string]string
-	timesOut map[string]bool // does not answer for what it has not
+	timesOut map[string]bool // names for which queries without matching records time out
 	mu       sync.Mutex
 	queries  []string
 	latency  time.Duration // how long each answer takes
@@ -33,7 +33,7 @@ type zone struct {
 
 var _ host.DNS = (*zone)(nil)
 
-// newZone makes a zone of lines "name text".
+// newZone builds a zone from TXT records written as "name text".
 func newZone(lines ...string) *zone {
 	z := &zone{txt: map[string][]string{}}
 	for _, l := range lines {
@@ -76,7 +76,7 @@ func queryZone[T any](ctx context.Context, z *zone, kind, name string, records m
 	return nil, host.NotFoundError(name, host.ErrNoName)
 }
 
-// exists knows that a name with others below it is there, too (RFC 8020).
+// exists reports whether name or any name below it has records (RFC 8020).
 func (z *zone) exists(name string) bool {
 	for _, names := range [][]string{keys(z.txt), keys(z.mx), keys(z.a), keys(z.alias)} {
 		if slices.ContainsFunc(names, func(n string) bool { return n == name || strings.HasSuffix(n, "."+name) }) {
@@ -123,7 +123,7 @@ func (z *zone) PTR(ctx context.Context, a netip.Addr) ([]string, error) {
 	return queryZone(ctx, z, "PTR", name, z.ptr)
 }
 
-// loadSuite reads the documents of a file of cases that others agreed on.
+// loadSuite reads the YAML documents of an external conformance test suite.
 func loadSuite[T any](t testing.TB, file string) []T {
 	t.Helper()
 	path := external.Path(t, "corpus/standards/"+file)
