@@ -13,13 +13,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxBouncesPerHour is how many notifications go out in an hour: a program that sends spam, and may not,
-// would fill somebody's mailbox. The log has them all.
+// maxBouncesPerHour limits bounces for rejected submissions. Otherwise an unauthorized program that sends spam
+// would fill a mailbox with bounces. Every rejection is still logged.
 const maxBouncesPerHour = 20
 
-// bounce tells the sender of a file's mail that nobody takes it. Programs mostly send as a user of
-// this machine, whose mail the postmaster gets. So does he if there is no way to the sender. An error
-// is one of the node: it is tried again.
+// bounce queues a DSN for a rejected pickup file. Most programs send as a local user, whose mail goes to the
+// postmaster. The postmaster also gets the DSN if the sender is unroutable. An error means a node-wide failure, and
+// the caller should retry.
 func (c *Collector) bounce(ctx context.Context, name string, owner *host.OwnedFile, env maildrop.Envelope, data []byte, reason string) error {
 	if time.Since(c.bounceWindow) >= time.Hour {
 		c.bounceWindow, c.bounces = time.Now(), 0
@@ -34,18 +34,18 @@ func (c *Collector) bounce(ctx context.Context, name string, owner *host.OwnedFi
 	if err != nil {
 		from = postmaster
 	}
-	if from == "" { // it was a notification itself
+	if from == "" { // never bounce to the null sender
 		return nil
 	}
 	to, queue, err := s.queueOf(ctx, string(from))
 	if err != nil && from != postmaster {
 		to, queue, err = s.queueOf(ctx, string(postmaster))
 	}
-	if mail.KindOf(err) == mail.Unavailable || ctx.Err() != nil { // the postmaster's home could not be made now
+	if mail.KindOf(err) == mail.Unavailable || ctx.Err() != nil { // the postmaster account cannot be created now
 		return &mail.Error{Kind: mail.Unavailable, Err: cmp.Or(err, ctx.Err())}
 	}
 	if err != nil {
-		return nil // refuse tells the log
+		return nil // the caller logs the rejection
 	}
 	body, _ := normalizeMessage(data, c.deps.IsForgedHeader)
 	dsn, err := c.deps.ComposeBounce(c.newDSN(from, env.To, reason, body), bytes.NewReader(body))
@@ -69,7 +69,7 @@ func (c *Collector) bounce(ctx context.Context, name string, owner *host.OwnedFi
 	return nil
 }
 
-// newDSN is what the sender hears.
+// newDSN returns a failure DSN that reports reason for each recipient.
 func (c *Collector) newDSN(from mail.Address, to []string, reason string, body []byte) spool.PendingDSN {
 	now := mail.At(time.Now())
 	dsn := spool.PendingDSN{From: from, Arrived: now, Created: now, Size: int64(len(body)), EightBit: true}
@@ -84,7 +84,7 @@ func (c *Collector) newDSN(from mail.Address, to []string, reason string, body [
 	return dsn
 }
 
-// sender is the envelope's, as the program or its user says it.
+// sender returns the envelope sender: the one given in env, or else the file's owner.
 func (s *submission) sender(env *maildrop.Envelope) (mail.Address, error) {
 	from := cmp.Or(s.owner.User, fmt.Sprintf("uid-%d", s.owner.UID))
 	if env.From != nil {

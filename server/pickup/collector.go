@@ -1,5 +1,6 @@
-// Package pickup takes the mail that programs on this machine leave in a folder: cron, PHP, and
-// whoever calls sendmail. They need neither the network nor a password, and the node need not run.
+// Package pickup queues mail from local programs, such as cron and PHP, that call sendmail. The sendmail command
+// leaves a file in the pickup directory, and a [Collector] processes it. Submission needs neither a network nor a
+// password, and works while the node is down.
 package pickup
 
 import (
@@ -28,26 +29,26 @@ import (
 )
 
 const (
-	rescanInterval  = 10 * time.Second // how often the folder is looked at even when the system tells of no change
+	rescanInterval  = 10 * time.Second // scan interval in the absence of change notifications
 	storeTimeout    = time.Minute
-	retryInterval   = 10 * time.Minute // a message whose recipient has no room, for example
+	retryInterval   = 10 * time.Minute // delay for a deferred file, for example when a recipient is over quota
 	maxFileAge      = 5 * 24 * time.Hour
-	maxPartialAge   = 24 * time.Hour // after which a file that was never finished is removed
-	maxFilesPerScan = 1000           // files of one pass
-	maxNameBytes    = 100            // bytes of a file's name
+	maxPartialAge   = 24 * time.Hour // age at which an unfinished file is removed
+	maxFilesPerScan = 1000
+	maxNameBytes    = 100 // length of a file name
 	refusedSuffix   = ".refused"
 )
 
-// dirMode lets everybody put files there, and nobody see or take those of others.
+// dirMode lets all users create files in the pickup directory, but not list it or remove the files of others.
 const dirMode = uint32(fs.ModeSticky | 0o733)
 
-// Queue keeps messages.
+// Queue stores messages.
 type Queue interface {
-	// StoreMessage keeps the mail of a file. mail.Exists: it was kept before.
+	// StoreMessage stores the message of a pickup file. It returns mail.Exists if that file was already stored.
 	StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (spool.EnqueueResult, error)
 }
 
-// Deps are what a Collector works with.
+// Deps holds the dependencies of a Collector.
 type Deps struct {
 	Host              host.Host
 	Hostname          string
@@ -56,38 +57,40 @@ type Deps struct {
 	Relay             relay.Reader
 	Directory         directory.Reader
 	Outbound          OutboundChecker
-	Postmaster        func() mail.Address // who gets mail for users of this machine; empty: Home does
+	Postmaster        func() mail.Address // receives mail for local users; if empty, PostmasterAccount does
 	PostmasterAccount func(context.Context) (*directory.Account, error)
 	IsForgedHeader    func(field []byte) bool     // see smtpd.Filter
-	Barrier           func(context.Context) error // returns when this node knows what the others know; nil: it is alone
-	Admit             func() error                // why no mail is taken in now
+	Barrier           func(context.Context) error // waits until this node has caught up; nil on a single node
+	Admit             func() error                // returns an error if the node cannot accept mail now
 
-	// CheckRules may refuse a recipient by an operator's rule, as the Desk does; nil: there are none.
+	// CheckRules applies operator rules to a recipient, and returns errors like those of OutboundChecker. It is nil
+	// if there are no rules.
 	CheckRules func(context.Context, rulebook.Mail) error
 
-	// ComposeBounce writes the notification about mail that nobody takes.
+	// ComposeBounce builds the DSN for a rejected message.
 	ComposeBounce func(dsn spool.PendingDSN, original io.Reader) (data []byte, err error)
 	Log           *slog.Logger
 	Metrics       *metric.Registry
 }
 
-// Collector is a node's. Make it with New, then Run it.
+// Collector queues the messages in the pickup directory. Each node has one. Create it with New and start it with
+// Run.
 type Collector struct {
 	deps     Deps
 	dir      string
 	config   atomic.Pointer[Config]
 	outcomes *prometheus.CounterVec
 
-	// Of Run.
-	retryAt      map[string]time.Time // files that are not to be tried before
-	removed      []string             // files that are removed for good, and whose rows still stand
-	unsynced     []string             // that were removed in this pass: a crash may bring them back
-	pauseLogged  bool                 // the log knows that nothing can be taken now
-	bounceWindow time.Time            // since when told counts notifications
+	// The remaining fields are used only by Run's goroutine.
+	retryAt      map[string]time.Time // earliest retry time of each deferred file
+	removed      []string             // durably removed files whose pickup records can be deleted
+	unsynced     []string             // files removed in this scan, which a crash could bring back
+	pauseLogged  bool                 // the current pause has been logged
+	bounceWindow time.Time            // start of the hour that bounces covers
 	bounces      int
 }
 
-// New makes a collector. c must have passed Check.
+// New returns a Collector. cfg must have passed Check.
 func New(cfg Config, d Deps) *Collector {
 	c := &Collector{deps: d, dir: cfg.Dir, retryAt: map[string]time.Time{},
 		outcomes: d.Metrics.CounterVec("pickup_files_total", "Pickup files processed, by outcome: taken, refused (kept as NAME.refused; see the log) or later (deferred).", "outcome")}
@@ -95,10 +98,10 @@ func New(cfg Config, d Deps) *Collector {
 	return c
 }
 
-// SetConfig takes new settings. Another folder needs a restart.
+// SetConfig reloads the settings. Changing the directory requires a restart.
 func (c *Collector) SetConfig(cfg Config) { c.config.Store(&cfg) }
 
-// Run takes what is there until ctx ends.
+// Run processes the pickup directory until ctx is canceled.
 func (c *Collector) Run(ctx context.Context) error {
 	if c.dir == "" {
 		return nil
@@ -112,7 +115,7 @@ func (c *Collector) Run(ctx context.Context) error {
 	return nil
 }
 
-// MakeDir makes the folder, where one is wanted and is not there.
+// MakeDir creates the pickup directory if it is configured and does not exist.
 func (c *Collector) MakeDir() error {
 	if c.dir == "" {
 		return nil
@@ -127,7 +130,8 @@ func (c *Collector) MakeDir() error {
 	return fsys.Chmod(c.dir, dirMode)
 }
 
-// loadRemoved finds the files that were removed before the node ended, and whose rows still stand.
+// loadRemoved finds pickup records whose files were removed before the last shutdown, so that the records can be
+// deleted.
 func (c *Collector) loadRemoved() {
 	var err error
 	for name := range c.deps.Relay.PickedUpFiles(c.deps.Node, &err) {
@@ -142,7 +146,8 @@ func (c *Collector) loadRemoved() {
 
 func (c *Collector) path(name string) string { return c.deps.Host.FS.PathJoin(c.dir, name) }
 
-// scan takes what is there. A fault of the whole node ends the pass; one file never stops others.
+// scan processes the files that are due. A node-wide failure ends the scan, but one bad file never blocks the
+// others.
 func (c *Collector) scan(ctx context.Context) {
 	names, err := c.deps.Host.FS.List(c.dir)
 	if err != nil {
@@ -173,7 +178,8 @@ func (c *Collector) scan(ctx context.Context) {
 	}
 }
 
-// syncRemovals makes sure that the files that were removed do not come back. Only then their rows may go.
+// syncRemovals syncs the directory so that removed files cannot reappear. Only then may their pickup records be
+// deleted.
 func (c *Collector) syncRemovals() {
 	if len(c.unsynced) == 0 {
 		return
@@ -186,7 +192,7 @@ func (c *Collector) syncRemovals() {
 	c.unsynced = nil
 }
 
-// logPaused tells once why nothing is taken.
+// logPaused logs why pickup is paused, once per pause.
 func (c *Collector) logPaused(err error) {
 	if !c.pauseLogged {
 		c.pauseLogged = true
@@ -194,7 +200,7 @@ func (c *Collector) logPaused(err error) {
 	}
 }
 
-// processFile stores the mail of one file and removes it. An error is one of the node.
+// processFile queues, defers or rejects one pickup file. It returns an error only for a node-wide failure.
 func (c *Collector) processFile(ctx context.Context, name string) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -213,7 +219,7 @@ func (c *Collector) processFile(ctx context.Context, name string) (err error) {
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil // somebody took it back
+		return nil // removed since the directory was listed
 	case errors.Is(err, host.ErrNotRegular):
 		return c.rejectFile(name, "not a regular file, or has multiple hard links")
 	case errors.Is(err, fs.ErrPermission):
@@ -259,7 +265,7 @@ func (c *Collector) processFile(ctx context.Context, name string) (err error) {
 	return c.remove(name)
 }
 
-// remove removes a file whose mail is stored. It cannot be sent twice: see relay.Pickup.
+// remove removes a file whose message has been queued. A failure cannot cause a duplicate; see relay.Pickup.
 func (c *Collector) remove(name string) error {
 	delete(c.retryAt, name)
 	if err := c.deps.Host.FS.Remove(c.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -271,7 +277,7 @@ func (c *Collector) remove(name string) error {
 	return nil
 }
 
-// deferFile leaves a file for later, if it is not too old.
+// deferFile schedules a retry for a file, or rejects the file if it has expired.
 func (c *Collector) deferFile(name, reason string) error {
 	if c.isExpired(name) {
 		return c.rejectFile(name, reason)
@@ -282,13 +288,13 @@ func (c *Collector) deferFile(name, reason string) error {
 	return nil
 }
 
-// isExpired reports a file that was tried for long enough.
+// isExpired reports whether a file is older than maxFileAge.
 func (c *Collector) isExpired(name string) bool {
 	info, err := c.deps.Host.FS.Stat(c.path(name))
 	return err == nil && time.Since(info.ModTime()) > maxFileAge
 }
 
-// rejectFile keeps a file under another name: whatever was wrong may be put right.
+// rejectFile renames a file with refusedSuffix, so that the operator can fix the problem and resubmit it.
 func (c *Collector) rejectFile(name, reason string) error {
 	delete(c.retryAt, name)
 	c.outcomes.WithLabelValues("refused").Inc()
@@ -302,7 +308,8 @@ func (c *Collector) rejectFile(name, reason string) error {
 	return nil
 }
 
-// prune removes the files that were never finished. Refused ones stay: their senders were told that they were taken.
+// prune removes old unfinished files, and the retry times of files that are gone. Rejected files are kept, because
+// sendmail reported success for them.
 func (c *Collector) prune(names []string) {
 	for _, name := range names {
 		if !strings.HasPrefix(name, ".") {

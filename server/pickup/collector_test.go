@@ -27,25 +27,25 @@ import (
 	"bsmtpd/spool"
 )
 
-// fixture is a node with the folder, and a spool that may fail.
+// fixture is a Collector with an in-memory pickup directory and a fake queue that can fail.
 type fixture struct {
 	t             *testing.T
 	db            *kv.Store
 	fs            *faultyFS
-	storeErr      error // of the spool
+	storeErr      error // returned by StoreMessage
 	overQuota     bool
-	postmasterErr error        // of the postmaster
+	postmasterErr error        // returned by PostmasterAccount
 	postmaster    mail.Address // smtpd.postmaster
 	stored        []spool.EnqueueFiltered
 	bodies        []string
 	*Collector
 }
 
-// faultyFS is a folder from which nothing can be removed while it is told so.
+// faultyFS is a file system whose Remove and Rename can be made to fail.
 type faultyFS struct {
 	host.FS
 	failRemove  bool
-	failRename  bool // nor gets another name, once the spool has something
+	failRename  bool // takes effect once a message has been stored
 	storedCount func() int
 }
 
@@ -85,7 +85,7 @@ func (f *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.Re
 	return spool.EnqueueResult{ID: 1, Targets: make([]spool.TargetResult, len(a.Enqueue.Targets))}, b.Commit()
 }
 
-// start starts the node anew: what it had in memory is lost.
+// start creates a new Collector, which simulates a restart.
 func (f *fixture) start(c Config) {
 	c.Dir = "/drop"
 	f.Collector = New(c, Deps{Host: host.Host{FS: f.fs}, Hostname: "mx.provider.example", Node: "n1", Queue: f, Relay: relay.Reader{R: f.db},
@@ -115,7 +115,7 @@ func newFixture(t *testing.T, c Config) *fixture {
 	return f
 }
 
-// drop leaves a message as sendmail does.
+// drop writes a pickup file as sendmail does.
 func (f *fixture) drop(name, data string, to ...string) {
 	f.t.Helper()
 	file, err := maildrop.Encode(maildrop.Envelope{To: to}, []byte(data))
@@ -136,7 +136,7 @@ func (f *fixture) remainingFiles() string {
 	return strings.Join(names, " ")
 }
 
-// recipients are those of all messages but notifications, in order.
+// recipients returns the recipients of all stored messages except bounces, in order.
 func (f *fixture) recipients() (out []mail.Address) {
 	for _, a := range f.stored {
 		for _, t := range a.Enqueue.Targets {
@@ -160,7 +160,7 @@ func TestAMessageIsTakenOnceWhateverFails(t *testing.T) {
 	}
 	f.storeErr, f.fs.failRemove = nil, true
 	f.scan(t.Context())
-	f.start(Config{OutboundUsers: []string{"*"}}) // it died before it could remove the file
+	f.start(Config{OutboundUsers: []string{"*"}}) // restart before the file could be removed
 	f.scan(t.Context())
 	if len(f.stored) != 1 || f.remainingFiles() != "a.mail" {
 		t.Fatalf("%d are kept, and %q are left", len(f.stored), f.remainingFiles())
@@ -206,7 +206,7 @@ func TestMessageIsNormalized(t *testing.T) {
 	}
 }
 
-// On a new machine nobody has said who the postmaster is, and cron writes to root already.
+// On a new installation, cron sends mail to root before a postmaster address is configured.
 func TestMailForRootIsKeptThoughNobodyReadsIt(t *testing.T) {
 	f := newFixture(t, Config{})
 	f.postmaster = ""
@@ -220,8 +220,8 @@ func TestMailForRootIsKeptThoughNobodyReadsIt(t *testing.T) {
 	}
 }
 
-// Nor is it forgotten what became of mail that was refused while the cluster had no leader, who alone could make
-// the postmaster's mailbox.
+// Creating the postmaster mailbox needs a leader. The bounce for mail rejected while there is none must not be
+// lost.
 func TestBounceWaitsForPostmasterMailbox(t *testing.T) {
 	f := newFixture(t, Config{})
 	f.postmaster = ""
@@ -241,13 +241,13 @@ func TestBounceWaitsForPostmasterMailbox(t *testing.T) {
 func TestOutboundMailRequiresPermission(t *testing.T) {
 	f := newFixture(t, Config{OutboundUsers: []string{"www-data"}})
 	f.drop("a", "hi", "info@else.example")
-	f.drop("b", "hi", "info@else.example", "postmaster") // who is elsewhere, too
+	f.drop("b", "hi", "info@else.example", "postmaster") // the postmaster address is also remote
 	f.scan(t.Context())
 	if got := f.remainingFiles(); len(f.stored) != 3 || got != "a.mail.refused rest-b.mail.refused" {
 		t.Fatalf("%q are left, and %+v sent", got, f.stored)
 	}
 	bounces := 0
-	for i, a := range f.stored { // root's mail is the postmaster's
+	for i, a := range f.stored { // mail for root goes to the postmaster
 		if to := a.Enqueue.Targets[0].To[0].Address; to != "boss@else.example" {
 			t.Errorf("%s gets %q", to, f.bodies[i])
 		}
@@ -263,7 +263,7 @@ func TestOutboundMailRequiresPermission(t *testing.T) {
 	}
 }
 
-// A node that dies between the notification and the file's new name tells nobody twice.
+// A crash between queuing the bounce and renaming the file must not cause a second bounce.
 func TestRejectedMailBouncesOnce(t *testing.T) {
 	f := newFixture(t, Config{})
 	f.drop("a", "hi", "info@else.example")
@@ -285,7 +285,7 @@ func TestRejectedMailBouncesOnce(t *testing.T) {
 	}
 }
 
-// fakeChecker is a desk that refuses some recipients.
+// fakeChecker is an OutboundChecker that refuses the listed recipients with the given reply codes.
 type fakeChecker map[mail.Address]int
 
 func (fakeChecker) CheckSender(context.Context, relay.Envelope, int64) error { return nil }
@@ -301,8 +301,8 @@ func (fakeChecker) CheckMessage(context.Context, relay.Envelope, policy.Message)
 	return relay.OutboundResult{}, nil
 }
 
-// Of three recipients one has a domain that DNS does not know now, and one takes no mail. The third
-// gets his at once, and nobody is forgotten when the node dies as soon as the spool has the message.
+// One recipient is deferred and another is rejected. The message is queued for the third immediately, and no
+// recipient is lost if the node crashes right afterward.
 func TestOneBadRecipientKeepsNothingFromTheOthers(t *testing.T) {
 	const good, deferred, rejected = "a@good.example", "b@slow.example", "c@never.example"
 	for _, crashes := range []bool{false, true} {
@@ -311,7 +311,7 @@ func TestOneBadRecipientKeepsNothingFromTheOthers(t *testing.T) {
 		checker := fakeChecker{deferred: 450, rejected: 556}
 		f.deps.Outbound = checker
 		f.drop("a", "hi", good, deferred, rejected)
-		if f.fs.failRemove = crashes; crashes { // before it can do anything else
+		if f.fs.failRemove = crashes; crashes { // crash immediately after queuing
 			f.fs.failRename = true
 		}
 		f.scan(t.Context())
@@ -380,7 +380,7 @@ func TestOneBadFileStopsNoOther(t *testing.T) {
 	}
 }
 
-// sendmail has told their senders that these are taken: only a person may remove them.
+// sendmail reported success for these messages, so only the operator may remove them.
 func TestRefusedMailStaysHoweverMuchThereIs(t *testing.T) {
 	const many = 1500
 	f := newFixture(t, Config{})

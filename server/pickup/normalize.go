@@ -12,7 +12,7 @@ import (
 	"bsmtpd/server/pickup/maildrop"
 )
 
-// receivedHeader is the trace field of a message (RFC 5321 section 4.4), which says who has written it.
+// receivedHeader returns a Received header (RFC 5321 section 4.4) that names the submitting user.
 func receivedHeader(hostname, name string, owner *host.OwnedFile, now time.Time) string {
 	user := ""
 	if owner.User != "" {
@@ -21,7 +21,8 @@ func receivedHeader(hostname, name string, owner *host.OwnedFile, now time.Time)
 	return fmt.Sprintf("Received: by %s (bsmtpd, from userid %d%s)\r\n\tid %s; %s\r\n", hostname, owner.UID, user, name, now.Format(time.RFC1123Z))
 }
 
-// missingHeaders are the fields that a message must have and has not (RFC 5322 section 3.6).
+// missingHeaders returns From, Date and Message-ID headers for a message that lacks them (RFC 5322 section 3.6).
+// name is the sender's display name.
 func (s *submission) missingHeaders(name string, body []byte) string {
 	var headers strings.Builder
 	h := mimeparse.Open(bytes.NewReader(body), mimeparse.Primary).Header
@@ -41,12 +42,12 @@ func (s *submission) missingHeaders(name string, body []byte) string {
 	return headers.String()
 }
 
-// normalizeMessage makes a message of what a program has written: each line ends in CRLF, for a server that is
-// given another end may see two messages, and there is no NUL. Fields in which this server speaks are
-// left out, as forged says of each. eight: there are octets above 127.
+// normalizeMessage converts all line endings to CRLF, and removes NUL bytes and the header fields for which
+// shouldDrop returns true. Other line endings could make the next server split the data into two messages. eightBit
+// reports whether there are bytes above 127.
 func normalizeMessage(data []byte, shouldDrop func(field []byte) bool) (out []byte, eightBit bool) {
 	out = make([]byte, 0, len(data)+len(data)/32+2)
-	field, inHeader := 0, true // where the field at work begins
+	field, inHeader := 0, true // field is the offset of the current header field in out
 	for len(data) > 0 {
 		line, rest := data, []byte(nil)
 		if i := bytes.IndexAny(data, "\r\n"); i >= 0 {

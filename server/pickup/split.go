@@ -15,14 +15,17 @@ import (
 	"bsmtpd/spool"
 )
 
-// Of a message that not all recipients can have two more files are made. That for those who never
-// get it is for the operator, as every refused one. That for those who may get it later becomes a
-// message of its own when the spool has the first one: until then it has a name that nobody takes.
+// deferredSuffix marks the file that holds a message's deferred recipients.
+//
+// If a message cannot be queued for all recipients, up to two split files are written. The file for rejected
+// recipients is left for the operator, like any rejected file. The file for deferred recipients becomes a new
+// pickup file once the original is queued. Until then, this suffix hides it from scans.
 const deferredSuffix = ".kept"
 
 func rejectedName(name string) string { return "rest-" + name + refusedSuffix }
 
-// retryName is the name of what is left of a message: a-1.mail of a.mail, then a-2.mail.
+// retryName returns the name of the pickup file for a message's deferred recipients: a.mail becomes a-1.mail, then
+// a-2.mail.
 func retryName(name string) string {
 	base := strings.TrimSuffix(name, maildrop.Suffix)
 	n := 0
@@ -34,7 +37,8 @@ func retryName(name string) string {
 	return base + "-" + strconv.Itoa(n+1) + maildrop.Suffix
 }
 
-// dropRecipient leaves out a recipient in the world whom the desk has refused.
+// dropRecipient moves an outbound recipient that OutboundChecker refused from the targets to the rejected or
+// deferred list.
 func (s *submission) dropRecipient(to mail.Address, rej *rejection) {
 	for i := range s.targets {
 		t := &s.targets[i]
@@ -48,9 +52,9 @@ func (s *submission) dropRecipient(to mail.Address, rej *rejection) {
 	}
 }
 
-// writeSplitFiles writes the files for those who do not get the message with the others.
+// writeSplitFiles writes the files for the rejected and the deferred recipients.
 func (s *submission) writeSplitFiles(env maildrop.Envelope, data []byte) error {
-	from := string(s.env.From) // the files are the server's own
+	from := string(s.env.From) // the server owns the new files, so the sender must be explicit
 	env.From = &from
 	for name, to := range map[string][]string{rejectedName(s.name): s.rejected, s.name + deferredSuffix: s.deferred} {
 		if len(to) == 0 {
@@ -71,7 +75,7 @@ func (s *submission) writeSplitFiles(env maildrop.Envelope, data []byte) error {
 	return nil
 }
 
-// removeIfExists removes what an earlier try has left.
+// removeIfExists removes a file that an earlier attempt may have left.
 func (c *Collector) removeIfExists(name string) error {
 	if _, err := c.deps.Host.FS.Stat(c.path(name)); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -79,7 +83,8 @@ func (c *Collector) removeIfExists(name string) error {
 	return c.deps.Host.FS.Remove(c.path(name))
 }
 
-// reportSplit says who does not get the message that the others have: it is not tried again for that.
+// reportSplit bounces the rejected recipients of a queued message, and logs the rejected and deferred ones. A
+// failed bounce is not retried.
 func (s *submission) reportSplit(ctx context.Context, env maildrop.Envelope, data []byte) {
 	if len(s.rejected) > 0 {
 		env.To = s.rejected
@@ -95,7 +100,8 @@ func (s *submission) reportSplit(ctx context.Context, env maildrop.Envelope, dat
 	}
 }
 
-// scheduleDeferred lets the rest of a message that is stored be tried.
+// scheduleDeferred turns the deferred recipients' file of a queued message, if any, into a pickup file and
+// schedules its retry.
 func (c *Collector) scheduleDeferred(name string) error {
 	next := retryName(name)
 	err := c.deps.Host.FS.Rename(c.path(name+deferredSuffix), c.path(next))
@@ -109,7 +115,7 @@ func (c *Collector) scheduleDeferred(name string) error {
 	return host.SyncDir(c.deps.Host.FS, c.dir)
 }
 
-// removeSplitFiles removes what was written for some recipients of a message that nobody gets.
+// removeSplitFiles removes the split files of a message that was rejected entirely.
 func (c *Collector) removeSplitFiles(name string) {
 	for _, file := range []string{rejectedName(name), name + deferredSuffix} {
 		if err := c.removeIfExists(file); err != nil {

@@ -24,25 +24,25 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// OutboundChecker is asked about mail to the world that belongs to an account; outbound.Checker is one. Its errors
-// are *policy.Rejection, or else faults.
+// OutboundChecker checks outbound mail that is sent on behalf of an account. outbound.Checker implements it. A
+// refusal is a *policy.Rejection; any other error is an internal failure.
 type OutboundChecker interface {
 	CheckSender(ctx context.Context, env relay.Envelope, size int64) error
 	CheckRecipient(ctx context.Context, env relay.Envelope, to mail.Address) error
 	CheckMessage(ctx context.Context, env relay.Envelope, data policy.Message) (relay.OutboundResult, error)
 }
 
-// rejection is why a message, or one recipient, is not taken.
+// rejection is the reason why a message or a recipient was not accepted.
 type rejection struct {
 	reason    string
-	permanent bool // it will not be otherwise in ten minutes
+	permanent bool // a retry would not help
 }
 
 func (r *rejection) Error() string { return r.reason }
 
 func rejectf(format string, args ...any) error { return &rejection{fmt.Sprintf(format, args...), true} }
 
-// toRejection makes a refusal of the desk's; other errors stay.
+// toRejection converts a *policy.Rejection to a *rejection, and returns other errors unchanged.
 func toRejection(err error) error {
 	var r *policy.Rejection
 	if errors.As(err, &r) {
@@ -51,7 +51,7 @@ func toRejection(err error) error {
 	return err
 }
 
-// submission is a message on its way from a file into the spool.
+// submission holds the state of one pickup file while it is being queued.
 type submission struct {
 	*Collector
 	cfg   *Config
@@ -60,24 +60,24 @@ type submission struct {
 
 	env       mail.Envelope
 	targets   []spool.Target
-	outbound  []mail.Address // recipients in the world
+	outbound  []mail.Address // recipients at remote domains
 	data      []byte
-	rejected  []string // recipients who do not get it,
-	rejectErr error    // and why the last of them does not;
-	deferred  []string // those who may get it later,
-	deferErr  error    // and why
+	rejected  []string // permanently rejected recipients
+	rejectErr error    // reason for the last entry in rejected
+	deferred  []string // recipients to retry later
+	deferErr  error    // reason for the last entry in deferred
 }
 
-// store gives a message to the spool. For recipients who cannot have it, or not now, it stays behind in
-// files; these are there before the spool has it, for the node may end at any time.
+// store queues a message. Rejected and deferred recipients are saved in split files. These are written before the
+// message is queued, so that a crash cannot lose them.
 func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFile, env maildrop.Envelope, data []byte) error {
 	s := &submission{Collector: c, cfg: c.config.Load(), owner: owner, name: name}
-	if c.deps.Barrier != nil { // whoever is behind the others does not know all customers
+	if c.deps.Barrier != nil { // a lagging node may be missing recently added customers
 		if err := c.deps.Barrier(ctx); err != nil {
 			return err
 		}
 	}
-	if stored, err := c.deps.Relay.IsPickedUp(c.deps.Node, name); stored || err != nil { // then its files are as they were to be
+	if stored, err := c.deps.Relay.IsPickedUp(c.deps.Node, name); stored || err != nil { // if stored, its split files are already final
 		return cmp.Or(err, error(mail.Fail(mail.Exists, "the message is already queued")))
 	}
 	if err := s.routeRecipients(ctx, &env); err != nil {
@@ -114,7 +114,8 @@ func (c *Collector) store(ctx context.Context, name string, owner *host.OwnedFil
 	return nil
 }
 
-// routeRecipients finds where each recipient's mail goes.
+// routeRecipients sets the envelope sender and assigns each recipient to a queue, or to the rejected or deferred
+// list.
 func (s *submission) routeRecipients(ctx context.Context, env *maildrop.Envelope) (err error) {
 	if s.env.From, err = s.sender(env); err != nil {
 		return err
@@ -160,7 +161,7 @@ func (s *submission) routeRecipients(ctx context.Context, env *maildrop.Envelope
 	return nil
 }
 
-// checkRules asks the operators' rules. What leaves for the world is the account's.
+// checkRules applies operator rules to a recipient. Outbound mail is attributed to the configured account.
 func (s *submission) checkRules(ctx context.Context, to mail.Address, queue spool.QueueName) error {
 	if s.deps.CheckRules == nil {
 		return nil
@@ -172,7 +173,7 @@ func (s *submission) checkRules(ctx context.Context, to mail.Address, queue spoo
 	return toRejection(s.deps.CheckRules(ctx, m))
 }
 
-// parseAddress reads an address; one without a domain is of this machine.
+// parseAddress parses an address, appending the server's hostname if it has no domain.
 func (s *submission) parseAddress(addr string) (mail.Address, error) {
 	if !strings.Contains(addr, "@") {
 		addr += "@" + s.deps.Hostname
@@ -180,8 +181,8 @@ func (s *submission) parseAddress(addr string) (mail.Address, error) {
 	return mail.ParseAddress(addr)
 }
 
-// queueOf says where a recipient's mail waits. Mail for users of this machine, such as cron's for
-// root, is the postmaster's.
+// queueOf returns a recipient's final address and queue. Mail for local users, such as cron mail for root, goes to
+// the postmaster.
 func (s *submission) queueOf(ctx context.Context, addr string) (mail.Address, spool.QueueName, error) {
 	to, err := s.parseAddress(addr)
 	if err != nil {
@@ -219,7 +220,8 @@ func (s *submission) queueOf(ctx context.Context, addr string) (mail.Address, sp
 	return to, spool.OutboundQueue(to.Domain()), nil
 }
 
-// checkOutbound lets the desk look at what leaves for the world in the name of an account; nil: none does.
+// checkOutbound runs the outbound checks of the configured account, and returns the charge against its sending
+// limits. The charge is nil if there is no such account or no outbound recipient.
 func (s *submission) checkOutbound(ctx context.Context, m *spool.EnqueueFiltered) (*relay.Submission, error) {
 	if s.cfg.Account == "" || len(s.outbound) == 0 {
 		return nil, nil
@@ -241,7 +243,7 @@ func (s *submission) checkOutbound(ctx context.Context, m *spool.EnqueueFiltered
 		}
 	}
 	if m.Enqueue.Targets = s.targets; len(s.targets) == 0 {
-		return nil, cmp.Or(s.deferErr, s.rejectErr) // while somebody may have it, it is not refused
+		return nil, cmp.Or(s.deferErr, s.rejectErr) // defer the file if any recipient may succeed later
 	}
 	if len(env.To) == 0 {
 		return nil, nil
@@ -259,7 +261,8 @@ func (s *submission) checkOutbound(ctx context.Context, m *spool.EnqueueFiltered
 	return &result.Submission, nil
 }
 
-// enqueue stores the mail of a maildrop file at most once. sent is nil unless it counts against sending limits.
+// enqueue stores the message of a pickup file at most once. charge is nil unless the message counts against sending
+// limits.
 func (c *Collector) enqueue(ctx context.Context, file string, a spool.EnqueueFiltered, charge *relay.Submission, body []byte) (spool.EnqueueResult, error) {
 	m := intake.Message{
 		Mail:       a,

@@ -25,7 +25,7 @@ const (
 	mailboxQueue = spool.QueueName("mailbox/jansen")
 )
 
-// testServer is a node that speaks POP3, in a made-up network in which time takes none.
+// testServer is a node that serves POP3 with a simulated network and clock.
 type testServer struct {
 	*mailboxtest.Fixture
 	t    *testing.T
@@ -43,7 +43,7 @@ func withServer(t *testing.T, opts mailboxtest.Options, test func(s *testServer)
 
 func message(subject string) string { return "Subject: " + subject + "\r\n\r\ntext\r\n" }
 
-// queuedRecipients are the recipients of each message in a queue.
+// queuedRecipients formats the recipients of each message in a queue.
 func (s *testServer) queuedRecipients(q spool.QueueName) string {
 	var all []string
 	var err error
@@ -63,7 +63,7 @@ func (s *testServer) wantQueued(q spool.QueueName, want string) {
 	}
 }
 
-// startPush is the beginning of one.
+// startPush tries to claim the account's queue, as a push does.
 func (s *testServer) startPush() spool.ClaimResult {
 	s.t.Helper()
 	res, err := s.Node.Claim(context.Background(), spool.Claim{Queue: accountQueue, Node: "node1", TTL: 10 * time.Minute, Cause: spool.CauseNew})
@@ -73,7 +73,7 @@ func (s *testServer) startPush() spool.ClaimResult {
 	return res
 }
 
-// finishPush is its end, with what it has handed over to one recipient.
+// finishPush ends a push, recording the messages in sent as delivered to one recipient.
 func (s *testServer) finishPush(push spool.ClaimResult, to mail.Address, sent ...mail.ID) {
 	f := spool.Finish{Queue: accountQueue, Session: push.Session, Outcome: spool.OutcomeDone, Began: s.Node.Now()}
 	for _, id := range sent {
@@ -98,7 +98,7 @@ func (s *testServer) connect() *client {
 	return c
 }
 
-// login logs jansen in.
+// login returns a client that is logged in as jansen.
 func (s *testServer) login() *client {
 	s.t.Helper()
 	c := s.connect()
@@ -127,7 +127,7 @@ func (c *client) cmd(line, want string) string {
 	return c.expect(want)
 }
 
-// cmdMultiline is an answer of many lines, as it was before its dots were doubled.
+// cmdMultiline sends a command and returns its multiline response with the dot-stuffing removed.
 func (c *client) cmdMultiline(command string) string {
 	c.server.t.Helper()
 	c.cmd(command, "+OK")
@@ -138,7 +138,7 @@ func (c *client) cmdMultiline(command string) string {
 	return all.String()
 }
 
-// expectClosed waits for the end of the connection, with nothing before it.
+// expectClosed checks that the server closes the connection without sending more data.
 func (c *client) expectClosed() {
 	c.server.t.Helper()
 	if rest, _ := io.ReadAll(c.r); len(rest) > 0 {

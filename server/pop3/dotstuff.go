@@ -5,11 +5,11 @@ import (
 	"io"
 )
 
-// dotStuff writes a message as the lines of an answer (RFC 1939 section 3): a dot before each that begins with
-// one, and an end for the last. Of the body it writes so many lines. piece is memory to work in. An error of
-// w is to last.
+// dotStuff copies a message to w as a multiline response (RFC 1939 section 3), without the terminating dot. It
+// doubles leading dots and ends an unterminated last line. It copies the header and at most the given number of
+// body lines, using buf as scratch space. Errors of w must be sticky, because not every write is checked.
 func dotStuff(w io.Writer, r io.Reader, buf []byte, lines int64) error {
-	inHeader, blank, length := true, true, 0 // the last two are of the line so far
+	inHeader, blank, length := true, true, 0 // blank and length describe the current line so far
 	for {
 		n, err := r.Read(buf)
 		for rest := buf[:n]; len(rest) > 0; {

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// Whatever the text is and however it is cut, a client finds the end of the answer where it is, and the text
-// before it.
+// For any message and buffer size, the output has no premature terminator and decodes to the requested lines.
 func FuzzDotStuff(f *testing.F) {
 	f.Add("A: b\r\n\r\n.\r\n..x\r\nlast", uint8(3), uint8(200))
 	f.Add(".\r\n\r\n.\r\n", uint8(0), uint8(1))

@@ -19,7 +19,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// leaderlessStore renews no loan while it is so.
+// leaderlessStore fails lease renewals while down is set.
 type leaderlessStore struct {
 	mailbox.Store
 	down atomic.Bool

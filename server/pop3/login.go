@@ -7,7 +7,7 @@ import (
 	"bsmtpd/server/mailbox"
 )
 
-// handleAuthorization is the AUTHORIZATION state.
+// handleAuthorization executes a command in the AUTHORIZATION state.
 func (s *session) handleAuthorization(verb, arg string) error {
 	user := s.user
 	s.user = ""
@@ -38,10 +38,10 @@ func (s *session) handleAuthorization(verb, arg string) error {
 	case verb == "USER" || user == "":
 		return s.badCommand("send USER with your username first")
 	}
-	return s.finishLogin(s.conn.LogIn(s.ctx, user, arg)) // all of the line: a password may have blanks (RFC 1939 section 7)
+	return s.finishLogin(s.conn.LogIn(s.ctx, user, arg)) // a password may contain spaces (RFC 1939 section 7)
 }
 
-// canAuthenticate reports whether a password may come.
+// canAuthenticate reports whether the client may send a password on this connection.
 func (s *session) canAuthenticate() bool { return s.secure || s.conn.AllowsPlaintext() }
 
 func (s *session) startTLS() error {
@@ -55,12 +55,12 @@ func (s *session) startTLS() error {
 	if err := s.w.Flush(); err != nil {
 		return err
 	}
-	s.r.Discard(s.r.Buffered()) // anybody on the line may have put it behind the command
+	s.r.Discard(s.r.Buffered()) // an attacker may have injected plaintext after STLS
 	return s.handshake()
 }
 
 func (s *session) authenticate(args []string) error {
-	if len(args) == 0 { // before RFC 5034, and Outlook still asks so
+	if len(args) == 0 { // a mechanism query that predates RFC 5034; Outlook still sends it
 		s.replyOK("mechanism list follows")
 		s.w.WriteString(strings.Join(s.conn.Mechanisms(), "\r\n") + "\r\n")
 		return s.endMultiline()
@@ -83,7 +83,7 @@ func (s *session) authenticate(args []string) error {
 	return s.finishLogin(sess, err)
 }
 
-// finishLogin answers a login.
+// finishLogin acquires the lease and replies to a login attempt.
 func (s *session) finishLogin(sess *mailbox.Session, err error) error {
 	if err == nil {
 		err = s.acquireLease(sess)

@@ -14,24 +14,25 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// revalidateInterval is how old it may be that a customer is still welcome.
+// revalidateInterval is how long a successful check of the customer's credential is reused.
 const revalidateInterval = time.Second
 
-// maildrop is the mail of a session: the maildrop of RFC 1939. Message n is offer n-1, as long as it lasts.
+// maildrop is a session's view of the account's mail (RFC 1939). Message number n is lease.Listings[n-1] for the
+// whole session.
 type maildrop struct {
 	lease          *mailbox.Lease
 	deleted        []bool
-	retrieveFailed map[int]bool // he has asked for them, and not got them
-	count          int          // of those that are not
+	retrieveFailed map[int]bool // messages that the client requested but did not receive
+	count          int          // messages not marked as deleted
 	bytes          int64
 
 	lastValidated time.Time
 
-	// For the log.
+	// The remaining fields are used for logging.
 	started   time.Time
 	retrieved int
 	removed   int
-	sending   mail.ID // 0: none is on its way
+	sending   mail.ID // the message being sent, or 0
 }
 
 func (s *session) account() string {
@@ -41,7 +42,7 @@ func (s *session) account() string {
 	return string(s.lease.Login)
 }
 
-// acquireLease gets the mail of who has logged in.
+// acquireLease locks the mail of the logged-in account and initializes the maildrop.
 func (s *session) acquireLease(sess *mailbox.Session) error {
 	lease, err := sess.AcquireLease(s.ctx)
 	if err != nil {
@@ -62,7 +63,7 @@ func (m *maildrop) reset() {
 	}
 }
 
-// handleTransaction is the TRANSACTION state.
+// handleTransaction executes a command in the TRANSACTION state.
 func (s *session) handleTransaction(verb string, args []string) error {
 	if time.Since(s.lastValidated) >= revalidateInterval || verb == "QUIT" { // a revoked login must not commit its deletions
 		if err := s.lease.Validate(); err != nil {
@@ -103,7 +104,8 @@ func (s *session) handleTransaction(verb string, args []string) error {
 	return s.badCommand("unknown command")
 }
 
-// withMessage does something with the message that the first of so many arguments names.
+// withMessage checks that there are want arguments, and calls fn with the index of the message whose number is the
+// first.
 func (s *session) withMessage(args []string, want int, fn func(i int) error) error {
 	if len(args) != want {
 		return s.badCommand("wrong number of arguments; expected %d", want)
@@ -118,7 +120,7 @@ func (s *session) withMessage(args []string, want int, fn func(i int) error) err
 	return fn(int(n - 1))
 }
 
-// list tells one thing of one message, or of all.
+// list implements LIST and UIDL, for one message or all. appendField formats the value for a message.
 func (s *session) list(args []string, appendField func([]byte, *mailbox.Listing) []byte) error {
 	if len(args) > 0 {
 		return s.withMessage(args, 1, func(i int) error { return s.replyOK("%d %s", i+1, appendField(nil, &s.lease.Listings[i])) })
@@ -138,7 +140,7 @@ func (s *session) list(args []string, appendField func([]byte, *mailbox.Listing)
 	return s.endMultiline()
 }
 
-// retrieve sends the header of a message, and so many lines of its body.
+// retrieve sends the header of message i and at most the given number of body lines.
 func (s *session) retrieve(i int, lines int64) error {
 	msg, err := s.lease.Message(s.ctx, s.lease.Listings[i].Copy)
 	var r io.Reader
@@ -154,7 +156,8 @@ func (s *session) retrieve(i int, lines int64) error {
 	}
 	s.sending = msg.ID
 	s.replyOK("%d octets", msg.Size)
-	// Without the dot that ends it no client takes a part for the whole.
+	// After an error the terminating dot is not sent, so the client cannot mistake a partial message for a complete
+	// one.
 	if err := s.conn.Service().Buffers().WithChunk(func(buf []byte) error { return dotStuff(s.w, r, buf, lines) }); err != nil {
 		return err
 	}
@@ -165,7 +168,8 @@ func (s *session) retrieve(i int, lines int64) error {
 	return s.endMultiline()
 }
 
-// delete keeps what could not be sent: a client that sends commands ahead says DELE before it hears of that.
+// delete marks a message as deleted, unless retrieving it failed. A pipelining client sends DELE before it receives
+// that error.
 func (s *session) delete(i int) error {
 	if s.retrieveFailed[i] {
 		return s.replyErr("", "message %d not deleted because it could not be retrieved", i+1)
@@ -175,7 +179,7 @@ func (s *session) delete(i int) error {
 	return s.replyOK("message %d marked for deletion", i+1)
 }
 
-// quit is the UPDATE state. Who hears +OK will not get those messages again, and nor will his server.
+// quit implements the UPDATE state. After +OK, the deleted messages are neither listed again nor pushed.
 func (s *session) quit() error {
 	var collected []folders.Copy
 	for i, deleted := range s.deleted {
@@ -183,7 +187,7 @@ func (s *session) quit() error {
 			collected = append(collected, s.lease.Listings[i].Copy)
 		}
 	}
-	// He may have said it ahead, with the commands for messages that a broken line has not brought him.
+	// QUIT may have been pipelined behind RETR commands. Delete nothing if their responses cannot be sent.
 	if err := s.w.Flush(); err != nil {
 		return err
 	}
@@ -196,18 +200,18 @@ func (s *session) quit() error {
 	return errSessionEnded
 }
 
-// finish gives back the mail of a session that has ended, and tells the log how.
+// finish releases the lease and logs how the session ended.
 func (s *session) finish(cause error) {
 	if s.lease == nil {
 		return
 	}
-	s.lease.Release(s.ctx, nil) // if that fails, the loan runs out
+	s.lease.Release(s.ctx, nil) // if this fails, the lease expires
 	attrs := []any{"account", s.account(), "offered", len(s.deleted), "read", s.retrieved, "taken", s.removed, "took", time.Since(s.started).Round(time.Millisecond)}
 	if cause == errSessionEnded {
 		s.conn.Log.Info("POP3 session completed", attrs...)
 		return
 	}
-	if s.sending != 0 { // a program that hangs at one message shows by this
+	if s.sending != 0 { // identifies a message on which the client hangs
 		attrs = append(attrs, "at", s.sending.String())
 	}
 	s.conn.Log.Info("POP3 session aborted; messages marked for deletion are kept", append(attrs, "why", cause)...)

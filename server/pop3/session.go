@@ -1,8 +1,8 @@
-// Package pop3 hands out customers' mail by POP3 (RFC 1939, with CAPA of RFC 2449, STLS of RFC 2595,
-// AUTH of RFC 5034 and the codes of RFC 3206).
+// Package pop3 serves customers' mail over POP3 (RFC 1939), with CAPA (RFC 2449), STLS (RFC 2595), AUTH (RFC 5034)
+// and the response codes of RFC 3206. [Protocol] handles the connections of a mailbox.Listener.
 //
-// A session reads commands (session.go), lets a customer in (login.go), and then has a mailbox.Lease
-// (maildrop.go). Nothing leaves before QUIT.
+// A session reads commands (session.go), authenticates the customer (login.go), and then holds a mailbox.Lease
+// (maildrop.go). No mail is deleted before QUIT.
 package pop3
 
 import (
@@ -19,20 +19,21 @@ import (
 	"bsmtpd/server/mailbox"
 )
 
-// Bounds of a session.
+// Limits of a session.
 const (
-	maxLineBytes     = 4 << 10          // of a command; RFC 2449 asks for 255, and SASL for more
-	loginTimeout     = time.Minute      // from the connection on
-	idleTimeout      = 10 * time.Minute // the least that RFC 1939 section 3 allows
-	writeTimeout     = 10 * time.Minute // for one piece of an answer: a modem takes ten seconds
-	maxBadCommands   = 20               // commands in a row that make no sense
-	maxLoginFailures = 3                // that fail
+	maxLineBytes     = 4 << 10          // command length; RFC 2449 requires 255, and SASL needs more
+	loginTimeout     = time.Minute      // measured from the start of the connection
+	idleTimeout      = 10 * time.Minute // the minimum that RFC 1939 section 3 allows
+	writeTimeout     = 10 * time.Minute // per write; one write takes ten seconds over a modem
+	maxBadCommands   = 20               // consecutive invalid commands
+	maxLoginFailures = 3
 
-	// progressTimeout ends a session that keeps mail from being pushed, and does nothing with it.
+	// progressTimeout ends a session that holds the lease, and so blocks pushes, without retrieving or deleting
+	// mail.
 	progressTimeout = 30 * time.Minute
 )
 
-// Protocol is POP3, for a mailbox.Listener.
+// Protocol implements mailbox.Protocol for POP3.
 type Protocol struct{}
 
 var _ mailbox.Protocol = Protocol{}
@@ -42,7 +43,7 @@ func (Protocol) BusyResponse() string {
 	return "-ERR [SYS/TEMP] too many connections; try again in a minute\r\n"
 }
 
-// session is one connection. It belongs to one goroutine.
+// session is the state of one POP3 connection. Only one goroutine uses it.
 type session struct {
 	ctx      context.Context
 	conn     *mailbox.Conn
@@ -50,16 +51,16 @@ type session struct {
 	r        *bufio.Reader
 	w        *mailbox.PooledWriter
 	secure   bool
-	deadline time.Time // it ends then, however busy it is
+	deadline time.Time // login or progress deadline; other activity does not extend it
 
-	user          string // of USER
+	user          string // argument of the preceding USER command
 	loginFailures int
 	badCommands   int
 
-	maildrop // once he has logged in
+	maildrop // set after login
 }
 
-// errSessionEnded ends a session that has said all.
+// errSessionEnded signals the normal end of a session, after QUIT.
 var errSessionEnded = errors.New("session ended")
 
 // Serve implements mailbox.Protocol.
@@ -78,11 +79,12 @@ func (Protocol) Serve(ctx context.Context, c *mailbox.Conn) {
 		}
 	}
 	if s.w.Flush() == nil && s.secure {
-		s.netConn.Close() // OpenSSL takes an end without TLS's own for an attack
+		s.netConn.Close() // OpenSSL treats a missing close_notify as an attack
 	}
 }
 
-// flushingReader sends what was answered before it waits: commands may come many at a time (RFC 2449 section 6.6).
+// flushingReader flushes buffered responses before it reads from the network, so responses to pipelined commands
+// are sent together (RFC 2449 section 6.6).
 type flushingReader struct{ *session }
 
 func (r flushingReader) Read(p []byte) (int, error) {
@@ -94,13 +96,13 @@ func (r flushingReader) Read(p []byte) (int, error) {
 		deadline = r.deadline
 	}
 	r.netConn.SetReadDeadline(deadline)
-	if err := r.ctx.Err(); err != nil { // it may have ended before that
+	if err := r.ctx.Err(); err != nil { // the new deadline may have replaced the one set on cancellation
 		return 0, err
 	}
 	return r.netConn.Read(p)
 }
 
-// deadlineWriter waits for a slow line as long as that takes something.
+// deadlineWriter renews the deadline for each write, so a slow connection stays open while it makes progress.
 type deadlineWriter struct{ *session }
 
 func (w deadlineWriter) Write(p []byte) (int, error) {
@@ -112,7 +114,7 @@ func (w deadlineWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// readLine reads one, without its end. One that the connection's end has cut off is none.
+// readLine reads a line and strips its line ending. A line truncated by a disconnect is an error.
 func (s *session) readLine() (string, error) {
 	line, err := s.r.ReadSlice('\n')
 	if errors.Is(err, bufio.ErrBufferFull) {
@@ -124,7 +126,7 @@ func (s *session) readLine() (string, error) {
 	return strings.TrimSuffix(string(line[:len(line)-1]), "\r"), nil
 }
 
-// handleCommand does one. An error ends the session.
+// handleCommand executes one command line. An error ends the session.
 func (s *session) handleCommand(line string) error {
 	verb, arg, _ := strings.Cut(line, " ")
 	switch verb = strings.ToUpper(verb); {
@@ -164,13 +166,13 @@ func (s *session) replyOK(format string, args ...any) error {
 	return err
 }
 
-// endMultiline ends an answer of many lines.
+// endMultiline writes the terminating dot of a multiline response.
 func (s *session) endMultiline() error {
 	_, err := s.w.WriteString(".\r\n")
 	return err
 }
 
-// replyErr refuses, with a code of RFC 2449 section 8 or without.
+// replyErr sends -ERR, with a response code (RFC 2449 section 8) unless code is empty.
 func (s *session) replyErr(code, format string, args ...any) error {
 	if code != "" {
 		code = "[" + code + "] "
@@ -185,7 +187,7 @@ func (s *session) replyErr(code, format string, args ...any) error {
 	return err
 }
 
-// badCommand refuses what makes no sense, and ends a session that has nothing else.
+// badCommand rejects an invalid command, and ends the session after maxBadCommands in a row.
 func (s *session) badCommand(format string, args ...any) error {
 	if s.badCommands++; s.badCommands >= maxBadCommands {
 		s.replyErr("", "too many invalid POP3 commands")
@@ -194,7 +196,8 @@ func (s *session) badCommand(format string, args ...any) error {
 	return s.replyErr("", format, args...)
 }
 
-// replyFailure refuses for an error. Programs ask their user for another password at AUTH alone.
+// replyFailure sends the -ERR response for err. Only a denied login gets the AUTH code, which makes clients prompt
+// for another password.
 func (s *session) replyFailure(err error) error {
 	msg, internal := mailbox.ClientText(err)
 	if internal {

@@ -207,7 +207,7 @@ func TestStaleLeaseFromBeforeRestartIsReplaced(t *testing.T) {
 	})
 }
 
-// partitionedStore is a node that may have lost the others.
+// partitionedStore simulates a network partition: lease renewals and releases fail while down is set.
 type partitionedStore struct {
 	mailbox.Store
 	down *atomic.Bool
@@ -247,7 +247,7 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 			t.Errorf("the client gets %q", response)
 		}
 		partitioned.Store(false)
-		c.cmdMultiline("RETR 1") // nobody has had it meanwhile
+		c.cmdMultiline("RETR 1") // the expired lease was not taken over
 		c.cmd("DELE 1", "+OK")
 		partitioned.Store(true)
 		c.cmd("QUIT", "-ERR [SYS/TEMP]")
@@ -256,7 +256,7 @@ func TestANodeThatIsCutOffHandsOutNothingThatMayBePushedAndPromisesNoDeletion(t 
 		partitioned.Store(false)
 		c = s.login()
 		partitioned.Store(true)
-		time.Sleep(folders.LeaseTTL + time.Second/2) // between two tries to renew it, each of which would end the connection
+		time.Sleep(folders.LeaseTTL + time.Second/2) // between two renewal attempts, either of which would close the connection
 		s.finishPush(s.startPush(), "")
 		partitioned.Store(false)
 		c.cmd("RETR 1", "-ERR [IN-USE]")
@@ -315,11 +315,11 @@ func TestEnvelopeHeadersAndBodyAreSanitized(t *testing.T) {
 	})
 }
 
-// missingChunkReader are rows whose texts cannot be read.
+// missingChunkReader is a state reader in which part of each large message body is missing.
 type missingChunkReader struct{ kv.Reader }
 
 func (r missingChunkReader) Get(key []byte) ([]byte, error) {
-	if strings.HasPrefix(string(key), "b/") && key[len(key)-1] == 1 { // the second piece of each
+	if strings.HasPrefix(string(key), "b/") && key[len(key)-1] == 1 { // the second chunk of each body
 		return nil, nil
 	}
 	return r.Reader.Get(key)

@@ -11,9 +11,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// parseSender reads the path of MAIL. What stands before the last @ may be anything that is
-// one line, and gets quotes where it needs them. Printers and scripts often have no domain
-// (root): they get this server's, so that the next server finds one that exists.
+// parseSender parses the reverse-path of MAIL. The local part may be any single line, and is quoted if necessary.
+// Printers and scripts often omit the domain, as in "root". hostname is then appended, so that the next server gets
+// a domain that exists.
 func parseSender(path string, utf8 bool, hostname string) (mail.Address, error) {
 	local, domain := path, hostname
 	if i := strings.LastIndexByte(path, '@'); i >= 0 {
@@ -22,9 +22,9 @@ func parseSender(path string, utf8 bool, hostname string) (mail.Address, error) 
 	return parseAddress(mail.QuoteLocal(local)+"@"+domain, utf8)
 }
 
-// parseAddress reads a mailbox from outside. An international domain is turned
-// into A-labels, the form in which domains are compared; utf8 says whether the
-// client has asked for SMTPUTF8, without which an address is ASCII.
+// parseAddress parses an address from a client. An internationalized domain is converted to A-labels, the form in
+// which domains are compared. Non-ASCII addresses are rejected unless utf8 reports that the client requested
+// SMTPUTF8.
 func parseAddress(s string, utf8 bool) (mail.Address, error) {
 	if !isASCII(s) {
 		if !utf8 {
@@ -52,16 +52,16 @@ func parseAddress(s string, utf8 bool) (mail.Address, error) {
 	return a, nil
 }
 
-// isAddressLiteral reports what may stand in the brackets of an address literal (RFC 5321 section 4.1.3).
-// Other kinds than these two need a standard, and there is none.
+// isAddressLiteral reports whether s, without brackets, is an IPv4 or IPv6 address literal (RFC 5321 section
+// 4.1.3). No other kind has been standardized.
 func isAddressLiteral(s string) bool {
 	ipv6, tagged := strings.CutPrefix(s, "ipv6:")
-	if tagged || strings.Contains(s, ":") { // scanners and the like leave the tag out
+	if tagged || strings.Contains(s, ":") { // document scanners and similar devices omit the tag
 		ip, err := netip.ParseAddr(ipv6)
 		return err == nil && ip.Is6() && ip.Zone() == ""
 	}
 	parts := strings.Split(s, ".")
-	for _, part := range parts { // 010 is ten here, which netip does not take
+	for _, part := range parts { // leading zeros are valid (010 is ten), but netip rejects them
 		_, err := strconv.ParseUint(part, 10, 8)
 		if err != nil || len(part) > 3 {
 			return false

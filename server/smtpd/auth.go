@@ -15,26 +15,27 @@ import (
 	"bsmtpd/server/smtpd/strict"
 )
 
-// Authenticator finds out who a client is that gives a name and a password; auth.Authenticator does.
+// Authenticator verifies SMTP AUTH credentials. It is backed by auth.Authenticator.
 type Authenticator interface {
-	// Mechanisms are those that a client may use, in the order in which they are offered. secure:
-	// nobody listens to the connection.
+	// Mechanisms returns the SASL mechanisms to offer, in order. secure reports whether the connection is
+	// encrypted.
 	Mechanisms(secure bool) []string
-	// Begin starts an exchange by one of them.
+	// Begin starts an exchange with one of those mechanisms.
 	Begin(ctx context.Context, mechanism string, client netip.Addr) (SASLExchange, error)
 }
 
-// SASLExchange is one attempt to sign in (RFC 4954). Its errors are *mail.Error: Denied for a wrong
-// name or password, Limit and Unavailable where the client has to come again.
+// SASLExchange is one authentication attempt (RFC 4954). Its errors are *mail.Error: Denied for wrong credentials,
+// and Limit or Unavailable if the client should retry later.
 type SASLExchange interface {
 	sasl.Server
-	// Client is who has signed in, once Next was done.
+	// Client returns the authenticated client once Next has reported done.
 	Client() relay.Client
-	// Grant is the result of the login, once Next was done.
+	// Grant returns the result of the login once Next has reported done.
 	Grant() credentials.Grant
 }
 
-// checkAuthCommand says why a client cannot sign in now; else go-smtp goes on.
+// checkAuthCommand rejects an AUTH command that is not allowed now. It returns false to let go-smtp handle the
+// command.
 func (s *session) checkAuthCommand(arg []byte) (strict.Response, bool) {
 	mechanism, _, _ := strings.Cut(string(arg), " ")
 	switch {
@@ -54,7 +55,7 @@ func (s *session) checkAuthCommand(arg []byte) (strict.Response, bool) {
 
 func (s *session) canAuthenticate() bool { return s.listener.allowAuth && s.authenticator() != nil }
 
-// authenticator is who signs in the clients of this listener.
+// authenticator returns the listener's own Authenticator, or else the server's.
 func (s *session) authenticator() Authenticator {
 	if s.listener.auth != nil {
 		return s.listener.auth
@@ -94,7 +95,7 @@ func (s *session) Auth(mechanism string) (_ sasl.Server, err error) {
 	return authExchange{x, s}, nil
 }
 
-// authExchange notes who has signed in.
+// authExchange wraps a SASLExchange and records a successful login in the session.
 type authExchange struct {
 	SASLExchange
 	s *session
@@ -103,7 +104,7 @@ type authExchange struct {
 func (x authExchange) Next(response []byte) (challenge []byte, done bool, err error) {
 	defer x.s.recoverPanic(&err)
 	challenge, done, err = x.SASLExchange.Next(response)
-	x.s.trace.SetAccount(x.Client().Login) // also of a wrong password
+	x.s.trace.SetAccount(x.Client().Login) // also trace failed logins
 	if err != nil {
 		return nil, false, x.s.replyError(authRejection(err))
 	}
@@ -116,11 +117,11 @@ func (x authExchange) Next(response []byte) (challenge []byte, done bool, err er
 	return challenge, false, nil
 }
 
-// authSuccessReply is how go-smtp hears that a client has signed in: as an error, for then it does not
-// remember it. It never learns of STARTTLS, after which the client may, and must, log in again.
+// authSuccessReply is the 235 reply, returned as an error so that go-smtp does not mark the connection as
+// authenticated. go-smtp never receives STARTTLS, after which the client must be able to authenticate again.
 var authSuccessReply = &smtp.SMTPError{Code: 235, EnhancedCode: smtp.EnhancedCode{2, 7, 0}, Message: "authentication successful"}
 
-// authRejection has the codes of RFC 4954 section 6.
+// authRejection converts an authentication error to a reply (RFC 4954 section 6).
 func authRejection(err error) *rejection {
 	var e *mail.Error
 	if errors.As(err, &e) && e.Kind == mail.Denied && e.Status == (mail.Status{5, 7, 13}) { // user account disabled

@@ -12,8 +12,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeAuthenticator signs in who says the right word, and has other answers for other words.
-type fakeAuthenticator struct{ allowPlaintext bool } // also without TLS
+// fakeAuthenticator offers the mechanism WORD. It accepts the response "right", and other words select errors.
+type fakeAuthenticator struct{ allowPlaintext bool } // allowPlaintext offers AUTH without TLS
 
 func (a fakeAuthenticator) Mechanisms(secure bool) []string {
 	if secure || a.allowPlaintext {
@@ -53,7 +53,7 @@ func (x *fakeExchange) Next(response []byte) ([]byte, bool, error) {
 	return nil, false, mail.Fail(mail.Denied, "the secret detail")
 }
 
-// withAuth has a second listener, where clients sign in.
+// withAuth returns a running fixture whose second listener offers AUTH.
 func withAuth(t *testing.T, auth Authenticator) *fixture {
 	f := newFixture(t)
 	putCert(t, f.disk, "mx.example")
@@ -104,7 +104,7 @@ func TestClientsSignInUnderTLS(t *testing.T) {
 	c.cmd("AUTH WORD", "334 ")
 	c.cmd(b64("right"), "235 2.7.0 authentication successful")
 	c.cmd("AUTH WORD "+b64("right"), "503 5.5.1 already authenticated")
-	c.ehlo("AUTH WORD", "") // which changes nothing (RFC 5321 section 4.1.4)
+	c.ehlo("AUTH WORD", "") // EHLO does not reset authentication (RFC 5321 section 4.1.4)
 	c.cmd("AUTH WORD "+b64("right"), "503 5.5.1 already authenticated")
 	c.sendMessage()
 	if b := f.stored()[0].Body; !strings.Contains(b, "with ESMTPSA (") {
@@ -118,7 +118,7 @@ func TestClientsSignInUnderTLS(t *testing.T) {
 	f.wantClean()
 }
 
-// sendMessage hands over a message.
+// sendMessage sends a minimal message and checks that it is queued.
 func (c *client) sendMessage() {
 	c.t.Helper()
 	c.cmd("MAIL FROM:<a@customer.example>", "250")
@@ -128,8 +128,8 @@ func (c *client) sendMessage() {
 	c.cmd(".", "250 2.0.0 queued")
 }
 
-// RFC 3207 section 4.2: what was said in clear does not count under TLS. A client that has logged in
-// before, as for ATRN, does it again.
+// State from before STARTTLS is discarded (RFC 3207 section 4.2). A client that authenticated in plaintext, as for
+// ATRN, must authenticate again.
 func TestSTARTTLSResetsAuthentication(t *testing.T) {
 	f := withAuth(t, fakeAuthenticator{allowPlaintext: true})
 	plain := f.dialAt(1)
@@ -162,7 +162,7 @@ func TestAuthenticatorPanicEndsOneSession(t *testing.T) {
 	c.want("")
 }
 
-// At the edge nobody signs in, whoever stands at the desk.
+// The MX listener does not offer AUTH even if an authenticator is configured.
 func TestMXListenerDoesNotOfferAuth(t *testing.T) {
 	f := withAuth(t, fakeAuthenticator{allowPlaintext: true})
 	c := f.dial()

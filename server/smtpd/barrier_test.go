@@ -10,13 +10,12 @@ import (
 	"bsmtpd/account/relay"
 )
 
-// A node that is behind the others does not know of a domain yet: it refuses no mail
-// for it for good.
+// A lagging node must not permanently reject mail for a domain that it has not yet replicated.
 func TestLaggingNodeDoesNotRejectPermanently(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		emptyDirectory bool
-		barrierErr     error // what Fresh returns, after it has caught up if that is nil
+		barrierErr     error // returned by Barrier; if nil, the node catches up
 		to             string
 		want           string
 	}{
@@ -45,8 +44,8 @@ func TestLaggingNodeDoesNotRejectPermanently(t *testing.T) {
 	}
 }
 
-// A server whose disk was lost begins with an empty directory: the customers' mail must
-// not be returned to its senders until somebody sees that.
+// A server that has lost its disk starts with an empty directory. Customers' mail must not bounce before the
+// operator notices.
 func TestEmptyDirectoryDefersMail(t *testing.T) {
 	f := newFixture(t)
 	f.lagging, f.emptyDirectory = true, true
@@ -57,7 +56,7 @@ func TestEmptyDirectoryDefersMail(t *testing.T) {
 	}
 }
 
-// laggingChecker is a relay that knows jansen's server only when the node has caught up.
+// laggingChecker recognizes jansen's server only after the node has caught up.
 type laggingChecker struct {
 	allowAllChecker
 	f *fixture
@@ -72,17 +71,16 @@ func (l laggingChecker) LookupClient(a netip.Addr) (relay.Client, bool, error) {
 	return l.allowAllChecker.LookupClient(a)
 }
 
-// A customer's server was registered a moment ago on another node: his mail is not returned because
-// this one has not heard of it.
+// Mail from a customer's server that was just registered through another node must not bounce.
 func TestLaggingNodeDoesNotRejectNewRelayClient(t *testing.T) {
 	const mxAddr = "127.0.0.1:0"
 	for _, c := range []struct {
 		name           string
 		listen         string
-		emptyDirectory bool   // the node has lost its data, and is alone
-		barrierErr     error  // as above
-		mail           string // the answers to MAIL
-		rcpt           string // and RCPT
+		emptyDirectory bool   // a single node that has lost its data
+		barrierErr     error  // returned by Barrier; if nil, the node catches up
+		mail           string // expected reply to MAIL
+		rcpt           string // expected reply to RCPT
 	}{
 		{"it catches up", "localhost:0", false, nil, "250", "250"},
 		{"it is cut off", "localhost:0", false, errors.New("no majority"), "451 4.3.0", "503"},

@@ -20,7 +20,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// Sessions that send messages to a queue that only reads them.
+// BenchmarkSessions measures concurrent sessions with a queue that discards messages.
 func BenchmarkSessions(b *testing.B) {
 	const n = 64
 	b.Run("4KiB", func(b *testing.B) { sendAll(b, benchServer(b), n, bodyOfAbout(4096)) })

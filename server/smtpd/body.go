@@ -16,27 +16,28 @@ import (
 )
 
 const (
-	chunkBytes = 8 << 10  // the pieces in which bodies lie in memory
-	tempPrefix = "smtpd-" // of the names of temporary files
+	chunkBytes = 8 << 10  // unit of allocation for message buffers
+	tempPrefix = "smtpd-" // name prefix of temporary files
 )
 
+// chunk is a pooled piece of a message buffer.
 type chunk [chunkBytes]byte
 
-// bodyPool makes bodies and bounds the memory of all of them together.
+// bodyPool supplies the buffers of incoming messages and tracks their total memory use.
 type bodyPool struct {
 	fs      host.FS
 	dir     string
 	log     *slog.Logger
-	used    atomic.Int64 // bytes of memory in use
+	used    atomic.Int64 // bytes in allocated chunks
 	seq     atomic.Uint64
 	chunks  sync.Pool
 	metrics *metrics
 
-	overhead atomic.Int64 // bytes for recipients of these messages, and for fields that are added to them
+	overhead atomic.Int64 // bytes reserved for recipients and added headers
 }
 
-// prepare makes the directory of temporary files and removes what an earlier
-// run has left there: no mail, for nothing in it was ever acknowledged.
+// prepare creates the temporary directory and removes files left by an earlier run. No mail is lost, because those
+// messages were never acknowledged.
 func (p *bodyPool) prepare() error {
 	if err := p.fs.MkdirAll(p.dir, 0o700); err != nil {
 		return fmt.Errorf("create the directory for large messages: %w", err)
@@ -55,11 +56,11 @@ func (p *bodyPool) prepare() error {
 	return nil
 }
 
-// totalBytes is what counts against the memory that there may be.
+// totalBytes returns the memory that counts against max_body_memory.
 func (p *bodyPool) totalBytes() int64 { return p.used.Load() + p.overhead.Load() }
 
-// reserve counts memory for a recipient; false: there is too little. Many clients could fill
-// it without ever sending a message, so all recipients may take half of it.
+// reserve reserves n bytes for a recipient and reports whether they were available. Recipients may use only half of
+// limit, because clients could otherwise exhaust it without ever sending a message.
 func (p *bodyPool) reserve(n, limit int64) bool {
 	if p.overhead.Add(n) <= limit/2 && p.totalBytes() <= limit {
 		return true
@@ -68,29 +69,27 @@ func (p *bodyPool) reserve(n, limit int64) bool {
 	return false
 }
 
-// body is one message while it comes in: in memory, and when it is large and
-// memory gets scarce in a temporary file with one chunk of memory before it. It
-// belongs to one goroutine. close gives everything back and must be called.
+// body buffers one incoming message. It uses memory, and spills to a temporary file, keeping one chunk as a write
+// buffer, when memory is scarce. Only one goroutine may use it. The caller must call close.
 type body struct {
 	pool        *bodyPool
-	memoryLimit int64 // what all bodies may use
-	spillAt     int64 // no more than this goes to a file
+	memoryLimit int64 // limit for all messages together
+	spillAt     int64 // size above which the message counts as large; see mustSpill
 
 	chunks []*chunk
-	fill   int   // used octets of the last chunk
-	size   int64 // octets in all
+	fill   int   // bytes used in the last chunk
+	size   int64 // total bytes
 	file   vfs.File
 	name   string
 }
 
-// open prepares b for a message that begins with head. How large a message may
-// be is not b's business.
+// open initializes b for a message that starts with prefix. b does not enforce the message size limit.
 func (b *body) open(p *bodyPool, shared *settings, prefix []byte) *rejection {
 	*b = body{pool: p, memoryLimit: int64(shared.MaxBodyMemory), spillAt: int64(shared.SpillAt), chunks: b.chunks[:0]}
 	return b.write(prefix)
 }
 
-// write puts octets at the end.
+// write appends p to the message.
 func (b *body) write(p []byte) *rejection {
 	for len(p) > 0 {
 		dst, r := b.nextBuffer()
@@ -104,8 +103,7 @@ func (b *body) write(p []byte) *rejection {
 	return nil
 }
 
-// nextBuffer is where the next octets go, at least one. After a refusal b holds
-// nothing.
+// nextBuffer returns a nonempty slice to receive the next bytes. On failure it closes b.
 func (b *body) nextBuffer() ([]byte, *rejection) {
 	if len(b.chunks) == 0 || b.fill == chunkBytes {
 		if r := b.grow(); r != nil {
@@ -116,13 +114,13 @@ func (b *body) nextBuffer() ([]byte, *rejection) {
 	return b.chunks[len(b.chunks)-1][b.fill:], nil
 }
 
-// advance says how many octets were put there.
+// advance records that n bytes were written to the slice from nextBuffer.
 func (b *body) advance(n int) {
 	b.fill += n
 	b.size += int64(n)
 }
 
-// grow makes room in the last chunk.
+// grow provides an empty last chunk, by allocating one or by writing to the temporary file.
 func (b *body) grow() *rejection {
 	switch {
 	case b.file != nil:
@@ -142,10 +140,9 @@ func (b *body) grow() *rejection {
 	return nil
 }
 
-// mustSpill says that b may not grow in memory. A large message may as long as
-// half of the memory is free. The last quarter is for the first chunks of messages
-// only: else a few clients who send half a message and no more would keep all
-// others out.
+// mustSpill reports whether b must move to a file instead of growing in memory. A large message may grow while half
+// of the memory is free. The last quarter is reserved for the first chunk of each message. Otherwise a few clients
+// that stall mid-message could lock out all others.
 func (b *body) mustSpill() bool {
 	used := b.pool.totalBytes()
 	large := int64(len(b.chunks)+1)*chunkBytes > b.spillAt
@@ -188,7 +185,7 @@ func (b *body) spillError(err error) *rejection {
 	return reject(reasonLowSpace, 452, mail.Status{4, 3, 1}, "insufficient storage for a large message; try again later")
 }
 
-// finish is for when the message is whole: if it lies in a file, the rest goes there, too.
+// finish writes any buffered data to the temporary file. Call it when the message is complete.
 func (b *body) finish() *rejection {
 	if b.file == nil || b.fill == 0 {
 		return nil
@@ -196,8 +193,8 @@ func (b *body) finish() *rejection {
 	return b.flush()
 }
 
-// reader gives the whole message, each time from its beginning; use it between finish and
-// close. It is an io.ReaderAt, too, for who makes copies.
+// reader returns a new reader for the whole message, valid between finish and close. It also implements
+// io.ReaderAt, for callers that make copies.
 func (b *body) reader() io.Reader {
 	if b.file == nil {
 		return io.NewSectionReader(chunkReader(b.chunks), 0, b.size)
@@ -213,8 +210,7 @@ func (b *body) release(chunks []*chunk) {
 	b.pool.used.Add(-chunkBytes * int64(len(chunks)))
 }
 
-// close gives back memory and file. Closing twice, or what was never opened, is
-// nothing.
+// close releases the memory and removes the temporary file. It does nothing if b is not open.
 func (b *body) close() {
 	if b.pool == nil {
 		return
@@ -229,7 +225,7 @@ func (b *body) close() {
 	*b = body{chunks: b.chunks[:0]}
 }
 
-// chunkReader reads a message that lies there. Whoever asks knows where it ends.
+// chunkReader is an io.ReaderAt over chunks. The caller must limit reads to the message size.
 type chunkReader []*chunk
 
 func (c chunkReader) ReadAt(p []byte, off int64) (n int, err error) {

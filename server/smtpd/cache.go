@@ -8,23 +8,23 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxCacheEntries bounds what a memo keeps: some 10 MB.
+// maxCacheEntries limits a versionedCache to about 10 MB.
 const maxCacheEntries = 16384
 
-// versionedCache keeps what was read from the directory since it last changed. Mail comes in runs: the
-// rows that one message needs are wanted for the next.
+// versionedCache caches directory lookups until the directory changes. Mail arrives in bursts, so consecutive
+// messages tend to need the same records.
 type versionedCache[K comparable, V any] struct {
 	version func() uint64 // see Deps.DirectoryVersion
 
-	mu            sync.RWMutex // guards the rest; the rows are never read under it
-	cachedVersion uint64       // the version that seen belongs to
+	mu            sync.RWMutex // guards the fields below; never held while reading the state store
+	cachedVersion uint64       // the directory version of entries
 	entries       map[K]V
 }
 
-// get gives what is known, or else what read gives, which says whether to keep that.
+// get returns the cached value for key. On a miss it calls read, and caches the result if read returns keep.
 func (c *versionedCache[K, V]) get(key K, read func() (v V, keep bool, err error)) (V, error) {
-	// Before the rows: rows that are read after it are of this version or newer,
-	// and newer ones are forgotten with it.
+	// Get the version first. Records read afterward are at least that new, and any newer ones are invalidated along
+	// with that version.
 	version := c.version()
 	c.mu.RLock()
 	v, ok := c.entries[key]
@@ -48,7 +48,7 @@ func (c *versionedCache[K, V]) get(key K, read func() (v V, keep bool, err error
 	return v, nil
 }
 
-// domainCache answers the edge's look-ups of customers' domains from memory.
+// domainCache is a Directory that caches lookups of customer domains for the MX listener.
 type domainCache struct {
 	dir Directory
 	versionedCache[mail.Domain, directory.Destination]
@@ -62,15 +62,15 @@ func newDomainCache(dir Directory, version func() uint64) *domainCache {
 	return c
 }
 
-// Lookup implements Directory. What it returns is shared: read only.
+// Lookup implements Directory. The result is shared and must not be modified.
 func (c *domainCache) Lookup(addr mail.Address) (directory.Destination, error) {
 	return c.get(addr.Domain(), func() (directory.Destination, bool, error) {
 		d, err := c.dir.Lookup(addr)
-		return d, d.Kind == directory.Customer, err // of the provider's domains the local part matters; others' are endless
+		return d, d.Kind == directory.Customer, err // provider domains depend on the local part, and remote domains are unbounded
 	})
 }
 
-// noForwardCache remembers the addresses that are not forwarded, which are almost all.
+// noForwardCache is a Forwarder that caches which addresses have no forward, as is true of almost all.
 type noForwardCache struct {
 	Forwarder
 	versionedCache[forwardKey, *relay.Expansion]
@@ -87,7 +87,7 @@ func newNoForwardCache(f Forwarder, version func() uint64) *noForwardCache {
 	return c
 }
 
-// Expand implements Forwarding.
+// Expand implements Forwarder.
 func (c *noForwardCache) Expand(to mail.Address, d directory.Destination) (*relay.Expansion, error) {
 	if d.Kind != directory.Customer {
 		return c.Forwarder.Expand(to, d)

@@ -47,7 +47,7 @@ func TestALookupIsRememberedUntilTheDirectoryChanges(t *testing.T) {
 	wantLookup("info@jansen.example", "pieters", 2)
 	wantLookup("info@jansen.example", "pieters", 2)
 
-	// The directory changes while the rows are read: what was read is old.
+	// The directory changes during a lookup, so its result is stale.
 	version++
 	dir.afterLookup = func() { version, dir.result, dir.afterLookup = version+1, customer("de-vries"), nil }
 	wantLookup("info@jansen.example", "pieters", 3)
@@ -79,7 +79,7 @@ func TestOnlyCustomersDomainsAreRemembered(t *testing.T) {
 	}
 }
 
-// countingForwarder counts how often it is asked.
+// countingForwarder counts calls to Expand.
 type countingForwarder struct {
 	noopForwarder
 	expansion *relay.Expansion

@@ -7,7 +7,7 @@ import (
 	"github.com/emersion/go-smtp"
 )
 
-// go-smtp's client understands what its server says behind our wire.
+// go-smtp's client interoperates with the server behind strict.Conn.
 func TestAnotherClientIsUnderstood(t *testing.T) {
 	f := withTLS(t)
 	c, err := smtp.Dial(f.srv.Addrs()[0].String())

@@ -1,6 +1,6 @@
 package smtpd
 
-// Close gives up what Listen opened, for when Run is never called.
+// Close closes the sockets opened by Listen. It is needed only if Run is never called.
 func (s *Server) Close() error {
 	s.closeListeners()
 	return nil

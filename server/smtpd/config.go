@@ -12,7 +12,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// Config are the settings of the edge, under the key smtpd.
+// Config configures the MX listener. It is the "smtpd" section of the configuration.
 type Config struct {
 	Listen     []string `key:"listen" default:"127.0.0.1:2525" doc:"Listen addresses (host:port) for inbound mail. Port 0 selects a free port."`
 	Postmaster string   `key:"postmaster" default:"" reload:"yes" doc:"Address that receives mail for <postmaster> without a domain and for postmaster at node.hostname (RFC 5321 section 4.5.1). It also receives mail for postmaster and abuse at node.provider_domains, unless an account has that name. This server must accept mail for the address. If it is empty or does not exist yet, the mail is stored in the mailbox of the postmaster account, which is created on first use; see \"bsmtpd mailbox list postmaster\"."`
@@ -56,14 +56,14 @@ const (
 	bareNewlineReject    = "reject"
 )
 
-// Largest values that make sense; past them a number is a slip of the pen.
+// Upper bounds for settings. Larger values are assumed to be typos.
 const (
 	maxConnections = 100_000
 	maxLineLimit   = 1 << 20
 	maxSpillBytes  = 16 << 20
 )
 
-// Check says what is wrong, one error per key.
+// Check reports all invalid settings, each with its configuration key.
 func (c Config) Check() error {
 	var errs []error
 	addError := func(key, format string, args ...any) {
@@ -89,7 +89,7 @@ func (c Config) Check() error {
 		addError("tls_cert", "tls_cert and tls_key must be set together")
 	}
 	checkRange("max_message", int64(c.MaxMessage), 64<<10, spool.MaxBodyBytes-1<<20)
-	checkRange("max_recipients", int64(c.MaxRecipients), 100, spool.MaxRecipients) // 100: RFC 5321 section 4.5.3.1.8
+	checkRange("max_recipients", int64(c.MaxRecipients), 100, spool.MaxRecipients) // RFC 5321 section 4.5.3.1.8 requires 100
 	if c.MaxLine != 0 {
 		checkRange("max_line", int64(c.MaxLine), 998, maxLineLimit)
 	}
@@ -125,12 +125,12 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// checkListen finds what is no address, and two that the system would not allow together.
+// checkListen reports malformed listen addresses, and wildcard addresses that conflict on the same port.
 func checkListen(addresses []string, addError func(key, format string, args ...any)) {
 	if len(addresses) == 0 {
 		addError("listen", "no address; use a value such as 127.0.0.1:2525")
 	}
-	wildcards := map[string]string{} // by port: what stands for every address of the machine
+	wildcards := map[string]string{} // wildcard address by port
 	for _, a := range addresses {
 		name, port, err := net.SplitHostPort(a)
 		if err != nil {
@@ -147,8 +147,8 @@ func checkListen(addresses []string, addError func(key, format string, args ...a
 	}
 }
 
-// settings are a Config made ready for use. They do not change; a new Config
-// makes new ones, and a session keeps those it began with.
+// settings is an immutable, parsed Config. A reload creates a new value, and each session keeps the one it started
+// with.
 type settings struct {
 	Config
 	Hostname   string
@@ -175,7 +175,7 @@ func newSettings(c Config, hostname string) (*settings, error) {
 	return s, nil
 }
 
-// networks is a short list; longer ones would want a tree.
+// networks is a list of IP networks. It is searched linearly, so it should be short.
 type networks []netip.Prefix
 
 func (n networks) contains(a netip.Addr) bool {

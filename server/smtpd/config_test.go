@@ -37,7 +37,7 @@ func TestBadSettingsAreNamed(t *testing.T) {
 	}
 }
 
-// The system takes each of the two for both families, and refuses the second.
+// Each wildcard binds both IPv4 and IPv6, so the second bind would fail.
 func TestTwoNamesForEveryAddressAreRefused(t *testing.T) {
 	c := defaultConfig(t)
 	c.Listen = []string{"0.0.0.0:25", "[::]:25"}

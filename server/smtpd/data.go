@@ -19,16 +19,15 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Data implements smtp.Session: it takes a message, by DATA or by BDAT, and
-// stores it. It reads the content from the session's strict.Conn, which has
-// looked through it; where that found a fault, the client hears of it from there.
+// Data implements smtp.Session. It receives and stores a message sent with DATA or BDAT. It reads the validated
+// content directly from the session's strict.Conn, which sends its own reply if the content is invalid.
 func (s *session) Data(io.Reader) (err error) {
 	defer s.recoverPanic(&err)
 	s.pendingRejection = nil
 	s.idleSince.Store(0)
 	defer func() { s.idleSince.Store(time.Now().UnixNano()) }()
 	if err := s.receive(s.conn.Body()); err != nil {
-		s.tx.body.close() // the rest of the message may take long to come
+		s.tx.body.close() // free the buffer now; discarding the rest may take a long time
 		return s.failData(err)
 	}
 	s.trace.RecordData(s.tx.body.size)
@@ -48,10 +47,10 @@ func (s *session) Data(io.Reader) (err error) {
 	return &smtp.SMTPError{Code: 250, EnhancedCode: smtp.EnhancedCode{2, 0, 0}, Message: queuedPrefix + id.String()}
 }
 
-// queuedPrefix stands before the ID in the answer to a message.
+// queuedPrefix precedes the message ID in the 250 reply.
 const queuedPrefix = "queued as "
 
-// receive reads the message into the body, behind its Received field.
+// receive writes a Received header and then the client's message to the transaction's body.
 func (s *session) receive(r io.Reader) error {
 	t := &s.tx
 	t.header = headerScanner{maxBytes: int(s.cfg.MaxHeader), maxHops: s.cfg.MaxHops, isForged: s.srv.deps.Filter.IsForgedHeader}
@@ -81,8 +80,9 @@ func (s *session) receive(r io.Reader) error {
 	return err
 }
 
-// receiveHeader reads the header, and what comes with its end. Octets of a line wait until
-// it is known whether something must stand before it. The error may be io.EOF.
+// receiveHeader passes the message header through the headerScanner into the body, along with any data read past
+// its end. The start of a line stays buffered until the scanner has determined whether to insert text before it. It
+// returns io.EOF if the message has ended.
 func (s *session) receiveHeader(r io.Reader) error {
 	t, buffered := &s.tx, 0
 	for !t.header.done {
@@ -118,11 +118,11 @@ func (s *session) receiveHeader(r io.Reader) error {
 	return nil
 }
 
-// connectionLostText stands in the history of whoever was to get a message that has not come to its end. Where each of
-// somebody's large ones does so, the line between has a fault, and who looks for them learns that they did begin.
+// connectionLostText is recorded in the recipients' history for an incomplete transfer. It shows that delivery was
+// attempted. If it appears for all large messages from one sender, the network path is faulty.
 const connectionLostText = "connection lost before the end of the message"
 
-// failData logs why there will be no message and says what go-smtp is to answer.
+// failData logs and records a failed message, and returns the error for go-smtp to reply with.
 func (s *session) failData(err error) error {
 	var r *rejection
 	var f *strict.Fault
@@ -142,7 +142,7 @@ func (s *session) failData(err error) error {
 	case errors.Is(err, strict.ErrReset):
 	default:
 		s.srv.log.Info("message transfer aborted; nothing was stored", "client", s.name, "from", string(s.tx.env.From), "error", err)
-		r := mail.Reply{} // nobody was there to hear one
+		r := mail.Reply{} // no reply could be sent
 		if f != nil {
 			r = f.Reply
 		}
@@ -151,9 +151,8 @@ func (s *session) failData(err error) error {
 	return err
 }
 
-// store hands the message to the spool, when the rules have looked at it. The time it may take is the server's and
-// not the client's: a client that has left changes nothing about the outcome,
-// which is in the log.
+// store checks the message and queues it. It uses the server's timeout and ignores a client disconnect, which does
+// not affect the outcome. The outcome is logged.
 func (s *session) store() (mail.ID, *rejection) {
 	s.storing.Store(true)
 	defer s.storing.Store(false)
@@ -191,7 +190,8 @@ func (s *session) store() (mail.ID, *rejection) {
 	return result.ID, nil
 }
 
-// storeFailure is the answer to an error, which is logged where it is the server's.
+// storeFailure converts an error from checking or storing a message to a reply. It logs internal errors and
+// timeouts.
 func (s *session) storeFailure(err error) *rejection {
 	r := toRejection(asTemporary(err))
 	if r.reason == reasonInternal || errors.Is(err, context.DeadlineExceeded) {

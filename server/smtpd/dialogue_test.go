@@ -14,17 +14,17 @@ import (
 	"bsmtpd/spool"
 )
 
-// The dialogues under testdata say what a client sends and what it hears:
+// TestDialogues runs the SMTP scripts in testdata/dialogue. Input lines have these forms:
 //
-//	line            is sent with CRLF, and one reply is read
-//	> line          is sent with CRLF; nothing is read
-//	"quoted\r\n"    is sent as it stands, and one reply is read
-//	>"quoted"       is sent as it stands; nothing is read
-//	*               reads one more reply
+//	line            send the line with CRLF and read one reply
+//	> line          send the line with CRLF and read nothing
+//	"quoted\r\n"    send the string verbatim and read one reply
+//	>"quoted"       send the string verbatim and read nothing
+//	*               read one more reply
 //
-// After the dialogue stands what was stored, and what was started because a customer asked for his
-// mail: with "customer LOGIN" the clients are known by their address. "relay" makes a second listener, with its own
-// settings, and "smtp relay" is a dialogue with that one.
+// The output shows the replies, the stored messages and any on-demand delivery requests. "customer LOGIN" assigns
+// the client's IP address to that account. "relay" adds a second listener with its own settings, and "smtp relay"
+// runs a dialogue on it.
 func TestDialogues(t *testing.T) {
 	datadriven.Walk(t, "testdata/dialogue", func(t *testing.T, path string) {
 		f := newFixture(t)
@@ -64,7 +64,7 @@ func TestDialogues(t *testing.T) {
 	})
 }
 
-// prepare sets what the node answers next.
+// prepare sets the next results of the fake queue and of Admit.
 func (f *fixture) prepare(d *datadriven.TestData) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -5,8 +5,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Disconnect ends the sessions in which a customer's server sends, or has sent: each hears 421 when it
-// asks for something next. It does not wait.
+// Disconnect ends the sessions in which c is submitting or has submitted mail. Each gets 421 in place of the reply
+// to its next command. Disconnect does not wait.
 func (s *Server) Disconnect(c relay.Client) {
 	s.mu.Lock()
 	var matching []*session
@@ -21,7 +21,7 @@ func (s *Server) Disconnect(c relay.Client) {
 	}
 }
 
-// reportDenied tells what a customer's server heard instead of "queued".
+// reportDenied passes a negative reply to Deps.OnRelayDenied if the client is a customer.
 func (s *session) reportDenied(from, to mail.Address, r mail.Reply) {
 	if s.tx.submitter != nil && s.srv.deps.OnRelayDenied != nil {
 		s.srv.deps.OnRelayDenied(*s.tx.submitter, r, from, to)

@@ -19,8 +19,8 @@ const (
 	maxORCPT = 500
 )
 
-// Mail implements smtp.Session (RFC 5321 section 4.1.1.2). The address is the wire's:
-// go-smtp gets another in its place.
+// Mail implements smtp.Session (RFC 5321 section 4.1.1.2). It takes the address from strict.Conn, because go-smtp
+// receives only a dummy address.
 func (s *session) Mail(_ string, opts *smtp.MailOptions) (err error) {
 	defer s.recoverPanic(&err)
 	s.pendingRejection = nil
@@ -41,7 +41,7 @@ func (s *session) mail(opts *smtp.MailOptions) *rejection {
 	case s.messages >= s.cfg.MaxMessages:
 		return rejectAndClose(reasonSession, 421, mail.Status{4, 7, 0}, "too many messages on this connection; reconnect to send more")
 	case len(opts.EnvelopeID) > maxEnvID:
-		opts.EnvelopeID = "" // its sender may miss it in a notification; the next server refuses it
+		opts.EnvelopeID = "" // DSNs will lack it, but the next server would reject it
 	}
 	if r := s.setRequireTLS(opts.RequireTLS); r != nil {
 		return r
@@ -54,7 +54,7 @@ func (s *session) mail(opts *smtp.MailOptions) *rejection {
 		env.Return = mail.ReturnHeaders
 	}
 	if s.tx.tls == mail.TLSRequired {
-		env.Return = mail.ReturnHeaders // a notification may travel otherwise (RFC 8689 section 4.3)
+		env.Return = mail.ReturnHeaders // the DSN may travel without TLS (RFC 8689 section 4.3)
 	}
 	if path := string(s.conn.Path()); path != "" {
 		var err error
@@ -69,7 +69,7 @@ func (s *session) mail(opts *smtp.MailOptions) *rejection {
 	return nil
 }
 
-// admit says whether a message may come at all.
+// admit checks the declared size, whether the node can accept mail, and the listener's sender policy.
 func (s *session) admit(env *mail.Envelope, size int64) *rejection {
 	if size > int64(s.cfg.MaxMessage) {
 		return reject(reasonSize, 552, mail.Status{5, 3, 4},
@@ -103,9 +103,9 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *rejection {
 	path := string(s.conn.Path())
 	to := mail.Recipient{Notify: parseNotify(opts.Notify)}
 	if !s.listener.allowDSN && s.tx.submitter == nil {
-		// Whoever forges a sender could have him told of each delivery, by us or by the next
-		// server. So strangers are not offered to be (DSN is not in the answer to EHLO), and
-		// who asks all the same is told of failures, like one who does not.
+		// Success DSNs, from this server or the next, would be backscatter to a forged sender. DSN is therefore not
+		// advertised to unauthenticated clients. If they send NOTIFY=SUCCESS anyway, they get the default
+		// notifications.
 		to.Notify &^= mail.NotifySuccess
 	}
 	var r *rejection
@@ -121,11 +121,11 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *rejection {
 	}
 	i := s.tx.recipientIndex(to.Address)
 	if i < 0 && len(s.tx.to) >= s.cfg.MaxRecipients || s.tx.rcptCount >= 2*s.cfg.MaxRecipients {
-		// RFC 5321 section 4.5.3.1.10: 452, and the message goes to the others.
+		// With 452, the message is still sent to the accepted recipients (RFC 5321 section 4.5.3.1.10).
 		return reject(reasonRecipients, 452, mail.Status{4, 5, 3}, "too many recipients; send to the rest separately")
 	}
 	if i >= 0 {
-		if r := s.reserveRecipient(&to); r != nil { // go-smtp remembers each RCPT
+		if r := s.reserveRecipient(&to); r != nil { // go-smtp stores every RCPT, including duplicates
 			return r
 		}
 		s.tx.to[i].Notify = unionNotify(s.tx.to[i].Notify, to.Notify)
@@ -139,7 +139,7 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *rejection {
 		return s.rejectRecipient(toRejection(err))
 	}
 	if s.tx.env.From.IsNull() && len(s.tx.to) > 0 && queue != s.tx.queues[0] {
-		// Should one of two customers have no room in the end, nobody could be told.
+		// If only one of two customers turned out to be over quota, that copy could not be bounced.
 		return reject(reasonRecipients, 452, mail.Status{4, 5, 3}, "a message without a sender is limited to one customer; send it separately to the others")
 	}
 	if r := s.reserveRecipient(&to); r != nil {
@@ -151,7 +151,7 @@ func (s *session) rcpt(opts *smtp.RcptOptions) *rejection {
 	return nil
 }
 
-// checkRules asks the operators' rules about a recipient whom the listener would take.
+// checkRules applies operator rules to a recipient that the listener's handler has accepted.
 func (s *session) checkRules(to mail.Address, queue spool.QueueName) error {
 	if s.srv.deps.CheckRules == nil {
 		return nil
@@ -164,7 +164,7 @@ func (s *session) checkRules(to mail.Address, queue spool.QueueName) error {
 	return asTemporary(err)
 }
 
-// submitterLogin is the customer who sends the message; empty: a stranger does.
+// submitterLogin returns the account that submits the message, or "" for an external sender.
 func (t *transaction) submitterLogin() mail.Login {
 	if t.submitter == nil {
 		return ""
@@ -173,11 +173,11 @@ func (t *transaction) submitterLogin() mail.Login {
 }
 
 const (
-	recipientBytes = 160 // of a recipient, besides its words: here and in go-smtp
-	freeRecipients = 4   // of a message, which count as part of the connection
+	recipientBytes = 160 // fixed memory cost of a recipient here and in go-smtp, excluding its strings
+	freeRecipients = 4   // recipients per message that count as part of the connection's memory
 )
 
-// reserveRecipient counts what a recipient costs until the message has ended.
+// reserveRecipient reserves memory for a recipient until the transaction ends.
 func (s *session) reserveRecipient(to *mail.Recipient) *rejection {
 	if s.tx.rcptCount < freeRecipients {
 		return nil
@@ -206,8 +206,8 @@ func parseNotify(list []smtp.DSNNotify) (n mail.Notify) {
 	return n
 }
 
-// parseORCPT is ORCPT as "type;address", decoded; kind is its type where go-smtp
-// does not know it. It is written into notifications, so it must be one line.
+// parseORCPT returns the decoded ORCPT parameter as "type;address". kind is the address type if go-smtp does not
+// support it. Control characters are rejected, because the value is copied into DSNs.
 func parseORCPT(opts *smtp.RcptOptions, kind string) (string, *rejection) {
 	if opts.OriginalRecipient == "" {
 		return "", nil
@@ -222,15 +222,15 @@ func parseORCPT(opts *smtp.RcptOptions, kind string) (string, *rejection) {
 	return kind + ";" + opts.OriginalRecipient, nil
 }
 
-// parseRecipient reads the address of RCPT. That of the postmaster is the configured one;
-// RFC 5321 section 4.5.1 wants it taken without a domain, too.
+// parseRecipient parses the forward-path of RCPT. It replaces this server's postmaster addresses with the
+// configured one, and accepts "postmaster" without a domain (RFC 5321 section 4.5.1).
 func (s *session) parseRecipient(path string) (mail.Address, error) {
 	if strings.EqualFold(path, "postmaster") {
 		path += "@" + s.cfg.Hostname
 	}
 	a, err := parseAddress(path, s.tx.env.UTF8)
 	if i := strings.IndexFunc(a.Local(), idn.IsInvisible); err == nil && i >= 0 {
-		// No mailbox is called so. It would be returned by the next server, in words that nobody understands.
+		// No such mailbox exists, and the next server's bounce would not explain why.
 		r, _ := utf8.DecodeRuneInString(a.Local()[i:])
 		return "", reject(reasonSyntax, 553, mail.Status{5, 1, 3}, fmt.Sprintf("the address contains an invisible character (%s), possibly from copy and paste; retype the address", fmt.Sprintf("%U", r)))
 	}
@@ -247,8 +247,9 @@ func (s *session) isPostmaster(a mail.Address) bool {
 	return strings.EqualFold(string(a), "postmaster@"+s.cfg.Hostname)
 }
 
-// rejectRecipient ends the connection at last. One who is to be named again with fewer others is no
-// mistake of the client's, nor is one whom a rule puts off: were it cut off for him, the message would never get to anybody.
+// rejectRecipient counts a rejected recipient, and closes the connection once max_refused is exceeded. "Too many
+// recipients" replies and deferrals by a rule do not count. They are not the client's fault, and disconnecting
+// would keep the message from ever reaching the other recipients.
 func (s *session) rejectRecipient(r *rejection) *rejection {
 	if r.hangUp || r.reason == reasonSyntax || r.Status == (mail.Status{4, 5, 3}) || r.reason == rulebook.RejectReason && r.Temporary() {
 		return r
@@ -260,7 +261,7 @@ func (s *session) rejectRecipient(r *rejection) *rejection {
 	return r
 }
 
-// recipientIndex is the index of a recipient, or -1.
+// recipientIndex returns the index of a in t.to, or -1.
 func (t *transaction) recipientIndex(a mail.Address) int {
 	for i := range t.to {
 		if t.to[i].Address == a {
@@ -270,8 +271,8 @@ func (t *transaction) recipientIndex(a mail.Address) int {
 	return -1
 }
 
-// unionNotify is what is asked for an address that was given twice: whoever
-// wants to hear of something does.
+// unionNotify merges the NOTIFY parameters of a duplicate recipient. The result includes every notification that
+// either requests.
 func unionNotify(a, b mail.Notify) mail.Notify {
 	withDefault := func(n mail.Notify) mail.Notify {
 		if n == 0 {
@@ -289,8 +290,7 @@ func unionNotify(a, b mail.Notify) mail.Notify {
 	return u
 }
 
-// targets groups the recipients by queue, queues in the order in which they were
-// first named. The slices are the caller's to keep.
+// targets groups the recipients by queue, in order of first appearance. The caller owns the returned slices.
 func (t *transaction) targets() []spool.Target {
 	to := append(make([]mail.Recipient, 0, len(t.to)), t.to...)
 	sameQueue := true

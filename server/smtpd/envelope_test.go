@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// What MAIL understands survives being said again.
+// A parsed sender address survives a round trip through its wire form.
 func TestAddressesSurviveBeingSentOn(t *testing.T) {
 	part := rapid.StringOfN(rapid.RuneFrom([]rune(`ab.@"\ ,:(>é-+`)), 0, 12, -1)
 	rapid.Check(t, func(t *rapid.T) {
@@ -49,7 +49,7 @@ func TestSendersAreTakenAsTheyCome(t *testing.T) {
 	}
 }
 
-// What stands in an ORCPT is written into notifications.
+// ORCPT values are copied into DSNs.
 func TestOriginalRecipientIsOneLine(t *testing.T) {
 	for _, bad := range []string{"a\x01b", "a\x7fb", "a\u0085b", strings.Repeat("a", 501)} {
 		if got, r := parseORCPT(&smtp.RcptOptions{OriginalRecipientType: "UTF-8", OriginalRecipient: bad}, ""); r == nil {
@@ -86,7 +86,7 @@ func FuzzSender(f *testing.F) {
 	})
 }
 
-// RFC 3461 section 4.2 has addresses of any type, of which go-smtp knows two.
+// RFC 3461 section 4.2 allows any address type, but go-smtp supports only two.
 func TestAnOriginalRecipientMayBeOfAnyType(t *testing.T) {
 	f := newFixture(t).serve()
 	c := f.hello()

@@ -12,23 +12,23 @@ import (
 	"bsmtpd/spool"
 )
 
-// OnDemand is for customers who ask for their mail; etrn.Service does it.
+// OnDemand handles customers' requests for their queued mail. etrn.Service implements it.
 type OnDemand interface {
-	// AccountByAddress says whose a client is by its address alone; empty: nobody's.
+	// AccountByAddress returns the account that has an IP address, or "" if there is none.
 	AccountByAddress(netip.Addr) (mail.Login, error)
-	// ETRN lets the mail of a domain's account be pushed to its server, and says how many messages
-	// are waiting.
+	// ETRN triggers delivery of the account's queue if name matches one of its domains, and returns the number of
+	// waiting messages.
 	ETRN(ctx context.Context, login mail.Login, name string) (waiting int64, err error)
-	// Wake does so for all mail of an account that has sent a message to itself.
+	// Wake triggers delivery for an account that has sent a message to itself.
 	Wake(ctx context.Context, login mail.Login)
-	// ATRN takes the queue of an account for a connection that its server has made, and gives what
-	// pushes the mail over it. names are the domains, with commas between them; empty: all. An error
-	// is a *mail.Error: NotFound where no mail waits.
+	// ATRN claims the account's queue and returns a function that delivers it over the customer's connection. names
+	// lists domains separated by commas, or is empty for all. Errors are *mail.Error, with NotFound if no mail is
+	// waiting.
 	ATRN(ctx context.Context, login mail.Login, names string) (push func(c net.Conn, stop <-chan struct{}), err error)
 }
 
-// customer is whose the client is: by the name with which it has signed in, or by its address.
-// Empty: nobody's, or nobody can say now.
+// customer returns the client's account, identified by AUTH or else by IP address. It returns "" if there is none
+// or the lookup fails.
 func (s *session) customer() mail.Login {
 	if s.authClient != nil {
 		return s.authClient.Login
@@ -46,8 +46,8 @@ func (s *session) customer() mail.Login {
 	return login
 }
 
-// advertiseETRN says in the answer to EHLO what who has said it may use. Programs that sign in do not
-// say EHLO again, and want to find it there before.
+// advertiseETRN adds ETRN to the EHLO reply if the client is a known customer or could authenticate. Clients do not
+// repeat EHLO after AUTH, so it must be advertised in advance.
 func (s *session) advertiseETRN() {
 	s.conn.SetExtensions()
 	if s.srv.deps.OnDemand != nil && (s.customer() != "" || len(s.AuthMechanisms()) > 0) {
@@ -55,8 +55,8 @@ func (s *session) advertiseETRN() {
 	}
 }
 
-// etrn starts the delivery of a customer's mail (RFC 1985). It goes to his server as always, never
-// over this connection, so nothing is lost if somebody else asks from his address.
+// etrn handles the ETRN command (RFC 1985). Mail goes to the customer's configured server and never over this
+// connection, so a request by an impostor at the customer's address is harmless.
 func (s *session) etrn(arg []byte) (strict.Response, bool) {
 	login := s.customer()
 	switch {
@@ -85,8 +85,8 @@ func (s *session) etrn(arg []byte) (strict.Response, bool) {
 	return strict.Response{Reply: mail.Reply{Code: 253, Text: fmt.Sprintf("%d pending messages for %s started", waiting, login)}}, true
 }
 
-// etrnRejection has the codes of RFC 1985 section 5.2. A program that asks for several domains may
-// leave the rest out after one that is refused: so the text names it.
+// etrnRejection converts an ETRN error to a reply (RFC 1985 section 5.2). The text names the domain, because a
+// client may skip its remaining domains after one is refused.
 func etrnRejection(name string, err error) *rejection {
 	switch mail.KindOf(err) {
 	case mail.Invalid:
@@ -99,9 +99,9 @@ func etrnRejection(name string, err error) *rejection {
 	return reject(reasonUnavailable, 458, mail.Status{}, fmt.Sprintf("cannot start delivery for %s now; try again later", name)).withDetail("%v", err)
 }
 
-// wakeOwnQueue: a message that a customer sends to a domain of his own starts the delivery of all that
-// waits for him, his message included (B7). Which of our names he sends it to does not matter: he
-// is known by his address at the edge as well.
+// wakeOwnQueue triggers delivery of all of a customer's queued mail, including this message, if the customer sent
+// it to their own domain (guarantee B7). This works on any listener, because the MX listener also recognizes
+// customers by IP address.
 func (s *session) wakeOwnQueue(ctx context.Context) {
 	if s.srv.deps.OnDemand == nil || !slices.ContainsFunc(s.tx.queues, spool.QueueName.IsAccount) {
 		return

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeOnDemand knows all clients by their address: they are an account's. Four messages wait for
-// the owner of customer.example, and other domains are not the account's.
+// fakeOnDemand assigns every client address to one account, which has four messages waiting for customer.example.
+// Other domain names select other results.
 type fakeOnDemand struct {
 	login mail.Login
 
@@ -56,7 +56,7 @@ func (f *fakeOnDemand) ATRN(_ context.Context, login mail.Login, names string) (
 	return nil, mail.Fail(mail.Denied, names+" is no domain of account "+string(login))
 }
 
-// push is a push: it hears the greeting and leaves.
+// push simulates a delivery that reads the greeting and quits.
 func (f *fakeOnDemand) push(c net.Conn) {
 	line, _ := bufio.NewReader(c).ReadString('\n')
 	f.record("greeted with %q", line)
@@ -72,7 +72,7 @@ func (f *fakeOnDemand) record(format string, args ...any) {
 	f.calls = append(f.calls, fmt.Sprintf(format+"\n", args...))
 }
 
-// drainCalls gives what was done since the last call.
+// drainCalls returns and clears the recorded calls.
 func (f *fakeOnDemand) drainCalls() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

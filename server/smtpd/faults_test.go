@@ -10,7 +10,7 @@ import (
 
 const customerRcpt = "a@customer.example"
 
-// bodyOfAbout makes a body of about n octets, CRLF at its end.
+// bodyOfAbout returns a message of about n bytes that ends in CRLF.
 func bodyOfAbout(n int) string {
 	line := strings.Repeat("x", 70) + "\r\n"
 	return "Subject: long\r\n\r\n" + strings.Repeat(line, n/len(line)+1)
@@ -41,7 +41,7 @@ func TestOneOctetTooManyIsRefusedAtItsEnd(t *testing.T) {
 		if !strings.HasPrefix(r, "552 5.3.4") {
 			t.Errorf("got %q", r)
 		}
-		c.want("250") // NOOP: the rest of the message was no commands
+		c.want("250") // reply to NOOP; the rest of the message was not parsed as commands
 		c.cmd("QUIT", "221")
 		c.Close()
 	}
@@ -139,7 +139,7 @@ func TestBodyMemoryIsBounded(t *testing.T) {
 	f.cfg.MaxBodyMemory, f.cfg.GreetWait, f.cfg.MaxPerAddress = limit, 0, 1000
 	f.serve()
 	var held []*client
-	for range limit / chunkBytes { // a chunk each
+	for range limit / chunkBytes { // each message holds one chunk
 		c := f.hello(customerRcpt)
 		defer c.Close()
 		c.cmd("DATA", "354")
@@ -213,7 +213,7 @@ func TestTooManyErrorsEndTheSession(t *testing.T) {
 
 	c = f.hello()
 	defer c.Close()
-	for range 9 { // EHLO was the first
+	for range 9 { // EHLO counted as the first junk command
 		c.cmd("NOOP", "250")
 	}
 	c.cmd("NOOP", "421 4.7.0")

@@ -16,38 +16,38 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Filter says what of the mail that strangers bring may come in.
+// Filter decides which inbound mail is accepted.
 type Filter interface {
-	// CheckConnection may refuse a client before it is greeted.
+	// CheckConnection may reject a client before the greeting.
 	CheckConnection(client netip.Addr) error
-	// Begin begins with a message, when its sender is named.
+	// Begin starts filtering a transaction at the MAIL command.
 	Begin(v policy.Client) FilterTransaction
-	// IsForgedHeader reports whether a field of a stranger's message, which is one of those in which
-	// this server speaks, would be taken for its own.
+	// IsForgedHeader reports whether an incoming Authentication-Results or filter summary header could be mistaken
+	// for a header added by this server.
 	IsForgedHeader(field []byte) bool
 }
 
-// FilterTransaction is one message on its way through the filter. Its errors are *policy.Rejection, or else
-// faults, for which the client is asked to come again. It limits its time itself; ctx ends when
-// the server stops.
+// FilterTransaction filters one SMTP transaction. A refusal is a *policy.Rejection; any other error is an internal
+// failure and causes a 4xx reply. Implementations enforce their own timeouts. ctx is canceled when the server
+// stops.
 type FilterTransaction interface {
-	// CheckSender may refuse the message for who sends it.
+	// CheckSender may reject the envelope sender.
 	CheckSender(ctx context.Context) error
-	// CheckRecipient may refuse it for whom it is. d is a customer.
+	// CheckRecipient may reject a recipient. d is a customer's destination.
 	CheckRecipient(ctx context.Context, to mail.Address, d directory.Destination) error
-	// VerifyAndSeal says who has sent the message, for those who pass it on; by seals it. nil: nobody does.
+	// VerifyAndSeal authenticates the message for forwarding, and creates an ARC seal unless sealer is nil.
 	VerifyAndSeal(ctx context.Context, msg policy.Message, sealer *policy.Sealer) (policy.AuthResult, error)
-	// CheckForward applies the spoofing check of a customer who receives the message through another
-	// customer's forward. Seen must have been called.
+	// CheckForward applies the spoofing check of a customer who receives the message through another customer's
+	// forward. VerifyAndSeal must have been called.
 	CheckForward(ctx context.Context, msg policy.Message, to mail.Address, d directory.Destination) (policy.Outcome, error)
-	// NeedsScan reports whether a recipient wants the message to be looked at. It costs time.
+	// NeedsScan reports whether any recipient's settings require CheckMessage, which is expensive.
 	NeedsScan() bool
-	// CheckMessage says what becomes of it for each of its recipients, in their order. Recipient has
-	// let them pass, and perhaps others who do not get the message all the same.
+	// CheckMessage returns one outcome for each recipient, in order. to may be a subset of the recipients that
+	// CheckRecipient accepted.
 	CheckMessage(ctx context.Context, to []mail.Address, msg policy.Message) ([]policy.Outcome, error)
 }
 
-// noopFilter is the Filter and Visit of a server that has none.
+// noopFilter is a Filter and FilterTransaction that accepts everything.
 type noopFilter struct{}
 
 func (noopFilter) CheckConnection(netip.Addr) error      { return nil }
@@ -68,16 +68,15 @@ func (noopFilter) CheckForward(context.Context, policy.Message, mail.Address, di
 	return policy.Outcome{}, nil
 }
 
-// routedMessage is a message as it is stored: for whom, what is another in each copy, and what the
-// history is told.
+// routedMessage holds a message's target queues, the headers added to each copy, and its history record.
 type routedMessage struct {
 	targets    []spool.Target
-	copies     []spool.Copy // as targets; none: all are alike
+	copies     []spool.Copy // parallel to targets; empty if all copies are identical
 	arrival    history.Arrival
-	submission *relay.Submission // what a customer sends; nil: nothing of it leaves
+	submission *relay.Submission // charge against the customer's sending limits; nil if there is no outbound mail
 }
 
-// clientInfo is who has begun to bring a message.
+// clientInfo describes the client and the envelope sender for the filter.
 func (s *session) clientInfo(from mail.Address) policy.Client {
 	v := policy.Client{Addr: netip.AddrPortFrom(s.client, 0), Helo: s.helo, From: from}
 	if state, ok := s.conn.TLS(); ok {
@@ -86,9 +85,9 @@ func (s *session) clientInfo(from mail.Address) policy.Client {
 	return v
 }
 
-// routeRecipients puts the outcomes for all recipients into targets. SMTP has one reply for all: so the
-// message is refused only if nobody wants it. Otherwise it goes into the quarantine of those
-// who would refuse it, for nobody may be told later: its sender may be forged.
+// routeRecipients converts the filter's per-recipient outcomes to target queues. SMTP has one reply for all
+// recipients, so the message is deferred if any outcome defers it, and rejected only if all reject it. Otherwise it
+// is quarantined for the rejecting recipients, because a bounce might go to a forged sender.
 func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage, error) {
 	if len(outcomes) == 0 && len(t.forwards) == 0 {
 		return routedMessage{targets: t.targets()}, nil
@@ -127,7 +126,7 @@ func (t *transaction) routeRecipients(outcomes []policy.Outcome) (routedMessage,
 			routed.addForward(fwd, t.to[i], decision, localCopy)
 			continue
 		case o.Verdict == policy.Tag && !fwd.keepsCopy():
-			o.Verdict = policy.Quarantine // he does not look into his queue
+			o.Verdict = policy.Quarantine // a customer who only forwards would never read the queue
 		}
 		if o.Verdict >= policy.Quarantine {
 			queue = spool.QuarantineQueue(queue.Login())
@@ -143,8 +142,8 @@ func copyFor(o policy.Outcome) (spool.Copy, history.Decision) {
 		history.Decision{Verdict: history.Verdict(o.Verdict), Score: int64(math.Round(o.Score * 100)), Reason: o.Reason}
 }
 
-// add names a recipient in a queue. A customer gets one copy: what one of his domains wants marked is
-// marked in it.
+// add adds a recipient to a queue's target. Each queue gets one copy, which follows the strictest verdict among its
+// recipients.
 func (m *routedMessage) add(queue spool.QueueName, to mail.Recipient, c spool.Copy, decision history.Decision) {
 	verdict := decision.Verdict
 	decision.Verdict = min(verdict, history.Quarantine)
@@ -156,7 +155,7 @@ func (m *routedMessage) add(queue spool.QueueName, to mail.Recipient, c spool.Co
 		return
 	}
 	t := &m.targets[idx]
-	if i := slices.IndexFunc(t.To, func(r mail.Recipient) bool { return r.Address == to.Address }); i >= 0 { // two forwards lead there
+	if i := slices.IndexFunc(t.To, func(r mail.Recipient) bool { return r.Address == to.Address }); i >= 0 { // two forwards lead to the same address
 		t.To[i].Notify = unionNotify(t.To[i].Notify, to.Notify)
 	} else {
 		t.To = append(t.To, to)
@@ -168,9 +167,9 @@ func (m *routedMessage) add(queue spool.QueueName, to mail.Recipient, c spool.Co
 	m.copies[idx].QuarantineLimit = capacity
 }
 
-// limitHeaders leaves fields out where there is no room for those of all copies, or where they are shorter
-// than what they stand for, which the spool refuses; and says how many octets there are. A message
-// for hundreds of customers is better unmarked for some of them than refused.
+// limitHeaders drops a copy's added headers if they would exceed maxTotalPrependBytes, or are shorter than the
+// bytes they replace, which the spool rejects. It returns the total size that remains. For a message to hundreds of
+// customers, leaving some copies untagged is better than rejecting it.
 func (m *routedMessage) limitHeaders() (total int64) {
 	for i := range m.copies {
 		c := &m.copies[i]
@@ -182,8 +181,8 @@ func (m *routedMessage) limitHeaders() (total int64) {
 	return total
 }
 
-// checkHeaders says that a copy's fields are whole header fields, so that the header goes on behind
-// them.
+// checkHeaders verifies that each copy's added headers are within the size limit and are complete fields, which do
+// not end the header section.
 func (m *routedMessage) checkHeaders() error {
 	for _, c := range m.copies {
 		if len(c.PrependHeaders) > maxPrependBytes || !isHeaderBlock(c.PrependHeaders) {

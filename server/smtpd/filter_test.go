@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// faultyFilter is a filter that fails at one stage, and lets everything pass at the others.
+// faultyFilter is a Filter that fails at one stage and accepts everything at the others.
 type faultyFilter struct {
 	noopFilter
 	stage string
@@ -38,7 +38,7 @@ func (f *faultyFilter) CheckMessage(_ context.Context, to []mail.Address, _ poli
 	return make([]policy.Outcome, len(to)), f.errAt("DATA")
 }
 
-// What one part of the server holds against another is not the sender's business.
+// Internal errors are neither permanent nor revealed to the sender.
 func TestInternalErrorsAreTemporary(t *testing.T) {
 	fx := newFixture(t)
 	f := &faultyFilter{}
@@ -71,7 +71,7 @@ func TestInternalErrorsAreTemporary(t *testing.T) {
 	}
 }
 
-// Whoever sends hears one answer for all: what one customer gets, another may refuse or keep apart.
+// The sender gets one reply, although recipients may differ in accepting, rejecting or quarantining the message.
 func TestWhatAllRefuseIsRefusedAndNothingElse(t *testing.T) {
 	queues := map[mail.Address]string{"info@jansen.example": "account/jansen", "piet@jansen.example": "account/jansen", "info@piet.example": "account/piet"}
 	outcome := func(v policy.Verdict) policy.Outcome {
@@ -121,7 +121,7 @@ func TestWhatAllRefuseIsRefusedAndNothingElse(t *testing.T) {
 	}
 }
 
-// A message is better unmarked than refused, and it goes out whole.
+// If added headers do not fit, the copy is stored complete and untagged instead of being rejected.
 func TestFieldsThatDoNotFitAreLeftOut(t *testing.T) {
 	long := "X-Long: " + strings.Repeat("x", maxPrependBytes-10) + "\r\n"
 	f := routedMessage{copies: []spool.Copy{{PrependHeaders: "Subject: x\r\n", SkipBytes: 900}}}
@@ -140,7 +140,7 @@ func TestFieldsThatDoNotFitAreLeftOut(t *testing.T) {
 	}
 }
 
-// quarantineFilter is a filter that keeps all mail in quarantine, for one reason.
+// quarantineFilter quarantines all mail with the same reason.
 type quarantineFilter struct {
 	faultyFilter
 	reason string
@@ -151,7 +151,7 @@ func (q *quarantineFilter) CheckMessage(_ context.Context, to []mail.Address, _ 
 	return slices.Repeat([]policy.Outcome{{Decision: policy.Decision{Verdict: policy.Quarantine, Reason: q.reason}}}, len(to)), nil
 }
 
-// Whoever reads the log when a message is missed sees why it was kept.
+// An operator who searches the log for a missing message finds the quarantine reason.
 func TestTheLogSaysWhyMailIsInQuarantine(t *testing.T) {
 	fx := newFixture(t)
 	fx.filter = &quarantineFilter{reason: "setup.exe is a Windows program [windows-programs]"}

@@ -14,17 +14,17 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Forwarder sends customers' mail on to other places; forward.Forwarder does. Its errors are
-// *policy.Rejection, or else faults, for which the client is asked to come again.
+// Forwarder resolves customers' forwards and rewrites envelope senders. forward.Forwarder implements it. A refusal
+// is a *policy.Rejection; any other error is an internal failure and causes a 4xx reply.
 type Forwarder interface {
-	// Expand says where mail for an address goes; nil: it stays. d is the customer whose it is.
+	// Expand returns the forwarding targets of an address, or nil if it is not forwarded. d is the address's
+	// destination.
 	Expand(to mail.Address, d directory.Destination) (*relay.Expansion, error)
-	// ReverseSRS says to whom a notification for the sender of a forwarded message goes; empty: the
-	// address is no such sender.
+	// ReverseSRS returns the address to which a bounce for an SRS address goes, or "" if to is not an SRS address.
 	ReverseSRS(to mail.Address) (mail.Address, error)
-	// DeliveredTo gives the addresses by whose forwards a message has come before.
+	// DeliveredTo returns the addresses through which the message has already been forwarded.
 	DeliveredTo(msg policy.Message) []mail.Address
-	// Sealer is who seals what leaves; nil: there is no key.
+	// Sealer returns the ARC sealer for forwarded mail, or nil if there is no key.
 	Sealer(ctx context.Context) (*policy.Sealer, error)
 	// Sender returns the envelope sender for a forwarded message.
 	Sender(ownership.Origin) (relay.ForwardSender, error)
@@ -33,7 +33,7 @@ type Forwarder interface {
 	SubmissionSender(from mail.Address, login mail.Login, unreachable bool, msg policy.Message) (relay.ForwardSender, error)
 }
 
-// noopForwarder is the Forwarding of a server that has none.
+// noopForwarder is a Forwarder that forwards nothing.
 type noopForwarder struct{}
 
 func (noopForwarder) Expand(mail.Address, directory.Destination) (*relay.Expansion, error) {
@@ -49,24 +49,25 @@ func (noopForwarder) SubmissionSender(mail.Address, mail.Login, bool, policy.Mes
 	return relay.ForwardSender{}, nil
 }
 
-// forwardPlan is what becomes of a recipient whose mail does not stay with a customer as it is.
+// forwardPlan describes the routing of a recipient that is either forwarded or an SRS bounce address.
 type forwardPlan struct {
-	login     mail.Login       // who has it forwarded
-	expansion *relay.Expansion // nil: it is a notification that goes back
+	login     mail.Login       // the account that owns the forward
+	expansion *relay.Expansion // nil for an SRS bounce
 	bounceTo  mail.Address
 
-	approved bool // it goes on: the filter has nothing against it, and it has not been here before
+	approved bool // the message passed the filter and the loop check, and will be forwarded
 	copy     spool.Copy
 	notify   func(mail.Notify) mail.Notify
 
-	spoofed map[mail.Address]policy.Outcome // the ends whose own spoofing check has failed
+	spoofed map[mail.Address]policy.Outcome // targets whose own spoofing check failed
 }
 
-// keepsCopy reports whether the customer gets the message himself, too.
+// keepsCopy reports whether the forward also delivers to its owner's account.
 func (fwd *forwardPlan) keepsCopy() bool { return fwd.expansion.DeliversTo(fwd.login) }
 
-// planForward finds out whether mail for a customer's address goes on. What does not fit into one
-// command with what the message has already is for another one.
+// planForward records the forward of a customer's address, and returns nil if there is none. It defers the
+// recipient to a separate transaction if the targets would not fit in one command or need conflicting envelope
+// senders.
 func (h mxHandler) planForward(s *session, to mail.Address, d directory.Destination) (*forwardPlan, error) {
 	delete(s.tx.forwards, to)
 	expansion, err := h.forwarder.Expand(to, d)
@@ -103,9 +104,9 @@ func (t *transaction) setForward(to mail.Address, fwd *forwardPlan) {
 	t.forwards[to] = fwd
 }
 
-// hasSenderConflict reports whether the message goes into a queue to the world on behalf of somebody else than
-// login, who has it forwarded (empty: who sends it himself): there is one copy in each queue, and it
-// has one sender.
+// hasSenderConflict reports whether the transaction already uses the outbound queue q on behalf of a party other
+// than login. login is the forwarding account, or empty for direct submission. Each queue holds one copy, which can
+// have only one envelope sender.
 func (t *transaction) hasSenderConflict(q spool.QueueName, login mail.Login) bool {
 	for i, to := range t.to {
 		fwd := t.forwards[to.Address]
@@ -124,8 +125,8 @@ func (t *transaction) hasSenderConflict(q spool.QueueName, login mail.Login) boo
 	return false
 }
 
-// routeSRSBounce takes notifications for senders of forwarded mail, and brings them back. queue is empty
-// where the address is none.
+// routeSRSBounce routes a DSN for an SRS address back to the original sender. queue is empty if to is not an SRS
+// address.
 func (h mxHandler) routeSRSBounce(s *session, to mail.Address) (queue spool.QueueName, err error) {
 	origin, err := h.forwarder.ReverseSRS(to)
 	if err != nil {
@@ -135,7 +136,7 @@ func (h mxHandler) routeSRSBounce(s *session, to mail.Address) (queue spool.Queu
 		return "", nil
 	}
 	if !s.tx.env.From.IsNull() {
-		// Whoever knows such an address could reach by it whom he likes.
+		// Otherwise anyone with an SRS address could use it to relay ordinary mail.
 		return "", reject(reasonRelay, 550, mail.Status{5, 7, 1}, fmt.Sprintf("<%s>: this SRS address accepts only delivery notifications (sender <>) for forwarded mail", to))
 	}
 	queue = spool.OutboundQueue(origin.Domain())
@@ -161,7 +162,7 @@ func (h mxHandler) isSRSBounce(s *session, to mail.Address) bool {
 	return origin != ""
 }
 
-// isFiltered reports whether the filter decides for a recipient: it is a customer.
+// isFiltered reports whether recipient i is a customer's address, to which the inbound filter applies.
 func (t *transaction) isFiltered(i int) bool {
 	if fwd := t.forwards[t.to[i].Address]; fwd != nil && fwd.expansion == nil {
 		return false
@@ -169,13 +170,13 @@ func (t *transaction) isFiltered(i int) bool {
 	return !t.queues[i].IsOutbound()
 }
 
-// isRemote reports whether a customer has named a recipient who is not here.
+// isRemote reports whether recipient i is a remote address given directly by a submitting customer.
 func (t *transaction) isRemote(i int) bool {
 	return t.queues[i].IsOutbound() && t.forwards[t.to[i].Address] == nil
 }
 
-// prepareForwards makes the message ready for those whose mail is forwarded, and to whom the filter lets it
-// in without a mark: what may be spam goes no further than to the customer himself.
+// prepareForwards sets the envelope sender and added headers for forwards and outbound SRS bounces. Only mail that
+// the filter accepts untagged is forwarded. Suspected spam stays with the customer.
 func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.Message, outcomes []policy.Outcome) error {
 	var info *forwardInfo
 	for i := range s.tx.to {
@@ -190,7 +191,7 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 			}
 		}
 		if fwd.expansion != nil && slices.ContainsFunc(fwd.expansion.Via, func(a mail.Address) bool { return slices.Contains(info.deliveredTo, a) }) {
-			continue // it comes back from where it was sent: the customer gets it himself, and the circle ends
+			continue // break the forwarding loop by delivering to the customer
 		}
 		var from relay.ForwardSender
 		if fwd.expansion == nil || fwd.expansion.HasRemoteTarget() {
@@ -201,7 +202,7 @@ func (h mxHandler) prepareForwards(ctx context.Context, s *session, msg policy.M
 			return err
 		case from.NoSender && (fwd.expansion == nil || info.auth.TempError): // no customer can keep it, or a retry may prove the author
 			return noSenderRejection()
-		case fwd.expansion == nil: // a bounce on its way back
+		case fwd.expansion == nil: // an SRS bounce
 			fwd.copy = spool.Copy{From: from.From, OriginalFrom: from.Original}
 			continue
 		case from.NoSender:
@@ -252,8 +253,8 @@ func (h mxHandler) inspect(ctx context.Context, s *session, msg policy.Message) 
 	return &forwardInfo{auth: auth, deliveredTo: h.forwarder.DeliveredTo(msg), unverified: unverified}, nil
 }
 
-// checkTargets runs the spoofing check of each other customer at which the forward ends. Otherwise a
-// customer could bypass that check with a forward of their own.
+// checkTargets runs the spoofing check of every other customer among the forward's targets. Otherwise a customer
+// could bypass that check with a forward of their own.
 func (fwd *forwardPlan) checkTargets(ctx context.Context, ft FilterTransaction, msg policy.Message) error {
 	fwd.spoofed = map[mail.Address]policy.Outcome{}
 	for _, target := range fwd.expansion.Targets {
@@ -272,9 +273,9 @@ func (fwd *forwardPlan) checkTargets(ctx context.Context, ft FilterTransaction, 
 	return nil
 }
 
-// addForward adds the ends of a forward to the targets.
+// addForward adds the targets of a forward to the message, and records the forward for the history.
 func (m *routedMessage) addForward(fwd *forwardPlan, r mail.Recipient, decision history.Decision, localCopy spool.Copy) {
-	if r.Original == "" { // the sender knows no other name (RFC 3461 section 5.2.4)
+	if r.Original == "" { // DSNs must name the address that the sender used (RFC 3461 section 5.2.4)
 		r.Original = "rfc822;" + string(r.Address)
 	}
 	record := history.Forward{Login: fwd.login, From: r.Address}

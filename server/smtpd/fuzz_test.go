@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// FuzzSession lets a client say anything. The session must end without a panic,
-// give everything back, and answer in whole lines.
+// FuzzSession sends arbitrary client input. The session must greet the client, end without a panic and release all
+// resources.
 func FuzzSession(f *testing.F) {
 	f.Add([]byte("EHLO a\r\nMAIL FROM:<>\r\nRCPT TO:<a@customer.example>\r\nDATA\r\nx\r\n.\r\nQUIT\r\n"))
 	f.Add([]byte("EHLO a\r\nMAIL FROM:<>\r\nRCPT TO:<a@customer.example>\r\nBDAT 3\r\nabcRSET\r\nBDAT 1 LAST\r\nxQUIT\r\n"))
@@ -26,7 +26,7 @@ func FuzzSession(f *testing.F) {
 			client.Go(func() {
 				clientConn.Write(input)
 				clientConn.Write([]byte("\r\n"))
-				time.Sleep(time.Millisecond) // until the server has said all
+				time.Sleep(time.Millisecond) // let the server finish replying
 				clientConn.Close()
 			})
 			output, _ := io.ReadAll(clientConn)
@@ -39,7 +39,7 @@ func FuzzSession(f *testing.F) {
 	})
 }
 
-// What counts as a literal is an address, once zeros in front of its numbers are gone.
+// isAddressLiteral agrees with netip.ParseAddr once leading zeros are removed.
 func FuzzLiteral(f *testing.F) {
 	for _, s := range []string{"192.0.2.1", "010.001.001.005", "300.1.1.1", "1.1.1", "ipv6:2001:db8::1", "ipv6:::ffff:10.1.1.1", "ipv6:fe80::1%eth0", "ipv6:10.1.1.1", "+1.1.1.1", "1..1.1", "2001:db8::1", "::"} {
 		f.Add(s)

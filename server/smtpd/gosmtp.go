@@ -13,12 +13,12 @@ import (
 	"bsmtpd/server/smtpd/strict"
 )
 
-// maxCommandBytes bounds a command line with its CRLF. RFC 5321 section 4.5.3.1.4
-// wants 512 octets; extensions add to them, an ORCPT alone 500 (RFC 3461).
+// maxCommandBytes limits a command line, including CRLF. RFC 5321 section 4.5.3.1.4 requires 512 octets, and
+// extensions add more, such as 500 for ORCPT (RFC 3461).
 const maxCommandBytes = 4096
 
-// engine is the go-smtp server of all listeners. It gets connections that have
-// passed the gate, behind a strict.Conn.
+// engine is the go-smtp server that all listeners share. It acts as go-smtp's net.Listener, and supplies admitted
+// connections wrapped in a strict.Conn.
 type engine struct {
 	srv   *smtp.Server
 	conns chan net.Conn
@@ -28,15 +28,15 @@ type engine struct {
 
 var _ net.Listener = (*engine)(nil)
 
-// newEngine makes a server without the limits that strict.Config has.
+// newEngine returns an engine with go-smtp's own limits disabled, because strict.Conn enforces them.
 func newEngine(hostname string, log *slog.Logger, m *metrics) *engine {
 	e := &engine{conns: make(chan net.Conn), done: make(chan struct{})}
 	e.srv = smtp.NewServer(smtp.BackendFunc(newSession))
 	e.srv.Domain = hostname
 	e.srv.MaxLineLength = 0
 	e.srv.EnableSMTPUTF8, e.srv.EnableDSN = true, true
-	e.srv.EnableREQUIRETLS = true  // only read here, and offered by the wire: see session.secrecy
-	e.srv.AllowInsecureAuth = true // it does not know of TLS: see session.AuthMechanisms
+	e.srv.EnableREQUIRETLS = true  // only for parsing; strict.Conn advertises it (see session.setRequireTLS)
+	e.srv.AllowInsecureAuth = true // TLS is hidden from go-smtp; see session.AuthMechanisms
 	e.srv.ErrorLog = engineLog{log, m}
 	return e
 }
@@ -49,10 +49,10 @@ func newSession(c *smtp.Conn) (smtp.Session, error) {
 	return s.session, nil
 }
 
-// serve hands connections to go-smtp until stop.
+// serve runs go-smtp until Close is called.
 func (e *engine) serve() { e.srv.Serve(e) }
 
-// handOff gives go-smtp a connection; false: it has been stopped.
+// handOff passes a connection to go-smtp. It returns false if the engine is closed.
 func (e *engine) handOff(c net.Conn) bool {
 	select {
 	case e.conns <- c:
@@ -81,7 +81,7 @@ func (e *engine) Close() error {
 // Addr implements net.Listener.
 func (e *engine) Addr() net.Addr { return &net.TCPAddr{} }
 
-// sessionConn is a connection as go-smtp has it. Its end is the session's.
+// sessionConn is the connection passed to go-smtp. Closing it ends the session.
 type sessionConn struct {
 	*strict.Conn
 	session *session
@@ -93,8 +93,7 @@ func (c *sessionConn) Close() error {
 	return err
 }
 
-// engineLog is where go-smtp tells of panics in its own code. Those of a session
-// do not get there.
+// engineLog logs go-smtp's errors and counts panics in go-smtp's own code. Sessions recover their own panics.
 type engineLog struct {
 	log     *slog.Logger
 	metrics *metrics
@@ -113,9 +112,9 @@ func (l engineLog) Printf(format string, args ...any) {
 
 func (l engineLog) Println(args ...any) { l.Printf("%s", fmt.Sprintln(args...)) }
 
-// replyOverrides are those of go-smtp that are said in other words: 502 is the code for
-// commands that do not exist (RFC 5321 section 4.2.3), 555 that for parameters
-// that are not known (section 4.1.1.11), and 250 should not quote the client.
+// replyOverrides returns replacements for some of go-smtp's replies. 502 is only for unimplemented commands (RFC
+// 5321 section 4.2.3), unknown parameters need 555 (section 4.1.1.11), and 250 replies should not echo client
+// input.
 func replyOverrides() map[string]string {
 	return map[string]string{
 		"MAIL":                                    "250 2.1.0 sender ok",
@@ -130,7 +129,7 @@ func replyOverrides() map[string]string {
 	}
 }
 
-// newConnConfig is what a strict.Conn needs to know, but for what its listener offers.
+// newConnConfig returns the strict.Conn configuration, except for the listener's extensions and TLS.
 func (s *settings) newConnConfig() *strict.Config {
 	return &strict.Config{
 		Hostname: s.Hostname, MaxCommand: maxCommandBytes, MaxLine: s.MaxLine, MaxMessage: int64(s.MaxMessage),

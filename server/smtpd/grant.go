@@ -16,7 +16,7 @@ type GrantValidator interface {
 	Watch(ctx context.Context, g credentials.Grant, revoked func(error)) (stop func())
 }
 
-// watchedGrant is the login of a connection.
+// watchedGrant is a connection's grant and the function that stops watching it for revocation.
 type watchedGrant struct {
 	credentials.Grant
 	stop func()

@@ -44,7 +44,7 @@ func (f *fakeGrants) notify() {
 
 func loggedInWithGrants(t *testing.T) (*fixture, *client, *fakeGrants) {
 	f, grants := withAuth(t, fakeAuthenticator{allowPlaintext: true}), &fakeGrants{}
-	f.srv.mu.Lock() // sessions start after register has taken it
+	f.srv.mu.Lock() // synchronizes with new sessions, which lock it in register
 	f.srv.deps.Grants = grants
 	f.srv.mu.Unlock()
 	c := f.dialAt(1).hello()

@@ -30,7 +30,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// defaultConfig is the Config that the default tags describe.
+// defaultConfig returns a Config with the values of the "default" struct tags.
 func defaultConfig(t testing.TB) Config {
 	var c Config
 	v := reflect.ValueOf(&c).Elem()
@@ -86,7 +86,7 @@ func check(t testing.TB, err error) {
 	}
 }
 
-// storedMessage is one message that the fake queue was given.
+// storedMessage is a message recorded by the fake queue.
 type storedMessage struct {
 	spool.Enqueue
 	ID     mail.ID
@@ -94,29 +94,28 @@ type storedMessage struct {
 	Copies []spool.Copy
 }
 
-// fixture is everything around a server: the queue that stores, the directory, the
-// disk.
+// fixture is a Server with a fake queue, directory and disk.
 type fixture struct {
 	t            testing.TB
 	cfg          Config
 	disk         *vfs.MemFS
 	net          host.Net
 	srv          *Server
-	beforeListen func(*Server) // before it listens
+	beforeListen func(*Server) // called between New and Listen
 	reg          *metric.Registry
 	log          bytes.Buffer
 	stop         func()
 
 	mu             sync.Mutex
 	messages       []storedMessage
-	storeErr       error                // of the next Enqueue
-	storeResult    *spool.EnqueueResult // to the next Enqueue
-	hold           chan struct{}        // Enqueue waits for it, when not nil
-	admitErr       error                // of Admit
+	storeErr       error                // returned by the next StoreMessage
+	storeResult    *spool.EnqueueResult // returned by the next StoreMessage
+	hold           chan struct{}        // if not nil, StoreMessage waits to receive from it
+	admitErr       error                // returned by Admit
 	usage          map[mail.Login]int64
-	lagging        bool                        // no domain is known yet
-	emptyDirectory bool                        // and none at all
-	barrier        func(context.Context) error // Fresh
+	lagging        bool                        // Lookup finds no domain
+	emptyDirectory bool                        // while lagging, Lookup also reports an empty directory
+	barrier        func(context.Context) error // Deps.Barrier
 	filter         Filter
 	onDemand       OnDemand
 	odmrAuth       Authenticator
@@ -257,7 +256,7 @@ func (f *fixture) Lookup(a mail.Address) (directory.Destination, error) {
 	return directory.Destination{}, nil
 }
 
-// directoryVersion is greater when the node is no longer behind.
+// directoryVersion increases when the node stops lagging.
 func (f *fixture) directoryVersion() uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -282,14 +281,14 @@ func (f *fixture) stored() []storedMessage {
 	return append([]storedMessage(nil), f.messages...)
 }
 
-// heldResources reports what a session should have given back.
+// heldResources returns the temporary files and buffer memory in use.
 func (f *fixture) heldResources() (files []string, memory int64) {
 	files, err := f.disk.List("data/tmp")
 	check(f.t, err)
 	return files, f.srv.bodies.totalBytes()
 }
 
-// wantClean waits for sessions that are ending.
+// wantClean waits for all sessions to end, and checks for leaks and panics.
 func (f *fixture) wantClean() {
 	f.t.Helper()
 	f.wantNoLeaks()
@@ -298,7 +297,7 @@ func (f *fixture) wantClean() {
 	}
 }
 
-// wantNoLeaks is wantClean after a panic that was meant.
+// wantNoLeaks is like wantClean but allows panics.
 func (f *fixture) wantNoLeaks() {
 	f.t.Helper()
 	for range 12_000 {
@@ -312,7 +311,7 @@ func (f *fixture) wantNoLeaks() {
 	}
 }
 
-// counter adds up a metric over those of its labels that have a value.
+// counter returns the sum of a metric's series that have the given label value, or of all series if label is empty.
 func (f *fixture) counter(name, label string) (sum float64) {
 	f.t.Helper()
 	families, err := f.reg.Gatherer().Gather()
@@ -336,7 +335,7 @@ func (f *fixture) counter(name, label string) (sum float64) {
 
 func (f *fixture) panics() float64 { return f.counter("panics_total", "") }
 
-// client speaks SMTP octet by octet.
+// client is a raw SMTP client.
 type client struct {
 	t testing.TB
 	net.Conn
@@ -345,7 +344,7 @@ type client struct {
 
 func (f *fixture) dial() *client { return f.dialAt(0) }
 
-// dialAt goes to one of the server's addresses.
+// dialAt connects to the server's nth address.
 func (f *fixture) dialAt(n int) *client {
 	f.t.Helper()
 	c, err := net.Dial("tcp", f.srv.Addrs()[n].String())
@@ -353,7 +352,7 @@ func (f *fixture) dialAt(n int) *client {
 	return &client{t: f.t, Conn: c}
 }
 
-// hello dials and brings the session to a MAIL with recipients.
+// hello connects and sends EHLO, followed by MAIL and RCPT if recipients are given.
 func (f *fixture) hello(rcpt ...string) *client {
 	f.t.Helper()
 	return f.dial().hello(rcpt...)
@@ -377,7 +376,7 @@ func (c *client) envelope(rcpt ...string) {
 	}
 }
 
-// reply reads one reply, all its lines; "" when the connection ends.
+// reply reads all lines of one reply. It returns "" if the connection is closed.
 func (c *client) reply() string {
 	c.SetReadDeadline(time.Now().Add(time.Minute))
 	var out strings.Builder
@@ -407,7 +406,7 @@ func (c *client) readLine() (string, error) {
 	}
 }
 
-// want reads a reply and checks how it begins.
+// want reads a reply and checks its prefix. An empty prefix expects a closed connection.
 func (c *client) want(prefix string) string {
 	c.t.Helper()
 	r := c.reply()
@@ -431,8 +430,7 @@ func (c *client) send(s string) {
 	}
 }
 
-// pipeNet is a network in memory whose clients have made-up addresses. It works
-// in a synctest bubble.
+// pipeNet is an in-memory network whose clients can have any IP address. It works in a synctest bubble.
 type pipeNet struct {
 	host.Net
 	queue chan net.Conn
@@ -459,7 +457,7 @@ func (n *pipeNet) Close() error {
 	return nil
 }
 
-// pipeNets are such networks, by the address at which a listener opens them.
+// pipeNets provides a separate pipeNet for each listen address.
 type pipeNets struct {
 	host.Net
 	byAddr map[string]*pipeNet

@@ -9,42 +9,41 @@ import (
 	"bsmtpd/mail"
 )
 
-// headerScanner follows the header of a message, whose lines end in CRLF. It finds where one must
-// be put right, so that a reader takes the text for text and not for a part of the header,
-// and nothing for this server's word that is not, and says when a header is too large or in a
-// loop.
+// headerScanner scans an incoming message header, whose lines end in CRLF, and determines the edits it needs. It
+// inserts a missing blank line, so that the body is not parsed as headers, and renames headers that impersonate
+// this server. It also detects oversized headers and mail loops.
 type headerScanner struct {
 	maxBytes int
-	maxHops  int               // Received fields
-	isForged func([]byte) bool // see Filter; asked about fields that isResultsHeader knows
+	maxHops  int               // maximum number of Received headers
+	isForged func([]byte) bool // Filter.IsForgedHeader; called for fields that match isResultsHeader
 
-	byClause []byte // how a Received field names this server; empty: nobody wants to know
+	byClause []byte // this server's "by" clause in a Received header; empty disables ownHops
 
-	// customer: one of ours has written the message. Some of their programs name in its header whom
-	// nobody is to see, and rely on their server to take that away; others write fields without a value.
+	// fromCustomer enables the removal of Bcc headers and empty required headers. Some mail clients rely on the
+	// submission server to remove Bcc, and others write headers without a value.
 	fromCustomer bool
-	dkimSigned   bool // a DKIM signature was seen, which may cover fields without a value
-	dropping     bool // in a field that is left out
-	dropBytes    int  // octets that are left out, behind those that take has passed on
+	dkimSigned   bool // a DKIM signature was seen, which may cover empty headers
+	dropping     bool // inside a field that is being removed
+	dropBytes    int  // bytes to discard after the n bytes that scan returned
 
 	done       bool // the header has ended
-	bytes      int  // of it so far, line ends not counted
+	bytes      int  // header size so far, excluding LFs
 	hops       int
-	inReceived bool // in a Received field
-	ownHops    int  // times that the message was here before
+	inReceived bool // inside a Received header
+	ownHops    int  // number of times the message has already passed through this server
 	lines      int
-	midLine    bool // in a line whose beginning was looked at
+	midLine    bool // the start of the current line has been classified
 }
 
 const (
 	emptyLine      = "\r\n"
-	mboxLinePrefix = "X-Mailbox-Line: " // the name by which other servers know such a line
-	forgedPrefix   = "X-Removed-"       // before the name of a field in which this server would speak
+	mboxLinePrefix = "X-Mailbox-Line: " // the header that other servers use for an mbox From line
+	forgedPrefix   = "X-Removed-"       // prepended to the name of a forged header
 )
 
-// scan looks at octets of the message and says how many of them may go on. Behind these,
-// missing is to be put, and h.drop octets are to be left out. The others begin a line; while the
-// header has not ended, they are to come again with what follows, unless whole says that nothing can.
+// scan examines the next bytes of the message. The caller must output p[:n] and then insert, and discard the
+// following h.dropBytes bytes. Until h.done is set, the remainder must be passed again along with further data.
+// final means that no more data can be added to p.
 func (h *headerScanner) scan(p []byte, final bool) (n int, insert string, r *rejection) {
 	h.dropBytes = 0
 	for n < len(p) && !h.done {
@@ -57,7 +56,7 @@ func (h *headerScanner) scan(p []byte, final bool) (n int, insert string, r *rej
 			switch kind {
 			case lineIncomplete:
 				if n > 0 || !final {
-					return n, "", nil // asked once more, whole is about this line
+					return n, "", nil // rescan, so that final applies to this line alone
 				}
 				h.done = true
 				return n, emptyLine, nil
@@ -79,8 +78,8 @@ func (h *headerScanner) scan(p []byte, final bool) (n int, insert string, r *rej
 				}
 				h.dropping = relay.IsEmptyRequiredHeader(p[n : n+length])
 			case lineResults:
-				// Its value may stand on the next lines. What does not fit into the buffer has to
-				// be judged by its beginning.
+				// The value may be folded over several lines. A field that exceeds the buffer is judged by its
+				// beginning.
 				length, complete := fieldLength(p[n:])
 				if !complete && (n > 0 || !final) {
 					return n, "", nil
@@ -115,23 +114,23 @@ func (h *headerScanner) scan(p []byte, final bool) (n int, insert string, r *rej
 	return n, "", nil
 }
 
-// lineKind is what a line of a header is.
+// lineKind classifies a line in the header section.
 type lineKind uint8
 
 const (
-	lineIncomplete lineKind = iota // too little of it is there
-	lineField                      // a field, or the continuation of one
+	lineIncomplete lineKind = iota // more data is needed
+	lineField                      // any other field, or a continuation line
 	lineReceived                   // a Received field
 	lineBlank                      // the empty line that ends the header
-	lineBody                       // no line of a header: the empty line is missing
-	lineMboxFrom                   // what a file of messages has before each
-	lineResults                    // a field in which servers say what they think of the message
-	lineBcc                        // one that names recipients whom the others are not to see
-	lineRequired                   // one that a customer's message must have, and that says something
+	lineBody                       // body text without a preceding empty line
+	lineMboxFrom                   // an mbox "From " separator
+	lineResults                    // Authentication-Results or the filter summary
+	lineBcc                        // Bcc or Resent-Bcc in a customer's message
+	lineRequired                   // a required header in a customer's message; removed if empty
 )
 
-// fieldLength is how long the field at the beginning of p is, with the lines that continue it.
-// Not all: it may go on.
+// fieldLength returns the length of the header field at the start of p, including continuation lines. complete is
+// false if the field may continue past p.
 func fieldLength(p []byte) (n int, complete bool) {
 	for {
 		i := bytes.IndexByte(p[n:], '\n')
@@ -144,12 +143,12 @@ func fieldLength(p []byte) (n int, complete bool) {
 	}
 }
 
-// isResultsHeader knows the fields in which this server speaks.
+// isResultsHeader reports whether this server records its check results in headers with this name.
 func isResultsHeader(name []byte) bool {
 	return bytes.EqualFold(name, []byte("Authentication-Results")) || bytes.EqualFold(name, []byte(policy.SummaryHeader))
 }
 
-// classify looks at the beginning of a line, without its end.
+// classify determines the kind of a possibly partial line, given without its line ending.
 func (h *headerScanner) classify(line []byte, hasEOL bool) lineKind {
 	switch {
 	case len(line) == 0 && hasEOL:
@@ -157,7 +156,7 @@ func (h *headerScanner) classify(line []byte, hasEOL bool) lineKind {
 	case len(line) == 0:
 		return lineIncomplete
 	case line[0] == ' ' || line[0] == '\t':
-		if h.lines == 0 { // it would belong to the field that this server has put before it
+		if h.lines == 0 { // it would continue this server's Received header
 			return lineBody
 		}
 		return lineField
@@ -165,7 +164,7 @@ func (h *headerScanner) classify(line []byte, hasEOL bool) lineKind {
 		return lineMboxFrom
 	}
 	name, _, colon := bytes.Cut(line, []byte{':'})
-	// Blanks may stand before the colon (RFC 5322 section 4.5), not within the name.
+	// White space is allowed before the colon (RFC 5322 section 4.5), but not within the name.
 	fieldName := bytes.TrimRight(name, " \t")
 	for _, ch := range fieldName {
 		if ch <= ' ' || ch >= 0x7f {

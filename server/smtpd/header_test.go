@@ -13,8 +13,7 @@ func newHeaderScanner() headerScanner {
 	return headerScanner{maxBytes: 1000, maxHops: 3, isForged: func(field []byte) bool { return strings.Contains(string(field), "mx.example") }}
 }
 
-// feed gives a message to a header in pieces that end at the cuts, and returns what it
-// becomes.
+// feed passes input to h in pieces split at the offsets in cuts, and returns the edited message.
 func feed(h *headerScanner, input string, cuts ...int) (string, *rejection) {
 	slices.Sort(cuts)
 	var out strings.Builder
@@ -40,7 +39,7 @@ func feed(h *headerScanner, input string, cuts ...int) (string, *rejection) {
 	return out.String() + pending, nil
 }
 
-// Neither verdict nor text may depend on how TCP cut the octets.
+// Neither the result nor the output may depend on TCP segmentation.
 func TestCutsDoNotMatter(t *testing.T) {
 	piece := rapid.SampledFrom([]string{"\r\n", "\r\n", "a", "Subject: x", "Received: y\r\n", "received", "Authentication-Results:", "X-BSMTPD-Filter ", "mx.example", "Bcc: a\r\n", "bcc", " ", "\t", ":", "\r\n ", "From ", ">", strings.Repeat("z", 300)})
 	rapid.Check(t, func(t *rapid.T) {
@@ -88,8 +87,8 @@ func TestHeaderEndsWhereItEnds(t *testing.T) {
 	}
 }
 
-// Scripts send a text and nothing else. Behind the Received field it would be read as a
-// header, or not at all; and nobody can write on in that field.
+// Scripts often send a body without headers. Without a separator it would be parsed as headers or lost, and a
+// client could extend this server's Received header.
 func TestHeaderlessMessageGetsSeparator(t *testing.T) {
 	f := newFixture(t).serve()
 	c := f.hello()

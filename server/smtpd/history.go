@@ -9,15 +9,15 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// The history is told of each attempt that this server refuses. Those that it takes are written
-// down with the message.
+// This file records rejected and deferred attempts in the message history. Accepted attempts are recorded when the
+// message is stored.
 
-// newAttempt is what the history is told of a client.
+// newAttempt returns a history record with the client's address, HELO name and envelope sender.
 func (s *session) newAttempt() history.Attempt {
 	return history.Attempt{Client: s.client, Helo: s.helo, From: s.tx.env.From}
 }
 
-// recordRejection tells of a refusal before there is a message: of one recipient, or of nobody's mail.
+// recordRejection records a rejection before DATA. to is empty unless a recipient was rejected.
 func (s *session) recordRejection(from, to mail.Address, r mail.Reply, detail string) {
 	if s.srv.deps.OnRejected == nil {
 		return
@@ -28,7 +28,7 @@ func (s *session) recordRejection(from, to mail.Address, r mail.Reply, detail st
 		a.Login, a.Outbound = submitter.Login, true
 	}
 	if to != "" {
-		if parsed, err := s.parseRecipient(string(to)); err == nil { // it is as the client wrote it
+		if parsed, err := s.parseRecipient(string(to)); err == nil { // to is still the client's raw input
 			to = parsed
 		}
 		a.To = []mail.Address{to}
@@ -39,7 +39,7 @@ func (s *session) recordRejection(from, to mail.Address, r mail.Reply, detail st
 	s.recordAttempt(a, r, detail)
 }
 
-// recordMessageRejection tells each customer's history of a message that was refused as a whole.
+// recordMessageRejection records the rejection of a whole message in the history of each affected customer.
 func (s *session) recordMessageRejection(r mail.Reply, detail string) {
 	if s.srv.deps.OnRejected == nil {
 		return
@@ -70,7 +70,7 @@ func (s *session) recordAttempt(a history.Attempt, r mail.Reply, detail string) 
 		a.Reply = r.String()
 	}
 	if a.Reason = detail; detail == "" {
-		// Without the address that many begin with: attempts with one reason are counted together.
+		// Strip a leading "<address>: ", because attempts are aggregated by reason.
 		a.Reason = r.Text
 		if _, rest, ok := strings.Cut(r.Text, ">: "); ok && r.Text[0] == '<' {
 			a.Reason = rest

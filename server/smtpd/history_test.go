@@ -37,7 +37,7 @@ func TestRejectionIsRecordedInHistory(t *testing.T) {
 	}
 }
 
-// A customer finds what was refused to him, however his domain was written.
+// A rejection appears in the customer's history regardless of the case of the domain.
 func TestRejectedRecipientIsRecordedUnderItsAccount(t *testing.T) {
 	f := newFixture(t)
 	attempts := make(chan history.Attempt, 9)
@@ -54,7 +54,7 @@ func TestRejectedRecipientIsRecordedUnderItsAccount(t *testing.T) {
 	}
 }
 
-// "The invoice has not come." Its sender's server tries again and again, and the line breaks each time.
+// A customer who is missing a message must be able to find its failed transfers in the history.
 func TestAMessageThatBreaksOffOrIsFaultyIsInTheHistory(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.setByKey(t, "max_line", "1000")

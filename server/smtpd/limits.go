@@ -6,24 +6,24 @@ import (
 	"time"
 )
 
-// Where all connections are taken, one that brings no mail makes room for whoever comes: so
-// nobody is kept out by idle ones, from however few or many addresses they are. One that has
-// brought mail lately stays, and while there is room all do.
+// At the connection limit, a new connection evicts an idle one. Idle connections therefore cannot lock out other
+// clients, however many addresses they come from. A connection that has sent mail recently is never evicted, and
+// none is evicted below the limit.
 const (
-	idleAfter   = 10 * time.Second // since the last message, or the greeting
-	maxEvicting = 64               // that were asked to go and are still there
+	idleAfter   = 10 * time.Second // time since the last message or the greeting
+	maxEvicting = 64               // evicted connections that have not closed yet
 )
 
-// connLimiter counts connections in total and by network: the address in IPv4, the /64
-// in IPv6, which is what one customer of a provider gets.
+// connLimiter counts connections in total and per network. A network is one IPv4 address or an IPv6 /64, the usual
+// allocation for one subscriber.
 type connLimiter struct {
-	mu         sync.Mutex // guards the two below; held for map operations only
+	mu         sync.Mutex // guards the fields below; held only for map operations
 	total      int
-	evicting   int // of total: asked to go
+	evicting   int // connections in total that are being evicted
 	perNetwork map[netip.Prefix]int
 }
 
-// acquire takes a place among most, or reports false.
+// acquire counts a new connection. It returns false if limit has been reached.
 func (l *connLimiter) acquire(limit int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -43,7 +43,7 @@ func (l *connLimiter) release(evicted bool) {
 	}
 }
 
-// beginEviction counts one that is asked to go; false: as many as may be are on their way out.
+// beginEviction counts a connection as being evicted. It returns false if maxEvicting has been reached.
 func (l *connLimiter) beginEviction() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -54,8 +54,8 @@ func (l *connLimiter) beginEviction() bool {
 	return true
 }
 
-// evictIdle asks a session to go: of the network that has the most idle ones the one that has
-// been idle for longest. False: nobody is idle.
+// evictIdle evicts the longest-idle session of the network that has the most idle sessions. It returns false if no
+// session can be evicted.
 func (s *Server) evictIdle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,7 +89,7 @@ func (s *Server) evictIdle() bool {
 	return true
 }
 
-// acquireFor takes a place among those of a's network, or reports false.
+// acquireFor counts a new connection from a's network. It returns false if that network has reached limit.
 func (l *connLimiter) acquireFor(a netip.Addr, limit int) bool {
 	k := networkOf(a)
 	l.mu.Lock()
@@ -124,6 +124,6 @@ func networkOf(a netip.Addr) netip.Prefix {
 	if a.Is6() {
 		bits = 64
 	}
-	p, _ := a.WithZone("").Prefix(bits) // the invalid address gives the invalid prefix
+	p, _ := a.WithZone("").Prefix(bits) // an invalid address yields an invalid prefix
 	return p
 }

@@ -71,20 +71,20 @@ func TestIdleConnectionIsEvicted(t *testing.T) {
 		one, first := greeted("192.0.2.1"), greeted("198.51.100.1")
 		time.Sleep(time.Second)
 		second, relay := greeted("198.51.100.1"), greeted("203.0.113.1")
-		n.dial(t, "192.0.2.7").want("421 4.7.0 mx.example too many connections; try again later") // all are new
+		n.dial(t, "192.0.2.7").want("421 4.7.0 mx.example too many connections; try again later") // no connection is idle yet
 		time.Sleep(idleAfter)
 		relay.cmd("EHLO relay", "250")
 		relay.envelope(customerRcpt)
 		relay.cmd("DATA", "354")
 		synctest.Wait()
 
-		greeted("192.0.2.8") // the address with two idle ones gives the older of them
+		greeted("192.0.2.8") // evicts the older of the two idle connections from one address
 		first.want("421 4.7.0 too many connections; closing this idle connection")
-		greeted("192.0.2.9") // now each has one
+		greeted("192.0.2.9") // now no address has more than one
 		one.want("421 4.7.0 too many")
 		greeted("192.0.2.10")
 		second.want("421 4.7.0 too many")
-		n.dial(t, "192.0.2.11").want("421 4.7.0 mx.example too many connections; try again later") // who is at work stays
+		n.dial(t, "192.0.2.11").want("421 4.7.0 mx.example too many connections; try again later") // an active connection is not evicted
 		relay.cmd(".", "250")
 		synctest.Wait()
 		if got := &f.srv.limiter; got.total != 4 || got.evicting != 0 {
@@ -93,7 +93,7 @@ func TestIdleConnectionIsEvicted(t *testing.T) {
 	})
 }
 
-// newSimulatedFixture is a world on a made-up network and clock.
+// newSimulatedFixture returns a running fixture on an in-memory network, for use in a synctest bubble.
 func newSimulatedFixture(t *testing.T, change func(*Config)) (*fixture, *pipeNet) {
 	f := newFixture(t)
 	n := newPipeNet()
@@ -136,7 +136,7 @@ func TestSlowLorisIsHungUpOn(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		first string
-		after time.Duration // when the session must have ended, at the latest
+		after time.Duration // maximum duration of the session
 		least time.Duration
 	}{
 		{"silent", "", 5*time.Minute + time.Second, 5 * time.Minute},
@@ -245,21 +245,22 @@ func TestProxyHeaderIsRequiredOfProxiesAndOfNobodyElse(t *testing.T) {
 	for f.counter("connections_total", connBadProxy) != 1 {
 		time.Sleep(time.Millisecond)
 	}
-	health := f.dial() // the balancer's own check
+	health := f.dial() // the load balancer's health check
 	defer health.Close()
 	health.send("PROXY UNKNOWN\r\n")
 	health.want("220")
 
 }
 
-// A balancer was told to send headers, and smtpd.proxies was forgotten: its clients must come again, and the log says why.
+// A load balancer sends PROXY headers but is missing from smtpd.proxies. Its clients must get a temporary failure
+// that names the cause.
 func TestUnconfiguredBalancerGetsTemporaryFailure(t *testing.T) {
 	v2, err := proxyproto.HeaderProxyFromAddrs(2, &net.TCPAddr{IP: net.ParseIP("192.0.2.7"), Port: 4321}, &net.TCPAddr{IP: net.ParseIP("198.51.100.1"), Port: 25}).Format()
 	check(t, err)
 	for _, header := range []string{"PROXY TCP4 192.0.2.7 198.51.100.1 4321 25\r\n", string(v2)} {
 		synctest.Test(t, func(t *testing.T) {
 			_, n := newSimulatedFixture(t, func(*Config) {})
-			for from, first := range map[string]string{"10.1.2.3": "220", "192.0.2.1": ""} { // near ones are greeted at once
+			for from, first := range map[string]string{"10.1.2.3": "220", "192.0.2.1": ""} { // private addresses skip the pregreet delay
 				c := n.dial(t, from)
 				go c.Write([]byte(header))
 				if first != "" {

@@ -11,33 +11,32 @@ import (
 	"bsmtpd/server/smtpd/strict"
 )
 
-// listener is one way into the server, such as the edge: its addresses, and what they may
-// do who come there. What all ways share is the Server's.
+// listener is a set of listen addresses with one policy, such as MX, submission or ODMR. State that all listeners
+// share is in Server.
 type listener struct {
-	name      string // the key of its settings
+	name      string // its configuration section
 	addresses []string
 	handler   handler
 	settings  atomic.Pointer[settings]
 
-	extensions      []string               // extensions that EHLO names, beside those that all listeners have
-	commands        map[string]commandFunc // by verb: what it answers of the commands that not all know
-	allowDSN        bool                   // its clients may ask to be told of success (RFC 3461): they are no strangers
-	allowAuth       bool                   // they may sign in
-	auth            Authenticator          // at this desk; nil: at that of all listeners
-	allowRequireTLS bool                   // they may require TLS for the rest of the way (RFC 8689)
-	implicitTLS     bool                   // TLS begins with the connection
-	legacyTLS       bool                   // devices may come that know no newer TLS than that of 1999
-	optional        bool                   // nobody has asked for its address: it may be taken
+	extensions      []string               // EHLO extensions in addition to the common ones
+	commands        map[string]commandFunc // handlers for listener-specific commands, by verb
+	allowDSN        bool                   // offer DSN (RFC 3461), including NOTIFY=SUCCESS; for customers only
+	allowAuth       bool                   // offer AUTH
+	auth            Authenticator          // overrides Deps.Auth if not nil
+	allowRequireTLS bool                   // offer REQUIRETLS (RFC 8689)
+	implicitTLS     bool                   // connections start with a TLS handshake
+	legacyTLS       bool                   // allow TLS 1.0 for old devices
+	optional        bool                   // the address is the default, so failing to listen is only a warning
 
-	certs   *host.CertReloader // nil: no STARTTLS
+	certs   *host.CertReloader // nil disables STARTTLS
 	sockets []net.Listener
 }
 
-// commandFunc is strict.Hooks's Command for one verb.
+// commandFunc handles one verb for strict.Hooks.Command.
 type commandFunc func(s *session, arg []byte) (strict.Response, bool)
 
-// setConfig takes new settings for sessions that begin from now on. Addresses and
-// certificate files stay what they were.
+// setConfig reloads the settings for new sessions, except for listen addresses and certificate paths.
 func (l *listener) setConfig(cfg Config, hostname string) error {
 	prev := l.settings.Load().Config
 	cfg.Listen, cfg.TLSCert, cfg.TLSKey = prev.Listen, prev.TLSCert, prev.TLSKey
@@ -63,7 +62,7 @@ func (l *listener) applySettings(cfg *settings) {
 	l.settings.Store(cfg)
 }
 
-// listen reads the certificate and opens the addresses. After an error some may be open.
+// listen loads the certificate and opens the sockets. Some may remain open after an error.
 func (l *listener) listen(deps *Deps) (err error) {
 	cfg := l.settings.Load()
 	if l.certs, err = host.LoadCerts(deps.Host.FS, deps.Log, cfg.TLSCert, cfg.TLSKey); err != nil {
@@ -90,8 +89,8 @@ func (l *listener) listen(deps *Deps) (err error) {
 	return nil
 }
 
-// withLegacyTLS lets clients in as well that know nothing newer than TLS 1.0, or only keys without forward
-// secrecy. With others the better way is found as before.
+// withLegacyTLS returns a copy of c that also allows TLS 1.0 and cipher suites without forward secrecy. Modern
+// clients still negotiate stronger parameters.
 func withLegacyTLS(c *tls.Config) *tls.Config {
 	c = c.Clone()
 	c.MinVersion = tls.VersionTLS10
@@ -103,7 +102,7 @@ func withLegacyTLS(c *tls.Config) *tls.Config {
 	return c
 }
 
-// handshakeAdvice says what can be done where a client and we find no way to speak TLS.
+// handshakeAdvice returns a hint for the operator about a failed TLS handshake, or "" if there is none.
 func (l *listener) handshakeAdvice(err error) string {
 	msg := err.Error()
 	switch {
@@ -117,18 +116,19 @@ func (l *listener) handshakeAdvice(err error) string {
 	return ""
 }
 
-// isCertRejected reports whether a client has ended a handshake for our certificate. OpenSSL says so in clear where
-// all is encrypted already (TLS 1.3), which looks like a record that was damaged on its way.
+// isCertRejected reports whether the client aborted the handshake because it distrusts the server's certificate. In
+// TLS 1.3, OpenSSL sends that alert unencrypted after encryption has started, which shows up as a bad record MAC.
 func isCertRejected(err error) bool {
 	msg := err.Error()
 	return strings.Contains(msg, "bad record MAC") || strings.Contains(msg, "remote error") && strings.Contains(msg, "certificate")
 }
 
-// CertWarnings are what an operator has to do about them, beginning with the key that names the file.
+// CertWarnings returns warnings for the operator about the listeners' certificates. Each starts with the
+// configuration key.
 func (s *Server) CertWarnings() (out []string) {
 	seen := map[string]bool{}
 	for _, l := range s.listeners {
-		if warning := l.certs.Warning(); warning != "" && !seen[warning] { // the relay may use the edge's
+		if warning := l.certs.Warning(); warning != "" && !seen[warning] { // listeners may share a certificate
 			seen[warning] = true
 			out = append(out, l.name+".tls_cert: "+warning)
 		}

@@ -11,10 +11,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// acceptAllHandler are the rules of a listener that only tests have: it takes mail for everywhere,
-// and looks at messages in any way.
+// acceptAllHandler is a handler that accepts mail for any domain and runs an arbitrary scan function.
 type acceptAllHandler struct {
-	scan func(context.Context, *message) (string, error) // nil: it does not
+	scan func(context.Context, *message) (string, error) // returns the headers to prepend; nil disables scanning
 }
 
 var _ handler = acceptAllHandler{}
@@ -41,7 +40,7 @@ func (h acceptAllHandler) data(s *session) (routedMessage, error) {
 	})
 }
 
-// newSecondListener is that listener. It knows a command that the edge does not.
+// newSecondListener returns a listener with an acceptAllHandler and its own ETRN command.
 func newSecondListener() *listener {
 	etrn := func(s *session, arg []byte) (strict.Response, bool) {
 		if string(arg) != "customer.example" {
@@ -52,14 +51,14 @@ func newSecondListener() *listener {
 	return &listener{name: "relay", handler: acceptAllHandler{}, extensions: []string{"ETRN"}, commands: map[string]commandFunc{"ETRN": etrn}, allowDSN: true}
 }
 
-// addSecondListener gives the server a second listener, at its second address.
+// addSecondListener makes serve add l, which dialAt(1) connects to.
 func (f *fixture) addSecondListener(l *listener, change func(*Config)) {
 	cfg := defaultConfig(f.t)
 	change(&cfg)
 	f.beforeListen = func(s *Server) { check(f.t, s.addListener(l, cfg)) }
 }
 
-// A reload reaches one listener alone, but for what bounds all of them together.
+// SetConfig affects only the MX listener, except for the limits that all listeners share.
 func TestListenersShareTheLimitsOfConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// Results of a connection, the values of a metric's label.
+// Values of the "result" label of smtpd_connections_total.
 const (
 	connServed      = "served"
 	connBusy        = "too_many"

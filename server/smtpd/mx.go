@@ -14,22 +14,22 @@ import (
 	"bsmtpd/spool"
 )
 
-// Directory says whose mail an address is; directory.Reader does.
+// Directory resolves a recipient address to its destination. directory.Reader implements it.
 type Directory interface {
 	Lookup(mail.Address) (directory.Destination, error)
 }
 
 var _ Directory = directory.Reader{}
 
-// UsageReader says what an account holds; quota.Reader does.
+// UsageReader returns an account's storage usage. quota.Reader implements it.
 type UsageReader interface {
 	Usage(mail.Login) (quota.Usage, error)
 }
 
 var _ UsageReader = quota.Reader{}
 
-// mxHandler takes mail from anybody for the domains in the directory and for nothing
-// else: it is their MX.
+// mxHandler is the policy of the MX listener. It accepts mail from any client, but only for domains in the
+// directory.
 type mxHandler struct {
 	dir     Directory
 	usage   UsageReader
@@ -67,8 +67,8 @@ func (h mxHandler) data(s *session) (routedMessage, error) {
 	return s.tx.routeRecipients(outcomes)
 }
 
-// filterMessage lets the filter decide for those recipients who are customers, and makes the message ready
-// for where they have it sent on.
+// filterMessage fills outcomes with the filter's result for each customer recipient, and then prepares the
+// forwards.
 func (h mxHandler) filterMessage(ctx context.Context, s *session, msg policy.Message, outcomes []policy.Outcome) error {
 	var to []mail.Address
 	for i := range s.tx.to {
@@ -93,9 +93,9 @@ func (h mxHandler) filterMessage(ctx context.Context, s *session, msg policy.Mes
 	return h.prepareForwards(ctx, s, msg, outcomes)
 }
 
-// rcpt decides from what this node knows. What it would refuse for good it decides once
-// more when it is sure not to be behind the other nodes: there the domain may have been
-// added, or the account have room, and a sender would return the mail.
+// rcpt resolves and filters a recipient using this node's state. A permanent rejection by the lookup is confirmed
+// after catching up with the cluster. The domain may just have been added or quota freed, and the sender would
+// bounce the mail.
 func (h mxHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error) {
 	queue, d, err := h.resolveRecipient(s, to)
 	if err != nil || d.Account == nil {
@@ -104,7 +104,7 @@ func (h mxHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error) {
 	return queue, asTemporary(s.tx.filter.CheckRecipient(s.srv.checkCtx, to, d))
 }
 
-// resolveRecipient says whose mail it is, and whether he takes it.
+// resolveRecipient returns a recipient's queue and destination, or an error if the recipient cannot receive mail.
 func (h mxHandler) resolveRecipient(s *session, to mail.Address) (spool.QueueName, directory.Destination, error) {
 	var queue spool.QueueName
 	var d directory.Destination
@@ -115,8 +115,9 @@ func (h mxHandler) resolveRecipient(s *session, to mail.Address) (spool.QueueNam
 	return queue, d, err
 }
 
-// confirmRejection lets decide speak once more where it would refuse for good, when this node is sure not to
-// be behind the others. address is that of the recipient, or the client's own.
+// confirmRejection runs check. After a permanent rejection or a relay denial, it waits until this node has caught
+// up with the cluster and runs check again. address names the recipient or client in the reply if catching up
+// fails.
 func (h mxHandler) confirmRejection(s *session, address string, check func() error) error {
 	err := check()
 	var r *rejection
@@ -131,15 +132,14 @@ func (h mxHandler) confirmRejection(s *session, address string, check func() err
 	return check()
 }
 
-// isForPostmaster also knows those of the provider's domains: RFC 5321 section 4.5.1 wants one wherever
-// mail is taken. He reads the complaints, too, until somebody else has that address.
+// isForPostmaster reports whether mail for to goes to this server's postmaster. That includes postmaster at the
+// provider's domains, which RFC 5321 section 4.5.1 requires, and abuse, unless an account has the address.
 func (s *session) isForPostmaster(to mail.Address, d directory.Destination) bool {
 	return s.isPostmaster(to) || d.Account == nil && to.IsOffice() &&
 		(d.Kind == directory.NoSuchMailbox || strings.EqualFold(string(to.Domain()), s.cfg.Hostname))
 }
 
-// lacksPostmaster reports whether no address is configured for the postmaster, or one that nobody has yet: that of a first
-// configuration, before the account is made.
+// lacksPostmaster reports whether the postmaster address is unset or has no account yet, as on a new installation.
 func (h mxHandler) lacksPostmaster(s *session) bool {
 	if s.cfg.postmaster == "" {
 		return true
@@ -148,7 +148,7 @@ func (h mxHandler) lacksPostmaster(s *session) bool {
 	return err == nil && d.Account == nil && d.Kind == directory.NoSuchMailbox
 }
 
-// fallbackPostmaster is where the postmaster's mail is kept while there is no such address.
+// fallbackPostmaster returns the mailbox that receives postmaster mail while lacksPostmaster is true.
 func (h mxHandler) fallbackPostmaster(s *session) (directory.Destination, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)
 	defer cancel()
@@ -208,8 +208,7 @@ func (h mxHandler) lookupRecipient(s *session, to mail.Address) (spool.QueueName
 		s.srv.log.Error("cannot read account usage", "account", string(a.Login), "error", err)
 		return "", d, err
 	}
-	// A client that says how large its message is hears of a full account now, where it may
-	// still tell its user which recipient it is.
+	// Check the declared SIZE against the quota at RCPT, where the client can still report which recipient failed.
 	if limit := h.limits().QuotaOf(a); u.Bytes >= limit || !quota.Fits(u, s.tx.size, limit) {
 		return "", d, s.srv.overQuota(to, a.Login, s.tx.size, u.Bytes, limit)
 	}

@@ -11,14 +11,15 @@ import (
 	"bsmtpd/spool"
 )
 
-// ODMRConfig is where customers collect their mail by ATRN (RFC 2645), under the key relay.odmr.
+// ODMRConfig configures the listeners on which customers fetch mail with ATRN (RFC 2645). It is the "relay.odmr"
+// section of the configuration.
 type ODMRConfig struct {
 	Listen    []string `key:"listen" default:"" doc:"Listen addresses (host:port) for ODMR (ATRN), usually port 366. Customer servers that cannot accept connections log in here and receive their mail over the same connection. Empty: disabled."`
 	ListenTLS []string `key:"listen_tls" default:"" doc:"Listen addresses (host:port) for ODMR with implicit TLS. fetchmail does not support STARTTLS for ODMR, so it needs this for encryption."`
 	Public    []string `key:"public" default:"" doc:"Public HOST:PORT at which customers reach odmr.listen. See relay.public."`
 }
 
-// Check says what is wrong, one error per key.
+// Check reports all invalid settings, each with its configuration key.
 func (c ODMRConfig) Check() error {
 	var errs []error
 	check := func(key string, addresses []string) {
@@ -34,7 +35,7 @@ func (c ODMRConfig) Check() error {
 	return errors.Join(errs...)
 }
 
-// AddODMR adds these ways, before Listen. The certificate is that of the relay.
+// AddODMR adds the ODMR listeners, which use the relay's certificate. Call it before Listen.
 func (s *Server) AddODMR(cfg ODMRConfig, relay RelayConfig) error {
 	merged := relay.overlay(s.sharedSettings().Config)
 	for _, l := range []*listener{{addresses: cfg.Listen}, {addresses: cfg.ListenTLS, implicitTLS: true}} {
@@ -50,7 +51,7 @@ func (s *Server) AddODMR(cfg ODMRConfig, relay RelayConfig) error {
 	return nil
 }
 
-// odmrHandler takes no mail: it is handed out there.
+// odmrHandler is the policy of an ODMR listener. It accepts no mail.
 type odmrHandler struct{}
 
 var _ handler = odmrHandler{}
@@ -67,8 +68,8 @@ func (odmrHandler) data(*session) (routedMessage, error) { return routedMessage{
 
 var errMailOnODMR = errors.New("unexpected message on an ODMR listener")
 
-// atrn turns the connection round: the client is the server from our answer on, and gets the mail of
-// its domains. Of the codes of RFC 2645 section 5.2 fetchmail takes 453 alone for no trouble.
+// atrn handles the ATRN command. After the 250 reply the roles are reversed, and the client receives the mail for
+// its domains. Of the failure codes in RFC 2645 section 5.2, fetchmail treats only 453 as harmless.
 func (s *session) atrn(arg []byte) (strict.Response, bool) {
 	switch {
 	case s.authClient == nil:
@@ -84,7 +85,7 @@ func (s *session) atrn(arg []byte) (strict.Response, bool) {
 	if err != nil {
 		return s.rejectCommand(atrnRejection(err))
 	}
-	s.idleSince.Store(0) // its mail is on the way
+	s.idleSince.Store(0) // prevent eviction during delivery
 	return strict.Response{Reply: mail.Reply{Code: 250, Text: "ok, now reversing the connection"}, ATRN: push}, true
 }
 

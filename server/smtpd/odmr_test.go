@@ -16,7 +16,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// cramAuthenticator signs in by CRAM-MD5 whoever knows the secret of his name.
+// cramAuthenticator implements CRAM-MD5 with a map from user names to secrets.
 type cramAuthenticator map[string]string
 
 func (cramAuthenticator) Mechanisms(bool) []string { return []string{"CRAM-MD5"} }
@@ -62,7 +62,7 @@ func (c *client) cram(name, secret, want string) {
 	c.cmd(base64.StdEncoding.EncodeToString([]byte(name+" "+cramDigest(secret))), want)
 }
 
-// newODMRFixture has a listener at which customers collect their mail.
+// newODMRFixture returns a running fixture with an ODMR listener.
 func newODMRFixture(t *testing.T) (*fixture, *pipeNet, *fakeOnDemand) {
 	f := newFixture(t)
 	mx, odmr := newPipeNet(), newPipeNet()
@@ -77,7 +77,7 @@ func newODMRFixture(t *testing.T) (*fixture, *pipeNet, *fakeOnDemand) {
 	return f, odmr, a
 }
 
-// RFC 2645
+// A complete ODMR session (RFC 2645).
 func TestATRNDeliversMail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, odmr, a := newODMRFixture(t)
@@ -118,7 +118,7 @@ func TestASendingAccountCollectsNothing(t *testing.T) {
 	})
 }
 
-// What a program sends ahead would be taken for its server's greeting.
+// Data pipelined after ATRN would be mistaken for the greeting of the customer's server.
 func TestNothingFollowsATRNBeforeTheAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, odmr, _ := newODMRFixture(t)

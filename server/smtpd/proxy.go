@@ -16,10 +16,9 @@ const (
 	proxyBuffer  = 4 << 10
 )
 
-// readProxy reads the PROXY protocol header that a load balancer must send
-// first. It returns the true client's address, which is the invalid Addr for a
-// connection of the balancer's own (a health check), and what was read beyond
-// the header.
+// readProxy reads the PROXY protocol header that a load balancer must send first. It returns the real client
+// address and any bytes read past the header. The address is invalid for the balancer's own connections, such as
+// health checks.
 func readProxy(c net.Conn) (client netip.Addr, buffered []byte, err error) {
 	c.SetReadDeadline(time.Now().Add(proxyTimeout))
 	r := bufio.NewReaderSize(c, proxyBuffer)
@@ -45,8 +44,7 @@ func readProxy(c net.Conn) (client netip.Addr, buffered []byte, err error) {
 	return client.Unmap(), buffered, nil
 }
 
-// remoteAddr is the address on the other end of c, or the invalid Addr where the
-// network has other names.
+// remoteAddr returns the peer's IP address, or an invalid Addr if c is not an IP connection.
 func remoteAddr(c net.Conn) netip.Addr {
 	if t, ok := c.RemoteAddr().(*net.TCPAddr); ok {
 		return t.AddrPort().Addr().Unmap()

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// receivedHeader is what a Received field tells.
+// receivedHeader holds the contents of a Received header.
 type receivedHeader struct {
 	helo          string
 	client        netip.Addr
@@ -18,12 +18,12 @@ type receivedHeader struct {
 	authenticated bool // the client has logged in
 	utf8          bool
 	tls           *tls.ConnectionState
-	rcpt          mail.Address // the only recipient; empty: several, whom it must not tell of each other
+	rcpt          mail.Address // empty if there are several recipients, so as not to disclose them
 	received      time.Time
 }
 
-// appendTo writes the time stamp line of RFC 5321 section 4.4, in three lines.
-// It has no ID, for the ID is not known before the message is committed.
+// appendTo appends the folded Received header (RFC 5321 section 4.4) to b. It has no "id" clause, because the ID is
+// assigned only when the message is committed.
 func (h *receivedHeader) appendTo(b []byte) []byte {
 	b = append(b, "Received: from "...)
 	b = append(b, h.helo...)
@@ -58,7 +58,7 @@ func (h *receivedHeader) appendTo(b []byte) []byte {
 
 const maxForBytes = 900 // keeps the line below 998 octets
 
-// protocol is the protocol type of RFC 3848, and of RFC 6531 section 4.3.
+// protocol returns the keyword for the "with" clause (RFC 3848 and RFC 6531 section 4.3).
 func (h *receivedHeader) protocol() string {
 	switch {
 	case h.authenticated:
@@ -79,9 +79,8 @@ func (h *receivedHeader) protocol() string {
 
 const maxHeloBytes = 255
 
-// sanitizeHelo is a client's name for itself as it can stand in a Received field. RFC 5321
-// section 4.1.4 forbids refusing mail because the name is not true, and printers and PCs
-// have any, or none.
+// sanitizeHelo makes a HELO name safe for a Received header. Printers and PCs send arbitrary or empty names, and
+// RFC 5321 section 4.1.4 forbids rejecting mail because the name is wrong.
 func sanitizeHelo(s string) string {
 	if s == "" {
 		return "unknown"
@@ -95,7 +94,7 @@ func sanitizeHelo(s string) string {
 	return string(b)
 }
 
-// isHeloChar reports the characters of host names in a wide sense, and of address literals.
+// isHeloChar reports whether c can occur in a host name, loosely defined, or in an address literal.
 func isHeloChar(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || strings.IndexByte("-._:[]+/", c) >= 0
 }

@@ -35,8 +35,7 @@ func TestTenThousandRecipients(t *testing.T) {
 	f.wantClean()
 }
 
-// An address that is named again is no further recipient, but go-smtp remembers
-// it each time.
+// A duplicate recipient does not count toward max_recipients, but go-smtp stores every one.
 func TestTheSameRecipientCannotBeNamedForEver(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.MaxRecipients = 100
@@ -53,8 +52,8 @@ func TestTheSameRecipientCannotBeNamedForEver(t *testing.T) {
 	}
 }
 
-// RFC 5321 section 4.5.1: there is a postmaster, also on a server that was started a minute ago and on one that
-// has lost its data; nobody else's mail goes his way.
+// Postmaster mail is accepted (RFC 5321 section 4.5.1) even on a new server or after data loss. The postmaster of a
+// remote domain is not included.
 func TestPostmasterHasDefaultMailbox(t *testing.T) {
 	for _, lagging := range []bool{false, true} {
 		f := newFixture(t)
@@ -79,8 +78,8 @@ func TestPostmasterHasDefaultMailbox(t *testing.T) {
 	}
 }
 
-// A first configuration names an address for the postmaster, and its account is made later: nobody who writes
-// to him meanwhile hears that there is no such mailbox.
+// On a new installation, the postmaster address is configured before its account exists. Postmaster mail must not
+// be rejected meanwhile.
 func TestPostmasterMailboxIsUsedUntilAddressExists(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.Postmaster = "postmaster@provider.example"
@@ -99,7 +98,7 @@ func TestPostmasterMailboxIsUsedUntilAddressExists(t *testing.T) {
 	}
 }
 
-// Local parts at the provider's domains have no case, nor has that one.
+// The postmaster address is case-insensitive, like all local parts at the provider's domains.
 func TestTheAddressOfThePostmasterHasNoCase(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.Postmaster = "desk@provider.example"
@@ -110,7 +109,7 @@ func TestTheAddressOfThePostmasterHasNoCase(t *testing.T) {
 	c.cmd("RCPT TO:<Desk@Provider.example>", "250")
 }
 
-// RFC 2142 section 4: complaints arrive, whoever reads the postmaster's mail. Who has the name abuse gets them himself.
+// Mail for abuse (RFC 2142 section 4) goes to the postmaster, unless the address belongs to an account.
 func TestComplaintsArrive(t *testing.T) {
 	for postmaster, want := range map[string]string{"": "mailbox/postmaster", "jansen@provider.example": "mailbox/jansen"} {
 		f := newFixture(t)
@@ -134,7 +133,7 @@ func TestComplaintsArrive(t *testing.T) {
 	}
 }
 
-// An @ within quotes is no part of the domain; go-smtp takes the quotes off.
+// A quoted @ does not start the domain, although go-smtp strips the quotes.
 func TestQuotesDoNotOpenTheRelay(t *testing.T) {
 	f := newFixture(t).serve()
 	c := f.hello()

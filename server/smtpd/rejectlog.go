@@ -10,10 +10,10 @@ import (
 	"bsmtpd/server/smtpd/strict"
 )
 
-// logRejection writes down who was refused what. Whoever looks for an address in the log finds each
-// refusal, also of a command that he did not expect there.
+// logRejection logs a negative reply with the addresses involved, and records policy rejections in the history. It
+// covers all commands, so that searching the log for an address finds every rejection.
 func (s *session) logRejection(f *strict.Fault) {
-	if s.rejectionLogged { // by broken
+	if s.rejectionLogged { // by failData
 		s.rejectionLogged = false
 		return
 	}
@@ -21,7 +21,7 @@ func (s *session) logRejection(f *strict.Fault) {
 	if s.pendingRejection != nil {
 		detail = s.pendingRejection.detail
 		if s.pendingRejection.reason == reasonRecipients && detail == "" {
-			// There is no end to these, and the client comes again: one is enough.
+			// Log only the first per transaction. Their number is unbounded, and the client will retry them.
 			if !s.tx.rcptLimitLogged {
 				s.tx.rcptLimitLogged = true
 				s.logLimited("rcpt", s.tx.env.From, mail.Address(s.conn.Path()), f.Reply, "")
@@ -55,15 +55,15 @@ func (s *session) logRejection(f *strict.Fault) {
 	}
 }
 
-// connLogLimiter writes down who was turned away before he could say anything. That costs a client nothing, so each
-// network is named once in a minute, and so are only some.
+// connLogLimiter limits log lines for connections rejected before the greeting, which are cheap for a client to
+// cause. Each minute it allows one line per network, for up to maxLoggedNetworks networks.
 type connLogLimiter struct {
-	mu          sync.Mutex // guards the rest
+	mu          sync.Mutex // guards the fields below
 	windowStart time.Time
 	logged      map[netip.Prefix]bool
 }
 
-const maxLoggedNetworks = 100 // in a minute
+const maxLoggedNetworks = 100 // per minute
 
 func (l *connLogLimiter) allow(client netip.Addr) bool {
 	l.mu.Lock()
@@ -79,8 +79,8 @@ func (l *connLogLimiter) allow(client netip.Addr) bool {
 	return true
 }
 
-// logLimited writes a line. Some refusals do not count as mistakes, and a client could fill the disk with
-// them: of those there are no more lines than it may make mistakes.
+// logLimited logs a rejection, up to max_errors plus max_refused times since the last accepted message. Some
+// rejections count toward neither limit, so a client could otherwise fill the disk.
 func (s *session) logLimited(stage string, from, to mail.Address, r mail.Reply, detail string) {
 	s.loggedRejections++
 	switch limit := s.cfg.MaxErrors + s.cfg.MaxRejected; {

@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// "Anna cannot mail Jansen." Whoever looks for her address in the log finds what was refused, whatever the
-// command was, and once.
+// Every rejection is logged exactly once, whatever the command, and can be found by the sender's address.
 func TestEachRefusalIsInTheLog(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.MaxErrors, f.cfg.MaxMessage = 1000, 64<<10
@@ -57,7 +56,7 @@ func TestEachRefusalIsInTheLog(t *testing.T) {
 	}
 }
 
-// Some refusals do not count as mistakes. They do not fill the disk either.
+// Rejections that do not count as errors must not fill the disk with log lines.
 func TestOneConnectionDoesNotFillTheLog(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.MaxErrors, f.cfg.MaxRejected = 5, 5
@@ -95,7 +94,7 @@ func TestRejectedConnectionIsLoggedOnce(t *testing.T) {
 	}
 }
 
-// Balancers and monitors look every few seconds whether somebody is there, and end as they like.
+// Load balancers and monitors connect every few seconds, and disconnect in various ways.
 func TestHealthChecksAreNotLogged(t *testing.T) {
 	f := newFixture(t).serve()
 	for _, cmds := range [][]string{nil, {"QUIT"}, {"EHLO monitor", "QUIT"}, {"EHLO monitor"}, {"NOOP"}} {

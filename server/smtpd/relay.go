@@ -14,26 +14,25 @@ import (
 	"bsmtpd/spool"
 )
 
-// OutboundChecker says what customers may send to the world, and makes it ready; outbound.Checker does. Its
-// errors are *policy.Rejection, or else faults, for which the client is asked to come again.
+// OutboundChecker checks customers' outbound mail and prepares it for sending. outbound.Checker implements it. A
+// refusal is a *policy.Rejection; any other error is an internal failure and causes a 4xx reply.
 type OutboundChecker interface {
-	// LookupClient says whose registered server has an address.
+	// LookupClient returns the registered customer server that has an IP address.
 	LookupClient(netip.Addr) (relay.Client, bool, error)
-	// CheckSender may refuse a message for who sends it, and how large it is said to be (0: nothing is
-	// said), before anybody is named.
+	// CheckSender may reject a message at MAIL. size is the declared size, or 0 if unknown.
 	CheckSender(ctx context.Context, env relay.Envelope, size int64) error
-	// CheckRecipient may refuse it for whom it is. l.To are those elsewhere who were named before.
+	// CheckRecipient may reject a remote recipient. env.To holds the remote recipients accepted so far.
 	CheckRecipient(ctx context.Context, env relay.Envelope, to mail.Address) error
-	// CheckMessage looks at the whole of it, and says what goes out.
+	// CheckMessage checks the complete message and returns how to send it, including the headers to add.
 	CheckMessage(ctx context.Context, env relay.Envelope, msg policy.Message) (relay.OutboundResult, error)
 }
 
-// relayHandler lets customers send to the world, and to each other. What a client may do follows from
-// who it is: strangers have what the edge gives them, or nothing.
+// relayHandler is the policy of a submission listener. It lets customers send to remote domains and to each other.
+// Other clients get the MX policy if sharedWithMX is set, and are rejected otherwise.
 type relayHandler struct {
 	mx           mxHandler
 	outbound     OutboundChecker
-	sharedWithMX bool // come here, too: the address is also one of the edge
+	sharedWithMX bool // the address is also an MX address
 }
 
 var _ handler = relayHandler{}
@@ -45,7 +44,8 @@ func (h relayHandler) connect(client netip.Addr) error {
 	return h.mx.connect(client)
 }
 
-// identify is who brings a message: who has signed in, or whose server has this address.
+// identify returns the submitting customer, identified by AUTH or else by a registered IP address. It returns nil
+// for other clients.
 func (h relayHandler) identify(s *session) (*relay.Client, error) {
 	if s.authClient != nil {
 		return s.authClient, nil
@@ -57,8 +57,8 @@ func (h relayHandler) identify(s *session) (*relay.Client, error) {
 	return &submitter, nil
 }
 
-// mail decides from what this node knows, and once more before it refuses a customer's server for
-// good: another node may know that it was registered, or may send again.
+// mail checks the sender, and confirms a permanent rejection after catching up with the cluster. The customer's
+// server may just have been registered or unblocked through another node.
 func (h relayHandler) mail(s *session, env *mail.Envelope) error {
 	return h.mx.confirmRejection(s, s.name, func() error { return h.beginMail(s, env) })
 }
@@ -76,7 +76,8 @@ func (h relayHandler) beginMail(s *session, env *mail.Envelope) error {
 	}
 	s.submitter.Store(submitter)
 	s.trace.SetAccount(submitter.Login)
-	// Where a customer writes to another one, the filter has the word; it knows him as one of ours.
+	// Mail between customers passes through the inbound filter, which identifies the sender by account instead of
+	// IP address.
 	v := s.clientInfo(env.From)
 	v.Addr, v.Submitter = netip.AddrPort{}, submitter.Login
 	s.tx.filter = h.mx.filter.Begin(v)
@@ -86,10 +87,11 @@ func (h relayHandler) beginMail(s *session, env *mail.Envelope) error {
 	return nil
 }
 
-// probeAddress has an address that is no customer's, whoever they are.
+// probeAddress can never belong to a customer. Its lookup reveals whether the directory is empty.
 const probeAddress mail.Address = "nobody@nowhere.invalid"
 
-// rejectUnauthenticated refuses who is not known, unless this server has lost its data and knows nobody.
+// rejectUnauthenticated denies relay access to an unknown client. The reply is temporary if the directory is empty,
+// because the server may have lost its data.
 func (h relayHandler) rejectUnauthenticated(s *session) error {
 	if d, err := h.mx.dir.Lookup(probeAddress); err != nil || d.DirectoryEmpty {
 		return reject(reasonRelay, 451, mail.Status{4, 3, 0}, "no customers are configured yet; try again later")
@@ -97,13 +99,14 @@ func (h relayHandler) rejectUnauthenticated(s *session) error {
 	return reject(reasonRelay, 554, mail.Status{5, 7, 1}, fmt.Sprintf("relay access denied: log in first, or ask your provider to register %s", s.name))
 }
 
-// isOutboundOnly reports whether a message goes to the world alone. What it says in the name of this server
-// deceives nobody there: a customer may pass on what he got from here, and that stays as it is.
+// isOutboundOnly reports whether a customer's message has only remote recipients. Headers in this server's name are
+// then left unchanged: they cannot mislead remote recipients, and the customer may be resending mail that was
+// received here.
 func (s *session) isOutboundOnly() bool {
 	return s.tx.submitter != nil && !slices.ContainsFunc(s.tx.queues, func(q spool.QueueName) bool { return !q.IsOutbound() })
 }
 
-// envelope is the message as far as it is known.
+// envelope returns the outbound envelope, with the remote recipients accepted so far.
 func (h relayHandler) envelope(s *session, from mail.Address) relay.Envelope {
 	env := relay.Envelope{Client: *s.tx.submitter, From: from, Addr: s.client, Helo: s.helo}
 	for i := range s.tx.to {
@@ -145,8 +148,9 @@ func (h relayHandler) rcpt(s *session, to mail.Address) (spool.QueueName, error)
 	return spool.OutboundQueue(to.Domain()), nil
 }
 
-// rcptUnauthenticated takes what strangers may bring. One who is refused may be a customer's server that this node
-// did not know yet when the message began; by now it is up to date.
+// rcptUnauthenticated applies the MX policy to a recipient from an unknown client. Confirming a relay denial brings
+// this node up to date. If the client is then recognized as a customer's server, it gets a temporary failure
+// instead.
 func (h relayHandler) rcptUnauthenticated(s *session, to mail.Address) (spool.QueueName, error) {
 	queue, err := h.mx.rcpt(s, to)
 	var rej *rejection
@@ -192,7 +196,7 @@ func (h relayHandler) data(s *session) (routedMessage, error) {
 	}
 	routed.submission = &result.Submission
 	for i := range routed.targets {
-		if routed.targets[i].Queue.IsOutbound() && routed.copies[i].Sender == nil { // others are passed on for a customer
+		if routed.targets[i].Queue.IsOutbound() && routed.copies[i].Sender == nil { // forwarded copies already have a Sender
 			routed.copies[i].PrependHeaders, routed.copies[i].TLS = result.PrependHeaders, s.tx.tlsRequirement(result.TLS)
 			routed.copies[i].From, routed.copies[i].OriginalFrom = sender.From, sender.Original
 			routed.copies[i].Sender = &spool.Sender{Login: env.Client.Login, Server: env.Client.Server}
@@ -220,9 +224,9 @@ func (h relayHandler) envelopeSender(s *session, unreachable bool, msg policy.Me
 	return sender, err
 }
 
-// checkLoop refuses mail that goes in a circle: a customer's server does not know a recipient of its own
-// domain, and takes us for the one who does, and we push it there again. The first time may be meant,
-// for a customer can have two servers; the second time is after a whole round.
+// checkLoop rejects a message that loops between a customer's server and this relay. That happens if the server
+// relays mail for unknown recipients in its own domain, which is then pushed back to it. One earlier pass is
+// allowed, because a customer may have two servers. Two mean a complete loop.
 func (h relayHandler) checkLoop(s *session) error {
 	if s.tx.header.ownHops < 2 {
 		return nil

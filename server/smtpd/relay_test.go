@@ -12,7 +12,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// allowAllChecker is a relay that knows every client as a server of jansen's, and lets all through.
+// allowAllChecker is an OutboundChecker that treats every client as jansen's server and accepts all mail.
 type allowAllChecker struct{}
 
 var _ OutboundChecker = allowAllChecker{}
@@ -28,12 +28,13 @@ func (allowAllChecker) CheckMessage(_ context.Context, env relay.Envelope, _ pol
 	return relay.OutboundResult{Submission: relay.Submission{Client: env.Client, Recipients: len(env.To)}}, nil
 }
 
-// allForgedFilter takes every field in this server's name for a forged one.
+// allForgedFilter treats every results header as forged.
 type allForgedFilter struct{ Filter }
 
 func (allForgedFilter) IsForgedHeader([]byte) bool { return true }
 
-// newRelaySender is a world with a listener for customers, and what that answers to a message.
+// newRelaySender starts a server with a submission listener. The returned function submits a message, and returns
+// the stored message or, if it was rejected, the transcript.
 func newRelaySender(t *testing.T) func(to, msg string) string {
 	f := newFixture(t)
 	f.beforeListen = func(s *Server) {
@@ -52,7 +53,7 @@ func newRelaySender(t *testing.T) func(to, msg string) string {
 	}
 }
 
-// oneRecipientChecker lets a message have one recipient.
+// oneRecipientChecker allows one recipient per message.
 type oneRecipientChecker struct{ allowAllChecker }
 
 func (oneRecipientChecker) CheckRecipient(_ context.Context, env relay.Envelope, _ mail.Address) error {
@@ -62,7 +63,8 @@ func (oneRecipientChecker) CheckRecipient(_ context.Context, env relay.Envelope,
 	return &policy.Rejection{Reply: mail.Reply{Code: 452, Status: mail.Status{4, 5, 3}, Text: "too many recipients"}, Reason: "relay_limit"}
 }
 
-// Exchange names all of them, however many are put off, and sends the message to the others first.
+// Exchange sends all RCPT commands however many are deferred, and then sends the message to the accepted
+// recipients.
 func TestAMessageToManyGetsThroughInParts(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.MaxRejected = 3
@@ -77,8 +79,8 @@ func TestAMessageToManyGetsThroughInParts(t *testing.T) {
 	}
 }
 
-// A customer's server has his domain as an "internal relay" domain: whom it does not know it sends
-// to us, and we push it there.
+// A customer's server treats its domain as an "internal relay" domain. It relays mail for unknown recipients here,
+// and the mail is pushed back to it.
 func TestRelayLoopIsRejected(t *testing.T) {
 	send := newRelaySender(t)
 	msg := "Subject: hello\r\n\r\nhello"
@@ -114,7 +116,7 @@ func TestOutboundMailKeepsAuthenticationResults(t *testing.T) {
 	}
 }
 
-// Scripts and some mail programs leave the names in the header, for many servers take them away.
+// Scripts and some mail clients leave Bcc in the header, because many servers remove it.
 func TestBccHeadersAreRemoved(t *testing.T) {
 	send := newRelaySender(t)
 	long := "Bcc: " + strings.Repeat("secret@else.example,\r\n ", 300) + "last@else.example\r\n"
@@ -124,7 +126,7 @@ func TestBccHeadersAreRemoved(t *testing.T) {
 			{"Subject: s\r\n" + long + "resent-bcc : secret@else.example\r\nTo: x\r\n\r\nhello\r\n", "Subject: s\r\nTo: x\r\n\r\nhello\r\n"},
 			{"Subject: s\r\nBCC: secret@else.example\r\n", "Subject: s\r\n"},
 			{"Subject: s\r\nBcc: secret@else.example\r\nhello\r\n", "Subject: s\r\n\r\nhello\r\n"},
-			// A field without a value is worth no more than none, and would stand beside the right one.
+			// An empty required header is useless, and would duplicate the one added later.
 			{"Date:\r\nfrom : \t\r\n \r\nSubject:\r\nMessage-ID:\r\n <1@x>\r\n\r\nhello\r\n", "Subject:\r\nMessage-ID:\r\n <1@x>\r\n\r\nhello\r\n"},
 			{"Subject: s\r\nDate:\r\n\r\nDate:\r\n", "Subject: s\r\n\r\nDate:\r\n"},
 			// Signed mail loses Bcc too, but keeps an empty field that the signature may cover.
@@ -137,7 +139,8 @@ func TestBccHeadersAreRemoved(t *testing.T) {
 	}
 }
 
-// unroutableChecker is a relay whose senders nobody can answer, and known forwards in the names of customers.
+// unroutableChecker reports every sender as unroutable. rewritingForwarder replaces the sender with the customer's
+// address.
 type (
 	unroutableChecker  struct{ allowAllChecker }
 	rewritingForwarder struct{ noopForwarder }
@@ -157,7 +160,7 @@ func (rewritingForwarder) SubmissionSender(from mail.Address, login mail.Login, 
 	return relay.ForwardSender{From: mail.Address(login) + "@provider.example", Original: "behind@world.example"}, nil
 }
 
-// Receivers refuse a sender whose domain they do not find, and then nobody would hear of it.
+// Receivers reject a sender whose domain does not exist, and the bounce would be lost.
 func TestUnroutableSenderIsRewritten(t *testing.T) {
 	f := newFixture(t)
 	f.beforeListen = func(s *Server) {
@@ -177,7 +180,7 @@ func TestUnroutableSenderIsRewritten(t *testing.T) {
 		for n, target := range all[i].Targets {
 			want := tt.want
 			if !target.Queue.IsOutbound() {
-				want = "" // here he is known
+				want = "" // the sender is not rewritten for local recipients
 			}
 			if c := all[i].Copies[n]; c.From != want || (c.OriginalFrom != "") != (want != "") {
 				t.Errorf("%s: in %s it has %+v", tt.from, target.Queue, c)
@@ -186,8 +189,8 @@ func TestUnroutableSenderIsRewritten(t *testing.T) {
 	}
 }
 
-// Where a customer has neither a contact nor a mailbox, the postmaster's name stands for his machine. What it
-// sends into the void is not the postmaster's business: he would get a notification for each.
+// If a customer has no contact address or mailbox, the sender is rewritten to the postmaster, who must not get a
+// DSN for every failed message.
 func TestRewriteToPostmasterSuppressesDSN(t *testing.T) {
 	f := newFixture(t)
 	f.beforeListen = func(s *Server) {
@@ -216,7 +219,7 @@ func TestRewriteToPostmasterSuppressesDSN(t *testing.T) {
 	}
 }
 
-// The postmaster is here, though this server's name is no customer's domain.
+// Postmaster mail is delivered locally, although the server's hostname is not a customer domain.
 func TestACustomerCanWriteToThePostmaster(t *testing.T) {
 	f := newFixture(t)
 	f.beforeListen = func(s *Server) {

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// RelayConfig is where customers send mail, under the key relay.
+// RelayConfig configures the submission listeners. Its settings are in the "relay" section of the configuration.
 type RelayConfig struct {
 	Listen    []string `key:"listen" default:"127.0.0.1:2587" doc:"Listen addresses (host:port) for outbound mail from customer servers and mail clients, usually ports 25, 2525 and 587. An address that is also in smtpd.listen accepts inbound mail as well. Empty: the relay is disabled."`
 	ListenTLS []string `key:"listen_tls" default:"" doc:"Listen addresses (host:port) for submission with implicit TLS, usually port 465."`
@@ -26,11 +26,11 @@ type RelayConfig struct {
 	MaxMessage mail.Size `key:"max_message" default:"50MB" reload:"yes" doc:"Size limit for messages that customers send. Larger messages are rejected with 552 5.3.4."`
 }
 
-// defaultRelayAddr is where the relay listens if nobody says where. A second server on one machine
-// finds it taken.
+// defaultRelayAddr is the default submission address. It may already be in use by another instance on the same
+// host.
 const defaultRelayAddr = "127.0.0.1:2587"
 
-// Check says what is wrong, one error per key.
+// Check reports all invalid settings, each with its configuration key.
 func (c RelayConfig) Check() error {
 	var errs []error
 	addError := func(key, format string, args ...any) {
@@ -52,7 +52,7 @@ func (c RelayConfig) Check() error {
 	return errors.Join(errs...)
 }
 
-// checkPublic finds what nobody could put into his mail server.
+// checkPublic reports public addresses that are not a valid HOST:PORT.
 func checkPublic(list []string, addError func(key, format string, args ...any)) {
 	for _, addr := range list {
 		host, port, err := net.SplitHostPort(addr)
@@ -62,7 +62,7 @@ func checkPublic(list []string, addError func(key, format string, args ...any)) 
 	}
 }
 
-// overlay is what the edge's settings are for the relay.
+// overlay derives the settings of a submission listener from base, the MX settings.
 func (c RelayConfig) overlay(base Config) Config {
 	base.MaxMessage, base.GreetWait = c.MaxMessage, 0
 	if c.TLSCert != "" {
@@ -71,7 +71,7 @@ func (c RelayConfig) overlay(base Config) Config {
 	return base
 }
 
-// AddRelay adds the ways by which customers send, before Listen. Deps.Relay must be there.
+// AddRelay adds the submission listeners. Call it before Listen. Deps.Outbound must be set.
 func (s *Server) AddRelay(cfg RelayConfig) error {
 	if err := cfg.Check(); err != nil {
 		return err
@@ -113,8 +113,8 @@ func (s *Server) AddRelay(cfg RelayConfig) error {
 	return nil
 }
 
-// SetRelayConfig takes new settings for customers' sessions that begin from now on, beside those that
-// SetConfig has taken for the edge.
+// SetRelayConfig reloads the settings for new sessions on submission and ODMR listeners. They are derived from the
+// MX settings, so call SetConfig first.
 func (s *Server) SetRelayConfig(cfg RelayConfig) error {
 	conf := s.sharedSettings().Config
 	for _, l := range s.listeners[1:] {

@@ -8,17 +8,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// RelayTester waits for the messages of relay tests; account/port25/enforcer does.
+// RelayTester receives the messages of open relay tests. Package account/port25/enforcer implements it.
 type RelayTester interface {
-	// MatchTestAddress says what an address is to the tests: the recipient of one, or their sender.
+	// MatchTestAddress reports whether to is the recipient address of a test, or the sender address that tests use.
 	MatchTestAddress(to mail.Address) (recipient, sender bool)
-	// HandleTestMessage hears of a whole message for such an address. After an error the client is asked to come again.
+	// HandleTestMessage is called when a complete message for a test address has arrived. An error causes a 4xx
+	// reply.
 	HandleTestMessage(ctx context.Context, to mail.Address) error
 }
 
-// matchRelayTest takes a recipient of the provider's own relay tests, from anybody and past the filter, which might well
-// refuse an open relay. Such a message is kept nowhere, so it shares its transaction with no other mail. Notifications
-// to the tests' sender are dropped likewise; what a person writes to him is for the postmaster, and *to says so then.
+// matchRelayTest accepts the recipient of an open relay test from any client. It bypasses the filter, which might
+// reject an open relay. A test message is discarded, so it cannot share a transaction with other recipients.
+// Bounces to the tests' sender address are discarded too. For other mail to that address, *to is changed to the
+// postmaster.
 func (s *session) matchRelayTest(to *mail.Address) (accepted bool, r *rejection) {
 	if s.srv.deps.RelayTester == nil {
 		return false, nil
@@ -42,8 +44,8 @@ func (s *session) matchRelayTest(to *mail.Address) (accepted bool, r *rejection)
 	return isTest, nil
 }
 
-// recordRelayTest tells of such a message when all of it is there. RCPT alone proves nothing: servers ask whether an address
-// exists before they decide.
+// recordRelayTest reports a completely received test message to the RelayTester. RCPT alone does not prove an open
+// relay, because servers make callouts to verify addresses.
 func (s *session) recordRelayTest() error {
 	s.tx.body.close()
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.EnqueueTimeout)

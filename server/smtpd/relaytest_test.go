@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeRelayTester waits for mail to token@test.example, and cannot note that to late@.
+// fakeRelayTester records test messages for token@test.example, and fails for late@test.example.
 type fakeRelayTester chan mail.Address
 
 func (fakeRelayTester) MatchTestAddress(to mail.Address) (recipient, sender bool) {
@@ -24,7 +24,7 @@ func (t fakeRelayTester) HandleTestMessage(_ context.Context, to mail.Address) e
 	return nil
 }
 
-// The message of a test is kept nowhere, so nobody's mail may go with it.
+// A test message is discarded, so it must not share a transaction with real recipients.
 func TestRelayTestNeedsCompleteMessageInOwnTransaction(t *testing.T) {
 	f, arrived := newFixture(t), make(fakeRelayTester, 9)
 	f.relayTester = arrived
@@ -37,7 +37,7 @@ func TestRelayTestNeedsCompleteMessageInOwnTransaction(t *testing.T) {
 			t.Fatalf("%d proofs and %d messages, want %d and %d", len(arrived), len(f.stored()), wantTests, wantStored)
 		}
 	}
-	c.cmd("RSET", "250") // somebody only asks whether the address exists
+	c.cmd("RSET", "250") // a callout, which must not count
 	c.envelope("token@test.example")
 	c.cmd("RCPT TO:<jansen@customer.example>", "452")
 	sendData("250", 1, 0)
@@ -50,7 +50,7 @@ func TestRelayTestNeedsCompleteMessageInOwnTransaction(t *testing.T) {
 	c.cmd("RCPT TO:<other@test.example>", "452")
 	sendData("451", 1, 1)
 
-	c.envelope("relaytest@test.example") // a person asks what this is about
+	c.envelope("relaytest@test.example") // an ordinary inquiry to the tests' sender address
 	sendData("250", 1, 2)
 	if c.cmd("MAIL FROM:<>", "250"); !strings.HasPrefix(c.cmd("RCPT TO:<other@test.example>", "5"), "554") {
 		t.Error("the test domain takes all mail")

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// Reasons of refusal, the values of a metric's label. strict.Cause has more.
+// Values of the "reason" label of smtpd_refused_total. strict.Cause defines further values.
 const (
 	reasonSyntax      = "syntax"
 	reasonSequence    = "sequence"
@@ -40,10 +40,10 @@ const (
 type rejection struct {
 	mail.Reply
 	reason string
-	detail string // for the log: what is no stranger's business
+	detail string // logged, but not sent to the client
 	hangUp bool   // close the connection after the reply
 
-	inHistory bool // the command that was to store the message has written it down
+	inHistory bool // the enqueue command has already recorded it in the history
 }
 
 var _ error = (*rejection)(nil)
@@ -54,13 +54,13 @@ func reject(reason string, code int, status mail.Status, text string) *rejection
 	return &rejection{Reply: mail.Reply{Code: code, Status: status, Text: text}, reason: reason}
 }
 
-// withDetail adds what only the log tells.
+// withDetail adds an explanation that is logged but not sent to the client.
 func (r *rejection) withDetail(format string, args ...any) *rejection {
 	r.detail = fmt.Sprintf(format, args...)
 	return r
 }
 
-// rejectAndClose is a refusal after which the connection is closed.
+// rejectAndClose returns a rejection that also closes the connection.
 func rejectAndClose(reason string, code int, status mail.Status, text string) *rejection {
 	r := reject(reason, code, status, text)
 	r.hangUp = true
@@ -71,13 +71,13 @@ func syntaxError(code int, detail uint8, text string) *rejection {
 	return reject(reasonSyntax, code, mail.Status{5, 5, detail}, text)
 }
 
-// badSequence is for commands out of order (RFC 5321 section 4.1.4).
+// badSequence returns the 503 reply for a command that is out of order (RFC 5321 section 4.1.4).
 func badSequence(text string) *rejection {
 	return reject(reasonSequence, 503, mail.Status{5, 5, 1}, text)
 }
 
-// toRejection is the one place that turns errors into replies. What went wrong
-// inside the server is not told to the client beyond its kind.
+// toRejection is the central conversion from errors to SMTP replies. For internal errors, the reply reveals only
+// the kind of failure.
 func toRejection(err error) *rejection {
 	var r *rejection
 	if errors.As(err, &r) {
@@ -127,8 +127,9 @@ func rejectionForKind(e *mail.Error) *rejection {
 	return reject(reasonInternal, 451, mail.Status{4, 3, 0}, "internal server error; try again later")
 }
 
-// asTemporary is for what the filter or the spool says where it decides nothing: a fault of ours. No
-// mail is refused for good because one part of this server does not take what another has made.
+// asTemporary ensures that an error from the filter or spool causes a 4xx reply, unless it is an explicit
+// rejection. Mail must not be rejected permanently because one component of this server refuses the output of
+// another.
 func asTemporary(err error) error {
 	var r *rejection
 	var policyErr *policy.Rejection
@@ -138,8 +139,8 @@ func asTemporary(err error) error {
 	return &mail.Error{Kind: mail.Other, Err: err}
 }
 
-// admitRejection is for what the node says before it takes any mail: a node that
-// cannot take mail at all ends the session (RFC 5321 section 3.8).
+// admitRejection converts an error from Deps.Admit to a reply. A node that is unavailable closes the session with
+// 421 (RFC 5321 section 3.8).
 func admitRejection(err error) *rejection {
 	r := toRejection(err)
 	if mail.KindOf(err) != mail.Unavailable {
@@ -156,7 +157,7 @@ func causeText(err error) string {
 	return err.Error()
 }
 
-// rejectionForTargets is for a message of which no part was queued.
+// rejectionForTargets returns the reply for a message that no target queue accepted.
 func (s *Server) rejectionForTargets(m *spool.Enqueue, result spool.EnqueueResult) *rejection {
 	if r := quarantineDeferral(m, result); r != nil {
 		return r
@@ -194,12 +195,12 @@ func quarantineDeferral(m *spool.Enqueue, result spool.EnqueueResult) *rejection
 	return nil
 }
 
-// What strangers hear of an account is that its mailbox is full, and of what, or unavailable. Whose
-// account it is, how much it holds and why it takes no mail are for the log, and for
-// "bsmtpd account explain". who is the address, if one was asked for.
+// overQuota returns the reply for an account that has no space for a message. addr is the recipient, or empty after
+// DATA. Replies reveal only that a mailbox is full and what fills it, or that it is unavailable. The login, the
+// sizes and the reason appear only in the log and in "bsmtpd account explain".
 
 func (s *Server) overQuota(addr mail.Address, login mail.Login, size, usage, quota int64) *rejection {
-	if size > quota { // to wait until there is room would help nobody
+	if size > quota { // freeing space would not help
 		return reject(reasonQuota, 552, mail.Status{5, 2, 3}, withAddress(addr, "message is larger than the entire mailbox quota")).
 			withDetail("account %s has a quota of %s, and the message size is %s", login, mail.Size(quota), mail.Size(size))
 	}
@@ -207,7 +208,7 @@ func (s *Server) overQuota(addr mail.Address, login mail.Login, size, usage, quo
 	breakdownText := ""
 	if s.deps.UsageBreakdown != nil {
 		var err error
-		if breakdown, err = s.deps.UsageBreakdown(login); err == nil { // else it is full all the same
+		if breakdown, err = s.deps.UsageBreakdown(login); err == nil { // the breakdown is optional
 			breakdownText = fmt.Sprintf(", %s in the queue and %s in the mailbox", mail.Size(breakdown.Queue), mail.Size(breakdown.Mailbox))
 		}
 	}
@@ -230,4 +231,4 @@ func withAddress(addr mail.Address, text string) string {
 	return fmt.Sprintf("<%s>: %s", addr, text)
 }
 
-const maxReplyText = 480 // of the 512 octets of a reply line (RFC 5321 section 4.5.3.1.5)
+const maxReplyText = 480 // a reply line is limited to 512 octets (RFC 5321 section 4.5.3.1.5)

@@ -6,7 +6,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// setRequireTLS takes REQUIRETLS of MAIL, from who was offered it (RFC 8689 section 2).
+// setRequireTLS handles the REQUIRETLS parameter of MAIL, which is valid only if it was advertised (RFC 8689
+// section 2).
 func (s *session) setRequireTLS(required bool) *rejection {
 	s.tx.tls = mail.TLSAsUsual
 	if !required {
@@ -22,17 +23,17 @@ func (s *session) setRequireTLS(required bool) *rejection {
 	return nil
 }
 
-// usesSmarthost reports whether mail to the world is in the hands of another server.
+// usesSmarthost reports whether all outbound mail is sent through a smarthost.
 func (s *Server) usesSmarthost() bool { return s.deps.Smarthost != nil && s.deps.Smarthost() }
 
-// requireTLSUnsupported refuses a recipient to whom no such message can go: what a customer's server promises
-// to the next one, nobody here knows.
+// requireTLSUnsupported rejects a customer recipient of a REQUIRETLS message. This server cannot guarantee how a
+// customer's server passes the message on.
 func requireTLSUnsupported(to mail.Address) error {
 	return reject(reasonRelay, 550, mail.Status{5, 7, 30}, fmt.Sprintf("<%s>: REQUIRETLS is not supported for mail to this provider's customers; resend without it", to))
 }
 
-// tlsRequirement is what a message's way is to be; header is what its text says. "if the REQUIRETLS option is
-// specified, the TLS-Required header field MUST be ignored" (RFC 8689 section 4.1).
+// tlsRequirement returns the message's TLS requirement, given that of its TLS-Required header. The REQUIRETLS
+// parameter overrides the header (RFC 8689 section 4.1).
 func (t *transaction) tlsRequirement(header mail.TLS) mail.TLS {
 	if t.tls == mail.TLSRequired {
 		return t.tls

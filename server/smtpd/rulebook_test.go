@@ -12,7 +12,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// However many a rule puts off, the others get their mail.
+// However many recipients a rule defers, the others receive the message.
 func TestARuleRefusesItsRecipientsAndNoOthers(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.setByKey(t, "max_refused", "2")

@@ -10,16 +10,15 @@ import (
 )
 
 const (
-	// scanTimeout is how long rules may look at a message. Its client is waiting, and one that
-	// gives up sends it again, though it was stored: RFC 5321 section 4.5.3.2.6 tells clients
-	// to wait for 10 minutes, and some do not.
+	// scanTimeout limits the content checks of a message. A client that times out meanwhile resends the message
+	// even if it was stored. RFC 5321 section 4.5.3.2.6 recommends that clients wait 10 minutes, but some do not.
 	scanTimeout          = time.Minute
-	maxPrependBytes      = 64 << 10 // octets of the fields that they may add to a copy,
-	maxTotalPrependBytes = 1 << 20  // and to all: they go into one command of the log
+	maxPrependBytes      = 64 << 10 // headers added to one copy
+	maxTotalPrependBytes = 1 << 20  // headers added to all copies, which must fit in one Raft command
 )
 
-// scanMessage lets rules read the message that has come. f must return when its context ends: after
-// scanTimeout, or when the server stops. That the client has left does not end it.
+// scanMessage calls f with read access to the received message. f must return when its context is canceled, which
+// happens after scanTimeout or at shutdown, but not when the client disconnects.
 func (s *session) scanMessage(f func(context.Context, *message) error) error {
 	ctx, cancel := context.WithTimeout(s.srv.checkCtx, scanTimeout)
 	m := &message{body: &s.tx.body, size: s.tx.body.size, ctx: ctx}
@@ -31,23 +30,23 @@ func (s *session) scanMessage(f func(context.Context, *message) error) error {
 	return f(ctx, m)
 }
 
-// message is a whole message as it will be stored, from the Received field of this server on.
-// It can be read any number of times, by several goroutines too, as long as the look lasts.
-// After that its memory is for the mail of others, and whoever still reads gets an error: an
-// HTTP client, for one, may go on sending for a moment when it has given up.
+// message gives content checks access to a complete message as it will be stored, including this server's Received
+// header. It can be read repeatedly and concurrently until the scan ends. Later reads fail, because the memory is
+// reused for other mail. Such reads do occur: an HTTP client may keep sending briefly after it has given up.
 type message struct {
 	body *body
 	size int64
-	ctx  context.Context // of the look
-	mu   sync.RWMutex    // held by who reads, and to end the look
+	ctx  context.Context // canceled when the scan ends
+	mu   sync.RWMutex    // read-locked during reads, and locked to end the scan
 }
 
-// open reads it from the beginning.
+// open returns a new reader positioned at the start of the message.
 func (m *message) open() io.Reader { return &messageReader{m: m} }
 
+// messageReader reads a message, and fails once the scan has ended.
 type messageReader struct {
 	m *message
-	r io.Reader // nil: nothing was read yet
+	r io.Reader // nil before the first read
 }
 
 func (r *messageReader) Read(p []byte) (int, error) {
@@ -62,7 +61,7 @@ func (r *messageReader) Read(p []byte) (int, error) {
 	return r.r.Read(p)
 }
 
-// checkMessage asks the rules what becomes of the message.
+// checkMessage runs the listener's checks on the complete message and returns its routing.
 func (s *session) checkMessage() (routedMessage, *rejection) {
 	routed, err := s.listener.handler.data(s)
 	if err == nil {
@@ -81,7 +80,8 @@ func (s *session) checkMessage() (routedMessage, *rejection) {
 	return routed, nil
 }
 
-// isHeaderBlock says that s is nothing or whole header fields, so that the header goes on behind it.
+// isHeaderBlock reports whether s consists of zero or more complete header fields, and so can be prepended to a
+// message.
 func isHeaderBlock(s string) bool {
 	var h headerScanner
 	for line := range strings.Lines(s) {

@@ -17,7 +17,7 @@ import (
 
 type scanFunc = func(context.Context, *message) (string, error)
 
-// newScanFixture is a server whose second listener has these looks at messages; the edge has none.
+// newScanFixture returns a running fixture whose second listener runs scan. The MX listener scans nothing.
 func newScanFixture(t *testing.T, scan scanFunc) *fixture {
 	f := newFixture(t)
 	f.cfg.MaxBodyMemory = 1 << 20
@@ -27,10 +27,10 @@ func newScanFixture(t *testing.T, scan scanFunc) *fixture {
 	return f.serve()
 }
 
-// sendBDAT hands over a message in one piece, for recipients that were accepted.
+// sendBDAT sends a message as a single BDAT chunk, without reading the reply.
 func (c *client) sendBDAT(body string) { c.send(fmt.Sprintf("BDAT %d LAST\r\n%s", len(body), body)) }
 
-// testBodies are a message that waits in memory and one that waits in a file.
+// testBodies holds a message that is buffered in memory and another that spills to a file.
 var testBodies = map[string]string{"in memory": bodyOfAbout(20 << 10), "in a file": bodyOfAbout(800 << 10)}
 
 func TestScanHeadersArePrepended(t *testing.T) {
@@ -153,7 +153,7 @@ func TestWhatIsAddedAreHeaderFields(t *testing.T) {
 	}
 }
 
-// Else the log would have no room for the message, and refuse it for good.
+// Otherwise the command would be too large for the Raft log, and the message would be rejected permanently.
 func TestFieldsForHundredsOfCustomersFitIntoACommand(t *testing.T) {
 	m := routedMessage{copies: make([]spool.Copy, 1000)}
 	for i := range m.copies {
@@ -165,8 +165,8 @@ func TestFieldsForHundredsOfCustomersFitIntoACommand(t *testing.T) {
 	}
 }
 
-// newSimulatedScanFixture is a server on a made-up network and clock whose edge looks at messages,
-// and a client that has sent one.
+// newSimulatedScanFixture returns a fixture on an in-memory network whose MX listener runs scan, and a client that
+// has sent a message.
 func newSimulatedScanFixture(t *testing.T, scan scanFunc) (*fixture, *client) {
 	f, n := newFixture(t), newPipeNet()
 	f.net, f.cfg.GreetWait = n, 0
@@ -177,7 +177,7 @@ func newSimulatedScanFixture(t *testing.T, scan scanFunc) (*fixture, *client) {
 	return f, c
 }
 
-// Rules that wait, and rules that only read on and on, have the same time.
+// The timeout applies both to a scan that blocks and to a scan that reads forever.
 func TestScanTimesOut(t *testing.T) {
 	for name, scan := range map[string]scanFunc{
 		"waits": func(ctx context.Context, _ *message) (string, error) {
@@ -198,7 +198,7 @@ func TestScanTimesOut(t *testing.T) {
 				start := time.Now()
 				f, c := newSimulatedScanFixture(t, scan)
 				defer c.Close()
-				time.Sleep(scanTimeout / 2) // want is patient for a minute
+				time.Sleep(scanTimeout / 2) // want waits only one minute
 				c.want("451 4.3.0 the message could not be stored in time")
 				if d := time.Since(start); d < scanTimeout || d > scanTimeout+time.Second {
 					t.Errorf("answered after %s", d)
@@ -250,7 +250,7 @@ func TestScanOutlivesClientButNotServer(t *testing.T) {
 	})
 }
 
-// The memory of a message is that of the next one as soon as it is stored.
+// A message's buffer is reused as soon as the message is stored.
 func TestMessageIsUnreadableAfterScan(t *testing.T) {
 	readers := make(chan [2]io.Reader, 1)
 	f := newScanFixture(t, func(_ context.Context, m *message) (string, error) {

@@ -1,12 +1,12 @@
-// Package smtpd takes mail in by SMTP and answers 250 only when it is stored.
+// Package smtpd receives mail by SMTP, and replies 250 only after it is stored. [Server] runs the MX, submission
+// and ODMR listeners, which [Config], [RelayConfig] and [ODMRConfig] configure. [Deps] connects it to the rest of
+// the node.
 //
-// A connection passes a gate (limits.go), perhaps a PROXY header (proxy.go) and
-// a wait before the greeting, and becomes a session behind a strict wire
-// (server/smtpd/strict). Then go-smtp speaks the protocol (gosmtp.go) and calls the
-// session: for each recipient it asks the rules of its listener (listener.go,
-// mx.go), the message it reads past its header (header.go) into a body
-// (body.go), and when the rules have looked at it (scan.go) it hands it to the
-// queue.
+// A connection passes the connection limits (limits.go), an optional PROXY header (proxy.go) and the pregreet test,
+// and becomes a session behind an input-validating wrapper (server/smtpd/strict). go-smtp runs the protocol
+// (gosmtp.go) and calls the session. The session checks each recipient with its listener's handler (listener.go,
+// mx.go, relay.go), scans the header (header.go) while buffering the message (body.go), runs the content checks
+// (scan.go), and passes the message to the [Queue].
 package smtpd
 
 import (
@@ -41,68 +41,65 @@ type Queue interface {
 	StoreMessage(ctx context.Context, m intake.Message, body io.Reader) (spool.EnqueueResult, error)
 }
 
-// Deps is what a Server works with.
+// Deps holds the dependencies of a Server.
 type Deps struct {
 	Host        host.Host
-	Hostname    string // of this server: in its greeting, in replies and in Received fields
-	TempDir     string // for large messages; made if need be, files named smtpd-* in it are removed
+	Hostname    string // this server's name in the greeting, replies and Received headers
+	TempDir     string // for large messages; created if missing, and files named smtpd-* in it are removed
 	Queue       Queue
 	Directory   Directory
 	Usage       UsageReader
 	Limits      func() directory.Limits
-	Filter      Filter          // nil: everything passes
-	Outbound    OutboundChecker // nil: nobody sends to the world
-	Smarthost   func() bool     // all mail to the world goes to one server, which then looks after it; nil: it does not
-	Forwarder   Forwarder       // nil: all mail stays with its customer
-	RelayTester RelayTester     // nil: no servers are tested
-	Auth        Authenticator   // nil: nobody can sign in
-	OnDemand    OnDemand        // nil: nobody asks for mail
-	Grants      GrantValidator  // nil: logins are not validated again
-	ODMRAuth    Authenticator   // for those who collect it by ATRN, with secrets of their own; nil: SignIn
+	Filter      Filter          // nil accepts everything
+	Outbound    OutboundChecker // nil if there is no relay
+	Smarthost   func() bool     // reports whether outbound mail uses a smarthost; nil means no
+	Forwarder   Forwarder       // nil disables forwarding
+	RelayTester RelayTester     // nil disables open relay tests
+	Auth        Authenticator   // nil disables AUTH
+	OnDemand    OnDemand        // nil disables ETRN and ATRN
+	Grants      GrantValidator  // nil disables revalidation of logins
+	ODMRAuth    Authenticator   // verifies the separate ATRN secrets; if nil, Auth is used
 
-	// CheckRules may refuse a recipient by an operator's rule, as a Visit does; nil: there are none.
+	// CheckRules applies operator rules to a recipient, and returns errors like those of FilterTransaction. It is
+	// nil if there are no rules.
 	CheckRules func(context.Context, rulebook.Mail) error
 
-	// UsageBreakdown says what fills an account that is full; nil: nobody is told.
+	// UsageBreakdown returns an account's queue and mailbox usage, for over-quota replies. It may be nil.
 	UsageBreakdown func(mail.Login) (spool.UsageBreakdown, error)
 
-	// DirectoryVersion is greater after each change of the directory that Lookup sees. Whose
-	// domain it is that mail comes for is remembered until then.
+	// DirectoryVersion returns a number that increases after every change visible to Directory.Lookup. Domain
+	// lookups are cached until it changes.
 	DirectoryVersion func() uint64
 
-	// Admit says whether mail may be taken now: nil, or a *mail.Error of kind
-	// LowSpace (452 at MAIL) or Unavailable (421). Its text is told to the
-	// client. It must not wait.
+	// Admit returns nil if the node can accept mail now. Otherwise it returns a *mail.Error of kind LowSpace (452
+	// at MAIL) or Unavailable (421), whose text is sent to the client. It must not block.
 	Admit func() error
 
-	// Barrier returns when this node knows what all others knew a moment before the call,
-	// or an error where it cannot be sure. Nil: there are no others.
+	// Barrier waits until this node has applied everything that the cluster had committed shortly before the call.
+	// It returns an error if that cannot be confirmed. It is nil if there are no other nodes.
 	Barrier func(context.Context) error
 
-	// Postmaster is the account whose mailbox has the postmaster's mail while nobody has the address smtpd.postmaster;
-	// nil: such mail is refused.
+	// Postmaster returns the account whose mailbox receives postmaster mail while no account has the address
+	// smtpd.postmaster. If it is nil, such mail is rejected.
 	Postmaster func(context.Context) (*directory.Account, error)
 
-	// OnRejected is told of each attempt to send mail that was refused; nil: nobody is. It must not
-	// wait.
+	// OnRejected, if not nil, is called for each rejected or deferred attempt to send mail. It must not block.
 	OnRejected func(history.Attempt)
 
-	// OnRelayDenied is told what a customer's server heard instead of "queued"; nil: nobody is. It must
-	// not wait.
+	// OnRelayDenied, if not nil, is called with each negative reply to a customer's submission. It must not block.
 	OnRelayDenied func(c relay.Client, r mail.Reply, from, to mail.Address)
 
-	Traces  *smtptrace.Registry // nil: nobody looks on
+	Traces  *smtptrace.Registry // nil disables tracing
 	Log     *slog.Logger
 	MailLog *metric.MailLog
 	Metrics *metric.Registry
 }
 
-// maxRejecting bounds the goroutines that say 421 to connections past the
-// limit; still more are closed without a word.
+// maxRejecting limits the goroutines that send 421 to excess connections. Further connections are closed without a
+// reply.
 const maxRejecting = 64
 
-// Server has one or more listeners, and what they share. Make it with New, then
-// Listen, then Run once.
+// Server is an SMTP server with one or more listeners. Create it with New, call Listen, and then call Run once.
 type Server struct {
 	deps    Deps
 	log     *slog.Logger
@@ -114,18 +111,18 @@ type Server struct {
 	limiter connLimiter
 	connLog connLogLimiter
 
-	listeners    []*listener   // the first is the edge
-	rejectSlots  chan struct{} // slots of maxRejecting
+	listeners    []*listener   // the first is the MX listener
+	rejectSlots  chan struct{} // semaphore for maxRejecting
 	running      sync.WaitGroup
-	checkCtx     context.Context // of all looks at messages
+	checkCtx     context.Context // parent context of all checks; canceled after stop_timeout
 	cancelChecks context.CancelFunc
 
-	mu       sync.Mutex // guards sessions and ended; held for map operations only
+	mu       sync.Mutex // guards sessions and stopping; held only for map operations
 	sessions map[*session]struct{}
 	stopping bool // no new sessions
 }
 
-// New checks the settings. It opens nothing; see Listen.
+// New validates cfg and returns a Server with an MX listener. Call Listen to open its sockets.
 func New(cfg Config, deps Deps) (*Server, error) {
 	if deps.Filter == nil {
 		deps.Filter = noopFilter{}
@@ -150,7 +147,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 	return s, nil
 }
 
-// addListener gives the server one more listener, before Listen.
+// addListener adds a listener. It must be called before Listen.
 func (s *Server) addListener(l *listener, cfg Config) error {
 	parsed, err := newSettings(cfg, s.deps.Hostname)
 	if err != nil {
@@ -164,21 +161,19 @@ func (s *Server) addListener(l *listener, cfg Config) error {
 	return nil
 }
 
-// sharedSettings are the settings of the edge. Those of them that bound what all listeners have
-// together are for all: max_connections, max_per_address, max_body_memory, spill_at and
-// stop_timeout.
+// sharedSettings returns the MX listener's settings. Its max_connections, max_per_address, max_body_memory,
+// spill_at and stop_timeout apply to all listeners together.
 func (s *Server) sharedSettings() *settings { return s.listeners[0].settings.Load() }
 
-// MaxMessageBytes is the largest message that the edge takes, in bytes.
+// MaxMessageBytes returns the MX listener's message size limit.
 func (s *Server) MaxMessageBytes() int64 { return int64(s.sharedSettings().MaxMessage) }
 
-// SetConfig takes new settings for sessions of the edge that begin from now on. Addresses
-// and certificate files stay what they were.
+// SetConfig reloads the settings for new MX sessions, except for listen addresses and certificate paths.
 func (s *Server) SetConfig(cfg Config) error {
 	return s.listeners[0].setConfig(cfg, s.deps.Hostname)
 }
 
-// Listen removes leftovers, reads the certificates and opens every listener.
+// Listen removes stale temporary files, loads the certificates and opens all listening sockets.
 func (s *Server) Listen() error {
 	if err := s.bodies.prepare(); err != nil {
 		return err
@@ -192,7 +187,8 @@ func (s *Server) Listen() error {
 	return nil
 }
 
-// Addrs is where the server listens; with names, by those settings alone: smtpd, relay.
+// Addrs returns the listening addresses. If names such as "smtpd" or "relay" are given, it includes only those
+// listeners.
 func (s *Server) Addrs(names ...string) []net.Addr {
 	var out []net.Addr
 	for _, l := range s.listeners {
@@ -214,9 +210,9 @@ func (s *Server) closeListeners() {
 	}
 }
 
-// Run serves until ctx ends. Then it asks idle clients to come again, lets
-// messages that are on their way in finish for stop_timeout, ends the looks at
-// others, waits for what is being stored (enqueue_timeout at most) and returns.
+// Run serves until ctx is canceled. It then sends 421 to idle clients and gives incoming messages stop_timeout to
+// finish. After that it cancels running checks, waits at most enqueue_timeout for messages being stored, and
+// returns.
 func (s *Server) Run(ctx context.Context) error {
 	var engine sync.WaitGroup
 	engine.Go(s.engine.serve)
@@ -245,7 +241,7 @@ func (s *Server) Run(ctx context.Context) error {
 	return nil
 }
 
-// acceptLoop takes connections and never waits for one.
+// acceptLoop accepts connections and passes them to admit. It never waits for a client.
 func (s *Server) acceptLoop(ctx context.Context, l *listener, ln net.Listener) {
 	const maxDelay = time.Second
 	delay := time.Duration(0)
@@ -267,7 +263,7 @@ func (s *Server) acceptLoop(ctx context.Context, l *listener, ln net.Listener) {
 	}
 }
 
-// admit starts a session, or turns the connection away.
+// admit starts a session for c, or rejects c if the connection limit is reached.
 func (s *Server) admit(c net.Conn, l *listener) {
 	cfg, limit := l.settings.Load(), s.sharedSettings().MaxConnections
 	if !s.limiter.acquire(limit) && !(s.evictIdle() && s.limiter.acquire(limit)) {
@@ -278,7 +274,7 @@ func (s *Server) admit(c net.Conn, l *listener) {
 	s.running.Go(func() {
 		handedOff := false
 		defer func() {
-			if p := recover(); p != nil { // before there is a session to catch it
+			if p := recover(); p != nil { // a panic before the session's own recovery is in place
 				s.metrics.panics.Inc()
 				s.log.Error("panic in SMTP connection; please report this bug", "panic", p)
 				c.Close()
@@ -291,7 +287,7 @@ func (s *Server) admit(c net.Conn, l *listener) {
 	})
 }
 
-// rejectConn says 421 and closes, if there is a free slot to wait for the write.
+// rejectConn sends 421 in the background and closes c. If no reject slot is free, it closes c without a reply.
 func (s *Server) rejectConn(c net.Conn, cfg *settings, client netip.Addr, text string) {
 	reply := mail.Reply{Code: 421, Status: mail.Status{4, 7, 0}, Text: cfg.Hostname + " " + text}
 	if s.deps.Traces.IsTracing() {
@@ -318,8 +314,8 @@ func (s *Server) rejectConn(c net.Conn, cfg *settings, client netip.Addr, text s
 	})
 }
 
-// serve brings a connection to go-smtp, which then has a session for it that
-// ends both. Where it returns false the connection is closed already.
+// serve runs the checks that precede the greeting, creates a session and hands the connection to go-smtp, which
+// later ends both. If it returns false, the connection has been rejected and the caller need not close it.
 func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 	client := remoteAddr(c)
 	var buffered []byte
@@ -383,7 +379,8 @@ func (s *Server) serve(c net.Conn, l *listener, cfg *settings) bool {
 	return handedOff
 }
 
-// checkPregreet holds the greeting back for a while and refuses who speaks meanwhile.
+// checkPregreet delays the greeting and rejects a client that sends data meanwhile. It reports whether the session
+// may continue.
 func (s *Server) checkPregreet(sess *session) bool {
 	if sess.cfg.GreetWait == 0 || !sess.client.IsValid() || sess.cfg.greetSkip.contains(sess.client) {
 		return true
@@ -408,7 +405,7 @@ func clientName(a netip.Addr) string {
 	return a.String()
 }
 
-// register makes a session known to Run; false: the server is stopping.
+// register adds a session to s.sessions. It returns false if the server is stopping.
 func (s *Server) register(sess *session) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -433,8 +430,8 @@ func (s *Server) stopSessions() {
 	}
 }
 
-// abortSessions closes connections. Who is about to hear that his message is
-// stored hears it first: he would send it again.
+// abortSessions cancels running checks and closes all connections. A session that is storing a message sends its
+// reply first, because the client would otherwise resend the message.
 func (s *Server) abortSessions() {
 	s.cancelChecks()
 	s.mu.Lock()

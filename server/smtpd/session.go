@@ -17,56 +17,55 @@ import (
 	"bsmtpd/spool"
 )
 
-// handler are what a listener allows; edge has the only ones so far.
-// Their errors become replies by toRejection.
+// handler implements a listener's policy; see mxHandler, relayHandler and odmrHandler. toRejection converts its
+// errors to replies.
 type handler interface {
-	// connect may refuse a client before it is greeted.
+	// connect may reject a client before the greeting.
 	connect(client netip.Addr) error
-	// mail may refuse a message for its envelope so far.
+	// mail may reject the MAIL command.
 	mail(s *session, env *mail.Envelope) error
-	// rcpt says in which queue a recipient's mail waits, or refuses it.
+	// rcpt returns the queue for a recipient, or rejects the recipient.
 	rcpt(s *session, to mail.Address) (spool.QueueName, error)
-	// data is asked when the message is there, before it is stored. It says where it goes, or
-	// refuses it. To read it there is session.look.
+	// data routes or rejects a complete message before it is stored. It can read the message with
+	// session.scanMessage.
 	data(s *session) (routedMessage, error)
 }
 
-// session is what is known about one client. go-smtp calls it for each command
-// that it has understood, its wire for what it has not passed on. All of it
-// belongs to the goroutine that go-smtp has for the connection.
+// session is the state of one SMTP connection. go-smtp calls it for parsed commands, and strict.Conn calls it
+// through strict.Hooks for the rest. Except where noted, only go-smtp's goroutine for the connection uses it.
 type session struct {
 	srv      *Server
 	listener *listener
-	cfg      *settings // of the listener, when the client came
-	shared   *settings // see Server.shared
+	cfg      *settings // the listener's settings when the client connected
+	shared   *settings // see Server.sharedSettings
 	conn     *strict.Conn
 	trace    *smtptrace.Session
-	client   netip.Addr // invalid: the network does not say
-	name     string     // of the client in logs
+	client   netip.Addr // invalid if the connection has no IP address
+	name     string     // the client's name in logs
 
-	helo  string // what the client calls itself
+	helo  string // sanitized HELO or EHLO argument
 	esmtp bool
 
 	authClient  *relay.Client                // the authenticated client, or nil
-	authOverTLS bool                         // by TLS
-	grant       atomic.Pointer[watchedGrant] // nil: the client has not used AUTH
+	authOverTLS bool                         // AUTH took place over TLS
+	grant       atomic.Pointer[watchedGrant] // nil if the client has not used AUTH
 
-	ipAccount  mail.Login                   // whose the client's address is; empty: nobody's
-	ipResolved bool                         // lives was looked up
-	submitter  atomic.Pointer[relay.Client] // the customer's server that has begun a message; others read it
+	ipAccount  mail.Login                   // the account that has the client's IP address, if any
+	ipResolved bool                         // ipAccount has been looked up
+	submitter  atomic.Pointer[relay.Client] // the customer that last started a transaction; read by Disconnect
 
 	tx        transaction
-	headerBuf [headerBufBytes]byte // for the beginning of a message
+	headerBuf [headerBufBytes]byte // read buffer for the message header
 
-	messages         int        // accepted
-	rejectedRcpts    int        // refused recipients since the last accepted message
-	pendingRejection *rejection // what go-smtp will say for the session; nil: what it says is its own
-	rejectionLogged  bool       // the refusal that comes next is in the log
-	loggedRejections int        // refusals in the log since the last accepted message
+	messages         int        // number of messages accepted
+	rejectedRcpts    int        // rejected recipients since the last accepted message
+	pendingRejection *rejection // the reply about to be sent; nil if it originates in go-smtp
+	rejectionLogged  bool       // the next negative reply has already been logged
+	loggedRejections int        // rejections logged since the last accepted message
 	panicked         bool
-	storing          atomic.Bool  // a message is whole, and its client is to hear what becomes of it
-	idleSince        atomic.Int64 // brings no mail since then, in Unix nanoseconds; 0: it does, or was not greeted
-	evicted          bool         // to make room; guarded by Server.mu
+	storing          atomic.Bool  // a complete message awaits its reply; read at shutdown
+	idleSince        atomic.Int64 // Unix nanoseconds; 0 before the greeting and during a transfer; read by evictIdle
+	evicted          bool         // chosen by evictIdle; guarded by Server.mu
 	endOnce          sync.Once
 }
 
@@ -75,30 +74,29 @@ var (
 	_ strict.Hooks = (*session)(nil)
 )
 
-// headerBufBytes is more than any name of a header field has.
+// headerBufBytes is the size of the header read buffer, which exceeds the length of any header name.
 const headerBufBytes = 2 << 10
 
-// transaction is the message that is being handed over. Its zero value: there is
-// none.
+// transaction is the state of the current mail transaction. The zero value means that none is open.
 type transaction struct {
 	open            bool
 	env             mail.Envelope
-	size            int64 // as MAIL has said, 0: it has not
+	size            int64 // the SIZE parameter, or 0 if absent
 	to              []mail.Recipient
-	queues          []spool.QueueName // of each recipient
-	rcptCount       int               // accepted RCPTs, the same address each time included
-	reservedBytes   int64             // memory beside the body, as counted in bodies
+	queues          []spool.QueueName // parallel to to
+	rcptCount       int               // accepted RCPT commands, including duplicates
+	reservedBytes   int64             // this transaction's share of bodyPool.overhead
 	body            body
 	header          headerScanner
-	filter          FilterTransaction             // of the edge's filter
-	rcptLimitLogged bool                          // somebody heard that there are too many recipients
-	submitter       *relay.Client                 // who sends it; nil: a stranger
-	tls             mail.TLS                      // as MAIL has said
-	forwards        map[mail.Address]*forwardPlan // of recipients whose mail goes on, or back
-	relayTestRcpt   mail.Address                  // the one recipient of a message of a relay test; see matchRelayTest
+	filter          FilterTransaction             // the inbound filter's state
+	rcptLimitLogged bool                          // a "too many recipients" reply has been logged
+	submitter       *relay.Client                 // nil for an external sender
+	tls             mail.TLS                      // set by the REQUIRETLS parameter
+	forwards        map[mail.Address]*forwardPlan // forwarded recipients and SRS bounces
+	relayTestRcpt   mail.Address                  // the sole recipient of an open relay test message; see matchRelayTest
 }
 
-// resetTransaction drops the message, and what it holds.
+// resetTransaction discards the current transaction and releases its resources.
 func (s *session) resetTransaction() {
 	t := &s.tx
 	t.body.close()
@@ -111,26 +109,26 @@ func (s *session) resetTransaction() {
 	*t = transaction{to: t.to[:0], queues: t.queues[:0], body: t.body}
 }
 
-// Reset forgets the message: after RSET, EHLO, and the end of data.
+// Reset implements smtp.Session. It is called after RSET, EHLO and the end of data.
 func (s *session) Reset() {
 	defer s.recoverPanic(nil)
 	s.resetTransaction()
 }
 
-// Logout is called at the end of the connection.
+// Logout implements smtp.Session. It is called when the connection ends.
 func (s *session) Logout() error {
 	defer s.recoverPanic(nil)
 	s.resetTransaction()
 	return nil
 }
 
-// end gives back what a connection holds. It may be called several times.
+// end releases the connection's resources. It is idempotent.
 func (s *session) end() {
 	s.endOnce.Do(func() {
 		s.dropGrant()
 		s.srv.unregister(s)
 		s.srv.limiter.releaseFor(s.client)
-		s.srv.limiter.release(s.evicted) // nobody asks who is not registered
+		s.srv.limiter.release(s.evicted) // no lock needed: an unregistered session cannot be evicted
 		result := connServed
 		if s.panicked {
 			result = connPanic
@@ -140,7 +138,7 @@ func (s *session) end() {
 	})
 }
 
-// recoverPanic makes a panic the end of this session only.
+// recoverPanic, when deferred, confines a panic to this session. If err is not nil, it sets *err to a 421 reply.
 func (s *session) recoverPanic(err *error) {
 	p := recover()
 	if p == nil {
@@ -159,14 +157,14 @@ func (s *session) Panicked(p any, stack []byte) {
 	s.srv.log.Error("panic in SMTP session; please report this bug", "client", s.name, "panic", p, "stack", string(stack))
 }
 
-// replyError gives a refusal to go-smtp.
+// replyError records r as the pending rejection and converts it to an error for go-smtp.
 func (s *session) replyError(r *rejection) error {
 	s.pendingRejection = r
 	text := r.Text[:min(len(r.Text), maxReplyText)]
 	return &smtp.SMTPError{Code: r.Code, EnhancedCode: smtp.EnhancedCode{int(r.Status[0]), int(r.Status[1]), int(r.Status[2])}, Message: text}
 }
 
-// Rejected implements strict.Hooks: all negative replies come by.
+// Rejected implements strict.Hooks. It counts, traces and logs every negative reply.
 func (s *session) Rejected(f *strict.Fault) {
 	reason := string(f.Cause)
 	switch {
@@ -197,8 +195,8 @@ func (s *session) Handshake(err error) {
 	s.srv.metrics.tls.WithLabelValues("done").Inc()
 }
 
-// Command implements strict.Hooks: it answers what go-smtp does not know, or
-// takes too easily.
+// Command implements strict.Hooks. It answers commands that go-smtp does not support or does not check strictly
+// enough.
 func (s *session) Command(verb string, arg []byte) (strict.Response, bool) {
 	s.pendingRejection, s.rejectionLogged = nil, false
 	s.traceCommand(verb)
@@ -211,11 +209,11 @@ func (s *session) Command(verb string, arg []byte) (strict.Response, bool) {
 	case "EHLO", "HELO":
 		s.helo, s.esmtp = sanitizeHelo(string(arg)), verb == "EHLO"
 		if s.authClient != nil && !s.authOverTLS && !s.isPlaintext() {
-			s.authClient = nil // nothing counts that was said before STARTTLS (RFC 3207 section 4.2); see authSuccessReply
+			s.authClient = nil // discard state from before STARTTLS (RFC 3207 section 4.2); see authSuccessReply
 			s.dropGrant()
 		}
 		s.advertiseETRN()
-	case "DATA", "BDAT": // of which go-smtp only says that there are no recipients
+	case "DATA", "BDAT": // go-smtp would report only missing recipients
 		if !s.tx.open {
 			return s.rejectCommand(badSequence("need MAIL command"))
 		}
@@ -236,7 +234,7 @@ func (s *session) Command(verb string, arg []byte) (strict.Response, bool) {
 		}
 		return s.rejectCommand(syntaxError(502, 1, verb+" not available"))
 	case "GET", "POST", "PUT", "HEAD", "OPTIONS", "CONNECT":
-		// A browser that was tricked into speaking to a mail server.
+		// A browser was tricked into connecting to the SMTP port.
 		return s.rejectCommand(rejectAndClose(reasonSyntax, 554, mail.Status{5, 5, 1}, "this is a mail server"))
 	}
 	return strict.Response{}, false
@@ -247,7 +245,7 @@ func (s *session) rejectCommand(r *rejection) (strict.Response, bool) {
 	return strict.Response{Reply: r.Reply, HangUp: r.hangUp}, true
 }
 
-// newReceivedHeader is what the Received field of the message will tell.
+// newReceivedHeader returns the Received header for the current transaction.
 func (s *session) newReceivedHeader() *receivedHeader {
 	h := &receivedHeader{helo: s.helo, authenticated: s.authClient != nil, client: s.client, host: s.cfg.Hostname, esmtp: s.esmtp, utf8: s.tx.env.UTF8, received: time.Now()}
 	if state, ok := s.conn.TLS(); ok {
@@ -257,7 +255,7 @@ func (s *session) newReceivedHeader() *receivedHeader {
 	return h
 }
 
-// onlyRecipient is empty where there are several.
+// onlyRecipient returns the transaction's recipient, or "" unless there is exactly one.
 func (s *session) onlyRecipient() mail.Address {
 	if len(s.tx.to) == 1 {
 		return s.tx.to[0].Address

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Messages that were sent ahead may take long to be stored. What became of the
-// first is not held back until then: the client would give up and send it again.
+// Storing pipelined messages can be slow. The reply to the first must not wait for the next, or the client would
+// time out and resend it.
 func TestOneMessageIsAnsweredBeforeTheNextIsStored(t *testing.T) {
 	f := newFixture(t).serve()
 	hold := make(chan struct{}, 1)
@@ -31,8 +31,8 @@ func TestOneMessageIsAnsweredBeforeTheNextIsStored(t *testing.T) {
 	c.want("250 2.0.0 queued")
 }
 
-// Past stop_timeout a connection is closed, unless its message is being stored:
-// its client hears so, and what it sent ahead is not begun.
+// After stop_timeout, a connection stays open only while its message is being stored. The client gets that reply,
+// but pipelined commands are not started.
 func TestStopAnswersForAMessageThatIsBeingStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, n := newSimulatedFixture(t, func(c *Config) { c.GreetWait = 0 })
@@ -61,8 +61,7 @@ func TestStopAnswersForAMessageThatIsBeingStored(t *testing.T) {
 	})
 }
 
-// Clients who send half a message and then nothing do not keep out the mail of
-// others.
+// Clients that stall mid-message must not block other mail.
 func TestUnfinishedMessagesLeaveMemoryToOthers(t *testing.T) {
 	f := newFixture(t)
 	f.cfg.MaxBodyMemory, f.cfg.GreetWait = 1<<20, 0

@@ -83,7 +83,7 @@ func TestEnqueueOutlivesItsClientButNotItsTimeout(t *testing.T) {
 		if time.Since(start) != time.Minute {
 			t.Error("the session ended early")
 		}
-		// And one whose client has gone: the outcome is in the log.
+		// If the client disconnects, the message is still stored and logged.
 		c = n.dial(t, "192.0.2.1")
 		go io.Copy(io.Discard, c)
 		c.send("EHLO c\r\nMAIL FROM:<>\r\nRCPT TO:<a@customer.example>\r\nDATA\r\n.\r\n")

@@ -14,26 +14,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// submitHelo stands in Received where a mail program would have said its name.
+// submitHelo is the EHLO name of internal submissions, which appears in the Received header.
 const submitHelo = "webmail"
 
-// internalConn is a connection from this process itself, for a customer who is known already.
+// internalConn is an in-process connection for a customer who is already authenticated.
 type internalConn struct {
 	net.Conn
 	client relay.Client
 	addr   netip.Addr
 }
 
-// RemoteAddr implements net.Conn: it is where the customer sits.
+// RemoteAddr implements net.Conn. It returns the customer's IP address.
 func (c *internalConn) RemoteAddr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(c.addr, 0))
 }
 
-// Submit takes a message of a customer who has logged in elsewhere, at an address. It is a session at the relay
-// like that of his mail program, so there is no second set of rules. The message goes to all its recipients
-// or to none. Submit cannot be called off, for then nobody would know which; the session has its own bounds.
+// Submit sends a message for a customer who has authenticated elsewhere, such as in webmail, from clientIP. It runs
+// an in-process submission session, so the same checks apply as for a mail client. If any recipient is refused,
+// nothing is sent. Submit cannot be canceled, because the outcome would be unknown; the session's own timeouts
+// apply.
 //
-// Errors are mail.Invalid for what is refused for good, Limit or Unavailable for what may go later.
+// It returns mail.Invalid for a permanent rejection, and mail.Limit or mail.Unavailable for a temporary one.
 func (s *Server) Submit(login mail.Login, clientIP netip.Addr, from mail.Address, to []mail.Address, data []byte) (mail.ID, error) {
 	i := slices.IndexFunc(s.listeners, func(l *listener) bool { _, ok := l.handler.(relayHandler); return ok })
 	if i < 0 {
@@ -42,7 +43,7 @@ func (s *Server) Submit(login mail.Login, clientIP netip.Addr, from mail.Address
 	s.mu.Lock()
 	stopping := s.stopping
 	if !stopping {
-		s.running.Add(1) // before Run waits
+		s.running.Add(1) // under mu, so that it precedes the Wait in Run
 	}
 	s.mu.Unlock()
 	if stopping {
@@ -55,7 +56,7 @@ func (s *Server) Submit(login mail.Login, clientIP netip.Addr, from mail.Address
 	defer c.Close()
 	id, err := sendMessage(c, from, to, data)
 	if err == nil {
-		_ = c.Quit() // it is stored
+		_ = c.Quit() // the message is already stored
 	}
 	return id, err
 }
@@ -85,11 +86,11 @@ func sendMessage(c *smtp.Client, from mail.Address, to []mail.Address, data []by
 		return 0, submitError("", err)
 	}
 	_, idText, _ := strings.Cut(resp.StatusText, queuedPrefix)
-	id, _ := mail.ParseID(idText) // it is stored, whatever it is called
+	id, _ := mail.ParseID(idText) // the message is stored even if the ID is unparsable
 	return id, nil
 }
 
-// submitError makes an error of a reply; about begins its text.
+// submitError converts an SMTP client error to a *mail.Error. prefix is prepended to the reply text.
 func submitError(prefix string, err error) error {
 	var smtpErr *smtp.SMTPError
 	if !errors.As(err, &smtpErr) {
@@ -99,7 +100,7 @@ func submitError(prefix string, err error) error {
 	switch {
 	case smtpErr.Code >= 500:
 		kind = mail.Invalid
-	case e == smtp.EnhancedCode{4, 5, 3}: // a mail server would send again for the others; a second try would end the same
+	case e == smtp.EnhancedCode{4, 5, 3}: // an MTA would split the recipients, but retrying Submit would fail again
 		kind, prefix = mail.Invalid, "to: "+prefix
 	case smtpErr.Code == 421 || e[1] == 3:
 		kind = mail.Unavailable

@@ -10,7 +10,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// singleSenderChecker lets bakker alone send, with his password, to one recipient. It takes every address for jansen's.
+// singleSenderChecker accepts only mail that bakker sends after authenticating, to one recipient. It assigns every
+// IP address to jansen.
 type singleSenderChecker struct{ oneRecipientChecker }
 
 func (singleSenderChecker) CheckSender(_ context.Context, env relay.Envelope, _ int64) error {

@@ -23,7 +23,7 @@ import (
 	"bsmtpd/host"
 )
 
-// putCert writes a certificate of its own making to cert.pem and key.pem.
+// putCert writes a self-signed certificate and its key to cert.pem and key.pem.
 func putCert(t *testing.T, disk vfs.FS, name string) { putCertFor(t, disk, name, time.Hour) }
 
 func putCertFor(t *testing.T, disk vfs.FS, name string, life time.Duration) {
@@ -46,7 +46,7 @@ func withTLS(t *testing.T) *fixture {
 	return f.serve()
 }
 
-// startTLS goes through STARTTLS.
+// startTLS sends STARTTLS and returns a client for the encrypted connection.
 func (c *client) startTLS() *client {
 	c.t.Helper()
 	c.cmd("STARTTLS", "220")
@@ -65,7 +65,7 @@ func TestStartTLS(t *testing.T) {
 	}
 	c.cmd("MAIL FROM:<>", "250")
 	s := c.startTLS()
-	s.cmd("RCPT TO:<a@customer.example>", "503 5.5.1") // what was said before does not count
+	s.cmd("RCPT TO:<a@customer.example>", "503 5.5.1") // STARTTLS discards the earlier state
 	s.cmd("MAIL FROM:<>", "503 5.5.1 send EHLO first")
 	if r := s.cmd("EHLO client.example", "250"); strings.Contains(r, "STARTTLS") {
 		t.Errorf("offered again: %q", r)
@@ -82,8 +82,7 @@ func TestStartTLS(t *testing.T) {
 	f.wantClean()
 }
 
-// Exchange Online drops a connection on which a ticket comes. A client that would keep
-// one gets none, in either version of TLS.
+// Exchange Online drops a connection on receiving a session ticket, so none is issued in TLS 1.2 or 1.3.
 func TestNoTicketIsGivenOut(t *testing.T) {
 	f := withTLS(t)
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
@@ -94,7 +93,7 @@ func TestNoTicketIsGivenOut(t *testing.T) {
 			s := tls.Client(c.Conn, &tls.Config{InsecureSkipVerify: true, ServerName: "mx.example", MaxVersion: version, ClientSessionCache: cache})
 			check(t, s.Handshake())
 			sc := &client{t: t, Conn: s}
-			sc.cmd("EHLO client.example", "250") // a ticket of TLS 1.3 comes with the first octets
+			sc.cmd("EHLO client.example", "250") // a TLS 1.3 ticket would arrive with the first data
 			sc.cmd("QUIT", "221")
 			if s.ConnectionState().DidResume {
 				t.Errorf("%s: a session went on", tls.VersionName(version))
@@ -107,7 +106,7 @@ func TestNoTicketIsGivenOut(t *testing.T) {
 	}
 }
 
-// ticketCounter counts what a client is given to keep.
+// ticketCounter is a tls.ClientSessionCache that counts session tickets.
 type ticketCounter struct{ n int }
 
 func (*ticketCounter) Get(string) (*tls.ClientSessionState, bool) { return nil, false }
@@ -118,7 +117,7 @@ func (k *ticketCounter) Put(_ string, s *tls.ClientSessionState) {
 	}
 }
 
-// Scanners stay for fifteen years, and logging in needs TLS.
+// Document scanners remain in use for fifteen years, and AUTH requires TLS.
 func TestOldScannersComeWhereTheProviderLetsThem(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		f := newFixture(t)
@@ -129,7 +128,7 @@ func TestOldScannersComeWhereTheProviderLetsThem(t *testing.T) {
 			check(t, s.AddRelay(RelayConfig{Listen: []string{"127.0.0.2:0"}, MaxMessage: 1 << 20, LegacyTLS: old}))
 		}
 		f.serve()
-		for i, wantOK := range []bool{old, false} { // the relay, then the edge, which nobody logs in to
+		for i, wantOK := range []bool{old, false} { // the submission listener, then the MX listener, which has no AUTH
 			c := &client{t: t, Conn: f.dialAt(1 - i)}
 			c.want("220")
 			c.cmd("EHLO scanner", "250")
@@ -147,7 +146,7 @@ func TestOldScannersComeWhereTheProviderLetsThem(t *testing.T) {
 	}
 }
 
-// Commands in the clear behind STARTTLS must not be obeyed after the handshake.
+// Plaintext commands pipelined after STARTTLS must not be executed after the handshake.
 func TestNothingMayFollowSTARTTLS(t *testing.T) {
 	f := withTLS(t)
 	c := f.hello()
@@ -170,7 +169,7 @@ func TestBadHandshakeEndsTheSession(t *testing.T) {
 	}
 }
 
-// Mail of those who look at certificates stays away then, and nothing else tells why.
+// Clients that verify certificates then send no mail, and only the log shows why.
 func TestUntrustedCertificateIsLogged(t *testing.T) {
 	f := withTLS(t)
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
@@ -234,7 +233,7 @@ func TestMissingCertificateIsSaidClearly(t *testing.T) {
 	}
 }
 
-// A renewal that fails is silent: the certificate serves on until, one day, nobody trusts it any more.
+// Without a warning, a failed renewal goes unnoticed until the certificate expires.
 func TestExpiringCertificateWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk, log := vfs.NewMem(), &bytes.Buffer{}
@@ -248,18 +247,18 @@ func TestExpiringCertificateWarning(t *testing.T) {
 				t.Errorf("%s: %q; want %q", time.Now(), got, text)
 			}
 		}
-		time.Sleep(75 * day) // renewed after 60 days, if all is well
+		time.Sleep(75 * day) // normally renewed after 60 days
 		want("")
 		time.Sleep(2 * day)
 		want("expires on 2000-03-31")
 		time.Sleep(14 * day)
 		want("expired on 2000-03-31")
 
-		putCertFor(t, disk, "mx.example", 6*day) // some live for days: theirs is no news on the first
+		putCertFor(t, disk, "mx.example", 6*day) // a short-lived certificate causes no warning on its first day
 		time.Sleep(host.CertPollInterval)
 		want("")
 
-		// The tool that renews them writes a key that the server may not read, or only one of the two.
+		// The renewal tool writes an unreadable key, or only one of the two files.
 		check(t, host.WriteFile(disk, "key.pem", []byte("of another")))
 		log.Reset()
 		for range 30 * 6 {

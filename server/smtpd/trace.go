@@ -6,9 +6,9 @@ import (
 	"bsmtpd/server/smtpd/strict"
 )
 
-// What operators see of a session beside its lines, which the wire tells.
+// This file adds session state, addresses and accounts to live traces. strict.Conn traces the protocol lines.
 
-// traceStates are what a session is at from a command on.
+// traceStates maps each command to the session state that traces show for it.
 var traceStates = map[string]string{
 	"EHLO": "greeting", "HELO": "greeting", "AUTH": "authenticating", "MAIL": "MAIL FROM", "RCPT": "RCPT TO",
 	"DATA": "receiving message", "BDAT": "receiving message", "RSET": "idle", "NOOP": "idle", "ETRN": "ETRN", "ATRN": "ATRN", "QUIT": "closing",
@@ -20,7 +20,8 @@ func (s *session) traceCommand(verb string) {
 	}
 }
 
-// traceAddress is for MAIL and RCPT, before they are decided on: a refusal is what people look for.
+// traceAddress passes the MAIL or RCPT address to the trace. It runs before the address is checked, so that traces
+// also match rejected addresses.
 func (s *session) traceAddress(recipient bool) {
 	if !s.trace.IsTracing() {
 		return
@@ -41,7 +42,7 @@ func (s *session) traceAddress(recipient bool) {
 func (s *session) traceRejection(f *strict.Fault) {
 	switch s.conn.Verb() {
 	case "MAIL", "RCPT":
-		if f.Cause != strict.CauseBackend { // it has not come to the session
+		if f.Cause != strict.CauseBackend { // rejected before Mail or Rcpt was called
 			s.traceAddress(s.conn.Verb() == "RCPT")
 		}
 	case "DATA", "BDAT":
@@ -51,19 +52,19 @@ func (s *session) traceRejection(f *strict.Fault) {
 	s.srv.deps.Traces.Inc(smtptrace.Rejected)
 	switch verb := s.conn.Verb(); {
 	case s.pendingRejection == nil || s.pendingRejection.detail == "":
-	case verb == "DATA" || verb == "BDAT": // why may quote the message
+	case verb == "DATA" || verb == "BDAT": // the detail may quote message content
 		s.trace.Note(s.pendingRejection.reason + "; see the history for details")
 	default:
 		s.trace.Note(s.pendingRejection.detail)
 	}
 }
 
-// traceAccount says whose the client is before it has said a word: it may never get further.
+// traceAccount sets the trace's account at connection time, because the client may never send a command.
 func (s *session) traceAccount() {
 	switch {
 	case s.authClient != nil:
 		s.trace.SetAccount(s.authClient.Login)
-	case s.trace.IsTracing() && s.srv.deps.OnDemand != nil: // not by customer, which would keep an answer that came too early
+	case s.trace.IsTracing() && s.srv.deps.OnDemand != nil: // avoid s.customer, which would cache the result too early
 		login, _ := s.srv.deps.OnDemand.AccountByAddress(s.client)
 		s.trace.SetAccount(login)
 	}

@@ -1,5 +1,5 @@
-// Package maildrop is the form in which local programs leave mail for the node: a file with a line of
-// JSON, and the message behind it.
+// Package maildrop defines the format of the files in which local programs submit mail: an [Envelope] as one line
+// of JSON, followed by the message.
 package maildrop
 
 import (
@@ -9,34 +9,34 @@ import (
 	"fmt"
 )
 
-// Where and how files are left. Others have another name while they are written.
+// Location and suffix of pickup files. A file has a different name while it is being written.
 const (
-	DefaultDir = "/var/spool/bsmtpd" // if nobody says where
+	DefaultDir = "/var/spool/bsmtpd"
 	Suffix     = ".mail"
 )
 
-// Bounds of a file.
+// Limits of a pickup file.
 const (
 	MaxRecipients    = 1000
-	maxEnvelopeBytes = 512 << 10 // bytes of the envelope
-	MaxMessageBytes  = 50 << 20  // bytes; the node may take less
+	maxEnvelopeBytes = 512 << 10
+	MaxMessageBytes  = 50 << 20 // the node's limit may be lower
 	MaxFileBytes     = maxEnvelopeBytes + MaxMessageBytes
 )
 
-// Envelope is the envelope of a message. An address without a domain is of this machine.
+// Envelope is the envelope of a submitted message. An address without a domain refers to the local host.
 type Envelope struct {
 	Version     int      `json:"bsmtpd"`
-	From        *string  `json:"from,omitempty"` // nil: who has written the file; empty: nobody is to hear of it
-	FullName    string   `json:"name,omitempty"` // of the sender, for a message without a From field
+	From        *string  `json:"from,omitempty"` // nil means the file's owner; empty means the null sender
+	FullName    string   `json:"name,omitempty"` // sender's display name, used if there is no From header
 	To          []string `json:"to"`
-	NotifyNever bool     `json:"quiet,omitempty"` // not even of failures (sendmail -N never)
-	Size        int      `json:"size"`            // of the message
+	NotifyNever bool     `json:"quiet,omitempty"` // suppress all DSNs (sendmail -N never)
+	Size        int      `json:"size"`            // message length in bytes
 }
 
-// version is that of the form.
+// version is the file format version.
 const version = 1
 
-// Encode makes the file of a message.
+// Encode returns the contents of the pickup file for a message.
 func Encode(env Envelope, message []byte) ([]byte, error) {
 	env.Version, env.Size = version, len(message)
 	line, err := json.Marshal(env)
@@ -49,7 +49,7 @@ func Encode(env Envelope, message []byte) ([]byte, error) {
 	return append(append(line, '\n'), message...), nil
 }
 
-// Decode reads what Write has made. Anybody may have written the file.
+// Decode parses a file produced by Encode. The input is untrusted, because any local user can write it.
 func Decode(file []byte) (env Envelope, message []byte, err error) {
 	line, _, ok := bytes.Cut(file[:min(len(file), maxEnvelopeBytes+1)], []byte{'\n'})
 	if !ok {
