@@ -125,7 +125,8 @@ func resultsVersion(results []Result, prevAttempt mail.Time) int {
 	return prevAttemptVersion(prevAttempt)
 }
 
-// WithoutGrace returns a copy of results without StartsGrace, for a cluster that has an older member.
+// WithoutGrace returns a copy of results without StartsGrace, for a cluster that has a node at an older protocol
+// version.
 func WithoutGrace(results []Result) []Result {
 	results = slices.Clone(results)
 	for i := range results {

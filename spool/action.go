@@ -9,19 +9,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// reserveMicros is how long no session may begin on a queue whose session was asked
-// to end for an operator's change. The change is proposed again much sooner.
-const reserveMicros = 10_000_000 // µs
+// reserveMicros is how long a queue is closed to new delivery sessions after its session was asked to stop for an
+// operator's action. The action is proposed again well within this time.
+const reserveMicros = 10_000_000
 
-// Apply does an operator's action to messages. Items that are gone are counted,
-// items that may be on the wire at this moment are handed back as Busy: what an
-// operator removed must not arrive after he was told so.
+// Apply performs an operator's action on messages. Items that no longer exist are counted as Missing. Items that
+// may be in transit are left unchanged and returned as Busy, because a message must not be delivered after its
+// removal was confirmed to the operator.
 func (c Act) Apply(txn *Txn) (ActResult, error) {
 	if len(c.Items) > MaxItems {
 		return ActResult{}, invalidf("%d messages in one command; at most %d", len(c.Items), MaxItems)
 	}
 	var out ActResult
-	touched := map[QueueName]*Queue{} // read by name only, never ranged over
+	touched := map[QueueName]*Queue{} // only used for lookups, so map order does not matter
 	var order []*Queue
 	for _, it := range c.Items {
 		name := it.Queue.RestoreTarget()
@@ -46,18 +46,18 @@ func (c Act) Apply(txn *Txn) (ActResult, error) {
 	return out, nil
 }
 
-// Release is an Act that releases messages. Those to the world that were held are tried for a day at
-// least, however old they are: a server that puts all mail off at first takes them the second time.
+// Release is an Act that releases held messages. Released outbound mail is retried for at least a day, regardless
+// of its age, so that it can still reach a server that defers every first attempt.
 type Release Act
 
-// Apply does the action.
+// Apply postpones the expiry of held outbound messages where necessary, and then releases all items.
 func (c Release) Apply(txn *Txn) (ActResult, error) {
 	if c.Action != ActRelease {
 		return ActResult{}, invalidf("action %q is not a release", c.Action)
 	}
 	for _, it := range c.Items {
 		msg, ok, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
-		if err != nil && !isUndecodable(err) { // of a damaged row Act tells
+		if err != nil && !isUndecodable(err) { // Act.Apply reports a damaged record
 			return ActResult{}, err
 		}
 		minExpiry := txn.Now.Add(expiryGrace)
@@ -161,11 +161,11 @@ func (c *Act) actOne(txn *Txn, q *Queue, it Item, out *ActResult) error {
 	return invalidf("action %d is not known", c.Action)
 }
 
-// ByOperator is Removed.By of what an operator has returned.
+// ByOperator is the TrashEntry.By of mail that an operator has bounced.
 const ByOperator = "an operator"
 
-// bounce takes a message out and owes its sender a bounce for all recipients
-// that are left.
+// bounce removes a message from its queue and records a pending failure DSN for those remaining recipients that
+// require one. The reply function supplies the reply to report for each recipient.
 func (txn *Txn) bounce(q *Queue, msg *Message, cause FailCause, reply func(*Recipient) mail.Reply) error {
 	if txn.TrashBounced && cause == FailOperator {
 		bounced := make([]Recipient, len(msg.To))
@@ -184,11 +184,10 @@ func (txn *Txn) bounce(q *Queue, msg *Message, cause FailCause, reply func(*Reci
 	if len(to) == 0 {
 		return txn.releaseBody(msg.Body)
 	}
-	return txn.addDSN(msg, to) // the message's count of the body becomes the bounce's
+	return txn.addDSN(msg, to) // the DSN takes over the message's reference to the body
 }
 
-// Apply holds a queue as a whole or lifts that. A session at work is asked
-// to end after the message in flight.
+// Apply holds or releases a whole queue. A hold asks a running delivery session to stop after its current message.
 func (c HoldQueue) Apply(txn *Txn) error {
 	if err := c.Queue.checkDeliverable(); err != nil {
 		return err
@@ -201,7 +200,8 @@ func (c HoldQueue) Apply(txn *Txn) error {
 		if err := txn.holdEnds().recordEnd(Scope(q.Name), q.Hold); err != nil {
 			return err
 		}
-		// A hold that is over when it comes only ends the one before, to whose end the next attempt was put off.
+		// A hold that has already expired acts as a release. Otherwise the next attempt would stay scheduled for
+		// the end of the previous hold.
 		c.Release = c.Release || c.Until != 0 && c.Until <= txn.Now
 	}
 	if c.Release {
@@ -221,8 +221,7 @@ func (c HoldQueue) Apply(txn *Txn) error {
 	return txn.putQueue(q)
 }
 
-// Apply stops delivery by a rule, or lifts one. Queues under the rule keep
-// their schedule; a claim for one is denied.
+// Apply suspends or resumes delivery. Suspended queues stay in the schedule, but claims for them are denied.
 func (c Suspend) Apply(txn *Txn) error {
 	if c.Scope != ScopeAll && QueueName(c.Scope).checkDeliverable() != nil {
 		return invalidf("invalid scope %q; use \"all\" or a queue such as account/jansen", c.Scope)
@@ -250,6 +249,6 @@ func (c Suspend) Apply(txn *Txn) error {
 		_, err := Trigger{Queue: q, Cause: CauseOperator, By: c.By}.Apply(txn)
 		return err
 	}
-	txn.addEffect(EffectResumed, "", CauseOperator) // were it lost, the queues would come back within Settings.Retry
+	txn.addEffect(EffectResumed, "", CauseOperator) // if this effect is lost, the queues are still retried within Settings.Retry
 	return nil
 }

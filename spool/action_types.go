@@ -2,23 +2,23 @@ package spool
 
 import "bsmtpd/mail"
 
-// Action is what an operator does to messages; numbers are stored.
+// Action is an operator's action on messages. The values are stored and must not change.
 type Action uint8
 
-// The actions.
+// The actions that an Act can perform.
 const (
-	ActHold    Action = 1 // keep, do not try
-	ActRelease Action = 2 // end a hold, try
-	ActRetry   Action = 3 // try now
-	ActBounce  Action = 4 // give up, tell the sender
-	ActRemove  Action = 5 // take out of the queue, tell nobody; can be brought back for Settings.TrashLife
-	ActRequeue Action = 6 // bring back removed mail
-	ActPurge   Action = 7 // give the room of removed mail back now, for good
+	ActHold    Action = 1 // keep the message without attempting delivery
+	ActRelease Action = 2 // lift the hold and attempt delivery
+	ActRetry   Action = 3 // attempt delivery now
+	ActBounce  Action = 4 // cancel delivery and notify the sender
+	ActRemove  Action = 5 // move to the trash for Settings.TrashRetention, without a DSN
+	ActRequeue Action = 6 // restore from the trash
+	ActPurge   Action = 7 // delete permanently from the trash
 )
 
 var actionNames = [...]string{"", "hold", "release", "retry", "bounce", "remove", "requeue", "purge"}
 
-// String is the action's name in commands and the audit.
+// String returns the action's name, as used in commands and the audit log.
 func (a Action) String() string {
 	if int(a) < len(actionNames) {
 		return actionNames[a]
@@ -26,40 +26,39 @@ func (a Action) String() string {
 	return "unknown"
 }
 
-// AppliesToTrash reports whether the action is for mail that was removed; all others are for
-// mail that was not.
+// AppliesToTrash reports whether the action applies to mail in the trash rather than to queued mail.
 func (a Action) AppliesToTrash() bool { return a == ActRequeue || a == ActPurge }
 
-// Item names one message in one queue.
+// Item identifies one message in one queue.
 type Item struct {
 	Queue QueueName `cbor:"1,keyasint"`
 	ID    mail.ID   `cbor:"2,keyasint"`
 }
 
-// Act does one action to at most MaxItems messages. Items that are not there any
-// more are passed over and counted.
+// Act is the command that performs one action on at most MaxItems messages. Items that no longer exist are skipped
+// and counted.
 type Act struct {
 	Action Action `cbor:"1,keyasint"`
 	Items  []Item `cbor:"2,keyasint"`
 	By     string `cbor:"3,keyasint"`
 	Reason string `cbor:"4,keyasint,omitempty"`
-	Filter string `cbor:"5,keyasint,omitempty"` // how Items were chosen, for the audit
+	Filter string `cbor:"5,keyasint,omitempty"` // how Items were selected, for the audit log
 }
 
-// ActResult answers an Act.
+// ActResult is the result of an Act.
 type ActResult struct {
 	Done    int      `cbor:"1,keyasint,omitempty"`
-	Missing int      `cbor:"2,keyasint,omitempty"` // not there any more
-	Refused []string `cbor:"3,keyasint,omitempty"` // why others were not done, one text each
+	Missing int      `cbor:"2,keyasint,omitempty"` // items that no longer exist
+	Refused []string `cbor:"3,keyasint,omitempty"` // one explanation for each refused item
 
-	// Busy are items whose queue a session is pushing: they may be on the wire,
-	// so nothing was done to them. The session has been asked to end
-	// (EffectStop) and no other may begin for a moment: ask again.
+	// Busy lists the items that were left unchanged because a delivery session has claimed their queue and may be
+	// sending them. The session has been asked to stop (EffectStop) and new sessions are briefly blocked, so the
+	// caller should retry.
 	Busy []Item `cbor:"4,keyasint,omitempty"`
 }
 
-// HoldQueue holds a whole queue, mail that is still to come included, or lifts
-// that (Release).
+// HoldQueue is the command that holds a whole queue, including mail that arrives later. If Release is set, it lifts
+// the hold instead.
 type HoldQueue struct {
 	Queue   QueueName `cbor:"1,keyasint"`
 	Release bool      `cbor:"2,keyasint,omitempty"`
@@ -67,15 +66,16 @@ type HoldQueue struct {
 	Reason  string    `cbor:"4,keyasint,omitempty"`
 	Until   mail.Time `cbor:"5,keyasint,omitempty"`
 
-	// Ends: it is kept when the hold before ended, for Elapse. One that is over when it comes ends that, too.
+	// RecordEnd records when the previous hold ended, for ExpireWithGrace. It also makes a hold that has already
+	// expired act as a release.
 	RecordEnd bool `cbor:"6,keyasint,omitempty"`
 }
 
-// MinProtocol is the level of builds that know all that it says.
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c HoldQueue) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
 
-// Suspend stops delivery by a rule: everything, or one route's host, or one
-// domain's queue; Resume lifts it. Mail is still taken in and kept.
+// Suspend is the command that stops delivery for all queues or for one queue. Mail is still accepted and stored. If
+// Resume is set, it lifts the suspension instead.
 type Suspend struct {
 	Scope  Scope     `cbor:"1,keyasint"`
 	Resume bool      `cbor:"2,keyasint,omitempty"`
@@ -83,10 +83,10 @@ type Suspend struct {
 	Reason string    `cbor:"4,keyasint,omitempty"`
 	Until  mail.Time `cbor:"5,keyasint,omitempty"`
 
-	RecordEnd bool `cbor:"6,keyasint,omitempty"` // it is kept when the suspension before ended, for Elapse
+	RecordEnd bool `cbor:"6,keyasint,omitempty"` // record when the previous suspension ended, for ExpireWithGrace
 }
 
-// MinProtocol is the level of builds that know all that it says.
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Suspend) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
 
 func recordEndVersion(recordEnd bool) int {
@@ -102,70 +102,72 @@ type Scope string
 // ScopeAll covers every queue.
 const ScopeAll Scope = "all"
 
-// Suspension is one rule in force.
+// Suspension is a stored suspension of delivery and its scope.
 type Suspension struct {
 	Scope Scope `cbor:"-"`
 	Hold  Hold  `cbor:"1,keyasint"`
 }
 
-// DSNKey names an owed bounce.
+// DSNKey identifies a PendingDSN.
 type DSNKey struct {
 	ID    mail.ID   `cbor:"1,keyasint"`
 	Queue QueueName `cbor:"2,keyasint"`
-	Seq   uint64    `cbor:"3,keyasint"` // one message can owe several, as its recipients fail one by one
+	Seq   uint64    `cbor:"3,keyasint"` // distinguishes the DSNs of a message whose recipients fail separately
 }
 
-// PendingDSN is a notification that is owed to a sender. The body is kept for it.
+// PendingDSN is a delivery status notification that has yet to be generated. It holds a reference to the body of
+// the original message.
 type PendingDSN struct {
 	Key      DSNKey         `cbor:"-"`
-	From     mail.Address   `cbor:"1,keyasint"` // whom to tell; never null
+	From     mail.Address   `cbor:"1,keyasint"` // the sender to notify; never the null address
 	Return   mail.Return    `cbor:"2,keyasint,omitempty"`
 	EnvID    string         `cbor:"3,keyasint,omitempty"`
 	Arrived  mail.Time      `cbor:"4,keyasint"`
-	Created  mail.Time      `cbor:"5,keyasint"` // when it came to be owed
-	Size     int64          `cbor:"6,keyasint"` // of the body
+	Created  mail.Time      `cbor:"5,keyasint"` // when the DSN became pending
+	Size     int64          `cbor:"6,keyasint"` // body size in bytes
 	Body     BodyID         `cbor:"7,keyasint"`
 	UTF8     bool           `cbor:"8,keyasint,omitempty"`
 	EightBit bool           `cbor:"9,keyasint,omitempty"`
 	To       []DSNRecipient `cbor:"10,keyasint"`
 }
 
-// NotifyAction is the Action field of RFC 3464 section 2.3.3; numbers are stored.
+// NotifyAction is the Action field of a DSN (RFC 3464 section 2.3.3). The values are stored and must not change.
 type NotifyAction uint8
 
-// The actions that are reported.
+// The actions that a DSN can report.
 const (
 	NotifyFailed  NotifyAction = 1
 	NotifyDelayed NotifyAction = 2
 	NotifyRelayed NotifyAction = 3
 )
 
-// DSNRecipient is one recipient to report.
+// DSNRecipient is the status of one recipient in a PendingDSN.
 type DSNRecipient struct {
 	Address     mail.Address `cbor:"1,keyasint"`
 	Original    string       `cbor:"2,keyasint,omitempty"`
 	Action      NotifyAction `cbor:"3,keyasint"`
 	Cause       FailCause    `cbor:"4,keyasint"`
-	Reply       mail.Reply   `cbor:"5,keyasint,omitempty"` // the other side's words, or ours
-	Remote      string       `cbor:"6,keyasint,omitempty"` // who said them; empty: we did
-	LastAttempt mail.Time    `cbor:"7,keyasint,omitempty"` // last attempt
-	RetryUntil  mail.Time    `cbor:"8,keyasint,omitempty"` // of a delay: it is tried so long
+	Reply       mail.Reply   `cbor:"5,keyasint,omitempty"` // the remote server's reply, or a locally generated one
+	Remote      string       `cbor:"6,keyasint,omitempty"` // the server that sent Reply; empty for a local reply
+	LastAttempt mail.Time    `cbor:"7,keyasint,omitempty"`
+	RetryUntil  mail.Time    `cbor:"8,keyasint,omitempty"` // in a delay warning, when retries will end
 }
 
-// FailCause is why a recipient is reported, for the wording; numbers are stored.
+// FailCause is why a recipient appears in a DSN, and selects the DSN's wording. The values are stored and must not
+// change.
 type FailCause uint8
 
-// The causes.
+// The reasons for a DSN.
 const (
-	FailRemote   FailCause = 1 // the other side refused
-	FailQuota    FailCause = 2 // the account is full
-	FailExpired  FailCause = 3 // it was tried for too long
-	FailOperator FailCause = 4 // an operator gave up
-	FailAccount  FailCause = 5 // the account has gone
-	FailRelayed  FailCause = 6 // not a failure: handed to a server without DSN
+	FailRemote   FailCause = 1 // the remote server did not accept the message
+	FailQuota    FailCause = 2 // the account is over quota
+	FailExpired  FailCause = 3 // the queue lifetime was exceeded
+	FailOperator FailCause = 4 // an operator canceled delivery
+	FailAccount  FailCause = 5 // the account no longer exists
+	FailRelayed  FailCause = 6 // not a failure: relayed to a server without DSN support
 )
 
-// DiscardDSN drops an owed bounce that nobody can be told, with the reason.
+// DiscardDSN is the command that deletes a pending DSN that cannot be sent.
 type DiscardDSN struct {
 	Key    DSNKey `cbor:"1,keyasint"`
 	Reason string `cbor:"2,keyasint"`

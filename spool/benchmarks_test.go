@@ -9,8 +9,8 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// benchmarkTxn times one move of a message of 4 KiB, whose body stays in the log, on the same
-// rows each time: nothing is written.
+// benchmarkTxn measures one command on a 4 KiB message whose body stays in the Raft log. Nothing is committed, so
+// every iteration sees the same state.
 func benchmarkTxn(b *testing.B, prepare, apply func(*Txn) error) {
 	fx := newFixture(b)
 	defer fx.close()
@@ -49,7 +49,7 @@ func BenchmarkEnqueue(b *testing.B) {
 	benchmarkTxn(b, enqueue4K("account/jansen"), enqueue4K("account/jansen"))
 }
 
-// BenchmarkEnqueueForTwo: the body is counted.
+// BenchmarkEnqueueForTwo enqueues to two queues, so the body needs a reference count record.
 func BenchmarkEnqueueForTwo(b *testing.B) {
 	two := enqueue4K("account/jansen", "out/example.org")
 	benchmarkTxn(b, two, two)

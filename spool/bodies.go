@@ -8,25 +8,26 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// bodies keeps the texts of messages for this command.
+// bodies returns the writer for message bodies in this transaction.
 func (txn *Txn) bodies() body.Writer {
 	return body.Writer{Tx: txn.Tx, Now: txn.Now, NewID: txn.NewID, Locate: txn.LocateChunk, StageTTL: txn.Settings.StageTTL}
 }
 
-// BodyStore is bodies for other deciders that keep texts.
+// BodyStore returns the transaction's body writer, for other state packages that store message bodies.
 func (txn *Txn) BodyStore() body.Writer { return txn.bodies() }
 
-// retainBody counts one more user of a body.
+// retainBody adds a reference to a body.
 func (txn *Txn) retainBody(id BodyID) error {
 	return txn.ignoreDamagedRefCount(txn.bodies().AddRef(id))
 }
 
-// releaseBody counts one user less; the last one takes the body along.
+// releaseBody drops a reference to a body. Dropping the last reference deletes the body.
 func (txn *Txn) releaseBody(id BodyID) error {
 	return txn.ignoreDamagedRefCount(txn.bodies().Release(id))
 }
 
-// ignoreDamagedRefCount tells of a body whose count is damaged. That keeps no message where it is.
+// ignoreDamagedRefCount turns the error for an undecodable reference count into an EffectDamaged, so that the
+// damage does not keep a message in its queue. It returns other errors unchanged.
 func (txn *Txn) ignoreDamagedRefCount(err error) error {
 	if isUndecodable(err) {
 		txn.reportDamage("", err)
@@ -35,20 +36,20 @@ func (txn *Txn) ignoreDamagedRefCount(err error) error {
 	return err
 }
 
-// Apply keeps one chunk of a body whose envelope is still to come. A chunk that
-// was brought before is answered and not kept twice.
+// Apply stores one chunk of a body ahead of its envelope. A repeated chunk is acknowledged but not stored again.
 func (c Stage) Apply(txn *Txn, chunk []byte) (StageResult, error) {
 	id, err := txn.bodies().Stage(c.Body, c.N, chunk)
 	return StageResult{id}, err
 }
 
-// Bodies reads the texts of messages.
+// Bodies returns a reader for message bodies.
 func (r Reader) Bodies() body.Reader { return body.Reader(r) }
 
-// OpenBody implements reading. A chunk that is missing is an error of Kind Broken.
+// OpenBody opens a stored body, without any message's PrependHeaders. A missing chunk causes a read error of kind
+// mail.Broken.
 func (r Reader) OpenBody(id BodyID) (io.ReadCloser, error) { return r.Bodies().Open(id) }
 
-// Open implements reading.
+// Open opens a message as it is delivered: m.PrependHeaders, then the body without its first m.SkipBytes bytes.
 func (r Reader) Open(m *Message) (io.ReadCloser, error) {
 	rc, err := r.OpenBody(m.Body)
 	if err != nil || m.PrependHeaders == "" {
@@ -66,7 +67,8 @@ type readCloser struct {
 	io.Closer
 }
 
-// ReadSmall implements reading. The bytes are not to be changed.
+// ReadSmall returns a whole message if its body has a single chunk. Otherwise it returns nil, and the caller must
+// use Open. The caller must not modify the result.
 func (r Reader) ReadSmall(m *Message) ([]byte, error) {
 	data, err := r.Bodies().ReadSmall(m.Body, m.BodySize())
 	if err != nil || data == nil || m.PrependHeaders == "" {
@@ -75,8 +77,9 @@ func (r Reader) ReadSmall(m *Message) ([]byte, error) {
 	return append(append(make([]byte, 0, m.Size), m.PrependHeaders...), data[m.SkipBytes:]...), nil
 }
 
-// Canonical is a row as every replica has it: for a chunk of a body its bytes, wherever they
-// stand. shared is false: the row is this replica's own and says nothing of the spool.
+// Canonical returns a record's value in the form that is identical on all replicas. For a body chunk that is the
+// chunk's data, whether it is in the record or in the Raft log. If the record is local to this replica, shared is
+// false.
 func (r Reader) Canonical(key, value []byte) (v []byte, shared bool, err error) {
 	if _, legacy := FromLegacyLocalKey(key, value); legacy || IsLocalKey(key) {
 		return nil, false, nil

@@ -5,8 +5,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Apply gives a queue to a session until a time. A claim whose time has passed
-// is nobody's: the session that had it has died or hangs.
+// Apply grants or renews a delivery session's claim on a queue. An expired claim does not block a new one, because
+// its session has crashed or is stuck.
 func (c Claim) Apply(txn *Txn) (ClaimResult, error) {
 	if c.expiry(txn) <= txn.Now {
 		return ClaimResult{}, invalidf("the claim of queue %s needs a positive duration", c.Queue)
@@ -25,7 +25,7 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 		return ClaimResult{}, err
 	}
 	if denial != Granted {
-		if q.isClaimed(txn.Now) || q.Next == 0 && retry == 0 { // somebody's, whose schedule row stays; or nothing to change
+		if q.isClaimed(txn.Now) || q.Next == 0 && retry == 0 { // the current claim keeps its schedule entry, or there is nothing to change
 			return ClaimResult{Denial: denial}, nil
 		}
 		if err := txn.schedule(q, retry, q.Cause); err != nil {
@@ -58,7 +58,7 @@ func (c *Claim) claim(txn *Txn, q *Queue) (ClaimResult, error) {
 		c.Session = uint64(txn.NewID())
 	}
 	if !q.isHeld(txn.Now) {
-		q.Hold = nil // it has passed
+		q.Hold = nil // drop an expired hold
 	}
 	until := c.expiry(txn)
 	q.Claim = &ActiveClaim{Node: c.Node, Session: c.Session, Since: since, Until: until, Cause: cause}
@@ -76,8 +76,8 @@ func (c *Claim) expiry(txn *Txn) mail.Time {
 	return min(until, txn.Now.Add(MaxClaimTTL))
 }
 
-// checkClaimable says why q cannot be claimed, and when to ask again (0: an event will
-// bring it back).
+// checkClaimable returns Granted if q can be claimed. Otherwise it returns the reason and the time to try again,
+// which is 0 if a later event will reschedule the queue.
 func (txn *Txn) checkClaimable(q *Queue, renewal bool) (Denial, mail.Time, error) {
 	switch {
 	case !q.Name.IsPushed():
@@ -85,9 +85,8 @@ func (txn *Txn) checkClaimable(q *Queue, renewal bool) (Denial, mail.Time, error
 	case q.Messages == 0:
 		return Empty, 0, nil
 	case renewal && q.isClaimed(txn.Now):
-		// Also of a session that was asked to end, by an operator's change or hold: a
-		// large message may stay on the wire for longer than a claim lasts, and nobody
-		// may touch it while it does.
+		// Renew even if an operator's action or hold has asked the session to stop. Sending a large message may
+		// take longer than a claim lasts, and the message must stay locked during the transfer.
 		return Granted, 0, nil
 	case q.isHeld(txn.Now):
 		return Held, q.Hold.Until, nil
@@ -115,8 +114,8 @@ func (txn *Txn) checkClaimable(q *Queue, renewal bool) (Denial, mail.Time, error
 	return Held, retryAt, nil
 }
 
-// Apply ends a session and says when the queue is next tried. What the session
-// reports with it counts first, and as if it had come before.
+// Apply ends a delivery session and schedules the queue's next attempt. It first records c.Results, as a preceding
+// Settle would have.
 func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 	q, err := txn.loadQueue(c.Queue)
 	if err != nil {
@@ -144,20 +143,20 @@ func (c Finish) Apply(txn *Txn) (FinishResult, error) {
 		}
 		return FinishResult{Stale: true, Next: q.Next, Remaining: q.Messages, Settled: settled}, nil
 	}
-	// A node's clock may be behind the machine's time, which never goes back: by
-	// that clock every next attempt would be due already, again and again.
+	// The node's clock may be behind cluster time, which never goes backward. Correct for the skew, or every retry
+	// would be due immediately, in an endless loop.
 	if skew := q.Claim.Since - c.Began; skew > 0 {
 		c.Began += skew
-		// What is still ahead was said by a clock that had caught up meanwhile.
+		// A retry time that is still in the future came from a clock that has caught up, and needs no correction.
 		if c.EarliestRetry != 0 && c.EarliestRetry <= txn.Now {
 			c.EarliestRetry += skew
-			if q.Name.IsOutbound() { // it may have caught up in part: no server has to wait longer than this
+			if q.Name.IsOutbound() { // the clock may have caught up partly, so cap the delay
 				c.EarliestRetry = min(c.EarliestRetry, txn.Now.Add(txn.Settings.OutboundRetryMax))
 			}
 		}
 	}
 	q.Claim = nil
-	c.Began = min(c.Began, txn.Now) // or ahead
+	c.Began = min(c.Began, txn.Now) // the node's clock may also be ahead
 	q.LastAttempt, q.LastCause = c.Began, c.Cause
 	if !q.Failing || !c.Outcome.IsInconclusive() {
 		q.LastOutcome, q.LastReason, q.LastRemote, q.LastBanner = c.Outcome, truncateText(c.Reason), truncateText(c.Remote), truncateText(c.Banner)
@@ -198,9 +197,8 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
 	case q.ReservedUntil > txn.Now:
 		return txn.schedule(q, q.ReservedUntil, moreUrgent(q.PendingCause, CauseTimer))
 	case q.PendingCause != CauseNone && (failed || q.PendingCause.IsUrgent()):
-		// A trigger came while the session was at work, and it did not see to
-		// everything: a login must not wait for the timer, nor a message that an
-		// operator released or brought back when the session had passed it.
+		// A trigger arrived during the session, which may not have covered it. A login must not wait for the retry
+		// timer. Nor must a message that an operator released or requeued after the session had passed it.
 		return txn.schedule(q, txn.Now, q.PendingCause)
 	case failed:
 		return txn.schedule(q, nextRetry(txn.Settings, q, txn.Now), CauseTimer)
@@ -208,7 +206,7 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
 		return txn.schedule(q, txn.Now, CauseNew)
 	case c.EarliestRetry != 0:
 		at := max(c.EarliestRetry, txn.Now)
-		if q.Name.IsAccount() { // B3, however long a message is deferred
+		if q.Name.IsAccount() { // guarantee B3 holds however long a message is deferred
 			at = min(at, NextAccountRetry(txn.Settings, c.Began, txn.Now))
 		}
 		return txn.schedule(q, at, CauseTimer)
@@ -216,8 +214,8 @@ func (c *Finish) scheduleNext(txn *Txn, q *Queue) error {
 	return txn.schedule(q, NextAccountRetry(txn.Settings, c.Began, txn.Now), CauseTimer)
 }
 
-// hasMessageAfter reports whether a queue has mail above an ID. A damaged row does not
-// count: no session will ever see it.
+// hasMessageAfter reports whether a queue has a message with an ID greater than id. It returns false if id is 0.
+// Damaged records do not count, because no session can read them.
 func hasMessageAfter(tx kv.Tx, name QueueName, id mail.ID) (bool, error) {
 	if id == 0 {
 		return false, nil

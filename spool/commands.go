@@ -6,72 +6,72 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of what one command carries.
+// Limits on the size of one command.
 const (
 	MaxResults = 500 // messages in one Settle
 	MaxItems   = 500 // messages in one Act
 )
 
-// MaxClaimTTL is how long a claim holds at most, whatever it asks for.
+// MaxClaimTTL caps the duration of a claim, regardless of what the command requests.
 const MaxClaimTTL = 24 * time.Hour
 
-// Claim asks for a queue to push, or for more time for a session that has it.
+// Claim is the command that locks a queue for a delivery session, or renews the session's lock.
 type Claim struct {
 	Queue   QueueName `cbor:"1,keyasint"`
 	Node    string    `cbor:"2,keyasint"`
-	Session uint64    `cbor:"3,keyasint"`           // 0: a new session, which ClaimResult gives its number
-	Until   mail.Time `cbor:"4,keyasint,omitempty"` // without a Life: the end, by the clock of whoever asks
+	Session uint64    `cbor:"3,keyasint"`           // 0 for a new session; ClaimResult returns its ID
+	Until   mail.Time `cbor:"4,keyasint,omitempty"` // expiry by the proposer's clock; used only if TTL is 0
 	Cause   Cause     `cbor:"5,keyasint"`
 
-	// TTL is how long the claim is to hold, from the moment in which it is
-	// applied: the node that asks may have another clock.
+	// TTL is the duration of the claim. It counts from when the command is applied, because the proposing node's
+	// clock may differ from cluster time.
 	TTL time.Duration `cbor:"6,keyasint,omitempty"`
 
-	RecordEnd bool `cbor:"7,keyasint,omitempty"` // it is kept when the queue's hold ended, for Elapse
+	RecordEnd bool `cbor:"7,keyasint,omitempty"` // record when the queue's hold ended, for ExpireWithGrace
 }
 
-// MinProtocol is the level of builds that know all that it says.
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Claim) MinProtocol() int { return recordEndVersion(c.RecordEnd) }
 
-// Denial says why a claim was refused.
+// Denial is the reason why a claim was denied, or Granted.
 type Denial uint8
 
-// The denials.
+// The possible responses to a claim.
 const (
 	Granted        Denial = iota
-	AlreadyClaimed        // another session holds it
-	Empty                 // nothing is queued
-	Held                  // the queue is held or its delivery suspended, it is kept quiet for a moment, or its customer collects from it
-	NotPushed             // no mail of the queue ever is
+	AlreadyClaimed        // another session holds the claim
+	Empty                 // the queue has no messages
+	Held                  // the queue is held, suspended, briefly reserved, or leased to a POP3 session
+	NotPushed             // this kind of queue is never delivered by SMTP
 )
 
-// ClaimResult answers a Claim. Extending one's own claim is granted too.
+// ClaimResult is the result of a Claim. A successful renewal is also reported as Granted.
 type ClaimResult struct {
 	Denial Denial `cbor:"1,keyasint,omitempty"`
-	Cause  Cause  `cbor:"2,keyasint,omitempty"` // the most urgent cause known, perhaps not the one that was given
+	Cause  Cause  `cbor:"2,keyasint,omitempty"` // the most urgent known cause, which may differ from Claim.Cause
 
-	// Of a claim that was granted. No other session of any node ever had or has
-	// the number of a new one.
+	// Session and Until describe a granted claim. A new session's ID is unique across all nodes and is never
+	// reused.
 	Session uint64    `cbor:"3,keyasint,omitempty"`
 	Until   mail.Time `cbor:"4,keyasint,omitempty"`
 
-	// Of the queue, so that the session need not read its row.
+	// The remaining fields are copied from the queue record, so that the session need not read it.
 	Messages    int64     `cbor:"5,keyasint,omitempty"`
 	LastLogin   mail.Time `cbor:"6,keyasint,omitempty"`
-	PrevAttempt mail.Time `cbor:"7,keyasint,omitempty"` // when the attempt before this one began
+	PrevAttempt mail.Time `cbor:"7,keyasint,omitempty"` // when the previous attempt began
 }
 
-// Settle reports results of a session, in any order and number. A Sent is
-// believed from anybody, for the mail is gone; anything else only from the
-// session that holds the claim.
+// Settle is the command that records delivery results. A session may send any number of them, in any order. A Sent
+// result is accepted from any session, because the mail has been delivered. Other results are accepted only from
+// the session that holds the claim.
 type Settle struct {
 	Queue       QueueName `cbor:"1,keyasint"`
 	Session     uint64    `cbor:"2,keyasint"`
 	Results     []Result  `cbor:"3,keyasint"`
-	PrevAttempt mail.Time `cbor:"4,keyasint,omitempty"` // ClaimResult.Tried: Moves.Pass hears why what was delivered is late
+	PrevAttempt mail.Time `cbor:"4,keyasint,omitempty"` // from ClaimResult; lets Txn.OnDisposition record why delivery was late
 }
 
-// MinProtocol is the level of builds that know all that it says.
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Settle) MinProtocol() int { return resultsVersion(c.Results, c.PrevAttempt) }
 
 func prevAttemptVersion(at mail.Time) int {
@@ -81,47 +81,47 @@ func prevAttemptVersion(at mail.Time) int {
 	return 1
 }
 
-// Result is what a session learned about one message.
+// Result is a session's delivery result for one message.
 type Result struct {
 	ID      mail.ID           `cbor:"1,keyasint"`
 	To      []RecipientResult `cbor:"2,keyasint"`
-	RetryAt mail.Time         `cbor:"3,keyasint,omitempty"` // for what was deferred
-	Remote  string            `cbor:"4,keyasint,omitempty"` // host name of the other side, for notifications
+	RetryAt mail.Time         `cbor:"3,keyasint,omitempty"` // next attempt for the deferred recipients
+	Remote  string            `cbor:"4,keyasint,omitempty"` // host name of the remote server, for DSNs
 }
 
-// DeliveryStatus is what happened to one recipient.
+// DeliveryStatus is the outcome of a delivery attempt for one recipient.
 type DeliveryStatus uint8
 
-// The fates; numbers are stored, never change them.
+// The delivery statuses. The values are stored and must not change.
 const (
 	Sent     DeliveryStatus = 1
 	Deferred DeliveryStatus = 2
 	Failed   DeliveryStatus = 3
 )
 
-// RecipientResult is the other side's answer for one recipient.
+// RecipientResult is the delivery status and the remote server's reply for one recipient.
 type RecipientResult struct {
 	Address mail.Address   `cbor:"1,keyasint"`
 	Status  DeliveryStatus `cbor:"2,keyasint"`
 	Reply   mail.Reply     `cbor:"3,keyasint,omitempty"`
 
-	// Relayed: sent to a server that does not know DSN, so a sender who asked
-	// for success is told now (RFC 3461 section 5.2.2, action "relayed").
+	// Relayed means that the receiving server does not support DSN, so a sender who requested a success
+	// notification gets it now (RFC 3461 section 5.2.2, action "relayed").
 	Relayed bool `cbor:"4,keyasint,omitempty"`
 
 	// StartsGrace sets Recipient.UnknownSince of a deferred recipient to the current time.
 	StartsGrace bool `cbor:"5,keyasint,omitempty"`
 }
 
-// SettleResult answers a Settle.
+// SettleResult is the result of a Settle.
 type SettleResult struct {
-	Stale       bool `cbor:"1,keyasint,omitempty"` // the claim is not this session's: stop working
+	Stale       bool `cbor:"1,keyasint,omitempty"` // the session no longer holds the claim and must stop
 	Removed     int  `cbor:"2,keyasint,omitempty"` // messages that left the queue
-	PendingDSNs int  `cbor:"3,keyasint,omitempty"` // bounces owed
-	Damaged     int  `cbor:"4,keyasint,omitempty"` // results of messages whose rows do not decode; they were set aside
+	PendingDSNs int  `cbor:"3,keyasint,omitempty"` // recipients for which a DSN is now pending
+	Damaged     int  `cbor:"4,keyasint,omitempty"` // results for undecodable message records, which were set aside
 }
 
-// Finish ends a session.
+// Finish is the command that ends a delivery session and releases its claim.
 type Finish struct {
 	Queue   QueueName `cbor:"1,keyasint"`
 	Session uint64    `cbor:"2,keyasint"`
@@ -130,38 +130,37 @@ type Finish struct {
 	Reason  string    `cbor:"5,keyasint,omitempty"`
 	Remote  string    `cbor:"6,keyasint,omitempty"` // address:port
 	Banner  string    `cbor:"7,keyasint,omitempty"`
-	Sent    int       `cbor:"8,keyasint,omitempty"` // recipients handed over in the session
+	Sent    int       `cbor:"8,keyasint,omitempty"` // number of recipients delivered in the session
 
-	// EarliestRetry is the least RetryAt of the messages that the session saw
-	// and left in the queue; 0: none was left.
+	// EarliestRetry is the earliest RetryAt of the messages that the session read and left in the queue, or 0 if it
+	// left none.
 	EarliestRetry mail.Time `cbor:"9,keyasint,omitempty"`
-	// Cause is the session's, for the queue's LastCause.
+	// Cause is what started the session. It becomes Queue.LastCause.
 	Cause Cause `cbor:"10,keyasint,omitempty"`
-	// LastSeenID is the greatest ID that the session saw in the queue, tried or
-	// passed over. Mail above it came too late for the session: due at once.
+	// LastSeenID is the highest message ID that the session read, whether it tried or skipped the message. Mail
+	// with a higher ID arrived too late for the session and is due immediately.
 	LastSeenID mail.ID `cbor:"11,keyasint,omitempty"`
-	// Damaged: the session met rows of the queue that do not decode. They are set
-	// aside.
+	// Damaged means that the session found undecodable records in the queue. Apply sets them aside.
 	Damaged bool `cbor:"12,keyasint,omitempty"`
-	// Results are the session's last ones, as a Settle in front of this command
-	// would report them: a short session needs one command instead of two.
+	// Results are the session's final results, recorded as by a preceding Settle. A short session thus needs one
+	// command instead of two.
 	Results     []Result  `cbor:"13,keyasint,omitempty"`
-	PrevAttempt mail.Time `cbor:"14,keyasint,omitempty"` // as that Settle would say
+	PrevAttempt mail.Time `cbor:"14,keyasint,omitempty"` // as in Settle
 }
 
-// MinProtocol is the level of builds that know all that it says.
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Finish) MinProtocol() int { return resultsVersion(c.Results, c.PrevAttempt) }
 
-// FinishResult answers a Finish with the queue's next attempt.
+// FinishResult is the result of a Finish. Next is the time of the queue's next attempt.
 type FinishResult struct {
 	Stale     bool      `cbor:"1,keyasint,omitempty"`
 	Next      mail.Time `cbor:"2,keyasint,omitempty"`
-	Remaining int64     `cbor:"3,keyasint,omitempty"` // messages in the queue
+	Remaining int64     `cbor:"3,keyasint,omitempty"` // messages left in the queue
 
-	Settled SettleResult `cbor:"4,keyasint,omitempty"` // what became of Finish.Results
+	Settled SettleResult `cbor:"4,keyasint,omitempty"` // the result of settling Finish.Results
 }
 
-// Trigger makes a queue due at once.
+// Trigger is the command that makes a queue due for delivery immediately.
 type Trigger struct {
 	Queue QueueName `cbor:"1,keyasint"`
 	Cause Cause     `cbor:"2,keyasint"`
@@ -171,49 +170,51 @@ type Trigger struct {
 // Result implements command.WithResult.
 func (Trigger) Result() (_ TriggerResult) { return }
 
-// TriggerResult answers a Trigger.
+// TriggerResult is the result of a Trigger.
 type TriggerResult struct {
 	Messages int64  `cbor:"1,keyasint,omitempty"`
-	Denial   Denial `cbor:"2,keyasint,omitempty"` // Granted, Empty, Held; Taken: a session is at work, and was told
+	Denial   Denial `cbor:"2,keyasint,omitempty"` // AlreadyClaimed means that the running session was signaled
 }
 
-// Sweep looks at a stretch of all queues (B4): it makes every non-empty account
-// queue due, and repairs any queue that has mail and no next event.
+// Sweep is the command that scans one batch of queues (guarantee B4). It makes every non-empty account queue due,
+// and reschedules any queue that has mail but no scheduled attempt.
 type Sweep struct {
-	After QueueName `cbor:"1,keyasint,omitempty"` // go on after this queue; empty: begin
+	After QueueName `cbor:"1,keyasint,omitempty"` // continue after this queue; empty to start a sweep
 	Limit int       `cbor:"2,keyasint"`
 
-	// RepairOnly leaves due times alone (the watchdog between sweeps).
+	// RepairOnly leaves scheduled attempts unchanged. The watchdog sets it between full sweeps.
 	RepairOnly bool `cbor:"3,keyasint,omitempty"`
 }
 
 // Result implements command.WithResult.
 func (Sweep) Result() (_ SweepResult) { return }
 
-// SweepResult answers a Sweep.
+// SweepResult is the result of a Sweep.
 type SweepResult struct {
-	Last     QueueName `cbor:"1,keyasint,omitempty"` // where to go on; empty: the end was reached
+	Last     QueueName `cbor:"1,keyasint,omitempty"` // the next batch's Sweep.After; empty at the end
 	Due      int       `cbor:"2,keyasint,omitempty"`
-	Repaired int       `cbor:"3,keyasint,omitempty"` // queues that had no next event: should be 0
-	Damaged  int       `cbor:"4,keyasint,omitempty"` // queues whose row did not decode and was made anew
+	Repaired int       `cbor:"3,keyasint,omitempty"` // queues that were missing from the schedule; normally 0
+	Damaged  int       `cbor:"4,keyasint,omitempty"` // queues whose undecodable record was rebuilt
 }
 
-// Expire does what the passing of time asks for: messages past their life,
-// staged bodies, trash and rules past theirs. (A claim past its end is nobody's,
-// and the schedule brings its queue back: nothing is to be done.) At most Limit
-// rows; Expired.More says whether to ask again at once.
+// Expire is the command that bounces or deletes expired messages, and deletes expired staged bodies, trash entries
+// and suspensions. It processes at most Limit records; if ExpireResult.More is set, the caller should repeat it
+// immediately.
+//
+// Expired claims need no cleanup: they lock nothing, and the queue is already scheduled for the time of their
+// expiry.
 type Expire struct {
 	Limit int `cbor:"1,keyasint"`
 
-	// SkipHeld: mail to the world that somebody holds has no end before he has decided.
+	// SkipHeld keeps outbound messages from expiring while they are on hold.
 	SkipHeld bool `cbor:"2,keyasint,omitempty"`
 
-	ReportBounces bool `cbor:"3,keyasint,omitempty"` // Moves.Pass hears of mail to the world that goes back
+	ReportBounces bool `cbor:"3,keyasint,omitempty"` // report expired outbound mail to Txn.OnDisposition
 
-	SkipStoppedQueues bool `cbor:"-"` // it is an Elapse
+	SkipStoppedQueues bool `cbor:"-"` // set by ExpireWithGrace, to spare held and suspended queues
 }
 
-// MinProtocol is the level of builds that know all that it says.
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c Expire) MinProtocol() int {
 	if c.SkipHeld || c.ReportBounces {
 		return 7
@@ -221,13 +222,13 @@ func (c Expire) MinProtocol() int {
 	return 1
 }
 
-// ExpireResult answers an Expire.
+// ExpireResult counts the records that an Expire has processed.
 type ExpireResult struct {
-	Messages    int  `cbor:"1,keyasint,omitempty"` // bounced for age
-	Quarantined int  `cbor:"8,keyasint,omitempty"` // nobody wanted them
-	Bodies      int  `cbor:"3,keyasint,omitempty"` // staged and never used
+	Messages    int  `cbor:"1,keyasint,omitempty"` // expired messages that were bounced
+	Quarantined int  `cbor:"8,keyasint,omitempty"` // quarantined messages that expired unreleased
+	Bodies      int  `cbor:"3,keyasint,omitempty"` // staged bodies that were never used
 	Trash       int  `cbor:"4,keyasint,omitempty"`
 	Suspensions int  `cbor:"5,keyasint,omitempty"`
-	Damaged     int  `cbor:"7,keyasint,omitempty"` // rows that do not decode, set aside
+	Damaged     int  `cbor:"7,keyasint,omitempty"` // undecodable records that were set aside
 	More        bool `cbor:"6,keyasint,omitempty"`
 }

@@ -8,14 +8,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// WarnDelayed tells senders that their mail to the world is not delivered yet, once for each message.
+// WarnDelayed is the command that records delay warnings for outbound mail, at most one per message.
 type WarnDelayed struct {
 	Warn     []Item `cbor:"1,keyasint,omitempty"`
-	Suppress []Item `cbor:"2,keyasint,omitempty"` // their senders have heard of enough others: these count as told
+	Suppress []Item `cbor:"2,keyasint,omitempty"` // only marked as warned, because the sender has had too many warnings
 }
 
-// Apply does it, and says about how many messages somebody will hear. Those that have left
-// meanwhile, or were told of, are passed over.
+// Apply marks the messages as warned and returns the number of pending DSNs that it created. It skips messages that
+// have left the queue or already had their warning.
 func (c WarnDelayed) Apply(txn *Txn) (warned int, err error) {
 	if n := len(c.Warn) + len(c.Suppress); n < 1 || n > MaxItems {
 		return 0, invalidf("cannot process %d delayed messages in one command; use 1 to %d", n, MaxItems)
@@ -39,7 +39,7 @@ func (c WarnDelayed) Apply(txn *Txn) (warned int, err error) {
 
 func markDelayWarned(txn *Txn, it Item, notify bool) (dsnAdded bool, err error) {
 	msg, ok, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
-	if isUndecodable(err) { // whoever wants to deliver it finds that
+	if isUndecodable(err) { // the next delivery session reports the damage
 		return false, nil
 	}
 	if err != nil || !ok || !msg.needsDelayWarning() {
@@ -58,10 +58,9 @@ func markDelayWarned(txn *Txn, it Item, notify bool) (dsnAdded bool, err error) 
 	return notify, txn.putMessage(&msg)
 }
 
-// needsDelayWarning reports a message whose sender wants to hear that it is late, and has not.
+// needsDelayWarning reports whether m is outbound mail that qualifies for a delay warning and has not had one.
 //
-// Of mail that was passed on nobody hears it: its sender may be forged, and the forger's mail is
-// what other servers put off most.
+// Forwarded mail never qualifies: its sender may be forged, and forged mail is what remote servers defer most.
 func (m *Message) needsDelayWarning() bool {
 	if !m.Queue.IsOutbound() || m.DelayWarned || m.Hold != nil || m.From.IsNull() || m.Sender != nil && m.Sender.Forwarded {
 		return false
@@ -74,7 +73,8 @@ func (m *Message) needsDelayWarning() bool {
 	return false
 }
 
-// delayedRecipients is what the sender hears of each recipient: the last words about it, or about its domain.
+// delayedRecipients returns the recipients to list in a delay warning. Each has its last reply or, if there is
+// none, the queue's last failure reason.
 func delayedRecipients(tx kv.Tx, msg *Message) ([]DSNRecipient, error) {
 	q, _, err := Reader{R: tx}.Queue(msg.Queue)
 	if err != nil && !isUndecodable(err) {
@@ -95,7 +95,7 @@ func delayedRecipients(tx kv.Tx, msg *Message) ([]DSNRecipient, error) {
 	return out, nil
 }
 
-// DelayedMessages gives mail to the world that has waited for age and whose sender is to hear that, by
+// DelayedMessages yields the outbound messages that have been queued for at least age and need a delay warning, by
 // queue and in order of arrival.
 func (r Reader) DelayedMessages(now mail.Time, age time.Duration, err *error) iter.Seq[Message] {
 	return func(yield func(Message) bool) {
@@ -103,7 +103,7 @@ func (r Reader) DelayedMessages(now mail.Time, age time.Duration, err *error) it
 			if !q.Name.IsOutbound() {
 				break
 			}
-			var scanErr error // hides no other queue
+			var scanErr error // separate from err, so that a damaged record does not hide other queues
 			for msg := range r.Messages(q.Name, 0, &scanErr) {
 				if msg.Arrived.Add(age) > now {
 					break

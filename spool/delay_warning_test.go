@@ -9,7 +9,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// warnDelayed gives what has waited for four hours, and tells the senders.
+// warnDelayed applies WarnDelayed to the messages that have been queued for four hours. It returns their IDs and
+// the number of warnings.
 func (s *scenario) warnDelayed() (found []mail.ID, warned int) {
 	s.Helper()
 	var c WarnDelayed
@@ -27,11 +28,11 @@ func (s *scenario) warnDelayed() (found []mail.ID, warned int) {
 	return found, warned
 }
 
-// R14: who writes to a server that does not answer hears of it after some hours, and once.
+// If the remote server is unreachable, the sender gets exactly one delay warning, after four hours (guarantee R14).
 func TestDelayWarningIsSentOnce(t *testing.T) {
 	s := newScenario(t)
 	id := s.EnqueueTo(outboundQueue)
-	s.Enqueue("jansen") // customers' mail may wait
+	s.Enqueue("jansen") // mail in an account queue gets no warning
 	s.AttemptUnreachable(outboundQueue)
 	s.Advance(3 * time.Hour)
 	young := s.EnqueueTo(outboundQueue)
@@ -64,7 +65,7 @@ func TestDelayWarningIsSentOnce(t *testing.T) {
 	}
 }
 
-// Who does not want to hear of it, who cannot, and whose mail is held by somebody here.
+// No warning is sent if NOTIFY excludes it, if the sender is null, or if the message is forwarded or held.
 func TestDelayWarningOnlyWhenRequested(t *testing.T) {
 	s := newScenario(t)
 	send := func(from mail.Address, by *Sender, wants ...mail.Notify) mail.ID {
@@ -95,7 +96,7 @@ func TestDelayWarningOnlyWhenRequested(t *testing.T) {
 	}
 }
 
-// What has left between the look and the command is not spoken of.
+// A message that is delivered between the scan and the command gets no warning.
 func TestNoDelayWarningAfterDelivery(t *testing.T) {
 	s := newScenario(t)
 	id := s.EnqueueTo(outboundQueue)
@@ -109,7 +110,7 @@ func TestNoDelayWarningAfterDelivery(t *testing.T) {
 	}
 }
 
-// The release before knows no such news: it would send it as a failure.
+// A build at an older protocol version would send a pending delay warning as a bounce.
 func TestDowngradeDeletesDelayWarnings(t *testing.T) {
 	s := newScenario(t)
 	s.EnqueueTo(outboundQueue)
@@ -125,7 +126,7 @@ func TestDowngradeDeletesDelayWarnings(t *testing.T) {
 	}
 }
 
-// Nobody's news hangs on a damaged row, in his queue or in the one before.
+// A damaged record blocks no delay warnings, in its own queue or in later ones.
 func TestADamagedMessageHidesNoOtherThatIsLate(t *testing.T) {
 	fx := newFixture(t)
 	defer fx.close()

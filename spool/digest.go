@@ -7,25 +7,25 @@ import (
 	"bsmtpd/mail"
 )
 
-// Digest queues the letter that tells an account what is kept from it, and notes up to which
-// message it tells, so that the account hears of each once.
+// Digest is the command that queues a quarantine digest for an account. It also records the last message that the
+// digest covers, so that each message is reported only once.
 type Digest struct {
 	Queue  QueueName `cbor:"1,keyasint"`           // the account's quarantine
-	After  mail.ID   `cbor:"2,keyasint,omitempty"` // up to where the account had been told when the letter was written
+	After  mail.ID   `cbor:"2,keyasint,omitempty"` // DigestPosition.UpTo when the digest was composed
 	UpTo   mail.ID   `cbor:"3,keyasint"`
-	Notice Enqueue   `cbor:"4,keyasint"` // without Targets: there is nothing that is worth a letter
+	Notice Enqueue   `cbor:"4,keyasint"` // has no Targets if there is nothing to report
 }
 
-// DigestPosition is up to which message of its quarantine an account was told, and when. What an
-// operator brings back there, and is older, counts as told.
+// DigestPosition records the last quarantined message that a digest has covered, and when. An older message that an
+// operator restores to the quarantine counts as already reported.
 type DigestPosition struct {
 	UpTo mail.ID   `cbor:"1,keyasint"`
 	At   mail.Time `cbor:"2,keyasint"`
 }
 
-// Apply does it. If the account was told of anything since the letter was written, nobody gets
-// that: mail.NotFound. It has no Settles. Where nobody has taken the letter (ID 0) the account
-// was not told.
+// Apply queues the digest and advances the digest position. If the position has changed since the digest was
+// composed, it queues nothing and returns an error of kind mail.NotFound. If every target refuses the digest (ID
+// 0), the position does not advance. Notice.SettlesDSN must be nil.
 func (c Digest) Apply(txn *Txn, body []byte) (EnqueueResult, error) {
 	if !c.Queue.Valid() || !c.Queue.IsQuarantine() || c.UpTo <= c.After || c.Notice.SettlesDSN != nil {
 		return EnqueueResult{}, invalidf("invalid digest of %q from %s to %s: it must cover a quarantine, and cannot settle a pending DSN", c.Queue, c.After, c.UpTo)
@@ -44,8 +44,8 @@ func (c Digest) Apply(txn *Txn, body []byte) (EnqueueResult, error) {
 	return out, txn.Tx.Set(digestKey(c.Queue), kv.Encode(DigestPosition{UpTo: c.UpTo, At: txn.Now}))
 }
 
-// DigestPosition implements reading. A row that does not decode counts as none: an account that hears
-// twice is better off than one that does not hear.
+// DigestPosition returns the digest position of a quarantine. An undecodable record is treated as missing, because
+// reporting a message twice is better than never reporting it.
 func (r Reader) DigestPosition(queue QueueName) (DigestPosition, error) {
 	v, err := r.R.Get(digestKey(queue))
 	var d DigestPosition

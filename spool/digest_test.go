@@ -17,7 +17,7 @@ func (s *scenario) digest(after, upto mail.ID, to ...QueueName) (EnqueueResult, 
 	return out, err
 }
 
-// Two leaders have written the same letter, for one did not know of the other yet.
+// Two leaders compose the same digest, because one has not yet detected the leader change.
 func TestDigestReportsEachMessageOnce(t *testing.T) {
 	s := newScenario(t)
 	quarantine := func() mail.ID {
@@ -41,8 +41,8 @@ func TestDigestReportsEachMessageOnce(t *testing.T) {
 	}
 }
 
-// A digest that nobody has taken has told nobody, and one that is not about a quarantine, or for
-// one, is nonsense.
+// A digest with an empty range, or addressed to a quarantine, is rejected and does not advance the position. A
+// digest without targets does advance it.
 func TestDigestValidation(t *testing.T) {
 	s := newScenario(t)
 	for name, err := range map[string]error{

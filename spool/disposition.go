@@ -2,43 +2,44 @@ package spool
 
 import "bsmtpd/mail"
 
-// DispositionKind is what can become of recipients of a message.
+// DispositionKind classifies what happened to recipients of a message.
 type DispositionKind uint8
 
-// What can become of them.
+// The kinds of disposition.
 const (
-	DispositionDelivered DispositionKind = iota // delivered
-	DispositionBounced                          // returned to the sender, or given up where he wants no word
-	DispositionRemoved                          // removed, and kept for a while
-	DispositionRequeued                         // brought back into the queue
+	DispositionDelivered DispositionKind = iota // delivered by SMTP
+	DispositionBounced                          // failed permanently, with or without a DSN
+	DispositionRemoved                          // moved to the trash
+	DispositionRequeued                         // restored from the trash
 	DispositionReleased                         // released from the quarantine
-	DispositionExpired                          // its time in the quarantine was over
-	DispositionPurged                           // removed, and not kept any longer
-	DispositionFetched                          // its customer has come and got it
-	DispositionDeleted                          // he has thrown it away
+	DispositionExpired                          // expired from the quarantine
+	DispositionPurged                           // permanently deleted from the trash
+	DispositionFetched                          // fetched by the customer
+	DispositionDeleted                          // deleted by the customer
 )
 
-// Disposition is what became of some of a message's recipients in one queue.
+// Disposition describes what happened to some recipients of a message in one queue.
 type Disposition struct {
 	Item        Item
-	Owner       mail.Login // whose mail it is: his queue's, or who sends it; empty: nobody's
+	Owner       mail.Login // the account that owns the queue or sent the message; empty if there is none
 	Kind        DispositionKind
 	To          []mail.Address
-	By          string        // the other server, or who did it; empty: we did
-	Reason      string        // of that server, or the reason
-	LastFailure FailedAttempt // what kept them until they were delivered
+	By          string        // the remote server or the acting user; empty for an automatic action
+	Reason      string        // the remote server's reply, or the reason for the action
+	LastFailure FailedAttempt // for delivered mail, the last failure that delayed it
 
 	Arrived mail.Time // when the message arrived
 }
 
-// FailedAttempt is the last attempt at a message that failed before it was delivered. The zero value: there was none.
+// FailedAttempt is the last failed delivery attempt before a message was delivered. The zero value means that no
+// attempt failed.
 type FailedAttempt struct {
 	At     mail.Time
-	Reason string // the server's, or the network's
+	Reason string // the server's reply or the network error
 }
 
-// lastFailedAttempt looks for it in a queue whose session still goes on; tried is when the attempt before began. One that began
-// before the message came did not fail for it.
+// lastFailedAttempt returns the last failed attempt for msg. It must be called while q's current session is still
+// running. prevAttempt is when the previous attempt began; an attempt that began before msg arrived does not count.
 func lastFailedAttempt(q *Queue, msg *Message, prevAttempt mail.Time) FailedAttempt {
 	if prevAttempt < msg.Arrived {
 		return FailedAttempt{}
@@ -54,7 +55,7 @@ func lastFailedAttempt(q *Queue, msg *Message, prevAttempt mail.Time) FailedAtte
 	return FailedAttempt{}
 }
 
-// reportDisposition tells Moves.Pass about a message of which it wants to know.
+// reportDisposition calls Txn.OnDisposition for the given recipients, if the message is tracked.
 func (txn *Txn) reportDisposition(msg *Message, kind DispositionKind, to []Recipient, by, reason string) error {
 	if !msg.Tracked || txn.OnDisposition == nil || len(to) == 0 {
 		return nil
@@ -66,7 +67,8 @@ func (txn *Txn) reportDisposition(msg *Message, kind DispositionKind, to []Recip
 	return txn.OnDisposition(d)
 }
 
-// reportSettled tells of those that a session is done with, together where the same was said.
+// reportSettled calls Txn.OnDisposition for delivered and failed recipients. Consecutive recipients with the same
+// status and reply are reported together.
 func reportSettled(txn *Txn, msg *Message, settled []RecipientResult, remote string, lastFailure FailedAttempt) error {
 	if !msg.Tracked || txn.OnDisposition == nil {
 		return nil

@@ -8,10 +8,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// DowngradeTrash puts what is in the trash where builds look that do not know trashPrefix, at
-// most so many messages at a time, and says how many. They do not know that mail was
-// returned either: brought back, it is mail that was removed, and no sender hears again that
-// it failed.
+// DowngradeTrash moves at most limit trash entries to legacyTrashPrefix, for builds that do not support
+// trashPrefix, and returns how many it processed. Those builds have no TrashEntry.Bounced either. Bounced mail
+// therefore becomes ordinary removed mail with failure DSNs disabled, so that requeuing it cannot cause a second
+// bounce.
 func DowngradeTrash(txn *Txn, limit int) (moved int, err error) {
 	type entry struct {
 		key       []byte
@@ -42,8 +42,8 @@ func DowngradeTrash(txn *Txn, limit int) (moved int, err error) {
 	return len(all), nil
 }
 
-// DeleteAllProblems removes what is noted of queues whose server takes nothing, at most so many
-// at a time, and says how many: it is found again.
+// DeleteAllProblems deletes at most limit DeliveryProblem records, for a downgrade, and returns how many it
+// deleted. A problem that persists will be detected again.
 func DeleteAllProblems(tx kv.Tx, limit int) (deleted int, err error) {
 	return deletePrefix(tx, problemPrefix, limit)
 }
@@ -72,7 +72,7 @@ func downgradeTrashEntry(txn *Txn, key []byte, r TrashEntry) error {
 	if err != nil {
 		return err
 	}
-	if queued != nil { // brought back by those builds, this part would take the place of what waits
+	if queued != nil { // under the same ID, an older build's requeue would overwrite the queued message
 		id = txn.NewID()
 	}
 	legacyKey := legacyTrashKey(id, queue)
@@ -80,7 +80,7 @@ func downgradeTrashEntry(txn *Txn, key []byte, r TrashEntry) error {
 	if err != nil {
 		return err
 	}
-	if existing, derr := decodeTrashValue(v, id, queue); v != nil && derr == nil { // another part of the message
+	if existing, derr := decodeTrashValue(v, id, queue); v != nil && derr == nil { // merge with other recipients of the same message
 		r.Message.To = append(existing.Message.To, r.Message.To...)
 		if err := errors.Join(txn.deleteTrash(legacyKey, Item{Queue: queue, ID: id}, existing.Until), txn.releaseBody(existing.Message.Body)); err != nil {
 			return err
@@ -90,14 +90,15 @@ func downgradeTrashEntry(txn *Txn, key []byte, r TrashEntry) error {
 		txn.Tx.Set(timedKey(trashExpiryPrefix, r.Until, id, queue), nil), txn.Tx.Set(legacyKey, kv.Encode(r)))
 }
 
-// suppressFailureDSN: the sender was told that mail to this recipient failed.
+// suppressFailureDSN disables failure and delay DSNs for a recipient whose failure has already been reported to the
+// sender.
 func (r *Recipient) suppressFailureDSN() {
 	if r.Notify &= mail.NotifySuccess; r.Notify == 0 {
 		r.Notify = mail.NotifyNever
 	}
 }
 
-// downgrade makes a row of m that builds can read which do not know the filter.
+// downgrade clears the fields of m that builds without filter support cannot decode.
 func (m *Message) downgrade() {
 	m.Size = m.BodySize()
 	m.PrependHeaders, m.SkipBytes, m.Tracked, m.Sender, m.TLS, m.DelayWarned = "", 0, false, nil, 0, false
@@ -106,10 +107,12 @@ func (m *Message) downgrade() {
 	}
 }
 
-// DowngradeMessages puts messages as builds have them that know neither Message.Fields and Noted
-// nor the quarantine: without those fields, and what is in quarantine in the trash of the account's
-// queue. It looks at so many messages after one. last is the last of them; its zero value:
-// there are no more.
+// DowngradeMessages rewrites messages for builds that have neither the quarantine nor fields such as
+// Message.PrependHeaders and Message.Tracked. It clears those fields, and moves quarantined mail to the trash of
+// the account's queue.
+//
+// It scans at most limit messages following after. It returns how many it changed, and the item to continue after,
+// which is zero at the end.
 func DowngradeMessages(txn *Txn, after Item, limit int) (changed int, last Item, err error) {
 	lower, upper := prefixRange([]byte(messagePrefix))
 	if after != (Item{}) {
@@ -161,30 +164,33 @@ func downgradeMessage(txn *Txn, msg *Message) error {
 	return downgradeTrashEntry(txn, trashKey(msg.Queue, msg.ID), r)
 }
 
-// DeleteAllAccepted deletes at most the given number of records, for a downgrade, and returns how many it deleted.
+// DeleteAllAccepted deletes at most limit records of accepted recipients, for a downgrade, and returns how many it
+// deleted.
 func DeleteAllAccepted(tx kv.Tx, limit int) (deleted int, err error) {
 	return deletePrefix(tx, acceptedPrefix, limit)
 }
 
-// DeleteAllLifetimes drops those of all domains, at most so many.
+// DeleteAllLifetimes deletes at most limit DomainLifetimes records, for a downgrade, and returns how many it
+// deleted.
 func DeleteAllLifetimes(tx kv.Tx, limit int) (deleted int, err error) {
 	return deletePrefix(tx, lifetimesPrefix, limit)
 }
 
-// DeleteAllDigestPositions removes what is noted of digests, at most so many rows at a time, and says how
-// many. The release before would leave them behind when an account goes; and what was in
-// quarantine is in the trash then.
+// DeleteAllDigestPositions deletes at most limit DigestPosition records, for a downgrade, and returns how many it
+// deleted. Builds at an older protocol version would leave them behind when removing an account. They are also
+// useless once the downgrade has moved quarantined mail to the trash.
 func DeleteAllDigestPositions(tx kv.Tx, limit int) (deleted int, err error) {
 	return deletePrefix(tx, digestPrefix, limit)
 }
 
-// DeleteAllHoldEnds drops all, at most so many: the release before does not keep them.
+// DeleteAllHoldEnds deletes at most limit records of when holds ended, and returns how many it deleted. Builds at
+// an older protocol version do not maintain them.
 func DeleteAllHoldEnds(tx kv.Tx, limit int) (deleted int, err error) {
 	return deletePrefix(tx, holdEndPrefix, limit)
 }
 
-// DeleteAllDelayDSNs drops what senders are still to hear about late mail, at most so many rows of it:
-// the release before has no such news.
+// DeleteAllDelayDSNs deletes at most limit pending delay warnings and returns how many it deleted. Builds at an
+// older protocol version do not support them.
 func DeleteAllDelayDSNs(txn *Txn, limit int) (deleted int, err error) {
 	var keys []DSNKey
 	lower, upper := prefixRange([]byte(dsnPrefix))

@@ -7,8 +7,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// addDSN writes down that a message's sender is to be told about some recipients.
-// The caller has counted the body once for it (or calls addDSNRetainingBody).
+// addDSN records a pending DSN for some recipients of a message. The DSN takes over a body reference from the
+// caller; a caller that has none to give uses addDSNRetainingBody.
 func (txn *Txn) addDSN(msg *Message, to []DSNRecipient) error {
 	seq, err := nextDSNSeq(txn.Tx)
 	if err != nil {
@@ -23,7 +23,7 @@ func (txn *Txn) addDSN(msg *Message, to []DSNRecipient) error {
 	return txn.Tx.Set(dsnKey(DSNKey{ID: msg.ID, Queue: msg.Queue, Seq: seq}), kv.Encode(dsn))
 }
 
-// addDSNRetainingBody is owe for a body that is counted here.
+// addDSNRetainingBody is like addDSN, but adds a body reference for the DSN.
 func (txn *Txn) addDSNRetainingBody(msg *Message, to []DSNRecipient) error {
 	if err := txn.retainBody(msg.Body); err != nil {
 		return err
@@ -48,8 +48,8 @@ func nextDSNSeq(tx kv.Tx) (uint64, error) {
 	return n, tx.Set([]byte(dsnSeqKey), appendU64(nil, n))
 }
 
-// lastDSNSeq is the greatest number of an owed bounce that is still there. Those that
-// are not may have had greater ones; only two that are there must differ.
+// lastDSNSeq returns the highest sequence number of the existing pending DSNs. Deleted DSNs may have had higher
+// numbers, but only the existing ones must be distinct.
 func lastDSNSeq(tx kv.Tx) (last uint64, err error) {
 	lower, upper := prefixRange([]byte(dsnPrefix))
 	for k := range tx.Scan(lower, upper, &err) {
@@ -62,7 +62,8 @@ func lastDSNSeq(tx kv.Tx) (last uint64, err error) {
 	return last, err
 }
 
-// dsnRecipients is the part of a message's recipients that its sender wants to hear of.
+// dsnRecipients returns a DSN entry for each recipient whose NOTIFY setting requests failure notifications. It
+// returns nil if the sender is null.
 func dsnRecipients(msg *Message, action NotifyAction, cause FailCause, reply func(*Recipient) mail.Reply, now mail.Time) []DSNRecipient {
 	if msg.From.IsNull() {
 		return nil
@@ -77,8 +78,7 @@ func dsnRecipients(msg *Message, action NotifyAction, cause FailCause, reply fun
 	return out
 }
 
-// addRefusalDSN owes the bounce of a target that was refused while others were
-// accepted.
+// addRefusalDSN records a pending bounce for a target that was refused while other targets were accepted.
 func (txn *Txn) addRefusalDSN(msg *Message, refusal Refusal) error {
 	cause, reply := FailQuota, mail.Reply{Code: 552, Status: mail.Status{5, 2, 2}, Text: "the mailbox is full"}
 	if refusal == NoAccount {
@@ -91,7 +91,7 @@ func (txn *Txn) addRefusalDSN(msg *Message, refusal Refusal) error {
 	return txn.addDSN(msg, to)
 }
 
-// deleteDSN removes an owed bounce whose notification is being queued.
+// deleteDSN deletes a pending DSN that is being queued or discarded, and releases its body.
 func (txn *Txn) deleteDSN(k DSNKey) error {
 	v, err := txn.Tx.Get(dsnKey(k))
 	if err != nil {
@@ -101,7 +101,7 @@ func (txn *Txn) deleteDSN(k DSNKey) error {
 		return &mail.Error{Op: "spool", Kind: mail.NotFound, Err: fmt.Errorf("the DSN for %s is no longer pending", k.ID)}
 	}
 	var dsn PendingDSN
-	if err := kv.Decode(v, &dsn); err != nil { // its body is left over
+	if err := kv.Decode(v, &dsn); err != nil { // its body reference is leaked
 		return txn.setAside(dsnKey(k), k.Queue, damagedError(fmt.Sprintf("the pending DSN for %s", k.ID), err))
 	}
 	if err := txn.Tx.Delete(dsnKey(k)); err != nil {
@@ -110,5 +110,5 @@ func (txn *Txn) deleteDSN(k DSNKey) error {
 	return txn.releaseBody(dsn.Body)
 }
 
-// Apply drops an owed bounce that nobody can be told.
+// Apply deletes the pending DSN without sending it.
 func (c DiscardDSN) Apply(txn *Txn) error { return txn.deleteDSN(c.Key) }

@@ -2,43 +2,43 @@ package spool
 
 import "bsmtpd/mail"
 
-// Effect is a hint that a row now asks for work. Losing one loses nothing: the
-// work stands in rows, which Due and Owed read.
+// Effect signals that a command has created work. A lost effect only delays the work, because the work is also
+// stored in records, such as those returned by Reader.Due and Reader.PendingDSNs.
 type Effect struct {
 	Kind  EffectKind
 	Queue QueueName
 	Cause Cause
 	Login mail.Login
-	Text  string // of EffectDamaged: what is damaged, and how; of EffectReputation: which server of Login
+	Text  string // for EffectDamaged, the error; for EffectReputation, which of Login's servers
 }
 
-// EffectKind is what is to be done.
+// EffectKind is the kind of work that an Effect signals.
 type EffectKind uint8
 
-// The effects.
+// The kinds of effect.
 const (
-	EffectDue        EffectKind = iota // Queue is due now, or has new mail for the session at work
-	EffectPendingDSN                   // a bounce is owed
-	EffectStop                         // the session at work on Queue is to end after the message in flight
-	EffectResumed                      // delivery is not suspended any more: what was put off may be tried
+	EffectDue        EffectKind = iota // Queue is due now, or has new mail for its running session
+	EffectPendingDSN                   // a DSN or a delivery problem notice is pending
+	EffectStop                         // Queue's running session must stop after its current message
+	EffectResumed                      // a suspension was lifted, so postponed queues can be tried
 
-	// A row did not decode and was set aside, or is passed over: somebody is to
-	// look at it (Reader.Aside).
+	// EffectDamaged reports an undecodable record that was set aside or skipped. An operator should inspect it (see
+	// Reader.DamagedRecords).
 	EffectDamaged
 
-	EffectReputation // how far a customer's server is trusted is another now: see package relay
+	EffectReputation // the reputation of a customer's server changed; see package relay
 
-	EffectPort25 // what is open or blocked for a customer may be another: see package port25
+	EffectPort25 // a customer's exceptions or blocks may have changed; see package port25
 
-	EffectFolders       // something is another in the folders of Login: see package spool/folders
-	EffectMailboxGrowth // the mailbox of Login has another MailboxGrowthStep messages
+	EffectFolders       // Login's folders changed; see package spool/folders
+	EffectMailboxGrowth // Login's mailbox reached a multiple of MailboxGrowthStep messages
 
-	EffectMirror // a mirror has a new key, or none any more: see package account/mirror/catalog
+	EffectMirror // a mirror key was added or removed; see package account/mirror/catalog
 
-	EffectRules // there is another rule, or one has ended: see package rulebook
+	EffectRules // an operator rule was added or has ended; see package rulebook
 
-	EffectEvents // Login has a new event, or something is otherwise with its webhooks: see package events
+	EffectEvents // Login has a new event, or its webhooks changed; see package events
 )
 
-// MailboxGrowthStep is of how many messages in a mailbox there is one EffectMailboxGrowth.
+// MailboxGrowthStep is the number of messages by which a mailbox grows between two EffectMailboxGrowth effects.
 const MailboxGrowthStep = 1000

@@ -15,7 +15,7 @@ var update = flag.Bool("update", false, "write testdata anew")
 
 const goldenFile = "testdata/rows.golden"
 
-// fill gives every field a value of its own.
+// fill recursively sets every encoded field of v to a distinct sample value.
 func fill(v reflect.Value, n *int) {
 	*n++
 	switch v.Kind() {
@@ -48,8 +48,8 @@ func fill(v reflect.Value, n *int) {
 	}
 }
 
-// Rows stand on disks. A field may be added with a new number (then run with
-// -update); any other change loses what old rows say, or makes them unreadable.
+// The encoding of records is an on-disk format. A field may be added with a new number (then run with -update). Any
+// other change loses data from existing records or makes them unreadable.
 func TestRecordEncodingIsStable(t *testing.T) {
 	var got strings.Builder
 	for _, record := range []any{&Queue{}, &Message{}, &PendingDSN{}, &TrashEntry{}, &Hold{}, &DamagedRecord{}} {

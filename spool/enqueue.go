@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Enqueue is Arrive for a message that nobody has looked at, and that is for no quarantine.
+// Enqueue is like EnqueueFiltered for a message that has not been filtered. No target may be a quarantine.
 func (txn *Txn) Enqueue(c Enqueue, body []byte) (EnqueueResult, error) {
 	for _, t := range c.Targets {
 		if err := t.Queue.checkDeliverable(); err != nil {
@@ -19,8 +19,8 @@ func (txn *Txn) Enqueue(c Enqueue, body []byte) (EnqueueResult, error) {
 	return txn.EnqueueFiltered(EnqueueFiltered{Enqueue: c}, body)
 }
 
-// EnqueueNotice queues a generated message. It does nothing if the message has no targets, so that a command can record
-// a fact even when there is nobody to notify.
+// EnqueueNotice queues a generated message. It does nothing if the message has no targets, so that a command can
+// record a fact even when there are no recipients to notify.
 func (txn *Txn) EnqueueNotice(c Enqueue, body []byte) (EnqueueResult, error) {
 	if len(c.Targets) == 0 {
 		return EnqueueResult{}, nil
@@ -28,15 +28,15 @@ func (txn *Txn) EnqueueNotice(c Enqueue, body []byte) (EnqueueResult, error) {
 	return txn.Enqueue(c, body)
 }
 
-// EnqueueFiltered keeps a message: a row in each target's queue, one body for all. A
-// target that has no room is refused; where another one was accepted, its
-// recipients are owed a bounce, and where none was, nothing is kept at all.
+// EnqueueFiltered stores a message as one record in each target queue and one shared body. A target that is over
+// quota is refused. If another target is accepted, the refused recipients are bounced. If no target is accepted,
+// nothing is stored.
 //
-// Who has sent mail that goes to a quarantine may be anybody but the sender that it names. So
-// where nobody else gets the message, it is refused as a whole if anything of it is: no bounce is
-// owed, and nothing is dropped of which nobody wants one. A quarantine is full only there.
+// The sender of quarantined mail may be forged. So if only quarantines would receive the message and another target
+// is refused, the whole message is refused. This avoids both a bounce and the silent loss of mail for which no
+// bounce was requested. The quarantine size limit applies only to a message that no other queue receives.
 //
-// body is the whole body, unless the command names a staged one.
+// body is the complete body, unless the command refers to a staged or shared one.
 func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult, error) {
 	c := &ef.Enqueue
 	if err := errors.Join(c.validate(txn, body), ef.validate()); err != nil {
@@ -68,7 +68,7 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 		}
 	}
 	if accepted == 0 {
-		return out, c.dropStaged(txn) // a bounce that it would settle stays owed
+		return out, c.dropStaged(txn) // the DSN in c.SettlesDSN stays pending
 	}
 	if c.SettlesDSN != nil {
 		if err := txn.deleteDSN(*c.SettlesDSN); err != nil {
@@ -110,7 +110,7 @@ func (txn *Txn) EnqueueFiltered(ef EnqueueFiltered, body []byte) (EnqueueResult,
 	return out, nil
 }
 
-// copyFor is what target i gets beside the body.
+// copyFor returns the Copy for target i, or the zero Copy if there is none.
 func (ef *EnqueueFiltered) copyFor(i int) Copy {
 	if len(ef.Copies) == 0 {
 		return Copy{}
@@ -118,7 +118,7 @@ func (ef *EnqueueFiltered) copyFor(i int) Copy {
 	return ef.Copies[i]
 }
 
-// sizeFor is how many bytes the message has for target i.
+// sizeFor returns the size in bytes of the message as target i receives it.
 func (ef *EnqueueFiltered) sizeFor(i int) int64 {
 	c := ef.copyFor(i)
 	return ef.Enqueue.Size + int64(len(c.PrependHeaders)) - c.SkipBytes
@@ -146,8 +146,8 @@ func (c *Copy) validate(bodySize int64) error {
 	return nil
 }
 
-// rejectQuarantineOnly reports a message that goes to quarantines alone, and is to be refused: none of
-// them has room, or another target misses it.
+// rejectQuarantineOnly reports whether a message that only quarantines have accepted must be refused, because all
+// of them are full or because another target was refused. If so, it updates out.Targets.
 func (ef *EnqueueFiltered) rejectQuarantineOnly(txn *Txn, out *EnqueueResult) (bool, error) {
 	results, otherRejected := slices.Clone(out.Targets), false
 	for i, t := range ef.Enqueue.Targets {
@@ -210,7 +210,7 @@ func (c *Enqueue) validate(txn *Txn, body []byte) error {
 	return err
 }
 
-// wantsFailureDSN reports whether the sender is to be told that a target was refused.
+// wantsFailureDSN reports whether refusing target t requires a DSN to the sender.
 func (c *Enqueue) wantsFailureDSN(t *Target) bool {
 	if c.Envelope.From.IsNull() {
 		return false
@@ -223,9 +223,10 @@ func (c *Enqueue) wantsFailureDSN(t *Target) bool {
 	return false
 }
 
-// DeferEnqueue keeps nothing of a message whose sender has to wait, for reasons that are not the spool's.
+// DeferEnqueue discards a message that another package has decided to defer, including its staged body. It returns
+// reply as the result's Deferral.
 func (txn *Txn) DeferEnqueue(ef EnqueueFiltered, reply mail.Reply) (EnqueueResult, error) {
-	if id := ef.Enqueue.Staged; id != 0 { // when the command comes twice, it may be the body of a message
+	if id := ef.Enqueue.Staged; id != 0 { // if the command is a duplicate, the body may already belong to a queued message
 		if _, err := txn.bodies().StagedSize(id); err != nil {
 			return EnqueueResult{}, err
 		}
@@ -233,7 +234,7 @@ func (txn *Txn) DeferEnqueue(ef EnqueueFiltered, reply mail.Reply) (EnqueueResul
 	return EnqueueResult{Deferral: &reply}, ef.Enqueue.dropStaged(txn)
 }
 
-// dropStaged drops the staged body of a message that nobody has room for.
+// dropStaged deletes the staged body, if any, of a message that is not accepted.
 func (c *Enqueue) dropStaged(txn *Txn) error {
 	if c.Staged == 0 {
 		return nil
@@ -256,7 +257,7 @@ func (c *Enqueue) storeBody(txn *Txn, body []byte, id mail.ID, refs int) (BodyID
 	return c.Staged, txn.bodies().CommitStaged(c.Staged, refs)
 }
 
-// messageFor is the row of target i.
+// messageFor builds the message record for target i.
 func (ef *EnqueueFiltered) messageFor(i int, id mail.ID, body BodyID, now mail.Time) Message {
 	e, t := &ef.Enqueue.Envelope, &ef.Enqueue.Targets[i]
 	msg := Message{ID: id, Queue: t.Queue, From: e.From, Return: e.Return, EnvID: e.EnvID, UTF8: e.UTF8,

@@ -6,28 +6,28 @@ import (
 	"bsmtpd/mail"
 )
 
-// minRequestInterval is how often an attempt begins because a customer asks for his mail.
+// minRequestInterval is the minimum time between two delivery attempts that a customer requests.
 const minRequestInterval = time.Minute
 
-// RequestDelivery makes a queue due because its customer asks for his mail: by ETRN, or by a message to
-// himself (B7, B19).
+// RequestDelivery is the command that makes a queue due at its customer's request, made by ETRN or by mailing their
+// own domain (guarantees B7 and B19).
 type RequestDelivery struct {
 	Queue QueueName `cbor:"1,keyasint"`
 	Cause Cause     `cbor:"2,keyasint"`
 }
 
-// RequestResult answers an Ask.
+// RequestResult is the result of a RequestDelivery.
 type RequestResult struct {
 	Messages int64  `cbor:"1,keyasint,omitempty"`
-	Denial   Denial `cbor:"2,keyasint,omitempty"` // as of Triggered
+	Denial   Denial `cbor:"2,keyasint,omitempty"` // as in TriggerResult
 
-	// Joined: an attempt began for this less than a minute ago. The next one begins when the
-	// minute is over, for all who ask until then.
+	// Coalesced means that a requested attempt began less than a minute ago. One attempt at the end of that minute
+	// serves all requests made until then.
 	Coalesced bool `cbor:"3,keyasint,omitempty"`
 }
 
-// Apply does it. Whoever asks again too soon is not forgotten: his server may have come up only
-// after the attempt that he asked for first.
+// Apply makes the queue due. A request within minRequestInterval of the last requested attempt is postponed rather
+// than dropped, because the customer's server may have come up only after that attempt.
 func (c RequestDelivery) Apply(txn *Txn) (RequestResult, error) {
 	q, err := txn.loadQueue(c.Queue)
 	if err != nil {
@@ -46,25 +46,26 @@ func (c RequestDelivery) Apply(txn *Txn) (RequestResult, error) {
 	return RequestResult{Messages: t.Messages, Denial: t.Denial}, err
 }
 
-// isCustomerRequest reports a cause that a customer can bring about as often as he likes.
+// isCustomerRequest reports whether c is a cause that customers can trigger at will.
 func (c Cause) isCustomerRequest() bool { return c == CauseWakeup || c == CauseETRN }
 
-// TakeOver claims a queue for a connection that its customer has made (B20). A session that is at
-// work is asked to end, and no other begins before the customer has asked once more.
+// TakeOver is the command that claims a queue for a customer's ATRN connection (guarantee B20). If a delivery
+// session is running, it is asked to stop, and the queue is reserved so that the caller can repeat the command
+// before another session starts.
 type TakeOver struct {
 	Queue QueueName     `cbor:"1,keyasint"`
 	Node  string        `cbor:"2,keyasint"`
-	TTL   time.Duration `cbor:"3,keyasint"` // see Claim
+	TTL   time.Duration `cbor:"3,keyasint"` // as in Claim
 
-	// ReservedUntil is the Until of the answer before, which said Taken.
+	// ReservedUntil identifies the caller's reservation. It is the Until of the previous, AlreadyClaimed result.
 	ReservedUntil mail.Time `cbor:"4,keyasint,omitempty"`
 }
 
 // Result implements command.WithResult.
 func (TakeOver) Result() (_ ClaimResult) { return }
 
-// Apply does it. Of an answer that says Taken, Until is how long the queue is kept for whoever
-// asks again with it.
+// Apply claims or reserves the queue. If the result is AlreadyClaimed, its Until is the end of the reservation, and
+// the caller passes it as ReservedUntil when it retries.
 func (c TakeOver) Apply(txn *Txn) (ClaimResult, error) {
 	if c.TTL <= 0 {
 		return ClaimResult{}, invalidf("the claim of queue %s needs a positive duration", c.Queue)
@@ -80,18 +81,18 @@ func (c TakeOver) Apply(txn *Txn) (ClaimResult, error) {
 	if denial == AlreadyClaimed {
 		return preemptSession(txn, q)
 	}
-	if c.ReservedUntil != 0 && q.ReservedUntil == c.ReservedUntil { // else it is kept for somebody else
+	if c.ReservedUntil != 0 && q.ReservedUntil == c.ReservedUntil { // any other reservation belongs to another caller
 		q.ReservedUntil = 0
 	}
-	q.Cause = CauseATRN // whatever the queue was due for, this is how its mail goes
+	q.Cause = CauseATRN // overrides the cause for which the queue was due
 	return (&Claim{Queue: c.Queue, Node: c.Node, TTL: c.TTL, Cause: CauseATRN}).claim(txn, q)
 }
 
-// preemptSession asks the session at work on q to make room. One on such a connection as well goes on as
-// long as its customer is there: he may have several servers, each with domains of its own.
+// preemptSession reserves q and asks its running session to stop. An ATRN session may continue as long as its
+// client is still connected, because a customer may have several servers, each for different domains.
 func preemptSession(txn *Txn, q *Queue) (ClaimResult, error) {
 	if q.Claim.Cause == CauseATRN {
-		txn.addEffect(EffectDue, q.Name, CauseATRN) // whoever is gone has a moment to show that he is not
+		txn.addEffect(EffectDue, q.Name, CauseATRN) // give the session's client a moment to show that it is alive
 	} else {
 		txn.addEffect(EffectStop, q.Name, CauseATRN)
 	}

@@ -13,7 +13,7 @@ func (s *scenario) requestDelivery(q QueueName, c Cause) RequestResult {
 	return mustResult(s.fixture, func(txn *Txn) (RequestResult, error) { return RequestDelivery{Queue: q, Cause: c}.Apply(txn) })
 }
 
-// B7, B19: who asks again too soon waits out the minute, and no longer.
+// A request that is repeated too soon waits until the minute is over, and no longer (guarantees B7 and B19).
 func TestDeliveryRequestsStartOneAttemptPerMinute(t *testing.T) {
 	s := newScenario(t)
 	if got := s.requestDelivery(jansen, CauseETRN); got.Denial != Empty {
@@ -30,7 +30,7 @@ func TestDeliveryRequestsStartOneAttemptPerMinute(t *testing.T) {
 	s.StartSession(jansen, CauseETRN)
 	s.EndSession(jansen, OutcomeFailed, func(f *Finish) { f.Cause = CauseETRN })
 	s.WantNext(jansen, 20*time.Minute, CauseTimer)
-	s.Advance(20 * time.Second) // his server has come up now
+	s.Advance(20 * time.Second) // the customer's server is now up
 	for range 3 {
 		if got := s.requestDelivery(jansen, CauseWakeup); !got.Coalesced {
 			t.Errorf("within the minute the client gets %+v", got)
@@ -54,7 +54,7 @@ func TestDeliveryRequestDoesNotDelayLogin(t *testing.T) {
 	s.WantNext(jansen, 0, CauseLogin)
 }
 
-// B20: a session at work makes room for the connection that the customer has made.
+// A running session yields the queue to the customer's ATRN connection (guarantee B20).
 func TestACustomersOwnConnectionTakesTheQueueOver(t *testing.T) {
 	s := newScenario(t)
 	takeOver := func(reservedUntil mail.Time) ClaimResult {
@@ -91,7 +91,7 @@ func TestACustomersOwnConnectionTakesTheQueueOver(t *testing.T) {
 	}
 }
 
-// The queue is not lost if the customer has gone when it is free.
+// The queue is rescheduled if the ATRN client has disconnected by the time the queue is free.
 func TestAQueueThatNobodyTookOverIsTriedAgain(t *testing.T) {
 	s := newScenario(t)
 	s.Enqueue("jansen")

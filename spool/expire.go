@@ -8,11 +8,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// expiryGrace is when mail that is past its life and held is looked at again. Once it is released, it
-// has that long to be delivered: see Release.
+// expiryGrace is how far the expiry of held mail is postponed at a time. It is also the minimum time for which mail
+// is retried after its release; see Release.
 const expiryGrace = 24 * time.Hour
 
-// Apply does what the passing of time asks for, at most c.Limit rows of it.
+// Apply processes at most c.Limit expired records.
 func (c Expire) Apply(txn *Txn) (ExpireResult, error) {
 	if c.Limit < 1 || c.Limit > MaxItems {
 		return ExpireResult{}, invalidf("cannot expire %d records at once; use 1 to %d", c.Limit, MaxItems)
@@ -33,7 +33,7 @@ func (c Expire) Apply(txn *Txn) (ExpireResult, error) {
 	return out, nil
 }
 
-// HasExpired implements reading.
+// HasExpired reports whether an Expire command applied at now would have anything to process.
 func (r Reader) HasExpired(now mail.Time) (bool, error) {
 	if found, err := r.Bodies().HasExpired(now); found || err != nil {
 		return found, err
@@ -56,7 +56,7 @@ func (r Reader) HasExpired(now mail.Time) (bool, error) {
 	return false, err
 }
 
-// expiredKeys collects the keys of a prefix whose time has come, at most limit.
+// expiredKeys returns at most limit keys from the expiry index under prefix whose time has been reached.
 func expiredKeys(txn *Txn, prefix string, limit int) ([][]byte, error) {
 	var keys [][]byte
 	var err error
@@ -81,7 +81,7 @@ func (c *Expire) expireMessages(txn *Txn, limit int, out *ExpireResult) (int, er
 		}
 		_, id, name, err := parseTimedKey(expiryPrefix, k)
 		if err != nil {
-			continue // no message has such a key
+			continue // a malformed key refers to no message
 		}
 		msg, ok, err := Reader{R: txn.Tx}.Message(name, id)
 		switch {
@@ -114,7 +114,7 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 			return txn.postponeExpiry(msg, until)
 		}
 	}
-	if q.isClaimed(txn.Now) { // it may be on the wire: ask again when the session must have ended
+	if q.isClaimed(txn.Now) { // the message may be in transit; check again when the claim expires
 		return txn.postponeExpiry(msg, q.Claim.Until)
 	}
 	if msg.Queue.IsQuarantine() {
@@ -143,7 +143,8 @@ func (c *Expire) expireMessage(txn *Txn, msg *Message, out *ExpireResult) error 
 	return txn.putQueue(q)
 }
 
-// repairQueueByName is mend where nobody holds the queue's row.
+// repairQueueByName is like repairQueue, but loads, reschedules and stores the queue record. The caller must not
+// hold a copy of that record.
 func (txn *Txn) repairQueueByName(name QueueName) error {
 	q, err := txn.loadQueue(name)
 	if err != nil {

@@ -7,16 +7,18 @@ import (
 	"bsmtpd/mail"
 )
 
-// Mail to the world goes back to its sender when its life is over, but not while nobody may try it, nor before it could
-// be tried for a day afterwards (doc/design/queue.md). A message's own hold stands in its row, and Release gives it that day. Of
-// what stops whole queues the ends are kept here: there may be a million messages behind one.
+// Outbound mail bounces at the end of its queue lifetime, but not while it is held or suspended, and not until it
+// has been retried for a day afterward (doc/design/queue.md). A hold on a single message is stored in its record,
+// and Release grants that day. The end time of a queue hold or suspension is stored once, not in each message,
+// because a queue may hold a million messages.
 
-// ExpireWithGrace is an Expire that knows all this: older builds only know of mail that is held itself.
+// ExpireWithGrace is an Expire that also grants the grace period to mail in held or suspended queues. Builds at an
+// older protocol version consider only holds on single messages.
 type ExpireWithGrace struct {
 	Limit int `cbor:"1,keyasint"`
 }
 
-// Apply does what the passing of time asks for.
+// Apply processes expired records, and deletes hold end times older than holdEndRetention.
 func (c ExpireWithGrace) Apply(txn *Txn) (ExpireResult, error) {
 	out, err := Expire{Limit: c.Limit, SkipHeld: true, ReportBounces: true, SkipStoppedQueues: true}.Apply(txn)
 	if err != nil {
@@ -26,11 +28,11 @@ func (c ExpireWithGrace) Apply(txn *Txn) (ExpireResult, error) {
 	return out, err
 }
 
-// holdEndRetention is how long it is known when a hold ended. If all nodes are off for longer, mail may go back before anybody has
-// tried it.
+// holdEndRetention is how long the end time of a hold is kept. If all nodes are down for longer, mail may bounce
+// without a delivery attempt.
 const holdEndRetention = 30 * 24 * time.Hour
 
-// lastActive is the last moment up to now at which h was in force; 0: there was none.
+// lastActive returns the latest time up to now at which h was in force, or 0 if h is nil.
 func (h *Hold) lastActive(now mail.Time) mail.Time {
 	switch {
 	case h == nil:
@@ -50,10 +52,10 @@ type holdEnds struct {
 
 func (txn *Txn) holdEnds() holdEnds { return holdEnds{txn.Tx, txn.Now, txn.Settings.OutboundRetryMax} }
 
-// recordEnd keeps when h was last in force, which has stopped a scope: it is dropped, or another takes its place. Builds
-// that know no Elapse do not keep that.
+// recordEnd records when h, a hold or suspension of scope that is being removed or replaced, was last in force.
+// Builds without ExpireWithGrace do not record this.
 func (e holdEnds) recordEnd(scope Scope, h *Hold) error {
-	if h == nil || scope != ScopeAll && !QueueName(scope).IsOutbound() { // customers' mail does not go back for its age
+	if h == nil || scope != ScopeAll && !QueueName(scope).IsOutbound() { // only outbound mail is bounced by Expire
 		return nil
 	}
 	last, err := e.lastEnd(scope)
@@ -67,20 +69,20 @@ func (e holdEnds) setEnd(scope Scope, at mail.Time) error {
 	return e.tx.Set(holdEndKey(scope), appendU64(nil, uint64(at)))
 }
 
-// lastEnd is the last end that was kept of a scope; 0: that is long ago.
+// lastEnd returns the last recorded end of a hold on scope, or 0 if there is no recent one.
 func (e holdEnds) lastEnd(scope Scope) (mail.Time, error) {
 	v, err := e.tx.Get(holdEndKey(scope))
 	return decodeHoldEnd(v), err
 }
 
-// decodeHoldEnd takes a row that is none, or damaged, for one of long ago.
+// decodeHoldEnd decodes the end time of a hold. It returns 0 for a missing or damaged record.
 func decodeHoldEnd(v []byte) mail.Time {
 	at, _, _ := cutU64(v)
 	return mail.Time(at)
 }
 
-// lastStopped is the last moment up to now at which nobody might try q, for it was held or delivery suspended; 0: that is
-// long ago.
+// lastStopped returns the latest time up to now at which q was held or suspended, or 0 if it was not stopped
+// recently.
 func (e holdEnds) lastStopped(q *Queue) (mail.Time, error) {
 	last := q.Hold.lastActive(e.now)
 	for _, scope := range []Scope{ScopeAll, Scope(q.Name)} {
@@ -97,20 +99,22 @@ func (e holdEnds) lastStopped(q *Queue) (mail.Time, error) {
 	return last, nil
 }
 
-// graceUntil is until when a message of q stays whatever its age is; 0: nothing has kept it from being tried.
+// graceUntil returns the time until which msg stays in q regardless of its age. It returns 0 if q has not been
+// stopped since msg arrived.
 func (e holdEnds) graceUntil(q *Queue, msg *Message) (mail.Time, error) {
 	last, err := e.lastStopped(q)
 	if err != nil || msg.Arrived > last {
 		return 0, err
 	}
-	if q.LastAttempt < last { // nobody has tried it since: its day is still to come
+	if q.LastAttempt < last { // no attempt since the hold ended, so the grace period has not begun
 		last = e.now
 	}
 	return last.Add(expiryGrace), nil
 }
 
-// startGrace is for an attempt on q that begins now, or goes on: q.Hold is dropped then if it is over. If it is the first
-// one since q was stopped, and late, for all nodes were off or had no time, then that lasted until now.
+// startGrace is called when a claim on q is granted or renewed. It records the end of q.Hold, because the claim
+// drops an expired hold. If this is the first attempt since q was stopped and it is overdue, because all nodes were
+// down or busy, q counts as stopped until now.
 func (e holdEnds) startGrace(q *Queue, renewal bool) error {
 	if err := e.recordEnd(Scope(q.Name), q.Hold); err != nil || renewal {
 		return err
@@ -121,7 +125,7 @@ func (e holdEnds) startGrace(q *Queue, renewal bool) error {
 	}
 	for msg := range (Reader{R: e.tx}).Messages(q.Name, 0, &err) {
 		if msg.Arrived > last {
-			break // all of it came later
+			break // all messages arrived after the hold
 		}
 		return e.setEnd(Scope(q.Name), e.now)
 	}

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// expireWithGrace does what the passing of time asks for, as the leader does every now and then.
+// expireWithGrace applies ExpireWithGrace until nothing is left, as the leader does periodically.
 func (s *scenario) expireWithGrace() {
 	s.Helper()
 	for mustResult(s.fixture, func(txn *Txn) (ExpireResult, error) { return ExpireWithGrace{Limit: 10}.Apply(txn) }).More {
 	}
 }
 
-// stopMethods are the ways to keep a whole queue from being tried.
+// stopMethods are the ways to stop and restart delivery of a whole queue.
 var stopMethods = map[string]struct{ begin, end func(*Txn, Hold) error }{
 	"its queue is held": {
 		func(txn *Txn, h Hold) error {
@@ -47,8 +47,8 @@ var stopMethods = map[string]struct{ begin, end func(*Txn, Hold) error }{
 		}},
 }
 
-// Mail that nobody may try does not go back, and afterwards the other side has a day to take it: whether somebody ends
-// the hold or it is over, whether its mail is looked at meanwhile or the server is off.
+// Mail in a stopped queue does not expire, and is retried for a day afterward. This holds whether the hold is
+// released or times out, and whether expiry runs during the hold or the server is down.
 func TestMailInHeldQueueDoesNotExpire(t *testing.T) {
 	for name, stop := range stopMethods {
 		for _, held := range []time.Duration{time.Hour, 5*24*time.Hour - time.Minute, 6*24*time.Hour - time.Minute, 20 * 24 * time.Hour} {
@@ -92,7 +92,7 @@ func TestMailInHeldQueueDoesNotExpire(t *testing.T) {
 	}
 }
 
-// Long after the release the server comes up again, or has found the time: no attempt was made, and so nothing goes back.
+// If the server is down or busy for a long time after the release, no attempt is made, so nothing bounces.
 func TestReleasedMailBouncesOnlyAfterAnAttempt(t *testing.T) {
 	for name, stop := range stopMethods {
 		s := newScenario(t)
@@ -121,7 +121,7 @@ func TestReleasedMailBouncesOnlyAfterAnAttempt(t *testing.T) {
 	}
 }
 
-// What came after the hold has the life that is set, however short.
+// Mail that arrives after the hold has ended gets the configured lifetime, however short.
 func TestMailThatCameAfterAHoldIsNotKeptForIt(t *testing.T) {
 	for name, stop := range stopMethods {
 		s := newScenario(t)
@@ -139,7 +139,7 @@ func TestMailThatCameAfterAHoldIsNotKeptForIt(t *testing.T) {
 	}
 }
 
-// When a hold ended is of no use for ever.
+// The end times of holds are deleted after holdEndRetention.
 func TestHoldEndsArePruned(t *testing.T) {
 	s := newScenario(t)
 	for _, stop := range stopMethods {
@@ -163,8 +163,9 @@ func TestHoldEndsArePruned(t *testing.T) {
 	}
 }
 
-// Whoever holds a queue again, for a shorter time, wants its mail to go when that is over: also if it is by then, for the
-// machine's time was ahead of his clock. Older builds leave the next attempt where the longer hold ended.
+// When a hold is replaced by a shorter one, delivery resumes at the earlier time. This includes a new hold that has
+// already expired because cluster time is ahead of the operator's clock. In that case the commands of older builds
+// leave the next attempt at the end of the longer hold.
 func TestAShorterHoldTakesThePlaceOfALongerOne(t *testing.T) {
 	for _, name := range []QueueName{jansen, outboundQueue} {
 		for _, attempted := range []bool{false, true} {
@@ -189,7 +190,7 @@ func TestAShorterHoldTakesThePlaceOfALongerOne(t *testing.T) {
 				if s.hasDueEffect(name) != (tc.next == 0) {
 					t.Errorf("%s, held for %s instead: an attempt is asked for: %v", name, tc.hold, tc.next != 0)
 				}
-				if !tc.recordEnd && tc.next > tc.hold { // the invariants of newScenario are those of this build
+				if !tc.recordEnd && tc.next > tc.hold { // the legacy behavior would violate the invariants that newScenario checks
 					s.mustApply(func(txn *Txn) error { return HoldQueue{Queue: name, Release: true}.Apply(txn) })
 				}
 			}

@@ -22,17 +22,17 @@ type tb interface {
 
 type usage struct{ bytes, messages int64 }
 
-// fixture is a spool on real rows, with a simple account book for the quota. Each
-// move is one command: committed whole, or without a trace.
+// fixture is a spool on a real kv.Store, with simple in-memory quota accounting. Each command is either committed
+// completely or leaves no trace.
 type fixture struct {
 	tb
 	db       *kv.Store
 	settings Settings
 	now      mail.Time
-	index    uint64 // of the log entry: IDs come from it
+	index    uint64 // index of the current Raft log entry, from which IDs are derived
 	limits   map[mail.Login]int64
 	used     map[mail.Login]usage
-	effects  []Effect // of the last move
+	effects  []Effect // effects of the last command
 }
 
 func newFixture(t tb) *fixture {
@@ -60,7 +60,7 @@ func (fx *fixture) close() {
 
 func (fx *fixture) reader() Reader { return Reader{R: fx.db} }
 
-// apply makes one move. An error undoes it.
+// apply runs fn as one command, and rolls it back if it returns an error.
 func (fx *fixture) apply(fn func(*Txn) error) error {
 	fx.Helper()
 	fx.index++
@@ -92,7 +92,7 @@ func (fx *fixture) apply(fn func(*Txn) error) error {
 	return nil
 }
 
-// mustApply makes one move that has to succeed.
+// mustApply is like apply, but fails the test on error.
 func (fx *fixture) mustApply(fn func(*Txn) error) {
 	fx.Helper()
 	if err := fx.apply(fn); err != nil {
@@ -100,7 +100,7 @@ func (fx *fixture) mustApply(fn func(*Txn) error) {
 	}
 }
 
-// mustResult makes one move that has to succeed and gives its reply.
+// mustResult is like fixture.mustApply, but returns the command's result.
 func mustResult[R any](fx *fixture, fn func(*Txn) (R, error)) R {
 	fx.Helper()
 	var out R
@@ -149,7 +149,7 @@ func (fx *fixture) queue(name QueueName) Queue {
 	return q
 }
 
-// hasDueEffect reports whether the last move asked for an attempt on a queue.
+// hasDueEffect reports whether the last command emitted an EffectDue for q.
 func (fx *fixture) hasDueEffect(q QueueName) bool {
 	for _, e := range fx.effects {
 		if e.Kind == EffectDue && e.Queue == q {
@@ -159,7 +159,7 @@ func (fx *fixture) hasDueEffect(q QueueName) bool {
 	return false
 }
 
-// scenario is the bench with verbs, for tests that read like doc/reference/guarantees.md.
+// scenario adds high-level steps to fixture, so that tests read like doc/reference/guarantees.md.
 type scenario struct {
 	*fixture
 	session uint64
@@ -178,16 +178,16 @@ func newScenario(t *testing.T) *scenario {
 	return &scenario{fixture: fx}
 }
 
-// Advance lets time pass.
+// Advance moves the clock forward by d.
 func (s *scenario) Advance(d time.Duration) { s.now = s.now.Add(d) }
 
-// Enqueue brings one message for an account and gives its ID.
+// Enqueue adds one message to an account's queue and returns its ID.
 func (s *scenario) Enqueue(login mail.Login) mail.ID {
 	s.Helper()
 	return s.EnqueueTo(AccountQueue(login))
 }
 
-// EnqueueTo brings one message of 100 bytes for a queue.
+// EnqueueTo adds a 100-byte message to q and returns its ID.
 func (s *scenario) EnqueueTo(q QueueName) mail.ID {
 	s.Helper()
 	s.n++
@@ -202,7 +202,7 @@ func (s *scenario) EnqueueTo(q QueueName) mail.ID {
 	return got.ID
 }
 
-// StartSession claims a queue for a new session, or says why not.
+// StartSession claims q for a new session, and returns Granted or the reason for the denial.
 func (s *scenario) StartSession(q QueueName, c Cause) Denial {
 	s.Helper()
 	s.session++
@@ -211,7 +211,7 @@ func (s *scenario) StartSession(q QueueName, c Cause) Denial {
 	}).Denial
 }
 
-// EndSession finishes the newest session.
+// EndSession finishes the most recently started session.
 func (s *scenario) EndSession(q QueueName, o Outcome, change ...func(*Finish)) FinishResult {
 	s.Helper()
 	f := Finish{Queue: q, Session: s.session, Outcome: o, Began: s.now, Reason: "words"}
@@ -221,13 +221,13 @@ func (s *scenario) EndSession(q QueueName, o Outcome, change ...func(*Finish)) F
 	return mustResult(s.fixture, func(txn *Txn) (FinishResult, error) { return f.Apply(txn) })
 }
 
-// AttemptOffline makes one attempt on an account's queue that finds nobody there.
+// AttemptOffline simulates a failed attempt on the queue of an offline customer.
 func (s *scenario) AttemptOffline(login mail.Login) FinishResult {
 	s.Helper()
 	return s.AttemptUnreachable(AccountQueue(login))
 }
 
-// AttemptUnreachable makes one attempt on a queue that reaches nobody.
+// AttemptUnreachable simulates an attempt on q that cannot reach the server.
 func (s *scenario) AttemptUnreachable(q QueueName) FinishResult {
 	s.Helper()
 	if d := s.StartSession(q, CauseNone); d != Granted {
@@ -236,8 +236,7 @@ func (s *scenario) AttemptUnreachable(q QueueName) FinishResult {
 	return s.EndSession(q, OutcomeFailed)
 }
 
-// AttemptOnline makes one attempt that hands over everything and reports how many
-// messages that was.
+// AttemptOnline simulates an attempt that delivers an account's whole queue, and returns the number of messages.
 func (s *scenario) AttemptOnline(login mail.Login) int {
 	s.Helper()
 	q := AccountQueue(login)
@@ -268,15 +267,14 @@ func (s *scenario) SettleAllSent(q QueueName) (n int, last mail.ID) {
 	return mustResult(s.fixture, func(m *Txn) (SettleResult, error) { return st.Apply(m) }).Removed, last
 }
 
-// Login says that a customer came online; it reports whether that was debounced.
+// Login simulates a customer coming online, and reports whether the login was debounced.
 func (s *scenario) Login(login mail.Login) (debounced bool) {
 	s.Helper()
 	s.mustApply(func(txn *Txn) (err error) { debounced, _, err = txn.LoginTrigger(AccountQueue(login)); return err })
 	return debounced
 }
 
-// Next is how long it is to the queue's next attempt, and for what cause;
-// negative: there is none.
+// Next returns the time until q's next attempt, and its cause. The duration is -1 if none is scheduled.
 func (s *scenario) Next(q QueueName) (time.Duration, Cause) {
 	s.Helper()
 	record := s.queue(q)
@@ -286,7 +284,7 @@ func (s *scenario) Next(q QueueName) (time.Duration, Cause) {
 	return record.Next.Sub(s.now), record.Cause
 }
 
-// WantNext says when a queue must be due and why.
+// WantNext checks the time until q's next attempt, and its cause.
 func (s *scenario) WantNext(q QueueName, in time.Duration, c Cause) {
 	s.Helper()
 	if got, cause := s.Next(q); got != in || cause != c {

@@ -1,12 +1,12 @@
 package spool
 
-// Flow is how much mail a command has moved. A message counts once for each queue, as it does
-// there. It stands in no row: package cluster adds it up.
+// Flow counts the mail that a command has moved. A message counts once per queue. The counts are not stored;
+// package cluster accumulates them.
 type Flow struct {
-	In          int64 // into queues and mailboxes
-	Out         int64 // handed to the servers that it is for
-	Quarantined int64 // into quarantines
-	Rejected    int64 // attempts that were refused
+	In          int64 // messages added to queues and mailboxes
+	Out         int64 // messages delivered or fetched
+	Quarantined int64 // messages added to quarantines
+	Rejected    int64 // rejected inbound attempts
 }
 
 // Add adds g to f.

@@ -14,7 +14,7 @@ const (
 	outboundQueue = QueueName("out/example.org")
 )
 
-// B1: new mail is tried at once while the server answers.
+// New mail is tried immediately while the server is reachable (guarantee B1).
 func TestNewMailIsTriedAtOnce(t *testing.T) {
 	s := newScenario(t)
 	s.Enqueue("jansen")
@@ -28,7 +28,7 @@ func TestNewMailIsTriedAtOnce(t *testing.T) {
 	s.WantNext(jansen, 0, CauseNew)
 }
 
-// B2: kept without expiry, in order of arrival.
+// Mail stays queued without expiry, in order of arrival (guarantee B2).
 func TestMailForACustomerWhoIsAwayIsKeptForEverAndInOrder(t *testing.T) {
 	s := newScenario(t)
 	var want []mail.ID
@@ -50,7 +50,7 @@ func TestMailForACustomerWhoIsAwayIsKeptForEverAndInOrder(t *testing.T) {
 	}
 }
 
-// B3: every 20 minutes, whatever comes in between.
+// A queue is retried every 20 minutes, even if new mail arrives in between (guarantee B3).
 func TestAnAttemptRunsEveryTwentyMinutesWhileThereIsMail(t *testing.T) {
 	s := newScenario(t)
 	s.Enqueue("jansen")
@@ -58,7 +58,7 @@ func TestAnAttemptRunsEveryTwentyMinutesWhileThereIsMail(t *testing.T) {
 		s.AttemptOffline("jansen")
 		s.WantNext(jansen, 20*time.Minute, CauseTimer)
 		s.Advance(7 * time.Minute)
-		s.Enqueue("jansen") // does not hurry a server that did not answer
+		s.Enqueue("jansen") // new mail does not advance the retry of a failing queue
 		s.WantNext(jansen, 13*time.Minute, CauseTimer)
 		s.Advance(13 * time.Minute)
 		due, err := s.reader().Due(s.now, 10)
@@ -102,7 +102,7 @@ func TestTwentyMinutesAreCountedFromTheBeginningOfTheAttempt(t *testing.T) {
 	}
 }
 
-// An attempt that was broken off by ourselves says nothing about the other side.
+// An attempt that was aborted locally reveals nothing about the remote server.
 func TestInconclusiveAttemptKeepsFailureState(t *testing.T) {
 	for _, o := range []Outcome{OutcomeNothingSent, OutcomeExpired} {
 		s := newScenario(t)
@@ -116,7 +116,7 @@ func TestInconclusiveAttemptKeepsFailureState(t *testing.T) {
 		if q := s.queue(jansen); !q.Failing || q.Failures != 2 || q.LastReason != "no route to host" || q.LastOutcome != OutcomeFailed {
 			t.Errorf("%s: %+v", o, q)
 		}
-		s.WantNext(jansen, 0, CauseNew) // it had not seen the mail
+		s.WantNext(jansen, 0, CauseNew) // the session did not read the message
 		s.StartSession(jansen, CauseTimer)
 		s.EndSession(jansen, OutcomeDone, func(f *Finish) { f.LastSeenID = 1 })
 		if q := s.queue(jansen); q.Failing || q.Failures != 0 {
@@ -125,8 +125,7 @@ func TestInconclusiveAttemptKeepsFailureState(t *testing.T) {
 	}
 }
 
-// B3 holds whatever a session asks for: no deferral of one message and no wrong
-// clock makes a customer wait longer.
+// Guarantee B3 holds whatever a session reports. Neither a long deferral nor a wrong clock delays the retry.
 func TestAccountRetryIsCappedAtTwentyMinutes(t *testing.T) {
 	for name, change := range map[string]func(*scenario, *Finish){
 		"every message deferred for a day": func(s *scenario, f *Finish) { f.EarliestRetry = s.now.Add(24 * time.Hour) },
@@ -145,7 +144,7 @@ func TestAccountRetryIsCappedAtTwentyMinutes(t *testing.T) {
 	}
 }
 
-// B4: a sweep makes everything due, and repairs what has no next event.
+// A sweep makes all account queues due and repairs missing schedule records (guarantee B4).
 func TestSweepSchedulesEveryQueue(t *testing.T) {
 	s := newScenario(t)
 	s.Enqueue("jansen")
@@ -154,7 +153,7 @@ func TestSweepSchedulesEveryQueue(t *testing.T) {
 	s.AttemptOffline("jansen")
 	s.AttemptOffline("devries")
 	s.AttemptUnreachable(outboundQueue)
-	s.mustApply(func(txn *Txn) error { // a row is lost
+	s.mustApply(func(txn *Txn) error { // simulate a lost schedule record
 		return txn.Tx.Delete(schedKey(s.queue(jansen).Next, jansen))
 	})
 	if n, err := s.reader().CountUnscheduled(); n != 1 || err != nil {
@@ -172,13 +171,13 @@ func TestSweepSchedulesEveryQueue(t *testing.T) {
 		t.Errorf("the sweep did %+v, want one queue made due", swept)
 	}
 	s.WantNext("account/devries", 0, CauseSweep)
-	s.WantNext(outboundQueue, 4*time.Minute, CauseTimer) // the world has its own schedule
+	s.WantNext(outboundQueue, 4*time.Minute, CauseTimer) // outbound queues keep their backoff
 	if at, err := s.reader().LastSweep(); at != s.now || err != nil {
 		t.Errorf("the last sweep was at %d, %v", at, err)
 	}
 }
 
-// B6: at most one login-triggered attempt in 20 minutes.
+// Logins trigger at most one attempt in 20 minutes (guarantee B6).
 func TestLoginsAreDebounced(t *testing.T) {
 	type login struct {
 		after     time.Duration
@@ -234,14 +233,14 @@ func TestADebouncedLoginIsRecordedAndTheTimerStillApplies(t *testing.T) {
 	}
 }
 
-// B5: a login while a session is at work that then fails is not lost.
+// A login during a session is not lost if that session fails (guarantee B5).
 func TestALoginDuringASessionThatFailsIsTriedAtOnce(t *testing.T) {
 	s := newScenario(t)
 	s.Enqueue("jansen")
 	s.StartSession(jansen, CauseTimer)
 	s.Advance(10 * time.Second)
 	s.Login("jansen")
-	s.WantNext(jansen, 4*time.Minute+50*time.Second, CauseTimer) // the session's own end
+	s.WantNext(jansen, 4*time.Minute+50*time.Second, CauseTimer) // the expiry of the session's claim
 	s.EndSession(jansen, OutcomeFailed)
 	s.WantNext(jansen, 0, CauseLogin)
 }
@@ -250,7 +249,7 @@ func TestALoginOrMailThatMustWaitAMomentStaysALogin(t *testing.T) {
 	s := newScenario(t)
 	id := s.Enqueue("jansen")
 	s.StartSession(jansen, CauseTimer)
-	s.mustApply(func(txn *Txn) error { // the operator waits for the session to end
+	s.mustApply(func(txn *Txn) error { // the operator's action reserves the queue
 		_, err := Act{Action: ActRemove, Items: []Item{{jansen, id}}, By: "op"}.Apply(txn)
 		return err
 	})
@@ -258,7 +257,7 @@ func TestALoginOrMailThatMustWaitAMomentStaysALogin(t *testing.T) {
 	s.WantNext(jansen, reserveMicros*time.Microsecond, CauseTimer)
 	s.Login("jansen")
 	s.WantNext(jansen, reserveMicros*time.Microsecond, CauseLogin)
-	s.Enqueue("jansen") // must not make less of it
+	s.Enqueue("jansen") // must not lower the urgency of the cause
 	s.WantNext(jansen, reserveMicros*time.Microsecond, CauseLogin)
 }
 
@@ -283,7 +282,7 @@ func TestASessionThatDiesGivesItsQueueBack(t *testing.T) {
 			t.Errorf("%s: a dead session ended that of another: %+v", name, late)
 		}
 		s.SettleAllSent(name)
-		s.Advance(5 * time.Minute) // this one dies after its last message
+		s.Advance(5 * time.Minute) // the second session crashes after its last message
 		if d := s.StartSession(name, CauseTimer); d != Empty {
 			t.Errorf("%s: denial %d, want empty", name, d)
 		}
@@ -372,8 +371,8 @@ func TestPurgeFreesSpaceImmediately(t *testing.T) {
 	}
 }
 
-// A session goes through its queue once. What comes back to a place that it has
-// passed must not wait for the timer.
+// A session reads its queue only once. Mail that is released or requeued behind its position must not wait for the
+// retry timer.
 func TestMailThatComesBackBehindASessionIsTriedAtOnce(t *testing.T) {
 	for _, action := range []Action{ActRelease, ActRequeue} {
 		s := newScenario(t)
@@ -401,7 +400,7 @@ func TestMailThatComesBackBehindASessionIsTriedAtOnce(t *testing.T) {
 	}
 }
 
-// What may be on the wire at this moment is not given up.
+// A message that may be in transit does not expire.
 func TestMailDoesNotExpireWhileClaimed(t *testing.T) {
 	s := newScenario(t)
 	s.EnqueueTo(outboundQueue)
@@ -415,13 +414,13 @@ func TestMailDoesNotExpireWhileClaimed(t *testing.T) {
 	if n := expire(); n != 0 || s.queue(outboundQueue).Messages != 1 {
 		t.Errorf("%d messages were given up under a session running", n)
 	}
-	s.Advance(3 * time.Minute) // its claim has passed
+	s.Advance(3 * time.Minute) // the claim has expired
 	if n := expire(); n != 1 {
 		t.Errorf("%d messages were given up after it, want 1", n)
 	}
 }
 
-// Mail that comes while a session ends must not wait for the timer.
+// Mail that arrives while a session is ending must not wait for the retry timer.
 func TestMailThatASessionDidNotSeeIsTriedAtOnce(t *testing.T) {
 	for _, name := range []QueueName{jansen, outboundQueue} {
 		s := newScenario(t)
@@ -433,8 +432,8 @@ func TestMailThatASessionDidNotSeeIsTriedAtOnce(t *testing.T) {
 	}
 }
 
-// A login that finds held mail only has nothing to push: the next one, after the
-// operator released it, must not be debounced.
+// A login that finds only held mail has nothing to push. The next login, after the mail is released, must not be
+// debounced.
 func TestALoginThatFindsHeldMailOnlyOpensNoWindow(t *testing.T) {
 	s := newScenario(t)
 	id := s.Enqueue("jansen")
@@ -449,7 +448,7 @@ func TestALoginThatFindsHeldMailOnlyOpensNoWindow(t *testing.T) {
 		return debounced
 	}
 	act(ActHold)
-	act(ActHold) // twice is once
+	act(ActHold) // a repeated hold counts once
 	if login() || s.hasDueEffect(jansen) {
 		t.Error("held mail is pushed")
 	}

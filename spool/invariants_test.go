@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// state is everything that the rows say, read without the code under test.
+// state is the content of all records, read independently of the code under test.
 type state struct {
 	queues      map[QueueName]Queue
 	sched       map[QueueName][]mail.Time
@@ -20,14 +20,14 @@ type state struct {
 	dsns        map[DSNKey]PendingDSN
 	trash       map[Item]TrashEntry
 	trashExpiry map[Item]mail.Time
-	trashIndex  map[Item]bool // that older builds did not remove
+	trashIndex  map[Item]bool // excludes entries in the legacy layout
 	bodies      map[BodyID]bodyRecord
 	staged      map[BodyID]mail.Time
 	chunks      map[BodyID][]int
 }
 
-// bodyRecord is what a row below B/ says of a body; where there is none it has one chunk and one
-// user.
+// bodyRecord mirrors the reference count record under B/. A body without such a record has one chunk and one
+// reference.
 type bodyRecord struct {
 	Refs   int       `cbor:"1,keyasint,omitempty"`
 	Chunks int       `cbor:"2,keyasint"`
@@ -35,7 +35,7 @@ type bodyRecord struct {
 	Staged mail.Time `cbor:"4,keyasint,omitempty"`
 }
 
-// firstChunkKey is the key of the row in which a body begins.
+// firstChunkKey returns the key of a body's first chunk.
 func firstChunkKey(id BodyID) []byte { return append(appendU64([]byte("b/"), uint64(id)), 0, 0, 0, 0) }
 
 func (fx *fixture) readState() *state {
@@ -148,7 +148,7 @@ func (fx *fixture) readRecord(r *state, kind string, k, v []byte) {
 	}
 }
 
-// checkInvariants holds the rows against what must be true of them after every move.
+// checkInvariants checks the conditions that must hold after every command, and returns the state that it read.
 func (fx *fixture) checkInvariants() *state {
 	fx.Helper()
 	r := fx.readState()
@@ -163,7 +163,7 @@ func (fx *fixture) checkInvariants() *state {
 	return r
 }
 
-// checkQueues: counts and usage are those of the messages.
+// checkQueues checks that queue totals and quota usage match the messages.
 func (fx *fixture) checkQueues(r *state) {
 	fx.Helper()
 	count := map[QueueName]usage{}
@@ -192,11 +192,12 @@ func (fx *fixture) checkQueues(r *state) {
 		if q.Held != held[name] {
 			fx.Errorf("queue %s counts %d messages with a hold; there are %d", name, q.Held, held[name])
 		}
-		if name.IsOutbound() && q.Messages == 0 && q.Hold == nil && (q.Claim == nil || q.Next == 0) { // else the planner comes to it
+		// otherwise the scheduler still visits the queue
+		if name.IsOutbound() && q.Messages == 0 && q.Hold == nil && (q.Claim == nil || q.Next == 0) {
 			fx.Errorf("the row of the empty queue %s is still there", name)
 		}
 	}
-	delete(used, "") // out queues
+	delete(used, "") // outbound queues have no account
 	for login := range fx.limits {
 		if used[login] != fx.used[login] {
 			fx.Errorf("account %s was charged %+v; its messages are %+v", login, fx.used[login], used[login])
@@ -204,7 +205,7 @@ func (fx *fixture) checkQueues(r *state) {
 	}
 }
 
-// checkSchedule: a queue with mail has one next event, and one row for it.
+// checkSchedule checks that each queue awaiting delivery has a next attempt and exactly one schedule record.
 func (fx *fixture) checkSchedule(r *state) {
 	fx.Helper()
 	for name, at := range r.sched {
@@ -230,7 +231,7 @@ func (fx *fixture) checkSchedule(r *state) {
 	}
 }
 
-// checkIndexes: the rows beside the messages are those of the messages.
+// checkIndexes checks that the indexes match the messages and the trash.
 func (fx *fixture) checkIndexes(r *state) {
 	fx.Helper()
 	for it, m := range r.messages {
@@ -273,7 +274,7 @@ func (fx *fixture) checkIndexes(r *state) {
 	}
 }
 
-// checkBodies: each body is counted as often as it is used, and none is left over.
+// checkBodies checks that all reference counts are correct and that no body is leaked.
 func (fx *fixture) checkBodies(r *state) {
 	fx.Helper()
 	refs := map[BodyID]int{}

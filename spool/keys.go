@@ -11,33 +11,33 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of the spool. Numbers are big-endian, so that keys sort as they do.
+// The keys and values of the spool's records. Numbers are big-endian, so that keys sort numerically.
 //
 //	q/<queue>                 Queue
-//	s/<time><queue>           cause: the schedule, one row per queue that is to be tried
+//	s/<time><queue>           Cause: the schedule, with one record for each queue that awaits an attempt
 //	m/<queue>\0<id>           Message
-//	i/<id><queue>             nothing: where a message stands
+//	i/<id><queue>             empty: index of messages by ID
 //	B/, b/, g/, own/s/        bodies: see spool/body
-//	e/<time><id><queue>       nothing: messages by their expiry
-//	o/<id><seq><queue>        Owed
-//	tq/<queue>\0<id>          Removed
-//	ti/<id><queue>            nothing: where a removed message stands
-//	tr/<id><queue>            Removed, as builds put it that did not know tq/
-//	te/<time><id><queue>      nothing: removed messages by their expiry
-//	to/<queue>\0<time><id>    size: an account's deleted mail by its expiry
+//	e/<time><id><queue>       empty: index of messages by expiry
+//	o/<id><seq><queue>        PendingDSN
+//	tq/<queue>\0<id>          TrashEntry
+//	ti/<id><queue>            empty: index of the trash by ID
+//	tr/<id><queue>            TrashEntry, in the legacy layout of builds without tq/
+//	te/<time><id><queue>      empty: index of the trash by expiry
+//	to/<queue>\0<time><id>    size: index of an account's deleted mail by expiry
 //	tu/<queue>                the sum of these sizes
 //	x/<scope>                 Hold of a suspension
-//	xe/<scope>                when mail to the world was last stopped there, by a suspension or the queue's hold
+//	xe/<scope>                when the last suspension or queue hold of outbound mail ended
 //	ag/<queue>\0<domain>      DomainLifetimes
-//	qt/<queue>                Trouble
+//	qt/<queue>                DeliveryProblem
 //	qa/<queue>\0<kind><hash>  recipients that the queue's server has accepted: see accepted.go
-//	qd/<queue>                Digested
-//	br/<key>                  Aside: a row of that key, of any package, that did not decode
+//	qd/<queue>                DigestPosition
+//	br/<key>                  DamagedRecord: an undecodable record of any package, under its original key
 //	w/sweep                   when the last sweep began
-//	w/owed                    the last Seq of an owed bounce
+//	w/owed                    the last DSNKey.Seq assigned
 //
-// Rows below own/ are this replica's own (local.go, cluster/datadir/local.go). All others are
-// the same on every replica, but for the form of b/ (Reader.Canonical).
+// Records under own/ are local to this replica (local.go, cluster/datadir/local.go). All others are identical on
+// every replica, except for the representation of b/ (see Reader.Canonical).
 const (
 	queuePrefix       = "q/"
 	schedPrefix       = "s/"
@@ -118,7 +118,7 @@ func suspendKey(s Scope) []byte { return append([]byte(suspendPrefix), s...) }
 
 func holdEndKey(s Scope) []byte { return append([]byte(holdEndPrefix), s...) }
 
-// cutU64 takes a number off the front of a key's rest.
+// cutU64 decodes a big-endian uint64 from the start of b, and returns it and the remaining bytes.
 func cutU64(b []byte) (uint64, []byte, error) {
 	if len(b) < 8 {
 		return 0, nil, fmt.Errorf("key is %d bytes too short", 8-len(b))
@@ -126,7 +126,7 @@ func cutU64(b []byte) (uint64, []byte, error) {
 	return binary.BigEndian.Uint64(b), b[8:], nil
 }
 
-// parseTimedKey splits the key of an expiry row.
+// parseTimedKey parses an expiry index key made by timedKey.
 func parseTimedKey(prefix string, key []byte) (at mail.Time, id mail.ID, q QueueName, err error) {
 	t, rest, err := cutU64(key[len(prefix):])
 	if err != nil {
@@ -141,8 +141,8 @@ func prefixRange(prefix []byte) (lower, upper []byte) { return prefix, kv.Prefix
 // keyAfter is the smallest key greater than key.
 func keyAfter(key []byte) []byte { return append(key[:len(key):len(key)], 0) }
 
-// damagedError is the error for a row that does not decode: damage on the disk or
-// an older build that does not know a newer field.
+// damagedError returns the error for an undecodable record. The cause is either corruption or a field that is too
+// new for this build.
 func damagedError(what string, err error) error {
 	return &mail.Error{Op: "spool", Kind: mail.Broken, Err: fmt.Errorf("%s is damaged: %w", what, err)}
 }
@@ -151,7 +151,7 @@ func invalidf(format string, args ...any) error {
 	return &mail.Error{Op: "spool", Kind: mail.Invalid, Err: fmt.Errorf(format, args...)}
 }
 
-// truncateText shortens another side's words to what is kept.
+// truncateText shortens s to at most MaxReplyTextBytes without splitting a UTF-8 sequence.
 func truncateText(s string) string {
 	if len(s) > MaxReplyTextBytes {
 		s = strings.ToValidUTF8(s[:MaxReplyTextBytes], "")
@@ -159,12 +159,12 @@ func truncateText(s string) string {
 	return s
 }
 
-// deletePrefix deletes rows of a kind, at most so many.
+// deletePrefix deletes at most limit records under prefix.
 func deletePrefix(tx kv.Tx, prefix string, limit int) (deleted int, err error) {
 	return deletePrefixFunc(tx, prefix, limit, func([]byte) bool { return true })
 }
 
-// deletePrefixFunc deletes rows of a kind with one of those values, at most so many.
+// deletePrefixFunc deletes at most limit records under prefix whose value satisfies match.
 func deletePrefixFunc(tx kv.Tx, prefix string, limit int, match func(value []byte) bool) (deleted int, err error) {
 	var keys [][]byte
 	lower, upper := prefixRange([]byte(prefix))

@@ -11,23 +11,24 @@ import (
 	"bsmtpd/mail"
 )
 
-// Customers' mail waits without an end (B2), unless its domain has ages (B25, doc/design/queue.md). These are the rows;
-// lifetimes_enforce.go has what they do to mail.
+// Mail for customers stays queued indefinitely (guarantee B2), unless its domain has a queue lifetime (guarantee
+// B25, doc/design/queue.md). This file stores the per-domain settings, and lifetimes_enforce.go applies them.
 
-// Bounds of a domain's ages.
+// Limits on the durations in Lifetimes.
 const (
 	MinDelayAfter = time.Hour
 	MinLifetime   = 24 * time.Hour
 	MaxLifetime   = 365 * 24 * time.Hour
 )
 
-// Lifetimes say how long the mail of a domain waits in its account's queue; 0: nothing follows from that.
+// Lifetimes holds the delay warning time and the queue lifetime for a domain's mail in its account queue. A zero
+// duration disables that setting.
 type Lifetimes struct {
-	DelayAfter time.Duration `cbor:"1,keyasint,omitempty"` // its sender hears that it is late
-	MaxAge     time.Duration `cbor:"2,keyasint,omitempty"` // it goes back
+	DelayAfter time.Duration `cbor:"1,keyasint,omitempty"` // age at which the sender gets a delay warning
+	MaxAge     time.Duration `cbor:"2,keyasint,omitempty"` // age at which the message bounces
 }
 
-// Check says what is wrong with them.
+// Check returns an error if a duration is out of range, or if the delay warning would not come before the bounce.
 func (l Lifetimes) Check() error {
 	checkRange := func(name string, value, minimum time.Duration) error {
 		if value == 0 || minimum <= value && value <= MaxLifetime {
@@ -49,24 +50,25 @@ func (l Lifetimes) Check() error {
 	return nil
 }
 
-// DomainLifetimes is the row of a domain that has any.
+// DomainLifetimes is the record of a domain that has a delay warning time or a queue lifetime.
 type DomainLifetimes struct {
 	Queue         QueueName   `cbor:"1,keyasint"`
 	Domain        mail.Domain `cbor:"2,keyasint"`
-	DomainCreated mail.Time   `cbor:"3,keyasint"` // when the domain was: an older build removes it, and leaves this row
+	DomainCreated mail.Time   `cbor:"3,keyasint"` // detects a stale record, which older builds leave behind when they remove the domain
 	Lifetimes     Lifetimes   `cbor:"4,keyasint"`
 
-	CheckedAt  mail.Time `cbor:"5,keyasint,omitempty"` // when it was last seen whether its mail is being tried
-	GraceUntil mail.Time `cbor:"6,keyasint,omitempty"` // none of it goes back before
+	CheckedAt  mail.Time `cbor:"5,keyasint,omitempty"` // time of the last check that the queue is being retried
+	GraceUntil mail.Time `cbor:"6,keyasint,omitempty"` // none of the domain's mail expires before this time
 }
 
-// SetLifetimes gives a domain its ages, or takes them away.
+// SetLifetimes is the command that sets or clears a domain's Lifetimes.
 type SetLifetimes struct {
 	Domain    mail.Domain `cbor:"1,keyasint"`
 	Lifetimes Lifetimes   `cbor:"2,keyasint"`
 	By        string      `cbor:"3,keyasint"`
 
-	// That one of Ages does not count: it stays as it is, which somebody else may just have set.
+	// KeepDelayAfter and KeepMaxAge keep the stored value of that field, so that a concurrent change to it is not
+	// overwritten.
 	KeepDelayAfter bool `cbor:"4,keyasint,omitempty"`
 	KeepMaxAge     bool `cbor:"5,keyasint,omitempty"`
 }
@@ -74,7 +76,8 @@ type SetLifetimes struct {
 // NoResult implements command.WithoutResult.
 func (SetLifetimes) NoResult() {}
 
-// Apply does that for a domain that was made then and whose mail waits in q, and says what it had and has.
+// Apply updates the lifetimes and returns the old and new values. q is the queue of the domain's account, and
+// created is the domain's creation time.
 func (c SetLifetimes) Apply(txn *Txn, q QueueName, created mail.Time) (old, updated Lifetimes, err error) {
 	record, err := Reader{R: txn.Tx}.Lifetimes(q, c.Domain, created)
 	if err != nil {
@@ -93,7 +96,7 @@ func (c SetLifetimes) Apply(txn *Txn, q QueueName, created mail.Time) (old, upda
 	if updated == (Lifetimes{}) {
 		return old, updated, txn.DeleteLifetimes(q, c.Domain)
 	}
-	if old.MaxAge == 0 || updated.MaxAge < old.MaxAge { // who sets it was told what is older, and that needs no further day
+	if old.MaxAge == 0 || updated.MaxAge < old.MaxAge { // no grace period: the operator has been shown how much mail is older
 		record.CheckedAt = txn.Now
 	}
 	record.Lifetimes = updated
@@ -104,22 +107,23 @@ func putLifetimes(tx kv.Tx, record *DomainLifetimes) error {
 	return tx.Set(lifetimesKey(record.Queue, record.Domain), kv.Encode(record))
 }
 
-// DeleteLifetimes drops those of a domain that leaves its account.
+// DeleteLifetimes deletes the lifetimes of a domain that is removed from its account.
 func (txn *Txn) DeleteLifetimes(q QueueName, d mail.Domain) error {
 	return txn.Tx.Delete(lifetimesKey(q, d))
 }
 
-// ExtendGrace gives the mail of a queue another day, for some of it could not be tried until now.
+// ExtendGrace keeps the mail in q from expiring for another day. It is called when some of that mail could not be
+// tried until now.
 func (txn *Txn) ExtendGrace(q QueueName) error {
 	return txn.extendGraceUntil(lifetimesKey(q, ""), txn.Now.Add(expiryGrace))
 }
 
-// ExtendGraceAll does so for all queues.
+// ExtendGraceAll is like ExtendGrace for all queues.
 func (txn *Txn) ExtendGraceAll() error {
 	return txn.extendGraceUntil([]byte(lifetimesPrefix), txn.Now.Add(expiryGrace))
 }
 
-// AwaitAttempt keeps the mail of a queue for an attempt that is still to begin.
+// AwaitAttempt keeps the mail in q from expiring until a new delivery attempt has been made.
 func (txn *Txn) AwaitAttempt(q QueueName) error {
 	return txn.extendGraceUntil(lifetimesKey(q, ""), txn.Now+1)
 }
@@ -134,8 +138,8 @@ func (txn *Txn) extendGraceUntil(prefix []byte, until mail.Time) (err error) {
 	return err
 }
 
-// Lifetimes gives the row of a domain that was made then and whose mail waits in q. It has no ages where there is
-// none, or a damaged one: then mail waits.
+// Lifetimes returns the record of domain d, given its account's queue and its creation time. If the record is
+// missing, stale or damaged, the result has zero Lifetimes, so the mail does not expire.
 func (r Reader) Lifetimes(q QueueName, d mail.Domain, created mail.Time) (DomainLifetimes, error) {
 	var record DomainLifetimes
 	v, err := r.R.Get(lifetimesKey(q, d))
@@ -145,7 +149,7 @@ func (r Reader) Lifetimes(q QueueName, d mail.Domain, created mail.Time) (Domain
 	return record, err
 }
 
-// queueLifetimes gives the rows of a queue's domains.
+// queueLifetimes returns the DomainLifetimes records of a queue.
 func (r Reader) queueLifetimes(q QueueName) (all []DomainLifetimes, err error) {
 	for group := range r.scanLifetimes(lifetimesKey(q, ""), &err) {
 		all = group
@@ -153,7 +157,7 @@ func (r Reader) queueLifetimes(q QueueName) (all []DomainLifetimes, err error) {
 	return all, err
 }
 
-// scanLifetimes gives the rows of a prefix, those of each queue together.
+// scanLifetimes yields the DomainLifetimes records under prefix, grouped by queue. It skips undecodable records.
 func (r Reader) scanLifetimes(prefix []byte, err *error) iter.Seq[[]DomainLifetimes] {
 	return func(yield func([]DomainLifetimes) bool) {
 		var group []DomainLifetimes
@@ -176,7 +180,8 @@ func (r Reader) scanLifetimes(prefix []byte, err *error) iter.Seq[[]DomainLifeti
 	}
 }
 
-// CountOlderThan counts the messages of a queue that have waited for age and have a recipient in a domain.
+// CountOlderThan returns the number and total size of the messages in q that are at least age old and have a
+// recipient in domain d.
 func (r Reader) CountOlderThan(q QueueName, d mail.Domain, age time.Duration, now mail.Time) (messages, bytes int64, err error) {
 	for msg := range r.Messages(q, 0, &err) {
 		for i := range msg.To {
@@ -186,7 +191,7 @@ func (r Reader) CountOlderThan(q QueueName, d mail.Domain, age time.Duration, no
 			}
 		}
 	}
-	if isUndecodable(err) { // such a one does not go back
+	if isUndecodable(err) { // a damaged message would not bounce
 		err = nil
 	}
 	return messages, bytes, err

@@ -11,18 +11,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// Time alone returns no mail of a customer. It goes back when an attempt has failed after it reached its domain's
-// greatest age, and the day before that was one of attempts. So during its last day the leader looks at the queue by a
-// command every now and then. A look that finds it stopped or not tried, or that comes late because all nodes were off or
-// the clock has leapt, lets that day begin anew.
+// Age alone never bounces a customer's mail. A message bounces when an attempt fails after it has reached its
+// domain's queue lifetime, and only if the queue was retried throughout the preceding day. To verify this, the
+// leader checks the queue periodically with EnforceLifetimes during the message's last day. The day starts over if
+// a check finds that the queue is stopped or not being retried, or if the check is late because all nodes were down
+// or the clock jumped.
 const (
-	lifetimeCheckInterval = 30 * time.Minute // between two looks
-	maxLifetimeCheckGap   = 2 * time.Hour    // a longer time without one is a break
-	drainWindow           = time.Hour        // so long after the queue's last success its mail is still moving
+	lifetimeCheckInterval = 30 * time.Minute // time between two checks
+	maxLifetimeCheckGap   = 2 * time.Hour    // a longer gap counts as an interruption
+	drainWindow           = time.Hour        // a queue counts as draining for this long after a delivery
 )
 
-// How the words begin of attempts that failed by a fault of ours. They say nothing of the customer's server, and are not
-// for strangers. Rows keep them, so never change them.
+// Prefixes of the failure reasons for local faults. Such reasons say nothing about the customer's server and must
+// not be shown to external senders. The strings are stored and must not change.
 const (
 	FaultBug   = "internal error"
 	FaultStuck = "the push session moved nothing"
@@ -34,31 +35,32 @@ func isLocalFault(text string) bool {
 	return slices.ContainsFunc([]string{FaultBug, FaultStuck, FaultQueue, FaultBody}, func(f string) bool { return strings.HasPrefix(text, f) })
 }
 
-// EnforceLifetimes does to mail what the ages of its domains ask for. What does not hold any more is passed over.
+// EnforceLifetimes is the command that checks queues, records delay warnings and bounces mail according to the
+// domains' Lifetimes. Items that no longer qualify are skipped.
 type EnforceLifetimes struct {
 	Check    []QueueName `cbor:"1,keyasint,omitempty"`
-	Warn     []Item      `cbor:"2,keyasint,omitempty"` // as in Overdue
+	Warn     []Item      `cbor:"2,keyasint,omitempty"` // Warn and Suppress are as in WarnDelayed
 	Suppress []Item      `cbor:"3,keyasint,omitempty"`
 	Bounce   []Item      `cbor:"4,keyasint,omitempty"`
 }
 
-// Len is how much it names.
+// Len returns the total number of queues and messages in c.
 func (c *EnforceLifetimes) Len() int {
 	return len(c.Check) + len(c.Warn) + len(c.Suppress) + len(c.Bounce)
 }
 
-// EnforceResult says what an Age did.
+// EnforceResult is the result of an EnforceLifetimes.
 type EnforceResult struct {
-	Delayed []Item `cbor:"1,keyasint,omitempty"` // of Quiet and Tell
-	Bounced []Item `cbor:"2,keyasint,omitempty"` // for some recipients, or all
+	Delayed []Item `cbor:"1,keyasint,omitempty"` // items from Warn and Suppress that were marked as warned
+	Bounced []Item `cbor:"2,keyasint,omitempty"` // items that bounced for some or all recipients
 }
 
-// lifetimeChecker is a queue with the ages of its domains, at one moment.
+// lifetimeChecker decides which recipients in one queue are delayed or expired at a given time.
 type lifetimeChecker struct {
 	q         *Queue
 	now       mail.Time
 	lifetimes map[mail.Domain]*DomainLifetimes
-	stopped   bool // nobody may try it, or can
+	stopped   bool // delivery is held, suspended, or blocked by a lease or a local fault
 }
 
 func (r Reader) newLifetimeChecker(q *Queue, records []DomainLifetimes, now mail.Time) (*lifetimeChecker, error) {
@@ -70,32 +72,34 @@ func (r Reader) newLifetimeChecker(q *Queue, records []DomainLifetimes, now mail
 	return lc, err
 }
 
-// hasFailedAtAge reports that a recipient was tried when its message was so old, and is still here.
+// hasFailedAtAge reports whether delivery to r failed in an attempt that began when msg was at least age old. Local
+// faults do not count.
 func (lc *lifetimeChecker) hasFailedAtAge(msg *Message, r *Recipient, age time.Duration) bool {
-	ended := lc.q.Claim == nil && lc.q.LastAttempt >= msg.Arrived.Add(age) // of a claim that ran out nothing is known
+	ended := lc.q.Claim == nil && lc.q.LastAttempt >= msg.Arrived.Add(age) // an expired claim has no known outcome
 	return age != 0 && !lc.stopped && ended && !isLocalFault(r.LastReply.Text) && (lc.q.Failing || r.LastReply != mail.Reply{})
 }
 
-// isDraining reports a queue from which mail leaves. It fails as a whole if one of its routes does, so what is still
-// here may only be waiting for its turn.
+// isDraining reports whether the queue has delivered mail recently. A whole queue counts as failing if one of its
+// routes fails, so the remaining mail may not have been tried yet.
 func (lc *lifetimeChecker) isDraining() bool {
 	return lc.q.LastSuccess.Add(drainWindow) > lc.q.LastAttempt
 }
 
-// isDelayed reports a recipient of whom the sender is to hear.
+// isDelayed reports whether a delay warning is due for r.
 func (lc *lifetimeChecker) isDelayed(msg *Message, r *Recipient) bool {
 	domain := lc.lifetimes[r.Address.Domain()]
 	return domain != nil && !msg.DelayWarned && !msg.From.IsNull() && r.Notify.OnDelay() &&
 		msg.Hold.lastActive(lc.now) < lc.q.LastAttempt && lc.hasFailedAtAge(msg, r, domain.Lifetimes.DelayAfter)
 }
 
-// isExpired reports a recipient whose mail goes back.
+// isExpired reports whether msg must now bounce for r.
 func (lc *lifetimeChecker) isExpired(msg *Message, r *Recipient) bool {
 	domain := lc.lifetimes[r.Address.Domain()]
 	return domain != nil && !lc.isDraining() && max(domain.GraceUntil, msg.Hold.lastActive(lc.now).Add(expiryGrace)) <= lc.q.LastAttempt && lc.hasFailedAtAge(msg, r, domain.Lifetimes.MaxAge)
 }
 
-// needsCheck reports a recipient in its last day for whose domain a look is due.
+// needsCheck reports whether msg has reached the last day of its lifetime for r, and a periodic check of r's domain
+// is due.
 func (lc *lifetimeChecker) needsCheck(msg *Message, r *Recipient) bool {
 	domain := lc.lifetimes[r.Address.Domain()]
 	return domain != nil && domain.Lifetimes.MaxAge != 0 && msg.Arrived.Add(domain.Lifetimes.MaxAge-expiryGrace) <= lc.now && domain.CheckedAt.Add(lifetimeCheckInterval) <= lc.now
@@ -105,20 +109,21 @@ func anyRecipient(msg *Message, match func(*Message, *Recipient) bool) bool {
 	return slices.ContainsFunc(msg.To, func(r Recipient) bool { return match(msg, &r) })
 }
 
-// AgingMessage is a message for which an Age has something to do.
+// AgingMessage is a message that needs an EnforceLifetimes command.
 type AgingMessage struct {
 	Message
-	NeedsCheck bool // at its queue
+	NeedsCheck bool // its queue belongs in EnforceLifetimes.Check
 	Delayed    bool
 	Expired    bool
 }
 
-// AgingMessages gives them by queue, in order of arrival.
+// AgingMessages yields the messages that need a check, a delay warning or a bounce, by queue and in order of
+// arrival.
 func (r Reader) AgingMessages(now mail.Time, err *error) iter.Seq[AgingMessage] {
 	return func(yield func(AgingMessage) bool) {
 		for records := range r.scanLifetimes([]byte(lifetimesPrefix), err) {
 			more, scanErr := r.yieldAging(records, now, yield)
-			if scanErr != nil && !isUndecodable(scanErr) { // a damaged row hides no other queue
+			if scanErr != nil && !isUndecodable(scanErr) { // a damaged record must not hide other queues
 				*err = scanErr
 				return
 			}
@@ -159,12 +164,13 @@ func (r Reader) yieldAging(records []DomainLifetimes, now mail.Time, yield func(
 	return true, err
 }
 
-// Apply does it. stands says whether the domain of a row is still the one that was given these ages.
+// Apply performs the checks, bounces and delay warnings. isCurrent reports whether a record still belongs to the
+// domain for which it was created; stale records are deleted.
 func (c EnforceLifetimes) Apply(txn *Txn, isCurrent func(*DomainLifetimes) (bool, error)) (out EnforceResult, err error) {
 	if n := c.Len(); n < 1 || n > MaxItems {
 		return out, invalidf("cannot process %d queues and messages in one command; use 1 to %d", n, MaxItems)
 	}
-	seen := map[QueueName]*lifetimeChecker{} // read by name only
+	seen := map[QueueName]*lifetimeChecker{} // only used for lookups, so map order does not matter
 	check := func(name QueueName) (lc *lifetimeChecker, err error) {
 		if seen[name] == nil {
 			seen[name], err = checkLifetimes(txn, name, isCurrent)
@@ -181,7 +187,7 @@ func (c EnforceLifetimes) Apply(txn *Txn, isCurrent func(*DomainLifetimes) (bool
 			if err == nil && ok {
 				ok, err = do(lc, &msg)
 			}
-			if err != nil && !isUndecodable(err) { // whoever wants to deliver it finds that
+			if err != nil && !isUndecodable(err) { // the next delivery session reports a damaged record
 				return err
 			}
 			if ok && err == nil {
@@ -207,12 +213,13 @@ func (c EnforceLifetimes) Apply(txn *Txn, isCurrent func(*DomainLifetimes) (bool
 	return out, err
 }
 
-// checkLifetimes notes whether a queue has been tried without a break since the last look.
+// checkLifetimes records a periodic check of a queue and returns its lifetimeChecker. It restarts the grace period
+// if retries were interrupted since the previous check.
 func checkLifetimes(txn *Txn, name QueueName, isCurrent func(*DomainLifetimes) (bool, error)) (*lifetimeChecker, error) {
 	r := Reader{R: txn.Tx}
 	q, _, err := r.Queue(name)
 	if isUndecodable(err) {
-		return &lifetimeChecker{q: &q}, nil // of which nothing is old
+		return &lifetimeChecker{q: &q}, nil // without lifetimes, so nothing is delayed or expired
 	}
 	if err != nil {
 		return nil, err
@@ -282,7 +289,8 @@ func (lc *lifetimeChecker) warnDelayed(txn *Txn, msg *Message, notify bool) (boo
 	return true, txn.putMessage(msg)
 }
 
-// bounceExpired fails the recipients whose time is over. They can be brought back for a while, as those that a server has refused.
+// bounceExpired bounces the expired recipients of msg and reports whether there were any. Like recipients that a
+// server has rejected, they are kept in the trash and can be requeued.
 func (lc *lifetimeChecker) bounceExpired(txn *Txn, msg *Message) (bool, error) {
 	expired, remaining := *msg, []Recipient(nil)
 	expired.To = nil

@@ -19,14 +19,15 @@ func (s *scenario) setLifetimes(d mail.Domain, a Lifetimes) {
 	})
 }
 
-// enforceLifetimes does what the leader does.
+// enforceLifetimes scans for aging messages and applies EnforceLifetimes, as the leader does.
 func (s *scenario) enforceLifetimes() {
 	s.Helper()
 	var c EnforceLifetimes
 	var err error
 	for m := range s.reader().AgingMessages(s.now, &err) {
 		it := Item{Queue: m.Queue, ID: m.ID}
-		c.Check, c.Warn, c.Bounce = append(c.Check, m.Queue), append(c.Warn, it), append(c.Bounce, it) // the command must know better
+		// the command must skip the items that do not qualify
+		c.Check, c.Warn, c.Bounce = append(c.Check, m.Queue), append(c.Warn, it), append(c.Bounce, it)
 	}
 	if err != nil {
 		s.Fatalf("%v", err)
@@ -38,7 +39,8 @@ func (s *scenario) enforceLifetimes() {
 	}
 }
 
-// offlineFor lets time pass in which jansen's server is tried, as far as that is allowed, and not reached.
+// offlineFor advances the clock by d while every permitted attempt on agedQueue fails. It then checks the number of
+// queued messages.
 func (s *scenario) offlineFor(d time.Duration, wantQueued int64) {
 	s.Helper()
 	for end := s.now.Add(d); s.now < end; s.Advance(30 * time.Minute) {
@@ -137,7 +139,7 @@ func TestOldMailGetsGraceAfterInterruption(t *testing.T) {
 	}
 }
 
-// newNearlyExpired is a queue with one message, which the next failed attempt returns.
+// newNearlyExpired returns a scenario with one queued message, which bounces after the next failed attempt.
 func newNearlyExpired(t *testing.T) (*scenario, mail.ID) {
 	s := newScenario(t)
 	s.setLifetimes("a.example", Lifetimes{MaxAge: 24 * time.Hour})
@@ -146,7 +148,7 @@ func newNearlyExpired(t *testing.T) (*scenario, mail.ID) {
 	return s, id
 }
 
-// One route is dead. The other's server is back, and the session ends before it has got everything.
+// One route is down. The other route's server is back up, but the session ends before it has delivered everything.
 func TestOldMailStaysWhileItsQueueDrains(t *testing.T) {
 	s, _ := newNearlyExpired(t)
 	s.StartSession(agedQueue, CauseNone)

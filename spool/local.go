@@ -7,20 +7,22 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// LocalPrefix begins the keys of rows that are this replica's own: what only it knows, such
-// as where its log has which part of a body. All others are the same on every replica.
+// LocalPrefix is the key prefix of records that are local to one replica, such as the positions of body chunks in
+// its Raft log. All other records are the same on every replica.
 const LocalPrefix = "own/"
 
-// IsLocalKey reports whether a row is the replica's own, and of no use to another.
+// IsLocalKey reports whether key belongs to a replica-local record, which is of no use to other replicas.
 func IsLocalKey(key []byte) bool { return bytes.HasPrefix(key, []byte(LocalPrefix)) }
 
-// LegacyLocalPrefix began the keys of such rows in directories of the forms up to 3, where local
-// parts of addresses stood below it as well.
+// LegacyLocalPrefix is the prefix of replica-local records in data directory formats up to 3. The records for the
+// local parts of addresses share this prefix.
 const LegacyLocalPrefix = "l/"
 
-// FromLegacyLocalKey reports whether a row below LegacyLocalPrefix is the replica's own, and where it stands
-// now. No login or alias has a zero byte, with which the numbers in those keys begin, and
-// the value of its row is a login, which is no CBOR map.
+// FromLegacyLocalKey reports whether a record under LegacyLocalPrefix is replica-local and, if so, returns its key
+// under LocalPrefix.
+//
+// Such a record cannot be confused with that of a login or alias. The numbers in local keys begin with a zero byte,
+// which no login or alias contains. And the value of a login or alias record is a login, never a CBOR map.
 func FromLegacyLocalKey(key, value []byte) (newKey []byte, local bool) {
 	rest, ok := bytes.CutPrefix(key, []byte(LegacyLocalPrefix))
 	if !ok {
@@ -36,12 +38,12 @@ func FromLegacyLocalKey(key, value []byte) (newKey []byte, local bool) {
 	return nil, false
 }
 
-// LegacyLocalKey is where an own row stood, by where it stands now.
+// LegacyLocalKey converts a key under LocalPrefix to its legacy form.
 func LegacyLocalKey(key []byte) []byte {
 	return append([]byte(LegacyLocalPrefix), key[len(LocalPrefix):]...)
 }
 
-// GetLocal reads an own row, wherever it stands.
+// GetLocal reads a replica-local record, falling back to its legacy key.
 func GetLocal(r kv.Reader, key []byte) ([]byte, error) {
 	v, err := r.Get(key)
 	if err != nil || v != nil {
@@ -57,7 +59,8 @@ func GetLocal(r kv.Reader, key []byte) ([]byte, error) {
 	return v, nil
 }
 
-// ScanLocal gives own rows with a prefix, wherever they stand, in order: so they are moved.
+// ScanLocal yields the replica-local records under prefix, followed by any that still have a legacy key. All keys
+// are given in the current form. They are sorted, because MigrateLocal moves records in key order.
 func ScanLocal(r kv.Reader, prefix []byte, errp *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
 		for k, v := range r.Scan(prefix, kv.PrefixEnd(prefix), errp) {
@@ -74,8 +77,8 @@ func ScanLocal(r kv.Reader, prefix []byte, errp *error) iter.Seq2[[]byte, []byte
 	}
 }
 
-// MigrateLocal brings own rows of the former form to where they stand now, about so many of
-// them at a time; more: there are others.
+// MigrateLocal moves at most limit replica-local records from LegacyLocalPrefix to LocalPrefix, and reports whether
+// more remain.
 func MigrateLocal(tx kv.Tx, from kv.Reader, limit int) (more bool, err error) {
 	for _, name := range []string{"s/\x00", "shelf/\x00", "stream"} {
 		lower := []byte(LegacyLocalPrefix + name)

@@ -7,10 +7,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// The moves for mail that its customer comes and gets. Package spool/folders makes them.
+// This file has the state transitions for mail that customers fetch. Package spool/folders calls them.
 
-// VisibleRecipients are the recipients for whom a customer finds a copy of m, each once. What an operator
-// holds is kept from him as it is from his server.
+// VisibleRecipients returns the distinct recipients for which the customer sees a copy of m. A held message has
+// none, because a hold prevents fetching as well as SMTP delivery.
 func (m *Message) VisibleRecipients() []mail.Address {
 	if m.Hold != nil {
 		return nil
@@ -24,7 +24,7 @@ func (m *Message) VisibleRecipients() []mail.Address {
 	return to
 }
 
-// RemoveOptions says how a copy leaves that its customer is done with.
+// RemoveOptions describes the removal of copies that a customer has fetched or deleted.
 type RemoveOptions struct {
 	Kind   DispositionKind // DispositionFetched or DispositionDeleted
 	By     string
@@ -34,8 +34,9 @@ type RemoveOptions struct {
 	MaxTrashBytes int64
 }
 
-// RemoveCopies takes the copies of some recipients out of their queue, and the message with the last of them. It
-// says whose were there. Name all of a message at once: its row is written anew each time, and may be large.
+// RemoveCopies removes recipients from a message, and removes the message from its queue if none are left. It
+// returns the recipients that it found. Pass all recipients of a message in one call, because each call rewrites
+// the record, which may be large.
 func (txn *Txn) RemoveCopies(it Item, to []mail.Address, opts RemoveOptions) (removed []mail.Address, err error) {
 	msg, ok, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
 	if isUndecodable(err) {
@@ -77,8 +78,8 @@ func (txn *Txn) RemoveCopies(it Item, to []mail.Address, opts RemoveOptions) (re
 	return removed, txn.putQueue(q)
 }
 
-// CopyToMailbox puts one more message with the text of msg into its account's mailbox, for one of its
-// recipients. It takes room as any other, and nobody is ever told what becomes of it.
+// CopyToMailbox adds a new message with the content of msg to the account's mailbox, for recipient to. The copy is
+// charged to the quota. It is not tracked and never causes a DSN.
 func (txn *Txn) CopyToMailbox(msg Message, to mail.Address) (TargetResult, error) {
 	msg.Queue = MailboxQueue(msg.Queue.Login())
 	res, err := txn.Charge(msg.Queue, msg.Size)
@@ -93,8 +94,9 @@ func (txn *Txn) CopyToMailbox(msg Message, to mail.Address) (TargetResult, error
 	return res, txn.insert(&msg)
 }
 
-// AddMailboxRecipient gives a recipient of msg to another message of its account's mailbox that has the same text, and reports
-// whether that is one. It takes no more room.
+// AddMailboxRecipient adds to, a recipient of msg, to the message targetID in the same account's mailbox, and
+// reports whether it could. The target must have the same content, must not be held, and must not have that
+// recipient yet. No quota is charged.
 func (txn *Txn) AddMailboxRecipient(targetID mail.ID, msg *Message, to mail.Address) (bool, error) {
 	target, ok, err := Reader{R: txn.Tx}.Message(MailboxQueue(msg.Queue.Login()), targetID)
 	if isUndecodable(err) {
@@ -108,8 +110,8 @@ func (txn *Txn) AddMailboxRecipient(targetID mail.ID, msg *Message, to mail.Addr
 	return true, txn.putMessage(&target)
 }
 
-// CheckPushing reports whether a session is at work on a queue. With stop it is asked to end after
-// the message in flight, unless the customer's server has come for the mail itself.
+// CheckPushing reports whether a delivery session has claimed a queue. If stop is set, it asks the session to stop
+// after its current message, unless it is an ATRN session.
 func (txn *Txn) CheckPushing(name QueueName, stop bool) (bool, error) {
 	q, err := txn.loadQueue(name)
 	if err != nil || !q.isClaimed(txn.Now) {
@@ -121,8 +123,8 @@ func (txn *Txn) CheckPushing(name QueueName, stop bool) (bool, error) {
 	return true, nil
 }
 
-// PreemptDelivery reports whether mail of a queue may be on the wire. Then its session is asked to end, and no
-// other begins for a moment, in which whoever wants to change something asks again. As for Act.
+// PreemptDelivery reports whether mail from a queue may be in transit. If so, it asks the session to stop and
+// briefly blocks new sessions, as Act does, so that the caller can retry its change.
 func (txn *Txn) PreemptDelivery(name QueueName) (busy bool, err error) {
 	q, err := txn.loadQueue(name)
 	if err != nil {
@@ -135,8 +137,8 @@ func (txn *Txn) PreemptDelivery(name QueueName) (busy bool, err error) {
 	return busy, txn.afterAct(q, &Act{}, &out)
 }
 
-// ResumeAfterLease lets a queue be tried that was lent until a time: an attempt that was put off to then
-// begins now.
+// ResumeAfterLease is called when a POP3 lease that was to last until the given time is released. If the queue's
+// next attempt is scheduled no later than that time, it becomes due now.
 func (txn *Txn) ResumeAfterLease(name QueueName, until mail.Time) error {
 	q, err := txn.loadQueue(name)
 	if err != nil || q.isClaimed(txn.Now) || q.Next <= txn.Now || q.Next > until {

@@ -5,73 +5,73 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// Bounds of what one message may be. smtpd refuses more with 452 or 552; the
-// spool answers mail.Invalid.
+// Limits on one message. Package smtpd refuses a message that exceeds them with 452 or 552; the spool returns
+// mail.Invalid.
 const (
 	MaxRecipients     = 1000
-	ChunkBytes        = body.ChunkBytes // of a body in one row and one command
-	MaxReplyTextBytes = 1024            // of another server's words that are kept
+	ChunkBytes        = body.ChunkBytes // maximum body bytes in one record or command
+	MaxReplyTextBytes = 1024            // maximum stored length of a remote server's reply text
 	MaxBodyBytes      = body.MaxBytes
 )
 
-// BodyID names a stored body.
+// BodyID identifies a stored body.
 type BodyID = body.ID
 
-// Message is the row of one message in one queue. A message for several queues
-// has a row in each, all with the same ID and body.
+// Message is the record of one message in one queue. A message for several queues has a record in each, all with
+// the same ID and body.
 type Message struct {
 	ID    mail.ID   `cbor:"-"`
 	Queue QueueName `cbor:"-"`
 
 	From     mail.Address `cbor:"1,keyasint,omitempty"`
-	To       []Recipient  `cbor:"2,keyasint"` // those not settled yet
+	To       []Recipient  `cbor:"2,keyasint"` // the recipients that are not settled yet
 	Return   mail.Return  `cbor:"3,keyasint,omitempty"`
 	EnvID    string       `cbor:"4,keyasint,omitempty"`
 	UTF8     bool         `cbor:"5,keyasint,omitempty"`
 	EightBit bool         `cbor:"6,keyasint,omitempty"`
-	Size     int64        `cbor:"7,keyasint"` // bytes: Fields, and the body without what Skip leaves out
+	Size     int64        `cbor:"7,keyasint"` // in bytes: PrependHeaders plus the body, minus SkipBytes
 	Arrived  mail.Time    `cbor:"8,keyasint"`
 	Body     BodyID       `cbor:"9,keyasint"`
-	RetryAt  mail.Time    `cbor:"10,keyasint,omitempty"` // not before, unless the cause is urgent
+	RetryAt  mail.Time    `cbor:"10,keyasint,omitempty"` // earliest next attempt, unless the cause is urgent
 	Attempts int          `cbor:"11,keyasint,omitempty"`
 	Hold     *Hold        `cbor:"12,keyasint,omitempty"`
-	Expires  mail.Time    `cbor:"13,keyasint,omitempty"` // 0: never (B2)
+	Expires  mail.Time    `cbor:"13,keyasint,omitempty"` // 0 means never (guarantee B2)
 
-	// What is another for this queue, though all that have the message share its body:
-	// header fields, each with its CRLF, that stand before it, and how many bytes of its
-	// beginning are left out, for Fields has them otherwise.
+	// PrependHeaders and SkipBytes adapt the shared body for this queue. PrependHeaders holds header fields, each
+	// ending in CRLF, that precede the body. SkipBytes is the number of bytes omitted from the start of the body
+	// because PrependHeaders replaces them.
 	PrependHeaders string `cbor:"14,keyasint,omitempty"`
 	SkipBytes      int64  `cbor:"15,keyasint,omitempty"`
-	Tracked        bool   `cbor:"16,keyasint,omitempty"` // Moves.Pass is told what becomes of it
+	Tracked        bool   `cbor:"16,keyasint,omitempty"` // its dispositions are reported to Txn.OnDisposition
 
-	Sender *Sender `cbor:"17,keyasint,omitempty"` // nil: it is sent on nobody's behalf
+	Sender *Sender `cbor:"17,keyasint,omitempty"` // nil if it is not sent on behalf of a customer
 
-	TLS mail.TLS `cbor:"21,keyasint,omitempty"` // of mail to the world
+	TLS mail.TLS `cbor:"21,keyasint,omitempty"` // TLS requirement of outbound mail
 
-	DelayWarned bool `cbor:"22,keyasint,omitempty"` // its sender was told that it is late
+	DelayWarned bool `cbor:"22,keyasint,omitempty"` // its delay warning was issued or suppressed
 }
 
-// Sender is the customer on whose behalf a message goes to the world.
+// Sender is the customer on whose behalf an outbound message is sent.
 type Sender struct {
 	Login     mail.Login `cbor:"1,keyasint"`
-	Server    string     `cbor:"2,keyasint,omitempty"` // of his, that has sent it: see relay.Client
-	Forwarded bool       `cbor:"3,keyasint,omitempty"` // it came to an address of his, and is passed on to another
+	Server    string     `cbor:"2,keyasint,omitempty"` // the customer's server that submitted the message; see relay.Client
+	Forwarded bool       `cbor:"3,keyasint,omitempty"` // the message is forwarded from one of the customer's addresses
 }
 
-// BodySize is how many bytes the message's body has.
+// BodySize returns the size of the stored body in bytes.
 func (m *Message) BodySize() int64 { return m.Size - int64(len(m.PrependHeaders)) + m.SkipBytes }
 
-// Recipient is one recipient that is still to be reached.
+// Recipient is a recipient of a queued message.
 type Recipient struct {
 	Address   mail.Address `cbor:"1,keyasint"`
 	Original  string       `cbor:"2,keyasint,omitempty"`
 	Notify    mail.Notify  `cbor:"3,keyasint,omitempty"`
-	LastReply mail.Reply   `cbor:"4,keyasint,omitempty"` // what was last said about it
+	LastReply mail.Reply   `cbor:"4,keyasint,omitempty"` // the most recent reply for this recipient
 
 	UnknownSince mail.Time `cbor:"5,keyasint,omitempty"` // when its grace period as an unknown user began; 0 if it has none
 }
 
-// Envelope is the message's envelope with the recipients that are left.
+// Envelope returns the message's envelope with its remaining recipients.
 func (m *Message) Envelope() mail.Envelope {
 	e := mail.Envelope{From: m.From, Return: m.Return, EnvID: m.EnvID, UTF8: m.UTF8, EightBit: m.EightBit}
 	for _, r := range m.To {
@@ -80,87 +80,87 @@ func (m *Message) Envelope() mail.Envelope {
 	return e
 }
 
-// Enqueue asks to keep one message. The body comes beside it: whole, or as a
-// staged one.
+// Enqueue is the command that stores one message. The body either accompanies the command or has been staged
+// beforehand.
 type Enqueue struct {
-	Envelope   mail.Envelope `cbor:"1,keyasint"` // its To is empty: the recipients stand in Targets
+	Envelope   mail.Envelope `cbor:"1,keyasint"` // Envelope.To is empty; the recipients are in Targets
 	Targets    []Target      `cbor:"2,keyasint"`
-	Size       int64         `cbor:"3,keyasint"`           // of the body
-	Staged     BodyID        `cbor:"4,keyasint,omitempty"` // the staged body; 0: the body is beside the command
-	SettlesDSN *DSNKey       `cbor:"5,keyasint,omitempty"` // this is the notification for that owed bounce
+	Size       int64         `cbor:"3,keyasint"`           // body size in bytes
+	Staged     BodyID        `cbor:"4,keyasint,omitempty"` // the staged body; 0 if the body accompanies the command
+	SettlesDSN *DSNKey       `cbor:"5,keyasint,omitempty"` // the pending DSN for which this message was generated, if any
 
-	SharedBody BodyID `cbor:"-"` // of a message that is here; 0: the body comes with this one. The command that stores it finds out
+	SharedBody BodyID `cbor:"-"` // an existing message's body to reuse, or 0; set while the command is applied
 }
 
-// Target is the part of a message that goes to one queue.
+// Target is a destination queue of a message, with the recipients that belong in it.
 type Target struct {
 	Queue QueueName        `cbor:"1,keyasint"`
 	To    []mail.Recipient `cbor:"2,keyasint"`
 }
 
-// EnqueueFiltered is an Enqueue of a message that the filter has looked at.
+// EnqueueFiltered is an Enqueue for a message that has passed through the filter.
 type EnqueueFiltered struct {
 	Enqueue Enqueue `cbor:"1,keyasint"`
-	Copies  []Copy  `cbor:"2,keyasint,omitempty"` // as Enqueue.Targets, or none
-	Tracked bool    `cbor:"3,keyasint,omitempty"` // see Message
+	Copies  []Copy  `cbor:"2,keyasint,omitempty"` // parallel to Enqueue.Targets, or empty
+	Tracked bool    `cbor:"3,keyasint,omitempty"` // as in Message
 }
 
-// Copy is what is another for each target, though all have one body.
+// Copy holds the attributes that differ between the targets of a message, which all share one body.
 type Copy struct {
 	PrependHeaders string `cbor:"1,keyasint,omitempty"` // as in Message
 	SkipBytes      int64  `cbor:"4,keyasint,omitempty"`
 
-	// Of a quarantine: when the message leaves it for good, and how many bytes it may hold.
+	// Expires and QuarantineLimit apply to a quarantine target. They are the time at which the message is deleted,
+	// and the quarantine's size limit in bytes.
 	Expires         mail.Time `cbor:"2,keyasint,omitempty"`
 	QuarantineLimit int64     `cbor:"3,keyasint,omitempty"`
 
-	// Of mail to the world. From is its sender where that is another than the message's.
-	// Behind is whom From stands for, if it does not say so itself.
+	// The next four fields apply to outbound mail. From, if set, replaces the envelope sender. OriginalFrom is the
+	// sender that an SRS address in From represents, if the address does not encode it.
 	From         mail.Address `cbor:"5,keyasint,omitempty"`
 	Sender       *Sender      `cbor:"6,keyasint,omitempty"`
 	TLS          mail.TLS     `cbor:"11,keyasint,omitempty"`
 	OriginalFrom mail.Address `cbor:"7,keyasint,omitempty"`
 
-	Hold *Hold `cbor:"-"` // it is held from the beginning: the command that stores it finds out
+	Hold *Hold `cbor:"-"` // initial hold, if any; set while the command is applied
 }
 
-// MaxPrependBytes bounds the bytes of Copy.Fields.
+// MaxPrependBytes is the maximum length of Copy.PrependHeaders.
 const MaxPrependBytes = 64 << 10
 
-// EnqueueResult says what became of an Enqueue. With ID 0 nothing was kept.
+// EnqueueResult is the result of an Enqueue. If ID is 0, nothing was stored.
 type EnqueueResult struct {
 	ID       mail.ID        `cbor:"1,keyasint,omitempty"`
-	Targets  []TargetResult `cbor:"2,keyasint"`           // as in the Enqueue
-	Deferral *mail.Reply    `cbor:"3,keyasint,omitempty"` // why none was asked: its sender has to wait
+	Targets  []TargetResult `cbor:"2,keyasint"`           // parallel to Enqueue.Targets
+	Deferral *mail.Reply    `cbor:"3,keyasint,omitempty"` // the reply, if the message was deferred before any target was tried
 }
 
-// Refusal says why a target's part was not queued.
+// Refusal is the reason why a message was not queued for a target, or Accepted.
 type Refusal uint8
 
-// The refusals.
+// The possible outcomes for a target.
 const (
 	Accepted Refusal = iota
 	OverQuota
-	NoAccount          // the account has gone since RCPT
-	OtherTargetRefused // there was room, in a quarantine: the message is refused as a whole
+	NoAccount          // the account was removed after RCPT
+	OtherTargetRefused // this quarantine had space, but the whole message is refused
 )
 
-// TargetResult is what became of one target. Where another target was accepted,
-// the recipients of a refused one are owed a bounce (B11).
+// TargetResult is the outcome of an Enqueue for one target. The recipients of a refused target are bounced if
+// another target was accepted (guarantee B11).
 type TargetResult struct {
 	Refusal Refusal `cbor:"1,keyasint,omitempty"`
-	Usage   int64   `cbor:"2,keyasint,omitempty"` // bytes the account held when it was refused
+	Usage   int64   `cbor:"2,keyasint,omitempty"` // bytes in use at the time of the refusal
 	Quota   int64   `cbor:"3,keyasint,omitempty"`
 }
 
-// Stage brings one chunk of a body ahead of its envelope. The chunk comes
-// beside it.
+// Stage is the command that stores one chunk of a body ahead of its envelope. The chunk accompanies the command.
 type Stage struct {
-	Body BodyID `cbor:"1,keyasint,omitempty"` // 0: the first chunk; the answer names the body
-	N    int    `cbor:"2,keyasint"`           // the chunk's number, from 0
+	Body BodyID `cbor:"1,keyasint,omitempty"` // 0 for the first chunk; StageResult returns the ID
+	N    int    `cbor:"2,keyasint"`           // chunk number, starting at 0
 }
 
-// StageResult names the body that a chunk belongs to.
+// StageResult identifies the body to which a staged chunk belongs.
 type StageResult struct {
 	Body BodyID `cbor:"1,keyasint"`
 }

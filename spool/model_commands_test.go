@@ -15,7 +15,7 @@ var nodes = []string{"n1", "n2"}
 func (m *model) claim(t *rapid.T) {
 	c := Claim{Queue: draw(t, "queue", queueNames...), Node: draw(t, "node", nodes...), Session: draw[uint64](t, "session", 1, 2),
 		Until: m.now.Add(draw(t, "for", time.Second, 2*time.Minute, time.Hour)), Cause: draw(t, "cause", CauseLogin, CauseNew, CauseTimer)}
-	if len(c.Node) > 0 { // sessions are numbered apart, as the Finish names no node
+	if len(c.Node) > 0 { // session IDs must differ between nodes, because Finish has no node field
 		c.Session += 10 * uint64(c.Node[1])
 	}
 	before := m.queue(c.Queue)
@@ -28,7 +28,7 @@ func (m *model) claim(t *rapid.T) {
 		want = NotPushed
 	case before.Messages == 0:
 		want = Empty
-	case renewal && m.isClaimed(c.Queue): // also of a session that was asked to end
+	case renewal && m.isClaimed(c.Queue): // granted even if the session was asked to stop
 	case m.isHeld(c.Queue):
 		want = Held
 	case m.isClaimed(c.Queue):
@@ -56,7 +56,7 @@ func (m *model) isSuspended(q QueueName) bool {
 	return false
 }
 
-// drawSession draws one that works on a queue, or a stranger.
+// drawSession draws either the session that has claimed q or an unrelated one.
 func (m *model) drawSession(t *rapid.T, q QueueName) uint64 {
 	if c, ok := m.claims[q]; ok && draw(t, "whose", 0, 0, 0, 1) == 0 {
 		return c.Session
@@ -64,8 +64,8 @@ func (m *model) drawSession(t *rapid.T, q QueueName) uint64 {
 	return 99
 }
 
-// wantStale checks what a session is told about its claim. One whose time has
-// passed and that nobody else took may be told either.
+// wantStale checks the Stale flag returned to a session. Either value is allowed if its claim has expired and no
+// other session has claimed the queue.
 func (m *model) wantStale(t *rapid.T, q QueueName, session uint64, stale bool) {
 	c := m.claims[q]
 	if (c.Session != session) && !stale || c.Session == session && m.isClaimed(q) && stale {
@@ -81,8 +81,7 @@ func (m *model) settle(t *rapid.T) {
 	m.recordResults(t, name, c.Results, out)
 }
 
-// drawResults are what a session may say about a queue, and about a message that is not
-// there.
+// drawResults draws delivery results for a queue. The last one is for a nonexistent message.
 func (m *model) drawResults(t *rapid.T, name QueueName) (out []Result) {
 	for _, it := range m.items("queue", name) {
 		if draw(t, "has a result", 1, 1, 0) == 0 {
@@ -102,7 +101,7 @@ func (m *model) drawResults(t *rapid.T, name QueueName) (out []Result) {
 	return append(out, Result{ID: 77, To: []RecipientResult{{Address: "r1@example.com", Status: Failed}}})
 }
 
-// recordResults brings results into the model.
+// recordResults applies results to the model and checks the counts in out.
 func (m *model) recordResults(t *rapid.T, name QueueName, results []Result, out SettleResult) {
 	removed, dsns := 0, 0
 	for _, res := range results[:len(results)-1] {
@@ -122,8 +121,7 @@ func (m *model) recordResults(t *rapid.T, name QueueName, results []Result, out 
 	}
 }
 
-// recordResult brings one result into the model; it reports whether the sender is to
-// be told.
+// recordResult applies one result to the model, and reports whether the recipient now has a pending DSN.
 func (m *model) recordResult(it Item, to RecipientResult, stale bool) bool {
 	if m.locations[to.Address] != (location{"queue", it}) || stale && to.Status != Sent {
 		return false
@@ -261,7 +259,7 @@ func (m *model) expire(t *rapid.T) {
 	for it, at := range maps.Clone(m.expires) {
 		switch {
 		case at > m.now:
-		case m.isClaimed(it.Queue): // it may be on the wire
+		case m.isClaimed(it.Queue): // the message may be in transit
 			m.expires[it] = m.claims[it.Queue].Until
 		default:
 			for _, a := range m.recipientsAt(location{"queue", it}) {
@@ -341,7 +339,7 @@ func (m *model) recordAction(a Action, it Item) {
 		m.purge(it)
 	case ActRequeue:
 		if _, ok, _ := m.reader().Message(it.Queue, it.ID); !ok {
-			return // refused: that all recipients are still in the trash is verified
+			return // refused; verify checks that all recipients are still in the trash
 		}
 		for _, to := range m.recipientsAt(location{"trash", it}) {
 			m.locations[to] = location{"queue", it}

@@ -17,32 +17,31 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// One may still say otherwise on the command line.
+	// The command line can override these defaults.
 	flag.Set("rapid.steps", "60")
 	flag.Set("rapid.nofailfile", "true")
 	flag.Set("rapid.shrinktime", "10s")
 	os.Exit(m.Run())
 }
 
-// location says where a recipient's copy is: in a queue, owed to the sender as a
-// bounce, or removed and still to be brought back.
+// location is where a recipient's copy is: in a queue, in a pending DSN, or in the trash.
 type location struct {
 	kind string
 	item Item
 }
 
-// model is what must be true, without rows: where each recipient that was
-// accepted is, who works on which queue, and what is held.
+// model is the expected state, kept independently of the records: the location of each accepted recipient, the
+// claims and the holds.
 type model struct {
 	*fixture
 	t *rapid.T
 
 	rcpts       map[mail.Address]mail.Recipient
-	nullSender  map[mail.ID]bool // the sender is null
+	nullSender  map[mail.ID]bool
 	content     map[mail.ID]string
 	size        map[mail.ID]int64
-	locations   map[mail.Address]location // a recipient that is gone has none
-	expires     map[Item]mail.Time        // of mail to the world
+	locations   map[mail.Address]location // no entry once the recipient has left the spool
+	expires     map[Item]mail.Time        // outbound mail only
 	trashExpiry map[Item]mail.Time
 	claims      map[QueueName]ActiveClaim
 	holds       map[QueueName]Hold
@@ -67,7 +66,7 @@ func TestCommandsMatchModel(t *testing.T) {
 		m := newModel(t)
 		defer m.close()
 		m.limits["a"], m.limits["b"] = 120, 1<<20
-		m.settings.OutboundLifetime, m.settings.TrashRetention = 29*time.Hour, 2*time.Hour // so that they pass within a run
+		m.settings.OutboundLifetime, m.settings.TrashRetention = 29*time.Hour, 2*time.Hour // short enough to elapse within a run
 		t.Repeat(map[string]func(*rapid.T){
 			"":            m.verify,
 			"advance":     m.advance,
@@ -104,8 +103,7 @@ func draw[V any](t *rapid.T, label string, from ...V) V {
 	return rapid.SampledFrom(from).Draw(t, label)
 }
 
-// verify holds the rows against the model: everybody is in one place, and it is
-// the right one.
+// verify compares the records with the model. Each recipient must be in its expected location and nowhere else.
 func (m *model) verify(t *rapid.T) {
 	r := m.checkInvariants()
 	got := map[mail.Address]location{}
@@ -178,7 +176,7 @@ func (m *model) isHeld(q QueueName) bool {
 	return ok && (h.Until == 0 || h.Until > m.now)
 }
 
-// recipientsAt gives the recipients in a place, in order.
+// recipientsAt returns the recipients at a location, sorted.
 func (m *model) recipientsAt(p location) (out []mail.Address) {
 	for a, at := range m.locations {
 		if at == p {
@@ -189,8 +187,8 @@ func (m *model) recipientsAt(p location) (out []mail.Address) {
 	return out
 }
 
-// items gives the messages that are in some place of a kind, in order; q empty:
-// of all queues.
+// items returns the messages of q, or of all queues if q is empty, that are at a location of the given kind,
+// sorted.
 func (m *model) items(kind string, q QueueName) (out []Item) {
 	for _, p := range m.locations {
 		if p.kind == kind && (q == "" || p.item.Queue == q) && !slices.Contains(out, p.item) {
@@ -203,8 +201,8 @@ func (m *model) items(kind string, q QueueName) (out []Item) {
 	return out
 }
 
-// failRecipient is what becomes of a recipient that failed for good: his sender is told
-// if he wants to be.
+// failRecipient models a permanent failure. The recipient moves to a pending DSN if one is required, and otherwise
+// leaves the spool.
 func (m *model) failRecipient(a mail.Address, it Item) {
 	if !m.nullSender[it.ID] && m.rcpts[a].Notify.OnFailure() {
 		m.locations[a] = location{"owed", it}
@@ -213,7 +211,7 @@ func (m *model) failRecipient(a mail.Address, it Item) {
 	}
 }
 
-// pruneExpiry forgets what is known about a message that left its queue.
+// pruneExpiry deletes a message's expected expiry if it has left its queue.
 func (m *model) pruneExpiry(it Item) {
 	if len(m.recipientsAt(location{"queue", it})) == 0 {
 		delete(m.expires, it)
@@ -281,7 +279,7 @@ func (m *model) enqueue(t *rapid.T) {
 	m.recordEnqueue(t, c, out, body, settles)
 }
 
-// recordEnqueue brings an Enqueue that was answered into the model.
+// recordEnqueue applies the result of an Enqueue to the model.
 func (m *model) recordEnqueue(t *rapid.T, c Enqueue, out EnqueueResult, body string, settles []mail.Address) {
 	if c.Staged != 0 {
 		delete(m.staged, c.Staged)
@@ -328,7 +326,8 @@ func (m *model) recordEnqueue(t *rapid.T, c Enqueue, out EnqueueResult, body str
 	}
 }
 
-// wantDueNow: new mail is tried at once, unless something stands against it (B1).
+// wantDueNow checks that a queue with new mail is due immediately, unless delivery is blocked or failing (guarantee
+// B1).
 func (m *model) wantDueNow(t *rapid.T, name QueueName) {
 	q := m.queue(name)
 	if !name.IsPushed() || m.isHeld(name) || m.isClaimed(name) || q.Failing || q.ReservedUntil > m.now {

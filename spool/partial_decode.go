@@ -6,16 +6,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// The keys of the rows' CBOR that decodeArrival looks for.
+// The CBOR map keys that decodeArrival reads.
 const (
 	arrivedField = 8  // Message.Arrived
 	holdField    = 12 // Message.Hold
 	untilField   = 4  // Hold.Until
 )
 
-// decodeArrival takes the two fields out of a message's row and passes over the
-// rest. What is not in the form that kv.Encode writes is decoded in full, which
-// finds the damage.
+// decodeArrival extracts the arrival time and the hold from a message record, skipping the other fields. A record
+// that is not in the form written by kv.Encode is decoded in full, which detects any damage.
 func decodeArrival(queue QueueName, id mail.ID, v []byte) (Arrival, error) {
 	a := Arrival{Item: Item{Queue: queue, ID: id}}
 	if a.decodeFast(v) {
@@ -65,8 +64,8 @@ func cborTime(b []byte, off int, dst *mail.Time) bool {
 	return end > 0 && major == cborUint && *dst >= 0
 }
 
-// eachField gives the fields of an encoded struct, each once and in order, with the
-// place of its value. It returns the struct's end; 0: there is none, or f said so.
+// eachField calls f with the key and value offset of each field in the CBOR-encoded struct at b[off:]. Keys must be
+// strictly ascending. It returns the offset after the struct, or 0 if the encoding is invalid or f returns false.
 func eachField(b []byte, off int, f func(field uint64, off int) bool) int {
 	major, pairs, off := cborHead(b, off)
 	if off == 0 || major != cborMap {
@@ -86,8 +85,8 @@ func eachField(b []byte, off int, f func(field uint64, off int) bool) int {
 	return off
 }
 
-// cborHead reads the head of a data item of definite length, and gives the place after
-// it; 0: there is none.
+// cborHead decodes the head of the definite-length data item at b[off:]. end is the offset after the head, or 0 if
+// the head is invalid.
 func cborHead(b []byte, off int) (major byte, arg uint64, end int) {
 	if off >= len(b) {
 		return 0, 0, 0
@@ -111,10 +110,10 @@ func cborHead(b []byte, off int) (major byte, arg uint64, end int) {
 	return 0, 0, 0
 }
 
-// maxCBORDepth is deeper than any row.
+// maxCBORDepth limits nesting in cborSkip. No valid record is nested this deeply.
 const maxCBORDepth = 8
 
-// cborSkip gives the place after a data item; 0: there is none.
+// cborSkip returns the offset after the data item at b[off:], or 0 if the item is invalid.
 func cborSkip(b []byte, off, depth int) int {
 	major, arg, off := cborHead(b, off)
 	if off == 0 || depth > maxCBORDepth {
@@ -134,7 +133,7 @@ func cborSkip(b []byte, off, depth int) int {
 		if items *= 2; arg > uint64(len(b)) {
 			return 0
 		}
-	default: // tags are not written; true, false and null have no content
+	default: // kv.Encode writes no tags; true, false and null have no content
 		if arg >= 24 {
 			return 0
 		}

@@ -30,7 +30,7 @@ type FolderIndex interface {
 	RestorePlacements(it Item, placements []Placement, deleted bool) error
 }
 
-// recordPlacements saves the placements of r's recipients. They must still be in their queue.
+// recordPlacements saves the placements of e's recipients. They must still be in their queue.
 func (e *TrashEntry) recordPlacements(txn *Txn) error {
 	if txn.Folders == nil || !e.Message.Queue.IsFetchable() || !txn.Since(14) {
 		return nil
@@ -48,7 +48,7 @@ func (e *TrashEntry) restorePlacements(txn *Txn, q QueueName) error {
 	return txn.Folders.RestorePlacements(Item{Queue: q, ID: e.Message.ID}, e.Placements, e.Message.Queue.IsDeleted())
 }
 
-// merge adds an earlier trash record of the same message to r.
+// merge adds an earlier trash record of the same message to e.
 func (e *TrashEntry) merge(earlier *TrashEntry, keepHold bool) {
 	if e.Message.Queue.IsDeleted() { // an address can be added to a mailbox message again after it was deleted
 		present := addressSet(e.Message.To)

@@ -8,37 +8,37 @@ import (
 	"bsmtpd/mail"
 )
 
-// DeliveryProblem is that a queue's server takes nothing, for a reason that is not the mail: the
-// route or the server is set wrong. What waits is kept until somebody has mended that. The
-// row stays while the customer is offline, when the queue's own last words are others.
+// DeliveryProblem records that a queue's server rejects all mail because the server or the route is misconfigured.
+// The mail stays queued until that is fixed. The record persists while the customer is offline, when
+// Queue.LastReason shows a different error.
 type DeliveryProblem struct {
 	Queue      QueueName `cbor:"-"`
-	Since      mail.Time `cbor:"1,keyasint"` // when it was first seen
-	Rejection  Rejection `cbor:"2,keyasint"` // when it was last news
+	Since      mail.Time `cbor:"1,keyasint"` // when the problem was first detected
+	Rejection  Rejection `cbor:"2,keyasint"` // the most recently reported rejection
 	NotifiedAt mail.Time `cbor:"3,keyasint,omitempty"`
 }
 
-// Rejection is what a server said, and what that is about.
+// Rejection is a server's negative reply and its classification.
 type Rejection struct {
 	Category uint8      `cbor:"1,keyasint"` // replyclass.Class
 	Reply    mail.Reply `cbor:"2,keyasint"`
-	Remote   string     `cbor:"3,keyasint,omitempty"` // the server, as a route names it
+	Remote   string     `cbor:"3,keyasint,omitempty"` // the server, as named in the route
 }
 
-// HasSameCause reports whether two findings ask for the same repair.
+// HasSameCause reports whether two rejections have the same category and reply code, and so need the same fix.
 func (r Rejection) HasSameCause(other Rejection) bool {
 	return r.Category == other.Category && r.Reply.Code == other.Reply.Code
 }
 
-// SetProblem says that a queue's server takes nothing, or (Found nil) that it has taken
-// something again.
+// SetProblem is the command that records that a queue's server rejects all mail. A nil Rejection clears the
+// problem, because the server has accepted mail again.
 type SetProblem struct {
 	Queue     QueueName  `cbor:"1,keyasint"`
 	Rejection *Rejection `cbor:"2,keyasint,omitempty"`
-	Reset     bool       `cbor:"3,keyasint,omitempty"` // the way to the server was changed since it was first said
+	Reset     bool       `cbor:"3,keyasint,omitempty"` // start a new problem, because the route has changed since the first report
 }
 
-// Apply notes it. A queue that has gone has no trouble.
+// Apply records or clears the problem. No problem is recorded for a queue that no longer exists.
 func (c SetProblem) Apply(txn *Txn) error {
 	if err := c.Queue.checkDeliverable(); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (c SetProblem) Apply(txn *Txn) error {
 		return txn.Tx.Delete(problemKey(c.Queue))
 	}
 	p, ok, err := Reader{R: txn.Tx}.Problem(c.Queue)
-	if err != nil && !isUndecodable(err) { // a damaged one is made anew
+	if err != nil && !isUndecodable(err) { // a damaged record is replaced
 		return err
 	}
 	if !ok || c.Reset {
@@ -63,17 +63,18 @@ func (c SetProblem) Apply(txn *Txn) error {
 	return txn.Tx.Set(problemKey(c.Queue), kv.Encode(p))
 }
 
-// NotifyProblems queues the letter that tells people of troubles, and notes that they were told, so
-// that they get one. It has no Settles. The room of those who get it is not asked for.
+// NotifyProblems is the command that queues a notice about delivery problems and marks them as notified, so that
+// each is reported only once. Notice.SettlesDSN must be nil. The notice is exempt from its recipients' quotas.
 type NotifyProblems struct {
 	Queues []QueueName `cbor:"1,keyasint"`
-	Notice Enqueue     `cbor:"2,keyasint"` // without Targets: there is nobody to tell
+	Notice Enqueue     `cbor:"2,keyasint"` // has no Targets if there are no addresses to notify
 }
 
-// MaxNotifyQueues bounds the queues of one Tell.
+// MaxNotifyQueues is the maximum number of queues in one NotifyProblems.
 const MaxNotifyQueues = 500
 
-// Apply does it. Of troubles that are over, or were told already, nobody hears: mail.NotFound.
+// Apply marks the problems as notified and queues the notice. If all of them are resolved or already reported, it
+// queues nothing and returns an error of kind mail.NotFound.
 func (c NotifyProblems) Apply(txn *Txn, body []byte) (EnqueueResult, error) {
 	if len(c.Queues) == 0 || len(c.Queues) > MaxNotifyQueues || c.Notice.SettlesDSN != nil {
 		return EnqueueResult{}, invalidf("a notification covers %d queues; it must cover 1 to %d, and cannot settle a pending DSN", len(c.Queues), MaxNotifyQueues)
@@ -99,7 +100,7 @@ func (c NotifyProblems) Apply(txn *Txn, body []byte) (EnqueueResult, error) {
 	return txn.EnqueueNotice(c.Notice, body)
 }
 
-// Problem implements reading.
+// Problem returns the delivery problem of a queue, and reports whether there is one.
 func (r Reader) Problem(q QueueName) (DeliveryProblem, bool, error) {
 	v, err := r.R.Get(problemKey(q))
 	if err != nil || v == nil {
@@ -109,7 +110,7 @@ func (r Reader) Problem(q QueueName) (DeliveryProblem, bool, error) {
 	return p, err == nil, err
 }
 
-// Problems implements reading.
+// Problems yields the delivery problems of all queues. It skips undecodable records.
 func (r Reader) Problems(err *error) iter.Seq[DeliveryProblem] {
 	return func(yield func(DeliveryProblem) bool) {
 		lower, upper := prefixRange([]byte(problemPrefix))

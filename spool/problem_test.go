@@ -30,8 +30,8 @@ func (s *scenario) problem(q QueueName) (DeliveryProblem, bool) {
 	return p, ok
 }
 
-// A server refuses everything for days, and is offline in between. People get one letter,
-// and the next one only if it takes mail first.
+// A server keeps rejecting all mail, and is offline in between. Only one notice is sent, until the server has
+// accepted mail and then fails again.
 func TestProblemIsNotifiedOnce(t *testing.T) {
 	s := newScenario(t)
 	s.Enqueue("jansen")
@@ -65,7 +65,7 @@ func TestProblemIsNotifiedOnce(t *testing.T) {
 	s.checkVerify()
 }
 
-// What a session learned may come when the account is gone.
+// A session may report a problem after the account has been removed.
 func TestProblemIsDeletedWithItsQueue(t *testing.T) {
 	s := newScenario(t)
 	s.Enqueue("jansen")

@@ -7,26 +7,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// ReleaseQuarantine takes messages out of quarantines, into the queues where they would have gone.
+// ReleaseQuarantine is the command that moves quarantined messages to the queues that would otherwise have received
+// them.
 type ReleaseQuarantine struct {
 	Items  []ReleaseItem `cbor:"1,keyasint"`
 	By     string        `cbor:"2,keyasint"`
 	Reason string        `cbor:"3,keyasint,omitempty"`
 }
 
-// ReleaseItem is one message. Which of its recipients belong to which queue is the
-// directory's to say. A recipient whom no target names stays in the quarantine.
+// ReleaseItem is one message to release. The caller uses the directory to assign its recipients to Targets. A
+// recipient that is in no target stays in the quarantine.
 type ReleaseItem struct {
 	Item    Item     `cbor:"1,keyasint"`
 	Targets []Target `cbor:"2,keyasint"`
 
-	// In the place of those that it had, as in Message.
+	// PrependHeaders and SkipBytes replace those of the quarantined Message.
 	PrependHeaders string `cbor:"3,keyasint,omitempty"`
 	SkipBytes      int64  `cbor:"4,keyasint,omitempty"`
 }
 
-// Apply releases messages. One that its account has no room for stays where it is, and
-// Refused tells why.
+// Apply releases the messages. A message that would exceed its account's quota stays in the quarantine, and
+// ActResult.Refused gives the reason.
 func (c ReleaseQuarantine) Apply(txn *Txn) (ActResult, error) {
 	if len(c.Items) > MaxItems {
 		return ActResult{}, invalidf("%d messages in one command; at most %d", len(c.Items), MaxItems)
@@ -96,8 +97,8 @@ func (c *ReleaseQuarantine) releaseOne(txn *Txn, ri *ReleaseItem, out *ActResult
 	return txn.putQueue(q)
 }
 
-// releaseTo puts a quarantined message into the queue of those of its recipients whom a target
-// names, or says why it cannot. rest are those that are left.
+// releaseTo adds a quarantined message to t's queue, for the recipients that are both in t and in rest, the
+// recipients not released yet. It returns those recipients, or the reason for a refusal.
 func (ri *ReleaseItem) releaseTo(txn *Txn, msg *Message, rest []Recipient, t *Target) (to []Recipient, refusal string, err error) {
 	if !t.Queue.Valid() || t.Queue.IsQuarantine() || t.Queue.Login() != msg.Queue.Login() {
 		return nil, "", invalidf("a message in %s cannot be released to queue %q", msg.Queue, t.Queue)
@@ -114,13 +115,13 @@ func (ri *ReleaseItem) releaseTo(txn *Txn, msg *Message, rest []Recipient, t *Ta
 	released.Queue, released.To, released.PrependHeaders, released.SkipBytes, released.Expires = t.Queue, to, ri.PrependHeaders, ri.SkipBytes, 0
 	released.Size = msg.BodySize() - ri.SkipBytes + int64(len(ri.PrependHeaders))
 	existing, ok, err := Reader{R: txn.Tx}.Message(released.Queue, released.ID)
-	if isUndecodable(err) { // its place is taken
+	if isUndecodable(err) { // set aside the damaged record that has the same key
 		err = txn.repairQueueByName(released.Queue)
 	}
 	if err != nil {
 		return nil, "", err
 	}
-	if ok { // others of its recipients have it there
+	if ok { // the message is already queued there for other recipients
 		existing.To, existing.RetryAt = append(existing.To, to...), 0
 		if err := txn.putMessage(&existing); err != nil {
 			return nil, "", err
@@ -139,8 +140,8 @@ func (ri *ReleaseItem) releaseTo(txn *Txn, msg *Message, rest []Recipient, t *Ta
 	return to, "", triggerReleased(txn, released.Queue)
 }
 
-// triggerReleased: a session at work may have passed the place of the message, which is that of its
-// arrival, and somebody waits for it.
+// triggerReleased makes q due after a release, because a user is waiting for the message. The message is sorted by
+// its original arrival, so a running session may already have passed it.
 func triggerReleased(txn *Txn, q QueueName) error {
 	_, err := Trigger{Queue: q, Cause: CauseOperator}.Apply(txn)
 	return err

@@ -7,21 +7,21 @@ import (
 	"bsmtpd/mail"
 )
 
-// ForwardQuarantined releases a recipient of a message from a quarantine to where his account has his mail forwarded, as a message
-// of its own: in one queue several senders could not stand for one.
+// ForwardQuarantined is the command that releases a quarantined message to a recipient's forwarding addresses. It
+// creates a new message, because one message cannot have several envelope senders in the same queue.
 type ForwardQuarantined struct {
 	Item      Item         `cbor:"1,keyasint"`
-	Recipient mail.Address `cbor:"2,keyasint"` // from whom it is kept
+	Recipient mail.Address `cbor:"2,keyasint"` // the quarantined recipient to release
 	Targets   []Target     `cbor:"3,keyasint"`
-	Copies    []Copy       `cbor:"4,keyasint"` // as Targets
+	Copies    []Copy       `cbor:"4,keyasint"` // parallel to Targets
 	By        string       `cbor:"5,keyasint"`
 	Reason    string       `cbor:"6,keyasint,omitempty"`
 
-	OtherRecipients []mail.Address `cbor:"7,keyasint,omitempty"` // likewise: their mail goes to some of the same people, who get it once
+	OtherRecipients []mail.Address `cbor:"7,keyasint,omitempty"` // also released; forwarding addresses that they share get only one copy
 }
 
-// Prepare is the message as it would arrive for those whom c names, with the body that is here. What is
-// not there any more is NotFound.
+// Prepare returns the command that enqueues the message for c.Targets, sharing the stored body. It returns an error
+// of kind mail.NotFound if the message is no longer quarantined for c.Recipient.
 func (c *ForwardQuarantined) Prepare(txn *Txn) (EnqueueFiltered, error) {
 	msg, err := c.loadMessage(txn)
 	if err != nil {
@@ -32,7 +32,7 @@ func (c *ForwardQuarantined) Prepare(txn *Txn) (EnqueueFiltered, error) {
 	return EnqueueFiltered{Enqueue: Enqueue{Envelope: e, Targets: c.Targets, Size: msg.BodySize(), SharedBody: msg.Body}, Copies: c.Copies}, nil
 }
 
-// Complete takes the recipient out of the quarantine. as is the message that he has in its place.
+// Complete removes the released recipients from the quarantine. newID is the ID of the forwarded message.
 func (c *ForwardQuarantined) Complete(txn *Txn, newID mail.ID) error {
 	msg, err := c.loadMessage(txn)
 	if err != nil {

@@ -14,12 +14,12 @@ import (
 
 const quarantineQueue = QueueName("quarantine/jansen")
 
-// addressIn is whom a message is for that goes to a queue.
+// addressIn returns the recipient address that the tests use for q.
 func addressIn(q QueueName) mail.Address {
 	return mail.Address(strings.Replace(string(q), "/", "@", 1) + ".example")
 }
 
-// enqueueFiltered brings a message of 100 bytes that the filter has sent to these queues.
+// enqueueFiltered enqueues a filtered 100-byte message with the given Copy for each queue.
 func (s *scenario) enqueueFiltered(copies map[QueueName]Copy) EnqueueResult {
 	s.Helper()
 	a := EnqueueFiltered{Enqueue: Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: 100}}
@@ -50,7 +50,7 @@ func (s *scenario) messageData(q QueueName, id mail.ID) string {
 	return string(all)
 }
 
-// F6: one text, and for each customer the fields that are his.
+// The body is stored once, and each customer gets their own headers (guarantee F6).
 func TestCopiesShareBodyWithSeparateHeaders(t *testing.T) {
 	s := newScenario(t)
 	s.limits["devries"] = 1000
@@ -81,7 +81,8 @@ func TestQuarantineHasOwnLimitAndRetention(t *testing.T) {
 	if u := s.used["jansen"]; u.bytes != 0 {
 		t.Errorf("it fills the customer's mailbox: %+v", u)
 	}
-	// Nobody who may be innocent hears of mail that others got.
+	// If another target accepts the message, a full quarantine takes it too, to avoid a bounce to a possibly forged
+	// sender.
 	s.limits["devries"] = 1000
 	if got := s.enqueueFiltered(map[QueueName]Copy{quarantineQueue: kept, "account/devries": {}}); got.ID == 0 || got.Targets[0].Refusal != Accepted || len(s.pendingDSNs()) != 0 {
 		t.Errorf("%+v; pending DSNs %v", got, s.pendingDSNs())
@@ -93,7 +94,8 @@ func TestQuarantineHasOwnLimitAndRetention(t *testing.T) {
 	}
 }
 
-// A sender who may be somebody else must hear it from whoever sends in his name, or not at all.
+// A possibly forged sender must get no DSN from this server. The whole message is refused, which leaves any bounce
+// to the client.
 func TestNoDSNForQuarantineOnlyMail(t *testing.T) {
 	s := newScenario(t)
 	kept := Copy{Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}
@@ -111,8 +113,8 @@ func TestNoDSNForQuarantineOnlyMail(t *testing.T) {
 	}
 }
 
-// Where nobody could be told at all, whoever sends must hear it all the more: a notification is
-// for two of a customer's recipients, and one of them wants it.
+// Refusing the whole message matters even more when no DSN can be sent. Here a notification is quarantined for one
+// of a customer's recipients, and exceeds the quota for the other.
 func TestNullSenderMailIsRejectedIfOnlyQuarantineHasSpace(t *testing.T) {
 	s := newScenario(t)
 	s.limits["jansen"] = 50
@@ -166,7 +168,7 @@ func TestReleasedMailIsPushedAtOnce(t *testing.T) {
 	}
 }
 
-// It stands where it would have stood by its arrival, which a session may have passed.
+// A released message is sorted by its original arrival, so a running session may already have passed it.
 func TestReleasedMailDoesNotWaitForTheTimer(t *testing.T) {
 	kept := Copy{Expires: mail.At(time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)), QuarantineLimit: 1000}
 	for name, others := range map[string]Copy{"alone": kept, "beside a recipient who has it in his queue": {}} {
@@ -203,7 +205,7 @@ func TestARecipientIsReleasedOnce(t *testing.T) {
 	}
 }
 
-// A node of the release before answers so: another answer here, and their rows would differ.
+// Nodes at an older protocol version reject these commands. Any other result would make the replicas diverge.
 func TestLegacyCommandsRejectQuarantine(t *testing.T) {
 	s := newScenario(t)
 	for what, apply := range map[string]func(*Txn) error{
@@ -263,7 +265,7 @@ func TestRequeuedQuarantinedMailStaysForADay(t *testing.T) {
 	}
 }
 
-// The release before knows neither fields nor quarantine.
+// Builds at an older protocol version support neither PrependHeaders nor the quarantine.
 func TestDowngradeRemovesHeadersAndQuarantine(t *testing.T) {
 	s := newScenario(t)
 	both := s.enqueueFiltered(map[QueueName]Copy{jansen: {PrependHeaders: "X-For: jansen\r\n"}, quarantineQueue: {PrependHeaders: "X-Bad: yes\r\n", Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}})
@@ -298,8 +300,8 @@ func TestDowngradeRemovesHeadersAndQuarantine(t *testing.T) {
 	}
 }
 
-// A message for two people of a customer, of whom one waits for it: if the other's part had
-// the same name in the trash, that release would put it in the place of what waits.
+// A message has two recipients in one account, and is still queued for one of them. If the other's trash entry kept
+// the same ID, an older build's requeue would overwrite the queued message.
 func TestDowngradeKeepsMessagePartsSeparate(t *testing.T) {
 	s := newScenario(t)
 	both := s.enqueueFiltered(map[QueueName]Copy{jansen: {}, quarantineQueue: {Expires: s.now.Add(time.Hour), QuarantineLimit: 1000}})
@@ -329,7 +331,8 @@ func TestDowngradeKeepsMessagePartsSeparate(t *testing.T) {
 	}
 }
 
-// What is released takes nothing's place: a row that cannot be read is kept for whoever mends it.
+// A release must not overwrite an undecodable record with the same key. That record is set aside for manual
+// recovery.
 func TestReleasedMailDoesNotOverwriteADamagedPart(t *testing.T) {
 	fx := newFixture(t)
 	defer fx.close()

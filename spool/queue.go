@@ -24,10 +24,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// QueueName names a queue: "account/<login>" (waiting to be pushed to the
-// customer), "mailbox/<login>" (the customer's own mail, never pushed),
-// "quarantine/<login>" (what the filter keeps from him) or "out/<domain>" (waiting
-// to be sent to the world).
+// QueueName identifies a queue. It has one of four forms:
+//
+//	account/<login>     mail waiting to be pushed to the customer's server
+//	mailbox/<login>     the customer's stored mail, which is never pushed
+//	quarantine/<login>  the customer's quarantined mail
+//	out/<domain>        outbound mail for a remote domain
 type QueueName string
 
 const (
@@ -37,13 +39,14 @@ const (
 	outboundPrefix   = "out/"
 )
 
-// AccountQueue is the queue of mail waiting to be pushed to an account's server.
+// AccountQueue returns the queue of mail waiting to be pushed to an account's server.
 func AccountQueue(login mail.Login) QueueName { return QueueName(accountPrefix + string(login)) }
 
-// MailboxQueue is the account's own mail.
+// MailboxQueue returns the queue that holds an account's stored mail.
 func MailboxQueue(login mail.Login) QueueName { return QueueName(mailboxPrefix + string(login)) }
 
-// InboundQueue is the one of these two that mail goes to; see directory.Destination.InMailbox.
+// InboundQueue returns the account's MailboxQueue if inMailbox is set, and its AccountQueue otherwise. See
+// directory.Destination.InMailbox.
 func InboundQueue(login mail.Login, inMailbox bool) QueueName {
 	if inMailbox {
 		return MailboxQueue(login)
@@ -51,13 +54,13 @@ func InboundQueue(login mail.Login, inMailbox bool) QueueName {
 	return AccountQueue(login)
 }
 
-// QuarantineQueue is what the filter keeps from an account.
+// QuarantineQueue returns the queue that holds an account's quarantined mail.
 func QuarantineQueue(login mail.Login) QueueName { return QueueName(quarantinePrefix + string(login)) }
 
-// OutboundQueue is the queue of mail to a domain elsewhere.
+// OutboundQueue returns the queue of mail for a remote domain.
 func OutboundQueue(domain mail.Domain) QueueName { return QueueName(outboundPrefix + string(domain)) }
 
-// Login is the account that the queue belongs to; empty for an out queue.
+// Login returns the account that owns the queue, or "" for an outbound queue.
 func (q QueueName) Login() mail.Login {
 	for _, prefix := range [...]string{accountPrefix, mailboxPrefix, quarantinePrefix, deletedPrefix} {
 		if s, ok := strings.CutPrefix(string(q), prefix); ok {
@@ -67,7 +70,7 @@ func (q QueueName) Login() mail.Login {
 	return ""
 }
 
-// Domain is the domain of an out queue, else empty.
+// Domain returns the domain of an outbound queue, or "" for any other queue.
 func (q QueueName) Domain() mail.Domain {
 	if s, ok := strings.CutPrefix(string(q), outboundPrefix); ok {
 		return mail.Domain(s)
@@ -75,38 +78,38 @@ func (q QueueName) Domain() mail.Domain {
 	return ""
 }
 
-// IsPushed reports a queue whose mail is sent to somebody's server. What is in any other
-// stays until it is taken out: nothing is due there, and there is nothing to hold.
+// IsPushed reports whether the queue's mail is delivered by SMTP. Mail in other queues stays until it is removed,
+// so they are never scheduled and have no delivery to hold.
 func (q QueueName) IsPushed() bool { return q.IsAccount() || q.IsOutbound() }
 
-// IsFetchable reports a queue whose mail its customer may come and get.
+// IsFetchable reports whether the customer can fetch the queue's mail, for example by POP3.
 func (q QueueName) IsFetchable() bool { return q.IsAccount() || q.IsMailbox() }
 
-// IsMailbox reports a customer's own mail.
+// IsMailbox reports whether q is a MailboxQueue.
 func (q QueueName) IsMailbox() bool { return strings.HasPrefix(string(q), mailboxPrefix) }
 
-// IsQuarantine reports what the filter keeps from a customer. It uses none of his quota, has
-// room of its own, and its mail expires without a word to anybody.
+// IsQuarantine reports whether q is a QuarantineQueue. A quarantine has its own size limit and is not charged to
+// the quota. Its mail expires without notification.
 func (q QueueName) IsQuarantine() bool { return strings.HasPrefix(string(q), quarantinePrefix) }
 
-// IsAccount reports a queue that is pushed to a customer's server.
+// IsAccount reports whether q is an AccountQueue, which is pushed to a customer's server.
 func (q QueueName) IsAccount() bool { return strings.HasPrefix(string(q), accountPrefix) }
 
-// IsOutbound reports a queue to the world.
+// IsOutbound reports whether q is an OutboundQueue.
 func (q QueueName) IsOutbound() bool { return strings.HasPrefix(string(q), outboundPrefix) }
 
-// hasExpiry reports a queue whose mail is there for a time.
+// hasExpiry reports whether the messages in q have an expiry time.
 func (q QueueName) hasExpiry() bool { return q.IsOutbound() || q.IsQuarantine() }
 
-// Valid reports whether q has one of the four forms, and nothing in it that would
-// make the key of a row ambiguous or a line of a log two.
+// Valid reports whether q has one of the four forms of a QueueName and contains no control characters, which could
+// make a key ambiguous or split a log line.
 func (q QueueName) Valid() bool {
 	return (q.Login() != "" || q.Domain() != "") && !q.IsDeleted() && !strings.ContainsFunc(string(q), unicode.IsControl)
 }
 
-// checkDeliverable refuses what is no queue. In a quarantine nothing is pushed: there is nothing to hold,
-// suspend or blame. Builds that know no quarantine say the same, so that all replicas agree
-// while some run them.
+// checkDeliverable returns an error if q is invalid or a quarantine. A quarantine is never pushed, so holds,
+// suspensions and delivery problems do not apply to it. Builds without quarantine support also reject such names,
+// so replicas agree in a mixed-version cluster.
 func (q QueueName) checkDeliverable() error {
 	if !q.Valid() {
 		return invalidf("%q is not a queue", q)
@@ -117,15 +120,15 @@ func (q QueueName) checkDeliverable() error {
 	return nil
 }
 
-// Cause is what started, or is to start, an attempt. Lower numbers go first.
+// Cause is the reason for a delivery attempt. Lower values have priority.
 type Cause uint8
 
-// The causes in order of urgency; numbers are stored, never change them.
+// The causes, in order of urgency. The values are stored and must not change.
 const (
 	CauseNone     Cause = 0
 	CauseLogin    Cause = 10 // the customer came online
 	CauseOperator Cause = 11
-	CauseWakeup   Cause = 12 // wake-up mail
+	CauseWakeup   Cause = 12 // the customer mailed their own domain
 	CauseETRN     Cause = 13
 	CauseATRN     Cause = 14
 	CauseNew      Cause = 20 // new mail
@@ -136,59 +139,58 @@ const (
 var causeNames = map[Cause]string{CauseNone: "", CauseLogin: "login", CauseOperator: "operator", CauseWakeup: "wakeup",
 	CauseETRN: "etrn", CauseATRN: "atrn", CauseNew: "new", CauseTimer: "timer", CauseSweep: "sweep"}
 
-// String is the cause in logs and JSON.
+// String returns the cause's name, as used in logs and JSON.
 func (c Cause) String() string { return causeNames[c] }
 
-// IsUrgent causes try every message, also one whose own retry time has not come.
+// IsUrgent reports whether an attempt with this cause tries every message, even if its RetryAt is in the future.
 func (c Cause) IsUrgent() bool { return c != CauseNone && c != CauseNew }
 
-// Queue is the row of one queue.
+// Queue is the record of one queue: its totals, schedule, claim and last delivery attempt.
 type Queue struct {
 	Name     QueueName `cbor:"-"`
 	Messages int64     `cbor:"1,keyasint,omitempty"`
 	Bytes    int64     `cbor:"2,keyasint,omitempty"`
 
-	Next  mail.Time `cbor:"3,keyasint,omitempty"` // when the next attempt is due; 0: none is (empty, held, never pushed)
-	Cause Cause     `cbor:"4,keyasint,omitempty"` // of that attempt
+	Next  mail.Time `cbor:"3,keyasint,omitempty"` // time of the next attempt; 0 if empty, held indefinitely or never pushed
+	Cause Cause     `cbor:"4,keyasint,omitempty"` // cause of the next attempt
 
-	Claim    *ActiveClaim `cbor:"5,keyasint,omitempty"` // the session that works on it now
-	Failing  bool         `cbor:"6,keyasint,omitempty"` // an attempt failed since the last success or login
-	Failures int          `cbor:"7,keyasint,omitempty"` // failed attempts in a row
+	Claim    *ActiveClaim `cbor:"5,keyasint,omitempty"` // the current session's claim, possibly expired; nil if there is none
+	Failing  bool         `cbor:"6,keyasint,omitempty"` // an attempt has failed since the last success or login
+	Failures int          `cbor:"7,keyasint,omitempty"` // consecutive failed attempts
 
 	LastAttempt mail.Time `cbor:"8,keyasint,omitempty"` // when the last attempt began
 	LastCause   Cause     `cbor:"9,keyasint,omitempty"`
 	LastOutcome Outcome   `cbor:"10,keyasint,omitempty"`
-	LastReason  string    `cbor:"11,keyasint,omitempty"` // the other side's own words, or the network's
-	LastRemote  string    `cbor:"12,keyasint,omitempty"` // address and port that was tried
-	LastSuccess mail.Time `cbor:"13,keyasint,omitempty"` // when a message was last handed over
+	LastReason  string    `cbor:"11,keyasint,omitempty"` // the remote server's reply or the network error
+	LastRemote  string    `cbor:"12,keyasint,omitempty"` // address and port of the last attempt
+	LastSuccess mail.Time `cbor:"13,keyasint,omitempty"` // when a message was last delivered
 	LastBanner  string    `cbor:"14,keyasint,omitempty"`
 
-	LastLogin        mail.Time `cbor:"15,keyasint,omitempty"` // last login event, also a debounced one
+	LastLogin        mail.Time `cbor:"15,keyasint,omitempty"` // last login event, even if it was debounced
 	LastLoginTrigger mail.Time `cbor:"16,keyasint,omitempty"` // last login that started an attempt
-	Debounced        int64     `cbor:"17,keyasint,omitempty"` // logins debounced since then
+	Debounced        int64     `cbor:"17,keyasint,omitempty"` // logins debounced since LastLoginTrigger
 
-	Hold *Hold `cbor:"18,keyasint,omitempty"` // the whole queue is held
+	Hold *Hold `cbor:"18,keyasint,omitempty"` // hold on the whole queue; nil if there is none
 
-	// PendingCause is the most urgent trigger that came while a session was at work.
-	// If the session fails, the queue is tried again at once for it.
+	// PendingCause is the most urgent trigger that arrived during the current session. If the session fails or the
+	// cause is urgent, the queue is retried immediately afterward.
 	PendingCause Cause `cbor:"19,keyasint,omitempty"`
-	// Quiet: no claim before this time. An operator's change waits for the
-	// session at work to end, and none may begin in between.
+	// ReservedUntil blocks new claims until this time. It keeps another session from starting while an operator's
+	// action or a TakeOver waits for the current session to end.
 	ReservedUntil mail.Time `cbor:"20,keyasint,omitempty"`
 
-	Held int64 `cbor:"21,keyasint,omitempty"` // of Messages, those with a hold of their own
+	Held int64 `cbor:"21,keyasint,omitempty"` // number of messages that are held individually
 }
 
-// Hold says why a queue or message is not to be tried.
+// Hold records who stopped delivery of a queue or message, why, and until when.
 type Hold struct {
 	By     string    `cbor:"1,keyasint"`
 	Reason string    `cbor:"2,keyasint,omitempty"`
 	At     mail.Time `cbor:"3,keyasint"`
-	Until  mail.Time `cbor:"4,keyasint,omitempty"` // 0: until somebody lifts it
+	Until  mail.Time `cbor:"4,keyasint,omitempty"` // 0 means until it is released
 }
 
-// ActiveClaim is the session that a queue is given to. Its mail may be given to
-// nobody else before Until.
+// ActiveClaim is a delivery session's lock on a queue. No other session may deliver the queue's mail before Until.
 type ActiveClaim struct {
 	Node    string    `cbor:"1,keyasint"`
 	Session uint64    `cbor:"2,keyasint"`
@@ -197,29 +199,29 @@ type ActiveClaim struct {
 	Cause   Cause     `cbor:"5,keyasint"`
 }
 
-// Outcome is how an attempt ended.
+// Outcome is how a delivery attempt ended.
 type Outcome uint8
 
-// The outcomes; numbers are stored, never change them.
+// The outcomes. The values are stored and must not change.
 const (
 	OutcomeNone        Outcome = 0
-	OutcomeDone        Outcome = 1 // connected, and every message got an answer
-	OutcomeFailed      Outcome = 2 // the other side could not be reached, or would not talk to us
-	OutcomeLost        Outcome = 3 // the connection broke off in the middle
-	OutcomeNothingSent Outcome = 4 // nothing was sent: all is held or waits, or the session was stopped before
-	OutcomeExpired     Outcome = 5 // the session was never heard of again: its claim ran out
+	OutcomeDone        Outcome = 1 // connected, and every message got a reply
+	OutcomeFailed      Outcome = 2 // the remote server was unreachable or refused the session
+	OutcomeLost        Outcome = 3 // the connection was lost during the session
+	OutcomeNothingSent Outcome = 4 // all mail was held or not yet due, or the session was stopped first
+	OutcomeExpired     Outcome = 5 // the claim expired before the session reported a result
 )
 
-// isFailure reports an attempt that says that the other side cannot be reached.
+// isFailure reports whether the outcome shows that the remote server is unavailable.
 func (o Outcome) isFailure() bool { return o == OutcomeFailed || o == OutcomeLost }
 
-// IsInconclusive reports an attempt after which as much is known of the other side
-// as before it: whether it can be reached, and its last words.
+// IsInconclusive reports whether the attempt revealed nothing about the remote server, so that its known
+// reachability and last reply remain valid.
 func (o Outcome) IsInconclusive() bool { return o == OutcomeNothingSent || o == OutcomeExpired }
 
 var outcomeNames = [...]string{"", "done", "failed", "lost", "nothing", "expired"}
 
-// String is the outcome in logs and JSON.
+// String returns the outcome's name, as used in logs and JSON.
 func (o Outcome) String() string {
 	if int(o) < len(outcomeNames) {
 		return outcomeNames[o]
@@ -227,20 +229,19 @@ func (o Outcome) String() string {
 	return "unknown"
 }
 
-// Settings are the numbers by which the spool decides, part of the replicated
-// settings: all nodes decide by the same ones.
+// Settings holds the spool's intervals and lifetimes. They are replicated, so that all nodes use the same values.
 type Settings struct {
-	Retry            time.Duration `cbor:"1,keyasint"` // B3: 20 min after a failed attempt
-	SweepInterval    time.Duration `cbor:"2,keyasint"` // B4: 4 h
-	LoginWindow      time.Duration `cbor:"3,keyasint"` // B6: 20 min
-	OutboundRetryMin time.Duration `cbor:"4,keyasint"` // back-off to the world begins here, and doubles
+	Retry            time.Duration `cbor:"1,keyasint"` // retry interval of account queues (guarantee B3)
+	SweepInterval    time.Duration `cbor:"2,keyasint"` // time between full sweeps (guarantee B4)
+	LoginWindow      time.Duration `cbor:"3,keyasint"` // debounce window for logins (guarantee B6)
+	OutboundRetryMin time.Duration `cbor:"4,keyasint"` // first outbound retry interval; doubles after each failure
 	OutboundRetryMax time.Duration `cbor:"5,keyasint"`
-	OutboundLifetime time.Duration `cbor:"6,keyasint"` // 5 days
-	StageTTL         time.Duration `cbor:"7,keyasint"` // a body without its envelope is dropped after this
-	TrashRetention   time.Duration `cbor:"8,keyasint"` // removed mail can be brought back so long
+	OutboundLifetime time.Duration `cbor:"6,keyasint"` // queue lifetime of outbound mail
+	StageTTL         time.Duration `cbor:"7,keyasint"` // how long a staged body waits for its envelope
+	TrashRetention   time.Duration `cbor:"8,keyasint"` // how long removed mail can be restored
 }
 
-// DefaultSettings are the numbers that are promised (doc/reference/guarantees.md).
+// DefaultSettings returns the default settings, on which doc/reference/guarantees.md is based.
 func DefaultSettings() Settings {
 	return Settings{
 		Retry:            20 * time.Minute,

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Queue implements reading.
+// Queue returns the record of a queue, and reports whether it exists.
 func (r Reader) Queue(name QueueName) (Queue, bool, error) {
 	v, err := r.R.Get(queueKey(name))
 	if err != nil || v == nil {
@@ -29,7 +29,8 @@ func decodeQueue(name QueueName, v []byte) (Queue, error) {
 	return q, nil
 }
 
-// Queues implements reading.
+// Queues yields the queues whose names sort after from, in order. It skips undecodable records and reports one in
+// *err at the end.
 func (r Reader) Queues(from QueueName, err *error) iter.Seq[Queue] {
 	return func(yield func(Queue) bool) {
 		lower, upper := prefixRange([]byte(queuePrefix))
@@ -53,7 +54,7 @@ func (r Reader) Queues(from QueueName, err *error) iter.Seq[Queue] {
 	}
 }
 
-// Message implements reading.
+// Message returns the record of a message in a queue, and reports whether it exists.
 func (r Reader) Message(queue QueueName, id mail.ID) (Message, bool, error) {
 	v, err := r.R.Get(messageKey(queue, id))
 	if err != nil || v == nil {
@@ -72,7 +73,8 @@ func decodeMessage(queue QueueName, id mail.ID, v []byte) (Message, error) {
 	return m, nil
 }
 
-// Messages implements reading.
+// Messages yields a queue's messages with IDs greater than from, in order of arrival. It skips undecodable records
+// and reports one in *err at the end.
 func (r Reader) Messages(queue QueueName, from mail.ID, err *error) iter.Seq[Message] {
 	return func(yield func(Message) bool) {
 		prefix := messageKeyPrefix(queue)
@@ -102,8 +104,8 @@ func (r Reader) Messages(queue QueueName, from mail.ID, err *error) iter.Seq[Mes
 	}
 }
 
-// NewestFirst gives the messages of a queue that came before one (0: all), the last to arrive first. Each
-// step looks for its row anew: this is for the first page of a list.
+// NewestFirst yields a queue's messages with IDs less than before, or all of them if before is 0, in reverse order
+// of arrival. Each step is a separate seek, so it is meant for the first page of a list.
 func (r Reader) NewestFirst(queue QueueName, before mail.ID, err *error) iter.Seq[Message] {
 	return func(yield func(Message) bool) {
 		prefix := messageKeyPrefix(queue)
@@ -136,7 +138,7 @@ func (r Reader) NewestFirst(queue QueueName, before mail.ID, err *error) iter.Se
 	}
 }
 
-// QueuesContaining implements reading.
+// QueuesContaining returns the queues that contain the message with the given ID.
 func (r Reader) QueuesContaining(id mail.ID) ([]QueueName, error) {
 	prefix := appendU64([]byte(idIndexPrefix), uint64(id))
 	lower, upper := prefix, appendU64([]byte(idIndexPrefix), uint64(id)+1)
@@ -148,12 +150,12 @@ func (r Reader) QueuesContaining(id mail.ID) ([]QueueName, error) {
 	return out, err
 }
 
-// Due implements reading.
+// Due returns at most limit queues that are due at or before now, the most overdue first.
 func (r Reader) Due(now mail.Time, limit int) ([]Due, error) {
 	return r.scanDue([]byte(schedPrefix), now, limit)
 }
 
-// DueAfter implements reading.
+// DueAfter is like Due, but continues after an entry returned by an earlier call.
 func (r Reader) DueAfter(from Due, now mail.Time, limit int) ([]Due, error) {
 	return r.scanDue(keyAfter(schedKey(from.At, from.Queue)), now, limit)
 }
@@ -168,7 +170,7 @@ func (r Reader) scanDue(lower []byte, now mail.Time, limit int) ([]Due, error) {
 	for k, v := range r.R.Scan(lower, upper, &err) {
 		d, derr := decodeDue(k, v)
 		if derr != nil {
-			continue // the sweep writes the row anew
+			continue // the sweep rewrites the damaged record
 		}
 		out = append(out, d)
 		if len(out) == limit {
@@ -189,7 +191,7 @@ func decodeDue(k, v []byte) (Due, error) {
 	return Due{Queue: QueueName(rest), At: mail.Time(at), Cause: Cause(v[0])}, nil
 }
 
-// NextDue implements reading.
+// NextDue returns the earliest time in the schedule, or 0 if the schedule is empty.
 func (r Reader) NextDue() (mail.Time, error) {
 	lower, upper := prefixRange([]byte(schedPrefix))
 	var err error
@@ -201,7 +203,8 @@ func (r Reader) NextDue() (mail.Time, error) {
 	return 0, err
 }
 
-// PendingDSNs implements reading.
+// PendingDSNs returns at most limit pending DSNs after from, oldest message first. It skips undecodable records,
+// and returns their error only if it found no other record.
 func (r Reader) PendingDSNs(from DSNKey, limit int) ([]PendingDSN, error) {
 	lower, upper := prefixRange([]byte(dsnPrefix))
 	if from != (DSNKey{}) {
@@ -243,7 +246,7 @@ func decodeDSN(k, v []byte) (PendingDSN, error) {
 	return dsn, nil
 }
 
-// Suspensions implements reading.
+// Suspensions returns all stored suspensions, including expired ones that Expire has not deleted yet.
 func (r Reader) Suspensions() ([]Suspension, error) {
 	lower, upper := prefixRange([]byte(suspendPrefix))
 	var out []Suspension
@@ -254,7 +257,7 @@ func (r Reader) Suspensions() ([]Suspension, error) {
 	return out, err
 }
 
-// ActiveSuspension implements reading.
+// ActiveSuspension returns the suspension that stops a queue at now, or nil if there is none.
 func (r Reader) ActiveSuspension(queue QueueName, now mail.Time) (*Suspension, error) {
 	for _, scope := range []Scope{ScopeAll, Scope(queue)} {
 		h, err := r.suspension(scope)
@@ -268,7 +271,7 @@ func (r Reader) ActiveSuspension(queue QueueName, now mail.Time) (*Suspension, e
 	return nil, nil
 }
 
-// suspension is the rule of a scope, in force or over; nil: there is none.
+// suspension returns the stored suspension of a scope, even if it has expired, or nil if there is none.
 func (r Reader) suspension(scope Scope) (*Hold, error) {
 	v, err := r.R.Get(suspendKey(scope))
 	if err != nil || v == nil {
@@ -278,7 +281,7 @@ func (r Reader) suspension(scope Scope) (*Hold, error) {
 	return &s.Hold, nil
 }
 
-// decodeSuspension takes a rule that does not decode for one without an end.
+// decodeSuspension decodes a suspension record. It treats an undecodable record as an indefinite suspension.
 func decodeSuspension(scope Scope, v []byte) Suspension {
 	s := Suspension{Scope: scope}
 	if err := kv.Decode(v, &s.Hold); err != nil {
@@ -287,7 +290,7 @@ func decodeSuspension(scope Scope, v []byte) Suspension {
 	return s
 }
 
-// LastSweep implements reading.
+// LastSweep returns when the last full sweep began, or 0 if there has been none.
 func (r Reader) LastSweep() (mail.Time, error) {
 	v, err := r.R.Get([]byte(sweepKey))
 	if err != nil || v == nil {
@@ -297,7 +300,8 @@ func (r Reader) LastSweep() (mail.Time, error) {
 	return mail.Time(at), err
 }
 
-// CountUnscheduled implements reading.
+// CountUnscheduled counts the queues that have mail to deliver but are missing from the schedule. The count should
+// be 0 (guarantee B24).
 func (r Reader) CountUnscheduled() (int, error) {
 	n := 0
 	var err error
@@ -313,7 +317,7 @@ func (r Reader) CountUnscheduled() (int, error) {
 		if gerr != nil {
 			return 0, gerr
 		}
-		if len(v) != 1 { // see decodeDue
+		if len(v) != 1 { // missing or damaged; see decodeDue
 			n++
 		}
 	}

@@ -9,74 +9,73 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// Reader reads the spool. It sees the newest applied state at each call; wrap a
-// kv.Snapshot for one unchanging state over several, but not to read bodies: what
-// its rows say of the log does not hold once the log was cut.
+// Reader reads the spool. Each call sees the latest applied state. For a consistent view across calls, set R to a
+// kv.Snapshot. Do not read bodies from a snapshot, because its Raft log positions become invalid when the log is
+// truncated.
 type Reader struct {
 	R   kv.Reader
-	Log body.Log // nil: rows hold all chunks, or nobody asks for a body
+	Log body.Log // may be nil if all chunks are in the state store, or no body is read
 }
 
-// Due is one queue that is to be tried.
+// Due is an entry in the schedule: when and why a queue is to be tried.
 type Due struct {
 	Queue QueueName
 	At    mail.Time
 	Cause Cause
 }
 
-// Each method's errors are those of the disk, or mail.Broken for a row that does
-// not decode.
+// readerAPI summarizes the main methods of Reader. Their errors are either disk errors or, for an undecodable
+// record, of kind mail.Broken.
 type readerAPI interface {
-	// Queue reads one queue's row; ok false: nothing was ever queued there.
+	// Queue returns a queue's record; ok is false if it has none.
 	Queue(name QueueName) (q Queue, ok bool, err error)
-	// Queues gives all queue rows after a name, in order of name.
+	// Queues yields the queue records after a name, sorted by name.
 	Queues(after QueueName, err *error) iter.Seq[Queue]
-	// Message reads one row; ok false: it is not there any more.
+	// Message returns a message's record; ok is false if it is not in the queue.
 	Message(queue QueueName, id mail.ID) (m Message, ok bool, err error)
-	// Messages gives a queue's messages after an ID, in order of arrival. A row
-	// that does not decode is passed over, and *err then says so at the end.
+	// Messages yields a queue's messages after an ID, in order of arrival. It skips undecodable records and reports
+	// one in *err at the end.
 	Messages(queue QueueName, after mail.ID, err *error) iter.Seq[Message]
-	// QueuesContaining gives the queues in which a message stands.
+	// QueuesContaining returns the queues that contain a message.
 	QueuesContaining(id mail.ID) ([]QueueName, error)
-	// Open opens a message as it is sent from its queue: so many bytes as its Size says.
+	// Open opens a message as it is delivered from its queue. The content has m.Size bytes.
 	Open(m *Message) (io.ReadCloser, error)
-	// ReadSmall gives a small message whole, with one look at the disk, or nil if only Open can.
+	// ReadSmall returns a whole small message with a single lookup, or nil if the caller must use Open.
 	ReadSmall(m *Message) ([]byte, error)
-	// OpenBody opens a body, which several queues may share: without the Fields of a message.
+	// OpenBody opens a body, which several queues may share, without any Message.PrependHeaders.
 	OpenBody(id BodyID) (io.ReadCloser, error)
-	// Due gives at most limit queues that are due at now or before, the most
-	// overdue first.
+	// Due returns at most limit queues that are due at or before now, the most overdue first.
 	Due(now mail.Time, limit int) ([]Due, error)
-	// DueAfter goes on after a row that Due or DueAfter gave.
+	// DueAfter continues after an entry returned by Due or DueAfter.
 	DueAfter(after Due, now mail.Time, limit int) ([]Due, error)
-	// NextDue is when the next queue is due; 0: none is.
+	// NextDue returns when the next queue is due, or 0 if none is scheduled.
 	NextDue() (mail.Time, error)
-	// PendingDSNs gives at most limit owed bounces after a key, the oldest first.
+	// PendingDSNs returns at most limit pending DSNs after a key, oldest message first.
 	PendingDSNs(after DSNKey, limit int) ([]PendingDSN, error)
-	// Trash gives removed and returned messages after one, queue by queue; last those that
-	// an older build removed, by ID. Item{Queue: q} stands before the first of q.
+	// Trash yields the removed and bounced messages after an item, by queue, and then the legacy entries by ID.
+	// Item{Queue: q} starts at the first entry of q.
 	Trash(after Item, err *error) iter.Seq[TrashEntry]
 	// Deleted returns the mail that customers have deleted, account by account. Trash omits it.
 	Deleted(after Item, err *error) iter.Seq[TrashEntry]
-	// QueueTrash gives those of one queue after an ID, in order of arrival.
+	// QueueTrash yields one queue's trash entries after an ID, in order of arrival.
 	QueueTrash(queue QueueName, after mail.ID, err *error) iter.Seq[TrashEntry]
-	// TrashByID gives all of a message that is in the trash.
+	// TrashByID returns all trash entries of a message.
 	TrashByID(id mail.ID) ([]TrashEntry, error)
-	// Suspensions gives all rules in force.
+	// Suspensions returns all stored suspensions.
 	Suspensions() ([]Suspension, error)
-	// ActiveSuspension gives the rule that stops a queue, or nil.
+	// ActiveSuspension returns the suspension that stops a queue, or nil.
 	ActiveSuspension(queue QueueName, now mail.Time) (*Suspension, error)
-	// Problem gives what keeps a queue's server from taking anything; ok false: nothing does.
+	// Problem returns why a queue's server rejects all mail; ok is false if no problem is recorded.
 	Problem(queue QueueName) (t DeliveryProblem, ok bool, err error)
-	// Problems gives those of all queues.
+	// Problems yields the delivery problems of all queues.
 	Problems(err *error) iter.Seq[DeliveryProblem]
-	// DigestPosition gives up to which message of its quarantine an account was told.
+	// DigestPosition returns the last message of a quarantine that a digest has covered.
 	DigestPosition(queue QueueName) (DigestPosition, error)
-	// HasExpired reports whether an Expire at now would find anything.
+	// HasExpired reports whether an Expire at now would have anything to process.
 	HasExpired(now mail.Time) (bool, error)
-	// LastSweep is when the last full sweep began.
+	// LastSweep returns when the last full sweep began.
 	LastSweep() (mail.Time, error)
-	// CountUnscheduled counts queues with mail that have no next event (B24): 0.
+	// CountUnscheduled counts the queues with mail but no scheduled attempt. It should return 0 (guarantee B24).
 	CountUnscheduled() (int, error)
 }
 

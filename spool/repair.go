@@ -10,34 +10,36 @@ import (
 	"bsmtpd/mail"
 )
 
-// A row that does not decode must stop nothing but itself (C15). It is set aside
-// under damagedPrefix as it is, for somebody to look at, and what it was the sum of
-// is counted anew (kv.SetAside). Every replica does so alike, for every replica has the same
-// bytes there: they came from the log. Bytes that only this disk lost are no such
-// row: they are a *kv.DamageError, and the node stops (machine.Machine).
+// An undecodable record must not affect other records (guarantee C15). It is set aside unchanged under
+// damagedPrefix for inspection (kv.SetAside), and the totals that depend on it are recomputed. This is
+// deterministic: the bytes came from the Raft log, so every replica has the same ones. Corruption of the local disk
+// is different. It causes a *kv.DamageError, and the node stops (machine.Machine).
 //
-//	q/   made anew from the messages. Who was at work on it, and whether it was
-//	     held, is not known: it counts as claimed for rebuiltClaimTTL
-//	m/   set aside, the room refunded. Its body stays, for whoever mends the row
-//	B/   stays: without it the body would look like one of a single chunk. Its
-//	     users come and go uncounted, and the body is left over in the end
-//	o/   set aside by the sweep, by Waive and by the Enqueue that settles it
-//	tr/, tq/  set aside when somebody wants it back, or at its end
-//	x/   in force until somebody resumes: better no delivery than a wrong one
-//	w/   counted anew
-//	s/, e/, te/, g/ with a bad key: dropped; the sweep writes the schedule anew
+// Undecodable records are handled as follows:
+//
+//	q/        rebuilt from the messages. Its claim and hold are lost, so the queue
+//	          counts as claimed for rebuiltClaimTTL
+//	m/        set aside, and the quota refunded. The body is kept for manual recovery
+//	B/        left in place, because without it the body would appear to have one chunk.
+//	          References are no longer counted, so the body is eventually leaked
+//	o/        set aside by Sweep, by DiscardDSN, or by the Enqueue that settles it
+//	tr/, tq/  set aside when it is requeued or expires
+//	x/        in force until an operator resumes: no delivery is safer than a wrong one
+//	w/        recomputed
+//
+// Records under s/, e/, te/ and g/ with a malformed key are dropped. The sweep rewrites the schedule.
 
-// rebuiltClaimTTL is how long a queue whose row was lost counts as claimed: a session
-// may be at work. It is claim_life's default.
+// rebuiltClaimTTL is how long a queue with a rebuilt record counts as claimed, because a session may still be
+// running. It equals the default of delivery.claim_life.
 const rebuiltClaimTTL = 10 * time.Minute
 
-// rebuiltClaimNode is whose claim that is.
+// rebuiltClaimNode is the placeholder node name in the claim of a rebuilt queue.
 const rebuiltClaimNode = "unknown, for the row of the queue was damaged"
 
-// DamagedRecord is a row that was set aside.
+// DamagedRecord is an undecodable record that was set aside.
 type DamagedRecord = kv.CorruptRecord
 
-// DamagedRecords gives the rows that were set aside, after a key.
+// DamagedRecords yields the records that were set aside, starting after the original key from.
 func (r Reader) DamagedRecords(from string, err *error) iter.Seq[DamagedRecord] {
 	return func(yield func(DamagedRecord) bool) {
 		lower, upper := prefixRange([]byte(damagedPrefix))
@@ -56,22 +58,23 @@ func (r Reader) DamagedRecords(from string, err *error) iter.Seq[DamagedRecord] 
 	}
 }
 
-// isUndecodable reports an error about a row that is there and says nothing.
+// isUndecodable reports whether err means that a record was read but cannot be decoded, as opposed to disk
+// corruption.
 func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// setAside moves a row that does not decode out of the way.
+// setAside moves an undecodable record under damagedPrefix and reports the damage.
 func (txn *Txn) setAside(key []byte, q QueueName, decodeErr error) error {
 	txn.reportDamage(q, decodeErr)
 	return kv.SetAside(txn.Tx, key, int64(txn.Now))
 }
 
-// reportDamage tells the operator of a row that is damaged.
+// reportDamage emits an EffectDamaged to alert the operator to a damaged record.
 func (txn *Txn) reportDamage(q QueueName, decodeErr error) {
 	txn.Effects = append(txn.Effects, Effect{Kind: EffectDamaged, Queue: q, Login: q.Login(), Text: truncateText(decodeErr.Error())})
 }
 
-// refund gives room back. A row of usage that is damaged keeps no message in its
-// queue.
+// refund returns quota to the account that owns q, if any. A damaged usage record is reported but is not an error,
+// so that it cannot keep a message in its queue.
 func (txn *Txn) refund(q QueueName, bytes, messages int64) error {
 	if q.Login() == "" {
 		return nil
@@ -84,7 +87,7 @@ func (txn *Txn) refund(q QueueName, bytes, messages int64) error {
 	return err
 }
 
-// rebuildQueue makes a queue's row anew.
+// rebuildQueue sets aside an undecodable queue record and rebuilds it from the queue's messages.
 func (txn *Txn) rebuildQueue(name QueueName, decodeErr error) (*Queue, error) {
 	if err := txn.setAside(queueKey(name), name, decodeErr); err != nil {
 		return nil, err
@@ -105,7 +108,7 @@ func (txn *Txn) rebuildQueue(name QueueName, decodeErr error) (*Queue, error) {
 	return q, txn.putQueue(q)
 }
 
-// unschedule drops a queue's rows of the schedule, wherever they stand.
+// unschedule scans the whole schedule and deletes all entries for a queue.
 func unschedule(tx kv.Tx, name QueueName) error {
 	return deleteKeysFunc(tx, schedPrefix, func(k []byte) bool {
 		_, rest, err := cutU64(k[len(schedPrefix):])
@@ -113,7 +116,7 @@ func unschedule(tx kv.Tx, name QueueName) error {
 	})
 }
 
-// deleteKeysFunc deletes the rows of a prefix whose key is one of those.
+// deleteKeysFunc deletes the records under prefix whose key satisfies match.
 func deleteKeysFunc(tx kv.Tx, prefix string, match func(key []byte) bool) error {
 	var keys [][]byte
 	var err error
@@ -134,8 +137,8 @@ func deleteKeysFunc(tx kv.Tx, prefix string, match func(key []byte) bool) error 
 	return nil
 }
 
-// repairQueue sets the damaged messages of a queue aside and counts the rest anew. The
-// caller holds the queue's row and writes it back.
+// repairQueue sets aside a queue's damaged messages, recomputes its totals and refunds the difference. The caller
+// must store q.
 func (txn *Txn) repairQueue(q *Queue) error {
 	before := *q
 	if err := txn.recount(q); err != nil {
@@ -148,8 +151,7 @@ func (txn *Txn) repairQueue(q *Queue) error {
 	return txn.refund(q.Name, size, messages)
 }
 
-// recount makes a queue's figures anew from its messages, and sets those aside that
-// do not decode.
+// recount recomputes q's totals from its messages, and sets aside the undecodable ones.
 func (txn *Txn) recount(q *Queue) error {
 	type badRecord struct {
 		key       []byte
@@ -193,7 +195,7 @@ func (txn *Txn) recount(q *Queue) error {
 	return nil
 }
 
-// unindex drops what the indexes say about a message that was set aside.
+// unindex deletes the index entries of a message that was set aside.
 func (txn *Txn) unindex(id mail.ID, q QueueName) error {
 	if err := txn.notifyChange(Item{Queue: q, ID: id}, nil); err != nil {
 		return err
@@ -207,8 +209,8 @@ func (txn *Txn) unindex(id mail.ID, q QueueName) error {
 	})
 }
 
-// Usage sums up what an account's queue and mailbox hold; damaged messages do not
-// count.
+// Usage returns the total size and number of the messages in an account's queue and mailbox. Damaged messages do
+// not count.
 func (r Reader) Usage(login mail.Login) (bytes, messages int64, err error) {
 	for _, name := range []QueueName{AccountQueue(login), MailboxQueue(login)} {
 		var rerr error
@@ -223,10 +225,10 @@ func (r Reader) Usage(login mail.Login) (bytes, messages int64, err error) {
 	return bytes, messages, nil
 }
 
-// maxDSNScan bounds the search for damaged owed bounces in one sweep.
+// maxDSNScan is the maximum number of pending DSNs that one sweep checks for damage.
 const maxDSNScan = 10_000
 
-// repairDSNs sets owed bounces aside that nobody could tell or waive.
+// repairDSNs sets aside undecodable pending DSNs, which would otherwise never be sent or discarded.
 func (txn *Txn) repairDSNs() error {
 	var damaged [][]byte
 	var decodeErrs []error

@@ -13,9 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Whatever row is damaged: each command works on the rest, or refuses what needs
-// that row alone; and in the end all mail that is not damaged has gone out, and
-// no row is left that does not decode.
+// Whichever record is damaged, each command still works on the others, and fails only for what needs that record.
+// In the end all undamaged mail is delivered and no undecodable record remains.
 func TestDamagedRecordIsIsolated(t *testing.T) {
 	tier.NoRace(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -37,7 +36,7 @@ func TestDamagedRecordIsIsolated(t *testing.T) {
 	})
 }
 
-// corruptRecord damages a row, or adds one whose key is damaged; its key.
+// corruptRecord damages a random record, or adds one with a malformed key, and returns the key.
 func (m *model) corruptRecord(t *rapid.T) []byte {
 	m.ensureQueue()
 	var keys [][]byte
@@ -68,13 +67,13 @@ func (m *model) ensureQueue() {
 	}
 }
 
-// damagedSpool is the spool with one damaged row.
+// damagedSpool is a spool with one damaged record.
 type damagedSpool struct {
 	*model
 	key []byte
 }
 
-// items gives every message and every removed one, by the keys of the rows alone.
+// indexedItems returns the items in the <id><queue> keys under prefix, without decoding any value.
 func (d *damagedSpool) indexedItems(prefix string) (out []Item) {
 	var err error
 	for k := range d.db.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
@@ -120,7 +119,7 @@ func (d *damagedSpool) runActions() {
 	}
 }
 
-// push tries every queue; refused or not, no row is in the way.
+// push runs a delivery session on every queue. Whether or not the claim is granted, no command may fail.
 func (d *damagedSpool) push() {
 	for _, q := range queueNames {
 		d.mustApply(func(txn *Txn) error { _, err := Trigger{Queue: q, Cause: CauseOperator}.Apply(txn); return err })
@@ -150,7 +149,7 @@ func (d *damagedSpool) push() {
 	}
 }
 
-// enqueueAll brings mail for every queue, and what was staged.
+// enqueueAll adds mail to every queue, and enqueues the staged bodies.
 func (d *damagedSpool) enqueueAll() {
 	to := func(qs ...QueueName) (out []Target) {
 		for _, q := range qs {
@@ -174,7 +173,7 @@ func (d *damagedSpool) enqueueAll() {
 	}
 }
 
-// runMaintenance is what the housekeeper does, for days.
+// runMaintenance runs sweeps and expiry over several days.
 func (d *damagedSpool) runMaintenance() {
 	for range 3 {
 		d.mustApply(func(txn *Txn) error { _, err := Sweep{Limit: MaxItems}.Apply(txn); return err })
@@ -188,7 +187,7 @@ func (d *damagedSpool) runMaintenance() {
 	}
 }
 
-// checkDrains: with nothing in the way any more, all mail leaves.
+// checkDrains lifts all queue holds and suspensions, and checks that all mail can then be delivered.
 func (d *damagedSpool) checkDrains(t *rapid.T) {
 	d.mustApply(func(txn *Txn) error { _, err := Sweep{Limit: MaxItems}.Apply(txn); return err })
 	for _, s := range append([]Scope{ScopeAll}, "account/a", "out/x.example") {
@@ -196,7 +195,7 @@ func (d *damagedSpool) checkDrains(t *rapid.T) {
 			t.Fatal(err)
 		}
 	}
-	d.now = d.now.Add(rebuiltClaimTTL + time.Hour) // the claims of the moves before are over, too
+	d.now = d.now.Add(rebuiltClaimTTL + time.Hour) // let the claims of earlier commands expire too
 	for _, q := range queueNames {
 		d.mustApply(func(txn *Txn) error { return HoldQueue{Queue: q, By: "op", Release: true}.Apply(txn) })
 		if !q.IsPushed() {
@@ -236,7 +235,7 @@ func (d *damagedSpool) checkDrains(t *rapid.T) {
 			t.Errorf("the damaged row %q is still there", k)
 		}
 	}
-	if string(d.key[:2]) == "B/" { // which stays
+	if string(d.key[:2]) == "B/" { // a damaged reference count is left in place
 		tx := d.db.Begin()
 		if tx.Delete(d.key) != nil || tx.Commit() != nil {
 			t.Fatal("the body's row cannot be deleted")

@@ -6,15 +6,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// NextAccountRetry is when a customer's queue is tried again after an attempt that
-// began at began: Settings.Retry later (B3), and never in the past.
+// NextAccountRetry returns when an account queue is retried after an attempt that started at began. That is
+// Settings.Retry later (guarantee B3), but not before now.
 func NextAccountRetry(s Settings, began, now mail.Time) mail.Time {
 	return max(began.Add(s.Retry), now)
 }
 
-// OutboundBackoff is how long to wait after the n-th failed attempt to the world in a
-// row: it doubles from OutboundRetryMin up to OutboundRetryMax (RFC 5321 section
-// 4.5.4.1 asks for 30 minutes or more after the first hours).
+// OutboundBackoff returns the delay after the nth consecutive failed attempt on an outbound queue. It doubles from
+// OutboundRetryMin up to OutboundRetryMax. (RFC 5321 section 4.5.4.1 recommends 30 minutes or more after the first
+// hours.)
 func OutboundBackoff(s Settings, n int) time.Duration {
 	d := s.OutboundRetryMin
 	for ; n > 1 && d < s.OutboundRetryMax; n-- {
@@ -23,7 +23,7 @@ func OutboundBackoff(s Settings, n int) time.Duration {
 	return min(d, s.OutboundRetryMax)
 }
 
-// nextRetry is when a queue is due again after a failed attempt.
+// nextRetry returns when a queue is due again after a failed attempt.
 func nextRetry(s Settings, q *Queue, now mail.Time) mail.Time {
 	if q.Name.IsOutbound() {
 		return max(q.LastAttempt.Add(OutboundBackoff(s, q.Failures)), now)

@@ -33,8 +33,7 @@ func TestRetryOfACustomer(t *testing.T) {
 	}
 }
 
-// More failures never mean a shorter wait, and no wait leaves its bounds,
-// whatever the settings are.
+// With any settings, more failures never shorten the delay, and the delay stays within its limits.
 func TestBackOffIsMonotoneAndBounded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d := func(label string) time.Duration {

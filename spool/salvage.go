@@ -10,16 +10,16 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// SalvageQueue holds the readable bodies of which neither envelope nor queue is known.
+// SalvageQueue receives the readable bodies whose envelope and queue are both lost.
 const SalvageQueue QueueName = outboundPrefix + "salvage.invalid"
 
 // unknownRecipient replaces the recipients of a lost envelope.
 const unknownRecipient mail.Address = "unknown@salvage.invalid"
 
-// Finding is something that a salvage could not keep as it was.
+// Finding describes data that a salvage could not preserve unchanged.
 type Finding struct {
 	Kind  FindingKind `json:"kind"`
-	ID    string      `json:"id,omitempty"` // of a message
+	ID    string      `json:"id,omitempty"` // message ID, if any
 	Queue QueueName   `json:"queue,omitempty"`
 	Text  string      `json:"text"`
 }
@@ -29,8 +29,8 @@ type FindingKind string
 
 // The kinds of findings.
 const (
-	FindingLost  FindingKind = "lost"  // mail is gone
-	FindingHeld  FindingKind = "held"  // mail is kept, and waits for the operator
+	FindingLost  FindingKind = "lost"  // the mail is lost
+	FindingHeld  FindingKind = "held"  // the mail is on hold for the operator to review
 	FindingCheck FindingKind = "check" // settings or other records may be missing or outdated
 )
 
@@ -46,7 +46,7 @@ type Salvage struct {
 	// IsOutdated reports whether the damage may hide the newest version of a record.
 	IsOutdated func(key []byte) bool
 
-	// Envelope returns what the history knows of a message.
+	// Envelope returns a message's sender and recipients according to the history.
 	Envelope func(Item) (from mail.Address, to []mail.Address)
 
 	// Original returns a message as it was first stored, and its body, or nil if the log no longer has them.
@@ -66,8 +66,8 @@ func (s Salvage) reportf(kind FindingKind, it Item, format string, args ...any) 
 	s.Report(Finding{kind, it.ID.String(), it.Queue, fmt.Sprintf(format, args...)})
 }
 
-// Prepare makes the records fit for applying the rest of the log. It deletes no message as lost yet,
-// because the log may show that it was delivered.
+// Prepare makes the records consistent enough to apply the rest of the Raft log. It does not delete any message as
+// lost yet, because the log may show that it was delivered.
 func (s Salvage) Prepare(externalRefs BodyRefs) error {
 	bodies := body.Recount{Tx: s.Tx}
 	if err := errors.Join(bodies.Reset(), s.dropDelivered(), s.holdOutdated(), s.restoreBodies(bodies), s.indexUntraced(), s.restoreEnvelopes(bodies), bodies.Reset()); err != nil {
@@ -103,7 +103,7 @@ func (s Salvage) Finish(externalRefs BodyRefs) error {
 	return errors.Join(err, s.recountQueues(), s.holdOutdatedQueues())
 }
 
-// eachMessage passes the key and name of each message record to visit.
+// eachMessage calls visit for each message record. It sets aside records with a malformed key.
 func (s Salvage) eachMessage(visit func(key []byte, it Item, value []byte) error) error {
 	return kv.Each(s.Tx, kv.Prefix(messagePrefix), func(key, value []byte) error {
 		queue, rest, _ := bytes.Cut(key[len(messagePrefix):], []byte{0})
@@ -146,7 +146,8 @@ func (s Salvage) holdOutdated() error {
 	})
 }
 
-// holdOutdatedQueues does the same for the queues that have mail.
+// holdOutdatedQueues holds the non-empty queues whose newest record is unreadable, because that may have had a
+// hold.
 func (s Salvage) holdOutdatedQueues() error {
 	return kv.Each(s.Tx, kv.Prefix(queuePrefix), func(key, _ []byte) error {
 		q, err := s.loadQueue(QueueName(key[len(queuePrefix):]))
@@ -158,7 +159,7 @@ func (s Salvage) holdOutdatedQueues() error {
 	})
 }
 
-// restoreBodies takes the bodies whose records were lost from the log.
+// restoreBodies restores lost body chunks from the Raft log.
 func (s Salvage) restoreBodies(bodies body.Recount) error {
 	return s.eachMessage(func(_ []byte, it Item, value []byte) error {
 		msg, err := decodeMessage(it.Queue, it.ID, value)
@@ -228,7 +229,7 @@ func (s Salvage) restoreEnvelopes(bodies body.Recount) error {
 	})
 }
 
-// hasOtherBody reports whether a readable body differs from the one that Original has returned for it.
+// hasOtherBody reports whether body id is readable and differs from chunk, the data returned by Original.
 func (s Salvage) hasOtherBody(id BodyID, chunk []byte, bodies body.Recount) bool {
 	if _, ok, _ := bodies.Size(id); !ok {
 		return false

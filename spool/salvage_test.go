@@ -8,7 +8,7 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// The unreadable version of the record may have had a hold without an end.
+// The unreadable version of the record may have had an indefinite hold.
 func TestSalvageReplacesTheTimedHoldOfAnOutdatedRecord(t *testing.T) {
 	s := newScenario(t)
 	queue := AccountQueue("jansen")

@@ -8,27 +8,25 @@ import (
 	"bsmtpd/mail"
 )
 
-// Reading across queues: one walk through the messages of all, where opening each
-// queue by itself would cost more than reading it.
+// This file reads the messages of all queues in a single scan, because starting a scan for each queue would cost
+// more than reading its messages.
 
-// Arrival is what Arrivals tells of a message.
+// Arrival is the arrival time and hold status of a message, as yielded by Reader.Arrivals.
 type Arrival struct {
 	Item
 	Arrived   mail.Time
-	Held      bool      // it has a hold of its own
-	HeldUntil mail.Time // 0: until somebody lifts it
+	Held      bool      // the message is held individually
+	HeldUntil mail.Time // 0 means until it is released
 }
 
-// AllMessages gives the messages of all queues after one, in order of queue name and
-// then of arrival. Item{Queue: q} stands before the first of q, the zero Item
-// before all. A row that does not decode is passed over, and *err then says so at
-// the end.
+// AllMessages yields the messages of all queues that follow after, by queue name and then by arrival. Item{Queue:
+// q} starts at the first message of q, and the zero Item at the first of all. It skips undecodable records and
+// reports one in *err at the end.
 func (r Reader) AllMessages(after Item, err *error) iter.Seq[Message] {
 	return scanMessages(r, after, err, decodeMessage)
 }
 
-// Arrivals is Across for who wants to know no more than age and hold: a tenth of
-// the work.
+// Arrivals is like AllMessages, but decodes only the arrival time and the hold, at about a tenth of the cost.
 func (r Reader) Arrivals(after Item, err *error) iter.Seq[Arrival] {
 	return scanMessages(r, after, err, decodeArrival)
 }
@@ -40,7 +38,7 @@ func scanMessages[T any](r Reader, from Item, err *error, decode func(QueueName,
 			lower = keyAfter(messageKey(from.Queue, from.ID))
 		}
 		var decodeErr error
-		var queue QueueName // of the last row: most rows have the same one
+		var queue QueueName // reused, because most records are in the same queue as the previous one
 		for k, v := range r.R.Scan(lower, upper, err) {
 			name, id, kerr := parseMessageKey(k)
 			if kerr != nil {

@@ -6,20 +6,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// MessageSummary is what Senders tells of a message.
+// MessageSummary is the sender, arrival time and size of a message, as yielded by Reader.Summaries.
 type MessageSummary struct {
 	Item
-	From    []byte // only good until the next
+	From    []byte // valid only until the next iteration
 	Arrived mail.Time
 	Size    int64
 }
 
-// Summaries is Across for who wants to know whose mail it is: a fifth of the work.
+// Summaries is like AllMessages, but decodes only a MessageSummary, at about a fifth of the cost.
 func (r Reader) Summaries(err *error) iter.Seq[MessageSummary] {
 	return scanMessages(r, Item{}, err, decodeSummary)
 }
 
-// The keys of a message's row that it looks for, beside arrivedField.
+// The CBOR map keys that decodeSummary reads in addition to arrivedField.
 const (
 	fromField = 1 // Message.From
 	sizeField = 7 // Message.Size

@@ -22,8 +22,8 @@ func arrivals(t *testing.T, r Reader, from Item) (out []Arrival) {
 	return out
 }
 
-// Across all queues stands what stands in each, in the same order, from wherever
-// the reading goes on.
+// A scan across all queues yields the same messages in the same order as a scan of each queue, from any starting
+// point.
 func TestAllMessagesYieldsEachMessageOnce(t *testing.T) {
 	s := newScenario(t)
 	s.limits["jansen2"] = 1 << 20
@@ -91,7 +91,7 @@ func TestArrivalsSkipsDamagedRecord(t *testing.T) {
 	s.setRaw(messageKey(AccountQueue("jansen"), ids[1]), record)
 }
 
-// setRaw writes one row past all moves.
+// setRaw writes a record directly, bypassing the commands.
 func (fx *fixture) setRaw(key, value []byte) {
 	fx.Helper()
 	tx := fx.db.Begin()
@@ -103,7 +103,7 @@ func (fx *fixture) setRaw(key, value []byte) {
 	}
 }
 
-// What decodeArrival takes out of a row is what decoding it in full gives.
+// FuzzArrival checks that decodeArrival agrees with decoding the whole record.
 func FuzzArrival(f *testing.F) {
 	var all Message
 	n := 0
@@ -115,7 +115,7 @@ func FuzzArrival(f *testing.F) {
 		a, err := decodeArrival("account/a", 1, record)
 		m, merr := decodeMessage("account/a", 1, record)
 		if merr != nil {
-			return // no row of ours; what matters is that there was no panic
+			return // not a valid record; it is enough that decodeArrival did not panic
 		}
 		want := Arrival{Item: Item{"account/a", 1}, Arrived: m.Arrived, Held: m.Hold != nil}
 		if m.Hold != nil {

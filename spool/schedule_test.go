@@ -7,15 +7,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// A queue whose session leaves everything as it was must not be due again at
-// once: the next session would do the same, and the next, as fast as the disk is.
+// If a session changes nothing, its queue must not be due again immediately. Every following session would do the
+// same, in a busy loop.
 func TestADamagedMessageDoesNotMakeAQueueDueWithoutEnd(t *testing.T) {
 	for _, name := range []QueueName{jansen, outboundQueue} {
 		for _, alone := range []bool{true, false} {
 			fx := newFixture(t)
 			fx.limits["jansen"] = 1 << 20
 			s := &scenario{fixture: fx}
-			seen := mail.ID(1) // as of a session that saw nothing
+			seen := mail.ID(1) // as reported by a session that read no message
 			if !alone {
 				seen = s.EnqueueTo(name)
 			}
@@ -31,13 +31,13 @@ func TestADamagedMessageDoesNotMakeAQueueDueWithoutEnd(t *testing.T) {
 	}
 }
 
-// Machine time never goes back. A node whose clock was set back is behind it for
-// as long as it was ahead.
+// Cluster time never goes backward, so a node whose fast clock was set back lags behind it by the amount of the
+// correction.
 func TestAClockThatIsBehindDoesNotMakeAQueueDueWithoutEnd(t *testing.T) {
 	const behind = 24 * time.Hour
 	for what, end := range map[string]struct {
 		outcome Outcome
-		retry   time.Duration // by the node's clock, of a message that was deferred
+		retry   time.Duration // retry delay of a deferred message, by the node's clock
 		next    time.Duration
 	}{
 		"no answer":              {OutcomeFailed, 0, 20 * time.Minute},
@@ -64,8 +64,7 @@ func TestAClockThatIsBehindDoesNotMakeAQueueDueWithoutEnd(t *testing.T) {
 	}
 }
 
-// A clock that was behind when the session began and was put right before it ended
-// does not put mail to the world off by as much as it was behind.
+// If a slow clock is corrected during a session, the outbound retry is not delayed by the initial skew.
 func TestClockCorrectionDoesNotDelayRetry(t *testing.T) {
 	s := newScenario(t)
 	id := s.EnqueueTo(outboundQueue)
@@ -78,7 +77,8 @@ func TestClockCorrectionDoesNotDelayRetry(t *testing.T) {
 	}
 }
 
-// Nor does one that caught up by a part: nobody knows by how much it is behind at the end.
+// If a slow clock catches up only partly, the remaining skew is unknown, so the delay is capped at
+// OutboundRetryMax.
 func TestPartialClockCorrectionIsCappedAtMaxBackoff(t *testing.T) {
 	s := newScenario(t)
 	id := s.EnqueueTo(outboundQueue)
@@ -91,8 +91,8 @@ func TestPartialClockCorrectionIsCappedAtMaxBackoff(t *testing.T) {
 	}
 }
 
-// The clocks of two nodes differ by moments, and a message waits for the longest interval as the
-// session's has it. Older builds take that as it is said: so must this one, for replicas agree.
+// With a small clock difference between nodes, a session can report a retry time just beyond the maximum backoff.
+// Older builds use that time unchanged, so this build must too, or the replicas would diverge.
 func TestRetryTimeFollowsSession(t *testing.T) {
 	s := newScenario(t)
 	id := s.EnqueueTo(outboundQueue)
@@ -104,7 +104,7 @@ func TestRetryTimeFollowsSession(t *testing.T) {
 	}
 }
 
-// One damaged row of a queue must not keep everything else from its end.
+// One damaged queue record must not keep mail in other queues from expiring.
 func TestDamagedQueueDoesNotBlockExpiry(t *testing.T) {
 	fx := newFixture(t)
 	defer fx.close()
@@ -125,8 +125,8 @@ func TestDamagedQueueDoesNotBlockExpiry(t *testing.T) {
 	}
 }
 
-// What an operator holds, or a server that is not trusted has sent, waits for a decision however long
-// that takes. Its sender may be forged: he must not get it back by the thousand.
+// Mail that is held by an operator, or because an untrusted server sent it, waits indefinitely for a decision. Its
+// sender may be forged and must not receive thousands of bounces.
 func TestHeldOutboundMailDoesNotExpire(t *testing.T) {
 	s := newScenario(t)
 	id := s.EnqueueTo(outboundQueue)
@@ -157,8 +157,8 @@ func TestHeldOutboundMailDoesNotExpire(t *testing.T) {
 	}
 }
 
-// A server that puts all mail off at first must have the time to take it, whenever the release comes:
-// shortly before the end of the message's life, or before it is looked at again.
+// Released mail needs time to reach a server that defers every first attempt, even if it is released just before
+// its original or postponed expiry.
 func TestMailThatIsReleasedIsTriedForADayAtLeast(t *testing.T) {
 	for _, held := range []time.Duration{time.Hour, 5*24*time.Hour - time.Minute, 6*24*time.Hour - time.Minute} {
 		s := newScenario(t)

@@ -6,9 +6,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// Apply records what a session learned. What it says was sent has left, and is
-// believed even of a session whose claim has passed to another; a failure or a
-// deferral only of the session that holds the claim.
+// Apply records a session's delivery results. A successful delivery is recorded even if the session has lost its
+// claim, because the mail has been sent. Failures and deferrals are recorded only for the session that holds the
+// claim.
 func (c Settle) Apply(txn *Txn) (SettleResult, error) {
 	q, err := txn.loadQueue(c.Queue)
 	if err != nil {
@@ -24,8 +24,7 @@ func (c Settle) Apply(txn *Txn) (SettleResult, error) {
 	return out, txn.putQueue(q)
 }
 
-// settleAll records results of a session on q, whose row the caller arranges and
-// writes back.
+// settleAll records c.Results in q. The caller must reschedule and store q.
 func (c Settle) settleAll(txn *Txn, q *Queue) (SettleResult, error) {
 	results := c.Results
 	if len(results) > MaxResults {
@@ -34,7 +33,7 @@ func (c Settle) settleAll(txn *Txn, q *Queue) (SettleResult, error) {
 	out := SettleResult{Stale: !q.isClaimedBy(c.Session)}
 	for i := range results {
 		removed, dsns, err := settleOne(txn, q, &results[i], out.Stale, c.PrevAttempt)
-		if isUndecodable(err) { // it must not keep the others from being settled
+		if isUndecodable(err) { // a damaged record must not block the other results
 			out.Damaged++
 			continue
 		}
@@ -54,7 +53,7 @@ func (c Settle) settleAll(txn *Txn, q *Queue) (SettleResult, error) {
 	return out, nil
 }
 
-// isClaimedBy reports whether a session is the one that q was given to.
+// isClaimedBy reports whether q's claim belongs to session, even if the claim has expired.
 func (q *Queue) isClaimedBy(session uint64) bool {
 	return session != 0 && q.Claim != nil && q.Claim.Session == session
 }
@@ -65,7 +64,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 		return false, 0, err
 	}
 	var dsnTo []DSNRecipient
-	var bounced []Recipient // that were refused
+	var bounced []Recipient // permanently rejected recipients
 	var settled []RecipientResult
 	changed, deferred := false, false
 	lastFailure := lastFailedAttempt(q, &msg, prevAttempt)
@@ -130,7 +129,7 @@ func settleOne(txn *Txn, q *Queue, res *Result, stale bool, prevAttempt mail.Tim
 	return true, len(dsnTo), txn.releaseBody(msg.Body)
 }
 
-// dsnForResult says what the sender is to hear about a recipient that left the queue.
+// dsnForResult returns the DSN entry for a delivered or failed recipient, and reports whether a DSN is required.
 func dsnForResult(msg *Message, r Recipient, rr RecipientResult, remote string, now mail.Time) (DSNRecipient, bool) {
 	rcpt := DSNRecipient{Address: r.Address, Original: r.Original, Reply: rr.Reply, Remote: truncateText(remote), LastAttempt: now}
 	switch {

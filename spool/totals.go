@@ -6,27 +6,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// Totals sums up what a spool holds.
+// Totals summarizes the contents of the spool.
 type Totals struct {
 	Account, Mailbox, Quarantine, Outbound QueueTotals // by kind of queue
 
 	Failing     int // queues whose last attempt failed
 	Held        int // queues held as a whole
-	Active      int // queues that a session works on
-	Rejecting   int // queues whose server takes nothing
-	Unscheduled int // queues with mail and no next event (B24): 0
+	Active      int // queues with a running delivery session
+	Rejecting   int // queues with a DeliveryProblem
+	Unscheduled int // queues with mail but no scheduled attempt; should be 0 (guarantee B24)
 
-	Oldest mail.Time // arrival of the oldest message that waits to be pushed; 0: none does
+	Oldest mail.Time // arrival time of the oldest message awaiting SMTP delivery; 0 if there is none
 }
 
-// QueueTotals is what queues of one kind hold together.
+// QueueTotals is the combined size of all queues of one kind.
 type QueueTotals struct {
-	Queues   int // with mail
+	Queues   int // non-empty queues
 	Messages int64
 	Bytes    int64
 }
 
-// Totals reads all queue rows once: about a microsecond each.
+// Totals computes the spool's totals. It reads every queue record, which takes about a microsecond each.
 func (r Reader) Totals(now mail.Time) (Totals, error) {
 	var t Totals
 	var err error
@@ -76,15 +76,16 @@ func (t *Totals) add(q *Queue, now mail.Time) {
 	}
 }
 
-// IsUnscheduled reports mail that nobody is going to try (B24): a sweep finds it.
+// IsUnscheduled reports whether q has mail to deliver but no scheduled attempt, which violates guarantee B24. A
+// sweep repairs this.
 func (q *Queue) IsUnscheduled() bool { return q.Next == 0 && q.needsSchedule() }
 
-// maxOldestScan bounds the search for the oldest message past those that are never pushed:
-// mailboxes may keep theirs for years, and quarantines have any number.
+// maxOldestScan limits how many index entries oldestArrival reads before it falls back to oldestArrivalByQueue. It
+// may have to skip many, because mailboxes keep mail for years and quarantines can hold any number of messages.
 const maxOldestScan = 10_000
 
-// oldestArrival finds the arrival of the oldest message that is to be pushed. IDs grow with
-// time, so it is the first in the index.
+// oldestArrival returns the arrival time of the oldest message awaiting SMTP delivery. IDs increase with time, so
+// that is the first such message in the ID index.
 func (r Reader) oldestArrival() (mail.Time, error) {
 	var err error
 	scanned := 0
@@ -104,7 +105,7 @@ func (r Reader) oldestArrival() (mail.Time, error) {
 	return 0, err
 }
 
-// oldestArrivalByQueue is oldest by a look into each queue.
+// oldestArrivalByQueue is like oldestArrival, but reads the first message of each queue.
 func (r Reader) oldestArrivalByQueue() (oldest mail.Time, err error) {
 	for q := range r.Queues("", &err) {
 		if q.Messages == 0 || !q.Name.IsPushed() {
@@ -127,7 +128,7 @@ func (r Reader) oldestArrivalByQueue() (oldest mail.Time, err error) {
 	return oldest, err
 }
 
-// scanIDIndex gives the index of messages in order of their IDs.
+// scanIDIndex yields the ID and queue of every message, in order of ID.
 func (r Reader) scanIDIndex(err *error) iter.Seq2[mail.ID, QueueName] {
 	return func(yield func(mail.ID, QueueName) bool) {
 		lower, upper := prefixRange([]byte(idIndexPrefix))

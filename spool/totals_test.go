@@ -33,7 +33,7 @@ func TestTotalsCountWhatWaitsAndPassOverMailboxesForTheOldest(t *testing.T) {
 	if _, err := txn.EnqueueFiltered(filtered, make([]byte, 10)); err != nil {
 		t.Fatal(err)
 	}
-	// A queue that has lost its next event.
+	// Simulate a queue that is missing from the schedule.
 	q, err := txn.loadQueue(AccountQueue("jansen"))
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestTotalsCountWhatWaitsAndPassOverMailboxesForTheOldest(t *testing.T) {
 	}
 }
 
-// Whoever watches how long mail waits must not be told that none does, for much spam came before it.
+// Monitoring must see the oldest waiting message even if a large amount of quarantined spam precedes it.
 func TestTheOldestMessageIsFoundBehindAnyNumberInQuarantine(t *testing.T) {
 	fx := newFixture(t)
 	defer fx.close()

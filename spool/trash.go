@@ -10,18 +10,18 @@ import (
 	"bsmtpd/mail"
 )
 
-// The trash holds what left a queue without being delivered: what an operator removed,
-// and what was returned to its sender. Both can be brought back for Settings.TrashLife.
+// The trash holds mail that left a queue undelivered, because an operator removed it or because it bounced. Both
+// kinds can be requeued for Settings.TrashRetention.
 
-// TrashEntry is a message in the trash, or the part of it that was returned.
+// TrashEntry is a message in the trash. If only some recipients bounced, it holds only those.
 type TrashEntry struct {
 	Message Message   `cbor:"1,keyasint"`
 	At      mail.Time `cbor:"2,keyasint"`
-	By      string    `cbor:"3,keyasint"` // an operator, or the server that refused it
+	By      string    `cbor:"3,keyasint"` // the operator, or the server that rejected the message
 	Reason  string    `cbor:"4,keyasint,omitempty"`
 	Until   mail.Time `cbor:"5,keyasint"`
 
-	// Bounced are those of Message.To whose sender was told that it failed, or is to be.
+	// Bounced lists the recipients in Message.To that bounced, whether their DSN has been sent or is still pending.
 	Bounced []mail.Address `cbor:"6,keyasint,omitempty"`
 
 	Placements []Placement `cbor:"7,keyasint,omitempty"`
@@ -29,24 +29,22 @@ type TrashEntry struct {
 
 func (e *TrashEntry) item() Item { return Item{Queue: e.Message.Queue, ID: e.Message.ID} }
 
-// SettleWithTrash is a Settle of which some results are failures: what is returned is kept in the
-// trash.
+// SettleWithTrash is a Settle that keeps bounced mail in the trash. It is used when some results are failures.
 type SettleWithTrash Settle
 
-// MinProtocol is the level of builds that know all that it says.
+// MinProtocol returns the lowest protocol version that supports all fields set in c.
 func (c SettleWithTrash) MinProtocol() int { return resultsVersion(c.Results, c.PrevAttempt) }
 
-// Apply records what a session learned.
+// Apply records a session's delivery results and moves failed recipients to the trash.
 func (c SettleWithTrash) Apply(txn *Txn) (SettleResult, error) {
 	txn.TrashBounced = true
 	return Settle(c).Apply(txn)
 }
 
-// ActWithTrash is an Act that removes or bounces messages, and keeps them in the trash below
-// their queue.
+// ActWithTrash is an Act that removes or bounces messages and keeps them in the trash, keyed by their queue.
 type ActWithTrash Act
 
-// Apply does the action.
+// Apply removes or bounces the messages. It rejects any other action.
 func (c ActWithTrash) Apply(txn *Txn) (ActResult, error) {
 	if c.Action != ActRemove && c.Action != ActBounce {
 		return ActResult{}, invalidf("action %q is neither remove nor bounce", c.Action)
@@ -55,7 +53,7 @@ func (c ActWithTrash) Apply(txn *Txn) (ActResult, error) {
 	return Act(c).Apply(txn)
 }
 
-// moveToTrash takes a message out and keeps it where requeue finds it.
+// moveToTrash moves a message from its queue to the trash, from which it can be requeued.
 func (c *Act) moveToTrash(txn *Txn, q *Queue, msg *Message) error {
 	r := TrashEntry{Message: *msg, At: txn.Now, By: c.By, Reason: c.Reason, Until: txn.Now.Add(txn.Settings.TrashRetention)}
 	if err := r.recordPlacements(txn); err != nil {
@@ -64,19 +62,19 @@ func (c *Act) moveToTrash(txn *Txn, q *Queue, msg *Message) error {
 	if err := txn.dequeue(q, msg); err != nil {
 		return err
 	}
-	if txn.TrashBounced || msg.Queue.IsQuarantine() { // whoever looks elsewhere knows no quarantine
+	if txn.TrashBounced || msg.Queue.IsQuarantine() { // builds that use the legacy layout have no quarantine
 		return txn.putTrash(r)
 	}
 	r.Placements = nil
-	r.Message.downgrade() // older builds read it there, and StepBack does not look
+	r.Message.downgrade() // older builds read this record, and machine.Downgrade does not rewrite it
 	if err := txn.Tx.Set(timedKey(trashExpiryPrefix, r.Until, msg.ID, msg.Queue), nil); err != nil {
 		return err
 	}
 	return txn.Tx.Set(legacyTrashKey(msg.ID, msg.Queue), kv.Encode(r))
 }
 
-// trashBounced keeps the part of a message that is being returned. A notification that
-// nobody wants back is not worth its room.
+// trashBounced puts the bounced recipients of a message into the trash. It skips null-sender mail outside account
+// queues, because an undeliverable notification is not worth the space.
 func (txn *Txn) trashBounced(msg *Message, to []Recipient, by string) error {
 	if msg.From.IsNull() && !msg.Queue.IsAccount() {
 		return nil
@@ -95,8 +93,8 @@ func (txn *Txn) trashBounced(msg *Message, to []Recipient, by string) error {
 	return txn.putTrash(r)
 }
 
-// putTrash writes a row of the trash, whose use of the body the caller has counted. Recipients
-// of one message fail one by one: they share a row.
+// putTrash stores a trash entry, which takes over a body reference from the caller. Recipients of one message can
+// fail at different times, so an existing entry for the message is merged into the new one.
 func (txn *Txn) putTrash(r TrashEntry) error {
 	it := r.item()
 	key := trashKey(it.Queue, it.ID)
@@ -127,7 +125,8 @@ func (txn *Txn) putTrash(r TrashEntry) error {
 	return errors.Join(txn.deletedIndex().add(&r, record), txn.Tx.Set(key, record))
 }
 
-// findTrash finds a message in the trash; a nil value: it is not there.
+// findTrash returns the key and value of a message's trash record, in either layout. The value is nil if there is
+// none.
 func (r Reader) findTrash(it Item) (key, v []byte, err error) {
 	for _, key = range [][]byte{trashKey(it.Queue, it.ID), legacyTrashKey(it.ID, it.Queue)} {
 		if v, err = r.R.Get(key); err != nil || v != nil {
@@ -161,11 +160,11 @@ func (c *Act) actOnTrash(txn *Txn, q *Queue, it Item, out *ActResult) error {
 	return c.requeue(txn, q, key, &r, out)
 }
 
-// minRequeuedLifetime is how long mail stays that comes back into a quarantine: somebody wants to look at
-// it, or to release it, and its life may have been over when it was removed.
+// minRequeuedLifetime is the minimum retention of mail that is restored to a quarantine. It leaves time to view or
+// release a message that was about to expire when it was removed.
 const minRequeuedLifetime = 24 * time.Hour
 
-// requeue brings a message back into its queue, or to the rest of it that is still there.
+// requeue restores a trash entry to q. If the message is still queued for other recipients, the two are merged.
 func (c *Act) requeue(txn *Txn, q *Queue, key []byte, r *TrashEntry, out *ActResult) error {
 	it := Item{Queue: q.Name, ID: r.Message.ID}
 	existing, exists, err := Reader{R: txn.Tx}.Message(it.Queue, it.ID)
@@ -207,13 +206,13 @@ func (c *Act) requeue(txn *Txn, q *Queue, key []byte, r *TrashEntry, out *ActRes
 		existing.To, existing.RetryAt = append(existing.To, msg.To...), 0
 		return errors.Join(txn.putMessage(&existing), txn.releaseBody(msg.Body))
 	}
-	if msg.Expires != 0 { // what was left of its life, or all of it
+	if msg.Expires != 0 { // quarantined mail keeps its remaining lifetime; outbound mail gets a new one
 		msg.Expires = max(txn.Now+msg.Expires-r.At, txn.Now.Add(minRequeuedLifetime))
 		if it.Queue.IsOutbound() {
 			msg.Expires = txn.Now.Add(txn.Settings.OutboundLifetime)
 		}
 	}
-	if err := txn.putQueue(q); err != nil { // insert reads the row anew
+	if err := txn.putQueue(q); err != nil { // insert reloads the queue record
 		return err
 	}
 	if err := txn.insert(&msg); err != nil {
@@ -227,7 +226,8 @@ func (c *Act) requeue(txn *Txn, q *Queue, key []byte, r *TrashEntry, out *ActRes
 	return nil
 }
 
-// tryCharge charges an account for a message that comes back, or says why it cannot.
+// tryCharge charges a requeued or released message to its account's quota. It returns the reason for a refusal, or
+// "" on success.
 func (txn *Txn) tryCharge(it Item, size int64) (string, error) {
 	login := it.Queue.Login()
 	if login == "" {
@@ -248,8 +248,8 @@ func (txn *Txn) tryCharge(it Item, size int64) (string, error) {
 	return "", nil
 }
 
-// cancelBounces takes back what the sender has not been told yet. Whoever was told that his
-// message failed is not told so again.
+// cancelBounces cancels the pending failure DSNs of e's bounced recipients. If a recipient's DSN has already been
+// sent, it disables further failure DSNs for that recipient.
 func (e *TrashEntry) cancelBounces(txn *Txn) error {
 	if len(e.Bounced) == 0 || e.Message.From.IsNull() {
 		return nil
@@ -267,8 +267,9 @@ func (e *TrashEntry) cancelBounces(txn *Txn) error {
 	return nil
 }
 
-// removeFromDSNs takes returned recipients out of the bounces that are owed for their message.
-// What is left of one is owed anew: somebody may be writing the old one.
+// removeFromDSNs removes e's bounced recipients from the message's pending DSNs and returns the removed addresses.
+// A DSN's other recipients move to a new record, because a notification may currently be generated from the old
+// one.
 func (e *TrashEntry) removeFromDSNs(txn *Txn) (canceled []mail.Address, err error) {
 	var dsns []PendingDSN
 	lower := appendU64([]byte(dsnPrefix), uint64(e.Message.ID))
@@ -318,7 +319,7 @@ func decodeTrashValue(v []byte, id mail.ID, q QueueName) (TrashEntry, error) {
 	return r, nil
 }
 
-// setAsideTrash is setAside for a message in the trash.
+// setAsideTrash sets aside an undecodable trash record and deletes its index entries.
 func (txn *Txn) setAsideTrash(key []byte, it Item, decodeErr error) error {
 	if err := errors.Join(txn.setAside(key, it.Queue, decodeErr), txn.Tx.Delete(trashIndexKey(it.ID, it.Queue))); err != nil {
 		return err
@@ -336,7 +337,7 @@ func expireTrash(txn *Txn, limit int, out *ExpireResult) (int, error) {
 	}
 	for _, k := range keys {
 		at, id, name, err := parseTimedKey(trashExpiryPrefix, k)
-		if err != nil { // no message has such a key
+		if err != nil { // a malformed key refers to no message
 			if err := txn.Tx.Delete(k); err != nil {
 				return 0, err
 			}
@@ -348,7 +349,7 @@ func expireTrash(txn *Txn, limit int, out *ExpireResult) (int, error) {
 			return 0, err
 		}
 		r, derr := decodeTrashValue(v, id, name)
-		if derr != nil && v != nil { // its body is left over
+		if derr != nil && v != nil { // its body reference is leaked
 			if err := txn.setAside(key, name, derr); err != nil {
 				return 0, err
 			}
@@ -368,7 +369,7 @@ func expireTrash(txn *Txn, limit int, out *ExpireResult) (int, error) {
 	return len(keys), nil
 }
 
-// verifyTrashExpiry looks for rows of the trash's end that are about nothing.
+// verifyTrashExpiry reports entries in the trash expiry index that refer to no trash record.
 func (v *verifier) verifyTrashExpiry() error {
 	return v.each(trashExpiryPrefix, func(key, _ []byte) error {
 		_, id, name, err := parseTimedKey("", key)
@@ -384,7 +385,8 @@ func (v *verifier) verifyTrashExpiry() error {
 	})
 }
 
-// trashBodyRefs names the bodies that the trash needs.
+// trashBodyRefs calls addRef for the body of each trash entry. If report is set, it also reports undecodable
+// entries.
 func (v *verifier) trashBodyRefs(addRef func(id BodyID, size int64, owner string), report bool) error {
 	each := func(prefix string, decode func(k, v []byte) (TrashEntry, error)) error {
 		return v.each(prefix, func(key, value []byte) error {

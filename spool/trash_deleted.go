@@ -38,8 +38,8 @@ func deletedSize(msg *Message, record []byte) int64 {
 	return max(msg.Size+int64(len(record)), minDeletedSize)
 }
 
-// trashDeleted puts the copies of some recipients into the trash, and evicts the account's oldest deleted
-// mail above how.KeepLimit. It must be called before the copies leave their queue.
+// trashDeleted puts the copies of some recipients into the trash, and evicts the account's oldest deleted mail
+// above opts.MaxTrashBytes. It must be called before the copies leave their queue.
 func (txn *Txn) trashDeleted(msg *Message, to []mail.Address, opts RemoveOptions) error {
 	if opts.MaxTrashBytes <= 0 || txn.Settings.TrashRetention <= 0 || !txn.Since(14) {
 		return nil
@@ -194,7 +194,7 @@ func (x deletedIndex) remove(it Item, until mail.Time) error {
 	return errors.Join(x.addTotal(it.Queue, -int64(size)), x.tx.Delete(key))
 }
 
-// Deleted implements reading.
+// Deleted yields the mail that customers have deleted, account by account, starting after from.
 func (r Reader) Deleted(from Item, err *error) iter.Seq[TrashEntry] {
 	return func(yield func(TrashEntry) bool) {
 		lower, upper := prefixRange([]byte(trashPrefix + deletedPrefix))

@@ -9,14 +9,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// Trash implements reading.
+// Trash yields the removed and bounced messages after from, by queue, and then the legacy entries by ID.
+// Item{Queue: q} starts at the first entry of q. It omits mail that customers have deleted; see Deleted.
 func (r Reader) Trash(from Item, err *error) iter.Seq[TrashEntry] {
 	return func(yield func(TrashEntry) bool) {
 		lower, upper := prefixRange([]byte(trashPrefix))
 		legacy, legacyEnd := prefixRange([]byte(legacyTrashPrefix))
 		if from != (Item{}) {
 			lower = keyAfter(trashKey(from.Queue, from.ID))
-			// One that an older build removed stands behind all others.
+			// Legacy entries come last, so if from is one of them, skip all entries in the current layout.
 			v, gerr := r.R.Get(legacyTrashKey(from.ID, from.Queue))
 			if *err = gerr; gerr != nil {
 				return
@@ -56,10 +57,10 @@ func (r Reader) scanTrash(lower, upper []byte, err *error, yield func(TrashEntry
 	return *err == nil
 }
 
-// QueueTrash implements reading.
+// QueueTrash yields the trash entries of q with IDs greater than from, in order of arrival.
 func (r Reader) QueueTrash(q QueueName, from mail.ID, err *error) iter.Seq[TrashEntry] {
 	return func(yield func(TrashEntry) bool) {
-		var legacy []TrashEntry // of older builds: they are gone some days after the upgrade
+		var legacy []TrashEntry // written by older builds; they expire within days of an upgrade
 		lower, upper := prefixRange([]byte(legacyTrashPrefix))
 		if from != 0 {
 			lower = legacyTrashKey(from+1, "")
@@ -122,7 +123,7 @@ func decodeLegacyTrash(k, v []byte) (TrashEntry, error) {
 	return decodeTrashValue(v, mail.ID(id), QueueName(rest))
 }
 
-// TrashByID implements reading.
+// TrashByID returns the trash entries of a message in all queues.
 func (r Reader) TrashByID(id mail.ID) (out []TrashEntry, err error) {
 	for _, prefix := range []string{trashIndexPrefix, legacyTrashPrefix} {
 		lower := appendU64([]byte(prefix), uint64(id))

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// enqueueFor brings one message for several recipients of jansen.
+// enqueueFor adds one message with the given recipients to the queue jansen.
 func (s *scenario) enqueueFor(to ...mail.Address) mail.ID {
 	s.Helper()
 	t := Target{Queue: jansen}
@@ -23,7 +23,7 @@ func (s *scenario) enqueueFor(to ...mail.Address) mail.ID {
 	}).ID
 }
 
-// rejectRecipients makes an attempt in which the server refuses some recipients of a message.
+// rejectRecipients simulates an attempt in which the server permanently rejects some recipients of a message.
 func (s *scenario) rejectRecipients(id mail.ID, to ...mail.Address) {
 	s.Helper()
 	s.StartSession(jansen, CauseNew)
@@ -76,7 +76,7 @@ func TestRequeueCancelsPendingDSN(t *testing.T) {
 		t.Fatalf("%+v; pending DSNs %+v", got, s.pendingDSNs())
 	}
 	s.WantNext(jansen, 0, CauseOperator)
-	s.rejectRecipients(id, "anna@x.example") // in earnest
+	s.rejectRecipients(id, "anna@x.example") // this bounce is not canceled
 	if dsns := s.pendingDSNs(); len(dsns) != 1 || len(dsns[0].To) != 1 {
 		t.Fatalf("the sender was never told, and is not: %+v", dsns)
 	}
@@ -89,7 +89,7 @@ func TestFailureDSNIsSentOnce(t *testing.T) {
 	s := newScenario(t)
 	id := s.enqueueFor("anna@x.example")
 	s.rejectRecipients(id, "anna@x.example")
-	s.mustApply(func(txn *Txn) error { return DiscardDSN{Key: s.pendingDSNs()[0].Key}.Apply(txn) }) // or a notification was queued
+	s.mustApply(func(txn *Txn) error { return DiscardDSN{Key: s.pendingDSNs()[0].Key}.Apply(txn) }) // has the same effect as sending the DSN
 	s.requeue(id)
 	s.rejectRecipients(id, "anna@x.example")
 	if dsns := s.pendingDSNs(); len(dsns) != 0 || len(s.trash()) != 1 {
@@ -117,7 +117,7 @@ func TestRequeueMergesBouncedRecipients(t *testing.T) {
 	}
 }
 
-// Builds before this one put removed mail by its ID. It is found, comes back and ends.
+// Older builds key removed mail by its ID. Such entries can still be listed and requeued, and they expire.
 func TestTheTrashOfOlderBuildsIsTheSameTrash(t *testing.T) {
 	s := newScenario(t)
 	var ids []mail.ID
@@ -168,7 +168,7 @@ func TestTheTrashOfOlderBuildsIsTheSameTrash(t *testing.T) {
 	}
 }
 
-// Whatever happens to a message, its rows, room and body are in order (bench.check).
+// After any sequence of operations, the records, quota usage and bodies are consistent (fixture.checkInvariants).
 func TestRandomBouncesKeepInvariants(t *testing.T) {
 	tier.NoRace(t)
 	rapid.Check(t, func(t *rapid.T) {

@@ -1,6 +1,6 @@
 package spool
 
-// Apply makes a queue due at once (B7).
+// Apply makes the queue due immediately (guarantee B7).
 func (c Trigger) Apply(txn *Txn) (TriggerResult, error) {
 	q, err := txn.loadQueue(c.Queue)
 	if err != nil {
@@ -13,10 +13,10 @@ func (c Trigger) Apply(txn *Txn) (TriggerResult, error) {
 	return TriggerResult{Messages: q.Messages, Denial: denial}, txn.putQueue(q)
 }
 
-// LoginTrigger is told that a customer came online. At most one login in
-// Settings.LoginWindow starts an attempt (B6); the window begins with a login
-// that found mail to push: what is held does not count. Any other login that is not debounced still means
-// that the server can be reached again: new mail is tried at once.
+// LoginTrigger records that a customer came online and makes their queue due. At most one login per
+// Settings.LoginWindow starts an attempt (guarantee B6). The window opens only with a login that finds mail to
+// push; held mail does not count. Any login that is not debounced marks the server as reachable again, so that new
+// mail is tried immediately.
 func (txn *Txn) LoginTrigger(name QueueName) (debounced bool, messages int64, err error) {
 	q, err := txn.loadQueue(name)
 	if err != nil {
@@ -28,7 +28,7 @@ func (txn *Txn) LoginTrigger(name QueueName) (debounced bool, messages int64, er
 		return true, q.Messages, txn.putQueue(q)
 	}
 	q.Failing, q.Failures = false, 0
-	if q.Messages <= q.Held { // nothing that an attempt could push
+	if q.Messages <= q.Held { // there is nothing to push
 		return false, q.Messages, txn.putQueue(q)
 	}
 	denial, err := txn.makeDue(q, CauseLogin)
@@ -41,7 +41,7 @@ func (txn *Txn) LoginTrigger(name QueueName) (debounced bool, messages int64, er
 	return false, q.Messages, txn.putQueue(q)
 }
 
-// Apply looks at one stretch of all queues (B4).
+// Apply sweeps one batch of queues (guarantee B4).
 func (c Sweep) Apply(txn *Txn) (SweepResult, error) {
 	if c.Limit < 1 || c.Limit > MaxItems {
 		return SweepResult{}, invalidf("cannot sweep %d queues at once; use 1 to %d", c.Limit, MaxItems)
@@ -69,7 +69,7 @@ func (c Sweep) Apply(txn *Txn) (SweepResult, error) {
 	return out, nil
 }
 
-// loadBatch reads the queues that a sweep is about, and makes damaged rows anew.
+// loadBatch reads the queues of this batch. It rebuilds undecodable queue records and omits them from the result.
 func (c *Sweep) loadBatch(txn *Txn, out *SweepResult) ([]Queue, error) {
 	lower, upper := prefixRange([]byte(queuePrefix))
 	if c.After != "" {
@@ -108,7 +108,7 @@ func sweepOne(txn *Txn, q *Queue, repairOnly bool, out *SweepResult) error {
 		if err != nil {
 			return err
 		}
-		unscheduled = len(v) != 1 // see decodeDue
+		unscheduled = len(v) != 1 // missing or damaged; see decodeDue
 	}
 	switch {
 	case unscheduled:

@@ -6,13 +6,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// UsageBreakdown is what fills an account's quota, in bytes.
+// UsageBreakdown divides an account's quota usage, in bytes, between its queue and its mailbox.
 type UsageBreakdown struct {
-	Queue   int64 // waits for the customer's server
+	Queue   int64 // mail waiting for the customer's server
 	Mailbox int64
 }
 
-// UsageBreakdown reads it.
+// UsageBreakdown returns the sizes of an account's queue and mailbox.
 func (r Reader) UsageBreakdown(login mail.Login) (UsageBreakdown, error) {
 	q, _, qerr := r.Queue(AccountQueue(login))
 	mailbox, _, merr := r.Queue(MailboxQueue(login))
@@ -22,8 +22,8 @@ func (r Reader) UsageBreakdown(login mail.Login) (UsageBreakdown, error) {
 	return UsageBreakdown{Queue: q.Bytes, Mailbox: mailbox.Bytes}, nil
 }
 
-// Annotate adds to words about a full account which of the two fills it. Strangers read that, so there are no
-// figures.
+// Annotate extends an over-quota reply text to say whether the queue or the mailbox uses most of the space. It
+// includes no figures, because external senders see the text.
 func (u UsageBreakdown) Annotate(text string) string {
 	switch {
 	case u == UsageBreakdown{}:

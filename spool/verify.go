@@ -10,35 +10,37 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// Fault is something that is wrong with the rows.
+// Fault is an inconsistency found by Reader.Verify.
 type Fault struct {
-	// Lost: mail cannot be delivered because of it. Otherwise it is bookkeeping:
-	// a sweep or an operator puts it right, or it takes room and no more.
+	// Lost means that the fault makes mail undeliverable. Other faults affect only bookkeeping: a sweep or an
+	// operator can repair them, or they merely waste space.
 	Lost bool
 	Text string
 }
 
-// VerifyResult is what a Verify has looked at.
+// VerifyResult counts what Reader.Verify has checked.
 type VerifyResult struct {
 	Queues, Messages, Bodies int64
-	Bytes                    int64 // of bodies
+	Bytes                    int64 // total size of the bodies
 }
 
-// Verify looks at every row of the spool and tells each fault. progress may be nil;
-// it is called now and then with the number of rows seen. Memory stays bounded
-// however much there is: see verifyBodies.
+// Verify checks the spool's records and calls fault for each inconsistency. If progress is not nil, it is called
+// periodically with the number of records read. Memory use is bounded regardless of the spool's size; see
+// verifyBodies.
 //
-// A damaged file hides the rows behind it, so faults may then be too few or too
-// many; the error says which files those are.
+// A damaged file hides records, so Verify may then miss faults or report false ones. The returned error names such
+// files.
 func (r Reader) Verify(fault func(Fault), progress func(records int64), externalRefs ...BodyRefs) (VerifyResult, error) {
 	v := &verifier{Reader: r, fault: fault, progress: progress, externalRefs: externalRefs}
 	err := errors.Join(v.verifyMessages(), v.verifyQueues(), v.verifyIndexes(), v.verifyBodies(maxBodyBatch))
 	return v.result, err
 }
 
-// BodyRefs names each body that somebody keeps beside the spool: its size, and for people who needs it.
+// BodyRefs enumerates the body references held outside the spool. It calls addRef for each, with the body's
+// expected size and a human-readable description of the owner.
 type BodyRefs func(addRef func(id BodyID, size int64, owner string)) error
 
+// verifier holds the state of one call to Reader.Verify.
 type verifier struct {
 	Reader
 	externalRefs []BodyRefs
@@ -48,7 +50,7 @@ type verifier struct {
 	result       VerifyResult
 }
 
-// progressInterval is how many rows are seen between two calls of progress.
+// progressInterval is the number of records between two calls of verifier.progress.
 const progressInterval = 1000
 
 func (v *verifier) lostf(format string, args ...any) {
@@ -59,14 +61,14 @@ func (v *verifier) warnf(format string, args ...any) {
 	v.fault(Fault{false, fmt.Sprintf(format, args...)})
 }
 
-// countRecord counts one that is seen.
+// countRecord counts one record and periodically reports progress.
 func (v *verifier) countRecord() {
 	if v.records++; v.progress != nil && v.records%progressInterval == 0 {
 		v.progress(v.records)
 	}
 }
 
-// each goes through the rows of a prefix. key is what follows it.
+// each calls visit for every record under prefix, with the prefix removed from the key.
 func (v *verifier) each(prefix string, visit func(key, value []byte) error) error {
 	lower, upper := prefixRange([]byte(prefix))
 	var err error
@@ -79,7 +81,7 @@ func (v *verifier) each(prefix string, visit func(key, value []byte) error) erro
 	return err
 }
 
-// requireKey tells a fault where a row that must be there is not.
+// requireKey reports a fault with the given text if key does not exist.
 func (v *verifier) requireKey(key []byte, format string, args ...any) error {
 	record, err := v.R.Get(key)
 	if err == nil && record == nil {
@@ -88,8 +90,7 @@ func (v *verifier) requireKey(key []byte, format string, args ...any) error {
 	return err
 }
 
-// verifyMessages goes through all messages queue by queue, and compares what each queue
-// holds with what its row says.
+// verifyMessages checks all messages, and compares each queue's actual totals with its record.
 func (v *verifier) verifyMessages() error {
 	var name QueueName
 	var count, size, held int64
@@ -100,7 +101,7 @@ func (v *verifier) verifyMessages() error {
 		}
 		q, ok, err := v.Queue(name)
 		switch {
-		case mail.KindOf(err) == mail.Broken && !kv.IsDamage(err): // told by queues
+		case mail.KindOf(err) == mail.Broken && !kv.IsDamage(err): // verifyQueues reports this
 		case err != nil:
 			return err
 		case !ok:
@@ -150,13 +151,13 @@ func (v *verifier) verifyMessages() error {
 	return errors.Join(err, finishQueue())
 }
 
-// warnHeldCount tells of a queue whose row has another number of held messages than
-// there are. While it is too great a login may start no push; the timer does.
+// warnHeldCount reports a queue whose Held count is wrong. While the count is too high, a login may fail to start a
+// push, but the retry timer still does.
 func (v *verifier) warnHeldCount(q Queue, held int64) {
 	v.warnf("queue %s records %d held messages, but has %d; a login may not trigger delivery correctly", q.Name, q.Held, held)
 }
 
-// verifyQueues goes through the queues' rows.
+// verifyQueues checks that the queue records decode, have the messages they count, and are scheduled.
 func (v *verifier) verifyQueues() error {
 	return v.each(queuePrefix, func(key, value []byte) error {
 		q, err := decodeQueue(QueueName(key), value)
@@ -188,7 +189,7 @@ func (v *verifier) verifyQueues() error {
 	})
 }
 
-// verifyIndexes goes through the rows that point to messages and queues.
+// verifyIndexes checks the indexes and the other records that refer to messages and queues.
 func (v *verifier) verifyIndexes() error {
 	checkIndex := func(prefix string, timed bool, targetKey func(mail.ID, QueueName) []byte) error {
 		return v.each(prefix, func(key, _ []byte) error {
@@ -252,12 +253,11 @@ func (v *verifier) verifyIndexes() error {
 	)
 }
 
-// maxBodyBatch bounds the bodies whose users are counted at once, and with them
-// the memory of a Verify: some 60 bytes each.
+// maxBodyBatch limits the number of bodies whose references are counted in one pass. This bounds the memory of
+// Verify, at about 60 bytes per body.
 const maxBodyBatch = 1 << 19
 
-// verifyBodies compares each body with the messages, owed bounces and removed
-// messages that need it.
+// verifyBodies checks each body against the messages, pending DSNs and trash entries that refer to it.
 func (v *verifier) verifyBodies(batchSize int) error {
 	bodies, bytes, err := v.Bodies().Verify(body.VerifyOptions{EachRef: v.bodyRefs, BatchSize: batchSize, ReportLoss: v.lostf, ReportLeak: v.warnf, OnRecord: v.countRecord})
 	v.result.Bodies += bodies
@@ -265,8 +265,8 @@ func (v *verifier) verifyBodies(batchSize int) error {
 	return err
 }
 
-// bodyRefs names every need of a body. With tell it tells of rows that cannot be
-// decoded, other than messages.
+// bodyRefs calls addRef for every reference to a body. If report is set, it also reports undecodable records other
+// than messages.
 func (v *verifier) bodyRefs(addRef func(id BodyID, size int64, owner string), report bool) error {
 	var externalErr error
 	for _, refs := range v.externalRefs {

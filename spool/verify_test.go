@@ -9,8 +9,8 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// checkVerify holds Verify to the rows that the moves have made: it finds no fault
-// there, also where it has to go through the bodies in many lots.
+// checkVerify checks that the verifier finds no fault in the records that the commands have written, even when it
+// processes the bodies in many batches.
 func (fx *fixture) checkVerify() {
 	fx.Helper()
 	for _, batchSize := range []int{1, maxBodyBatch} {

@@ -1,7 +1,8 @@
-// Package body keeps the texts of messages: in chunks, each text once for all who need it, and
-// in the log for as long as that has it. It knows nothing of messages and queues.
+// Package body stores message bodies. Each body is stored once, in chunks, with a reference count. A chunk is read
+// from the Raft log for as long as the log contains it. The package does not depend on messages or queues.
 //
-// It is pure, as package spool is.
+// [Writer] stores and releases bodies, [Reader] reads and verifies them, and [Recount] rebuilds the reference
+// counts during a salvage. Like spool, this is a deterministic state package.
 package body
 
 import (
@@ -12,42 +13,41 @@ import (
 	"bsmtpd/mail"
 )
 
-// ID names a body: the ID of the command that brought its first chunk.
+// ID identifies a body. It is assigned by the command that carried the first chunk.
 type ID = mail.ID
 
-// Bounds of a body.
+// Size limits for chunks and bodies.
 const (
-	ChunkBytes = 240 << 10 // in one row and one command
+	ChunkBytes = 240 << 10 // maximum body bytes in one record or command
 	MaxBytes   = 1 << 30
 )
 
-// Writer keeps bodies for one command, in whose Tx all of it happens or nothing.
+// Writer stores and releases bodies for one command. All changes are made atomically in Tx.
 //
-// An error of Kind Broken that is no kv.DamageError: the row that counts a body does not decode.
-// The body then stays, and its users come and go uncounted: whoever uses it tells somebody
-// and goes on.
+// An error of kind mail.Broken that is not a kv.DamageError means that a body's reference count is undecodable. The
+// body is then kept, and its references are no longer counted. The caller should report the damage and continue.
 type Writer struct {
 	Tx  kv.Tx
 	Now mail.Time
 
-	// NewID gives the IDs of this command, each once.
+	// NewID returns the next of the unique IDs that this command may use.
 	NewID func() mail.ID
 
-	// Locate says where in the log a chunk stands that the command has brought;
-	// nil: there is no log, and rows hold all chunks.
+	// Locate returns the Raft log position of a chunk that came with this command. It is nil if there is no log, in
+	// which case all chunks are stored in their records.
 	Locate func(chunk []byte) LogPos
 
-	// StageTTL is how long a staged body waits for who needs it.
+	// StageTTL is how long a staged body is kept if it is not committed.
 	StageTTL time.Duration
 }
 
-// refCount is the row that says who needs a body and how it is cut. A body without a row has
-// one chunk and one user: the common case of a small message to one account costs no row.
+// refCount is the record that counts a body's references and chunks. A body without this record has one of each,
+// which saves a record in the common case of a small message to one account.
 type refCount struct {
 	Refs        int       `cbor:"1,keyasint,omitempty"`
 	Chunks      int       `cbor:"2,keyasint"`
 	Size        int64     `cbor:"3,keyasint,omitempty"`
-	StagedUntil mail.Time `cbor:"4,keyasint,omitempty"` // nobody needs it yet; dropped at this time
+	StagedUntil mail.Time `cbor:"4,keyasint,omitempty"` // expiry of a staged body; 0 once it is committed
 }
 
 func readRefCount(r kv.Reader, id ID) (refCount, error) {
@@ -72,19 +72,19 @@ func (w Writer) putRefCount(id ID, c refCount) error {
 	return w.Tx.Set(refCountKey(id), kv.Encode(c))
 }
 
-// Put keeps a text of at most ChunkBytes, which came with this command, for so many users.
-// id is one of NewID's.
+// Put stores a body of at most ChunkBytes that came with this command, with refs references. id must come from
+// NewID.
 func (w Writer) Put(id ID, data []byte, refs int) error {
 	if err := w.putChunk(id, 0, data); err != nil {
 		return err
 	}
 	if refs == 1 {
-		return nil // no row, see count; and none to delete
+		return nil // no record is needed (see refCount), and there is none to delete
 	}
 	return w.putRefCount(id, refCount{Refs: refs, Chunks: 1})
 }
 
-// AddRef counts one more user of a body.
+// AddRef adds a reference to a body.
 func (w Writer) AddRef(id ID) error {
 	c, err := readRefCount(w.Tx, id)
 	if err != nil {
@@ -94,8 +94,8 @@ func (w Writer) AddRef(id ID) error {
 	return w.putRefCount(id, c)
 }
 
-// Release counts one user less; the last one takes the body along, and so does who drops a
-// staged one.
+// Release drops a reference to a body. It deletes the body if that was the last reference or if the body is only
+// staged.
 func (w Writer) Release(id ID) error {
 	c, err := readRefCount(w.Tx, id)
 	if err != nil {
@@ -121,7 +121,7 @@ func (w Writer) remove(id ID, c refCount) error {
 	return w.Tx.Delete(refCountKey(id))
 }
 
-// corruptError is the error for a row that does not decode.
+// corruptError returns the error for an undecodable record.
 func corruptError(what string, err error) error {
 	return &mail.Error{Op: "spool", Kind: mail.Broken, Err: fmt.Errorf("%s is damaged: %w", what, err)}
 }

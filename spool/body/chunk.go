@@ -10,51 +10,50 @@ import (
 	"bsmtpd/mail"
 )
 
-// A chunk of a body is written once: it stands in the log that brought it, and its
-// row says where. The log is cut some time later; what is still needed then is
-// brought home into its row (copyout.go). Mail that leaves sooner, which is most of
-// it, is never written a second time.
+// A chunk is initially written only to the Raft log, and its record holds its position there. Before the log is
+// truncated, the chunks that are still needed are copied into their records (copyout.go). Most mail is delivered
+// sooner, and so is never written a second time.
 //
-// Which of the two a row holds is each replica's own affair: the bytes are the same.
+// Whether a record holds the position or the data can differ between replicas. The data is the same on all of them.
 
-// LogPos is where a chunk stands in the log.
+// LogPos is the position of a chunk in the Raft log.
 type LogPos struct {
-	Index    uint64 // of the entry
-	Offset   uint32 // of the first byte within the entry's data
+	Index    uint64 // index of the log entry
+	Offset   uint32 // offset of the chunk in the entry's data
 	Len      uint32
-	Checksum uint32 // CRC-32C of the bytes: the log has none for a single chunk
+	Checksum uint32 // CRC-32C of the chunk, because the log has no per-chunk checksum
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// NewLogPos is the place of a chunk that stands in the log.
+// NewLogPos returns the LogPos of a chunk at the given entry index and offset.
 func NewLogPos(index uint64, offset uint32, chunk []byte) LogPos {
 	return LogPos{Index: index, Offset: offset, Len: uint32(len(chunk)), Checksum: crc32.Checksum(chunk, castagnoli)}
 }
 
-// Matches reports whether a chunk is the one that was written there.
+// Matches reports whether chunk has the length and checksum recorded in p.
 func (p LogPos) Matches(chunk []byte) bool {
 	return len(chunk) == int(p.Len) && crc32.Checksum(chunk, castagnoli) == p.Checksum
 }
 
-// Log is the log as Reader needs it.
+// Log reads chunks from the Raft log.
 type Log interface {
-	// Chunk gives the bytes that stand at a place. They are not to be changed. An
-	// error of Kind NotFound: the log was cut, so the row holds the bytes by now. Any
-	// other: they cannot be read, or are not what was written.
+	// Chunk returns the data at p, which the caller must not modify. An error of kind mail.NotFound means that the
+	// log was truncated, so the data is now in the chunk's record. Any other error means that the data is
+	// unreadable or corrupt.
 	Chunk(p LogPos) ([]byte, error)
 }
 
-// The first byte of a chunk's row.
+// The first byte of a chunk record is a tag.
 const (
-	tagInline = 0 // the bytes follow
-	tagLogPos = 1 // a Place follows
+	tagInline = 0 // the chunk's data follows
+	tagLogPos = 1 // a LogPos follows
 
 	logPosLen = 1 + 8 + 4 + 4 + 4
 )
 
-// MinLogChunkBytes is the size in bytes from which on a chunk is left in the log. The row of a
-// smaller one is hardly larger than its place.
+// MinLogChunkBytes is the minimum size of a chunk that is left in the Raft log. Storing a smaller chunk inline
+// costs little more than storing its position.
 const MinLogChunkBytes = 256
 
 func (p LogPos) encode() []byte {
@@ -65,12 +64,12 @@ func (p LogPos) encode() []byte {
 	return binary.BigEndian.AppendUint32(b, p.Checksum)
 }
 
-// encodeChunk is a row that holds the bytes.
+// encodeChunk returns a record value that holds chunk inline.
 func encodeChunk(chunk []byte) []byte {
 	return append(append(make([]byte, 0, 1+len(chunk)), tagInline), chunk...)
 }
 
-// decodeChunk gives the bytes of a chunk's row, or the place where they stand.
+// decodeChunk decodes a chunk record into either its inline data or, if logResident is set, its Raft log position.
 func decodeChunk(v []byte) (chunk []byte, pos LogPos, logResident bool, err error) {
 	switch {
 	case len(v) > 0 && v[0] == tagInline:
@@ -87,8 +86,7 @@ func decodeChunk(v []byte) (chunk []byte, pos LogPos, logResident bool, err erro
 	return nil, LogPos{}, false, errors.New("it is neither message data nor a Raft log position")
 }
 
-// checkChunk is how many bytes of a body a chunk's row stands for, and why they cannot
-// be read.
+// checkChunk returns the size of the chunk that record value v describes, and an error if the chunk is unreadable.
 func (r Reader) checkChunk(v []byte) (int64, error) {
 	chunk, pos, logResident, err := decodeChunk(v)
 	if !logResident {
@@ -100,13 +98,13 @@ func (r Reader) checkChunk(v []byte) (int64, error) {
 	return int64(pos.Len), err
 }
 
-// putChunk keeps a chunk that this command has brought.
+// putChunk stores a chunk that came with this command, either inline or as a Raft log position.
 func (w Writer) putChunk(id ID, n int, chunk []byte) error {
 	if w.Locate == nil || len(chunk) < MinLogChunkBytes {
 		return w.Tx.Set(chunkKey(id, n), encodeChunk(chunk))
 	}
 	pos := w.Locate(chunk)
-	if n > 0 { // the first chunk came in the entry that the body is named after
+	if n > 0 { // the first chunk needs no index record, because the body ID contains its entry index
 		if err := w.Tx.Set(logIndexKey(pos.Index, id, n), nil); err != nil {
 			return err
 		}
@@ -114,9 +112,10 @@ func (w Writer) putChunk(id ID, n int, chunk []byte) error {
 	return w.Tx.Set(chunkKey(id, n), pos.encode())
 }
 
-// readChunk gives the bytes of a chunk, which are not to be changed; nil: there is none.
-// The log may be cut between the look at the row and the look at the log; then the
-// row is read again. So R must not be an unchanging state where there is a Log.
+// readChunk returns chunk n of a body, or nil if it does not exist. The caller must not modify the result.
+//
+// If the Raft log is truncated between reading the record and reading the log, readChunk reads the record again. R
+// must therefore not be a snapshot if Log is set.
 func (r Reader) readChunk(id ID, n int) ([]byte, error) {
 	for retried := false; ; retried = true {
 		v, err := r.R.Get(chunkKey(id, n))
@@ -143,8 +142,8 @@ func (r Reader) readChunk(id ID, n int) ([]byte, error) {
 	}
 }
 
-// Canonical is a row as every replica has it: for a chunk its bytes, wherever they
-// stand. Other rows are as they are.
+// Canonical returns a record's value in the form that is identical on all replicas. For a chunk that is its data,
+// whether inline or in the Raft log. Other values are returned unchanged.
 func (r Reader) Canonical(key, value []byte) ([]byte, error) {
 	if !bytes.HasPrefix(key, []byte(chunkPrefix)) {
 		return value, nil
@@ -152,7 +151,7 @@ func (r Reader) Canonical(key, value []byte) ([]byte, error) {
 	chunk, pos, logResident, derr := decodeChunk(value)
 	switch {
 	case derr != nil:
-		return value, nil // a row that nobody can read is the same everywhere
+		return value, nil // an undecodable record is identical on all replicas
 	case !logResident:
 		return chunk, nil
 	case r.Log == nil:
@@ -162,8 +161,8 @@ func (r Reader) Canonical(key, value []byte) ([]byte, error) {
 	if mail.KindOf(err) != mail.NotFound {
 		return chunk, err
 	}
-	// A scan sees the rows of its beginning. The log may have been cut since, and then
-	// the row of now has the bytes.
+	// A scan sees the records as they were when it began. If the log has been truncated since, the current record
+	// has the data.
 	current, rerr := r.R.Get(key)
 	if rerr != nil || current == nil {
 		return nil, errors.Join(err, rerr)

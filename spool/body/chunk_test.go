@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Rows stand on disks: see TestRecordFormatIsStable of package spool.
+// The encoding of records is an on-disk format; see TestRecordEncodingIsStable in package spool.
 func TestRecordFormatIsStable(t *testing.T) {
 	for want, got := range map[string][]byte{
 		"\xa4\x01\x02\x02\x03\x03\x04\x04\x05":                                                   kv.Encode(refCount{Refs: 2, Chunks: 3, Size: 4, StagedUntil: 5}),
@@ -26,8 +26,8 @@ func TestRecordFormatIsStable(t *testing.T) {
 	}
 }
 
-// Whatever a chunk holds, its row gives it back; whatever stands in a row, reading it
-// ends in a chunk, a place or an error.
+// Any chunk or position survives encoding and decoding. Decoding arbitrary bytes yields a chunk, a position or an
+// error.
 func TestChunkRecordRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		chunk := rapid.SliceOf(rapid.Byte()).Draw(t, "chunk")

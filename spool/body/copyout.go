@@ -9,48 +9,46 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bringing chunks home is what happens before a part of the log goes: what is still
-// needed of its entries is written into the rows. It is no command, for each replica
-// cuts its own log when it likes. The caller asks for a part (Strays), fills in the
-// bytes from the log, and writes them (CopyOut) until there is no more.
+// Before part of the Raft log is deleted, the chunks in it that are still needed are copied out into their records.
+// This is not a replicated command, because each replica truncates its log independently. The caller gets a batch
+// from Reader.LogChunks, fills in the data from the log, writes it with CopyOut, and repeats until no chunks
+// remain.
 //
-// A chunk whose row holds a Place is a stray. Almost all are the first and only one
-// of a body, and the body's ID says in which entry that came: they are found by
-// their keys. Later chunks of large bodies came in later entries and have a row each
-// below logIndexPrefix, by entry.
+// A chunk whose record holds a LogPos is log-resident. Almost all such chunks are the only chunk of their body. The
+// body ID contains the index of the first chunk's entry, so first chunks are found by a key range scan. Later
+// chunks of large bodies are in later entries, and are indexed by entry under logIndexPrefix.
 
-// LogChunk is a chunk that has to be brought home, or a row below logIndexPrefix of one
-// that does not have to any more.
+// LogChunk is a log-resident chunk that must be copied out, or a stale index record under logIndexPrefix.
 type LogChunk struct {
 	Body  ID
 	N     int
 	Pos   LogPos
-	Stale bool // nobody needs it, or it is at home: only the row below logIndexPrefix goes
+	Stale bool // the chunk is deleted or already inline; only its index record must be deleted
 
-	// Bytes is filled in by the caller; nil: it cannot be read, and its row stays
-	// as it is, so that whoever wants it hears so.
+	// Bytes is the chunk's data, filled in by the caller, or nil if it is unreadable. In that case the record is
+	// left unchanged, so that later reads return an error.
 	Bytes []byte
 }
 
-// LogChunkBatch is a part of what has to be brought home.
+// LogChunkBatch is one batch of chunks to copy out of the Raft log.
 type LogChunkBatch struct {
 	Chunks    []LogChunk
-	LastIndex uint64 // the first chunks of entries up to this one are among them, or were before
-	More      bool   // there are others
+	LastIndex uint64 // this and earlier batches cover the first chunks of all entries up to this index
+	More      bool   // another batch follows
 }
 
-// maxBatchChunks bounds one part, beside its bytes.
+// maxBatchChunks limits the number of chunks in a batch, in addition to the byte limit.
 const maxBatchChunks = 4096
 
-// LogChunks gives the chunks in entries of the log behind one and up to another, about
-// maxBytes of them or a little more. done is that of the part before, or 0. What it gave
-// must have been brought home.
+// LogChunks returns the next batch of log-resident chunks in the entries (after, through]. A batch may slightly
+// exceed maxBytes. lastIndex is the LastIndex of the previous batch, or 0 for the first. The previous batch must
+// have been passed to CopyOut.
 func (r Reader) LogChunks(after, through, lastIndex uint64, maxBytes int) (batch LogChunkBatch, err error) {
 	bytes := 0
 	full := func() bool { return bytes >= maxBytes || len(batch.Chunks) >= maxBatchChunks }
 	batch.LastIndex = max(after, lastIndex)
 	for c := range r.firstChunks(batch.LastIndex, through, &err) {
-		// A part ends with an entry, for that is what Done can say.
+		// A batch must end at an entry boundary, because LastIndex cannot point inside an entry.
 		if full() && c.Pos.Index != batch.LastIndex {
 			batch.More = true
 			return batch, nil
@@ -63,7 +61,7 @@ func (r Reader) LogChunks(after, through, lastIndex uint64, maxBytes int) (batch
 		return batch, err
 	}
 	batch.LastIndex = through
-	for c := range r.laterChunks(after, through, &err) { // their rows go when they are brought home
+	for c := range r.laterChunks(after, through, &err) { // no cursor is needed, because CopyOut deletes their index records
 		if full() {
 			batch.More = true
 			return batch, nil
@@ -74,8 +72,7 @@ func (r Reader) LogChunks(after, through, lastIndex uint64, maxBytes int) (batch
 	return batch, err
 }
 
-// BytesInLog is how many bytes of chunks stand in entries of the log behind one and up to
-// another.
+// BytesInLog returns the total size of the log-resident chunks in the entries (after, through].
 func (r Reader) BytesInLog(after, through uint64) (bytes int64, err error) {
 	for c := range r.firstChunks(after, through, &err) {
 		bytes += int64(c.Pos.Len)
@@ -91,7 +88,7 @@ func (r Reader) BytesInLog(after, through uint64) (bytes int64, err error) {
 	return bytes, err
 }
 
-// firstChunks are the first chunks of bodies that came in those entries.
+// firstChunks yields the log-resident first chunks of the bodies created in the entries (after, through].
 func (r Reader) firstChunks(after, through uint64, err *error) iter.Seq[LogChunk] {
 	return func(yield func(LogChunk) bool) {
 		lower, upper := chunkKey(ID(mail.NewID(after+1, 0)), 0), chunkKey(ID(mail.NewID(through+1, 0)), 0)
@@ -107,7 +104,7 @@ func (r Reader) firstChunks(after, through uint64, err *error) iter.Seq[LogChunk
 	}
 }
 
-// laterChunks are the later chunks that came in those entries, by their rows below
+// laterChunks yields the chunks other than first chunks in the entries (after, through], using the index under
 // logIndexPrefix.
 func (r Reader) laterChunks(after, through uint64, err *error) iter.Seq[LogChunk] {
 	return func(yield func(LogChunk) bool) {
@@ -132,8 +129,8 @@ func (r Reader) laterChunks(after, through uint64, err *error) iter.Seq[LogChunk
 	}
 }
 
-// CopyOut writes chunks into their rows. Those that have left the spool since
-// they were read stay away.
+// CopyOut writes the data of a batch into the chunk records. It skips chunks that were deleted after the batch was
+// read.
 func CopyOut(tx kv.Tx, batch LogChunkBatch) error {
 	for _, c := range batch.Chunks {
 		if c.N > 0 {
@@ -178,10 +175,10 @@ func parseLogIndexKey(k []byte) (c LogChunk, ok bool) {
 	return c, true
 }
 
-// Rows that another replica is sent whole have no place in its log: Placed and EncodeInline
-// are for whoever sends and takes them (cluster/dump).
+// A Raft log position is meaningless to a replica that receives a full copy of the records. Package cluster/dump
+// uses the following functions to convert chunk records for such a transfer.
 
-// DecodeLogPos reports whether a row is that of a chunk which stands in the log, and where.
+// DecodeLogPos reports whether a record is a log-resident chunk and, if so, returns its position.
 func DecodeLogPos(key, value []byte) (LogPos, bool) {
 	if !bytes.HasPrefix(key, []byte(chunkPrefix)) {
 		return LogPos{}, false
@@ -190,8 +187,7 @@ func DecodeLogPos(key, value []byte) (LogPos, bool) {
 	return pos, logResident && err == nil
 }
 
-// DecodeInline is what the row of a chunk holds that is at home; ok false: it is no such
-// row.
+// DecodeInline reports whether a record is an inline chunk and, if so, returns its data.
 func DecodeInline(key, value []byte) (chunk []byte, ok bool) {
 	if !bytes.HasPrefix(key, []byte(chunkPrefix)) {
 		return nil, false
@@ -200,8 +196,8 @@ func DecodeInline(key, value []byte) (chunk []byte, ok bool) {
 	return chunk, !logResident && err == nil && len(value) > 0
 }
 
-// EncodeInline is the row of a chunk that is at home. It has one byte more than the chunk.
+// EncodeInline returns the record value for an inline chunk. It is one byte longer than the chunk.
 func EncodeInline(chunk []byte) []byte { return encodeChunk(chunk) }
 
-// LogPosBytes is the length of the row of a chunk that stands in the log.
+// LogPosBytes is the length of the record value of a log-resident chunk.
 const LogPosBytes = logPosLen

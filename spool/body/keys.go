@@ -7,14 +7,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of bodies. Numbers are big-endian, so that keys sort as they do.
+// The keys and values of the body records. Numbers are big-endian, so that keys sort numerically.
 //
-//	B/<body>                  count, where the body has other than one chunk and one user
-//	b/<body><n>               chunk n of a body, or its Place (chunk.go)
-//	g/<time><body>            nothing: staged bodies by the time at which they are dropped
-//	own/s/<entry><body><n>    nothing: chunk n, not the first, stands in an entry
+//	B/<body>                  refCount; omitted for a body with one chunk and one reference
+//	b/<body><n>               chunk n of a body, or its LogPos (chunk.go)
+//	g/<time><body>            empty: index of staged bodies by expiry
+//	own/s/<entry><body><n>    empty: index of chunks other than the first by Raft log entry
 //
-// The last are the replica's own (spool.IsLocalKey), for so is where a chunk stands.
+// The records under own/s/ are replica-local (spool.IsLocalKey), because a chunk's location differs between
+// replicas.
 const (
 	refCountPrefix = "B/"
 	chunkPrefix    = "b/"
@@ -30,7 +31,7 @@ func chunkKey(id ID, n int) []byte {
 	return binary.BigEndian.AppendUint32(appendUint64([]byte(chunkPrefix), uint64(id)), uint32(n))
 }
 
-// ChunkKeyRange are the first key of all rows with chunks, and the first after them.
+// ChunkKeyRange returns the key range [from, to) of all chunk records.
 func ChunkKeyRange() (from, to []byte) { return []byte(chunkPrefix), kv.PrefixEnd([]byte(chunkPrefix)) }
 
 func logIndexKey(index uint64, id ID, n int) []byte {
@@ -42,7 +43,7 @@ func stagedKey(expiry mail.Time, id ID) []byte {
 	return appendUint64(appendUint64([]byte(stagedPrefix), uint64(expiry)), uint64(id))
 }
 
-// stagedUpperBound is the first key after those of bodies that are dropped at a time or before.
+// stagedUpperBound returns the exclusive upper key bound for the staged bodies that expire at or before expiry.
 func stagedUpperBound(expiry mail.Time) []byte {
 	return appendUint64([]byte(stagedPrefix), uint64(expiry)+1)
 }

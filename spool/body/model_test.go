@@ -18,17 +18,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// model keeps texts for people, and has no queue, no message and no account.
+// model drives a body store and tracks its expected contents, without queues, messages or accounts.
 type model struct {
 	*rapid.T
 	db        *kv.Store
 	log       fakeLog
-	index     uint64 // of the last entry
-	compacted uint64 // entries up to this one are gone
+	index     uint64 // index of the last log entry
+	compacted uint64 // log entries up to this index have been deleted
 	now       mail.Time
 
-	committed map[ID]*modelBody // with users
-	staged    map[ID]*modelBody // without
+	committed map[ID]*modelBody // bodies with references
+	staged    map[ID]*modelBody // bodies without references yet
 }
 
 type modelBody struct {
@@ -38,7 +38,7 @@ type modelBody struct {
 	chunks int
 }
 
-// fakeLog are a log.
+// fakeLog is an in-memory Log, keyed by entry index.
 type fakeLog map[uint64][]byte
 
 func (l fakeLog) Chunk(p LogPos) ([]byte, error) {
@@ -55,7 +55,7 @@ func (l fakeLog) Chunk(p LogPos) ([]byte, error) {
 
 const stageTTL = time.Hour
 
-// apply is one command, which stands in an entry of its own.
+// apply runs change as one command in its own log entry.
 func (m *model) apply(change func(Writer) error) {
 	m.Helper()
 	m.index++
@@ -78,7 +78,7 @@ func (m *model) apply(change func(Writer) error) {
 
 func (m *model) reader() Reader { return Reader{R: m.db, Log: m.log} }
 
-// drawChunk is a text of a length that decides whether it stays in the log.
+// drawChunk draws a chunk with a size on either side of MinLogChunkBytes.
 func (m *model) drawChunk() []byte {
 	n := rapid.SampledFrom([]int{1, MinLogChunkBytes - 1, MinLogChunkBytes, 5000}).Draw(m.T, "bytes")
 	return bytes.Repeat([]byte{byte('a' + m.index%26)}, n)
@@ -128,7 +128,7 @@ func (m *model) StageMore(*rapid.T) {
 	t := m.staged[id]
 	t.data = append(bytes.Clone(t.data), chunk...)
 	t.chunks++
-	for range 2 { // the second time it is known
+	for range 2 { // the second call is a duplicate
 		m.apply(func(w Writer) error {
 			got, err := w.Stage(id, t.chunks-1, chunk)
 			if got != id {
@@ -184,7 +184,7 @@ func (m *model) CompactLog(*rapid.T) {
 	m.compactTo(uint64(rapid.IntRange(int(m.compacted), int(m.index)).Draw(m.T, "through")))
 }
 
-// compactTo throws entries away after what is needed of them was brought home.
+// compactTo copies out the live chunks of the log entries up to through, and then deletes those entries.
 func (m *model) compactTo(through uint64) {
 	for done, more := uint64(0), true; more; {
 		s, err := m.reader().LogChunks(m.compacted, through, done, 6000)
@@ -207,7 +207,7 @@ func (m *model) compactTo(through uint64) {
 	}
 }
 
-// Check reads every body, and holds the rows against who needs them.
+// Check reads every body and verifies the records against the model's references.
 func (m *model) Check(*rapid.T) {
 	for _, byID := range []map[ID]*modelBody{m.committed, m.staged} {
 		for id, t := range byID {
@@ -241,8 +241,8 @@ func (m *model) Check(*rapid.T) {
 	}
 }
 
-// Nobody but this package is needed to keep texts, share and read them, and when nobody needs
-// them any more no row is left.
+// The package can store, share and read bodies without package spool. No record remains once all references are
+// released.
 func TestBodyStoreMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel(t)
@@ -265,7 +265,7 @@ func TestBodyStoreMatchesModel(t *testing.T) {
 	})
 }
 
-// A body whose count does not decode stays as it is, and a staged one goes at its time.
+// A committed body with an undecodable reference count is kept, and a staged one still expires.
 func TestDamagedRefCountsAreReported(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel(t)

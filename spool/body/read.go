@@ -7,10 +7,10 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// Reader reads bodies.
+// Reader reads bodies from the state store and the Raft log.
 type Reader struct {
 	R   kv.Reader
-	Log Log // nil: rows hold all chunks, or nobody asks for a text
+	Log Log // may be nil if all chunks are inline, or no body is read
 }
 
 // chunkReader reads a body chunk by chunk.
@@ -21,7 +21,7 @@ type chunkReader struct {
 	buf    []byte
 }
 
-// Open opens a body. A chunk that is missing is an error of Kind Broken.
+// Open opens a body for reading. A missing chunk causes a read error of kind mail.Broken.
 func (r Reader) Open(id ID) (io.ReadCloser, error) {
 	c, err := readRefCount(r.R, id)
 	if err != nil {
@@ -30,8 +30,8 @@ func (r Reader) Open(id ID) (io.ReadCloser, error) {
 	return &chunkReader{r: r, id: id, end: c.Chunks}, nil
 }
 
-// ReadSmall gives a body of size bytes whole if it is in one chunk, with a single look
-// at the disk; otherwise nil, and Open is to be asked. The bytes are not to be changed.
+// ReadSmall returns a whole body of the given size with a single lookup, if the body has one chunk. Otherwise it
+// returns nil, and the caller must use Open. The caller must not modify the result.
 func (r Reader) ReadSmall(id ID, size int64) ([]byte, error) {
 	if size > ChunkBytes {
 		return nil, nil
@@ -63,7 +63,7 @@ func (cr *chunkReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// WriteTo gives each chunk to w whole, without a copy.
+// WriteTo implements io.WriterTo. It writes each chunk to w without copying it.
 func (cr *chunkReader) WriteTo(w io.Writer) (int64, error) {
 	var total int64
 	for {

@@ -9,12 +9,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// Recount rebuilds the reference counts of all bodies after records were lost. Call Reset, then Use
-// for each reference, then Finish. In between, each body has a count record with its size.
+// Recount rebuilds the reference counts of all bodies after records were lost. Call Reset, then AddRef for each
+// reference, then Finish. In between, each body has a count record with its size.
 type Recount struct{ Tx kv.Tx }
 
 const (
-	sizeIncomplete = -1 // as the size of a body that lacks a chunk
+	sizeIncomplete = -1 // the refCount.Size of a body that lacks a chunk
 
 	// parkedExpiry is the expiry of an unused body that is kept for the next Recount.
 	parkedExpiry = mail.Time(1 << 62)
@@ -34,7 +34,7 @@ func Keys(id ID) kv.Range { return kv.Prefix(string(appendUint64([]byte(chunkPre
 
 func (r Recount) put(id ID, c refCount) error { return r.Tx.Set(refCountKey(id), kv.Encode(c)) }
 
-// Reset measures each body and sets its count to zero. A chunk that is not in its record counts as unreadable.
+// Reset measures each body and sets its reference count to zero. A log-resident chunk counts as unreadable.
 func (r Recount) Reset() error {
 	err := kv.Each(r.Tx, kv.Prefix(refCountPrefix), func(key, value []byte) error {
 		var c refCount
@@ -92,12 +92,12 @@ func (r Recount) EachStaged(visit func(ID) error) error {
 	})
 }
 
-// Restore writes a lost chunk. It counts from the next Reset on.
+// Restore writes a lost chunk. The body's size includes it after the next Reset.
 func (r Recount) Restore(id ID, n int, chunk []byte) error {
 	return r.Tx.Set(chunkKey(id, n), encodeChunk(chunk))
 }
 
-// Size returns the size of a body, and whether it is there without a gap.
+// Size returns the size of a body, and reports whether the body exists and is complete.
 func (r Recount) Size(id ID) (size int64, ok bool, err error) {
 	v, err := r.Tx.Get(refCountKey(id))
 	if err != nil || v == nil {
@@ -118,18 +118,18 @@ func (r Recount) AddRef(id ID) error {
 	return errors.Join(err, r.put(id, c))
 }
 
-// OrphanAction is what becomes of a body without references.
+// OrphanAction is what Recount.Finish does with a body that has no references.
 type OrphanAction uint8
 
-// The fates.
+// The actions for an unreferenced body.
 const (
 	Discard OrphanAction = iota
 	Park                 // keep it as a staged body until the next Recount
-	Adopted              // it has one reference now
+	Adopted              // the caller has created one reference to it
 )
 
-// Finish puts the count records into their usual form. It calls unused for each complete body that
-// has no reference and is not waiting for its envelope. It discards unused incomplete bodies.
+// Finish puts the count records into their usual form. It calls onOrphan for each complete body that has no
+// reference and is not waiting for its envelope. It discards unreferenced incomplete bodies.
 func (r Recount) Finish(onOrphan func(id ID, size int64) (OrphanAction, error)) error {
 	w := Writer{Tx: r.Tx}
 	return kv.Each(r.Tx, kv.Prefix(refCountPrefix), func(key, _ []byte) error {

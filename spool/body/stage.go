@@ -8,13 +8,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// A text that is too long for one command comes in several before it is known who needs it:
-// it is staged. Nobody may ever come for it, so it is on a list by the time at which it is
-// dropped.
+// A body that is too large for one command is staged: it arrives in several commands, before anything refers to it.
+// Its envelope may never arrive, so staged bodies are indexed by expiry and eventually deleted.
 
-// Stage keeps the chunk number n, from 0, of a body that is still to be needed, and says which
-// body that is; at the first chunk id is 0. A chunk that was brought before is answered and not
-// kept twice.
+// Stage stores chunk n of a staged body and returns the body's ID. For the first chunk, both id and n are 0. A
+// repeated chunk of an existing body is acknowledged but not stored again.
 func (w Writer) Stage(id ID, n int, chunk []byte) (ID, error) {
 	if len(chunk) == 0 || len(chunk) > ChunkBytes {
 		return 0, invalidf("a staged chunk has %d bytes; expected 1 to %d", len(chunk), ChunkBytes)
@@ -60,13 +58,13 @@ func (w Writer) readStaged(id ID) (refCount, error) {
 	return c, err
 }
 
-// StagedSize is the size of a staged body so far. An error of Kind Invalid: it is not staged.
+// StagedSize returns the current size of a staged body, or an error of kind mail.Invalid if the body is not staged.
 func (w Writer) StagedSize(id ID) (int64, error) {
 	c, err := w.readStaged(id)
 	return c.Size, err
 }
 
-// CommitStaged keeps a staged body for so many users.
+// CommitStaged turns a staged body into an ordinary one with refs references.
 func (w Writer) CommitStaged(id ID, refs int) error {
 	c, err := w.readStaged(id)
 	if err != nil {
@@ -79,14 +77,14 @@ func (w Writer) CommitStaged(id ID, refs int) error {
 	return w.putRefCount(id, c)
 }
 
-// ExpireResult is what an Expire has done.
+// ExpireResult is the result of Writer.Expire.
 type ExpireResult struct {
-	Scanned int     // of the list
-	Dropped int     // bodies
-	Damaged []error // of others, which were dropped, too: their rows did not decode and were set aside
+	Scanned int     // index entries processed
+	Dropped int     // intact bodies deleted
+	Damaged []error // one error for each deleted body whose undecodable count record was set aside
 }
 
-// Expire drops staged bodies that nobody came for in time, at most so many.
+// Expire deletes at most limit staged bodies that were not committed in time.
 func (w Writer) Expire(limit int) (ExpireResult, error) {
 	var res ExpireResult
 	var keys [][]byte
@@ -110,12 +108,12 @@ func (w Writer) expire(key []byte, res *ExpireResult) error {
 		return err
 	}
 	if len(key) < len(stagedPrefix)+8+8 {
-		return nil // no body has such a key
+		return nil // a malformed key refers to no body
 	}
 	id := ID(binary.BigEndian.Uint64(key[len(stagedPrefix)+8:]))
 	c, err := readRefCount(w.Tx, id)
 	switch {
-	case isCorrupt(err): // nobody uses a body that is still on this list
+	case isCorrupt(err): // safe to delete: a body in the staged index has no references
 		res.Damaged = append(res.Damaged, err)
 		return w.dropDamaged(id)
 	case err == nil && c.StagedUntil != 0:
@@ -125,7 +123,7 @@ func (w Writer) expire(key []byte, res *ExpireResult) error {
 	return err
 }
 
-// dropDamaged drops a staged body whose row does not decode.
+// dropDamaged sets aside the undecodable count record of a staged body and deletes its chunks.
 func (w Writer) dropDamaged(id ID) error {
 	if err := kv.SetAside(w.Tx, refCountKey(id), int64(w.Now)); err != nil {
 		return err
@@ -144,7 +142,7 @@ func (w Writer) dropDamaged(id ID) error {
 	return err
 }
 
-// HasExpired reports whether an Expire at that time would find anything.
+// HasExpired reports whether any staged body has expired at now.
 func (r Reader) HasExpired(now mail.Time) (found bool, err error) {
 	for range r.R.Scan([]byte(stagedPrefix), stagedUpperBound(now), &err) {
 		return true, nil

@@ -8,37 +8,37 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// VerifyOptions is what Verify must know of those who keep bodies.
+// VerifyOptions gives Reader.Verify the references to check and the callbacks for its findings.
 type VerifyOptions struct {
-	// EachRef names every need of a body: the size that it is to have, and for people who
-	// needs it. It is asked several times; first: for the first time.
+	// EachRef calls addRef for every reference to a body, with the expected size and a human-readable description
+	// of the owner. It is called once per batch, and first is true on the first call.
 	EachRef func(addRef func(id ID, size int64, owner string), first bool) error
 
-	// BatchSize bounds the bodies whose users are counted at once, and with them the memory of
-	// a Verify: some 60 bytes each.
+	// BatchSize limits the number of bodies whose references are counted in one pass. This bounds the memory of
+	// Verify, at about 60 bytes per body.
 	BatchSize int
 
-	ReportLoss func(format string, args ...any) // tells that mail cannot be read, or will be dropped
-	ReportLeak func(format string, args ...any) // tells of what only takes room
-	OnRecord   func()                           // is called for each row that is seen
+	ReportLoss func(format string, args ...any) // called for mail that is unreadable or would be deleted too early
+	ReportLeak func(format string, args ...any) // called for faults that only waste space
+	OnRecord   func()                           // called for each record read
 }
 
-// bodyRefs is who needs a body.
+// bodyRefs summarizes the references to one body.
 type bodyRefs struct {
 	refs  int32
 	size  int64
-	owner string // one of them, for people; empty where it is not a message
+	owner string // describes one of the owners, for fault reports
 }
 
-// Verify compares each body with who needs it, and says how many there are. It takes them in
-// order of ID, so many at a time that what is remembered of them stays bounded, and asks for
-// their users again for each lot.
+// Verify checks each body against its references, and returns the number and total size of the bodies. To bound
+// memory use, it processes them in batches in order of ID, and enumerates the references again for each batch.
 func (r Reader) Verify(opts VerifyOptions) (bodies, bytes int64, err error) {
 	v := &verifier{Reader: r, VerifyOptions: opts}
 	err = v.run()
 	return v.bodies, v.bytes, err
 }
 
+// verifier holds the state of one call to Reader.Verify.
 type verifier struct {
 	Reader
 	VerifyOptions
@@ -70,7 +70,7 @@ func (v *verifier) run() error {
 	return nil
 }
 
-// dropUpperHalf drops the bodies of the greater half and says where that begins.
+// dropUpperHalf deletes the half of refsByID with the higher IDs, and returns the lowest ID that it deleted.
 func dropUpperHalf(refsByID map[ID]bodyRefs) ID {
 	ids := make([]ID, 0, len(refsByID))
 	for id := range refsByID { //deterministic: sorted below
@@ -84,17 +84,16 @@ func dropUpperHalf(refsByID map[ID]bodyRefs) ID {
 	return ids[0]
 }
 
-// storedBody is what is seen of one: the rows of its chunks follow each other.
+// storedBody accumulates the totals of one body during a scan, in which its chunk records are adjacent.
 type storedBody struct {
 	id      ID
 	chunks  int
 	size    int64
-	readErr error // why a chunk cannot be read
+	readErr error // the error of the first unreadable chunk
 }
 
-// compareBodies goes through the chunks of all bodies from one ID to below
-// another, and compares them with who needs them. What is left of uses at the end
-// has no chunks at all.
+// compareBodies scans the bodies with IDs in [from, below) and checks them against refsByID. Entries that remain in
+// refsByID afterward have no chunks at all, and are reported as lost.
 func (v *verifier) compareBodies(from, below ID, refsByID map[ID]bodyRefs) error {
 	lower, upper := appendUint64([]byte(chunkPrefix), uint64(from)), kv.PrefixEnd([]byte(chunkPrefix))
 	if below != ^ID(0) {
@@ -136,7 +135,7 @@ func (v *verifier) compareBodies(from, below ID, refsByID map[ID]bodyRefs) error
 	return nil
 }
 
-// compareBody compares one body with who needs it, and takes it out of uses.
+// compareBody checks one body against its references and deletes it from refsByID.
 func (v *verifier) compareBody(b storedBody, refsByID map[ID]bodyRefs) error {
 	if b.chunks == 0 {
 		return nil
