@@ -17,30 +17,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// Copies of all rows are made for followers that are too far behind, and as backups
-// (cluster/dump). While one is made the log is better kept as it is.
+// The whole state is streamed (cluster/dump) as a backup, or as a snapshot for a follower that is too far behind.
+// An open stream pins the Raft log, which postpones truncation.
 
 const (
-	// maxLogPin is how long one stream keeps the log from being cut: what is cut can be
-	// sent all the same, for it was brought home, but each such row is one look more.
+	// maxLogPin is how long one stream postpones log truncation. After a truncation the stream can still send the
+	// bodies, because they were copied out to the state store, but each chunk costs an extra lookup.
 	maxLogPin = 10 * time.Minute
 
-	// logPinAfterSnapshot is how long the log is kept after a follower was sent all rows: it has
-	// to take them in, and needs what came meanwhile. Without that it would be sent
-	// all rows again.
+	// logPinAfterSnapshot is how long the log stays pinned after a snapshot was sent. The follower needs time to
+	// install the snapshot, and then needs the entries that were appended meanwhile. Without them it would need
+	// another snapshot.
 	logPinAfterSnapshot = 2 * time.Minute
 
-	// maxPinnedLogFactor bounds how much log is kept for that, in parts of Options.LogBytes.
+	// maxPinnedLogFactor limits the size of a pinned log, as a multiple of Options.LogBytes.
 	maxPinnedLogFactor = 2
 )
 
-// streamTracker are the copies of rows that are being made.
+// streamTracker tracks the open state streams, and invalidates them when a snapshot replaces the state.
 type streamTracker struct {
-	mu                  sync.Mutex // guards the rest; held for a moment only
+	mu                  sync.Mutex // guards the fields below; held only briefly
 	open                int
-	pinDeadline         time.Time // when the last of them stops to hold the log
-	followerPinDeadline time.Time // until when it is held for a follower that has got one
-	epoch               uint64    // changes when an exchange of all rows begins and when it ends: odd during one
+	pinDeadline         time.Time // when the newest stream stops pinning the log
+	followerPinDeadline time.Time // end of the pin for a follower that has received a snapshot
+	epoch               uint64    // incremented before and after a state replacement, so odd during it
 }
 
 func (s *streamTracker) begin() (epoch uint64) {
@@ -51,7 +51,7 @@ func (s *streamTracker) begin() (epoch uint64) {
 	return s.epoch
 }
 
-// end ends a stream. sent: a follower has got it all.
+// end records that a stream was closed. sent is true if a follower has received all of it.
 func (s *streamTracker) end(sent bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +61,7 @@ func (s *streamTracker) end(sent bool) {
 	}
 }
 
-// pinsLog reports whether the log is better not cut now.
+// pinsLog reports whether log truncation should be postponed.
 func (s *streamTracker) pinsLog() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,21 +69,23 @@ func (s *streamTracker) pinsLog() bool {
 	return s.open > 0 && now.Before(s.pinDeadline) || now.Before(s.followerPinDeadline)
 }
 
-// hasOpen reports whether a copy is being made, for however long.
+// hasOpen reports whether any stream is open, even if its pin has expired.
 func (s *streamTracker) hasOpen() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.open > 0
 }
 
-// isLogPinned reports whether the log stays as it is although it could be cut.
+// isLogPinned reports whether a stream prevents log truncation. The pin is ignored if resources are short or the
+// log has grown too large.
 func (n *bodies) isLogPinned() bool {
 	_, segments := n.logs.SealedSegments()
 	return n.streams.pinsLog() && !n.truncateEagerly.Load() && n.ResourceShortage() == nil &&
 		int64(segments)*int64(n.opts.SegmentBytes) < maxPinnedLogFactor*n.opts.LogBytes+n.opts.SnapshotBytes
 }
 
-// beginReplace ends all streams, and those that begin before it is over: what they have frozen does not last.
+// beginReplace starts a replacement of the state. It invalidates all open streams and any that are opened before
+// end is called, because their database snapshots do not survive the replacement.
 func (s *streamTracker) beginReplace() (end func()) {
 	advance := func() {
 		s.mu.Lock()
@@ -94,15 +96,15 @@ func (s *streamTracker) beginReplace() (end func()) {
 	return advance
 }
 
-// currentEpoch is for lasts, later.
+// currentEpoch returns the epoch for a later call of checkEpoch.
 func (s *streamTracker) currentEpoch() (epoch uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.epoch
 }
 
-// checkEpoch is an error if all rows were exchanged since the epoch, or were being so then. Who holds store.turn
-// and hears nil can rely on it until he lets that go.
+// checkEpoch returns an error if the state has been replaced since the given epoch, or was being replaced at that
+// time. If the caller holds store.stateLock, a nil result stays valid until it releases the lock.
 func (s *streamTracker) checkEpoch(epoch uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +114,7 @@ func (s *streamTracker) checkEpoch(epoch uint64) error {
 	return nil
 }
 
-// openStream freezes the rows, and gives them as a stream; see dump.NewStream.
+// openStream returns a point-in-time copy of the state as a stream; see dump.NewStream.
 func (n *bodies) openStream(excludePrefixes ...string) (*dump.Stream, error) {
 	src, err := n.streamSource(false)
 	if err != nil {
@@ -121,7 +123,7 @@ func (n *bodies) openStream(excludePrefixes ...string) (*dump.Stream, error) {
 	return dump.NewStream(src, excludePrefixes...)
 }
 
-// openFollowerStream is openStream for one, in the newest format that all members read.
+// openFollowerStream is like openStream, but for a follower. It uses the newest format that all members can read.
 func (n *bodies) openFollowerStream() (*dump.Stream, error) {
 	protocol, err := n.CommonProtocol()
 	if err != nil {
@@ -137,7 +139,7 @@ func (n *bodies) openFollowerStream() (*dump.Stream, error) {
 	return dump.NewStream(src)
 }
 
-// streamSource freezes the rows for a stream.
+// streamSource takes a database snapshot for a stream, and pins the log.
 func (n *bodies) streamSource(follower bool) (src dump.Source, err error) {
 	epoch := n.streams.begin()
 	src = dump.Source{
@@ -155,12 +157,12 @@ func (n *bodies) streamSource(follower bool) (src dump.Source, err error) {
 
 const backupBufferBytes = 256 << 10
 
-// Backup writes all rows with all bodies, as they were at one moment, while the node
-// goes on. What was acknowledged before the call is in it where this node leads, or
-// Barrier was called. It ends early, with an error, if ctx does. It is encrypted if the node is.
+// Backup writes a point-in-time copy of all records and message bodies to w while the node keeps running. The copy
+// includes every change acknowledged before the call if this node is the leader or the caller has called Barrier.
+// It is encrypted if the node uses encryption at rest. Backup returns an error if ctx is done first.
 //
-// The members stay out, and so does the private key of their authority: a restored node
-// begins a cluster of its own, and whoever finds a backup does not get into this one.
+// The member records and the private key of the cluster CA are omitted. A restored node starts a new cluster, and a
+// stolen backup must not give access to this one.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (dump.Info, error) {
 	stream, _, err := n.OpenBackup()
 	if err != nil {
@@ -185,15 +187,15 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (dump.Info, error) {
 	return stream.Info(), err
 }
 
-// BackupReader gives a backup.
+// BackupReader reads a backup while it is generated.
 type BackupReader interface {
 	io.ReadCloser
-	Info() dump.Info // when it was read to its end, or closed
+	Info() dump.Info // valid after EOF or Close
 }
 
-// OpenBackup is Backup for whoever reads, and wants to know how long it will be. Close
-// it: while it is open, rows and log that are not needed any more stay on the disk. The size of
-// one that is encrypted is -1: nobody knows it before.
+// OpenBackup is like Backup, but returns a reader and the size of the backup. The size is -1 for an encrypted
+// backup, because it is not known in advance. The caller must close the reader: while it is open, obsolete records
+// and log segments stay on disk.
 func (n *Node) OpenBackup() (r BackupReader, size int64, err error) {
 	if err := n.Failed(); err != nil {
 		return nil, 0, err
@@ -211,14 +213,15 @@ func (n *Node) OpenBackup() (r BackupReader, size int64, err error) {
 	return stream, stream.Size(), nil
 }
 
-// encryptedBackup is an encrypted backup while it is made.
+// encryptedBackup is the BackupReader of an encrypted backup.
 type encryptedBackup struct {
 	*io.PipeReader
 	done chan struct{}
-	info dump.Info // after that
+	info dump.Info // valid after done is closed
 }
 
-// encryptBackup reads the rows as a restore would while it encrypts them: whoever fetches them may have no key to do so.
+// encryptBackup encrypts a stream. It also validates the stream as a restore would, because the client that fetches
+// the backup may not have the key to do so.
 func encryptBackup(stream *dump.Stream, keys *atrest.Keys, key atrest.Key) *encryptedBackup {
 	r, w := io.Pipe()
 	s := &encryptedBackup{PipeReader: r, done: make(chan struct{})}

@@ -21,7 +21,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// readStream reads a stream of the node's rows to its end.
+// readStream opens a stream of the node's state and reads all of it.
 func (fx *fixture) readStream() (*dump.Stream, []byte) {
 	fx.t.Helper()
 	s, err := fx.node.openStream()
@@ -39,7 +39,7 @@ func (fx *fixture) readStream() (*dump.Stream, []byte) {
 	return s, b
 }
 
-// loadStream are rows made of a stream.
+// loadStream imports a stream into a new in-memory state store.
 func loadStream(t *testing.T, stream []byte) (*kv.Store, *dump.Reader, error) {
 	t.Helper()
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Logger: datadir.DiscardLogger{}})
@@ -64,8 +64,8 @@ func hashOf(t *testing.T, r spool.Reader) [sha256.Size]byte {
 	return h
 }
 
-// addRandomMail gives the node mail of all kinds: small and large, home and in the log, and
-// half of it gone again.
+// addRandomMail enqueues n small and large messages, truncates the log at random so that some bodies are copied
+// out, and removes about a third of the messages. It returns the remaining bodies.
 func (fx *fixture) addRandomMail(rng *rand.Rand, n int) map[mail.ID]string {
 	fx.t.Helper()
 	bodies := map[mail.ID]string{}
@@ -149,7 +149,7 @@ func TestStreamReproducesState(t *testing.T) {
 	}
 }
 
-// smallStream is a stream of few rows.
+// smallStream returns the stream of a node with one account and one message.
 func smallStream(t *testing.T) []byte {
 	fx := newFixture(t)
 	defer fx.node.Close()
@@ -161,7 +161,7 @@ func smallStream(t *testing.T) []byte {
 	return stream
 }
 
-// checkStream reads a stream and keeps nothing.
+// checkStream validates a stream without importing it.
 func checkStream(stream []byte) error {
 	_, err := dump.Check(bytes.NewReader(stream))
 	return err
@@ -202,8 +202,8 @@ type failingReader struct{ err error }
 
 func (f failingReader) Read([]byte) (int, error) { return 0, f.err }
 
-// What cannot be read for a stream is at home by now, or is said to be lost; the
-// length that was announced stays right.
+// A chunk that a stream cannot read from the log is taken from the state store if it has been copied out, and is
+// otherwise marked as lost. The announced size stays correct.
 func TestUnreadableBodyIsReportedLost(t *testing.T) {
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()
@@ -220,14 +220,14 @@ func TestUnreadableBodyIsReportedLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	from.Log = failingChunkReader{} // what is left of the log later cannot be read at all
+	from.Log = failingChunkReader{} // every read from the log fails
 	s, err := dump.NewStream(from)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
 	_, inLog := fx.countChunks()
-	fx.truncateLog() // the disk is short: it is cut although it is copied
+	fx.truncateLog() // as on a full disk, this ignores the stream's pin
 	inState, left := fx.countChunks()
 	if inState == 0 || inLog != inState+left {
 		t.Fatalf("%d chunks are at home and %d in the log, of %d", inState, left, inLog)
@@ -268,8 +268,7 @@ func (failingChunkReader) Chunk(p body.LogPos) ([]byte, error) {
 	return nil, &mail.Error{Kind: mail.NotFound, Err: fmt.Errorf("entry %d is not in the Raft log", p.Index)}
 }
 
-// The log is not cut while rows are copied, unless the disk is short of room; and
-// whoever stops early leaves nothing behind.
+// An open stream prevents normal log truncation. Closing the stream early releases the pin.
 func TestOpenStreamPinsLog(t *testing.T) {
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()

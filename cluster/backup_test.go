@@ -28,7 +28,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// backup is what the node writes.
+// backup returns a backup of the node.
 func (fx *fixture) backup() ([]byte, dump.Info) {
 	fx.t.Helper()
 	var b bytes.Buffer
@@ -42,7 +42,7 @@ func (fx *fixture) backup() ([]byte, dump.Info) {
 	return b.Bytes(), info
 }
 
-// restoreFixture is a node on a directory that was made of a backup.
+// restoreFixture restores a backup to disk and starts a node on it.
 func restoreFixture(t *testing.T, disk *vfs.MemFS, backup []byte) *fixture {
 	t.Helper()
 	v := &fixture{t: t, disk: disk}
@@ -73,7 +73,7 @@ func (fx *fixture) wantBodies(bodies map[mail.ID]string) {
 	}
 }
 
-// putMemberRecords writes rows that say who is in the cluster, as package membership does.
+// putMemberRecords writes dummy records under the keys of package membership.
 func (fx *fixture) putMemberRecords() {
 	fx.t.Helper()
 	fx.node.stateLock <- struct{}{}
@@ -100,8 +100,7 @@ func (fx *fixture) wantNoMembers() {
 	}
 }
 
-// A backup that is made while mail flows is all of the spool at one moment, and makes
-// a node that goes on by itself.
+// A backup taken while mail arrives is a consistent copy of the spool, and restores to a working standalone node.
 func TestABackupBecomesANewCluster(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
@@ -159,7 +158,7 @@ func TestABackupBecomesANewCluster(t *testing.T) {
 	v.wantVerified()
 }
 
-// backupHash is world.hash of the rows in a backup, but for those of members.
+// backupHash returns fixture.hash of the records in a backup, without the member records.
 func backupHash(t *testing.T, backup []byte) string {
 	t.Helper()
 	db, _, err := loadStream(t, backup)
@@ -220,8 +219,8 @@ func TestABackupThatIsNotWholeLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-// Wherever a restoring ends, what is there is no data directory, or it is whole; and
-// it can be done again.
+// After a power cut at any point of a restore, the data directory is either complete, or unusable and can be
+// restored again.
 func TestAPowerCutWhileABackupIsRestored(t *testing.T) {
 	tier.LongUnderRace(t)
 	fx := newFixture(t)
@@ -303,11 +302,10 @@ func (f failingWriter) Write(p []byte) (int, error) {
 
 var _ io.Writer = failingWriter{}
 
-// Most of the cluster is gone. What is left of it has all that it was told, also what
-// it was not told to be agreed on.
+// A rescued node keeps every entry in its log, including entries that were not known to be committed.
 func TestRescuedNodeRunsStandalone(t *testing.T) {
 	tier.LongUnderRace(t)
-	p := newPairWithTimeout(t, 10*time.Second) // both must hear of each other in time
+	p := newPairWithTimeout(t, 10*time.Second) // long enough that the two voters never lose contact
 	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 30)
 	f := p.newFollower("n2")
 	if err := p.node.raft.AddVoter("n2", "n2", 0, 10*time.Second).Error(); err != nil {
@@ -320,7 +318,7 @@ func TestRescuedNodeRunsStandalone(t *testing.T) {
 	f.putMemberRecords()
 	f.node.Close()
 	p.node.Close()
-	// One entry more, of which n2 does not know that it was agreed on.
+	// Append an entry to n2's log without marking it as committed.
 	h, o := f.options(false)
 	o.Node = "n2"
 	n := f.openOffline(h, o)
@@ -373,7 +371,7 @@ func TestRescuedNodeRunsStandalone(t *testing.T) {
 	}
 }
 
-// crashableCopy is a disk that can lose what is written from now on.
+// crashableCopy copies the data directory to a new disk, on which a crash can lose only later writes.
 func crashableCopy(t *testing.T, from *vfs.MemFS) *vfs.MemFS {
 	t.Helper()
 	to := vfs.NewCrashableMem()
@@ -386,7 +384,8 @@ func crashableCopy(t *testing.T, from *vfs.MemFS) *vfs.MemFS {
 	return to
 }
 
-// wantRunsStandalone starts n2, which must lead by itself, hold what it had, and keep what it takes.
+// wantRunsStandalone starts n2 and checks that it becomes the leader without peers, has the given bodies, and keeps
+// new mail across a crash.
 func (fx *fixture) wantRunsStandalone(old string, bodies map[mail.ID]string) {
 	fx.t.Helper()
 	open := func() {
@@ -420,8 +419,8 @@ func (fx *fixture) wantRunsStandalone(old string, bodies map[mail.ID]string) {
 	fx.node.Close()
 }
 
-// A node whose rows were sent to it is ahead of its log. If it is the one that is left,
-// it must not take new mail for what it has.
+// After installing a snapshot, a node's state can be ahead of its log. If that node is rescued, it must not skip
+// new entries as already applied.
 func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 	p := newPair(t)
 	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 40)
@@ -432,7 +431,7 @@ func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 	if _, err := datadir.Restore(h, datadir.RestoreOptions{Dir: "/data", Node: "n2", Now: 1}, bytes.NewReader(backup)); err != nil {
 		t.Fatal(err)
 	}
-	// As after a snapshot that was promised some entries before the rows were sent.
+	// Simulate a snapshot whose index is a few entries before the state that was streamed.
 	db, err := kv.Open("/data/state", kv.Options{FS: disk})
 	if err != nil {
 		t.Fatal(err)
@@ -462,9 +461,8 @@ func TestANodeThatIsAheadOfItsLogIsRescued(t *testing.T) {
 	fx.wantRunsStandalone("", bodies)
 }
 
-// Whoever finds a backup learns nothing that lets him into the cluster. What was made of
-// it has an authority of its own and takes new nodes, also if the backup is one of those
-// that had the rows of members in them.
+// A backup contains no key that gives access to the cluster. A restored cluster has its own CA and admits new
+// nodes, even if the backup includes member records, as those of older builds do.
 func TestABackupHoldsNoKeyOfTheCluster(t *testing.T) {
 	tc := newTestCluster(t, 1, nil)
 	old := tc.leader()
@@ -501,7 +499,7 @@ func TestABackupHoldsNoKeyOfTheCluster(t *testing.T) {
 		}
 		next.nodes[first.name] = first
 		next.start(first)
-		next.startNodes(1) // one more
+		next.startNodes(1) // joins a second node
 		if a, err := next.nodes["n1"].Directory().Account("jansen"); err != nil || a == nil {
 			t.Errorf("%s: the new node does not know the account: %v", name, err)
 		}

@@ -17,31 +17,31 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// base is what all parts of a node stand on.
+// base holds the configuration, lifecycle and failure state that all components of a Node share.
 type base struct {
 	opts        Options
 	host        host.Host
 	identity    datadir.Identity
-	dataKeys    *atrest.Keys // never nil: encryption may be switched on while the node runs
+	dataKeys    *atrest.Keys // never nil, because encryption may be enabled at run time
 	log         *slog.Logger
 	metrics     metrics
 	diskRetrier *fulldisk.Retrier
 	damage      damageStats
 
-	identityLock chan struct{} // 1 deep: holds a token while the identity on the disk is changed
+	identityLock chan struct{} // capacity 1; locks the identity file during an update
 
-	ctx     context.Context // ends when Close begins
+	ctx     context.Context // canceled by Close
 	cancel  context.CancelFunc
-	stop    chan struct{} // closed then
-	started chan struct{} // closed when calls can be answered
+	stop    chan struct{} // closed when ctx is canceled
+	started chan struct{} // closed when the node can serve RPCs
 	wg      sync.WaitGroup
 
 	failMu  sync.Mutex
 	failErr error         // why the node must stop; set once
-	failing chan struct{} // closed when failed is set
+	failing chan struct{} // closed when failErr is set
 }
 
-// fail notes that the node must stop, and tells Options.Fatal the first time.
+// fail records a fatal error. The first call logs it and calls Options.OnFatal.
 func (n *base) fail(err error) {
 	var advice string
 	if kv.IsDamage(err) && n.Failed() == nil {
@@ -78,17 +78,17 @@ func (n *base) fail(err error) {
 	}
 }
 
-// Failed is why the node must stop, or nil.
+// Failed returns the fatal error for which the node must stop, or nil.
 func (n *base) Failed() error {
 	n.failMu.Lock()
 	defer n.failMu.Unlock()
 	return n.failErr
 }
 
-// Identity says whose data directory this is.
+// Identity returns the identity of the data directory, as it was at startup.
 func (n *base) Identity() datadir.Identity { return n.identity }
 
-// updateIdentity changes it on the disk. That in memory stays as it was at the start.
+// updateIdentity modifies the identity file. The copy in memory keeps its value from startup.
 func (n *base) updateIdentity(change func(*datadir.Identity)) error {
 	n.identityLock <- struct{}{}
 	defer func() { <-n.identityLock }()
@@ -103,16 +103,16 @@ func (n *base) updateIdentity(change func(*datadir.Identity)) error {
 	return datadir.WriteIdentity(n.host, n.opts.Dir, id)
 }
 
-// ResourceShortage is why the node cannot write now although its disk works: no room, or no
-// file descriptor. nil: it can.
+// ResourceShortage returns an error if the node cannot write because it has run out of disk space or file
+// descriptors.
 func (n *base) ResourceShortage() error { return n.diskRetrier.WriteError() }
 
 // damageStats counts the failed reads of the state store and the log since the start, and keeps
 // the latest for the status. Each reader also gets its own error.
 type damageStats struct {
-	found chan struct{} // 1 deep: wakes repairLoop
+	found chan struct{} // capacity 1; wakes repairLoop
 
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	count  int64
 	last   *kv.DamageError
 	logged time.Time
@@ -122,7 +122,7 @@ type damageStats struct {
 // block again and again.
 const damageLogInterval = time.Minute
 
-// salvageAdvice tells the operator of a node without peers what to do about a damaged file.
+// salvageAdvice returns the instructions for a damaged file on a node without peers.
 func salvageAdvice(dir string) string {
 	return fmt.Sprintf(`check the disk and the kernel log; stop the node and run "bsmtpd spool salvage NEWDIR --data %s", which recovers every readable message`, dir)
 }

@@ -24,7 +24,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// openOnDisk is a node that is alone, on a real disk, until the benchmark ends.
+// openOnDisk starts a standalone node on a real disk for the duration of the benchmark.
 func openOnDisk(b *testing.B) *Node {
 	b.Helper()
 	n, err := Open(host.System(), Options{Dir: filepath.Join(b.TempDir(), "data"), Node: "n1",
@@ -39,8 +39,8 @@ func openOnDisk(b *testing.B) *Node {
 	return n
 }
 
-// BenchmarkEnqueue accepts messages for one account on a real disk, 64 at a
-// time: what the SMTP side can get at best.
+// BenchmarkEnqueue stores messages for one account on a real disk, with 32 goroutines per CPU. The result is an
+// upper bound for SMTP throughput.
 func BenchmarkEnqueue(b *testing.B) {
 	for _, size := range []int{4 << 10, 64 << 10, 1 << 20} {
 		b.Run(fmt.Sprint(mail.Size(size)), func(b *testing.B) {
@@ -52,7 +52,7 @@ func BenchmarkEnqueue(b *testing.B) {
 			}
 			raw := make([]byte, size)
 			rand.Read(raw)
-			body := base64.StdEncoding.EncodeToString(raw)[:size] // as attachments are: it does not compress
+			body := base64.StdEncoding.EncodeToString(raw)[:size] // like an attachment, it compresses poorly
 			b.SetBytes(int64(size))
 			b.SetParallelism(32)
 			b.ResetTimer()
@@ -70,8 +70,8 @@ func BenchmarkEnqueue(b *testing.B) {
 	}
 }
 
-// BenchmarkEnqueueOfThree is BenchmarkEnqueue with 4 KiB and three nodes in this
-// process, each of which takes a third. It also tells what the processors had to do.
+// BenchmarkEnqueueOfThree is like BenchmarkEnqueue, with 4 KiB messages spread evenly over three in-process nodes.
+// It also reports the CPU time.
 func BenchmarkEnqueueOfThree(b *testing.B) {
 	tc := &testCluster{t: b, dir: b.TempDir(), nodes: map[string]*testNode{}, tweak: func(o *Options) {
 		o.ElectionTimeout, o.Log = 0, slog.New(slog.DiscardHandler)
@@ -104,17 +104,16 @@ func BenchmarkEnqueueOfThree(b *testing.B) {
 	b.ReportMetric((cpuTime()-before).Seconds()*1e6/float64(b.N), "cpu-µs/op")
 }
 
-// cpuTime is what this process has used. It says more than the clock on a machine
-// that does other work too.
+// cpuTime returns the CPU time that this process has used. On a shared machine it is more reliable than elapsed
+// time.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
 	syscall.Getrusage(syscall.RUSAGE_SELF, &u)
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkBackup copies a spool of 20,000 messages of 4 KiB on a real disk, and makes
-// a data directory of the copy: what a follower that is too far behind takes, but for
-// the network.
+// BenchmarkBackup backs up and restores 20,000 messages of 4 KiB on a real disk. Apart from the network, this is
+// also the cost of a snapshot transfer to a follower.
 func BenchmarkBackup(b *testing.B) {
 	dir := b.TempDir()
 	n, err := Open(host.System(), Options{Dir: filepath.Join(dir, "data"), Node: "n1",

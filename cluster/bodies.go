@@ -18,37 +18,39 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Bodies stand in the log, and rows say where (spool/body/chunk.go). So more of the log is
-// kept than a restart needs, Options.LogBytes of it: mail that leaves before so much
-// came after it is never written a second time. When a segment of the log goes and most
-// of the mail in it still waits, its file is kept (cluster/bodystore). Otherwise what is still
-// needed is brought home into the rows first, and flushed.
+// Message bodies are stored in the Raft log, and records in the state store point to them (spool/body/chunk.go).
+// The node therefore keeps more log than a restart needs, namely Options.LogBytes. A message that is delivered
+// before that much log follows it is never written a second time. If most of the mail in a segment is still queued
+// at truncation, the file is retained (cluster/bodystore). Otherwise the live chunks are first copied out to the
+// state store and flushed.
 //
-// A segment is cut when it is full, a snapshot covers it, and the others alone are
-// LogBytes. Where the disk is short of room, only the newest is kept, and what no
-// snapshot covers. See doc/design/storage.md.
+// A segment is truncated when it is sealed, a snapshot covers it, and the other segments add up to LogBytes. When
+// disk space is low, the log keeps only the newest segment and the segments that no snapshot covers. See
+// doc/design/storage.md.
 
+// bodies is the component of a Node that reads message bodies from the Raft log and preserves them when the log is
+// truncated.
 type bodies struct {
 	*store
-	chunks          *bodystore.Log      // as they stand in the log
-	retained        *bodystore.Retained // files that were kept of it
-	streams         streamTracker       // copies that are being made, and keep the log as it is
-	truncateEagerly atomic.Bool         // the next cut of the log is to keep as little as it can
-	readFailures    failureCounter      // of whoever cuts the log
-	reclaimWake     chan struct{}       // 1 deep: Reclaim was called
+	chunks          *bodystore.Log      // reads body chunks from the log
+	retained        *bodystore.Retained // segments retained after truncation
+	streams         streamTracker       // open state streams, which pin the log
+	truncateEagerly atomic.Bool         // the next truncation keeps as little as possible
+	readFailures    failureCounter      // used only by the goroutine that truncates the log
+	reclaimWake     chan struct{}       // capacity 1; signaled by ReclaimSpace
 	rekeyRequests   chan chan error     // see rekeyLog
 }
 
-// Spool reads the spool as applied here.
+// Spool returns a reader for this node's replica of the spool.
 func (n *bodies) Spool() spool.Reader { return spool.Reader{R: n.db, Log: n.chunks} }
 
 const (
-	copyOutBatchBytes = 1 << 20 // are brought home in one step
-	maxReadFailures   = 10      // tries to read a file of the log from a disk that fails, in as many cuts
-	logDiskDivisor    = 8       // LogBytes are at most one part of so many of the disk
+	copyOutBatchBytes = 1 << 20 // bytes copied to the state store per transaction
+	maxReadFailures   = 10      // truncation attempts that an unreadable segment may block
+	logDiskDivisor    = 8       // LogBytes is at most the disk size divided by this
 )
 
-// truncateToSnapshot cuts what raft would after a snapshot.
+// truncateToSnapshot truncates the log as Raft would after a snapshot.
 func (n *bodies) truncateToSnapshot() error {
 	metas, err := n.snaps.List()
 	if err != nil {
@@ -61,9 +63,8 @@ func (n *bodies) truncateToSnapshot() error {
 	return n.truncateLog(min(snapshots.LastIndex(metas), last-trailingLogs))
 }
 
-// truncateLog cuts whole segments off the front of the log, none of it behind an entry.
-// It goes in steps: on a disk that is nearly full there may be room to bring one
-// part of the log home, but not all of it, before any of it has gone.
+// truncateLog removes whole segments from the front of the log, but no entry after last. It works in steps, because
+// a nearly full disk may have enough space to copy out a few segments, but not all of them before any is deleted.
 func (n *bodies) truncateLog(last uint64) error {
 	if n.isLogPinned() {
 		return nil
@@ -72,11 +73,12 @@ func (n *bodies) truncateLog(last uint64) error {
 	return n.truncateSegments(n.truncatableSegments(last), lowSpace, epoch)
 }
 
-// truncateSegments cuts segments, which are the first of the log of an epoch.
+// truncateSegments preserves the bodies in each group of segments and then removes the group. The groups must be
+// the front of the log as it was in the given streamTracker epoch.
 func (n *bodies) truncateSegments(groups [][]types.SegmentInfo, lowSpace bool, epoch uint64) error {
 	for _, group := range groups {
 		err := n.preserveBodies(group, lowSpace)
-		if n.streams.checkEpoch(epoch) != nil { // all rows were exchanged meanwhile: raft removes this log
+		if n.streams.checkEpoch(epoch) != nil { // a snapshot has replaced the state, and Raft deletes this log
 			return nil
 		}
 		if readErr := (*logReadError)(nil); errors.As(err, &readErr) {
@@ -93,7 +95,7 @@ func (n *bodies) truncateSegments(groups [][]types.SegmentInfo, lowSpace bool, e
 	return nil
 }
 
-// truncatableSegments gives the segments that may go, in the parts in which they do.
+// truncatableSegments returns the removable segments up to entry last, in one group per truncation step.
 func (n *bodies) truncatableSegments(last uint64) (groups [][]types.SegmentInfo) {
 	sealed, total := n.logs.SealedSegments()
 	keep := max(1, int(n.opts.LogBytes/int64(n.opts.SegmentBytes)))
@@ -109,7 +111,8 @@ func (n *bodies) truncatableSegments(last uint64) (groups [][]types.SegmentInfo)
 	return slices.Collect(slices.Chunk(sealed[:count], step))
 }
 
-// preserveBodies sees to it, durably, that nobody needs segments in the log any more.
+// preserveBodies retains each segment or copies out its live chunks, and then flushes the state store so that the
+// segments can be removed from the log.
 func (n *bodies) preserveBodies(group []types.SegmentInfo, lowSpace bool) error {
 	for _, s := range group {
 		exhausted := n.readFailures.isExhausted(s.MinIndex)
@@ -127,19 +130,18 @@ func (n *bodies) preserveBodies(group []types.SegmentInfo, lowSpace bool) error 
 	return n.db.Flush()
 }
 
-// logReadError says that the disk did not give a part of the log. It may later, or
-// once more it may not: a disk that is far away comes back, a bad sector does not.
+// logReadError is a failure to read part of the log. It may be temporary, as with network storage, or permanent, as
+// with a bad sector.
 type logReadError struct{ err error }
 
 func (e *logReadError) Error() string { return e.err.Error() }
 func (e *logReadError) Unwrap() error { return e.err }
 
-// failureCounter counts the cuts that did not happen for one file of the log. When they were
-// enough the file goes onto the shelf, whatever is in it: the log does not grow for ever,
-// and what can be read one day is still there. Only where files cannot be kept, what
-// cannot be read then is given up.
+// failureCounter counts the truncations that one unreadable segment has blocked. After maxReadFailures the segment
+// is retained regardless of its contents. The log then does not grow forever, and the data is still there if it
+// becomes readable. Unreadable chunks are abandoned only if the file cannot be retained.
 type failureCounter struct {
-	segment uint64 // entry of the file
+	segment uint64 // first index of the segment
 	count   int
 }
 
@@ -154,10 +156,11 @@ func (c *failureCounter) isExhausted(first uint64) bool {
 	return c.segment == first && c.count >= maxReadFailures
 }
 
-// copyOut writes what is needed of the entries behind one and up to another into the
-// rows; it is durable after the next flush. What is lost stays as it is: whoever wants it
-// hears so, and the rest comes home all the same. What the disk does not give now ends it
-// with an logReadError, or is given up as lost, too. Commands are applied between two steps.
+// copyOut copies the live chunks of the log entries in (after, through] to the state store. They are durable after
+// the next flush. It works in batches, between which commands are applied.
+//
+// A corrupt chunk is skipped, and later reads of it fail. An I/O error ends the copy with a logReadError, unless
+// skipUnreadable is set, in which case the chunk is also treated as lost.
 func (n *bodies) copyOut(after, through uint64, skipUnreadable bool) error {
 	return n.copyOutBatches(after, through, skipUnreadable, copyOutBatchBytes)
 }
@@ -187,7 +190,8 @@ func (n *bodies) copyOutBatches(after, through uint64, skipUnreadable bool, batc
 	}
 }
 
-// verifyCopiedOut looks again before those entries are thrown away: what was missed would be lost.
+// verifyCopiedOut checks that no live chunks, apart from the lost bytes, remain in entries that are about to be
+// deleted. A chunk that the copy had missed would be lost.
 func (n *bodies) verifyCopiedOut(after, through uint64, lost int64) error {
 	remaining, err := n.Spool().Bodies().BytesInLog(after, through)
 	if err == nil && remaining > lost {
@@ -196,9 +200,9 @@ func (n *bodies) verifyCopiedOut(after, through uint64, lost int64) error {
 	return err
 }
 
-// readChunks reads chunks from the log. What is not what was written never will be, and
-// is given up (damage is told by chunks). What the disk did not give is not, unless
-// giveUp says so: once its file is gone nobody can ask again.
+// readChunks reads the data of chunks from the log. A corrupt chunk is skipped, because a retry cannot help;
+// n.chunks reports the damage. An I/O error is returned unless skipUnreadable is set, because the read cannot be
+// retried once the segment is deleted.
 func (n *bodies) readChunks(chunks []body.LogChunk, skipUnreadable bool) error {
 	for i := range chunks {
 		c := &chunks[i]
@@ -212,7 +216,7 @@ func (n *bodies) readChunks(chunks []body.LogChunk, skipUnreadable bool) error {
 		switch {
 		case errors.Is(err, wal.ErrClosed):
 			return err
-		case err != nil && !lost && !skipUnreadable: // also "not there": its file may have been closed under us
+		case err != nil && !lost && !skipUnreadable: // includes "not found": the file may have been closed concurrently
 			return &logReadError{err}
 		}
 		n.metrics.copiedOutBytes.Add(float64(len(c.Bytes)))

@@ -13,28 +13,31 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// A customer with a mirror is promised that only he can read what was delivered. But the log has all mail in
-// clear, for weeks where little comes. So while any domain has a mirror, no file of the log gets older than
-// Options.LogTime, and none is kept on the shelf.
+// A customer with a mirror is promised that no one else can read their delivered mail. However, the Raft log holds
+// all mail in plaintext, for weeks on a quiet server. While any domain has a mirror, no log segment therefore gets
+// older than Options.MaxLogAge, and segments are not retained.
 //
-// A file is ended after a quarter of that time, and cut when half of it has passed since: a node that is away for
-// less finds what it has missed. The last quarter is for backups that hold the log, and for slow disks.
+// A segment is sealed after a quarter of MaxLogAge, and truncated half of MaxLogAge later. A node that is down for
+// less than that half can still catch up from the log. The last quarter is a margin for backups that pin the log,
+// and for slow disks.
 
-// logAgeChecks are taken in MaxLogAge, at least.
+// logAgeChecks is the minimum number of age checks per Options.MaxLogAge.
 const logAgeChecks = 16
 
-// age is how long ago a segment was begun or ended. After a clock was set back nobody knows, and it counts as old.
+// age returns the time since a segment was created or sealed. If the clock was set back, the true age is unknown,
+// so a time in the future counts as equally far in the past.
 func age(t time.Time) time.Duration { return time.Since(t).Abs() }
 
-// truncateExpired ends and cuts the segments whose time has come. What cannot be done now is at the next look.
+// truncateExpired seals and truncates the segments that have reached their age limit. Work that cannot be done now
+// is left for the next call.
 func (n *Node) truncateExpired() {
 	if !n.HasMirrors() {
 		return
 	}
 	if tail, ok := n.logs.Tail(); ok && age(tail.CreateTime) >= n.opts.MaxLogAge/4 {
 		n.logs.RequestSeal()
-		n.appendNoop() // a segment ends with an entry,
-		n.appendNoop() // and the log is never empty
+		n.appendNoop() // sealing takes effect with the next entry
+		n.appendNoop() // the log must not be empty after truncation
 	}
 	epoch := n.streams.currentEpoch()
 	sealed, _ := n.logs.SealedSegments()
@@ -46,10 +49,11 @@ func (n *Node) truncateExpired() {
 		return
 	}
 	n.truncateEarly(sealed[:old], epoch, func(types.SegmentInfo) bool { return false })
-	n.ReclaimSpace() // mail that had come home, and was delivered since
+	n.ReclaimSpace() // erases mail that was copied out and has since been delivered
 }
 
-// truncateEarly cuts the first segments of the log of an epoch, however short that is then, until enough says so.
+// truncateEarly removes the given segments one at a time, regardless of Options.LogBytes, until shouldStop returns
+// true. They must be the front of the log as it was in the given streamTracker epoch.
 func (n *Node) truncateEarly(old []types.SegmentInfo, epoch uint64, shouldStop func(next types.SegmentInfo) bool) {
 	n.takeSnapshot()
 	metas, err := n.snaps.List()
@@ -60,7 +64,7 @@ func (n *Node) truncateEarly(old []types.SegmentInfo, epoch uint64, shouldStop f
 	first, ferr := n.logs.FirstIndex()
 	last, lerr := n.logs.LastIndex()
 	eligible := slices.DeleteFunc(old, func(s types.SegmentInfo) bool {
-		return s.MaxIndex < first || s.MaxIndex > snapshots.LastIndex(metas) || s.MaxIndex >= last // the snapshot may have cut some
+		return s.MaxIndex < first || s.MaxIndex > snapshots.LastIndex(metas) || s.MaxIndex >= last // takeSnapshot may have removed some
 	})
 	err = errors.Join(ferr, lerr)
 	for _, s := range eligible {
@@ -68,7 +72,7 @@ func (n *Node) truncateEarly(old []types.SegmentInfo, epoch uint64, shouldStop f
 			break
 		}
 		err = n.truncateSegments([][]types.SegmentInfo{{s}}, false, epoch)
-		if first, _ := n.logs.FirstIndex(); first <= s.MaxIndex { // it cannot be read now; to cut the next would take it along
+		if first, _ := n.logs.FirstIndex(); first <= s.MaxIndex { // unreadable for now; truncating the next segment would delete it too
 			break
 		}
 	}
@@ -77,7 +81,7 @@ func (n *Node) truncateEarly(old []types.SegmentInfo, epoch uint64, shouldStop f
 	}
 }
 
-// appendNoop adds an entry to the log, if there is a leader.
+// appendNoop appends an empty entry to the log, if there is a leader.
 func (n *Node) appendNoop() {
 	ctx, cancel := context.WithTimeout(n.ctx, n.opts.ApplyTimeout)
 	defer cancel()
@@ -86,7 +90,7 @@ func (n *Node) appendNoop() {
 	}
 }
 
-// logAgeWarning tells of a promise that is not kept.
+// logAgeWarning returns a status warning if a domain has a mirror and truncation by age is overdue, or "".
 func (n *Node) logAgeWarning() string {
 	oldest, ok := n.logs.Tail()
 	overdue := ok && age(oldest.CreateTime) > n.opts.MaxLogAge

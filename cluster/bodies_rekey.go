@@ -13,24 +13,26 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Files of the log are never written a second time. When another data key has become the current one, those with
-// older keys go the way of all: they are cut and leave the shelf, and the mail that waits in them is brought home.
+// Log segments are never rewritten. After a data key rotation, segments with an older key are removed in the usual
+// way: they are truncated from the log and released from retention, and their queued mail is copied out to the
+// state store.
 
-// rekeyGrace is how long such a file stays in the log of a cluster: a node that lacks an entry of it after that is sent
-// all rows.
+// rekeyGrace is how long a sealed segment with an old key stays in the log of a cluster node. After that, a
+// follower that lacks one of its entries needs a snapshot.
 const rekeyGrace = time.Minute
 
-// logBytesByKey gives the bytes of log and shelf by the number of their data key.
+// logBytesByKey returns the size of the log and the retained segments, by data key number.
 func (n *bodies) logBytesByKey() map[uint32]int64 {
-	bytes := n.logs.BytesByKey() // first: a file is on the shelf before it leaves the log
+	bytes := n.logs.BytesByKey() // read first, because a segment is retained before it leaves the log
 	for _, f := range n.retained.All() {
 		bytes[f.DataKey] += f.Bytes
 	}
 	return bytes
 }
 
-// rekeyLog takes one step towards log and shelf having the current key only, and returns when that is done. There may
-// be none to take now: without a leader, or during a backup. Where room is short the error says so.
+// rekeyLog runs one step of removing the log segments and retained segments that have an old data key, and waits
+// for it. The step may do nothing if there is no leader or a backup is running. It returns an error if disk space
+// is low.
 func (n *bodies) rekeyLog() error {
 	done := make(chan error, 1)
 	select {
@@ -41,7 +43,7 @@ func (n *bodies) rekeyLog() error {
 	}
 }
 
-// rekeyStep is that step, by whoever cuts the log.
+// rekeyStep performs the step that rekeyLog requests. It runs in snapshotLoop, which drives log truncation.
 func (n *Node) rekeyStep() (spaceErr error) {
 	if spaceErr = n.ResourceShortage(); spaceErr != nil || n.streams.pinsLog() {
 		return spaceErr
@@ -52,7 +54,7 @@ func (n *Node) rekeyStep() (spaceErr error) {
 		return ok && key != current
 	}
 	if tail, ok := n.logs.Tail(); ok && hasOldKey(tail) {
-		n.appendNoop() // with which it ends
+		n.appendNoop() // this entry seals the segment
 	}
 	epoch := n.streams.currentEpoch()
 	sealed, _ := n.logs.SealedSegments()
@@ -68,14 +70,14 @@ func (n *Node) rekeyStep() (spaceErr error) {
 			return spaceErr
 		}
 		if last, err := n.logs.LastIndex(); err == nil && last <= sealed[len(sealed)-1].MaxIndex {
-			n.appendNoop() // the log is never empty
+			n.appendNoop() // the log must not be empty after truncation
 		}
 		n.truncateEarly(sealed, epoch, mustWait)
 		return spaceErr
 	}
 	retained := n.retained.All()
 	retained = slices.DeleteFunc(retained, func(f bodystore.Segment) bool { return f.DataKey == current })
-	for _, f := range retained { // until one has gone: one that cannot be read holds up no other
+	for _, f := range retained { // release one segment; an unreadable one does not block the others
 		if err := n.checkFreeSpace(f.Name(), f.Bytes); err != nil {
 			spaceErr = err
 		} else if !n.handlePruneResult(f, epoch, n.releaseSegment(f)) || !n.retained.Has(f.MinIndex) {
@@ -85,8 +87,8 @@ func (n *Node) rekeyStep() (spaceErr error) {
 	return spaceErr
 }
 
-// checkFreeSpace says why the rows cannot take the mail of a file now. A step that found out by writing would wait for room,
-// and hold up the cutting of the log, which makes it.
+// checkFreeSpace returns an error if the state store lacks the space for the mail in a segment. Without this check
+// the copy would wait for free space, and so block the log truncation that frees it.
 func (n *bodies) checkFreeSpace(name string, bytes int64) error {
 	if err := n.ResourceShortage(); err != nil {
 		return err

@@ -13,7 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Mail waits in the log and on the shelf, in clear. Encryption is switched on, and later its key is exchanged.
+// Plaintext mail in the log and in retained segments stays readable when encryption is enabled, and again when the
+// data key is rotated.
 func TestRekeyingSegmentsLosesNoMail(t *testing.T) {
 	tier.LongUnderRace(t)
 	fx := newFixture(t)
@@ -51,7 +52,8 @@ func TestRekeyingSegmentsLosesNoMail(t *testing.T) {
 	}
 }
 
-// Its mail is whole, and the header can be made again: the file is not thrown away for a new key.
+// Rekeying must not delete a segment with a damaged header, because its mail is intact and the header can be
+// reconstructed.
 func TestSegmentWithDamagedHeaderStaysRetained(t *testing.T) {
 	fx := newFixture(t)
 	fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes = 1 << 20 })
@@ -62,7 +64,7 @@ func TestSegmentWithDamagedHeaderStaysRetained(t *testing.T) {
 		}
 	}
 	fx.truncateLog()
-	fx.restartWith(func(*host.Host, *Options) {}) // with no entry in memory
+	fx.restartWith(func(*host.Host, *Options) {}) // empties the entry cache
 	kept := fx.node.retained.All()[0]
 	f, err := fx.node.host.FS.OpenReadWrite(path.Join(fx.node.retained.Dir, kept.Name()), vfs.WriteCategoryUnspecified)
 	if err != nil {

@@ -18,19 +18,18 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// What comes onto the shelf, and what leaves it; and how the room of mail that is gone is
-// given back.
+// This file retains and releases log segments, and reclaims the disk space of deleted mail.
 
 const (
-	pruneInterval     = time.Minute // some files on the shelf are looked at
-	pruneBatchDivisor = 16          // one in so many of them, and
-	minPruneBatch     = 8           // these
+	pruneInterval     = time.Minute // between checks of a batch of retained segments
+	pruneBatchDivisor = 16          // a batch is the number of retained segments divided by this
+	minPruneBatch     = 8           // segments added to every batch
 )
 
-// retainSegment keeps a segment that is about to be cut off the log, if that is worth it or must
-// be. The row that says so is durable after the next flush.
+// retainSegment retains a segment that is about to be truncated, if enough of it is live or force is set. The
+// record of the retained segment is durable after the next flush.
 func (n *bodies) retainSegment(s types.SegmentInfo, lowSpace, force bool) (retained bool, err error) {
-	if n.retained.Has(s.MinIndex) { // a crash came before the log was cut
+	if n.retained.Has(s.MinIndex) { // the node crashed between retention and truncation
 		return true, nil
 	}
 	if !force && n.HasMirrors() { // see bodies_expiry.go
@@ -47,7 +46,7 @@ func (n *bodies) retainSegment(s types.SegmentInfo, lowSpace, force bool) (retai
 	if liveBytes, err := n.Spool().Bodies().BytesInLog(f.MinIndex-1, f.MaxIndex); err != nil || liveBytes < f.MinLiveBytes(lowSpace) && !force {
 		return false, err
 	}
-	if err := n.retained.Link(dir, f); err != nil { // no room for a name, or no links on this file system
+	if err := n.retained.Link(dir, f); err != nil { // no space for the directory entry, or no support for hard links
 		n.log.Warn("cannot retain a Raft log segment; copying its mail to the state store instead", "error", err)
 		return false, nil
 	}
@@ -55,7 +54,7 @@ func (n *bodies) retainSegment(s types.SegmentInfo, lowSpace, force bool) (retai
 		return false, err
 	}
 	err = n.writeLocal(func(tx kv.Tx) error {
-		if err := n.streams.checkEpoch(epoch); err != nil { // its row would name a file that is gone, and the next start fail
+		if err := n.streams.checkEpoch(epoch); err != nil { // the record would name a deleted file, and the next start would fail
 			return errors.Join(err, n.retained.Remove(f))
 		}
 		n.retained.Add(f)
@@ -70,9 +69,9 @@ func (n *bodies) updateRetainedMetric() {
 	n.metrics.retainedBytes.Set(float64(bytes))
 }
 
-// pruneRetained looks at some files on the shelf, or at all where room is short, and removes those
-// that are not worth their room any more. While rows are copied they stay, as the log does:
-// a backup has the texts of mail that leaves while it is made.
+// pruneRetained checks a batch of retained segments, or all of them if lowSpace is set, and releases the ones with
+// too little live data. Unless lowSpace is set, it does nothing while a stream pins the log, because a backup
+// includes the bodies of messages that are delivered while it runs.
 func (n *bodies) pruneRetained(lowSpace bool) {
 	if !lowSpace && n.streams.pinsLog() {
 		return
@@ -83,7 +82,7 @@ func (n *bodies) pruneRetained(lowSpace bool) {
 	if lowSpace {
 		count = files
 	}
-	var deferred []bodystore.Segment // to bring mail home takes room, and the others give some
+	var deferred []bodystore.Segment // released last: copying out needs the space that empty segments free
 	for _, f := range n.retained.NextBatch(count) {
 		liveBytes, err := n.Spool().Bodies().BytesInLog(f.MinIndex-1, f.MaxIndex)
 		switch {
@@ -107,12 +106,12 @@ func (n *bodies) pruneRetained(lowSpace bool) {
 	}
 }
 
-// handlePruneResult tells what became of a file, and whether to go on with others. One whose mail or
-// rows cannot be read stays as it is.
+// handlePruneResult handles the error from pruning a retained segment, and reports whether to continue with other
+// segments. The segment is kept if its mail or the records that refer to it are unreadable.
 func (n *bodies) handlePruneResult(f bodystore.Segment, epoch uint64, err error) (proceed bool) {
 	readErr := (*logReadError)(nil)
 	switch {
-	case n.streams.checkEpoch(epoch) != nil: // all rows were exchanged, and none names a file any more
+	case n.streams.checkEpoch(epoch) != nil: // a snapshot has replaced the state, so no record refers to a segment
 		return false
 	case errors.As(err, &readErr), kv.IsDamage(err):
 		n.log.Error("cannot read a retained segment; keeping it and retrying later", "file", f.Name(), "error", err)
@@ -124,7 +123,7 @@ func (n *bodies) handlePruneResult(f bodystore.Segment, epoch uint64, err error)
 	return n.Failed() == nil && n.ctx.Err() == nil
 }
 
-// releaseSegment brings home what still waits in a file, and removes it.
+// releaseSegment copies out the live chunks of a retained segment and deletes the file.
 func (n *bodies) releaseSegment(f bodystore.Segment) error {
 	if err := n.copyOut(f.MinIndex-1, f.MaxIndex, false); err != nil {
 		return err
@@ -132,7 +131,7 @@ func (n *bodies) releaseSegment(f bodystore.Segment) error {
 	if err := n.writeLocal(func(tx kv.Tx) error { return tx.Delete(f.Key()) }); err != nil {
 		return err
 	}
-	if err := n.db.Flush(); err != nil { // what was brought home goes with it, for it came before
+	if err := n.db.Flush(); err != nil { // also flushes the chunks that were copied out above
 		return err
 	}
 	err := n.retained.Remove(f)
@@ -140,12 +139,12 @@ func (n *bodies) releaseSegment(f bodystore.Segment) error {
 	return err
 }
 
-// reclaimInterval is the time between two calls of reclaim, as long as room is short.
+// reclaimInterval is the minimum time between two compactions by reclaimLoop.
 const reclaimInterval = time.Minute
 
-// ReclaimSpace asks for the room of mail that is gone and whose text had been brought home. The
-// database writes its files anew when much has changed in it; on a node that takes no mail
-// in for want of room, nothing would. It does not wait for that.
+// ReclaimSpace requests a compaction that frees the space of deleted bodies in the state store. It does not block.
+// The database normally compacts only after many writes, which never come on a node that defers mail for lack of
+// space.
 func (n *bodies) ReclaimSpace() {
 	select {
 	case n.reclaimWake <- struct{}{}:
@@ -160,7 +159,7 @@ func (n *bodies) reclaimLoop() {
 			return
 		case <-n.reclaimWake:
 		}
-		// The texts themselves stand beside the tables and are not copied.
+		// The bodies are stored in blob files outside the tables, so the compaction does not copy them.
 		from, to := body.ChunkKeyRange()
 		if err := n.db.Compact(n.ctx, from, to); err != nil && n.ctx.Err() == nil {
 			n.log.Warn("cannot reclaim the disk space of deleted mail; retrying later", "error", err)

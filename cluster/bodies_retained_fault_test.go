@@ -20,7 +20,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// retainedHookFS does something before a file on the shelf is opened or removed, or after it was linked.
+// retainedHookFS calls a hook before a retained segment is opened or removed, and after it is linked.
 type retainedHookFS struct {
 	host.FS
 	hook atomic.Pointer[func(name string) error]
@@ -57,8 +57,8 @@ func (f *retainedHookFS) Link(from, to string) error {
 	return f.runHook(to)
 }
 
-// A process that has no file descriptors left reads none of many files. All of them are
-// looked at within a second where room is short.
+// A process without free file descriptors cannot read any retained segment, and with low disk space all of them are
+// pruned in quick succession. These failures must not count as damage or lose mail.
 func TestRetainedMailSurvivesOpenFailures(t *testing.T) {
 	fx, ids := newRetainedFixture(t)
 	disk := &retainedHookFS{}
@@ -86,7 +86,7 @@ func TestRetainedMailSurvivesOpenFailures(t *testing.T) {
 	}
 }
 
-// Between a reader's look at the shelf and its opening of the file, the mail may come home.
+// A retained segment can be released after a reader has looked it up and before the reader opens it.
 func TestSegmentReleasedDuringReadIsNotDamage(t *testing.T) {
 	fx, ids := newRetainedFixture(t)
 	disk := &retainedHookFS{}
@@ -106,7 +106,7 @@ func TestSegmentReleasedDuringReadIsNotDamage(t *testing.T) {
 	}
 }
 
-// A follower takes in the rows of another node while it cuts its log, or tidies.
+// A follower installs a snapshot while it truncates its log or prunes retained segments.
 func TestStateIsReplacedWhileSegmentsAreRetained(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
@@ -117,7 +117,7 @@ func TestStateIsReplacedWhileSegmentsAreRetained(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	replaceState := func(string) error { // as Restore does
+	replaceState := func(string) error { // as fsm.Restore does
 		disk.hook.Store(nil)
 		fx.node.stateLock <- struct{}{}
 		defer func() { <-fx.node.stateLock }()
@@ -139,7 +139,7 @@ func TestStateIsReplacedWhileSegmentsAreRetained(t *testing.T) {
 	fx.start(false)
 }
 
-// A backup has the texts of all mail that waited when it began.
+// A backup contains the bodies of all messages that were queued when it started.
 func TestRetainedSegmentsStayDuringBackup(t *testing.T) {
 	fx, ids := newRetainedFixture(t)
 	s, err := fx.node.openStream()
@@ -156,8 +156,7 @@ func TestRetainedSegmentsStayDuringBackup(t *testing.T) {
 	}
 }
 
-// To bring mail home takes room on the disk, and to remove a file of which nobody needs
-// anything takes almost none.
+// Copying mail out needs disk space, whereas deleting a segment without live mail needs almost none.
 func TestLowSpacePrunesEmptySegmentsFirst(t *testing.T) {
 	fx, ids := newRetainedFixture(t)
 	disk := &retainedHookFS{}
@@ -182,7 +181,7 @@ func TestLowSpacePrunesEmptySegmentsFirst(t *testing.T) {
 	}
 }
 
-// Files leave the shelf and others come onto it, and the power fails at a write of that.
+// The power fails at various writes while some segments are released and others are retained.
 func TestPowerCutWhileRetainingAndPruning(t *testing.T) {
 	tier.LongUnderRace(t)
 	for cut := int64(3); ; cut += 53 {

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// markDelivered is what a session tells of mail that its customer has taken.
+// markDelivered settles messages as delivered.
 func (fx *fixture) markDelivered(ids ...mail.ID) {
 	fx.t.Helper()
 	var all []spool.Result
@@ -23,7 +23,8 @@ func (fx *fixture) markDelivered(ids ...mail.ID) {
 	}
 }
 
-// newRetainedFixture is a world whose log was cut while all mail in it waits.
+// newRetainedFixture returns a fixture whose log was truncated while all its mail was queued, so that the segments
+// are retained.
 func newRetainedFixture(t *testing.T) (fx *fixture, ids []mail.ID) {
 	fx = newFixture(t)
 	fx.addAccount("jansen", 1<<30)
@@ -47,7 +48,8 @@ func (fx *fixture) wantReadable(ids []mail.ID, from int) {
 	}
 }
 
-// A customer is away for weeks, and more mail comes for others than the log keeps.
+// Mail that outlasts the log, as for a customer who is offline for weeks, stays in retained segments and is not
+// copied.
 func TestMailThatWaitsForLongIsWrittenOnce(t *testing.T) {
 	fx, ids := newRetainedFixture(t)
 	files, bytes := fx.node.retained.Size()
@@ -61,7 +63,7 @@ func TestMailThatWaitsForLongIsWrittenOnce(t *testing.T) {
 	fx.wantReadable(ids, 0)
 
 	half := len(ids) / 2
-	for at := 0; at < half; at += 3 { // two of three in the older files
+	for at := 0; at < half; at += 3 { // deliver two thirds of the mail in the older segments
 		fx.markDelivered(ids[at], ids[at+1])
 		ids[at], ids[at+1] = ids[at+2], ids[at+2]
 	}

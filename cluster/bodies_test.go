@@ -17,12 +17,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// testBody is a body of a length that no other has.
+// testBody returns a body of about length bytes that is unique to n.
 func testBody(n, length int) string {
 	return fmt.Sprintf("%d ", n) + strings.Repeat(string(rune('a'+n%26)), length)
 }
 
-// countChunks is how many chunks rows hold, and how many the log.
+// countChunks returns the number of body chunks in the state store and in the log.
 func (fx *fixture) countChunks() (inState, inLog int) {
 	fx.t.Helper()
 	var err error
@@ -42,7 +42,7 @@ func (fx *fixture) countChunks() (inState, inLog int) {
 func TestMailStaysInLogUntilTruncation(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
-	const every = 3 // one of so many is not sent
+	const every = 3 // every third message stays queued
 	var last mail.ID
 	for n := range every * trailingLogs {
 		got, err := fx.sendMail(testBody(n, 1000), "jansen")
@@ -118,7 +118,7 @@ func testCopyOut(t *testing.T, seed uint64) {
 			t.Fatalf("round %d: the rows that replicas share are not what they were before the cut", round)
 		}
 		after := fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 7))})
-		<-done // the old world goes on to its end
+		<-done // let the old node finish on the old disk
 		fx.node.Close()
 		fx.disk = after
 		fx.start(false)
@@ -151,7 +151,7 @@ func testCopyOut(t *testing.T, seed uint64) {
 	}
 }
 
-// A large body comes in several entries, and parts may end between them.
+// A large body spans several entries, and a batch or segment may end between them.
 func TestBatchedCopyOutMissesNothing(t *testing.T) {
 	fx := newFixture(t)
 	fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes = 64 << 20 })
@@ -169,7 +169,7 @@ func TestBatchedCopyOutMissesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, part := range [][2]uint64{{0, last / 3}, {last / 3, last}} { // as two files of the log
+	for _, part := range [][2]uint64{{0, last / 3}, {last / 3, last}} { // simulates two segments
 		if err := fx.node.copyOutBatches(part[0], part[1], false, 1); err != nil {
 			t.Fatal(err)
 		}

@@ -20,11 +20,11 @@ import (
 	"github.com/hashicorp/raft-wal/segment"
 )
 
-// unreadableFS does not give one file's bytes.
+// unreadableFS fails all reads of one file with EIO.
 type unreadableFS struct {
 	host.FS
-	name    atomic.Value // string: the file's name, without its folder
-	noLinks atomic.Bool  // no file has two names
+	name    atomic.Value // base name of the file, as a string
+	noLinks atomic.Bool  // makes Link fail
 }
 
 func (u *unreadableFS) Link(from, to string) error {
@@ -52,9 +52,8 @@ func (u *unreadableFile) ReadAt(p []byte, off int64) (int, error) {
 	return u.File.ReadAt(p, off)
 }
 
-// newFullLogFixture is a world with mail in many segments of a log that is to be cut in steps
-// of so many, and the name of the fourth. Most of the mail has been sent, so that the rest
-// is to be brought home.
+// newFullLogFixture returns a fixture with mail in many log segments, which are truncated step at a time, and the
+// name of the fourth segment. Most of the mail has been delivered, so truncation copies out the rest.
 func newFullLogFixture(t *testing.T, step int64) (fx *fixture, disk *unreadableFS, bodies map[mail.ID]string, fourth string) {
 	fx = newFixture(t)
 	fx.restartWith(func(_ *host.Host, o *Options) { o.LogBytes = 1 << 20 })
@@ -84,14 +83,13 @@ func newFullLogFixture(t *testing.T, step int64) (fx *fixture, disk *unreadableF
 	return fx, disk, bodies, segment.FileName(full[3])
 }
 
-// truncateLog cuts the log as far as it can be.
+// truncateLog truncates the log as far as possible.
 func (fx *fixture) truncateLog() {
-	fx.node.truncateEagerly.Store(true) // RequestTruncation would wake the loop, too, and both be at it
+	fx.node.truncateEagerly.Store(true) // RequestTruncation would also start a concurrent truncation in snapshotLoop
 	fx.node.takeSnapshot()
 }
 
-// What the disk does not give now it may give later: what is left of the log then is
-// all that is left of the mail.
+// A read error may be temporary, and the segment holds the only copy of its mail, so it must stay in the log.
 func TestUnreadableMailIsNotTruncated(t *testing.T) {
 	fx, disk, bodies, fourth := newFullLogFixture(t, 1)
 	before, _ := fx.node.logs.SealedSegments()
@@ -117,10 +115,10 @@ func TestUnreadableMailIsNotTruncated(t *testing.T) {
 	}
 }
 
-// A bad sector never comes back, and a log that grows for ever ends all service. What a
-// disk gives again after long has not been thrown away.
+// A bad sector must not block truncation forever, because an ever-growing log would stop the server. The segment is
+// retained, so its mail survives if the disk recovers later.
 func TestMailThatCannotBeReadForLongDoesNotKeepTheLog(t *testing.T) {
-	fx, disk, bodies, fourth := newFullLogFixture(t, 2) // together with the third, which can be read
+	fx, disk, bodies, fourth := newFullLogFixture(t, 2) // the fourth segment shares a step with the readable third
 	disk.name.Store(fourth)
 	for range maxReadFailures + 1 {
 		fx.truncateLog()
@@ -142,7 +140,7 @@ func TestMailThatCannotBeReadForLongDoesNotKeepTheLog(t *testing.T) {
 	}
 }
 
-// Where a file cannot be kept there is only the log, or the mail that nobody can read.
+// If an unreadable segment cannot be retained, its mail is abandoned so that the log can be truncated.
 func TestMailThatCanNeverBeReadIsGivenUpWhereNoFileCanBeKept(t *testing.T) {
 	fx, disk, bodies, fourth := newFullLogFixture(t, 1)
 	disk.noLinks.Store(true)
@@ -156,7 +154,7 @@ func TestMailThatCanNeverBeReadIsGivenUpWhereNoFileCanBeKept(t *testing.T) {
 	fx.wantMostReadable(bodies)
 }
 
-// wantMostReadable expects some bodies to be told as damaged, and the others to be whole.
+// wantMostReadable checks that some bodies, at most half, are reported as damaged and that the others are intact.
 func (fx *fixture) wantMostReadable(bodies map[mail.ID]string) {
 	fx.t.Helper()
 	good, lost := 0, 0
@@ -180,8 +178,7 @@ func (fx *fixture) wantMostReadable(bodies map[mail.ID]string) {
 	}
 }
 
-// Each segment takes a file descriptor and a part of a small file that is written
-// anew for each.
+// Each segment costs a file descriptor and an entry in a metadata file, which is rewritten for every new segment.
 func TestALogHasFewSegments(t *testing.T) {
 	for _, o := range []Options{{}, {LogBytes: 256 << 10}, {LogBytes: 256 << 10, SnapshotBytes: 256 << 20}, {LogBytes: 1 << 36, SnapshotBytes: 256 << 20}} {
 		o = o.withDefaults()
@@ -191,8 +188,8 @@ func TestALogHasFewSegments(t *testing.T) {
 	}
 }
 
-// A file of the log that was closed under its reader says nothing about the mail in
-// it: that is asked for again, and not cut away.
+// A read that fails because the segment was closed concurrently does not indicate damage. It must be retried, and
+// the mail must not be truncated.
 func TestReadFromClosedSegmentIsRetried(t *testing.T) {
 	fx := newFixture(t)
 	n := fx.node
@@ -204,7 +201,7 @@ func TestReadFromClosedSegmentIsRetried(t *testing.T) {
 	}
 }
 
-// failingLog cannot be read.
+// failingLog is a log whose reads all fail with err.
 type failingLog struct{ err error }
 
 func (f failingLog) GetLog(uint64, *raft.Log) error { return f.err }

@@ -188,7 +188,7 @@ func TestFollowerLogBeginsRightAfterLeaderSnapshot(t *testing.T) {
 	c.wantSurvivesRewind(f)
 }
 
-// A leader with another history must not be told that the follower has its entries.
+// A follower must not acknowledge the entries of a leader with a different history.
 func TestFollowerDivergesOnConflictWithCompactedEntries(t *testing.T) {
 	c := newCatchUpFixture(t)
 	f := c.addFollower()

@@ -14,13 +14,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// renewCert gets the next certificate when it is time, or when the cluster has another
-// authority. Every node has that, and so signs for itself.
+// renewCert renews this node's certificate when renewal is due or the cluster CA has been rotated. Every node has
+// the CA key and signs its own certificate.
 func (n *membershipReconciler) renewCert() error {
 	id := n.certs.identity.Load()
-	// By this clock or the cluster's, whichever is earlier, both when it is due and what it is
-	// dated: a certificate that is only valid later would keep this node out, also when its clock
-	// was set, and one that is due as soon as it is made would be made for ever.
+	// Use the earlier of the local time and the cluster time, both to decide on renewal and to date the
+	// certificate. A certificate that is not yet valid would lock this node out, even after its clock was
+	// corrected. A certificate that is due as soon as it is issued would be renewed endlessly.
 	now := n.opts.Wall()
 	if clusterTime := n.Now().Std(); clusterTime.Before(now) {
 		now = clusterTime
@@ -32,27 +32,31 @@ func (n *membershipReconciler) renewCert() error {
 	if err != nil {
 		return err
 	}
-	// The rows first: when the node is removed, both must be known.
+	// Record the certificate before using it, so that removing the node revokes both the old and the new one.
 	if err := n.recordCert(next); err != nil {
 		return err
 	}
 	return n.installCert(next)
 }
 
-// replaceInvalidCert replaces a certificate that is not valid by this node's clock: the node was off for longer than it lasts,
-// or the clock was wrong when it was made. The others would refuse the node for ever; and where all were off, each
-// other. What counts is the key behind it, which stays (members_auth.go), so a node that was removed is refused as
-// before. One that knows of that keeps its own: by that it knows whom to refuse (early).
+// replaceInvalidCert replaces a certificate that is invalid by this node's clock, either because it expired while
+// the node was down or because the clock was wrong when it was issued. Otherwise the peers would reject the node
+// forever, and after a long outage of all nodes they would reject each other.
+//
+// Peers authorize a node by its key, which does not change (members_auth.go), so a removed node is still rejected.
+// A node that has applied its own removal keeps its revoked certificate, because predatesJoin would otherwise make
+// it accept unknown peers.
 func (n *membershipReconciler) replaceInvalidCert(hasLeader bool) error {
 	id, now := n.certs.identity.Load(), n.opts.Wall()
 	if isValidAt(id.Cert(), now) || n.IsRemoved() {
 		return nil
 	}
-	// A leader may be heard on a connection from before. Then the rows tell whether the certificate is wrong, or this clock.
+	// The leader may still be in contact over an old connection. The time of the last applied entry then shows
+	// whether the certificate or the local clock is wrong.
 	if hasLeader && isValidAt(id.Cert(), n.AppliedTime().Std()) {
 		return nil
 	}
-	n.nextCert = nil // it may be of another time, too
+	n.nextCert = nil // it may be misdated too
 	next, err := n.signNextCert(id, now)
 	if err != nil {
 		return err
@@ -64,7 +68,7 @@ func isValidAt(cert *x509.Certificate, t time.Time) bool {
 	return !t.Before(cert.NotBefore) && !t.After(cert.NotAfter)
 }
 
-// recordReplacedCert writes a certificate of replaceInvalidCert into the rows, once.
+// recordReplacedCert adds a certificate issued by replaceInvalidCert to the member record, once.
 func (n *membershipReconciler) recordReplacedCert(id *pki.Identity) error {
 	view := n.view.Load()
 	m, ok := view.byName[n.opts.Node]
@@ -99,8 +103,8 @@ func (n *membershipReconciler) installCert(id *pki.Identity) error {
 	return nil
 }
 
-// signNextCert signs the next certificate. Until it is in use that is the same one: rows remember
-// only so many, and a disk that is full for a moment must not use them up.
+// signNextCert issues this node's next certificate. It returns the same certificate until that is installed,
+// because a member record holds a limited number of them, which retries on a briefly full disk must not use up.
 func (n *membershipReconciler) signNextCert(id *pki.Identity, now time.Time) (*pki.Identity, error) {
 	ca, err := n.loadCA()
 	if err != nil {
@@ -121,24 +125,23 @@ func (n *membershipReconciler) signNextCert(id *pki.Identity, now time.Time) (*p
 	return n.nextCert, err
 }
 
-// The authority of a cluster can be exchanged while it runs. One command of the log names the
-// new one, and each node that has applied it signs a new certificate for its own key
-// (renewCert). Until all have, nodes with certificates of the old and of the new authority
-// meet, and so do those that were off in the meantime: they know each other by their keys,
-// which stay (pki.SelectCA).
+// The cluster CA can be rotated while the cluster runs. One command installs the new CA, and each node that has
+// applied it signs a new certificate for its own key (renewCert). Until all nodes have done so, including any that
+// were down, certificates of both CAs are in use. The nodes then recognize each other by their keys, which do not
+// change (pki.SelectCA).
 
 const (
-	rotateTimeout      = 10 * time.Second // for the nodes that are there to take the new one
+	rotateTimeout      = 10 * time.Second // how long RotateCA waits for reachable nodes to adopt the new CA
 	rotatePollInterval = 250 * time.Millisecond
 )
 
-// RotateResult says what came of an exchange of the authority.
+// RotateResult is the result of a CA rotation.
 type RotateResult struct {
-	RevokedTokens []string // that were withdrawn
-	Pending       []string // members that have not taken the new authority yet: they do when they are there
+	RevokedTokens []string // join tokens revoked by the rotation
+	Pending       []string // members that still use the old CA; they switch when they reconnect
 }
 
-// RotateCA gives the cluster a new authority.
+// RotateCA replaces the cluster CA, and waits up to rotateTimeout for the reachable members to adopt it.
 func (n *Node) RotateCA(ctx context.Context, by, reason string) (res RotateResult, err error) {
 	if err := n.Barrier(ctx); err != nil {
 		return res, err
@@ -165,13 +168,13 @@ func (n *Node) RotateCA(ctx context.Context, by, reason string) (res RotateResul
 	res.RevokedTokens = r.Tokens
 	ctx, cancel := context.WithTimeout(ctx, rotateTimeout)
 	defer cancel()
-	missed := map[string]int{} // how often in a row a member has not answered: once it may be busy
+	missed := map[string]int{} // consecutive failed polls per member; after one it may just be busy
 	for {
 		members, err := n.Status(ctx)
 		if err != nil {
-			return res, nil // it is exchanged all the same
+			return res, nil // the rotation has succeeded regardless
 		}
-		if current, err := n.loadCA(); err == nil { // somebody may have done the same
+		if current, err := n.loadCA(); err == nil { // the CA may have been rotated again
 			ca = current
 		}
 		fingerprint := pki.FingerprintOf(ca.Cert).String()
@@ -193,8 +196,8 @@ func (n *Node) RotateCA(ctx context.Context, by, reason string) (res RotateResul
 	}
 }
 
-// checkCanRotate refuses where a member could not take a new certificate, now or when it is next to
-// be renewed: it would be kept out in the end.
+// checkCanRotate returns an error if a member has so many unexpired certificates that the rotation or the next
+// renewal could fail to record another. That member would eventually be locked out.
 func (n *Node) checkCanRotate() error {
 	members, err := n.Membership().Members()
 	if err != nil {
@@ -214,8 +217,8 @@ func (n *Node) checkCanRotate() error {
 	return nil
 }
 
-// hasOutdatedCA reports whether the cluster has another authority than that of this node's
-// certificate. Rows that are behind may still have one of before.
+// hasOutdatedCA reports whether the cluster CA differs from the issuer of this node's certificate. It returns false
+// while the state store is behind the peers file, because the store may then hold an earlier CA.
 func (n *membershipReconciler) hasOutdatedCA(id *pki.Identity) bool {
 	caPEM, ok, err := n.Membership().Authority()
 	if err != nil || !ok || n.view.Load().fromPeersFile {

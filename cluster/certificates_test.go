@@ -11,8 +11,8 @@ import (
 	"bsmtpd/cluster/pki"
 )
 
-// All machines were off for two months, as in a move, and all certificates have ended. Nobody is there to let
-// anybody in, and the mail of all customers is in it.
+// All nodes were down for two months, so all certificates have expired. The cluster holds all customers' mail and
+// must recover without a running node to admit the others.
 func TestNodesThatWereOffForLongFindEachOtherAgain(t *testing.T) {
 	wall := &skewedClock{}
 	tc := newTestCluster(t, 3, func(o *Options) { o.Wall = wall.now })
@@ -41,7 +41,7 @@ func TestNodesThatWereOffForLongFindEachOtherAgain(t *testing.T) {
 		}
 	}
 	restart("n1", "n2")
-	restart("n3") // whom the others could have waited for
+	restart("n3") // rejoins after the others have formed a quorum
 	tc.eventually("the cluster knows their certificates", func() error {
 		all, err := tc.nodes["n3"].Status(t.Context())
 		for _, m := range all {
@@ -57,7 +57,7 @@ func TestNodesThatWereOffForLongFindEachOtherAgain(t *testing.T) {
 	tc.waitConverged()
 }
 
-// A clock that was wrong when a node started must not cost it its place once it was set.
+// A node that started with a wrong clock must be able to rejoin once the clock is corrected.
 func TestACertificateOfAWrongClockIsReplaced(t *testing.T) {
 	wall := &skewedClock{}
 	tc := newTestCluster(t, 3, func(o *Options) {
@@ -89,7 +89,8 @@ func TestACertificateOfAWrongClockIsReplaced(t *testing.T) {
 	}
 }
 
-// A connection outlives its certificate. So a node may hear the leader, and be refused whenever it calls him.
+// A connection outlives its certificate, so a node may receive heartbeats while the leader rejects all its new
+// connections.
 func TestMisdatedCertIsReplacedDespiteLeaderContact(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	for _, offset := range []time.Duration{365 * 24 * time.Hour, -60 * 24 * time.Hour} {
@@ -108,7 +109,7 @@ func TestMisdatedCertIsReplacedDespiteLeaderContact(t *testing.T) {
 	}
 }
 
-// Its clock is wrong, and not its certificate: the others would refuse one that is dated by it.
+// The clock is wrong, not the certificate. Peers would reject a new certificate dated by that clock.
 func TestNodeWithLeaderKeepsCertWhenClockJumps(t *testing.T) {
 	wall := &skewedClock{}
 	tc := newTestCluster(t, 1, func(o *Options) { o.Wall = wall.now })
@@ -121,8 +122,8 @@ func TestNodeWithLeaderKeepsCertWhenClockJumps(t *testing.T) {
 	}
 }
 
-// Somebody forgot to stop a node that was removed. It still has the mail of that day, and whoever has a disk of the
-// cluster must not get it there when the node's certificate has ended.
+// A removed node that was left running still holds mail. After its certificate expires, it must still reject an
+// attacker who has the CA key from another node's disk.
 func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
 	wall := &skewedClock{}
 	tc := newTestCluster(t, 3, func(o *Options) {
@@ -131,7 +132,7 @@ func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
 		}
 	})
 	removed := tc.nodes["n3"]
-	for _, name := range []string{"n1", "n2"} { // it hears of no leader any more
+	for _, name := range []string{"n1", "n2"} { // leave n3 without a leader
 		if err := tc.nodes[name].Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -142,7 +143,7 @@ func TestANodeThatWasRemovedLetsNobodyInLater(t *testing.T) {
 		}
 		return nil
 	})
-	b := *removed.view.Load() // as when it has applied its removal
+	b := *removed.view.Load() // simulate that n3 has applied its removal
 	b.byName, b.removed = maps.Clone(b.byName), true
 	delete(b.byName, "n3")
 	b.peers = &datadir.Peers{Applied: b.peers.Applied, Members: b.peers.Members, Revoked: []string{pki.Serial(removed.certs.identity.Load().Cert())}}

@@ -11,32 +11,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// The leader's time becomes everybody's, and never goes back. So no node goes by its own
-// wall clock alone: it asks the others for theirs, when it starts, before it leads, and
-// then now and again. What their middle says counts, carried on with the monotonic clock,
-// where its own is another (cluster/clock).
+// The leader's time becomes the time of the whole cluster and never goes backwards, so no node relies on its own
+// wall clock alone. A node queries its peers' clocks at startup, before it acts as leader, and periodically. If its
+// own clock disagrees with the median, it uses the median, advanced by the monotonic clock (cluster/clock).
 
 const (
-	clockSyncInterval          = time.Minute            // so often the clocks are compared
-	simulatedClockSyncInterval = 10 * time.Minute       // where time is simulated
-	clockSyncRetry             = 250 * time.Millisecond // after a try that a majority did not answer
-	clockQueryTimeout          = time.Second            // for an answer
-	clockSyncTimeout           = 3 * time.Second        // that a leader waits for a majority's clocks
+	clockSyncInterval          = time.Minute            // between clock comparisons
+	simulatedClockSyncInterval = 10 * time.Minute       // the same with Options.SimulatedTime
+	clockSyncRetry             = 250 * time.Millisecond // pause after a comparison without a quorum
+	clockQueryTimeout          = time.Second            // for the peers' responses
+	clockSyncTimeout           = 3 * time.Second        // how long a leader waits for the clocks of a quorum
 )
 
-// clockSync is the time by which this node decides.
+// clockSync is the component of a Node that provides the cluster time and compares it with the peers' clocks.
 type clockSync struct {
 	*leaderState
 	clock       *clock.Clock
-	clockSynced atomic.Bool // clock may be stamped on entries, see awaitClockSync
+	clockSynced atomic.Bool // the clock may be used to timestamp entries; see awaitClockSync
 }
 
-// Now is the time by which this node decides: whatever is compared with a time in
-// a row is compared with this, never with time.Now. It never goes back and is
-// never before the time of an entry that was applied here.
+// Now returns the cluster time. Timestamps in records must be compared with it, never with time.Now. It never goes
+// backwards and is never earlier than an entry that this node has applied.
 func (n *clockSync) Now() mail.Time { return n.clock.Now() }
 
-// clockLoop compares the clocks.
+// clockLoop periodically compares the local clock with the peers' clocks.
 func (n *clockSync) clockLoop() {
 	interval := clockSyncInterval
 	if n.opts.SimulatedTime {
@@ -53,8 +51,8 @@ func (n *clockSync) clockLoop() {
 	}
 }
 
-// awaitClockSync returns when this node's time may stand in entries: a majority of the
-// clocks was asked, or does not answer although the node leads.
+// awaitClockSync waits until this node's clock may be used to timestamp entries: a quorum has reported its time, or
+// clockSyncTimeout has passed.
 func (n *clockSync) awaitClockSync(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, clockSyncTimeout)
 	defer cancel()
@@ -67,11 +65,11 @@ func (n *clockSync) awaitClockSync(ctx context.Context) {
 	n.clockSynced.Store(true)
 }
 
-// syncClock asks the others what time it is; false: too few have answered.
+// syncClock queries the peers' clocks and updates the clock offset. It reports whether a quorum responded.
 func (n *clockSync) syncClock(ctx context.Context) bool {
 	peers := n.PeerNames()
 	if len(peers) == 0 && n.identity.Joined {
-		return false // it does not know them yet
+		return false // the member list is not known yet
 	}
 	ctx, cancel := context.WithTimeout(ctx, clockQueryTimeout)
 	defer cancel()
@@ -94,14 +92,14 @@ func (n *clockSync) syncClock(ctx context.Context) bool {
 	if responses < quorum {
 		return false
 	}
-	if len(samples) >= quorum { // older builds do not tell their time
+	if len(samples) >= quorum { // older builds do not report their time
 		n.clock.SetQuorumOffset(median(samples), n.progress().now)
 	}
 	n.clockSynced.Store(true)
 	return true
 }
 
-// fetchClockOffset tells how far another node's wall clock is ahead of this one's.
+// fetchClockOffset returns how far a peer's wall clock is ahead of the local one.
 func (n *clockSync) fetchClockOffset(ctx context.Context, node string) (offset time.Duration, known bool, err error) {
 	start := time.Now()
 	s, err := n.fetchStatus(ctx, node)
@@ -111,13 +109,13 @@ func (n *clockSync) fetchClockOffset(ctx context.Context, node string) (offset t
 	return s.Clock.Sub(n.opts.Wall().Round(0)) + time.Since(start)/2, true, nil
 }
 
-// median is the median, of an even number the earlier one: time that was too early can be
-// made up for, and time that was too late cannot.
+// median returns the median of samples. For an even count it returns the lower middle value, because a cluster time
+// that is behind can be advanced, but a time that is ahead cannot be set back.
 func median(samples []time.Duration) time.Duration {
 	samples = slices.Sorted(slices.Values(samples))
 	return samples[(len(samples)-1)/2]
 }
 
-// ClockOffset is how far this node's wall clock is ahead of the others' as it last was; zero
-// where there are none.
+// ClockOffset returns how far the local wall clock was ahead of the peers' clocks at the last comparison. It is
+// zero if there are no peers.
 func (n *clockSync) ClockOffset() time.Duration { return n.clock.Skew() }

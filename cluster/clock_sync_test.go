@@ -12,8 +12,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// One node's clock is three days ahead, and it comes to lead. What is made then must not
-// be of that time: it would be everybody's for good.
+// A node whose clock is three days ahead becomes the leader. Its entries must not carry that time, because the
+// cluster time can never be set back.
 func TestLeaderWithSkewedClockUsesPeerTime(t *testing.T) {
 	const off = 72 * time.Hour
 	tc := newTestCluster(t, 3, func(o *Options) {
@@ -58,8 +58,8 @@ func TestMedian(t *testing.T) {
 		want time.Duration
 	}{
 		{[]time.Duration{0}, 0},
-		{[]time.Duration{0, 5}, 0},   // one of two is wrong: the earlier does no harm
-		{[]time.Duration{0, -5}, -5}, // also where that is not one's own
+		{[]time.Duration{0, 5}, 0},   // one of two is wrong, and the earlier time is the harmless choice
+		{[]time.Duration{0, -5}, -5}, // even if the earlier clock is the peer's
 		{[]time.Duration{0, -70, -71}, -70},
 		{[]time.Duration{0, 9, -1}, 0},
 	} {
@@ -69,14 +69,14 @@ func TestMedian(t *testing.T) {
 	}
 }
 
-// skewedClock is a wall clock that is wrong by some time.
+// skewedClock is a wall clock with an adjustable offset.
 type skewedClock struct{ offset atomic.Int64 }
 
 func (c *skewedClock) setOffset(offset time.Duration) { c.offset.Store(int64(offset)) }
 func (c *skewedClock) now() time.Time                 { return time.Now().Add(time.Duration(c.offset.Load())) }
 
-// The machine's time is in the rows: after a wrong clock and a restart, what was
-// made then is neither over nor in the future.
+// The cluster time is stored in the state. After a wrong clock is corrected and the node restarts, queued mail is
+// still due and a new claim is not already expired.
 func TestANodeWhoseClockWasWrongGoesOnAfterARestart(t *testing.T) {
 	fx := newFixture(t)
 	wall := &skewedClock{}
@@ -127,7 +127,7 @@ func TestANodeWhoseClockWasWrongGoesOnAfterARestart(t *testing.T) {
 	if err := fx.node.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := fx.node.Close(); err != nil { // a second one does no harm
+	if err := fx.node.Close(); err != nil { // a second Close is harmless
 		t.Fatal(err)
 	}
 }

@@ -8,12 +8,11 @@ import (
 	"bsmtpd/cluster/fulldisk"
 )
 
-// Close stops taking part. Rows in memory are flushed first, so that the next
-// start has nothing to replay; a crash here costs only that. A second Close waits
-// for the first and answers as that did.
+// Close shuts the node down. It flushes the state store so that the next start has nothing to replay; a crash
+// during Close costs only that replay. Further calls wait for the first and return the same result.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
-		n.CheckDataDir() // without it the rows can never be flushed
+		n.CheckDataDir() // the flush would never finish if the directory is gone
 		n.Resign(n.ctx)
 		n.lingerForPeers()
 		n.cancel()
@@ -23,16 +22,15 @@ func (n *Node) Close() error {
 	return n.closeErr
 }
 
-// closeGrace is how long the parts of a failed node may take to end.
+// closeGrace is how long a failed or stalled node may take to shut down.
 const closeGrace = 5 * time.Second
 
-// closeTimeout is how long the end of any node may take.
+// closeTimeout limits the duration of any shutdown.
 const closeTimeout = time.Minute
 
-// runUnlessFailed runs end, or open. After an error that pebble cannot undo (see logadapter.Pebble)
-// its locks are held for ever, and whoever needs them waits as long; so once the
-// node has failed what does not end soon is left behind (ended is false): the process
-// must stop.
+// runUnlessFailed runs fn, which opens or closes the stores. If the node fails and fn does not return within
+// closeGrace, it abandons fn and returns finished as false; the process must then exit. After a fatal error Pebble
+// holds its locks forever (see logadapter.Pebble), so fn might never return.
 func (n *Node) runUnlessFailed(fn func() error) (finished bool, err error) {
 	done := make(chan error, 1)
 	go func() { done <- fn() }()
@@ -51,9 +49,9 @@ func (n *Node) runUnlessFailed(fn func() error) (finished bool, err error) {
 	}
 }
 
-// runUnlessStalled runs end. On a full disk the rows cannot be flushed, and pebble tries
-// for as long as that lasts; and a disk that does not answer is waited for for ever.
-// Nothing is lost where it is left behind: the next start applies the log again.
+// runUnlessStalled runs the shutdown function fn, and abandons it if the disk is full or stalled for closeGrace, or
+// after closeTimeout. Pebble retries a flush for as long as the disk is full, and an unresponsive disk blocks
+// forever. No data is lost, because the next start replays the log.
 func (n *Node) runUnlessStalled(fn func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- fn() }()
@@ -89,7 +87,7 @@ func (n *Node) shutdown() error {
 	}
 	n.raftCalls.closeAndWait(n.failing)
 	future := n.raft.Shutdown()
-	if n.link != nil { // or it would wait for nodes that do not answer
+	if n.link != nil { // otherwise Raft would wait for unresponsive peers
 		n.link.Close()
 	}
 	return errors.Join(future.Error(), n.closeStores())

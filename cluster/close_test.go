@@ -11,7 +11,7 @@ import (
 	"bsmtpd/host"
 )
 
-// SIGTERM must be enough, also where the disk does not answer any more.
+// SIGTERM must stop the node even if its disk is unresponsive.
 func TestNodeStopsWithStalledDisk(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -35,7 +35,7 @@ func TestNodeStopsWithStalledDisk(t *testing.T) {
 	}
 }
 
-// Raft that was shut down answers nobody any more.
+// Raft completes no futures after its shutdown, so Close must not leave forwarded batches waiting.
 func TestANodeThatStopsAnswersTheOthers(t *testing.T) {
 	for range 5 {
 		fx := newFixture(t)

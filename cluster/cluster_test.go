@@ -26,10 +26,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// testCluster is a cluster on loopback whose disks are in memory, or below a folder.
+// testCluster is a cluster on the loopback interface, with in-memory or real disks.
 type testCluster struct {
 	t     testing.TB
-	dir   string // the folder
+	dir   string // parent of the data directories; empty for in-memory disks
 	nodes map[string]*testNode
 	tweak func(*Options)
 }
@@ -39,7 +39,7 @@ type testNode struct {
 	name    string
 	address string
 	disk    *vfs.MemFS
-	slow    *slowFS // it, as the node has it
+	slow    *slowFS // the wrapper through which the node accesses disk
 }
 
 func (tc *testCluster) options(tn *testNode) (host.Host, Options) {
@@ -70,12 +70,11 @@ func (w testWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// lastPort is the port that freeAddress gave away last.
+// lastPort is the last port that freeAddress has tried.
 var lastPort atomic.Uint32
 
-// freeAddress is one of loopback on which nobody listens. It is below the ports that the
-// system gives to clients, and those of other tests (test/harness): a node that is off has
-// it still when it comes back.
+// freeAddress returns an unused loopback address. Its port is below the ephemeral range and the range of
+// test/harness, so it is still free when a stopped node restarts.
 func freeAddress(t testing.TB) string {
 	lastPort.CompareAndSwap(0, 10_000+rand.Uint32N(8_000))
 	for range 1000 {
@@ -103,8 +102,8 @@ func (tc *testCluster) start(tn *testNode) {
 	}
 }
 
-// newTestCluster starts a cluster of so many nodes. They wait for each other most of the time,
-// so the test runs beside others of its kind.
+// newTestCluster starts a cluster of count nodes. It marks the test as parallel, because the nodes mostly wait for
+// each other.
 func newTestCluster(t *testing.T, count int, tweak func(*Options)) *testCluster {
 	t.Parallel()
 	tc := &testCluster{t: t, nodes: map[string]*testNode{}, tweak: tweak}
@@ -198,16 +197,16 @@ func (tc *testCluster) followers() (out []*testNode) {
 	return out
 }
 
-// crash ends a node as a power cut would.
+// crash stops a node as a power cut would.
 func (tc *testCluster) crash(tn *testNode, seed uint64) {
-	tn.link.Close() // first: what it does after the cut must not reach the others
+	tn.link.Close() // first, so that nothing after the power cut reaches the peers
 	after := tn.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 7))})
 	go tn.Node.Close()
 	tn.disk = after
 }
 
-// checkIdle reports what is still on its way into the log or from there into the rows: somebody
-// may have asked for it and not waited for the answer.
+// checkIdle returns an error if a batch is pending or an entry is not yet applied on every node. That can happen
+// when a caller has stopped waiting for its proposal.
 func (tc *testCluster) checkIdle() error {
 	var last uint64
 	for _, o := range tc.nodes {
@@ -265,7 +264,7 @@ func (tc *testCluster) waitConverged() {
 
 func (tc *testCluster) addAccount(tn *testNode, login string) {
 	tc.t.Helper()
-	tc.eventually("account "+login, func() error { // the lead may change hands meanwhile
+	tc.eventually("account "+login, func() error { // the leader may change meanwhile
 		results, err := command.Propose(tc.t.Context(), tn, directory.PutAccounts{By: "test", Items: []directory.PutAccount{{Account: directory.Account{Login: mail.Login(login), Quota: 1 << 30}}}})
 		if err != nil {
 			return err
@@ -306,8 +305,8 @@ func TestEachNodeTakesMailAndAllHaveIt(t *testing.T) {
 	tc.waitConverged()
 }
 
-// Mail flows through all nodes while one after the other loses its power, the leader
-// first. What was acknowledged is there once, and nothing else is there twice.
+// All nodes accept mail while three leaders and then a follower lose power in turn. Every acknowledged message is
+// stored exactly once, and no other message is duplicated.
 func TestNothingIsLostOrDoubledWhenLeadersDie(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	tc.addAccount(tc.leader(), "jansen")

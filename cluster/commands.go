@@ -16,16 +16,16 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Most commands are proposed through package command. A command has a method of its own only if it needs more,
-// such as a body, a retry or a fallback for older members. Each method returns after the command was committed
-// and applied on this node.
+// Most commands are proposed through package command. A command has a method of its own only if it needs more, such
+// as a body, a retry or a fallback for members at an older protocol version. Each method returns after the command
+// was committed and applied on this node.
 
 // ProposeCommand implements command.Proposer.
 func (n *proposer) ProposeCommand(ctx context.Context, req command.Request) (any, error) {
 	return propose[any](ctx, n, req.Command(), nil)
 }
 
-// Login applies a login event, by the older rules while a member knows no others.
+// Login applies a login event. It falls back to the untimed event if a member's protocol version is too old.
 func (n *proposer) Login(ctx context.Context, e directory.Event) (directory.EventResult, error) {
 	if timed := e.Timed(); n.allSupport(timed) {
 		return propose[directory.EventResult](ctx, n, timed, nil)
@@ -33,8 +33,8 @@ func (n *proposer) Login(ctx context.Context, e directory.Event) (directory.Even
 	return propose[directory.EventResult](ctx, n, e, nil)
 }
 
-// RemoveAccount removes an account that holds no mail and no domains. While there are older members
-// its usage leaves with it.
+// RemoveAccount removes an account that has no mail and no domains. Its usage records are kept, unless a member's
+// protocol version is too old.
 func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount) error {
 	c.KeepUsage = true
 	c.KeepUsage = n.allSupport(c)
@@ -42,7 +42,8 @@ func (n *proposer) RemoveAccount(ctx context.Context, c directory.RemoveAccount)
 	return err
 }
 
-// RecordRefusals writes refused attempts into the history. While there are older members nobody does.
+// RecordRefusals records rejected SMTP transactions in the history. It omits any that a member's protocol version
+// does not support.
 func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals) error {
 	if !n.allSupport(c) {
 		c = c.InboundOnly()
@@ -54,8 +55,8 @@ func (n *proposer) RecordRefusals(ctx context.Context, c history.RecordRefusals)
 	return err
 }
 
-// ExpireRelay deletes what is kept of customers' outgoing mail and past its life. While there are older
-// members it stays.
+// ExpireRelay deletes expired records about customers' outbound mail. It does nothing if a member's protocol
+// version is too old.
 func (n *proposer) ExpireRelay(ctx context.Context, c relay.Expire) (int, error) {
 	if !n.allSupport(c) {
 		return 0, nil
@@ -63,7 +64,7 @@ func (n *proposer) ExpireRelay(ctx context.Context, c relay.Expire) (int, error)
 	return propose[int](ctx, n, c, nil)
 }
 
-// SendAbuseNotice queues a letter about a server that is trusted less.
+// SendAbuseNotice queues a notice about a customer's server whose reputation has dropped.
 func (n *proposer) SendAbuseNotice(ctx context.Context, c machine.SendAbuseNotice, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
@@ -83,8 +84,8 @@ func (n *proposer) ExpireDomains(ctx context.Context) error {
 	return nil
 }
 
-// RecordListings notes which block lists have a customer's server, and tells him the first time.
-// mail.NotFound: it is known.
+// RecordListings records which DNSBLs list a customer's server, and notifies the customer the first time. It
+// returns mail.NotFound if the listings are already recorded or a member's protocol version is too old.
 func (n *proposer) RecordListings(ctx context.Context, c relay.RecordListings, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	cmd := machine.RecordListings{Update: c, Notice: notice}
 	if !n.allSupport(cmd) {
@@ -93,8 +94,9 @@ func (n *proposer) RecordListings(ctx context.Context, c relay.RecordListings, n
 	return propose[spool.EnqueueResult](ctx, n, cmd, body)
 }
 
-// RecordSPFStatus notes whether a domain's record lets this server send, and tells the customer the
-// first time that it does not. mail.NotFound: it is known.
+// RecordSPFStatus records whether a domain's SPF record authorizes this server, and notifies the customer the first
+// time that it does not. It returns mail.NotFound if the status is already recorded or a member's protocol version
+// is too old.
 func (n *proposer) RecordSPFStatus(ctx context.Context, c relay.RecordSPFStatus, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	cmd := machine.RecordSPFStatus{Update: c, Notice: notice}
 	if !n.allSupport(cmd) {
@@ -108,26 +110,28 @@ func (n *proposer) ChangePort25(ctx context.Context, c port25.Command) (port25.R
 	return propose[port25.Result](ctx, n, c, nil)
 }
 
-// SendPort25Notice queues a letter that a dossier owes. mail.NotFound: it was written before.
+// SendPort25Notice queues a pending notice of an account's port 25 record. It returns mail.NotFound if the notice
+// was already sent.
 func (n *proposer) SendPort25Notice(ctx context.Context, c port25.MarkNotified, notice spool.Enqueue, body []byte) error {
 	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendPort25Notice{Mark: c, Notice: notice}, body)
 	return err
 }
 
-// ChangeEvents proposes a command about feeds and webhooks.
+// ChangeEvents proposes a command for event feeds and webhooks.
 func (n *proposer) ChangeEvents(ctx context.Context, c events.Command) (events.Result, error) {
 	return propose[events.Result](ctx, n, c, nil)
 }
 
-// SendWebhookNotice queues the letter about a webhook that gets no calls any more. mail.NotFound: it was written before.
+// SendWebhookNotice queues the notice that a webhook has been disabled. It returns mail.NotFound if the notice was
+// already sent.
 func (n *proposer) SendWebhookNotice(ctx context.Context, c events.MarkNotified, notice spool.Enqueue, body []byte) error {
 	_, err := propose[spool.EnqueueResult](ctx, n, machine.SendWebhookNotice{Mark: c, Notice: notice}, body)
 	return err
 }
 
-// Commands about who may look at the pages, and who is logged in.
+// Commands for portal users and their sessions.
 
-// StartSession begins a session.
+// StartSession starts a portal session.
 func (n *proposer) StartSession(ctx context.Context, c users.StartSession) error {
 	if !n.allSupport(c) {
 		c = c.WithoutCredential()
@@ -136,7 +140,7 @@ func (n *proposer) StartSession(ctx context.Context, c users.StartSession) error
 	return err
 }
 
-// SendLoginLink queues a letter with a link by which somebody can log in.
+// SendLoginLink queues a message with a portal login link.
 func (n *proposer) SendLoginLink(ctx context.Context, c machine.SendLoginLink, body []byte) (spool.EnqueueResult, error) {
 	if !n.allSupport(c) {
 		c.Start = c.Start.WithoutCredential()
@@ -144,12 +148,13 @@ func (n *proposer) SendLoginLink(ctx context.Context, c machine.SendLoginLink, b
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
-// PlaceOrder changes an account for a price.
+// PlaceOrder applies a paid change to an account.
 func (n *proposer) PlaceOrder(ctx context.Context, c machine.PlaceOrder, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
-// ExpireSessions removes sessions that have ended. While there are older members there are none.
+// ExpireSessions deletes expired portal sessions. It does nothing if a member's protocol version is too old for
+// sessions.
 func (n *proposer) ExpireSessions(ctx context.Context, c users.Expire) (int, error) {
 	if !n.allSupport(c) {
 		return 0, nil
@@ -157,9 +162,10 @@ func (n *proposer) ExpireSessions(ctx context.Context, c users.Expire) (int, err
 	return propose[int](ctx, n, c, nil)
 }
 
-// Commands about addresses from which customers will get their mail.
+// Commands that announce new source IP addresses to customers.
 
-// SendAnnouncement tells the next customer. mail.NotFound: he was told, or need not be any more.
+// SendAnnouncement queues an announcement for the next customer. It returns mail.NotFound if that customer was
+// already notified or no longer needs to be, or if a member's protocol version is too old.
 func (n *proposer) SendAnnouncement(ctx context.Context, c directory.AdvanceAnnouncement, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	cmd := machine.SendAnnouncement{Advance: c, Notice: notice}
 	if !n.allSupport(cmd) {
@@ -168,7 +174,8 @@ func (n *proposer) SendAnnouncement(ctx context.Context, c directory.AdvanceAnno
 	return propose[spool.EnqueueResult](ctx, n, cmd, body)
 }
 
-// ExpireAnnouncements removes announcements whose day is long past. While there are older members they stay.
+// ExpireAnnouncements deletes announcements whose date is long past. It does nothing if a member's protocol version
+// is too old.
 func (n *proposer) ExpireAnnouncements(ctx context.Context) (int, error) {
 	c := directory.ExpireAnnouncements{}
 	if !n.allSupport(c) {
@@ -177,14 +184,16 @@ func (n *proposer) ExpireAnnouncements(ctx context.Context) (int, error) {
 	return propose[int](ctx, n, c, nil)
 }
 
-// Commands about the DNS of customers' domains.
+// Commands for the DNS checks of customers' domains.
 
-// RecordDNSCheck notes what a look has found, and queues the letter about it. mail.Conflict: the row has changed.
+// RecordDNSCheck records the findings of a DNS check and queues the notice about them. It returns mail.Conflict if
+// the domain's findings record has changed meanwhile.
 func (n *proposer) RecordDNSCheck(ctx context.Context, c findings.Update, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, machine.RecordDNSCheck{Update: c, Notice: notice}, body)
 }
 
-// RemoveWatchedDomain removes a domain, and its owner will hear of it; not while there are older members.
+// RemoveWatchedDomain removes a domain and schedules a notice to its owner. There is no notice if a member's
+// protocol version is too old.
 func (n *proposer) RemoveWatchedDomain(ctx context.Context, c directory.RemoveDomain) error {
 	cmd := machine.RemoveWatchedDomain{Remove: c}
 	if !n.allSupport(cmd) {

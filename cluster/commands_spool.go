@@ -18,13 +18,13 @@ import (
 
 // Commands about queues and folders that need more than command.Propose.
 
-// Claim asks for a queue to push.
+// Claim requests the claim on a queue for a delivery session.
 func (n *proposer) Claim(ctx context.Context, c spool.Claim) (spool.ClaimResult, error) {
 	c.RecordEnd = c.Queue.IsOutbound() && n.allSupport(spool.Claim{RecordEnd: true})
 	return propose[spool.ClaimResult](ctx, n, c, nil)
 }
 
-// Settle reports results of a push session.
+// Settle records delivery results of a session.
 func (n *proposer) Settle(ctx context.Context, c spool.Settle) (spool.SettleResult, error) {
 	if !n.allSupport(c) {
 		c.Results = spool.WithoutGrace(c.Results)
@@ -38,7 +38,7 @@ func (n *proposer) Settle(ctx context.Context, c spool.Settle) (spool.SettleResu
 	return propose[spool.SettleResult](ctx, n, c, nil)
 }
 
-// hasBounces reports whether mail goes back to its sender.
+// hasBounces reports whether any recipient has failed permanently.
 func hasBounces(results []spool.Result) bool {
 	for i := range results {
 		for _, to := range results[i].To {
@@ -50,7 +50,7 @@ func hasBounces(results []spool.Result) bool {
 	return false
 }
 
-// Finish ends a push session.
+// Finish records the last results of a delivery session and ends the session.
 func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResult, error) {
 	if !n.allSupport(c) {
 		c.Results = spool.WithoutGrace(c.Results)
@@ -71,8 +71,8 @@ func (n *proposer) Finish(ctx context.Context, c spool.Finish) (spool.FinishResu
 	return propose[spool.FinishResult](ctx, n, c, nil)
 }
 
-// SetProblem notes what a session learned of a queue's server. While there are older members it
-// is not noted.
+// SetProblem records the problem that a delivery session found with a queue's server. It does nothing if a member's
+// protocol version is too old.
 func (n *proposer) SetProblem(ctx context.Context, c spool.SetProblem) error {
 	if !n.allSupport(c) {
 		return nil
@@ -81,13 +81,13 @@ func (n *proposer) SetProblem(ctx context.Context, c spool.SetProblem) error {
 	return err
 }
 
-// NotifyProblems queues a letter about queues whose server takes nothing.
+// NotifyProblems queues a notice about queues whose server accepts no mail.
 func (n *proposer) NotifyProblems(ctx context.Context, c spool.NotifyProblems, body []byte) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
-// WarnDelayed tells senders that their mail is late. While there are older members they hear only
-// when it fails.
+// WarnDelayed schedules delay warnings for senders. It does nothing if a member's protocol version is too old;
+// senders are then notified only of failures.
 func (n *proposer) WarnDelayed(ctx context.Context, c spool.WarnDelayed) (warned int, err error) {
 	if !n.allSupport(c) {
 		return 0, nil
@@ -95,8 +95,8 @@ func (n *proposer) WarnDelayed(ctx context.Context, c spool.WarnDelayed) (warned
 	return propose[int](ctx, n, c, nil)
 }
 
-// Digest queues a letter that tells an account what is in its quarantine. While there are older
-// members nobody is told.
+// Digest queues a quarantine digest for an account. It returns mail.NotFound if a member's protocol version is too
+// old.
 func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spool.EnqueueResult, error) {
 	if !n.allSupport(c) {
 		return spool.EnqueueResult{}, mail.Fail(mail.NotFound, "an older member does not support the quarantine")
@@ -104,7 +104,8 @@ func (n *proposer) Digest(ctx context.Context, c spool.Digest, body []byte) (spo
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
-// SendQuotaWarning tells a customer that his quota fills up. While there are older members nobody is told.
+// SendQuotaWarning warns a customer that their quota is filling up. If a member's protocol version is too old, it
+// reports that no warning is due.
 func (n *proposer) SendQuotaWarning(ctx context.Context, c machine.SendQuotaWarning, body []byte) (spool.EnqueueResult, error) {
 	if !n.allSupport(c) {
 		return spool.EnqueueResult{}, quota.NoWarningDueError(c.Login, c.Threshold)
@@ -112,8 +113,8 @@ func (n *proposer) SendQuotaWarning(ctx context.Context, c machine.SendQuotaWarn
 	return propose[spool.EnqueueResult](ctx, n, c, body)
 }
 
-// RequestDelivery makes a queue due for a customer who asks for his mail. While there are older members he may
-// have it tried as often as he likes.
+// RequestDelivery makes a queue due at the customer's request. If a member's protocol version is too old, it falls
+// back to a trigger, which is not rate-limited.
 func (n *proposer) RequestDelivery(ctx context.Context, c spool.RequestDelivery) (spool.RequestResult, error) {
 	if !n.allSupport(c) {
 		t, err := command.Propose(ctx, n, spool.Trigger{Queue: c.Queue, Cause: c.Cause})
@@ -122,8 +123,8 @@ func (n *proposer) RequestDelivery(ctx context.Context, c spool.RequestDelivery)
 	return propose[spool.RequestResult](ctx, n, c, nil)
 }
 
-// Expire does what the passing of time asks for. While there are older members, mail in a queue that is held goes back
-// like any other.
+// Expire processes the spool's expired deadlines. If a member's protocol version is too old, mail in a held queue
+// bounces like any other.
 func (n *proposer) Expire(ctx context.Context, c spool.Expire) (spool.ExpireResult, error) {
 	if e := (spool.ExpireWithGrace{Limit: c.Limit}); n.allSupport(e) {
 		return propose[spool.ExpireResult](ctx, n, e, nil)
@@ -134,14 +135,14 @@ func (n *proposer) Expire(ctx context.Context, c spool.Expire) (spool.ExpireResu
 	return propose[spool.ExpireResult](ctx, n, c, nil)
 }
 
-// Bounds of waiting for push sessions to end for an operator's change.
+// Retry interval and timeout for an operator's change that must wait for a delivery session to end.
 const (
 	busyRetry   = 20 * time.Millisecond
 	busyTimeout = 30 * time.Second
 )
 
-// Act does an operator's action. Messages that a session may have on the wire are
-// waited for: the session is asked to end, then the action is proposed again.
+// Act performs an operator's action on messages. If a delivery session may be transmitting some of them, the
+// session is asked to end, and the action is retried for up to busyTimeout.
 func (n *proposer) Act(ctx context.Context, c spool.Act) (spool.ActResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, busyTimeout)
 	defer cancel()
@@ -181,26 +182,27 @@ func (n *proposer) ReleaseQuarantine(ctx context.Context, c spool.ReleaseQuarant
 	return propose[spool.ActResult](ctx, n, c, nil)
 }
 
-// ForwardQuarantined releases a recipient's mail from a quarantine to where it is forwarded.
+// ForwardQuarantined releases a recipient's quarantined message to the recipient's forwarding address.
 func (n *proposer) ForwardQuarantined(ctx context.Context, c spool.ForwardQuarantined, h history.Arrival) (spool.EnqueueResult, error) {
 	return propose[spool.EnqueueResult](ctx, n, machine.ForwardQuarantined{Release: c, History: h}, nil)
 }
 
-// HoldQueue holds a whole queue, or lifts that.
+// HoldQueue holds or releases a whole queue.
 func (n *proposer) HoldQueue(ctx context.Context, c spool.HoldQueue) error {
 	c.RecordEnd = n.allSupport(spool.HoldQueue{RecordEnd: true})
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
-// Suspend stops delivery by a rule, or resumes it.
+// Suspend suspends or resumes delivery.
 func (n *proposer) Suspend(ctx context.Context, c spool.Suspend) error {
 	c.RecordEnd = n.allSupport(spool.Suspend{RecordEnd: true})
 	_, err := propose[machine.None](ctx, n, c, nil)
 	return err
 }
 
-// EnforceLifetimes tells of late mail of customers and returns what is too old. While there are older members all of it waits.
+// EnforceLifetimes schedules delay warnings for customers' queued mail and bounces mail that has exceeded its queue
+// lifetime. It does nothing if a member's protocol version is too old.
 func (n *proposer) EnforceLifetimes(ctx context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error) {
 	if !n.allSupport(c) {
 		return spool.EnforceResult{}, nil
@@ -208,16 +210,17 @@ func (n *proposer) EnforceLifetimes(ctx context.Context, c spool.EnforceLifetime
 	return propose[spool.EnforceResult](ctx, n, c, nil)
 }
 
-// The commands of customers who collect their mail. While a member is older they are refused.
+// Mailbox commands for POP3 and IMAP. They are rejected if a member's protocol version is too old.
 
-// IndexFolders takes the next step by which an account's folders come to show its mail.
+// IndexFolders performs the next step of indexing an account's mail into its folders.
 func (n *Node) IndexFolders(ctx context.Context, c folders.Index) (done bool, err error) {
 	c.Cluster = n.Identity().Cluster
 	return propose[bool](ctx, &n.proposer, c, nil)
 }
 
-// SetFoldersCluster moves the numbers of all folders ahead if the rows are from a backup or a rescue. It is for
-// the start, before mail is taken. While a member is older no folder gets mail, and IndexFolders sees to it.
+// SetFoldersCluster advances the UIDs of all folders if the state comes from a restore or a rescue. Call it at
+// startup, before accepting mail. It does nothing if a member's protocol version is too old: no folder receives
+// mail then, and IndexFolders advances the UIDs later.
 func (n *Node) SetFoldersCluster(ctx context.Context) error {
 	c := folders.SetCluster{Cluster: n.Identity().Cluster}
 	foreign, err := n.Folders().IsFromOtherCluster(c.Cluster)
@@ -227,15 +230,15 @@ func (n *Node) SetFoldersCluster(ctx context.Context) error {
 	return err
 }
 
-// DeleteMail throws messages of a folder away.
+// DeleteMail deletes messages from a folder.
 func (n *proposer) DeleteMail(ctx context.Context, c folders.Delete) (folders.EditResult, error) {
-	if !n.allSupport(c) { // an older member cannot keep deleted mail
+	if !n.allSupport(c) { // older protocol versions cannot keep deleted mail
 		c.KeepLimit = 0
 	}
 	return propose[folders.EditResult](ctx, n, c, nil)
 }
 
-// AppendMail puts a message into a folder, whose text is read from body, exactly c.Size bytes.
+// AppendMail adds a message to a folder. It reads exactly c.Size bytes from body.
 func (n *proposer) AppendMail(ctx context.Context, c folders.Append, body io.Reader) (_ folders.UID, err error) {
 	var data []byte
 	if c.Size > spool.ChunkBytes {
@@ -251,9 +254,9 @@ func (n *proposer) AppendMail(ctx context.Context, c folders.Append, body io.Rea
 	return propose[folders.UID](ctx, n, c, data)
 }
 
-// ReleaseLease takes away what the client keeps, and the rest out of its hands.
+// ReleaseLease ends a POP3 lease. It removes the messages that the client has deleted and unlocks the rest.
 func (n *proposer) ReleaseLease(ctx context.Context, c folders.ReleaseLease) (removed int, err error) {
-	if !n.allSupport(c) { // an older member cannot keep deleted mail
+	if !n.allSupport(c) { // older protocol versions cannot keep deleted mail
 		c.KeepLimit = 0
 	}
 	return propose[int](ctx, n, c, nil)

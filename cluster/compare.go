@@ -21,61 +21,61 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// All replicas must come to the same rows. Whether they do is looked at some times a day:
-// the leader proposes a command that changes nothing, and at its entry each node freezes its
-// rows. Beside its other work it makes a digest of them, without the texts of mail, and asks
-// the others for theirs. Who was off or is behind is passed over, and so are other builds,
-// which may write what this one does not.
+// All replicas must reach the same state, which is checked several times a day. The leader proposes a command that
+// changes nothing, and each node takes a database snapshot at that entry. In the background, the node hashes the
+// snapshot without the message bodies and fetches its peers' digests. Peers that were down or are lagging are
+// skipped. So are peers that run another build, which may write different records.
 const (
 	compareInterval     = 6 * time.Hour
-	firstCompareDelay   = time.Hour        // after a start: a node that is often restarted compares, too
-	comparePollInterval = 10 * time.Minute // how often the leader looks whether it is time
-	maxDigestAttempts   = 20               // to get another node's digest, in about a quarter of an hour
-	maxDigestBackoff    = time.Minute      // at most between two of them
+	firstCompareDelay   = time.Hour        // after startup; shorter, so that frequent restarts do not prevent comparisons
+	comparePollInterval = 10 * time.Minute // how often the leader checks whether a comparison is due
+	maxDigestAttempts   = 20               // to fetch a peer's digest; about 15 minutes in total
+	maxDigestBackoff    = time.Minute      // longest pause between attempts
 
 	pathDigest = "/v1/digest"
 
-	digestTimeSlice   = 5 * time.Millisecond // of work, and then a pause
-	digestPauseFactor = 4                    // that is so many times as long
+	digestTimeSlice   = 5 * time.Millisecond // hashing time between pauses
+	digestPauseFactor = 4                    // length of a pause, as a multiple of the hashing time
 )
 
-// Compare lets all nodes compare their rows soon. Warnings tells what was found.
+// Compare starts a replica comparison on all nodes. Mismatches appear later in Node.Warnings.
 func (n *comparer) Compare(ctx context.Context) error {
 	_, err := propose[machine.None](ctx, n.proposer, machine.Compare{}, nil)
 	return err
 }
 
-// comparer is what a node knows of its rows and the others'.
+// comparer is the component of a Node that compares its replica with those of its peers.
 type comparer struct {
 	*proposer
-	compareQueue chan compareSnapshot // 1 deep
+	compareQueue chan compareSnapshot // capacity 1
 
-	mu              sync.Mutex // guards the rest
+	mu              sync.Mutex // guards the fields below
 	localDigest     digest
-	mismatchNodes   []string // with other rows than most, or all that were compared; none: all is well
-	mismatchWarning string   // what to do about them
+	mismatchNodes   []string // result of findMismatches; empty if the replicas match
+	mismatchWarning string   // status warning about mismatchNodes
 }
 
-// compareSnapshot is the rows as they were at an entry.
+// compareSnapshot is the state as of a log entry.
 type compareSnapshot struct {
 	index uint64
 	state *kv.Snapshot
 }
 
-// digest is what a node says of them.
+// digest is the hash of a node's state as of a log entry.
 type digest struct {
 	Entry uint64 `json:"entry"`
-	Sum   string `json:"sum,omitempty"` // empty: it is being made
+	Sum   string `json:"sum,omitempty"` // empty while it is being computed
 	Build string `json:"build"`
 }
 
-// queueComparison keeps the rows of this moment for compareLoop. Only the newest ones matter.
+// queueComparison passes a snapshot of the current state to compareLoop, replacing any snapshot that is still
+// queued.
 func (n *comparer) queueComparison(index uint64, db *kv.Store) {
 	n.discardComparison()
-	n.compareQueue <- compareSnapshot{index, db.Snapshot()} // nobody else sends
+	n.compareQueue <- compareSnapshot{index, db.Snapshot()} // cannot block, because this is the only sender
 }
 
-// discardComparison lets go of rows that nobody has begun with.
+// discardComparison closes the queued snapshot, if there is one.
 func (n *comparer) discardComparison() {
 	select {
 	case m := <-n.compareQueue:
@@ -135,7 +135,7 @@ func (n *comparer) setDigest(d digest) {
 	n.localDigest = d
 }
 
-// digestState is Hash without texts, and takes its time.
+// digestState is like machine.Hash, but skips message bodies and the history, and pauses to limit its CPU use.
 func digestState(ctx context.Context, state kv.Reader) (sum [sha256.Size]byte, err error) {
 	h := sha256.New()
 	from, to := body.ChunkKeyRange()
@@ -166,7 +166,7 @@ func digestState(ctx context.Context, state kv.Reader) (sum [sha256.Size]byte, e
 	return [sha256.Size]byte(h.Sum(nil)), nil
 }
 
-// fetchDigests asks the members that are not among the others yet. all: nobody is waited for.
+// fetchDigests adds the missing digests of peers to peerSums. It reports whether no peer is left to wait for.
 func (n *comparer) fetchDigests(local digest, peerSums map[string]string) (complete bool) {
 	complete = true
 	for _, m := range n.view.Load().members {
@@ -196,8 +196,8 @@ func (n *comparer) serveDigest(w http.ResponseWriter, _ *http.Request) {
 	json.NewEncoder(w).Encode(d)
 }
 
-// evaluateDigests says whose rows are other ones. What was found before stays until those nodes were
-// compared again, or have gone.
+// evaluateDigests records and logs which nodes have a different state. A matching result clears an earlier mismatch
+// only if the affected nodes were compared again or have left the cluster.
 func (n *comparer) evaluateDigests(local digest, peerSums map[string]string) {
 	nodesBySum := map[string][]string{local.Sum: {n.opts.Node}}
 	for node, sum := range peerSums { // order does not matter: sorted below
@@ -220,10 +220,10 @@ func (n *comparer) evaluateDigests(local digest, peerSums map[string]string) {
 	n.metrics.mismatchNodes.Set(float64(len(n.mismatchNodes)))
 }
 
-// findMismatches names the nodes that have other rows than most, or all where there is no most.
+// findMismatches returns the nodes whose digest differs from the majority's, or all nodes if there is no majority.
 func findMismatches(nodesBySum map[string][]string, compared int, index uint64) (nodes []string, warning string) {
 	majority := ""
-	for sum, group := range nodesBySum { // order does not matter: one at most is more than half
+	for sum, group := range nodesBySum { // order does not matter: there is at most one majority
 		if 2*len(group) > compared {
 			majority = sum
 		}

@@ -26,7 +26,7 @@ func TestReplicaMismatchIsReported(t *testing.T) {
 		}
 		return after
 	}
-	// told waits until all nodes have compared their rows with all others.
+	// wantWarning waits until every node has finished a comparison and has the given warning.
 	wantWarning := func(after uint64, want string) {
 		t.Helper()
 		for _, o := range tc.nodes {
@@ -64,7 +64,7 @@ func TestReplicaMismatchIsReported(t *testing.T) {
 	wantWarning(compare(), "")
 }
 
-// What a replica has its own way, the texts of mail and its own rows, makes no difference.
+// Body chunks and node-local records may differ between replicas, so they do not affect the digest.
 func TestDigestCoversOnlyReplicatedRecords(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)

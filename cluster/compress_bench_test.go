@@ -20,15 +20,15 @@ import (
 	"bsmtpd/spool"
 )
 
-// BenchmarkCompression measures what each way leaves of the rows, the texts and a backup of
-// a node that holds the messages in the folder $MAIL_FOLDER, one in a file.
+// BenchmarkCompression measures how well each algorithm compresses the records, the bodies and a backup of a node.
+// The node stores the messages in the directory $MAIL_FOLDER, one per file.
 func BenchmarkCompression(b *testing.B) {
 	backup := backupOfFolder(b, os.Getenv("MAIL_FOLDER"))
 	parts := map[bool][][2][]byte{}
 	in, err := dump.Open(bytes.NewReader(backup))
 	if err == nil {
 		err = in.Each(func(k, v []byte) error {
-			isBody := len(v) >= 1<<10 // as kv keeps them apart
+			isBody := len(v) >= 1<<10 // the size at which kv stores a value separately
 			parts[isBody] = append(parts[isBody], [2][]byte{bytes.Clone(k), bytes.Clone(v)})
 			return nil
 		})
@@ -55,7 +55,8 @@ func BenchmarkCompression(b *testing.B) {
 	})
 }
 
-// measureCompression tells the processor time, which other programs on the machine do not change much.
+// measureCompression reports the compression ratio and the CPU time, which other load on the machine barely
+// affects.
 func measureCompression(b *testing.B, plain int, pack func() int) {
 	packed, start := 0, host.CPUTime()
 	for b.Loop() {

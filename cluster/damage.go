@@ -22,10 +22,10 @@ import (
 // a command, a backup, a reader or a compaction finds them.
 
 const (
-	maxDamageReports    = 16                 // that wait for damageLoop; further ones are found again
-	maxDamagedFiles     = 1000               // whose outcome is remembered
-	maxDropRetries      = 100                // of one operation
-	dropWarningLifetime = 7 * 24 * time.Hour // of the warning in the status
+	maxDamageReports    = 16                 // queued for damageLoop; further damage is reported again by later reads
+	maxDamagedFiles     = 1000               // entries in dropper.files
+	maxDropRetries      = 100                // retries of one operation after dropping records
+	dropWarningLifetime = 7 * 24 * time.Hour // how long the status shows the warning
 )
 
 // dropper is a node's state for dropping damaged records.
@@ -35,7 +35,7 @@ type dropper struct {
 	badEntry    atomic.Uint64 // the highest log entry that was found damaged
 	noSuccessor atomic.Bool   // this node is damaged and could not give up leadership
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	dropped datadir.DroppedRecords
 	files   map[string]bool // damaged files that were examined; true if all their damage was dropped
 }
@@ -66,8 +66,8 @@ func (n *Node) damageLoop() {
 	}
 }
 
-// dropDamage drops the expendable records that caused a read error. It reports whether that was all
-// the damage, so that the read is worth repeating. The caller must not hold the n.turn lock.
+// dropDamage drops the expendable records that caused a read error. It reports whether that was all the damage, so
+// that the read is worth repeating. The caller must not hold stateLock.
 func (n *Node) dropDamage(readErr error) bool {
 	d, ok := errors.AsType[*kv.DamageError](readErr)
 	if !ok || d.Part != "" {
@@ -97,7 +97,7 @@ func (n *Node) dropDamage(readErr error) bool {
 	}
 	n.dropper.mu.Lock()
 	defer n.dropper.mu.Unlock()
-	if d.Key != nil { // without gaps, another reader's report came first
+	if d.Key != nil { // if there are no gaps, an earlier report has already dropped them
 		return allDropped
 	}
 	if len(gaps) == 0 {
@@ -159,7 +159,8 @@ func (n *Node) dropWarning() string {
 	return d.String() + "; no mail is affected, but check the disk and its kernel log"
 }
 
-// applyDroppingDamage applies entries, and starts over if they have met damage that could be dropped.
+// applyDroppingDamage applies entries. If that fails on damaged records that can be dropped, it drops them and
+// retries.
 func (f *fsm) applyDroppingDamage(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, error) {
 	n, before := f.node, f.machine.Applied()
 	for retries := 0; ; retries++ {

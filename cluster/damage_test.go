@@ -38,7 +38,7 @@ func flipBit(t testing.TB, disk vfs.FS, name string, at int64) {
 	}
 }
 
-// damageMiddleOf flips a bit so that the middle one of a stopped node's records with a prefix is unreadable.
+// damageMiddleOf flips a bit on a stopped node's disk so that the middle record under prefix is unreadable.
 func damageMiddleOf(t testing.TB, disk *vfs.MemFS, prefix string) {
 	t.Helper()
 	damageMiddleOfEncrypted(t, disk, prefix, atrest.Keyring{})
@@ -78,14 +78,14 @@ func damageMiddleOfEncrypted(t testing.TB, disk *vfs.MemFS, prefix string, keyri
 	t.Fatalf("none of the %d records below %q could be damaged", len(keys), prefix)
 }
 
-// randomText does not compress, so that a few records fill a block.
+// randomText returns text that compresses poorly, so that a few records fill a block.
 func randomText(seed uint64, size int) string {
 	b := make([]byte, size/2)
 	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(b)
 	return fmt.Sprintf("%x", b)
 }
 
-// recordRefusals adds history records of about a size.
+// recordRefusals adds 100 history records of about size bytes each.
 func recordRefusals(t testing.TB, n *Node, size int) {
 	t.Helper()
 	var refusals history.RecordRefusals

@@ -107,8 +107,8 @@ func (n *logGuard) checkHistory(meta *raft.SnapshotMeta, put func(key, value []b
 	}
 }
 
-// markDiverged requests a resync and stops the node, unless the sender's term is over: a former leader may
-// lack committed entries. leaderHas is an entry of the leader's log at or after the conflict.
+// markDiverged requests a resync and stops the node, unless the sender's term is over: a former leader may lack
+// committed entries. leaderPos is an entry of the leader's log at or after the conflict.
 func (n *logGuard) markDiverged(index, leaderTerm uint64, leaderPos logPosition) {
 	if term, err := n.logs.GetUint64([]byte(raftlog.CurrentTermKey)); err != nil || leaderTerm < term || n.diverged.Swap(true) {
 		return
@@ -152,7 +152,7 @@ func (n *logGuard) recordPeerDivergence(node string, accepted bool, err error) {
 
 const divergedPeerAdvice = "start it again with its data directory, which may hold the only copy of some messages"
 
-// pruneDivergedPeers forgets the diverged followers for which gone returns true, and returns the others.
+// pruneDivergedPeers deletes the diverged followers for which remove returns true, and returns the others.
 func (n *logGuard) pruneDivergedPeers(remove func(node string) bool) []string {
 	p := &n.divergedPeers
 	p.mu.Lock()
@@ -187,7 +187,7 @@ const (
 type appliedFile struct {
 	position atomic.Pointer[logPosition]
 	file     vfs.File      // nil if the node has no peers
-	dirty    chan struct{} // 1 deep
+	dirty    chan struct{} // capacity 1; wakes syncAppliedLoop
 }
 
 func encodeApplied(pos logPosition) []byte {

@@ -30,7 +30,7 @@ import (
 const (
 	recoveryPoll  = 2 * time.Second  // how often the data directory is listed while it holds diverged state
 	recoveryRetry = 10 * time.Minute // for messages that could not be requeued; a change of accounts triggers it, too
-	recoveryFlush = 100              // requeued messages between two flushes; a crash duplicates at most so many
+	recoveryFlush = 100              // requeued messages between flushes; a crash duplicates at most this many
 
 	recoveryCacheBytes = 4 << 20 // for the old state store
 	recoveryOpenFiles  = 64
@@ -57,8 +57,8 @@ type divergedState struct {
 	reason    string
 	manual    bool
 	requeued  int
-	remaining int   // messages that are still only here
-	err       error // first reason for that, or why the pass failed
+	remaining int   // messages that exist only in this directory
+	err       error // why the pass failed, or else the first requeue error
 
 	lastPass         time.Time // zero before the first complete pass
 	directoryVersion uint64    // DirectoryVersion before that pass
@@ -125,7 +125,7 @@ func (n *recovery) scan() []*divergedState {
 	return dirs
 }
 
-// run returns when no diverged state is left, or the node stops.
+// run requeues the messages of all diverged states. It returns when no diverged state is left, or the node stops.
 func (n *recovery) run() {
 	for dirs := n.states(); len(dirs) > 0; dirs = n.scan() {
 		dirs = slices.Clone(dirs)
@@ -242,7 +242,7 @@ func (n *recovery) requeue(old *Node, m *spool.Message) error {
 		Message: spool.EnqueueFiltered{Copies: []spool.Copy{{PrependHeaders: m.PrependHeaders, SkipBytes: m.SkipBytes, Expires: m.Expires, QuarantineLimit: math.MaxInt64, Sender: m.Sender, TLS: m.TLS}}},
 		History: history.Arrival{Decisions: []history.Decision{{Reason: fmt.Sprintf("recovered from diverged node %s, where it was %s", n.opts.Node, m.ID)}}},
 	}}
-	legacy := hold == nil && !n.allSupport(machine.Screened[machine.Requeue]{}) // while a member is older; the quota then applies
+	legacy := hold == nil && !n.allSupport(machine.Screened[machine.Requeue]{}) // fallback for older protocol versions; the quota then applies
 	if err := n.checkSupport(machine.Screened[machine.Requeue]{}); err != nil && !legacy {
 		return err
 	}
@@ -343,9 +343,9 @@ func (n *recovery) countPendingDSNs(old *Node, after mail.ID, s *divergedState) 
 	}
 }
 
-// advanceUIDs moves the IMAP UIDs of all folders past those that the old history may have assigned.
-// Otherwise a client would mistake a new message for one that it has seen. folders.SetCluster does that
-// whenever the cluster ID changes.
+// advanceUIDs moves the IMAP UIDs of all folders past any that the old history may have assigned. Otherwise a
+// client would mistake a new message for a known one. folders.SetCluster advances the UIDs whenever the cluster ID
+// changes.
 func (n *recovery) advanceUIDs(old *Node) error {
 	if marker, err := old.db.Get([]byte(uidsAdvancedKey)); err != nil || marker != nil || !n.allSupport(folders.SetCluster{}) {
 		return err

@@ -1,8 +1,9 @@
-// Package cluster replicates the server's state with Raft: it orders commands, applies them and
-// elects the leader. Code for replication, membership and the data directory belongs in this folder.
+// Package cluster replicates the server's state with Raft: it orders commands, applies them and elects the leader.
+// Code for replication, membership and the data directory belongs in this folder.
 //
-// [Node] combines hashicorp/raft, the log on disk, the proposer that batches commands into log
-// entries, and snapshots. Code that needs no Node is in a sub-package:
+// [Open] starts a [Node], which is configured by [Options] and reports on the cluster with [MemberStatus]. A Node
+// combines hashicorp/raft, the log on disk, the proposer that batches commands into log entries, and snapshots.
+// Code that needs no Node is in a sub-package:
 //
 //	atrest         encryption at rest: keys, state files and backups
 //	barrier        shares one read barrier among many callers
@@ -25,35 +26,36 @@
 //	snapshots      local snapshots, and those received from another node
 //	traffic        per-minute message counts for the last day
 //
-// A Node is made of parts, each of which sees only those that it stands on:
+// A Node consists of components. Each embeds the component to its left, and can access only that chain:
 //
-//	ground ─ store ┬ bodies ─ encryption
-//	               └ network ─ members ┬ memory
-//	                                   └ lead ─ clocks ─ proposer ┬ steward
-//	                                                              └ comparing
+//	base ─ store ┬ bodies ─ encryption
+//	             └ network ─ members ┬ logGuard
+//	                                 └ leaderState ─ clockSync ─ proposer ┬ membershipReconciler
+//	                                                                      ├ comparer
+//	                                                                      └ recovery
 //
-// The log is also where the text of mail stands. Before a part of it is cut,
-// what is still needed of that is brought home into the rows (bodies.go).
+// The Raft log also stores the message bodies. Before a segment is truncated, it is retained, or its live bodies
+// are copied out to the state store (bodies.go).
 //
-// Its files, by what they are about:
+// Its files, by topic:
 //
-//	a node from start to end     node ground close metrics
-//	the data directory           store damage repair
-//	the texts of mail in it      bodies bodies_tidy bodies_aged bodies_keys
+//	node lifecycle               node base close metrics
+//	storage and corruption       store damage repair
+//	message bodies in the log    bodies bodies_retained bodies_expiry bodies_rekey
 //	encryption at rest           encryption
-//	from the log into the rows   fsm
-//	commands on their way        commands commands_spool intake levels propose outbox forward
-//	reading what is true now     fresh
-//	calls between nodes          network
-//	who is a member, and where   members members_unknown members_moved admit
-//	certificates are renewed     members_keys certificates
-//	what follows from members    steward status
-//	who leads                    raft raft_transport lead leaderless resign
-//	what time it is              clocks
-//	who came back with old data  logs_seen logs_forgotten
+//	applying log entries         fsm
+//	proposing commands           commands commands_spool intake protocol propose outbox forward
+//	consistent reads and lag     freshness
+//	RPCs between nodes           rpc
+//	membership and addresses     members members_auth members_address join
+//	certificates and the CA      identity certificates
+//	reconciliation and status    reconcile status
+//	Raft and leadership          raft raft_transport leader leaderless resign
+//	cluster time                 clock_sync
+//	restarts with old data       peer_logs rollback
 //	divergence and resync        diverged diverged_requeue resync
-//	do all have the same rows?   compare
-//	all rows at once             snapshot copies install catchup
-//	a directory without a node   rescue downgrade
-//	tests of mixed builds        next
+//	replica comparison           compare
+//	snapshots and backups        snapshot backup snapshot_install catchup
+//	rescue and downgrade         rescue downgrade
+//	mixed-version tests          next
 package cluster

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestDocListsEveryFile keeps the list at the top of doc.go true, by which a
-// newcomer finds the file that a change belongs to.
+// TestDocListsEveryFile checks that the file table in doc.go, which helps newcomers find code, lists every other
+// non-test file exactly once.
 func TestDocListsEveryFile(t *testing.T) {
 	doc, err := os.ReadFile("doc.go")
 	if err != nil {

@@ -19,15 +19,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// The way back to the release before has two steps. While all nodes run, the cluster steps
-// back (machine.Downgrade). Then one node after the other is stopped, its directory is
-// brought to the form of before (Downgrade), and the older build started.
+// A downgrade to an older build has two steps. First, while all nodes are running, the cluster lowers its protocol
+// version (Node.Downgrade, machine.Downgrade). Then each node in turn is stopped, its data directory is converted
+// to the older format (DowngradeDir), and the older build is started.
 
-const downgradePause = time.Second // for commands that were on their way when the level fell
+const downgradePause = time.Second // between passes, for commands that were in flight when the version was lowered
 
-// Downgrade lets the cluster do only what the release before knows, so that its nodes can go
-// back to that, and says how many rows were changed for it. It is refused while a node is
-// not of this build, or does not say so: that one would not understand it.
+// Downgrade lowers the cluster's protocol version so that its nodes can return to an older build. It returns the
+// number of records that it converted. It fails unless every member is known to support the downgrade command.
 func (n *Node) Downgrade(ctx context.Context, by string) (records int, err error) {
 	if err := n.checkCanDowngrade(ctx); err != nil {
 		return 0, err
@@ -42,7 +41,7 @@ func (n *Node) Downgrade(ctx context.Context, by string) (records int, err error
 		return 0, err
 	}
 	c := machine.Downgrade{By: by, Limit: machine.DowngradeBatch}
-	for pass := 0; ; pass++ { // until one finds nothing
+	for pass := 0; ; pass++ { // until a repeated pass changes nothing
 		changed := 0
 		for more := true; more; {
 			res, err := propose[machine.DowngradeResult](ctx, &n.proposer, c, nil)
@@ -86,28 +85,29 @@ func (n *Node) checkCanDowngrade(ctx context.Context) error {
 	return nil
 }
 
-// hasCertOlderThan reports whether the member's certificate is of an authority before this one. Of a
-// node that does not answer only the time is known at which it got its own.
+// hasCertOlderThan reports whether the member's certificate was issued by a predecessor of ca. For an unreachable
+// member, this is inferred from the certificate's issue time.
 func (m *MemberStatus) hasCertOlderThan(ca *x509.Certificate) bool {
 	if m.Reachable {
-		return m.Self.CAFingerprint != "" && m.Self.CAFingerprint != pki.FingerprintOf(ca).String() // empty: an older build
+		return m.Self.CAFingerprint != "" && m.Self.CAFingerprint != pki.FingerprintOf(ca).String() // older builds report no fingerprint
 	}
-	const clockSkew = time.Minute // as clocks are
+	const clockSkew = time.Minute // tolerated difference between the nodes' clocks
 	return m.NotAfter.Std().Add(clockSkew - pki.NodeCertLifetime).Before(ca.NotBefore.Add(pki.Backdate))
 }
 
-// DowngradeResult says what Downgrade has done.
+// DowngradeResult is the result of DowngradeDir.
 type DowngradeResult struct {
 	Node   string `json:"node"`
-	Format int    `json:"form"`  // of the directory now
-	Moved  int    `json:"moved"` // rows
+	Format int    `json:"form"`  // resulting format of the data directory
+	Moved  int    `json:"moved"` // number of records moved
 }
 
-// DowngradeDir brings the data directory of a stopped node to the form of the release before,
-// so that its build starts on it with all mail that is there. A node that is alone steps back
-// by itself; of others that is asked first (Node.StepBack), and this refuses while the
-// directory holds what that build does not read. What ends early is done by another call,
-// and until the last write this build starts on it, too.
+// DowngradeDir converts the data directory of a stopped node to migrate.DowngradeFormat, so that an older build can
+// start on it with all its mail. For a standalone node it also lowers the protocol version. A larger cluster must
+// run Node.Downgrade first: DowngradeDir fails while the directory holds data that the older build cannot read.
+//
+// An interrupted conversion is completed by another call. Until the last write, this build can also start on the
+// directory.
 func DowngradeDir(ctx context.Context, h host.Host, dir, node string) (res DowngradeResult, err error) {
 	defer func() { err = datadir.ExplainPermissions(h, dir, err) }()
 	id, fresh, err := datadir.LoadIdentity(h, dir, node, false)
@@ -136,7 +136,8 @@ func DowngradeDir(ctx context.Context, h host.Host, dir, node string) (res Downg
 	return res, err
 }
 
-// downgradeStandalone is Node.StepBack of a node that nobody else could ask.
+// downgradeStandalone temporarily starts a node that has no peers and runs Node.Downgrade on it. It does nothing if
+// the node has peers.
 func downgradeStandalone(ctx context.Context, h host.Host, dir, node string) error {
 	db, err := datadir.OpenState(h.FS, dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true, ReadOnly: true})
 	if err != nil {

@@ -14,40 +14,40 @@ import (
 	"bsmtpd/host"
 )
 
-// encryption is each node's own matter: nothing of it stands in the log, and no other node need know
-// (doc/design/storage.md).
+// encryption is the component of a Node that manages encryption at rest. Encryption is local to each node: nothing
+// about it is replicated, and peers do not depend on it (doc/design/storage.md).
 type encryption struct {
 	*bodies
-	keyStoreLock chan struct{} // 1 deep: holds a token while safe is used
+	keyStoreLock chan struct{} // capacity 1; locks keyStore
 	keyStore     *atrest.KeyStore
-	rekeyWake    chan struct{}              // 1 deep: there is another data key for new files
-	backupKey    atomic.Pointer[atrest.Key] // nil: backups are in clear
+	rekeyWake    chan struct{}              // capacity 1; wakes rekeyLoop
+	backupKey    atomic.Pointer[atrest.Key] // nil if backups are not encrypted
 
-	encStatusMu sync.Mutex // guards the rest
+	encStatusMu sync.Mutex // guards the fields below
 	encStatus   EncryptionStatus
-	rekeyErr    error // why the rewriting does not go on
+	rekeyErr    error // see RekeyError
 }
 
-// EncryptionStatus says how far a node's files are encrypted. The zero value: not at all.
+// EncryptionStatus describes a node's encryption at rest. The zero value means that nothing is encrypted.
 type EncryptionStatus struct {
-	On        bool   `json:"on"`                   // new files are
-	Key       string `json:"key"`                  // the name of the operator's key that a start needs
-	DataKey   uint32 `json:"data_key"`             // the number of that for new files
-	Rewriting bool   `json:"rewriting,omitempty"`  // there may be files that are not as new ones are
-	LeftBytes int64  `json:"left_bytes,omitempty"` // bytes of them, when they were last counted
+	On        bool   `json:"on"`                   // new files are encrypted
+	Key       string `json:"key"`                  // name of the operator's key that is needed at startup
+	DataKey   uint32 `json:"data_key"`             // number of the data key for new files
+	Rewriting bool   `json:"rewriting,omitempty"`  // some files may still have to be rewritten
+	LeftBytes int64  `json:"left_bytes,omitempty"` // size of those files at the last scan
 }
 
-// Encryption says how it is now.
+// Encryption returns the current encryption status.
 func (n *encryption) Encryption() EncryptionStatus {
 	n.encStatusMu.Lock()
 	defer n.encStatusMu.Unlock()
 	return n.encStatus
 }
 
-// TempFS gives the file system for who keeps mail in temporary files in dir: see atrest.Keys.Scratch.
+// TempFS returns the file system to use for temporary message files in dir; see atrest.Keys.TempFS.
 func (n *encryption) TempFS(dir string) host.FS { return n.dataKeys.TempFS(n.host.FS, dir) }
 
-// unlockKeys reads the data keys, and changes nothing.
+// unlockKeys loads the data keys without modifying any file.
 func (n *encryption) unlockKeys() (err error) {
 	if n.keyStore, err = datadir.Unlock(n.host, n.opts.Dir, n.identity, n.opts.Keyring); err != nil {
 		return err
@@ -56,7 +56,7 @@ func (n *encryption) unlockKeys() (err error) {
 	return nil
 }
 
-// applyKeysAtStart first completes what a crash may have ended.
+// applyKeysAtStart completes any key change that a crash has interrupted, and then applies Options.Keyring.
 func (n *encryption) applyKeysAtStart() error {
 	if _, ok := n.keyStore.Key(); ok {
 		if err := n.repairKeyStore(); err != nil {
@@ -73,16 +73,18 @@ func (n *encryption) applyKeysAtStart() error {
 	return n.ApplyKeys(n.opts.Keyring, false)
 }
 
-// ApplyKeys does what the settings ask for: it switches encryption on or off, or exchanges the operator's key, and
-// with it the data key; anew: that one in any case. Files are rewritten afterwards. The caller sees to it that the
-// next start is given the first of the keys. After an error all is as before, unless that says which keys to keep.
+// ApplyKeys enables or disables encryption, or rotates the operator's key together with the data key, as keyring
+// specifies. newDataKey forces a new data key. Existing files are rewritten in the background.
+//
+// The caller must ensure that the keyring's first key is available at the next start. After an error nothing has
+// changed, unless the error names the keys to keep.
 func (n *encryption) ApplyKeys(keyring atrest.Keyring, newDataKey bool) error {
 	n.keyStoreLock <- struct{}{}
 	defer func() { <-n.keyStoreLock }()
 	changed, err := n.keyStore.Apply(keyring, newDataKey, n.markEncrypted)
 	if changed && err != nil && !n.keyStore.IsIntact() {
 		n.setRekeyError(err)
-		n.wakeRekey() // which mends it
+		n.wakeRekey() // rekeyLoop repairs the key store
 	}
 	if !changed || err != nil {
 		return err
@@ -96,7 +98,7 @@ func (n *encryption) ApplyKeys(keyring atrest.Keyring, newDataKey bool) error {
 	return nil
 }
 
-// markEncrypted keeps older builds away.
+// markEncrypted marks the data directory as encrypted, so that older builds refuse to open it.
 func (n *encryption) markEncrypted() error {
 	if n.Identity().Format == datadir.FormatEncrypted {
 		return nil
@@ -108,7 +110,8 @@ func (n *encryption) setFormat(format int) error {
 	return n.updateIdentity(func(id *datadir.Identity) { id.Format = format })
 }
 
-// publishKeyStatus lets all know what the safe holds. The caller has its turn.
+// publishKeyStatus updates the status, metric and backup key from the key store. Except at startup, the caller must
+// hold keyStoreLock.
 func (n *encryption) publishKeyStatus(rewriting bool) EncryptionStatus {
 	e := EncryptionStatus{DataKey: n.dataKeys.Current(), Rewriting: rewriting}
 	key, ok := n.keyStore.Key()
@@ -138,7 +141,8 @@ func (n *encryption) wakeRekey() {
 	}
 }
 
-// repairKeyStore writes the data keys again if one of their files is not as it should be. The caller has the turn.
+// repairKeyStore rewrites the data key files if one is missing, damaged or outdated. Except at startup, the caller
+// must hold keyStoreLock.
 func (n *encryption) repairKeyStore() error {
 	needed, err := n.keyStore.Repair()
 	if needed && err == nil {
@@ -147,16 +151,16 @@ func (n *encryption) repairKeyStore() error {
 	return err
 }
 
-// Files that are not under the current data key are rewritten one after the other. Only when none is left are the
-// other data keys dropped, so a crash may come anywhere: the next start counts again.
+// Files that do not use the current data key are rewritten one at a time. The old data keys are deleted only when
+// no such file is left. A crash is therefore safe at any point: the next start scans the files again.
 
 const (
-	rekeyRetry            = 2 * time.Second // after a round that has not come to the end; doubled while none gets further
-	keyStoreCheckInterval = time.Minute     // between two looks at the files of the data keys, and at most between two rounds
+	rekeyRetry            = 2 * time.Second // pause after an incomplete round; doubles while there is no progress
+	keyStoreCheckInterval = time.Minute     // between checks of the data key files; also the longest pause
 )
 
 func (n *encryption) rekeyLoop() {
-	var retry <-chan time.Time // nil: there are no keys
+	var retry <-chan time.Time // nil if there are no data keys
 	for pause := rekeyRetry; ; {
 		select {
 		case <-n.stop:
@@ -185,7 +189,7 @@ func (n *encryption) rekeyLoop() {
 	}
 }
 
-// rekeyRound rewrites what can be rewritten now.
+// rekeyRound checks the key store and rewrites as many stale files as currently possible.
 func (n *encryption) rekeyRound() error {
 	n.keyStoreLock <- struct{}{}
 	err := n.repairKeyStore()
@@ -200,7 +204,7 @@ func (n *encryption) rekeyRound() error {
 	if err != nil {
 		return err
 	}
-	var firstErr error // one file that fails does not hold the others up
+	var firstErr error // a failing file does not block the others
 	for _, f := range stale.state {
 		start := time.Now()
 		if err := n.stateFS.Rewrite(f.Name); err == nil {
@@ -216,12 +220,13 @@ func (n *encryption) rekeyRound() error {
 	return errors.Join(firstErr, n.rekeySegments(stale.bytes-stale.logBytes), n.dropOldKeys())
 }
 
-// throttle leaves disk and processor to the mail for as long as a step has taken.
+// throttle sleeps for as long as the step since start took, up to rekeyRetry, to leave disk and CPU time for mail.
 func (n *encryption) throttle(start time.Time) error {
 	return errors.Join(n.Failed(), host.Sleep(n.ctx, min(time.Since(start), rekeyRetry)))
 }
 
-// rekeySegments goes on with log and shelf for as long as it gets further; beside: bytes of other files that are left.
+// rekeySegments calls rekeyLog for as long as it makes progress. otherBytes is the size of the stale files that are
+// not segments, for the status.
 func (n *encryption) rekeySegments(otherBytes int64) error {
 	for remaining, found := n.staleLogBytes(); found; {
 		start, before := time.Now(), remaining
@@ -246,14 +251,15 @@ func (n *encryption) staleLogBytes() (bytes int64, found bool) {
 	return bytes, found
 }
 
-// staleFiles are the files that are not under the current data key.
+// staleFiles describes the files that do not use the current data key.
 type staleFiles struct {
 	state           []atrest.StaleFile
-	found           bool  // there are any, here or elsewhere
-	bytes, logBytes int64 // of all; of log and shelf
+	found           bool  // there is a stale file of any kind
+	bytes, logBytes int64 // size of all stale files, and of the log and retained segments among them
 }
 
-// findStaleFiles counts them, in the order in which rows wander: those that are received soon go by themselves.
+// findStaleFiles scans for stale files. It visits the directories in the order in which a received snapshot moves
+// through them. Files of received snapshots are counted but not listed for rewriting, because they are short-lived.
 func (n *encryption) findStaleFiles() (stale staleFiles, err error) {
 	received, rerr := n.stateFS.StaleFiles(path.Join(n.opts.Dir, datadir.SnapshotDir))
 	received = slices.DeleteFunc(received, func(f atrest.StaleFile) bool { return !snapshots.IsStream(f.Name) })
@@ -271,7 +277,8 @@ func (n *encryption) findStaleFiles() (stale staleFiles, err error) {
 	return stale, nil
 }
 
-// dropOldKeys ends the rewriting if no file is left. It has the turn from before it counts, so that no exchange comes between.
+// dropOldKeys deletes the old data keys and ends the rewrite if no stale file is left. It takes keyStoreLock before
+// the scan, so that no key rotation can intervene.
 func (n *encryption) dropOldKeys() error {
 	n.keyStoreLock <- struct{}{}
 	defer func() { <-n.keyStoreLock }()
@@ -279,7 +286,7 @@ func (n *encryption) dropOldKeys() error {
 		return err
 	}
 	if n.keyStore.HasStaleKeys() {
-		// No crash may bring back a file that was replaced or removed.
+		// Sync the directories, so that a crash cannot bring back a replaced or deleted file.
 		for _, sub := range []string{datadir.StateDir, datadir.SnapshotDir, datadir.LogDir, datadir.RetainedDir} {
 			if err := host.SyncDir(n.host.FS, path.Join(n.opts.Dir, sub)); err != nil {
 				return err
@@ -304,7 +311,8 @@ func (n *encryption) setRekeyRemaining(bytes int64) {
 	n.encStatus.LeftBytes = bytes
 }
 
-// setRekeyError notes how a round has ended.
+// setRekeyError records the result of a round and returns the current status. It logs only the first of consecutive
+// errors.
 func (n *encryption) setRekeyError(err error) EncryptionStatus {
 	n.encStatusMu.Lock()
 	e, isNew := n.encStatus, err != nil && n.rekeyErr == nil
@@ -316,7 +324,7 @@ func (n *encryption) setRekeyError(err error) EncryptionStatus {
 	return e
 }
 
-// RekeyError is why files cannot be rewritten now, or the data keys not kept; nil: nothing is in the way.
+// RekeyError returns the error that currently prevents rewriting files or saving the data keys, or nil.
 func (n *encryption) RekeyError() error {
 	n.encStatusMu.Lock()
 	defer n.encStatusMu.Unlock()

@@ -37,7 +37,7 @@ func testKeyring(seeds ...uint64) (g atrest.Keyring) {
 // randSeed gives each random number generator of a node its own seed.
 var randSeed atomic.Uint64
 
-// startWith starts the node with keys, on files that stand on its disk.
+// startWith starts the node with a keyring. files is fx.disk or a wrapper around it.
 func (fx *fixture) startWith(files vfs.FS, keyring atrest.Keyring) error {
 	h, o := fx.options(false)
 	h.FS, h.Rand = host.MemFS(files), func(string) *rand.Rand { return rand.New(rand.NewPCG(randSeed.Add(1), 0)) }
@@ -57,7 +57,7 @@ func (fx *fixture) must(err error) {
 	}
 }
 
-// addSecretMail leaves some in the rows, on the shelf and in the log.
+// addSecretMail stores recognizable messages, for the state store, the retained segments and the log.
 func (fx *fixture) addSecretMail() map[mail.ID]string {
 	fx.addAccount("jansen", 1<<30)
 	bodies := map[mail.ID]string{}
@@ -80,7 +80,7 @@ func (fx *fixture) waitRekeyed() {
 	}
 }
 
-// allFiles gives what those below a folder hold.
+// allFiles returns the contents of all files under dir, by path.
 func allFiles(disk vfs.FS, dir string) map[string]string {
 	out := map[string]string{}
 	names, _ := disk.List(dir)
@@ -104,7 +104,7 @@ func plaintextFiles(disk vfs.FS) (names []string) {
 	return names
 }
 
-// crashRecorder keeps the disk as a power cut before each change would leave it.
+// crashRecorder records the disk image that a power cut before each modification would leave.
 type crashRecorder struct {
 	mu      sync.Mutex
 	enabled bool

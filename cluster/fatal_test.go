@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fatalFS fails where pebble cannot go on: at its list of files.
+// fatalFS fails syncs of the MANIFEST file, which is a fatal error for Pebble.
 type fatalFS struct {
 	host.FS
 	fail atomic.Bool
@@ -40,8 +40,8 @@ func (f *fatalFile) Sync() error {
 	return f.File.Sync()
 }
 
-// After such an error pebble's locks are held for ever. The node must still come
-// to its end, or nobody starts it again.
+// After a fatal error Pebble holds its locks forever. Close must still return, or the process would never be
+// restarted.
 func TestNodeWithFailedStateStoreCanBeClosed(t *testing.T) {
 	for name, trigger := range map[string]func(fx *fixture){
 		"in a snapshot": func(fx *fixture) {
@@ -84,11 +84,11 @@ func TestNodeWithFailedStateStoreCanBeClosed(t *testing.T) {
 	}
 }
 
-// The disk is full, and the node is started: nobody should replace a disk for that.
+// A fatal error on a full disk must advise freeing space, so that the operator does not replace a good disk.
 func TestAFullDiskIsNotTakenForABrokenOne(t *testing.T) {
 	for cause, full := range map[error]bool{syscall.ENOSPC: true, syscall.EIO: false} {
 		fx := newFixture(t)
-		go fx.node.stateLogger().Fatalf("MANIFEST flush failed: %v", cause) // as pebble does
+		go fx.node.stateLogger().Fatalf("MANIFEST flush failed: %v", cause) // as Pebble does
 		if err := <-fx.fatal; strings.Contains(err.Error(), "nothing is lost: free some space on the file system of") != full {
 			t.Errorf("%v: %v", cause, err)
 		}
@@ -96,8 +96,7 @@ func TestAFullDiskIsNotTakenForABrokenOne(t *testing.T) {
 	}
 }
 
-// Files that were removed take writes and fsyncs as if nothing had happened: what is
-// acknowledged then is lost.
+// Writes and fsyncs on deleted files still succeed, so mail acknowledged after the deletion would be lost.
 func TestANodeStopsWhenItsDirectoryIsTakenAway(t *testing.T) {
 	for name, trigger := range map[string]func(fx *fixture){
 		"by itself, after mail": func(fx *fixture) {
@@ -123,12 +122,12 @@ func TestANodeStopsWhenItsDirectoryIsTakenAway(t *testing.T) {
 			case <-time.After(30 * time.Second):
 				t.Fatal("it goes on")
 			}
-			fx.node.Close() // comes to its end
+			fx.node.Close() // must not hang
 		})
 	}
 }
 
-// Whoever opens a directory is told, also where pebble would end the process.
+// Open returns an error even for failures on which Pebble would exit the process.
 func TestOpenFailsIfStateStoreFails(t *testing.T) {
 	fx := &fixture{t: t, disk: vfs.NewCrashableMem()}
 	h, o := fx.options(false)
@@ -137,7 +136,7 @@ func TestOpenFailsIfStateStoreFails(t *testing.T) {
 	h.FS = broken
 	opened := make(chan error, 1)
 	go func() {
-		defer close(opened) // runs also where the goroutine is ended
+		defer close(opened) // also runs after runtime.Goexit
 		_, err := Open(h, o)
 		opened <- err
 	}()

@@ -39,7 +39,7 @@ func (f *failingFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// countingFS counts what changes the disk, and calls back at one such change.
+// countingFS counts the operations that modify the disk, and calls a hook before a chosen one.
 type countingFS struct {
 	host.FS
 	n, hookAt atomic.Int64

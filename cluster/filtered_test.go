@@ -15,8 +15,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// What the filter adds to a message, and what it keeps apart, comes back from a power cut and from
-// a backup; and whoever holds mail in quarantine alone is charged nothing, and rightly so.
+// Headers added by the filter and quarantined copies survive a power cut and a restore. Verification accepts that
+// an account with only quarantined mail has no quota usage.
 func TestFilteredMailSurvivesCrashAndRestore(t *testing.T) {
 	fx := newFixture(t)
 	for _, login := range []string{"jansen", "devries"} {

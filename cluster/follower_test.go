@@ -28,28 +28,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pair is a node that leads, n1, and others that are to follow it, over a made-up
-// network in this process.
+// pair is a leader, n1, to which tests attach followers over an in-memory transport.
 type pair struct {
 	*fixture
 	leaderTrans *raft.InmemTransport
-	election    time.Duration // 0: as a node that is alone
+	election    time.Duration // election timeout; 0 for that of a standalone node
 
-	dropResponse func(attempts int) bool // whether the answer to all rows gets lost; nil: none
+	dropResponse func(attempts int) bool // decides whether an InstallSnapshot response is lost; may be nil
 
-	transport raft.Transport // replaces lead as the transport of n1 if set
+	transport raft.Transport // replaces leaderTrans as the transport of n1 if set
 }
 
-// lossyTransport loses answers of followers.
+// lossyTransport drops InstallSnapshot responses according to pair.dropResponse.
 type lossyTransport struct {
 	*raft.InmemTransport
 	p        *pair
-	attempts int // by one goroutine
+	attempts int // used by only one goroutine
 }
 
 func (l *lossyTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	err := l.InmemTransport.InstallSnapshot(id, target, args, resp, data)
-	if l.attempts++; l.p.dropResponse(l.attempts) { // it may have come too late already
+	if l.attempts++; l.p.dropResponse(l.attempts) { // counts the attempt even if it has already timed out
 		err = errors.New("the answer is lost")
 	}
 	return err
@@ -58,7 +57,7 @@ func (l *lossyTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAdd
 func newPair(t *testing.T) *pair { return newPairWithTimeout(t, 0) }
 
 func newPairWithTimeout(t *testing.T, election time.Duration) *pair {
-	t.Parallel() // they wait for each other
+	t.Parallel() // the nodes mostly wait for each other
 	p := &pair{fixture: &fixture{t: t, disk: vfs.NewCrashableMem()}, election: election}
 	_, p.leaderTrans = raft.NewInmemTransportWithTimeout("n1", raftTimeout)
 	p.startLeader()
@@ -70,7 +69,7 @@ func newPairWithTimeout(t *testing.T, election time.Duration) *pair {
 func (p *pair) startLeader() {
 	p.t.Helper()
 	h, o := p.options(false)
-	o.transport, o.Heartbeat, o.ApplyTimeout = p.leaderTrans, p.election, time.Minute // a busy machine is slow
+	o.transport, o.Heartbeat, o.ApplyTimeout = p.leaderTrans, p.election, time.Minute // generous for a busy machine
 	if p.dropResponse != nil {
 		o.transport = &lossyTransport{InmemTransport: p.leaderTrans, p: p}
 	}
@@ -89,12 +88,12 @@ func (p *pair) startLeader() {
 	}
 }
 
-// follower is a node that has what n1 wrote first, its configuration, and no more.
+// follower is a node that replicates from n1. By default its log starts with only n1's initial configuration entry.
 type follower struct {
 	*fixture
 	name  string
 	trans *raft.InmemTransport
-	fs    host.FS // nil: disk
+	fs    host.FS // nil to use disk directly
 }
 
 func (p *pair) newFollower(name string, entries ...*raft.Log) *follower {
@@ -120,7 +119,7 @@ func (p *pair) newFollower(name string, entries ...*raft.Log) *follower {
 	if err := n.closeStores(); err != nil {
 		p.t.Fatal(err)
 	}
-	id.Ready = true // all guards of a start are to be there
+	id.Ready = true // enables all startup checks
 	if err := datadir.WriteIdentity(h, o.Dir, id); err != nil {
 		p.t.Fatal(err)
 	}
@@ -128,7 +127,7 @@ func (p *pair) newFollower(name string, entries ...*raft.Log) *follower {
 	return f
 }
 
-// openOffline opens a directory without taking part.
+// openOffline opens the data directory without starting Raft.
 func (f *follower) openOffline(h host.Host, o Options) *Node {
 	f.t.Helper()
 	n, err := openOffline(h, o)
@@ -178,7 +177,7 @@ func (f *follower) waitCaughtUp(p *pair) {
 	}
 }
 
-// wantSameState compares all rows and the bodies. Nothing may be on its way.
+// wantSameState checks that the follower has n1's state and the given bodies. No proposal may be in flight.
 func (f *follower) wantSameState(p *pair, bodies map[mail.ID]string) {
 	f.t.Helper()
 	f.waitCaughtUp(p)
@@ -208,8 +207,8 @@ func (f *follower) verify() {
 	}
 }
 
-// A node that was added after the log had been cut is sent the rows while mail flows,
-// has all of it, goes on with the log, and finds all of it again after power cuts.
+// A node added after a log truncation receives a snapshot while mail keeps arriving. It then continues from the
+// log, and keeps all data across power cuts.
 func TestLaggingNodeReceivesSnapshot(t *testing.T) {
 	tier.LongUnderRace(t)
 	p := newPair(t)
@@ -274,8 +273,8 @@ func TestLaggingNodeReceivesSnapshot(t *testing.T) {
 	f.verify()
 }
 
-// The power fails at writes of the taking in, at each of the last. The follower starts again, and in
-// the end has all of it; it never takes a half.
+// The power fails at various writes of a snapshot installation, more densely toward the end. The follower restarts
+// and catches up, and never has a partially installed state.
 func TestPowerCutDuringSnapshotInstall(t *testing.T) {
 	tier.LongUnderRace(t)
 	p := newPair(t)
@@ -312,7 +311,7 @@ func TestPowerCutDuringSnapshotInstall(t *testing.T) {
 		if _, err := p.sendMail(testBody(number, 300), "jansen"); err != nil {
 			t.Fatal(err)
 		}
-		f.waitCaughtUp(p) // which comes with the log: the rows were taken in to the end
+		f.waitCaughtUp(p) // this message arrives through the log, so the installation is complete
 		mu.Lock()
 		count.setHook(-1, nil)
 		crashed := after
@@ -336,8 +335,8 @@ func TestPowerCutDuringSnapshotInstall(t *testing.T) {
 		}
 	}
 	t.Log(seen)
-	// Which writes are cut depends on what else is written at that time: not all five
-	// states are seen each time, but these two kinds are.
+	// Concurrent writes shift the crash points, so a run may not see all five states. It must see crashes both
+	// before and after the state is replaced.
 	before, after := 0, 0
 	for state, n := range seen {
 		if strings.Contains(state, "old rows") {
@@ -351,7 +350,7 @@ func TestPowerCutDuringSnapshotInstall(t *testing.T) {
 	}
 }
 
-// installState says what a power cut has left behind.
+// installState describes the snapshot stream, state and log that a power cut has left.
 func (f *follower) installState() string {
 	f.t.Helper()
 	files, err := f.disk.List("/data/" + datadir.SnapshotDir)
@@ -388,19 +387,18 @@ func (f *follower) installState() string {
 	return stream + ", new rows, new log"
 }
 
-// A node that once led has entries that nobody else ever saw, more than the snapshot
-// that overtakes it. raft holds on to them in memory.
+// A former leader has unreplicated entries that extend beyond the snapshot it receives. Raft still refers to them
+// in memory after the installation.
 func TestSnapshotSupersedesLog(t *testing.T) { testLogSuperseded(t, false) }
 
-// The answer to the first snapshot is lost, or comes too late, and so there is a second one that goes
-// further.
+// The response to the first snapshot is lost or late, so the leader sends a second, newer one.
 func TestTwoSnapshotsSupersedeLog(t *testing.T) { testLogSuperseded(t, true) }
 
 func testLogSuperseded(t *testing.T, twice bool) {
 	p := newPair(t)
 	defer func() { p.node.Close() }()
 	p.node.Close()
-	installed := make(chan struct{}) // the snapshot that counts
+	installed := make(chan struct{}) // closed when the final snapshot has been sent
 	if !twice {
 		close(installed)
 	} else {
@@ -411,14 +409,14 @@ func testLogSuperseded(t *testing.T, twice bool) {
 			if attempts > 1 {
 				return false
 			}
-			for end, _ := p.node.logs.LastIndex(); p.firstIndex() <= end; { // n1 has no entry any more that the first one covers
+			for end, _ := p.node.logs.LastIndex(); p.firstIndex() <= end; { // truncate n1's log past the first snapshot
 				p.addRandomMail(rand.New(rand.NewPCG(9, 10)), 12)
 				p.truncateLog()
 			}
 			return true
 		}
 	}
-	p.startLeader() // so that the entries of n1 are of a later term
+	p.startLeader() // so that n1's entries have a later term
 	bodies := p.addRandomMail(rand.New(rand.NewPCG(5, 6)), 100)
 	p.truncateLog()
 	last, err := p.node.logs.LastIndex()
@@ -441,8 +439,9 @@ func testLogSuperseded(t *testing.T, twice bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for start, next := time.Now(), time.Second; ; time.Sleep(5 * time.Millisecond) { // and not with one snapshot after the other
-		if time.Since(start) > next { // a late one may have that mail, too
+	// the follower must append entries, not just install snapshots
+	for start, next := time.Now(), time.Second; ; time.Sleep(5 * time.Millisecond) {
+		if time.Since(start) > next { // a late snapshot may have included that message
 			next += time.Second
 			if _, err := p.sendMail("and another one", "jansen"); err != nil {
 				t.Fatal(err)
@@ -463,8 +462,8 @@ func testLogSuperseded(t *testing.T, twice bool) {
 	f.verify()
 }
 
-// The disk of the follower cannot take the rows, and later it can. Until then the
-// follower has what it had.
+// The follower's disk is temporarily too full to install a snapshot. The follower keeps its old state until a retry
+// succeeds.
 func TestFailedSnapshotInstallIsRetried(t *testing.T) {
 	tier.LongUnderRace(t)
 	p := newPair(t)
@@ -489,7 +488,7 @@ func TestFailedSnapshotInstallIsRetried(t *testing.T) {
 	f.verify()
 }
 
-// noTablesFS has no room for new files of rows, some times.
+// noTablesFS fails the creation of snapshot table files with ENOSPC a set number of times.
 type noTablesFS struct {
 	host.FS
 	failures atomic.Int64
@@ -502,7 +501,7 @@ func (f *noTablesFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 	return f.FS.Create(name, c)
 }
 
-// offlineOptions is a host and options for a directory of which only the files matter.
+// offlineOptions returns a host and options for offline access to a data directory.
 func offlineOptions(disk *vfs.MemFS, dir, node string) (host.Host, Options) {
 	h := host.Host{FS: host.MemFS(disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(3, 4)) }}
 	return h, Options{Dir: dir, Node: node, Settings: machine.DefaultSettings(), Registry: metric.New(), Log: slog.New(slog.DiscardHandler), SegmentBytes: 16 << 10, LogBytes: 16 << 10}

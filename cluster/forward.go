@@ -20,14 +20,15 @@ import (
 
 const forwardPollInterval = 25 * time.Millisecond
 
-// maxForwardBytes bounds a batch that another node sends: more than one command stands in
-// no larger entry than machine.MaxEntryBytes, see fill.
+// maxForwardBytes limits the size of a forwarded batch. Only an entry with a single command can exceed
+// machine.MaxEntryBytes; see fillBatch.
 const maxForwardBytes = machine.HeaderBytes + machine.MaxCommandBytes + machine.MaxEntryBytes
 
-// forward sends a batch to the leader. An error that is neither isNotProposed nor of kind
-// Invalid leaves open what becomes of it. The same number may arrive there twice: see
-// inbox. The leader that does not know a number any more has begun anew, and leads, if
-// it does, in a later term.
+// forward sends a batch to the leader. After an error the outcome is unknown, unless the error satisfies
+// isNotProposed or has kind Invalid.
+//
+// A retry may deliver the batch twice, which the leader's inbox detects. A leader that has lost its inbox has
+// restarted, so it can only be leader in a later term, in which the batch is not valid.
 func (n *proposer) forward(ctx context.Context, leader string, b *batch) error {
 	machine.Header{Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.entryProtocol()}.AppendTo(b.entry[:0])
 	n.metrics.forwarded.Add(float64(b.numCommands()))
@@ -42,7 +43,7 @@ func (n *proposer) forward(ctx context.Context, leader string, b *batch) error {
 		case err == nil:
 			return nil
 		case isNotProposed(err), errors.As(err, &rejected):
-			if attempts > 0 { // by a process that may not be the one that got it before
+			if attempts > 0 { // the leader may have accepted an earlier attempt and then restarted
 				return fmt.Errorf("the retry was rejected: %v", err)
 			}
 			return err
@@ -84,7 +85,7 @@ func (n *proposer) awaitForward(done <-chan error, b *batch) error {
 
 var errLeaderChanged = errors.New("the leader changed while a command was being forwarded")
 
-// rejectionError is an answer that will not change: its text is the leader's.
+// rejectionError is the leader's permanent rejection of a batch, with the leader's error text.
 type rejectionError struct{ text string }
 
 func (e *rejectionError) Error() string { return e.text }
@@ -97,7 +98,7 @@ func (n *proposer) postBatch(ctx context.Context, leader string, b *batch) error
 	if err != nil {
 		return err
 	}
-	req.GetBody = nil // whether it is sent again is decided in forward
+	req.GetBody = nil // disables automatic retries; forward decides on them
 	resp, err := n.link.Client().Do(req)
 	if err != nil {
 		return err
@@ -118,9 +119,9 @@ func (n *proposer) postBatch(ctx context.Context, leader string, b *batch) error
 	return fmt.Errorf("%s answered %s: %s", leader, resp.Status, strings.TrimSpace(string(text)))
 }
 
-// servePropose makes an entry of another node's batch.
+// servePropose handles a batch that a follower has forwarded.
 func (n *proposer) servePropose(w http.ResponseWriter, r *http.Request) {
-	// ReadFrom wants room beyond the end, or it copies all into twice the memory.
+	// ReadFrom needs MinRead spare bytes, or it copies the data into a buffer of twice the size.
 	body := bytes.NewBuffer(make([]byte, 0, max(0, min(r.ContentLength, maxForwardBytes))+bytes.MinRead))
 	if _, err := body.ReadFrom(http.MaxBytesReader(w, r.Body, maxForwardBytes)); err != nil {
 		http.Error(w, err.Error(), http.StatusRequestTimeout)
@@ -143,7 +144,7 @@ func (n *proposer) servePropose(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// appendForwarded is order for another node's batch. It gives the index of the entry.
+// appendForwarded is like appendLocal, but for a forwarded batch. It returns the index of the new entry.
 func (n *proposer) appendForwarded(h machine.Header, entry []byte) (uint64, error) {
 	if err := n.Failed(); err != nil {
 		return 0, err
@@ -163,25 +164,27 @@ func (n *proposer) appendForwarded(h machine.Header, entry []byte) (uint64, erro
 	return f.Index(), nil
 }
 
-// inbox remembers other nodes' batches, so that one that is sent again, because the
-// answer did not arrive, does not become a second entry. A leader of a later term need
-// not know them: they do not count there.
+// inbox deduplicates forwarded batches on the leader, so that a retry after a lost response does not create a
+// second entry. A later leader does not need the inbox, because a batch is valid only in its own term.
 type inbox struct {
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	entries map[machine.Header]*inboxEntry
 	order   []machine.Header
 }
 
+// inboxEntry is the result of appending a forwarded batch.
 type inboxEntry struct {
 	done  chan struct{}
-	index uint64 // after done
-	err   error  // likewise
+	index uint64 // valid after done is closed
+	err   error  // valid after done is closed
 }
 
-// maxInbox is far more than all nodes can have on their way (maxInFlight each).
+// maxInbox is the number of batches in the inbox. It far exceeds what all nodes can have in flight (maxInFlight
+// each).
 const maxInbox = 4096
 
-// doOnce does what has to be done for a batch, once. It gives the index of its entry.
+// doOnce calls do to append the batch with header h, and returns the entry's index. For a duplicate it waits for
+// the first call and returns the same result.
 func (i *inbox) doOnce(h machine.Header, do func() (uint64, error)) (uint64, error) {
 	h.At = 0
 	i.mu.Lock()

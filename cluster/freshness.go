@@ -11,21 +11,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CatchUp returns when all that was committed in the cluster before the call can be
-// read here. It costs an entry, which all calls that wait at the same time share, but
-// not where there is no other node that could have committed anything.
+// CatchUp waits until everything that the cluster committed before the call is readable on this node. It costs one
+// log entry, which concurrent calls share. The only node of a cluster needs no entry.
 func (n *proposer) CatchUp(ctx context.Context) error {
 	if n.leaderReady.Load() && n.isSoleNode() {
 		return n.Failed()
 	}
 	err := n.Barrier(ctx)
-	if errors.Is(err, context.DeadlineExceeded) { // its words are those of a change
+	if errors.Is(err, context.DeadlineExceeded) { // the original error text refers to a change, not a read
 		err = mail.Fail(mail.Unavailable, "the other nodes did not confirm it in time"+n.leaderHint())
 	}
 	return err
 }
 
-// isSoleNode reports whether this node leads and there is no other.
+// isSoleNode reports whether this node is the leader and the only server in the Raft configuration.
 func (n *leaderState) isSoleNode() bool {
 	if n.raft.State() != raft.Leader {
 		return false
@@ -34,14 +33,14 @@ func (n *leaderState) isSoleNode() bool {
 	return conf.Error() == nil && len(conf.Configuration().Servers) == 1
 }
 
-// Freshness says how up to date the rows of a node are.
+// Freshness describes how current a node's replica is.
 type Freshness struct {
-	Index uint64        // of the last entry applied
-	At    mail.Time     // its time
-	Age   time.Duration // for so long there may have been entries that are not applied; below zero: not known
+	Index uint64        // index of the last applied entry
+	At    mail.Time     // timestamp of that entry
+	Age   time.Duration // how far the replica may be behind; negative if unknown
 }
 
-// Freshness tells how up to date the rows are. It does not wait.
+// Freshness returns how current this node's replica is. It does not block.
 func (n *proposer) Freshness() Freshness {
 	p := n.progress()
 	f := Freshness{Index: p.applied, At: p.now, Age: -1}
@@ -51,23 +50,23 @@ func (n *proposer) Freshness() Freshness {
 		f.Age = 0
 	case !lastContact.IsZero():
 		f.Age = max(0, time.Since(lastContact))
-		if n.raft.AppliedIndex() < n.raft.CommitIndex() { // it was told of more than it has done
+		if n.raft.AppliedIndex() < n.raft.CommitIndex() { // committed entries are waiting to be applied
 			f.Age = max(f.Age, n.Now().Sub(p.now))
 		}
 	}
 	return f
 }
 
-// A node learns what became of a message from its own rows. Where they are behind by
-// more than ApplyTimeout, as on a slow disk, each message that it sends to the leader is
-// kept, and its sender is told that it may not be, and sends it again: to this node as
-// likely as not, and so on for as long as the node is behind. So after the first of them
-// it takes none, until it has seen that it keeps up.
+// A node gets the outcome of a proposal from its own replica. If the replica lags by more than ApplyTimeout, for
+// example on a slow disk, each forwarded message is stored but its sender gets a temporary failure. The sender
+// retries, quite possibly on the same node, and creates duplicates for as long as the lag lasts. After the first
+// such timeout, the node therefore accepts no mail until it has caught up.
 
-// lagPollInterval is the time between two looks whether a node keeps up again.
+// lagPollInterval is the pause between checks whether a lagging node has caught up.
 const lagPollInterval = 100 * time.Millisecond
 
-// CheckLag is why this node could not tell in time what becomes of a message; nil: it can.
+// CheckLag returns an error if this node could not confirm a new message in time, because it is lagging or its disk
+// is stalled.
 func (n *proposer) CheckLag() error {
 	switch {
 	case n.lagging.Load():
@@ -78,7 +77,7 @@ func (n *proposer) CheckLag() error {
 	return nil
 }
 
-// markLagging notes that an entry was committed and has not come here in time.
+// markLagging records that a committed entry was not applied on this node in time.
 func (n *proposer) markLagging() {
 	if n.lagging.Swap(true) {
 		return
@@ -89,7 +88,7 @@ func (n *proposer) markLagging() {
 	}
 }
 
-// catchUpLoop finds out when a node that was behind is not any more.
+// catchUpLoop clears the lagging flag once a barrier completes within half of ApplyTimeout.
 func (n *proposer) catchUpLoop() {
 	for {
 		select {

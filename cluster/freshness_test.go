@@ -62,22 +62,21 @@ func TestTheOnlyNodeWritesNothingInOrderToRead(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if now := o.raft.LastIndex(); now > before+5 { // its steward may say something
+	if now := o.raft.LastIndex(); now > before+5 { // the membership reconciler may add a few entries
 		t.Errorf("%d entries were written", now-before)
 	}
 }
 
-// A node's disk is slow, and its rows fall behind. Its senders are told to come again,
-// and do, again and again: of what they send one message may be kept twice, and not one
-// for each try.
+// A node with a slow disk lags behind, and its senders keep retrying after temporary failures. A message may be
+// duplicated once, but not once per retry.
 func TestANodeThatIsBehindDoesNotKeepAMessageForEachTry(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	tc.addAccount(tc.leader(), "jansen")
 	slow := tc.followers()[0]
 	tc.stop(slow)
-	tc.tweak = func(o *Options) { o.ApplyTimeout = time.Second } // the others have time on any machine
+	tc.tweak = func(o *Options) { o.ApplyTimeout = time.Second } // the other nodes keep their generous timeout
 	tc.start(slow)
-	slow.stateLock <- struct{}{} // no entry is applied
+	slow.stateLock <- struct{}{} // blocks the application of entries
 	for range 8 {
 		if _, err := slow.sendMail(t.Context(), "again", "jansen"); mail.KindOf(err) != mail.Unavailable {
 			t.Fatal(err)
@@ -97,7 +96,7 @@ func TestANodeThatIsBehindDoesNotKeepAMessageForEachTry(t *testing.T) {
 	for range slow.Spool().Messages("account/jansen", 0, &err) {
 		kept++
 	}
-	if err != nil || kept > 3 { // one more may be on its way when the first is found out
+	if err != nil || kept > 3 { // a second attempt may be in flight when the lag is detected
 		t.Errorf("%d messages are kept of 8 tries with one and one with another: %v", kept, err)
 	}
 }

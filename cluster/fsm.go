@@ -11,14 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fsm brings Raft's entries to the machine. Raft calls its methods from one
-// goroutine, Persist excepted.
+// fsm applies Raft log entries to the state machine. Raft calls its methods from one goroutine; only
+// flushSnapshot.Persist runs in another.
 type fsm struct {
 	node    *Node
 	machine *machine.Machine
 
-	bytesSinceSnapshot int64         // of log applied since the last snapshot was asked for
-	snapshotDue        chan struct{} // 1 deep: a snapshot is due
+	bytesSinceSnapshot int64         // log bytes applied since the last snapshot request
+	snapshotDue        chan struct{} // capacity 1; requests a snapshot from snapshotLoop
 }
 
 func newFSM(n *Node, m *machine.Machine) *fsm {
@@ -34,9 +34,9 @@ var (
 // Apply implements raft.FSM.
 func (f *fsm) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch implements raft.BatchingFSM: all entries in one atomic change of
-// the rows, the index of the last among them; what nodes compare (compare.go) ends one. After a failure nothing is applied
-// any more: the rows stay at a prefix of the log.
+// ApplyBatch implements raft.BatchingFSM. It applies the entries and stores the last index in one atomic
+// transaction, except that a Compare command (compare.go) ends the transaction and starts another. After a failure
+// it applies nothing more, so the state always reflects a prefix of the log.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	if f.node.Failed() != nil {
@@ -52,7 +52,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		return out
 	}
 	f.node.publishState(f.machine)
-	for i := range results { // whoever waits may read the rows now
+	for i := range results { // the changes are readable, so the proposers can be woken
 		f.node.outbox.onApplied(logs[i].Term, &results[i])
 	}
 	f.logDamage(effects)
@@ -69,7 +69,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	return out
 }
 
-// logDamage tells of rows that do not decode.
+// logDamage logs the effects that report undecodable records.
 func (f *fsm) logDamage(effects []spool.Effect) {
 	for _, e := range effects {
 		if e.Kind == spool.EffectDamaged {
@@ -82,7 +82,7 @@ func (f *fsm) logDamage(effects []spool.Effect) {
 func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, error) {
 	size := 0
 	for _, l := range logs {
-		size += min(len(l.Data), 4<<10) + len(l.Data)/8 // the rows; bodies stay in the log
+		size += min(len(l.Data), 4<<10) + len(l.Data)/8 // estimated size of the records; bodies stay in the log
 	}
 	f.node.stateLock <- struct{}{}
 	defer func() { <-f.node.stateLock }()
@@ -104,7 +104,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]machine.ApplyResult, []spool.Effect, er
 		if err := f.node.requireProtocol(f.machine.Protocol()); err != nil {
 			return nil, nil, err
 		}
-		if len(l.Data) > body.MinLogChunkBytes { // else no body can stand in it
+		if len(l.Data) > body.MinLogChunkBytes { // a smaller entry has no log-resident chunk
 			f.node.chunks.Cache(l.Index, l.Data)
 		}
 		effects = append(effects, results[i].Effects...)
@@ -137,11 +137,11 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return flushSnapshot{f.node}, nil
 }
 
-// flushSnapshot is a snapshot: the rows made durable where they are.
+// flushSnapshot is a Raft snapshot that flushes the state store in place instead of copying it.
 type flushSnapshot struct{ node *Node }
 
-// Persist implements raft.FSMSnapshot. Entries applied since Snapshot may be
-// flushed along; they are skipped when the log brings them again.
+// Persist implements raft.FSMSnapshot. The flush may include entries applied after Snapshot was called. They are
+// skipped when the log is replayed.
 func (s flushSnapshot) Persist(sink raft.SnapshotSink) error {
 	if err := s.node.db.Flush(); err != nil {
 		sink.Cancel()

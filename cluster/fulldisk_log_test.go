@@ -13,14 +13,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// noSpaceFS is a disk that another program has filled up: files have the room that was set
-// aside for them, and no more while it is full.
+// noSpaceFS simulates a disk that another program has filled. While it is full, files cannot grow beyond their
+// allocated size.
 type noSpaceFS struct {
 	host.FS
 	full        atomic.Bool
 	refused     atomic.Int64
-	maxRefusals int64 // when so much was refused there is room again; 0: never
-	preallocErr error // set room aside; nil: it can
+	maxRefusals int64 // the disk has space again after this many failures; 0 for never
+	preallocErr error // returned by Preallocate if not nil
 }
 
 func (f *noSpaceFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.OpenOption) (vfs.File, error) {
@@ -79,7 +79,7 @@ func (f *noSpaceFile) Write(p []byte) (int, error) {
 	return f.File.Write(p)
 }
 
-// The last write to a segment goes beyond the room that it was given.
+// The last write to a segment exceeds its preallocated size.
 func TestLogWaitsForFreeSpace(t *testing.T) {
 	for _, preallocErr := range []error{nil, syscall.EOPNOTSUPP} {
 		fx := newFixture(t)
@@ -109,7 +109,7 @@ func TestLogWaitsForFreeSpace(t *testing.T) {
 	}
 }
 
-// Whoever stops a node whose log waits for room is not told that the log is bad.
+// Stopping a node whose log is waiting for disk space must not be reported as a log failure.
 func TestNodeWaitingForFreeSpaceCanBeStopped(t *testing.T) {
 	fx := newFixture(t)
 	disk := &noSpaceFS{}

@@ -13,7 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fullFS has no room for rows while it is full. The log has taken its room before.
+// fullFS fails the creation of state store tables with ENOSPC while full is set. The log, being preallocated, is
+// not affected.
 type fullFS struct {
 	host.FS
 	full  atomic.Bool
@@ -28,7 +29,7 @@ func (f *fullFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 	return f.FS.Create(name, c)
 }
 
-// A full disk is no reason to stop, and none to try as fast as the processor can.
+// On a full disk the node neither stops nor retries in a busy loop.
 func TestStateFlushIsRetriedOnFullDisk(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -64,7 +65,7 @@ func TestStateFlushIsRetriedOnFullDisk(t *testing.T) {
 	fx.node.Close()
 }
 
-// Whoever stops a node on a full disk does not wait until there is room.
+// Close must not wait indefinitely for free space.
 func TestNodeCanBeClosedOnFullDisk(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -84,5 +85,5 @@ func TestNodeCanBeClosedOnFullDisk(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Error("the node waits for room although it is to end")
 	}
-	disk.full.Store(false) // what was left behind may end
+	disk.full.Store(false) // lets the abandoned flush finish
 }

@@ -14,12 +14,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// certHolder are what this node shows of itself.
+// certHolder holds the key and certificate that this node presents to its peers.
 type certHolder struct {
 	identity atomic.Pointer[pki.Identity]
 }
 
-// openLink opens the port to other nodes, if there is to be one.
+// openLink loads the membership and opens the cluster port, if one is configured.
 func (n *Node) openLink() error {
 	n.loadPeers()
 	n.loadPeerLogs()
@@ -42,8 +42,8 @@ func (n *Node) openLink() error {
 	return err
 }
 
-// loadCert reads the node's key and certificate, and makes them where there were none:
-// of a cluster that has had one node, which had no need of them.
+// loadCert loads the node's key and certificate. It creates them if the file is missing, as it is on a node that
+// has so far run standalone.
 func (n *members) loadCert() (*pki.Identity, error) {
 	name := path.Join(n.opts.Dir, datadir.CertificateName)
 	data, err := host.ReadFile(n.host.FS, name, pki.MaxPEM)
@@ -89,8 +89,8 @@ func (n *members) createCert() (*pki.Identity, error) {
 	return id, datadir.WriteCertificate(n.host, n.opts.Dir, id)
 }
 
-// loadCA is the cluster's: of the rows, of the file of a start that did not come so
-// far, or a new one, which is a file before anybody has seen it.
+// loadCA returns the cluster CA from the state store or, if it has not been replicated yet, from its file. If
+// neither exists, it creates a CA and saves it to the file before any use.
 func (n *members) loadCA() (*pki.Authority, error) {
 	data, ok, err := n.Membership().Authority()
 	if err != nil {

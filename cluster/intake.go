@@ -107,19 +107,19 @@ func (n *proposer) storeInbound(ctx context.Context, m spool.EnqueueFiltered, ar
 	})
 }
 
-// IntakeStats counts new mail on its way into the log. Who has other work for the node
-// sees by it whether new mail has to wait.
+// IntakeStats counts the new messages that are proposed to the log. Other work on the node uses it to detect
+// whether new mail is being delayed.
 type IntakeStats struct {
-	Stored       uint64        // messages that were answered since the node began
-	TotalLatency time.Duration // how long all of them took together, from the proposal on
-	InFlight     int           // messages without an answer yet
+	Stored       uint64        // messages whose proposal has completed since startup
+	TotalLatency time.Duration // their total time from proposal to result
+	InFlight     int           // messages that are waiting for a result
 }
 
-// intakeCounters is what Arrivals is read from. A body's chunks do not count: how long
-// they take says more about the message than about the node.
+// intakeCounters holds the counters behind IntakeStats. Staged chunks are not counted, because their duration
+// reflects the message's size more than the node's load.
 type intakeCounters struct{ stored, latency, waiting atomic.Int64 }
 
-// begin notes that messages are proposed; what it returns, that they were answered.
+// begin records that count messages are being proposed. Call end when their result arrives.
 func (a *intakeCounters) begin(count int64) (end func()) {
 	start := time.Now()
 	a.waiting.Add(count)
@@ -130,14 +130,14 @@ func (a *intakeCounters) begin(count int64) (end func()) {
 	}
 }
 
-// IntakeStats gives the counts of now.
+// IntakeStats returns the current counters.
 func (n *proposer) IntakeStats() IntakeStats {
 	a := &n.intakeCounts
 	return IntakeStats{Stored: uint64(a.stored.Load()), TotalLatency: time.Duration(a.latency.Load()), InFlight: int(a.waiting.Load())}
 }
 
-// StageMirrorCopy stages a text to its end. As in stage, large ones take turns; small ones, which are most, do not.
-// about is how many bytes it is likely to have at most.
+// StageMirrorCopy stages the data of r, up to EOF, as a body. As in stage, a large body waits for a staging slot;
+// small ones, which are the majority, do not. sizeHint is the expected maximum size in bytes.
 func (n *proposer) StageMirrorCopy(ctx context.Context, r io.Reader, sizeHint int64) (id spool.BodyID, err error) {
 	for number, last := 0, false; !last; number, sizeHint = number+1, spool.ChunkBytes {
 		bufSize := spool.ChunkBytes
@@ -170,7 +170,7 @@ func (n *proposer) StageMirrorCopy(ctx context.Context, r io.Reader, sizeHint in
 	return id, nil
 }
 
-// Resend queues the message of a copy again; errors are as of mirrors.Resent.Apply.
+// Resend queues the message of a mirror copy again. For its errors, see catalog.MarkResent.Apply.
 func (n *proposer) Resend(ctx context.Context, mark catalog.MarkResent, a spool.EnqueueFiltered, body io.Reader) (spool.EnqueueResult, error) {
 	return n.proposeMessage(ctx, a.Enqueue, body, func(m spool.Enqueue) any {
 		a.Enqueue = m

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// NewToken makes a token that lets in so many nodes within a time.
+// NewToken creates a join token that admits up to uses nodes within its lifetime.
 func (n *membershipReconciler) NewToken(ctx context.Context, uses int, lifetime time.Duration, by string) (pki.Token, error) {
 	if n.link == nil {
 		return pki.Token{}, mail.Fail(mail.Conflict, "this node has no cluster port; set node.cluster.listen and restart it")
@@ -35,7 +35,8 @@ func (n *membershipReconciler) NewToken(ctx context.Context, uses int, lifetime 
 	if err := command.Do(ctx, n, membership.PutToken{Token: record, By: by}); err != nil {
 		return t, err
 	}
-	// With one that names an authority of before a node would believe whoever has its key.
+	// Revoke the token if the CA was rotated meanwhile. It would make a joining node trust any holder of the old CA
+	// key.
 	if current, err := n.loadCA(); err != nil || !current.Cert.Equal(ca.Cert) {
 		if derr := command.Do(ctx, n, membership.RevokeToken{ID: t.ID, By: by}); derr != nil && mail.KindOf(derr) != mail.NotFound {
 			err = errors.Join(err, derr)
@@ -45,20 +46,21 @@ func (n *membershipReconciler) NewToken(ctx context.Context, uses int, lifetime 
 	return t, nil
 }
 
-// joinTimeout is how long a request to join may wait for its entry.
+// joinTimeout is how long a join request may wait to be committed.
 const joinTimeout = 20 * time.Second
 
-// handleJoin implements link.JoinHandler. Any member may decide, for the rows have the last word.
+// handleJoin implements link.JoinHandler. Any member can handle a join, because the state machine makes the final
+// decision.
 func (n *membershipReconciler) handleJoin(ctx context.Context, r pki.JoinRequest, from netip.Addr) (pki.JoinReply, error) {
 	var reply pki.JoinReply
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	select {
-	case <-n.started: // the port is open before there is a log to ask
+	case <-n.started: // the port opens before Raft has started
 	case <-ctx.Done():
 		return reply, mail.Fail(mail.Unavailable, "the node is starting; try again in a moment")
 	}
-	token, err := pki.ParseToken(r.Token) // first: strangers ask too, and the next line is an entry of the log
+	token, err := pki.ParseToken(r.Token) // parse first: the client is unauthenticated, and Barrier costs a log entry
 	if err != nil {
 		return reply, err
 	}
@@ -97,7 +99,7 @@ func (n *membershipReconciler) handleJoin(ctx context.Context, r pki.JoinRequest
 	return reply, nil
 }
 
-// isKnownToken implements link.Options.Knows.
+// isKnownToken implements link.Options.IsKnownToken.
 func (n *membershipReconciler) isKnownToken(t pki.Token) bool {
 	record, ok, err := n.Membership().Token(t.ID)
 	return err == nil && ok && record.Matches(t)

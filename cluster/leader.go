@@ -16,31 +16,32 @@ import (
 	"bsmtpd/internal/command"
 )
 
-// leaderState is who orders commands, and what there is to know about that.
+// leaderState is the component of a Node that holds the Raft instance and tracks leadership.
 type leaderState struct {
 	*members
 	raft             *raft.Raft
-	trans            *rafttransport.Transport // raft's; nil: there is no link
-	leaderReady      atomic.Bool              // this node, with all that was committed before applied here
-	applying         fulldisk.Stopwatch       // entries are being applied
-	leaderContact    leaderContact            // with a leader
-	peerContacts     peerContacts             // of the others, while this node leads
-	leaderlessReason atomic.Pointer[string]   // what the others answer while there is no leader
-	departure        departure                // of a node that is leaving
+	trans            *rafttransport.Transport // nil if there is no cluster port
+	leaderReady      atomic.Bool              // this node is the leader and has applied all earlier commits
+	applying         fulldisk.Stopwatch       // runs while entries are being applied
+	leaderContact    leaderContact
+	peerContacts     peerContacts           // used while this node is the leader
+	leaderlessReason atomic.Pointer[string] // see LeaderlessReason
+	departure        departure
 	snapshotBackoff  snapshotBackoff
 	raftCalls        callGate
 }
 
-// callGate counts who waits for an answer of raft. Once it is shut down it gives none any more, and
-// they would wait for ever: so its end waits for them, and lets nobody else ask. Those of this
-// node's own batches are proposer.work.
+// callGate tracks the goroutines that wait for a Raft future. After Raft has shut down, they would wait forever, so
+// shutdown first closes the gate and waits for them. This node's own batches are tracked by proposer.batchWG
+// instead.
 type callGate struct {
-	mu     sync.Mutex // guards over
+	mu     sync.Mutex // guards closed
 	closed bool
 	active sync.WaitGroup
 }
 
-// begin reports whether raft can be asked; then under is to be told when it has answered.
+// begin reports whether Raft may be called. If so, the caller must call g.active.Done when the future has
+// completed.
 func (g *callGate) begin() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -50,7 +51,8 @@ func (g *callGate) begin() bool {
 	return !g.closed
 }
 
-// closeAndWait waits for a node that has failed no longer than raft takes if it still answers.
+// closeAndWait rejects new calls and waits for the active ones. Once the node has failed, it waits only briefly,
+// because Raft may never complete them.
 func (g *callGate) closeAndWait(failing <-chan struct{}) {
 	g.mu.Lock()
 	g.closed = true
@@ -68,14 +70,12 @@ func (g *callGate) closeAndWait(failing <-chan struct{}) {
 	}
 }
 
-// leaderAndTerm names who orders commands now, as far as this node knows, and the term;
-// empty: nobody.
+// leaderAndTerm returns the current leader, or "" if none is known, and the current term.
 //
-// Raft forgets the leader before a new term begins, so who is named between two looks at
-// the same term leads in it. One of an earlier term must not be taken for that of the new
-// one: a batch for which he does not answer any more would wait for the end of the new
-// term, which may last for months (outbox). A heartbeat that races with the term change can
-// still restore the previous leader's ID for a moment; see watch.
+// Raft clears the leader before it starts a new term, so a leader that is read between two equal readings of the
+// term belongs to that term. A previous leader must not be paired with the new term: a batch that it never answers
+// would stay unresolved until the new term ends, which may take months (see outbox). A heartbeat that races with
+// the term change can still restore the previous leader's ID for a moment; see awaitForward.
 func (n *leaderState) leaderAndTerm() (node string, term uint64) {
 	for {
 		term = n.raft.CurrentTerm()
@@ -86,14 +86,13 @@ func (n *leaderState) leaderAndTerm() (node string, term uint64) {
 	}
 }
 
-// Leader names the node that orders commands now, as far as this one knows; empty:
-// it knows of none.
+// Leader returns the name of the current leader, or "" if none is known.
 func (n *leaderState) Leader() string {
 	node, _ := n.leaderAndTerm()
 	return node
 }
 
-// leaderHint adds to an error what may be the reason that nothing is committed.
+// leaderHint returns a suffix for commit errors that names the leader or points out the missing quorum.
 func (n *leaderState) leaderHint() string {
 	if n.link == nil {
 		return ""
@@ -104,7 +103,7 @@ func (n *leaderState) leaderHint() string {
 	return " (no quorum; \"bsmtpd cluster status\" shows the unreachable nodes)"
 }
 
-// leadershipLoop follows raft's changes of the lead.
+// leadershipLoop handles this node's gains and losses of leadership.
 func (n *Node) leadershipLoop() {
 	for {
 		select {
@@ -121,9 +120,10 @@ func (n *Node) leadershipLoop() {
 	}
 }
 
-// beginTerm begins a term: its first entry tells all nodes that batches of earlier
-// terms are over (outbox), and when it is applied here so is all that was committed
-// before. It waits behind no other batch: those that went to the last leader wait for it.
+// beginTerm commits an empty entry at the start of this node's term, and reports whether it succeeded while still
+// the leader. The entry shows all nodes that pending batches of earlier terms can no longer take effect (see
+// outbox). Once it is applied locally, so are all earlier commits. It bypasses the batch queue, because batches
+// that were sent to the previous leader are waiting for it.
 func (n *Node) beginTerm() bool {
 	n.awaitClockSync(n.ctx)
 	for n.raft.State() == raft.Leader {
@@ -154,7 +154,7 @@ func (n *Node) setLeading(leading bool) {
 	}
 }
 
-// proposeSettings makes the numbers of this node's configuration those of all.
+// proposeSettings replicates this node's configured settings if they differ from the cluster's.
 func (n *proposer) proposeSettings(ctx context.Context) error {
 	if n.opts.Settings == (machine.Settings{}) || n.opts.Settings == n.Settings() {
 		return nil
@@ -162,7 +162,7 @@ func (n *proposer) proposeSettings(ctx context.Context) error {
 	return command.Do(ctx, n, n.opts.Settings)
 }
 
-// TransferLeadership gives the lead to a node, or to the one that is the most up to date.
+// TransferLeadership transfers leadership to the named node or, if to is empty, to the most up-to-date one.
 func (n *leaderState) TransferLeadership(ctx context.Context, to string) error {
 	if !n.raftCalls.begin() {
 		return errStopping
@@ -188,11 +188,11 @@ func (n *leaderState) TransferLeadership(ctx context.Context, to string) error {
 	}
 }
 
-// peerContacts is when the others last answered this node, while it leads: it must know how long
-// it has heard nothing of one before it gives that one's work to others.
+// peerContacts records when each follower last responded to this leader. The leader reassigns a node's work only
+// after the node has been silent for long enough.
 type peerContacts struct {
-	mu    sync.Mutex // guards the rest
-	since time.Time  // the lead
+	mu    sync.Mutex // guards the fields below
+	since time.Time  // when this node became the leader
 	last  map[string]time.Time
 }
 
@@ -210,8 +210,8 @@ func (c *peerContacts) record(node string) {
 	}
 }
 
-// SinceContact is how long this node, which leads, has heard nothing of another one; at most as
-// long as it leads.
+// SinceContact returns the time since a peer last responded to this leader, or since this node became the leader if
+// that is shorter. It returns 0 on a follower.
 func (n *leaderState) SinceContact(node string) time.Duration {
 	c := &n.peerContacts
 	c.mu.Lock()

@@ -12,30 +12,29 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Who works for the cluster and hears of no leader cannot know whether others have taken
-// over what he does. How long that was is kept here; what follows from it is decided by
-// whoever asks.
+// A node without contact to a leader cannot determine whether its work has been reassigned. This file measures such
+// periods. The callers decide how to react to them.
 
-// leaderContact is when this node was without a leader.
+// leaderContact tracks the periods in which this node had no contact with a leader.
 type leaderContact struct {
-	mu   sync.Mutex   // guards the rest
-	last time.Time    // when it was last known to have one; zero: it has not begun
-	gaps []contactGap // the last ones, the oldest first
+	mu   sync.Mutex   // guards the fields below
+	last time.Time    // time of the last contact; zero before the first
+	gaps []contactGap // the most recent gaps, oldest first
 }
 
-// contactGap is a time in which the node heard of no leader.
+// contactGap is a period without contact with a leader.
 type contactGap struct {
 	end      time.Time
 	duration time.Duration
 }
 
 const (
-	minContactGap  = 5 * time.Second // shorter ones are nothing: an election, a busy machine
+	minContactGap  = 5 * time.Second // shorter gaps, as from an election or a busy machine, are ignored
 	maxContactGaps = 16
 )
 
-// record notes that there was a leader at a time. Who looks only now and then, or was
-// stopped or suspended himself, finds the gap all the same.
+// record registers a contact with a leader. It stores the preceding gap, so that a caller that polls rarely, or was
+// itself stopped or suspended, still detects it.
 func (c *leaderContact) record(at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -48,7 +47,7 @@ func (c *leaderContact) record(at time.Time) {
 	c.last = at
 }
 
-// longestGap is the longest gap that lasted beyond a time.
+// longestGap returns the longest gap that ended after since or is still open.
 func (c *leaderContact) longestGap(now, since time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,23 +63,23 @@ func (c *leaderContact) longestGap(now, since time.Time) time.Duration {
 	return longest
 }
 
-// elapsedBetween is the time between two moments by the clock that counted more: the monotonic one
-// stands still while the machine is suspended.
+// elapsedBetween returns the time between from and to by the monotonic or the wall clock, whichever is longer. The
+// monotonic clock stops while the machine is suspended.
 func elapsedBetween(from, to time.Time) time.Duration {
 	return max(0, to.Sub(from), to.Round(0).Sub(from.Round(0)))
 }
 
-// pollLeaderContact notes whether there is a leader now.
+// pollLeaderContact records Raft's latest contact with a leader.
 func (n *leaderState) pollLeaderContact() {
-	if n.raft.State() == raft.Leader { // raft gives the lead up by itself without a majority
+	if n.raft.State() == raft.Leader { // a Raft leader steps down when it loses its quorum
 		n.leaderContact.record(time.Now())
 	} else if at := n.raft.LastContact(); !at.IsZero() {
 		n.leaderContact.record(at)
 	}
 }
 
-// LongestLeaderless is the longest time in which this node has heard of no leader, of those that
-// lasted beyond some moment.
+// LongestLeaderless returns the longest period without contact with a leader that ended after since or is still
+// open.
 func (n *leaderState) LongestLeaderless(since time.Time) time.Duration {
 	if n.link == nil {
 		return 0
@@ -89,15 +88,15 @@ func (n *leaderState) LongestLeaderless(since time.Time) time.Duration {
 	return n.leaderContact.longestGap(time.Now(), since)
 }
 
-// Of a node that has no leader.
+// Timing of leaderlessLoop.
 const (
 	leaderlessPollInterval = time.Second
-	leaderlessThreshold    = 5 * time.Second // some elections
-	leaderlessLogInterval  = time.Minute     // so often the log is told
+	leaderlessThreshold    = 5 * time.Second // long enough for several elections
+	leaderlessLogInterval  = time.Minute     // between repeated warnings
 )
 
-// leaderlessLoop tells the operator of a node that has been without a leader for a while,
-// and what the others answer: raft itself only tries again.
+// leaderlessLoop logs a warning with the status of each peer when the node has had no leader for
+// leaderlessThreshold. Raft itself just keeps retrying.
 func (n *leaderState) leaderlessLoop() {
 	var since, logged time.Time
 	for host.Sleep(n.ctx, leaderlessPollInterval) == nil {
@@ -123,8 +122,8 @@ func (n *leaderState) leaderlessLoop() {
 	}
 }
 
-// LeaderlessReason says why this node has been without a leader for a while: what the other
-// members answer. Empty: it has one, or had not long ago.
+// LeaderlessReason describes the status of each peer, to explain why this node has no leader. It returns "" if the
+// node has a leader or lost it only recently.
 func (n *leaderState) LeaderlessReason() string {
 	if reason := n.leaderlessReason.Load(); reason != nil {
 		return *reason

@@ -15,7 +15,7 @@ func TestLongestGap(t *testing.T) {
 	for s := range 10 {
 		c.record(at(s))
 	}
-	c.record(at(5)) // told late
+	c.record(at(5)) // out of order
 	c.record(at(40))
 	c.record(at(47))
 	for _, q := range []struct{ now, since, want int }{
@@ -27,14 +27,14 @@ func TestLongestGap(t *testing.T) {
 	}
 }
 
-// While a machine is suspended its monotonic clock stands still.
+// The monotonic clock stops while a machine is suspended.
 func TestSuspendCountsAsLeaderless(t *testing.T) {
 	var c leaderContact
 	c.record(time.Now().Round(0).Add(-time.Minute))
 	if got := c.longestGap(time.Now(), time.Now()); got < time.Minute {
 		t.Fatalf("%s", got)
 	}
-	c.record(time.Now()) // the leader is heard before anybody has looked
+	c.record(time.Now()) // the gap must still be reported after contact resumes
 	if got := c.longestGap(time.Now(), time.Now().Add(-time.Second)); got < time.Minute {
 		t.Fatalf("then %s", got)
 	}

@@ -16,17 +16,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// memberView is what the rows say of the members, for whoever cannot wait for them; or a file,
-// where that is newer.
+// memberView is an in-memory copy of the membership for callers that must not block. It is built from the member
+// records, or from a peer list if that is newer.
 type memberView struct {
 	peers         *datadir.Peers
-	fromPeersFile bool // it is the file's
+	fromPeersFile bool // built from the peers file or a peer's list, not from the records
 	members       []membership.Member
 	byName        map[string]membership.Member
 	revoked       pki.RevokedFunc
-	removed       bool     // this node was a member, and is none any more
-	partial       bool     // a member's row does not decode: who is not in it may be a member all the same
-	damaged       []string // the members with such rows
+	removed       bool     // this node has been removed from the cluster
+	partial       bool     // a member record does not decode, so members may be incomplete
+	damaged       []string // members whose records do not decode
 }
 
 func (v *memberView) address(node string) (string, bool) {
@@ -34,19 +34,19 @@ func (v *memberView) address(node string) (string, bool) {
 	return m.Address, ok
 }
 
-// members is who belongs to the cluster, and where, as this node knows it.
+// members is the component of a Node that tracks the cluster's members and their addresses.
 type members struct {
 	*network
 	certs          certHolder
 	view           atomic.Pointer[memberView]
-	savedPeers     atomic.Pointer[datadir.Peers] // the file's; nil: there is none
+	savedPeers     atomic.Pointer[datadir.Peers] // contents of the peers file; nil if there is none
 	addressChanges addressChanges
 	unknownPeers   unknownPeers
-	reconcileWake  chan struct{} // 1 deep: the steward is to look at once
-	recheckWake    chan struct{} // 1 deep: connections are to be looked at
+	reconcileWake  chan struct{} // capacity 1; wakes reconcileLoop
+	recheckWake    chan struct{} // capacity 1; wakes recheckLoop
 }
 
-// PeerNames names the other members. It does not wait for anything.
+// PeerNames returns the names of the other members. It does not block.
 func (n *members) PeerNames() (out []string) {
 	for _, m := range n.view.Load().members {
 		if m.Node != n.opts.Node {
@@ -56,13 +56,12 @@ func (n *members) PeerNames() (out []string) {
 	return out
 }
 
-// IsRemoved reports whether this node was a member and is none any more. It does not wait
-// for anything.
+// IsRemoved reports whether this node has been removed from the cluster. It does not block.
 func (n *members) IsRemoved() bool { return n.view.Load().removed }
 
-// loadMembers reads the book anew, from rows that are so far. Rows that do not decode are
-// left out of it. Where the disk did not give the rows, which says nothing of what stands
-// in them, the book stays as it is.
+// loadMembers rebuilds the view from the member records as of entry applied, unless a peer list is newer. It omits
+// records that do not decode. If the records cannot be read at all, their contents are unknown, so it keeps the
+// previous view.
 func (n *members) loadMembers(applied uint64) {
 	old := n.view.Load()
 	if old.fromPeersFile && old.peers.Applied > applied {
@@ -95,30 +94,30 @@ func (n *members) loadMembers(applied uint64) {
 		return
 	}
 	_, member := v.byName[n.opts.Node]
-	v.removed = hasCA && !member && err == nil && aerr == nil // one that is alone has no authority
+	v.removed = hasCA && !member && err == nil && aerr == nil // a standalone node has no CA and no member record
 	if err := errors.Join(err, rerr, aerr); err != nil {
 		n.log.Error("cannot read a member record", "error", err)
 	}
-	if !n.view.CompareAndSwap(old, v) { // others told of something newer meanwhile
+	if !n.view.CompareAndSwap(old, v) { // adoptMembers has installed a newer view meanwhile
 		n.loadMembers(applied)
 		return
 	}
 	n.addressChanges.prune(v)
 }
 
-// isReadFailure reports that rows were not read at all, and not that one does not decode.
+// isReadFailure reports whether err is a failure to read records, as opposed to a failure to decode one.
 func isReadFailure(err error) bool {
 	return err != nil && (kv.IsDamage(err) || mail.KindOf(err) != mail.Broken)
 }
 
-// onMembersChanged follows an entry that changed the rows of members. The log waits for
-// it.
+// onMembersChanged updates the view after an entry has changed the member records. It blocks the application of
+// further entries.
 func (n *members) onMembersChanged(applied uint64) {
 	n.loadMembers(applied)
 	n.signalViewChange()
 }
 
-// signalViewChange lets the others look at the book who have to act on it.
+// signalViewChange wakes the loops that act on membership changes.
 func (n *members) signalViewChange() {
 	for _, c := range []chan struct{}{n.reconcileWake, n.recheckWake} {
 		select {
@@ -128,8 +127,8 @@ func (n *members) signalViewChange() {
 	}
 }
 
-// disconnectDelay is how long a node that was removed keeps its connections: it is to hear
-// that it was, for it may be the one that was asked to leave.
+// disconnectDelay is how long a removed node keeps its connections. It should receive the entry that removes it,
+// because it may be the node that is handling the request to leave.
 const disconnectDelay = time.Second
 
 // recheckLoop closes the connections of nodes that were removed.
@@ -157,13 +156,14 @@ func viewFromPeers(p *datadir.Peers) *memberView {
 	return v
 }
 
-// isSuperseded reports whether rows that are so far know better than the file.
+// isSuperseded reports whether v comes from a peer list that the member records as of entry applied have caught up
+// with.
 func (v *memberView) isSuperseded(applied uint64) bool {
 	return v.fromPeersFile && applied >= v.peers.Applied
 }
 
-// loadPeers reads the file, if there is one. Rows that catch up do without a damaged
-// one, so it stops nobody.
+// loadPeers reads the peers file, if there is one. A damaged file is not fatal, because the member records replace
+// it once the node has caught up.
 func (n *members) loadPeers() {
 	data, err := host.ReadFile(n.host.FS, path.Join(n.opts.Dir, datadir.PeersName), datadir.MaxPeersBytes)
 	p := &datadir.Peers{}
@@ -178,7 +178,7 @@ func (n *members) loadPeers() {
 	}
 }
 
-// savePeers writes the file anew where the rows say something else.
+// savePeers rewrites the peers file if the view has changed.
 func (n *members) savePeers() error {
 	current, saved := n.view.Load().peers, n.savedPeers.Load()
 	if current == saved {

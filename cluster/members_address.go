@@ -16,41 +16,40 @@ import (
 	"bsmtpd/mail"
 )
 
-// A node whose address changed while it was off reaches the others, and they look for it
-// where it was: it hears of no leader, and so cannot change its row. So whoever hears of
-// none says where it is to all members that it reaches, and they pass it on to the
-// leader. That one finds the node then, and the node, which has a leader again, brings
-// its row up to date (introduce).
+// A node whose address changed while it was down can reach its peers, but they still dial its old address. It
+// therefore gets no heartbeats, has no leader, and cannot update its member record. To resolve this, a node without
+// a leader advertises its address to all reachable members, which forward it to the leader. The leader then reaches
+// the node, and the node updates its record (publishSelf).
 //
-// Where nobody leads because too many have moved, what was said is enough to elect
-// somebody: answers tell where others said they are.
+// If so many nodes have moved that there is no leader, the advertisements are enough for an election, because each
+// response lists the addresses that other nodes have advertised.
 
 const (
 	pathMoved = "/v1/moved"
 
-	advertiseInterval    = time.Second      // so often a node that has no leader says where it is
-	advertiseTimeout     = 10 * time.Second // of one such call, in which addresses are tried
-	advertiseLogInterval = time.Minute      // so often the log is told why nobody believes it
+	advertiseInterval    = time.Second      // how often a node without a leader advertises its address
+	advertiseTimeout     = 10 * time.Second // for one advertisement, including the peer's check of the address
+	advertiseLogInterval = time.Minute      // between warnings about rejected advertisements
 )
 
-// addressUpdate is what a node says of itself, or what a member passes on of another.
+// addressUpdate is the request with which a node advertises its own address or forwards that of another node.
 type addressUpdate struct {
 	Node     string `json:"node"`
-	Instance string `json:"instance"` // which process of it
+	Instance string `json:"instance"` // identifies the node's process
 	Address  string `json:"address"`
 }
 
-// addressChanges are addresses that nodes told and that do not stand in the rows yet.
+// addressChanges holds advertised addresses that are not yet in the member records.
 type addressChanges struct {
-	mu     sync.Mutex // guards at
+	mu     sync.Mutex // guards byNode
 	byNode map[string]addressChange
 }
 
-// addressChange counts for as long as the rows say from.
+// addressChange overrides a member's address for as long as its record has the address from.
 type addressChange struct{ from, to string }
 
-// prune drops what the rows have overtaken, or it would count again when a node moves
-// back.
+// prune deletes the changes that the member records have superseded. Otherwise a change would apply again if the
+// node moved back to its old address.
 func (c *addressChanges) prune(view *memberView) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -60,7 +59,7 @@ func (c *addressChanges) prune(view *memberView) {
 	})
 }
 
-// address is where a node is, as far as this one knows. It does not wait.
+// address returns a member's address, preferring a newly advertised one. It does not block.
 func (n *members) address(node string) (string, bool) {
 	recorded, ok := n.view.Load().address(node)
 	n.addressChanges.mu.Lock()
@@ -71,7 +70,7 @@ func (n *members) address(node string) (string, bool) {
 	return recorded, ok
 }
 
-// setPendingAddress remembers where a member says it is.
+// setPendingAddress stores the address that a member has advertised.
 func (n *members) setPendingAddress(node, address string) {
 	recorded, ok := n.view.Load().address(node)
 	n.addressChanges.mu.Lock()
@@ -86,7 +85,7 @@ func (n *members) setPendingAddress(node, address string) {
 	n.addressChanges.byNode[node] = addressChange{recorded, address}
 }
 
-// pendingAddresses are the addresses that do not stand in the rows yet.
+// pendingAddresses returns the advertised addresses that are not yet in the member records, by node.
 func (n *members) pendingAddresses() map[string]string {
 	n.addressChanges.mu.Lock()
 	changes := maps.Clone(n.addressChanges.byNode)
@@ -100,7 +99,7 @@ func (n *members) pendingAddresses() map[string]string {
 	return out
 }
 
-// advertiseLoop says where this node is while it hears of no leader.
+// advertiseLoop advertises this node's address while it has no leader.
 func (n *membershipReconciler) advertiseLoop() {
 	var logged time.Time
 	for host.Sleep(n.ctx, advertiseInterval) == nil {
@@ -114,12 +113,12 @@ func (n *membershipReconciler) advertiseLoop() {
 	}
 }
 
-// advertiseAddress tells all others this node's address. The error is a refusal of one of them;
-// those that are not reached are none.
+// advertiseAddress sends this node's address to all peers. It returns an error if a peer rejects it, and ignores
+// unreachable peers.
 func (n *membershipReconciler) advertiseAddress(ctx context.Context) error {
 	peers := n.PeerNames()
-	// First a question to all: if this is a copy of a node that runs, one of them may
-	// know, and the others must not be told anything.
+	// Probe all peers first. If this process is a clone of a running node, one peer may detect that, and the others
+	// must then not receive the address.
 	statusCtx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	for _, err := range inParallel(len(peers), func(i int) error { _, err := n.fetchStatus(statusCtx, peers[i]); return err }) {
@@ -148,15 +147,15 @@ func (n *membershipReconciler) advertiseAddress(ctx context.Context) error {
 
 func (n *members) hasPendingAddress(node string) bool { _, ok := n.pendingAddresses()[node]; return ok }
 
-// sendAddressUpdate tells one node where another is, and gives what that one was told of others.
-// Conflict: it does not believe it.
+// sendAddressUpdate sends an address update to a peer and returns that peer's pending addresses. The error has kind
+// Conflict if the peer rejects the update.
 func (n *membershipReconciler) sendAddressUpdate(ctx context.Context, to string, m addressUpdate) (pending map[string]string, err error) {
 	err = n.callPeer(ctx, to, pathMoved, m, &pending, maxResponseBytes)
 	return pending, err
 }
 
-// serveAddressUpdate hears where a node is: from itself, as its certificate proves, or from a
-// member to which it said so.
+// serveAddressUpdate handles an address update, either from the node itself, which its certificate identifies, or
+// forwarded by another member.
 func (n *membershipReconciler) serveAddressUpdate(w http.ResponseWriter, r *http.Request) {
 	var m addressUpdate
 	peer, ok := link.PeerOf(r)
@@ -197,7 +196,7 @@ func (n *membershipReconciler) applyAddressUpdate(ctx context.Context, m address
 	}
 	_, err := n.sendAddressUpdate(ctx, leader, m)
 	if mail.KindOf(err) != mail.Conflict {
-		return nil // the node says it again
+		return nil // the node repeats its advertisement
 	}
 	n.setPendingAddress(m.Node, recorded)
 	return err

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// stop ends a node in order.
+// stop shuts a node down gracefully.
 func (tc *testCluster) stop(tn *testNode) {
 	tc.t.Helper()
 	if err := tn.Close(); err != nil {
@@ -21,7 +21,7 @@ func (tc *testCluster) stop(tn *testNode) {
 	}
 }
 
-// withNewAddress starts a node that was off at another address.
+// withNewAddress gives a stopped node a new address, without starting it.
 func (tc *testCluster) withNewAddress(tn *testNode) *testNode {
 	tc.t.Helper()
 	moved := &testNode{name: tn.name, address: freeAddress(tc.t), disk: tn.disk}
@@ -29,7 +29,7 @@ func (tc *testCluster) withNewAddress(tn *testNode) *testNode {
 	return moved
 }
 
-// waitAddressKnown waits until every node's rows say where a node is.
+// waitAddressKnown waits until the member records on all nodes have tn's address.
 func (tc *testCluster) waitAddressKnown(tn *testNode) {
 	tc.t.Helper()
 	tc.eventually("all know where "+tn.name+" is", func() error {
@@ -56,15 +56,15 @@ func TestANodeThatMovedWhileItWasOffIsFoundAgain(t *testing.T) {
 	tc.waitConverged()
 }
 
-// All were off, and only one is where it was: nobody can lead before they have told each
-// other where they are.
+// All nodes were down, and only one has kept its address. No leader can be elected until they have exchanged
+// addresses.
 func TestAMajorityThatMovedFindsItself(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	tc.waitConverged()
 	stays := tc.leader()
 	moved := tc.followers()
 	for _, o := range append(moved, stays) {
-		o.link.Close() // nobody waits for the others
+		o.link.Close() // so that no node lingers for its peers
 	}
 	for _, o := range append(moved, stays) {
 		tc.stop(o)
@@ -96,8 +96,7 @@ func TestAMajorityThatMovedFindsItself(t *testing.T) {
 	tc.waitConverged()
 }
 
-// Somebody copies a data directory and starts it elsewhere: the node that runs keeps its
-// place, and its mail.
+// A copy of a data directory is started at another address. The original node keeps its membership and its mail.
 func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	original := tc.followers()[0]
@@ -114,7 +113,7 @@ func TestACopyElsewhereDoesNotTakeARunningNodesPlace(t *testing.T) {
 		if at, _ := o.Node.address(original.name); at != original.address {
 			t.Errorf("%s looks for %s at %s, and it is at %s", o.name, original.name, at, original.address)
 		}
-		// The others ask at the address, even if nothing was heard from the node for long.
+		// Peers probe the registered address, even if they have had no recent contact with the node.
 		if o != original {
 			if err := o.applyAddressUpdate(t.Context(), addressUpdate{original.name, "copy", copied.address}, false); authReason(err) != pki.DuplicateNode {
 				t.Errorf("%s says to the copy: %v", o.name, err)

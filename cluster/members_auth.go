@@ -19,30 +19,29 @@ import (
 	"bsmtpd/mail"
 )
 
-// A certificate alone lets nobody in. What signs them stands on the disk of every node, so
-// whoever has the disk of one that was removed, or a backup of an earlier build, makes
-// himself as many as he likes. What counts is the key behind it, which stands in the row of
-// a member and which nobody else has.
+// A valid certificate alone does not authorize a peer. The CA key is on every node's disk, so an attacker with the
+// disk of a removed node, or with a backup from an older build, can issue any certificate. A peer must also have
+// the key that is pinned in its member record.
 //
-// The rows may be behind: this node was off, or starts. Then it must not keep out who joined
-// meanwhile, for that one may lead, or be needed to elect somebody. So when it meets a key
-// that it does not know it asks the members that it knows for theirs, and goes by what the
-// newest of them says until its own rows are as far.
+// The local records may be outdated if this node has been down or is starting. It must still accept nodes that
+// joined meanwhile, because one of them may be the leader or be needed for an election. On seeing an unknown key,
+// the node therefore fetches the member lists of its known peers, and uses the newest until its own records have
+// caught up.
 
 const (
 	pathMembers = "/v1/members"
 
-	memberRefreshInterval = time.Second // between two such questions
+	memberRefreshInterval = time.Second // minimum time between fetches of the peers' member lists
 	permissivePeriod      = 10 * time.Second
 )
 
-// unknownPeers is what there is about nodes that are not known here.
+// unknownPeers is the state for handling peers that are not in the local view.
 type unknownPeers struct {
-	refreshWake     chan struct{} // 1 deep: somebody came with a key that is not known
-	permissiveUntil atomic.Int64  // until when, in nanoseconds of the system's clock: a member of an older build lets in whoever has a certificate
+	refreshWake     chan struct{} // capacity 1; signaled when a peer presents an unknown key
+	permissiveUntil atomic.Int64  // Unix nanoseconds; until then unknown keys are accepted, because a member's older build does not pin keys
 }
 
-// requestRefresh lets the members be asked who else is one.
+// requestRefresh wakes memberRefreshLoop.
 func (u *unknownPeers) requestRefresh() {
 	select {
 	case u.refreshWake <- struct{}{}:
@@ -50,13 +49,13 @@ func (u *unknownPeers) requestRefresh() {
 	}
 }
 
-// membersReply is the answer to whoever asks who is a member.
+// membersReply is the response to the pathMembers RPC.
 type membersReply struct {
 	datadir.Peers
-	Persisted bool `json:"kept"` // it stands in the file as well
+	Persisted bool `json:"kept"` // the list has been saved to the peers file
 }
 
-// authorizePeer implements pki.Authorizer. It does not wait for anything.
+// authorizePeer implements pki.Authorizer. It does not block.
 func (n *members) authorizePeer(p pki.Peer) error {
 	view := n.view.Load()
 	if n.predatesJoin(view) {
@@ -65,26 +64,28 @@ func (n *members) authorizePeer(p pki.Peer) error {
 	if err := pki.RevokedSet(nil, view.peers.Revoked).Authorize(p); err != nil {
 		return err
 	}
-	if err := view.revoked.Authorize(p); err != nil { // by its name: it may have come back with another key
+	if err := view.revoked.Authorize(p); err != nil { // revoked by name; it may have rejoined with a new key
 		n.unknownPeers.requestRefresh()
 		return err
 	}
 	m, member := view.byName[p.Node]
 	switch {
-	case member && (len(m.Key) == 0 || m.KeyFingerprint() == p.Key): // a file of an older build has no keys
+	case member && (len(m.Key) == 0 || m.KeyFingerprint() == p.Key): // an older build's peers file has no keys
 		return nil
-	case slices.Contains(view.damaged, p.Node): // nobody can say which key it has
+	case slices.Contains(view.damaged, p.Node): // its pinned key is unreadable
 		return nil
 	}
 	n.unknownPeers.requestRefresh()
-	// While one lets everybody in, the others would only keep out nodes that it has let in.
+	// While one member accepts every certificate, rejecting unknown keys would only lock out the nodes that it has
+	// admitted.
 	if time.Now().UnixNano() < n.unknownPeers.permissiveUntil.Load() {
 		return nil
 	}
 	return pki.UnknownKeyError(p)
 }
 
-// isMember reports whether a key is that of the member with its name.
+// isMember reports whether a peer has the key that is pinned for its name. If not, it requests a refresh of the
+// member list.
 func (n *members) isMember(p pki.Peer) bool {
 	m := n.view.Load().byName[p.Node]
 	if len(m.Key) > 0 && m.KeyFingerprint() == p.Key {
@@ -94,14 +95,14 @@ func (n *members) isMember(p pki.Peer) bool {
 	return false
 }
 
-// predatesJoin reports whether the book is of before this node was let in: it knows neither who
-// was let in before it nor who was removed and came back.
+// predatesJoin reports whether the view is from before this node's admission. Such a view may lack members that
+// joined earlier, and members that were removed and have rejoined.
 func (n *members) predatesJoin(view *memberView) bool {
 	_, member := view.byName[n.opts.Node]
 	return !member && !slices.Contains(view.damaged, n.opts.Node) && !slices.Contains(view.peers.Revoked, pki.Serial(n.certs.identity.Load().Cert()))
 }
 
-// memberRefreshLoop asks the members who else is one, when somebody comes who is not known.
+// memberRefreshLoop fetches the peers' member lists when an unknown node connects.
 func (n *members) memberRefreshLoop() {
 	for {
 		select {
@@ -137,9 +138,8 @@ func (n *members) fetchMembers(ctx context.Context, node string) (reply membersR
 	return reply, err
 }
 
-// adoptMembers goes by what another node knows, if that is newer than the rows here, which
-// say more. A list without this node says nothing that it could use: whoever believes that
-// does not answer it.
+// adoptMembers installs a peer's member list as the view, but only if it is newer than the local records, which
+// have more detail. A list without this node is ignored as useless, because nodes with that list reject this node.
 func (n *members) adoptMembers(p *datadir.Peers) {
 	if len(p.Members) > membership.MaxMembers || !p.Contains(n.opts.Node, nil) {
 		return
@@ -155,14 +155,14 @@ func (n *members) adoptMembers(p *datadir.Peers) {
 			break
 		}
 	}
-	if state, err := machine.Load(n.db); err == nil && view.isSuperseded(state.Applied()) { // in the same moment
+	if state, err := machine.Load(n.db); err == nil && view.isSuperseded(state.Applied()) { // the records have just caught up
 		n.loadMembers(state.Applied())
 	}
 	n.addressChanges.prune(n.view.Load())
 	n.signalViewChange()
 }
 
-// localMembers is what this node knows.
+// localMembers returns this node's member list.
 func (n *members) localMembers() membersReply {
 	view := n.view.Load()
 	return membersReply{Peers: *view.peers, Persisted: n.savedPeers.Load() == view.peers}
@@ -173,9 +173,9 @@ func (n *members) serveMembers(w http.ResponseWriter, _ *http.Request) {
 	json.NewEncoder(w).Encode(n.localMembers())
 }
 
-// isKnownToQuorum reports whether most of those who vote have written down that a node is a
-// member. From then on it may be needed for a majority: if all lose their power in this
-// moment, one who knows it is in each, and tells the others.
+// isKnownToQuorum reports whether a majority of the voters have saved m in their peers files. Only then may a
+// quorum depend on m: even if all nodes lose power now, every majority includes a node that can supply m's key to
+// the others.
 func (n *members) isKnownToQuorum(m membership.Member, conf raft.Configuration) bool {
 	var voters []string
 	for _, s := range conf.Servers {
@@ -196,7 +196,7 @@ func (n *members) isKnownToQuorum(m membership.Member, conf raft.Configuration) 
 		}
 		return err
 	}) {
-		if err == nil || mail.KindOf(err) == mail.NotFound { // an older build believes every certificate
+		if err == nil || mail.KindOf(err) == mail.NotFound { // an older build accepts every certificate
 			confirmed++
 		}
 	}

@@ -23,7 +23,7 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// forgeIdentity is the identity that whoever has the authority's key makes himself.
+// forgeIdentity creates an identity with a new key, as an attacker with the CA key could.
 func forgeIdentity(t *testing.T, pem []byte, cluster, node string) *pki.Identity {
 	t.Helper()
 	ca, err := pki.ParseAuthority(pem, cluster)
@@ -50,7 +50,7 @@ func forgeIdentity(t *testing.T, pem []byte, cluster, node string) *pki.Identity
 	return id
 }
 
-// openImpostor is a node's port with somebody's identity.
+// openImpostor opens a link with the given identity. It dials the address member for every node name.
 func openImpostor(t *testing.T, id *pki.Identity, listen, member string) *link.Link {
 	t.Helper()
 	k, err := link.Open(host.System(), link.Options{Listen: listen, Identity: func() *pki.Identity { return id }, Address: func(string) (string, bool) { return member, true },
@@ -63,13 +63,13 @@ func openImpostor(t *testing.T, id *pki.Identity, listen, member string) *link.L
 	return k
 }
 
-// A node is removed. Whoever has its disk has its certificate, and the key of the authority
-// with which he makes himself others: under a new name, and under that of a member. None of
-// them gets in, and no member takes him for the node at whose address he is.
+// The disk of a removed node holds its certificate and the CA key, with which an attacker can issue certificates
+// for new and existing node names. The members reject all of them, even from an impostor that listens at a member's
+// address.
 func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	l, removed, off := tc.leader(), tc.followers()[0], tc.followers()[1]
-	pem, ok, err := removed.Membership().Authority() // stands in state/ of every node
+	pem, ok, err := removed.Membership().Authority() // every node stores this in state/
 	if err != nil || !ok {
 		t.Fatal(ok, err)
 	}
@@ -129,14 +129,14 @@ func TestARemovedNodesDiskOpensNothing(t *testing.T) {
 	}
 }
 
-// Each stranger makes a node ask the others who is a member. It goes on by its own rows
-// where they are as far, for they say more than the answers.
+// Any unknown peer triggers a refresh of the member list. A node whose own records are equally recent keeps using
+// them, because they have more detail than a peer's list.
 func TestMemberRefreshKeepsCurrentView(t *testing.T) {
 	tc := newTestCluster(t, 2, nil)
 	l, f := tc.leader(), tc.followers()[0]
 	tc.addAccount(l, "jansen")
 	f.Node.Close()
-	tc.start(f) // it has looked at its rows after the leader
+	tc.start(f) // its view is now built at a later entry than the leader's
 	if from, to := l.view.Load().peers.Applied, f.view.Load().peers.Applied; from >= to {
 		t.Fatalf("the leader's book is of entry %d, the other's of %d", from, to)
 	}
@@ -146,8 +146,8 @@ func TestMemberRefreshKeepsCurrentView(t *testing.T) {
 	}
 }
 
-// A node was off while another joined, and now the cluster cannot do without either: each
-// is needed for a majority, and the one does not know the other yet.
+// One node was down while another joined. Both are now needed for a quorum, although the first has no record of the
+// second.
 func TestANodeThatWasOffMeetsOneThatJoinedMeanwhile(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	off := tc.followers()[0]
@@ -176,8 +176,8 @@ func TestANodeThatWasOffMeetsOneThatJoinedMeanwhile(t *testing.T) {
 	}
 }
 
-// When a node gets a vote most of the others have written down which key it has: if all
-// lose their power now, those who come back know each other.
+// Before a node becomes a voter, a majority must have saved its key, so that the nodes accept each other after a
+// cluster-wide power failure.
 func TestQuorumKnowsNodeBeforeItVotes(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	n4 := tc.join("n4")

@@ -14,8 +14,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// A node founds its cluster, makes a token, lets one in by it, and knows all that after
-// a power cut.
+// A node initializes a cluster, creates a token and admits a member with it. All of this survives a power cut.
 func TestMembershipSurvivesCrash(t *testing.T) {
 	fx := newFixture(t)
 	random := rand.NewChaCha8([32]byte{3})

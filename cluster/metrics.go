@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
+// metrics holds a node's Prometheus metrics; newMetrics describes them.
 type metrics struct {
 	entryCommands     prometheus.Histogram
 	forwarded         prometheus.Counter
@@ -32,7 +33,7 @@ type metrics struct {
 	rekeyRemaining    prometheus.Gauge
 }
 
-// observeSync hears that entries of the log are durable.
+// observeSync records one fsync of the Raft log.
 func (m *metrics) observeSync(entries int, took time.Duration) {
 	m.syncSeconds.Observe(took.Seconds())
 	m.syncEntries.Observe(float64(entries))

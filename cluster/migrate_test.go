@@ -23,9 +23,11 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// testdata/legacy is a data directory, and a backup, of the build before the one that gave
-// each node's own rows a place of theirs. Of 38 messages some stand in the log, some on the
-// shelf and some were brought home; aliases are named as own rows were.
+// readGzip returns the uncompressed contents of a file in testdata/legacy.
+//
+// data.tar.gz and backup.gz are a data directory and a backup from a build that had no separate key prefix for
+// node-local records. Their 38 messages are spread over the log, retained segments and the state store. Some
+// aliases have names that resemble the old keys of node-local records.
 
 func readGzip(t *testing.T, name string) []byte {
 	t.Helper()
@@ -45,7 +47,7 @@ func readGzip(t *testing.T, name string) []byte {
 	return b
 }
 
-// legacyDisk is a disk with that directory.
+// legacyDisk returns a disk with the data directory from data.tar.gz.
 func legacyDisk(t *testing.T) *vfs.MemFS {
 	t.Helper()
 	return diskFromArchive(t, "data.tar.gz")
@@ -84,7 +86,7 @@ func diskFromArchive(t *testing.T, archiveName string) *vfs.MemFS {
 	return disk
 }
 
-// wantLegacyContents is all that was in it.
+// wantLegacyContents checks that the node has all aliases and messages of the legacy test data.
 func (fx *fixture) wantLegacyContents() {
 	fx.t.Helper()
 	d := directory.Reader{R: fx.node.StateStore(), ProviderDomains: []mail.Domain{"provider.example"}}
@@ -113,7 +115,7 @@ func (fx *fixture) wantLegacyContents() {
 	}
 }
 
-// wantNoLegacyKeys fails where an own row stands below l/ still.
+// wantNoLegacyKeys checks that no node-local record remains under the prefix l/.
 func (fx *fixture) wantNoLegacyKeys() {
 	fx.t.Helper()
 	var err error
@@ -151,7 +153,7 @@ func TestLegacyDirectoryOpensIntact(t *testing.T) {
 	fx.wantVerified()
 }
 
-// Every step of moving the rows may be the last before a power cut.
+// The migration of node-local records can be interrupted after any step.
 func TestPowerCutDuringMigrationLosesNothing(t *testing.T) {
 	tier.LongUnderRace(t)
 	for steps := range 12 {
@@ -191,8 +193,8 @@ func TestLegacyBackupIsRestoredWithMailboxes(t *testing.T) {
 	fx.node.Close()
 }
 
-// The way back: the rows of this node alone stand again where the build before looks, and
-// wherever the way was interrupted, this build goes on with all mail.
+// DowngradeDir moves the node-local records back to their legacy keys. After an interrupted downgrade, this build
+// still starts with all mail.
 func TestDowngradeDir(t *testing.T) {
 	for _, interrupted := range []bool{false, true} {
 		fx := &fixture{t: t, disk: legacyDisk(t)}
@@ -240,8 +242,8 @@ func TestDowngradeDir(t *testing.T) {
 	}
 }
 
-// data4.tar.gz is of the build before the filter: five messages for two customers, of which one
-// was removed and one returned, whose sender is still to be told.
+// data4.tar.gz is from a build without the filter. It has five messages for two customers. One message was removed,
+// and one was bounced and still has a pending DSN.
 func TestPreFilterDirectoryOpensIntact(t *testing.T) {
 	fx := &fixture{t: t, disk: diskFromArchive(t, "data4.tar.gz")}
 	fx.wantVerified()

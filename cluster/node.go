@@ -34,105 +34,103 @@ import (
 	"bsmtpd/spool"
 )
 
-// Options say how a Node runs. Zero values mean the default beside them.
+// Options configures a Node. Zero values select the defaults.
 type Options struct {
 	Dir             string // data directory
 	Node            string // this node's name in the cluster
-	Init            bool   // an empty data directory is meant: see openIdentity
-	Version         string // of this build, for people
+	Init            bool   // allow initializing an empty data directory; see openIdentity
+	Version         string // build version, for display
 	Settings        machine.Settings
 	ProviderDomains []mail.Domain // the provider's own mail domains, for Directory
 
-	Keyring atrest.Keyring // the operator's keys at the start; see Node.FollowKey
-	offline bool           // for a command, and no server: the keys only unlock
+	Keyring atrest.Keyring // the operator's keys at startup; see Node.ApplyKeys
+	offline bool           // opened by openOffline; Keyring only unlocks the data
 
-	// The port for other nodes. Listen empty: this node is alone, and has none.
+	// The cluster port. If Listen is empty, the node is standalone and opens no port.
 	Listen          string        // HOST:PORT
-	Advertise       string        // where other nodes reach it; empty: Listen
-	Site            string        // where it stands, for people
-	Learner         bool          // it wants no vote
-	ElectionTimeout time.Duration // 750 ms: how long without a leader until an election
+	Advertise       string        // address that peers dial; default Listen
+	Site            string        // location, for display
+	Learner         bool          // run as a non-voting member
+	ElectionTimeout time.Duration // time without a leader before an election; default 750 ms
 
-	// RPCHandlers answers further calls of other nodes, by path, from the moment in which the
-	// port is open: Open may not have returned yet.
+	// RPCHandlers serves additional RPCs from peers, by path. The handlers are called as soon as the port is open,
+	// possibly before Open returns.
 	RPCHandlers map[string]http.Handler
 
-	// NotReady gives the reasons why no traffic should come to this node, for other
-	// nodes' operators.
+	// NotReady returns the reasons why this node should receive no traffic, for SelfStatus.
 	NotReady func() []string
-	// Warnings are what an operator must look at here beside Node.Warnings, for those who look at another node; nil: nothing.
+	// Warnings returns the warnings that SelfStatus reports in addition to Node.Warnings. It may be nil.
 	Warnings func() []string
-	// SourceIPs gives the addresses from which this node pushes mail, for the same; nil: they are
-	// not known yet, empty: the system chooses.
+	// SourceIPs returns the source addresses of this node's pushes, for SelfStatus. The result is nil if they are
+	// not known yet, and empty if the operating system chooses.
 	SourceIPs func() []netip.Addr
 
-	// IPPool gives those from which its mail to the world leaves, likewise.
+	// IPPool returns the source addresses of this node's outbound mail, for SelfStatus.
 	IPPool func() []ippool.Status
 
-	// SharedSettings gives the settings that must be the same on all nodes, by name; likewise.
+	// SharedSettings returns the settings that must be equal on all nodes, by name, for SelfStatus.
 	SharedSettings func() map[string]string
 
 	// Screen matches a message that is recovered from diverged state against the operators' rules.
 	// header is the beginning of the message. If Screen is nil, there must be no rules.
 	Screen func(ctx context.Context, a spool.EnqueueFiltered, header []byte) (rulebook.Screening, error)
 
-	// Sandbox gives what this process has given up; likewise.
+	// Sandbox returns the sandbox restrictions of this process, for SelfStatus.
 	Sandbox func() *host.SandboxStatus
 
-	ApplyTimeout  time.Duration // 10 s: how long a command may wait to be committed
-	Heartbeat     time.Duration // 50 ms: Election of a node that is alone
-	SnapshotBytes int64         // 64 MiB of log between two snapshots
-	LogBytes      int64         // 1 GiB, and at most an eighth of the disk: how much of the log is kept, see bodies.go
-	MaxLogAge     time.Duration // 4 h: and for how long, where a domain has a mirror; see bodies_expiry.go
-	SegmentBytes  int           // a file of the log: see raftlog.SegmentBytes
+	ApplyTimeout  time.Duration // how long a command may wait to be committed; default 10 s
+	Heartbeat     time.Duration // election timeout of a standalone node; default 50 ms
+	SnapshotBytes int64         // log bytes between snapshots; default 64 MiB
+	LogBytes      int64         // log size to keep, at most 1/8 of the disk (bodies.go); default 1 GiB
+	MaxLogAge     time.Duration // log age limit while a domain has a mirror (bodies_expiry.go); default 4 h
+	SegmentBytes  int           // size of a log segment; default from raftlog.SegmentBytes
 	CacheBytes    int64         // see kv.Options
 	MemTableBytes uint64
 	OpenFiles     int              // see kv.Options
-	SimulatedTime bool             // for simulated time
-	Wall          func() time.Time // the wall clock, for a simulated one that is wrong; nil: the system's
+	SimulatedTime bool             // the node runs in a simulation with a fake clock
+	Wall          func() time.Time // wall clock, which tests can skew; default is the system clock
 
 	Log      *slog.Logger
 	Registry *metric.Registry
 
-	// OnEffects is told what rows ask for, after they can be read. It must not
-	// block: the log waits for it.
+	// OnEffects receives the effects of applied commands, after their changes are readable. It must not block,
+	// because it delays the application of further entries.
 	OnEffects func([]spool.Effect)
 
-	// OnLeadership is told true when this node begins to order commands, with all that was
-	// committed before applied here, and false when it stops. It must not block.
+	// OnLeadership is called with true when this node has become the leader and applied all earlier commits, and
+	// with false when it loses leadership. It must not block.
 	OnLeadership func(bool)
 
-	// OnFatal is told once that the disk has failed. What was acknowledged is
-	// still safe on it or on a majority; the process must stop and must not
-	// believe this disk again without a check.
+	// OnFatal is called once after a fatal error, such as a disk failure. Acknowledged data is still safe on this
+	// disk or on a quorum. The process must exit, and must not trust the disk again without a check.
 	OnFatal func(error)
 
-	transport       raft.Transport // of a test that has several nodes
-	rollbackTimeout time.Duration  // of a test on a slow machine; 0: rollbackCheckTimeout
-	restartOf       *Node          // the start that found damage; its metrics are used again
-	standalone      bool           // it is the last of its cluster, and nobody is to reach it: see Downgrade
+	transport       raft.Transport // replaces the network transport in tests
+	rollbackTimeout time.Duration  // for tests on slow machines; default rollbackCheckTimeout
+	restartOf       *Node          // the failed start that found damage; its metrics are reused
+	standalone      bool           // open the last member without its cluster port; see downgradeStandalone
 }
 
-// Node is this machine's part of the cluster. Each part sees only those that it stands on
-// (doc.go draws them): whoever reads one of its methods knows what a line may touch. n is the
-// node in all of them, as far as the part sees it.
+// Node is the local member of a cluster. It consists of components, each of which can access only the components
+// that it embeds (see the diagram in doc.go). A method's receiver type thus shows which state the method can touch.
+// The receiver is named n in all components.
 type Node struct {
-	base                 // what all parts stand on
-	store                // the data directory
-	bodies               // the texts of mail in the log
-	encryption           // at rest
-	network              // calls to other nodes
-	members              // who is one, and where
-	leaderState          // who leads
-	clockSync            // what time it is
-	proposer             // commands on their way into the log
-	membershipReconciler // the cluster as its rows say that it should be
-	logGuard             // what the others' logs had, and this one's
-	comparer             // have all nodes the same rows?
+	base                 // options, lifecycle and failure state
+	store                // Raft log and state store
+	bodies               // message bodies in the log
+	encryption           // encryption at rest
+	network              // RPCs to peers
+	members              // membership and addresses
+	leaderState          // Raft and leadership
+	clockSync            // cluster time
+	proposer             // batching and forwarding of commands
+	membershipReconciler // keeps Raft and the member records consistent
+	logGuard             // rollback and divergence detection
+	comparer             // replica comparison
 
 	fsm      *fsm
 	dropper  dropper
-	recovery recovery // of mail from diverged state
+	recovery recovery // requeues mail from diverged state
 
 	keptStates atomic.Pointer[[]keptState] // nil until removeDamagedStates has run
 
@@ -140,8 +138,8 @@ type Node struct {
 	closeErr  error
 }
 
-// trailingLogs stay in the log after a snapshot. At least one must, so that the
-// guard at the next start can compare log and rows.
+// trailingLogs is the number of entries that stay in the log after a snapshot. It must be at least 1, so that
+// checkContinuity can compare the log with the state store at the next start.
 const trailingLogs = 64
 
 func (o Options) withDefaults() Options {
@@ -175,8 +173,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Open opens the data directory and starts taking part in the cluster. The node
-// answers proposals when WaitReady has returned.
+// Open opens the data directory and starts the node. The node accepts proposals once WaitReady has returned.
 func Open(h host.Host, o Options) (*Node, error) {
 	n, err := open(h, o)
 	return n, datadir.ExplainPermissions(h, o.Dir, err)
@@ -197,7 +194,7 @@ func open(h host.Host, o Options) (*Node, error) {
 	n.recovery.scan()
 	if finished, err := n.runUnlessFailed(n.open); err != nil {
 		if !finished {
-			return nil, err // what it has opened, or will, is its own
+			return nil, err // the abandoned goroutine still owns the stores
 		}
 		closed, cerr := n.runUnlessFailed(n.closeStores)
 		if closed && n.repairAtStart(err) {
@@ -229,8 +226,8 @@ func open(h host.Host, o Options) (*Node, error) {
 	return n, nil
 }
 
-// openIdentity is datadir.LoadIdentity for a start: it makes the directory of a new node, and
-// refuses one whose node was not let in.
+// openIdentity loads the identity at startup. It initializes the data directory of a new node, and rejects the
+// directory of a joining node that has not been admitted.
 func openIdentity(h host.Host, dir, node string, init bool, now mail.Time) (datadir.Identity, error) {
 	id, fresh, err := datadir.LoadIdentity(h, dir, node, init)
 	switch {
@@ -244,7 +241,7 @@ func openIdentity(h host.Host, dir, node string, init bool, now mail.Time) (data
 	if err != nil {
 		return id, err
 	}
-	// What is in it is the customers' mail, whatever an installer thought.
+	// The directory holds customers' mail, so override the permissions that an installer has set.
 	if err := h.FS.Chmod(dir, 0o700); err != nil {
 		return datadir.Identity{}, fmt.Errorf("restrict data directory permissions: %w", err)
 	}
@@ -293,8 +290,7 @@ func (n *Node) open() error {
 	return n.startRaft()
 }
 
-// openStores opens what stands in the data directory, and looks whether it belongs
-// together.
+// openStores opens the log, state store, snapshots and retained segments, and checks that they are consistent.
 func (n *Node) openStores() error {
 	if err := n.unlockKeys(); err != nil {
 		return err
@@ -360,7 +356,7 @@ func (n *Node) openStores() error {
 	return nil
 }
 
-// openState opens the state database for good.
+// openState opens the state store for writing, upgrades its format and applies the configured keys.
 func (n *Node) openState() (err error) {
 	if n.dropper.dropped, err = datadir.LoadDropped(n.host, n.opts.Dir); err != nil {
 		n.log.Warn("it is not known whether damaged records were dropped earlier", "error", err)
@@ -373,12 +369,11 @@ func (n *Node) openState() (err error) {
 	if n.identity, err = migrate.Upgrade(n.host, n.opts.Dir, n.identity, n.db, n.log); err != nil {
 		return err
 	}
-	return n.applyKeysAtStart() // not before: the database's lock says that the directory is this process's
+	return n.applyKeysAtStart() // only now, because the database lock gives exclusive use of the directory
 }
 
-// checkContinuity refuses a log and rows that cannot belong together: a part of
-// the directory was lost or comes from another time. Going on would silently
-// drop acknowledged mail.
+// checkContinuity returns an error if the log and the state store do not match, because part of the directory was
+// lost or restored from a different time. Starting anyway would silently drop acknowledged mail.
 func (n *Node) checkContinuity(applied uint64) error {
 	ends, err := n.logs.Bounds()
 	if err != nil {
@@ -395,5 +390,5 @@ func (n *Node) checkContinuity(applied uint64) error {
 	return datadir.CheckContinuity(n.opts.Dir, n.identity.Ready, ends, applied, origin, metas)
 }
 
-// IsLeader reports whether this node orders commands now.
+// IsLeader reports whether this node is the Raft leader.
 func (n *leaderState) IsLeader() bool { return n.raft.State() == raft.Leader }

@@ -23,7 +23,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// fixture is a node on a disk in memory that can lose what was not synced.
+// fixture is a node on an in-memory disk that can lose unsynced data.
 type fixture struct {
 	t     *testing.T
 	disk  *vfs.MemFS
@@ -38,7 +38,7 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func (fx *fixture) options(init bool) (host.Host, Options) {
-	fail := make(chan error, 1) // the callback can outlive its node, so it must not read w.fail
+	fail := make(chan error, 1) // the callback can outlive its node, so it must not read fx.fatal
 	fx.fatal = fail
 	h := host.Host{FS: host.MemFS(fx.disk), Rand: func(string) *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }}
 	return h, Options{Dir: "/data", SegmentBytes: 16 << 10, LogBytes: 16 << 10, Node: "n1", Init: init, Settings: machine.DefaultSettings(), Registry: metric.New(),
@@ -59,12 +59,11 @@ func (fx *fixture) start(init bool) {
 	fx.node = n
 }
 
-// crash stops the node as a power cut would: of what was not synced, a random
-// part is kept.
+// crash stops the node as a power cut would, keeping a random part of the unsynced data.
 func (fx *fixture) crash(seed uint64) {
 	fx.t.Helper()
 	after := fx.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 7))})
-	fx.node.Close() // the old world goes on without anybody looking
+	fx.node.Close() // writes only to the discarded disk
 	fx.disk = after
 }
 
@@ -118,7 +117,7 @@ func TestAcknowledgedMailSurvivesPowerCuts(t *testing.T) {
 		for i := range 20 {
 			size := 1 + rng.IntN(9000)
 			if i == 0 {
-				size = spool.ChunkBytes*2 + rng.IntN(1000) // staged
+				size = spool.ChunkBytes*2 + rng.IntN(1000) // large enough to be staged
 			}
 			body := fmt.Sprintf("%d/%d %s", cut, i, bytes.Repeat([]byte{byte('a' + i)}, size))
 			wg.Go(func() {
@@ -192,7 +191,7 @@ func TestANodeRefusesDirectoriesThatAreNotItsOwn(t *testing.T) {
 	}
 	v := &fixture{t: t, disk: vfs.NewCrashableMem()}
 	v.disk.MkdirAll("/data", 0o700)
-	v.start(true) // with --init an empty directory is meant
+	v.start(true) // --init allows an empty directory
 	v.node.Close()
 }
 

@@ -14,35 +14,34 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A node learns what became of its commands from its own rows' progress, whoever
-// leads: each batch has a number, and when the entry with it is applied here the
-// replies are those of this replica. So what a node has proposed it also reads.
+// A node gets the results of its commands from its own replica, whichever node is the leader. Each batch has a
+// sequence number, and the replies are produced when the entry with that number is applied locally. A node
+// therefore always reads its own writes.
 //
-// Where the lead changes, raft does not say whether an entry will still be committed.
-// The entry says in which term it counts (machine.Machine), and no entry of an earlier
-// term can come after one of a later: a batch that has not been applied here when an
-// entry of a later term is, never will be. It is sent again, to whoever leads now,
-// and nothing is stored twice. Each leader begins with an entry (lead), so this is
-// found out soon.
+// After a leader change, Raft does not report whether a pending entry will still be committed. Each entry therefore
+// names the only term in which it is valid (machine.Machine). Terms never decrease along the log, so a batch that
+// is still pending when an entry of a later term is applied can never take effect. It is then resubmitted to the
+// new leader without risk of a duplicate. Each leader starts its term with an entry (beginTerm), so pending batches
+// are resolved quickly.
 
-// batch is a batch of commands on their way into the log in one entry.
+// batch is a group of proposals that share one log entry.
 type batch struct {
 	proposals []*proposal
-	entry     []byte // with room for the header in front
+	entry     []byte // encoded commands, preceded by space for the header
 	ends      []int  // where each proposal's command ends in entry
 
 	seq, term uint64
-	result    chan batchResult // 1 deep
+	result    chan batchResult // capacity 1
 }
 
-// batchResult is what became of a batch.
+// batchResult is the outcome of a batch.
 type batchResult struct {
 	replies   []machine.Reply
-	retryable bool  // it never counted, and can be sent again
-	err       error // it may have counted or not
+	retryable bool  // the batch did not take effect and can be resubmitted
+	err       error // the batch may or may not have taken effect
 }
 
-// newBatch makes a batch. The memory of the commands is their proposers' again.
+// newBatch copies the commands of proposals into a batch. Their buffers are not needed afterward.
 func newBatch(proposals []*proposal) *batch {
 	commands := make([]*machine.Command, len(proposals))
 	for i, pr := range proposals {
@@ -53,8 +52,8 @@ func newBatch(proposals []*proposal) *batch {
 	return b
 }
 
-// prepareRetry makes the batch ready to be sent once more, without those for whom nobody
-// waits any more; false: nobody does.
+// prepareRetry resets the batch for resubmission and removes abandoned proposals. It reports whether any proposal
+// is left.
 func (b *batch) prepareRetry() bool {
 	from, next := machine.HeaderBytes, &batch{}
 	next.entry = make([]byte, machine.HeaderBytes, len(b.entry))
@@ -70,7 +69,7 @@ func (b *batch) prepareRetry() bool {
 	return len(b.proposals) > 0
 }
 
-// complete answers all who wait.
+// complete sends each proposal its reply.
 func (b *batch) complete(res batchResult) {
 	switch {
 	case res.err != nil:
@@ -108,21 +107,22 @@ func (b *batch) numCommands() (n int) {
 	return n
 }
 
-// outbox knows the batches of this process that are on their way.
+// outbox tracks the batches that this process has submitted and not yet applied.
 type outbox struct {
 	origin uint64
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards the fields below
 	seq     uint64
 	pending map[uint64]*batch
-	term    uint64 // the latest of which an entry was applied here
+	term    uint64 // highest term of a locally applied entry
 }
 
 func newOutbox(origin uint64) *outbox {
 	return &outbox{origin: max(1, origin), pending: map[uint64]*batch{}}
 }
 
-// add notes that a batch goes to the leader of a term; false: the term is over.
+// add registers a batch for the given term and assigns its sequence number. It returns false if that term has
+// ended.
 func (o *outbox) add(b *batch, term uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -135,14 +135,15 @@ func (o *outbox) add(b *batch, term uint64) bool {
 	return true
 }
 
-// remove forgets a batch: it did not reach raft, or nobody waits for it.
+// remove unregisters a batch that did not reach Raft or is no longer awaited.
 func (o *outbox) remove(b *batch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.pending, b.seq)
 }
 
-// onApplied hears of an entry of a term that was applied here.
+// onApplied delivers the result of an applied entry to its batch. If the entry starts a new term, the batches of
+// earlier terms become retryable.
 func (o *outbox) onApplied(term uint64, a *machine.ApplyResult) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -164,7 +165,8 @@ func (o *outbox) onApplied(term uint64, a *machine.ApplyResult) {
 	}
 }
 
-// failAll hears that entries were passed over: rows came from another node.
+// failAll fails all pending batches with an unknown outcome. It is called after installing a snapshot, which skips
+// entries.
 func (o *outbox) failAll() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -174,14 +176,13 @@ func (o *outbox) failAll() {
 	}
 }
 
-// Pauses between two tries.
+// Pauses between retries.
 const (
-	leaderPollInterval = 5 * time.Millisecond // while nobody leads
+	leaderPollInterval = 5 * time.Millisecond // while there is no leader
 	forwardRetry       = 50 * time.Millisecond
 )
 
-// commitBatch brings a batch into the log, whoever leads, or tells that it could not be
-// done in time.
+// commitBatch commits a batch, retrying across leader changes for up to ApplyTimeout, and replies to its proposals.
 func (n *proposer) commitBatch(b *batch) {
 	ctx, cancel := context.WithTimeout(n.ctx, n.opts.ApplyTimeout)
 	defer cancel()
@@ -206,7 +207,7 @@ func (n *proposer) commitBatch(b *batch) {
 	}
 }
 
-// submitBatch gives a batch to the leader of its term and waits for its end.
+// submitBatch submits a batch to the leader of its term and waits for the outcome.
 func (n *proposer) submitBatch(ctx context.Context, leader string, b *batch) batchResult {
 	var err error
 	if leader == n.opts.Node {
@@ -226,7 +227,7 @@ func (n *proposer) submitBatch(ctx context.Context, leader string, b *batch) bat
 		return res
 	default:
 	}
-	if err == nil && leader == n.opts.Node { // raft has applied it, so the rows have failed
+	if err == nil && leader == n.opts.Node { // Raft applied the entry without a result, so the state store has failed
 		return batchResult{err: errors.New("the entry was not applied")}
 	}
 	select {
@@ -235,7 +236,7 @@ func (n *proposer) submitBatch(ctx context.Context, leader string, b *batch) bat
 	case <-n.failing:
 		return batchResult{err: n.Failed()}
 	case <-ctx.Done():
-		if err == nil { // it is committed, and has not come here
+		if err == nil { // committed, but not yet applied on this node
 			n.markLagging()
 			err = ctx.Err()
 		}
@@ -243,16 +244,16 @@ func (n *proposer) submitBatch(ctx context.Context, leader string, b *batch) bat
 	}
 }
 
-// appendLocal makes an entry of a batch; this node leads.
+// appendLocal appends a batch to the log when this node is the leader.
 func (n *proposer) appendLocal(b *batch) error {
 	if !n.clockSynced.Load() {
-		return raft.ErrNotLeader // not quite yet
+		return raft.ErrNotLeader // makes the caller retry until the clock is synchronized
 	}
 	machine.Header{At: n.Now(), Term: b.term, Origin: n.outbox.origin, Seq: b.seq, Protocol: n.entryProtocol()}.AppendTo(b.entry[:0])
 	return n.raft.Apply(b.entry, n.opts.ApplyTimeout).Error()
 }
 
-// isNotProposed reports an error of raft after which a batch surely stands in no log.
+// isNotProposed reports whether a Raft error guarantees that the batch was not appended to any log.
 func isNotProposed(err error) bool {
 	return errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, raft.ErrEnqueueTimeout)
 }

@@ -21,13 +21,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A node that comes back with old data has forgotten what it had acknowledged, and does
-// not know it: its disk was restored from an earlier time, or lied about fsync. But the
-// others know. Whoever sends entries, or gets them, sees which the other one has; all
-// keep that in mind, tell each other now and then, and keep it in a file. A node that
-// starts asks them before it votes: see rollback.go.
+// A node can restart without entries that it had acknowledged, because its disk was restored from an old image or
+// ignored fsync. The node cannot detect this alone, but its peers can: replication shows both leader and follower
+// which entries the other has. All nodes record these positions, exchange them periodically and save them to a
+// file. A starting node queries its peers before it votes; see rollback.go.
 
-// logPosition is the end of a log as raft compares it: the term counts first.
+// logPosition identifies a log entry. Positions are ordered as in Raft elections: by term, then by index.
 type logPosition struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
@@ -45,16 +44,16 @@ func (p logPosition) latest(o logPosition) logPosition {
 	return p
 }
 
-// peerLog is what is known of a node's log.
+// peerLog records how far a node's log is known to reach.
 type peerLog struct {
-	Key       []byte      `json:"key"`  // the fingerprint of the node's key: one that joined anew is another
-	Term      uint64      `json:"in"`   // the latest term in which it took part
-	Committed logPosition `json:"kept"` // an entry that it had, and that is agreed on: no log ever loses it
-	Last      logPosition `json:"last"` // the last that it had in that term; one that nobody agreed on may go
+	Key       []byte      `json:"key"`  // key fingerprint; a node that rejoined under its old name has a new one
+	Term      uint64      `json:"in"`   // latest term in which the node was seen
+	Committed logPosition `json:"kept"` // a committed entry that it had, which its log must never lose
+	Last      logPosition `json:"last"` // its last entry in Term; may be overwritten if uncommitted
 }
 
-// requiredEnd is where the log of the node must end, at least. Its last entry counts while its
-// term lasts, for the leader counts on it.
+// requiredEnd returns the position that the node's log must reach in the given term. The last entry is required as
+// long as its term lasts, even if uncommitted, because the leader relies on the acknowledgment.
 func (p peerLog) requiredEnd(term uint64) logPosition {
 	if p.Term >= term && p.Committed.before(p.Last) {
 		return p.Last
@@ -62,44 +61,43 @@ func (p peerLog) requiredEnd(term uint64) logPosition {
 	return p.Committed
 }
 
-// commit notes what has been agreed on of Last.
+// commit advances Committed to Last if the commit index covers it.
 func (p *peerLog) commit(commit uint64) {
 	if p.Last.Index <= commit && p.Committed.before(p.Last) {
 		p.Committed = p.Last
 	}
 }
 
-// peerLogTable is what this node knows of the others' logs.
+// peerLogTable holds the known log positions of the members.
 type peerLogTable struct {
-	mu    sync.Mutex // guards the rest; held for a moment only
+	mu    sync.Mutex // guards the fields below; held only briefly
 	nodes map[string]peerLog
-	saved map[string]peerLog // as it stands in the file, but for In and Last
+	saved map[string]peerLog // as last written to the file; changes to Term and Last alone are not saved
 }
 
-// peerLogReport is what a node answers who asks for what it knows.
+// peerLogReport is the response to the pathPeerLogs RPC.
 type peerLogReport struct {
-	Term  uint64             `json:"term"` // in which it takes part
+	Term  uint64             `json:"term"` // the responder's current term
 	Nodes map[string]peerLog `json:"nodes"`
 
-	End     logPosition `json:"end,omitzero"`      // of its own log, including what it has yet to get back; zero from older builds
+	End     logPosition `json:"end,omitzero"`      // end of its own log, including entries yet to be recovered; zero from older builds
 	Unknown bool        `json:"unknown,omitempty"` // it has lost its log, so Term and End are only lower bounds
 }
 
 const (
 	pathPeerLogs = "/v1/witness"
-	peerLogsFile = "witness.json" // a file of the data directory: testimony
+	peerLogsFile = "witness.json" // in the data directory; holds a peerLogReport
 
-	maxPeerLogReportBytes = 256 << 10 // bytes
+	maxPeerLogReportBytes = 256 << 10
 
-	peerLogSyncInterval = time.Minute // they tell each other, and write it down
+	peerLogSyncInterval = time.Minute // how often the positions are exchanged and saved
 )
 
-// logGuard is what was seen of logs, so that one that has forgotten a part of its own is found
-// out.
+// logGuard is the component of a Node that detects rolled-back and diverged logs, and restricts voting accordingly.
 type logGuard struct {
 	*members
 	peerLogs  peerLogTable
-	rollback  atomic.Pointer[logRollback] // nil: nobody knows that this node's log was longer
+	rollback  atomic.Pointer[logRollback] // nil if no rollback was detected
 	elections electionGuard
 
 	resync    atomic.Pointer[datadir.Resync] // nil if none is in progress
@@ -110,8 +108,7 @@ type logGuard struct {
 	divergedPeers divergedPeers
 }
 
-// record remembers that a node has an entry, as one knows who is with it in a term: the
-// leader has agreed on all entries up to commit.
+// record notes that a node had the entry last in the given term. commit is the leader's commit index.
 func (t *peerLogTable) record(node string, key []byte, term uint64, last logPosition, commit uint64) {
 	if len(key) == 0 || last.Index == 0 {
 		return
@@ -136,7 +133,8 @@ func (t *peerLogTable) record(node string, key []byte, term uint64, last logPosi
 	t.nodes[node] = p
 }
 
-// merge takes over what another knows, of nodes with these keys.
+// merge adds a peer's report to the table. It skips nodes whose reported key differs from the one returned by
+// keyOf.
 func (t *peerLogTable) merge(report peerLogReport, keyOf func(node string) []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -159,7 +157,7 @@ func (t *peerLogTable) merge(report peerLogReport, keyOf func(node string) []byt
 	}
 }
 
-// retain forgets nodes that are no members.
+// retain deletes the nodes that are not members.
 func (t *peerLogTable) retain(isMember func(node string) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,7 +170,7 @@ func (t *peerLogTable) all() map[string]peerLog {
 	return maps.Clone(t.nodes)
 }
 
-// loadPeerLogs reads the file. Others know as well, so one that is damaged stops nobody.
+// loadPeerLogs reads peerLogsFile. A damaged file is not fatal, because the peers have the same information.
 func (n *logGuard) loadPeerLogs() {
 	n.peerLogs.nodes = map[string]peerLog{}
 	data, err := host.ReadFile(n.host.FS, path.Join(n.opts.Dir, peerLogsFile), maxPeerLogReportBytes)
@@ -189,7 +187,7 @@ func (n *logGuard) loadPeerLogs() {
 	n.peerLogs.saved = n.peerLogs.all()
 }
 
-// savePeerLogs writes the file anew where something new is agreed on.
+// savePeerLogs rewrites peerLogsFile if a key or a committed position has changed.
 func (n *logGuard) savePeerLogs() error {
 	current := n.peerLogs.all()
 	same := func(a, b peerLog) bool { return bytes.Equal(a.Key, b.Key) && a.Committed == b.Committed }
@@ -206,8 +204,8 @@ func (n *logGuard) savePeerLogs() error {
 	return err
 }
 
-// servePeerLogs answers also while this node starts: those that start with it wait for
-// that.
+// servePeerLogs returns this node's peerLogReport. It is served even during startup, because peers that start at
+// the same time wait for it.
 func (n *logGuard) servePeerLogs(w http.ResponseWriter, _ *http.Request) {
 	term, err := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
 	if err != nil {
@@ -229,24 +227,25 @@ func (n *logGuard) fetchPeerLogs(ctx context.Context, node string) (report peerL
 	return report, err
 }
 
-// memberKey is the key by which the rows know a node; nil: they do not, or not yet.
+// memberKey returns the key fingerprint of a member, or nil if the node is not in the view.
 func (n *members) memberKey(node string) []byte { return n.view.Load().byName[node].Key }
 
-// recordFollowerLog notes what a follower has acknowledged. key is keyOf before it was asked: it may
-// have been removed meanwhile, and another have taken its name.
+// recordFollowerLog records what a follower has acknowledged. key is its memberKey from before the request, because
+// the follower may since have been replaced by a new node with the same name.
 func (n *logGuard) recordFollowerLog(to string, key []byte, args *raft.AppendEntriesRequest) {
 	if bytes.Equal(key, n.memberKey(to)) {
 		n.peerLogs.record(to, key, args.Term, lastPositionOf(args), args.LeaderCommitIndex)
 	}
 }
 
-// recordLeaderLog notes what a leader sends: raft has written that to its own log before.
+// recordLeaderLog records the leader's position from its request. A leader writes entries to its own log before it
+// sends them.
 func (n *logGuard) recordLeaderLog(args *raft.AppendEntriesRequest) {
 	leader := string(args.ID)
 	n.peerLogs.record(leader, n.memberKey(leader), args.Term, lastPositionOf(args), args.LeaderCommitIndex)
 }
 
-// lastPositionOf is the last entry that both have after a call that went well.
+// lastPositionOf returns the last entry that leader and follower share if the request succeeds.
 func lastPositionOf(args *raft.AppendEntriesRequest) logPosition {
 	if n := len(args.Entries); n > 0 {
 		return logPosition{args.Entries[n-1].Index, args.Entries[n-1].Term}

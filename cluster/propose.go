@@ -16,47 +16,46 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// Bounds of what waits to be agreed on.
+// Limits on uncommitted proposals.
 const (
-	maxProposals     = 8192      // commands
-	maxProposalBytes = 64 << 20  // and their bytes together
-	maxInFlight      = 8         // batches between the proposer and their end
-	largeBatchBytes  = 64 << 10  // bytes from which on a batch does not hold up the next
-	fullBatchBytes   = 256 << 10 // bytes from which on nothing is added to it
-	maxStaging       = 16        // large bodies on their way at one time
+	maxProposals     = 8192      // queued commands
+	maxProposalBytes = 64 << 20  // total size of the queued commands
+	maxInFlight      = 8         // batches submitted concurrently
+	largeBatchBytes  = 64 << 10  // a batch of this size does not delay the next one
+	fullBatchBytes   = 256 << 10 // a batch of this size takes no further commands
+	maxStaging       = 16        // large bodies staged concurrently
 )
 
-// proposal is one command on its way into the log, or none: see Barrier.
+// proposal is a command that is waiting to be committed. An empty command is a barrier; see Barrier.
 type proposal struct {
 	machine.Command
-	done      chan machine.Reply // 1 deep: whoever gave up waiting does not block the rest
-	abandoned atomic.Bool        // nobody waits for it any more
-	reserved  int64              // of proposer.room; it is held until the command is in a batch
-	released  atomic.Bool        // and was given back
+	done      chan machine.Reply // capacity 1, so that an abandoned proposal does not block its batch
+	abandoned atomic.Bool        // the caller has stopped waiting
+	reserved  int64              // bytes of proposer.byteBudget, held until the command is in a batch
+	released  atomic.Bool        // the reserved bytes have been released
 }
 
-// proposer gathers commands into batches, each of which becomes an entry. While a
-// small batch is on its way, or maxInFlight large ones are, the commands that come
-// meanwhile share the next: the busier the node, the more commands an entry carries,
-// and the more a call and an fsync are worth.
+// proposer is the component of a Node that collects commands into batches, each of which becomes one log entry.
+// While a small batch or maxInFlight large ones are in flight, new commands accumulate for the next batch. The
+// busier the node is, the more commands share each RPC and fsync.
 type proposer struct {
 	*clockSync
 	proposals     chan *proposal
 	byteBudget    *semaphore.Weighted
-	stagingSlots  chan struct{} // slots of maxStaging
-	inFlightSlots chan struct{} // slots of maxInFlight
-	batcherStop   chan struct{} // closed when no more are gathered
+	stagingSlots  chan struct{} // semaphore with maxStaging slots
+	inFlightSlots chan struct{} // semaphore with maxInFlight slots
+	batcherStop   chan struct{} // closed to stop batchLoop
 	batchWG       sync.WaitGroup
 
 	outbox       *outbox
 	inbox        inbox
-	pool         chunkPool // for bodies on their way in
+	pool         chunkPool // buffers for incoming bodies
 	intakeCounts intakeCounters
-	lagging      atomic.Bool   // see Behind
-	lagWake      chan struct{} // 1 deep: behind was set
+	lagging      atomic.Bool   // see CheckLag
+	lagWake      chan struct{} // capacity 1; signaled when lagging is set
 }
 
-// initProposer makes a proposer that gather can begin with. origin is the process.
+// initProposer prepares the proposer for batchLoop. origin identifies this process in entry headers.
 func (n *proposer) initProposer(origin uint64) {
 	n.proposals, n.byteBudget = make(chan *proposal, maxProposals), semaphore.NewWeighted(maxProposalBytes)
 	n.stagingSlots, n.inFlightSlots = make(chan struct{}, maxStaging), make(chan struct{}, maxInFlight)
@@ -71,8 +70,8 @@ func (n *proposer) stopBatching() {
 
 var errStopping = &mail.Error{Kind: mail.Unavailable, Err: mail.ErrEnding}
 
-// propose brings a command into the log and waits until it was applied here. An error
-// of Kind Unavailable leaves open whether it was.
+// propose submits a command and waits until this node has applied it. After an error of kind Unavailable, the
+// command may or may not have taken effect.
 func (n *proposer) propose(ctx context.Context, c machine.Command) (any, error) {
 	size := int64(c.Size())
 	if !n.byteBudget.TryAcquire(size) {
@@ -107,12 +106,12 @@ func (n *proposer) propose(ctx context.Context, c machine.Command) (any, error) 
 		pr.abandoned.Store(true)
 		return nil, errQuorumLost
 	case <-n.batcherStop:
-		n.releaseBudget(pr) // others wait for the room, and must hear of the end too
+		n.releaseBudget(pr) // unblocks callers that wait for budget, so that they see the shutdown too
 		return nil, errStopping
 	}
 }
 
-// releaseBudget gives back the room of a command that is in a batch, or will be in none.
+// releaseBudget releases the byte budget of a proposal that has been batched or dropped. It is idempotent.
 func (n *proposer) releaseBudget(pr *proposal) {
 	if !pr.released.Swap(true) {
 		n.byteBudget.Release(pr.reserved)
@@ -141,7 +140,7 @@ func (n *proposer) batchLoop() {
 		}
 		n.metrics.entryCommands.Observe(float64(len(proposals)))
 		b := newBatch(proposals)
-		if len(b.entry) < largeBatchBytes { // it took all who waited
+		if len(b.entry) < largeBatchBytes { // a small batch has drained the queue
 			n.commitBatch(b)
 			<-n.inFlightSlots
 			continue
@@ -153,8 +152,8 @@ func (n *proposer) batchLoop() {
 	}
 }
 
-// fillBatch gives a proposal and those that wait behind it, as many as a batch takes. over
-// had no room in it any more.
+// fillBatch returns next and as many queued proposals as fit into one batch. overflow is a dequeued proposal that
+// did not fit, or nil.
 func (n *proposer) fillBatch(next *proposal) (proposals []*proposal, overflow *proposal) {
 	for size := machine.HeaderBytes; ; {
 		if !n.dropIfAbandoned(next) {
@@ -175,9 +174,8 @@ func (n *proposer) fillBatch(next *proposal) (proposals []*proposal, overflow *p
 	}
 }
 
-// dropIfAbandoned reports a command whose proposer was told that it was not committed in
-// time, and leaves it out: a sender who was told so sends his mail again, and it
-// would arrive twice.
+// dropIfAbandoned drops a proposal whose caller has stopped waiting, and reports whether it did. The SMTP client
+// got a temporary failure and will resend the message, so committing the proposal would create a duplicate.
 func (n *proposer) dropIfAbandoned(pr *proposal) bool {
 	if !pr.abandoned.Load() {
 		return false
@@ -186,8 +184,8 @@ func (n *proposer) dropIfAbandoned(pr *proposal) bool {
 	return true
 }
 
-// Barrier returns when everything that was committed in the cluster before the call is
-// applied here: what is read after it is not older than the call.
+// Barrier waits until this node has applied everything that the cluster committed before the call. Later reads are
+// at least as recent as the call.
 func (n *proposer) Barrier(ctx context.Context) error {
 	if err := n.Failed(); err != nil {
 		return mail.Fail(mail.Unavailable, "the spool has failed: "+err.Error())
@@ -196,7 +194,8 @@ func (n *proposer) Barrier(ctx context.Context) error {
 	return err
 }
 
-// propose is the typed door: fields are a command's, R is its reply.
+// propose is the typed form of proposer.propose. It checks that all members support the command payload, proposes
+// it with the body data, and returns the reply of type R.
 func propose[R any](ctx context.Context, n *proposer, payload any, data []byte) (R, error) {
 	var zero R
 	if err := n.Failed(); err != nil {
@@ -227,8 +226,8 @@ func propose[R any](ctx context.Context, n *proposer, payload any, data []byte) 
 	return r, nil
 }
 
-// chunkPool keeps memory for bodies on their way into an entry. It is given back
-// only when a command was answered: then it has been copied into its entry.
+// chunkPool recycles buffers for bodies that are being proposed. A buffer may be put back only after the command's
+// reply has arrived, which proves that it has been copied into the entry.
 type chunkPool struct{ small, large sync.Pool }
 
 const smallChunkBytes = 8 << 10
@@ -255,21 +254,21 @@ func (p *chunkPool) put(b *[]byte) {
 	}
 }
 
-// Enqueue keeps a message whose body is read from body, exactly m.Size bytes. It
-// returns after the message was committed and applied. A large body is staged in
-// chunks first.
+// Enqueue stores a message, reading exactly m.Size bytes from body. It returns after the message was committed and
+// applied. A large body is staged in chunks first.
 func (n *proposer) Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error) {
 	return n.proposeMessage(ctx, m, body, func(m spool.Enqueue) any { return m })
 }
 
-// proposeMessage proposes a message; command makes what is proposed, when it is known where the body is.
+// proposeMessage reads or stages a message's body, and then proposes the payload that command builds.
 func (n *proposer) proposeMessage(ctx context.Context, m spool.Enqueue, body io.Reader, command func(spool.Enqueue) any) (spool.EnqueueResult, error) {
 	return n.withBody(ctx, m, body, func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error) {
 		return propose[spool.EnqueueResult](ctx, n, command(m), data)
 	})
 }
 
-// withBody reads or stages a message's body, then calls store to propose the message. beside is nil if the body is staged.
+// withBody reads or stages a message's body, then calls store to propose the message. data is nil if the body is
+// staged.
 func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader, store func(m spool.Enqueue, data []byte) (spool.EnqueueResult, error)) (spool.EnqueueResult, error) {
 	m.Staged = 0
 	if m.Size <= spool.ChunkBytes {
@@ -293,8 +292,8 @@ func (n *proposer) withBody(ctx context.Context, m spool.Enqueue, body io.Reader
 	return store(m, nil)
 }
 
-// stage brings a body into the log, one chunk after the other. Bodies take turns:
-// hundreds at the same time would all be too late, and none of them be stored.
+// stage writes a body to the log, one chunk at a time. At most maxStaging bodies are staged concurrently, because
+// hundreds at once would all time out and none would be stored.
 func (n *proposer) stage(ctx context.Context, size int64, body io.Reader) (spool.BodyID, error) {
 	select {
 	case n.stagingSlots <- struct{}{}:

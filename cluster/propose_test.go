@@ -19,14 +19,14 @@ import (
 	"bsmtpd/spool"
 )
 
-// slowFS lets no sync of a log segment return while it is stalled.
+// slowFS blocks syncs of log segments while it is stalled.
 type slowFS struct {
 	host.FS
-	mu   sync.Mutex // guards stalled
+	mu   sync.Mutex // guards gate
 	gate chan struct{}
 }
 
-// stall stops the disk; the function it returns lets it go on.
+// stall blocks syncs until release is called.
 func (s *slowFS) stall() (release func()) {
 	c := make(chan struct{})
 	s.mu.Lock()
@@ -63,7 +63,7 @@ func (f *slowFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// restartWith starts the world's node again with changed options.
+// restartWith restarts the node with a modified host and options.
 func (fx *fixture) restartWith(change func(*host.Host, *Options)) {
 	fx.t.Helper()
 	fx.node.Close()
@@ -123,7 +123,7 @@ func TestWaitingProposalsShareNextBatch(t *testing.T) {
 		})
 	}
 	send()
-	for !fx.node.logs.Writing.HasRunFor(0) { // the first is being written
+	for !fx.node.logs.Writing.HasRunFor(0) { // wait until the first message is being written
 		time.Sleep(time.Millisecond)
 	}
 	for range 20 {
@@ -162,7 +162,7 @@ func TestCloseFailsPendingProposals(t *testing.T) {
 	all := make(chan struct{})
 	go func() { waiting.Wait(); close(errs); close(all) }()
 	select {
-	case <-all: // although the disk does not move
+	case <-all: // although the disk is still stalled
 	case <-time.After(time.Minute):
 		t.Error("closing left proposals waiting")
 		release()
@@ -216,8 +216,7 @@ func TestStateIsReadableWhenEffectArrives(t *testing.T) {
 	fx.node.Close()
 }
 
-// A command that is in the log must be one that can be read: the log brings it
-// again at every start.
+// Every command in the log must be decodable, because it would be replayed at every start.
 func TestACommandThatIsTooLargeDoesNotReachTheLog(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -240,7 +239,7 @@ func TestACommandThatIsTooLargeDoesNotReachTheLog(t *testing.T) {
 	fx.node.Close()
 }
 
-// Who reads the audit must see what was asked for, not only how much it was.
+// The audit log must show the filter that selected the messages, not just their number.
 func TestTheAuditSaysHowMessagesWereChosen(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -265,7 +264,7 @@ func TestTheAuditSaysHowMessagesWereChosen(t *testing.T) {
 	fx.node.Close()
 }
 
-// Another server's words come in any encoding.
+// A remote server's reply text can be in any encoding.
 func TestLatin1ReplyTextDoesNotStopNode(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)

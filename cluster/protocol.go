@@ -15,18 +15,18 @@ import (
 	"bsmtpd/spool"
 )
 
-// A command is proposed when all members know it: see machine.ProtocolVersion. What mail cannot wait
-// for has a forerunner that older builds know and that does less.
+// A command is proposed only if all members support it; see machine.ProtocolVersion. Commands that mail flow
+// depends on fall back to a simpler command of an older protocol version.
 
-// CommonProtocol is the newest level of commands that all members know.
+// CommonProtocol returns the highest protocol version that all members support.
 func (n *store) CommonProtocol() (int, error) {
 	protocol, _, err := n.lowestProtocol()
 	return protocol, err
 }
 
-// lowestProtocol is Speaks, and also names a member with that level. The member records are missing until a joining node has
-// its snapshot, and may be missing after a crash until the log is replayed. The other members then count as the
-// oldest build, because a newer entry could stop them.
+// lowestProtocol is like CommonProtocol, but also returns a member with that version. The member records are
+// missing until a joining node has its snapshot, and may be missing after a crash until the log is replayed. The
+// other members then count as version 1, because a newer entry could stop them.
 func (n *store) lowestProtocol() (protocol int, node string, err error) {
 	protocol, node, err = n.recordedProtocol()
 	if node == "" && (n.identity.Joined || n.published.hadPeers.Load()) {
@@ -35,11 +35,11 @@ func (n *store) lowestProtocol() (protocol int, node string, err error) {
 	return protocol, node, err
 }
 
-// recordedProtocol returns the lowest level in the member records, and its member. Without records it returns this
-// build's level and no member. It skips records that do not decode.
+// recordedProtocol returns the lowest protocol version in the member records, and its member. Without records it
+// returns this build's version and no member. It skips records that do not decode.
 func (n *store) recordedProtocol() (protocol int, node string, err error) {
 	version := n.MembersVersion()
-	if cached := n.published.protocol.Load(); cached != nil && cached.membersVersion == version { // it is asked for every message
+	if cached := n.published.protocol.Load(); cached != nil && cached.membersVersion == version { // cached because every message needs it
 		return cached.protocol, cached.node, nil
 	}
 	protocol, node, err = n.Membership().CommonProtocol(machine.ProtocolVersion)
@@ -65,8 +65,8 @@ func (n *store) entryProtocol() int {
 	return min(protocol, machine.ProtocolVersion)
 }
 
-// requireProtocol records in the data directory that only builds with a protocol version may open it.
-// It must be called before state of that version is written.
+// requireProtocol records in the data directory that only builds that support the given protocol version may open
+// it. It must be called before state of that version is written.
 func (n *store) requireProtocol(version int) error {
 	if version <= max(n.identity.Protocol, int(n.published.requiredProtocol.Load())) {
 		return nil
@@ -89,16 +89,16 @@ type protocolCache struct {
 	node           string
 }
 
-// allSupport reports whether every member knows a command.
+// allSupport reports whether every member supports a command.
 func (n *store) allSupport(payload any) bool {
 	common, err := n.CommonProtocol()
 	return err == nil && common >= machine.RequiredProtocol(payload)
 }
 
-// checkSupport refuses a command that a member does not know. Only those of newer levels than
-// the first cost a look at the rows.
+// checkSupport returns an error if a member does not support a command. Commands of protocol version 1 need no
+// lookup.
 func (n *store) checkSupport(payload any) error {
-	if _, isDowngrade := payload.(machine.Downgrade); isDowngrade || machine.RequiredProtocol(payload) <= 1 { // Downgrade looks more closely
+	if _, isDowngrade := payload.(machine.Downgrade); isDowngrade || machine.RequiredProtocol(payload) <= 1 { // Node.Downgrade does its own check
 		return nil
 	}
 	protocol, node, err := n.lowestProtocol()
@@ -108,29 +108,30 @@ func (n *store) checkSupport(payload any) error {
 	return machine.CheckProposal(payload, protocol, node)
 }
 
-// leaderlessStopProtocol is the level of builds that push no more while they hear of no leader.
+// leaderlessStopProtocol is the first protocol version whose builds stop delivering when they lose contact with the
+// leader.
 const leaderlessStopProtocol = 2
 
-// StopsWhenLeaderless reports whether a node's build pushes no more while it hears of no leader. One
-// that was removed hears of none either.
+// StopsWhenLeaderless reports whether a node's build stops delivering when it loses contact with the leader. It
+// returns true for a removed node, which has no leader either.
 func (n *members) StopsWhenLeaderless(node string) bool {
 	m, known := n.view.Load().byName[node]
 	return !known || m.Protocol >= leaderlessStopProtocol
 }
 
-// SupportsPort25 reports whether all members know the port 25 commands.
+// SupportsPort25 reports whether all members support the port 25 commands.
 func (n *store) SupportsPort25() bool { return n.allSupport(port25.ProcessDeadlines{}) }
 
-// CheckDNSWatchSupport says why no DNS watch command can be proposed: a member would have to stop at it.
+// CheckDNSWatchSupport returns an error if a member does not support the DNS watch commands.
 func (n *store) CheckDNSWatchSupport() error { return n.checkSupport(machine.RecordDNSCheck{}) }
 
-// CheckAnnounceSupport says why nothing can be announced: a member would have to stop at it.
+// CheckAnnounceSupport returns an error if a member does not support announcements.
 func (n *store) CheckAnnounceSupport() error { return n.checkSupport(directory.Announce{}) }
 
-// CheckSessionSupport says why nobody can begin a session: a member would have to stop at it.
+// CheckSessionSupport returns an error if a member does not support portal sessions.
 func (n *store) CheckSessionSupport() error { return n.checkSupport(users.StartSession{}) }
 
-// CheckEventsAvailable says why no events are written and no webhooks called: they are paused, or a member knows none.
+// CheckEventsAvailable returns an error if events and webhooks are paused, or a member does not support them.
 func (n *store) CheckEventsAvailable() error {
 	global, _, err := n.Events().GlobalState()
 	if err == nil && global.Paused {
@@ -139,14 +140,14 @@ func (n *store) CheckEventsAvailable() error {
 	return cmp.Or(err, n.checkSupport(events.RecordProgress{}))
 }
 
-// CheckMirrorSupport says why not all members support mirrors.
+// CheckMirrorSupport returns an error if a member does not support mirrors.
 func (n *store) CheckMirrorSupport() error { return n.checkSupport(catalog.Configure{}) }
 
 // CheckDomainRetention returns an error if a member is too old to retain the data of removed domains
 // and to move their queued mail.
 func (n *store) CheckDomainRetention() error { return n.checkSupport(directory.PurgeDomain{}) }
 
-// SupportsQuarantineForward reports whether all members know ForwardQuarantined.
+// SupportsQuarantineForward reports whether all members support ForwardQuarantined.
 func (n *store) SupportsQuarantineForward() bool { return n.allSupport(machine.ForwardQuarantined{}) }
 
 // SupportsScreening reports whether all members support the screened commands.

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// After a crash the member records may exist only in the log. Older members would stop at an entry that is
-// proposed with this build's version before the log is replayed.
+// After a crash the member records may exist only in the log. Members at an older protocol version would stop at an
+// entry that is proposed with this build's version before the log is replayed.
 func TestANodeWithoutMemberRecordsAssumesOlderPeers(t *testing.T) {
 	tc := newTestCluster(t, 2, nil)
 	tc.waitConverged()

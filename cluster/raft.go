@@ -15,13 +15,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// Of raft among several nodes.
+// Raft transport and timing parameters.
 const (
-	raftPoolSize            = 3                     // idle streams to each of them
-	raftTimeout             = 10 * time.Second      // of one call of raft
-	commitTimeout           = 20 * time.Millisecond // after which followers are told what is committed, when nothing else is to be told; who proposed it hears it at once, see rafttransport
-	simulatedCommitDivisor  = 10                    // so often in Election, where time is simulated
-	standaloneCommitTimeout = 50 * time.Millisecond // where there are none
+	raftPoolSize = 3                // idle connections per peer
+	raftTimeout  = 10 * time.Second // for one Raft RPC
+	// commitTimeout is how soon an idle leader sends its commit index to the followers. The proposing node gets it
+	// immediately; see rafttransport.
+	commitTimeout           = 20 * time.Millisecond
+	simulatedCommitDivisor  = 10                    // commit timeouts per ElectionTimeout in simulated time
+	standaloneCommitTimeout = 50 * time.Millisecond // commit timeout without a cluster port
 )
 
 func (n *Node) startRaft() error {
@@ -61,19 +63,19 @@ func (n *Node) raftConfig() *raft.Config {
 	conf.LocalID = raft.ServerID(n.opts.Node)
 	conf.Logger = logadapter.Raft(n.log)
 	conf.NoSnapshotRestoreOnStart = true
-	conf.SnapshotThreshold = 1 << 62 // by bytes, see snapshotLoop
+	conf.SnapshotThreshold = 1 << 62 // snapshots are triggered by bytes instead; see snapshotLoop
 	conf.SnapshotInterval = time.Hour
 	conf.TrailingLogs = trailingLogs
 	conf.MaxAppendEntries = 64
 	conf.BatchApplyCh = true
 	conf.NoLegacyTelemetry = true
-	conf.ShutdownOnRemove = false // or a leader whose vote is taken would never be heard of again, nor hear
+	conf.ShutdownOnRemove = false // otherwise Raft would shut down on a leader that is demoted
 	conf.CommitTimeout = standaloneCommitTimeout
-	// The only voter waits for nobody: a short time lets it lead at once.
+	// A standalone node needs no other votes, so a short timeout makes it the leader at once.
 	timeout := n.opts.Heartbeat
 	if n.link != nil {
 		timeout, conf.CommitTimeout = n.opts.ElectionTimeout, commitTimeout
-		if n.opts.SimulatedTime { // or telling nothing would be all that a simulated cluster does
+		if n.opts.SimulatedTime { // otherwise a simulation would spend its time on empty requests
 			conf.CommitTimeout = max(commitTimeout, n.opts.ElectionTimeout/simulatedCommitDivisor)
 		}
 	}
@@ -81,7 +83,7 @@ func (n *Node) raftConfig() *raft.Config {
 	return conf
 }
 
-// newTransport is how raft reaches others: a server's address is its node's name.
+// newTransport returns the Raft transport. The Raft address of a server is its node name.
 func (n *Node) newTransport() raft.Transport {
 	if n.opts.transport != nil {
 		return n.opts.transport
@@ -92,18 +94,16 @@ func (n *Node) newTransport() raft.Transport {
 	}
 	n.trans = rafttransport.New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: n.link.Raft(), MaxPool: raftPoolSize, Timeout: raftTimeout, Logger: logadapter.Raft(n.log),
-		// With more than one raft may stop for good to send to a follower that has once
-		// refused, and to end (hashicorp/raft issue 612): its sender then waits for a
-		// reader that has gone.
+		// With pipelining, Raft can deadlock after a follower rejects a request: its sender waits for a reader that
+		// has exited. That blocks both replication to the follower and shutdown (hashicorp/raft issue 612).
 		MaxRPCsInFlight: 1,
 	}), n.interceptRPC)
 	return &guardedTransport{Transport: n.trans, node: n}
 }
 
-// resetPartialBootstrap makes a start that ended between raft's two first writes, the
-// term and the entry, as if it had not been: with a term alone raft neither makes
-// the first entry nor ever finds a leader. Only a log that never held an entry is
-// touched: see checkContinuity.
+// resetPartialBootstrap undoes a bootstrap that was interrupted between Raft's first two writes, the term and the
+// first entry. With only a term, Raft neither writes the first entry nor elects a leader. Only a log that has never
+// held an entry is reset; see checkContinuity.
 func (n *Node) resetPartialBootstrap() error {
 	last, err := n.logs.LastIndex()
 	if err != nil || last > 0 || n.identity.Ready || n.identity.Joined {
@@ -112,17 +112,15 @@ func (n *Node) resetPartialBootstrap() error {
 	return n.logs.SetUint64([]byte(raftlog.CurrentTermKey), 0)
 }
 
-// WaitReady returns when this node has applied everything that was committed before,
-// and takes proposals. After the first time the directory is marked as one that must
-// never be found empty again.
+// WaitReady waits until this node has applied all earlier commits and accepts proposals. The first time, it marks
+// the data directory as ready, after which missing data is an error at startup.
 func (n *Node) WaitReady(ctx context.Context) error {
 	for {
 		if err := n.Failed(); err != nil {
 			return err
 		}
-		// An entry of ours, and not raft's Barrier: that one would count for the index
-		// of a snapshot and never come to the rows, which would look as if rows were
-		// missing (checkContinuity).
+		// Use our own Barrier, not Raft's. A Raft barrier entry counts toward the snapshot index but never reaches
+		// the state machine, so checkContinuity would report missing state.
 		if n.IsLeader() && n.leaderReady.Load() || !n.IsLeader() && n.Leader() != "" && n.Barrier(ctx) == nil {
 			break
 		}
@@ -132,7 +130,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 	n.elections.lift()
 	n.awaitClockSync(ctx)
-	if !n.identity.Ready { // not changed here: others read it meanwhile
+	if !n.identity.Ready { // n.identity stays unchanged, because other goroutines read it
 		if err := n.updateIdentity(func(id *datadir.Identity) { id.Ready = true }); err != nil {
 			return err
 		}

@@ -14,20 +14,20 @@ import (
 	"bsmtpd/host"
 )
 
-// A leader whose disk is full, or stands still, orders nothing: raft waits for the disk,
-// and it looks at its lease and gives the lead away in the same goroutine. Its signs of
-// life come from others, so all nodes would wait with it, for as long as that lasts. So
-// a leader that has waited minStallTimeout says nothing to the others any more, and they elect
-// one of those that can write.
+// A leader with a full or stalled disk commits nothing. It does not step down either, because Raft waits for the
+// disk in the goroutine that checks the leader lease and transfers leadership. Other goroutines keep sending
+// heartbeats, so the whole cluster would stall with it. A leader whose disk is stalled therefore stops sending
+// requests, and the followers elect a node that can write.
 
-// minStallTimeout is how long a leader may wait for its disk, at least; and stallElectionTimeouts times
-// Options.Election.
+// A disk counts as stalled after minStallTimeout or stallElectionTimeouts times Options.ElectionTimeout, whichever
+// is longer.
 const (
 	minStallTimeout       = 3 * time.Second
 	stallElectionTimeouts = 4
 )
 
-// isDiskStalled reports whether this node waits for its disk for too long to lead.
+// isDiskStalled reports whether a log write or an apply has been blocked for too long for this node to be the
+// leader.
 func (n *leaderState) isDiskStalled() bool {
 	limit := max(minStallTimeout, stallElectionTimeouts*n.opts.ElectionTimeout)
 	return n.logs.Writing.HasRunFor(limit) || n.applying.HasRunFor(limit)
@@ -35,8 +35,8 @@ func (n *leaderState) isDiskStalled() bool {
 
 var errStalled = errors.New("this node's disk is stalled")
 
-// guardedTransport is raft's way to other nodes: the transport without the signs of life of a leader
-// that stands still.
+// guardedTransport wraps the Raft transport. It suppresses the heartbeats of a stalled leader, records the
+// followers' responses, delays snapshot retries and restricts this node's vote requests.
 type guardedTransport struct {
 	*rafttransport.Transport
 	node *Node
@@ -65,24 +65,23 @@ func (t *guardedTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 	return err
 }
 
-// A follower that needs all rows and does not take them would be sent them again and
-// again, and for each try the leader looks at all of its rows. So after a failure the
-// goroutine that sends to this follower waits, and no other: until one answers that was
-// away, and longer each time where one refuses. The follower misses nothing meanwhile,
-// for without the rows it can take no entries.
+// Raft would keep resending a snapshot to a follower that does not accept it, and each attempt scans the leader's
+// whole state. After a failure, the goroutine that replicates to that follower therefore waits: until an
+// unreachable follower responds, or with exponential backoff if the follower rejected the snapshot. Other followers
+// are not affected. The follower misses nothing, because it cannot accept entries without the snapshot.
 const (
 	minSnapshotBackoff = 5 * time.Second
 	maxSnapshotBackoff = 5 * time.Minute
 	snapshotRetryPoll  = time.Second
 )
 
-// snapshotBackoff counts the tries to send all rows that failed, by node.
+// snapshotBackoff counts consecutive failed snapshot transfers per node.
 type snapshotBackoff struct {
-	mu       sync.Mutex // guards times
+	mu       sync.Mutex // guards failures
 	failures map[string]int
 }
 
-// next gives the pause after a try.
+// next records the result of a transfer and returns the pause before the next attempt.
 func (b *snapshotBackoff) next(node string, failed bool) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -106,15 +105,15 @@ func (t *guardedTransport) InstallSnapshot(id raft.ServerID, target raft.ServerA
 	if !failed {
 		return nil
 	}
-	if closer, ok := data.(io.Closer); ok { // or they would be kept on the disk meanwhile
+	if closer, ok := data.(io.Closer); ok { // an open stream would keep obsolete data on disk during the pause
 		closer.Close()
 	}
 	t.node.awaitSnapshotRetry(string(id), args.Term, pause, err)
 	return err
 }
 
-// awaitSnapshotRetry returns when it is worth to send all rows to a node again, or when this one
-// does not lead in the term any more, or the other was removed.
+// awaitSnapshotRetry waits until a snapshot transfer to a node should be retried. It returns early if this node is
+// no longer the leader of the term, or the other node has been removed.
 func (n *leaderState) awaitSnapshotRetry(node string, term uint64, pause time.Duration, cause error) {
 	isReachable := func() bool {
 		ctx, cancel := context.WithTimeout(n.ctx, statusTimeout)
@@ -126,7 +125,7 @@ func (n *leaderState) awaitSnapshotRetry(node string, term uint64, pause time.Du
 	if unreachable {
 		n.log.Info("a node is too far behind for the Raft log; it gets a snapshot when it is reachable", "node", node)
 	} else {
-		logLevel := slog.LevelWarn // a connection may break
+		logLevel := slog.LevelWarn // a single failure may be just a broken connection
 		if pause > minSnapshotBackoff {
 			logLevel = slog.LevelError
 		}
@@ -136,7 +135,7 @@ func (n *leaderState) awaitSnapshotRetry(node string, term uint64, pause time.Du
 		leader, currentTerm := n.leaderAndTerm()
 		_, member := n.address(node)
 		switch {
-		case !member: // raft waits for this to end to forget it
+		case !member: // Raft cannot drop the peer until this call returns
 			return
 		case leader != n.opts.Node || currentTerm != term:
 			return

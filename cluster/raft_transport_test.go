@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The leader's disk stands still, as a full one does while somebody makes room: for as
-// long as that takes. The others go on without it, and it comes back as one of them.
+// The leader's disk stalls indefinitely, as a full disk does until space is freed. The other nodes continue without
+// it, and it later returns as a follower.
 func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	l := tc.leader()
@@ -44,8 +44,8 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	tc.waitConverged()
 }
 
-// What went to the last leader waits for the first entry of the next one, which must not
-// stand in the same line.
+// Batches sent to the previous leader wait for the new leader's first entry, so that entry must not queue behind
+// them.
 func TestANewLeaderDoesNotWaitForWhatWentToTheLastOne(t *testing.T) {
 	tc := newTestCluster(t, 3, func(o *Options) { o.ApplyTimeout = time.Hour })
 	l := tc.leader()
@@ -66,7 +66,7 @@ func TestANewLeaderDoesNotWaitForWhatWentToTheLastOne(t *testing.T) {
 	})
 }
 
-// fakeSnapshot is a copy of all rows that a follower cannot take.
+// fakeSnapshot is an invalid snapshot stream that signals when it is closed.
 type fakeSnapshot struct {
 	io.Reader
 	closed chan struct{}
@@ -77,8 +77,8 @@ func (r *fakeSnapshot) Close() error {
 	return nil
 }
 
-// Each copy of all rows costs the leader a look at all of them. One that is refused is
-// not made again at once, and not kept either; and who does not lead any more sends none.
+// Each snapshot costs the leader a scan of its whole state. A rejected snapshot is closed and not retried
+// immediately, and the wait ends when the node loses leadership.
 func TestRejectedSnapshotBacksOff(t *testing.T) {
 	tc := newTestCluster(t, 2, nil)
 	l, f := tc.leader(), tc.followers()[0]
@@ -98,7 +98,7 @@ func TestRejectedSnapshotBacksOff(t *testing.T) {
 	case <-time.After(minSnapshotBackoff / 10):
 	}
 	tc.eventually("the other leads", func() error {
-		if _, now := l.leaderAndTerm(); now != term { // on a busy machine it may have come to that by itself
+		if _, now := l.leaderAndTerm(); now != term { // on a busy machine an election may already have happened
 			return nil
 		}
 		return l.TransferLeadership(t.Context(), f.name)
@@ -121,7 +121,7 @@ func TestRejectedSnapshotBacksOff(t *testing.T) {
 	}
 }
 
-// Else each would be asked every second for as long as this node leads.
+// Otherwise the leader would poll every removed node once a second for the rest of its term.
 func TestSnapshotRetryEndsForRemovedNode(t *testing.T) {
 	l := newTestCluster(t, 1, nil).leader()
 	_, term := l.leaderAndTerm()

@@ -21,19 +21,19 @@ import (
 
 const (
 	reconcileInterval   = time.Second
-	configChangeTimeout = 10 * time.Second // of one change of raft's configuration
+	configChangeTimeout = 10 * time.Second // for one change of the Raft configuration
 
 	configPoll    = 100 * time.Millisecond // interval of the checks in isUpToDate and awaitRemoval
 	maxPromoteLag = 1000                   // entries; isUpToDate does not wait for a node that is further behind
 )
 
-// membershipReconciler makes what raft goes by equal to what the rows say, for as long as this node
-// leads, and keeps this node's own row and certificate in order.
+// membershipReconciler is the component of a Node that, on the leader, updates the Raft configuration to match the
+// member records. On every node, it keeps the node's own member record and certificate up to date.
 type membershipReconciler struct {
 	*proposer
-	protocolPublished bool          // the rows have said once what this build knows
-	nextCert          *pki.Identity // that is to replace this node's own; nil: none was made yet
-	recordedCert      *pki.Identity // that recordReplacedCert has written into the rows
+	protocolPublished bool          // the member record has shown this build's protocol version since startup
+	nextCert          *pki.Identity // latest result of signNextCert, or nil
+	recordedCert      *pki.Identity // latest certificate that recordReplacedCert has recorded
 }
 
 func (n *membershipReconciler) reconcileLoop() {
@@ -59,11 +59,11 @@ func (n *membershipReconciler) reconcile() error {
 	if n.Failed() != nil {
 		return nil
 	}
-	// Before anybody's vote depends on a new member.
+	// Save the peers file before any election can depend on a new member.
 	if err := n.savePeers(); err != nil {
 		return fmt.Errorf("write the peers file: %w", err)
 	}
-	// Before all that needs a connection to the leader.
+	// Replace an invalid certificate before the steps that connect to the leader.
 	hasLeader := n.Leader() != ""
 	if err := n.replaceInvalidCert(hasLeader); err != nil {
 		return fmt.Errorf("replace this node's rejected certificate: %w", err)
@@ -88,7 +88,8 @@ func (n *membershipReconciler) reconcile() error {
 	return nil
 }
 
-// ensureInitialized writes the authority of a new cluster into the rows.
+// ensureInitialized replicates the CA and the first member of a new cluster. Once the state store has the CA, it
+// deletes the CA file.
 func (n *membershipReconciler) ensureInitialized() error {
 	_, ok, err := n.Membership().Authority()
 	if err != nil {
@@ -118,13 +119,13 @@ func (n *membershipReconciler) ensureInitialized() error {
 	return n.InitCluster(n.ctx, membership.InitCluster{Cluster: n.identity.Cluster, Authority: caPEM, FirstMember: self})
 }
 
-// selfMember is what this node says of itself.
+// selfMember returns this node's member record according to its configuration and build.
 func (n *members) selfMember() membership.Member {
 	return membership.Member{Node: n.opts.Node, Address: n.opts.Advertise, Site: n.opts.Site, Learner: n.opts.Learner, Version: n.opts.Version, Protocol: machine.ProtocolVersion}
 }
 
-// publishSelf brings this node's own row up to date. The file of members knows too little
-// of it: the rows will be there in a moment.
+// publishSelf updates this node's member record. It does nothing while the view comes from a peer list, which lacks
+// some of the fields; the records catch up shortly.
 func (n *membershipReconciler) publishSelf() error {
 	view := n.view.Load()
 	m, ok := view.byName[n.opts.Node]
@@ -133,7 +134,7 @@ func (n *membershipReconciler) publishSelf() error {
 	case !ok || view.fromPeersFile:
 	case m.Protocol == self.Protocol:
 		n.protocolPublished = true
-	case n.protocolPublished: // the cluster has stepped back since (back.go)
+	case n.protocolPublished: // the cluster has since been downgraded (downgrade.go)
 		self.Protocol = m.Protocol
 	}
 	if !ok || view.fromPeersFile || m.Address == self.Address && m.Site == self.Site && m.Learner == self.Learner && m.Version == self.Version && m.Protocol == self.Protocol {
@@ -143,14 +144,14 @@ func (n *membershipReconciler) publishSelf() error {
 	return err
 }
 
-// reconcileRaftConfig makes one change of raft's configuration, if one is due.
+// reconcileRaftConfig makes at most one change to bring the Raft configuration in line with the member records.
 func (n *membershipReconciler) reconcileRaftConfig() error {
 	f := n.raft.GetConfiguration()
 	if err := f.Error(); err != nil {
 		return err
 	}
 	conf, view := f.Configuration(), n.view.Load()
-	if len(view.members) == 0 || view.fromPeersFile { // the rows will be there in a moment
+	if len(view.members) == 0 || view.fromPeersFile { // wait for the member records to catch up
 		return nil
 	}
 	suffrages := map[string]raft.ServerSuffrage{}
@@ -168,7 +169,7 @@ func (n *membershipReconciler) reconcileRaftConfig() error {
 			n.log.Info("starting replication to a new node", "node", m.Node)
 			return n.raft.AddNonvoter(id, address, 0, configChangeTimeout).Error()
 		case suffrage == raft.Voter && m.Learner && m.Node == n.opts.Node:
-			return n.stepDown() // the next leader does it
+			return n.stepDown() // the next leader demotes this node
 		case suffrage == raft.Voter && m.Learner:
 			return n.raft.DemoteVoter(id, 0, configChangeTimeout).Error()
 		case suffrage != raft.Voter && !m.Learner && n.isUpToDate(m.Node) && n.isKnownToQuorum(m, conf):
@@ -179,16 +180,16 @@ func (n *membershipReconciler) reconcileRaftConfig() error {
 	return nil
 }
 
-// removeFromRaft takes a node out of raft's configuration whose row is gone.
+// removeFromRaft removes a node that has no member record from the Raft configuration.
 func (n *membershipReconciler) removeFromRaft(node string) error {
 	if node == n.opts.Node {
-		return n.stepDown() // the next leader does it
+		return n.stepDown() // the next leader removes this node
 	}
 	n.log.Info("a node was removed", "node", node)
 	return n.raft.RemoveServer(raft.ServerID(node), 0, configChangeTimeout).Error()
 }
 
-// stepDown gives the lead to any other node.
+// stepDown transfers leadership to any other node.
 func (n *membershipReconciler) stepDown() error {
 	ctx, cancel := context.WithTimeout(n.ctx, configChangeTimeout)
 	defer cancel()
@@ -226,7 +227,7 @@ func (n *membershipReconciler) awaitRemoval(ctx context.Context, node string) er
 	}
 }
 
-// InitCluster makes a cluster of this node: its authority and first member.
+// InitCluster stores the CA and the first member of a new cluster.
 func (n *membershipReconciler) InitCluster(ctx context.Context, c membership.InitCluster) error {
 	if err := c.Check(); err != nil {
 		return err

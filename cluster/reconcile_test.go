@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A member's row on the leader's disk says nothing any more. That is no reason to take
-// a node out of those that keep the mail: it may be the one that is sound.
+// A member record is corrupt on the leader's disk. The leader must not remove that member from Raft, because the
+// member may hold the intact copy of the data.
 func TestMemberWithDamagedRecordKeepsItsVote(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	l := tc.leader()
@@ -35,7 +35,7 @@ func TestMemberWithDamagedRecordKeepsItsVote(t *testing.T) {
 	}
 }
 
-// A node that leads while its vote is taken goes on as another, and may get it back.
+// A leader that is demoted continues as a follower, and can become a voter again.
 func TestDemotedLeaderKeepsRunning(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	var l *testNode

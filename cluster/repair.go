@@ -55,7 +55,7 @@ func (n *Node) repairAtStart(err error) bool {
 	if !kv.IsDamage(err) && !errors.Is(err, datadir.ErrDamaged) || host.ExplainPermissionError(n.host.FS, n.opts.Dir, err) != nil {
 		return false
 	}
-	if n.Failed() != nil || n.opts.restartOf != nil { // Options.Fatal has been called, or this is the second attempt
+	if n.Failed() != nil || n.opts.restartOf != nil { // Options.OnFatal has been called, or this is the second attempt
 		return false
 	}
 	_, requested := n.requestRepair(err)
@@ -113,7 +113,7 @@ func (n *Node) transferToHealthyPeer() {
 	}
 }
 
-// isHealthy reports whether a member serves and knows of no damage.
+// isHealthy reports whether a member is in service and reports no damage.
 func (m *MemberStatus) isHealthy() bool {
 	damaged := slices.ContainsFunc(m.Self.Warnings, func(w string) bool { return strings.Contains(w, selfRepairText) })
 	return m.Reachable && !m.Self.Leaving && len(m.Self.NotReady) == 0 && !damaged
@@ -139,7 +139,7 @@ func (n *Node) persistentDamage() *kv.DamageError {
 	return nil
 }
 
-// peersAreHealthy reports whether all other voters serve, know of no damage, and are a quorum.
+// peersAreHealthy reports whether all other voters are healthy and form a quorum without this node.
 func (n *Node) peersAreHealthy() bool {
 	ctx, cancel := context.WithTimeout(n.ctx, 2*statusTimeout)
 	defer cancel()

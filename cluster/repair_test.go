@@ -62,7 +62,7 @@ func TestANodeWithPeersRepairsItself(t *testing.T) {
 		tc.start(victim)
 		repaired()
 	}
-	// logged returns a message that another one follows in the log.
+	// logged stores a message, followed by another so that it is not the last in the log.
 	logged := func(seed uint64) (spool.Item, string) {
 		text := randomText(seed, 400)
 		it := tc.leader().storeMessage(t, "account/jansen", text)

@@ -19,24 +19,22 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// RescueResult says what Rescue has done.
+// RescueResult is the result of Rescue.
 type RescueResult struct {
-	Cluster string `json:"cluster"` // its new ID
-	Entry   uint64 `json:"entry"`   // the last in the rows now
-	Tail    uint64 `json:"tail"`    // of which so many were in the log and not known to be agreed on
+	Cluster string `json:"cluster"` // ID of the new cluster
+	Entry   uint64 `json:"entry"`   // index of the last applied entry
+	Tail    uint64 `json:"tail"`    // entries applied from the log that were not known to be committed
 }
 
-// Rescue makes the node of a data directory that no server uses the only one of a new
-// cluster, with the mail that it has: the way out when most of its cluster is gone for
-// good. What the others had acknowledged and not sent here yet is lost.
+// Rescue turns a stopped node, with all its mail, into the only member of a new cluster. It is the last resort when
+// a majority of the nodes is permanently lost. Changes that the other nodes had acknowledged but not yet replicated
+// to this node are lost.
 //
-// All entries that stand in its log are applied: each may have been acknowledged, and
-// nobody is left who could say otherwise. If one was not, its sender sends that mail
-// again, and it arrives twice.
+// Rescue applies every entry in the log, because each may have been acknowledged and no peer is left to confirm
+// that. If an entry was not acknowledged, the sender retries and the message is duplicated.
 //
-// The rows of members go, and the authority that vouched for them, so that whatever is
-// left of the old cluster does not take this node for one of its own. What ends early
-// is done by another call.
+// The member records and the CA are deleted, so that survivors of the old cluster do not accept this node as a
+// peer. An interrupted rescue is completed by another call.
 func Rescue(h host.Host, dir, node string, keyring atrest.Keyring) (RescueResult, error) {
 	n, err := openOffline(h, Options{Dir: dir, Node: node, Keyring: keyring, Log: slog.New(slog.DiscardHandler), Registry: metric.New()})
 	if err != nil {
@@ -75,12 +73,12 @@ func (n *Node) rescue() (res RescueResult, err error) {
 	standalone := datadir.SingleNodeIdentity(n.host, n.opts.Node, n.identity.Created)
 	res.Cluster = standalone.Cluster
 	return res, n.updateIdentity(func(id *datadir.Identity) {
-		standalone.Format, standalone.Protocol = id.Format, id.Protocol // it may be encrypted
+		standalone.Format, standalone.Protocol = id.Format, id.Protocol // the format records whether the data is encrypted
 		*id = standalone
 	})
 }
 
-// applyTail applies all that stands in the log.
+// applyTail applies all remaining log entries, committed or not, and returns their number.
 func (n *Node) applyTail() (tail uint64, err error) {
 	ends, err := n.logs.Bounds()
 	if err != nil {
@@ -117,9 +115,9 @@ func (n *Node) dropMembers() error {
 	return n.db.Flush()
 }
 
-// initRescuedLog gives the promise from which this node goes on alone. The rows may be ahead of
-// the log, if they were taken from another node: what comes must not be taken for what
-// they hold already, so the log begins behind them.
+// initRescuedLog returns the snapshot metadata from which the rescued node restarts as the only voter. The state
+// may be ahead of the log if it came from another node. The log then restarts after the applied index, so that new
+// entries are not skipped as already applied.
 func (n *Node) initRescuedLog(applied uint64) (*raft.SnapshotMeta, error) {
 	ends, err := n.logs.Bounds()
 	if err != nil {
@@ -139,8 +137,8 @@ func (n *Node) initRescuedLog(applied uint64) (*raft.SnapshotMeta, error) {
 	return meta, n.dropOldLog()
 }
 
-// openOffline opens a data directory that no server uses and that was in use before, in
-// order to change it without taking part in its cluster. End with closeStores.
+// openOffline opens the existing data directory of a stopped node for modification, without starting Raft. The
+// caller must call closeStores.
 func openOffline(h host.Host, o Options) (n *Node, err error) {
 	defer func() { err = datadir.ExplainPermissions(h, o.Dir, err) }()
 	o = o.withDefaults()

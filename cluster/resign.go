@@ -13,32 +13,32 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A node that stops gives the lead away first, and its sessions finish what they do. Both
-// need others that stay. Where all stop at once the last of them would wait for somebody
-// to lead, and its sessions for results that nobody commits: so it looks who is there. And
-// whoever has ended its own affairs stays for those that have not: what they have sent and
-// cannot note any more would be sent a second time.
+// A node that shuts down first transfers leadership and lets its sessions finish. Both steps need a quorum. If all
+// nodes stop at once, the last one would wait in vain for a leader, and its sessions for commits, so a stopping
+// node polls which voters remain. A node that has finished its own work also lingers for peers that have not,
+// because a delivery whose result cannot be committed would be repeated.
 
 const (
 	resignTimeout = 5 * time.Second
 	resignRetry   = 100 * time.Millisecond
 
-	voterPollTimeout  = time.Second            // how long another node may take to say that it is there
-	voterPollInterval = 250 * time.Millisecond // between two questions
-	quorumLossTimeout = 3 * time.Second        // without a majority until nothing is waited for
+	voterPollTimeout  = time.Second            // for a voter's status response
+	voterPollInterval = 250 * time.Millisecond // between polls of the voters
+	quorumLossTimeout = 3 * time.Second        // time without a quorum after which pending proposals fail
 
-	lingerTimeout = 15 * time.Second // that a node stays for others
+	lingerTimeout = 15 * time.Second // how long a node waits for its peers to finish
 )
 
-// departure is what a node that is leaving knows of the others.
+// departure is the shutdown state of a node.
 type departure struct {
 	once       sync.Once
-	leaving    chan struct{} // closed when Resign was called
-	quorumLost chan struct{} // closed when there is no majority any more to commit anything
-	drained    atomic.Bool   // this node has nothing under way any more
+	leaving    chan struct{} // closed by Resign
+	quorumLost chan struct{} // closed when no quorum is left to commit changes
+	drained    atomic.Bool   // this node has no work in progress
 }
 
-// errQuorumLost leaves open what becomes of a change, as any error of kind Unavailable.
+// errQuorumLost fails pending proposals when the quorum is lost during shutdown. As with any error of kind
+// Unavailable, the outcome is unknown.
 var errQuorumLost = &mail.Error{Kind: mail.Unavailable, Err: fmt.Errorf("the other nodes are unreachable, and %w", mail.ErrEnding)}
 
 func (n *leaderState) isLeaving() bool {
@@ -50,9 +50,8 @@ func (n *leaderState) isLeaving() bool {
 	}
 }
 
-// Resign gives the lead away before this node stops taking mail, so that nobody waits
-// for an election. It returns when another node leads, when too few stay for that, or
-// after resignTimeout at most.
+// Resign transfers leadership before this node stops accepting mail, so that clients need not wait for an election.
+// It returns when another node is the leader, when too few voters remain for a quorum, or after resignTimeout.
 func (n *leaderState) Resign(ctx context.Context) {
 	if n.link == nil || n.Failed() != nil || n.isSoleNode() {
 		return
@@ -64,7 +63,7 @@ func (n *leaderState) Resign(ctx context.Context) {
 		counts := n.pollVoters(ctx)
 		if counts.staying >= counts.quorum {
 			misses = 0
-		} else if misses++; misses > 1 { // once may be a node that is busy
+		} else if misses++; misses > 1 { // a single miss may be a busy node
 			if n.raft.State() == raft.Leader {
 				n.log.Info("not transferring leadership: too few nodes remain for a quorum", "stay", counts.staying, "needed", counts.quorum)
 			}
@@ -73,7 +72,7 @@ func (n *leaderState) Resign(ctx context.Context) {
 		if counts.staying >= counts.quorum && n.raft.State() == raft.Leader && n.TransferLeadership(ctx, "") == nil {
 			continue
 		}
-		// A follower that is far behind, or away, may make one try fail.
+		// A lagging or unreachable follower can make an attempt fail.
 		if host.Sleep(ctx, resignRetry) != nil {
 			n.log.Info("leadership transfer timed out; the other nodes will elect a new leader")
 			return
@@ -81,8 +80,8 @@ func (n *leaderState) Resign(ctx context.Context) {
 	}
 }
 
-// watchQuorum finds out, once this node is leaving, that nothing can be committed any
-// more.
+// watchQuorum polls the voters once this node is shutting down, and closes quorumLost when nothing can be
+// committed.
 func (n *leaderState) watchQuorum() {
 	select {
 	case <-n.departure.leaving:
@@ -103,8 +102,8 @@ func (n *leaderState) watchQuorum() {
 	}
 }
 
-// lingerForPeers keeps this node, which has nothing under way any more, for others that are
-// leaving too and still have, as long as they need it for a majority.
+// lingerForPeers delays the shutdown of this drained node while other stopping nodes still have work in progress
+// and need it for a quorum.
 func (n *leaderState) lingerForPeers() {
 	if n.link == nil || n.Failed() != nil || n.isSoleNode() {
 		return
@@ -112,7 +111,7 @@ func (n *leaderState) lingerForPeers() {
 	n.departure.drained.Store(true)
 	ctx, cancel := context.WithTimeout(n.ctx, lingerTimeout)
 	defer cancel()
-	for idlePolls := 0; idlePolls < 2; { // once may be a node that is too busy to answer
+	for idlePolls := 0; idlePolls < 2; { // a busy node may miss a single poll
 		counts := n.pollVoters(ctx)
 		if counts.staying >= counts.quorum {
 			return
@@ -126,15 +125,15 @@ func (n *leaderState) lingerForPeers() {
 	}
 }
 
-// voterCounts are the other nodes with a vote.
+// voterCounts summarizes the status of the other voters.
 type voterCounts struct {
-	reachable int // that answer
-	staying   int // of them: that are not leaving
-	draining  int // that are leaving and have something under way
-	quorum    int // make a majority, with this node
+	reachable int // responded to the poll
+	staying   int // reachable and not shutting down
+	draining  int // shutting down, with work in progress
+	quorum    int // size of a majority of all voters, including this node
 }
 
-// pollVoters asks the others. It waits for no more than a majority that stays.
+// pollVoters fetches the status of the other voters. It returns as soon as a quorum of them is known to be staying.
 func (n *leaderState) pollVoters(ctx context.Context) (counts voterCounts) {
 	f := n.raft.GetConfiguration()
 	if f.Error() != nil {

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// All nodes are stopped at once, and one still has results to note.
+// All nodes are stopped at once, and one still has results to commit.
 func TestStoppingNodesLingerForDrainingPeer(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	busy := tc.leader()
@@ -28,7 +28,7 @@ func TestStoppingNodesLingerForDrainingPeer(t *testing.T) {
 		}
 		return nil
 	})
-	time.Sleep(2 * resignRetry) // they would be gone by now
+	time.Sleep(2 * resignRetry) // without lingering they would have stopped by now
 	if _, err := busy.sendMail(t.Context(), "text", "jansen"); err != nil {
 		t.Error(err)
 	}
@@ -36,8 +36,8 @@ func TestStoppingNodesLingerForDrainingPeer(t *testing.T) {
 	ended.Wait()
 }
 
-// All nodes are stopped at once. The last one has a message on its way that nobody can
-// commit any more: neither that nor the lead is waited for.
+// All nodes are stopped at once. The last one has a pending message that can no longer be committed, and must wait
+// neither for that nor for a leadership transfer.
 func TestTheLastNodeThatStopsWaitsForNobody(t *testing.T) {
 	tc := newTestCluster(t, 3, func(o *Options) { o.ApplyTimeout = time.Hour })
 	last := tc.leader()

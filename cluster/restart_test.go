@@ -14,11 +14,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Raft's own entries count for the index of a snapshot without coming to the
-// rows; a node that nobody gave any work must still find its directory whole.
+// Raft's internal entries count toward the snapshot index but never reach the state machine. An idle node must
+// still pass the startup checks.
 func TestAnIdleNodeMayBeRestartedAsOftenAsOneLikes(t *testing.T) {
 	fx := newFixture(t)
-	for range trailingLogs/2 + 4 { // each start adds two entries or three
+	for range trailingLogs/2 + 4 { // each start adds two or three entries
 		fx.node.Close()
 		fx.start(false)
 	}
@@ -31,7 +31,7 @@ func TestAnIdleNodeMayBeRestartedAsOftenAsOneLikes(t *testing.T) {
 	fx.node.Close()
 }
 
-// firstIndex is where the log begins.
+// firstIndex returns the index of the first entry in the log.
 func (fx *fixture) firstIndex() uint64 {
 	fx.t.Helper()
 	n, err := fx.node.logs.FirstIndex()
@@ -41,8 +41,8 @@ func (fx *fixture) firstIndex() uint64 {
 	return n
 }
 
-// The log is cut after snapshots, and rows and what is left of the log still
-// make the whole, wherever the power fails.
+// Snapshots truncate the log. After a power cut, the state store and the remaining log together restore the
+// complete state.
 func TestTheLogIsCutAndARestartHasEverything(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
@@ -50,7 +50,7 @@ func TestTheLogIsCutAndARestartHasEverything(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	firstIndex := fx.firstIndex()
 	for round := range uint64(6) {
-		for range 2 * trailingLogs { // one entry each: nobody else proposes
+		for range 2 * trailingLogs { // one entry each, because there are no concurrent proposals
 			body := fmt.Sprintf("%d %s", len(bodies), strings.Repeat("x", rng.IntN(3000)))
 			got, err := fx.sendMail(body, "jansen")
 			if err != nil {
@@ -98,8 +98,8 @@ func TestTheLogIsCutAndARestartHasEverything(t *testing.T) {
 	fx.node.Close()
 }
 
-// hash is a digest of the rows but for the machine's own mark, which moves with
-// every start.
+// hash returns a digest of the replicated records, without the applied position and the term records, which change
+// at every start.
 func (fx *fixture) hash() string {
 	fx.t.Helper()
 	h := sha256.New()
@@ -119,8 +119,7 @@ func (fx *fixture) hash() string {
 	return fmt.Sprintf("%x", h.Sum(nil))
 }
 
-// A node whose power fails at any write of its first start is no worse off than
-// one that never started, except that --init may have to be said.
+// After a power cut at any write of its first start, a node starts like a new one, except that it may need --init.
 func TestAPowerCutDuringTheFirstStart(t *testing.T) {
 	for cut := int64(1); ; cut += 11 {
 		disk := vfs.NewCrashableMem()
@@ -171,7 +170,7 @@ func TestMismatchedLogAndStateAreRejected(t *testing.T) {
 	fx.node.Close()
 	early := fx.disk.CrashClone(vfs.CrashCloneCfg{})
 	fx.start(false)
-	for range 4 * trailingLogs { // so that the log is cut behind the end of the early one
+	for range 4 * trailingLogs { // so that the log is truncated past the end of the early copy
 		if _, err := fx.sendMail("y", "jansen"); err != nil {
 			t.Fatal(err)
 		}
@@ -180,7 +179,7 @@ func TestMismatchedLogAndStateAreRejected(t *testing.T) {
 	late := fx.disk.CrashClone(vfs.CrashCloneCfg{})
 	for _, c := range []struct {
 		name, want string
-		parts      map[string]*vfs.MemFS // of another time than the rest
+		parts      map[string]*vfs.MemFS // subdirectories taken from another copy than base
 		base       *vfs.MemFS
 	}{
 		{"rows from a backup, a newer log", "state store ends at entry", map[string]*vfs.MemFS{datadir.StateDir: early}, late},

@@ -16,13 +16,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// In a resync a member starts with an empty log and state, and the leader sends it both like to a new
-// node (see datadir.RequestResync). The member stays a voter, so it must keep its Raft promises. It
-// does not vote in any term in which it may have voted, votes only for candidates that have all
-// entries it has acknowledged, and does not stand for election until it has caught up.
+// In a resync a member starts with an empty log and state, and receives both from the leader as a new node would
+// (see datadir.RequestResync). The member stays a voter, so it must keep its Raft promises. It does not vote in any
+// term in which it may have voted, votes only for candidates that have all entries it has acknowledged, and does
+// not stand for election until it has caught up.
 //
-// If there is only one other voter, that voter has every committed entry, and no other node can be
-// elected. It gets the vote even if it lacks the member's uncommitted entries; see soleVoter.
+// If there is only one other voter, that voter has every committed entry, and no other node can be elected. It gets
+// the vote even if it lacks the member's uncommitted entries; see soleVoter.
 
 const (
 	voteBoundsTimeout = 30 * time.Second // how long a start waits for all members if its own log was unreadable

@@ -69,7 +69,7 @@ func TestANodeInAResyncKeepsItsPromises(t *testing.T) {
 			if err := datadir.RequestResync(h, "/data", "test"); err != nil {
 				t.Fatal(err)
 			}
-			for range 2 { // a restart must not lose them
+			for range 2 { // the promises must survive a restart
 				node = tc.boot(node)
 				if !node.withholdsVote(others[0].name, logPosition{required.Index - 1, required.Term}) || node.withholdsVote(others[0].name, required) || !node.withholdsVote("n9", committed) {
 					t.Errorf("it votes by %+v and %+v; its log ended at %v, and %v was committed", node.rollback.Load(), node.soleVoter.Load(), end, committed)

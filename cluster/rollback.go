@@ -20,28 +20,26 @@ import (
 	"bsmtpd/host"
 )
 
-// A node that has forgotten a part of its log would vote for one that lacks it too, and
-// mail that was acknowledged would be gone. So it votes as if it had forgotten nothing,
-// by the end of its log that the others tell (peer_logs.go), and does not stand for
-// election itself until it has all of that again. No other node is kept from anything,
-// and this one from nothing that its old log would have allowed.
+// A node that has lost part of its log could vote for a candidate that lacks the same entries, and acknowledged
+// mail would be lost. The node therefore votes as if its log still reached the position that its peers report
+// (peer_logs.go), and does not stand for election until it has recovered those entries. Other nodes are not
+// restricted, and this node grants every vote that its old log would have allowed.
 //
-// What it acknowledges counts: raft acknowledges an entry only with all before it.
+// Its acknowledgments remain valid, because a follower acknowledges an entry only if it has all earlier ones.
 
-// logRollback is a part of the log that this node had and came back without.
+// logRollback describes log entries that this node once had and has lost.
 type logRollback struct {
-	expected, actual logPosition // where the log ended, as others know, and where it did when that was found
+	expected, actual logPosition // end of the log according to the peers, and on disk at detection
 	recovered        atomic.Bool
 }
 
 const (
-	rollbackCheckTimeout = time.Second // a start waits so long for the others' answers, at most
+	rollbackCheckTimeout = time.Second // how long startup waits for the peers' reports
 	rollbackCheckRetry   = 5 * time.Second
 )
 
-// checkRollback asks the others how far this node's log went, before raft begins. Who does not
-// answer in time must not keep it from starting: maybe all have lost their power. He is
-// asked again (rollbackCheckLoop).
+// checkRollback asks the peers how far this node's log reached, before Raft starts. An unresponsive peer must not
+// prevent the start, because all nodes may have lost power. rollbackCheckLoop queries it again later.
 func (n *logGuard) checkRollback() error {
 	if n.link == nil {
 		return nil
@@ -61,8 +59,8 @@ func (n *logGuard) checkRollback() error {
 	return n.abstainThrough(summary.term)
 }
 
-// abstainThrough lets raft take part in no term up to one: in each of them this node may have
-// voted, and does not know for whom.
+// abstainThrough prevents Raft from voting in any term up to and including term. This node may have voted in those
+// terms and lost the record of it.
 func (n *logGuard) abstainThrough(term uint64) error {
 	current, err := n.logs.GetUint64([]byte(raftlog.CurrentTermKey))
 	if err != nil || term < current {
@@ -72,8 +70,8 @@ func (n *logGuard) abstainThrough(term uint64) error {
 		n.logs.SetUint64([]byte(raftlog.CurrentTermKey), term))
 }
 
-// rollbackCheckLoop keeps what the nodes know of each other's logs up to date, and finds out
-// what could not be heard at the start.
+// rollbackCheckLoop periodically exchanges and saves the members' log positions. It also detects a rollback that no
+// peer reported at startup.
 func (n *logGuard) rollbackCheckLoop() {
 	n.awaitSlowMembers()
 	responded := map[string]bool{}
@@ -105,22 +103,23 @@ func (n *logGuard) rollbackCheckLoop() {
 	}
 }
 
-// peerLogSummary sums up what other members know about the logs.
+// peerLogSummary combines the peerLogReports of several peers.
 type peerLogSummary struct {
-	required      logPosition // where this node's log must end at least
-	term          uint64      // the highest of the members
+	required      logPosition // position that this node's log must reach
+	term          uint64      // highest term of the peers
 	longest       logPosition // the latest end of their logs
 	responded     []string
-	authoritative []string // answered, and know their own term and log
+	authoritative []string // peers that responded and have not lost their own term and log
 	slowPeers     []string // timed out
 }
 
-// queryPeerLogs asks members what they know. With last, inquiry.had includes uncommitted entries.
+// queryPeerLogs fetches and merges the reports of the given members. If uncommitted is true, summary.required
+// includes uncommitted entries.
 func (n *logGuard) queryPeerLogs(ctx context.Context, uncommitted bool, members ...string) (summary peerLogSummary) {
 	id := n.certs.identity.Load()
 	self, err := pki.VerifyChain(id.Cert(), id.CA)
 	if err != nil {
-		return summary // NewIdentity has asked the same
+		return summary // cannot happen: pki.NewIdentity has verified the chain
 	}
 	var mu sync.Mutex // guards the results
 	var wg sync.WaitGroup
@@ -160,7 +159,7 @@ func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout()
 }
 
-// lastLogPosition is where this node's log ends, or its newest snapshot.
+// lastLogPosition returns the end of this node's log or the position of its newest snapshot, whichever is later.
 func (n *logGuard) lastLogPosition() (pos logPosition, err error) {
 	last, err := n.logs.LastIndex()
 	if err == nil && last > 0 {
@@ -211,8 +210,8 @@ func (n *logGuard) isMissingEntries() bool {
 	return false
 }
 
-// RollbackWarning says that this node came back without a part of its log, and what to do;
-// empty: it did not. now: it lacks that still.
+// RollbackWarning returns the status warning about a rolled-back log or a resync, or "" if there is neither.
+// ongoing is true while entries are still missing.
 func (n *logGuard) RollbackWarning() (warning string, ongoing bool) {
 	rb := n.rollback.Load()
 	if rb == nil {
@@ -257,7 +256,7 @@ func (t *guardedTransport) campaign(term uint64, responseTerm *uint64, granted *
 	return err
 }
 
-// interceptRPC looks at what another node wants of raft; true: it was answered here.
+// interceptRPC inspects an incoming RPC before Raft does, and reports whether it has responded to it.
 func (n *logGuard) interceptRPC(rpc raft.RPC) (handled bool) {
 	if n.rejectDiverged(rpc) {
 		return true
@@ -266,7 +265,7 @@ func (n *logGuard) interceptRPC(rpc raft.RPC) (handled bool) {
 	switch args := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		n.recordLeaderLog(args)
-		n.pruneDivergedPeers(func(string) bool { return true }) // another node leads
+		n.pruneDivergedPeers(func(string) bool { return true }) // another node is the leader
 	case *raft.RequestVoteRequest:
 		if term, refused := n.elections.check(args.Term); refused || n.withholdsVote(string(args.ID), logPosition{args.LastLogIndex, args.LastLogTerm}) {
 			rpc.Respond(&raft.RequestVoteResponse{RPCHeader: header, Term: term}, nil)
@@ -281,8 +280,8 @@ func (n *logGuard) interceptRPC(rpc raft.RPC) (handled bool) {
 	return false
 }
 
-// withholdsVote reports whether a candidate's log lacks what this node once had. What it has
-// now raft compares.
+// withholdsVote reports whether a candidate's log lacks entries that this node once had. Raft itself compares the
+// candidate with the current log.
 func (n *logGuard) withholdsVote(node string, candidate logPosition) bool {
 	if sole := n.soleVoter.Load(); sole != nil && sole.node == node {
 		return candidate.before(sole.committed)
@@ -291,29 +290,28 @@ func (n *logGuard) withholdsVote(node string, candidate logPosition) bool {
 	return rb != nil && candidate.before(rb.expected)
 }
 
-// A member that does not answer at a node's start may be the only one that knows that the node's data
-// is old. Until the node has caught up with a leader, it takes two precautions:
+// A member that does not respond at a node's start may hold the only evidence that the node's data is old. Until
+// the node has caught up with a leader, it takes two precautions:
 //
-//   - While such a member accepts connections, the node neither votes nor stands for election, for at
-//     most slowMemberTimeout.
-//   - It allows only elections for a term of at least the Unix time of its start. If the history
-//     forks, the new branch then has a higher term than any that the missing member has seen. So no
-//     entry of one branch can be mistaken for an entry of the other, and the branch that the majority
-//     has continued wins every later election.
+//   - While such a member accepts connections, the node neither votes nor stands for election, for at most
+//     slowMemberTimeout.
+//   - It allows only elections for a term of at least the Unix time of its start. If the history forks, the new
+//     branch then has a higher term than any that the missing member has seen. So no entry of one branch can be
+//     mistaken for an entry of the other, and the branch that the majority has continued wins every later election.
 
 const (
 	slowMemberTimeout = 30 * time.Second
 	slowMemberRetry   = 200 * time.Millisecond
 )
 
-// electionGuard holds those precautions.
+// electionGuard restricts elections after a start at which some members did not respond.
 type electionGuard struct {
-	waiting   atomic.Bool   // for a slow member
+	waiting   atomic.Bool   // waiting for a slow member
 	minTerm   atomic.Uint64 // 0 if any term is allowed
 	slowPeers []string      // members that timed out at the start
 }
 
-// lift ends the precautions.
+// lift removes the restrictions.
 func (g *electionGuard) lift() {
 	g.waiting.Store(false)
 	g.minTerm.Store(0)
@@ -329,7 +327,7 @@ func (g *electionGuard) check(term uint64) (responseTerm uint64, refused bool) {
 	return max(term, minTerm), term < minTerm
 }
 
-// guardElections takes the precautions that the answers at the start call for.
+// guardElections enables the election guard if a peer did not respond at startup.
 func (n *logGuard) guardElections(summary peerLogSummary) {
 	if len(summary.responded) < len(n.PeerNames()) {
 		n.elections.minTerm.Store(uint64(max(0, n.opts.Wall().Unix())))
@@ -338,7 +336,8 @@ func (n *logGuard) guardElections(summary peerLogSummary) {
 	}
 }
 
-// awaitSlowMembers repeats the inquiry of the start until no member is both reachable and silent.
+// awaitSlowMembers repeats the startup query until no member accepts connections without responding, or
+// slowMemberTimeout has passed.
 func (n *logGuard) awaitSlowMembers() {
 	defer n.elections.waiting.Store(false)
 	start, logged := time.Now(), false

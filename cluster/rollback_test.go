@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// One of three was off while mail came, and has none of it. Another has, and comes back
-// with a disk of before. Those two are a majority, and could elect one of them: all that
-// mail would be gone, though the third is there and has it.
+// One of three nodes was down while mail arrived. Another stored the mail, but restarts from an older disk image.
+// Together they are a majority, but must not elect a leader, because that would discard the mail that the third
+// node still has.
 func TestRolledBackNodeWithholdsVoteFromShorterLog(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	a := tc.leader()
@@ -31,7 +31,7 @@ func TestRolledBackNodeWithholdsVoteFromShorterLog(t *testing.T) {
 	tc.crash(f, 2)
 	f.disk = old
 
-	release := a.slow.stall() // it answers, and leads nobody
+	release := a.slow.stall() // it still answers RPCs, but sends no heartbeats
 	defer release()
 	go a.Barrier(t.Context())
 	for a.IsLeader() && !a.isDiskStalled() {

@@ -20,8 +20,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// The authority is exchanged while mail comes in, and one node is off. That one comes back
-// with a certificate that nobody would sign any more, and needs nobody's help.
+// The CA is rotated while mail arrives and one node is down. That node returns with a certificate from the old CA
+// and recovers without an operator.
 func TestRotateCAWhileClusterRuns(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	l := tc.leader()
@@ -68,7 +68,7 @@ func TestRotateCAWhileClusterRuns(t *testing.T) {
 	}
 	tc.waitConverged()
 
-	// With the old key one can sign, and is let in nowhere.
+	// No token or certificate depends on the old CA any longer.
 	if _, ok, err := tc.leader().Membership().Token(token.ID); ok || err != nil {
 		t.Error("a token that names the old authority is still there", err)
 	}
@@ -81,7 +81,7 @@ func TestRotateCAWhileClusterRuns(t *testing.T) {
 	}
 }
 
-// An older build goes by the authority alone, and would know none of the others any more.
+// An older build authenticates peers only by the CA, so it would reject all of them after a rotation.
 func TestTheAuthorityStaysWhileANodeIsOlder(t *testing.T) {
 	tc := newTestCluster(t, 1, nil)
 	l := tc.leader()
@@ -103,7 +103,7 @@ func TestTheAuthorityStaysWhileANodeIsOlder(t *testing.T) {
 	}
 }
 
-// Its new certificate is valid from now on for the others, and not from what it takes for now.
+// The new certificate must be valid by the peers' clocks, not just from the node's own, later time.
 func TestNodeWithFastClockSurvivesCARotation(t *testing.T) {
 	tc := newTestCluster(t, 3, func(o *Options) {
 		if o.Node == "n3" {
@@ -114,15 +114,15 @@ func TestNodeWithFastClockSurvivesCARotation(t *testing.T) {
 	if done, err := l.RotateCA(t.Context(), "op", ""); err != nil || len(done.Pending) > 0 {
 		t.Fatalf("%+v, %v", done, err)
 	}
-	l.link.Disconnect("n3") // and it comes back
+	l.link.Disconnect("n3") // forces a new handshake
 	tc.eventually("it is reached", func() error {
 		_, err := l.fetchStatus(t.Context(), "n3")
 		return err
 	})
 }
 
-// A certificate that is dated by the cluster's time, and due by a clock that is weeks ahead,
-// would be made anew every second, until the rows have no room for another.
+// If a certificate were dated by the cluster time but renewed by a clock that is weeks ahead, it would be reissued
+// every second until the member record is full.
 func TestAClockThatIsWeeksAheadMakesNoCertificates(t *testing.T) {
 	var ahead atomic.Int64
 	tc := newTestCluster(t, 3, func(o *Options) {
@@ -140,8 +140,7 @@ func TestAClockThatIsWeeksAheadMakesNoCertificates(t *testing.T) {
 	}
 }
 
-// What cannot be written for a while is tried again and again, and must not use up the
-// certificates that rows remember.
+// Retries of a failing certificate write must not use up the certificate slots of the member record.
 func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 	t.Parallel()
 	tc := &testCluster{t: t, dir: t.TempDir(), nodes: map[string]*testNode{}}
@@ -168,7 +167,7 @@ func TestACertificateThatCannotBeWrittenIsNotMadeAnew(t *testing.T) {
 	for range 2 * membership.MaxPreviousCerts {
 		l.reconcileWake <- struct{}{}
 	}
-	if err := os.Rename(obstacle, obstacle+".gone"); err != nil { // in one step, for the node writes there at once
+	if err := os.Rename(obstacle, obstacle+".gone"); err != nil { // atomically, because the node retries its write at once
 		t.Fatal(err)
 	}
 	tc.eventually("it has its certificate", func() error {
@@ -216,7 +215,7 @@ func TestConcurrentCARotations(t *testing.T) {
 	}
 }
 
-// A node that joins with a token believes whom that names.
+// A joining node trusts the CA that its token names.
 func TestNoTokenNamesAnOldCA(t *testing.T) {
 	tc := newTestCluster(t, 1, nil)
 	l := tc.leader()
@@ -259,8 +258,8 @@ func TestNoTokenNamesAnOldCA(t *testing.T) {
 	}
 }
 
-// Builds of before know a node by the authority alone: one that was off when that was exchanged
-// could not come back to them.
+// Older builds authenticate peers only by the CA, so a node that was down during a rotation could not rejoin after
+// a downgrade.
 func TestDowngradeRequiresCurrentCAOnAllNodes(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	l := tc.leader()
@@ -270,7 +269,7 @@ func TestDowngradeRequiresCurrentCAOnAllNodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// As if it had got its certificate an hour ago.
+	// Pretend that its certificate was issued an hour ago.
 	m.NotAfter = m.NotAfter.Add(-time.Hour)
 	if _, err := command.Propose(t.Context(), l, membership.PutMember{Node: m.Node, Key: m.Key, Serial: "an hour ago", NotAfter: m.NotAfter}); err != nil {
 		t.Fatal(err)
@@ -288,7 +287,7 @@ func TestDowngradeRequiresCurrentCAOnAllNodes(t *testing.T) {
 	})
 }
 
-// The way after a theft is to remove the node and then to exchange the authority.
+// The procedure after a theft is to remove the node and then rotate the CA.
 func TestNodeRemovedBeforeRotationGetsRevokedError(t *testing.T) {
 	tc := newTestCluster(t, 3, nil)
 	l := tc.leader()
@@ -314,7 +313,7 @@ func TestNodeRemovedBeforeRotationGetsRevokedError(t *testing.T) {
 	})
 }
 
-// A member whose row is damaged can have no new certificate, and nobody would know it by its key.
+// A member with a damaged record cannot record a new certificate, and its peers cannot recognize it by its key.
 func TestDamagedMemberRecordBlocksCARotation(t *testing.T) {
 	tc := newTestCluster(t, 1, nil)
 	l := tc.leader()
@@ -334,7 +333,7 @@ func TestDamagedMemberRecordBlocksCARotation(t *testing.T) {
 	}
 }
 
-// waitInitialized returns when a node that is alone has made its cluster.
+// waitInitialized waits until the first node has stored the cluster CA.
 func (tc *testCluster) waitInitialized(l *testNode) {
 	tc.t.Helper()
 	tc.eventually("it has founded its cluster", func() error {

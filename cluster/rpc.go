@@ -17,20 +17,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// Calls between nodes are HTTP/2 requests over the link, see cluster/link.
+// RPCs between nodes are HTTP/2 requests over the link; see cluster/link.
 const (
 	pathPropose = "/v1/propose"
 	pathStatus  = "/v1/status"
 
-	headerEntry = "Bsmtpd-Entry" // of the answer to a batch: the index of its entry, which is committed
+	headerEntry = "Bsmtpd-Entry" // response header with the committed index of a forwarded batch
 
-	maxResponseBytes = 64 << 10 // bytes of an answer that are read
+	maxResponseBytes = 64 << 10 // limit on a response body
 )
 
-// network is how this node calls others.
+// network is the component of a Node that sends RPCs to peers.
 type network struct {
 	*store
-	link *link.Link // nil: this node is alone
+	link *link.Link // nil on a standalone node
 }
 
 func (n *Node) handler() http.Handler {
@@ -44,7 +44,7 @@ func (n *Node) handler() http.Handler {
 		extra.Handle(path, h)
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path { // those that nodes need which start together
+		switch r.URL.Path { // served during startup, because nodes that start together need them
 		case pathPeerLogs:
 			n.servePeerLogs(w, r)
 			return
@@ -65,8 +65,8 @@ func (n *Node) handler() http.Handler {
 	})
 }
 
-// Client makes calls to other nodes: the host of a URL is the node's name. Each call
-// needs a deadline. nil: this node is alone.
+// Client returns the HTTP client for RPCs to peers, or nil on a standalone node. The host of a URL is the peer's
+// node name. Each request needs a deadline.
 func (n *network) Client() *http.Client {
 	if n.link == nil {
 		return nil
@@ -74,9 +74,9 @@ func (n *network) Client() *http.Client {
 	return n.link.Client()
 }
 
-// callPeer makes a call to another node whose answer is JSON, of so many bytes at most; with
-// something to tell, which is JSON as well, it is a POST. An error of kind Conflict is the
-// node's own: it does not agree. NotFound: its build is older, and does not know the call.
+// callPeer sends an RPC to a peer and decodes a JSON response of at most limit bytes. A non-nil request is sent as
+// JSON with POST; otherwise the method is GET. An error of kind Conflict means that the peer rejected the request.
+// NotFound means that the peer's build does not support the RPC.
 func (n *network) callPeer(ctx context.Context, node, path string, request, response any, limit int64) error {
 	method, body := http.MethodGet, io.Reader(nil)
 	if request != nil {
@@ -107,7 +107,7 @@ func (n *network) callPeer(ctx context.Context, node, path string, request, resp
 	return fmt.Errorf("%s answered %s", node, resp.Status)
 }
 
-// Addr is where other nodes reach this one; nil: it is alone.
+// Addr returns the address of the cluster port, or nil on a standalone node.
 func (n *network) Addr() net.Addr {
 	if n.link == nil {
 		return nil
@@ -115,7 +115,7 @@ func (n *network) Addr() net.Addr {
 	return n.link.Addr()
 }
 
-// fetchStatus asks another node how it is.
+// fetchStatus fetches a peer's SelfStatus.
 func (n *network) fetchStatus(ctx context.Context, node string) (s SelfStatus, err error) {
 	if n.link == nil {
 		return s, mail.Fail(mail.Unavailable, "this node has no cluster port")
@@ -124,7 +124,7 @@ func (n *network) fetchStatus(ctx context.Context, node string) (s SelfStatus, e
 	return s, err
 }
 
-// inParallel does something with each of so many at the same time.
+// inParallel calls do concurrently for each index below count, and returns the errors by index.
 func inParallel(count int, do func(i int) error) []error {
 	errs := make([]error, count)
 	var wg sync.WaitGroup
@@ -135,7 +135,7 @@ func inParallel(count int, do func(i int) error) []error {
 	return errs
 }
 
-// rpcErrorText is what an error of a call says, without the address of the call.
+// rpcErrorText returns the text of an RPC error without the URL.
 func rpcErrorText(err error) string {
 	if u := (*url.Error)(nil); errors.As(err, &u) {
 		err = u.Err

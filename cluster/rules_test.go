@@ -21,7 +21,7 @@ func TestThereAreNoRulesWhileANodeIsOlder(t *testing.T) {
 	if err := l.writeLocal(func(tx kv.Tx) error { return tx.Set([]byte(membership.Prefix+"m/n9"), kv.Encode(older)) }); err != nil {
 		t.Fatal(err)
 	}
-	l.published.protocol.Store(nil) // no command has told of him
+	l.published.protocol.Store(nil) // writeLocal does not invalidate the cached protocol version
 	_, err := command.Propose(t.Context(), l, rulebook.Add{Spec: rulebook.Spec{Action: rulebook.Hold}, By: "op", Reason: "spam"})
 	if mail.KindOf(err) != mail.Conflict || !strings.Contains(err.Error(), "node n9 runs an older build") {
 		t.Error(err)

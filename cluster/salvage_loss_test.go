@@ -127,7 +127,7 @@ func TestSalvageHoldsMailIfAHoldOrARouteMayBeLost(t *testing.T) {
 	}
 }
 
-// A failing disk may return a block once and then no more.
+// A failing disk may return a block once and fail on the next read.
 func TestSalvageNoticesDamageThatAppearsWhileItRuns(t *testing.T) {
 	t.Parallel()
 	fx := newFixture(t)
@@ -330,7 +330,7 @@ func TestSalvageOfAnEncryptedSpool(t *testing.T) {
 	}
 	start()
 	bodies := fx.addSecretMail()
-	for range trailingLogs { // so that the log is cut
+	for range trailingLogs { // so that the log is truncated
 		fx.must(fx.node.Barrier(t.Context()))
 	}
 	fx.node.Close()

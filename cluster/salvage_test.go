@@ -26,7 +26,7 @@ import (
 // salvageFixture is a crashed node's disk, and what is on it.
 type salvageFixture struct {
 	disk    *vfs.MemFS
-	bodies  map[string]spool.Item // of the stored messages
+	bodies  map[string]spool.Item // the stored messages, by body
 	held    []mail.ID
 	deleted []string // bodies of purged messages
 }

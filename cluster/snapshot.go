@@ -9,9 +9,8 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 )
 
-// snapshotLoop takes a snapshot whenever enough log has come together, which
-// lets the log be cut and bounds the time of the next start. Between two it tidies what
-// was kept of it.
+// snapshotLoop takes a snapshot whenever enough log has accumulated, which allows truncation and bounds the replay
+// at the next start. Between snapshots it expires, prunes and rekeys segments.
 func (n *Node) snapshotLoop() {
 	defer n.wg.Done()
 	ticker := time.NewTicker(min(pruneInterval, n.opts.MaxLogAge/logAgeChecks))
@@ -27,15 +26,15 @@ func (n *Node) snapshotLoop() {
 			done <- n.rekeyStep()
 		case <-n.fsm.snapshotDue:
 			if n.truncateEagerly.Load() {
-				n.pruneRetained(true) // first, for it may need less room than it gives
+				n.pruneRetained(true) // prune first, because it may free more space than it needs
 			}
 			n.takeSnapshot()
 		}
 	}
 }
 
-// RequestTruncation asks for a snapshot now, and that no more of the log is kept than must be:
-// bodies that are still needed are brought home. It does not wait for it.
+// RequestTruncation requests an immediate snapshot, after which the log is truncated as far as possible and live
+// bodies are copied out. It does not block.
 func (n *Node) RequestTruncation() {
 	n.truncateEagerly.Store(true)
 	select {
@@ -51,7 +50,7 @@ func (n *Node) takeSnapshot() {
 	case err == nil:
 		n.metrics.snapshots.Inc()
 		n.log.Debug("snapshot taken", "took", time.Since(start))
-	case errors.Is(err, raft.ErrRaftShutdown): // which may still be at it, and cutting the log
+	case errors.Is(err, raft.ErrRaftShutdown): // Raft may still be taking the snapshot and truncating the log
 		return
 	case errors.Is(err, raft.ErrNothingNewToSnapshot):
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
@@ -60,7 +59,7 @@ func (n *Node) takeSnapshot() {
 		n.metrics.snapshotErrors.Inc()
 		n.log.Error("snapshot failed: the Raft log keeps growing until one succeeds", "error", err)
 	}
-	if n.truncateEagerly.Load() { // raft cuts nothing where there was nothing new to snapshot
+	if n.truncateEagerly.Load() { // Raft does not truncate if there was nothing new to snapshot
 		if err := n.truncateToSnapshot(); err != nil && !errors.Is(err, wal.ErrClosed) {
 			n.fail(fmt.Errorf("truncate the Raft log: %w", err))
 		}

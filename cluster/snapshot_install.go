@@ -14,19 +14,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A stream is taken in as a whole: its rows take the place of all that are here, at
-// once (kv.Store.Replace), and among them is one that says so. After that raft removes
-// the log, which ends before what the rows hold, and the leader goes on with the entry
-// behind the snapshot. A crash may come anywhere; the next start goes on there:
+// A snapshot stream is installed atomically: its records replace the whole state (kv.Store.Replace), together with
+// a datadir.Origin record that names the snapshot. Raft then deletes the log, which ends before the new state, and
+// the leader continues with the entry after the snapshot. After a crash at any point, the next start recovers as
+// follows:
 //
-//	found at a start                            done
-//	ID.rows without ID.install                  it is a part: removed
-//	ID.install, the rows are others             they are taken in; if that fails, all is as before: the leader sends it again
-//	ID.install, the rows are those              ID.json is written
-//	a log that begins at or before the index    it is of before the stream: removed
-//	no log, or one that ends before the rows    it is what came since: raft brings the rest, and the rows skip what they hold
+//	Found at startup                            Action
+//	ID.rows without ID.install                  delete the incomplete stream
+//	ID.install, state not yet replaced          install it; on failure keep the old state, and the leader resends
+//	ID.install, state already replaced          write ID.json
+//	log starts at or before the snapshot index  delete the log, which predates the snapshot
+//	log is empty or ends before the state       keep it; Raft sends the rest, and applied entries are skipped
 
-// installSnapshot exchanges all rows for those of a stream. After an error they are as before.
+// installSnapshot replaces the whole state with the records of a stream. After an error the state is unchanged.
 func (n *Node) installSnapshot(meta *raft.SnapshotMeta, r io.Reader) error {
 	in, err := dump.Open(r)
 	if err != nil {
@@ -52,14 +52,13 @@ func (n *Node) installSnapshot(meta *raft.SnapshotMeta, r io.Reader) error {
 	return nil
 }
 
-// commitInstall makes the promise of a stream that was taken in, and removes the stream.
+// commitInstall saves the metadata of an installed snapshot and deletes its stream file.
 func (n *Node) commitInstall(meta *raft.SnapshotMeta) error {
 	err := n.diskRetrier.Retry("snapshot metadata", func() error { return n.snaps.SaveMeta(meta) })
 	return errors.Join(err, n.snaps.DiscardStreams())
 }
 
-// Restore implements raft.FSM: the rows of the stream that was received last. raft closes
-// it.
+// Restore implements raft.FSM. It installs the most recently received snapshot. Raft closes r.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	n := f.node
 	if err := n.Failed(); err != nil {
@@ -86,7 +85,8 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// reload makes all that is known of the rows in memory what it is after an exchange.
+// reload refreshes all in-memory state after a snapshot has replaced the state store, and completes the
+// installation.
 func (f *fsm) reload(meta *raft.SnapshotMeta) error {
 	n := f.node
 	m := f.machine
@@ -111,7 +111,7 @@ func (f *fsm) reload(meta *raft.SnapshotMeta) error {
 	return n.commitInstall(meta)
 }
 
-// finishInstall goes on where a crash has ended the taking in of a stream.
+// finishInstall completes or discards a snapshot installation that a crash has interrupted.
 func (n *Node) finishInstall() error {
 	metas, err := n.snaps.PendingInstalls()
 	if err != nil {
@@ -137,8 +137,8 @@ func (n *Node) finishInstall() error {
 	return n.dropOldLog()
 }
 
-// resumeInstall takes in a stream that was received before the crash. Where that is not
-// possible the node goes on with the rows and the log that it had.
+// resumeInstall installs a snapshot that was received before a crash, and reports whether it succeeded. If not, the
+// node continues with its old state and log.
 func (n *Node) resumeInstall(meta *raft.SnapshotMeta) bool {
 	f, err := n.snaps.OpenStream(meta.ID)
 	if err == nil {
@@ -150,7 +150,7 @@ func (n *Node) resumeInstall(meta *raft.SnapshotMeta) bool {
 	return err == nil
 }
 
-// dropOldLog removes a log of before the stream that the rows were taken from.
+// dropOldLog deletes the log if it predates the snapshot from which the state was installed.
 func (n *Node) dropOldLog() error {
 	o, err := datadir.LoadOrigin(n.db)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// receiveSnapshot writes a stream to the node's sink as raft does.
+// receiveSnapshot writes a stream to the node's snapshot sink, as Raft does.
 func (fx *fixture) receiveSnapshot(index, term uint64, parts ...[]byte) error {
 	fx.t.Helper()
 	sink, err := fx.node.snaps.Create(1, index, term, raft.Configuration{}, 1, nil)
@@ -47,7 +47,7 @@ func (fx *fixture) snapshotFiles() string {
 	return fmt.Sprint(names)
 }
 
-// What a node cannot take, or must not, leaves nothing behind.
+// A corrupt, foreign or unsupported snapshot is rejected and leaves no files behind.
 func TestInvalidSnapshotIsRejected(t *testing.T) {
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()
@@ -84,7 +84,7 @@ func TestInvalidSnapshotIsRejected(t *testing.T) {
 			t.Errorf("%s: %s are left", c.name, after)
 		}
 	}
-	// Byte by byte it is the same.
+	// A valid stream is accepted even if it arrives one byte at a time.
 	var bits [][]byte
 	for i := range stream {
 		bits = append(bits, stream[i:i+1])
@@ -106,8 +106,8 @@ func TestInvalidSnapshotIsRejected(t *testing.T) {
 	}
 }
 
-// raft makes the log anew after a stream. One whose entries are here must not take
-// away what was acknowledged since.
+// Raft deletes the log after installing a snapshot. A snapshot whose entries the follower already has must not
+// erase later acknowledged entries.
 func TestRedundantSnapshotKeepsLog(t *testing.T) {
 	tier.LongUnderRace(t)
 	p := newPair(t)
@@ -116,7 +116,7 @@ func TestRedundantSnapshotKeepsLog(t *testing.T) {
 	f := p.newFollower("n2")
 	defer func() { f.node.Close() }()
 	p.addNonvoter("n2")
-	for range 8 { // so that the last entries are not those of members
+	for range 8 { // so that the last entries are not configuration changes
 		if _, err := p.sendMail("x", "jansen"); err != nil {
 			t.Fatal(err)
 		}
@@ -180,7 +180,7 @@ func TestAStreamThatIsTooOldIsRefused(t *testing.T) {
 	}
 }
 
-// The disk has no room for the rows beside those that are there.
+// The disk has too little space for the snapshot in addition to the current state.
 func TestSnapshotIsRejectedWithoutFreeSpace(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<30)
@@ -205,12 +205,12 @@ func (smallFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: 200 << 20, TotalBytes: 1 << 30, UsedBytes: 800 << 20}, nil
 }
 
-// readFunc is a stream that does something else when it is read.
+// readFunc is a reader that calls the function on every Read and returns its error.
 type readFunc func() error
 
 func (f readFunc) Read([]byte) (int, error) { return 0, f() }
 
-// The rows that a backup would freeze now are gone in a moment, and it would not notice.
+// A backup started during an installation would read a database snapshot that the replacement silently invalidates.
 func TestNoBackupDuringSnapshotInstall(t *testing.T) {
 	fx := newFixture(t)
 	defer func() { fx.node.Close() }()

@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// brokenLogFS fails every write in the folder of the log once fail is set.
+// brokenLogFS fails file creation and syncs in the log directory once fail is set.
 type brokenLogFS struct {
 	host.FS
 	fail atomic.Bool
@@ -48,9 +48,8 @@ func (f *brokenLogFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// A node whose log cannot be written loses its lead and stands for election again,
-// for which raft saves its term, and panics if it cannot. It must come to its
-// orderly end.
+// A node that cannot write its log loses leadership and starts an election. Raft then saves the new term and panics
+// if that fails. The node must shut down cleanly instead.
 func TestALogThatCannotBeWrittenIsNoPanic(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -61,7 +60,7 @@ func TestALogThatCannotBeWrittenIsNoPanic(t *testing.T) {
 		t.Error("mail was taken that could not be written")
 	}
 	<-fx.fatal
-	time.Sleep(10 * 50 * time.Millisecond) // elections
+	time.Sleep(10 * 50 * time.Millisecond) // several election timeouts
 	fx.node.Close()
 }
 
@@ -78,13 +77,13 @@ func (f *noMetaFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 	return f.FS.Create(name, c)
 }
 
-// A failure to cut the log is one of the disk, as one to write it is.
+// A failed log truncation is a fatal disk error, like a failed write.
 func TestALogThatCannotBeCutStopsTheNode(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
 	disk := &noMetaFS{}
 	fx.restartWith(func(h *host.Host, _ *Options) { disk.FS, h.FS = h.FS, disk })
-	for range trailingLogs + 40 { // more than a segment of them
+	for range trailingLogs + 40 { // more than one segment
 		if _, err := fx.sendMail(strings.Repeat("kept", 200), "jansen"); err != nil {
 			t.Fatal(err)
 		}

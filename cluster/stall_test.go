@@ -10,9 +10,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// While the disk stands still clients give up and come again. What they left
-// behind still takes memory, and must count; and when the disk goes on it is not
-// kept beside what they sent since.
+// While the disk is stalled, clients time out and retry. Their abandoned proposals still use memory, so they must
+// count against the budget. When the disk recovers, they must not be stored in addition to the retries.
 func TestAbandonedProposalsUseBudgetAndAreDropped(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// The port for other nodes is open before the log is: who asks to join in that moment
-// must not end the process. Anybody can ask.
+// The cluster port opens before Raft starts. A join request in that window, which any client can send, must not
+// crash the process.
 func TestJoinWaitsForStartingNode(t *testing.T) {
 	n := newNode(host.System(), Options{Registry: metric.New()}, datadir.Identity{})
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
@@ -23,7 +23,7 @@ func TestJoinWaitsForStartingNode(t *testing.T) {
 	if mail.KindOf(err) != mail.Unavailable {
 		t.Errorf("%v", err)
 	}
-	// What is no token costs no entry of the log: there is none here to put it in.
+	// A malformed token is rejected without a log entry; this node has no log.
 	close(n.started)
 	if _, err = n.handleJoin(t.Context(), pki.JoinRequest{Token: "nonsense"}, netip.Addr{}); mail.KindOf(err) != mail.Denied {
 		t.Errorf("%v (kind %v)", err, mail.KindOf(err))

@@ -17,62 +17,61 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// statusTimeout bounds what a status may wait for one node.
+// statusTimeout limits a status request to one peer.
 const statusTimeout = 2 * time.Second
 
 // Roles of a member.
 const (
 	RoleLeader  = "leader"
 	RoleVoter   = "voter"
-	RoleLearner = "learner" // it receives the log and has no vote
-	RoleJoining = "joining" // it is a member, and does not receive the log yet
+	RoleLearner = "learner" // receives the log but does not vote
+	RoleJoining = "joining" // admitted, but not yet in the Raft configuration
 )
 
-// MemberStatus is what can be said of a member now.
+// MemberStatus combines a member's record with its current status.
 type MemberStatus struct {
 	membership.Member
 	Role        string
-	Reason      string // it could not be asked
-	Reachable   bool   // it answered; what follows is its own answer
+	Reason      string // why the member is unreachable
+	Reachable   bool   // the member responded, so the fields below are valid
 	Self        SelfStatus
-	ClockOffset time.Duration // how far its wall clock is ahead of the middle of all that answered
+	ClockOffset time.Duration // how far its wall clock is ahead of the median of the reachable members
 }
 
-// SelfStatus is what a node says of itself to the others.
+// SelfStatus is the status that a node reports to its peers.
 type SelfStatus struct {
 	Term          uint64          `json:"term"`
-	LastIndex     uint64          `json:"last"`      // entry of its log
-	Committed     uint64          `json:"committed"` // as it knows
+	LastIndex     uint64          `json:"last"`      // last index in its log
+	Committed     uint64          `json:"committed"` // its commit index
 	Applied       uint64          `json:"applied"`
-	LastContact   time.Duration   `json:"last_contact"` // with the leader, nanoseconds; 0 on the leader
+	LastContact   time.Duration   `json:"last_contact"` // nanoseconds since contact with the leader; 0 on the leader
 	Version       string          `json:"version"`
-	Protocol      int             `json:"speaks,omitempty"`    // level of commands that its build knows, whatever its row says; 0: an older build
-	DiskFree      int64           `json:"disk_free"`           // bytes; -1: not known
-	NotReady      []string        `json:"not_ready"`           // why no traffic should come to it
-	Leaving       bool            `json:"leaving"`             // it is stopping, see Resign
-	Drained       bool            `json:"settled"`             // and has nothing under way any more
-	Clock         time.Time       `json:"clock"`               // its wall clock; zero: an older build
-	CAFingerprint string          `json:"authority,omitempty"` // the fingerprint of the one that its certificate is of
+	Protocol      int             `json:"speaks,omitempty"`    // of its build, regardless of its member record; 0 from older builds
+	DiskFree      int64           `json:"disk_free"`           // bytes, or -1 if unknown
+	NotReady      []string        `json:"not_ready"`           // why it should receive no traffic
+	Leaving       bool            `json:"leaving"`             // it is shutting down; see Resign
+	Drained       bool            `json:"settled"`             // it is shutting down and has finished its work
+	Clock         time.Time       `json:"clock"`               // its wall clock; zero from older builds
+	CAFingerprint string          `json:"authority,omitempty"` // of the CA that issued its certificate
 	Warnings      []string        `json:"warnings,omitempty"`  // see Options.Warnings
-	SourceIPs     []netip.Addr    `json:"sources,omitzero"`    // see Options.Sources; nil: an older build
-	IPPool        []ippool.Status `json:"pool,omitzero"`       // see Options.Pool; likewise
+	SourceIPs     []netip.Addr    `json:"sources,omitzero"`    // see Options.SourceIPs; nil from older builds
+	IPPool        []ippool.Status `json:"pool,omitzero"`       // see Options.IPPool; nil from older builds
 
-	SharedSettings map[string]string `json:"rules,omitempty"` // see Options.Rules; likewise
+	SharedSettings map[string]string `json:"rules,omitempty"` // see Options.SharedSettings; nil from older builds
 
 	Encryption EncryptionStatus `json:"encryption,omitzero"`
 
-	Sandbox *host.SandboxStatus `json:"confinement,omitempty"` // likewise
+	Sandbox *host.SandboxStatus `json:"confinement,omitempty"` // nil from older builds
 }
 
-// Status asks all members how they are. It waits statusTimeout for those that do not
-// answer.
+// Status fetches the status of all members. It waits at most statusTimeout for their responses.
 func (n *Node) Status(ctx context.Context) ([]MemberStatus, error) {
 	conf := n.raft.GetConfiguration()
 	if err := conf.Error(); err != nil {
 		return nil, &mail.Error{Kind: mail.Unavailable, Err: err}
 	}
 	members := n.view.Load().members
-	if len(members) == 0 { // it is alone
+	if len(members) == 0 { // a standalone node has no member record
 		members = []membership.Member{n.selfMember()}
 	}
 	leader := n.Leader()
@@ -99,7 +98,7 @@ func (n *Node) Status(ctx context.Context) ([]MemberStatus, error) {
 	return out, nil
 }
 
-// centerClockOffsets counts the clocks from the middle of them, and not from this node's.
+// centerClockOffsets makes the clock offsets relative to their median instead of this node's clock.
 func centerClockOffsets(statuses []MemberStatus) {
 	var offsets []time.Duration
 	for _, m := range statuses {
@@ -133,7 +132,7 @@ func roleOf(node, leader string, conf raft.Configuration) string {
 	return RoleJoining
 }
 
-// SelfStatus is this node's part of Status.
+// SelfStatus returns this node's own status.
 func (n *Node) SelfStatus() SelfStatus {
 	s := SelfStatus{Term: n.raft.CurrentTerm(), LastIndex: n.raft.LastIndex(), Committed: n.raft.CommitIndex(), Applied: n.raft.AppliedIndex(),
 		Version: n.opts.Version, Protocol: machine.ProtocolVersion, DiskFree: -1, Leaving: n.isLeaving(), Drained: n.departure.drained.Load(), Clock: n.opts.Wall().Round(0).UTC()}
@@ -168,7 +167,7 @@ func (n *Node) SelfStatus() SelfStatus {
 	return s
 }
 
-// Warnings are what an operator must look at although the node serves.
+// Warnings returns the problems that need an operator's attention but have not stopped the node.
 func (n *Node) Warnings() (out []string) {
 	rollback, _ := n.RollbackWarning()
 	for _, w := range []string{rollback, n.DamageWarning(), n.dropWarning(), n.comparer.warning(), n.divergedPeersWarning(), n.logAgeWarning()} {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// An operator looks at one node, and hears what the others warn of.
+// The status on any node includes the warnings of all members.
 func TestStatusIncludesPeerWarnings(t *testing.T) {
 	tc := newTestCluster(t, 2, func(o *Options) {
 		warning := o.Node + ": a restart would fail"

@@ -30,21 +30,24 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// store is the data directory: the log, the rows, and what is promised of both.
+// store is the component of a Node that holds the Raft log, the state store and the snapshots. Its readers see the
+// local replica, which may lag behind the leader.
 type store struct {
 	*base
 	logs  *raftlog.Log
 	db    *kv.Store
 	snaps *snapshots.Store
 
-	stateFS *atrest.FS // for all files that hold rows
+	stateFS *atrest.FS // encrypts all files that contain records
 
-	stateLock      chan struct{} // 1 deep: holds a token while rows are changed, by entries or by writeLocal; no mutex, for it is held while the disk is waited for
+	// stateLock, with capacity 1, is held while log entries or writeLocal modify the state. It is not a mutex
+	// because it is held during disk I/O.
+	stateLock      chan struct{}
 	published      publishedState
 	trafficCounter traffic.Counter
 }
 
-// publishedState is what readers beside the log see of the machine.
+// publishedState holds the values of the state machine that other goroutines may read.
 type publishedState struct {
 	directoryVersion atomic.Uint64 // see DirectoryVersion
 	membersVersion   atomic.Uint64 // see MembersVersion
@@ -53,18 +56,18 @@ type publishedState struct {
 	requiredProtocol atomic.Int64 // see requireProtocol
 	mirrors          atomic.Pointer[mirrorCache]
 
-	mu       sync.Mutex // guards the rest
+	mu       sync.Mutex // guards the fields below
 	settings machine.Settings
 	progress applyProgress
 }
 
-// applyProgress is where a machine stands: the last entry that it has applied, and its time.
+// applyProgress is the index and timestamp of the last applied entry.
 type applyProgress struct {
 	applied uint64
 	now     mail.Time
 }
 
-// publishState lets readers see where the machine stands.
+// publishState makes the state machine's settings and progress visible to other goroutines.
 func (n *store) publishState(m *machine.Machine) {
 	n.published.mu.Lock()
 	defer n.published.mu.Unlock()
@@ -77,84 +80,86 @@ func (n *store) progress() applyProgress {
 	return n.published.progress
 }
 
-// AppliedTime is the time in the rows: that of the last entry that was applied here.
+// AppliedTime returns the timestamp of the last entry that this node has applied.
 func (n *store) AppliedTime() mail.Time { return n.progress().now }
 
-// Settings are those in force.
+// Settings returns the replicated settings that are in effect.
 func (n *store) Settings() machine.Settings {
 	n.published.mu.Lock()
 	defer n.published.mu.Unlock()
 	return n.published.settings
 }
 
-// Directory reads the directory as applied here.
+// Directory returns a reader for accounts and domains.
 func (n *store) Directory() directory.Reader {
 	return directory.Reader{R: n.db, ProviderDomains: n.opts.ProviderDomains}
 }
 
-// DirectoryVersion changes after each change of an account or domain is seen by
-// Directory, and before whoever asked for it hears that it is done. What was read
-// after a version was, is not older than that version.
+// DirectoryVersion returns a number that changes with every change to an account or domain. It changes after
+// Directory shows the change and before the proposer gets its reply. Data that is read after the version is at
+// least as recent as that version.
 func (n *store) DirectoryVersion() uint64 { return n.published.directoryVersion.Load() }
 
-// Policy reads what customers want of the filter. DirectoryVersion changes with it, too.
+// Policy returns a reader for customers' filter settings. DirectoryVersion covers changes to them.
 func (n *store) Policy() policy.Reader { return policy.Reader{R: n.db} }
 
-// Relay reads what customers may send to the world, as applied here.
+// Relay returns a reader for customers' outbound mail settings and limits.
 func (n *store) Relay() relay.Reader { return relay.Reader{R: n.db} }
 
-// Secrets reads by what customers sign in, as applied here.
+// Secrets returns a reader for customers' credentials.
 func (n *store) Secrets() credentials.Reader { return credentials.Reader{R: n.db} }
 
-// Users reads who may look at the pages, and who is logged in, as applied here.
+// Users returns a reader for portal users and their sessions.
 func (n *store) Users() users.Reader { return users.Reader{R: n.db} }
 
-// Learned reads what the filter remembers, as applied here.
+// Learned returns a reader for the filter's learned data.
 func (n *store) Learned() learned.Reader { return learned.Reader{R: n.db} }
 
-// Membership reads who belongs to the cluster, as this node knows it.
+// Membership returns a reader for the member records, join tokens and CA.
 func (n *store) Membership() membership.Reader { return membership.Reader{R: n.db} }
 
-// MembersVersion changes whenever members, tokens or revocations may have changed.
+// MembersVersion returns a number that changes whenever members, tokens or revocations may have changed.
 func (n *store) MembersVersion() uint64 { return n.published.membersVersion.Load() }
 
-// Quota reads usage as applied here.
+// Quota returns a reader for quota usage.
 func (n *store) Quota() quota.Reader { return quota.Reader{R: n.db} }
 
-// Lists reads whom somebody blocks or allows, as applied here. DirectoryVersion changes with them, too.
+// Lists returns a reader for blocklists and allowlists. DirectoryVersion covers changes to them.
 func (n *store) Lists() lists.Reader { return lists.Reader{R: n.db} }
 
-// History reads what became of mail.
+// History returns a reader for the message history.
 func (n *store) History() history.Reader { return history.Reader{R: n.db} }
 
-// Port25 reads who may be reached on port 25, and the cases, as applied here.
+// Port25 returns a reader for port 25 exceptions and abuse cases.
 func (n *store) Port25() port25.Reader { return port25.Reader{R: n.db} }
 
-// DNSFindings reads the DNS findings for customers' domains.
+// DNSFindings returns a reader for the DNS findings of customers' domains.
 func (n *store) DNSFindings() findings.Reader { return findings.Reader{R: n.db} }
 
-// Rulebook reads the operators' rules, as applied here.
+// Rulebook returns a reader for the operators' rules.
 func (n *store) Rulebook() rulebook.Reader { return rulebook.Reader{R: n.db} }
 
-// RulesVersion changes when there may be other rules. A step back, which drops them, is a change of the members.
+// RulesVersion returns a number that changes whenever the rules may have changed. It includes MembersVersion
+// because a downgrade, which deletes the rules, counts as a membership change.
 func (n *store) RulesVersion() uint64 { return n.DirectoryVersion() + n.MembersVersion() }
 
-// Folders reads customers' folders, as applied here.
+// Folders returns a reader for customers' mailbox folders.
 func (n *store) Folders() folders.Reader { return folders.Reader{R: n.db} }
 
-// Events reads accounts' feeds and webhooks, as applied here.
+// Events returns a reader for accounts' event feeds and webhooks.
 func (n *store) Events() events.Reader { return events.Reader{R: n.db} }
 
-// Mirrors reads which domains have encrypted copies, as applied here. DirectoryVersion changes with that, too.
+// Mirrors returns a reader for the mirror catalog. DirectoryVersion covers changes to which domains have a mirror.
 func (n *store) Mirrors() catalog.Reader { return catalog.Reader{R: n.db} }
 
-// mirrorCache is what HasMirrors has found in the rows of a DirectoryVersion.
+// mirrorCache caches the result of HasMirrors for one DirectoryVersion.
 type mirrorCache struct {
 	version uint64
 	found   bool
 }
 
-// HasMirrors reports whether any domain has a mirror, or may have. It is asked for every message.
+// HasMirrors reports whether any domain has a mirror. It returns true after a read error. The result is cached
+// because every message needs it.
 func (n *store) HasMirrors() bool {
 	version := n.DirectoryVersion()
 	if cached := n.published.mirrors.Load(); cached != nil && cached.version == version {
@@ -173,19 +178,18 @@ func (n *store) Traffic(now mail.Time) (from mail.Time, minutes []spool.Flow) {
 	return n.trafficCounter.Minutes(now)
 }
 
-// StateStore gives all rows, for tests and verification.
+// StateStore returns the underlying state store, for tests and verification.
 func (n *store) StateStore() *kv.Store { return n.db }
 
-// CheckDataDir stops the node if its data directory is not where it was. It costs one
-// look at a name; the mark asks the same a second after mail was stored.
+// CheckDataDir stops the node if its data directory has been moved or deleted. It costs one path lookup. The log's
+// sync marker runs the same check a second after mail was stored.
 func (n *store) CheckDataDir() {
 	if err := n.logs.CheckDir(); err != nil {
 		n.fail(err)
 	}
 }
 
-// writeLocal changes rows of this replica alone beside the machine, and so takes turns
-// with it.
+// writeLocal modifies this replica directly, without a log entry. It holds stateLock to exclude the state machine.
 func (n *store) writeLocal(change func(tx kv.Tx) error) error {
 	n.stateLock <- struct{}{}
 	defer func() { <-n.stateLock }()

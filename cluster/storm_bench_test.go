@@ -14,9 +14,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// BenchmarkStorm is what a customer with one message costs the log and the rows when he
-// comes online: a login, a claim and the end of a session; 64 at a time. Give it a
-// number of customers: -benchtime 20000x.
+// BenchmarkStorm measures the log and state store cost of a customer with one queued message coming online: a
+// login, a claim and the end of the session, with 32 goroutines per CPU. Set the number of customers with
+// -benchtime 20000x.
 func BenchmarkStorm(b *testing.B) {
 	n := openOnDisk(b)
 	login := func(i int) mail.Login { return mail.Login(fmt.Sprintf("c%06d", i)) }
@@ -53,7 +53,7 @@ func BenchmarkStorm(b *testing.B) {
 		ids[i] = got.ID
 		return err
 	})
-	if err := n.db.Flush(); err != nil { // the customers were away for long
+	if err := n.db.Flush(); err != nil { // as if the customers had been offline for a long time
 		b.Fatal(err)
 	}
 	used := cpuTime()

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// totalTraffic is what a node says of the last day.
+// totalTraffic returns the start and the sum of the node's traffic counts for the last day.
 func (fx *fixture) totalTraffic() (from mail.Time, total spool.Flow) {
 	from, minutes := fx.node.Traffic(mail.At(time.Now()))
 	for _, m := range minutes {
@@ -17,7 +17,7 @@ func (fx *fixture) totalTraffic() (from mail.Time, total spool.Flow) {
 	return from, total
 }
 
-// A message counts once, however often the node that has it is killed and reads its log again.
+// A message is counted once, however often the node crashes and replays its log.
 func TestTrafficIsCountedOnceAcrossPowerCuts(t *testing.T) {
 	fx := newFixture(t)
 	start, _ := fx.totalTraffic()

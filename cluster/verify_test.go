@@ -13,8 +13,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// What a server has set aside is told for as long as it lies there, and is no
-// reason not to start.
+// Verify warns about set-aside records for as long as they exist, but they do not prevent a start.
 func TestVerifyReportsRecordsSetAside(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -59,7 +58,7 @@ func TestVerifyReportsRecordsSetAside(t *testing.T) {
 	}
 }
 
-// What a stopped directory says of its rows is what the server said that wrote it.
+// The hash that Verify computes offline equals the hash of the running node at the same entry.
 func TestVerifyReportsStateHash(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
@@ -87,12 +86,13 @@ func TestVerifyReportsStateHash(t *testing.T) {
 			}
 			return
 		}
-		fx.start(false) // a server tells the others of itself whenever it likes
+		fx.start(false) // a background proposal added an entry; try again
 	}
 	t.Fatal("the server never rests")
 }
 
-// The form before this one only lacks what this build may add.
+// Formats outside the supported range are rejected. The oldest supported format lacks only later additions, and is
+// upgraded at startup.
 func TestUnsupportedDirectoryFormatIsRejected(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", 1<<20)
