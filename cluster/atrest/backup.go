@@ -14,17 +14,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// An encrypted backup is a file of age (age-encryption.org/v1), whose key is wrapped by the operator's. So who
-// can read it knows that it is whole, and that somebody with that key has made it. What it holds is compressed
-// by zstd, for nobody could do that afterwards.
+// An encrypted backup is an age file (age-encryption.org/v1) whose file key is wrapped with the operator's key.
+// Successful decryption therefore proves that the backup is complete and was created by a holder of that key. The
+// contents are compressed with zstd first, because encrypted data does not compress.
 const (
 	ageMagic      = "age-encryption.org/"
-	stanzaType    = "bsmtpd-key" // its arguments are the name of the key, and salt
+	stanzaType    = "bsmtpd-key" // the stanza's arguments are the key name and the salt
 	backupPurpose = "backup"
-	maxWindow     = 8 << 20 // of zstd
+	maxWindow     = 8 << 20 // zstd window size
 )
 
-// Seal gives a writer whose bytes go to w as an encrypted backup. It is whole after Close.
+// Seal returns a writer that compresses and encrypts a backup to w. The backup is complete only after Close.
 func (k *Keys) Seal(w io.Writer, key Key) (io.WriteCloser, error) {
 	rcpt := recipient{key, make([]byte, saltBytes)}
 	k.FillRandom(rcpt.salt)
@@ -36,6 +36,7 @@ func (k *Keys) Seal(w io.Writer, key Key) (io.WriteCloser, error) {
 	return sealWriter{compressor, encryptor}, err
 }
 
+// sealWriter is a zstd writer that also closes the age writer beneath it.
 type sealWriter struct {
 	io.WriteCloser
 	encryptor io.Closer
@@ -49,6 +50,7 @@ func (s sealWriter) Close() error {
 	return s.encryptor.Close()
 }
 
+// recipient wraps the age file key with the operator's key.
 type recipient struct {
 	key  Key
 	salt []byte
@@ -59,16 +61,16 @@ func (r recipient) Wrap(fileKey []byte) ([]*age.Stanza, error) {
 	return []*age.Stanza{{Type: stanzaType, Args: []string{r.key.Name(), hex.EncodeToString(r.salt)}, Body: r.key.seal(backupPurpose, r.salt, fileKey)}}, nil
 }
 
-// identity opens what a recipient has wrapped.
+// identity unwraps the age file key with any key of a keyring.
 type identity struct{ keyring Keyring }
 
 // Unwrap implements age.Identity.
 func (id identity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
-	s := stanzas[0] // age gives one at least
+	s := stanzas[0] // age passes at least one stanza
 	if s.Type != stanzaType || len(s.Args) != 2 {
 		return nil, mail.Fail(mail.Denied, "the file was encrypted with age, not by bsmtpd; decrypt it first (age -d FILE | bsmtpd cluster restore -)")
 	}
-	salt, _ := hex.DecodeString(s.Args[1]) // a wrong one opens nothing
+	salt, _ := hex.DecodeString(s.Args[1]) // an invalid salt just makes decryption fail
 	for _, key := range id.keyring.Keys {
 		if fileKey, err := key.open(backupPurpose, salt, s.Body); err == nil {
 			return fileKey, nil
@@ -80,8 +82,9 @@ func (id identity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	return nil, id.keyring.missingKeyError("the backup", s.Args[0])
 }
 
-// Unseal gives what a backup holds, whether it is encrypted or not. Errors of kind Denied say that its key is not
-// given; those of kind Broken, also of the reader, that it was changed or cut off.
+// Unseal returns a reader for the plaintext of a backup, which may or may not be encrypted. An error of kind Denied
+// means that the keyring lacks the backup's key. An error of kind Broken, from Unseal or from the reader, means
+// that the backup was modified or truncated.
 func Unseal(backup io.Reader, keyring Keyring) (io.Reader, error) {
 	src := &sourceReader{r: backup}
 	in := bufio.NewReader(src)
@@ -95,12 +98,12 @@ func Unseal(backup io.Reader, keyring Keyring) (io.Reader, error) {
 	if err != nil {
 		return nil, src.classifyError(err)
 	}
-	// With one goroutine it starts none, and need not be closed.
+	// With a concurrency of 1 the decoder starts no goroutines, so it need not be closed.
 	decompressor, err := zstd.NewReader(classifyingReader{decryptor, src}, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
 	return classifyingReader{decompressor, src}, err
 }
 
-// sourceReader remembers that a backup could not be read, which says nothing about what it holds.
+// sourceReader records I/O errors of the underlying reader, so that they are not reported as a corrupt backup.
 type sourceReader struct {
 	r       io.Reader
 	readErr error
@@ -125,6 +128,7 @@ func (s *sourceReader) classifyError(err error) error {
 	return mail.Fail(mail.Broken, fmt.Sprintf("the encrypted backup is modified or truncated: %s", err))
 }
 
+// classifyingReader converts decryption and decompression errors to kind Broken, unless an I/O error caused them.
 type classifyingReader struct {
 	r   io.Reader
 	src *sourceReader

@@ -1,7 +1,8 @@
-// Package atrest encrypts what a node keeps on its disk, and its backups.
+// Package atrest implements encryption at rest for a node's files and backups.
 //
-// Files are encrypted with keys that are derived from numbered data keys. Those are random, and
-// stand in the data directory, wrapped by the operator's key (doc/howto/encryption.md).
+// Each file is encrypted with a key derived from one of the random, numbered data keys in [Keys]. [KeyStore] saves
+// the data keys in the data directory, wrapped with the operator's [Key] from a [Keyring]. [FS] encrypts files
+// transparently. See doc/howto/encryption.md.
 package atrest
 
 import (
@@ -20,30 +21,29 @@ import (
 
 const keyBytes = 32
 
-// Keys are the data keys of one data directory. With a nil *Keys nothing is encrypted. They are safe
-// for concurrent use.
+// Keys holds the data keys of one data directory. A nil *Keys encrypts nothing. Keys is safe for concurrent use.
 type Keys struct {
 	set atomic.Pointer[keySet]
 
-	mu     sync.Mutex // guards chance
+	mu     sync.Mutex // guards random
 	random io.Reader
 }
 
-// keySet is the data keys at one time. It is never changed.
+// keySet is an immutable set of data keys.
 type keySet struct {
-	current uint32 // 0: new files are in clear
-	lastID  uint32 // no number is given twice
+	current uint32 // ID of the key for new files; 0 for plaintext
+	lastID  uint32 // highest ID assigned; IDs are never reused
 	keys    map[uint32][keyBytes]byte
 }
 
-// New gives Keys that stand in memory only, and have no data key yet.
+// New returns an empty, in-memory set of data keys.
 func New(rng *rand.Rand) *Keys {
 	k := &Keys{random: host.RandReader(rng)}
 	k.set.Store(&keySet{})
 	return k
 }
 
-// Rotate makes a new data key the current one, in memory only, and gives its number.
+// Rotate generates a new current data key and returns its ID. It does not save the key.
 func (k *Keys) Rotate() uint32 {
 	set := k.withNewKey(k.set.Load())
 	k.set.Store(set)
@@ -58,8 +58,8 @@ func (k *Keys) withNewKey(old *keySet) *keySet {
 	return set
 }
 
-// Current is the number of the data key for new files; 0: they are written in clear. It may change at
-// any time: ask once for each file.
+// Current returns the ID of the data key for new files, or 0 if they are written in plaintext. The result may
+// change at any time, so call it only once per file.
 func (k *Keys) Current() uint32 {
 	if k == nil {
 		return 0
@@ -67,8 +67,8 @@ func (k *Keys) Current() uint32 {
 	return k.set.Load().current
 }
 
-// Derive gives the key for one purpose and one file (HKDF, RFC 5869). The error, of kind mail.Broken, says
-// that there is no data key of that number.
+// Derive derives the key for one purpose and one file from a data key (HKDF, RFC 5869). It returns an error of kind
+// mail.Broken if there is no data key with that ID.
 func (k *Keys) Derive(keyID uint32, purpose string, salt []byte) ([keyBytes]byte, error) {
 	if k != nil {
 		if key, ok := k.set.Load().keys[keyID]; ok {
@@ -81,12 +81,12 @@ func (k *Keys) Derive(keyID uint32, purpose string, salt []byte) ([keyBytes]byte
 func derive(secret []byte, purpose string, salt []byte) [keyBytes]byte {
 	key, err := hkdf.Key(sha256.New, secret, salt, "bsmtpd "+purpose, keyBytes)
 	if err != nil {
-		panic(err) // only of a length that is too great
+		panic(err) // fails only for an excessive key length
 	}
 	return [keyBytes]byte(key)
 }
 
-// FillRandom fills b, for salts. k must not be nil.
+// FillRandom fills b with random bytes, for example for a salt. k must not be nil.
 func (k *Keys) FillRandom(b []byte) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

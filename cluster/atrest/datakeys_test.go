@@ -49,7 +49,7 @@ func TestAKeyIsTheSameHoweverItWasSaved(t *testing.T) {
 			t.Errorf("%q: %v, %v", text, keys, err)
 		}
 	}
-	// Were it another, no directory and no backup could be opened any more.
+	// If the key derivation changed, existing directories and backups could no longer be opened.
 	if name := keyFromBytes(secret).Name(); name != "7fc6a705" {
 		t.Errorf("its name is %s", name)
 	}
@@ -75,7 +75,8 @@ func FuzzParse(f *testing.F) {
 
 func noop() error { return nil }
 
-// newEncryptedDir is a directory whose data key 1 is wrapped by key 1.
+// newEncryptedDir returns a directory whose data key 1 is wrapped with newKeyring(1), and a key derived from that
+// data key.
 func newEncryptedDir(t *testing.T) (disk *vfs.MemFS, fileKey [keyBytes]byte) {
 	disk = vfs.NewCrashableMem()
 	s, err := Unlock(disk, "/", newKeyring(1), newRNG(9))
@@ -98,7 +99,7 @@ func checkUnlock(disk vfs.FS, keyring Keyring, want [keyBytes]byte) error {
 	return nil
 }
 
-// The operator hears that an exchange has failed, and takes the new key away again.
+// After a failed rotation the operator may discard the new key, so the old one must still work.
 func TestFailedRotationKeepsOldKeyValid(t *testing.T) {
 	for failAt := 1; ; failAt++ {
 		disk, want := newEncryptedDir(t)
@@ -177,7 +178,7 @@ func TestABackupOpensOnlyWholeAndWithItsKey(t *testing.T) {
 	if bytes.Contains(backup, []byte("Jansen")) || len(backup) > 210<<10 {
 		t.Errorf("it is in clear, or not compressed: %d bytes", len(backup))
 	}
-	for _, b := range [][]byte{backup, text} { // one of before is read as it is
+	for _, b := range [][]byte{backup, text} { // a plaintext backup is passed through
 		if got, err := unsealBackup(bytes.NewReader(b), newKeyring(2, 1)); err != nil || !bytes.Equal(got, text) {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
@@ -187,7 +188,7 @@ func TestABackupOpensOnlyWholeAndWithItsKey(t *testing.T) {
 			t.Errorf("with %v: %v", keyring, err)
 		}
 	}
-	chunk := bytes.Index(backup, []byte("\n--- ")) + 49 + 16 + 64<<10 + 16 // where age's first one ends
+	chunk := bytes.Index(backup, []byte("\n--- ")) + 49 + 16 + 64<<10 + 16 // end of the first age chunk
 	for _, off := range []int{30, 70, 150, 200, chunk, len(backup) - 1} {
 		changed := bytes.Clone(backup)
 		changed[off] ^= 1

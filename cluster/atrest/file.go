@@ -14,30 +14,30 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// An encrypted file:
+// The layout of an encrypted file is:
 //
 //	24 bytes  fileMagic
-//	4 bytes   the number of its data key, big-endian
-//	32 bytes  salt: with it the file has a key of its own
-//	4 bytes   CRC-32 of all that
-//	then      what it holds, by AES-256 in counter mode; the counter is the place
+//	4 bytes   data key ID, big-endian
+//	32 bytes  salt, which gives the file its own key
+//	4 bytes   CRC-32 of the preceding bytes
+//	rest      payload, in AES-256-CTR with the payload offset as the counter
 //
-// That keeps secrets, and proves nothing: whoever reads has checksums of his own against damage. Nobody
-// may write other bytes to a place that was written before.
+// This provides confidentiality but not integrity, so readers need their own checksums to detect corruption. An
+// offset must never be overwritten with different data.
 const (
 	fileMagic   = "\x89bsmtpd encrypted file 1"
 	headerBytes = len(fileMagic) + 4 + saltBytes + 4
 	filePurpose = "file"
 )
 
-// fileFormat says how a file stands on the disk. The zero value: in clear.
+// fileFormat describes the encryption of a file. The zero value means plaintext.
 type fileFormat struct {
-	keyID     uint32       // of its data key
-	headerLen int64        // bytes of its header
-	block     cipher.Block // nil: it is in clear
+	keyID     uint32       // data key ID
+	headerLen int64        // in bytes
+	block     cipher.Block // nil for plaintext
 }
 
-// newFormat is that of a file that is begun now, with its header.
+// newFormat returns the format and header for a new file.
 func (k *Keys) newFormat() (f fileFormat, header []byte, err error) {
 	keyID := k.Current()
 	if keyID == 0 {
@@ -51,7 +51,7 @@ func (k *Keys) newFormat() (f fileFormat, header []byte, err error) {
 	return f, header, err
 }
 
-// parseHeader is that of a file that begins so. With an error it still tells how long the header is.
+// parseHeader returns the format of a file that starts with header. headerLen is valid even if there is an error.
 func (k *Keys) parseHeader(header []byte) (fileFormat, error) {
 	matching := 0
 	for i := range min(len(header), len(fileMagic)) {
@@ -61,9 +61,9 @@ func (k *Keys) parseHeader(header []byte) (fileFormat, error) {
 	}
 	f := fileFormat{headerLen: int64(len(header))}
 	switch {
-	case matching < len(fileMagic)/2: // some wrong bits must not make it a file in clear
+	case matching < len(fileMagic)/2: // a few flipped bits must not make an encrypted file pass as plaintext
 		return fileFormat{}, nil
-	case len(header) < headerBytes: // a crash has torn it, and nothing follows
+	case len(header) < headerBytes: // torn by a crash, so there is no payload
 		return f, nil
 	case crc32.ChecksumIEEE(header[:headerBytes-4]) != binary.BigEndian.Uint32(header[headerBytes-4:]):
 		return f, errors.New("header checksum mismatch")
@@ -94,7 +94,7 @@ func (k *Keys) readFormat(f io.ReaderAt, name string) (fileFormat, error) {
 	return format, nil
 }
 
-// headerError is a header that cannot be used. pebble and mail.KindOf both know it for that.
+// headerError reports an unusable file header. Both Pebble and mail.KindOf recognize it as corruption.
 type headerError struct {
 	name  string
 	cause error
@@ -106,7 +106,7 @@ func (e *headerError) Error() string {
 func (e *headerError) Unwrap() error { return pebble.ErrCorruption }
 func (e *headerError) Damaged()      {}
 
-// crypt encrypts or decrypts what stands at a place.
+// crypt encrypts or decrypts the data at payload offset off.
 func (f fileFormat) crypt(dst, src []byte, off int64) {
 	var counter, discard [aes.BlockSize]byte
 	binary.BigEndian.PutUint64(counter[8:], uint64(off/aes.BlockSize))
@@ -115,11 +115,11 @@ func (f fileFormat) crypt(dst, src []byte, off int64) {
 	stream.XORKeyStream(dst, src)
 }
 
-// diskFile is an open file on the disk. Places are those of what it holds.
+// diskFile is an open underlying file. Its methods take payload offsets.
 type diskFile struct {
 	fileFormat
 	disk vfs.File
-	refs int // guarded by file.mu; the last one closes it
+	refs int // guarded by file.mu; the last release closes the file
 }
 
 // ReadAt implements io.ReaderAt.
@@ -139,6 +139,7 @@ func (d *diskFile) stat() (vfs.FileInfo, error) {
 	return payloadInfo{info, d.headerLen}, nil
 }
 
+// payloadInfo is a FileInfo whose size excludes the encryption header.
 type payloadInfo struct {
 	vfs.FileInfo
 	headerLen int64
@@ -147,23 +148,23 @@ type payloadInfo struct {
 // Size implements fs.FileInfo.
 func (i payloadInfo) Size() int64 { return max(0, i.FileInfo.Size()-i.headerLen) }
 
-// chunkBytes are encrypted and written at once.
+// chunkBytes is the maximum size that is encrypted and written at once.
 const chunkBytes = 256 << 10
 
-// file is a file as its user sees it. What stands behind it is exchanged when it is rewritten.
+// file is the handle that FS returns. Rewrite can replace its underlying file while it is open.
 type file struct {
 	path     *pathState
 	writable bool
 
-	mu      sync.Mutex // guards now and its users; never held while the disk is waited for
+	mu      sync.Mutex // guards current and its refs; never held during disk I/O
 	current *diskFile
 
 	offset int64 // of the next Read or Write
 
-	// Of one that is written, guarded by place.turn:
-	allocated  int64        // is set aside
-	beforeSync func() error // must succeed before a sync counts; nil: nothing
-	syncErr    error        // of a sync that its writer has not heard of
+	// For writable files, guarded by pathState.sem:
+	allocated  int64        // preallocated payload size
+	beforeSync func() error // if not nil, must succeed before the next sync
+	syncErr    error        // from syncForRewrite; not yet returned to the writer
 	buf        []byte
 }
 
@@ -187,14 +188,14 @@ func (f *file) release(d *diskFile) error {
 	return nil
 }
 
-// swap puts the same bytes in another form behind f. The caller has the turn.
+// swap replaces the underlying file with a rewritten copy. The caller must hold the path lock.
 func (f *file) swap(next *diskFile) {
 	next.refs = 1
 	f.mu.Lock()
 	old := f.current
 	f.current = next
 	f.mu.Unlock()
-	f.release(old) // nothing of it counts any more
+	f.release(old) // the old file is obsolete, so its close error is ignored
 }
 
 // Close implements io.Closer.
@@ -225,7 +226,7 @@ func (f *file) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write implements io.Writer. After a short one the rest can be written again.
+// Write implements io.Writer. After a short write, the caller may retry with the remaining bytes.
 func (f *file) Write(p []byte) (int, error) {
 	defer f.path.lock()()
 	n, err := f.write(p, f.offset, func(p []byte, _ int64) (int, error) { return f.current.disk.Write(p) })
@@ -233,13 +234,13 @@ func (f *file) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteAt implements io.WriterAt, for bytes that were written there before.
+// WriteAt implements io.WriterAt. It may be used only to write the same bytes to the same offset again.
 func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	defer f.path.lock()()
 	return f.write(p, off, f.current.disk.WriteAt)
 }
 
-// write leaves p as it is: who waits for room writes it again.
+// write encrypts into a separate buffer, because a caller that waits for disk space retries with p.
 func (f *file) write(p []byte, off int64, writeAt func([]byte, int64) (int, error)) (written int, err error) {
 	d := f.current
 	if d.block == nil {
@@ -297,8 +298,8 @@ func (f *file) sync(sync func(vfs.File) error) error {
 	return sync(f.current.disk)
 }
 
-// syncForRewrite syncs what was written, before it is copied. The system tells of a failed write only once, so the error is
-// kept for the writer. The caller has the turn.
+// syncForRewrite syncs the file before it is copied. The kernel reports a write error only once, so the error is
+// saved for the writer's next sync. The caller must hold the path lock.
 func (f *file) syncForRewrite() error {
 	if f.syncErr == nil {
 		f.syncErr = f.current.disk.Sync()
@@ -320,14 +321,14 @@ func (f *file) Prefetch(off, length int64) error {
 	return d.disk.Prefetch(d.headerLen+off, length)
 }
 
-// Fd implements vfs.File. pebble only asks whether there is one.
+// Fd implements vfs.File. Pebble only checks whether the descriptor is valid.
 func (f *file) Fd() uintptr {
 	d := f.acquire()
 	defer f.release(d)
 	return d.disk.Fd()
 }
 
-// createFile makes a file in the form for new ones.
+// createFile creates a file that uses the current data key, and writes its header.
 func (k *Keys) createFile(fsys vfs.FS, name string, c vfs.DiskWriteCategory) (*diskFile, error) {
 	format, header, err := k.newFormat()
 	if err != nil {

@@ -10,33 +10,33 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// FS is a file system whose new files are encrypted with the current data key. Files without a header are read
-// as they are. Any file can be brought under the current key while it is in use: see Rewrite.
+// FS is a file system that encrypts new files with the current data key. Files without a header are read as
+// plaintext. Rewrite converts a file to the current key, even while the file is open.
 type FS struct {
 	vfs.FS
 	keys *Keys
 
-	mu    sync.Mutex // guards places, and their users
+	mu    sync.Mutex // guards paths and each pathState.refs
 	paths map[string]*pathState
 }
 
 var _ vfs.FS = (*FS)(nil)
 
-// WrapFS gives the FS that stands on files. A folder must have only one at a time.
+// WrapFS returns an encrypting FS on top of fsys. Only one FS at a time may use a directory.
 func (k *Keys) WrapFS(fsys vfs.FS) *FS { return &FS{FS: fsys, keys: k, paths: map[string]*pathState{}} }
 
-// pathState is a name that somebody has to do with.
+// pathState holds the lock and the open handles of a path that is in use.
 type pathState struct {
 	fs   *FS
 	name string
 	refs int
 
-	sem      chan struct{} // 1 deep: holds a token while the file is written, rewritten, opened or removed
-	open     []*file       // that stand for the file of this name; guarded by turn
-	unlinked []*file       // that stood for an earlier one; likewise
+	sem      chan struct{} // path lock, with capacity 1; held to write, rewrite, open or remove the file
+	open     []*file       // handles of the file now at this path; guarded by sem
+	unlinked []*file       // handles of files formerly at this path; guarded by sem
 }
 
-// acquirePath waits for the turn at a name. End with exit.
+// acquirePath locks a path and returns its state. The caller must call release.
 func (s *FS) acquirePath(name string) *pathState {
 	name = path.Clean(name)
 	s.mu.Lock()
@@ -64,7 +64,7 @@ func (p *pathState) unref() {
 	}
 }
 
-// lock waits for the turn, for who has the file open.
+// lock acquires the path lock for a caller that already has an open handle.
 func (p *pathState) lock() (unlock func()) {
 	p.sem <- struct{}{}
 	return func() { <-p.sem }
@@ -79,7 +79,7 @@ func (p *pathState) newHandle(d *diskFile, writable bool) *file {
 	return f
 }
 
-// removeHandle reports whether f was open.
+// removeHandle unregisters f and reports whether it was open.
 func (p *pathState) removeHandle(f *file) bool {
 	before := len(p.open) + len(p.unlinked)
 	matches := func(g *file) bool { return g == f }
@@ -87,7 +87,8 @@ func (p *pathState) removeHandle(f *file) bool {
 	return len(p.open)+len(p.unlinked) < before
 }
 
-// markUnlinked notes that the name is no longer that of the file that is open, unless there was an error.
+// markUnlinked records, if err is nil, that the open handles no longer refer to the file at this path. It returns
+// err.
 func (p *pathState) markUnlinked(err error) error {
 	if err == nil {
 		p.open, p.unlinked = nil, append(p.unlinked, p.open...)
@@ -95,7 +96,7 @@ func (p *pathState) markUnlinked(err error) error {
 	return err
 }
 
-// writer is who writes the file; nil: nobody.
+// writer returns the file's writable handle, or nil.
 func (p *pathState) writer() *file {
 	if i := slices.IndexFunc(p.open, func(f *file) bool { return f.writable }); i >= 0 {
 		return p.open[i]
@@ -138,11 +139,11 @@ func (s *FS) open(name string, opts ...vfs.OpenOption) (*diskFile, error) {
 	return &diskFile{fileFormat: format, disk: disk, refs: 1}, nil
 }
 
-// Stat implements vfs.FS: the size is that of what the file holds.
+// Stat implements vfs.FS. The size excludes the encryption header.
 func (s *FS) Stat(name string) (vfs.FileInfo, error) {
 	defer s.acquirePath(name).release()
 	info, format, err := s.statFormat(name)
-	if damaged := (*headerError)(nil); err != nil && !errors.As(err, &damaged) { // that is for who opens it
+	if damaged := (*headerError)(nil); err != nil && !errors.As(err, &damaged) { // Open reports a damaged header
 		return nil, err
 	}
 	if format.headerLen > 0 {
@@ -151,7 +152,8 @@ func (s *FS) Stat(name string) (vfs.FileInfo, error) {
 	return info, nil
 }
 
-// statFormat never opens an empty file: a process loses its lock when it closes any descriptor of that one.
+// statFormat returns a file's info and format. It never opens an empty file, which may be a lock file: closing any
+// descriptor of that file would release the process's lock.
 func (s *FS) statFormat(name string) (vfs.FileInfo, fileFormat, error) {
 	info, err := s.FS.Stat(name)
 	if err != nil || info.IsDir() || info.Size() == 0 || len(s.keys.set.Load().keys) == 0 {
@@ -173,7 +175,8 @@ func (s *FS) Remove(name string) error {
 	return p.markUnlinked(s.FS.Remove(name))
 }
 
-// Rename implements vfs.FS. The header goes along: nothing in it depends on the name, so Link needs nothing.
+// Rename implements vfs.FS. The encryption does not depend on the file name, which is also why Link needs no
+// wrapper.
 func (s *FS) Rename(from, to string) error {
 	from, to = path.Clean(from), path.Clean(to)
 	if from == to {
@@ -186,12 +189,13 @@ func (s *FS) Rename(from, to string) error {
 	return first.markUnlinked(second.markUnlinked(s.FS.Rename(from, to)))
 }
 
-// OpenReadWrite implements vfs.FS. Other bytes at the same place would give both away.
+// OpenReadWrite implements vfs.FS. It always fails, because overwriting would reuse the keystream and expose both
+// plaintexts.
 func (s *FS) OpenReadWrite(name string, _ vfs.DiskWriteCategory, _ ...vfs.OpenOption) (vfs.File, error) {
 	return nil, fmt.Errorf("overwrite %s: %w", name, errors.ErrUnsupported)
 }
 
-// ReuseForWrite implements vfs.FS, and uses nothing again, for the same reason.
+// ReuseForWrite implements vfs.FS. It creates a new file instead, to avoid reusing the keystream.
 func (s *FS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if err := s.Remove(old); err != nil {
 		return nil, err

@@ -34,7 +34,7 @@ func readFile(t *testing.T, fsys vfs.FS, name string) string {
 	return string(b)
 }
 
-// shortWriteFS is a disk that takes half of every other write, and spoils what it is given.
+// shortWriteFS fails every other write halfway, and always overwrites the caller's buffer.
 type shortWriteFS struct{ vfs.FS }
 
 type shortWriteFile struct {
@@ -61,7 +61,7 @@ func TestAFileHoldsWhatWasWrittenAndShowsNoneOfIt(t *testing.T) {
 	fsys, text := newEncryptedFS(shortWriteFS{disk}), []byte(strings.Repeat(plaintext, 30_000))
 	f, err := fsys.Create("/a", vfs.WriteCategoryUnspecified)
 	must(t, err)
-	for rest := bytes.Clone(text); len(rest) > 0; { // as who waits for room
+	for rest := bytes.Clone(text); len(rest) > 0; { // retry like a writer that waits for disk space
 		n, _ := f.Write(rest[:min(len(rest), 1+rng.IntN(1<<rng.IntN(20)))])
 		rest = rest[n:]
 	}
@@ -102,14 +102,14 @@ func TestADamagedHeaderIsDamage(t *testing.T) {
 		if _, err := fsys.Open("/a"); !pebble.IsCorruptionError(err) || mail.KindOf(err) != mail.Broken {
 			t.Fatalf("%q: %v", raw, err)
 		}
-		// Nobody knows which key it needs, so none is dropped.
+		// Its data key is unknown, so the file must stay stale, which prevents deleting any key.
 		if old, err := fsys.StaleFiles("/"); len(old) != 1 || err != nil || fsys.Rewrite("/a") == nil || readFile(t, disk, "/a") != raw {
 			t.Fatalf("%q is not left as it is: %v, %v", raw, old, err)
 		}
 	}
 }
 
-// pebble opens its log at a start, which is empty and was never synced.
+// At startup Pebble opens its write-ahead log, which is empty and was never synced.
 func TestAFileWhoseHeaderWasTornIsEmpty(t *testing.T) {
 	disk := vfs.NewMem()
 	fsys := newEncryptedFS(disk)
@@ -137,7 +137,7 @@ func FuzzHeader(f *testing.F) {
 	})
 }
 
-// So it is with pebble's list of its files. The power fails before each step, and nothing that was synced is lost.
+// This is how Pebble's manifest is rewritten. A power cut before any step loses no synced data.
 func TestAFileIsRewrittenWhileItIsReadAndWritten(t *testing.T) {
 	mem, keys, synced, rng := vfs.NewCrashableMem(), New(newRNG(1)), "", newRNG(5)
 	tracked, dump := vfstest.WithOpenFileTracking(mem)

@@ -15,22 +15,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxKeyFileBytes bounds what a file or a command may give, in bytes.
+// MaxKeyFileBytes limits the size of a key file and of a key command's output.
 const MaxKeyFileBytes = 64 << 10
 
-// Key is one of the operator's. It encrypts other keys, and nothing else.
+// Key is an operator's key. It is used only to wrap other keys.
 type Key struct{ secret [keyBytes]byte }
 
-// Name tells keys apart in messages and in status, and gives nothing away.
+// Name returns a short identifier for messages and the status. It reveals nothing about the key.
 func (k Key) Name() string {
 	name := derive(k.secret[:], "name of a key", nil)
 	return hex.EncodeToString(name[:4])
 }
 
-// String is the name, so that no log has the key by mistake.
+// String returns the key's name, so that the secret is not logged by accident.
 func (k Key) String() string { return k.Name() }
 
-// NewKey draws a key, and gives it as it stands in a file, too.
+// NewKey generates a key, and also returns it as a line for a key file.
 func NewKey(rng io.Reader) (key Key, text string) {
 	var b [keyBytes]byte
 	rng.Read(b[:]) // never fails
@@ -40,11 +40,11 @@ func NewKey(rng io.Reader) (key Key, text string) {
 
 func keyFromBytes(b []byte) Key { return Key{derive(b, "operator's key", nil)} }
 
-// newAEAD encrypts one text; salt is random, and never used for another.
+// newAEAD returns a cipher for a single message. The nonce is fixed, so salt must be random and never reused.
 func (k Key) newAEAD(purpose string, salt []byte) cipher.AEAD {
 	aead, err := cipher.NewGCM(newBlock(derive(k.secret[:], purpose, salt)))
 	if err != nil {
-		panic(err) // only of a cipher with other blocks
+		panic(err) // fails only for another block size
 	}
 	return aead
 }
@@ -62,27 +62,27 @@ func (k Key) open(purpose string, salt, sealed []byte) ([]byte, error) {
 func newBlock(key [keyBytes]byte) cipher.Block {
 	block, err := aes.NewCipher(key[:])
 	if err != nil {
-		panic(err) // only of a key of another length
+		panic(err) // fails only for an invalid key length
 	}
 	return block
 }
 
-// Keyring is what the settings say. The zero value: nothing.
+// Keyring holds the operator's configured keys. The zero value means that no key is configured.
 type Keyring struct {
-	Keys        []Key  // the first is to be used; the others open what was encrypted before
-	Source      string // the file or the command, for people
-	DecryptOnly bool   // nothing is to be encrypted any more
+	Keys        []Key  // the first encrypts; the others only decrypt older data
+	Source      string // the key file or key command, for messages
+	DecryptOnly bool   // encryption is being disabled
 }
 
-// ShouldEncrypt reports whether what is written is to be encrypted.
+// ShouldEncrypt reports whether new data should be encrypted.
 func (r Keyring) ShouldEncrypt() bool { return len(r.Keys) > 0 && !r.DecryptOnly }
 
-// Has reports whether the key of that name is among them.
+// Has reports whether the keyring contains the key with the given name.
 func (r Keyring) Has(name string) bool {
 	return slices.ContainsFunc(r.Keys, func(k Key) bool { return k.Name() == name })
 }
 
-// missingKeyError is the error where something is encrypted with a key that is not given.
+// missingKeyError returns the error for data that is encrypted with a key that the keyring lacks.
 func (r Keyring) missingKeyError(subject, name string) error {
 	if len(r.Keys) == 0 {
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is encrypted with key %s, but no key is configured; set node.encryption.key_file or key_command in the --config file or with --set", subject, name))
@@ -94,8 +94,8 @@ func (r Keyring) missingKeyError(subject, name string) error {
 	return mail.Fail(mail.Denied, fmt.Sprintf("%s is encrypted with key %s, but %s provides only %s; add the missing key on a new line", subject, name, r.Source, strings.Join(names, ", ")))
 }
 
-// Parse reads keys as people save them: one in a line, hexadecimal or in base64, with comments behind #.
-// No error has any of the text.
+// Parse parses a key file: one key per line, in hexadecimal or base64, with # starting a comment. Errors never
+// quote the input.
 func Parse(data []byte) (keys []Key, err error) {
 	text, err := textfile.Decode(data)
 	if err != nil {
@@ -123,7 +123,8 @@ func Parse(data []byte) (keys []Key, err error) {
 
 const newKeyHint = `create a key with "bsmtpd key new"`
 
-// decodeKey never takes hexadecimal digits for base64: a key that was cut short would be long enough as that.
+// decodeKey decodes a hexadecimal or base64 key. It never reads a string of hexadecimal digits as base64, because a
+// truncated key would then pass the length check.
 func decodeKey(encoded string) (b []byte, ok bool) {
 	if digits := strings.TrimPrefix(encoded, "0x"); strings.Trim(digits, "0123456789abcdefABCDEF") == "" {
 		b, err := hex.DecodeString(digits)

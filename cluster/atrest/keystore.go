@@ -19,50 +19,52 @@ import (
 	"bsmtpd/mail"
 )
 
-// The data keys stand twice in the data directory, for without them all mail is lost. No file is encrypted
-// with a data key before both have it, and none is dropped from them while a file needs it. So after a
-// crash between the two writes either will do.
+// The data directory holds two copies of the data keys, because losing them would lose all mail. A key is not used
+// until both copies have it, and is not deleted while a file needs it. After a crash between the two writes, either
+// copy is therefore sufficient.
 const (
 	KeyStoreName     = "data-keys"
 	KeyStoreCopyName = "data-keys.copy"
 
-	keyStoreMagic    = "bsmtpd data keys 1\n" // then CBOR of wrapped, and the SHA-256 of both
+	keyStoreMagic    = "bsmtpd data keys 1\n" // followed by wrappedKeys in CBOR and the SHA-256 of both
 	keyStorePurpose  = "data keys"
 	maxKeyStoreBytes = 1 << 20
-	maxDataKeys      = 1000 // of exchanges that have not come to their end
+	maxDataKeys      = 1000 // limits the number of unfinished rotations
 	saltBytes        = 32
 )
 
+// wrappedKeys is the stored, encrypted form of the data keys.
 type wrappedKeys struct {
-	Serial uint64 `cbor:"1,keyasint"` // the later of two is the greater
-	Key    string `cbor:"2,keyasint"` // Key.Name
+	Serial uint64 `cbor:"1,keyasint"` // higher in the newer copy
+	Key    string `cbor:"2,keyasint"` // Key.Name of the wrapping key
 	Salt   []byte `cbor:"3,keyasint"`
-	Sealed []byte `cbor:"4,keyasint"` // CBOR of contents
+	Sealed []byte `cbor:"4,keyasint"` // encrypted CBOR of plainKeys
 }
 
+// plainKeys is the serialized form of a keySet.
 type plainKeys struct {
 	Current uint32                    `cbor:"1,keyasint"`
 	Last    uint32                    `cbor:"2,keyasint"`
 	Keys    map[uint32][keyBytes]byte `cbor:"3,keyasint"`
 }
 
-// KeyStore keeps the data keys of a directory on its disk, wrapped by the operator's key. It is for one goroutine
-// at a time; its Keys are for all.
+// KeyStore saves a directory's data keys on disk, wrapped with the operator's key. It is not safe for concurrent
+// use, but its Keys field is.
 type KeyStore struct {
 	Keys *Keys
 
 	fs          vfs.FS
 	dir         string
-	key         *Key   // that wraps them; nil: there are none
-	serial      uint64 // the greatest that may be on the disk
-	saved       []byte // what both files are to hold; nil: they are not to be there
-	writeFailed bool   // a write has failed
+	key         *Key   // the wrapping key; nil if there are no data keys
+	serial      uint64 // highest serial that may be on disk
+	saved       []byte // expected contents of both files; nil if they should not exist
+	writeFailed bool   // the files may differ from saved
 
-	possibleKeys []string // names of other keys that it may have left on the disk
+	possibleKeys []string // names of other keys that a failed write may have used on disk
 }
 
-// Unlock reads the data keys of a directory, if it has any, and changes nothing. Errors of kind Denied say
-// that their key is not given.
+// Unlock loads the data keys of a directory, if it has any, without modifying it. It returns an error of kind
+// Denied if the keyring lacks the wrapping key.
 func Unlock(fsys vfs.FS, dir string, keyring Keyring, rng *rand.Rand) (*KeyStore, error) {
 	s := &KeyStore{Keys: New(rng), fs: fsys, dir: dir}
 	type validCopy struct {
@@ -115,7 +117,7 @@ func readKeyStore(fsys vfs.FS, name string) (data []byte, w wrappedKeys, err err
 	return data, w, nil
 }
 
-// Key is the one that wraps the data keys; false: there are none.
+// Key returns the key that wraps the data keys, or false if there are no data keys.
 func (s *KeyStore) Key() (Key, bool) {
 	if s.key == nil {
 		return Key{}, false
@@ -123,10 +125,13 @@ func (s *KeyStore) Key() (Key, bool) {
 	return *s.key, true
 }
 
-// Apply does what the settings ask for, and reports whether that was anything. With another key, or anew, it
-// begins a data key. With Given.Off new files are written in clear. Without a key nothing changes. announce is
-// called when the keys are durable, before they are used. Only anew leaves a key that is not given any more. After
-// an error all is as before, unless that says which keys to keep.
+// Apply updates the key store to match keyring, and reports whether a change was needed. It generates a new data
+// key if the keyring's first key is new or rotate is set. With Keyring.DecryptOnly, new files are written in
+// plaintext. An empty keyring changes nothing. If the keyring lacks the key in use, Apply fails unless rotate is
+// set.
+//
+// beforeUse is called after the keys are durable and before they are used. After an error nothing has changed,
+// unless the error names the keys to keep.
 func (s *KeyStore) Apply(keyring Keyring, rotate bool, beforeUse func() error) (changed bool, err error) {
 	current := s.Keys.set.Load()
 	if len(keyring.Keys) == 0 || keyring.DecryptOnly && s.key == nil {
@@ -135,7 +140,7 @@ func (s *KeyStore) Apply(keyring Keyring, rotate bool, beforeUse func() error) (
 	next, key := current, keyring.Keys[0]
 	sameKey := s.key != nil && *s.key == key
 	switch {
-	case s.key != nil && !rotate && !slices.Contains(keyring.Keys, *s.key): // a slip, which may be gone in a minute
+	case s.key != nil && !rotate && !slices.Contains(keyring.Keys, *s.key): // probably a mistake that the operator will soon undo
 		return false, mail.Fail(mail.Conflict, fmt.Sprintf(`%s no longer provides key %s, which is in use; restore it, or run "bsmtpd key rotate" to switch to key %s`, keyring.Source, s.key.Name(), key.Name()))
 	case keyring.DecryptOnly && sameKey && current.current == 0, !keyring.DecryptOnly && sameKey && current.current != 0 && !rotate:
 		return false, nil
@@ -149,14 +154,15 @@ func (s *KeyStore) Apply(keyring Keyring, rotate bool, beforeUse func() error) (
 	return true, s.save(next, key, beforeUse)
 }
 
-// HasStaleKeys reports whether there are data keys beside the current one.
+// HasStaleKeys reports whether there are data keys other than the current one.
 func (s *KeyStore) HasStaleKeys() bool {
 	set := s.Keys.set.Load()
 	return len(set.keys) > 1 || len(set.keys) == 1 && set.current == 0
 }
 
-// DropStaleKeys forgets all data keys but the current one: no file may need them, also after a crash. Where there is
-// no current one the directory is as if it had never been encrypted; announce is called before that.
+// DropStaleKeys deletes all data keys except the current one. No file may need them, not even after a crash. If
+// there is no current key, it calls beforeRemove and then deletes the key files, which leaves the directory as if
+// it had never been encrypted.
 func (s *KeyStore) DropStaleKeys(beforeRemove func() error) error {
 	current := s.Keys.set.Load()
 	if current.current != 0 {
@@ -190,7 +196,7 @@ func (s *KeyStore) save(set *keySet, key Key, beforeUse func() error) error {
 		if (s.key == nil || *s.key != key) && !slices.Contains(s.possibleKeys, w.Key) {
 			s.possibleKeys = append(s.possibleKeys, w.Key)
 		}
-		if _, rollbackErr := s.Repair(); rollbackErr != nil { // now: whoever hears of the error may take the new key away
+		if _, rollbackErr := s.Repair(); rollbackErr != nil { // roll back now: the operator may discard the new key after the error
 			return fmt.Errorf("%w; the rollback also failed: %w", err, rollbackErr)
 		}
 		return err
@@ -200,7 +206,7 @@ func (s *KeyStore) save(set *keySet, key Key, beforeUse func() error) error {
 	return nil
 }
 
-// write lets both files hold that; nil: it removes them.
+// write writes data to both files, or deletes them if data is nil.
 func (s *KeyStore) write(data []byte) error {
 	s.writeFailed = true
 	for _, name := range []string{KeyStoreName, KeyStoreCopyName} {
@@ -218,7 +224,7 @@ func (s *KeyStore) write(data []byte) error {
 	return nil
 }
 
-// IsIntact reports whether both files hold what they should.
+// IsIntact reports whether both files have the expected contents.
 func (s *KeyStore) IsIntact() bool {
 	if s.writeFailed || s.saved == nil {
 		return !s.writeFailed
@@ -231,7 +237,7 @@ func (s *KeyStore) IsIntact() bool {
 	return true
 }
 
-// Repair writes both files anew if one is gone, damaged or not of now, and reports whether one was.
+// Repair rewrites both files if one is missing, damaged or outdated, and reports whether that was needed.
 func (s *KeyStore) Repair() (needed bool, err error) {
 	if s.IsIntact() {
 		return false, nil

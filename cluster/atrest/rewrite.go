@@ -14,23 +14,25 @@ import (
 	"bsmtpd/mail"
 )
 
-// rewriteTempName is a file while it is rewritten.
+// rewriteTempName is the name of the temporary copy that Rewrite creates.
 const rewriteTempName = "rewritten.tmp"
 
-// minFreeBytes is what rewriting leaves free on a disk, or a sixteenth of a small one.
+// minFreeBytes is the disk space that a rewrite must leave free, or 1/16 of the disk if that is less.
 const minFreeBytes = 256 << 20
 
-// StaleFile is a file that is not under the current data key, or not in clear where there is none.
+// StaleFile is a file that does not use the current data key, or is still encrypted although there is no current
+// key.
 type StaleFile struct {
 	Name  string
 	Bytes int64
 }
 
-// StaleFiles lists them in a folder, with those whose header is damaged. What is begun after the call is not old.
+// StaleFiles lists the stale files in dir, including files with a damaged header. Files created after the call use
+// the current key.
 func (s *FS) StaleFiles(dir string) (stale []StaleFile, err error) {
 	var names []string
 	s.mu.Lock()
-	for name := range s.paths { // one that is being made may not be in the folder yet
+	for name := range s.paths { // a file that is being created may not be listed yet
 		if path.Dir(name) == path.Clean(dir) {
 			names = append(names, path.Base(name))
 		}
@@ -66,18 +68,20 @@ func (p *pathState) checkStale() (size int64, isStale bool, err error) {
 	case info.IsDir(), info.Size() == 0 && p.writer() == nil:
 		return 0, false, nil
 	}
-	unusable := format.headerLen > 0 && format.block == nil // a header that is damaged, or torn
+	unusable := format.headerLen > 0 && format.block == nil // damaged or torn header
 	return info.Size(), unusable || format.keyID != p.fs.keys.Current(), err
 }
 
-// Rewrite brings a file under the current data key, if it is still there and old. Who has it open reads and writes
-// on in the new one, so that the room of the old one is free at once; who wants to open, write or remove it waits.
-// A table or blob file that is being written stays old: it is soon complete, and its writer bears no error.
-// A crash leaves one or the other. One goroutine at a time may call it.
+// Rewrite converts a file to the current data key, if it still exists and is stale. Open handles switch to the new
+// copy, so the space of the old one is freed at once. Meanwhile, opening, writing and removing the file block. A
+// crash leaves either the old or the new file.
+//
+// A table or blob file that is open for writing is skipped, because it will soon be complete and its writer cannot
+// tolerate an error. Rewrite must not be called concurrently.
 func (s *FS) Rewrite(name string) error {
 	dir := path.Dir(name)
 	tmp := path.Join(dir, rewriteTempName)
-	if err := s.FS.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) { // of a crash
+	if err := s.FS.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) { // left by a crash
 		return err
 	}
 	p := s.acquirePath(name)
@@ -104,14 +108,15 @@ func (s *FS) Rewrite(name string) error {
 		}
 	}
 	if err != nil {
-		s.FS.Remove(tmp) // or the next call does
+		s.FS.Remove(tmp) // if this fails, the next call removes it
 		return fmt.Errorf("rewrite %s: %w", name, err)
 	}
 	p.swapHandles(next)
 	return nil
 }
 
-// CheckFreeSpace returns an error of kind LowSpace if so many bytes more in dir would leave too little for the mail.
+// CheckFreeSpace returns an error of kind LowSpace if writing size more bytes in dir would leave too little space
+// for mail.
 func CheckFreeSpace(fsys vfs.FS, dir, name string, size int64) error {
 	if u, err := fsys.GetDiskUsage(dir); err == nil && u.TotalBytes > 0 {
 		if need := uint64(size) + min(minFreeBytes, u.TotalBytes/16); u.AvailBytes < need {
@@ -121,7 +126,7 @@ func CheckFreeSpace(fsys vfs.FS, dir, name string, size int64) error {
 	return nil
 }
 
-// copyTo makes a durable copy in the form for new files, and leaves it open.
+// copyTo writes a synced copy of the file with the current data key, and returns it open.
 func (p *pathState) copyTo(name string) (*diskFile, error) {
 	src, err := p.fs.open(p.name, vfs.SequentialReadsOption)
 	if err != nil {
@@ -133,7 +138,7 @@ func (p *pathState) copyTo(name string) (*diskFile, error) {
 		return nil, err
 	}
 	if err = copyAll(dst, src); err == nil {
-		if w := p.writer(); w != nil && w.allocated > 0 { // it was promised
+		if w := p.writer(); w != nil && w.allocated > 0 { // the writer relies on its preallocation
 			err = dst.disk.Preallocate(0, dst.headerLen+w.allocated)
 		}
 	}
@@ -163,20 +168,20 @@ func copyAll(dst, src *diskFile) error {
 	}
 }
 
-// swapHandles lets all who have the file open go on in the one that has its name now.
+// swapHandles switches all open handles to the rewritten file.
 func (p *pathState) swapHandles(next *diskFile) {
 	if w := p.writer(); w != nil {
-		// Until the folder is synced a crash may bring the old file back, without what is written from now on.
+		// Until the directory is synced, a crash may restore the old file, which lacks later writes.
 		w.beforeSync = func() error { return host.SyncDir(p.fs.FS, path.Dir(p.name)) }
 		w.swap(next)
 	} else {
-		next.disk.Close() // it is synced
+		next.disk.Close() // already synced
 	}
 	for _, f := range p.open {
 		if f.writable {
 			continue
 		}
-		// Without a descriptor to spare it reads on in the old one, which holds the same.
+		// If no descriptor is available, the reader keeps the old file, which has the same contents.
 		if disk, err := p.fs.FS.Open(p.name, vfs.RandomReadsOption); err == nil {
 			f.swap(&diskFile{fileFormat: next.fileFormat, disk: disk})
 		}

@@ -9,10 +9,11 @@ import (
 	"bsmtpd/host"
 )
 
-// TempFS gives files, in which those that are made in dir are encrypted while there is a current data key. Each
-// has a key that is kept nowhere, so it can be read only through what Create has returned.
+// TempFS wraps fsys so that files created in dir are encrypted while there is a current data key. Each file gets a
+// key that is never stored, so it is readable only through the handle that Create returns.
 func (k *Keys) TempFS(fsys host.FS, dir string) host.FS { return tempFS{fsys, k, path.Clean(dir)} }
 
+// tempFS is the file system that Keys.TempFS returns.
 type tempFS struct {
 	host.FS
 	keys *Keys

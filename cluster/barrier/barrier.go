@@ -9,19 +9,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxStaleness is how old what a node knows may be where it refuses something for good, and
-// how long it goes by what became of the last try to find out. It bounds what clients
-// who ask for nobody's domains cost: one entry of the log in this time.
+// maxStaleness is how old a node's state may be when it rejects something permanently, and how long the result of a
+// barrier is reused. It limits the cost of clients that try unknown domains to one log entry per interval.
 const maxStaleness = time.Second
 
-// Shared lets those wait who must not go by what this node knew before the others
-// changed it.
+// Shared shares one read barrier among callers that must not act on outdated state.
 type Shared struct {
 	barrier func(context.Context) error // see cluster.Node.Barrier
-	sem     chan struct{}               // taken by the one who asks; the others wait for it
+	sem     chan struct{}               // lock held by the caller that runs the barrier
 
-	lastAttempt time.Time // of the newest try; guarded by turn
-	lastErr     error     // of that; guarded by turn
+	lastAttempt time.Time // time of the latest barrier; guarded by sem
+	lastErr     error     // its result; guarded by sem
 }
 
 // New returns a Shared that calls barrier at most once per second.
@@ -29,7 +27,7 @@ func New(barrier func(context.Context) error) *Shared {
 	return &Shared{barrier: barrier, sem: make(chan struct{}, 1)}
 }
 
-// Wait returns when this node knows what was known in the cluster maxStaleness ago.
+// Wait blocks until this node has applied everything that the cluster had committed maxStaleness ago.
 func (s *Shared) Wait(ctx context.Context) error {
 	select {
 	case s.sem <- struct{}{}:
@@ -42,7 +40,7 @@ func (s *Shared) Wait(ctx context.Context) error {
 	}
 	s.lastAttempt = time.Now()
 	if s.lastErr = s.barrier(ctx); s.lastErr != nil {
-		s.lastAttempt = time.Now() // a failed one says how it is now, and may have taken long
+		s.lastAttempt = time.Now() // a failure reflects the present, and may have taken long
 	}
 	return s.lastErr
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Many who ask for nobody's domains cost one barrier in a second, whether it works or not.
+// Many lookups of unknown domains cost one barrier per second, whether it succeeds or fails.
 func TestConcurrentCallersShareABarrier(t *testing.T) {
 	for _, wantErr := range []error{nil, errors.New("no majority")} {
 		synctest.Test(t, func(t *testing.T) {

@@ -1,5 +1,5 @@
-// Package bodystore reads the texts of mail where they stand until they are needed no more: in the
-// log, and in files of it that were kept when it was cut.
+// Package bodystore reads message bodies from the Raft log. [Log] reads and verifies body chunks. [Retained]
+// manages the segment files that are kept after log truncation, each described by a [Segment] record.
 package bodystore
 
 import (
@@ -18,39 +18,39 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 )
 
-// Log reads from the log what rows say stands there. Entries that were applied
-// or read lately are kept: new mail for a customer who is online is read within
-// milliseconds, and what a queue holds stands side by side.
+// Log reads body chunks from the Raft log and the retained segments. It caches recently applied or read entries,
+// because new mail for an online customer is read within milliseconds, and the messages of a queue tend to be
+// adjacent in the log.
 type Log struct {
 	source   combinedLog
 	onDamage func(*kv.DamageError)
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	cache map[uint64][]byte
-	order []uint64 // of kept, the oldest first
+	order []uint64 // keys of cache, oldest first
 	bytes int
 }
 
-// entryReader is the part of raft.LogStore that reads.
+// entryReader is the subset of raft.LogStore that reads entries.
 type entryReader interface {
 	GetLog(index uint64, l *raft.Log) error
 }
 
-// Bounds of what Log keeps.
+// Limits of the entry cache.
 const (
-	maxCacheBytes   = 2 << 20 // bytes of entries
+	maxCacheBytes   = 2 << 20
 	maxCacheEntries = 1024
 )
 
 var _ body.Log = (*Log)(nil)
 
-// New reads from a log, and from the files that were kept of it; kept nil: there are
-// none. damaged, which may be nil, is told what cannot be read.
+// New returns a Log that reads from log and retained. It calls onDamage for each unreadable chunk. Both retained
+// and onDamage may be nil.
 func New(log entryReader, retained *Retained, onDamage func(*kv.DamageError)) *Log {
 	return &Log{source: combinedLog{log, retained}, onDamage: onDamage, cache: map[uint64][]byte{}}
 }
 
-// Cache keeps an entry for readers. data is not to be changed any more.
+// Cache adds an entry to the cache. The caller must not modify data afterward.
 func (l *Log) Cache(index uint64, data []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,7 +67,7 @@ func (l *Log) Cache(index uint64, data []byte) {
 	l.bytes += len(data)
 }
 
-// entry gives an entry's data.
+// entry returns the data of a log entry, from the cache if possible.
 func (l *Log) entry(index uint64) ([]byte, error) {
 	l.mu.Lock()
 	data := l.cache[index]
@@ -83,13 +83,13 @@ func (l *Log) entry(index uint64) ([]byte, error) {
 	return entry.Data, err
 }
 
-// isTruncated reports that an entry was cut off the log, before or meanwhile.
+// isTruncated reports whether err means that the entry was truncated before or during the read.
 func isTruncated(err error) bool {
 	return errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, os.ErrClosed)
 }
 
-// cloneIfSmall copies what is a small part of an entry: whoever keeps it for long, as each
-// session does with what it sends next, would keep the whole entry in memory.
+// cloneIfSmall copies a chunk that is less than half of its entry. A caller that keeps the chunk, as a delivery
+// session does with its next message, would otherwise keep the whole entry in memory.
 func cloneIfSmall(entry, chunk []byte) []byte {
 	if len(chunk) >= len(entry)/2 {
 		return chunk
@@ -97,7 +97,7 @@ func cloneIfSmall(entry, chunk []byte) []byte {
 	return bytes.Clone(chunk)
 }
 
-// Chunk implements body.Log. Damage is told and counted.
+// Chunk implements body.Log. It reports corruption to onDamage as well as returning it.
 func (l *Log) Chunk(p body.LogPos) ([]byte, error) {
 	data, err := l.entry(p.Index)
 	switch {
@@ -106,7 +106,7 @@ func (l *Log) Chunk(p body.LogPos) ([]byte, error) {
 	case errors.Is(err, wal.ErrClosed):
 		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: fmt.Errorf("the Raft log: %w", err)}
 	}
-	if fulldisk.IsTransient(err) { // a file on the shelf is opened when it is read
+	if fulldisk.IsTransient(err) { // retained segments are opened on demand, which needs a descriptor
 		return nil, &mail.Error{Op: "read a body", Kind: mail.Unavailable, Err: err}
 	}
 	end := uint64(p.Offset) + uint64(p.Len)
@@ -130,13 +130,13 @@ func (l *Log) Chunk(p body.LogPos) ([]byte, error) {
 	return nil, d
 }
 
-// combinedLog has the entries of the log, and of the files that were kept of it.
+// combinedLog reads entries from the log, falling back to the retained segments.
 type combinedLog struct {
 	log      entryReader
 	retained *Retained
 }
 
-// GetLog is that of raft.LogStore.
+// GetLog implements entryReader.
 func (c combinedLog) GetLog(index uint64, entry *raft.Log) error {
 	err := c.log.GetLog(index, entry)
 	if c.retained != nil && isTruncated(err) {

@@ -44,7 +44,7 @@ func TestEntryCacheIsBounded(t *testing.T) {
 	}
 }
 
-// fakeLog is a log; entry 2 is damaged.
+// fakeLog is an in-memory log in which entry 2 is damaged.
 type fakeLog map[uint64][]byte
 
 func (f fakeLog) GetLog(index uint64, l *raft.Log) error {
@@ -59,8 +59,8 @@ func (f fakeLog) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// A segment may be cut between a reader's look at a row and its read of the log, or
-// while the node ends. Neither is damage.
+// Between the lookup of a chunk record and the read of the log, the segment may be truncated or the node shut down.
+// Neither is damage.
 func TestALogThatIsCutOrClosedIsNotDamaged(t *testing.T) {
 	for err, want := range map[error]mail.Kind{os.ErrClosed: mail.NotFound, raft.ErrLogNotFound: mail.NotFound, wal.ErrClosed: mail.Unavailable} {
 		c := New(failingLog{fmt.Errorf("read: %w", err)}, nil, func(d *kv.DamageError) { t.Errorf("%v is reported as damage: %v", err, d) })
@@ -70,7 +70,7 @@ func TestALogThatIsCutOrClosedIsNotDamaged(t *testing.T) {
 	}
 }
 
-// A session that keeps a small body must not keep 256 KiB of others with it.
+// A session that holds a small body must not keep the whole log entry, with 256 KiB of other mail, in memory.
 func TestASmallBodyDoesNotHoldItsEntryInMemory(t *testing.T) {
 	entry := bytes.Repeat([]byte("x"), 100<<10)
 	c := New(fakeLog{1: entry}, nil, nil)
@@ -85,7 +85,7 @@ func TestASmallBodyDoesNotHoldItsEntryInMemory(t *testing.T) {
 	}
 }
 
-// failingLog cannot be read.
+// failingLog is a log whose reads all fail with err.
 type failingLog struct{ err error }
 
 func (f failingLog) GetLog(uint64, *raft.Log) error { return f.err }

@@ -21,39 +21,39 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Retained is the files of the log that were kept when their part of it was cut, because
-// most of the mail in them still waits: so mail that waits for long is not written a
-// second time. The rows of its chunks go on saying in which entry they stand.
+// Retained is the set of log segments that were kept after truncation because most of their mail is still queued.
+// Retention avoids writing long-queued mail a second time. The chunk records keep pointing to the log entries.
 //
-// A file comes onto the shelf by a hard link, and a row names it; when that is durable
-// the log is cut. It leaves when little of it is needed: that is brought home, the row
-// goes, and when that is durable, the file. So after a crash a file without a row is
-// either still in the log or needed by nobody, and a row without its file is damage.
+// A segment is retained by hard-linking its file and writing a Segment record. The log is truncated only when both
+// are durable. When little of a segment is live, that part is copied out to the state store and the record is
+// deleted; the file is deleted once that is durable. After a crash, a file without a record is therefore either
+// still in the log or unneeded, whereas a record without its file means damage.
 type Retained struct {
 	fs   host.FS
 	keys *atrest.Keys
-	Dir  string // a folder
+	Dir  string // directory of the retained files
 
-	mu       sync.Mutex    // guards the rest; nothing is waited for
-	segments []Segment     // by their entries, which do not overlap
-	open     []openSegment // the one that was used last stands last
-	cursor   int           // of files: which is looked at next
+	mu       sync.Mutex    // guards the fields below; never held during blocking operations
+	segments []Segment     // sorted by index; the ranges do not overlap
+	open     []openSegment // least recently used first
+	cursor   int           // position of NextBatch in segments
 }
 
-// Segment is the row of a file on the shelf.
+// Segment is the state store record of a retained segment.
 type Segment struct {
-	ID         uint64 `cbor:"1,keyasint"` // with Base in the file's name, as in the log
+	ID         uint64 `cbor:"1,keyasint"` // forms the file name together with BaseIndex, as in the log
 	BaseIndex  uint64 `cbor:"2,keyasint"`
-	MinIndex   uint64 `cbor:"3,keyasint"` // the first entry
-	MaxIndex   uint64 `cbor:"4,keyasint"` // and the last
-	IndexStart uint64 `cbor:"5,keyasint"` // where the places of its entries begin
-	Bytes      int64  `cbor:"6,keyasint"` // its length
+	MinIndex   uint64 `cbor:"3,keyasint"` // first entry
+	MaxIndex   uint64 `cbor:"4,keyasint"` // last entry
+	IndexStart uint64 `cbor:"5,keyasint"` // file offset of the table of entry offsets
+	Bytes      int64  `cbor:"6,keyasint"` // file size
 	Codec      uint64 `cbor:"7,keyasint"`
-	SizeLimit  uint32 `cbor:"8,keyasint"` // as its header says
+	SizeLimit  uint32 `cbor:"8,keyasint"` // as in types.SegmentInfo
 
-	DataKey uint32 `cbor:"9,keyasint,omitempty"` // the number of the one that it is encrypted with
+	DataKey uint32 `cbor:"9,keyasint,omitempty"` // ID of its data key; 0 for plaintext
 }
 
+// openSegment is a cached reader of a retained segment.
 type openSegment struct {
 	segment Segment
 	reader  *raftlog.Reader
@@ -61,10 +61,10 @@ type openSegment struct {
 
 const (
 	retainedPrefix  = spool.LocalPrefix + "shelf/"
-	maxOpenSegments = 16 // files that stay open for their next reader
+	maxOpenSegments = 16 // readers that are kept open for reuse
 )
 
-// NewSegment is that of a segment, which has so many bytes, and a data key.
+// NewSegment returns the record for a log segment with the given file size and data key ID.
 func NewSegment(info types.SegmentInfo, bytes int64, key uint32) Segment {
 	return Segment{ID: info.ID, BaseIndex: info.BaseIndex, MinIndex: info.MinIndex, MaxIndex: info.MaxIndex, IndexStart: info.IndexStart, Bytes: bytes, Codec: info.Codec, SizeLimit: info.SizeLimit, DataKey: key}
 }
@@ -73,16 +73,16 @@ func (seg Segment) info() types.SegmentInfo {
 	return types.SegmentInfo{ID: seg.ID, BaseIndex: seg.BaseIndex, MinIndex: seg.MinIndex, MaxIndex: seg.MaxIndex, IndexStart: seg.IndexStart, Codec: seg.Codec, SizeLimit: seg.SizeLimit}
 }
 
-// Name is that of the file in the folder.
+// Name returns the segment's file name.
 func (seg Segment) Name() string { return segment.FileName(seg.info()) }
 
-// Key is that of its row.
+// Key returns the key of the segment's record.
 func (seg Segment) Key() []byte {
 	return binary.BigEndian.AppendUint64([]byte(retainedPrefix), seg.MinIndex)
 }
 
-// MinLiveBytes is how much of the mail in a file has to wait for the file to be kept, and the mail
-// not written anew: half of it, or almost all where room is short.
+// MinLiveBytes returns how much live mail the segment must hold to be retained instead of copied out: half its
+// size, or seven eighths if disk space is low.
 func (seg Segment) MinLiveBytes(lowSpace bool) int64 {
 	if lowSpace {
 		return seg.Bytes / 8 * 7
@@ -90,7 +90,7 @@ func (seg Segment) MinLiveBytes(lowSpace bool) int64 {
 	return seg.Bytes / 2
 }
 
-// OpenRetained reads the rows of the shelf in a folder and looks whether their files are there.
+// OpenRetained loads the Segment records from state, and checks that their files in dir exist and are complete.
 func OpenRetained(fsys host.FS, keys *atrest.Keys, dir string, state kv.Reader) (*Retained, error) {
 	r := &Retained{fs: fsys, keys: keys, Dir: dir}
 	var err error
@@ -106,7 +106,7 @@ func OpenRetained(fsys host.FS, keys *atrest.Keys, dir string, state kv.Reader) 
 		case info.Size() < seg.Bytes:
 			return r, fmt.Errorf("retained segment %s holds queued mail, but has %d bytes instead of %d", name, info.Size(), seg.Bytes)
 		}
-		if seg.DataKey != 0 { // or its mail would be taken for damaged
+		if seg.DataKey != 0 { // without the key, its mail would be mistaken for corrupt
 			if _, err := keys.Derive(seg.DataKey, "log", nil); err != nil {
 				return r, fmt.Errorf("retained segment %s holds queued mail: %w", name, err)
 			}
@@ -116,8 +116,8 @@ func OpenRetained(fsys host.FS, keys *atrest.Keys, dir string, state kv.Reader) 
 	return r, err
 }
 
-// RemoveOrphans removes files that no row names: a crash came before their row was durable, or
-// after it went.
+// RemoveOrphans deletes segment files that have no record. They are left by a crash before the record became
+// durable or after it was deleted.
 func (r *Retained) RemoveOrphans() error {
 	names, err := r.fs.List(r.Dir)
 	if err != nil {
@@ -134,7 +134,7 @@ func (r *Retained) RemoveOrphans() error {
 	return nil
 }
 
-// removeFile removes a file that nobody needs, and that another may have removed meanwhile.
+// removeFile deletes a file, which may already have been deleted concurrently.
 func (r *Retained) removeFile(name string) error {
 	if err := r.fs.Remove(path.Join(r.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -142,7 +142,7 @@ func (r *Retained) removeFile(name string) error {
 	return nil
 }
 
-// GetLog is that of raft.LogStore for entries in files on the shelf.
+// GetLog reads an entry from a retained segment, like raft.LogStore.GetLog.
 func (r *Retained) GetLog(index uint64, entry *raft.Log) error {
 	reader, err := r.reader(index)
 	if err != nil {
@@ -152,7 +152,7 @@ func (r *Retained) GetLog(index uint64, entry *raft.Log) error {
 	return reader.Entry(index, entry)
 }
 
-// reader gives the file with an entry, held for the caller.
+// reader returns a reader for the segment that contains index. The caller must release it.
 func (r *Retained) reader(index uint64) (*raftlog.Reader, error) {
 	r.mu.Lock()
 	i, found := r.find(index)
@@ -168,12 +168,12 @@ func (r *Retained) reader(index uint64) (*raftlog.Reader, error) {
 	r.mu.Unlock()
 	reader, err := raftlog.OpenRetained(r.fs, r.keys, r.Dir, seg.info())
 	if err != nil {
-		if !r.Has(index) { // it left since: its mail is at home
+		if !r.Has(index) { // released meanwhile, so its mail is in the state store
 			err = raft.ErrLogNotFound
 		}
 		return nil, err
 	}
-	reader.Acquire() // one for those to come, one for the caller
+	reader.Acquire() // one reference for the cache and one for the caller
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.open = append(r.open, openSegment{seg, reader})
@@ -186,8 +186,7 @@ func (r *Retained) reader(index uint64) (*raftlog.Reader, error) {
 	return reader, nil
 }
 
-// find is where the file with an entry stands in files. Call it with mu held, as the two
-// below.
+// find returns the position in r.segments of the segment that contains index. The caller must hold mu.
 func (r *Retained) find(index uint64) (int, bool) {
 	return slices.BinarySearchFunc(r.segments, index, func(seg Segment, index uint64) int {
 		switch {
@@ -200,7 +199,7 @@ func (r *Retained) find(index uint64) (int, bool) {
 	})
 }
 
-// cachedReader gives a file that is open, held for the caller; nil: it is not.
+// cachedReader acquires and returns the open reader of a segment, or returns nil. The caller must hold mu.
 func (r *Retained) cachedReader(seg Segment) *raftlog.Reader {
 	i := slices.IndexFunc(r.open, func(o openSegment) bool { return o.segment == seg })
 	if i < 0 || !r.open[i].reader.Acquire() {
@@ -211,8 +210,8 @@ func (r *Retained) cachedReader(seg Segment) *raftlog.Reader {
 	return o.reader
 }
 
-// closeIf lets go of files that are open. Nothing was written to them, so that one cannot be
-// closed well says nothing.
+// closeIf releases the matching cached readers. Close errors are ignored, because the files were only read. The
+// caller must hold mu.
 func (r *Retained) closeIf(match func(openSegment) bool) {
 	r.open = slices.DeleteFunc(r.open, func(o openSegment) bool {
 		if match(o) {
@@ -223,7 +222,7 @@ func (r *Retained) closeIf(match func(openSegment) bool) {
 	})
 }
 
-// Has reports whether the file with an entry is on the shelf.
+// Has reports whether a retained segment contains the entry with the given index.
 func (r *Retained) Has(index uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -231,7 +230,7 @@ func (r *Retained) Has(index uint64) bool {
 	return found
 }
 
-// Link puts a file of the log there, too.
+// Link hard-links a segment file from logDir into r.Dir.
 func (r *Retained) Link(logDir string, seg Segment) error {
 	if err := r.removeFile(seg.Name()); err != nil {
 		return err
@@ -239,7 +238,7 @@ func (r *Retained) Link(logDir string, seg Segment) error {
 	return r.fs.Link(path.Join(logDir, seg.Name()), path.Join(r.Dir, seg.Name()))
 }
 
-// Add puts a file there that was linked, and whose row is being written.
+// Add registers a segment that has been linked and whose record is being written.
 func (r *Retained) Add(seg Segment) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -247,8 +246,7 @@ func (r *Retained) Add(seg Segment) {
 	r.segments = slices.Insert(r.segments, i, seg)
 }
 
-// Remove takes a file off the shelf that no row names any more. Whoever reads from it
-// may end that.
+// Remove unregisters a segment that has no record, and deletes its file. Reads in progress can finish.
 func (r *Retained) Remove(seg Segment) error {
 	r.mu.Lock()
 	r.segments = slices.DeleteFunc(r.segments, func(other Segment) bool { return other == seg })
@@ -257,7 +255,8 @@ func (r *Retained) Remove(seg Segment) error {
 	return r.removeFile(seg.Name())
 }
 
-// Clear is for when all rows were exchanged: none names a file any more.
+// Clear deletes all retained segments. Call it after a snapshot has replaced the state, when no record refers to
+// them.
 func (r *Retained) Clear() error {
 	r.mu.Lock()
 	r.segments = nil
@@ -266,7 +265,7 @@ func (r *Retained) Clear() error {
 	return r.RemoveOrphans()
 }
 
-// NextBatch gives the next n files to look at, all of them in turn.
+// NextBatch returns up to n segments, cycling through all of them over successive calls.
 func (r *Retained) NextBatch(n int) []Segment {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -279,14 +278,14 @@ func (r *Retained) NextBatch(n int) []Segment {
 	return out
 }
 
-// All gives the files, the oldest first.
+// All returns the retained segments, oldest first.
 func (r *Retained) All() []Segment {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.segments)
 }
 
-// Size is how many files there are and their bytes.
+// Size returns the number and total size of the retained segments.
 func (r *Retained) Size() (files int, bytes int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -296,7 +295,7 @@ func (r *Retained) Size() (files int, bytes int64) {
 	return len(r.segments), bytes
 }
 
-// Close closes the files that are open.
+// Close closes the cached readers.
 func (r *Retained) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package bootstrap prepares the data directory of a new node before its first start. [Init] creates a cluster,
-// and [Join] joins an existing one.
+// Package bootstrap prepares the data directory of a new node before its first start. [Init] creates a cluster, and
+// [Join] joins the existing one given in [JoinOptions].
 package bootstrap
 
 import (
@@ -21,12 +21,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// joinKeyName is the file with the key of a node that has not been let in yet; see also
+// joinKeyName is the file that holds a node's private key until the node is admitted; see also
 // datadir.CertificateName.
 const joinKeyName = "join.pem"
 
-// Init makes the data directory of the first node of a new cluster. An empty one, or
-// none, is meant; one that is in use is an error of kind Exists.
+// Init creates the data directory of the first node of a new cluster. The directory must be missing or empty. If it
+// is already initialized, Init returns an error of kind Exists.
 func Init(h host.Host, dir, node string, now time.Time) (datadir.Identity, error) {
 	if err := pki.CheckNode(node); err != nil {
 		return datadir.Identity{}, err
@@ -41,35 +41,34 @@ func Init(h host.Host, dir, node string, now time.Time) (datadir.Identity, error
 	return datadir.Create(h, dir, datadir.Identity{Format: datadir.OldestFormat, Cluster: datadir.NewClusterID(h), Node: node, Created: mail.At(now)})
 }
 
-// JoinOptions say who wants to join which cluster.
+// JoinOptions describes a new node and the cluster that it joins.
 type JoinOptions struct {
 	Dir       string
-	Node      string // its name
-	Address   string // of any member
-	Token     string // pki.Token.Text
-	Advertise string // where the others will reach the node
+	Node      string // name of the new node
+	Address   string // cluster address of any member
+	Token     string // join token, from pki.Token.Text
+	Advertise string // address at which peers reach the new node
 	Site      string
 	Learner   bool
 	Version   string
-	Wall      func() time.Time // nil: the system's clock
-	Timeout   time.Duration    // of asking; see link.JoinOptions
+	Wall      func() time.Time // nil for the system clock
+	Timeout   time.Duration    // for the join request; see link.JoinOptions
 }
 
-// JoinResult is what Join has led to.
+// JoinResult is the result of Join.
 type JoinResult struct {
 	Identity      datadir.Identity
-	Members       []pki.Member // those that the member told; nil with Already
-	AlreadyMember bool         // the directory is of this cluster: nobody was asked
+	Members       []pki.Member // member list from the reply; nil if AlreadyMember is set
+	AlreadyMember bool         // the node had already joined, so no request was sent
 }
 
-// Join makes the data directory of a node that joins a cluster, and lets a member admit
-// it. The directory and the node's key are durable before anybody is asked: when the
-// answer is lost, or the power fails, Join goes on with the same key, which the token
-// lets in again. A directory that is of the cluster already stays as it is, so a start
-// may always say how the node would join.
+// Join creates the data directory of a new node and asks a member to admit it. The directory and the node's key are
+// durable before the request is sent. After a lost reply or a power failure, Join retries with the same key, which
+// the token admits again. Join does nothing if the node is already a member of the cluster, so it can be called at
+// every start.
 //
-// Errors of kind Unavailable or Limit, and those of the network, may pass. After the
-// others the directory is left, if it is new: it holds nothing but the key.
+// Network errors and errors of kind Unavailable or Limit may be temporary. A new directory is kept after other
+// errors too; it holds only the identity and the key.
 func Join(ctx context.Context, h host.Host, o JoinOptions) (JoinResult, error) {
 	if o.Wall == nil {
 		o.Wall = clock.Wall
@@ -111,7 +110,7 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (JoinResult, error) {
 	if err != nil {
 		return JoinResult{Identity: id}, err
 	}
-	// First whom it is to believe, for with its certificate it is a member.
+	// Save the peers' keys first, because writing the certificate completes the join.
 	if err := writeMembers(h, o.Dir, reply); err != nil {
 		return JoinResult{Identity: id}, err
 	}
@@ -121,8 +120,7 @@ func Join(ctx context.Context, h host.Host, o JoinOptions) (JoinResult, error) {
 	return JoinResult{Identity: id, Members: reply.Members}, removeJoinKey(h, o.Dir)
 }
 
-// IsMember reports whether a data directory is of a node that is in a cluster, and so
-// has nothing to join.
+// IsMember reports whether the node of a data directory already belongs to a cluster.
 func IsMember(h host.Host, dir, node string) (bool, error) {
 	id, fresh, err := datadir.LoadIdentity(h, dir, node, true)
 	if err != nil {
@@ -131,10 +129,9 @@ func IsMember(h host.Host, dir, node string) (bool, error) {
 	return isAdmitted(h, dir, id, fresh)
 }
 
-// CheckExists refuses to let a server found a cluster by the way (C14). A server that others
-// may join and that has no data directory is more often one whose disk was lost than the
-// first of a new cluster, and as one of its own it would know no domain and refuse all
-// customers' mail.
+// CheckExists returns an error if the data directory is missing or empty, so that a server never creates a cluster
+// implicitly (guarantee C14). A server with a cluster port and no data is more likely to have lost its disk than to
+// be the first node. As a separate cluster it would have no domains and refuse all customers' mail.
 func CheckExists(h host.Host, dir, node string) error {
 	_, fresh, err := datadir.LoadIdentity(h, dir, node, true)
 	if err == nil && fresh {
@@ -163,8 +160,8 @@ func (o JoinOptions) check() (pki.Token, error) {
 	return pki.ParseToken(o.Token)
 }
 
-// isAdmitted reports whether a directory is of a node that is a member: it founded the
-// cluster, or has its certificate.
+// isAdmitted reports whether the directory's node is a member: it either created the cluster or has received its
+// certificate.
 func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool, error) {
 	if fresh {
 		return false, nil
@@ -186,8 +183,8 @@ func isAdmitted(h host.Host, dir string, id datadir.Identity, fresh bool) (bool,
 	return false, nil
 }
 
-// loadOrCreateJoinKey reads or makes the key that the node asks with. Where there is none nobody
-// has been asked yet.
+// loadOrCreateJoinKey returns the key for the join request, and creates it if it is missing. A missing key means
+// that no request has been sent yet.
 func loadOrCreateJoinKey(h host.Host, dir string) (*ecdsa.PrivateKey, error) {
 	name := path.Join(dir, joinKeyName)
 	data, err := host.ReadFile(h.FS, name, pki.MaxPEM)
@@ -222,7 +219,7 @@ func removeJoinKey(h host.Host, dir string) error {
 	return host.SyncDir(h.FS, dir)
 }
 
-// CheckAdmitted refuses to start on a directory whose node was not let in yet.
+// CheckAdmitted returns an error if the directory's node has not finished joining.
 func CheckAdmitted(h host.Host, dir string, id datadir.Identity) error {
 	admitted, err := isAdmitted(h, dir, id, false)
 	if err == nil && !admitted {
@@ -232,9 +229,9 @@ func CheckAdmitted(h host.Host, dir string, id datadir.Identity) error {
 	return err
 }
 
-// writeMembers writes the file of a node that was just let in. Members of older builds do
-// not say enough for it; then this one believes whoever has a certificate until its rows are
-// as far as its own (judge).
+// writeMembers writes the peers file of a newly admitted node. It writes nothing if the reply comes from an older
+// build and lacks the keys or the log index. The node then accepts any valid certificate until it has applied its
+// own admission (see authorizePeer in package cluster).
 func writeMembers(h host.Host, dir string, r pki.JoinReply) error {
 	p := datadir.Peers{Applied: r.Applied}
 	for _, m := range r.Members {

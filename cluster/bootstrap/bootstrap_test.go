@@ -24,7 +24,7 @@ import (
 	"bsmtpd/simtest"
 )
 
-// fixture is a member that lets nodes in, and a new machine in front of it.
+// fixture is a member that handles join requests, and the machine of a new node.
 type fixture struct {
 	t         *testing.T
 	net       *simtest.Net
@@ -33,18 +33,18 @@ type fixture struct {
 	record    pki.TokenRecord
 	memberKey pki.Fingerprint
 	requests  int
-	dropReply bool          // the answer gets lost, after all is recorded
-	onRequest func()        // called when somebody asks
-	disk      *vfs.MemFS    // of the new machine
-	host      host.Host     // the new machine
-	addr      string        // of the member
-	clockSkew time.Duration // by which the new machine's clock is ahead
+	dropReply bool          // fail the request after recording the admission
+	onRequest func()        // called for each join request
+	disk      *vfs.MemFS    // the new node's disk
+	host      host.Host     // the new node's host
+	addr      string        // the member's address
+	clockSkew time.Duration // how far the new node's clock is ahead
 	issued    int
 }
 
 const testCluster = "00c0ffee00c0ffee"
 
-// withFixture runs a story in simulated time.
+// withFixture runs a test in simulated time.
 func withFixture(t *testing.T, test func(f *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -126,7 +126,7 @@ func (f *fixture) requestJoin(change ...func(*bootstrap.JoinOptions)) (bootstrap
 	return bootstrap.Join(f.t.Context(), f.host, f.options(change...))
 }
 
-// crash is the disk after a power cut: of what was not synced nothing is left.
+// crash simulates a power cut that loses all unsynced data.
 func (f *fixture) crash() {
 	f.disk = f.disk.CrashClone(vfs.CrashCloneCfg{})
 	f.host.FS = host.MemFS(f.disk)
@@ -170,8 +170,7 @@ func TestNewNodeIsAdmitted(t *testing.T) {
 		if member, err := bootstrap.IsMember(f.host, "/data", "n2"); !member || err != nil {
 			t.Error(member, err)
 		}
-		// A service that always starts with --join: nobody is asked again, though the
-		// token has long expired.
+		// A service may always start with --join. No new request is sent, so the expired token does not matter.
 		f.clockSkew = 48 * time.Hour
 		if j, err := f.requestJoin(); err != nil || !j.AlreadyMember || f.requests != 1 {
 			t.Error(j, err, f.requests)
@@ -179,8 +178,8 @@ func TestNewNodeIsAdmitted(t *testing.T) {
 	})
 }
 
-// The member has recorded all, and its answer does not come; then the power fails. The
-// token is for one, and lets the same node in all the same.
+// The member records the admission, but the reply is lost and the power fails. The single-use token still admits
+// the same node again.
 func TestALostAnswerCostsNoToken(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.dropReply = true
@@ -207,8 +206,7 @@ func TestALostAnswerCostsNoToken(t *testing.T) {
 	})
 }
 
-// When a member is asked, the key is on the disk: whatever happens from here on, the
-// node can ask again.
+// The key is on disk when the request arrives, so the node can retry after any later failure.
 func TestTheKeyIsDurableBeforeAnybodyIsAsked(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		var crashed *vfs.MemFS
@@ -280,7 +278,7 @@ func TestWhatCannotJoinSaysWhy(t *testing.T) {
 	})
 }
 
-// A node that took part, and lost its certificate, must not ask with a new key.
+// A node that has been an active member and lost its certificate must not rejoin with a new key.
 func TestALostCertificateIsNotMadeAnew(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		if _, err := f.requestJoin(); err != nil {

@@ -1,5 +1,5 @@
-// Package clock tells the time by which a node decides: it never goes back, and follows the
-// wall clock only where that can be believed.
+// Package clock provides the cluster time. A [Clock] never goes backwards, and follows the wall clock only while
+// that is plausible.
 package clock
 
 import (
@@ -13,49 +13,47 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// How the node's time follows the wall clock; see doc/design/queue.md.
+// Parameters for following the wall clock; see doc/design/queue.md.
 const (
-	jumpThreshold      = time.Minute      // more at once is a leap
-	jumpConfirmDelay   = 10 * time.Minute // so long a leap must last until it is believed
-	slewDivisor        = 64               // of each 64 s ahead of the wall clock one is waited out
-	aheadWarnThreshold = time.Minute      // more is told to the operator
-	warnInterval       = time.Hour        // so often
+	jumpThreshold      = time.Minute      // a larger step counts as a jump
+	jumpConfirmDelay   = 10 * time.Minute // how long a forward jump must persist to be accepted
+	slewDivisor        = 64               // while ahead of the wall clock, the Clock loses 1 s in every 64
+	aheadWarnThreshold = time.Minute      // a larger lead is logged
+	warnInterval       = time.Hour        // between repeated warnings
 )
 
-// Clock tells the time by which this node decides and acts: that of the wall
-// clock, or of a majority's, where it can be believed, never less than the machine's,
-// and running on with the monotonic clock where the wall clock was set back.
+// Clock provides the time on which a node bases its decisions. It follows the wall clock, or the clocks of a quorum
+// if they disagree with it. It is never earlier than the state machine's time, and keeps advancing with the
+// monotonic clock if the wall clock is set back.
 //
-// Rows carry machine time, which never goes back. While the wall clock alone was
-// asked for "now", a clock that had been wrong for a minute and was put right
-// left every time in the rows in the future: timers stood still until the wall
-// clock came there, claims were over when they were made, and a sweep followed
-// the other.
+// Records carry the state machine's time, which never goes backwards. With only the wall clock, a brief forward
+// error would leave all stored times in the future after its correction. Timers would stall until the wall clock
+// caught up, new claims would already be expired, and sweeps would run back to back.
 type Clock struct {
 	wall    func() time.Time
 	log     *slog.Logger
 	metrics Metrics
 
-	mu               sync.Mutex // guards what follows; nothing is waited for
-	current          time.Time  // what the clock said last, without a monotonic reading
-	updatedAt        time.Time  // when that was
-	jumpSince        time.Time  // since when the wall clock is a leap ahead of run; zero: it is not
-	lastAheadWarning time.Time  // when the operator was last told that run is ahead
+	mu               sync.Mutex // guards the fields below; never held during blocking operations
+	current          time.Time  // the latest cluster time, without a monotonic reading
+	updatedAt        time.Time  // when current was computed
+	jumpSince        time.Time  // when an unconfirmed forward jump was first seen; zero if there is none
+	lastAheadWarning time.Time  // last warning that current is ahead of the wall clock
 
-	quorumTime      time.Time     // what a majority's wall clocks said; zero: they were not asked
-	quorumSampledAt time.Time     // when that was
-	skew            time.Duration // how far the wall clock was ahead of that
-	lastSkewWarning time.Time     // when the operator was last told that it is another
+	quorumTime      time.Time     // wall time according to a quorum; zero before the first sample
+	quorumSampledAt time.Time     // when quorumTime was sampled
+	skew            time.Duration // how far the wall clock was ahead of quorumTime
+	lastSkewWarning time.Time     // last warning about skew
 }
 
-// Metrics are those of one clock.
+// Metrics holds the metrics of a Clock.
 type Metrics struct {
 	ahead prometheus.Gauge
 	jumps prometheus.Counter
 	skew  prometheus.Gauge
 }
 
-// NewMetrics declares them.
+// NewMetrics registers the clock metrics.
 func NewMetrics(r *metric.Registry) Metrics {
 	return Metrics{
 		ahead: r.Gauge("clock_ahead_seconds", "Seconds by which cluster time is ahead of this node's wall clock. Above 60, a clock is or was wrong; "+
@@ -66,8 +64,8 @@ func NewMetrics(r *metric.Registry) Metrics {
 	}
 }
 
-// New begins at the machine's time or the wall clock's, whichever is later:
-// how long the node was down nobody knows better.
+// New returns a Clock that starts at the later of the state machine's time and the wall clock. The wall clock is
+// trusted here because nothing else shows how long the node was down.
 func New(wall func() time.Time, machineTime mail.Time, log *slog.Logger, m Metrics) *Clock {
 	c := &Clock{wall: wall, log: log, metrics: m, updatedAt: time.Now()}
 	c.current = c.wall().Round(0)
@@ -77,8 +75,7 @@ func New(wall func() time.Time, machineTime mail.Time, log *slog.Logger, m Metri
 	return c
 }
 
-// trustedWall is what the wall clock shows, or should: where a majority of the nodes has
-// another time, it is theirs.
+// trustedWall returns the local wall time, or the quorum's time if the two differ by more than jumpThreshold.
 func (c *Clock) trustedWall(mono time.Time) time.Time {
 	local := c.wall().Round(0)
 	if c.quorumTime.IsZero() {
@@ -90,9 +87,8 @@ func (c *Clock) trustedWall(mono time.Time) time.Time {
 	return local
 }
 
-// SetQuorumOffset hears how far a majority's clocks are ahead of this node's wall clock. The first
-// time it may set the clock back, though not before the machine's time: the node has
-// decided nothing by it yet.
+// SetQuorumOffset records how far the clocks of a quorum are ahead of the local wall clock. The first call may set
+// the Clock back, but not before machineTime. That is safe because the node has not yet based any decision on it.
 func (c *Clock) SetQuorumOffset(ahead time.Duration, machineTime mail.Time) {
 	c.mu.Lock()
 	first := c.quorumTime.IsZero()
@@ -115,14 +111,14 @@ func (c *Clock) SetQuorumOffset(ahead time.Duration, machineTime mail.Time) {
 	}
 }
 
-// Skew is how far the wall clock was ahead of a majority's.
+// Skew returns how far the wall clock was ahead of the quorum's time at the last sample.
 func (c *Clock) Skew() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.skew
 }
 
-// Now never goes back, but for the first Agree.
+// Now returns the cluster time. It never goes backwards, except at the first SetQuorumOffset.
 func (c *Clock) Now() mail.Time {
 	c.mu.Lock()
 	mono := time.Now()
@@ -160,8 +156,8 @@ func (c *Clock) Now() mail.Time {
 	return now
 }
 
-// AdvanceTo hears the machine's time after an entry. Where another node's clock, or
-// the log, is ahead, this clock takes that over: rows say so.
+// AdvanceTo moves the Clock forward to the state machine's time after an entry was applied. A later time from
+// another node or from the log must be adopted, because the records already contain it.
 func (c *Clock) AdvanceTo(machineTime mail.Time) {
 	before := c.Now()
 	if machineTime <= before {

@@ -14,13 +14,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// skewedClock is a wall clock that is wrong by some time.
+// skewedClock is a wall clock with an adjustable offset.
 type skewedClock struct{ skew atomic.Int64 }
 
 func (w *skewedClock) setSkew(skew time.Duration) { w.skew.Store(int64(skew)) }
 func (w *skewedClock) now() time.Time             { return time.Now().Add(time.Duration(w.skew.Load())) }
 
-// withClock runs a test in a bubble, where the monotonic clock is faked.
+// withClock runs a test in a synctest bubble, with the state machine's time offset by machine.
 func withClock(t *testing.T, machine time.Duration, test func(w *skewedClock, c *Clock, log *bytes.Buffer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -30,7 +30,7 @@ func withClock(t *testing.T, machine time.Duration, test func(w *skewedClock, c 
 	})
 }
 
-// ahead is how far c is ahead of the right time.
+// ahead returns how far c is ahead of the true time.
 func ahead(c *Clock) time.Duration { return c.Now().Sub(mail.At(time.Now())) }
 
 func wantAhead(t *testing.T, c *Clock, want time.Duration) {
@@ -54,7 +54,7 @@ func TestCorrectedWallClockJumpIsIgnored(t *testing.T) {
 		if n := strings.Count(log.String(), "wall clock jump"); n != 1 {
 			t.Errorf("told %d times: %s", n, log)
 		}
-		w.setSkew(7 * 24 * time.Hour) // the doubt begins anew
+		w.setSkew(7 * 24 * time.Hour) // restarts the confirmation delay
 		wantAhead(t, c, 0)
 		time.Sleep(9 * time.Minute)
 		wantAhead(t, c, 0)
@@ -69,7 +69,7 @@ func TestPersistentJumpIsAccepted(t *testing.T) {
 		wantAhead(t, c, 24*time.Hour)
 		w.setSkew(0)
 		wantAhead(t, c, 24*time.Hour)
-		for range 64 { // however often it is asked
+		for range 64 { // the slew rate does not depend on how often Now is called
 			time.Sleep(time.Minute)
 			c.Now()
 		}
@@ -91,7 +91,7 @@ func TestAClockThatIsSetBackOrALittleAhead(t *testing.T) {
 		time.Sleep(32 * time.Minute)
 		wantAhead(t, c, 0)
 		time.Sleep(time.Minute)
-		wantAhead(t, c, -time.Minute/slewDivisor) // it waits for the wall clock, the only one there is
+		wantAhead(t, c, -time.Minute/slewDivisor) // it keeps slewing toward the wall clock, its only reference
 	})
 }
 
@@ -106,7 +106,7 @@ func TestARestartGoesOnFromTheMachinesTime(t *testing.T) {
 		wantAhead(t, c, 59*time.Minute)
 	})
 	withClock(t, -7*24*time.Hour, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
-		wantAhead(t, c, 0) // it was down for a week
+		wantAhead(t, c, 0) // the node was down for a week
 		if log.Len() > 0 {
 			t.Error(log)
 		}
@@ -162,17 +162,17 @@ func TestAClockThatMostNodesContradictIsNotFollowed(t *testing.T) {
 		c.Now()
 		c.SetQuorumOffset(-72*time.Hour, mail.At(time.Now()))
 		wantAhead(t, c, 0)
-		time.Sleep(time.Hour) // longer than a leap is doubted
+		time.Sleep(time.Hour) // longer than jumpConfirmDelay
 		wantAhead(t, c, 0)
 		if !bytes.Contains(log.Bytes(), []byte("wall clock differs from the majority")) {
 			t.Error("no notification was sent")
 		}
-		w.setSkew(0) // put right, and all are asked again
+		w.setSkew(0) // the clock is corrected, and the peers are sampled again
 		wantAhead(t, c, 0)
 		c.SetQuorumOffset(0, 0)
 		wantAhead(t, c, 0)
 	})
-	// A node that starts after a week off does not wait until its clock is believed.
+	// A node that starts after a week of downtime adopts the quorum's time without the confirmation delay.
 	withClock(t, -7*24*time.Hour, func(w *skewedClock, c *Clock, log *bytes.Buffer) {
 		w.setSkew(-7 * 24 * time.Hour)
 		c.SetQuorumOffset(7*24*time.Hour, mail.At(time.Now().Add(-7*24*time.Hour)))

@@ -4,5 +4,5 @@ package clock
 
 import "time"
 
-// Wall is the system's clock.
+// Wall returns the system time.
 func Wall() time.Time { return time.Now() }

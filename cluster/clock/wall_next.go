@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Wall is the system's clock, wrong by what NEXT_CLOCK says ("-3h").
+// Wall returns the system time, shifted by the duration in the environment variable NEXT_CLOCK, such as "-3h".
 func Wall() time.Time {
 	wrong, err := time.ParseDuration(os.Getenv("NEXT_CLOCK"))
 	if err != nil {

@@ -26,7 +26,7 @@ func WriteCertificate(h host.Host, dir string, id *pki.Identity) error {
 	return WriteSecret(h.FS, path.Join(dir, CertificateName), data)
 }
 
-// WriteSecret is host.WriteFile for what nobody else may read, at any time.
+// WriteSecret is like host.WriteFile, but restricts the file to its owner before writing any data.
 func WriteSecret(fsys host.FS, name string, data []byte) error {
 	tmp := name + ".tmp"
 	f, err := fsys.Create(tmp, vfs.WriteCategoryUnspecified)

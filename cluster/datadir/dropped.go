@@ -17,13 +17,13 @@ import (
 
 const (
 	droppedName     = "dropped.json"
-	maxDroppedBytes = 64 << 10 // bytes of that file
+	maxDroppedBytes = 64 << 10
 )
 
 // DroppedRecords records that a node has dropped damaged records. It is a file, because it must not
 // depend on the damaged store.
 type DroppedRecords struct {
-	Count int       `json:"count"` // of key ranges
+	Count int       `json:"count"` // number of dropped key ranges
 	Last  mail.Time `json:"last"`
 	Kinds []string  `json:"kinds"`
 
@@ -31,7 +31,8 @@ type DroppedRecords struct {
 	ReplayDiffers bool `json:"replay_differs,omitempty"`
 }
 
-// LoadDropped reads the file, if there is one. With an error it returns the cautious assumption.
+// LoadDropped reads the DroppedRecords file, if there is one. After an error it sets ReplayDiffers, which is the
+// safe assumption.
 func LoadDropped(h host.Host, dir string) (d DroppedRecords, err error) {
 	data, err := host.ReadFile(h.FS, path.Join(dir, droppedName), maxDroppedBytes)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -63,7 +64,7 @@ func (d DroppedRecords) Write(h host.Host, dir string) error {
 	return host.WriteFile(h.FS, path.Join(dir, droppedName), append(data, '\n'))
 }
 
-// String describes it for operators.
+// String describes the dropped records for operators.
 func (d DroppedRecords) String() string {
 	return fmt.Sprintf("damaged records were dropped on this node (%s), most recently at %s", strings.Join(d.Kinds, ", "), d.Last.Std().Format(time.RFC3339))
 }

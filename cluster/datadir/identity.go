@@ -1,6 +1,9 @@
-// Package datadir knows what stands in a node's data directory: whose it is, and whether log
-// and rows belong together. It looks into one that no server uses, and restores one from a
-// backup.
+// Package datadir defines the layout of a node's data directory and checks that its log and state store are
+// consistent. [Identity] names the node and cluster, [Peers] caches the member list, [Origin] records an installed
+// snapshot, and [Resync] marks a pending resync.
+//
+// [Inspect] runs the startup checks. For a stopped node, [Verify] produces a full [Report], [Restore] creates a
+// directory from a backup, and [Salvage] creates one from a damaged directory.
 package datadir
 
 import (
@@ -27,12 +30,17 @@ const (
 	maxIdentityBytes = 64 << 10
 )
 
-// Format is the form of what stands in a data directory. 1, which was not written
-// down, had the texts of messages in rows; 2 has them in the log; 3 has files of the log
-// that were kept when it was cut, too (cluster/bodystore); 4 has the replica's own rows below own/
-// (local.go); 5 has what the filter writes, in rows of messages too (spool.Message.Fields). One
-// of an earlier form becomes one of now when its rows are moved, not before: until then the
-// build that made it starts on it. 6 is 5 with encryption at rest, for as long as that is on.
+// Format is the current version of the data directory format. The versions are:
+//
+//	1  message bodies are in the state store; the version is not recorded
+//	2  message bodies are in the Raft log
+//	3  adds retained segments (cluster/bodystore)
+//	4  node-local records are under own/ (local.go)
+//	5  adds the filter's data, also in message records (spool.Message.PrependHeaders)
+//	6  format 5 while encryption at rest is enabled
+//
+// An older directory gets the current version only when its records are migrated. Until then, the build that
+// created it can still open it.
 const (
 	Format          = 5
 	FormatEncrypted = 6
@@ -46,19 +54,18 @@ const (
 	NewestFormat   = FormatEncrypted + protocolOffset
 )
 
-// Identity says whose data directory it is.
+// Identity records the node and cluster that own a data directory.
 type Identity struct {
 	Format  int       `json:"format"`  // at most FormatEncrypted in memory; see NewestFormat
 	Cluster string    `json:"cluster"` // chosen at random when the cluster was made
 	Node    string    `json:"node"`
 	Created mail.Time `json:"created"`
 
-	// Ready: the node has taken part in its cluster, so its directory holds
-	// something that must never go missing.
+	// Ready means that the node has been active in its cluster, so missing data is an error.
 	Ready bool `json:"ready"`
 
-	// Joined: the node came into a cluster that others had made. Its log begins with
-	// what they send; it must not begin one of its own.
+	// Joined means that the node joined an existing cluster. It receives its log from the leader and must not
+	// bootstrap its own.
 	Joined bool `json:"joined,omitempty"`
 
 	// Protocol is the protocol version that a build needs to open the directory; 0 if any will do.
@@ -66,10 +73,12 @@ type Identity struct {
 	Protocol int `json:"protocol,omitempty"`
 }
 
-// LoadIdentity says whose directory it is, and changes nothing; fresh: there is none, or an
-// empty one and init says that this is meant. node empty: whoever's it is. Everything else
-// it refuses (C14): an empty directory is more often a disk that is not mounted than a new
-// node, and starting on it would look like a spool that has lost all its mail.
+// LoadIdentity reads the identity of a data directory without modifying anything. fresh is true if the directory
+// does not exist, or is empty and allowEmpty is set. The directory must belong to the named node, unless node is
+// empty.
+//
+// Any other directory is rejected (guarantee C14). An empty one is more likely an unmounted disk than a new node,
+// and starting on it would look like the loss of all mail.
 func LoadIdentity(h host.Host, dir, node string, allowEmpty bool) (id Identity, fresh bool, err error) {
 	names, err := h.FS.List(dir)
 	switch {
@@ -79,7 +88,7 @@ func LoadIdentity(h host.Host, dir, node string, allowEmpty bool) (id Identity, 
 		return id, false, fmt.Errorf("read data directory: %w", err)
 	}
 	names = slices.DeleteFunc(names, func(n string) bool {
-		return n == "lost+found" || n == IdentityName+".tmp" // a fresh file system; a crash while it was written
+		return n == "lost+found" || n == IdentityName+".tmp" // from a new file system, or a crash during the first write
 	})
 	if len(names) == 0 {
 		if !allowEmpty {
@@ -95,20 +104,20 @@ func LoadIdentity(h host.Host, dir, node string, allowEmpty bool) (id Identity, 
 	return id, false, err
 }
 
-// New makes the data directory of a node that founds a cluster.
+// New creates the data directory of the first node of a new cluster.
 func New(h host.Host, dir, node string, now mail.Time) (Identity, error) {
 	return Create(h, dir, Identity{Format: Format, Cluster: NewClusterID(h), Node: node, Created: now})
 }
 
-// NewClusterID chooses one at random.
+// NewClusterID returns a random cluster ID.
 func NewClusterID(h host.Host) string { return fmt.Sprintf("%016x", h.Rand("cluster-id").Uint64()) }
 
-// SingleNodeIdentity is the identity of the only node of a new cluster, which has mail already.
+// SingleNodeIdentity returns the identity for the only node of a new cluster that starts with existing data.
 func SingleNodeIdentity(h host.Host, node string, now mail.Time) Identity {
 	return Identity{Format: Format, Cluster: NewClusterID(h), Node: node, Created: now, Ready: true}
 }
 
-// Create makes a data directory for whoever it is.
+// Create creates a data directory with the given identity.
 func Create(h host.Host, dir string, id Identity) (Identity, error) {
 	if err := h.FS.MkdirAll(dir, 0o700); err != nil {
 		return id, fmt.Errorf("create data directory: %w", err)
@@ -122,7 +131,7 @@ func Create(h host.Host, dir string, id Identity) (Identity, error) {
 	return id, WriteIdentity(h, dir, id)
 }
 
-// WriteIdentity writes it anew.
+// WriteIdentity replaces the identity file.
 func WriteIdentity(h host.Host, dir string, id Identity) error {
 	if id.Protocol != 0 {
 		id.Format = max(id.Format, Format) + protocolOffset
@@ -168,8 +177,8 @@ func readIdentity(h host.Host, dir, node string, names []string) (Identity, erro
 	return id, nil
 }
 
-// ExplainPermissions is err, or what to do where the directory belongs to another user: that is no
-// damage, and nothing is to be restored.
+// ExplainPermissions replaces a permission error with advice for a directory that belongs to another user, so that
+// it is not mistaken for damage that needs a restore. Other errors are returned unchanged.
 func ExplainPermissions(h host.Host, dir string, err error) error {
 	if permErr := host.ExplainPermissionError(h.FS, dir, err); permErr != nil {
 		return &mail.Error{Kind: mail.Denied, Err: permErr}

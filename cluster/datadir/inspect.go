@@ -22,15 +22,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Inspect looks at the data directory before anything in it is changed, and
-// refuses what cannot be gone on with; then it mends what a crash leaves behind.
-// It gives the last entry of the log.
+// Inspect checks the data directory before anything in it is modified, and returns an error if the node cannot
+// safely start. Otherwise it repairs what a crash has left in the log, and returns the last log index.
 //
-// Opening would change it: raft-wal writes over what it takes for a torn end, and
-// pebble removes files that its list does not name. What is refused must still be
-// there for whoever looks into it.
+// The check must precede opening the stores: raft-wal overwrites what it considers a torn write, and Pebble deletes
+// files that are not in its manifest. A rejected directory must stay intact for investigation.
 //
-// ready is Identity.Ready, and state where the database says what it does.
+// ready is Identity.Ready. stateLogger receives Pebble's log output.
 func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready bool, logger *slog.Logger, stateLogger pebble.Logger) (uint64, error) {
 	snaps := snapshots.NewOffline(fsys, path.Join(dir, SnapshotDir))
 	metas, err := snaps.List()
@@ -54,10 +52,10 @@ func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready bool, logger *sl
 			logger.Warn("the Raft log appears intact, but its end cannot be verified", "but", log.MarkerProblem)
 		}
 		applied, origin, err := peekState(fsys, dir, keys, stateLogger)
-		if errors.Is(err, syscall.EAGAIN) { // it is in use, which is no damage
+		if errors.Is(err, syscall.EAGAIN) { // locked by another process, not damaged
 			return 0, err
 		}
-		if _, undecodable := errors.AsType[recordError](err); undecodable || fulldisk.IsTransient(err) { // peers would not help
+		if _, undecodable := errors.AsType[recordError](err); undecodable || fulldisk.IsTransient(err) { // a resync would not help
 			return 0, &mail.Error{Kind: mail.Broken, Err: fmt.Errorf("%w; %s", err, restoreAdvice)}
 		}
 		if err != nil {
@@ -77,6 +75,7 @@ func Inspect(fsys host.FS, dir string, keys *atrest.Keys, ready bool, logger *sl
 // ErrDamaged matches the errors of Inspect about files that are damaged or missing on this disk.
 var ErrDamaged = errors.New("the data directory is damaged")
 
+// damagedError makes the error that it wraps match ErrDamaged.
 type damagedError struct{ error }
 
 func (e damagedError) Is(target error) bool { return target == ErrDamaged }
@@ -84,18 +83,18 @@ func (e damagedError) Unwrap() error        { return e.error }
 
 func newDamagedError(err error) error { return &mail.Error{Kind: mail.Broken, Err: damagedError{err}} }
 
-// recordError is about a record that is readable but not understood, as it would be on every replica.
+// recordError reports a record that is readable but cannot be decoded, as it would be on every replica.
 type recordError struct{ error }
 
 func (e recordError) Unwrap() error { return e.error }
 
 const salvageAdvice = `"bsmtpd spool salvage" recovers every readable message`
 
-// restoreAdvice is the advice where a part of a data directory is lost.
+// restoreAdvice is the advice for a data directory that is partly lost.
 const restoreAdvice = salvageAdvice + `; or, on a node without peers, restore the whole data directory from one backup. "bsmtpd spool verify" lists all problems`
 
-// peekState reads how far the rows are and where they came from, looks whether the files
-// that they name are there, and changes nothing.
+// peekState opens the state store read-only and returns its applied index and origin. It also checks that the
+// retained segments exist.
 func peekState(fsys host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (applied uint64, origin Origin, err error) {
 	db, err := OpenState(fsys, dir, log, kv.Options{FS: keys.WrapFS(fsys), ReadOnly: true, MustExist: true, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
@@ -117,10 +116,9 @@ func peekState(fsys host.FS, dir string, keys *atrest.Keys, log pebble.Logger) (
 	return m.Applied(), origin, nil
 }
 
-// CheckContinuity refuses a log and rows that cannot belong together: a part of the
-// directory was lost or comes from another time. Going on would silently drop
-// acknowledged mail. Only rows that came with a stream may be ahead of the log, and
-// only as they came.
+// CheckContinuity returns an error if the log and the state store do not match, because part of the directory was
+// lost or restored from a different time. Starting anyway would silently drop acknowledged mail. The state may be
+// ahead of the log only if it was installed from a snapshot or backup, and no entry has been applied since.
 func CheckContinuity(dir string, ready bool, log raftlog.Bounds, applied uint64, origin Origin, metas []*raft.SnapshotMeta) error {
 	broken := func(format string, args ...any) error {
 		return mail.Fail(mail.Broken, fmt.Sprintf("data directory %s: ", dir)+fmt.Sprintf(format, args...)+

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Rows may be ahead of the log where a stream explains it, and nowhere else: else
-// mail that was acknowledged is lost.
+// The state may be ahead of the log only if an installed snapshot explains it. In any other case, acknowledged mail
+// has been lost.
 func TestStateIsAheadOfLogOnlyAfterSnapshotInstall(t *testing.T) {
 	origin := Origin{ID: "100-3", Index: 100, Term: 3, Applied: 110}
 	snapshotAt := func(index uint64) []*raft.SnapshotMeta { return []*raft.SnapshotMeta{{Index: index}} }

@@ -8,7 +8,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Unlock reads the data keys of a directory, if it has any, and changes nothing: see atrest.Unlock.
+// Unlock loads the data keys of a directory, if it has any, without modifying it; see atrest.Unlock. It fails if an
+// encrypted directory has no data keys.
 func Unlock(h host.Host, dir string, id Identity, keyring atrest.Keyring) (*atrest.KeyStore, error) {
 	keyStore, err := atrest.Unlock(h.FS, dir, keyring, h.Rand("at-rest"))
 	if err == nil {

@@ -7,13 +7,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// The rows of this replica alone stand below own/ (spool/local.go), beside those of the
-// spool these:
+// Node-local records, which are not replicated, have the key prefix own/. In addition to those of the spool
+// (spool/local.go), they are:
 //
-//	own/form           what was done to the rows of a directory of an earlier form: LocalFormat
-//	own/shelf/<entry>  a file of the log that was kept when that was cut, by its first entry
-//	own/stream         the snapshot of another node that these rows were taken from
-//	own/flow<minute>   how much mail came and went in a minute of the last day: TrafficPrefix
+//	own/form           LocalFormat, once the records of an older directory are migrated
+//	own/shelf/<entry>  a retained segment, by its first index
+//	own/stream         the Origin: the snapshot from which the state was installed
+//	own/flow<minute>   message counts for one minute of the last day; see TrafficPrefix
 
 // LocalFormatKey holds LocalFormat once the node-local records have been migrated; see package migrate.
 const (
@@ -21,11 +21,11 @@ const (
 	LocalFormat    = "1"
 )
 
-// TrafficPrefix begins the keys of what package traffic keeps. A release to which a
-// directory goes back has no use for them.
+// TrafficPrefix is the key prefix of the records of package traffic. The older build after a downgrade does not use
+// them.
 const TrafficPrefix = spool.LocalPrefix + "flow"
 
-// LocalRecords are those of a replica that has just taken its rows from a stream.
+// LocalRecords returns the initial node-local records for a state that is installed from a snapshot or backup.
 func LocalRecords(o Origin) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
 		_ = yield([]byte(LocalFormatKey), []byte(LocalFormat)) && yield([]byte(originKey), kv.Encode(o))

@@ -9,33 +9,33 @@ import (
 	"bsmtpd/host"
 )
 
-// PeersName is a file of the data directory: the members as this node last knew them.
+// PeersName is the file in the data directory that holds the last known member list.
 //
-// When a node starts its rows may be behind its log, and they catch up when there is a
-// leader. To elect one the nodes must reach each other, so the addresses cannot stand in
-// rows alone: after a failure of everybody's power nobody could tell where anybody is.
+// At startup the state store may be behind the log, and it catches up only once there is a leader. An election
+// requires the nodes to reach each other, so the addresses cannot be kept in the state store alone. Otherwise the
+// nodes might not find each other after a cluster-wide power failure.
 const PeersName = "peers.json"
 
 // MaxPeersBytes limits the size of the peers file.
-const MaxPeersBytes = 1 << 20 // bytes
+const MaxPeersBytes = 1 << 20
 
-// Peers is what stands in the file.
+// Peers is the content of the peers file.
 type Peers struct {
-	Applied uint64   `json:"applied"` // rows that are as far as this know better
+	Applied uint64   `json:"applied"` // the member records take precedence once this entry is applied
 	Members []Peer   `json:"members"`
-	Removed []string `json:"removed,omitempty"` // nodes
-	Revoked []string `json:"revoked,omitempty"` // serial numbers of certificates
+	Removed []string `json:"removed,omitempty"` // names of removed nodes
+	Revoked []string `json:"revoked,omitempty"` // serial numbers of revoked certificates
 }
 
 // Peer is a member in the peers file.
 type Peer struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
-	Key     []byte `json:"key,omitempty"` // as membership.Member has it; older builds do not write it
+	Key     []byte `json:"key,omitempty"` // as in membership.Member; older builds omit it
 	Learner bool   `json:"learner,omitempty"`
 }
 
-// Contains reports whether a node is a member. key nil: with any key.
+// Contains reports whether a node is listed with the given key, or with any key if key is nil.
 func (p *Peers) Contains(node string, key []byte) bool {
 	return slices.ContainsFunc(p.Members, func(m Peer) bool { return m.Node == node && (key == nil || bytes.Equal(m.Key, key)) })
 }

@@ -22,21 +22,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// restoringName is in a data directory until all that was in a backup is, too.
+// restoringName is a marker file that exists while a restore is incomplete.
 const restoringName = "restoring"
 
-// RestoreOptions say what a backup becomes.
+// RestoreOptions configures Restore.
 type RestoreOptions struct {
-	Dir  string    // the data directory: it does not exist yet, or is empty
-	Node string    // the name of its node
-	Now  mail.Time // by the wall clock
+	Dir  string    // the new data directory, which must be missing or empty
+	Node string    // name of the restored node
+	Now  mail.Time // current wall time
 
-	Keyring atrest.Keyring // opens an encrypted backup, and encrypts the directory
+	Keyring atrest.Keyring // decrypts the backup and encrypts the directory
 }
 
-// Restore makes a data directory of what Backup wrote: that of the only node of
-// a new cluster, with all mail, accounts and settings, and none of the members. A
-// backup that is not whole is refused, and nothing is left behind.
+// Restore creates a data directory from the output of cluster.Node.Backup. The result is the only node of a new
+// cluster, with all mail, accounts and settings, but no member records. An incomplete or damaged backup is rejected
+// and leaves no files behind.
 func Restore(h host.Host, o RestoreOptions, r io.Reader) (dump.Info, error) {
 	created, err := prepareTarget(h, o.Dir)
 	if err != nil {
@@ -62,8 +62,8 @@ func restoreError(err error) error {
 	return fmt.Errorf("nothing was restored: %w", err)
 }
 
-// prepareTarget refuses a directory in which something is. What a restoring that a crash has
-// ended left behind is removed.
+// prepareTarget checks that dir is missing or empty, and reports whether it is missing. It removes the remains of
+// an interrupted restore.
 func prepareTarget(h host.Host, dir string) (fresh bool, err error) {
 	names, err := h.FS.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -82,7 +82,8 @@ func prepareTarget(h host.Host, dir string) (fresh bool, err error) {
 	return false, nil
 }
 
-// removePartialRestore removes what a restoring has made; the note that it is one last.
+// removePartialRestore deletes the files of an incomplete restore, the marker last. If created is set, it also
+// deletes dir.
 func removePartialRestore(fsys host.FS, dir string, created bool) error {
 	var errs []error
 	for _, name := range []string{IdentityName, IdentityName + ".tmp", StateDir, LogDir, SnapshotDir, MirrorDir,
@@ -121,8 +122,8 @@ func originOf(meta *raft.SnapshotMeta) Origin {
 	return Origin{ID: meta.ID, Index: meta.Index, Term: meta.Term, Applied: meta.Index}
 }
 
-// stateFiller fills an empty state database, and returns the snapshot behind which the log begins.
-// scratch is for kv.Store.Replace.
+// stateFiller fills an empty state store, and returns the snapshot after which the log begins. scratch is the
+// temporary directory for kv.Store.Replace.
 type stateFiller func(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 
 // createSingleNode makes the data directory of the only node of a new cluster. It writes the identity last.
@@ -158,7 +159,7 @@ func createSingleNode(h host.Host, o RestoreOptions, fill stateFiller) error {
 	return host.SyncDir(h.FS, o.Dir)
 }
 
-// beginRestore makes the folders, and first the note that they are not whole.
+// beginRestore creates the data directory, then the restoringName marker, and then the subdirectories.
 func beginRestore(h host.Host, dir string) error {
 	if err := h.FS.MkdirAll(dir, 0o700); err != nil {
 		return err

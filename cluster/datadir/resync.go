@@ -31,10 +31,10 @@ const (
 
 	resyncName     = "resync.json"
 	reasonName     = "reason.json" // copy of the marker in the subdirectory
-	maxResyncBytes = 64 << 10      // bytes of the marker
-	maxReasonBytes = 2 << 10       // bytes of Resync.Reason
-	maxCopyBytes   = 1 << 20       // bytes of the identity or the data keys
-	maxOldDirs     = 8             // with one prefix
+	maxResyncBytes = 64 << 10      // size limit of the marker
+	maxReasonBytes = 2 << 10       // size limit of Resync.Reason
+	maxCopyBytes   = 1 << 20       // size limit of the identity and data key files
+	maxOldDirs     = 8             // subdirectories per prefix
 )
 
 // Resync is the content of the marker. The marker exists from the request until the node has caught up.
@@ -66,7 +66,7 @@ func RequestResync(h host.Host, dir, reason string) error {
 	return Resync{Reason: reason}.Request(h, dir)
 }
 
-// Request is RequestResync with details. It keeps the promises of an unfinished resync.
+// Request is like RequestResync, but saves all fields of r. It keeps the promises of an unfinished resync.
 func (r Resync) Request(h host.Host, dir string) error {
 	earlier, err := LoadResync(h, dir)
 	if err != nil {
@@ -74,7 +74,7 @@ func (r Resync) Request(h host.Host, dir string) error {
 	}
 	if earlier != nil {
 		if !earlier.Moved && (earlier.OldDir != "" || earlier.Diverged) {
-			return nil // it concerns the same files
+			return nil // the earlier request covers the same files
 		}
 		r.RaisePromises(earlier.Term, earlier.LastIndex, earlier.LastTerm)
 		r.Unknown, r.CommitIndex, r.CommitTerm = earlier.Unknown, earlier.CommitIndex, earlier.CommitTerm
@@ -137,7 +137,7 @@ func (r *Resync) Begin(h host.Host, dir, node string, keyring atrest.Keyring) er
 	if r.Moved {
 		return nil
 	}
-	id, err := readIdentity(h, dir, node, []string{LogDir, StateDir, SnapshotDir}) // a missing folder is no obstacle
+	id, err := readIdentity(h, dir, node, []string{LogDir, StateDir, SnapshotDir}) // tolerates missing subdirectories
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (r *Resync) Begin(h host.Host, dir, node string, keyring atrest.Keyring) er
 	if err := r.makeOldDir(h, dir, old); err != nil {
 		return err
 	}
-	id.Ready, id.Joined = false, true // Joined keeps the first node from founding a second cluster
+	id.Ready, id.Joined = false, true // Joined keeps the first node from bootstrapping a second cluster
 	if err := WriteIdentity(h, dir, id); err != nil {
 		return err
 	}

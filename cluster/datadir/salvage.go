@@ -19,18 +19,18 @@ import (
 )
 
 const (
-	maxFindings   = 100_000   // that are listed; the rest is counted
+	maxFindings   = 100_000   // further findings are only counted
 	maxMirrorFile = 128 << 20 // bytes
 )
 
-// SalvageOptions say what to salvage, and where to.
+// SalvageOptions configures Salvage.
 type SalvageOptions struct {
 	From string // the damaged data directory; it is only read
 	To   string // the new data directory: it does not exist yet, or is empty
 	Node string // the node's name; empty for the one in From
 	Now  mail.Time
 
-	Keyring  atrest.Keyring                 // opens From, and encrypts To
+	Keyring  atrest.Keyring                 // decrypts From and encrypts To
 	Progress func(phase string, done int64) // may be nil
 }
 
@@ -42,7 +42,7 @@ type SalvageResult struct {
 	FromLog  bool   `json:"rebuilt_from_log"` // the log was complete, so the result is exact
 	Messages int64  `json:"messages"`         // in the new directory
 
-	Lost     int64           `json:"lost"` // findings of that kind
+	Lost     int64           `json:"lost"` // number of findings of kind spool.FindingLost
 	Findings []spool.Finding `json:"findings"`
 	Unlisted int64           `json:"unlisted_findings,omitempty"`
 }
@@ -90,7 +90,7 @@ type salvage struct {
 	state         *kv.Store // nil if it cannot be opened and the log replaces it
 	gaps          kv.Gaps
 	snapshotIndex uint64 // index of the newest snapshot; 0 if that is unknown
-	term          uint64 // the highest seen
+	term          uint64 // highest term seen
 }
 
 func (s *salvage) report(f spool.Finding) {
@@ -141,7 +141,7 @@ func (s *salvage) open() error {
 	return nil
 }
 
-// identify reads the identity. A damaged one is no obstacle if the node's name is given.
+// identify reads the identity. It tolerates a damaged or missing file if the node's name is given.
 func (s *salvage) identify() (Identity, error) {
 	dir := s.source
 	if _, err := s.host.FS.Stat(dir); errors.Is(err, fs.ErrNotExist) {

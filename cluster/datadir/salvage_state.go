@@ -29,7 +29,7 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 	if s.result.FromLog {
 		s.gaps = nil
 	} else {
-		origin, _ = LoadOrigin(s.state) // without it the log is taken to be the state's own
+		origin, _ = LoadOrigin(s.state) // if unreadable, assume that the log belongs to this state
 		if err := db.Replace(scratch, func(put func(key, value []byte) error) error { return s.copyRecords(put, &minApplied) }); err != nil {
 			return nil, err
 		}
@@ -68,7 +68,7 @@ func (s *salvage) fill(db *kv.Store, scratch string) (*raft.SnapshotMeta, error)
 	return meta, err
 }
 
-// mayBeOutdated reports whether the damage may hide a newer version of a record than the one that was copied.
+// mayBeOutdated reports whether the damage may hide a newer version of a copied record.
 func (s *salvage) mayBeOutdated(key []byte) bool {
 	if !s.gaps.Contains(key) {
 		return false
@@ -86,8 +86,8 @@ func (s *salvage) entry(index uint64) (machine.Position, []byte, bool) {
 	return machine.Position{Index: index, Term: entry.Term}, entry.Data, true
 }
 
-// copyRecords passes the replicated records to put, with the bodies from the log. An unreadable chunk
-// becomes an empty record. It raises stored to the newest entry that has stored a body.
+// copyRecords passes the replicated records to put, with the bodies from the log. An unreadable chunk becomes an
+// empty record. It raises minApplied to the newest entry that has stored a body.
 func (s *salvage) copyRecords(put func(key, value []byte) error, minApplied *uint64) error {
 	chunks := bodystore.New(s.log, nil, nil)
 	var stale []kv.Range // an older version of these could be deleted history, or a session that has ended

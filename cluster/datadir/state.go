@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// OpenState opens the state database beside the caller: after an error that
-// pebble cannot undo its logger ends the goroutine.
+// OpenState opens the state store. It does so in a separate goroutine, because the logger ends the calling
+// goroutine after a fatal Pebble error.
 func OpenState(fsys host.FS, dir string, log pebble.Logger, o kv.Options) (*kv.Store, error) {
 	var db *kv.Store
 	err := errors.New("cannot open the state store")
@@ -26,7 +26,7 @@ func OpenState(fsys host.FS, dir string, log pebble.Logger, o kv.Options) (*kv.S
 	return db, err
 }
 
-// DiscardLogger is a log of pebble's that nobody reads.
+// DiscardLogger is a Pebble logger that discards all output. Its Fatalf ends the goroutine.
 type DiscardLogger struct{}
 
 func (DiscardLogger) Infof(string, ...any)  {}

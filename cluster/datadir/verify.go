@@ -27,32 +27,32 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Check is one question to a data directory, and the answer.
+// Check is the result of one check of a data directory.
 type Check struct {
 	Name        string   `json:"check"`
 	OK          bool     `json:"sound"`
-	Warning     bool     `json:"warning,omitempty"` // it is sound, and somebody should look at it
-	BlocksStart bool     `json:"refuses_start"`     // a server refuses to start because of it
+	Warning     bool     `json:"warning,omitempty"` // the check passed, but needs an operator's attention
+	BlocksStart bool     `json:"refuses_start"`     // the problem prevents the server from starting
 	Summary     string   `json:"found"`
 	Advice      string   `json:"do,omitempty"`
-	Faults      []string `json:"faults,omitempty"` // the first maxFaults of them
+	Faults      []string `json:"faults,omitempty"` // at most maxFaults
 	FaultCount  int64    `json:"fault_count,omitempty"`
 }
 
-// Report is what Verify found.
+// Report is the result of Verify.
 type Report struct {
 	Dir     string  `json:"directory"`
 	Cluster string  `json:"cluster,omitempty"`
 	Node    string  `json:"node,omitempty"`
-	Applied uint64  `json:"applied,omitempty"` // log index up to which the rows are written
-	Hash    string  `json:"hash,omitempty"`    // of the rows, hexadecimal: replicas with the same applied have the same; empty: they cannot be read
+	Applied uint64  `json:"applied,omitempty"` // last log index applied to the state store
+	Hash    string  `json:"hash,omitempty"`    // hex hash of the state, equal on replicas with equal Applied; empty if unreadable
 	Checks  []Check `json:"checks"`
 }
 
-// maxFaults are listed one by one; the rest is counted.
+// maxFaults is the number of faults that a Check lists. Further ones are only counted.
 const maxFaults = 20
 
-// OK reports whether nothing is wrong.
+// OK reports whether all checks passed.
 func (r *Report) OK() bool {
 	for _, c := range r.Checks {
 		if !c.OK {
@@ -81,9 +81,9 @@ const (
 		"Messages and bounces among them are not delivered, so compare with a backup or notify the senders"
 )
 
-// Verify looks at every byte of a data directory that no server uses, and changes
-// nothing. node is the name that a server would have; empty: that of identity.json. progress may be nil. The
-// error says why it could not look.
+// Verify reads and checks all data of a stopped node, without modifying anything. node is the expected node name,
+// or empty to accept the name in identity.json. progress may be nil. Problems are listed in the report; an error
+// means that the checks could not run.
 func Verify(h host.Host, dir, node string, keyring atrest.Keyring, progress func(phase string, done int64)) (*Report, error) {
 	if progress == nil {
 		progress = func(string, int64) {}
@@ -125,12 +125,13 @@ func Verify(h host.Host, dir, node string, keyring atrest.Keyring, progress func
 	return v.report, nil
 }
 
+// verifier holds the state of one run of Verify.
 type verifier struct {
 	host     host.Host
 	keys     *atrest.Keys
 	report   *Report
 	progress func(string, int64)
-	log      *raftlog.CheckResult // nil: it cannot be read at all
+	log      *raftlog.CheckResult // nil if the log is entirely unreadable
 }
 
 func (v *verifier) add(c Check) { v.report.Checks = append(v.report.Checks, c) }
@@ -141,7 +142,7 @@ func (v *verifier) fail(name string, blocksStart bool, summary, advice string) {
 	v.add(Check{Name: name, BlocksStart: blocksStart, Summary: summary, Advice: advice})
 }
 
-// unlock reads the data keys. Where nothing is encrypted it says nothing.
+// unlock loads and checks the data keys. It adds no Check for an unencrypted directory.
 func (v *verifier) unlock(id Identity, keyring atrest.Keyring) error {
 	keyStore, err := Unlock(v.host, v.report.Dir, id, keyring)
 	if mail.KindOf(err) == mail.Broken {
@@ -160,7 +161,7 @@ func (v *verifier) unlock(id Identity, keyring atrest.Keyring) error {
 	return nil
 }
 
-// checkFiles asks what a start asks, in the same words.
+// checkFiles runs the same checks as a start, with the same messages.
 func (v *verifier) checkFiles(id Identity, db *kv.Store, openErr error) {
 	dir := v.report.Dir
 	var state *machine.Machine
@@ -213,11 +214,11 @@ func (v *verifier) checkFiles(id Identity, db *kv.Store, openErr error) {
 	v.checkContinuity(id, db, state, metas)
 }
 
-// checkReceivedSnapshots tells of rows of another node that lie there, whole or a part of them.
+// checkReceivedSnapshots warns about complete or partial snapshots from another node that are not yet installed.
 func (v *verifier) checkReceivedSnapshots(snaps *snapshots.Store) {
 	complete, partial, err := snaps.CountStreams()
 	switch {
-	case err != nil: // told above
+	case err != nil: // already reported by checkFiles
 	case complete > 0:
 		v.add(Check{Name: "received rows", OK: true, Warning: true, Summary: "a snapshot from another node is not fully installed", Advice: "safe to start: the server finishes the installation first"})
 	case partial > 0:
@@ -225,7 +226,7 @@ func (v *verifier) checkReceivedSnapshots(snaps *snapshots.Store) {
 	}
 }
 
-// checkContinuity asks whether log and rows are of one time.
+// checkContinuity checks that the log and the state store match.
 func (v *verifier) checkContinuity(id Identity, db *kv.Store, state *machine.Machine, metas []*raft.SnapshotMeta) {
 	origin, err := LoadOrigin(db)
 	if err == nil {
@@ -244,7 +245,7 @@ func (v *verifier) checkContinuity(id Identity, db *kv.Store, state *machine.Mac
 	}
 }
 
-// checkRecords looks into all files of the state database and at all rows.
+// checkRecords checks all files and records of the state store.
 func (v *verifier) checkRecords(db *kv.Store) {
 	v.progress("blocks", 0)
 	if err := db.CheckFiles(); err != nil {
@@ -285,7 +286,7 @@ func (v *verifier) checkRecords(db *kv.Store) {
 // reportDamagedBlocks reports which records the damaged blocks may hold.
 func (v *verifier) reportDamagedBlocks(db *kv.Store, firstErr error) {
 	c := Check{Name: "blocks", Summary: firstErr.Error(), Advice: adviceMailLost}
-	gaps, _ := db.Gaps() // without them the first error has to do
+	gaps, _ := db.Gaps() // if this fails, only firstErr is reported
 	expendable := len(gaps) > 0
 	for _, gap := range gaps {
 		e, ok := machine.ExpendableIn(gap.Range)
@@ -298,7 +299,7 @@ func (v *verifier) reportDamagedBlocks(db *kv.Store, firstErr error) {
 	v.add(c)
 }
 
-// checkRetained looks at the files that were kept of the log.
+// checkRetained checks and returns the retained segments.
 func (v *verifier) checkRetained(db *kv.Store) *bodystore.Retained {
 	s, err := bodystore.OpenRetained(v.host.FS, v.keys, path.Join(v.report.Dir, RetainedDir), db)
 	files, bytes := s.Size()
@@ -328,7 +329,7 @@ func (v *verifier) finishCheck(c Check, lost bool) {
 	v.add(c)
 }
 
-// checkUndecodable tells of rows that did not decode and that a server has set aside.
+// checkUndecodable reports the undecodable records that the server has set aside.
 func (v *verifier) checkUndecodable(reader spool.Reader) {
 	c := Check{Name: "rows set aside"}
 	var err error
@@ -369,8 +370,8 @@ func (v *verifier) checkDirectory(db *kv.Store) {
 	v.finishCheck(c, c.FaultCount > 0)
 }
 
-// checkQuota compares what each account was charged with what its queues hold; those
-// were compared with their messages before.
+// checkQuota compares each account's quota usage with the totals of its queues. checkRecords has already compared
+// those totals with the messages.
 func (v *verifier) checkQuota(db *kv.Store, reader spool.Reader) {
 	c := Check{Name: "quota"}
 	var err error
@@ -403,7 +404,7 @@ func (v *verifier) checkQuota(db *kv.Store, reader spool.Reader) {
 	}
 }
 
-// checkFolders compares what customers see in their folders with their mail. Where nobody has any it says nothing.
+// checkFolders compares the mailbox folders with the stored mail. It adds no Check if no account has folders.
 func (v *verifier) checkFolders(db *kv.Store) {
 	v.progress("folders", 0)
 	c := Check{Name: "folders"}

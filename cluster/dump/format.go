@@ -1,5 +1,6 @@
-// Package dump makes a copy of all rows of a node, with the texts of mail, as a stream, and
-// reads it.
+// Package dump serializes a node's whole state, including message bodies, for snapshots and backups. [Stream]
+// produces a dump from a [Source], [Reader] parses one, and [Verifier] checks one in transit. [Header] and [Info]
+// describe its contents.
 package dump
 
 import (
@@ -15,34 +16,32 @@ import (
 	"bsmtpd/spool"
 )
 
-// A copy of all rows as they were at one moment, for a follower that is too far
-// behind, or to be kept as a backup (doc/design/cluster.md):
+// A stream is a point-in-time copy of the state, for a follower that is too far behind or as a backup
+// (doc/design/cluster.md). Its layout is:
 //
 //	magic
-//	uvarint  length of the head, and the head: CBOR of Head
-//	then for each row, in order of keys
-//	1 byte   kindRecord, or kindLost
-//	uvarint  length of the key
-//	uvarint  length of the value
-//	the key, the value
-//	then
-//	1 byte   kindEnd
-//	8 bytes  number of rows, big-endian
-//	32 bytes SHA-256 of all that was before
+//	uvarint   header length, followed by the Header in CBOR
+//	for each record, in key order:
+//	  1 byte    kindRecord or kindLost
+//	  uvarint   key length
+//	  uvarint   value length
+//	  key, value
+//	1 byte    kindEnd
+//	8 bytes   number of records, big-endian
+//	32 bytes  SHA-256 of all preceding bytes
 //
-// The replica's own rows are left out, and chunks of bodies are at home. Of a chunk that
-// could not be read the value is its place, filled up with zeros to the length that
-// was announced (kindLost): the receiver keeps the place, and whoever wants the
-// body hears that it is not there.
+// Node-local records are omitted, and body chunks are inlined. The value of an unreadable chunk (kindLost) is its
+// log position, padded with zeros to the announced length. The receiver stores that position, so reading the body
+// returns an error.
 //
-// In the former format the rows of local parts are left out as well; whoever takes it makes
-// them anew (Reader.Take). It is for members that know no other.
+// legacyFormat also omits the local-part index, which the receiver rebuilds (Reader.Import). It is used for members
+// below MinProtocol.
 const (
 	magic        = "bsmtpd rows\n"
-	Format       = 2 // see Head
+	Format       = 2 // current value of Header.Format
 	legacyFormat = 1
 
-	MinProtocol = 2 // the level of builds that read Format: see machine.ProtocolVersion
+	MinProtocol = 2 // lowest protocol version that reads Format; see machine.ProtocolVersion
 
 	kindEnd    = 0
 	kindRecord = 1
@@ -51,26 +50,26 @@ const (
 	trailerBytes = 1 + 8 + sha256.Size
 )
 
-// Bounds of what a stream is taken to hold.
+// Size limits of the parts of a stream.
 const (
 	maxHeaderBytes = 4 << 10
 	maxKeyBytes    = 64 << 10
 	maxValueBytes  = 16 << 20
 )
 
-// DataFormat is the form of the rows that replicas share.
+// DataFormat is the format version of the replicated records.
 const DataFormat = 2
 
-// Header says what follows.
+// Header describes the contents of a stream.
 type Header struct {
-	Format     int       `cbor:"1,keyasint"` // Format, or former
+	Format     int       `cbor:"1,keyasint"` // Format or legacyFormat
 	DataFormat int       `cbor:"2,keyasint"` // DataFormat, or the active protocol version, which older builds refuse
 	Cluster    string    `cbor:"3,keyasint"`
-	Node       string    `cbor:"4,keyasint"` // who wrote it
-	Applied    uint64    `cbor:"5,keyasint"` // the last entry in the rows
-	Now        mail.Time `cbor:"6,keyasint"` // the machine's
-	Bytes      int64     `cbor:"7,keyasint"` // of the rows with their lengths
-	Term       uint64    `cbor:"8,keyasint"` // not before that of the last entry
+	Node       string    `cbor:"4,keyasint"` // the node that wrote the stream
+	Applied    uint64    `cbor:"5,keyasint"` // last log entry included in the state
+	Now        mail.Time `cbor:"6,keyasint"` // the state machine's time
+	Bytes      int64     `cbor:"7,keyasint"` // total encoded size of the records
+	Term       uint64    `cbor:"8,keyasint"` // at least the term of entry Applied
 }
 
 // Protocol returns the active protocol version of the state, or 0; see machine.ActiveProtocol.
@@ -81,25 +80,25 @@ func (h Header) Protocol() int {
 	return h.DataFormat
 }
 
-// Encode gives the beginning of a stream.
+// Encode returns the start of a stream: the magic and the length-prefixed header.
 func (h Header) Encode() []byte {
 	header := kv.Encode(h)
 	b := binary.AppendUvarint([]byte(magic), uint64(len(header)))
 	return append(b, header...)
 }
 
-// recordBytes is the length of a row in the stream.
+// recordBytes returns the encoded size of a record.
 func recordBytes(keyLen, valueLen int) int64 {
 	var b [binary.MaxVarintLen64]byte
 	return int64(1 + binary.PutUvarint(b[:], uint64(keyLen)) + binary.PutUvarint(b[:], uint64(valueLen)) + keyLen + valueLen)
 }
 
-// DamageErrorf is the error for a copy that is not what was written.
+// DamageErrorf returns an error of kind Broken for a corrupt or truncated stream.
 func DamageErrorf(format string, args ...any) error {
 	return mail.Fail(mail.Broken, "the backup or snapshot is damaged or truncated: "+fmt.Sprintf(format, args...))
 }
 
-// excludes reports whether a row is none of those that are in such a stream.
+// excludes reports whether a key must not occur in a stream with this header.
 func (h Header) excludes(key []byte) bool {
 	return spool.IsLocalKey(key) || h.Format == legacyFormat && bytes.HasPrefix(key, []byte(directory.LocalPartPrefix))
 }
@@ -117,15 +116,15 @@ func (h Header) check() error {
 	return nil
 }
 
-// Info says what is in a stream.
+// Info summarizes a stream.
 type Info struct {
 	Cluster    string    `json:"cluster"`
-	Node       string    `json:"node"`  // who wrote it
-	Applied    uint64    `json:"entry"` // the last of the log in it
-	At         mail.Time `json:"at"`    // when that was, by the spool's time
+	Node       string    `json:"node"`  // the node that wrote the stream
+	Applied    uint64    `json:"entry"` // last log entry included
+	At         mail.Time `json:"at"`    // cluster time of that entry
 	Records    uint64    `json:"rows"`
 	Bytes      int64     `json:"bytes"`
-	LostChunks uint64    `json:"unreadable,omitempty"` // pieces of bodies that the disk did not give: they are not in it
+	LostChunks uint64    `json:"unreadable,omitempty"` // body chunks that were unreadable and are missing from the stream
 }
 
 func (h Header) info(records uint64, size int64, lost uint64) Info {

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// readAndDiscard reads a stream and keeps nothing.
+// readAndDiscard parses a stream without storing its records.
 func readAndDiscard(stream []byte) error {
 	in, err := Open(bytes.NewReader(stream))
 	if err != nil {
@@ -18,7 +18,7 @@ func readAndDiscard(stream []byte) error {
 	return in.Each(func(_, _ []byte) error { return nil })
 }
 
-// A stream whose checksum is right may still be made by somebody else.
+// A valid checksum does not prove that bsmtpd wrote the stream, so the structure is validated too.
 func TestAStreamOfRowsOutOfOrderIsRefused(t *testing.T) {
 	record := func(k, v string) []byte {
 		b := binary.AppendUvarint([]byte{kindRecord}, uint64(len(k)))

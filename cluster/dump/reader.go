@@ -17,22 +17,21 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// Reader reads a stream. What it gives is not to be believed before each has
-// returned without an error.
+// Reader parses a stream. The records are not verified until Each or Import has returned without an error.
 type Reader struct {
 	Header Header
 
 	r   *bufio.Reader
 	sum hash.Hash
 
-	key, value []byte // of the row that was read last
-	prevKey    []byte // the key before
+	key, value []byte // the current record
+	prevKey    []byte
 	Records    uint64
-	LostChunks uint64 // of them chunks that could not be read
+	LostChunks uint64 // records that represent unreadable chunks
 	bytes      int64
 }
 
-// Open reads the head.
+// Open reads and checks the header of a stream.
 func Open(r io.Reader) (*Reader, error) {
 	in := &Reader{r: bufio.NewReaderSize(r, 256<<10), sum: sha256.New()}
 	prefix := make([]byte, len(magic))
@@ -53,7 +52,7 @@ func Open(r io.Reader) (*Reader, error) {
 	return in, in.Header.check()
 }
 
-// ignoreEOF is err where it is more than an end.
+// ignoreEOF returns nil for an EOF error, and err otherwise.
 func ignoreEOF(err error) error {
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil
@@ -61,7 +60,7 @@ func ignoreEOF(err error) error {
 	return err
 }
 
-// readFull reads exactly so many bytes.
+// readFull fills b and adds it to the checksum.
 func (in *Reader) readFull(b []byte) error {
 	if _, err := io.ReadFull(in.r, b); err != nil {
 		if e := ignoreEOF(err); e != nil {
@@ -90,7 +89,7 @@ func (in *Reader) readUvarint(limit uint64) (uint64, error) {
 	return 0, DamageErrorf("a length after record %d exceeds %d", in.Records, limit)
 }
 
-// Each gives each row to put, in order of keys. Its slices are good until put
+// Each calls put for every record in key order, and then verifies the trailer. The slices are valid only until put
 // returns.
 func (in *Reader) Each(put func(key, value []byte) error) error {
 	for {
@@ -145,7 +144,7 @@ func (in *Reader) next() (more bool, err error) {
 	return true, nil
 }
 
-// read reads n bytes into b, taking memory for them as they come.
+// read reads n bytes into b. It grows b only as data arrives.
 func (in *Reader) read(b []byte, n uint64) ([]byte, error) {
 	const step = 1 << 20
 	b = b[:0]
@@ -162,7 +161,7 @@ func (in *Reader) read(b []byte, n uint64) ([]byte, error) {
 	return b, nil
 }
 
-// readTrailer reads the trailer.
+// readTrailer verifies the record count, size and checksum, and that no data follows.
 func (in *Reader) readTrailer() error {
 	var n [8]byte
 	if err := in.readFull(n[:]); err != nil {
@@ -187,9 +186,9 @@ func (in *Reader) readTrailer() error {
 	return nil
 }
 
-// Import gives the rows of a stream in order, with those that it leaves out: own, which are
-// those of whoever takes it, and in a stream of the former format the rows of local parts,
-// which follow from the accounts before them.
+// Import is like Each, but merges in the records that the stream omits, in key order. These are the receiver's
+// node-local records and, for legacyFormat, the local-part index, which is rebuilt from the preceding account
+// records.
 func (in *Reader) Import(local iter.Seq2[[]byte, []byte], put func(key, value []byte) error) error {
 	var localParts directory.LocalPartIndexer
 	pending := []struct {
@@ -224,12 +223,12 @@ func (in *Reader) Import(local iter.Seq2[[]byte, []byte], put func(key, value []
 	return flushBefore("\xff")
 }
 
-// Info says what was read.
+// Info summarizes what has been read.
 func (in *Reader) Info() Info {
 	return in.Header.info(in.Records, int64(len(in.Header.Encode()))+in.bytes+trailerBytes, in.LostChunks)
 }
 
-// Check reads a whole stream, and says what is in it or wrong with it.
+// Check reads and verifies a whole stream, and returns its summary.
 func Check(r io.Reader) (Info, error) {
 	in, err := Open(r)
 	if err != nil {

@@ -19,52 +19,51 @@ import (
 	"bsmtpd/spool/body"
 )
 
-// readAhead is about how much is read ahead, beside one row.
+// readAhead is the number of bytes that a Stream buffers, plus at most one record.
 const readAhead = 256 << 10
 
-// Source is what a stream is made of.
+// Source is the input of a Stream.
 type Source struct {
-	Cluster, Node string // whose rows they are
+	Cluster, Node string // owner of the state
 
-	// Term is one in which the log is after the rows were frozen.
+	// Term is the Raft term, read after Snapshot was taken.
 	Term uint64
 
-	Snapshot *kv.Snapshot // the rows; the stream closes it
-	Live     kv.Reader    // the rows as they are meanwhile: what leaves the log comes there
-	Log      body.Log     // with a memory of its own
+	Snapshot *kv.Snapshot // the state to copy; the stream closes it
+	Live     kv.Reader    // the current state, for chunks that are copied out of the log meanwhile
+	Log      body.Log     // reads body chunks; should have its own cache
 
-	CheckValid func() error        // an error: the rows that were frozen are others by now
-	OnClose    func(complete bool) // is told when the stream is closed, and whether it was read to its end
+	CheckValid func() error        // fails if a state replacement has invalidated Snapshot
+	OnClose    func(complete bool) // called by Close; complete means that the stream reached its end
 }
 
-// Stream is the sender's side of a stream: all rows as they were when they were
-// frozen. Close it soon, for it keeps rows that are deleted meanwhile on the disk.
+// Stream is a reader that serializes a snapshot of the state. Close it promptly, because it keeps records that are
+// deleted meanwhile on disk.
 type Stream struct {
 	Header   Header
 	src      Source
-	excluded []string // begin the keys of rows that are left out
+	excluded []string // key prefixes to omit
 
 	next    func() (k, v []byte, ok bool)
 	stop    func()
-	scanErr error // of next
+	scanErr error // error of next
 
 	buf        []byte
-	offset     int // of what was read of buf
+	offset     int // read position in buf
 	bytesRead  int64
 	sum        hash.Hash
 	records    uint64
 	lostChunks uint64
-	err        error // io.EOF, or why it cannot go on
+	err        error // io.EOF, or the error that ended the stream
 	closed     bool
-	sem        chan struct{} // 1 deep: holds a token while it is read or closed
+	sem        chan struct{} // capacity 1; serializes Read and Close
 }
 
 var _ io.ReadCloser = (*Stream)(nil)
 
-// NewStream begins a stream. It returns after a look at the lengths of all rows: how long
-// it will be is known before its first byte. Rows whose keys begin with one of without are
-// left out. Where those of local parts are, it has the former format. After an error the
-// source is closed.
+// NewStream returns a stream of src. It first scans the sizes of all records, so that the total size is known in
+// advance. Records with a key prefix in excluded are omitted. Excluding directory.LocalPartPrefix selects
+// legacyFormat. After an error the source is closed.
 func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 	s = &Stream{src: src, excluded: excluded, sum: sha256.New(), stop: func() {}, sem: make(chan struct{}, 1)}
 	defer func() {
@@ -109,8 +108,8 @@ func NewStream(src Source, excluded ...string) (s *Stream, err error) {
 	return s, nil
 }
 
-// probe reads the large values of the history, which Sizes skips. Damage that is found before the
-// stream begins can be dropped, and the stream made again.
+// probe reads the large values of the history, which ScanSizes skips. Damage that is found before the stream begins
+// can be dropped, and the stream created again.
 func (s *Stream) probe(key []byte, v kv.SizedValue) error {
 	if v.Len < kv.MinBlobBytes || !machine.HistoryKeys().Contains(key) {
 		return nil
@@ -119,22 +118,22 @@ func (s *Stream) probe(key []byte, v kv.SizedValue) error {
 	return err
 }
 
-// Info says what was read of the stream.
+// Info summarizes the part of the stream that has been read.
 func (s *Stream) Info() Info { return s.Header.info(s.records, s.bytesRead, s.lostChunks) }
 
-// includes reports whether a row is part of the stream.
+// includes reports whether a record is part of the stream.
 func (s *Stream) includes(key []byte) bool {
 	return !spool.IsLocalKey(key) && !slices.ContainsFunc(s.excluded, func(p string) bool { return bytes.HasPrefix(key, []byte(p)) })
 }
 
-// Size is the length of the whole stream in bytes.
+// Size returns the length of the whole stream in bytes.
 func (s *Stream) Size() int64 {
 	return int64(len(s.Header.Encode())) + s.Header.Bytes + trailerBytes
 }
 
-// logPosToInline reports whether a row's chunk is fetched from the log for the stream. One
-// that is shorter than its place, which no command makes, could not be said to be
-// lost.
+// logPosToInline returns the log position in a chunk record, and whether the stream inlines that chunk. A chunk
+// shorter than an encoded position is not inlined, because it could not be marked as lost. No command creates such
+// a chunk.
 func logPosToInline(key, value []byte) (body.LogPos, bool) {
 	pos, ok := body.DecodeLogPos(key, value)
 	return pos, ok && int(pos.Len) >= body.LogPosBytes && pos.Len < maxValueBytes
@@ -159,7 +158,7 @@ func (s *Stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// fill puts the next rows into buf, and the trailer behind the last.
+// fill appends the next records to buf, and the trailer after the last one.
 func (s *Stream) fill() error {
 	for len(s.buf) < readAhead {
 		k, v, ok := s.next()
@@ -222,8 +221,8 @@ func (s *Stream) addRecord(k, v []byte) error {
 	return nil
 }
 
-// fetchChunk gives a chunk from the log, or from its row if it was brought home meanwhile;
-// nil: it cannot be read. Nobody may need it any more: then its row is gone by now.
+// fetchChunk reads a chunk from the log, or from the live state if it has since been copied out. It returns nil if
+// the chunk is unreadable, which includes a truncated chunk whose message has been deleted meanwhile.
 func (s *Stream) fetchChunk(key []byte, pos body.LogPos) ([]byte, error) {
 	chunk, err := s.src.Log.Chunk(pos)
 	if err == nil || mail.KindOf(err) == mail.Unavailable { // the log is closed

@@ -9,22 +9,24 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// Verifier looks at a stream that goes by.
+// Verifier checks the header and checksum of a stream incrementally, without parsing the records.
 type Verifier struct {
-	onHeader func(Header) error // is told the head, and may refuse the stream for it
+	onHeader func(Header) error // called with the header; an error rejects the stream
 
-	prefix       []byte // what came before the head was whole
-	headerParsed bool   // it was
+	prefix       []byte // buffered input until the header is complete
+	headerParsed bool
 	sum          hash.Hash
 	tail         []byte // the last bytes, which may be the checksum
 	size         int64
 }
 
+// NewVerifier returns a Verifier that calls onHeader as soon as the header is complete. An error from onHeader
+// rejects the stream.
 func NewVerifier(onHeader func(Header) error) *Verifier {
 	return &Verifier{onHeader: onHeader, sum: sha256.New()}
 }
 
-// Update looks at the next bytes.
+// Update processes the next bytes of the stream.
 func (v *Verifier) Update(p []byte) error {
 	if !v.headerParsed {
 		v.prefix = append(v.prefix, p[:min(len(p), len(magic)+maxHeaderBytes+binary.MaxVarintLen64)]...)
@@ -45,7 +47,7 @@ func (v *Verifier) Update(p []byte) error {
 	return nil
 }
 
-// parseHeader reads the head, as soon as it is there.
+// parseHeader parses and checks the header, and reports whether it is complete.
 func (v *Verifier) parseHeader() (done bool, err error) {
 	rest, ok := bytes.CutPrefix(v.prefix, []byte(magic))
 	if !ok {
@@ -71,7 +73,7 @@ func (v *Verifier) parseHeader() (done bool, err error) {
 	return true, v.onHeader(header)
 }
 
-// Finish says how long the stream was, if it was what was sent.
+// Finish verifies the checksum and returns the size of the stream.
 func (v *Verifier) Finish() (size int64, err error) {
 	switch {
 	case !v.headerParsed, v.size < trailerBytes:

@@ -22,14 +22,14 @@ type Level uint8
 // The levels, in order of severity.
 const (
 	OK       Level = iota
-	Low            // new mail is refused for now; queues drain
-	Critical       // nothing is done but recording what is in flight
+	Low            // new mail is deferred; queues keep draining
+	Critical       // only the results of work in progress are recorded
 )
 
 var levelNames = [...]string{"enough", "low", "out"}
 
-// levelOf decides by the watermarks (C13). A total of 0, of inodes or of
-// bytes: the file system does not count them. The words name what is short.
+// levelOf compares the free space with the thresholds (guarantee C13). It returns the level and a description of
+// the shortage. A total of 0 bytes or inodes means that the file system does not count them.
 func levelOf(c Thresholds, disk vfs.DiskUsage, inodes, totalInodes uint64) (Level, string) {
 	free := mail.Size(disk.AvailBytes)
 	bytesReason := func(threshold mail.Size) string {
@@ -52,8 +52,8 @@ func levelOf(c Thresholds, disk vfs.DiskUsage, inodes, totalInodes uint64) (Leve
 	return OK, ""
 }
 
-// reclaimInterval is the time between two calls of Hooks.Reclaim. Without them a node that
-// takes no mail in, and has none left, would write no log and so never cut it.
+// reclaimInterval is the minimum time between calls of Hooks.Reclaim. Without these calls, a node that defers new
+// mail and has empty queues would append nothing to its log, and so never truncate it.
 const reclaimInterval = 10 * time.Second
 
 // Thresholds are the free space limits of a Monitor. Below a soft limit, new mail is deferred. Below a hard limit, the
@@ -87,9 +87,9 @@ type Monitor struct {
 	free  prometheus.Gauge
 	hooks Hooks
 
-	lastReclaim time.Time // when Hooks.Reclaim was last called; for Check alone
+	lastReclaim time.Time // when Hooks.Reclaim was last called; used only by Check
 
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	conf   Thresholds
 	level  Level
 	reason string
@@ -110,7 +110,7 @@ func (m *Monitor) SetThresholds(c Thresholds) {
 	m.conf = c
 }
 
-// Run looks every now and then until ctx ends.
+// Run calls Check periodically until ctx is done.
 func (m *Monitor) Run(ctx context.Context) error {
 	for {
 		m.Check()
@@ -166,8 +166,8 @@ func (m *Monitor) Check() {
 	}
 }
 
-// Admit says whether mail may be taken in: nil, or an error of Kind LowSpace
-// (452) or Unavailable (421) with the reason.
+// Admit returns nil if new mail may be accepted. Otherwise it returns the reason as an error of kind LowSpace (452)
+// or Unavailable (421).
 func (m *Monitor) Admit() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,7 +180,7 @@ func (m *Monitor) Admit() error {
 	return nil
 }
 
-// Usage tells how full the file system is, and how much of that is ours.
+// Usage returns the size and free space of the file system, and the size of the data directory.
 func (m *Monitor) Usage() (Usage, error) {
 	disk, err := m.fs.GetDiskUsage(m.dir)
 	if err != nil {
@@ -189,7 +189,7 @@ func (m *Monitor) Usage() (Usage, error) {
 	return Usage{Total: int64(disk.TotalBytes), Free: int64(disk.AvailBytes), DataDir: m.dirSize(m.dir)}, nil
 }
 
-// dirSize sums up the files of a folder. One that goes meanwhile is passed over.
+// dirSize returns the allocated size of all files under dir. It skips files that are deleted meanwhile.
 func (m *Monitor) dirSize(dir string) (sum int64) {
 	names, err := m.fs.List(dir)
 	if err != nil {

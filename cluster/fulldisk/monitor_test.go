@@ -35,7 +35,7 @@ func TestWatermarksNameWhatIsShort(t *testing.T) {
 	}
 }
 
-// ramfs says that it has 0 of 0 bytes free.
+// ramfs reports 0 of 0 bytes free.
 func TestAFileSystemWithoutASizeIsNotFull(t *testing.T) {
 	c := Thresholds{SoftBytes: 1000, HardBytes: 100, SoftInodes: 20, HardInodes: 5}
 	if got, reason := levelOf(c, vfs.DiskUsage{}, 0, 0); got != OK {

@@ -9,18 +9,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// What must be written, the log and the list of the database's files, has its room on the
-// disk before: a write that fails half way, or a sync, could not be taken back. Where the
-// file system cannot set room aside (NFS before 4.2, ramfs), the log's is filled with zeros,
-// which mean there what an unwritten block does.
+// Space for the Raft log and the state store's manifest is allocated before each write, because a partial write or
+// a failed sync cannot be undone. If the file system does not support preallocation (NFS before 4.2, ramfs), log
+// files are filled with zeros, which the log treats as unwritten blocks.
 
-const zeroBytes = 1 << 20 // are written at once
+const zeroBytes = 1 << 20 // size of each zero-fill write
 
-// Preallocate sets room aside for what will be written to f between two places. zeros: it may
-// be filled with them where there is no other way, from the file's end on.
+// Preallocate allocates disk space for the range [from, to) of f. If the file system does not support that and
+// zeroFill is set, it extends the file with zeros instead.
 func Preallocate(f vfs.File, from, to int64, zeroFill bool) error {
 	err := f.Preallocate(from, to-from)
-	for errors.Is(err, syscall.EINTR) { // tmpfs gives up at any signal
+	for errors.Is(err, syscall.EINTR) { // tmpfs fails on any signal
 		err = f.Preallocate(from, to-from)
 	}
 	if !errors.Is(err, syscall.EOPNOTSUPP) && !errors.Is(err, syscall.ENOSYS) {
@@ -33,7 +32,7 @@ func Preallocate(f vfs.File, from, to int64, zeroFill bool) error {
 	if err != nil {
 		return err
 	}
-	from = info.Size() // what stands before is not ours to change
+	from = info.Size() // existing data must not be overwritten
 	for zero := make([]byte, min(zeroBytes, max(0, to-from))); from < to; {
 		n, err := f.WriteAt(zero[:min(int64(len(zero)), to-from)], from)
 		if err != nil {
@@ -44,17 +43,17 @@ func Preallocate(f vfs.File, from, to int64, zeroFill bool) error {
 	return f.Sync()
 }
 
-// PreallocFile is a file that has room for what is written to it, or waits for it. Only one
-// goroutine may write.
+// PreallocFile is a file that allocates space before each write, and waits if the disk is full. Only one goroutine
+// may write to it.
 type PreallocFile struct {
 	vfs.File
-	Retrier   *Retrier // nil: nothing waits
-	Label     string   // for people
-	Allocated int64    // up to here it is set aside
+	Retrier   *Retrier // nil to fail without waiting
+	Label     string   // names the file in log messages
+	Allocated int64    // end of the allocated range
 }
 
-// WriteAt implements io.WriterAt. To write the same bytes to the same place again does no
-// harm, so that a file system that has promised too much is waited for, too.
+// WriteAt implements io.WriterAt. It also retries the write itself, in case the file system has overcommitted its
+// space. Writing the same bytes to the same offset again is harmless.
 func (f *PreallocFile) WriteAt(p []byte, off int64) (n int, err error) {
 	if end := off + int64(len(p)); end > f.Allocated {
 		if err := f.Retrier.Retry(f.Label, func() error { return Preallocate(f.File, f.Allocated, end, true) }); err != nil {
@@ -69,18 +68,18 @@ func (f *PreallocFile) WriteAt(p []byte, off int64) (n int, err error) {
 	return n, err
 }
 
-// manifestFile is a file that is written from its beginning to its end, and synced now and then,
-// by somebody who gives up at the first error: pebble with the list of its files.
+// manifestFile retries writes and syncs of Pebble's append-only manifest while the disk is full, because Pebble
+// treats any error on that file as fatal.
 type manifestFile struct {
 	vfs.File
 	retrier   *Retrier
 	label     string
-	size      int64  // what was written
-	allocated int64  // set aside
-	unsynced  []byte // of what was written, that was not synced
+	size      int64  // bytes written
+	allocated int64  // bytes preallocated
+	unsynced  []byte // data written since the last successful sync
 }
 
-const manifestPreallocBytes = 64 << 10 // is set aside at a time
+const manifestPreallocBytes = 64 << 10 // preallocation step
 
 // Write implements io.Writer.
 func (m *manifestFile) Write(p []byte) (written int, err error) {
@@ -100,8 +99,8 @@ func (m *manifestFile) Write(p []byte) (written int, err error) {
 	return written, err
 }
 
-// Sync implements vfs.File. After a sync that failed the system may have forgotten what it
-// had to write, so that is written again.
+// Sync implements vfs.File. After a failed sync the kernel may have dropped the dirty pages, so a retry first
+// rewrites the unsynced data.
 func (m *manifestFile) Sync() error { return m.sync(m.File.Sync) }
 
 // SyncData implements vfs.File.

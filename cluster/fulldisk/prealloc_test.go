@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// forgetful is a file whose sync fails once, and with it what was written.
+// failingSyncFile fails a set number of syncs with ENOSPC, and records the data that is rewritten.
 type failingSyncFile struct {
 	vfs.File
 	failures int

@@ -1,9 +1,10 @@
-// Package fulldisk is what a node does where its disk has no room or the system no file
-// descriptor: what others can wait for, waits. A log that cannot begin its next segment, and
-// a database that cannot note its files, would have to be closed and opened again instead,
-// which on a full disk fails as well.
+// Package fulldisk handles a full disk and a shortage of file descriptors. [Retrier] makes operations wait until
+// resources are available; [PreallocFile] applies it to the Raft log, and [StateFS] to the state store. Without
+// waiting, a log that cannot create a segment or a database that cannot update its manifest would have to be
+// reopened, which also fails on a full disk.
 //
-// [Monitor] checks the free space periodically, so that new mail is deferred before the disk is full.
+// [Monitor] checks the free space periodically, so that new mail is deferred before the disk is full. [Stopwatch]
+// detects a stalled disk.
 package fulldisk
 
 import (
@@ -20,46 +21,47 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// RetryInterval is how long a failure of the file system is kept back from pebble,
-// and the time between two tries of what must succeed.
+// RetryInterval is the pause between retries, and the delay before StateFS returns an error to Pebble.
 const RetryInterval = 500 * time.Millisecond
 
-// shortageWindow is how long after a failure for lack of room the node counts as short
-// of it: pebble tries again after Pause.
+// shortageWindow is how long WriteError reports a shortage after the last failure. It spans several of Pebble's
+// retries, which are RetryInterval apart.
 const shortageWindow = 4 * RetryInterval
 
-// Retrier waits, and knows for what. Nil has none: whoever waits is told at once.
+// Retrier retries operations that fail for lack of disk space or file descriptors, and records the cause. Retry on
+// a nil Retrier returns the error immediately.
 //
-// Nothing waits while the node is opened: whoever opens it is told at once. Nor in
-// simulated time, which stands still while a mutex is waited for.
+// It waits only after Enable. Errors while the node is opened are therefore returned at once. It is never enabled
+// in simulated time, which does not advance while a goroutine waits for a mutex.
 type Retrier struct {
 	log          *slog.Logger
-	stop, failed <-chan struct{} // closed when nobody is to wait any more
+	stop, failed <-chan struct{} // closing either ends all retries
 	aborted      atomic.Bool     // see AbortIfStopping
 
-	mu          sync.Mutex // guards the rest; held for a moment only
-	enabled     bool       // something may wait: see Allow
-	waiters     int        // calls of Until that wait
-	lastFailure time.Time  // of the last failure
-	lastErr     error      // it
+	mu          sync.Mutex // guards the fields below; held only briefly
+	enabled     bool       // see Enable
+	waiters     int        // calls of Retry that are waiting
+	lastFailure time.Time  // time of the last transient error
+	lastErr     error      // the last transient error
 }
 
-// NewRetrier makes one for a node that is being opened. stop is closed when the node is to end, and
-// failing when it has failed.
+// NewRetrier returns a Retrier that is not yet enabled. stop must be closed when the node shuts down, and failed
+// when it has failed.
 func NewRetrier(log *slog.Logger, stop, failed <-chan struct{}) *Retrier {
 	return &Retrier{log: log, stop: stop, failed: failed}
 }
 
-// IsFull reports that a file system has no room left, or none for this user.
+// IsFull reports whether err means that the file system is full or the user's disk quota is exceeded.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// IsTransient reports an error that goes away by itself or with an operator's help,
-// and that leaves nothing half done.
+// IsTransient reports whether err is a shortage of disk space or file descriptors. Such an error clears up,
+// possibly with an operator's help, and leaves nothing half done.
 func IsTransient(err error) bool {
 	return IsFull(err) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// Retry does what has to succeed again and again while it fails for such a reason.
+// Retry calls fn, and repeats it every RetryInterval while it fails with a transient error and the node is running.
+// op names the operation in log messages.
 func (r *Retrier) Retry(op string, fn func() error) error {
 	err := fn()
 	if !r.beginWait(err) {
@@ -87,7 +89,7 @@ func (r *Retrier) Retry(op string, fn func() error) error {
 	}
 }
 
-// isStopping reports whether the node stops, so that nobody waits any more.
+// isStopping reports whether the node is shutting down or has failed.
 func (r *Retrier) isStopping() bool {
 	select {
 	case <-r.stop:
@@ -98,9 +100,9 @@ func (r *Retrier) isStopping() bool {
 	return true
 }
 
-// AbortIfStopping reports whether the log, or its term, could not be written only because the node
-// was stopped while it waited for room, perhaps for the next segment. Nothing is wrong
-// with them then, and from then on nothing is added to the log.
+// AbortIfStopping reports whether a write of the log or the term failed only because the node was stopped while
+// waiting for space, possibly for the next segment. The log is then intact. From that point IsAborted returns true,
+// and nothing more is appended.
 func (r *Retrier) AbortIfStopping(err error) bool {
 	if !r.isStopping() || !IsTransient(err) && !errors.Is(err, types.ErrSealed) {
 		return false
@@ -109,10 +111,10 @@ func (r *Retrier) AbortIfStopping(err error) bool {
 	return true
 }
 
-// IsAborted reports whether AbortIfStopping has once said so.
+// IsAborted reports whether AbortIfStopping has ever returned true.
 func (r *Retrier) IsAborted() bool { return r.aborted.Load() }
 
-// beginWait notes a failure and reports whether it is one to wait for.
+// beginWait records a transient error and reports whether to retry. If so, it counts the caller as a waiter.
 func (r *Retrier) beginWait(err error) bool {
 	if r == nil || !IsTransient(err) {
 		return false
@@ -129,7 +131,7 @@ func (r *Retrier) beginWait(err error) bool {
 	return r.enabled
 }
 
-// recordFailure remembers a failure for Short.
+// recordFailure saves a transient error for WriteError.
 func (r *Retrier) recordFailure(err error) {
 	if IsTransient(err) {
 		r.mu.Lock()
@@ -138,15 +140,15 @@ func (r *Retrier) recordFailure(err error) {
 	}
 }
 
-// Enable lets what comes from now on wait: the node is open, and its time is real.
+// Enable allows Retry to wait. Call it once the node is open, unless time is simulated.
 func (r *Retrier) Enable() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.enabled = true
 }
 
-// WriteError is why the node cannot write now although its disk works: no room, or no
-// file descriptor. nil: it can. It tells what has happened, not what will.
+// WriteError returns an error if the node cannot write because it has run out of disk space or file descriptors. It
+// reflects recent failures and does not predict future ones.
 func (r *Retrier) WriteError() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -155,7 +157,7 @@ func (r *Retrier) WriteError() error {
 	}
 	cause := r.lastErr
 	if errno := syscall.Errno(0); errors.As(cause, &errno) {
-		cause = errno // senders are told: without the names of our files
+		cause = errno // omit file names, because SMTP clients see this text
 	}
 	return mail.Fail(mail.LowSpace, fmt.Sprintf("cannot write to the spool: %v", cause))
 }

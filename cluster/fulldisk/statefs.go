@@ -8,21 +8,20 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// StateFS is the file system of the state database. Where rows cannot be written,
-// pebble tries again at once and says so each time: on a full disk thousands of
-// times a second, and the log of that fills what is left. So failures take a
-// while. Nobody waits for one but the writing itself, and commits when memory has
-// no room for more rows.
+// StateFS is the file system of the state store. When a table cannot be written, Pebble logs the error and retries
+// at once. On a full disk that happens thousands of times a second, and the log output fills any remaining space.
+// StateFS therefore delays each error by RetryInterval. The delay affects only the background write, and commits
+// once the memtables are full.
 //
-// Where pebble could not try again, it waits until there is room: to open a file
-// for reading, and to write the list of its files.
+// Operations that Pebble cannot retry wait for resources instead: opening a file for reading, and writing the
+// manifest.
 type StateFS struct {
 	vfs.FS
 	*Retrier
 }
 
-// isManifest reports a file in which pebble says which others count. It gives up, and
-// the node with it, if it cannot write one.
+// isManifest reports whether name is a manifest or marker file, which lists Pebble's live files. A failure to write
+// one is fatal for Pebble and the node.
 func isManifest(name string) bool {
 	name = path.Base(name)
 	return strings.HasPrefix(name, "MANIFEST") || strings.HasPrefix(name, "marker.")
@@ -57,6 +56,7 @@ func (s StateFS) Create(name string, c vfs.DiskWriteCategory) (f vfs.File, err e
 	return &manifestFile{File: f, retrier: s.Retrier, label: "the state store's manifest"}, nil
 }
 
+// stateFile is a file of the state store whose write errors are delayed; see StateFS.
 type stateFile struct {
 	vfs.File
 	fs StateFS

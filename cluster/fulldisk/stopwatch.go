@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// Stopwatch is a time in which something is done that ends, or does not.
+// Stopwatch measures how long an operation has been running, so that other goroutines can detect a stall.
 type Stopwatch struct{ since atomic.Pointer[time.Time] }
 
-// Start and End are called by one goroutine.
+// Start marks the start of an operation. Only one goroutine may call Start and Stop.
 func (s *Stopwatch) Start() { now := time.Now(); s.since.Store(&now) }
 
-// Stop ends it.
+// Stop marks the end of the operation.
 func (s *Stopwatch) Stop() { s.since.Store(nil) }
 
-// HasRunFor reports whether it has lasted for so long.
+// HasRunFor reports whether an operation is running and started at least d ago.
 func (s *Stopwatch) HasRunFor(d time.Duration) bool {
 	t := s.since.Load()
 	return t != nil && time.Since(*t) >= d

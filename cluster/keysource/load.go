@@ -14,7 +14,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config says where the keys of a data directory come from. At most one of KeyFile and KeyCommand is set.
+// Config specifies the source of a data directory's keys. At most one of KeyFile and KeyCommand is set.
 type Config struct {
 	DataDir     string
 	KeyFile     string
@@ -22,7 +22,7 @@ type Config struct {
 	DecryptOnly bool // use the keys only to decrypt existing data
 }
 
-// Load reads the file, or runs the command.
+// Load returns the keys from the key file or key command. The keyring is empty if neither is configured.
 func Load(h host.Host, c Config) (keyring atrest.Keyring, err error) {
 	var data []byte
 	keyring.DecryptOnly = c.DecryptOnly
@@ -49,7 +49,8 @@ func Load(h host.Host, c Config) (keyring atrest.Keyring, err error) {
 	return keyring, nil
 }
 
-// LoadDurable is Load for who may encrypt with the first: that one is given again, also after a power cut.
+// LoadDurable is like Load, for callers that may encrypt with the first key. It syncs the key file and loads the
+// keys twice, to ensure that they will be available again, even after a power cut.
 func LoadDurable(h host.Host, c Config) (atrest.Keyring, error) {
 	first, err := Load(h, c)
 	if err != nil || len(first.Keys) == 0 {
@@ -67,7 +68,8 @@ func LoadDurable(h host.Host, c Config) (atrest.Keyring, error) {
 	return second, err
 }
 
-// syncKeyFile does what no editor does. A file system that cannot has nothing to lose.
+// syncKeyFile syncs the key file and its directory, which editors do not do. It ignores errors from file systems
+// that cannot sync, because those have no pending writes to lose.
 func syncKeyFile(fsys host.FS, name string) error {
 	f, err := fsys.Open(name)
 	if err != nil {
@@ -81,13 +83,13 @@ func syncKeyFile(fsys host.FS, name string) error {
 	return nil
 }
 
-// Check says what is wrong with the key that the settings name, also for the data directory that they name.
+// Check returns an error if the configured keys cannot be loaded or do not unlock the data directory.
 func Check(h host.Host, c Config) error {
 	keyring, err := LoadDurable(h, c)
 	if err != nil {
 		return err
 	}
-	// Who checks may not be able to read the data directory, or it is on another machine.
+	// Other errors are ignored: the data directory may be unreadable for this user, or on another machine.
 	if _, err := atrest.Unlock(h.FS, c.DataDir, keyring, h.Rand("at-rest")); mail.KindOf(err) == mail.Denied {
 		return err
 	}

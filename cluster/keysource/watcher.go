@@ -13,11 +13,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// How often it is looked whether the key in use is still given.
+// Intervals between checks that the source still provides the key in use.
 const (
 	keyFilePollInterval     = 15 * time.Second
 	keyCommandPollInterval  = 15 * time.Minute
-	keyCommandRetryInterval = time.Minute // while something is wrong
+	keyCommandRetryInterval = time.Minute // while there is a warning
 )
 
 // Deps are the dependencies of a Watcher.
@@ -45,7 +45,8 @@ func NewWatcher(c Config, deps Deps) *Watcher {
 	return w
 }
 
-// Reload does what the settings ask for that the next start would read; anew: it is to be an exchange in any case.
+// Reload rereads the configuration that the next start would use, and applies its keys. rotate forces a key
+// rotation.
 func (w *Watcher) Reload(rotate bool) error {
 	w.sem <- struct{}{}
 	defer func() { <-w.sem }()
@@ -71,7 +72,7 @@ func (w *Watcher) Reload(rotate bool) error {
 	return w.deps.Apply(keyring, rotate)
 }
 
-// Run asks the file or the command from time to time, and changes nothing.
+// Run polls the key file or key command until ctx is done. It updates the warning, but never applies keys.
 func (w *Watcher) Run(ctx context.Context) error {
 	for {
 		var due <-chan time.Time
@@ -90,7 +91,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		case <-due:
 		}
 		done := make(chan struct{})
-		go func() { // a stop does not wait for a command
+		go func() { // so that shutdown does not wait for the command
 			defer close(done)
 			w.sem <- struct{}{}
 			defer func() { <-w.sem }()
@@ -103,7 +104,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 	}
 }
 
-// updateWarning notes what the next start would meet.
+// updateWarning sets or clears the warning about what would happen at the next start with the loaded keys.
 func (w *Watcher) updateWarning(keyring atrest.Keyring, err error) {
 	var warning string
 	switch inUse := w.deps.ActiveKey(); {

@@ -1,4 +1,4 @@
-// Package leadership transfers Raft leadership at an operator's request. [Transfer] works on any member: a follower
+// Package leadership transfers Raft leadership at an operator's request. [Transfer] works on any [Node]: a follower
 // forwards the request to the leader, where [Serve] handles it.
 package leadership
 
@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// transferTimeout bounds a change of the lead, and leaderPollInterval is how often it is looked
-	// whether there is one.
+	// transferTimeout limits a leadership transfer. leaderPollInterval is the pause between checks for the new
+	// leader.
 	transferTimeout    = 15 * time.Second
 	leaderPollInterval = 20 * time.Millisecond
 
-	pathTransfer     = "/v1/transfer" // a call to the leader: POST with the node in "to"
-	maxResponseBytes = 4 << 10        // of an answer to it
+	pathTransfer     = "/v1/transfer" // RPC to the leader: POST with the target in the query parameter "to"
+	maxResponseBytes = 4 << 10        // limit on its response body
 )
 
 // Route is the pattern under which each node registers Serve for the other nodes.
@@ -39,7 +39,7 @@ type Node interface {
 	TransferLeadership(ctx context.Context, target string) error // works only on the leader
 }
 
-// Transfer makes the named member the leader, or any other voter if to is empty. It returns the new leader.
+// Transfer makes target the leader, or any other voter if target is empty. It returns the new leader.
 func Transfer(ctx context.Context, n Node, target string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
@@ -65,7 +65,7 @@ func Transfer(ctx context.Context, n Node, target string) (string, error) {
 	}
 }
 
-// checkTransfer says who leads, and refuses what cannot be.
+// checkTransfer returns the current leader, or an error if a transfer to target is impossible.
 func checkTransfer(n Node, target string) (leader string, err error) {
 	leader = n.Leader()
 	if leader == "" {
@@ -90,7 +90,7 @@ func checkTransfer(n Node, target string) (leader string, err error) {
 	return leader, nil
 }
 
-// HasOtherVoter reports whether another than node can lead.
+// HasOtherVoter reports whether the cluster has a voter other than node.
 func HasOtherVoter(n Node, node string) bool {
 	members, _ := n.Membership().Members()
 	for _, m := range members {

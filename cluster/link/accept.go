@@ -13,8 +13,7 @@ import (
 	"bsmtpd/host"
 )
 
-// acceptRetryDelay is how long nobody is accepted after an error, such as no free file
-// descriptor.
+// acceptRetryDelay is the pause after an accept error, such as running out of file descriptors.
 const acceptRetryDelay = 50 * time.Millisecond
 
 func (l *Link) acceptLoop() {
@@ -52,8 +51,8 @@ func (l *Link) acceptLoop() {
 	}
 }
 
-// handshake brings a connection through TLS and greeting, in the time that there is for
-// it. nil: nothing came of it, and it is closed.
+// handshake performs the TLS handshake and the greeting on an inbound connection, within HandshakeTimeout. After a
+// failure or a probe it closes the connection and returns nil.
 func (l *Link) handshake(raw net.Conn) (*tls.Conn, *conn) {
 	c := newConn(raw)
 	defer context.AfterFunc(l.ctx, func() { c.Close() })()
@@ -69,8 +68,7 @@ func (l *Link) handshake(raw net.Conn) (*tls.Conn, *conn) {
 	state := tc.ConnectionState()
 	c.proto = state.NegotiatedProtocol
 	if c.proto == protoJoin {
-		// What it wants belongs to the handshake: a stranger without a word takes the
-		// place of no node that joins.
+		// Read the request as part of the handshake, so that a silent client cannot occupy a join slot.
 		if c.joinRequest, c.joinReadErr = readRawFrame(tc, pki.MaxJoinRequestBytes); c.joinReadErr != nil && !errors.Is(c.joinReadErr, errFrame) {
 			l.metrics.dropped.WithLabelValues("handshake").Inc()
 			c.Close()
@@ -96,8 +94,8 @@ func (l *Link) handshake(raw net.Conn) (*tls.Conn, *conn) {
 	return tc, c
 }
 
-// serverConfig is for one connection. Whoever offers to join and nothing else is let
-// through without a certificate, and gets to nothing else.
+// serverConfig returns the TLS configuration for one inbound connection. A client that offers only protoJoin needs
+// no certificate, and can use no other protocol.
 func (l *Link) serverConfig(id *pki.Identity) *tls.Config {
 	conf := l.baseTLSConfig()
 	conf.Certificates = []tls.Certificate{*id.TLS()}
@@ -109,9 +107,9 @@ func (l *Link) serverConfig(id *pki.Identity) *tls.Config {
 		}
 		_, err := pki.VerifyChain(s.PeerCertificates[0], pki.SelectCA(s.PeerCertificates, id.CA, l.opts.IsMember))
 		if err != nil && l.removedPeerError(s.PeerCertificates, id) != nil {
-			return nil // it is refused all the same
+			return nil // handshake rejects it with an explanation
 		}
-		return err // the rest is said in words, see greeting
+		return err // other checks follow in the greeting, which can carry a reason
 	}
 	conf.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		if !slices.Equal(h.SupportedProtos, []string{protoJoin}) {
@@ -125,8 +123,9 @@ func (l *Link) serverConfig(id *pki.Identity) *tls.Config {
 	return conf
 }
 
-// removedPeerError is what a node is to hear that was removed before the authority was exchanged: its
-// certificate is none of this cluster any more. nil: it is no such node. Nobody is let in by it.
+// removedPeerError returns the Revoked error for a node that was removed before a CA rotation, and whose
+// certificate is therefore no longer from the cluster CA. It returns nil for any other peer. It only selects the
+// error message and never grants access.
 func (l *Link) removedPeerError(chain []*x509.Certificate, id *pki.Identity) error {
 	if len(chain) != 2 || chain[1].Equal(id.CA) {
 		return nil
@@ -142,7 +141,7 @@ func (l *Link) removedPeerError(chain []*x509.Certificate, id *pki.Identity) err
 	return r
 }
 
-// dispatch gives a connection to those it is for.
+// dispatch passes a connection to the handler of its protocol.
 func (l *Link) dispatch(tc *tls.Conn, c *conn) {
 	l.metrics.accepted.WithLabelValues(protoLabel(c.proto)).Inc()
 	switch c.proto {
@@ -160,8 +159,8 @@ const (
 	maxLingerBytes = 1 << 20
 )
 
-// lingerClose closes a connection so that the last words arrive: what the other side is
-// still sending is read and thrown away, or a reset would overtake them.
+// lingerClose closes a connection so that the final response reaches the peer. It discards the peer's remaining
+// data, because closing with unread data would send a reset that can overtake the response.
 func (l *Link) lingerClose(tc *tls.Conn, c *conn) {
 	defer context.AfterFunc(l.ctx, func() { c.Close() })()
 	defer c.Close()

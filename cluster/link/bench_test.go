@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Over loopback: what a connection costs, and what one carries.
+// These benchmarks measure connection setup and throughput over loopback.
 
 func BenchmarkDial(b *testing.B) {
 	f := loopback(b)

@@ -10,26 +10,26 @@ import (
 	"bsmtpd/cluster/pki"
 )
 
-// conn lies between a connection's TLS and the network: it knows when something was
-// last heard, and can be closed without waiting for TLS.
+// conn is the network connection beneath TLS. It records the time of the last read, and can be closed without
+// waiting for TLS.
 type conn struct {
 	net.Conn
-	lastRead atomic.Int64 // nanoseconds, of the system's clock
+	lastRead atomic.Int64 // Unix nanoseconds
 	once     sync.Once
 	closeErr error
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards isClosed and onClose
 	isClosed bool
 	onClose  func(*conn)
 
-	// What follows is set before the conn is in peers, and not changed then.
+	// The fields below are set before the conn is added to the peerTable, and are immutable afterward.
 	peer     pki.Peer
 	instance string
 	proto    string
 	outbound bool
 
-	joinRequest []byte // of one who wants to join
-	joinReadErr error  // why it is none
+	joinRequest []byte // raw request of a protoJoin connection
+	joinReadErr error  // why joinRequest is not a valid frame
 }
 
 func newConn(c net.Conn) *conn {
@@ -47,7 +47,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close implements net.Conn. The second and later ones answer as the first.
+// Close implements net.Conn. Later calls return the result of the first.
 func (c *conn) Close() error {
 	c.once.Do(func() {
 		c.closeErr = c.Conn.Close()
@@ -62,7 +62,7 @@ func (c *conn) Close() error {
 	return c.closeErr
 }
 
-// setOnClose lets f be called once the connection is closed; at once if it is.
+// setOnClose arranges for f to be called when the connection is closed, or calls it now if it already is.
 func (c *conn) setOnClose(f func(*conn)) {
 	c.mu.Lock()
 	c.onClose = f
@@ -77,7 +77,7 @@ func (c *conn) idleTime(now time.Time) time.Duration {
 	return now.Sub(time.Unix(0, c.lastRead.Load()))
 }
 
-// underlyingConn is the conn that a TLS connection of this package lies on.
+// underlyingConn returns the conn beneath a TLS connection of this package, or nil.
 func underlyingConn(c net.Conn) *conn {
 	t, ok := c.(*tls.Conn)
 	if !ok {

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/host"
 )
 
-// dial connects to a node, and returns when both sides know and want each other.
+// dial connects to a node, and returns once both sides have authenticated and accepted each other.
 func (l *Link) dial(ctx context.Context, node, proto string) (*tls.Conn, error) {
 	tc, err := l.tryDial(ctx, node, proto)
 	l.metrics.dialed.WithLabelValues(protoLabel(proto), outcomeLabel(err)).Inc()
@@ -46,7 +46,7 @@ func (l *Link) tryDial(ctx context.Context, node, proto string) (*tls.Conn, erro
 	return tc, nil
 }
 
-// connect makes a connection with TLS to the node and to no other.
+// connect opens a TLS connection to address, and verifies that the certificate belongs to the named node.
 func (l *Link) connect(ctx context.Context, node, address, proto string) (*tls.Conn, *conn, error) {
 	raw, err := l.host.Net.Dial(ctx, "tcp", netip.Addr{}, address)
 	if err != nil {
@@ -58,7 +58,7 @@ func (l *Link) connect(ctx context.Context, node, address, proto string) (*tls.C
 	conf := l.baseTLSConfig()
 	conf.NextProtos = []string{proto}
 	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return id.TLS(), nil }
-	conf.InsecureSkipVerify = true // VerifyConnection does it, by our own rules and with our own words
+	conf.InsecureSkipVerify = true // VerifyConnection applies the cluster's own rules and error messages
 	conf.VerifyConnection = func(s tls.ConnectionState) (err error) {
 		ca := pki.SelectCA(s.PeerCertificates, id.CA, l.opts.IsMember)
 		c.peer, err = pki.VerifyNode(s.PeerCertificates[0], ca, node, l.opts.Wall(), l.opts.Authorize)

@@ -8,10 +8,10 @@ import (
 	"io"
 )
 
-// errFrame is what a peer has sent that is no frame, or is too large.
+// errFrame means that a peer has sent a malformed or oversized frame.
 var errFrame = errors.New("the peer does not use the bsmtpd cluster protocol")
 
-// writeFrame sends v as JSON, its length in four bytes before it.
+// writeFrame sends v as JSON, preceded by its length as four big-endian bytes.
 func writeFrame(w io.Writer, v any, limit int) error {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -24,7 +24,7 @@ func writeFrame(w io.Writer, v any, limit int) error {
 	return err
 }
 
-// readRawFrame gets the bytes of a frame, and not one more.
+// readRawFrame returns the payload of one frame. It does not read past the frame.
 func readRawFrame(r io.Reader, limit int) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {

@@ -10,26 +10,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxGreetingBytes bounds what two nodes say before anything else.
+// maxGreetingBytes limits the size of a hello or greeting frame.
 const maxGreetingBytes = 2 << 10
 
-// maxReasonBytes is how much of a text from outside is kept.
+// maxReasonBytes limits the length of a rejection text that is sent or received.
 const maxReasonBytes = 600
 
-// hello is what whoever dials says first, and greeting the answer to it. Fields may
-// be added; one that is not known is left out.
+// hello is the first frame that the dialing node sends. Fields may be added to hello and greeting, because unknown
+// fields are ignored.
 type hello struct {
 	Instance string `json:"instance"`
 	Version  string `json:"version,omitempty"`
 
-	// Probe: the connection is not used; the question is only who answers here.
+	// Probe means that the dialer only needs the instance ID, and will not use the connection.
 	Probe bool `json:"probe,omitempty"`
 }
 
+// greeting is the response to a hello.
 type greeting struct {
 	Instance  string     `json:"instance"`
 	Version   string     `json:"version,omitempty"`
-	Rejection string     `json:"refused,omitempty"` // why, for an operator
+	Rejection string     `json:"refused,omitempty"` // explanation for the operator; empty if accepted
 	Reason    pki.Reason `json:"reason,omitempty"`
 }
 
@@ -40,7 +41,7 @@ func (h hello) check() error {
 	return nil
 }
 
-// greet is the dialing side. The text of a refusal is the peer's own.
+// greet sends the hello and reads the greeting. The error for a rejection includes the peer's text.
 func (l *Link) greet(rw io.ReadWriter, node string, probe bool) (greeting, error) {
 	var g greeting
 	if err := writeFrame(rw, hello{Instance: l.instance, Version: l.opts.Version, Probe: probe}, maxGreetingBytes); err != nil {
@@ -55,9 +56,9 @@ func (l *Link) greet(rw io.ReadWriter, node string, probe bool) (greeting, error
 	return g, hello{Instance: g.Instance, Version: g.Version}.check()
 }
 
-// answerHello is the side that was dialed: rw has been through TLS, and c.peer's
-// certificate is from this cluster. An error says why nothing came of it, and was
-// told to the peer as far as it concerns him.
+// answerHello reads the hello and sends the greeting. The TLS handshake on rw must have verified that the peer's
+// certificate is from this cluster. A non-nil rejectErr rejects the peer. answerHello returns an error if the
+// connection must not be used; the reason for a rejection has then been sent to the peer.
 func (l *Link) answerHello(rw io.ReadWriter, c *conn, rejectErr error) error {
 	var h hello
 	if err := readFrame(rw, &h, maxGreetingBytes); err != nil {
@@ -90,13 +91,13 @@ func (l *Link) answerHello(rw io.ReadWriter, c *conn, rejectErr error) error {
 	return rejectErr
 }
 
-// probeError ends a connection that was a question only.
+// probeError ends a connection that was only a probe.
 type probeError struct{ err error }
 
 func (e probeError) Error() string { return "identity probe" }
 
-// register takes a connection in. A removal looks at the connections that are in;
-// so whoever is in is asked once more, or the two could miss each other.
+// register adds a connection to the peer table, and then authorizes the peer again. Recheck sees only registered
+// connections, so a removal during the handshake could otherwise be missed.
 func (l *Link) register(c *conn, version string) error {
 	limit := maxRaftConnsPerPeer
 	if c.proto == protoRPC {
@@ -116,11 +117,10 @@ func (l *Link) register(c *conn, version string) error {
 	return l.opts.Authorize(c.peer)
 }
 
-// checkDuplicate refuses a second process with the name of a node that is at work: a
-// copied data directory, or a machine started twice. Which of the two is the
-// node? The one that answers at the node's address, if any does; else the one that
-// was there first, while something is heard of it. So a node that was restarted is
-// let in at once, though its connections of before may not have ended here.
+// checkDuplicate rejects a second process that uses the name of a running node, as happens if a data directory is
+// copied or a machine is started twice. The legitimate process is whichever answers at the node's registered
+// address. If none answers there, it is the earlier process, for as long as it keeps sending data. A restarted node
+// is thus accepted at once, even if its old connections are still open here.
 func (l *Link) checkDuplicate(p pki.Peer, h hello) error {
 	if p.Node == l.node && h.Instance != l.instance {
 		return duplicateNodeError(p.Node, "the answering node")
@@ -145,9 +145,9 @@ func duplicateNodeError(node, other string) *pki.AuthError {
 		"Stop one of them; an additional node needs its own name and a join token", node, other)}
 }
 
-// CheckAddressChange says why it is not to be believed that a node is at another address now;
-// nil: it is. instance is the process that says so, see InstanceOf: it must be the one
-// that answers there, and no other of the node's name may be at work.
+// CheckAddressChange verifies a node's claim that it has a new address. instance identifies the claiming process;
+// see InstanceOf. That process must answer at the new address, and no other process may be running under the node's
+// name.
 func (l *Link) CheckAddressChange(ctx context.Context, node, instance, address string) error {
 	if other, alive := l.peers.findDuplicate(node, instance, l.opts.InstanceTimeout); alive {
 		return duplicateNodeError(node, "process "+other[:min(len(other), maxReasonBytes/10)])
@@ -166,7 +166,7 @@ func (l *Link) CheckAddressChange(ctx context.Context, node, instance, address s
 	return nil
 }
 
-// probe asks which process answers as a node at an address.
+// probe returns the instance ID of the process that answers as node at address.
 func (l *Link) probe(ctx context.Context, node, address string) (instance string, err error) {
 	defer func() { l.metrics.dialed.WithLabelValues("probe", outcomeLabel(err)).Inc() }()
 	ctx, cancel := context.WithTimeout(ctx, l.opts.HandshakeTimeout/4)
@@ -189,7 +189,7 @@ func outcomeLabel(err error) string {
 	return "done"
 }
 
-// noAddressError is the answer to a node that the address book does not have.
+// noAddressError returns the error for a node that is unknown to Options.Address.
 func noAddressError(node string) error {
 	return mail.Fail(mail.Unavailable, fmt.Sprintf("node %s has no known address: it is not a member (see \"bsmtpd cluster status\")", node))
 }

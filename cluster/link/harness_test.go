@@ -35,22 +35,22 @@ const (
 	joinProto = "bsmtpd-join/1"
 )
 
-// nodeLine is a line between nodes: see simtest.Link.
+// nodeLine is the simulated network link of each node; see simtest.Link.
 var nodeLine = simtest.Link{Latency: 2 * time.Millisecond, Window: 4 << 20}
 
-// fixture is a cluster's nodes on a network: a made-up one, or loopback.
+// fixture is a set of nodes on a simulated network or on loopback.
 type fixture struct {
 	t   testing.TB
-	net *simtest.Net // nil: loopback
+	net *simtest.Net // nil for loopback
 	ca  *pki.Authority
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	addresses map[string]string
 	revoked   map[string]bool
 	next      byte
 }
 
-// node is one process.
+// node is one process with a Link.
 type node struct {
 	*link.Link
 	f       *fixture
@@ -58,12 +58,12 @@ type node struct {
 	host    host.Host
 	machine *simtest.Machine
 	addr    netip.Addr
-	log     *strings.Builder // its log
+	log     *strings.Builder // captured log output
 	metrics *metric.Registry
 
 	mu        sync.Mutex // guards id
 	id        *pki.Identity
-	clockSkew time.Duration // how wrong its clock is
+	clockSkew time.Duration // offset of its wall clock
 }
 
 func withFixture(t *testing.T, test func(f *fixture)) {
@@ -96,7 +96,7 @@ func (f *fixture) must(err error) {
 	}
 }
 
-// newIdentity makes a node's certificate.
+// newIdentity creates a key and certificate for a node.
 func (f *fixture) newIdentity(ca *pki.Authority, name string) *pki.Identity {
 	f.t.Helper()
 	f.next++
@@ -112,7 +112,7 @@ func (f *fixture) newIdentity(ca *pki.Authority, name string) *pki.Identity {
 	return id
 }
 
-// newMachine connects a computer to the network.
+// newMachine adds a host to the network.
 func (f *fixture) newMachine() (host.Host, *simtest.Machine, netip.Addr) {
 	f.mu.Lock()
 	f.next++
@@ -126,7 +126,7 @@ func (f *fixture) newMachine() (host.Host, *simtest.Machine, netip.Addr) {
 	return host.Host{Net: m, Rand: func(name string) *rand.Rand { return newRNG(addr.String() + name) }}, m, addr
 }
 
-// start runs a node of the cluster, and writes it into the address book.
+// start starts a node and registers its address.
 func (f *fixture) start(name string, change ...func(*node, *link.Options)) *node {
 	f.t.Helper()
 	n := &node{f: f, name: name, id: f.newIdentity(f.ca, name)}
@@ -191,7 +191,7 @@ func (n *node) identity() *pki.Identity {
 	return n.id
 }
 
-// echo answers a call with the caller's name and what it sent.
+// echo responds to an RPC with the caller's name and the request body.
 func echo(rw http.ResponseWriter, r *http.Request) {
 	p, ok := link.PeerOf(r)
 	if !ok {
@@ -203,7 +203,7 @@ func echo(rw http.ResponseWriter, r *http.Request) {
 	io.Copy(rw, r.Body)
 }
 
-// call makes a call and gives the answer.
+// call sends an echo RPC and returns the response.
 func (n *node) call(to, body string) (answer, caller string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -220,7 +220,7 @@ func (n *node) call(to, body string) (answer, caller string, err error) {
 	return string(b), resp.Header.Get("Caller"), err
 }
 
-// openStream opens a stream to a node and gives both of its ends.
+// openStream opens a Raft stream to a node and returns both ends.
 func (n *node) openStream(to *node) (local, remote net.Conn) {
 	n.f.t.Helper()
 	local, err := n.Raft().Dial(raft.ServerAddress(to.name), 0)
@@ -230,7 +230,7 @@ func (n *node) openStream(to *node) (local, remote net.Conn) {
 	return local, remote
 }
 
-// checkRoundTrip says something over a stream in both directions.
+// checkRoundTrip sends data over a stream in both directions.
 func checkRoundTrip(a, b net.Conn) error {
 	for _, pair := range [][2]net.Conn{{a, b}, {b, a}} {
 		if _, err := pair[0].Write([]byte("hello")); err != nil {
@@ -244,7 +244,7 @@ func checkRoundTrip(a, b net.Conn) error {
 	return nil
 }
 
-// isClosed waits for the end of a stream.
+// isClosed reports whether a stream is closed within a minute.
 func isClosed(c net.Conn) bool {
 	c.SetReadDeadline(time.Now().Add(time.Minute))
 	_, err := c.Read(make([]byte, 1))
@@ -252,9 +252,8 @@ func isClosed(c net.Conn) bool {
 	return err != nil && !(errors.As(err, &timeout) && timeout.Timeout())
 }
 
-// dialTLS is TLS from a stranger's machine, with his own settings. The error is the
-// handshake's or that of the first read after it: with TLS 1.3 a client learns of its
-// refusal only then.
+// dialTLS connects from a new machine with the given TLS configuration, and returns the handshake error. With TLS
+// 1.3, the rejection of a client certificate appears only at the first read.
 func (f *fixture) dialTLS(to *node, conf *tls.Config) (*tls.Conn, error) {
 	h, _, _ := f.newMachine()
 	c, err := h.Net.Dial(context.Background(), "tcp", netip.Addr{}, to.Addr().String())
@@ -278,7 +277,7 @@ func wantReason(t *testing.T, err error, r pki.Reason, wantText string) {
 
 func randReader(name string) io.Reader { return host.RandReader(newRNG(name)) }
 
-// drainingConn is a connection whose Read passes over what comes, to its end.
+// drainingConn is a connection whose Read discards all data until the connection ends.
 type drainingConn struct{ net.Conn }
 
 func (d drainingConn) Read(p []byte) (int, error) {

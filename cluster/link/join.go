@@ -18,20 +18,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// JoinHandler decides about a request to join, which is well formed. The context ends with
-// the time for the whole request. Whoever decides must have recorded the use of the
-// token before he returns; the same node may ask again when its answer was lost.
+// JoinHandler accepts or rejects a well-formed join request. The context expires after Options.JoinTimeout. The
+// handler must record the use of the token before it returns. A node may repeat its request if the reply was lost.
 type JoinHandler func(ctx context.Context, r pki.JoinRequest, from netip.Addr) (pki.JoinReply, error)
 
-// joinResponse is what a new node gets: Reply, or why not.
+// joinResponse is the response to a join request: either Reply or a rejection.
 type joinResponse struct {
 	Reply     *pki.JoinReply `json:"reply,omitempty"`
 	Rejection string         `json:"refused,omitempty"`
-	Kind      string         `json:"kind,omitempty"` // of the error
+	Kind      string         `json:"kind,omitempty"` // mail.Kind of the error
 	Reason    pki.Reason     `json:"reason,omitempty"`
 }
 
-// joinLimiter bounds what strangers may ask.
+// joinLimiter limits the concurrency and rate of join requests without a known token.
 type joinLimiter struct {
 	slots   chan struct{}
 	limiter *rate.Limiter
@@ -50,8 +49,7 @@ func (l *Link) serveJoin(tc *tls.Conn, c *conn) {
 	if c.joinReadErr != nil {
 		err = mail.Fail(mail.Invalid, c.joinReadErr.Error())
 	}
-	// Strangers have some places and a pace, for each of them may cost an entry of the log.
-	// Who shows a token of the cluster is none.
+	// Limit unauthenticated requests, because each may cost a log entry. Requests with a known token are exempt.
 	if err != nil || !l.opts.IsKnownToken(token) {
 		select {
 		case l.joins.slots <- struct{}{}:
@@ -89,7 +87,7 @@ func (l *Link) rejectOverLimit(tc *tls.Conn) {
 	writeFrame(tc, joinResponse{Kind: mail.Limit.String(), Rejection: "too many join requests; try again in a minute"}, pki.MaxJoinReplyBytes)
 }
 
-// handleJoin answers a request that is well formed.
+// handleJoin passes a well-formed request to Options.Join and builds the response.
 func (l *Link) handleJoin(r pki.JoinRequest, c *conn) (joinResponse, error) {
 	if l.opts.Join == nil {
 		err := mail.Fail(mail.Unavailable, fmt.Sprintf("node %s does not accept join requests; use another member", l.node))
@@ -104,7 +102,7 @@ func (l *Link) handleJoin(r pki.JoinRequest, c *conn) (joinResponse, error) {
 	return joinResponse{Reply: &reply}, nil
 }
 
-// addressOf is who calls, as far as the network knows.
+// addressOf returns the IP address of addr, or the zero Addr if it has none.
 func addressOf(addr net.Addr) netip.Addr {
 	addrPort, _ := netip.ParseAddrPort(addr.String())
 	return addrPort.Addr().Unmap()
@@ -124,24 +122,23 @@ func joinRejection(err error, node string) joinResponse {
 	return resp
 }
 
-// JoinOptions are what a new node asks with.
+// JoinOptions holds the parameters of a join request.
 type JoinOptions struct {
-	Address   string // of any member
+	Address   string // cluster address of any member
 	Token     pki.Token
-	Key       *ecdsa.PrivateKey // kept before Join is called: see pki.NewJoinRequest
+	Key       *ecdsa.PrivateKey // must be saved before Join is called; see pki.NewJoinRequest
 	Node      string
-	Advertise string // where the others reach the new node
+	Advertise string // address at which peers reach the new node
 	Version   string
 	Learner   bool
 	Site      string
 	Protocol  int              // see pki.JoinRequest
-	Wall      func() time.Time // nil: the system's clock
-	Timeout   time.Duration    // 30 s
+	Wall      func() time.Time // nil for the system clock
+	Timeout   time.Duration    // default 30 s
 }
 
-// Join asks a member to let this node in. It trusts nobody but the authority that the
-// token names. An error of kind Unavailable or Limit, or of the network, may pass;
-// Denied and Invalid will not.
+// Join asks a member to admit this node. It trusts only the CA that the token names. Network errors and errors of
+// kind Unavailable or Limit may be temporary; Denied and Invalid are permanent.
 func Join(ctx context.Context, h host.Host, o JoinOptions) (*pki.Identity, pki.JoinReply, error) {
 	if o.Wall == nil {
 		o.Wall = time.Now
@@ -189,7 +186,7 @@ func requestJoin(ctx context.Context, h host.Host, o JoinOptions, r pki.JoinRequ
 		MinVersion:         tls.VersionTLS13,
 		NextProtos:         []string{protoJoin},
 		Time:               o.Wall,
-		InsecureSkipVerify: true, // VerifyConnection does it, by the token's fingerprint
+		InsecureSkipVerify: true, // VerifyConnection checks the chain against the token's CA fingerprint
 		VerifyConnection: func(s tls.ConnectionState) error {
 			return verifyMember(s.PeerCertificates, o.Token, o.Wall())
 		},
@@ -207,8 +204,7 @@ func requestJoin(ctx context.Context, h host.Host, o JoinOptions, r pki.JoinRequ
 	return resp, err
 }
 
-// verifyMember checks that a chain is a member's, behind which stands the authority
-// that the token names.
+// verifyMember checks that chain is a node certificate issued by the CA that the token names.
 func verifyMember(chain []*x509.Certificate, t pki.Token, now time.Time) error {
 	ca := chain[len(chain)-1]
 	if err := t.CheckCA(ca); err != nil {

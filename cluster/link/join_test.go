@@ -18,16 +18,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// joinServer lets nodes in as a cluster does: it keeps the records of tokens and the
-// keys of members.
+// joinServer admits nodes as a cluster does, tracking token records and member keys.
 type joinServer struct {
 	f *fixture
 
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields below
 	records    map[string]pki.TokenRecord
 	memberKeys map[string]pki.Fingerprint
 	requests   int
-	dropReply  bool // the answer gets lost, after everything is recorded
+	dropReply  bool // fail the request after recording the admission
 }
 
 func (s *joinServer) join(_ context.Context, q pki.JoinRequest, _ netip.Addr) (pki.JoinReply, error) {
@@ -59,7 +58,7 @@ func (s *joinServer) isKnownToken(t pki.Token) bool {
 	return s.records[t.ID].Matches(t)
 }
 
-// startJoinServer is a member that lets nodes in, and a token.
+// startJoinServer starts a member that handles join requests, and creates a token for it.
 func (f *fixture) startJoinServer(uses int) (*joinServer, *node, pki.Token) {
 	s := &joinServer{f: f, records: map[string]pki.TokenRecord{}, memberKeys: map[string]pki.Fingerprint{}}
 	a := f.start("a", func(_ *node, o *link.Options) { o.Join, o.IsKnownToken = s.join, s.isKnownToken })
@@ -75,7 +74,7 @@ func (s *joinServer) token(uses int, seed string) pki.Token {
 	return tok
 }
 
-// requestJoin lets a new machine ask to join.
+// requestJoin sends a join request from a new machine.
 func (f *fixture) requestJoin(a *node, tok pki.Token, name string, change ...func(*link.JoinOptions)) (*pki.Identity, pki.JoinReply, error) {
 	h, _, _ := f.newMachine()
 	key, err := pki.NewKey(randReader("key of " + name))
@@ -158,7 +157,7 @@ func TestJoinRejections(t *testing.T) {
 				t.Errorf("%s: let in", test.name)
 			}
 			wantReason(t, err, test.reason, test.wantText)
-			time.Sleep(time.Minute) // not too many at a time
+			time.Sleep(time.Minute) // stay below the join rate limit
 		}
 		silent := f.start("d")
 		if _, _, err := f.requestJoin(silent, tok, "c"); mail.KindOf(err) != mail.Unavailable {
@@ -170,7 +169,7 @@ func TestJoinRejections(t *testing.T) {
 	})
 }
 
-// sendRawJoin opens a connection for joining and says something.
+// sendRawJoin sends raw bytes on a join connection and returns the rejection.
 func (f *fixture) sendRawJoin(a *node, text string) (*tls.Conn, string) {
 	tc, err := f.dialTLS(a, &tls.Config{NextProtos: []string{joinProto}})
 	f.must(err)
@@ -200,7 +199,7 @@ func TestUnauthenticatedJoinRequestsAreLimited(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 		}
-		// Silent ones keep nobody out, and have not long.
+		// Silent clients do not block others, and time out.
 		start := time.Now()
 		var silent *tls.Conn
 		for range 12 {
@@ -216,7 +215,7 @@ func TestUnauthenticatedJoinRequestsAreLimited(t *testing.T) {
 		if took := time.Since(start); took < 9*time.Second || took > 11*time.Second {
 			t.Errorf("a silent one was closed after %s", took)
 		}
-		// Many one after another.
+		// Rapid requests are rate-limited.
 		time.Sleep(time.Minute)
 		answered := 0
 		for range 100 {

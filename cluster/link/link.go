@@ -1,14 +1,12 @@
-// Package link is the one port between the nodes of a cluster: TLS 1.3 with
-// certificates of the cluster's own authority (cluster/pki). The protocol that
-// the TLS handshake agrees on (ALPN) says what a connection is for:
+// Package link implements the transport between the nodes of a cluster. A [Link] carries all traffic on one port,
+// using TLS 1.3 with certificates from the cluster CA (cluster/pki). ALPN selects the purpose of a connection:
 //
-//	bsmtpd-raft/1  a stream of raft, see Raft
-//	h2             calls from node to node, HTTP/2, see Client and Options.Calls
-//	bsmtpd-join/1  a new node asks to be let in; the only one without a certificate
+//	bsmtpd-raft/1  a Raft stream; see Raft
+//	h2             RPCs over HTTP/2; see Link.Client and Options.RPCHandler
+//	bsmtpd-join/1  a join request, the only protocol without a client certificate; see Join
 //
-// On the first two each side says which process it is before anything else (see
-// greeting). That is where a node that is not wanted learns the reason in words: an
-// alert of TLS has only a number.
+// On the first two, both sides begin by identifying their process (see hello and greeting). This exchange also
+// gives a rejected node the reason as text, whereas a TLS alert has only a code.
 package link
 
 import (
@@ -29,69 +27,67 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// What a connection can be for.
+// ALPN protocol names.
 const (
 	protoRaft = "bsmtpd-raft/1"
 	protoRPC  = "h2"
 	protoJoin = "bsmtpd-join/1"
 )
 
-// Limits that nobody needs to set.
+// Fixed limits.
 const (
-	maxRaftConnsPerPeer = 16 // streams of one peer, each way; raft itself keeps about five
-	maxRPCConnsPerPeer  = 8  // HTTP/2 connections of one peer, each way; one carries all calls
-	raftBacklog         = 16 // streams that raft has not accepted yet
+	maxRaftConnsPerPeer = 16 // per direction; Raft keeps about five open
+	maxRPCConnsPerPeer  = 8  // per direction; one connection carries all RPCs
+	raftBacklog         = 16 // streams that Raft has not accepted yet
 
 	maxConcurrentJoins = 4
-	joinInterval       = 2 * time.Second // on average
+	joinInterval       = 2 * time.Second // average time between unauthenticated join requests
 	joinBurst          = 10
 
-	// perNetworkDivisor is the part of all handshakes that one network may have under way: an
-	// address of IPv4, or a /64. Whoever comes from elsewhere when there are too many takes
-	// the place of the slowest, so nobody keeps the nodes out by being slow.
+	// perNetworkDivisor limits each network (an IPv4 address or an IPv6 /64) to a fraction of MaxHandshakes. When
+	// all slots are taken, a connection from another network evicts the slowest handshake, so slow clients cannot
+	// lock out the nodes.
 	perNetworkDivisor = 4
 )
 
-// Options say how a Link runs. Zero values mean the default beside them.
+// Options configures a Link. Zero values select the defaults.
 type Options struct {
-	Listen  string // address of the port; empty: only dial
-	Version string // of this program, shown to peers
+	Listen  string // listen address; if empty, the Link only dials
+	Version string // build version, sent to peers
 
-	// Identity gives what this node shows of itself, and Judge whom it does not
-	// believe although the authority does; nil: everybody is believed. Both are asked for
-	// every connection, so what is renewed or removed counts from the next one on. They
-	// must not block, and Identity must never give nil.
+	// Identity returns this node's key and certificate, and must never return nil. Authorize can reject a peer that
+	// has a valid certificate; if it is nil, all such peers are accepted. Both are called for every connection, so
+	// a renewal or removal applies from the next one. They must not block.
 	Identity  func() *pki.Identity
 	Authorize pki.Authorizer
 
-	// IsMember reports whether a node's key is a member's, so that it is believed although its
-	// certificate is of another authority of the same cluster: pki.SelectCA. It must not
-	// block; nil: nobody is known.
+	// IsMember reports whether a peer has a member's key. Such a peer is accepted even if its certificate is from
+	// another CA of the same cluster; see pki.SelectCA. It must not block. If it is nil, no key is known.
 	IsMember func(pki.Peer) bool
 
-	// Address is the address book. It must not block.
+	// Address returns the address of a node. It must not block.
 	Address func(node string) (address string, ok bool)
 
-	// RPCHandler answers other nodes' calls; PeerOf says who calls. nil: nobody does.
+	// RPCHandler serves RPCs from peers; PeerOf identifies the caller. If it is nil, all RPCs get status 404.
 	RPCHandler http.Handler
 
-	// Join decides about new nodes; nil: none is let in here. Errors of kind Other
-	// go to the log only, all others to whoever asks.
+	// Join handles join requests. If it is nil, they are rejected. Errors of kind Other are only logged; the text
+	// of all others is sent to the client.
 	Join JoinHandler
 
-	// IsKnownToken reports whether a token is one of the cluster's: whoever shows it need not
-	// wait behind strangers. It must not block; nil: none is known.
+	// IsKnownToken reports whether the cluster has issued a token. Requests with such a token bypass the join rate
+	// limit. It must not block. If it is nil, no token is known.
 	IsKnownToken func(pki.Token) bool
 
-	Wall func() time.Time // the wall clock, for certificates; nil: the system's
+	Wall func() time.Time // clock for certificate checks; default is the system clock
 
-	HandshakeTimeout time.Duration // 10 s: TLS and greeting
-	JoinTimeout      time.Duration // 30 s: a whole request to join, with its answer
-	MaxHandshakes    int           // 64 under way at a time; see perNetworkDivisor
-	MaxRPCsPerPeer   int           // 256 at work for one connection; further ones wait at the caller
-	RPCIdleTimeout   time.Duration // 2 min: connections without calls are closed
-	PingInterval     time.Duration // 5 s without a word on a connection for calls until it is asked, and as long until it is closed
-	InstanceTimeout  time.Duration // 5 s: how long a process is believed alive of which nothing is heard
+	HandshakeTimeout time.Duration // for TLS and the greeting; default 10 s
+	JoinTimeout      time.Duration // for a join request and its response; default 30 s
+	MaxHandshakes    int           // concurrent handshakes (see perNetworkDivisor); default 64
+	MaxRPCsPerPeer   int           // concurrent RPCs per connection, beyond which callers wait; default 256
+	RPCIdleTimeout   time.Duration // idle time after which an RPC connection is closed; default 2 min
+	PingInterval     time.Duration // idle time before an HTTP/2 ping, and the ping timeout; default 5 s
+	InstanceTimeout  time.Duration // how long a silent process is presumed alive; default 5 s
 
 	Log      *slog.Logger
 	Registry *metric.Registry
@@ -128,30 +124,30 @@ func (o *Options) setDefaults() {
 	}
 }
 
-// Link is this node's end of all connections between nodes.
+// Link manages all connections between this node and its peers.
 type Link struct {
 	opts       Options
 	host       host.Host
 	log        *slog.Logger
 	metrics    metrics
 	node       string
-	instance   string // names this process, among all that ever had the node's name
+	instance   string // random ID that distinguishes this process from others with the same node name
 	logLimiter *rate.Limiter
 
-	listener   net.Listener      // nil: only dial
-	handshakes *host.ConnLimiter // of handshakes
+	listener   net.Listener      // nil if the Link only dials
+	handshakes *host.ConnLimiter // limits concurrent handshakes
 	peers      peerTable
 	raft       *Raft
 	rpc        rpcLayer
 	joins      joinLimiter
 
-	ctx    context.Context // ends with the Link
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	once   sync.Once
 }
 
-// Open listens and answers. Close ends it.
+// Open creates a Link and, if o.Listen is set, starts accepting connections. The caller must close it.
 func Open(h host.Host, o Options) (*Link, error) {
 	o.setDefaults()
 	id := o.Identity()
@@ -175,7 +171,7 @@ func Open(h host.Host, o Options) (*Link, error) {
 	return l, nil
 }
 
-// Addr is where the Link listens; nil if it does not.
+// Addr returns the listen address, or nil if the Link does not listen.
 func (l *Link) Addr() net.Addr {
 	if l.listener == nil {
 		return nil
@@ -183,29 +179,29 @@ func (l *Link) Addr() net.Addr {
 	return l.listener.Addr()
 }
 
-// Raft is the link as raft sees it.
+// Raft returns the stream layer for Raft's network transport.
 func (l *Link) Raft() *Raft { return l.raft }
 
-// Disconnect closes all connections with a node. When Options.Judge does not refuse
-// it by then, it comes back at once.
+// Disconnect closes all connections with a node. The node can reconnect at once, unless Options.Authorize rejects
+// it.
 func (l *Link) Disconnect(node string) {
 	l.peers.closeIf(func(c *conn) bool { return c.peer.Node == node })
 }
 
-// Recheck closes the connections of all who are not believed any more.
+// Recheck closes the connections of all peers that Options.Authorize now rejects.
 func (l *Link) Recheck() {
 	l.peers.closeIf(func(c *conn) bool { return l.opts.Authorize(c.peer) != nil })
 }
 
-// Peers lists the nodes with which there are connections.
+// Peers lists the connected nodes.
 func (l *Link) Peers() []PeerInfo { return l.peers.list() }
 
-// Close ends all connections, those of raft too, and returns when nothing of the
-// Link runs any more, but for calls that are being answered: their contexts end.
+// Close closes all connections, including Raft's, and waits for the Link's goroutines. It cancels the contexts of
+// running RPC handlers, but does not wait for them.
 func (l *Link) Close() error {
 	l.once.Do(func() {
-		// The connections first: a handler that returns because its context ended would
-		// else answer 200 with nothing in it, and the caller would believe it.
+		// Close the connections first. Otherwise a handler that returns on cancellation would send an empty 200
+		// response, which the caller would take for success.
 		l.peers.close()
 		l.cancel()
 		if l.listener != nil {
@@ -218,16 +214,16 @@ func (l *Link) Close() error {
 	return nil
 }
 
-// errClosed is what everything answers after Close.
+// errClosed is returned by operations after Close.
 var errClosed = fmt.Errorf("the cluster transport is closed: %w", net.ErrClosed)
 
-// baseTLSConfig is what all TLS configurations have in common. Tickets would let a
-// connection begin without a look at the certificate.
+// baseTLSConfig returns the settings that all TLS configurations share. Session tickets are disabled, because
+// resumption would skip the certificate check.
 func (l *Link) baseTLSConfig() *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true, Time: l.opts.Wall}
 }
 
-// warn tells of one who was not let in. Lines are limited: anybody can cause them.
+// warn counts and logs a rejected connection. Logging is rate-limited, because any client can trigger it.
 func (l *Link) warn(msg string, peer net.Addr, err error) {
 	var r *pki.AuthError
 	if errors.As(err, &r) {

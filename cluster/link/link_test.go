@@ -38,7 +38,7 @@ func TestNodesTalk(t *testing.T) {
 	})
 }
 
-// Whoever is not wanted learns why, where TLS leaves him a way to.
+// A rejected peer receives the reason whenever TLS allows it.
 func TestPeerRejections(t *testing.T) {
 	tests := []struct {
 		name     string
@@ -91,7 +91,7 @@ func TestAClockOneHourOffIsNoReason(t *testing.T) {
 	}
 }
 
-// Without a certificate there is no way to raft or to the calls, whatever is offered.
+// Without a cluster certificate, no ALPN offer gives access to Raft or RPCs.
 func TestUnauthenticatedClientIsRejected(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		a := f.start("a")
@@ -186,7 +186,7 @@ func TestACertificateIsRenewedUnderOpenStreams(t *testing.T) {
 			n.id = next
 			n.mu.Unlock()
 		}
-		time.Sleep(time.Until(old.Cert().NotAfter) + time.Hour) // the old ones are over
+		time.Sleep(time.Until(old.Cert().NotAfter) + time.Hour) // the old certificates have expired
 		f.must(checkRoundTrip(local, remote))
 		newLocal, remote := b.openStream(a)
 		f.must(checkRoundTrip(newLocal, remote))
@@ -213,15 +213,15 @@ func TestDuplicateNodeIsRejected(t *testing.T) {
 			_, _, err = duplicate.call("a", "x")
 			wantReason(t, err, pki.DuplicateNode, "the data directory may have been copied")
 		}
-		_, err := duplicate.Raft().Dial("b", 0) // itself, it thinks
+		_, err := duplicate.Raft().Dial("b", 0) // dials the original under its own name
 		wantReason(t, err, pki.DuplicateNode, "the answering node")
 		f.must(checkRoundTrip(local, remote))
 
-		// Nobody answers at b's address, but b is heard: the first one stays.
+		// b's address refuses connections, but b has sent data recently, so the original is kept.
 		f.net.SetRefusing(b.addr, true)
 		_, err = duplicate.Raft().Dial("a", 0)
 		wantReason(t, err, pki.DuplicateNode, "another process is already running as node b (process ")
-		// And when b is silent, whoever comes is the node.
+		// Once b has been silent for InstanceTimeout, the new process replaces it.
 		time.Sleep(6 * time.Second)
 		newLocal, newRemote := duplicate.openStream(a)
 		f.must(checkRoundTrip(newLocal, newRemote))
@@ -231,8 +231,8 @@ func TestDuplicateNodeIsRejected(t *testing.T) {
 	})
 }
 
-// The power of a node fails and comes back at once. Its old connections look alive,
-// and yet it is let in: it answers at its address.
+// A node loses power and restarts immediately. Its old connections still appear alive, but it is accepted because
+// it answers at its registered address.
 func TestANodeThatWasRestartedIsLetInAtOnce(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		a, b := f.start("a"), f.start("b")
@@ -244,7 +244,7 @@ func TestANodeThatWasRestartedIsLetInAtOnce(t *testing.T) {
 		b.machine = f.net.AddMachine(b.addr)
 		f.net.SetLink(b.addr, nodeLine)
 		b.host.Net = b.machine
-		b.host.Rand = f.start("x").host.Rand // another chance than in its first life
+		b.host.Rand = f.start("x").host.Rand // a different seed gives it a new instance ID
 		b.run(func(_ *node, o *link.Options) { o.Listen = addr })
 		start := time.Now()
 		newLocal, newRemote := b.openStream(a)
@@ -287,7 +287,7 @@ func TestSlowHandshakesKeepNobodyOut(t *testing.T) {
 				t.Errorf("the slow connection %d was closed after %s", i, took)
 			}
 		}
-		// Through TLS, and then not a word.
+		// A client completes the TLS handshake but sends no hello.
 		cert := b.identity().TLS()
 		tc, err := f.dialTLS(a, &tls.Config{NextProtos: []string{raftProto},
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }})
@@ -300,8 +300,8 @@ func TestSlowHandshakesKeepNobodyOut(t *testing.T) {
 	})
 }
 
-// Silent strangers at many addresses hold all that a node can take at a time. Another node
-// gets in at once; and who has a /64 of IPv6 has no more than who has one address.
+// Silent clients at many addresses occupy all handshake slots, but a node still connects at once. An IPv6 /64 gets
+// no more slots than one IPv4 address.
 func TestManySilentAddressesKeepNoNodeOut(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		few := func(_ *node, o *link.Options) { o.MaxHandshakes = 8 }
@@ -337,7 +337,7 @@ func TestManySilentAddressesKeepNoNodeOut(t *testing.T) {
 	})
 }
 
-// Streams that nobody closed, as after a cut line, give way to new ones.
+// Streams that were never closed, as after a network outage, are evicted by new ones.
 func TestTheStreamsOfOnePeerAreBounded(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		a, b := f.start("a"), f.start("b")
@@ -384,8 +384,7 @@ func TestManyCallsShareAConnection(t *testing.T) {
 	})
 }
 
-// A line that is cut under a call: it fails in the time of two pings, and works again
-// after that.
+// During a network outage an RPC fails after about two ping intervals. RPCs work again when the network is back.
 func TestACallToASilentNodeEnds(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		a, b := f.start("a"), f.start("b")
@@ -399,7 +398,7 @@ func TestACallToASilentNodeEnds(t *testing.T) {
 		if took := time.Since(start); took < 5*time.Second || took > 25*time.Second {
 			t.Errorf("it ended after %s", took)
 		}
-		// Many at once share the time that it takes.
+		// Concurrent RPCs share one dial timeout.
 		start = time.Now()
 		var wg sync.WaitGroup
 		for range 50 {
@@ -481,8 +480,8 @@ func TestWhatIsNotTLSIsClosed(t *testing.T) {
 	})
 }
 
-// The removal falls between the look at the certificate and the taking in of the
-// connection, where Revoke does not see it yet.
+// The removal happens after the certificate check and before the connection is registered, so Recheck would miss
+// it.
 func TestANodeIsRemovedWhileItComesIn(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		var checks atomic.Int32

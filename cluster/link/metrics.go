@@ -6,6 +6,7 @@ import (
 	"bsmtpd/internal/metric"
 )
 
+// metrics holds a Link's Prometheus metrics; newMetrics describes them.
 type metrics struct {
 	accepted *prometheus.CounterVec
 	dialed   *prometheus.CounterVec
@@ -28,7 +29,7 @@ func newMetrics(r *metric.Registry) metrics {
 	}
 }
 
-// protoLabel is a protocol's name in the metrics.
+// protoLabel returns the metric label for an ALPN protocol.
 func protoLabel(proto string) string {
 	switch proto {
 	case protoRaft:

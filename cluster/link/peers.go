@@ -7,34 +7,34 @@ import (
 	"time"
 )
 
-// peerTable are the open connections by node, and which process of that name they are
-// with.
+// peerTable tracks the open connections of each node, and the process to which they belong.
 type peerTable struct {
-	mu     sync.Mutex // guards what follows; no connection is closed or written to under it
+	mu     sync.Mutex // guards the fields below; never held while closing or writing to a connection
 	byNode map[string]*peer
 	closed bool // the Link is closed
 }
 
+// peer holds the connections with one process of a node.
 type peer struct {
 	instance string
 	version  string
 	conns    map[*conn]struct{}
 }
 
-// PeerInfo is a node with which there are connections.
+// PeerInfo describes a connected node.
 type PeerInfo struct {
 	Node       string
-	Instance   string // of its process
-	Version    string // of its program
+	Instance   string // ID of its process
+	Version    string // its build version
 	Conns      int
-	LastSeen   time.Time // when it last said anything
-	CertExpiry time.Time // the end of the oldest certificate that it showed
+	LastSeen   time.Time // when data was last received from it
+	CertExpiry time.Time // earliest expiry of the certificates on its connections
 }
 
 func (p *peerTable) open() { p.byNode = map[string]*peer{} }
 
-// findDuplicate reports whether another process than this instance has the node's name and
-// was heard of within so long.
+// findDuplicate reports whether a process other than instance has sent data under the node's name within timeout,
+// and returns its ID.
 func (p *peerTable) findDuplicate(node, instance string, timeout time.Duration) (other string, alive bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,9 +51,9 @@ func (p *peerTable) findDuplicate(node, instance string, timeout time.Duration) 
 	return "", false
 }
 
-// add takes a connection in, and closes what has to give way: all of another
-// process with the name, and the longest silent one where there are too many.
-// false: the Link is closed.
+// add registers a connection. It closes all connections of any other process with the same node name and, if the
+// limit is reached, the longest-idle connection of the same protocol and direction. ok is false if the Link is
+// closed.
 func (p *peerTable) add(c *conn, version string, limit int) (dropped int, ok bool) {
 	evicted, dropped, ok := p.put(c, version, limit)
 	for _, g := range evicted {

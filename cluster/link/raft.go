@@ -11,13 +11,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft is the link as raft's NetworkTransport uses it. A server's address is the
-// name of its node: where that is, the address book says at every dial, so a node
-// that moves needs no change in raft's configuration.
+// Raft adapts a Link for raft.NetworkTransport. A server's Raft address is its node name, which Options.Address
+// resolves at every dial. A node can therefore move without a change to the Raft configuration.
 //
-// Streams without a word are not closed: raft keeps some for the next election, and
-// one that is dead by then would cost it a round. The operating system's keep-alive
-// ends those whose peer is gone.
+// Idle streams are not closed, because Raft pools some for the next election, and a dead one would cost it a round.
+// TCP keepalive closes the streams whose peer is gone.
 type Raft struct {
 	link    *Link
 	backlog chan net.Conn
@@ -41,7 +39,7 @@ func (r *Raft) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn
 	if err != nil {
 		return nil, err
 	}
-	if r.isClosed() { // Close may not have seen it
+	if r.isClosed() { // a concurrent Close may have missed this connection
 		tc.NetConn().Close()
 		return nil, errClosed
 	}
@@ -66,7 +64,7 @@ func (r *Raft) Close() error {
 	return nil
 }
 
-// Addr implements net.Listener: this node's name.
+// Addr implements net.Listener. It returns this node's name.
 func (r *Raft) Addr() net.Addr { return nodeAddr(r.link.node) }
 
 func (r *Raft) isClosed() bool {
@@ -78,8 +76,8 @@ func (r *Raft) isClosed() bool {
 	}
 }
 
-// deliver gives a stream to Accept. There is room for some before raft has begun to
-// accept; the dialing side tries again after that.
+// deliver queues a stream for Accept. The backlog holds streams that arrive before Raft has started. If it is full,
+// the stream is closed and the dialer retries.
 func (r *Raft) deliver(c *tls.Conn) {
 	select {
 	case r.backlog <- c:

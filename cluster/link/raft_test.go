@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// hashFSM is a machine whose state is the hash of all that was applied.
+// hashFSM is a state machine whose state is the hash of all applied entries.
 type hashFSM struct {
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	n  uint64
 	h  uint64
 }
@@ -41,7 +41,7 @@ func (s *hashFSM) state() string {
 func (s *hashFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, fmt.Errorf("none") }
 func (s *hashFSM) Restore(io.ReadCloser) error         { return fmt.Errorf("none") }
 
-// member is a node with raft on its link.
+// member is a node that runs Raft over its Link.
 type member struct {
 	*node
 	raft      *raft.Raft
@@ -76,7 +76,7 @@ func (m *member) stop() {
 	m.Close()
 }
 
-// waitLeader waits for one.
+// waitLeader waits for a leader and returns it.
 func (f *fixture) waitLeader(all []*member) *member {
 	for range 2000 {
 		for _, m := range all {
@@ -109,8 +109,8 @@ func (f *fixture) waitConverged(all []*member, n uint64) {
 	}
 }
 
-// apply lets their leader write n entries, and says who it was. One who was too slow for
-// the others has lost his place meanwhile; then his successor writes them all.
+// apply commits n entries and returns the leader that did so. If a slow leader loses leadership meanwhile, its
+// successor writes all n entries again.
 func (f *fixture) apply(all []*member, n int) *member {
 	f.t.Helper()
 	for {
@@ -131,8 +131,8 @@ func (f *fixture) apply(all []*member, n int) *member {
 	}
 }
 
-// runFailover lets three nodes agree, loses the leader, and lets the others go on, while
-// they also call each other.
+// runFailover replicates entries among three nodes, checks that RPCs work alongside Raft, stops the leader, and
+// checks that the other two continue.
 func (f *fixture) runFailover() {
 	all := f.startMembers(500*time.Millisecond, "a", "b", "c")
 	defer func() {
@@ -165,8 +165,8 @@ func TestRaftOnLoopback(t *testing.T) { newFixture(t, nil).runFailover() }
 
 func TestRaftInABubble(t *testing.T) { withFixture(t, func(f *fixture) { f.runFailover() }) }
 
-// Half an hour with lines that are cut and come back: afterwards all are one cluster, and
-// nobody has more connections than are allowed.
+// After many minutes of repeated network partitions and resets, the nodes converge and none exceeds its connection
+// limits.
 func TestRaftThroughCutLines(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		all := f.startMembers(time.Second, "a", "b", "c")

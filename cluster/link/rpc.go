@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	maxRPCHeaderBytes = 16 << 10 // of a call
+	maxRPCHeaderBytes = 16 << 10 // for requests and responses
 	rpcBacklog        = 16       // connections that the server has not accepted yet
-	streamWindow      = 1 << 20  // bytes on the way for one answer
+	streamWindow      = 1 << 20  // HTTP/2 flow-control window of one response, in bytes
 	connWindow        = 4<<20 - 1
 )
 
-// rpcLayer are HTTP/2 in both directions.
+// rpcLayer is the HTTP/2 server and client of a Link.
 type rpcLayer struct {
 	backlog   chan net.Conn
 	closed    chan struct{}
@@ -27,25 +27,24 @@ type rpcLayer struct {
 	client    *http.Client
 	transport *http.Transport
 
-	mu           sync.Mutex // guards what follows, and is never held while dialing
+	mu           sync.Mutex // guards dialFailures; never held while dialing
 	dialFailures map[string]dialFailure
 }
 
-// dialFailure is the last dial of a node that failed.
+// dialFailure records the latest failed dial to a node.
 type dialFailure struct {
 	err error
 	at  time.Time
 }
 
-// redialDelay is how long after a failed dial calls to the node fail the same way. They
-// wait for one connection; without it each of them would try again by itself, one
-// after another.
+// redialDelay is how long RPCs to a node reuse the error of a failed dial. They all wait for one connection, and
+// would otherwise redial one after another.
 const redialDelay = 100 * time.Millisecond
 
+// connKey is the context key for the conn of an RPC.
 type connKey struct{}
 
-// PeerOf says which node makes a call; ok is false where the request did not come
-// through a Link.
+// PeerOf returns the node that sent an RPC. ok is false if the request did not arrive through a Link.
 func PeerOf(r *http.Request) (p pki.Peer, ok bool) {
 	c, ok := r.Context().Value(connKey{}).(*conn)
 	if !ok {
@@ -54,7 +53,7 @@ func PeerOf(r *http.Request) (p pki.Peer, ok bool) {
 	return c.peer, true
 }
 
-// InstanceOf names the process that makes a call; empty where PeerOf is not ok.
+// InstanceOf returns the ID of the process that sent an RPC, or "" if the request did not arrive through a Link.
 func InstanceOf(r *http.Request) string {
 	c, ok := r.Context().Value(connKey{}).(*conn)
 	if !ok {
@@ -63,15 +62,13 @@ func InstanceOf(r *http.Request) string {
 	return c.instance
 }
 
-// Client makes calls to other nodes: the host of the URL is the node's name, the
-// scheme https. Calls to one node share a connection, and one that does not answer
-// for twice Options.Ping is given up. A call needs a deadline of its own: it waits for
-// a connection, and for its turn when Options.CallsPerPeer are at work. How large a body
-// may be is the handler's affair.
+// Client returns the HTTP client for RPCs. URLs have the scheme https and the node name as the host. RPCs to one
+// node share a connection, which is closed if it is unresponsive for twice Options.PingInterval. Each request needs
+// its own deadline, because it may wait for the connection, and for a slot if Options.MaxRPCsPerPeer are active.
+// Handlers must limit the body size themselves.
 //
-// A call that ended in an error may have been carried out. net/http repeats some
-// calls by itself where it sees that the node has not begun with them; a body that
-// has been sent it repeats only if the request has GetBody.
+// An RPC that returns an error may still have been executed. net/http automatically retries some requests that the
+// peer has not started to process, but resends a body only if the request has GetBody.
 func (l *Link) Client() *http.Client { return l.rpc.client }
 
 func (r *rpcLayer) open(l *Link) {
@@ -95,7 +92,7 @@ func (r *rpcLayer) open(l *Link) {
 		},
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: l.opts.MaxRPCsPerPeer,
-			SendPingTimeout:      3 * l.opts.PingInterval, // mostly the caller asks
+			SendPingTimeout:      3 * l.opts.PingInterval, // normally the client pings first
 			PingTimeout:          l.opts.PingInterval,
 			WriteByteTimeout:     l.opts.HandshakeTimeout,
 		},
@@ -103,8 +100,8 @@ func (r *rpcLayer) open(l *Link) {
 	r.transport = &http.Transport{
 		DialTLSContext:         func(ctx context.Context, _, address string) (net.Conn, error) { return l.dialRPC(ctx, address) },
 		Protocols:              &h2,
-		MaxConnsPerHost:        1,                             // or a hundred calls at once would dial as often
-		IdleConnTimeout:        l.opts.RPCIdleTimeout * 3 / 4, // before the other side does, which would fail a call
+		MaxConnsPerHost:        1,                             // otherwise concurrent RPCs would each dial
+		IdleConnTimeout:        l.opts.RPCIdleTimeout * 3 / 4, // close before the server does, which could fail an RPC
 		MaxResponseHeaderBytes: maxRPCHeaderBytes,
 		DisableCompression:     true,
 		HTTP2: &http.HTTP2Config{
@@ -136,7 +133,7 @@ func (l *Link) dialRPC(ctx context.Context, address string) (*tls.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.dialFailures, node)
-	if _, known := l.opts.Address(node); err != nil && known { // so it is no longer than the address book
+	if _, known := l.opts.Address(node); err != nil && known { // limits the map to known nodes
 		r.dialFailures[node] = dialFailure{err, time.Now()}
 	}
 	return tc, err
@@ -152,14 +149,14 @@ func (r *rpcLayer) deliver(tc *tls.Conn) {
 	}
 }
 
-// close comes after the connections were closed.
+// close stops the server and client. The connections must already be closed.
 func (r *rpcLayer) close() {
 	close(r.closed)
 	r.server.Close()
 	r.transport.CloseIdleConnections()
 }
 
-// rpcListener gives the server its connections.
+// rpcListener passes accepted connections to the HTTP server.
 type rpcListener struct {
 	*rpcLayer
 	addr net.Addr
@@ -175,7 +172,7 @@ func (l rpcListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener; calls.close does it.
+// Close implements net.Listener. It does nothing; rpcLayer.close unblocks Accept.
 func (l rpcListener) Close() error { return nil }
 
 // Addr implements net.Listener.

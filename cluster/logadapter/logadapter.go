@@ -1,4 +1,4 @@
-// Package logadapter passes the log output of Pebble and Raft to slog.
+// Package logadapter passes the log output of Pebble and Raft to slog; see [Pebble] and [Raft].
 package logadapter
 
 import (
@@ -14,8 +14,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Pebble is where pebble's messages go. Its Fatalf must not return: pebble
-// relies on that after an error that it cannot undo.
+// Pebble is a pebble.Logger that writes to slog.
 type Pebble struct {
 	Log  *slog.Logger
 	Fail func(error) // receives a fatal error, and must stop the node
@@ -23,16 +22,20 @@ type Pebble struct {
 
 var _ pebble.Logger = Pebble{}
 
+// Infof logs at debug level.
 func (p Pebble) Infof(format string, args ...any) {
 	if p.Log.Enabled(context.Background(), slog.LevelDebug) {
 		p.Log.Debug("state: " + fmt.Sprintf(format, args...))
 	}
 }
 
+// Errorf logs at error level.
 func (p Pebble) Errorf(format string, args ...any) {
 	p.Log.Error("state: " + fmt.Sprintf(format, args...))
 }
 
+// Fatalf passes the error to p.Fail and ends the goroutine. Pebble relies on it not returning after an
+// unrecoverable error.
 func (p Pebble) Fatalf(format string, args ...any) {
 	err := stateError{text: fmt.Sprintf("state store: "+format, args...)}
 	for _, a := range args {
@@ -44,40 +47,41 @@ func (p Pebble) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// stateError is what pebble says when it cannot go on, with its cause.
+// stateError is a fatal Pebble error with its cause.
 type stateError struct {
 	text  string
-	cause error // nil: none was given
+	cause error // nil if the message had no error argument
 }
 
 func (e stateError) Error() string { return e.text }
 func (e stateError) Unwrap() error { return e.cause }
 
-// Raft gives hclog lines of raft and raft-wal to slog, errors only: what they say
-// below is about elections. Of a node that is not reached raft tells at each try.
+// Raft returns a logger for raft and raft-wal that writes to log. It passes only errors, because the lower levels
+// are about elections. It is rate-limited, because Raft logs every failed attempt to reach a node.
 func Raft(log *slog.Logger) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Name: "raft", Level: hclog.Error, DisableTime: true,
 		Output: slogWriter{log, rate.NewLimiter(rate.Every(raftLogInterval), raftLogBurst)}})
 }
 
-// Bounds of raft's lines.
+// Rate limit of Raft's log lines.
 const (
-	raftLogBurst    = 20 // at once
+	raftLogBurst    = 20
 	raftLogInterval = 5 * time.Second
 )
 
+// slogWriter forwards hclog output to slog, dropping lines over the rate limit.
 type slogWriter struct {
 	log     *slog.Logger
 	limiter *rate.Limiter
 }
 
-// Write implements io.Writer: one line of hclog.
+// Write implements io.Writer. p is one line of hclog output.
 func (w slogWriter) Write(p []byte) (int, error) {
 	line := strings.TrimSpace(string(p))
 	level := slog.LevelInfo
 	switch {
 	case strings.HasPrefix(line, "[WARN]"), strings.HasPrefix(line, "[ERROR]"):
-		level = slog.LevelWarn // mostly another node is away; what is wrong with this one we say ourselves
+		level = slog.LevelWarn // usually an unreachable peer; the node logs its own failures separately
 	}
 	if !w.limiter.Allow() {
 		return len(p), nil
