@@ -12,13 +12,14 @@ import (
 //go:embed static
 var staticFS embed.FS
 
-// assets are the style sheet and the script, under names that change with what is in them: browsers
-// keep them for a year, and never show a new page with an old one.
+// assets holds the static files, such as the style sheet and the script. Their URLs contain a hash of the content,
+// so browsers can cache them for a year and still never use an old version with a new page.
 type assets struct {
 	urls   map[string]string // "style.css" → "/static/style-1f2e3d4c.css"
-	byPath map[string]asset  // by path
+	byPath map[string]asset  // keyed by URL path
 }
 
+// asset is one static file.
 type asset struct {
 	contentType string
 	data        []byte
@@ -39,7 +40,7 @@ func loadAssets() assets {
 		out.urls[f.Name()], out.byPath[urlPath] = urlPath, asset{contentTypes[ext], data}
 	}
 	if err != nil {
-		panic("portal: " + err.Error()) // they are in the program
+		panic("portal: " + err.Error()) // cannot happen: the files are embedded
 	}
 	return out
 }

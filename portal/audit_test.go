@@ -8,7 +8,7 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// The trail says what was changed, and who did it: to his partner the customer has a name.
+// The audit log page shows what changed and who changed it. A partner sees the customer's login instead of "you".
 func TestTheAuditLogShowsChangesAndActors(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts/jansen/trail"] = wire.Trail{Records: []wire.AuditRecord{

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// Somebody blocks the sender of a flood, and believes that it is over: what waits goes on.
+// Blocking a sender does not stop their queued mail, so the confirmation must point that mail out.
 func TestWhoIsBlockedMayHaveMailThatWaits(t *testing.T) {
 	responses := defaultResponses()
 	responses["PUT /lists"] = []any{wire.ListDone{Entry: wire.ListEntry{Whom: "192.0.2.7", List: wire.ListBlock}}}

@@ -10,7 +10,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Customers read why mail was kept from them in their own language: a new cause needs its sentence, and a sentence its cause.
+// Customers see why mail was filtered in their own language. Every cause needs a catalog text in each language, and
+// every text needs a cause.
 func TestEachCauseHasItsSentence(t *testing.T) {
 	for _, lang := range []string{web.English, web.Dutch} {
 		catalog := maps.Clone(i18n.Causes(lang))
@@ -26,7 +27,7 @@ func TestEachCauseHasItsSentence(t *testing.T) {
 	}
 }
 
-// In Dutch, mail that "komt terug" has been returned to its sender. Of what is merely tried again nothing may say so.
+// In Dutch, mail that "komt terug" has bounced, so the texts about deferred mail must not use "terug".
 func TestDutchTextDoesNotCallDeferredMailBounced(t *testing.T) {
 	for name, sentence := range i18n.Parse(dutchCatalog) {
 		if (strings.Contains(name, "put-off") || strings.HasPrefix(name, "history.again") || name == "verdict.defer" || name == "filter.greylist") && strings.Contains(sentence, "terug") {

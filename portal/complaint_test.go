@@ -9,7 +9,8 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// Whoever complains sends a header as his program copies it.
+// Staff can trace a complaint to the customer by pasting the headers that the complainant copied from their mail
+// client.
 func TestAPastedHeaderLeadsToTheCustomer(t *testing.T) {
 	fx := newFixture(t, map[string]any{"POST /header/check": wire.HeaderCheck{Result: "absent", Means: "customer jansen has sent it", Sender: "jansen", Message: &wire.HistoryRow{ID: "000000000S002", Account: "jansen", Sent: true}}})
 	fx.role = "helpdesk"
@@ -21,7 +22,8 @@ func TestAPastedHeaderLeadsToTheCustomer(t *testing.T) {
 	}
 }
 
-// A web form has made one line of the header; Outlook has sent the spam on without one.
+// A complaint can be traced even if a web form has joined its headers into one line, or Outlook has forwarded the
+// spam without them.
 func TestAComplaintThatIsHardToRead(t *testing.T) {
 	var fx *fixture
 	fx = newFixture(t, map[string]any{"POST /header/check": func(*http.Request) any {

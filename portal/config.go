@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config is what an operator can set.
+// Config holds the portal settings.
 type Config struct {
 	Enabled  bool     `key:"enabled" default:"true" doc:"Serve the portal (web UI) at api.address, alongside the API."`
 	Name     string   `key:"name" default:"" reload:"yes" doc:"Provider name shown in the portal, such as \"Lijnwerk mail\". Empty: the node's host name."`
@@ -27,7 +27,7 @@ type Config struct {
 	OIDC       OIDC `key:"oidc" doc:"Single sign-on (SSO) for staff with OpenID Connect. At the identity provider, register portal.url followed by /login/issuer as the redirect URI. Empty: disabled."`
 }
 
-// OIDC is whom another server vouches for.
+// OIDC holds the settings for staff single sign-on with OpenID Connect.
 type OIDC struct {
 	Issuer     string   `key:"issuer" default:"" reload:"yes" doc:"Issuer URL of the identity provider, such as https://login.example.net/realms/staff."`
 	ClientID   string   `key:"client_id" default:"" reload:"yes" doc:"Client ID registered at the identity provider."`
@@ -39,7 +39,7 @@ type OIDC struct {
 	Helpdesk   []string `key:"helpdesk" default:"" reload:"yes" doc:"Groups whose members get the help desk role (view everything except message content, and retry queues)."`
 }
 
-// String leaves the secret out.
+// String describes the settings without revealing the client secret.
 func (o OIDC) String() string { return "issuer " + o.Issuer }
 
 func (o OIDC) check(portalURL string) error {
@@ -68,7 +68,7 @@ func isLoopback(name string) bool {
 	return name == "localhost" || err == nil && a.IsLoopback()
 }
 
-// Check reports what is not possible.
+// Check validates the settings and returns all errors found.
 func (c Config) Check() error {
 	var errs []error
 	if c.URL != "" {
@@ -87,13 +87,13 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// displayName is what the log-in page calls that server; empty: there is none.
+// displayName returns the identity provider's name for the login page, or "" if none is configured.
 func (o OIDC) displayName() string {
 	if o.Issuer == "" || o.Name != "" {
 		return o.Name
 	}
 	u, err := url.Parse(o.Issuer)
-	if err != nil { // check has seen it
+	if err != nil { // cannot happen after check
 		return o.Issuer
 	}
 	return u.Host

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Whatever a sender has written, and whatever a mail program has called a folder, is shown as what it is.
+// Message content and folder names are untrusted, and must be displayed as plain text.
 func TestUntrustedTextIsEscapedInWebmail(t *testing.T) {
 	mbox, msg := hostileValue[wire.Mailbox](), hostileValue[wire.Letter]()
 	mbox.Folders = append(mbox.Folders, wire.MailFolder{ID: 1, Name: hostile, Use: wire.UseTrash})
@@ -29,7 +29,7 @@ func TestUntrustedTextIsEscapedInWebmail(t *testing.T) {
 			t.Errorf("%s: %d %s", path, code, text[max(0, len(text)-900):])
 		}
 		for _, bad := range []string{"<script>alert", "<b>x", "ZgotmplZ", " style", "\u202e", "\u0007"} {
-			if bad == "\u202e" { // a form gives back what it was given
+			if bad == "\u202e" { // form fields echo their input unchanged
 				text = attrValuePattern.ReplaceAllString(text, "")
 			}
 			if i := strings.Index(text, bad); i >= 0 {

@@ -50,7 +50,7 @@ func TestACustomerMirrorsAndResendsMail(t *testing.T) {
 	b.get("/my/trail").wantPage("/my/trail", "MailMirror enabled", "Cached mail requested", "MailMirror disabled")
 }
 
-// sendMailTo brings a short message to the edge.
+// sendMailTo sends a short message to the node's MX listener.
 func (fx *nodeFixture) sendMailTo(to string) {
 	fx.t.Helper()
 	fx.must(nil, smtp.SendMail(fx.node.ListenAddrs()["smtpd.listen"][0], nil, "anna@else.example", []string{to}, []byte("Subject: hello\r\n\r\nHello\r\n")))

@@ -10,7 +10,8 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// Somebody forges a customer's own domain, we keep it, hold it and let it go: he reads all of it, and no name of ours.
+// A message that forges the customer's own domain is quarantined, released, held and released again. The customer
+// sees every step, but no names of staff or tokens.
 func TestACustomerSeesTheFullHistoryOfAForgedMessage(t *testing.T) {
 	at := func(n int64) time.Time { return time.Unix(n, 0) }
 	row := wire.HistoryRow{ID: "000000000S002", Time: at(1), Account: "jansen", Sender: "boss@jansen.example", Recipients: []string{"info@jansen.example"}, Verdict: "quarantine", Score: 0.2,
@@ -32,7 +33,7 @@ func TestACustomerSeesTheFullHistoryOfAForgedMessage(t *testing.T) {
 		if code != http.StatusOK {
 			t.Fatalf("%s: %d %s", path, code, text)
 		}
-		for at := 0; len(wantText) > 0; wantText = wantText[1:] { // in this order
+		for at := 0; len(wantText) > 0; wantText = wantText[1:] { // the texts must appear in order
 			i := strings.Index(text[at:], wantText[0])
 			if i < 0 {
 				t.Errorf("%s does not say %q, or not there", path, wantText[0])
@@ -48,7 +49,7 @@ func TestACustomerSeesTheFullHistoryOfAForgedMessage(t *testing.T) {
 	}
 }
 
-// Whoever gives the address that his server has at home reads why that cannot be, and what to give.
+// A customer who enters their server's private LAN address sees why it cannot be used and what to enter instead.
 func TestARouteThatCannotBeSaysWhatToGiveInstead(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.Trail{}
@@ -61,7 +62,7 @@ func TestARouteThatCannotBeSaysWhatToGiveInstead(t *testing.T) {
 	}
 }
 
-// Who gives an address that gets no letters reads what is missing, in his language.
+// A customer who enters an undeliverable contact address gets a translated explanation of the problem.
 func TestAnUndeliverableContactShowsWhatToEnter(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts/jansen/offers"], responses["GET /accounts/jansen/trail"] = []wire.Offer{}, wire.Trail{}
@@ -76,7 +77,7 @@ func TestAnUndeliverableContactShowsWhatToEnter(t *testing.T) {
 	}
 }
 
-// "One message has gone back to its sender": which one?
+// The bounce warning links to the message, or to the list if several have bounced.
 func TestOverviewLinksToTheBouncedMessage(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts/jansen/explain"] = wire.Explain{Checks: []wire.Check{{Name: "returned", Verdict: wire.Warn, Says: "One message has gone back to its sender."}}}
@@ -93,7 +94,7 @@ func TestOverviewLinksToTheBouncedMessage(t *testing.T) {
 	}
 }
 
-// A partner reads of his customer what the customer reads of himself, but nobody tells the partner that he is offline.
+// A partner sees the same findings as the customer, but with the customer's name instead of "you".
 func TestAPartnersListNamesTheCustomer(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts"] = []any{wire.Account{Login: "jansen"}}
@@ -107,7 +108,7 @@ func TestAPartnersListNamesTheCustomer(t *testing.T) {
 	}
 }
 
-// One page must not say that his room is almost full and that there is enough.
+// The storage heading must not contradict the quota warning on the same page.
 func TestStorageHeadingMatchesQuotaUsage(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts/*/explain"], responses["GET /queues"] = wire.Explain{Login: "jansen", Verdict: wire.OK}, []any{}

@@ -12,7 +12,8 @@ import (
 
 func TestACustomerSeesDNSMonitoringFindings(t *testing.T) {
 	responses := defaultResponses()
-	responses["GET /domains/*/check"] = wire.DomainCheck{Domain: "jansen.example", Checks: []wire.Check{{Name: "spf"}}} // which the watch has not looked at
+	// not covered by the DNS monitor's results below
+	responses["GET /domains/*/check"] = wire.DomainCheck{Domain: "jansen.example", Checks: []wire.Check{{Name: "spf"}}}
 	responses["GET /domains/*/spf"] = wire.SPF{Advised: wire.TXTRecord{Text: "v=spf1 ip4:192.0.2.25 ~all"}}
 	responses["GET /domains/*/dns"] = wire.DNSDomain{Domain: "jansen.example", State: "wrong", Since: time.Now(), Told: time.Now(), Live: []wire.DNSRecord{
 		{Topic: "mx", Name: "jansen.example", State: "wrong", Verdict: "mx-rival", Found: []string{"5 " + hostile, "20 mx2.provider.example"}, Wanted: []string{"10 mx1.provider.example", "20 mx2.provider.example"}},

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The portal picks the field to mark by the words in the API's error.
+// The portal chooses which form field to mark by matching the text of the API error.
 func TestAPIErrorsMarkTheirField(t *testing.T) {
 	t.Parallel()
 	fx := startNode(t, nil)

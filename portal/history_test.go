@@ -12,11 +12,11 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// Greylisted senders come again ten times, and each message is one row. A page has as many rows as it has room for, and
-// all messages stand on one page each.
+// Each greylisted message has ten attempts but is shown as one row. Pages must still be full, and each message must
+// appear on exactly one page.
 func TestAPageOfTheHistoryIsFullAlthoughSendersComeAgain(t *testing.T) {
 	const messages, tries = 120, 10
-	var rows []wire.HistoryRow // the newest first
+	var rows []wire.HistoryRow // newest first
 	for i := range messages * tries {
 		r := wire.HistoryRow{ID: fmt.Sprintf("%013d", i), Account: "jansen", Sender: fmt.Sprintf("s%d@else.example", i/tries), Recipients: []string{"info@jansen.example"},
 			Time: time.Unix(int64(2e9-60*i), 0), Verdict: "defer", State: "refused"}
@@ -63,7 +63,7 @@ func TestAPageOfTheHistoryIsFullAlthoughSendersComeAgain(t *testing.T) {
 			t.Errorf("%s: pages of %d messages, %d in all", role, pages, len(seen))
 		}
 	}
-	// One who comes all night does not have the page read for ever.
+	// A sender that retries all night must not cause an unbounded number of API requests.
 	for i := range rows {
 		rows[i].Sender, rows[i].Verdict, rows[i].State = "s1@else.example", "defer", "refused"
 		rows[i].Time = time.Unix(int64(2e9-i), 0)
@@ -74,8 +74,8 @@ func TestAPageOfTheHistoryIsFullAlthoughSendersComeAgain(t *testing.T) {
 	}
 }
 
-// A message from one customer to another stands in the history of who gets it alone: the pages say so where they have
-// nothing, or only what went out to the world.
+// Mail between customers appears only in the recipient's history. History pages that are empty or show only
+// outbound mail must point that out.
 func TestMailToOtherCustomersIsNotDenied(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /history"] = []any{}
@@ -97,7 +97,8 @@ func TestMailToOtherCustomersIsNotDenied(t *testing.T) {
 	}
 }
 
-// A newsletter that some did not get is none that went back; and a server that was never reached has refused nothing.
+// A message that reached some recipients must not be shown as bounced, and an unreachable server must not be shown
+// as having rejected it.
 func TestAPartlyDeliveredMessageIsNotShownAsBounced(t *testing.T) {
 	to := []string{"a@x.example", "b@x.example", "c@y.example", "d@z.example"}
 	row := wire.HistoryRow{ID: "000000000S002", Time: time.Unix(2e9, 0), Account: "jansen", Sent: true, Sender: "piet@jansen.example", Recipients: to, Verdict: "accept", State: "returned",
@@ -119,7 +120,7 @@ func TestAPartlyDeliveredMessageIsNotShownAsBounced(t *testing.T) {
 	}
 }
 
-// Neither his server nor his provider had a part in it.
+// Fetching and deleting by POP3 or IMAP must not be attributed to the customer's server or to the provider.
 func TestCustomerActionsAreAttributedToTheCustomer(t *testing.T) {
 	to := []string{"a@jansen.example", "b@jansen.example"}
 	row := wire.HistoryRow{ID: "000000000S002", Time: time.Unix(2e9, 0), Account: "jansen", Sender: "piet@x.example", Recipients: to, Verdict: "accept", State: "removed",

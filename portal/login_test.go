@@ -32,7 +32,7 @@ func TestLoginReturnsToTheRequestedPage(t *testing.T) {
 		t.Errorf("the user goes on at %q", next)
 	}
 	b.logIn("marloes", marloes).wantPage("/", "Find a message")
-	// A second log-in in the same browser ends the first, whatever the browser sends along.
+	// A second login in the same browser ends the first session.
 	b.logIn("marloes", marloes).wantPage("/")
 	if n := len(fx.sessions("person/marloes")); n != 1 {
 		t.Errorf("%d sessions are left of one browser", n)
@@ -72,7 +72,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 	}
 	b.wantPage("/login", "Incorrect username or password", "You have 3 attempts left")
 	if b.logIn("bakker", "wrong3").wantPage("/login", "You have 3 attempts left"); b.code != http.StatusForbidden {
-		t.Errorf("the status is %d", b.code) // and the same wrong password again is no new guess
+		t.Errorf("the status is %d", b.code) // the repeated wrong password above also counts only once
 	}
 	b.logIn("nobody", "wrong4").wantPage("/login", "Incorrect username or password", "You have 2 attempts left before you must wait 8 min")
 	b.logIn("bakker", "wrong5").wantPage("/login", "You have 1 attempt left")
@@ -80,7 +80,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 	if b.logIn("bakker", other).wantPage("/login", "Too many login attempts", "Try again in 8 min", "Mail delivery is not affected"); b.code != http.StatusTooManyRequests {
 		t.Errorf("the status is %d", b.code)
 	}
-	// Who has logged in from here before is not shut out by the others at his address.
+	// A user who has logged in from this IP address before is not locked out by other users' failures.
 	home.post("/logout")
 	home.logIn("jansen", password).wantPage("/my/")
 	if !strings.Contains(fx.log.String(), "password guessing detected") {
@@ -88,7 +88,7 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 	}
 }
 
-// A code on the telephone, from the first look to the day when the telephone is gone.
+// The test covers 2FA from setting up an authenticator app to using recovery codes after the phone is lost.
 func TestTwoFactorLogin(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -116,7 +116,7 @@ func TestTwoFactorLogin(t *testing.T) {
 	other.logIn("marloes", marloes).wantPage("/login/code", "Enter the code from your authenticator app")
 	other.get("/people").wantPage("/login")
 	other.logIn("marloes", marloes)
-	other.post("/login/code", "code", totpCode(t, secret, 0)).wantPage("/login/code", "has already been used") // it has confirmed the telephone
+	other.post("/login/code", "code", totpCode(t, secret, 0)).wantPage("/login/code", "has already been used") // the code was used to confirm the setup
 	other.post("/login/code", "code", totpCode(t, secret, time.Minute/2), "next", "/people").wantPage("/people")
 	lost := fx.newBrowser()
 	lost.logIn("marloes", marloes)
@@ -145,7 +145,7 @@ func totpCode(t *testing.T, secret string, ahead time.Duration) string {
 	return code
 }
 
-// Programs that look for malice open every link of a letter.
+// Mail scanners open every link in a message, so a GET request must not consume a login link.
 func TestALoginLinkWorksOnceAndOnlyByPOST(t *testing.T) {
 	t.Parallel()
 	fx := startNode(t, nil)
@@ -168,7 +168,7 @@ func TestALoginLinkWorksOnceAndOnlyByPOST(t *testing.T) {
 	b.post("/login/link", "mail", "nobody@else.example").wantPage("/login", "If we recognize this address or username, a login link is on its way")
 }
 
-// loginLink is the path of the link in the newest letter to a customer.
+// loginLink returns the path of the login link in the first queued message for a customer that has one.
 func (fx *nodeFixture) loginLink(login string) string {
 	fx.t.Helper()
 	for m, err := range fx.admin.Messages(fx.t.Context(), wire.Filter{Account: mail.Login(login)}, client.Page{}) {
@@ -271,7 +271,7 @@ func TestOIDCLogin(t *testing.T) {
 	}
 	b.get("/me").wantPage("/me", "marloes~", "Operator")
 
-	// The groups of today count, not those of the first time; and nobody is whom he calls himself.
+	// The role follows the groups at each login. Users are identified by subject, not by their preferred username.
 	issuer.SetClaims(map[string]any{"sub": "17", "preferred_username": "marloes", "groups": []string{"support"}}, nil)
 	b.get("/login/staff").wantPage("/")
 	b.get("/people/add").wantPage("/people/add", "Access denied")
@@ -283,7 +283,7 @@ func TestOIDCLogin(t *testing.T) {
 	if all := fx.sessions("oidc/"); len(all) != 2 || all[0].Who == all[1].Who {
 		t.Errorf("two people are taken for one: %+v", all)
 	}
-	// An answer that somebody else's browser was given.
+	// An authorization response issued to another browser is rejected.
 	stolen := fx.newBrowser()
 	stolen.get("/login/issuer?code=code0&state="+url.QueryEscape(issuer.LastRequest().Get("state"))).wantPage("/login/issuer", "Login with Lijnwerk failed")
 	stolen.get("/login/issuer?error=access_denied&error_description=<b>no</b>").wantPage("/login/issuer", "access_denied")
@@ -292,7 +292,7 @@ func TestOIDCLogin(t *testing.T) {
 	}
 }
 
-// Only the browser has the session's token: no page, no address and no line of the log.
+// Passwords and tokens must not appear in any page, URL or log line.
 func TestSecretsDoNotLeakIntoPagesOrLogs(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -323,7 +323,7 @@ func TestSecretsDoNotLeakIntoPagesOrLogs(t *testing.T) {
 			}
 		}
 	}
-	// Behind a web server with TLS, no other host can give a browser such a cookie.
+	// Behind a TLS proxy, cookies have the __Host- prefix, so that no other host can set them.
 	r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+fx.addr+"/login", strings.NewReader(url.Values{"login": {"jansen"}, "password": {secrets[0]}}.Encode()))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	r.Header.Set("X-Forwarded-Proto", "https")

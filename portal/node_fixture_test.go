@@ -23,19 +23,19 @@ import (
 	"bsmtpd/node/config"
 )
 
-// portalURL is where people find the pages of a house.
+// portalURL is the public URL of a nodeFixture's portal.
 const portalURL = "http://mail.provider.example"
 
-// nodeFixture is a whole node with its pages.
+// nodeFixture is a complete running node with its portal.
 type nodeFixture struct {
 	t     *testing.T
 	node  *node.Node
-	admin *client.Client // as on the admin socket
-	addr  string         // the HTTP address
+	admin *client.Client // connected to the admin socket
+	addr  string         // address of the HTTP listener
 	log   logBuffer
 }
 
-// logBuffer is what a node has written into its log.
+// logBuffer collects a node's log output.
 type logBuffer struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
@@ -53,7 +53,8 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
-// startNode starts a node. set are settings beside those that keep it to this machine.
+// startNode starts a node and waits until it is ready. overrides are applied on top of settings that restrict the
+// node to loopback addresses.
 func startNode(t *testing.T, overrides map[string]string) *nodeFixture {
 	t.Helper()
 	sys, data := host.System(), t.TempDir()
@@ -101,7 +102,7 @@ func (fx *nodeFixture) must(_ any, err error) {
 	}
 }
 
-// addCustomer makes an account with a domain; the password.
+// addCustomer creates an account with the domain LOGIN.example and returns its password.
 func (fx *nodeFixture) addCustomer(login string) string {
 	fx.t.Helper()
 	ctx := fx.t.Context()
@@ -112,7 +113,7 @@ func (fx *nodeFixture) addCustomer(login string) string {
 	return created.Secret
 }
 
-// addUser lets somebody of the provider in, or a partner; the password.
+// addUser creates a staff user or partner and returns their password.
 func (fx *nodeFixture) addUser(name, role string) string {
 	fx.t.Helper()
 	created, err := fx.admin.PutPerson(fx.t.Context(), name, wire.PutPerson{Role: role, Generate: true})
@@ -120,15 +121,15 @@ func (fx *nodeFixture) addUser(name, role string) string {
 	return created.Secret
 }
 
-// browser is somebody's, with cookies of his own and no scripts.
+// browser simulates a web browser with its own cookies and no JavaScript.
 type browser struct {
 	t       *testing.T
 	client  *http.Client
 	jar     *cookiejar.Jar
 	url     *url.URL
 	code    int
-	body    string   // of the page
-	history []string // all addresses that it has been at, and all pages
+	body    string   // source of the current page
+	history []string // URL and source of every page visited
 }
 
 func (fx *nodeFixture) newBrowser() *browser {
@@ -170,7 +171,7 @@ func (b *browser) do(method, path string, form url.Values) *browser {
 
 func (b *browser) get(path string) *browser { b.t.Helper(); return b.do(http.MethodGet, path, nil) }
 
-// post sends a form: names and values.
+// post submits a form. fields alternates between names and values.
 func (b *browser) post(path string, fields ...string) *browser {
 	b.t.Helper()
 	form := url.Values{}
@@ -190,7 +191,7 @@ var (
 	spacePattern = regexp.MustCompile(`\s+`)
 )
 
-// wantPage fails unless he is at a path and reads these words there.
+// wantPage fails the test unless the browser is at path and the page's text contains all of texts.
 func (b *browser) wantPage(path string, texts ...string) *browser {
 	b.t.Helper()
 	text := spacePattern.ReplaceAllString(tagPattern.ReplaceAllString(b.body, ""), " ")
@@ -205,7 +206,7 @@ func (b *browser) wantPage(path string, texts ...string) *browser {
 	return b
 }
 
-// extract gives what stands between two texts of the page's source.
+// extract returns the part of the page source between before and after.
 func (b *browser) extract(before, after string) string {
 	b.t.Helper()
 	_, rest, ok := strings.Cut(b.body, before)
@@ -216,7 +217,7 @@ func (b *browser) extract(before, after string) string {
 	return got
 }
 
-// cookieSecrets are the values of his cookies.
+// cookieSecrets returns the values of the browser's cookies, except the note and language cookies.
 func (b *browser) cookieSecrets() (out []string) {
 	u, _ := url.Parse(portalURL)
 	for _, c := range b.jar.Cookies(u) {

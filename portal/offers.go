@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Offer is something that customers can order on their pages.
+// Offer configures a paid upgrade that customers can order in the portal.
 type Offer struct {
 	Name    string    `key:"name" default:"" doc:"Name of the offer, such as \"Extra storage: 5 GiB\"."`
 	NameNL  string    `key:"name_nl" default:"" doc:"Dutch name. Defaults to name."`
@@ -42,7 +42,7 @@ func checkOffers(offers []Offer) error {
 	return errors.Join(errs...)
 }
 
-// Out is an offer as the API tells it.
+// Out converts the offer to its API form.
 func (o *Offer) Out() wire.Offer {
 	return wire.Offer{Name: o.Name, NameNL: o.NameNL, Price: o.Price, PriceNL: o.PriceNL, Plan: o.Plan, Filter: o.Filter, Quota: int64(o.Quota)}
 }

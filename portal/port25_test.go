@@ -11,7 +11,8 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// A customer reads what is closed and why, in his language, and cannot press the button past the word about his queue.
+// A customer with an open relay sees what is blocked and why, and must confirm that they have emptied their
+// server's queue before a retest.
 func TestACustomerWithAnOpenRelayIsLedToTheTest(t *testing.T) {
 	lines := []wire.AccessLine{{Text: "RCPT TO:<x@test.example>", Ours: true}, {Text: "250 <script>alert(1)", Wrong: true}}
 	open := wire.AccessCase{Number: 1, Address: "192.0.2.10", Relays: true, Blocks: []string{"port", "relay"}, Turn: "customer", Due: time.Unix(1e9, 0),

@@ -13,7 +13,7 @@ import (
 
 var placeholderPattern = regexp.MustCompile(`\{[a-z]+\}`)
 
-// Whoever adds a sentence writes it in both languages, with the same words to fill in.
+// The English and Dutch catalogs must have the same keys and placeholders.
 func TestBothLanguagesSayTheSame(t *testing.T) {
 	en, nl := i18n.Parse(englishCatalog), i18n.Parse(dutchCatalog)
 	if a, b := slices.Sorted(maps.Keys(en)), slices.Sorted(maps.Keys(nl)); !slices.Equal(a, b) {
@@ -29,7 +29,7 @@ func TestBothLanguagesSayTheSame(t *testing.T) {
 	}
 }
 
-// A block that two files define is the one of the file that is read last, on all pages.
+// If two files defined the same template block, the one parsed last would silently apply to all pages.
 func TestEachBlockStandsInOneFile(t *testing.T) {
 	define := regexp.MustCompile(`{{define "([^"]+)"`)
 	definedIn := map[string]string{}
@@ -54,8 +54,9 @@ func TestEachBlockStandsInOneFile(t *testing.T) {
 	}
 }
 
-// Browsers and password managers fill in what they take for a log-in. Where an operator sets somebody's password they would
-// give him the operator's own, and nobody would see it: so a password is always asked for by itself, and is never left to chance.
+// Browsers and password managers autofill forms that resemble a login. An operator could thus unknowingly give
+// another user the operator's own password. A password field must therefore be required, have an explicit
+// autocomplete attribute, and be in a form that changes nothing else.
 func TestNobodyGetsAPasswordThatABrowserFilledIn(t *testing.T) {
 	files, err := fs.Glob(templateFS, "pages/*.html")
 	if err != nil || len(files) == 0 {

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// The help desk does not see subjects: it must not tell a customer that a message has none.
+// Help desk users cannot see subjects. They must not be led to believe that a message has no subject.
 func TestSupportStaffSeeThatSubjectsAreHidden(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /quarantine"] = []any{wire.Quarantined{QueueID: "000000000S002", Account: "jansen", Sender: "bounce@bulk.example", Recipients: []string{"info@jansen.example"}}}

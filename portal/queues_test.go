@@ -14,7 +14,8 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Commands are copied into a shell, and what stands in the address of a page may be a stranger's.
+// Users paste the displayed commands into a shell, and a page's URL may come from an attacker, so query values must
+// be shell-quoted.
 func TestWhatWasTypedIsOneWordOfACommand(t *testing.T) {
 	fx := newFixture(t, map[string]any{"GET /find": wire.Found{}, "GET /quarantine": []any{}})
 	typed := url.QueryEscape("x; rm -rf ~ 'y")
@@ -32,7 +33,7 @@ func TestWhoChoosesNothingIsLedBackToTheRows(t *testing.T) {
 	}
 }
 
-// A note about what was done has a link only if that can be undone.
+// A confirmation note has a link only if the action can be undone.
 func TestANoteHasNoEmptyLink(t *testing.T) {
 	fx := newFixture(t, map[string]any{"GET /find": wire.Found{}})
 	text, _ := json.Marshal(web.Note{Kind: "ok", Text: "Saved."})

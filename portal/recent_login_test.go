@@ -27,7 +27,8 @@ func TestAnOldOpenIDAuthenticationIsRepeatedWithMaxAge(t *testing.T) {
 		b.post("/cluster/tokens").wantPage("/login", "requires a login within the last 30 minutes")
 		b.get(again).wantPage("/login/issuer", "Lijnwerk did not confirm")
 	}
-	issuer.SetClaims(map[string]any{"sub": "17", "groups": []string{"admins"}}, nil) // auth_time only with max_age
+	// the issuer now sends auth_time only if max_age is requested
+	issuer.SetClaims(map[string]any{"sub": "17", "groups": []string{"admins"}}, nil)
 	b.get(again).wantPage("/people/add")
 }
 
@@ -58,7 +59,7 @@ func TestTheAddressLimitIsNotShownAsWrongCodes(t *testing.T) {
 	b.logIn("pieter", password)
 	b.post("/me/factor", "secret", secret, "code", totpCode(t, secret, 0))
 	b.logIn("pieter", password)
-	// A network where the user has logged in has room for 30 failures, and regains one every two minutes.
+	// A network from which the user has logged in is allowed 30 failures, and regains one every two minutes.
 	// Passwords above the length limit count without being hashed.
 	var guesses sync.WaitGroup
 	for i := range 40 {

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Many web servers tell those behind them another host name than people type, and browsers say nothing but where a
-// form is from: all over plain HTTP, and older ones always.
+// Many reverse proxies rewrite the Host header. Browsers omit Sec-Fetch-Site over plain HTTP, and older browsers
+// never send it. The CSRF check then relies on Origin, and must accept the origin of portal.url.
 func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 	t.Parallel()
 	fx := startNode(t, map[string]string{"portal.url": "https://Mail.provider.example:443/"})
@@ -39,7 +39,7 @@ func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 			t.Errorf("%s goes over plain HTTP, too, though the first web server on the way has TLS", c.Name)
 		}
 	}
-	// Whose log-in has ended goes on at the page that he was at.
+	// After an expired session, the login returns to the referring page.
 	resp, _ = post("/my/settings", nil, "Origin", "https://mail.provider.example", "Referer", "https://mail.provider.example/my/history?text=a")
 	if next := resp.Header.Get("Location"); next != "/login?next=%2Fmy%2Fhistory%3Ftext%3Da" {
 		t.Errorf("the user is led to %s", next)
@@ -54,7 +54,8 @@ func TestAReverseProxyMayRewriteTheHost(t *testing.T) {
 	}
 }
 
-// A program that follows redirects would take the log-in page for the answer, with a status that says that all is well.
+// An unknown API path must return 404. A client that follows redirects would mistake the login page, with status
+// 200, for the response.
 func TestAProgramIsNotLedToALogIn(t *testing.T) {
 	t.Parallel()
 	fx := startNode(t, nil)

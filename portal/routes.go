@@ -10,7 +10,7 @@ import (
 	"bsmtpd/portal/webhooks"
 )
 
-// registerRoutes is every page.
+// registerRoutes registers the handlers of all portal pages.
 func (s *Server) registerRoutes() {
 	s.site.Mux.HandleFunc("GET /static/", s.serveAsset)
 	s.site.Mux.HandleFunc("GET /{$}", s.site.RequireLogin(landingPage))
@@ -23,7 +23,7 @@ func (s *Server) registerRoutes() {
 	webhooks.Register(s.site)
 }
 
-// landingPage is the page that somebody sees first.
+// landingPage shows or redirects to the start page for the user's role.
 func landingPage(req *web.Request) error {
 	switch req.Me.Role {
 	case "operator", "helpdesk":

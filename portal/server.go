@@ -1,13 +1,13 @@
-// Package portal serves the web interface for operators, customers and readers of a single address.
-// Only presentation belongs here. Every page reads and changes data through api/client with the
-// user's own session, so the API makes all authorization decisions.
+// Package portal serves the web interface for staff, partners, customers and per-address quarantine users. Only
+// presentation belongs here. Every page reads and changes data through api/client with the user's own session, so
+// the API makes all authorization decisions.
 //
-// This package holds [Server], its configuration and the embedded files: templates in pages/, static files, and the
+// This package holds [Server], its [Config] and the embedded files: templates in pages/, static files, and the
 // message catalogs en.txt and nl.txt. The handlers are in sub-packages:
 //
 //	web       request handling, role checks, rendering and translation, shared by all pages
 //	login     logging in and out, and the user's own password, second factor and passkeys
-//	customer  pages for customers, their partners and readers of a single address
+//	customer  pages for customers, their partners and quarantine users
 //	staff     pages for operators and the help desk
 //	webhooks  event and webhook pages, for both customers and staff
 package portal
@@ -32,17 +32,17 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// Deps is what a Server works with.
+// Deps holds the dependencies of a Server.
 type Deps struct {
-	API      http.Handler // its calls, as callers with a token have them
+	API      http.Handler // the API handler that authenticates callers by token
 	Node     string       // name of this node
-	Hostname string       // its host name
+	Hostname string       // hostname of this node
 	Version  string
 	Log      *slog.Logger
 	Metrics  *metric.Registry
 }
 
-// Server is the pages. Make it with New.
+// Server is the portal's HTTP handler. Create it with New.
 type Server struct {
 	deps     Deps
 	settings atomic.Pointer[settings]
@@ -53,16 +53,17 @@ type Server struct {
 	duration prometheus.Histogram
 }
 
+// settings holds the reloadable configuration of a Server.
 type settings struct {
 	web.Settings
 	csrf *http.CrossOriginProtection
 }
 
-// New makes the pages.
+// New returns a portal server. c must have passed Config.Check.
 func New(c Config, d Deps) *Server {
 	zone := time.Local
 	if c.TimeZone != "" {
-		if z, err := time.LoadLocation(c.TimeZone); err == nil { // Check has seen it
+		if z, err := time.LoadLocation(c.TimeZone); err == nil { // validated by Config.Check
 			zone = z
 		}
 	}
@@ -82,16 +83,16 @@ func New(c Config, d Deps) *Server {
 	return s
 }
 
-// SetConfig takes what can change while running.
+// SetConfig applies the settings that can be reloaded at run time.
 func (s *Server) SetConfig(c Config) {
 	c.Name = cmp.Or(c.Name, s.deps.Hostname)
 	c.URL = strings.TrimRight(c.URL, "/")
-	proxies, _ := mail.ParseNetworks(c.Proxies) // Check has seen them
+	proxies, _ := mail.ParseNetworks(c.Proxies) // validated by Config.Check
 	csrf, publicHost := http.NewCrossOriginProtection(), ""
 	if u, err := url.Parse(strings.ToLower(c.URL)); err == nil && u.Host != "" {
-		// A web server in front may call these pages by another name than people do.
+		// Trust the public origin, because a reverse proxy may rewrite the Host header.
 		publicHost = strings.TrimSuffix(u.Host, map[string]string{"https": ":443", "http": ":80"}[u.Scheme])
-		_ = csrf.AddTrustedOrigin(u.Scheme + "://" + publicHost) // Check has seen that it is one
+		_ = csrf.AddTrustedOrigin(u.Scheme + "://" + publicHost) // validated by Config.Check
 	}
 	s.settings.Store(&settings{csrf: csrf, Settings: web.Settings{
 		Name: c.Name, URL: c.URL, PublicHost: publicHost, Help: c.Help, HelpNL: c.HelpNL, Proxies: proxies,
@@ -128,8 +129,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.site.Mux.ServeHTTP(rec, r)
 }
 
-// crossOriginMessage says why a form was refused. A browser that does not know itself whether a form is from the same site lets
-// us compare names, and a web server in front may have changed ours.
+// crossOriginMessage returns the error text for a form that failed the CSRF check. If the browser sends no
+// Sec-Fetch-Site header, the check compares Origin with Host. A reverse proxy may have rewritten Host, so the text
+// then includes a hint for the administrator.
 func crossOriginMessage(r *http.Request) string {
 	text := "This form was submitted from another site and was rejected. Reload the page on this site and try again."
 	if origin := r.Header.Get("Origin"); r.Header.Get("Sec-Fetch-Site") == "" && origin != "null" {
@@ -139,7 +141,7 @@ func crossOriginMessage(r *http.Request) string {
 	return text
 }
 
-// statusRecorder remembers the status.
+// statusRecorder records the status code of a response.
 type statusRecorder struct {
 	http.ResponseWriter
 	status int

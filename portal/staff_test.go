@@ -20,14 +20,14 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// fixture is the pages in front of an API that answers what a test says.
+// fixture is a portal server backed by a fake API with canned responses.
 type fixture struct {
 	t         *testing.T
 	server    *Server
 	role      string
-	account   mail.Login     // that a customer logs in for
-	responses map[string]any // answers by "METHOD /path" behind the API's prefix, with * for a name; []any are lines
-	mutations []string       // "METHOD /path body" of what changed something
+	account   mail.Login     // the logged-in customer's account
+	responses map[string]any // keyed by "METHOD /path" without wire.Prefix, with * for a name; a []any is sent as JSON lines
+	mutations []string       // "METHOD /path body" of each request other than GET
 }
 
 var attrValuePattern = regexp.MustCompile(`="[^"]*"`)
@@ -40,7 +40,7 @@ func newFixture(t *testing.T, responses map[string]any) *fixture {
 	return fx
 }
 
-// ServeHTTP is the API.
+// ServeHTTP implements the fake API.
 func (fx *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.Method + " " + strings.TrimPrefix(r.URL.Path, wire.Prefix)
 	if path == "GET /me" {
@@ -76,7 +76,7 @@ func (fx *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// request opens a page, or sends a form.
+// request gets a portal page, or posts form if it is not nil. It returns the response's status, body and headers.
 func (fx *fixture) request(path string, form url.Values) (int, string, http.Header) {
 	r := httptest.NewRequest(http.MethodGet, path, nil)
 	if form != nil {
@@ -89,10 +89,11 @@ func (fx *fixture) request(path string, form url.Values) (int, string, http.Head
 	return w.Code, w.Body.String(), w.Header()
 }
 
-// hostile is what strangers write into subjects, names and replies.
+// hostile is untrusted text with markup and control characters, for use in subjects, names and replies.
 const hostile = "<script>alert(1)</script>\"'\u202e\u0007<b>x"
 
-// fillHostile fills a value with hostile text and one of everything.
+// fillHostile recursively sets the strings in v to hostile and the other fields to nonzero values. Each slice gets
+// one element.
 func fillHostile(v reflect.Value, depth int) {
 	switch v.Kind() {
 	case reflect.String:
@@ -136,11 +137,12 @@ func hostileValue[T any]() T {
 
 func hostileLines[T any]() any { return []any{hostileValue[T]()} }
 
-// defaultResponses answers all that the pages of the office ask, with words of strangers in it.
+// defaultResponses returns API responses, filled with hostile text, for the requests that staff pages make.
 func defaultResponses() map[string]any {
 	domain, account, quarantined := hostileValue[wire.Domain](), hostileValue[wire.AccountInfo](), hostileValue[wire.Quarantined]()
-	domain.Login, domain.Name, account.Login, quarantined.QueueID = "jansen", "jansen.example", "jansen", "00000000ABC00" // these are names that the API has checked
-	domain.Kind = ""                                                                                                      // of a pushed domain the pages show most
+	domain.Login, domain.Name, account.Login, quarantined.QueueID = "jansen", "jansen.example", "jansen", "00000000ABC00" // the API validates these names
+	// a pushed domain has the most page content
+	domain.Kind = ""
 	watch := hostileValue[wire.DNSStatus]()
 	watch.Off = ""
 	return map[string]any{
@@ -170,8 +172,7 @@ var staffPaths = []string{"/sessions", "/sessions/trace?account=jansen", "/custo
 	"/port25", "/port25?all=1", "/port25/accept", "/customers/jansen/port25", "/customers/jansen/port25/cases/1", "/customers/jansen/port25/decide?decision=grant&address=%3Cscript%3Ealert(1)", "/customers/jansen/port25/disconnect?session=%3Cscript%3Ealert(1)",
 	"/senders", "/senders?since=1440", "/cluster/pool", "/cluster/sources", "/cluster/sources/announce?addresses=%3Cscript%3Ealert(1)&from=2027-01-15", "/cluster/sources/withdraw?address=%3Cscript%3Ealert(1)", "/complaint", "/history", "/history?from=%3Cscript%3Ealert(1)&account=jansen", "/quarantine", "/rules", "/rules?all=1", "/rules?account=jansen", "/rules/remove?whom=%3Cscript%3Ealert(1)", "/cluster", "/cluster/transfer", "/cluster/nodes/n2/remove", "/cluster/rotate", "/audit", "/audit?object=%3Cscript%3Ealert(1)"}
 
-// Whatever somebody has written into a subject, a name, a reason or his server's words is shown as
-// what it is.
+// Subjects, names, reasons and server replies are untrusted, and must be displayed as plain text.
 func TestUntrustedTextIsEscapedOnStaffPages(t *testing.T) {
 	fx := newFixture(t, defaultResponses())
 	for _, path := range staffPaths {
@@ -180,7 +181,7 @@ func TestUntrustedTextIsEscapedOnStaffPages(t *testing.T) {
 			t.Errorf("%s: %d %s", path, code, text[max(0, len(text)-900):])
 		}
 		for _, bad := range []string{"<script>alert", "<b>x", "\u202e", "\u0007", "ZgotmplZ"} {
-			if bad == "\u202e" { // a form gives back what it was given
+			if bad == "\u202e" { // form fields echo their input unchanged
 				text = attrValuePattern.ReplaceAllString(text, "")
 			}
 			if i := strings.Index(text, bad); i >= 0 {
@@ -193,9 +194,8 @@ func TestUntrustedTextIsEscapedOnStaffPages(t *testing.T) {
 	}
 }
 
-// Whoever has nothing yet is told what to do next.
-// "We cannot send": his server is blocked for spam, and all that comes in is well. Neither the help desk nor he himself
-// may read that all is well.
+// The customer's server is blocked for spam while inbound mail works. Neither the staff page nor the customer's
+// page may report that there are no problems.
 func TestOutboundProblemsAppearInTheOverview(t *testing.T) {
 	const wantText, do = "One of your servers has sent mail that looked like spam.", "Look for a virus."
 	responses := defaultResponses()
@@ -227,8 +227,7 @@ func TestEmptyStaffPagesSayWhatToDo(t *testing.T) {
 	}
 }
 
-// A form that cannot be done comes back with what was typed, and a change that needs a reason does not
-// happen without one.
+// An invalid form is shown again with its input, and a change that requires a reason is not made without one.
 func TestStaffForms(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /accounts/*"] = wire.AccountInfo{Account: wire.Account{Login: "jansen", Locale: "nl"}, Domains: []wire.Domain{{Name: "jansen.example", Login: "jansen"}}}
@@ -241,7 +240,7 @@ func TestStaffForms(t *testing.T) {
 		path, form  string
 		code        int
 		wantText    string
-		wantRequest string // to the API
+		wantRequest string // expected API request
 	}{
 		{"/customers/new", "login=jansen&address=192.0.2.10&contact=k%40x.example", 422, `value="k@x.example"`, `POST /accounts {"login":"jansen","addresses":["192.0.2.10"],"contact":"k@x.example"}`},
 		{"/customers/new", "login=jansen&quota=lots", 422, "quota", ""},
@@ -293,7 +292,7 @@ func TestStaffForms(t *testing.T) {
 	}
 }
 
-// A partner with several customers sees whose pages he has open, and that he is still himself.
+// A partner sees which customer's account they are managing, as well as their own username.
 func TestAPartnerSeesTheManagedAccount(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /domains"] = []any{}
@@ -305,7 +304,8 @@ func TestAPartnerSeesTheManagedAccount(t *testing.T) {
 	}
 }
 
-// A customer copies what he lets into his firewall from here.
+// Customers copy the source IPs on this page into their firewalls, so announced addresses must appear with their
+// start date.
 func TestACustomerReadsFromWhenAnAddressCounts(t *testing.T) {
 	responses := defaultResponses()
 	responses["GET /relay/explain"], responses["GET /accounts/*/relay-limits"] = wire.RelayExplain{}, wire.RelayLimits{}
@@ -318,7 +318,7 @@ func TestACustomerReadsFromWhenAnAddressCounts(t *testing.T) {
 	}
 }
 
-// Programs that nobody has a sentence for are called as the API calls them.
+// Snippets are labeled from the catalog, or with the API's name if the catalog has no entry.
 func TestACustomerSeesServerSetupAdvice(t *testing.T) {
 	responses := defaultResponses()
 	adv := wire.Advice{Account: "jansen", Sections: []wire.AdviceNote{{Title: "Ask for your mail"}}}
@@ -339,7 +339,8 @@ func TestACustomerSeesServerSetupAdvice(t *testing.T) {
 	}
 }
 
-// All that match are those that were counted: what the filter keeps meanwhile, nobody has seen.
+// An action on all matching messages applies only to those counted in the preview, because the user has not seen
+// later arrivals.
 func TestMailQuarantinedAfterThePreviewIsLeftAlone(t *testing.T) {
 	responses := defaultResponses()
 	responses["POST /quarantine/actions"] = []any{wire.Progress{Seen: 3, Done: 3, Final: true}}
@@ -357,7 +358,8 @@ func TestMailQuarantinedAfterThePreviewIsLeftAlone(t *testing.T) {
 	}
 }
 
-// Who reads one address releases his mail, and teaches the filter of the account nothing: the API refuses that.
+// A quarantine user's release must not request training, which affects the whole account and which the API would
+// deny.
 func TestAReaderReleasesMailWithoutTraining(t *testing.T) {
 	fx := newFixture(t, map[string]any{"POST /quarantine/actions": []any{wire.Progress{Seen: 1, Done: 1, Final: true}}})
 	fx.account = "jansen"
@@ -370,7 +372,7 @@ func TestAReaderReleasesMailWithoutTraining(t *testing.T) {
 	}
 }
 
-// endlessUpload is a form with a file that never ends.
+// endlessUpload is a multipart form body with a practically endless file.
 type endlessUpload struct{ read int }
 
 func (e *endlessUpload) Read(p []byte) (int, error) {
@@ -383,7 +385,7 @@ func (e *endlessUpload) Read(p []byte) (int, error) {
 		p[i] = 'a'
 	}
 	if e.read += len(p); e.read > 1<<28 {
-		return 0, io.ErrUnexpectedEOF // a disk has an end, too
+		return 0, io.ErrUnexpectedEOF // do not fill the disk if the limit is missing
 	}
 	return len(p), nil
 }
@@ -403,8 +405,7 @@ func TestNobodyFillsTheDiskWithAForm(t *testing.T) {
 	}
 }
 
-// Servers that were asked to come again bring their mail later: whoever reads "refused" tells its sender
-// something that is not so.
+// A deferred server will retry. A user who saw "rejected" would misinform the sender.
 func TestDeferredMailIsNotShownAsRejected(t *testing.T) {
 	deferred := wire.HistoryRow{ID: "000000000S002-1", Time: time.Unix(1, 0), Account: "jansen", Sender: "anna@shop.example", Recipients: []string{"info@jansen.example"},
 		Verdict: "defer", State: "refused", Reply: "451 4.7.1 not now"}

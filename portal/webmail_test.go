@@ -19,7 +19,8 @@ const offerMessage = "From: Anna <anna@else.example>\r\nTo: jansen@provider.exam
 	"Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\nContent-Type: text/html\r\n\r\n<p>Dear Kees<script>x()</script><img src='https://spy.example/'>\r\n" +
 	"--b\r\nContent-Type: text/html\r\nContent-Disposition: attachment; filename*=utf-8''caf%C3%A9.html\r\nContent-Transfer-Encoding: base64\r\n\r\nPGI+eA==\r\n--b--\r\n"
 
-// startNodeWithMail is jansen, logged in, with a message in his inbox and one that waits for his server.
+// startNodeWithMail starts a node and logs in the customer jansen, who has one message in the inbox and one queued
+// for their server.
 func startNodeWithMail(t *testing.T) (*nodeFixture, *browser) {
 	fx := startNode(t, map[string]string{"node.provider_domains": "provider.example", "relay.listen": "127.0.0.1:0", "smtpd.listen": "127.0.17.1:0", "smtpd.greet_wait": "0s"})
 	b := fx.newBrowser().logIn("jansen", fx.addCustomer("jansen"))
@@ -29,7 +30,7 @@ func startNodeWithMail(t *testing.T) (*nodeFixture, *browser) {
 	return fx, b
 }
 
-// fetch gives an answer that is no page.
+// fetch gets a resource, such as a download, without changing the browser's current page.
 func (b *browser) fetch(path string) (http.Header, string) {
 	b.t.Helper()
 	resp, err := b.client.Get(portalURL + path)
@@ -85,7 +86,7 @@ func TestACustomerReadsAndOrganizesMail(t *testing.T) {
 	both["do"], both["sure"] = []string{"delete"}, []string{"1"}
 	b.do("POST", trash, both).wantPage(trash, "2 messages permanently deleted", "0 B of")
 
-	// Who looks at his pages does not look into his folders.
+	// Staff who view the portal as the customer cannot open the customer's folders.
 	staff := fx.newBrowser().logIn("marloes", fx.addUser("marloes", "operator")).post("/customers/jansen/visit").wantPage("/as/jansen/")
 	if strings.Contains(staff.body, "/as/jansen/mail") || staff.get("/as/jansen/mail").code != http.StatusForbidden {
 		t.Errorf("an operator gets %d", staff.code)

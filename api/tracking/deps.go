@@ -14,5 +14,5 @@ type Node interface {
 	Spool() spool.Reader
 	Directory() directory.Reader
 	History() history.Reader
-	Now() mail.Time // what times in rows are compared with
+	Now() mail.Time // cluster time, for comparison with stored timestamps
 }

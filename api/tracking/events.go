@@ -17,15 +17,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// EventService is who has accounts' feeds and calls their webhooks.
+// EventService stores accounts' event feeds and delivers their webhooks.
 type EventService interface {
 	Reader() events.Reader
-	// Ready says why no events are written just now.
+	// Ready returns an error if events are currently not being recorded.
 	Ready() error
 	Propose(context.Context, events.Command) (events.Result, error)
-	// Await calls look until it has found something: now, and whenever the account has news.
+	// Await calls poll immediately and again whenever the account has new events, until poll returns true or ctx is
+	// done.
 	Await(ctx context.Context, login mail.Login, poll func() (found bool))
-	// DeliverNow calls a webhook now.
+	// DeliverNow sends one event to a webhook immediately.
 	DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Attempt, error)
 }
 
@@ -79,7 +80,7 @@ func (h *EventHandler) getFeed(account string) (*endpoint.Response[wire.Feed], e
 	}
 	out, err := h.getGlobalFeed()
 	out.Body.Account, out.Body.On, out.Body.Kept = f.Login, f.Enabled || out.Body.All, int64(f.Len())
-	out.Body.Used = false // it tells of other accounts
+	out.Body.Used = false // it would reveal information about other accounts
 	return out, err
 }
 
@@ -111,7 +112,7 @@ func (h *EventHandler) pauseFeeds(ctx context.Context, in *struct{ Body wire.Pau
 	return h.getGlobalFeed()
 }
 
-// EventQuery says which events are wanted.
+// EventQuery holds the parameters for reading an event feed.
 type EventQuery struct {
 	endpoint.LoginPath
 	After string `query:"after" doc:"cursor: the value of next in the previous response, an event ID, or now; defaults to the oldest retained event"`
@@ -121,10 +122,10 @@ type EventQuery struct {
 	Wait  int    `query:"wait" minimum:"0" doc:"seconds to wait for an event (long polling); capped at 30"`
 }
 
-// Bounds of waiting for events.
+// Limits for long polling.
 const (
 	maxEventWait      = 30 * time.Second
-	maxAccountWaiters = 8 // calls of one account at a time
+	maxAccountWaiters = 8 // concurrent waiting requests per account
 )
 
 func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoint.Response[wire.Events], error) {
@@ -167,7 +168,7 @@ func (h *EventHandler) listEvents(ctx context.Context, in *EventQuery) (*endpoin
 	return &endpoint.Response[wire.Events]{Body: out}, nil
 }
 
-// startPosition is where a reader begins.
+// startPosition returns the feed position for the cursor after or, if that is empty, for reading the last events.
 func (h *EventHandler) startPosition(f *events.Feed, after string, last int) (events.Position, error) {
 	switch after = strings.TrimSpace(after); after {
 	case wire.EventsNow:
@@ -182,7 +183,8 @@ func (h *EventHandler) startPosition(f *events.Feed, after string, last int) (ev
 	return p, nil
 }
 
-// readPage reads what is there now. Who has read all of a feed that is off is told so: he would wait for ever.
+// readPage returns the events after pos without waiting. At the end of a disabled feed it returns mail.Conflict,
+// because the client would otherwise poll forever.
 func (h *EventHandler) readPage(login mail.Login, pos events.Position, kinds events.KindFilter, limit int, stale bool) (events.Page, error) {
 	reader := h.Events.Reader()
 	f, err := reader.Feed(login)
@@ -200,9 +202,10 @@ func (h *EventHandler) readPage(login mail.Login, pos events.Position, kinds eve
 	return p, err
 }
 
-// waitLimiter counts the calls that wait for events. Each holds a connection, and some must be left for others.
+// waitLimiter limits the number of long-polling requests. Each one occupies a connection, and some connections must
+// remain for other requests.
 type waitLimiter struct {
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	total   int
 	byLogin map[mail.Login]int
 }
@@ -229,15 +232,15 @@ func (w *waitLimiter) acquire(login mail.Login, limit int) (release func(), err 
 	}, nil
 }
 
-// EventJSON is an event as a webhook gets it: as the feed has it.
+// EventJSON returns the webhook payload for an event, which has the same format as in the feed.
 func (h *EventHandler) EventJSON(login mail.Login, e *events.Event) []byte {
-	b, _ := json.Marshal(h.eventToWire(login, e)) // texts and numbers always can be, and eventToWire makes no time that cannot
+	b, _ := json.Marshal(h.eventToWire(login, e)) // cannot fail: eventToWire produces only strings, numbers and encodable times
 	return b
 }
 
 func (h *EventHandler) eventToWire(login mail.Login, e *events.Event) wire.Event {
 	at := e.At - mail.Time(e.DelayMicros)
-	if e.Position.Gap || at <= 0 { // it is found now
+	if e.Position.Gap || at <= 0 { // a gap is dated when it is detected
 		at = h.Node.Now()
 	}
 	d := wire.EventData{Message: e.MessageID, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Size: e.Size, Client: e.Client, Verdict: e.Verdict,
@@ -254,7 +257,7 @@ func (h *EventHandler) eventToWire(login mail.Login, e *events.Event) wire.Event
 	return wire.Event{ID: e.Position.Cursor(login), Type: string(e.Kind), Timestamp: at.Std(), Account: login, Data: d}
 }
 
-// hidesEvent is the same as HidesEntry for an event.
+// hidesEvent is like HidesEntry, for an event.
 func (h *EventHandler) hidesEvent(c endpoint.Caller, e *events.Event) bool {
 	if c.Partner == "" || e.Outbound || e.Kind == events.Refused || e.Kind == events.Deferred || e.Kind == events.Quarantined {
 		return false

@@ -97,7 +97,7 @@ func parseHistoryCursor(text string) (c history.Cursor, err error) {
 	return c, nil
 }
 
-// buildQuery finds nothing but what the caller sees.
+// buildQuery converts a filter to a history query that is restricted to the accounts that the caller may see.
 func (h *HistoryHandler) buildQuery(c endpoint.Caller, f *wire.HistoryFilter) (*history.Query, error) {
 	q := &history.Query{AllAccounts: c.Account == "", Login: c.Account, From: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.From))), To: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.To))), FromOrTo: history.NewPattern(idn.AddressToASCII(endpoint.ExtractAddress(f.Whom))),
 		Since: mail.At(f.Since), Until: mail.At(f.Until)}
@@ -144,7 +144,7 @@ func (h *HistoryHandler) buildQuery(c endpoint.Caller, f *wire.HistoryFilter) (*
 	return q, h.NarrowToAccount(q)
 }
 
-// parseNetwork reads an address or a network.
+// parseNetwork parses an IP address or a CIDR network.
 func parseNetwork(text string) (netip.Prefix, error) {
 	if ip, err := netip.ParseAddr(text); err == nil {
 		ip = ip.Unmap().WithZone("")
@@ -157,8 +157,8 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	return net.Masked(), nil
 }
 
-// NarrowToAccount looks with one account alone where a domain or an address says whose it is: that is
-// a thousandth of all.
+// NarrowToAccount restricts a search of all accounts to one account if the query's domain or recipient belongs to
+// it. The search then reads only about a thousandth of the history.
 func (h *HistoryHandler) NarrowToAccount(q *history.Query) error {
 	if !q.AllAccounts || q.Direction == history.Outbound {
 		return nil
@@ -185,8 +185,8 @@ func (h *HistoryHandler) NarrowToAccount(q *history.Query) error {
 	return nil
 }
 
-// isRecentlyAdded reports a domain that was perhaps nobody's a while ago: mail for it was refused then, and that stands with no
-// account.
+// isRecentlyAdded reports whether a domain was added in the last seven days. The history may then contain earlier
+// rejections for it, which belong to no account.
 func (h *HistoryHandler) isRecentlyAdded(d *directory.Domain) bool {
 	return h.Node.Now().Sub(d.Created) < 7*24*time.Hour
 }
@@ -227,16 +227,18 @@ func (h *HistoryHandler) getHistory(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.History]{Body: out}, nil
 }
 
-// historyRow adds where a message is that is still here: the history does not tell a mailbox from a queue.
+// historyRow converts a history entry and sets InMailbox from the spool, because the history does not distinguish a
+// mailbox from a queue.
 func (h *HistoryHandler) historyRow(e *history.Entry) wire.HistoryRow {
 	out := EntryToWire(e)
 	if e.State == history.StateWaiting && !e.Outbound {
-		queues, err := h.Node.Spool().QueuesContaining(e.AttemptID.ID) // damage there keeps nobody from the history
+		queues, err := h.Node.Spool().QueuesContaining(e.AttemptID.ID) // a spool error must not make the history unavailable
 		out.InMailbox = err == nil && slices.Contains(queues, spool.MailboxQueue(e.Login)) && !slices.Contains(queues, spool.AccountQueue(e.Login))
 	}
 	return out
 }
 
+// EntryToWire converts a history entry to its API form.
 func EntryToWire(e *history.Entry) wire.HistoryRow {
 	out := wire.HistoryRow{ID: e.AttemptID.String(), Time: e.At.Std(), Account: e.Login, Sent: e.Outbound, Sender: string(e.From), Recipients: addressStrings(e.To), Helo: e.Helo, Size: e.Size,
 		Verdict: e.Verdict.String(), Score: float64(e.Score) / 100, Reason: e.Reason, Cause: verdictCause(e), Settings: policy.FileSettings(e.Reason), Reply: e.Reply, State: e.State.String(), Times: e.Count}
@@ -262,7 +264,7 @@ func EntryToWire(e *history.Entry) wire.HistoryRow {
 	return out
 }
 
-// verdictCause is why a message was not simply taken. What was taken as it is has no cause.
+// verdictCause returns the machine-readable cause of an entry's verdict, or "" if the verdict is accept.
 func verdictCause(e *history.Entry) string {
 	if e.Verdict == history.Accept {
 		return ""

@@ -12,14 +12,14 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Bounds of the look for earlier attempts at one message.
+// Limits on the search for a message's earlier deferred attempts.
 const (
 	deferralLookback = 3 * 24 * time.Hour
 	maxDeferrals     = 500
 )
 
-// attemptEvents tells why a message is late: how often its sender had to come again, and how often it was tried since. Of what was
-// delivered only the last attempt before is kept.
+// attemptEvents returns events that explain a message's delay: how often its sender was deferred, and how often
+// delivery has been attempted. For a delivered message, only the last failed attempt is known.
 func (h *HistoryHandler) attemptEvents(ctx context.Context, e *history.Entry, row wire.HistoryRow) (out []wire.HistoryEvent, err error) {
 	if e.Count > 0 {
 		return nil, nil
@@ -50,7 +50,8 @@ func (h *HistoryHandler) attemptEvents(ctx context.Context, e *history.Entry, ro
 	return out, err
 }
 
-// lastFailureEvents tells what kept those who have a message now. What kept several of them is told once.
+// lastFailureEvents returns a "tried" event for the last failure before each delivery. Recipients with the same
+// failure share one event.
 func lastFailureEvents(events []history.Event) (out []wire.HistoryEvent) {
 	for _, e := range events {
 		if e.LastFailureAt == 0 {
@@ -65,7 +66,8 @@ func lastFailureEvents(events []history.Event) (out []wire.HistoryEvent) {
 	return out
 }
 
-// deferralEvent are the attempts before this one at which its sender was asked to come again: each has a row of its own.
+// deferralEvent summarizes the earlier attempts at which a message's sender was deferred, each of which is a
+// separate history entry. It returns nil if there were none.
 func (h *HistoryHandler) deferralEvent(e *history.Entry, row wire.HistoryRow) (*wire.HistoryEvent, error) {
 	q := &history.Query{Login: e.Login, AllAccounts: e.Login == "", From: history.NewPattern(cmp.Or(string(e.From), "<>")), Until: e.At, Since: e.At.Add(-deferralLookback), Verdicts: 1 << history.Defer}
 	page, err := h.Node.History().Search(q, history.Cursor{}, maxDeferrals)

@@ -10,11 +10,11 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// maxHoldRecords bounds how much of the audit is read for one message.
+// maxHoldRecords limits how many audit records holdEvents reads for one message.
 const maxHoldRecords = 20_000
 
-// holdEvents finds who held a message, or the whole queue that it waited in, and who let it go. The history has no events for
-// that; the audit has.
+// holdEvents returns the holds and releases of a message or its queue, oldest first. They come from the audit log,
+// because the history does not record them.
 func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, err error) {
 	if e.State == history.StateRefused {
 		return nil, nil
@@ -41,7 +41,7 @@ func (h *HistoryHandler) holdEvents(e *history.Entry) (out []wire.HistoryEvent, 
 	}
 	slices.Reverse(out)
 	if mail.KindOf(err) == mail.Broken {
-		err = nil // a record that is damaged keeps nobody from the others
+		err = nil // return the records that are not corrupt
 	}
 	return out, err
 }

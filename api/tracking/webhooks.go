@@ -21,7 +21,8 @@ import (
 
 func (h *EventHandler) registerWebhooks(a huma.API, tag string) {
 	const listPath, itemPath = "/accounts/{login}/webhooks", "/accounts/{login}/webhooks/{webhook}"
-	// A partner's webhook would go on telling him of a customer who has left him.
+	// Partners cannot manage webhooks, because a partner's webhook would keep sending events after the customer
+	// left that partner.
 	customerOnly := func(op huma.Operation) huma.Operation {
 		return endpoint.NotForPartners(endpoint.ForAccount(endpoint.ByLogin, op))
 	}
@@ -34,7 +35,7 @@ func (h *EventHandler) registerWebhooks(a huma.API, tag string) {
 	endpoint.Register(a, customerOnly(endpoint.Operation("POST", itemPath+"/resume", tag, "resume-webhook", "Resume a webhook from where it stopped", endpoint.ScopeAdmin)), h.resumeWebhook)
 }
 
-// WebhookPath names one.
+// WebhookPath holds the path parameters that identify a webhook.
 type WebhookPath struct {
 	endpoint.LoginPath
 	Number uint64 `path:"webhook" doc:"webhook number"`
@@ -117,7 +118,7 @@ func (h *EventHandler) getWebhook(ctx context.Context, in *WebhookPath) (*endpoi
 	return &endpoint.Response[wire.Webhook]{Body: out}, err
 }
 
-// changeWebhook proposes a command, and tells of the webhook as it is then.
+// changeWebhook proposes a command and returns the updated webhook. A non-nil secret is included in the response.
 func (h *EventHandler) changeWebhook(ctx context.Context, path WebhookPath, c events.Command, secret []byte) (*endpoint.Response[wire.Webhook], error) {
 	result, err := h.Events.Propose(ctx, c)
 	if err != nil {
@@ -133,11 +134,11 @@ func (h *EventHandler) changeWebhook(ctx context.Context, path WebhookPath, c ev
 
 func (h *EventHandler) newWebhookSecret() []byte {
 	secret := make([]byte, events.SecretBytes)
-	io.ReadFull(host.RandReader(h.Host.Rand("webhook-secret")), secret) // chance never ends
+	io.ReadFull(host.RandReader(h.Host.Rand("webhook-secret")), secret) // the random source never fails
 	return secret
 }
 
-// normalizeWebhookURL is a URL as it is called: with its name as DNS has it.
+// normalizeWebhookURL validates a webhook URL and converts its hostname to ASCII form.
 func normalizeWebhookURL(text string) (string, error) {
 	u, err := events.CheckURL(text)
 	if err != nil {
@@ -246,7 +247,7 @@ func (h *EventHandler) resumeWebhook(ctx context.Context, in *struct {
 func (h *EventHandler) webhookToWire(ctx context.Context, f *events.Feed, hook *events.Hook) wire.Webhook {
 	out := wire.Webhook{Account: hook.Login, Number: int64(hook.Number), URL: hook.URL, Types: hook.Kinds.Strings(), State: hook.State(), Added: hook.Added.Std(), By: hook.By,
 		Behind: int64(f.Last.Number - min(hook.Position.Number, f.Last.Number)), Failures: int64(hook.Failures), Failing: hook.FailingSince.Std(), NextTry: hook.RetryAt.Std()}
-	if endpoint.CallerOf(ctx).Partner != "" { // the rest may hold a password
+	if endpoint.CallerOf(ctx).Partner != "" { // the rest of the URL may contain a secret
 		out.URL = "https://" + hook.Host()
 	}
 	if hook.OldSecretUntil > h.Node.Now() {
@@ -258,7 +259,7 @@ func (h *EventHandler) webhookToWire(ctx context.Context, f *events.Feed, hook *
 func attemptToWire(ctx context.Context, login mail.Login, a *events.Attempt) wire.WebhookCall {
 	out := wire.WebhookCall{Time: a.At.Std(), Event: a.Event.Cursor(login), Type: string(a.Kind), Taken: a.Succeeded(), Status: int64(a.Status), Words: a.Response,
 		Millis: a.Duration.Milliseconds(), By: a.By}
-	if endpoint.CallerOf(ctx).Partner != "" && a.Status != 0 { // a redirection or a "not found" repeats the URL
+	if endpoint.CallerOf(ctx).Partner != "" && a.Status != 0 { // a redirect or a 404 page may repeat the URL
 		out.Words = ""
 	}
 	return out

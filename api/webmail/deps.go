@@ -1,4 +1,5 @@
-// Package webmail serves the API for reading and sending mail in the portal.
+// Package webmail serves the API for reading and sending mail in the portal. Handler implements the endpoints, and
+// State holds what their requests share.
 package webmail
 
 import (

@@ -21,22 +21,22 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// A list or a search ends behind the message with which it reaches one of these, and says where.
+// A listing or search stops after the message at which it reaches one of these limits, and returns a cursor.
 const (
-	defaultPageSize   = 50 // that are told
+	defaultPageSize   = 50 // messages returned
 	maxSearchMessages = 10_000
 	maxSearchBytes    = 128 << 20
 	maxSearchTime     = 2 * time.Second
 )
 
-// openedMessage is a message of a folder, and its text from the beginning.
+// openedMessage is a message in a folder, with a reader positioned at the start of its content.
 type openedMessage struct {
 	summary wire.LetterHead
-	from    mail.Address // of the envelope
+	from    mail.Address // envelope sender
 	data    io.Reader
 }
 
-// openEntry gives what the folder knows of a message beside an error, too.
+// openEntry opens the message of a folder entry. Even on error, o.summary contains the entry's own metadata.
 func openEntry(mbox *mailbox.Mailbox, folder folders.FolderID, e folders.Entry) (o openedMessage, err error) {
 	o.summary = wire.LetterHead{UID: int64(e.UID), Arrived: e.Date.Std(), Seen: e.FlagSet.Flags&folders.Seen != 0, Answered: e.FlagSet.Flags&folders.Answered != 0}
 	if !folders.IsPlaceholder(e.To) {
@@ -68,7 +68,7 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 	}
 	out := wire.Letters{Letters: []wire.LetterHead{}}
 	search, start, last := mailview.NewSearch(in.Words, in.In), time.Now(), folders.UID(0)
-	m := mimeparse.Open(http.NoBody, mimeparse.Primary) // its memory serves for all
+	m := mimeparse.Open(http.NoBody, mimeparse.Primary) // reused for every message
 	var bytesRead int64
 	for e := range mbox.NewestFirst(f.ID, folders.UID(in.Before), &err) {
 		limitReached := len(out.Letters) == cmp.Or(in.Limit, defaultPageSize) || out.Looked == maxSearchMessages || bytesRead > maxSearchBytes
@@ -86,7 +86,7 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 			}
 			bytesRead, oerr = bytesRead+m.Size(), m.Err()
 		}
-		// One that is damaged is listed, so that it hides no others and can be deleted.
+		// A corrupt message is still listed, so that the listing continues and the user can delete it.
 		if o.summary.Damaged = oerr != nil; found && mail.KindOf(oerr) != mail.NotFound {
 			out.Letters = append(out.Letters, o.summary)
 		}
@@ -94,7 +94,7 @@ func (h *Handler) listMessages(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.Letters]{Body: out}, cmp.Or(err, ctx.Err())
 }
 
-// MessagePath names a message in a folder.
+// MessagePath holds the path parameters that identify a message in a folder.
 type MessagePath struct {
 	FolderPath
 	UID int64 `path:"uid" minimum:"1" maximum:"4294967295" doc:"message UID"`
@@ -113,7 +113,7 @@ func (h *Handler) openMessage(ctx context.Context, in MessagePath) (*mailbox.Mai
 	return mbox, o, err
 }
 
-// readMessage gives a message as people read it, and its header.
+// readMessage returns a message decoded for display, and its header.
 func (h *Handler) readMessage(ctx context.Context, in MessagePath) (*wire.Letter, mimeparse.Header, error) {
 	mbox, o, err := h.openMessage(ctx, in)
 	if err != nil {
@@ -148,7 +148,7 @@ func (h *Handler) getMessageHTML(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	context.AfterFunc(ctx, release) // after a panic, too
+	context.AfterFunc(ctx, release) // releases the slot even after a panic
 	page, err := h.State.sanitizer().Page(mimeparse.Open(o.data, mimeparse.Primary))
 	if err != nil {
 		release()
@@ -156,7 +156,7 @@ func (h *Handler) getMessageHTML(ctx context.Context, in *struct {
 	}
 	header := map[string]string{"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": wire.LetterPolicy(in.Remote)}
 	return h.streamResponse(header, func(w io.Writer) error {
-		defer release() // the page is held until it is written
+		defer release() // the page stays in memory until it is written
 		return page.Write(w, in.Remote)
 	}), nil
 }
@@ -191,12 +191,14 @@ func (h *Handler) getAttachment(ctx context.Context, in *struct {
 	}), nil
 }
 
-// downloadHeaders is the header of what no browser is to show, whatever its sender says that it is.
+// downloadHeaders returns response headers that make a browser save a file instead of displaying it, whatever
+// content type the sender declared.
 func downloadHeaders(name string) map[string]string {
 	return map[string]string{"Content-Type": "application/octet-stream", "Content-Disposition": mime.FormatMediaType("attachment", map[string]string{"filename": name})}
 }
 
-// streamResponse answers with what write writes. After an error the answer breaks off, so that nobody takes it for whole.
+// streamResponse returns a response with the given headers whose body is produced by write. An error aborts the
+// connection, so that the client does not mistake the body for a complete one.
 func (h *Handler) streamResponse(header map[string]string, write func(io.Writer) error) *huma.StreamResponse {
 	return &huma.StreamResponse{Body: func(ctx huma.Context) {
 		for name, value := range header {

@@ -20,29 +20,31 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// SubmitFunc hands a customer's message to the relay; smtpd.Server has one.
+// SubmitFunc submits a customer's message for relaying and returns its queue ID. smtpd.Server provides one.
 type SubmitFunc func(login mail.Login, clientAddr netip.Addr, from mail.Address, to []mail.Address, data []byte) (mail.ID, error)
 
 const (
-	maxTrackedSends = 1000             // messages of which a node remembers that it has sent them
-	maxSentChecked  = 10               // the last of the sent mail, which tell what other nodes have
-	saveCopyTimeout = 15 * time.Second // for what is noted behind a message that has left
+	maxTrackedSends = 1000             // sent messages that each node remembers for deduplication
+	maxSentChecked  = 10               // newest messages in Sent that are checked for a send by another node
+	saveCopyTimeout = 15 * time.Second // for saving the copy and setting flags after a message is sent
 )
 
-// sendDeduper lets a message leave once, however often its button is pressed.
+// sendDeduper ensures that a message is sent only once, even if the request is repeated.
 type sendDeduper struct {
-	mu    sync.Mutex // guards the rest; held for map operations only
+	mu    sync.Mutex // guards the fields below; not held during a send
 	byKey map[string]*sendCall
 	order []string
 }
 
+// sendCall is a running or completed send.
 type sendCall struct {
-	done   chan struct{} // closed when the rest is there
+	done   chan struct{} // closed once result and err are set
 	result wire.LetterSent
 	err    error
 }
 
-// once calls send unless that was done for a key, or is being done. What has failed may be tried again.
+// once calls send unless a call with the same key is running or has succeeded. In that case it returns that call's
+// result, with Again set. A failed send can be retried.
 func (s *sendDeduper) once(key string, send func() (wire.LetterSent, error)) (wire.LetterSent, error) {
 	s.mu.Lock()
 	call := s.byKey[key]
@@ -73,7 +75,7 @@ func (s *sendDeduper) once(key string, send func() (wire.LetterSent, error)) (wi
 	return call.result, call.err
 }
 
-// ownsAddress reports whether mail to an address is an account's.
+// ownsAddress reports whether an email address belongs to an account.
 func (h *Handler) ownsAddress(login mail.Login, a mail.Address) (bool, error) {
 	dest, err := h.Node.Directory().Lookup(a)
 	return err == nil && dest.Account != nil && dest.Account.Login == login, err
@@ -94,7 +96,7 @@ func (h *Handler) getDraft(ctx context.Context, in *struct {
 	if err != nil {
 		return nil, err
 	}
-	isOwn := func(a mail.Address) bool { ok, _ := h.ownsAddress(mbox.Login, a); return ok } // this is only what is proposed
+	isOwn := func(a mail.Address) bool { ok, _ := h.ownsAddress(mbox.Login, a); return ok } // only for a suggestion; sendMessage checks again
 	var d wire.Draft
 	if in.UID != 0 {
 		msg, header, err := h.readMessage(ctx, MessagePath{FolderPath{in.LoginPath, in.Folder}, in.UID})
@@ -112,7 +114,8 @@ func (h *Handler) getDraft(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.Draft]{Body: d}, nil
 }
 
-// defaultFrom is who wrote the account's last message, else its address at the provider; empty: it has none.
+// defaultFrom returns the From address of the account's last sent message, or else its address at the provider, or
+// "" if it has neither.
 func (h *Handler) defaultFrom(mbox *mailbox.Mailbox) string {
 	for _, header := range lastSentHeaders(mbox, 1) {
 		var head wire.LetterHead
@@ -126,7 +129,7 @@ func (h *Handler) defaultFrom(mbox *mailbox.Mailbox) string {
 	return accounts.ProviderAddress(h.Node.Directory(), mbox.Login)
 }
 
-// lastSentHeaders gives the headers of the newest sent mail, as far as they can be read.
+// lastSentHeaders returns the headers of the newest limit messages in the Sent folder, skipping unreadable ones.
 func lastSentHeaders(mbox *mailbox.Mailbox, limit int) (out []mimeparse.Header) {
 	all, err := mbox.Folders()
 	i := slices.IndexFunc(all, func(f folders.Folder) bool { return f.SpecialUse == folders.Sent })
@@ -165,7 +168,7 @@ func (h *Handler) sendMessage(ctx context.Context, in *struct {
 		if slices.ContainsFunc(lastSentHeaders(mbox, maxSentChecked), func(header mimeparse.Header) bool { return header.Get("Message-ID") == msg.MessageID }) {
 			return wire.LetterSent{Again: true}, nil
 		}
-		clientAddr, _ := ctx.Value(endpoint.ClientAddrKey{}).(netip.Addr) // the admin socket has none
+		clientAddr, _ := ctx.Value(endpoint.ClientAddrKey{}).(netip.Addr) // zero for the admin socket
 		id, err := h.Submit(mbox.Login, clientAddr, msg.From, msg.To, msg.Data)
 		if err != nil {
 			return wire.LetterSent{}, err
@@ -175,8 +178,9 @@ func (h *Handler) sendMessage(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.LetterSent]{Body: out}, err
 }
 
-// saveSentCopy keeps a copy of a message that has left, and says why it could not. Nothing here is an error:
-// he would send it again.
+// saveSentCopy stores a sent message in the Sent folder and flags the original of a reply as answered. It returns
+// why the copy could not be stored, or "". That is not an error, because the user would then send the message
+// again.
 func (h *Handler) saveSentCopy(ctx context.Context, mbox *mailbox.Mailbox, d *wire.Draft, msg *mailview.Message) (failure string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveCopyTimeout)
 	defer cancel()
@@ -184,7 +188,7 @@ func (h *Handler) saveSentCopy(ctx context.Context, mbox *mailbox.Mailbox, d *wi
 	if err == nil {
 		_, err = mbox.Append(ctx, sent.ID, bytes.NewReader(msg.Data), int64(len(msg.Data)), 0, folders.FlagSet{Flags: folders.Seen})
 	}
-	if d.UID != 0 { // it may have been pushed or deleted meanwhile
+	if d.UID != 0 { // errors are ignored: the original may have been pushed or deleted
 		_ = mbox.StoreFlags(ctx, folders.FolderID(d.Folder), []folders.UID{folders.UID(d.UID)}, folders.FlagsAdd, folders.FlagSet{Flags: folders.Answered})
 	}
 	if err == nil {

@@ -50,16 +50,16 @@ func (h *Handler) Register(a huma.API) {
 	endpoint.Register(a, customerOp("GET", messagePath+"/files/{part}", "get-letter-file", "Download an attachment"), h.getAttachment)
 	endpoint.Register(a, customerOp("GET", "/draft", "get-draft", "Get a prefilled draft for a new message or a reply; nothing is stored"), h.getDraft)
 	send := customerOp("POST", "/send", "send-letter", "Send a message as an authenticated submission from the account, to all recipients or none")
-	send.MaxBodyBytes = 8 * mailview.MaxDraftBytes // JSON has six bytes for some
+	send.MaxBodyBytes = 8 * mailview.MaxDraftBytes // a JSON escape can take six bytes per character
 	endpoint.Register(a, send, h.sendMessage)
 }
 
-// State is what its calls share.
+// State is the state shared by a node's webmail requests. Create it with NewState.
 type State struct {
 	sanitizer func() *mailview.Sanitizer
 	sends     sendDeduper
 
-	mu               sync.Mutex // guards the two below
+	mu               sync.Mutex // guards readersByAccount and readers
 	readersByAccount map[mail.Login]int
 	readers          int
 }
@@ -69,14 +69,15 @@ func NewState() *State {
 	return &State{sanitizer: sync.OnceValue(mailview.NewSanitizer), readersByAccount: map[mail.Login]int{}, sends: sendDeduper{byKey: map[string]*sendCall{}}}
 }
 
-// So many calls at a time may search, or hold a message with its pictures: on a node, and for one account. The second
-// half of a node's places is for accounts that have none.
+// Limits on concurrent requests that search a folder or keep a message and its images in memory, per node and per
+// account. The second half of a node's slots is reserved for accounts that hold no slot yet.
 const (
 	MaxReaders           = 16
 	MaxReadersPerAccount = 4
 )
 
-// AcquireReadSlot takes one of those places, until done is called.
+// AcquireReadSlot reserves one of the MaxReaders slots for an account, or returns mail.Limit. The caller must call
+// release, which is idempotent.
 func (s *State) AcquireReadSlot(login mail.Login) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,13 +96,13 @@ func (s *State) AcquireReadSlot(login mail.Login) (release func(), err error) {
 	}), nil
 }
 
-// FolderPath names a folder.
+// FolderPath holds the path parameters that identify a folder.
 type FolderPath struct {
 	endpoint.LoginPath
 	Folder int64 `path:"folder" minimum:"1" maximum:"4294967295" doc:"folder ID"`
 }
 
-// openMailbox opens the folders of the account that a path names.
+// openMailbox opens the mailbox of the account named in the path.
 func (h *Handler) openMailbox(ctx context.Context, in endpoint.LoginPath) (*mailbox.Mailbox, error) {
 	login, err := endpoint.ParseLogin(in.Login)
 	if err != nil {
@@ -110,7 +111,7 @@ func (h *Handler) openMailbox(ctx context.Context, in endpoint.LoginPath) (*mail
 	if h.Mailbox == nil {
 		return nil, mail.Fail(mail.NotFound, "mail folders are not available on this server")
 	}
-	actor := "webmail" // the customer reads it in his history, beside IMAP and POP3
+	actor := "webmail" // shown in the customer's history, like "IMAP" and "POP3"
 	if endpoint.CallerOf(ctx).Session == nil {
 		actor = "API"
 	}
@@ -161,7 +162,7 @@ func (h *Handler) getMailbox(ctx context.Context, in *endpoint.LoginPath) (*endp
 		return nil, err
 	}
 	q, _, err := h.Node.Spool().Queue(spool.AccountQueue(mbox.Login))
-	out.QueueBytes = min(q.Bytes, out.UsedBytes) // mail may have come between the two
+	out.QueueBytes = min(q.Bytes, out.UsedBytes) // mail may have arrived between the two reads
 	out.MailboxBytes = out.UsedBytes - out.QueueBytes
 	return &endpoint.Response[wire.Mailbox]{Body: out}, err
 }
@@ -178,16 +179,17 @@ func (h *Handler) addFolder(ctx context.Context, in *struct {
 	return &endpoint.Response[wire.MailFolder]{Body: folderToWire(f)}, err
 }
 
-// createFolder makes one that his mail programs show, too.
+// createFolder creates a folder and subscribes to it, so that IMAP clients show it too.
 func createFolder(ctx context.Context, mbox *mailbox.Mailbox, name string, use folders.SpecialUse) (folders.Folder, error) {
 	if err := mbox.ManageFolder(ctx, folders.Manage{Op: folders.Create, Name: name, SpecialUse: use}); err != nil {
 		return folders.Folder{}, err
 	}
-	_ = mbox.ManageFolder(ctx, folders.Manage{Op: folders.Subscribe, Name: name}) // the folder is there, and they can do that themselves
+	_ = mbox.ManageFolder(ctx, folders.Manage{Op: folders.Subscribe, Name: name}) // best effort; IMAP clients can subscribe later
 	return mbox.FolderByName(name)
 }
 
-// ensureSpecialFolder is the folder of a use. A mail program may have removed it: then it is made again.
+// ensureSpecialFolder returns the folder with a special use, such as Sent. It recreates the folder if a mail client
+// has deleted it.
 func ensureSpecialFolder(ctx context.Context, mbox *mailbox.Mailbox, use folders.SpecialUse) (folders.Folder, error) {
 	all, err := mbox.Folders()
 	if err != nil {
@@ -215,7 +217,7 @@ func (h *Handler) actOnMessages(ctx context.Context, in *struct {
 		if n < 1 || n > math.MaxUint32 {
 			return nil, mail.Fail(mail.Invalid, fmt.Sprintf("uids: invalid message UID %d", n))
 		}
-		if _, ok, err := mbox.Entry(f.ID, folders.UID(n)); ok || err != nil { // the command says what is wrong
+		if _, ok, err := mbox.Entry(f.ID, folders.UID(n)); ok || err != nil { // the command reports the error
 			uids = append(uids, folders.UID(n))
 		}
 	}

@@ -25,7 +25,7 @@ type Account struct {
 	Version   uint64       `json:"version,omitempty" doc:"increases with every change; if given in a PUT, it must match the current version"`
 }
 
-// AccountInfo is an account with what belongs to it.
+// AccountInfo is an account with its domains and storage usage.
 type AccountInfo struct {
 	Account
 	Domains    []Domain `json:"domains"`
@@ -36,8 +36,8 @@ type AccountInfo struct {
 	Factor     bool     `json:"factor,omitempty" doc:"two-factor authentication is enabled for the portal"`
 }
 
-// AccountPatch changes what is given and leaves the rest. Lists are replaced as a
-// whole, or changed item by item with add and remove.
+// AccountPatch is a partial update of an account; nil fields are unchanged. A list can be replaced entirely, or
+// edited with its Add and Remove fields.
 type AccountPatch struct {
 	Addresses       *[]string     `json:"addresses,omitempty"`
 	AddAddresses    []string      `json:"add_addresses,omitempty"`
@@ -56,10 +56,10 @@ type AccountPatch struct {
 	Filter          Filters       `json:"filter,omitempty" doc:"spam filter settings to change; an empty value restores the provider's default"`
 }
 
-// Filters are settings of the spam filter by key, as {"spam":"quarantine","greylist":"off"}.
+// Filters maps the keys of spam filter settings to their values, as in {"spam":"quarantine","greylist":"off"}.
 type Filters map[string]string
 
-// FilterInForce tells all settings as they count for an account or domain.
+// FilterInForce lists the effective spam filter settings of an account or domain.
 type FilterInForce struct {
 	Filtered bool            `json:"filtered" doc:"the spam filter is enabled for the account; otherwise only recipients=listed has any effect"`
 	Login    mail.Login      `json:"account"`
@@ -69,7 +69,7 @@ type FilterInForce struct {
 	NoEffect string `json:"no_effect,omitempty" doc:"in the response to an update: the settings that have no effect, the reason and the fix"`
 }
 
-// FilterSetting is one of them.
+// FilterSetting is the effective value of one spam filter setting, with its source and description.
 type FilterSetting struct {
 	Key    string   `json:"key"`
 	Group  string   `json:"group,omitempty" doc:"heading under which the setting is displayed"`
@@ -79,7 +79,7 @@ type FilterSetting struct {
 	Values []string `json:"values,omitempty" doc:"allowed values; absent for numbers and free text"`
 }
 
-// Put says what became of a write.
+// Put is the result of creating or updating an account or domain.
 type Put struct {
 	Version uint64 `json:"version"`
 	Created bool   `json:"created"`
@@ -107,7 +107,7 @@ type Domain struct {
 	MaxAge     string `json:"max_age,omitempty" doc:"queue lifetime. Unchanged if omitted from a PUT; none clears it. To set a value that would bounce queued mail, use PATCH /domains/{domain}/ages"`
 }
 
-// DomainAges say how long a domain's mail waits for the customer's server.
+// DomainAges holds a domain's delay warning time and queue lifetime. It is the response to an AgesPatch.
 type DomainAges struct {
 	DelayAfter   string    `json:"delay_after,omitempty" example:"4h" doc:"time after which the sender gets a single delay warning; empty for never"`
 	MaxAge       string    `json:"max_age,omitempty" example:"5d" doc:"queue lifetime, after which a message bounces; empty for no limit"`
@@ -117,7 +117,7 @@ type DomainAges struct {
 	NoEffect     string    `json:"no_effect,omitempty" doc:"why these settings have no effect for the domain"`
 }
 
-// AgesPatch changes those that are given.
+// AgesPatch changes a domain's delay warning time and queue lifetime; nil fields are unchanged.
 type AgesPatch struct {
 	DelayAfter *string   `json:"delay_after,omitempty" doc:"delay warning time, 1h to 365d; empty or none for no warning"`
 	MaxAge     *string   `json:"max_age,omitempty" doc:"queue lifetime, 1d to 365d; empty or none for no limit"`
@@ -126,7 +126,7 @@ type AgesPatch struct {
 	DryRun     bool      `json:"dry_run,omitempty" doc:"report the effect without applying the change"`
 }
 
-// DomainPatch changes what is given and leaves the rest.
+// DomainPatch is a partial update of a domain; nil fields are unchanged.
 type DomainPatch struct {
 	Login *mail.Login `json:"account,omitempty" doc:"a domain that moves to another account loses its route, unless route is given too"`
 	Route *string     `json:"route,omitempty"`
@@ -141,7 +141,7 @@ type DomainPatch struct {
 	Filter Filters `json:"filter,omitempty" doc:"spam filter settings to change; an empty value restores the account's setting"`
 }
 
-// DomainCheck says whether a domain's mail comes here and where it goes.
+// DomainCheck is the result of checking a domain's MX records, route and SPF record.
 type DomainCheck struct {
 	Domain  mail.Domain `json:"domain"`
 	Login   mail.Login  `json:"account"`
@@ -153,7 +153,7 @@ type DomainCheck struct {
 	Checks  []Check     `json:"checks"`
 }
 
-// Explain answers: why is my mail not arriving?
+// Explain is the diagnosis of an account's inbound mail, which shows why mail is not arriving.
 type Explain struct {
 	Login    mail.Login    `json:"account"`
 	At       time.Time     `json:"at"`

@@ -2,7 +2,7 @@ package wire
 
 import "time"
 
-// PutAnnouncement tells customers of addresses from which their mail will come.
+// PutAnnouncement is a request to notify all customers of new source IPs for their mail.
 type PutAnnouncement struct {
 	Addresses []string `json:"addresses" minItems:"1" example:"192.0.2.9"`
 	From      string   `json:"from" doc:"first day (UTC) on which mail is sent from these addresses" example:"2027-01-15"`
@@ -11,7 +11,7 @@ type PutAnnouncement struct {
 	DryRun    bool     `json:"dry_run,omitempty" doc:"validate and count the customers to notify, without sending anything"`
 }
 
-// Announcement is how far customers have heard of such addresses.
+// Announcement is a source IP announcement and the progress of its notifications.
 type Announcement struct {
 	Addresses []string  `json:"addresses"`
 	From      string    `json:"from" doc:"start date in UTC, such as 2027-01-15"`
@@ -24,7 +24,7 @@ type Announcement struct {
 	Done      time.Time `json:"done,omitzero" doc:"completion time"`
 }
 
-// SourceAhead is an address from which mail will come.
+// SourceAhead is an announced future source IP and its start date.
 type SourceAhead struct {
 	Address string `json:"address"`
 	From    string `json:"from" doc:"start date in UTC, such as 2027-01-15"`

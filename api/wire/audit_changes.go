@@ -12,8 +12,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// Changes are the fields that a record has otherwise after than before, as people read them. One without a
-// name is the whole. Not ok: the record has long texts, which are shown as they are. Nothing in the audit is secret.
+// Changes returns the fields that differ between r.Before and r.After, formatted for display. Short values that are
+// not JSON objects are returned as one Field without a name. For longer or multiline values of that kind, ok is
+// false and the caller should display them as they are. Nothing is redacted, because the audit log contains no
+// secrets.
 func (r *AuditRecord) Changes() (out []Field, ok bool) {
 	before, bok := parseJSONFields(r.Before)
 	after, aok := parseJSONFields(r.After)
@@ -34,7 +36,8 @@ func (r *AuditRecord) Changes() (out []Field, ok bool) {
 	return out, true
 }
 
-// parseJSONFields reads an object of JSON; false: it is something else. An empty text has no fields.
+// parseJSONFields returns the members of a JSON object, formatted for display. It returns false if text is not a
+// JSON object. Empty text counts as an empty object.
 func parseJSONFields(text string) (map[string]string, bool) {
 	if text == "" {
 		return map[string]string{}, true

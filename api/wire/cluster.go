@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Cluster is the nodes of a cluster as one of them sees them.
+// Cluster is the status of a cluster and its members, as reported by one node.
 type Cluster struct {
 	Cluster string          `json:"cluster" doc:"cluster ID"`
 	Node    string          `json:"node" doc:"the responding node"`
@@ -17,7 +17,8 @@ type Cluster struct {
 	Backup *ClusterBackup `json:"backup,omitempty" doc:"the last complete backup; absent if none is recorded"`
 }
 
-// TwoVotes reports that two nodes have a vote. A majority of two is both, so they bear less than one alone.
+// TwoVotes reports whether the cluster has exactly two voters. A quorum then needs both, so the cluster is less
+// available than a single node.
 func (c Cluster) TwoVotes() bool {
 	n := 0
 	for _, m := range c.Members {
@@ -28,7 +29,7 @@ func (c Cluster) TwoVotes() bool {
 	return n == 2
 }
 
-// ClusterBackup is a backup that was made.
+// ClusterBackup records a completed backup.
 type ClusterBackup struct {
 	At    time.Time `json:"at"`
 	Node  string    `json:"node" doc:"the node that produced the backup"`
@@ -36,18 +37,18 @@ type ClusterBackup struct {
 	By    string    `json:"by,omitempty"`
 }
 
-// The roles of a member.
+// Values of ClusterMember.Role.
 const (
 	RoleLeader  = "leader"
 	RoleVoter   = "voter"
-	RoleLearner = "learner" // has every row and no vote
-	RoleJoining = "joining" // was let in, and has not got everything yet
+	RoleLearner = "learner" // replicates all data but does not vote
+	RoleJoining = "joining" // admitted, but still catching up
 )
 
-// NoAnswer is the first of the reasons of a member that is not reachable.
+// NoAnswer is the first element of ClusterMember.Reasons for an unreachable member.
 const NoAnswer = "it does not answer"
 
-// ClusterMember is one node.
+// ClusterMember is the status of one node.
 type ClusterMember struct {
 	Node             string    `json:"node"`
 	Address          string    `json:"address" doc:"the node's cluster address"`
@@ -78,7 +79,7 @@ type ClusterMember struct {
 	Confinement *Confinement `json:"confinement,omitempty" doc:"sandbox status; absent if not reported"`
 }
 
-// ClusterToken lets nodes in.
+// ClusterToken is a join token, with which new nodes join the cluster.
 type ClusterToken struct {
 	ID      string    `json:"id"`
 	Uses    int       `json:"uses" doc:"number of nodes that can join with this token"`
@@ -87,47 +88,48 @@ type ClusterToken struct {
 	Token   string    `json:"token,omitempty" doc:"the token secret; returned only on creation"`
 }
 
-// ClusterTokenOrder asks for a token.
+// ClusterTokenOrder is a request to create a join token.
 type ClusterTokenOrder struct {
 	Uses        int   `json:"uses,omitempty" minimum:"1" maximum:"100" doc:"number of nodes that can join with this token; defaults to 1"`
 	LifeSeconds int64 `json:"life_seconds,omitempty" minimum:"60" maximum:"2592000" doc:"token lifetime (TTL) in seconds; defaults to one hour"`
 }
 
-// ClusterTransfer asks another node to lead.
+// ClusterTransfer is a request to transfer leadership to another node.
 type ClusterTransfer struct {
 	To string `json:"to,omitempty" doc:"the new leader; defaults to the most up-to-date voter"`
 }
 
-// ClusterLeader says who leads now.
+// ClusterLeader names the leader after a transfer.
 type ClusterLeader struct {
 	Leader string `json:"leader"`
 }
 
-// ClusterDowngrade says that all nodes can go back to the release before.
+// ClusterDowngrade is the result of lowering the protocol version, after which the nodes can be rolled back to an
+// older build.
 type ClusterDowngrade struct {
 	Changed int `json:"changed" doc:"number of records converted to the previous release's format"`
 }
 
-// ClusterRotate asks for another authority.
+// ClusterRotate is a request to rotate the cluster CA.
 type ClusterRotate struct {
 	Reason string `json:"reason,omitempty" maxLength:"500" doc:"reason to record in the audit log"`
 }
 
-// ClusterRotated says that the cluster has another authority.
+// ClusterRotated is the result of rotating the cluster CA.
 type ClusterRotated struct {
 	Tokens  []string `json:"tokens,omitempty" doc:"IDs of join tokens revoked because they refer to the old CA"`
 	Pending []string `json:"pending,omitempty" doc:"nodes without a certificate from the new CA; they get one automatically once reachable"`
 }
 
-// ClusterRemoved says that a node is not a member any more.
+// ClusterRemoved is the result of removing a node from the cluster.
 type ClusterRemoved struct {
 	Node   string   `json:"node"`
 	Tokens []string `json:"tokens,omitempty" doc:"IDs of the join tokens that the node used, which are now revoked"`
 }
 
-// A backup is a stream of bytes; its length is told before it and its SHA-256, in
-// hexadecimal, behind it. Without that trailer a backup is not whole. An encrypted one tells no
-// length; what is in it, which only who has its key could see, stands behind it in JSON.
+// HTTP headers and trailers of a backup download. BackupBytes is its size, and BackupSHA256 its SHA-256 in
+// hexadecimal. A backup without that trailer is incomplete. An encrypted backup has BackupEncrypted instead of a
+// size. BackupAbout then describes its contents in JSON, because the client cannot read them without the key.
 const (
 	BackupBytes     = "Backup-Bytes"     // header
 	BackupSHA256    = "Backup-Sha256"    // trailer

@@ -7,13 +7,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Retold is a message as Outlook and others forward it: without its header.
+// Retold holds the sender and recipient of a message that was forwarded inline without its original headers, as
+// Outlook and other clients do.
 type Retold struct{ From, To string }
 
-// maxForwardedHeaderGap is how many lines below its sender the recipient of such a message stands.
+// maxForwardedHeaderGap is the maximum number of lines from the From line to the To line of an inline forward.
 const maxForwardedHeaderGap = 8
 
-// RetoldIn finds the first such message in a text.
+// RetoldIn returns the addresses of the first inline-forwarded message in text, or nil if there is none.
 func RetoldIn(text string) *Retold {
 	var from string
 	linesSinceFrom := 0
@@ -38,7 +39,7 @@ func RetoldIn(text string) *Retold {
 	return nil
 }
 
-// firstAddress is the first word that is an address; empty: there is none.
+// firstAddress returns the first email address in text, or "" if there is none.
 func firstAddress(text string) string {
 	for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t\r\n<>[]()\";,*", r) }) {
 		if a, err := mail.ParseAddress(strings.TrimPrefix(word, "mailto:")); err == nil {
@@ -53,8 +54,8 @@ var (
 	inlineHeaderPattern = regexp.MustCompile(`[ \t]((?:Received|Return-Path|From|To|Cc|Subject|Date|Message-ID|MIME-Version|Authentication-Results|DKIM-Signature|Content-[A-Za-z-]+|X-[A-Za-z-]+): )`)
 )
 
-// HeaderLines gives each field of a header a line of its own again, where a web form or a telephone has made one
-// line of all. Other texts stay as they are.
+// HeaderLines restores the line breaks between header fields that a web form or a phone has joined into one line.
+// Other text is returned unchanged.
 func HeaderLines(text string) string {
 	if receivedPattern.MatchString(text) {
 		return text

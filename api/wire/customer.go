@@ -6,13 +6,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// Customers is a stretch of the list of customers.
+// Customers is a page of the customer list.
 type Customers struct {
 	Rows []Customer `json:"rows" doc:"sorted by login"`
 	Next string     `json:"next,omitempty" doc:"cursor for the next page"`
 }
 
-// Customer is an account with how it is doing, in a line.
+// Customer is an account with a short summary of its status.
 type Customer struct {
 	Login     mail.Login    `json:"account"`
 	Contact   mail.Address  `json:"contact,omitempty"`

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Suspension stops delivery; mail is still taken in and kept.
+// Suspension stops delivery for one queue or for all queues. Mail is still accepted and queued.
 type Suspension struct {
 	Scope  string    `json:"scope" doc:"all, or a queue: account/LOGIN or out/DOMAIN" example:"all"`
 	Reason string    `json:"reason,omitempty" maxLength:"500"`
@@ -15,8 +15,8 @@ type Suspension struct {
 	At     time.Time `json:"at,omitzero" doc:"set by the server"`
 }
 
-// Sources are the addresses from which the nodes push mail (B13), and what a customer
-// puts into a firewall or mail server to let exactly those in.
+// Sources lists the source IPs from which the nodes push mail (guarantee B13), with sample configuration that
+// allows only those addresses through a customer's firewall or mail server.
 type Sources struct {
 	Addresses []string      `json:"addresses" doc:"source IPs; empty if none are configured and the operating system chooses"`
 	Ahead     []SourceAhead `json:"ahead,omitempty" doc:"announced future source IPs, which the snippets already include"`
@@ -24,13 +24,13 @@ type Sources struct {
 	Missing   []string      `json:"missing,omitempty" doc:"delivering nodes whose source IPs are unknown, because they did not report them or have none configured"`
 }
 
-// Snippet is a piece of configuration for the customer's side.
+// Snippet is sample configuration for a customer's mail server, firewall or DNS.
 type Snippet struct {
 	For  string `json:"for" doc:"postfix, exim, exchange, microsoft365, nftables, cisco, spf or sieve"`
 	Text string `json:"text"`
 }
 
-// LoginEvent tells that a customer came online or went offline.
+// LoginEvent reports that a customer went online or offline.
 type LoginEvent struct {
 	Login   mail.Login `json:"login" example:"jansen"`
 	Address string     `json:"address,omitempty" doc:"framed IP address" example:"192.0.2.10"`
@@ -39,7 +39,7 @@ type LoginEvent struct {
 	Session string     `json:"session,omitempty" maxLength:"253" doc:"Acct-Session-Id; a repeated event for the same session is applied only once"`
 }
 
-// LoginResult says what a login event led to.
+// LoginResult is the result of recording a LoginEvent.
 type LoginResult struct {
 	Login     mail.Login `json:"login"`
 	Unknown   bool       `json:"unknown,omitempty" doc:"no account has this login; the event was not recorded and should not be retried"`
@@ -53,7 +53,7 @@ type LoginResult struct {
 	Queued    int64      `json:"queued" doc:"number of queued messages"`
 }
 
-// Presence is who is online.
+// Presence is a customer's online status.
 type Presence struct {
 	Login    mail.Login `json:"login"`
 	Online   bool       `json:"online"`
@@ -66,7 +66,7 @@ type Presence struct {
 	DoubleAt time.Time  `json:"double_at,omitzero" doc:"time of the latest duplicate login"`
 }
 
-// Session is one line that is or was open.
+// Session is a customer's current or past network access session, as reported by login events.
 type Session struct {
 	NAS     string    `json:"nas,omitempty"`
 	Session string    `json:"session,omitempty"`
@@ -78,7 +78,7 @@ type Session struct {
 	Missed  bool      `json:"missed,omitempty" doc:"the accounting Stop was missed, so stopped is last plus login.session_life"`
 }
 
-// AuditRecord is one change by a person or program.
+// AuditRecord is an audit log entry for one action by a user or program.
 type AuditRecord struct {
 	Seq    uint64    `json:"seq"`
 	At     time.Time `json:"at"`
@@ -90,14 +90,14 @@ type AuditRecord struct {
 	Reason string    `json:"reason,omitempty"`
 }
 
-// Trail is a stretch of what was done or looked at about one account.
+// Trail is a page of an account's audit log, which records changes and views.
 type Trail struct {
-	Records []AuditRecord `json:"records"` // the newest first
+	Records []AuditRecord `json:"records"` // newest first
 	Next    uint64        `json:"next,omitempty" doc:"cursor for older records; absent if there are none"`
 	Since   time.Time     `json:"since,omitzero" doc:"earliest time covered by this response"`
 }
 
-// Status is how the node is.
+// Status is a node's health and queue totals.
 type Status struct {
 	Node     string    `json:"node"`
 	Version  string    `json:"version"`

@@ -6,14 +6,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// DKIM is the keys that sign mail of a domain, the newest first.
+// DKIM lists a domain's DKIM keys, newest first.
 type DKIM struct {
 	Domain  mail.Domain `json:"domain"`
 	Account mail.Login  `json:"account,omitempty" doc:"empty for a provider domain"`
 	Keys    []DKIMKey   `json:"keys"`
 }
 
-// DKIMKey is a key with the records that belong in DNS.
+// DKIMKey is a DKIM key and the DNS records to publish for it.
 type DKIMKey struct {
 	Selector string      `json:"selector"`
 	State    string      `json:"state" enum:"waits,signs,old" doc:"waits: pending DNS publication; signs: active; old: retired, but its records must stay published until mail in transit has arrived"`
@@ -25,7 +25,7 @@ type DKIMKey struct {
 	Records  []TXTRecord `json:"records"`
 }
 
-// TXTRecord is a record that belongs in DNS.
+// TXTRecord is a DNS TXT record to publish.
 type TXTRecord struct {
 	Name   string   `json:"name"`
 	Text   string   `json:"text" doc:"the complete value as a single string"`
@@ -35,12 +35,12 @@ type TXTRecord struct {
 	Found  string   `json:"found,omitempty" doc:"the problem with the published record"`
 }
 
-// AddDKIM makes a new key.
+// AddDKIM is a request to generate a DKIM key.
 type AddDKIM struct {
 	Ed25519 bool `json:"ed25519,omitempty" doc:"also sign with an Ed25519 key, which needs its own DNS record"`
 }
 
-// SignDKIM lets a key sign.
+// SignDKIM is a request to activate a DKIM key.
 type SignDKIM struct {
 	Force bool `json:"force,omitempty" doc:"activate the key regardless of its DNS records"`
 }

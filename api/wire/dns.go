@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// DNSStatus is how the watch over customers' DNS is.
+// DNSStatus is the status of DNS monitoring for customer domains.
 type DNSStatus struct {
 	Off     string `json:"off,omitempty" doc:"why DNS monitoring is off and how to enable it; empty if it is on"`
 	Trouble string `json:"trouble,omitempty" doc:"why the responding node is currently unable to check any domain"`
@@ -29,7 +29,7 @@ type DNSStatus struct {
 	Held    bool  `json:"held" doc:"notifications are on hold"`
 }
 
-// DNSDomain is what is known of a domain's DNS.
+// DNSDomain is the DNS monitoring state of one domain.
 type DNSDomain struct {
 	Domain mail.Domain `json:"domain"`
 	Login  mail.Login  `json:"account"`
@@ -44,7 +44,7 @@ type DNSDomain struct {
 	Live []DNSRecord `json:"live,omitempty" doc:"current state of all monitored records; only for a single domain, and only if the resolvers are working"`
 }
 
-// DNSRecord is what stands at one name.
+// DNSRecord is the result of checking the DNS records of one type and name.
 type DNSRecord struct {
 	Topic   string   `json:"topic" enum:"mx,host,spf,dkim"`
 	Name    string   `json:"name"`
@@ -55,7 +55,7 @@ type DNSRecord struct {
 	Wanted  []string `json:"wanted" doc:"records that should replace the incorrect ones; empty if there is no replacement"`
 }
 
-// DNSDeed is an operator's word to the watch.
+// DNSDeed is an operator's request to send or skip the pending DNS notifications, or to recheck all domains.
 type DNSDeed struct {
 	Action string `json:"action" enum:"send,skip,round" doc:"send: send all pending notifications regardless of the limit; skip: discard them; round: recheck all domains"`
 	Reason string `json:"reason,omitempty" maxLength:"500" doc:"reason to record in the audit log"`

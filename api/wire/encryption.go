@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Encryption says how far the files of one node are encrypted.
+// Encryption is a node's encryption at rest status.
 type Encryption struct {
 	On        bool   `json:"on" doc:"new files and backups are encrypted; false while encryption is being disabled"`
 	Key       string `json:"key" doc:"name of the operator key required at startup"`
@@ -15,13 +15,15 @@ type Encryption struct {
 	LeftBytes int64  `json:"left_bytes" doc:"bytes left to rewrite"`
 }
 
-// Unrewritten begins the warning of a node that cannot go on with that.
+// Unrewritten is the prefix of the warning from a node that has failed to re-encrypt or decrypt its files and is
+// retrying.
 const Unrewritten = "encryption at rest cannot go on with its work, and tries again: "
 
-// Unstartable begins that of a node whose key is not where the settings say.
+// Unstartable is the prefix of the warning from a node that could not restart, because its encryption key is not
+// available from the configured source.
 const Unstartable = "a restart would fail: "
 
-// String says it in a line for people; empty: nothing is encrypted.
+// String returns a one-line summary for display, or "" if e is nil, which means that encryption is off.
 func (e *Encryption) String() string {
 	switch {
 	case e == nil:

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Event is one thing that has happened to an account: a row of its feed, and what a webhook gets.
+// Event is an entry in an account's event feed. It is also the payload of a webhook delivery.
 type Event struct {
 	ID        string     `json:"id" doc:"event ID, stable across reads and redeliveries; also usable as a cursor"`
 	Type      string     `json:"type" doc:"event type; see doc/reference/api.md. Ignore unknown types. A gap event marks missing events"`
@@ -15,7 +15,7 @@ type Event struct {
 	Data      EventData  `json:"data"`
 }
 
-// EventData has what there is to say of an event's type.
+// EventData holds the details of an Event. Which fields are set depends on the event type.
 type EventData struct {
 	Message    string   `json:"message,omitempty" doc:"the message's ID in the history"`
 	Cluster    string   `json:"cluster,omitempty" doc:"the cluster in which that ID is unique"`
@@ -37,17 +37,17 @@ type EventData struct {
 	Until time.Time `json:"until,omitzero" doc:"when the state expires; no event is sent at that time"`
 }
 
-// Events is a stretch of a feed.
+// Events is a page of an event feed.
 type Events struct {
 	Events []Event `json:"events"`
 	Next   string  `json:"next" doc:"cursor for the next request, set even if there were no events"`
 	More   bool    `json:"more" doc:"more events are available"`
 }
 
-// EventsNow is the cursor behind all that has happened so far.
+// EventsNow is the cursor for the current end of an event feed.
 const EventsNow = "now"
 
-// Feed says whether events are written for an account, or for all.
+// Feed is the status of an account's event feed, or the global setting for all feeds.
 type Feed struct {
 	Account mail.Login `json:"account,omitempty"`
 	On      bool       `json:"on"`
@@ -58,17 +58,17 @@ type Feed struct {
 	Types   []string   `json:"types" doc:"available event types"`
 }
 
-// SetFeed switches it.
+// SetFeed is a request to enable or disable an event feed.
 type SetFeed struct {
 	On bool `json:"on"`
 }
 
-// PauseFeeds has no events written and no webhooks called, or ends that.
+// PauseFeeds is a request to pause or resume all events and webhook deliveries.
 type PauseFeeds struct {
 	Paused bool `json:"paused"`
 }
 
-// Webhook is a place that is told of an account's events.
+// Webhook is a URL to which an account's events are delivered, with its delivery status.
 type Webhook struct {
 	Account mail.Login `json:"account"`
 	Number  int64      `json:"number"`
@@ -88,7 +88,7 @@ type Webhook struct {
 	Calls  []WebhookCall `json:"calls,omitempty" doc:"recent deliveries, newest first; lists include only the latest"`
 }
 
-// WebhookCall is one try to tell a webhook of an event.
+// WebhookCall is one attempt to deliver an event to a webhook.
 type WebhookCall struct {
 	Time   time.Time `json:"time"`
 	Event  string    `json:"event" doc:"event ID"`
@@ -100,23 +100,23 @@ type WebhookCall struct {
 	By     string    `json:"by,omitempty" doc:"the user who triggered the delivery manually"`
 }
 
-// AddWebhook makes one.
+// AddWebhook is a request to create a webhook.
 type AddWebhook struct {
 	URL   string   `json:"url" doc:"HTTPS URL that receives the events"`
 	Types []string `json:"types,omitempty" doc:"event types to deliver; all if empty"`
 }
 
-// TryWebhook has one called now.
+// TryWebhook is a request to send a test event to a webhook, or to redeliver an event.
 type TryWebhook struct {
 	Event string `json:"event,omitempty" doc:"ID of the event to redeliver; if empty, a test event is sent"`
 }
 
-// RotateWebhook gives one a new secret.
+// RotateWebhook is a request to replace a webhook's signing secret.
 type RotateWebhook struct {
 	Overlap string `json:"overlap,omitempty" doc:"how long requests are also signed with the old secret, up to 30d; 0 for no overlap; defaults to 24h"`
 }
 
-// ResumeWebhook has one called again.
+// ResumeWebhook is a request to resume deliveries to a webhook.
 type ResumeWebhook struct {
 	URL   string `json:"url,omitempty" doc:"new webhook URL"`
 	After string `json:"after,omitempty" doc:"resume after this event ID, or now; defaults to the current position"`

@@ -6,8 +6,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// FilterTrial is what the filter would make of a message now. Nothing was stored, delayed or
-// remembered.
+// FilterTrial is the result of a dry run of the spam filter on one message. A dry run stores, greylists and caches
+// nothing.
 type FilterTrial struct {
 	Client  string     `json:"client,omitempty" doc:"client IP address; if empty, it is unknown and the checks that need it were skipped"`
 	Helo    string     `json:"helo,omitempty"`
@@ -27,7 +27,7 @@ type FilterTrial struct {
 	Stages []FilterStage `json:"stages"`
 }
 
-// FilterStage is what one stage of the filter says.
+// FilterStage is the result of one filter stage in a dry run.
 type FilterStage struct {
 	Name  string        `json:"name"`
 	Took  time.Duration `json:"took" doc:"duration in nanoseconds"`
@@ -38,13 +38,13 @@ type FilterStage struct {
 	Memory int64 `json:"memory,omitempty" doc:"bytes allocated by the node during this stage, including for other mail, plus the memory used by attachment workers; a busy node overstates the need"`
 }
 
-// Lessons are about messages that people have called unwanted, or wanted.
+// Labels for training the spam classifier.
 const (
 	Spam = "spam"
 	Ham  = "ham"
 )
 
-// Advice is what a customer sets up on his side, in his language.
+// Advice holds the setup instructions for a customer's DNS and mail server, in the customer's language.
 type Advice struct {
 	Account  mail.Login   `json:"account"`
 	Locale   string       `json:"locale"`
@@ -54,7 +54,7 @@ type Advice struct {
 	Missing  []string     `json:"missing,omitempty" doc:"nodes that did not report their source IPs; wait until they do, or the customer's server will reject their mail"`
 }
 
-// AdviceNote is one thing to set up.
+// AdviceNote is one section of the setup instructions.
 type AdviceNote struct {
 	Title    string    `json:"title"`
 	Text     []string  `json:"text" doc:"paragraphs"`

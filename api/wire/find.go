@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Found is what an address, a domain, a login, an IP address or an ID leads to.
+// Found is the result of a search for an email address, domain, login, IP address or queue ID.
 type Found struct {
 	Query  string   `json:"query"`
 	Hits   []Hit    `json:"hits" doc:"accounts, then queues, then messages, newest first"`
@@ -15,20 +15,20 @@ type Found struct {
 	Ours   bool     `json:"ours,omitempty" doc:"the query is one of the provider's source IPs"`
 }
 
-// The kinds of a Hit.
+// Values of Hit.Kind.
 const (
 	HitAccount = "account"
 	HitQueue   = "queue"
 	HitMessage = "message"
 )
 
-// Hit is one thing that was found.
+// Hit is one search result.
 type Hit struct {
 	Kind string `json:"kind" enum:"account,queue,message"`
 	Name string `json:"name" doc:"a login, a queue name, or the ID of a message or rejected attempt"`
 	Text string `json:"text,omitempty" doc:"reason for the match"`
 
-	// Of messages:
+	// The remaining fields are set only for messages.
 	Time       time.Time  `json:"time,omitzero"`
 	Sender     string     `json:"sender,omitempty"`
 	Recipients []string   `json:"recipients,omitempty"`
@@ -37,5 +37,6 @@ type Hit struct {
 	Verdict    string     `json:"verdict,omitempty" doc:"see HistoryRow; defer means a temporary rejection that the sender will retry"`
 }
 
-// PutOff says that the sender was asked to come again: nobody got an error.
+// PutOff reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received
+// no bounce.
 func (h *Hit) PutOff() bool { return h.State == "refused" && h.Verdict == "defer" }

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Forward sends the mail for an address of a customer on to other places.
+// Forward redirects the mail for a customer's address or domain to other addresses.
 type Forward struct {
 	Account mail.Login     `json:"account"`
 	From    mail.Address   `json:"from" doc:"the forwarded address, or @domain for all addresses in the domain without their own forward"`
@@ -16,7 +16,7 @@ type Forward struct {
 	By      string         `json:"by,omitempty"`
 }
 
-// PutForward makes a forward, or another one of it.
+// PutForward is a request to add or replace a forward.
 type PutForward struct {
 	To   []mail.Address `json:"to" minItems:"1" maxItems:"10"`
 	Keep bool           `json:"keep,omitempty"`

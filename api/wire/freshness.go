@@ -7,24 +7,24 @@ import (
 	"time"
 )
 
-// WarningHeader tells of a change that was made what may be wrong with it.
+// WarningHeader is the response header that describes a possible mistake in a change that succeeded.
 const WarningHeader = "Bsmtpd-Warning"
 
-// Of how fresh an answer is.
+// The header and the query parameter that concern stale reads.
 const (
-	AsOfHeader = "Bsmtpd-As-Of" // what the node had applied when it began to answer: see AsOf
-	StaleParam = "stale"        // true: what this node has is enough
+	AsOfHeader = "Bsmtpd-As-Of" // how current the node's state was when it started the response; see AsOf
+	StaleParam = "stale"        // if true, read the node's local state without catching up
 )
 
-// AsOf says how up to date a node was.
+// AsOf describes how current a node's copy of the replicated state was.
 type AsOf struct {
 	Node  string
-	Index uint64        // of the last change that it had
-	Time  time.Time     // of that change
-	Age   time.Duration // for so long there may have been changes that it did not have; below zero: not known
+	Index uint64        // Raft index of the last applied change
+	Time  time.Time     // time of that change
+	Age   time.Duration // how far the node may have been behind; negative if unknown
 }
 
-// String is the header: "node=n2; index=812; time=2026-01-02T15:04:05Z; age=3.250".
+// String formats a as a value of AsOfHeader: "node=n2; index=812; time=2026-01-02T15:04:05Z; age=3.250".
 func (a AsOf) String() string {
 	age := "unknown"
 	if a.Age >= 0 {
@@ -33,7 +33,7 @@ func (a AsOf) String() string {
 	return fmt.Sprintf("node=%s; index=%d; time=%s; age=%s", a.Node, a.Index, a.Time.UTC().Format(time.RFC3339), age)
 }
 
-// ParseAsOf reads a header. Fields that it does not know are passed over.
+// ParseAsOf parses a value of AsOfHeader, ignoring unknown fields. ok is false if it names no node.
 func ParseAsOf(header string) (a AsOf, ok bool) {
 	a.Age = -1
 	for field := range strings.SplitSeq(header, ";") {
@@ -54,5 +54,5 @@ func ParseAsOf(header string) (a AsOf, ok bool) {
 	return a, a.Node != ""
 }
 
-// maxAge is more than anybody asks for, and fits a time.Duration.
+// maxAge is the limit for a parsed age. It exceeds any real age and fits in a time.Duration.
 const maxAge = 100 * 365 * 24 * time.Hour

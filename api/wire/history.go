@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// HistoryFilter chooses attempts to send customers mail. All that is given must match.
+// HistoryFilter selects entries of the message history. An entry must match all the fields that are set.
 type HistoryFilter struct {
 	Account mail.Login `query:"account" doc:"filter by account"`
 	To      string     `query:"to" doc:"filter by recipient: an address, @DOMAIN or part of an address; * is a wildcard"`
@@ -22,7 +22,8 @@ type HistoryFilter struct {
 	State   string     `query:"state" doc:"filter by current state: waiting (queued), delivered, returned (bounced), removed, quarantined, expired or refused (rejected or deferred)"`
 }
 
-// HistoryRow is one attempt to send a customer mail, or of a customer to send some, or many of one kind.
+// HistoryRow is an entry in the message history: one attempt to send mail to or from a customer, or an aggregate of
+// similar attempts.
 type HistoryRow struct {
 	ID         string         `json:"id" doc:"queue ID, or ID-NUMBER for a rejected attempt"`
 	Time       time.Time      `json:"time" doc:"time of the attempt, or of the last aggregated attempt"`
@@ -49,10 +50,12 @@ type HistoryRow struct {
 	Tries      []HistoryEvent `json:"tries,omitempty" doc:"causes of delay. put-off: number of times the sender was deferred, with the time of the first; tried: number of delivery attempts, with the time of the last, or without a count, the last failure before delivery. Only when a single entry is requested"`
 }
 
-// PutOff says that the sender was asked to come again: nobody got an error.
+// PutOff reports whether the attempt was deferred (4xx). The sending server retries it, so the sender has received
+// no bounce.
 func (r *HistoryRow) PutOff() bool { return r.State == "refused" && r.Verdict == "defer" }
 
-// Those are the recipients to whom something has happened, such as "delivered", in the order of the row.
+// Those returns the recipients that have an event of one of the given kinds, such as "delivered", in the order of
+// r.Recipients.
 func (r *HistoryRow) Those(kinds ...string) (recipients []string) {
 	for _, to := range r.Recipients {
 		if slices.ContainsFunc(r.Events, func(e HistoryEvent) bool {
@@ -64,11 +67,11 @@ func (r *HistoryRow) Those(kinds ...string) (recipients []string) {
 	return recipients
 }
 
-// Reached are the recipients who have the message: it was delivered, or they have collected it.
+// Reached returns the recipients for whom the message was delivered or fetched.
 func (r *HistoryRow) Reached() []string { return r.Those("delivered", "collected") }
 
-// Partly is how many recipients have a message that others have not, whatever its State says of those; 0: it is the
-// same for all.
+// Partly returns the number of recipients reached by a partially delivered message, regardless of its State. It
+// returns 0 if all or none were reached.
 func (r *HistoryRow) Partly() int {
 	if n := len(r.Reached()); n < len(r.Recipients) {
 		return n
@@ -76,7 +79,7 @@ func (r *HistoryRow) Partly() int {
 	return 0
 }
 
-// HistoryEvent is what became of a message, or of some of its recipients.
+// HistoryEvent is an event, such as a delivery or bounce, for a message or some of its recipients.
 type HistoryEvent struct {
 	Time       time.Time `json:"time"`
 	What       string    `json:"what" doc:"event type: delivered, returned (bounced), removed, restored, released, expired, purged, quarantined, forwarded or copied; or collected (fetched) or deleted by the customer"`
@@ -86,7 +89,7 @@ type HistoryEvent struct {
 	Times      int64     `json:"times,omitempty" doc:"number of attempts; words is the response to the last one"`
 }
 
-// History is all that is known of an attempt: a row for each account that it was for.
+// History holds the history entries of one attempt, one for each account involved.
 type History struct {
 	Rows []HistoryRow `json:"rows"`
 }

@@ -5,22 +5,24 @@ import (
 	"time"
 )
 
-// Told is a row of the history as people read it: a message that was put off some times, and then taken, is one
-// message to them.
+// Told is a history entry merged with the earlier deferred attempts to send the same message, so that users see one
+// row per message.
 type Told struct {
 	HistoryRow
-	PutOffs int       // so often the sender was asked to come again
-	Since   time.Time // the first time
+	PutOffs int       // number of deferred attempts
+	Since   time.Time // time of the first deferred attempt
 }
 
-// Servers that were put off come again within some hours, and name all recipients of a message in one go.
+// A deferred server is assumed to retry within maxRetryGap. It names all recipients of a message in one
+// transaction, so deferrals within sameAttemptWindow count as one attempt.
 const (
 	maxRetryGap       = 8 * time.Hour
 	sameAttemptWindow = 30 * time.Second
 )
 
-// Fold makes one row of the attempts at a message. rows have the newest first, as the API gives them. Two messages
-// from one sender to one recipient look alike while they are put off: then the later one has all those attempts.
+// Fold merges the attempts to send each message into one row. rows must be ordered newest first, as the API returns
+// them. The deferrals of two messages with the same sender and recipient are indistinguishable, so they may all be
+// attributed to the later message.
 func Fold(rows []HistoryRow) []Told {
 	var f Folder
 	for i := range rows {
@@ -29,13 +31,13 @@ func Fold(rows []HistoryRow) []Told {
 	return f.Rows
 }
 
-// Folder does it row by row.
+// Folder performs Fold incrementally, one entry at a time. It is unrelated to mail folders.
 type Folder struct{ Rows []Told }
 
-// Has reports whether an attempt belongs to a row that is there.
+// Has reports whether Add would merge r into an existing row.
 func (f *Folder) Has(r *HistoryRow) bool { return f.findRetry(r) >= 0 }
 
-// findRetry finds the attempt after one that was put off; -1: there is none.
+// findRetry returns the index of the row that is a retry of the deferred attempt r, or -1 if there is none.
 func (f *Folder) findRetry(r *HistoryRow) int {
 	if !r.PutOff() || r.Times != 0 {
 		return -1
@@ -47,7 +49,7 @@ func (f *Folder) findRetry(r *HistoryRow) int {
 	return i
 }
 
-// Add takes the attempt before those that are there.
+// Add merges r into an existing row or appends a new row. Entries must be added newest first.
 func (f *Folder) Add(r *HistoryRow) {
 	if i := f.findRetry(r); i >= 0 {
 		t := &f.Rows[i]
@@ -64,7 +66,7 @@ func (f *Folder) Add(r *HistoryRow) {
 	f.Rows = append(f.Rows, t)
 }
 
-// isRetryOf reports whether an earlier attempt, which was put off, was one at the same message.
+// isRetryOf reports whether t appears to be the same message as the earlier deferred attempt r.
 func (t *Told) isRetryOf(r *HistoryRow) bool {
 	last := t.Time
 	if t.PutOffs > 0 {

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// A message that was put off five times and then taken is one message to people. Nothing else becomes one row: not two
-// messages that were taken, nor what another has sent, nor yesterday's.
+// A message that was deferred several times and then accepted becomes one row. Two accepted messages, attempts by
+// another sender and much older attempts are not merged.
 func TestTheAttemptsAtAMessageAreOneRow(t *testing.T) {
 	day := time.Date(2026, 12, 22, 0, 0, 0, 0, time.UTC)
-	var rows []HistoryRow // as they came
+	var rows []HistoryRow // newest first; added below in chronological order
 	addAttempt := func(clock, sender, verdict, state string, size int64, to ...string) {
 		at, err := time.Parse("15:04:05", clock)
 		if err != nil {
@@ -20,9 +20,9 @@ func TestTheAttemptsAtAMessageAreOneRow(t *testing.T) {
 		rows = append([]HistoryRow{{ID: fmt.Sprint(len(rows) + 1), Time: day.Add(at.Sub(at.Truncate(24 * time.Hour))), Account: "jansen", Sender: sender,
 			Recipients: to, Verdict: verdict, State: state, Size: size}}, rows...)
 	}
-	addAttempt("00:30:00", "anna", "defer", "refused", 0, "info") // in the night: another one
+	addAttempt("00:30:00", "anna", "defer", "refused", 0, "info") // too old to be the same message
 	addAttempt("10:02:00", "anna", "defer", "refused", 0, "info")
-	addAttempt("10:02:01", "anna", "defer", "refused", 0, "sales") // the same go
+	addAttempt("10:02:01", "anna", "defer", "refused", 0, "sales") // same transaction
 	addAttempt("10:08:00", "anna", "defer", "refused", 0, "info")
 	addAttempt("10:09:00", "bob", "defer", "refused", 0, "info")
 	addAttempt("10:31:00", "anna", "accept", "delivered", 900, "info", "sales")

@@ -7,13 +7,14 @@ import (
 	"time"
 )
 
-// Lists of messages and queues have a million lines, and encoding/json would take more
-// time for them than all else together. Their rows name their fields to a line, once
-// for both ways: it writes what encoding/json would write, and reads that form alone.
-// Whatever stands there otherwise, because another version wrote it or a text has
-// escapes, is left to encoding/json.
+// This file is a fast JSON codec for QueueRow and QueueSummary. Their lists can have a million lines, for which
+// encoding/json would take longer than all the other work together. Each type lists its fields once, in a
+// visitFields method that serves both encoding and decoding. The output is identical to that of encoding/json, and
+// the decoder accepts only that exact form. Other input, such as a line from another version or a string with
+// escapes, falls back to encoding/json.
 
-// AppendLine writes v, a pointer, as one JSON value. HTML is not escaped.
+// AppendLine appends the JSON encoding of v to b, without a newline and without escaping HTML. The fast path
+// requires v to be a pointer.
 func AppendLine(b []byte, v any) ([]byte, error) {
 	l := lineCodec{out: b, encoding: true}
 	if l.visit(v) {
@@ -32,8 +33,8 @@ func appendJSON(b []byte, v any) ([]byte, error) {
 	return bytes.TrimSuffix(buf.Bytes(), []byte("\n")), nil
 }
 
-// ReadLine reads one JSON value into v. What v holds already, from the line before,
-// is used again where it is the same.
+// ReadLine decodes one JSON value into v. To save allocations, it reuses the strings that v holds from the previous
+// line if they are unchanged.
 func ReadLine[T any](data []byte, v *T) error {
 	l := lineCodec{rest: data}
 	if l.visit(v) && len(l.rest) == 0 {
@@ -44,17 +45,17 @@ func ReadLine[T any](data []byte, v *T) error {
 	return json.Unmarshal(data, v)
 }
 
-// lineCodec writes or reads the fields of one row, in the order in which the row names
-// them. After a failure it does nothing more.
+// lineCodec encodes or decodes the fields of one value, in the order in which its visitFields method lists them.
+// Once failed is set, the result is discarded.
 type lineCodec struct {
 	encoding  bool
 	out       []byte
 	rest      []byte
-	needComma bool // a field was written or read
+	needComma bool // the current object already has a field
 	failed    bool
 }
 
-// visit reports whether the row has fields to name and all went well.
+// visit encodes or decodes v. It returns false if the type has no fast path or the fast path failed.
 func (l *lineCodec) visit(v any) bool {
 	switch v := v.(type) {
 	case *QueueRow:
@@ -75,7 +76,7 @@ func (l *lineCodec) object(fields func()) {
 	l.needComma = true
 }
 
-// delim writes an octet, or reads one that must come next.
+// delim writes the byte c, or consumes it from the input and fails if it is not next.
 func (l *lineCodec) delim(c byte) {
 	switch {
 	case l.encoding:
@@ -87,8 +88,8 @@ func (l *lineCodec) delim(c byte) {
 	}
 }
 
-// beginField begins the next one; false: it is left out, and has its zero value. given says
-// whether there is something to write.
+// beginField writes or consumes a field's name. It returns false if the field is omitted and so has its zero value.
+// When encoding, present determines whether the field is written.
 func (l *lineCodec) beginField(name string, present bool) bool {
 	if l.encoding {
 		if !present {
@@ -103,7 +104,7 @@ func (l *lineCodec) beginField(name string, present bool) bool {
 	}
 	start := 0
 	if l.needComma {
-		start = 1 // the comma
+		start = 1 // skip the comma
 	}
 	end := start + len(name) + 3
 	if l.failed || len(l.rest) < end || l.needComma && l.rest[0] != ',' || l.rest[start] != '"' ||
@@ -115,7 +116,7 @@ func (l *lineCodec) beginField(name string, present bool) bool {
 	return true
 }
 
-// always is what a field is that is written even when it has its zero value.
+// always marks a field that is written even if it has its zero value.
 const always = true
 
 func (l *lineCodec) stringField(name string, v *string, keepZero bool) {
@@ -141,14 +142,14 @@ func (l *lineCodec) writeString(s string) {
 	l.out = append(append(append(l.out, '"'), s...), '"')
 }
 
-// writeJSON writes what has no short way.
+// writeJSON encodes v with encoding/json.
 func (l *lineCodec) writeJSON(v any) {
 	var err error
 	l.out, err = appendJSON(l.out, v)
 	l.failed = l.failed || err != nil
 }
 
-// readString reads a text without escapes.
+// readString consumes a quoted string. It fails unless the string is printable ASCII without escapes.
 func (l *lineCodec) readString() []byte {
 	l.delim('"')
 	if l.failed {
@@ -185,10 +186,10 @@ func (l *lineCodec) intField(name string, v *int, keepZero bool) {
 	*v = int(n)
 }
 
-// maxDigits are certain to fit.
+// maxDigits is the number of decimal digits that always fit in an int64.
 const maxDigits = 18
 
-// readUint read a whole number that is not negative.
+// readUint consumes a non-negative integer.
 func (l *lineCodec) readUint() (n int64) {
 	i := 0
 	for i < len(l.rest) && '0' <= l.rest[i] && l.rest[i] <= '9' {
@@ -208,11 +209,10 @@ func (l *lineCodec) readUint() (n int64) {
 	return n
 }
 
-// maxDecimal is what a number before its point may be, so that a float64 holds ten times as
-// much to the unit.
+// maxDecimal limits the integer part of a decimal, so that a float64 represents ten times its value exactly.
 const maxDecimal = 1 << 49
 
-// decimalField is a number with one digit after the point at most.
+// decimalField encodes or decodes a float64. Decoding supports at most one digit after the decimal point.
 func (l *lineCodec) decimalField(name string, v *float64) {
 	switch {
 	case !l.beginField(name, *v != 0):
@@ -273,7 +273,7 @@ func (l *lineCodec) int64sField(name string, v *[]int64) {
 		}
 		l.delim(']')
 	default:
-		out := make([]int64, 0, max(len(*v), len(Buckets{}))) // whoever has the line before keeps its own
+		out := make([]int64, 0, max(len(*v), len(Buckets{}))) // a new slice, because the caller may have kept the previous one
 		l.delim('[')
 		for more := !l.failed; more; more = l.readComma() {
 			out = append(out, l.readUint())
@@ -283,7 +283,7 @@ func (l *lineCodec) int64sField(name string, v *[]int64) {
 	}
 }
 
-// holdField is rare, so it is read by encoding/json with its whole line.
+// holdField encodes a Hold. Holds are rare, so a line that has one is decoded by encoding/json.
 func (l *lineCodec) holdField(name string, v **Hold) {
 	switch {
 	case !l.beginField(name, *v != nil):
@@ -297,7 +297,7 @@ func (l *lineCodec) holdField(name string, v **Hold) {
 
 func (l *lineCodec) recipientsField(name string, v *[]Recipient) {
 	switch {
-	case !l.beginField(name, always): // it is always written
+	case !l.beginField(name, always): // the field is never omitted
 		l.failed = true
 		return
 	case l.encoding:
@@ -308,7 +308,7 @@ func (l *lineCodec) recipientsField(name string, v *[]Recipient) {
 	if len(*v) > 0 {
 		prev = (*v)[0]
 	}
-	out := make([]Recipient, 0, 1) // mostly; whoever has the line before keeps its own
+	out := make([]Recipient, 0, 1) // usually one; a new slice, because the caller may have kept the previous one
 	l.delim('[')
 	for more := !l.failed && len(l.rest) > 0 && l.rest[0] != ']'; more; more = l.readComma() {
 		to := prev
@@ -334,7 +334,7 @@ func (l *lineCodec) writeRecipients(recipients []Recipient) {
 	l.delim(']')
 }
 
-// readComma reads the comma before a next element.
+// readComma consumes the comma before the next array element, and reports whether there was one.
 func (l *lineCodec) readComma() bool {
 	if l.failed || len(l.rest) == 0 || l.rest[0] != ',' {
 		return false

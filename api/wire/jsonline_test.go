@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// stdJSON is what encoding/json makes of a value.
+// stdJSON encodes v with encoding/json, without HTML escaping or a trailing newline.
 func stdJSON(t testing.TB, v any) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -41,7 +41,6 @@ var sampleSummaries = []QueueSummary{
 	{},
 }
 
-// What a node writes of a row is what encoding/json would write.
 func TestAppendLineMatchesEncodingJSON(t *testing.T) {
 	var all []any
 	for i := range sampleRows {
@@ -58,7 +57,7 @@ func TestAppendLineMatchesEncodingJSON(t *testing.T) {
 	}
 }
 
-// What is read from a line is what encoding/json reads, whatever the line before was.
+// ReadLine must give the same result as encoding/json, whatever the destination holds from the previous line.
 func FuzzLine(f *testing.F) {
 	for i := range sampleRows {
 		f.Add(stdJSON(f, sampleRows[i]))
@@ -95,8 +94,7 @@ func checkReadMatchesStd[T any](t *testing.T, text []byte, before T) {
 	}
 }
 
-// Every field that a row has is named to a line; one that was forgotten would not be
-// written.
+// visitFields must list every field of its type, or the missing field would not be encoded.
 func TestALineHasAllFieldsAndIsReadTheFastWay(t *testing.T) {
 	var r QueueRow
 	var q QueueSummary
@@ -104,7 +102,7 @@ func TestALineHasAllFieldsAndIsReadTheFastWay(t *testing.T) {
 		fillFields(reflect.ValueOf(v).Elem())
 	}
 	r.Recipients = []Recipient{{Address: "x@y.example", DelayReason: "why"}}
-	q.Hold = nil // read by encoding/json
+	q.Hold = nil // a hold would force the fallback to encoding/json
 	checkFastRead(t, r)
 	checkFastRead(t, q)
 }

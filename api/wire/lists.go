@@ -6,13 +6,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// What an entry of the lists does.
+// Values of ListEntry.List.
 const (
 	ListBlock = "block"
 	ListAllow = "allow"
 )
 
-// ListEntry blocks or allows somebody. The names are those of the columns in files.
+// ListEntry is a blocklist or allowlist entry. Its JSON names are also the column names for import and export.
 type ListEntry struct {
 	Whom    string      `json:"whom" maxLength:"1000" doc:"a sender address, a domain (including subdomains), or a client IP address or network" example:"spammer@example.net"`
 	List    string      `json:"list,omitempty" enum:"block,allow" doc:"defaults to block. An allowed sender matches only if its domain is authenticated by SPF or DKIM"`
@@ -25,14 +25,14 @@ type ListEntry struct {
 	At      time.Time   `json:"at,omitzero" doc:"set by the server"`
 }
 
-// ListPut asks for an entry.
+// ListPut is a request to add or replace a blocklist or allowlist entry.
 type ListPut struct {
 	ListEntry
 	Sure   bool `json:"sure,omitempty" doc:"force: add the entry even if it blocks a customer or is very broad"`
 	DryRun bool `json:"dry_run,omitempty" doc:"validate the entry without saving it"`
 }
 
-// ListDone says what became of an entry.
+// ListDone is the result of adding or removing a blocklist or allowlist entry.
 type ListDone struct {
 	Entry ListEntry  `json:"entry" doc:"the entry as stored"`
 	Was   *ListEntry `json:"was,omitempty" doc:"the entry that was replaced"`

@@ -6,14 +6,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// The states of a Mirror.
+// Values of Mirror.State.
 const (
 	MirrorOff   = "off"
 	MirrorOn    = "on"
 	MirrorNoKey = "no-key"
 )
 
-// Mirror tells of the encrypted copies of a domain's mail.
+// Mirror is the status of a domain's mirror, which stores encrypted copies of its mail for redelivery.
 type Mirror struct {
 	Domain  mail.Domain `json:"domain"`
 	Account mail.Login  `json:"account"`
@@ -35,7 +35,7 @@ type Mirror struct {
 	Offer       *MirrorOffer   `json:"offer,omitempty" doc:"available options; omitted from lists"`
 }
 
-// MirrorOffer is what a customer can choose.
+// MirrorOffer lists the options available for a mirror.
 type MirrorOffer struct {
 	Choices  []MirrorChoice `json:"choices" doc:"suggested retention periods; any whole number of hours up to the last is allowed"`
 	Currency string         `json:"currency,omitempty"`
@@ -43,20 +43,20 @@ type MirrorOffer struct {
 	Password string         `json:"password" doc:"a suggested password, generated for this response and not stored"`
 }
 
-// MirrorChoice is a time, and what a month of it costs.
+// MirrorChoice is a retention period and its monthly price.
 type MirrorChoice struct {
 	KeepHours  int64 `json:"keep_hours"`
 	PriceCents int64 `json:"price_cents"`
 }
 
-// SetMirror switches a mirror on, or changes it.
+// SetMirror is a request to enable a mirror or to change its retention period or password.
 type SetMirror struct {
 	Keep     string `json:"keep,omitempty" doc:"retention period for new mail in whole hours, such as 2h or 3d; unchanged if empty, and 2h for a new mirror"`
 	Password string `json:"password,omitempty" doc:"at least 12 characters; unchanged if empty. Changing the password destroys all copies"`
 	Destroy  bool   `json:"destroy,omitempty" doc:"confirm destroying the copies; required to change the password of a mirror that has copies"`
 }
 
-// SendMirror asks for the mail of a period again.
+// SendMirror is a request to redeliver the mirrored mail of a time range.
 type SendMirror struct {
 	Password string    `json:"password,omitempty"`
 	Since    time.Time `json:"since,omitzero" doc:"start of the range, by time of delivery to the customer's server; defaults to the oldest copy"`
@@ -65,7 +65,7 @@ type SendMirror struct {
 	DryRun   bool      `json:"dry_run,omitempty" doc:"only count the messages; no password is required"`
 }
 
-// MirrorCount is how many copies are sent, and why others are not.
+// MirrorCount is the number of copies that a redelivery sends, and the number that it skips for each reason.
 type MirrorCount struct {
 	Send       int64 `json:"send"`
 	Waiting    int64 `json:"waiting" doc:"copies skipped because the original is still on this server"`
@@ -73,7 +73,7 @@ type MirrorCount struct {
 	Removed    int64 `json:"removed" doc:"copies skipped because the original was removed from the queue"`
 }
 
-// MirrorSending is how far they are.
+// MirrorSending is the progress of a redelivery from a mirror.
 type MirrorSending struct {
 	State string    `json:"state" enum:"running,finished,stalled,interrupted" doc:"stalled: the account is full and its queue is not draining. Repeat the request to resume a stalled or interrupted redelivery"`
 	Began time.Time `json:"began"`
@@ -86,14 +86,14 @@ type MirrorSending struct {
 	Unreadable int64 `json:"unreadable,omitempty" doc:"copies skipped because they have expired or are corrupt"`
 }
 
-// The states of a MirrorSending.
+// Values of MirrorSending.State.
 const (
 	SendingRuns     = "running"
 	SendingFinished = "finished"
 	SendingStalled  = "stalled"
 )
 
-// MirrorUsage is what the mirror of a domain has done in a month.
+// MirrorUsage is the usage and price of a domain's mirror for one month.
 type MirrorUsage struct {
 	Copies     int64 `json:"copies"`
 	Bytes      int64 `json:"bytes"`

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Travel says how mail for a domain in the world would travel now.
+// Travel is the result of checking the mail servers and TLS policy of a remote domain.
 type Travel struct {
 	Domain  mail.Domain    `json:"domain"`
 	Arrives bool           `json:"arrives" doc:"mail can be delivered to at least one of the domain's servers"`
@@ -14,7 +14,7 @@ type Travel struct {
 	Servers []TravelServer `json:"servers" doc:"the domain's mail servers, in delivery order"`
 }
 
-// TravelServer is one server of the domain.
+// TravelServer is the result of connecting to one mail server of a remote domain.
 type TravelServer struct {
 	Host    string    `json:"host"`
 	Remote  string    `json:"remote,omitempty" doc:"remote address; absent if the server did not respond"`

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Overview is how all is, in one answer: what an operator wants to know first.
+// Overview summarizes the system for operators: health checks, queued mail, traffic and nodes.
 type Overview struct {
 	At      time.Time       `json:"at" doc:"when the data was collected; at most ten seconds ago while it is being polled"`
 	Checks  []Finding       `json:"checks" doc:"health checks, most severe first"`
@@ -19,14 +19,14 @@ type Overview struct {
 	Members []ClusterMember `json:"members" doc:"sorted by name"`
 }
 
-// Finding is what a check found.
+// Finding is the result of one health check in an Overview.
 type Finding struct {
 	Check
 	Why   string `json:"why,omitempty" doc:"impact of the finding"`
 	About string `json:"about,omitempty" doc:"the affected object: account/LOGIN, member/NODE, address/IP, reason/NAME, suspensions or removed"`
 }
 
-// Waiting is how much mail waits somewhere.
+// Waiting holds totals and the age distribution of queued mail.
 type Waiting struct {
 	Messages    int64     `json:"messages"`
 	Bytes       int64     `json:"bytes"`
@@ -37,7 +37,7 @@ type Waiting struct {
 	OldestFails *Failing  `json:"oldest_fails,omitempty" doc:"failed delivery attempts for that message; absent if delivery is not failing"`
 }
 
-// Failing is how the attempts at a queue fail.
+// Failing describes the consecutive failed delivery attempts of a queue.
 type Failing struct {
 	Times  int       `json:"times" doc:"consecutive failures"`
 	Since  time.Time `json:"since,omitzero" doc:"when the failures began"`
@@ -45,29 +45,29 @@ type Failing struct {
 	Trying bool      `json:"trying,omitempty" doc:"a retry is in progress"`
 }
 
-// Why mail waits.
+// Reasons why mail is queued, used in Reason.Name and QueueAge.Why.
 const (
-	WaitsHeld    = "held"    // we hold it, or have suspended delivery
-	WaitsRefused = "refused" // the server takes no mail at all
+	WaitsHeld    = "held"    // the mail is on hold or delivery is suspended
+	WaitsRefused = "refused" // the server refuses all mail
 	WaitsOffline = "offline"
 	WaitsTimeout = "timeout"
 	WaitsClosed  = "closed" // connection refused
-	WaitsLater   = "later"  // 4xx
-	WaitsDenied  = "denied" // 5xx
+	WaitsLater   = "later"  // 4xx reply
+	WaitsDenied  = "denied" // 5xx reply
 	WaitsFailing = "failing"
 	WaitsPushing = "pushing"
-	WaitsMailbox = "mailbox" // until he collects it
-	WaitsTurn    = "turn"    // an attempt is due
+	WaitsMailbox = "mailbox" // stored until the customer fetches it
+	WaitsTurn    = "turn"    // a delivery attempt is due
 )
 
-// Reason is why mail waits, and how much of it.
+// Reason counts the queues and messages that are waiting for one reason.
 type Reason struct {
 	Name     string `json:"name" enum:"held,refused,offline,timeout,closed,later,denied,failing,pushing,mailbox,turn" doc:"held: on hold or suspended; refused: the server refuses all mail; closed: connection refused; later: 4xx reply; denied: 5xx reply; pushing: delivery in progress; mailbox: waiting to be fetched; turn: an attempt is due"`
 	Queues   int64  `json:"queues"`
 	Messages int64  `json:"messages"`
 }
 
-// Flow is how much mail came and went, minute by minute up to now.
+// Flow is the number of incoming and outgoing messages per minute, up to the present.
 type Flow struct {
 	From    time.Time `json:"from,omitzero" doc:"first minute of the series; less than a day ago if the node has no earlier data"`
 	In      []int64   `json:"in" doc:"messages added per minute, counted once per queue or mailbox"`
@@ -76,7 +76,7 @@ type Flow struct {
 	Refused int64     `json:"refused" doc:"total attempts rejected in the period"`
 }
 
-// QueuesView chooses and sorts what GET /waiting tells.
+// QueuesView holds the parameters of GET /waiting, which group, filter and sort the queue statistics.
 type QueuesView struct {
 	By    string `query:"by" enum:"queue,sender,client" default:"queue" doc:"group by queue, sender domain or client IP address"`
 	Name  string `query:"name" doc:"filter by part of the name"`
@@ -88,7 +88,7 @@ type QueuesView struct {
 	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"50"`
 }
 
-// QueuesPage is a stretch of what waits.
+// QueuesPage is a page of queue statistics.
 type QueuesPage struct {
 	At    time.Time  `json:"at" doc:"when the data was collected"`
 	Total Waiting    `json:"total" doc:"totals for all matches"`
@@ -97,7 +97,8 @@ type QueuesPage struct {
 	Next  string     `json:"next,omitempty" doc:"cursor for the next page"`
 }
 
-// QueueAge is a queue, or the mail of a sender's domain or of a client, with its messages by age.
+// QueueAge holds the totals and age distribution of the mail in one queue, from one sender domain or from one
+// client.
 type QueueAge struct {
 	Name     string     `json:"name" doc:"queue name, sender domain (MAILER-DAEMON for notifications) or client IP address (- for mail without a client)"`
 	Account  mail.Login `json:"account,omitempty"`
@@ -113,10 +114,10 @@ type QueueAge struct {
 	Trying   bool       `json:"trying,omitempty" doc:"delivery is failing and a retry is in progress"`
 }
 
-// NoClient stands for mail that no client has brought, such as notifications.
+// NoClient is the QueueAge.Name for mail that came from no SMTP client, such as notifications.
 const NoClient = "-"
 
-// Add counts a row.
+// Add adds the counts of r to w.
 func (w *Waiting) Add(r *QueueAge) {
 	w.Queues++
 	w.Messages += r.Messages

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// PasskeySite says where passkeys are good, by the address of the pages: the origin as browsers write it, and
-// the host. Both are empty where browsers have none: they want a name, and TLS unless it is this machine's.
+// PasskeySite returns the WebAuthn origin, as browsers serialize it, and the relying party ID for a portal URL.
+// Both are empty if browsers do not support passkeys there: they require a hostname, and HTTPS except on localhost.
 func PasskeySite(address string) (origin, host string) {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -28,7 +28,7 @@ func PasskeySite(address string) (origin, host string) {
 	return origin, host
 }
 
-// Passkey is one that somebody has.
+// Passkey describes a user's registered passkey.
 type Passkey struct {
 	ID    string    `json:"id" doc:"passkey ID, used to remove it"`
 	Name  string    `json:"name" doc:"name chosen by the user"`
@@ -36,14 +36,14 @@ type Passkey struct {
 	Used  time.Time `json:"used,omitzero" doc:"time of the last login with this passkey"`
 }
 
-// PasskeyQuestion is what a browser asks a passkey (navigator.credentials.get).
+// PasskeyQuestion is the WebAuthn challenge for a passkey login (navigator.credentials.get).
 type PasskeyQuestion struct {
 	Challenge []byte `json:"challenge"`
 	Host      string `json:"host" doc:"relying party ID"`
 }
 
-// NewPasskeyQuestion is what a browser needs to make a passkey (navigator.credentials.create). The device has
-// to keep it by itself, and to ask who uses it.
+// NewPasskeyQuestion holds the WebAuthn options for registering a passkey (navigator.credentials.create). The
+// authenticator must create a discoverable credential and perform user verification.
 type NewPasskeyQuestion struct {
 	PasskeyQuestion
 	User       []byte   `json:"user" doc:"opaque WebAuthn user handle"`
@@ -52,7 +52,7 @@ type NewPasskeyQuestion struct {
 	Have       [][]byte `json:"have" doc:"credential IDs of the user's existing passkeys"`
 }
 
-// PutPasskey adds a passkey.
+// PutPasskey is a request to register a passkey, with the browser's response to a NewPasskeyQuestion.
 type PutPasskey struct {
 	Name          string `json:"name" doc:"name chosen by the user" example:"my phone"`
 	ClientData    []byte `json:"client_data" doc:"response.clientDataJSON"`
@@ -60,7 +60,7 @@ type PutPasskey struct {
 	Key           []byte `json:"public_key" doc:"response.getPublicKey()"`
 }
 
-// PasskeyAnswer is what a passkey has answered.
+// PasskeyAnswer is the WebAuthn assertion with which a browser responds to a PasskeyQuestion.
 type PasskeyAnswer struct {
 	ID            []byte `json:"id" doc:"rawId"`
 	ClientData    []byte `json:"client_data" doc:"response.clientDataJSON"`
@@ -69,5 +69,5 @@ type PasskeyAnswer struct {
 	User          []byte `json:"user,omitempty" doc:"response.userHandle"`
 }
 
-// MostPasskeyName is how many characters the name of a passkey may have.
+// MostPasskeyName is the maximum length of a passkey's name, in characters.
 const MostPasskeyName = 40

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// SetPassword says what a customer is to log in with.
+// SetPassword is a request to set or generate the password of an account or sending account.
 type SetPassword struct {
 	Password string `json:"password,omitempty" maxLength:"256" doc:"if both password and hash are empty, a password is generated and returned"`
 	Hash     string `json:"hash,omitempty" maxLength:"600" doc:"a hash from another system, such as $6$... or {SSHA}..., instead of password. Operators only"`
@@ -15,14 +15,14 @@ type SetPassword struct {
 	ATRN     bool   `json:"atrn,omitempty" doc:"generate the ATRN secret instead, which is valid only for fetching mail by ATRN"`
 }
 
-// NewPassword answers SetPassword.
+// NewPassword is the response to SetPassword and PutPerson.
 type NewPassword struct {
 	Account mail.Login `json:"account"`
 	Name    string     `json:"name" doc:"username: the login, or LOGIN/SERVER for a sending account"`
 	Secret  string     `json:"secret,omitempty" doc:"the generated password; returned only once"`
 }
 
-// PasswordInfo tells of a password that is set, and nothing of the password.
+// PasswordInfo describes a stored password without revealing it.
 type PasswordInfo struct {
 	Name string    `json:"name" doc:"username"`
 	For  string    `json:"for" doc:"purpose: mail or atrn"`

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Access is what is open and closed for an account.
+// Access is an account's port 25 status: its exceptions, abuse cases and blocks.
 type Access struct {
 	Account    mail.Login        `json:"account"`
 	Home       bool              `json:"home,omitempty" doc:"this is a home office line, which is not eligible for a port 25 exception"`
@@ -17,7 +17,7 @@ type Access struct {
 	Sessions   []AccessSession   `json:"sessions,omitempty" doc:"online sessions that have a session ID"`
 }
 
-// AccessException is a request to open port 25 of an address, and what became of it.
+// AccessException is a request to open port 25 for an IP address, and the decision on it.
 type AccessException struct {
 	Address   string    `json:"address"`
 	Ground    string    `json:"ground" enum:"partner,colocation,third-party" doc:"request category"`
@@ -33,7 +33,7 @@ type AccessException struct {
 	Reason    string    `json:"reason,omitempty"`
 }
 
-// AccessCase is an open relay that was found, or abuse that somebody has complained of.
+// AccessCase is an abuse case, opened by a complaint or by the detection of an open relay.
 type AccessCase struct {
 	Number   int          `json:"number" doc:"case number within the account"`
 	Address  string       `json:"address,omitempty" doc:"IP address; empty if the case covers the whole account"`
@@ -50,7 +50,7 @@ type AccessCase struct {
 	Notes    []AccessNote `json:"notes,omitempty" doc:"comments; included only when a single case is requested"`
 }
 
-// AccessNote is something that a case holds.
+// AccessNote is a complaint, test result or comment in an abuse case.
 type AccessNote struct {
 	Kind     string       `json:"kind" enum:"complaint,finding,answer,remark" doc:"finding: open relay test result; answer: comment by the customer; remark: comment by the provider, visible to the customer"`
 	At       time.Time    `json:"at"`
@@ -60,14 +60,14 @@ type AccessNote struct {
 	Lists    []string     `json:"lists,omitempty" doc:"DNSBLs that listed the address"`
 }
 
-// AccessLine is one of the dialogue of a test.
+// AccessLine is one line of the SMTP transcript of an open relay test.
 type AccessLine struct {
 	Text  string `json:"text"`
 	Ours  bool   `json:"ours,omitempty" doc:"the line was sent by the test client"`
 	Wrong bool   `json:"wrong,omitempty" doc:"the server should have rejected the command at this point"`
 }
 
-// AccessServer is an address of an account.
+// AccessServer is the port 25 status of one of an account's IP addresses.
 type AccessServer struct {
 	Address    string      `json:"address"`
 	Open       bool        `json:"open" doc:"port 25 is open for this address"`
@@ -75,7 +75,7 @@ type AccessServer struct {
 	Test       *AccessTest `json:"test,omitempty" doc:"the latest open relay test"`
 }
 
-// AccessTest is a test of whether a server relays for strangers.
+// AccessTest is an open relay test.
 type AccessTest struct {
 	State    string       `json:"state" enum:"wanted,running,waiting,open,closed,unknown" doc:"wanted: requested; waiting: the server accepted a test message, which has an hour to arrive; open: open relay; closed: not an open relay"`
 	Since    time.Time    `json:"since"`
@@ -85,12 +85,12 @@ type AccessTest struct {
 	Dialogue []AccessLine `json:"dialogue,omitempty" doc:"SMTP transcript"`
 }
 
-// UnderWay reports a test that has no result yet.
+// UnderWay reports whether the test has no result yet.
 func (t *AccessTest) UnderWay() bool {
 	return t.State == "wanted" || t.State == "running" || t.State == "waiting"
 }
 
-// AccessDoubts are the doubts of a test in words.
+// AccessDoubts maps each value of AccessTest.Doubt to an explanation of why the test was inconclusive.
 var AccessDoubts = map[string]string{
 	"unreached": "no server responded",
 	"unclear":   "the server neither accepted the message nor rejected the recipient; it may have blocked the test host or may require TLS",
@@ -99,7 +99,7 @@ var AccessDoubts = map[string]string{
 	"broken":    "the test was interrupted",
 }
 
-// AccessSession is a session of a line.
+// AccessSession is the packet filter status of a customer's online session.
 type AccessSession struct {
 	NAS      string `json:"nas"`
 	ID       string `json:"id"`
@@ -107,92 +107,93 @@ type AccessSession struct {
 	Failed   string `json:"failed,omitempty" doc:"reason why the packet filter could not be updated"`
 }
 
-// PutAccessRequest asks for an exception.
+// PutAccessRequest is a request for a port 25 exception.
 type PutAccessRequest struct {
 	Address string `json:"address"`
 	Ground  string `json:"ground" doc:"request category: partner, colocation or third-party"`
 	Why     string `json:"why" doc:"justification for the request"`
 }
 
-// PutAccessDecision decides about one.
+// PutAccessDecision is a request to grant, deny or revoke a port 25 exception.
 type PutAccessDecision struct {
 	Address  string `json:"address"`
 	Decision string `json:"decision" enum:"grant,refuse,withdraw"`
 	Reason   string `json:"reason" doc:"reason, visible to the customer"`
 }
 
-// PutAccessLine says what a line is for.
+// PutAccessLine is a request to set an account's line type: home office or business.
 type PutAccessLine struct {
 	Home bool `json:"home" doc:"true for a home office line"`
 }
 
-// PutAccessTest asks for a test.
+// PutAccessTest is a request to run an open relay test.
 type PutAccessTest struct {
 	Address      string `json:"address"`
 	QueueEmptied bool   `json:"queue_emptied,omitempty" doc:"the spam has been removed from the server's own queue; required to lift a block"`
 }
 
-// PutAccessComplaint blocks for abuse.
+// PutAccessComplaint is a request to file an abuse complaint, which blocks the IP address or the whole account.
 type PutAccessComplaint struct {
 	Address string `json:"address,omitempty" doc:"IP address; empty for the whole account"`
 	Text    string `json:"text" doc:"the complaint with full headers, visible to the customer"`
 }
 
-// ComplaintCut ends the text of a complaint that was too long.
+// ComplaintCut is appended to the text of a complaint that was truncated.
 const ComplaintCut = "\n(the rest is left out)\n"
 
-// Cut reports that the last note of a case is such a one.
+// Cut reports whether the last note of the case is a truncated complaint.
 func (c *AccessCase) Cut() bool {
 	return len(c.Notes) > 0 && strings.HasSuffix(c.Notes[len(c.Notes)-1].Text, ComplaintCut)
 }
 
-// PutAccessNote adds words to a case.
+// PutAccessNote is a request to add a comment to an abuse case.
 type PutAccessNote struct {
 	Text     string `json:"text"`
 	Customer bool   `json:"customer,omitempty" doc:"record the comment as the customer's reply, received by email or phone; implied for callers restricted to an account"`
 }
 
-// CloseAccessCase ends an investigation.
+// CloseAccessCase is a request to close an abuse case and lift its blocks.
 type CloseAccessCase struct {
 	Reason string `json:"reason" doc:"reason, visible to the customer"`
 	Anyway bool   `json:"anyway,omitempty" doc:"force: close the case even though the server is an open relay and has not passed a test since"`
 }
 
-// Disconnect has a session ended.
+// Disconnect is a request to have the NAS end a customer's session.
 type Disconnect struct {
 	Session string `json:"session,omitempty" doc:"session ID; optional if there is only one session"`
 	NAS     string `json:"nas,omitempty" doc:"the session's NAS, if the session ID is ambiguous"`
 	Reason  string `json:"reason"`
 }
 
-// Disconnected tells that it is.
+// Disconnected is the response to Disconnect.
 type Disconnected struct {
 	NAS     string `json:"nas"`
 	Session string `json:"session"`
 	Was     bool   `json:"was" doc:"the session existed; false if the NAS reported no such session and nothing changed"`
 }
 
-// AccessSummary is how the export stands.
+// AccessSummary summarizes the port 25 firewall export.
 type AccessSummary struct {
 	Open    int    `json:"open" doc:"number of addresses with port 25 open"`
 	Blocked int    `json:"blocked" doc:"number of addresses whose exception is blocked by an abuse case"`
 	Doubt   string `json:"doubt,omitempty" doc:"reason why the export is withheld until an operator accepts it"`
 }
 
-// AccessExport is the list of open addresses as JSON.
+// AccessExport is the firewall export in JSON format: the IP addresses for which port 25 is open.
 type AccessExport struct {
 	At        time.Time     `json:"at"`
 	Addresses []OpenAddress `json:"addresses"`
 }
 
-// OpenAddress is one of them.
+// OpenAddress is an IP address for which port 25 is open.
 type OpenAddress struct {
 	Address string     `json:"address"`
 	Account mail.Login `json:"account"`
 	Ground  string     `json:"ground" doc:"request category"`
 }
 
-// LineFilter is what FreeRADIUS adds to an Access-Accept, in the form that its module rest reads.
+// LineFilter holds the packet filter attribute that FreeRADIUS adds to an Access-Accept, in the format of its rest
+// module.
 type LineFilter struct {
 	FilterID string `json:"reply:Filter-Id,omitempty"`
 }

@@ -8,30 +8,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// The states of a message, in the field queue_name.
+// Message states, used in QueueRow.QueueName and Filter.State.
 const (
-	StateActive   = "active"   // a session works on its queue
-	StateDeferred = "deferred" // it waits for the next attempt
-	StateHold     = "hold"     // the message or its queue is held, or delivery suspended
-	StateMailbox  = "mailbox"  // it waits to be collected
-	StateTrash    = "trash"    // it was removed or returned, and can be requeued
+	StateActive   = "active"   // a delivery session is running for its queue
+	StateDeferred = "deferred" // waiting for the next delivery attempt
+	StateHold     = "hold"     // the message or its queue is on hold, or delivery is suspended
+	StateMailbox  = "mailbox"  // stored in a mailbox for the customer to fetch
+	StateTrash    = "trash"    // removed or bounced; can be requeued
 
-	StateQuarantine = "quarantine" // the filter keeps it from the customer
+	StateQuarantine = "quarantine" // quarantined by the filter
 )
 
 // StateDeleted is mail that a customer has deleted by POP3, IMAP or webmail. An operator can restore
 // it into the mailbox: see Action.Deleted.
 const StateDeleted = "deleted"
 
-// StateReturned is for filters: what of the trash was returned to its sender.
+// StateReturned selects the bounced messages in the trash. It is valid only in a Filter.
 const StateReturned = "returned"
 
-// InTrash reports a state of what can be requeued.
+// InTrash reports whether state denotes removed, bounced or deleted mail, which can be requeued.
 func InTrash(state string) bool {
 	return state == StateTrash || state == StateReturned || state == StateDeleted
 }
 
-// QueueRow is one message in one queue, with the names of postqueue -j.
+// QueueRow is one message in one queue. Its JSON names follow Postfix's postqueue -j.
 type QueueRow struct {
 	QueueName   string      `json:"queue_name" doc:"the state: active, deferred, hold, mailbox, quarantine, trash or deleted"`
 	QueueID     string      `json:"queue_id"`
@@ -46,8 +46,8 @@ type QueueRow struct {
 	NextAttempt int64       `json:"next_attempt,omitempty" doc:"Unix time in seconds; 0 if no attempt is scheduled"`
 }
 
-// Tries is how often it was tried, as people read it. Of attempts in which its turn never came only those on its queue
-// are counted, and some may be older than the message.
+// Tries formats the number of delivery attempts for display. Attempts that failed before the message was sent are
+// counted only per queue, so some of them may predate the message.
 func (r *QueueRow) Tries() string {
 	switch {
 	case r.Failures <= r.Attempts:
@@ -72,10 +72,10 @@ func (r *QueueRow) visitFields(l *lineCodec) {
 	l.int64Field("next_attempt", &r.NextAttempt, false)
 }
 
-// NullSender is how the null reverse-path stands in a QueueRow.
+// NullSender represents the null reverse-path (<>) in responses such as QueueRow.
 const NullSender = "MAILER-DAEMON"
 
-// Recipient is one that is still to be reached.
+// Recipient is a pending recipient of a queued message.
 type Recipient struct {
 	Address     string `json:"address"`
 	DelayReason string `json:"delay_reason,omitempty" doc:"the last response or error for this recipient"`
@@ -86,7 +86,7 @@ func (r *Recipient) visitFields(l *lineCodec) {
 	l.stringField("delay_reason", &r.DelayReason, false)
 }
 
-// Message is all that is known of a message: what its rows say, one for each queue.
+// Message holds the details of a message, with one row for each queue that contains it.
 type Message struct {
 	QueueID string          `json:"queue_id"`
 	Rows    []MessageInfo   `json:"rows"`
@@ -97,7 +97,7 @@ type Message struct {
 	MessageID string `json:"message_id,omitempty"`
 }
 
-// MessageInfo is one row with the rest of its envelope.
+// MessageInfo is a QueueRow with the rest of the message's envelope and status.
 type MessageInfo struct {
 	QueueRow
 	Arrived  time.Time `json:"arrived"`
@@ -112,14 +112,14 @@ type MessageInfo struct {
 	Returned []string  `json:"returned,omitempty" doc:"for a removed message: the recipients that bounced"`
 }
 
-// Ages are the upper ends of the age buckets of a QueueSummary in minutes, as
-// qshape has them; the last bucket has what is older.
+// Ages lists the upper bounds of the age buckets in minutes, as in Postfix's qshape. One additional bucket counts
+// all older messages.
 var Ages = [...]int{5, 10, 20, 40, 80, 160, 320, 640, 1280}
 
-// Buckets is how many messages have which age.
+// Buckets holds message counts by age; see Ages.
 type Buckets [len(Ages) + 1]int64
 
-// QueueSummary is one queue.
+// QueueSummary is the size and delivery state of one queue.
 type QueueSummary struct {
 	Queue    string     `json:"queue"`
 	Account  mail.Login `json:"account,omitempty"`
@@ -157,7 +157,8 @@ type QueueSummary struct {
 	RefusesSince time.Time `json:"refuses_since,omitzero"`
 }
 
-// FailingSince is from when on its attempts fail: since the last success, or since there is mail.
+// FailingSince estimates when the queue's attempts began to fail: the later of the last success and the arrival of
+// the oldest message.
 func (q *QueueSummary) FailingSince() time.Time {
 	if q.LastSuccess.After(q.Oldest) {
 		return q.LastSuccess
@@ -165,8 +166,8 @@ func (q *QueueSummary) FailingSince() time.Time {
 	return q.Oldest
 }
 
-// LeavesAll reports a server that has answered, and taken nothing since the oldest mail came. That an attempt is under
-// way does not make it better.
+// LeavesAll reports whether the server's last reply was 4xx or 5xx and it has accepted nothing since the oldest
+// message arrived. An attempt in progress does not change the result.
 func (q *QueueSummary) LeavesAll() bool {
 	refused := len(q.LastWords) > 3 && (q.LastWords[0] == '4' || q.LastWords[0] == '5') && (q.LastWords[3] == ' ' || q.LastWords[3] == '-')
 	return refused && q.Oldest.Before(q.LastAttempt) && q.LastSuccess.Before(q.Oldest)
@@ -205,7 +206,8 @@ func (q *QueueSummary) visitFields(l *lineCodec) {
 	l.timeField("refuses_since", &q.RefusesSince)
 }
 
-// Filter chooses messages. Fields that are given must all match; empty: all.
+// Filter selects messages. A message must match all the fields that are set, so the zero Filter matches every
+// message in a queue or mailbox.
 type Filter struct {
 	Account   mail.Login `json:"account,omitempty" query:"account" doc:"match the account's queue and mailbox"`
 	Queue     string     `json:"queue,omitempty" query:"queue" doc:"account/LOGIN, mailbox/LOGIN, quarantine/LOGIN or out/DOMAIN"`
@@ -221,7 +223,7 @@ type Filter struct {
 	Rule      uint64     `json:"rule,omitempty" query:"rule" doc:"match mail held or suspended by this rule number"`
 }
 
-// Quarantined is a message that the filter keeps from an account.
+// Quarantined is a message in an account's quarantine.
 type Quarantined struct {
 	QueueID    string     `json:"queue_id"`
 	Account    mail.Login `json:"account"`
@@ -243,7 +245,7 @@ type Quarantined struct {
 	Words   string `json:"words,omitempty" doc:"preview of the message body"`
 }
 
-// HeaderFields are those of a message that say whether it has come through this system.
+// HeaderFields holds the headers needed to check whether a message passed through this system.
 type HeaderFields struct {
 	Summary   []string `json:"summary" maxItems:"20" doc:"values of all X-Bsmtpd-Filter headers"`
 	MessageID string   `json:"message_id,omitempty" doc:"the Message-ID header, unfolded but otherwise unchanged; likewise for date and from"`
@@ -252,7 +254,7 @@ type HeaderFields struct {
 	Received  []string `json:"received,omitempty" maxItems:"50" doc:"values of all Received headers, topmost first; used to find the message in the history"`
 }
 
-// HeaderCheck is what they say.
+// HeaderCheck is the result of checking HeaderFields.
 type HeaderCheck struct {
 	Result string `json:"result" enum:"genuine,altered,absent,expired"`
 	Means  string `json:"means" doc:"explanation of the result"`
@@ -267,7 +269,7 @@ type HeaderCheck struct {
 	Sender  mail.Login  `json:"sender,omitempty" doc:"the customer who sent the message, to a remote domain or another customer"`
 }
 
-// Action asks to do something to messages, named by their IDs or by a filter.
+// Action is a request to apply an action to messages, which are selected by ID or by a filter.
 type Action struct {
 	Action string   `json:"action" enum:"hold,release,retry,bounce,remove,requeue,purge"`
 	IDs    []string `json:"ids,omitempty" maxItems:"10000" doc:"queue IDs; the action applies in every queue that contains them"`
@@ -280,7 +282,7 @@ type Action struct {
 
 	FormerAccount bool `json:"former_account,omitempty" doc:"requeue: also restore the mail of a removed account into the account that has its login now. Use it only if both are the same customer. Not for customers"`
 
-	// With a filter, for who has looked first at what he is about to do:
+	// At, Queues, Without and Undo narrow a filter, typically after a preview (see Selection).
 	At      time.Time `json:"at,omitzero" doc:"evaluate the filter as of this time; ages are relative to it, and later arrivals are excluded"`
 	Queues  []string  `json:"queues,omitempty" maxItems:"10000" doc:"restrict the action to these queues"`
 	Without []string  `json:"without,omitempty" maxItems:"1000" doc:"queue IDs to exclude"`
@@ -289,14 +291,14 @@ type Action struct {
 	Learn bool `json:"learn,omitempty" doc:"for quarantined mail: train the account's classifier on released messages as ham and removed messages as spam"`
 }
 
-// Deed is a hold or a removal that is to be undone.
+// Deed identifies an earlier hold, bounce or removal by user and time range, so that it can be undone.
 type Deed struct {
 	By    string    `json:"by"`
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"`
 }
 
-// Selection is what an action would be about.
+// Selection is a preview of the messages that an Action would affect.
 type Selection struct {
 	At       time.Time `json:"at" doc:"pass this value with the action to restrict it to the previewed messages"`
 	Messages int64     `json:"messages"`
@@ -311,7 +313,7 @@ type Selection struct {
 	MailboxCounts
 }
 
-// MailboxCounts says how an action affects the mail that customers store in mailboxes.
+// MailboxCounts reports how an action affects the mail that customers store in mailboxes.
 type MailboxCounts struct {
 	InMailboxes      int64 `json:"in_mailboxes,omitempty" doc:"affected messages that are stored in mailboxes, or are restored into them"`
 	SkippedMailboxes int64 `json:"skipped_in_mailboxes,omitempty" doc:"matching messages that are skipped because the action does not name their mailbox"`
@@ -325,7 +327,7 @@ func (c *MailboxCounts) Add(other MailboxCounts) {
 	c.Deleted += other.Deleted
 }
 
-// Chosen is what a selection has in one queue.
+// Chosen summarizes the messages of a Selection in one queue.
 type Chosen struct {
 	Queue    string     `json:"queue"`
 	Account  mail.Login `json:"account,omitempty"`
@@ -336,7 +338,7 @@ type Chosen struct {
 	Last     time.Time  `json:"last"`
 }
 
-// Subject is one that some messages have.
+// Subject counts the sampled messages of a Selection that have the same subject.
 type Subject struct {
 	Text     string `json:"text"`
 	Messages int64  `json:"messages"`
@@ -344,19 +346,19 @@ type Subject struct {
 	Sender   string `json:"sender"`
 }
 
-// QueueHold holds a whole queue, mail still to come included.
+// QueueHold is a request to put a queue on hold, including mail that arrives later.
 type QueueHold struct {
 	Reason string    `json:"reason,omitempty" maxLength:"500"`
 	Until  time.Time `json:"until,omitzero"`
 }
 
-// QueueRetry asks for attempts to whole queues: those named, or all.
+// QueueRetry is a request to retry the named queues, or all queues, immediately.
 type QueueRetry struct {
 	Queues []string `json:"queues,omitempty" maxItems:"10000"`
 	All    bool     `json:"all,omitempty"`
 }
 
-// Triggered says what a retry of one queue led to.
+// Triggered is the result of retrying one queue.
 type Triggered struct {
 	Messages int64  `json:"messages" doc:"number of queued messages"`
 	State    string `json:"state" doc:"due, busy (delivery is already in progress), empty or held"`

@@ -2,7 +2,7 @@ package wire
 
 import "testing"
 
-// His server was off all weekend, and a message of this minute was not tried a hundred times.
+// If a server was down all weekend, a message that has just arrived must not be shown as attempted 150 times.
 func TestAttemptsBeforeAMessageCameAreNotIts(t *testing.T) {
 	for _, c := range []struct {
 		attempts, failures int

@@ -9,4 +9,5 @@ type RateLimited struct {
 	RetryAfter time.Duration
 }
 
+// Error returns the server's error text.
 func (e *RateLimited) Error() string { return e.Text }

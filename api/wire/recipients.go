@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// KnownRecipient is what is known of an address at a customer's domain.
+// KnownRecipient is the verification status of an address in a customer's domain.
 type KnownRecipient struct {
 	Address  mail.Address `json:"address" example:"piet@jansen.example"`
 	Standing string       `json:"standing" enum:"known,unknown,unasked" doc:"verification status. known: valid recipient; unknown: the customer's server reported no such user; unasked: not verified"`
@@ -16,7 +16,7 @@ type KnownRecipient struct {
 	Words    string       `json:"words,omitempty" doc:"the server's response"`
 }
 
-// Recipients is what is known of a domain's recipients together.
+// Recipients summarizes a domain's recipient list and callout results.
 type Recipients struct {
 	Domain  mail.Domain `json:"domain"`
 	Login   mail.Login  `json:"account"`
@@ -29,8 +29,8 @@ type Recipients struct {
 	Words   string      `json:"words,omitempty" doc:"the server's response"`
 }
 
-// RecipientsPatch changes a list, or lets what was learned be forgotten. Addresses may be
-// local parts alone.
+// RecipientsPatch is a request to edit a recipient list or to clear cached callout results. Addresses may be bare
+// local parts.
 type RecipientsPatch struct {
 	Add      []string `json:"add,omitempty" maxItems:"1000"`
 	Remove   []string `json:"remove,omitempty" maxItems:"1000"`
@@ -38,12 +38,12 @@ type RecipientsPatch struct {
 	ResetAll bool     `json:"reset_all,omitempty" doc:"clear all cached callout results"`
 }
 
-// RecipientsList is a whole list.
+// RecipientsList is a request to replace a domain's recipient list.
 type RecipientsList struct {
 	Addresses []string `json:"addresses" doc:"addresses or local parts; empty for no list"`
 }
 
-// RecipientsChanged says what a change has done.
+// RecipientsChanged is the response to RecipientsPatch and RecipientsList.
 type RecipientsChanged struct {
 	Added   int `json:"added"`
 	Removed int `json:"removed"`

@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// RelayServer is a server of a customer that may send mail to the world.
+// RelayServer is a customer's server that may relay outbound mail.
 type RelayServer struct {
 	Account mail.Login `json:"account"`
 	Server  string     `json:"server" doc:"IP address, or the name of a sending account that logs in as LOGIN/NAME; - represents clients that use the account's own password, and is listed only while untrusted"`
@@ -18,19 +18,19 @@ type RelayServer struct {
 	Trust *RelayStatus `json:"trust,omitempty"`
 }
 
-// PutRelayServer registers one, or changes the note.
+// PutRelayServer is a request to register a sending server or change its note.
 type PutRelayServer struct {
 	Note string `json:"note,omitempty" maxLength:"200"`
 }
 
-// RelayPool is from where mail to the world leaves.
+// RelayPool lists the source IPs of all nodes for outbound mail.
 type RelayPool struct {
 	Addresses []PoolAddress `json:"addresses"`
 	Missing   []string      `json:"missing,omitempty" doc:"nodes that did not report their IP pool"`
 	Open      []string      `json:"open,omitempty" doc:"nodes without an IP pool, which use delivery.source_addresses or the operating system's choice"`
 }
 
-// PoolAddress is one address of relay.pool, and how it is.
+// PoolAddress is the status of one source IP in relay.pool.
 type PoolAddress struct {
 	Node    string     `json:"node,omitempty"`
 	Address netip.Addr `json:"address"`
@@ -47,7 +47,7 @@ type PoolAddress struct {
 	Lists []string `json:"lists,omitempty" doc:"DNSBLs that list the address"`
 }
 
-// RelayStatus is how far a server of a customer is trusted, and why.
+// RelayStatus is the reputation of a customer's sending server, with the evidence for it.
 type RelayStatus struct {
 	Status   string          `json:"status" enum:"safe,suspect,unsafe"`
 	Since    time.Time       `json:"since,omitzero"`
@@ -57,7 +57,7 @@ type RelayStatus struct {
 	Evidence []RelayEvidence `json:"evidence,omitempty" doc:"abuse signals, newest first"`
 }
 
-// RelayEvidence is what speaks against a server.
+// RelayEvidence is an abuse signal recorded for a sending server.
 type RelayEvidence struct {
 	What  string    `json:"what"`
 	Words string    `json:"words,omitempty" doc:"details of the abuse signal"`
@@ -65,20 +65,20 @@ type RelayEvidence struct {
 	Times int       `json:"times"`
 }
 
-// SetRelayStatus is an operator's word about a server.
+// SetRelayStatus is an operator's request to set a sending server's reputation.
 type SetRelayStatus struct {
 	Status string `json:"status" enum:"safe,suspect,unsafe"`
 	Reason string `json:"reason,omitempty" maxLength:"200"`
 }
 
-// RelayLimits is how much an account may send to the world, and has sent.
+// RelayLimits lists an account's sending limits and current usage.
 type RelayLimits struct {
 	Account mail.Login   `json:"account"`
 	Plan    string       `json:"plan"`
 	Limits  []RelayLimit `json:"limits"`
 }
 
-// RelayLimit is one of them.
+// RelayLimit is one sending limit and its current usage.
 type RelayLimit struct {
 	Limit string    `json:"limit" enum:"messages,volume,recipients" doc:"messages per 5 minutes, bytes this month, or recipients per message"`
 	Of    string    `json:"of,omitempty" doc:"the subset of mail that the limit covers; empty for the whole account"`
@@ -87,7 +87,7 @@ type RelayLimit struct {
 	Until time.Time `json:"until,omitzero" doc:"if the limit has been reached, when sending can resume"`
 }
 
-// RelayExplain answers "why is my mail not leaving?".
+// RelayExplain is the diagnosis of an account's outbound mail, which shows why mail is not being sent.
 type RelayExplain struct {
 	Of      string     `json:"of"`
 	Account mail.Login `json:"account"`
@@ -98,7 +98,7 @@ type RelayExplain struct {
 	Checks  []Check    `json:"checks"`
 }
 
-// RelaySenders is which customers send the most, to the world and to each other.
+// RelaySenders ranks the customers that send the most mail, to remote domains and to other customers.
 type RelaySenders struct {
 	Since   time.Time     `json:"since"`
 	At      time.Time     `json:"at" doc:"when the data was collected"`
@@ -107,7 +107,8 @@ type RelaySenders struct {
 	Partial bool          `json:"partial,omitempty" doc:"only the most recent mail in the period was counted"`
 }
 
-// RelaySender is one of an account's servers, or all that log in for it.
+// RelaySender holds the sending statistics of one of an account's servers, or of all its authenticated clients
+// together.
 type RelaySender struct {
 	Account mail.Login `json:"account"`
 	Servers []string   `json:"servers" doc:"server names as in RelayServer; authenticated senders are counted together"`

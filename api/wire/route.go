@@ -1,6 +1,6 @@
 package wire
 
-// RouteOrder asks for another route.
+// RouteOrder is a request to test a new route and save it.
 type RouteOrder struct {
 	Route  string `json:"route" doc:"HOST[:PORT][/none|require|verify]; if empty, a domain uses the account's route, and an account uses its first fixed IP address, port 25" example:"mail.jansen.example:2525"`
 	DryRun bool   `json:"dry_run,omitempty" doc:"test the route without saving it"`
@@ -8,7 +8,7 @@ type RouteOrder struct {
 	Locale string `json:"locale,omitempty" enum:"en,nl" doc:"language of the test results; defaults to en"`
 }
 
-// RouteTrial says what a server said when it was tried.
+// RouteTrial is the result of a route test.
 type RouteTrial struct {
 	Route   string  `json:"route" doc:"the tested route, including the port"`
 	Taken   bool    `json:"taken" doc:"the route was saved"`

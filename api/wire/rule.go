@@ -6,8 +6,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// RuleTerms say what a rule does to which mail. All conditions that are given must match. A pattern has * and ?, or is
-// /REGEXP/ (RE2); case never counts.
+// RuleTerms holds the action and the conditions of an operator rule. Mail must match all the conditions that are
+// set. A pattern is a glob with * and ?, or /REGEXP/ in RE2 syntax. Matching is case-insensitive.
 type RuleTerms struct {
 	Action string `json:"action" doc:"hold, suspend, refuse or limit"`
 
@@ -26,7 +26,7 @@ type RuleTerms struct {
 	Rate      string `json:"rate,omitempty" doc:"for a limit rule: messages per period, across the cluster" example:"100/1h"`
 }
 
-// NewRule asks for a rule, or for a dry run of it.
+// NewRule is a request to add a rule or to test it in a dry run.
 type NewRule struct {
 	RuleTerms
 	Reason string `json:"reason,omitempty" doc:"required except in a dry run; visible only to staff"`
@@ -34,12 +34,12 @@ type NewRule struct {
 	All    bool   `json:"all,omitempty" doc:"confirm that the rule has no restricting conditions"`
 }
 
-// RuleLife gives a rule another end.
+// RuleLife is a request to change a rule's expiration time.
 type RuleLife struct {
 	For string `json:"for" minLength:"1" doc:"time from now until the rule expires, such as 30m, 4h, 7d or never"`
 }
 
-// Rule is an operator's rule, with what it has done.
+// Rule is an operator rule with its statistics.
 type Rule struct {
 	ID uint64 `json:"id"`
 	RuleTerms
@@ -58,11 +58,11 @@ type Rule struct {
 	Held      int64     `json:"held" doc:"messages currently held or suspended by the rule"`
 }
 
-// Forgotten reports a rule that has ended, and still keeps mail. A suspension is that for a moment, unless
-// a member runs an older build.
+// Forgotten reports whether the rule has ended but still holds mail. For a suspend rule this is true only briefly,
+// unless a node is at an older protocol version.
 func (r Rule) Forgotten() bool { return r.Ended && r.Held > 0 }
 
-// RuleTrial is what a rule would have matched.
+// RuleTrial is the result of a dry run of a rule against the history and the queues.
 type RuleTrial struct {
 	Does  string    `json:"does" doc:"description of the action"`
 	About string    `json:"about" doc:"description of the conditions"`
@@ -78,7 +78,7 @@ type RuleTrial struct {
 	Unknown  []string      `json:"unknown" doc:"limitations of these figures"`
 }
 
-// RuleExample is a message that matches.
+// RuleExample is a message that matched in a rule's dry run.
 type RuleExample struct {
 	QueueID   string     `json:"queue_id"`
 	At        time.Time  `json:"at"`

@@ -2,7 +2,7 @@ package wire
 
 import "strings"
 
-// Confinement is what a node has given up since its start.
+// Confinement is a node's sandbox status: the privileges that it has dropped and the restrictions in effect.
 type Confinement struct {
 	User          string   `json:"user" doc:"the user that the process runs as"`
 	Root          bool     `json:"root"`
@@ -19,7 +19,7 @@ type Confinement struct {
 
 func (c *Confinement) isComplete() bool { return c != nil && c.Unprivileged && c.Landlock && c.Seccomp }
 
-// Word is yes, partly, no or, of a node that does not tell, unknown.
+// Word returns whether the node is sandboxed: "yes", "partly", "no", or "unknown" if c is nil.
 func (c *Confinement) Word() string {
 	switch {
 	case c == nil:
@@ -32,7 +32,7 @@ func (c *Confinement) Word() string {
 	return "no"
 }
 
-// describeUser is the user with his capabilities.
+// describeUser returns the process's user and remaining capabilities.
 func (c *Confinement) describeUser() string {
 	switch n := len(c.Capabilities); {
 	case n == 0:
@@ -43,7 +43,7 @@ func (c *Confinement) describeUser() string {
 	return c.User + ", with " + strings.Join(c.Capabilities, " ")
 }
 
-// Lacks says what is lacking, and why.
+// Lacks lists the missing sandbox features, each with the reason.
 func (c *Confinement) Lacks() (out []string) {
 	if c == nil {
 		return nil
@@ -60,7 +60,7 @@ func (c *Confinement) Lacks() (out []string) {
 	return out
 }
 
-// Has is the user and the walls that stand.
+// Has describes the process's user and the active sandbox features.
 func (c *Confinement) Has() string {
 	parts := []string{"user " + c.describeUser()}
 	if c.Landlock {
@@ -72,7 +72,7 @@ func (c *Confinement) Has() string {
 	return strings.Join(parts, "; ")
 }
 
-// String is all of it in one line.
+// String returns a one-line summary that combines Word, Has and Lacks.
 func (c *Confinement) String() string {
 	if c == nil {
 		return c.Word()

@@ -8,7 +8,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// TraceQuery says which SMTP sessions are shown, and for how long. Each of client, account and address that is given must hold.
+// TraceQuery selects which SMTP sessions to trace, and for how long. A session must match each of Client, Account
+// and Address that is set.
 type TraceQuery struct {
 	Client   string `query:"client" doc:"IP address or network of the remote client or destination server"`
 	Account  string `query:"account" doc:"login of a customer who sends mail, authenticates or receives mail"`
@@ -17,7 +18,7 @@ type TraceQuery struct {
 	Sessions int    `query:"sessions" minimum:"0" doc:"stop after this many sessions have ended; 0 for no limit"`
 }
 
-// Values are the same as a URL has it.
+// Values encodes q as URL query parameters.
 func (q TraceQuery) Values() url.Values {
 	v := url.Values{"sessions": {strconv.Itoa(q.Sessions)}}
 	for name, value := range map[string]string{"client": q.Client, "account": q.Account, "address": q.Address, "for": q.For} {
@@ -28,19 +29,19 @@ func (q TraceQuery) Values() url.Values {
 	return v
 }
 
-// The kinds of a TraceLine.
+// Values of TraceLine.Kind.
 const (
-	TraceOpen    = "open"    // a session is shown from here on
-	TraceClient  = "client"  // what the SMTP client said: the other side at the edge, this server in a push
-	TraceServer  = "server"  // what the SMTP server said
-	TraceNote    = "note"    // what else happened in it
-	TraceClose   = "close"   // it is over
-	TraceNode    = "node"    // a node's sessions are seen from here on, or are not
-	TraceDropped = "dropped" // the reader was too slow for some lines
-	TraceEnd     = "end"     // the last line
+	TraceOpen    = "open"    // tracing of a session starts
+	TraceClient  = "client"  // a line from the SMTP client, which is this server in an outgoing session
+	TraceServer  = "server"  // a line from the SMTP server
+	TraceNote    = "note"    // another event in the session
+	TraceClose   = "close"   // the session has ended
+	TraceNode    = "node"    // tracing of a node has started or is unavailable
+	TraceDropped = "dropped" // lines were dropped because the reader was too slow
+	TraceEnd     = "end"     // the last line of the trace
 )
 
-// TraceLine is one line of a trace.
+// TraceLine is one line of an SMTP trace.
 type TraceLine struct {
 	At      time.Time `json:"at" doc:"time according to the node's clock"`
 	Node    string    `json:"node"`
@@ -50,7 +51,7 @@ type TraceLine struct {
 	Dropped int64     `json:"dropped,omitempty" doc:"number of dropped lines"`
 }
 
-// Mark stands before the text where people read it.
+// Mark returns the prefix with which the line is displayed, such as "C:" or "S:".
 func (l TraceLine) Mark() string {
 	switch l.Kind {
 	case TraceClient:
@@ -63,13 +64,13 @@ func (l TraceLine) Mark() string {
 	return "=="
 }
 
-// Live is what the nodes do at this moment.
+// Live lists the open SMTP sessions and traffic counters of all nodes.
 type Live struct {
 	Node  string     `json:"node" doc:"the responding node"`
 	Nodes []LiveNode `json:"nodes" doc:"sorted by name"`
 }
 
-// LiveNode is what one of them does.
+// LiveNode holds the open SMTP sessions and traffic counters of one node.
 type LiveNode struct {
 	Node     string        `json:"node"`
 	Unseen   string        `json:"unseen,omitempty" doc:"why the node has no data: it is unreachable or runs an older version"`
@@ -81,7 +82,7 @@ type LiveNode struct {
 	Sessions []LiveSession `json:"sessions,omitempty" doc:"up to 200 sessions, oldest first"`
 }
 
-// LiveCounts only grow while a node runs.
+// LiveCounts holds a node's traffic counters, which only increase until the node restarts.
 type LiveCounts struct {
 	In       int64 `json:"in" doc:"messages accepted"`
 	Out      int64 `json:"out" doc:"recipients delivered"`
@@ -89,7 +90,7 @@ type LiveCounts struct {
 	Deferred int64 `json:"deferred" doc:"recipients deferred by remote servers"`
 }
 
-// LiveSession is an SMTP session that is open.
+// LiveSession is an open SMTP session.
 type LiveSession struct {
 	Node     string     `json:"node"`
 	Session  uint64     `json:"session"`

@@ -2,7 +2,7 @@ package wire
 
 import "bsmtpd/mail"
 
-// SPF is what a domain's live SPF record says, and which one it should have.
+// SPF is the analysis of a domain's published SPF record, with suggested replacements.
 type SPF struct {
 	Domain   mail.Domain  `json:"domain"`
 	Verdict  Verdict      `json:"verdict" enum:"skip,ok,warn,bad"`
@@ -19,7 +19,7 @@ type SPF struct {
 	Advised  TXTRecord    `json:"advised" doc:"recommended record: strict or loose, matching the published policy"`
 }
 
-// SPFTerm is a part of a record.
+// SPFTerm is a mechanism or modifier of an SPF record.
 type SPFTerm struct {
 	Text    string `json:"text"`
 	Depth   int    `json:"depth" doc:"include depth; 0 for the domain's own record"`
@@ -28,7 +28,7 @@ type SPFTerm struct {
 	Note    string `json:"note,omitempty"`
 }
 
-// SPFAddress is what receivers make of mail from an address.
+// SPFAddress is the SPF result for mail from one source IP.
 type SPFAddress struct {
 	Address string `json:"address"`
 	Result  string `json:"result" doc:"pass, fail, softfail, neutral, none, permerror or temperror"`

@@ -2,7 +2,8 @@ package wire
 
 import "bsmtpd/mail"
 
-// Traffic is how much an account has got and sent. A message counts once, however many get it.
+// Traffic counts the mail that an account has received and sent. A message counts once, regardless of its number of
+// recipients.
 type Traffic struct {
 	MessagesIn  int64 `json:"messages_in"`
 	BytesIn     int64 `json:"bytes_in"`
@@ -10,13 +11,13 @@ type Traffic struct {
 	BytesOut    int64 `json:"bytes_out"`
 }
 
-// Add counts another one in.
+// Add adds o to t.
 func (t *Traffic) Add(o Traffic) {
 	t.MessagesIn, t.BytesIn = t.MessagesIn+o.MessagesIn, t.BytesIn+o.BytesIn
 	t.MessagesOut, t.BytesOut = t.MessagesOut+o.MessagesOut, t.BytesOut+o.BytesOut
 }
 
-// Usage is what an account did in a month, and what that costs.
+// Usage is an account's traffic and charges for one month.
 type Usage struct {
 	Account mail.Login `json:"account"`
 	Month   string     `json:"month" doc:"month in UTC, such as 2026-12"`
@@ -29,14 +30,14 @@ type Usage struct {
 	Domains []DomainUsage `json:"domains,omitempty" doc:"traffic by domain"`
 }
 
-// DomainUsage is that for and in the name of one domain.
+// DomainUsage is the traffic to and from one domain in a month.
 type DomainUsage struct {
 	Domain mail.Domain `json:"domain" doc:"empty for mail sent from domains that the account does not own"`
 	Traffic
 	Mirror *MirrorUsage `json:"mirror,omitempty"`
 }
 
-// UsageFilter chooses months and accounts.
+// UsageFilter selects the months and the account of a usage report.
 type UsageFilter struct {
 	From    string `query:"from" json:"from,omitempty" doc:"first month, such as 2026-12; defaults to the last month of the range"`
 	To      string `query:"to" json:"to,omitempty" doc:"last month; defaults to the last complete month"`

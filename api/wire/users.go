@@ -8,11 +8,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// ForHeader names the account for which a call is made by somebody who has several, or looks as its
-// customer does.
+// ForHeader is the request header that names the account on whose behalf a request is made. Partners use it to
+// select a customer, and staff to get the customer's view.
 const ForHeader = "Bsmtpd-Account"
 
-// Person is somebody of the provider, or a partner, who may log in to the pages.
+// Person is a portal user: a staff member or a partner.
 type Person struct {
 	Name   string       `json:"name" example:"marloes"`
 	Role   string       `json:"role" doc:"operator: full access; helpdesk: can view everything except message content, and retry queues; partner: customer access to assigned accounts"`
@@ -23,7 +23,7 @@ type Person struct {
 	Since  time.Time    `json:"since,omitzero" doc:"when the password was set"`
 }
 
-// PutPerson adds or changes a person. What is not given stays.
+// PutPerson is a request to add or update a portal user. Omitted fields are unchanged.
 type PutPerson struct {
 	Role     string       `json:"role,omitempty" enum:"operator,helpdesk,partner"`
 	Mail     mail.Address `json:"mail,omitempty"`
@@ -33,42 +33,43 @@ type PutPerson struct {
 	Reason   string       `json:"reason,omitempty" maxLength:"200" doc:"reason to record in the audit log"`
 }
 
-// LogInAgain is the answer to who has logged in, but too long ago for such a call.
+// LogInAgain is the error text for a session whose login is too old for an endpoint that requires a recent login.
 const LogInAgain = "log in again first: this needs a log-in of the last half hour"
 
-// WrongLogIn is the error of a log-in that was refused.
+// WrongLogIn is the error for a failed login, with the number of attempts left.
 type WrongLogIn struct {
 	Text  string
 	Tries Tries
 }
 
+// Error returns the server's error text.
 func (e *WrongLogIn) Error() string { return e.Text }
 
-// Tries says how often somebody may still give a wrong password.
+// Tries is the number of login attempts left before the rate limit applies.
 type Tries struct {
 	Left int `json:"left" doc:"remaining login attempts; -1 if unlimited"`
 	Wait int `json:"wait" doc:"seconds until the next attempt is allowed, if none remain"`
 }
 
-// Ask asks for the address at which another server finds out who somebody is.
+// Ask is a request for the OpenID Connect authorization URL.
 type Ask struct {
 	Again bool `json:"again,omitempty" doc:"force reauthentication at the identity provider"`
 }
 
-// Asked answers it.
+// Asked is the response to Ask, which starts an OpenID Connect login.
 type Asked struct {
 	URL  string `json:"url" doc:"authorization URL to redirect the browser to"`
 	Keep string `json:"keep" doc:"state that the browser must keep and present with the identity provider's response"`
 }
 
-// Issued is what that server has answered.
+// Issued is the identity provider's authorization response, which completes an OpenID Connect login.
 type Issued struct {
 	Keep  string `json:"keep" doc:"the value of keep that was returned with the authorization URL"`
 	State string `json:"state"`
 	Code  string `json:"code"`
 }
 
-// LogIn asks for a session.
+// LogIn is a request to start a session.
 type LogIn struct {
 	Name     string `json:"name,omitempty" doc:"a username, or a customer's login or email address"`
 	Password string `json:"password,omitempty"`
@@ -79,20 +80,20 @@ type LogIn struct {
 	Passkey *PasskeyAnswer `json:"passkey,omitempty" doc:"instead of name and password: the passkey assertion"`
 }
 
-// LoggedIn answers it.
+// LoggedIn is the response to LogIn: a session token, or a link token if a 2FA code is still required.
 type LoggedIn struct {
 	Token string    `json:"token,omitempty" doc:"bearer token for the session"`
 	Until time.Time `json:"until,omitzero"`
 	Link  string    `json:"link,omitempty" doc:"set if a 2FA code is required; repeat the request with this value and the code within five minutes"`
 }
 
-// Link asks for a letter with a link by which somebody can log in.
+// Link is a request to send a login link by email.
 type Link struct {
 	To     string `json:"to" doc:"an address in a customer's domain, for access to that address's quarantine; or a customer's login, to send the link to the account's contact address"`
 	Locale string `json:"locale,omitempty" enum:"en,nl"`
 }
 
-// Me is who makes a call.
+// Me is the caller's identity and permissions.
 type Me struct {
 	Name    string       `json:"name" doc:"the caller's name in the audit log"`
 	Role    string       `json:"role" doc:"operator, helpdesk, partner, customer, reader (per-address quarantine user) or token"`
@@ -112,13 +113,13 @@ type Me struct {
 	RecentUntil time.Time `json:"recent_until,omitzero" doc:"the session can use endpoints that require a recent login until this time"`
 }
 
-// OwnPassword changes one's own.
+// OwnPassword is a portal user's request to change their own password.
 type OwnPassword struct {
 	Old string `json:"old" doc:"current password"`
 	New string `json:"new"`
 }
 
-// SessionInfo is a log-in.
+// SessionInfo describes a login session.
 type SessionInfo struct {
 	ID    string    `json:"id" doc:"session ID, used to revoke it; not a token"`
 	Who   string    `json:"who" example:"person/marloes"`
@@ -128,50 +129,53 @@ type SessionInfo struct {
 	Name  string    `json:"name,omitempty" doc:"the user's name at the identity provider"`
 }
 
-// Factor is a second factor that is being set up.
+// Factor is a new TOTP secret for two-factor authentication, which takes effect once confirmed with PutFactor.
 type Factor struct {
 	Secret string `json:"secret" doc:"TOTP secret for the authenticator app, in base32"`
 	URL    string `json:"url" doc:"the secret as an otpauth URL, for a QR code"`
 }
 
-// FactorURL tells a program on a telephone all that it needs: https://github.com/google/google-authenticator/wiki/Key-Uri-Format.
-// Spaces are written as %20 there, for some programs show a plus as it is.
+// FactorURL returns the otpauth URL that configures an authenticator app; see
+// https://github.com/google/google-authenticator/wiki/Key-Uri-Format. Spaces are encoded as %20, because some apps
+// display a plus sign literally.
 func FactorURL(issuer, name, secret string) string {
 	issuer = strings.ReplaceAll(issuer, ":", " ")
 	return "otpauth://totp/" + url.PathEscape(issuer+":"+name) + "?secret=" + url.QueryEscape(secret) + "&issuer=" + url.PathEscape(issuer)
 }
 
-// How many characters passwords must have: a customer's, and those of people who see more than their own.
+// Minimum password lengths in characters. LeastPassword applies to customers. LeastOwnPassword applies to staff and
+// partners, who can see other people's data.
 const (
 	LeastPassword    = 8
 	LeastOwnPassword = 12
 )
 
-// PutFactor sets it up.
+// PutFactor is a request to enable two-factor authentication.
 type PutFactor struct {
 	Secret string `json:"secret"`
 	Code   string `json:"code" doc:"current code from the authenticator app"`
 }
 
-// SpareCodes are good once each, instead of a code.
+// SpareCodes holds 2FA recovery codes. Each can be used once in place of a TOTP code.
 type SpareCodes struct {
 	Codes []string `json:"codes" doc:"2FA recovery codes"`
 }
 
-// Visit says why somebody looks at the pages of an account.
+// Visit is a staff user's request to view the portal as a customer. The reason is recorded in the account's audit
+// log.
 type Visit struct {
 	Reason string `json:"reason,omitempty" maxLength:"200"`
 }
 
-// WrongOld is the answer to who does not know the password that he wants to change.
+// WrongOld is the error text for a password change with an incorrect current password.
 const WrongOld = "old: that is not the password until now"
 
-// PartnerCustomer is an account that a partner has brought.
+// PartnerCustomer is an account assigned to a partner.
 type PartnerCustomer struct {
 	Login mail.Login `json:"login"`
 }
 
-// SetPartner gives an account to a partner.
+// SetPartner is a request to assign an account to a partner.
 type SetPartner struct {
 	Partner string `json:"partner" doc:"name of a user with the partner role; empty to unassign"`
 }

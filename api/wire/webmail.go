@@ -6,7 +6,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// What folders are for.
+// Values of MailFolder.Use. UseWaiting is the folder that shows the account's delivery queue.
 const (
 	UseInbox   = "inbox"
 	UseWaiting = "waiting"
@@ -15,7 +15,7 @@ const (
 	UseTrash   = "trash"
 )
 
-// Mailbox is the folders of an account, and its room.
+// Mailbox lists an account's folders and storage usage.
 type Mailbox struct {
 	Folders      []MailFolder `json:"folders"`
 	QuotaBytes   int64        `json:"quota_bytes" doc:"quota shared by the folders and the queue"`
@@ -24,7 +24,7 @@ type Mailbox struct {
 	QueueBytes   int64        `json:"queue_bytes" doc:"part of used_bytes queued for delivery"`
 }
 
-// MailFolder is one of them.
+// MailFolder is a folder in a mailbox.
 type MailFolder struct {
 	ID       int64  `json:"id" doc:"folder ID; 1 is the inbox and 2 is the queue. IDs are never reused"`
 	Name     string `json:"name" doc:"IMAP folder name"`
@@ -33,18 +33,18 @@ type MailFolder struct {
 	Unseen   int64  `json:"unseen"`
 }
 
-// NewFolder makes one.
+// NewFolder is a request to create a folder.
 type NewFolder struct {
 	Name string `json:"name" doc:"full folder path, such as Customers/Jansen"`
 }
 
-// Correspondent is somebody whom a header names. Either part may be missing, or a lie.
+// Correspondent is a display name and address from a message header. Either may be missing or forged.
 type Correspondent struct {
 	Name    string `json:"name,omitempty"`
 	Address string `json:"address,omitempty"`
 }
 
-// LetterHead is a message as a list shows it.
+// LetterHead is the summary of a message in a folder listing.
 type LetterHead struct {
 	UID       int64           `json:"uid" doc:"message UID, ascending within the folder"`
 	From      Correspondent   `json:"from"`
@@ -58,7 +58,7 @@ type LetterHead struct {
 	Damaged   bool            `json:"damaged,omitempty" doc:"the message content cannot be read on this node"`
 }
 
-// LetterQuery chooses messages of a folder.
+// LetterQuery holds the parameters for listing or searching the messages in a folder.
 type LetterQuery struct {
 	Before int64  `query:"before" minimum:"0" maximum:"4294967295" doc:"cursor: the value of next in the previous response"`
 	Limit  int    `query:"limit" minimum:"0" maximum:"200" doc:"maximum number of results; 0 for the default of 50"`
@@ -66,7 +66,7 @@ type LetterQuery struct {
 	In     string `query:"in" enum:"from,to,subject,text" doc:"field to search; all if empty"`
 }
 
-// Letters are a stretch of a folder, the newest first.
+// Letters is a page of the messages in a folder, newest first.
 type Letters struct {
 	Letters []LetterHead `json:"letters" doc:"messages, newest first"`
 	Next    int64        `json:"next,omitempty" doc:"cursor for older messages, to pass in the before parameter. A search may return a cursor with few or no results"`
@@ -74,7 +74,7 @@ type Letters struct {
 	Reached time.Time    `json:"reached,omitzero" doc:"arrival time of the last message scanned"`
 }
 
-// Letter is a message as people read it.
+// Letter is a mailbox message, decoded for display.
 type Letter struct {
 	LetterHead
 	Cc       []Correspondent `json:"cc,omitempty"`
@@ -86,7 +86,7 @@ type Letter struct {
 	Files    []LetterFile    `json:"files,omitempty"`
 }
 
-// LetterFile is an attachment.
+// LetterFile describes an attachment of a message.
 type LetterFile struct {
 	Part int    `json:"part" doc:"part number within the message"`
 	Name string `json:"name"`
@@ -94,8 +94,9 @@ type LetterFile struct {
 	Size int64  `json:"size"`
 }
 
-// LetterPolicy is the Content-Security-Policy for a message as a page: it runs nothing, has no origin, and
-// loads nothing but, if that is wanted, pictures. Its links open a window of their own.
+// LetterPolicy returns the Content-Security-Policy for displaying a message as HTML. The page runs no scripts, has
+// an opaque origin, and loads no remote resources except images if remoteImages is true. Its links may open a new
+// window.
 func LetterPolicy(remoteImages bool) string {
 	imgSrc := "data:"
 	if remoteImages {
@@ -105,19 +106,19 @@ func LetterPolicy(remoteImages bool) string {
 		"; form-action 'none'; frame-ancestors 'self'; base-uri 'none'"
 }
 
-// LetterAction is done to messages of one folder.
+// LetterAction is a request to flag, move or delete messages in one folder.
 type LetterAction struct {
 	Action string  `json:"action" enum:"seen,unseen,move,trash,delete" doc:"delete is permanent. Messages taken out of the queue folder are no longer delivered to the customer's server"`
 	UIDs   []int64 `json:"uids" minItems:"1" maxItems:"500"`
 	To     int64   `json:"to,omitempty" minimum:"0" maximum:"4294967295" doc:"destination folder ID for move"`
 }
 
-// LettersDone says with how many.
+// LettersDone is the response to LetterAction.
 type LettersDone struct {
 	Done int `json:"done" doc:"number of messages affected; the rest no longer existed"`
 }
 
-// Draft is a message that somebody writes.
+// Draft is a message being composed in webmail.
 type Draft struct {
 	Key        string `json:"key,omitempty" maxLength:"100" doc:"idempotency key: the same message with the same key is sent only once"`
 	From       string `json:"from" doc:"one of the account's addresses, with an optional display name: Kees <kees@jansen.example>"`
@@ -130,7 +131,7 @@ type Draft struct {
 	UID        int64  `json:"uid,omitempty" minimum:"0" maximum:"4294967295"`
 }
 
-// LetterSent says that a message is on its way.
+// LetterSent is the result of sending a Draft.
 type LetterSent struct {
 	QueueID string `json:"queue_id,omitempty"`
 	Again   bool   `json:"again,omitempty" doc:"the message had already been sent and was not sent again"`

@@ -1,5 +1,9 @@
-// Package wire holds the requests and answers of the HTTP API as both its sides
-// see them. Sizes are bytes, times RFC 3339 unless a field says otherwise.
+// Package wire defines the request and response types of the HTTP API, shared by the server and api/client. The
+// main resources are [Account], [Domain], [QueueSummary], [QueueRow] and [HistoryRow]. Errors are returned as a
+// [Problem], and long-running operations stream [Progress].
+//
+// Sizes are in bytes and times are in RFC 3339 format, unless a field documents otherwise. The exported names are
+// part of the stable interface; doc/reference/glossary.md maps the unusual ones to standard terms.
 package wire
 
 import (
@@ -8,104 +12,104 @@ import (
 	"bsmtpd/mail"
 )
 
-// Prefix begins the path of every call.
+// Prefix is the path prefix of every endpoint.
 const Prefix = "/api/v1"
 
 // JSONLines is the media type of streams: one JSON value per line.
 const JSONLines = "application/x-ndjson"
 
-// Bounds of what one call takes and gives.
+// Limits on requests and responses.
 const (
-	MaxIDs            = 10_000 // messages or queues named in one action
-	MaxProgressErrors = 100    // texts in one line of Progress
+	MaxIDs            = 10_000 // message IDs or queue names per action
+	MaxProgressErrors = 100    // errors per line of Progress
 )
 
-// Problem is the answer to a call that failed (RFC 9457), and the last line of a
-// stream that did.
+// Problem is the body of an error response (RFC 9457). A stream that fails sends it in an Ending.
 type Problem struct {
 	Title  string   `json:"title,omitempty"`
-	Status int      `json:"status"`                                                        // HTTP
-	Kind   string   `json:"kind"`                                                          // name of a mail.Kind: "not-found"
-	Detail string   `json:"detail,omitempty"`                                              // what is wrong and what to do
-	Errors []string `json:"errors,omitempty"`                                              // one text for each wrong field
-	Tries  *Tries   `json:"tries,omitempty" doc:"remaining attempts after a failed login"` // of a log-in that was refused
+	Status int      `json:"status"`           // HTTP status code
+	Kind   string   `json:"kind"`             // name of a mail.Kind, such as "not-found"
+	Detail string   `json:"detail,omitempty"` // the error and how to fix it
+	Errors []string `json:"errors,omitempty"` // one error for each invalid field
+	Tries  *Tries   `json:"tries,omitempty" doc:"remaining attempts after a failed login"`
 
 	RetryAfter int `json:"retry_after,omitempty" doc:"set if the rate limit rejected the request: nothing was done, and it can be repeated after this many seconds"`
 }
 
-// Ending is the last line of a stream that failed half-way; all lines before it
-// are whole.
+// Ending is the last line of a stream that failed partway. All earlier lines are complete.
 type Ending struct {
 	Problem *Problem `json:"problem"`
 }
 
-// NoSpace is how a node begins to say that its disk is full.
+// NoSpace is the prefix of the error with which a node reports that its disk is full.
 const NoSpace = "the mail store is out of space"
 
-// Refusing is how the warning of a node begins whose disk is nearly full.
+// Refusing is the prefix of the warning from a node that defers new mail because its disk is nearly full.
 const Refusing = "new mail is refused: "
 
-// WrongClock is how that of a node begins whose clock is another than most.
+// WrongClock is the prefix of the warning from a node whose clock differs from that of most other nodes.
 const WrongClock = "the clock of this machine is "
 
-// Progress says how far an import or a bulk action is.
+// Progress is a progress report for an import or a bulk action.
 type Progress struct {
-	Seen    int64    `json:"seen"`                                                                                              // records read, or messages that match
-	Done    int64    `json:"done"`                                                                                              // of those: written or acted on
-	Created int64    `json:"created"`                                                                                           // imports: of Done, those that were new
-	Missing int64    `json:"missing"`                                                                                           // actions: not there any more
-	Failed  int64    `json:"failed"`                                                                                            // of Seen
-	Barred  int64    `json:"barred,omitempty" doc:"quarantined or rule-held messages that the caller is not allowed to act on"` // actions: of Seen, mail in quarantine, or kept by a rule, that only the provider may release
-	Errors  []string `json:"errors,omitempty"`                                                                                  // texts that are new since the line before, at most 100
-	DryRun  bool     `json:"dry_run,omitempty"`
-	Final   bool     `json:"final,omitempty"` // the work has ended
+	Seen    int64 `json:"seen"`    // records read or messages matched
+	Done    int64 `json:"done"`    // items written or acted on
+	Created int64 `json:"created"` // imports: the items in Done that were new
+	Missing int64 `json:"missing"` // actions: items that no longer exist
+	Failed  int64 `json:"failed"`  // items in Seen that failed
+	// Barred counts the messages in Seen that only the provider may release. It is set only for actions.
+	Barred int64 `json:"barred,omitempty" doc:"quarantined or rule-held messages that the caller is not allowed to act on"`
+	// errors and warnings since the previous line, at most 100
+	Errors []string `json:"errors,omitempty"`
+	DryRun bool     `json:"dry_run,omitempty"`
+	Final  bool     `json:"final,omitempty"` // the operation is complete
 
-	Bytes int64 `json:"bytes,omitempty"` // actions, with DryRun: how much these messages hold
+	Bytes int64 `json:"bytes,omitempty"` // dry runs of actions: total size of the messages
 
-	MailboxCounts // actions
+	MailboxCounts // actions only
 
-	Waits string `json:"waits,omitempty" doc:"what the action is currently waiting for"` // actions: for what they wait at this moment; it lasts half a minute at most
+	Waits string `json:"waits,omitempty" doc:"what the action is currently waiting for"` // an action waits at most 30 seconds
 
-	Undo *Deed `json:"undo,omitempty"` // actions that can be undone: see Action
+	Undo *Deed `json:"undo,omitempty"` // set if the action can be undone; see Action.Undo
 
-	// Of updates from a file:
-	Unchanged int64    `json:"unchanged,omitempty"` // of Done, accounts that are as the file wants them
-	Domains   int64    `json:"domains,omitempty"`   // added or changed, those of accounts included
-	Changes   []Change `json:"changes,omitempty"`   // new since the line before; with DryRun only
+	// The remaining fields are set only for imports.
+	Unchanged int64    `json:"unchanged,omitempty"` // items in Done that already matched the file
+	Domains   int64    `json:"domains,omitempty"`   // domains added or changed, including those in account records
+	Changes   []Change `json:"changes,omitempty"`   // changes since the previous line; dry runs only
 
 	NoEffect      string `json:"no_effect,omitempty"`       // explains the first record with a changed setting that has no effect
 	NoEffectCount int64  `json:"no_effect_count,omitempty"` // the number of such records
 }
 
-// Change says what becomes of an account or a domain.
+// Change describes how an import would change an account or a domain.
 type Change struct {
 	Object string  `json:"object" example:"account/jansen"`
-	New    bool    `json:"new,omitempty"` // there is none yet
+	New    bool    `json:"new,omitempty"` // the object does not exist yet
 	Fields []Field `json:"fields,omitempty"`
 }
 
-// Field is a column with its value before and after, as files write it.
+// Field is a changed field with its old and new values, formatted as in an import file.
 type Field struct {
 	Name string `json:"name"`
 	Old  string `json:"old"`
 	New  string `json:"new"`
 }
 
-// Empty is the answer that says only that it is done.
+// Empty is a successful response without data.
 type Empty struct{}
 
-// Hold says that something is not to be tried.
+// Hold records who put a message or queue on hold, why and for how long.
 type Hold struct {
 	By     string    `json:"by"`
 	Reason string    `json:"reason,omitempty"`
 	At     time.Time `json:"at"`
-	Until  time.Time `json:"until,omitzero"` // zero: until somebody lifts it
+	Until  time.Time `json:"until,omitzero"` // zero if the hold lasts until it is released
 }
 
-// Verdict is what a check found.
+// Verdict is the outcome of a diagnostic check.
 type Verdict string
 
-// The verdicts, from good to bad. Skipped: it was not asked for or cannot be said.
+// Verdicts, in order of increasing severity. Skipped means that the check was not requested or could not be made.
 const (
 	Skipped Verdict = "skip"
 	OK      Verdict = "ok"
@@ -113,19 +117,19 @@ const (
 	Bad     Verdict = "bad"
 )
 
-// Check is one question and its answer.
+// Check is the result of one diagnostic check.
 type Check struct {
-	Name    string  `json:"name"` // "mx", "port25"
+	Name    string  `json:"name"` // such as "mx" or "port25"
 	Verdict Verdict `json:"verdict" enum:"skip,ok,warn,bad"`
-	Found   string  `json:"found"`            // what was seen
-	Advice  string  `json:"advice,omitempty"` // what to do about it
+	Found   string  `json:"found"`            // the finding
+	Advice  string  `json:"advice,omitempty"` // recommended action
 
 	Says string `json:"says,omitempty" doc:"the finding worded for the customer; present only if a locale is requested"`
 	Do   string `json:"do,omitempty" doc:"recommended action for the customer"`
 	Said string `json:"said,omitempty" doc:"verbatim response from the customer's server, or the operator's reason"`
 }
 
-// Worse is the worse of two verdicts.
+// Worse returns the more severe of two verdicts.
 func Worse(a, b Verdict) Verdict {
 	if severity(b) > severity(a) {
 		return b
@@ -142,17 +146,16 @@ func severity(v Verdict) int {
 	return 0
 }
 
-// httpStatuses are the HTTP statuses of the kinds of failure.
+// httpStatuses maps error kinds to HTTP status codes.
 var httpStatuses = map[mail.Kind]int{
 	mail.Other: 500, mail.Invalid: 422, mail.NotFound: 404, mail.Exists: 409, mail.Conflict: 409, mail.OverQuota: 507,
 	mail.Limit: 429, mail.Unavailable: 503, mail.LowSpace: 507, mail.Denied: 403, mail.Broken: 500,
 }
 
-// StatusOf is the HTTP status of a kind of failure.
+// StatusOf returns the HTTP status code for an error kind.
 func StatusOf(k mail.Kind) int { return httpStatuses[k] }
 
-// KindOf is the kind of failure that an HTTP status stands for, where the answer
-// names none.
+// KindOf returns the error kind for an HTTP status code, for responses that do not specify a kind.
 func KindOf(status int) mail.Kind {
 	switch status {
 	case 401, 403:

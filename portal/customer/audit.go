@@ -9,13 +9,13 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// auditLine is a record of the audit as a customer reads it.
+// auditLine is an audit record formatted for a customer.
 type auditLine struct {
 	wire.AuditRecord
 	Description string
 	Actor       string
 	Details     []string
-	Message     string // ID of the one that it is about, which has a page
+	Message     string // ID of the affected message, for a link to its history; may be empty
 }
 
 func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) {
@@ -45,10 +45,11 @@ func auditLines(req *web.Request, records []wire.AuditRecord) (out []auditLine) 
 	return out
 }
 
-// auditActionKey is the name of the sentence for an action.
+// auditActionKey returns the catalog key for an audit action.
 func auditActionKey(action string) string { return "trail." + strings.ReplaceAll(action, " ", "-") }
 
-// customerLabel says who the customer is to whoever reads his pages: himself, or, to his partner and to us, somebody with a name.
+// customerLabel returns the label for an actor that is the current user ("you") or, for a partner or staff, the
+// customer (their login). It returns false for any other actor.
 func customerLabel(req *web.Request, actor string) (string, bool) {
 	switch {
 	case actor == "" || actor != req.Me.Name && actor != "account/"+string(req.Login()):
@@ -59,7 +60,7 @@ func customerLabel(req *web.Request, actor string) (string, bool) {
 	return string(req.Login()), true
 }
 
-// describeChanges are what was changed, in words that stand on his pages.
+// describeChanges describes the changes in an audit record, using the labels of the customer portal.
 func describeChanges(req *web.Request, r *wire.AuditRecord) (out []string) {
 	switch r.Action {
 	case "account order":
@@ -77,7 +78,7 @@ func describeChanges(req *web.Request, r *wire.AuditRecord) (out []string) {
 					text += ": " + req.Text(value)
 				}
 				out = append(out, text)
-				after[key] = before[key] // told
+				after[key] = before[key] // report each key only once
 			}
 		}
 	case "account set", "domain set", "domain ages":
@@ -91,7 +92,7 @@ func describeChanges(req *web.Request, r *wire.AuditRecord) (out []string) {
 	return out
 }
 
-// parseFilterSettings reads settings of the filter as the audit has them.
+// parseFilterSettings parses filter settings in the audit log's format: space-separated key=value pairs.
 func parseFilterSettings(text string) map[string]string {
 	out := map[string]string{}
 	for word := range strings.FieldsSeq(text) {
@@ -112,6 +113,7 @@ func formatAuditValue(req *web.Request, value string) string {
 	return value
 }
 
+// auditPage is the template data for an account's audit log.
 type auditPage struct {
 	web.Frame
 	Lines []auditLine
@@ -119,7 +121,7 @@ type auditPage struct {
 	Since wire.Trail
 }
 
-// maxAuditRequests bounds how far back one page goes when there is little to show.
+// maxAuditRequests limits the API requests made to fill one page of a sparse audit log.
 const maxAuditRequests = 5
 
 func showAudit(req *web.Request) error {

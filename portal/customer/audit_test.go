@@ -18,14 +18,15 @@ import (
 	"bsmtpd/spool"
 )
 
-// Of other things than a customer's: no trail has these.
+// nonCustomerActions lists the prefixes of audit actions that never appear in an account's audit log.
 var nonCustomerActions = []string{"cluster ", "member ", "token ", "rule ", "delivery announce", "delivery withdraw", "next", "person add", "person set", "person remove"}
 
-// auditActionsInSource are the actions that the program can write into the audit, as its source has them.
+// auditActionsInSource returns the actions that can appear in the audit log, found by parsing the source of
+// cluster/machine.
 func auditActionsInSource(t *testing.T) map[string]bool {
 	t.Helper()
 	out := map[string]bool{}
-	for kind := range map[string]bool{"account": true, "domain": true} { // account/directory/audit.go makes these of two words
+	for kind := range map[string]bool{"account": true, "domain": true} { // account/directory/audit.go builds these from a noun and a verb
 		for _, verb := range []string{"add", "set", "remove"} {
 			out[kind+" "+verb] = true
 		}
@@ -54,7 +55,7 @@ func auditActionsInSource(t *testing.T) map[string]bool {
 			return true
 		})
 	}
-	// Those that end in a word of another package.
+	// Expand the actions whose last word comes from another package.
 	if !out["queue "] || !out["relay server "] {
 		t.Fatalf("the source was not understood: %q", slices.Sorted(maps.Keys(out)))
 	}
@@ -72,7 +73,7 @@ func auditActionsInSource(t *testing.T) map[string]bool {
 	return out
 }
 
-// A new deed needs its sentence, or a customer reads a word of ours in his trail.
+// An audit action without a catalog text would be shown to customers under its internal name.
 func TestEveryAuditActionHasATranslation(t *testing.T) {
 	actions := auditActionsInSource(t)
 	if len(actions) < 50 {

@@ -7,11 +7,11 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// addMonitoredRecords fills a view with what the watch sees now.
+// addMonitoredRecords adds the DNS monitor's current results to a view.
 func addMonitoredRecords(req *web.Request, view *domainView) {
 	for i := range view.DNS.Live {
 		r := &view.DNS.Live[i]
-		if r.Topic == "host" && r.State != "wrong" { // a name that should not be there, and is not
+		if r.Topic == "host" && r.State != "wrong" { // show a guessable hostname only if it bypasses the filter
 			continue
 		}
 		if reason, known := req.Site.Catalogs[req.Lang].Translate("dns." + r.Verdict); known && !slices.Contains(view.Consequences, reason) {
@@ -24,12 +24,13 @@ func addMonitoredRecords(req *web.Request, view *domainView) {
 	}
 }
 
-// isMonitored reports whether the watch has looked at a topic.
+// isMonitored reports whether the DNS monitor returned a result for a topic, such as "mx" or "spf".
 func (d *domainView) isMonitored(topic string) bool {
 	return slices.ContainsFunc(d.DNS.Live, func(r wire.DNSRecord) bool { return r.Topic == topic })
 }
 
-// appendDNSWarning adds that a domain needs a change, where nothing else leads him to his domains.
+// appendDNSWarning appends a warning if a domain has an incorrect DNS record and no other warning refers to the
+// domains.
 func appendDNSWarning(req *web.Request, warnings []warning, domains []domainView) []warning {
 	i := slices.IndexFunc(domains, func(d domainView) bool {
 		return slices.ContainsFunc(d.DNS.Live, func(r wire.DNSRecord) bool { return r.State == "wrong" })
@@ -42,7 +43,8 @@ func appendDNSWarning(req *web.Request, warnings []warning, domains []domainView
 
 var recordTypes = map[string]string{"mx": "MX", "host": "A/AAAA", "spf": "TXT (SPF)", "dkim": "TXT (DKIM)"}
 
-// addValues adds a row for each value, since the forms of DNS take one at a time. What may stay is right.
+// addValues adds one table row per value of r, because DNS providers' forms take one value at a time. Values that
+// need no change get the state "ok".
 func (d *domainView) addValues(r *wire.DNSRecord) {
 	addRow := func(found, wanted, state string) {
 		record := dnsRecord{Kind: recordTypes[r.Topic], Found: found, Expected: wanted, State: state}

@@ -11,32 +11,34 @@ import (
 	"bsmtpd/portal/web"
 )
 
-const maxDomainChoices = 200 // that a list to choose from has
+const maxDomainChoices = 200 // domains in a drop-down list
 
+// filterPage is the template data for the spam filter settings.
 type filterPage struct {
 	web.Frame
 	Filtered     bool
 	Offered      bool          // the customer can order the filter
-	Unlisted     []mail.Domain // at which every address gets mail, and only listed ones should
-	Domain       string        // empty: all mail of the account
+	Unlisted     []mail.Domain // domains with recipients=listed but no list, which accept every address
+	Domain       string        // empty for the account's settings
 	Domains      []wire.Domain
-	Spam         []filterChoice // what becomes of unwanted mail
+	Spam         []filterChoice // the action for spam
 	Spoofing     []filterChoice
 	Files        []filterChoice
 	Macros       []filterChoice
 	Advanced     []filterChoice
-	HasOverrides bool   // something is chosen here, and can go back to what is above
-	InvalidKey   string // key of the setting that is not possible
+	HasOverrides bool   // some settings are set at this level and can be reset to the inherited values
+	InvalidKey   string // key of the submitted setting that was invalid
 }
 
-// filterChoice is a setting as the form has it.
+// filterChoice is a filter setting with its state in the form.
 type filterChoice struct {
 	wire.FilterSetting
 	Selected string
 	Invalid  bool
 }
 
-// Settings by where they stand on the page; all others are for who wants to know it exactly.
+// Prefixes of the setting groups that have their own section on the page. Settings without a section are shown as
+// advanced.
 var (
 	filesGroup  = "Files"
 	macrosGroup = "Macros"
@@ -53,7 +55,8 @@ func loadFilter(req *web.Request, domain string) (wire.FilterInForce, error) {
 	return req.API.AccountFilter(req.Ctx, req.Login())
 }
 
-// renderFilter shows the settings, or what a form has said that was not possible.
+// renderFilter renders the filter settings of the account or a domain. After a failed submission, posted holds the
+// submitted values and invalidKey the setting to mark.
 func renderFilter(req *web.Request, status int, domain string, posted url.Values, invalidKey string) error {
 	current, err := loadFilter(req, domain)
 	if err != nil {
@@ -90,7 +93,7 @@ func renderFilter(req *web.Request, status int, domain string, posted url.Values
 	return req.RenderStatus("customer-filter", status, p)
 }
 
-// scopeOf is how settings tell who has chosen them.
+// scopeOf returns the value of wire.FilterSetting.From for the level being edited.
 func scopeOf(domain string) string {
 	if domain != "" {
 		return "domain"
@@ -143,19 +146,20 @@ func updateFilter(req *web.Request) error {
 	return req.RedirectWithNote(target, web.Note{Kind: "ok", Text: req.Text("filter.saved")})
 }
 
-const maxListEntries = 200 // of a list of senders
+const maxListEntries = 200 // allowlist and blocklist entries shown
 
+// sendersPage is the template data for the account's allowlist and blocklist.
 type sendersPage struct {
 	web.Frame
 	Entries           []wire.ListEntry
 	More              bool
 	Domains           []wire.Domain
-	Domain            string // the entry that a form has asked for
+	Domain            string // Domain, Pattern, List and Reason are the submitted entry
 	Pattern           string
 	List              string
 	Reason            string
-	Error             string // what is not right about it
-	NeedsConfirmation bool   // it is possible for who is sure
+	Error             string // why the submitted entry was rejected
+	NeedsConfirmation bool   // the entry can be added if the user confirms it
 }
 
 func showSenders(req *web.Request) error {
@@ -175,7 +179,7 @@ func renderSenders(req *web.Request, status int, p *sendersPage) error {
 	return req.RenderStatus("customer-senders", status, p)
 }
 
-// updateSenders blocks or allows somebody, or takes such an entry away.
+// updateSenders adds or removes an allowlist or blocklist entry.
 func updateSenders(req *web.Request) error {
 	if pattern := req.Form("remove"); pattern != "" {
 		f := accountListFilter(req)

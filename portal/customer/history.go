@@ -11,20 +11,21 @@ import (
 	"bsmtpd/portal/web"
 )
 
-const historyPageSize = 50 // of the history on a page
+const historyPageSize = 50 // rows per page
 
+// historyPage is the template data for the message history.
 type historyPage struct {
 	web.Frame
 	Q, Direction, State string
 	Rows                []wire.Told
-	Next                string // address of what comes after these
-	HasPrevious         bool   // it is not the first part
+	Next                string // URL of the next page; empty on the last page
+	HasPrevious         bool   // this is not the first page
 }
 
 func showHistory(req *web.Request) error {
 	p := &historyPage{Frame: web.Frame{Title: req.Text("menu.history"), Current: "history"},
 		Q: req.Query("q"), Direction: req.Query("way"), State: req.Query("state"), HasPrevious: req.Query("after") != ""}
-	if _, err := mail.ParseID(p.Q); err == nil { // as letters name messages
+	if _, err := mail.ParseID(p.Q); err == nil { // a queue ID, as quoted in notifications
 		return req.Redirect(req.Base + "/history/" + url.PathEscape(p.Q))
 	}
 	f := wire.HistoryFilter{Account: req.Login(), Whom: p.Q, Way: p.Direction, State: p.State}
@@ -38,14 +39,15 @@ func showHistory(req *web.Request) error {
 	return req.Render("customer-history", p)
 }
 
-// nextPageURL is this page's address with another place to go on from.
+// nextPageURL returns the current URL with its cursor set to after.
 func nextPageURL(req *web.Request, after string) string {
 	q := req.HTTP.URL.Query()
 	q.Set("after", after)
 	return req.HTTP.URL.Path + "?" + q.Encode()
 }
 
-// actorLabel is how a customer knows who did something to his mail: a mail server by its name, and of us nobody's login.
+// actorLabel returns the label that a customer sees for the actor of a history event. Mail servers are shown by
+// name. Staff and tokens are shown only as the provider.
 func actorLabel(req *web.Request, e *wire.HistoryEvent) string {
 	if label, ok := customerLabel(req, e.By); ok {
 		return label
@@ -54,7 +56,7 @@ func actorLabel(req *web.Request, e *wire.HistoryEvent) string {
 	switch {
 	case e.By == "":
 		return ""
-	case e.What == "collected" || e.What == "deleted": // he himself: by what, and from where
+	case e.What == "collected" || e.What == "deleted": // the customer did this; show the protocol and IP address
 		if protocol, address, ok := strings.Cut(e.By, " from "); ok {
 			return req.Text("way.client", "protocol", protocol, "address", address)
 		}
@@ -75,26 +77,27 @@ func isUser(actor string) bool {
 	return actor == adminSocket || strings.ContainsAny(actor, "/@") || strings.HasPrefix(actor, "token:")
 }
 
-// serverEvents are the events that a mail server makes, if nobody here does.
+// serverEvents lists the history events whose actor, unless it is a user, is a mail server.
 var serverEvents = []string{"delivered", "returned", "forwarded", "copied"}
 
+// timelinePage is the template data for the history of one message.
 type timelinePage struct {
 	web.Frame
 	Row         wire.HistoryRow
 	Steps       []timelineStep
-	Quarantined bool // it is in quarantine
+	Quarantined bool // the message is currently in quarantine
 }
 
-// timelineStep is one station of a message's way.
+// timelineStep is one event in a message's timeline.
 type timelineStep struct {
 	At      time.Time
-	Name    string // of a sentence below "way."
+	Name    string // catalog key without the prefix "way."
 	By      string
 	To      string
 	Reply   string
-	Count   int64 // it happened so often
+	Count   int64 // number of occurrences
 	Failed  bool
-	Pending bool // it is still to come
+	Pending bool // the step has not happened yet
 }
 
 func showTimeline(req *web.Request) error {
@@ -141,14 +144,15 @@ func showTimeline(req *web.Request) error {
 		}
 		if e.What == "returned" && isUser(e.By) {
 			s.Name = "canceled"
-		} else if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // nobody has refused it for good
+		} else if e.What == "returned" && (e.By == "" || strings.HasPrefix(e.Words, "4")) { // bounced without a permanent rejection
 			s.Name = "given-up"
 		}
 		p.Steps = append(p.Steps, s)
 	}
 	if row.State == "waiting" && !row.InMailbox {
 		next := timelineStep{Pending: true, Name: "waits"}
-		if q, err := req.API.Queue(req.Ctx, "account/"+string(req.Login())); err == nil && !row.Sent { // there is more to say
+		// optional: add the time of the next attempt
+		if q, err := req.API.Queue(req.Ctx, "account/"+string(req.Login())); err == nil && !row.Sent {
 			if next.At = q.NextAttempt; !next.At.IsZero() {
 				next.Name = "next"
 			}

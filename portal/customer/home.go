@@ -11,22 +11,24 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// maxHomeDomains are told of on the first page; the others have a page of their own.
+// maxHomeDomains is the number of domains shown on the home page. A separate page lists all of them.
 const maxHomeDomains = 5
 
+// homePage is the template data for a customer's home page.
 type homePage struct {
 	web.Frame
-	Warnings    []warning // what needs his attention, the worst first
+	Warnings    []warning // most severe first
 	Domains     []domainView
-	More        int // domains that are not shown
+	More        int // number of domains not shown
 	Queue       wire.QueueSummary
-	Quarantined int64 // messages in quarantine
+	Quarantined int64 // number of quarantined messages
 	Info        wire.AccountInfo
-	Mailbox     string // says where his mail comes in, if he has no domain and needs none
-	Waits       bool   // an attempt now may help
+	Mailbox     string // text that gives the address of a mailbox-only account without domains
+	Waits       bool   // an immediate retry may help
 }
 
-// QuotaKey is the sentence about his room. It says "little" where the explanation warns of it.
+// QuotaKey returns the catalog key of the storage heading. Its 80% threshold matches the quota warning of the API's
+// diagnosis.
 func (p *homePage) QuotaKey() string {
 	switch used, quota := p.Info.UsedBytes, p.Info.QuotaBytes; {
 	case used >= quota:
@@ -37,16 +39,16 @@ func (p *homePage) QuotaKey() string {
 	return "home.room"
 }
 
-// warning is a finding in his words.
+// warning is a failed check, prepared for display to the customer.
 type warning struct {
 	wire.Check
-	CanRetry bool   // he can have it tried again
-	Domain   bool   // it is about records that stand below
-	Link     string // to the messages that it is about
-	Outbound bool   // it is about mail that he sends
+	CanRetry bool   // offer a button to retry delivery
+	Domain   bool   // the warning concerns the DNS records shown below it
+	Link     string // URL of the affected messages
+	Outbound bool   // the warning concerns outbound mail
 	Fix      *fixLink
 
-	Title, Detail string // Says, its first sentence apart
+	Title, Detail string // the first sentence of Says, and the rest
 }
 
 func showHome(req *web.Request) error {
@@ -97,7 +99,8 @@ func showHome(req *web.Request) error {
 	return req.Render("customer-home", p)
 }
 
-// bouncedMailURL leads to the message that has gone back to its sender, or to all of them.
+// bouncedMailURL returns the URL of the bounced message if there is exactly one, and otherwise of the list of
+// bounced mail.
 func bouncedMailURL(req *web.Request) string {
 	rows, more, err := web.Collect(req.API.Messages(req.Ctx, wire.Filter{Account: req.Login(), State: wire.StateReturned}, web.ClientPage("", 2)), 1)
 	if err == nil && !more && len(rows) == 1 {
@@ -110,11 +113,13 @@ func severity(c wire.Verdict) int {
 	return slices.Index([]wire.Verdict{wire.Skipped, wire.OK, wire.Warn, wire.Bad}, c)
 }
 
-// deliveryChecks are findings about one thing, the way to his server: the first of the worst tells enough.
+// deliveryChecks lists the checks that all concern delivery to the customer's server. Only the first one with the
+// worst verdict is shown.
 var deliveryChecks = []string{"server", "route", "port25", "last-attempt", "banner"}
 
-// inboundWarnings are the findings that a customer should hear of. That he is offline explains why an attempt
-// has failed; that mail waits is told beside them.
+// inboundWarnings returns the inbound checks to show to a customer, most severe first. It omits a failed attempt if
+// the customer is offline, which explains the failure. It also omits the queue checks, because the page shows the
+// queue separately.
 func inboundWarnings(e *wire.Explain) (out []warning) {
 	hasQueued := e.Queue != nil && e.Queue.Messages > 0
 	offline := slices.ContainsFunc(e.Checks, func(c wire.Check) bool { return c.Name == "presence" && c.Verdict == wire.Warn })
@@ -145,8 +150,8 @@ func inboundWarnings(e *wire.Explain) (out []warning) {
 	return out
 }
 
-// appendOutboundWarnings adds what keeps his mail from leaving. That some of it was refused stands on the page about sending: who
-// sent it knows.
+// appendOutboundWarnings appends the problems that block the customer's outbound mail. Rejections are shown only on
+// the Sending page, because the sender has already seen them.
 func appendOutboundWarnings(req *web.Request, warnings []warning) ([]warning, error) {
 	e, err := web.Optional(req.API.ExplainRelayTo(req.Ctx, string(req.Login()), req.Lang))
 	if err != nil {
@@ -163,7 +168,7 @@ func appendOutboundWarnings(req *web.Request, warnings []warning) ([]warning, er
 	return warnings, nil
 }
 
-// retryDelivery has his server tried at once.
+// retryDelivery triggers an immediate delivery attempt to the customer's server.
 func retryDelivery(req *web.Request) error {
 	t, err := req.API.RetryQueue(req.Ctx, "account/"+string(req.Login()))
 	if err != nil {
@@ -176,20 +181,20 @@ func retryDelivery(req *web.Request) error {
 	return req.RedirectWithNote(req.Base+"/", n)
 }
 
-// domainView is a domain with what DNS has, and should have.
+// domainView is a domain with its published and expected DNS records.
 type domainView struct {
 	wire.DomainCheck
 	Records      []dnsRecord
-	NeedsChange  bool // a record has to be changed
+	NeedsChange  bool // at least one record must be changed
 	DNS          wire.DNSDomain
-	Consequences []string // what follows from that, where the watch has looked
+	Consequences []string // explanations of the problems that the DNS monitor found
 }
 
-// dnsRecord is one of them.
+// dnsRecord is one row of a domain's DNS table.
 type dnsRecord struct {
 	Kind, Name      string
 	Found, Expected string
-	State           string // ok, change, add, remove, unknown
+	State           string // "ok", "change", "add", "remove" or "unknown"
 }
 
 func (d *domainView) add(r dnsRecord) {
@@ -197,7 +202,7 @@ func (d *domainView) add(r dnsRecord) {
 	d.NeedsChange = d.NeedsChange || r.State != "ok" && r.State != "unknown"
 }
 
-// loadDomainViews looks at all of them at once: each asks DNS.
+// loadDomainViews loads the DNS records of the domains concurrently, because each needs DNS lookups.
 func loadDomainViews(req *web.Request, checks []wire.DomainCheck) []domainView {
 	out := make([]domainView, len(checks))
 	var wg sync.WaitGroup
@@ -209,9 +214,10 @@ func loadDomainViews(req *web.Request, checks []wire.DomainCheck) []domainView {
 	return out
 }
 
-// loadDNSRecords are first those that the watch looks at, so that page and letter say the same.
+// loadDNSRecords fills in a domain's DNS table. It prefers the DNS monitor's results, so that the page agrees with
+// the monitor's notifications.
 func loadDNSRecords(req *web.Request, d *domainView) {
-	d.DNS, _ = req.API.DNSDomain(req.Ctx, d.Domain, true) // without it the others are asked
+	d.DNS, _ = req.API.DNSDomain(req.Ctx, d.Domain, true) // on error, the checks below are used instead
 	addMonitoredRecords(req, d)
 	for _, c := range d.Checks {
 		switch {
@@ -235,7 +241,7 @@ func loadDNSRecords(req *web.Request, d *domainView) {
 	}
 }
 
-// addMX pairs the records that there are with those that there should be.
+// addMX adds table rows that pair the published MX records with the expected ones.
 func (d *domainView) addMX(verdict wire.Verdict) {
 	wanted := slices.Clone(d.Wanted)
 	var foreign []string
@@ -249,9 +255,9 @@ func (d *domainView) addMX(verdict wire.Verdict) {
 		wanted = slices.Delete(wanted, i, i+1)
 	}
 	if verdict == wire.OK || verdict == wire.Skipped {
-		return // one of ours is enough
+		return // one of the provider's MX hosts is enough
 	}
-	if verdict == wire.Warn && len(d.MX) == 0 { // DNS did not say
+	if verdict == wire.Warn && len(d.MX) == 0 { // the MX lookup failed
 		for _, w := range wanted {
 			d.add(dnsRecord{Kind: "MX", Expected: w, State: "unknown"})
 		}
@@ -320,6 +326,7 @@ func (d *domainView) addDKIM(t *wire.TXTRecord) {
 	d.add(r)
 }
 
+// domainPage is the template data for one domain.
 type domainPage struct {
 	web.Frame
 	Domains []domainView
@@ -340,6 +347,7 @@ func showDomain(req *web.Request) error {
 
 const domainsPageSize = 100
 
+// domainsPage is the template data for the list of an account's domains.
 type domainsPage struct {
 	web.Frame
 	Domains []wire.Domain

@@ -19,15 +19,17 @@ func registerMirror(s *web.Site) {
 	s.HandleOwner("POST "+path+"/send", resendMirror)
 }
 
+// mirrorPage is the template data for a domain's mirror.
 type mirrorPage struct {
 	web.Frame
 	Mirror  wire.Mirror
-	PageURL string // of this page
-	CanEdit bool   // whoever sees it may
+	PageURL string
+	CanEdit bool // the user may change the mirror
 	Choices []mirrorChoice
 	Fields  web.Fields
 }
 
+// mirrorChoice is an option in the list of retention periods.
 type mirrorChoice struct {
 	Value, Label string
 	Selected     bool
@@ -63,14 +65,14 @@ func formatRetention(req *web.Request, hours int64) string {
 	return req.Text("mirror.hours", "count", hours)
 }
 
-// formatCents is an amount as the language writes it.
+// formatCents formats an amount in cents with the separators of the user's language.
 func formatCents(req *web.Request, n int64) string {
 	f := req.Site.Formatter(req.Lang)
 	_, point := f.Separators()
 	return fmt.Sprintf("%s%s%02d", f.Number(n/100), point, n%100)
 }
 
-// renderMirrorError shows the page with what is wrong in a field. No password is given back.
+// renderMirrorError renders the mirror page with an error for one field. The submitted password is not echoed.
 func renderMirrorError(req *web.Request, field, errorKey string) error {
 	f := req.PostedFields()
 	f.Values.Del("password")
@@ -107,7 +109,8 @@ func disableMirror(req *web.Request) error {
 	return req.RedirectWithNote(mirrorPath(req), web.Note{Kind: "ok", Text: req.Text("mirror.ended")})
 }
 
-// parseDateTimeField reads a field for a day and a time, which a browser without one leaves to be typed. Empty: the zero time.
+// parseDateTimeField parses a datetime-local form field. It also accepts a space instead of the "T", for browsers
+// in which users type the value. An empty field yields the zero time.
 func parseDateTimeField(req *web.Request, field string) (t time.Time, err error) {
 	if text := req.Form(field); text != "" {
 		return time.ParseInLocation("2006-01-02 15:04", strings.Replace(text, "T", " ", 1), req.Site.Zone)
@@ -115,11 +118,12 @@ func parseDateTimeField(req *web.Request, field string) (t time.Time, err error)
 	return t, nil
 }
 
-// mirrorResendPage says how much a period has, and asks for the password.
+// mirrorResendPage is the template data for confirming a resend. It shows the number of messages and prompts for
+// the mirror password.
 type mirrorResendPage struct {
 	web.Frame
 	Domain    mail.Domain
-	MirrorURL string // of the mirror's page
+	MirrorURL string
 	Count     wire.MirrorCount
 	Remaining int64
 	Fields    web.Fields
@@ -127,7 +131,7 @@ type mirrorResendPage struct {
 
 func skippedCount(c wire.MirrorCount) int64 { return c.Waiting + c.SentBefore + c.Removed }
 
-// resendMirror counts, and sends when the form has the password.
+// resendMirror counts the mirrored messages in a period, and resends them if the form includes the password.
 func resendMirror(req *web.Request) error {
 	resend := wire.SendMirror{Again: req.Form("again") != "", DryRun: true}
 	var sinceErr, untilErr error
@@ -135,7 +139,7 @@ func resendMirror(req *web.Request) error {
 	if resend.Until, untilErr = parseDateTimeField(req, "until"); sinceErr != nil || untilErr != nil {
 		return renderMirrorError(req, "period", "mirror.no-period")
 	}
-	if !resend.Until.IsZero() { // all of that minute
+	if !resend.Until.IsZero() { // include the whole last minute
 		resend.Until = resend.Until.Add(time.Minute - time.Microsecond)
 	}
 	count, err := req.API.SendMirror(req.Ctx, mirrorDomain(req), resend)

@@ -10,13 +10,14 @@ import (
 
 const partnerPageSize = 50
 
+// partnerPage is the template data for a partner's customer list.
 type partnerPage struct {
 	web.Frame
 	Rows []customerStatus
 	Next string
 }
 
-// customerStatus is a customer of a partner.
+// customerStatus is one row of a partner's customer list.
 type customerStatus struct {
 	wire.Account
 	Verdict wire.Verdict
@@ -54,7 +55,8 @@ func showPartner(req *web.Request) error {
 	return req.Render("partner", p)
 }
 
-// loadCustomerStatus asks nobody outside: the page is about many.
+// loadCustomerStatus returns a customer's most severe inbound problem. It skips DNS lookups and probes, because the
+// page lists many customers.
 func loadCustomerStatus(req *web.Request, a wire.Account) customerStatus {
 	status := customerStatus{Account: a, Verdict: wire.OK}
 	e, err := req.API.For(a.Login).ExplainTo(req.Ctx, a.Login, req.Lang, false, false)
@@ -74,7 +76,8 @@ func loadCustomerStatus(req *web.Request, a wire.Account) customerStatus {
 	return status
 }
 
-// partnerWarningText is a finding as somebody else reads it: explanations speak to the customer.
+// partnerWarningText returns the text of a failed check for a partner. The API's text is unsuitable because it
+// addresses the customer as "you".
 func partnerWarningText(req *web.Request, check string, login mail.Login) string {
 	if name := "partner.found-" + check; req.HasText(name) {
 		return req.Text(name, "account", string(login))

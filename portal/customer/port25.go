@@ -18,8 +18,8 @@ func registerPort25(s *web.Site) {
 	s.HandleOwner("POST /port25/cases/{case}", replyToCase)
 }
 
-// localizeError is an error of a form in the customer's language: the sentence of that name for a limit, and otherwise
-// one for all. The page offers only what can be done, so others are seldom.
+// localizeError translates the API error for a form into the customer's language. mail.Limit gets the catalog text
+// limitKey. Other errors get generic texts; they are rare, because the page offers only valid actions.
 func localizeError(req *web.Request, err error, limitKey string) error {
 	switch kind := mail.KindOf(err); kind {
 	case mail.Limit:
@@ -43,7 +43,8 @@ func renderPort25(req *web.Request, formErr error) (err error) {
 	return req.Render("customer-port25", p)
 }
 
-// requireNonBlank is the error of a field that has only spaces, which a browser takes for filled in.
+// requireNonBlank returns an error if a form field is empty or contains only spaces, which browsers accept for a
+// required field.
 func requireNonBlank(req *web.Request, field string) error {
 	if strings.TrimSpace(req.Form(field)) != "" {
 		return nil

@@ -10,15 +10,16 @@ import (
 	"bsmtpd/portal/web"
 )
 
-const quarantinePageSize = 25 // messages in quarantine on a page: each is read for its subject
+const quarantinePageSize = 25 // small, because each message is opened to read its subject
 
+// quarantinePage is the template data for the list of quarantined messages.
 type quarantinePage struct {
 	web.Frame
 	To, From    string
 	Messages    []wire.Quarantined
 	Next        string
 	HasPrevious bool
-	Query       string // of this page, for whoever comes back to it
+	Query       string // this page's query string, for returning to it after an action
 }
 
 func showQuarantine(req *web.Request) error {
@@ -37,15 +38,16 @@ func showQuarantine(req *web.Request) error {
 	return req.Render("customer-quarantine", p)
 }
 
+// quarantinedMessagePage is the template data for one quarantined message.
 type quarantinedMessagePage struct {
 	web.Frame
 	Mail wire.Quarantined
-	Gone bool // it is not there any more
+	Gone bool // the message is no longer in quarantine
 	ID   string
 }
 
-// showQuarantinedMessage is where the links of letters lead. It does nothing until a button is pressed: programs
-// that look at links would let all mail out otherwise.
+// showQuarantinedMessage shows one quarantined message, and is the target of links in notifications. It changes
+// nothing, because mail scanners that open links would otherwise release every message.
 func showQuarantinedMessage(req *web.Request) error {
 	p := &quarantinedMessagePage{Frame: web.Frame{Title: req.Text("menu.quarantine"), Current: "quarantine"}, ID: req.HTTP.PathValue("id")}
 	copies, err := req.API.Quarantined(req.Ctx, p.ID)
@@ -61,8 +63,8 @@ func showQuarantinedMessage(req *web.Request) error {
 	return req.Render("customer-kept", p)
 }
 
-// actOnQuarantine releases or removes messages. A button names one; those at the end are for all that are
-// ticked.
+// actOnQuarantine releases or removes quarantined messages: either the one whose button was pressed, or all the
+// checked ones.
 func actOnQuarantine(req *web.Request) error {
 	if err := req.HTTP.ParseForm(); err != nil {
 		return mail.Fail(mail.Invalid, err.Error())
@@ -72,11 +74,11 @@ func actOnQuarantine(req *web.Request) error {
 	if q := f.Get("back"); q != "" {
 		returnURL += "?" + q
 	}
-	a := wire.Action{Action: "release", Learn: req.Me.Role != "reader"} // the filter learns for the whole account
+	a := wire.Action{Action: "release", Learn: req.Me.Role != "reader"} // training affects the whole account
 	switch {
 	case f.Get("free") != "":
 		a.IDs = []string{f.Get("free")}
-	case f.Get("let") != "": // its files are wanted; that says nothing of its words
+	case f.Get("let") != "": // not quarantined as spam (for example, for an attachment), so do not train
 		a.IDs, a.Learn = []string{f.Get("let")}, false
 	case f.Get("drop") != "":
 		a.Action, a.Learn, a.IDs = "remove", false, []string{f.Get("drop")}
@@ -109,8 +111,9 @@ func actOnQuarantine(req *web.Request) error {
 	return req.RedirectWithNote(returnURL, n)
 }
 
-const maxUndoIDs = 25 // IDs that a note can carry
+const maxUndoIDs = 25 // message IDs in the undo link of a web.Note
 
+// restorePage is the template data for confirming that removed messages return to the quarantine.
 type restorePage struct {
 	web.Frame
 	IDs []string
@@ -120,7 +123,7 @@ func showRestore(req *web.Request) error {
 	return req.Render("customer-back", &restorePage{Frame: web.Frame{Title: req.Text("quarantine.undo"), Current: "quarantine"}, IDs: req.HTTP.URL.Query()["id"]})
 }
 
-// restoreQuarantined puts removed messages back into the quarantine.
+// restoreQuarantined moves removed messages back into the quarantine.
 func restoreQuarantined(req *web.Request) error {
 	req.HTTP.ParseForm()
 	result, err := req.API.Act(req.Ctx, wire.Action{Action: "requeue", IDs: req.HTTP.PostForm["id"]}, nil)

@@ -12,13 +12,14 @@ import (
 
 const recipientsPageSize = 100
 
+// recipientsPage is the template data for a domain's known recipients.
 type recipientsPage struct {
 	web.Frame
 	Domain  mail.Domain
 	Summary wire.Recipients
 	Known   []wire.KnownRecipient
 	Next    string
-	Input   string // what a form has said that was not possible
+	Input   string // the submitted text, if it was invalid
 	Invalid bool
 }
 
@@ -33,7 +34,7 @@ func renderRecipients(req *web.Request, status int, p *recipientsPage) error {
 	if err != nil {
 		return err
 	}
-	if d.Kind != "" { // no server is asked, and his list does not count
+	if d.Kind != "" { // callouts and the recipient list apply only to pushed domains
 		return showDomain(req)
 	}
 	if p.Summary, err = req.API.RecipientsSummary(req.Ctx, p.Domain); err != nil {
@@ -49,7 +50,8 @@ func renderRecipients(req *web.Request, status int, p *recipientsPage) error {
 	return req.RenderStatus("customer-addresses", status, p)
 }
 
-// updateRecipients changes his list, or has his server asked again.
+// updateRecipients edits a domain's recipient list, or clears cached callout results so that the customer's server
+// is queried again.
 func updateRecipients(req *web.Request) error {
 	patch, n := wire.RecipientsPatch{}, web.Note{Kind: "ok", Text: req.Text("known.asked")}
 	req.HTTP.ParseForm()

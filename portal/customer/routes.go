@@ -42,7 +42,7 @@ func Register(s *web.Site) {
 	s.HandleOwner("POST /domains/{domain}/addresses", updateRecipients)
 }
 
-// accountListFilter chooses the account's own entries in the lists of senders.
+// accountListFilter returns a filter for the account's own allowlist and blocklist entries.
 func accountListFilter(req *web.Request) client.ListFilter {
 	return client.ListFilter{Account: string(req.Login())}
 }

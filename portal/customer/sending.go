@@ -11,12 +11,13 @@ import (
 
 const maxSendingRows = 100
 
+// sendingPage is the template data for the outbound mail page.
 type sendingPage struct {
 	web.Frame
-	Checks   []wire.Check // what keeps his mail from leaving
+	Checks   []wire.Check // problems with outbound mail
 	Sources  wire.Sources
 	Servers  []wire.RelayServer
-	Secrets  map[string]wire.PasswordInfo // by the name to log in with
+	Secrets  map[string]wire.PasswordInfo // keyed by username
 	Limits   []wire.RelayLimit
 	Forwards []wire.Forward
 }
@@ -28,7 +29,7 @@ func showSending(req *web.Request) error {
 		return err
 	}
 	for _, c := range e.Checks {
-		if c.Name != "sender" && (c.Verdict == wire.Warn || c.Verdict == wire.Bad) { // the list of servers tells of that
+		if c.Name != "sender" && (c.Verdict == wire.Warn || c.Verdict == wire.Bad) { // the server list already covers the "sender" check
 			p.Checks = append(p.Checks, translateOutbound(req, c))
 		}
 	}
@@ -61,23 +62,25 @@ func showSending(req *web.Request) error {
 	return req.Render("customer-sending", p)
 }
 
-// Names reports a server that logs in by a name, and has a secret.
+// Names reports whether s is a sending account, which logs in with a name and secret instead of being identified by
+// IP address.
 func (p *sendingPage) Names(s wire.RelayServer) bool {
 	return s.Server != "-" && !strings.ContainsAny(s.Server, ".:")
 }
 
-// Login is the name by which it does.
+// Login returns the username of a sending account.
 func (p *sendingPage) Login(s wire.RelayServer) string {
 	return string(s.Account) + "/" + s.Server
 }
 
+// secretPage is the template data for showing a newly generated secret.
 type secretPage struct {
 	web.Frame
 	wire.NewPassword
 }
 
-// generateSecret makes a new secret for a sending account. It is shown once, on the answer itself: no
-// cookie and no address has it.
+// generateSecret generates a new secret for a sending account. It shows the secret once, directly in the response,
+// so that it never appears in a cookie or URL.
 func generateSecret(req *web.Request) error {
 	generated, err := req.API.SetPassword(req.Ctx, req.Login(), req.Form("server"), wire.SetPassword{})
 	if err != nil {
@@ -86,10 +89,11 @@ func generateSecret(req *web.Request) error {
 	return req.Render("customer-secret", &secretPage{Frame: web.Frame{Title: req.Text("sending.secret"), Current: "sending"}, NewPassword: generated})
 }
 
+// setupPage is the template data for the setup instructions.
 type setupPage struct {
 	web.Frame
 	wire.Advice
-	UnavailableReason string // why there is none yet
+	UnavailableReason string // why the instructions are not available yet
 }
 
 func showSetup(req *web.Request) error {
@@ -104,10 +108,11 @@ func showSetup(req *web.Request) error {
 	return req.Render("customer-setup", p)
 }
 
+// usagePage is the template data for monthly traffic and charges.
 type usagePage struct {
 	web.Frame
 	Months  []wire.Usage
-	Mirrors []string // what they have cost
+	Mirrors []string // one line for each mirror charge
 }
 
 func showUsage(req *web.Request) error {

@@ -10,6 +10,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
+// settingsPage is the template data for the account settings.
 type settingsPage struct {
 	web.Frame
 	Info    wire.AccountInfo
@@ -19,7 +20,7 @@ type settingsPage struct {
 
 	Contact, ContactError string
 	Route, RouteDomain    string
-	TestResult            *wire.RouteTrial // what became of a route that was tried
+	TestResult            *wire.RouteTrial // result of a failed route test; nil otherwise
 	RouteError            string
 }
 
@@ -69,8 +70,8 @@ func updateContact(req *web.Request) error {
 	return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.saved")})
 }
 
-// updateRoute has a new route tried. It is taken if the trial passes; what went wrong is shown on the
-// answer itself.
+// updateRoute tests a new route and saves it if the test passes. Otherwise it renders the settings page with the
+// test results.
 func updateRoute(req *web.Request) error {
 	p := &settingsPage{Route: req.Form("route"), RouteDomain: req.Form("domain")}
 	change := wire.RouteOrder{Route: p.Route, Locale: req.Lang}
@@ -85,7 +86,7 @@ func updateRoute(req *web.Request) error {
 	case err == nil && result.Taken:
 		return req.RedirectWithNote(req.Base+"/settings", web.Note{Kind: "ok", Text: req.Text("settings.route-taken", "route", result.Route)})
 	case err == nil:
-		for i := range result.Checks { // a trial speaks his language by itself, with advice that others get apart
+		for i := range result.Checks { // Advice is already translated here, but the template reads it from Do
 			result.Checks[i].Do = result.Checks[i].Advice
 			result.Checks[i].Found = translateRouteResult(req, result.Checks[i].Found)
 		}
@@ -100,11 +101,12 @@ func updateRoute(req *web.Request) error {
 	return renderSettings(req, http.StatusUnprocessableEntity, p)
 }
 
+// orderPage is the template data for confirming an order.
 type orderPage struct {
 	web.Frame
 	wire.Offer
 	Offered, Cost string
-	Changed       bool // the price is another one than he has seen
+	Changed       bool // the price has changed since the customer saw it
 }
 
 func showOrder(req *web.Request) error {
@@ -125,7 +127,7 @@ func renderOrder(req *web.Request, status int, name string, priceChanged bool) e
 	return req.RenderStatus("customer-order", status, p)
 }
 
-// localizeOffer is an offer in his language.
+// localizeOffer returns an offer's name and price in the user's language.
 func localizeOffer(req *web.Request, o *wire.Offer) (name, price string) {
 	name, price = o.Name, o.Price
 	if req.Lang == web.Dutch && o.NameNL != "" {

@@ -25,7 +25,7 @@ func TestServerTextIsTranslated(t *testing.T) {
 		{req.TranslateDiagnostic("could not connect to 192.0.2.1:25 within 30s"), nl["diagnostic.timeout"]},
 		{req.TranslateDiagnostic("no response within the time limit"), nl["diagnostic.timeout"]},
 		{req.TranslateDiagnostic("no answer in time"), nl["diagnostic.timeout"]},                 // stored by older versions
-		{req.TranslateDiagnostic("the other side closed the connection"), nl["diagnostic.lost"]}, // likewise
+		{req.TranslateDiagnostic("the other side closed the connection"), nl["diagnostic.lost"]}, // stored by older versions
 		{req.TranslateDiagnostic("look up a.example: the name does not exist in DNS"), nl["diagnostic.no-name"]},
 		{event("held", "admin.sock", "op verzoek"), "op verzoek"},
 		{req.TranslateDiagnostic("an unknown failure"), nl["diagnostic.other"]},

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// registerWebmail are webmail. The API gives it to the customer alone.
+// registerWebmail adds the webmail pages. The API restricts them to the customer.
 func registerWebmail(s *web.Site) {
 	s.HandleOwner("GET /mail", showFolder)
 	s.HandleOwner("POST /mail/folders", addFolder)
@@ -28,9 +28,9 @@ func registerWebmail(s *web.Site) {
 	s.HandleOwner("GET /mail/{folder}/{uid}/files/{part}", downloadAttachment)
 }
 
-const inboxID = 1 // its folder
+const inboxID = 1 // folder ID of the inbox
 
-// parseNumber reads that of a folder, a message or a part; 0: it is none.
+// parseNumber parses a folder ID, message UID or part number. It returns 0 if text is invalid.
 func parseNumber(text string) int64 {
 	n, err := strconv.ParseUint(text, 10, 32)
 	if err != nil {
@@ -39,34 +39,36 @@ func parseNumber(text string) int64 {
 	return int64(n)
 }
 
-// folderView is one as its customer knows it.
+// folderView is a folder with its display name.
 type folderView struct {
 	wire.MailFolder
 	Label string
 }
 
-// IsWaiting reports the queue.
+// IsWaiting reports whether the folder is the account's delivery queue.
 func (f folderView) IsWaiting() bool { return f.Use == wire.UseWaiting }
 
-// ConfirmsDelete says that deleting asks first there: it is for good, or keeps mail from his server.
+// ConfirmsDelete reports whether deleting from the folder needs confirmation, because it is permanent or prevents
+// delivery to the customer's server.
 func (f folderView) ConfirmsDelete() bool { return f.IsWaiting() || f.Use == wire.UseTrash }
 
-// IsCustom says that he has written what is in it.
+// IsCustom reports whether the folder holds messages that the customer wrote, that is, whether it is Sent or
+// Drafts.
 func (f folderView) IsCustom() bool { return f.Use == wire.UseSent || f.Use == wire.UseDrafts }
 
-// folderNav are what all pages of a folder have.
+// folderNav is the folder list and storage usage shown on the folder and message pages.
 type folderNav struct {
 	Usage   wire.Mailbox
 	Folders []folderView
-	Folder  folderView // of this page
+	Folder  folderView // the current folder
 }
 
-// Targets are the folders to which mail can be moved from here.
+// Targets returns the folders to which messages can be moved from the current one.
 func (n folderNav) Targets() []folderView {
 	return slices.DeleteFunc(slices.Clone(n.Folders), func(f folderView) bool { return f.ID == n.Folder.ID || f.IsWaiting() })
 }
 
-// loadFolders reads the folders; the path names one of them, or none for the inbox.
+// loadFolders loads the account's folders. The current folder is the one in the path, or else the inbox.
 func loadFolders(req *web.Request) (out folderNav, err error) {
 	if out.Usage, err = req.API.Mailbox(req.Ctx, req.Login()); err != nil {
 		return out, err
@@ -74,7 +76,7 @@ func loadFolders(req *web.Request) (out folderNav, err error) {
 	order := []string{wire.UseInbox, wire.UseWaiting, wire.UseDrafts, wire.UseSent, "archive", "junk", wire.UseTrash, ""}
 	for _, f := range out.Usage.Folders {
 		view := folderView{f, f.Name}
-		if strings.EqualFold(f.Name, f.Use) && slices.Contains(order, f.Use) { // he has not renamed it
+		if strings.EqualFold(f.Name, f.Use) && slices.Contains(order, f.Use) { // translate the name unless the customer has renamed the folder
 			view.Label = req.Text("folder." + f.Use)
 		}
 		out.Folders = append(out.Folders, view)
@@ -93,14 +95,15 @@ func loadFolders(req *web.Request) (out folderNav, err error) {
 
 func folderPath(req *web.Request, id int64) string { return fmt.Sprintf("%s/mail/%d", req.Base, id) }
 
+// folderPage is the template data for the message list of a folder.
 type folderPage struct {
 	web.Frame
 	folderNav
 	wire.Letters
 	Search, SearchField string
-	Older, First        string // pages
-	Query               string // of this page, for whoever comes back to it
-	NewName             string // of a folder that could not be made
+	Older, First        string // URLs of the next page and the first page
+	Query               string // this page's query string, for returning to it after an action
+	NewName             string // the submitted name of a folder that could not be created
 }
 
 func showFolder(req *web.Request) error { return renderFolder(req, http.StatusOK, &folderPage{}) }
@@ -136,7 +139,7 @@ func addFolder(req *web.Request) error {
 	return renderFolder(req, http.StatusUnprocessableEntity, &folderPage{Frame: web.Frame{Note: &web.Note{Kind: "wrong", Text: req.Text(errorKey)}}, NewName: req.Form("name")})
 }
 
-// confirmDeletePage asks before mail is lost, or kept from his server.
+// confirmDeletePage is the template data for confirming a deletion that is permanent or prevents delivery.
 type confirmDeletePage struct {
 	web.Frame
 	Folder      folderView
@@ -144,7 +147,7 @@ type confirmDeletePage struct {
 	Back, Query string
 }
 
-// actOnMessages does something with the messages that are ticked, or with the one that he reads.
+// actOnMessages flags, moves or deletes the checked messages, or the message being viewed.
 func actOnMessages(req *web.Request) error {
 	nav, err := loadFolders(req)
 	if err != nil {
@@ -154,7 +157,7 @@ func actOnMessages(req *web.Request) error {
 	for _, uid := range req.HTTP.PostForm["uid"] {
 		a.UIDs = append(a.UIDs, parseNumber(uid))
 	}
-	q, _ := url.ParseQuery(req.Form("back")) // as far as it is one
+	q, _ := url.ParseQuery(req.Form("back")) // keep the valid parameters
 	returnURL := strings.TrimSuffix(folderPath(req, nav.Folder.ID)+"?"+q.Encode(), "?")
 	switch {
 	case len(a.UIDs) == 0:

@@ -17,7 +17,7 @@ import (
 	"bsmtpd/portal/web"
 )
 
-// messageRef is the message that the path names.
+// messageRef returns the message identified by the request path.
 func messageRef(req *web.Request) (client.Place, error) {
 	ref := client.Place{Login: req.Login(), Folder: parseNumber(req.HTTP.PathValue("folder")), UID: parseNumber(req.HTTP.PathValue("uid"))}
 	if ref.Folder == 0 || ref.UID == 0 {
@@ -26,14 +26,15 @@ func messageRef(req *web.Request) (client.Place, error) {
 	return ref, nil
 }
 
+// messagePage is the template data for one webmail message.
 type messagePage struct {
 	web.Frame
 	folderNav
 	Mail         wire.Letter
-	PageURL      string        // its path
-	Text         []textSegment // where it is shown as text
+	PageURL      string
+	Text         []textSegment // the body, unless AsHTML is set
 	AsHTML       bool
-	RemoteImages bool // from elsewhere are wanted
+	RemoteImages bool // the user chose to load remote images
 }
 
 func showMessage(req *web.Request) error {
@@ -50,9 +51,9 @@ func showMessage(req *web.Request) error {
 	} else if err != nil {
 		return err
 	}
-	// A browser that fetches a page in case it is wanted has not read it.
+	// A browser prefetch must not mark the message as read.
 	if !p.Mail.Seen && req.HTTP.Method == http.MethodGet && req.HTTP.Header.Get("Sec-Purpose") == "" {
-		// He reads it also while nothing can be changed.
+		// Ignore errors, so that the message can be read even while the cluster cannot commit changes.
 		_, _ = req.API.ActOnLetters(req.Ctx, ref.Login, ref.Folder, wire.LetterAction{Action: "seen", UIDs: []int64{ref.UID}})
 	}
 	p.Title, p.Current = cmp.Or(p.Mail.Subject, req.Text("quarantine.no-subject")), "mail"
@@ -64,7 +65,7 @@ func showMessage(req *web.Request) error {
 	return req.Render("customer-letter", p)
 }
 
-// textSegment is a piece of a plain text.
+// textSegment is a run of plain text or a link in a message body.
 type textSegment struct {
 	Text string
 	Link bool
@@ -72,9 +73,9 @@ type textSegment struct {
 
 var linkPattern = regexp.MustCompile(`https?://[^\s<>"]*[^\s<>".,;:!?)\]']`)
 
-const maxLinks = 1000 // of one text; those behind them are text
+const maxLinks = 1000 // per message; later URLs are shown as plain text
 
-// splitLinks finds the links in a text.
+// splitLinks splits text into plain segments and links, and removes control characters.
 func splitLinks(text string) (out []textSegment) {
 	text, offset := stripControls(text), 0
 	for _, span := range linkPattern.FindAllStringIndex(text, maxLinks) {
@@ -83,7 +84,8 @@ func splitLinks(text string) (out []textSegment) {
 	return append(out, textSegment{Text: text[offset:]})
 }
 
-// stripControls is plain for a whole text. It keeps what joins letters: some languages need that.
+// stripControls removes control and bidirectional control characters from a message body. Unlike web.Sanitize, it
+// keeps newlines, tabs and the joiner characters that some scripts need.
 func stripControls(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r != '\n' && r != '\t' && unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) {
@@ -93,14 +95,15 @@ func stripControls(text string) string {
 	}, text)
 }
 
-// showMessageFrame is what stands in the frame. Its policy holds also for who opens it by itself.
+// showMessageFrame serves a message's HTML for the iframe. The sandbox policy is sent as a header, so it also
+// applies if the URL is opened directly.
 func showMessageFrame(req *web.Request) error {
 	ref, err := messageRef(req)
 	if err != nil {
 		return err
 	}
 	h, remoteImages := req.Writer.Header(), req.Query("pictures") != ""
-	h.Set("Content-Security-Policy", wire.LetterPolicy(remoteImages)) // an error is read in the frame, too
+	h.Set("Content-Security-Policy", wire.LetterPolicy(remoteImages)) // set first, so that an error page can be shown in the frame too
 	page, err := req.API.LetterPage(req.Ctx, ref, remoteImages)
 	if err != nil {
 		return err
@@ -129,7 +132,8 @@ func downloadAttachment(req *web.Request) error {
 	return sendDownload(req, download, err)
 }
 
-// sendDownload answers with a file, which no browser shows.
+// sendDownload sends a file with headers that make the browser save it instead of displaying it. It returns err if
+// that is not nil.
 func sendDownload(req *web.Request, file client.Download, err error) error {
 	if err != nil {
 		return err
@@ -139,10 +143,12 @@ func sendDownload(req *web.Request, file client.Download, err error) error {
 	return streamBody(req, file)
 }
 
-// chunkWriteTimeout is how long a browser may take over each piece of a file: all of a large one takes longer than a page may.
+// chunkWriteTimeout is the write timeout for each chunk of a download. A whole large file may take longer than the
+// timeout for a page.
 const chunkWriteTimeout = time.Minute
 
-// streamBody hands on an answer while it comes. Where that ends early the connection does, so that nobody keeps half a file.
+// streamBody copies src to the response and closes it. An error aborts the connection, so that the browser does not
+// save a truncated file.
 func streamBody(req *web.Request, src io.ReadCloser) error {
 	defer src.Close()
 	rc := http.NewResponseController(req.Writer)
@@ -156,11 +162,12 @@ func streamBody(req *web.Request, src io.ReadCloser) error {
 	}
 }
 
+// composePage is the template data for writing a message.
 type composePage struct {
 	web.Frame
 	wire.Draft
-	Error, ErrorDetail string // why it was not sent, and the API's words for that
-	Field              string // which of them is wrong
+	Error, ErrorDetail string // why the message was not sent: a summary and the API's error text
+	Field              string // name of the invalid form field
 	Back               string
 }
 
@@ -188,7 +195,8 @@ func showCompose(req *web.Request) error {
 	return renderCompose(req, http.StatusOK, &composePage{Draft: d})
 }
 
-// attributionLine is the line above a quotation. It is read on other days, so it has the whole date.
+// attributionLine returns the line that introduces the quoted text in a reply. It uses the full date, because the
+// reply may be read much later.
 func attributionLine(req *web.Request, msg *wire.LetterHead) string {
 	author := msg.From.Address
 	if msg.From.Name != "" {
@@ -202,7 +210,7 @@ func attributionLine(req *web.Request, msg *wire.LetterHead) string {
 	return req.Text("write.wrote", "day", day, "hour", arrived.Format("15:04"), "who", web.Sanitize(author))
 }
 
-// sendMessage gives the form back as it was typed, whatever keeps the message from leaving.
+// sendMessage sends the composed message. On any error, it shows the form again with the user's input.
 func sendMessage(req *web.Request) error {
 	d := wire.Draft{Key: req.Form("key"), From: req.Form("from"), To: req.Form("to"), Cc: req.Form("cc"), Subject: req.Form("subject"),
 		Text: req.HTTP.PostFormValue("text"), References: req.Form("references"), Folder: parseNumber(req.Form("folder")), UID: parseNumber(req.Form("uid"))}
