@@ -13,28 +13,29 @@ import (
 	"bsmtpd/spool"
 )
 
-// A customer whose server nobody can reach makes the connection himself (ATRN, RFC 2645). Whichever
-// node has it claims the queue without the planner, and pushes as always, over what is there.
+// With ATRN (RFC 2645), a customer whose server is unreachable opens the connection. The node that receives it
+// claims the queue directly, bypassing the plan, and runs an ordinary session over that connection.
 
 const (
-	takeOverTimeout      = 15 * time.Second      // for a session that is at work on the queue
-	takeOverPollInterval = 50 * time.Millisecond // between two looks whether it has ended
-	maxATRNScan          = 10_000                // messages that are looked at for one that is asked for
+	takeOverTimeout      = 15 * time.Second      // how long to wait for the queue's current session to end
+	takeOverPollInterval = 50 * time.Millisecond // how often to check whether it has ended
+	maxATRNScan          = 10_000                // messages searched for a requested domain
 )
 
-// atrnRequest is such a connection, and what was asked for.
+// atrnRequest asks the scheduler loop to run a session over an ATRN connection.
 type atrnRequest struct {
 	session.ATRN
 	queue    spool.QueueName
 	stop     <-chan struct{}
-	accepted chan bool     // 1 deep: whether there is a session
-	done     chan struct{} // closed at the end of that
+	accepted chan bool     // capacity 1; receives whether a session was started
+	done     chan struct{} // closed when the session ends
 }
 
-// ClaimATRN claims an account's queue for a connection that its server has made, and gives what pushes its
-// mail over that, which must be called. domains are those that were asked for; nil: all. Errors are
-// *mail.Error: NotFound where no mail waits, Conflict where somebody else is at work on it or it is
-// held, and Unavailable.
+// ClaimATRN claims an account's queue for an ATRN request. domains lists the requested domains; nil means all. The
+// caller must call the returned function, which delivers the mail over the connection.
+//
+// Errors are of type *mail.Error. The kind is NotFound if no mail is queued, Conflict if the queue is in use or on
+// hold, or Unavailable.
 func (p *Pusher) ClaimATRN(ctx context.Context, login mail.Login, domains []mail.Domain) (func(c net.Conn, stop <-chan struct{}), error) {
 	req := &atrnRequest{queue: spool.AccountQueue(login), ATRN: session.ATRN{Domains: domains, Conn: make(chan net.Conn, 1)},
 		accepted: make(chan bool, 1), done: make(chan struct{})}
@@ -57,7 +58,8 @@ func (p *Pusher) ClaimATRN(ctx context.Context, login mail.Login, domains []mail
 	return func(c net.Conn, stop <-chan struct{}) { p.serveATRN(req, c, stop) }, nil
 }
 
-// hasRequestedMail reports whether there is mail that was asked for, as far as it can be told soon.
+// hasRequestedMail reports whether the queue has mail for a requested domain. After maxATRNScan messages, it
+// assumes that it does.
 func (p *Pusher) hasRequestedMail(req *atrnRequest) (found bool, err error) {
 	scanned := 0
 	for m := range p.State.Messages(req.queue, 0, &err) {
@@ -66,12 +68,12 @@ func (p *Pusher) hasRequestedMail(req *atrnRequest) (found bool, err error) {
 		}
 	}
 	if mail.KindOf(err) == mail.Broken {
-		return true, nil // the session sets the damaged row aside
+		return true, nil // the session will set the damaged record aside
 	}
 	return false, err
 }
 
-// takeOver claims the queue. A session at work is asked to end, and has some time for that.
+// takeOver claims the queue. A session that holds the claim is asked to stop and is given takeOverTimeout to do so.
 func (p *Pusher) takeOver(ctx context.Context, req *atrnRequest) error {
 	waitCtx, cancel := context.WithTimeout(ctx, takeOverTimeout)
 	defer cancel()
@@ -107,7 +109,7 @@ func (p *Pusher) isClaimed(q spool.QueueName) bool {
 	return err == nil && row.Claim != nil && row.Claim.Until > p.Now()
 }
 
-// serveATRN lets a session push over the connection, and returns at its end.
+// serveATRN runs a session over c and waits for it to end. If no session can be started, it releases the claim.
 func (p *Pusher) serveATRN(req *atrnRequest, c net.Conn, stop <-chan struct{}) {
 	defer c.Close()
 	req.Conn <- c
@@ -130,7 +132,8 @@ func (p *Pusher) serveATRN(req *atrnRequest, c net.Conn, stop <-chan struct{}) {
 	}
 }
 
-// handleATRN begins the session of such a connection, unless one that has lost the queue is still ending.
+// handleATRN starts the session for an ATRN request. It declines the request while the queue's previous session on
+// this node is still ending.
 func (p *Pusher) handleATRN(ctx context.Context, req *atrnRequest) {
 	if p.sessions[req.queue] != nil {
 		req.accepted <- false

@@ -14,7 +14,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// addFirewalledCustomer makes jansen an account whose server nobody can reach, with two domains, and that server.
+// addFirewalledCustomer creates the account jansen with an unreachable route, and starts m at an internal address
+// for use with ATRN.
 func (f *fixture) addFirewalledCustomer(m *fakeMX) *fakeMX {
 	f.dir.putAccount("jansen", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}})
 	f.net.blackhole(customerAddr, true)
@@ -22,7 +23,8 @@ func (f *fixture) addFirewalledCustomer(m *fakeMX) *fakeMX {
 	return f.serve("10.0.0.1:25", m)
 }
 
-// requestATRN lets jansen's server make a connection and turn it round; for: its domains.
+// requestATRN simulates an ATRN request by jansen for the given domains, or for all if there are none. done is
+// closed when the session ends.
 func (f *fixture) requestATRN(p *Pusher, domains ...mail.Domain) (done chan struct{}, err error) {
 	push, err := p.ClaimATRN(context.Background(), "jansen", domains)
 	if err != nil {
@@ -30,7 +32,7 @@ func (f *fixture) requestATRN(p *Pusher, domains ...mail.Domain) (done chan stru
 	}
 	done = make(chan struct{})
 	c, derr := f.net.Dial(context.Background(), "tcp", netip.Addr{}, "10.0.0.1:25")
-	if derr != nil { // his program has come, and his server is down
+	if derr != nil { // the customer's ATRN client is connected, but their server is down
 		var remote net.Conn
 		c, remote = net.Pipe()
 		remote.Close()
@@ -42,7 +44,7 @@ func (f *fixture) requestATRN(p *Pusher, domains ...mail.Domain) (done chan stru
 	return done, nil
 }
 
-// B20
+// Guarantee B20.
 func TestFirewalledCustomerReceivesMailByATRN(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
@@ -102,7 +104,7 @@ func TestOnlyTheDomainsThatAreAskedForGoOverTheConnection(t *testing.T) {
 	})
 }
 
-// His program has made the connection, and does not reach his server.
+// The customer's ATRN client connects but cannot reach the customer's own server.
 func TestACustomerWhoseServerIsDownHasFailedNoAttempt(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
@@ -128,13 +130,13 @@ func TestACustomerWhoseServerIsDownHasFailedNoAttempt(t *testing.T) {
 	})
 }
 
-// The queue is at work in vain, on whatever node, when he comes.
+// The ATRN request arrives while a session, on any node, is trying to reach the unreachable server.
 func TestATRNTakesOverRunningSession(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
 		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions})
 		for _, node := range []string{"n1", "n2", "n3"} {
 			f.enqueueFor("jansen", node+"\r\n")
-			f.advance(time.Second) // it looks for his server
+			f.advance(time.Second) // the session is now trying to connect
 			if f.accountQueue("jansen").Claim == nil {
 				f.trigger(customerQueue, spool.CauseOperator)
 				f.advance(time.Second)
@@ -156,7 +158,7 @@ func TestATRNTakesOverRunningSession(t *testing.T) {
 	})
 }
 
-// What comes while he is there goes along, and a server that stops lets him go in peace.
+// An ATRN session that is stopped finishes the message in flight and sends QUIT.
 func TestATRNStopsGracefully(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addFirewalledCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(time.Minute)})

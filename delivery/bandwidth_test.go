@@ -10,16 +10,15 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// link is what all connections of a made-up network share in one direction: so many
-// bytes go through it in a second.
+// link is one direction of a bandwidth-limited link that all connections of a memNet share.
 type link struct {
 	bytesPerSecond int
 
-	mu     sync.Mutex // guards free
-	idleAt time.Time  // when it has carried all that was given to it
+	mu     sync.Mutex // guards idleAt
+	idleAt time.Time  // when all queued data will have been sent
 }
 
-// transmit is when n bytes that are sent now have left.
+// transmit queues n bytes and returns the time at which they will have been sent.
 func (l *link) transmit(n int) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -30,7 +29,7 @@ func (l *link) transmit(n int) time.Time {
 	return l.idleAt
 }
 
-// setBandwidth makes the network a line of so many bits per second, both ways.
+// setBandwidth sets the round-trip time and the bandwidth in each direction for new connections.
 func (n *memNet) setBandwidth(bitsPerSecond int, roundTrip time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -38,8 +37,7 @@ func (n *memNet) setBandwidth(bitsPerSecond int, roundTrip time.Duration) {
 	n.up, n.down = &link{bytesPerSecond: bitsPerSecond / 8}, &link{bytesPerSecond: bitsPerSecond / 8}
 }
 
-// drain queues n messages of a size, has them pushed, and gives the time from the
-// first dial to the last message that left the queue.
+// drain queues n messages of the given size and returns the time from the first dial until the queue is empty.
 func (f *fixture) drain(n, size int) time.Duration {
 	f.t.Helper()
 	body := strings.Repeat(strings.Repeat("x", 62)+"\r\n", size/64)
@@ -58,8 +56,8 @@ func (f *fixture) drain(n, size int) time.Duration {
 	return time.Since(start)
 }
 
-// TestDrainSaturatesLink: messages of 4 KiB over 1 Mbit/s with a round trip of 200 ms.
-// What is counted is the bodies alone; commands and answers are some 4 %.
+// The test sends 4 KiB messages over a 1 Mbit/s link with a 200 ms round trip. Utilization counts only the bodies;
+// commands and replies add about 4%.
 func TestDrainSaturatesLink(t *testing.T) {
 	tier.LongUnderRace(t)
 	const n, size, bits = 500, 4096, 1_000_000
@@ -93,8 +91,8 @@ func TestDrainSaturatesLink(t *testing.T) {
 	}
 }
 
-// TestClaimIsRenewedOnSlowLink: a drain over 33.6 kbit/s takes longer than the life
-// of a claim, and answers come minutes after their messages were written.
+// At 33.6 kbit/s, draining the queue takes longer than ClaimTTL, and replies arrive minutes after their messages
+// were written.
 func TestClaimIsRenewedOnSlowLink(t *testing.T) {
 	tier.LongUnderRace(t)
 	withFixture(t, func(t *testing.T, f *fixture) {

@@ -12,15 +12,14 @@ import (
 	"bsmtpd/spool"
 )
 
-// truncatedBody ends before its time.
+// truncatedBody is a body reader that ends early.
 type truncatedBody struct {
 	io.Reader
 	io.Closer
 }
 
-// TestBodyThatEndsEarlyCostsOnlyItsOwnMessage: those that were sent before it and are
-// not answered yet must not be sent again, and those behind it have a connection of
-// their own.
+// Unanswered messages before the truncated one must not be sent twice, and the messages after it use a new
+// connection.
 func TestBodyThatEndsEarlyCostsOnlyItsOwnMessage(t *testing.T) {
 	for _, name := range []string{"chunking", "pipelining", "plain"} {
 		t.Run(name, func(t *testing.T) {
@@ -52,7 +51,7 @@ func TestBodyThatEndsEarlyCostsOnlyItsOwnMessage(t *testing.T) {
 	}
 }
 
-// truncatingState lack the end of one body.
+// truncatingState is a State that truncates one body.
 type truncatingState struct {
 	State
 	truncated spool.BodyID
@@ -66,7 +65,7 @@ func (s *truncatingState) Open(m *spool.Message) (io.ReadCloser, error) {
 	return r, err
 }
 
-// countingState count the bodies that are read.
+// countingState is a State that counts the small bodies read.
 type countingState struct {
 	State
 	bodies atomic.Int64
@@ -96,7 +95,7 @@ func TestBodiesAreReadAheadOnceConnected(t *testing.T) {
 			t.Fatal(n, "bodies were read for a server that does not answer")
 		}
 		f.net.blackhole(customerAddr, false)
-		f.advance(25 * time.Minute) // 20 of them until the next attempt
+		f.advance(25 * time.Minute) // the next attempt starts after 20 minutes
 		if n := int(state.bodies.Load()) - len(m.received()); n < 5 || n*20_000 > session.MaxReadAheadBytes+2*20_000 {
 			t.Fatal(n, "bodies were read before the message before them was answered")
 		}
@@ -107,7 +106,7 @@ func TestBodiesAreReadAheadOnceConnected(t *testing.T) {
 	})
 }
 
-// TestWhatWasReadAheadIsNotBegunAfterAStop: an operator's change waits for the session.
+// A stopped session must end promptly, because an operator's change waits for it.
 func TestWhatWasReadAheadIsNotBegunAfterAStop(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: acceptAfter(10 * time.Second)})
@@ -124,8 +123,8 @@ func TestWhatWasReadAheadIsNotBegunAfterAStop(t *testing.T) {
 	})
 }
 
-// TestEachCopyIsSentWithItsOwnHeaders: they stand before a text of any size, in the place of its
-// beginning, and count in what the server is told of the size.
+// For bodies of any size, a copy's headers replace the start of the stored message and are included in the
+// announced size.
 func TestEachCopyIsSentWithItsOwnHeaders(t *testing.T) {
 	const headers, original = "X-Spam-Flag: YES\r\nSubject: [spam] caf\xc3\xa9\r\n", "Subject: caf\xc3\xa9\r\n"
 	for name, mode := range serverModes {
@@ -150,7 +149,7 @@ func TestEachCopyIsSentWithItsOwnHeaders(t *testing.T) {
 	}
 }
 
-// TestAddedHeadersDoNotExceedSizeLimit: its sender would get it back for what we have added.
+// A message must not bounce because of headers that bsmtpd added.
 func TestAddedHeadersDoNotExceedSizeLimit(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: []string{"SIZE 1000", "PIPELINING"}})

@@ -1,9 +1,9 @@
 package delivery
 
-// genCache is a map of bounded size that forgets what was not asked for lately: it has two
-// generations, and when the young one is full it becomes the old one.
+// genCache is a bounded map that evicts entries that were not used recently. It keeps two generations. When the
+// current one is full, it replaces the previous one.
 type genCache[K comparable, V any] struct {
-	limit             int // of each generation
+	limit             int // maximum entries per generation
 	current, previous map[K]V
 }
 

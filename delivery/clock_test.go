@@ -7,9 +7,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// Machine time never goes back: after a wall clock that was a day ahead and was
-// put right, it stays a day ahead. Nothing may wait for the wall clock to come
-// there.
+// The state machine's time never goes backward, so it stays a day ahead after such a wall clock is corrected.
+// Nothing may wait for the wall clock to catch up.
 func TestAClockThatWasADayAheadAndWasPutRight(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.clockSkew.Store(int64(24 * time.Hour))
@@ -47,7 +46,7 @@ func TestAClaimHoldsWhileMachineTimeIsAhead(t *testing.T) {
 		f.addCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(25 * time.Minute)})
 		id := f.enqueueFor("jansen", "1\r\n")
 		remove := spool.Act{Action: spool.ActRemove, Items: []spool.Item{{Queue: customerQueue, ID: id}}, By: "op"}
-		for range 12 { // the claim is extended more than once
+		for range 12 { // the claim is renewed more than once
 			f.advance(2 * time.Minute)
 			if got := f.act(remove); len(got.Busy) != 1 {
 				t.Fatalf("a message on the wire was removed: %+v", got)
@@ -58,8 +57,8 @@ func TestAClaimHoldsWhileMachineTimeIsAhead(t *testing.T) {
 	}, func(c *Config) { c.DataTimeout = 30 * time.Minute })
 }
 
-// The clock leaps while sessions are at work. Their claims are over at once, by
-// machine time; they begin nothing new, and the rest is pushed by others.
+// A clock jump makes the claim of a running session expire immediately. The session starts no new message, and
+// another session delivers the rest.
 func TestALeapAheadDuringASession(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: acceptAfter(time.Minute)})

@@ -21,26 +21,26 @@ import (
 	"bsmtpd/spool"
 )
 
-// clusterFixture is a world with several nodes over one spool, n1 to nN; w.pusher is n1's.
+// clusterFixture is a fixture with nodes n1 to nN that share one spool. fixture.pusher belongs to n1.
 type clusterFixture struct {
 	*fixture
 	nodes map[string]*testNode
 
 	mu           sync.Mutex // guards what follows
 	peakSessions map[string]int
-	claims       map[string]int // granted to each node
+	claims       map[string]int // number of claims granted to each node
 }
 
-// testNode is a node: what it says to the spool, and to the others, passes here.
+// testNode is a Pusher whose spool commands and RPCs can be made to fail.
 type testNode struct {
 	*Pusher
 	cluster       *clusterFixture
 	name          string
 	reg           *metric.Registry
-	partitioned   atomic.Bool               // from the spool, and for calls
-	fakeAccepting atomic.Bool               // it says that it takes sessions
-	dead          atomic.Bool               // and others see that
-	leaderLostAt  atomic.Pointer[time.Time] // since when it hears of no leader; nil: it does
+	partitioned   atomic.Bool               // spool commands and RPCs fail
+	fakeAccepting atomic.Bool               // the node appears to accept sessions even if it does not
+	dead          atomic.Bool               // other nodes can detect that the node is down
+	leaderLostAt  atomic.Pointer[time.Time] // when contact with the leader was lost; nil while in contact
 	disconnected  chan struct{}
 	cancel        context.CancelFunc
 	done          chan struct{}
@@ -51,7 +51,7 @@ var (
 	_ Remote = (*testNode)(nil)
 )
 
-// withCluster runs a test in a bubble, with n nodes of which the first leads.
+// withCluster runs fn in a synctest bubble with n nodes, of which n1 is the leader.
 func withCluster(t *testing.T, n int, fn func(t *testing.T, f *clusterFixture), opts ...func(*Config)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -73,7 +73,7 @@ func withCluster(t *testing.T, n int, fn func(t *testing.T, f *clusterFixture), 
 		}
 		f.advance(time.Millisecond)
 		f.nodes["n1"].SetLeader(true)
-		synctest.Wait() // it has heard of that when the story begins
+		synctest.Wait() // let n1 take up its role before the test starts
 		defer f.closeCluster()
 		fn(t, f)
 	})
@@ -102,13 +102,13 @@ func (n *testNode) run() {
 	}()
 }
 
-// partition takes a node off the network that is between the nodes.
+// partition cuts the node off from the spool and the other nodes.
 func (n *testNode) partition() {
 	n.partitioned.Store(true)
 	close(n.disconnected)
 }
 
-// crash is the end of power.
+// crash simulates a power failure.
 func (n *testNode) crash() {
 	n.partition()
 	n.cancel()
@@ -116,7 +116,7 @@ func (n *testNode) crash() {
 	n.dead.Store(true)
 }
 
-// loseLeader lets a node hear of no leader, and the leader nothing of it.
+// loseLeader partitions the node and makes it report lost contact with the leader.
 func (n *testNode) loseLeader() {
 	now := time.Now()
 	n.leaderLostAt.Store(&now)
@@ -232,7 +232,7 @@ func (n *testNode) Push(ctx context.Context, node string, a Assignment, onClaim 
 	return peer.Serve(ctx, a, onClaim)
 }
 
-// addCustomers have a server each, in one network; login c1 to cN.
+// addCustomers creates accounts c1 to cN, each with its own server in the same network.
 func (f *clusterFixture) addCustomers(n int, newServer func(i int) *fakeMX) (servers []*fakeMX) {
 	for i := range n {
 		addr := netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})
@@ -244,7 +244,7 @@ func (f *clusterFixture) addCustomers(n int, newServer func(i int) *fakeMX) (ser
 
 func customerLogin(i int) mail.Login { return mail.Login(fmt.Sprintf("c%d", i+1)) }
 
-// countSessions is how many sessions each node has, and notes the most.
+// countSessions returns the number of unexpired claims per node and updates peakSessions.
 func (f *clusterFixture) countSessions() map[string]int {
 	counts := map[string]int{}
 	for i := range 250 {
@@ -265,7 +265,7 @@ func (f *clusterFixture) countSessions() map[string]int {
 	return counts
 }
 
-// advanceAndSample lets time pass in steps, and notes how many sessions there are.
+// advanceAndSample advances the clock by d and calls countSessions after each step.
 func (f *clusterFixture) advanceAndSample(d, step time.Duration) {
 	for ; d > 0; d -= step {
 		f.advance(step)
@@ -273,8 +273,8 @@ func (f *clusterFixture) advanceAndSample(d, step time.Duration) {
 	}
 }
 
-// wantDelivered fails the test unless each customer got its messages once, in order, over
-// one connection at a time.
+// wantDelivered fails the test unless each customer received their messages once, in order and over one connection
+// at a time.
 func (f *clusterFixture) wantDelivered(servers []*fakeMX, want string) {
 	f.t.Helper()
 	for i, server := range servers {

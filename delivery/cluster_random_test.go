@@ -13,9 +13,9 @@ import (
 
 var clusterSeed = flag.Uint64("cluster-seed", 0, "the only seed for TestRandomClusters; 0: several")
 
-// Leaders change, nodes die and come back, calls break, and mail comes in. No queue is
-// pushed by two at once, no node has more sessions than places, and in the end all
-// mail has arrived: in order, and twice only where a node died amid a session.
+// The test randomly changes leaders, crashes and restarts nodes, breaks RPCs and queues mail. No queue may have two
+// sessions at once, and no node may exceed its slots. All mail must arrive in order, with duplicates only if a node
+// crashed during a session.
 func TestRandomClusters(t *testing.T) {
 	seeds := []uint64{1, 2, 3, 4, 5, 6}
 	if *clusterSeed != 0 {
@@ -47,7 +47,7 @@ func runRandomCluster(t *testing.T, f *clusterFixture, rng *rand.Rand) {
 	}
 	for range 150 {
 		switch m := node(); rng.IntN(12) {
-		case 0: // the lead moves, or comes back
+		case 0: // leadership moves, possibly to the same node
 			if up[m] {
 				leader.SetLeader(false)
 				leader = m
@@ -67,7 +67,7 @@ func runRandomCluster(t *testing.T, f *clusterFixture, rng *rand.Rand) {
 			if !up[m] {
 				restart(m)
 			}
-		case 4: // calls only
+		case 4: // break only the RPCs
 			if up[m] {
 				close(m.disconnected)
 				m.disconnected = make(chan struct{})

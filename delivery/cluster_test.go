@@ -70,11 +70,11 @@ func TestAFollowerPlansNothing(t *testing.T) {
 	})
 }
 
-// What happens to a queue is told to every node, and the one with the session acts.
+// Every node receives a queue's effects, and the node with the session acts on them.
 func TestFollowerSessionIsNotifiedOfNewMailAndStops(t *testing.T) {
 	withCluster(t, 2, func(t *testing.T, f *clusterFixture) {
 		servers := f.addCustomers(2, func(int) *fakeMX { return &fakeMX{extensions: allExtensions, onData: acceptAfter(time.Second)} })
-		f.enqueueFor("c1", "1\r\n") // n1 is first among equals
+		f.enqueueFor("c1", "1\r\n") // n1 wins the tie and gets this session
 		f.enqueueFor("c2", "1\r\n")
 		f.advance(500 * time.Millisecond)
 		if running := f.countSessions(); running["n1"] != 1 || running["n2"] != 1 {
@@ -128,7 +128,7 @@ func TestQueuesOfANodeThatMayBeAliveWaitForTheirClaimsOnly(t *testing.T) {
 			t.Fatal(running)
 		}
 		f.nodes["n2"].crash()
-		f.nodes["n2"].dead.Store(false) // nobody can tell
+		f.nodes["n2"].dead.Store(false) // the other node cannot detect the crash
 		f.advanceAndSample(9*time.Minute, 10*time.Second)
 		if running := f.countSessions(); running["n1"] != 0 || running["n2"] != 3 {
 			t.Fatalf("after 9 minutes: %v; the claims of the dead node last ten", running)
@@ -138,7 +138,7 @@ func TestQueuesOfANodeThatMayBeAliveWaitForTheirClaimsOnly(t *testing.T) {
 		}
 		f.advanceAndSample(3*time.Minute, 10*time.Second)
 		for i, m := range servers {
-			if got := m.bodies(); got != "1" && got != "1 1" { // twice: it was sent, and the node died before it heard so
+			if got := m.bodies(); got != "1" && got != "1 1" { // a duplicate if the node crashed before recording the reply
 				t.Errorf("customer %d got %q", i+1, got)
 			}
 			f.wantQueued(spool.AccountQueue(customerLogin(i)), 0)
@@ -168,7 +168,7 @@ func TestTheLeaderChangesWhileSessionsRun(t *testing.T) {
 			f.enqueueFor(string(customerLogin(i)), "1\r\n")
 		}
 		leader := []string{"n1", "n2", "n3"}
-		for i := range 9 { // sometimes for a moment only
+		for i := range 9 { // sometimes with a brief gap between leaders
 			f.advanceAndSample(25*time.Second, 5*time.Second)
 			f.nodes[leader[i%3]].SetLeader(false)
 			f.advance([]time.Duration{0, time.Second, 0}[i%3])
@@ -184,7 +184,7 @@ func TestTheLeaderChangesWhileSessionsRun(t *testing.T) {
 	}, withSessions(4))
 }
 
-// The new leader knows from the rows alone what its predecessor gave away.
+// The new leader derives the sessions that its predecessor assigned from the replicated state alone.
 func TestANewLeaderCountsTheSessionsOfOthers(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
 		servers := f.addCustomers(9, slowServers(time.Minute))
@@ -202,7 +202,7 @@ func TestANewLeaderCountsTheSessionsOfOthers(t *testing.T) {
 	}, withSessions(4), func(c *Config) { c.SessionsPerNetwork = 3 })
 }
 
-// The leader dies: what it pushed is pushed by others at once, like all else.
+// After the leader crashes, the other nodes immediately take over its queues as well as the waiting ones.
 func TestTheLeaderDies(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, f *clusterFixture) {
 		servers := f.addCustomers(30, slowServers(time.Minute))
@@ -233,8 +233,8 @@ func TestTheLeaderDies(t *testing.T) {
 	}, withSessions(4))
 }
 
-// A call broke, and both nodes live: the place is given up when the session's claim
-// is gone, not before and not much later.
+// An RPC fails while both nodes keep running. The slot must be freed soon after the session's claim is released,
+// and not before.
 func TestLostRPCKeepsTheSlot(t *testing.T) {
 	withCluster(t, 2, func(t *testing.T, f *clusterFixture) {
 		servers := f.addCustomers(3, slowServers(time.Minute))
@@ -246,14 +246,14 @@ func TestLostRPCKeepsTheSlot(t *testing.T) {
 			t.Fatal(running)
 		}
 		n2 := f.nodes["n2"]
-		close(n2.disconnected) // the calls only
+		close(n2.disconnected) // break only the RPCs
 		n2.disconnected = make(chan struct{})
 		f.enqueueFor("c3", "1\r\n")
 		f.advance(30 * time.Second)
 		if running := f.countSessions(); running["n1"] != 1 || running["n2"] != 1 {
 			t.Fatalf("with one place each: %v", running)
 		}
-		f.advance(35 * time.Second) // both are over
+		f.advance(35 * time.Second) // both sessions have ended
 		if running := f.countSessions(); running["n1"]+running["n2"] != 1 {
 			t.Fatalf("the last queue did not get its turn: %v", running)
 		}
@@ -305,8 +305,8 @@ func TestAPausedNodeGetsNoSessions(t *testing.T) {
 	}, withSessions(2))
 }
 
-// A node was restarted amid its sessions. It ends their claims itself, and the leader
-// sees that in the rows.
+// A node restarts during its sessions. It releases their claims itself, and the leader detects this in the queue
+// records.
 func TestANodeIsRestarted(t *testing.T) {
 	withCluster(t, 2, func(t *testing.T, f *clusterFixture) {
 		servers := f.addCustomers(4, slowServers(10*time.Second))
@@ -324,7 +324,7 @@ func TestANodeIsRestarted(t *testing.T) {
 		for i := range servers {
 			f.wantQueued(spool.AccountQueue(customerLogin(i)), 0)
 		}
-		for i := range servers { // what the restart interrupted may have gone to the other one
+		for i := range servers { // the interrupted queues may have gone to the other node, so add more mail
 			f.enqueueFor(string(customerLogin(i)), "2\r\n")
 		}
 		f.advance(time.Minute)
@@ -359,7 +359,7 @@ func TestAnAssignmentForAQueueThatIsPushedAlreadyWaitsForItsEnd(t *testing.T) {
 		if f.claims["n2"] != 1 {
 			t.Fatal(f.claims)
 		}
-		if _, err := f.nodes["n1"].Serve(t.Context(), a, func() {}); err != nil { // empty now
+		if _, err := f.nodes["n1"].Serve(t.Context(), a, func() {}); err != nil { // the queue is empty now
 			t.Fatal(err)
 		}
 		f.nodes["n1"].SetLeader(true)

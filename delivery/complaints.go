@@ -8,18 +8,18 @@ import (
 	"bsmtpd/account/relay"
 )
 
-// Whoever has a mail server can make customers write to him, by their newsletters and answering
-// machines, and call all of it spam. So the word of one network counts a few times a day. That of the
-// large receivers counts each time: they know what they say, and nobody speaks for them.
+// An attacker with a mail server can attract mail from customers, such as newsletters and auto-replies, and reject
+// all of it as spam. Complaints from one network therefore count only a few times a day. Complaints from large
+// providers always count, because they are reliable and cannot be forged.
 const (
 	maxComplaintsPerNetwork = 3
 	complaintWindow         = 24 * time.Hour
-	complaintCacheSize      = 10_000 // that are remembered, twice
+	complaintCacheSize      = 10_000 // entries per genCache generation
 )
 
-// complaintLimiter counts what each network holds against each customer's server.
+// complaintLimiter counts each remote network's spam complaints about each customer's server.
 type complaintLimiter struct {
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards counts
 	counts genCache[complaintKey, *complaintCount]
 }
 
@@ -37,7 +37,7 @@ func newComplaintLimiter() *complaintLimiter {
 	return &complaintLimiter{counts: newGenCache[complaintKey, *complaintCount](complaintCacheSize)}
 }
 
-// Allow notes one more, and reports whether it counts.
+// Allow records a complaint and reports whether it is within the limit.
 func (c *complaintLimiter) Allow(client relay.Client, reporter netip.Addr, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

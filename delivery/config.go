@@ -13,8 +13,8 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Config is what an operator can set about pushing mail. All of it can change
-// while the server runs: sessions take what is set when they begin.
+// Config holds the delivery settings. All except Resolver can be reloaded while the server runs. A session uses the
+// settings that were in effect when it started.
 type Config struct {
 	Sessions                  int           `key:"sessions" default:"200" doc:"Maximum number of concurrent delivery sessions on this node. Scheduled retries and sweeps, which mostly find servers offline, can use only three quarters of them." reload:"yes"`
 	SessionsPerNetwork        int           `key:"sessions_per_network" default:"20" doc:"Maximum number of concurrent delivery sessions to one network (IPv4 /24, IPv6 /64). Applies to accounts whose route is an IP address. 0 means no limit." reload:"yes"`
@@ -46,7 +46,7 @@ type Config struct {
 	PixPause                  time.Duration `key:"pix_pause" default:"200ms" doc:"Delay before the last segment of a message sent through a PIX firewall, so that it is sent in a separate packet." reload:"yes"`
 }
 
-// Check reports what is not possible.
+// Check validates the settings and returns all errors found.
 func (c Config) Check() error {
 	var errs []error
 	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -123,7 +123,7 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// WithResolver returns a Host that uses Resolver for its lookups, or machine if Resolver is empty.
+// WithResolver returns a Host that uses Resolver for its lookups, or h if Resolver is empty.
 func (c *Config) WithResolver(h host.Host) host.Host {
 	if servers, err := c.resolverAddrs(); err == nil && len(servers) > 0 {
 		return h.WithResolver(host.NewDNS(servers))
@@ -131,7 +131,7 @@ func (c *Config) WithResolver(h host.Host) host.Host {
 	return h
 }
 
-// resolverAddrs is the addresses of Resolver.
+// resolverAddrs parses Resolver. The default port is 53.
 func (c *Config) resolverAddrs() (out []netip.AddrPort, err error) {
 	for _, text := range c.Resolver {
 		ap, err := netip.ParseAddrPort(text)
@@ -146,12 +146,12 @@ func (c *Config) resolverAddrs() (out []netip.AddrPort, err error) {
 	return out, nil
 }
 
-// limits are the planner's.
+// limits returns the configured limits for the plan.
 func (c *Config) limits() planLimits {
 	return planLimits{Sessions: c.Sessions, Background: backgroundShare(c.Sessions), PerNetwork: c.SessionsPerNetwork, PerDestination: c.ConnectionsPerDestination, MaxWaiting: c.MaxWaiting}
 }
 
-// backgroundShare is how many of some places timers and sweeps may take.
+// backgroundShare returns how many of the given session slots scheduled retries and sweeps may use.
 func backgroundShare(sessions int) int { return max(1, sessions*3/4) }
 
 // sessionConfig returns the settings that apply to a session.

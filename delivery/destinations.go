@@ -12,45 +12,49 @@ import (
 	"bsmtpd/spool"
 )
 
-// Destination is where the servers of a queue stand. Sessions to one site are counted together.
+// Destination identifies the servers of a queue. Sessions with the same Destination share a concurrency limit.
 type Destination struct {
-	Network netip.Prefix // of a customer's server, where its route is an address
-	MXSet   string       // servers of the world, by the name that sightings give them
+	Network netip.Prefix // the network of a customer's server, if its route is an IP address
+	MXSet   string       // the name of a set of remote MX hosts; see lookupMXSet
 }
 
-// providerPrefix begins the name of a receiver who has many sets of servers: where one of them is
-// dead, that says nothing of the others.
+// providerPrefix starts an MXSet that names a large provider. A provider has many sets of MX hosts, so one
+// unreachable set does not mark the whole destination as down.
 const providerPrefix = "@"
 
-// Bounds of what is known of servers in the world.
+// Parameters of destLimiter.
 const (
-	initialWindow    = 5      // connections to servers that nothing is known of
-	skippedCacheSize = 50_000 // queues that were told to wait for their servers, twice
+	initialWindow    = 5      // connection limit for a new destination
+	skippedCacheSize = 50_000 // skipped queues per genCache generation
 	throttleCooldown = time.Minute
 )
 
-// destLimiter says how many connections may go to each set of mail servers in the world.
+// destLimiter limits the concurrent connections to each set of remote MX hosts.
 //
-// Thousands of domains share one set, so the count is the set's and not the domain's. It begins
-// small, grows by one with every session that was served, so that it doubles with each round, and
-// is halved when the servers say that it is too much. Servers that do not answer are set aside:
-// the queues of all their domains are told so without a try, and keep no place from others. Now
-// and then one session looks. When it is served, the queues that were told to wait are tried.
+// The limit applies per set and not per domain, because thousands of domains can share one set. It starts small and
+// grows by one with each successful session, which doubles it in each round of sessions. It is halved when the
+// servers throttle.
 //
-// It is pure, and a hint like the plan: whoever begins to lead begins with the first window.
+// An unreachable destination is marked down. Attempts for all its queues then fail without connecting, so they do
+// not tie up slots. Periodically one session probes the destination. If it succeeds, the skipped queues are
+// retried.
+//
+// A destLimiter does no I/O. Like the plan, it is advisory and not replicated, so a node that first becomes leader
+// starts at initialWindow.
 type destLimiter struct {
-	maxConns int // connections to one
+	maxConns int // maximum connections per destination
 	states   genCache[Destination, *destState]
-	skipped  genCache[spool.QueueName, Destination] // queues that were told to wait
+	skipped  genCache[spool.QueueName, Destination] // queues that were skipped because their destination was down
 }
 
+// destState holds the connection limit (window) and availability of one destination.
 type destState struct {
 	window        int
-	cooldownUntil mail.Time // it does not grow before
+	cooldownUntil mail.Time // the window does not grow before this time
 
-	downReason string          // why the servers are set aside; empty: they are not
-	probeAt    mail.Time       // then one session looks
-	probeQueue spool.QueueName // whose session does
+	downReason string          // why the destination is marked down; empty if it is up
+	probeAt    mail.Time       // when a session may next probe the destination
+	probeQueue spool.QueueName // the queue whose session is probing; empty if there is none
 }
 
 func newDestLimiter() *destLimiter {
@@ -66,7 +70,8 @@ func (l *destLimiter) get(dest Destination) *destState {
 	return d
 }
 
-// connLimit is how many connections may go to a site. Queues of one that is set aside make none.
+// connLimit returns the connection limit for dest. A destination that is down has no limit, because its sessions do
+// not connect.
 func (l *destLimiter) connLimit(dest Destination) int {
 	d, ok := l.states.get(dest)
 	switch {
@@ -78,8 +83,8 @@ func (l *destLimiter) connLimit(dest Destination) int {
 	return min(d.window, l.maxConns)
 }
 
-// skipReason says why a queue whose turn has come is not to be tried; empty: it is. For an
-// operator who asks somebody looks before the time.
+// skipReason returns why a queue must not connect now, or "" if it may. It lets one queue probe a destination that
+// is down once probeAt is reached, or earlier for an urgent cause such as an operator's request.
 func (l *destLimiter) skipReason(it planItem, now mail.Time) string {
 	if it.Dest.MXSet == "" {
 		return ""
@@ -96,8 +101,8 @@ func (l *destLimiter) skipReason(it planItem, now mail.Time) string {
 	return d.downReason
 }
 
-// sessionConns is how many connections a session may make to a site to which used go already and for
-// which nobody else waits: half of the room, for somebody may come.
+// sessionConns returns how many connections a session may open to dest if used connections exist and no other queue
+// is waiting. It grants half of the free capacity, leaving the rest for later sessions.
 func (l *destLimiter) sessionConns(dest Destination, used int) int {
 	if limit := l.connLimit(dest); limit != math.MaxInt {
 		return max(1, (limit-used+1)/2)
@@ -105,14 +110,14 @@ func (l *destLimiter) sessionConns(dest Destination, used int) int {
 	return 1
 }
 
-// endProbe hears that the session of a queue has ended.
+// endProbe records that the session of q has ended, so that another queue may probe dest.
 func (l *destLimiter) endProbe(dest Destination, q spool.QueueName) {
 	if d, ok := l.states.get(dest); ok && d.probeQueue == q {
 		d.probeQueue = ""
 	}
 }
 
-// takeSkipped gives the queues that were told to wait for a site, and forgets them.
+// takeSkipped removes and returns the queues that were skipped while dest was down.
 func (l *destLimiter) takeSkipped(dest Destination) (queues []spool.QueueName) {
 	for _, m := range []map[spool.QueueName]Destination{l.skipped.current, l.skipped.previous} {
 		for q, queueDest := range m {
@@ -126,7 +131,8 @@ func (l *destLimiter) takeSkipped(dest Destination) (queues []spool.QueueName) {
 	return slices.Compact(queues)
 }
 
-// applyFeedback takes what a session has seen; again are queues that had to wait for these servers.
+// applyFeedback updates the state of dest from a session's feedback. If dest has recovered, it returns the skipped
+// queues.
 func (l *destLimiter) applyFeedback(dest Destination, now mail.Time, fb session.DestFeedback) (retry []spool.QueueName) {
 	d := l.get(dest)
 	status := fb.Status

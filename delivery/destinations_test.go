@@ -13,7 +13,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// addRemoteDomains are n domains of the world, each with the mail servers that at gives.
+// addRemoteDomains creates n remote domains with MX hosts at the addresses from mxAddrs, and returns their queues.
 func (f *fixture) addRemoteDomains(n int, name string, mxAddrs func(i int) []string) (queues []spool.QueueName) {
 	if f.dns.mx == nil {
 		f.dns.mx, f.dns.addrs = map[string][]*net.MX{}, map[string][]netip.Addr{}
@@ -30,7 +30,7 @@ func (f *fixture) addRemoteDomains(n int, name string, mxAddrs func(i int) []str
 	return queues
 }
 
-// enqueueEach queues a message for each domain while nothing is sent.
+// enqueueEach adds one message to each queue while delivery is paused.
 func (f *fixture) enqueueEach(queues ...spool.QueueName) {
 	f.pusher.Pause(true)
 	for _, q := range queues {
@@ -63,7 +63,7 @@ func TestNoLiveDestinationWaitsForDeadOnes(t *testing.T) {
 			f.serve(distinctAddrs(101)(i)[0]+":25", &fakeMX{extensions: allExtensions})
 		}
 		f.enqueueEach(append(dead, live...)...)
-		f.advance(25 * time.Second) // with places alone it took 200 seconds
+		f.advance(25 * time.Second) // without releasing slots, this would take 200 seconds
 		for _, q := range live {
 			f.wantQueued(q, 0)
 		}
@@ -79,7 +79,7 @@ func TestNoLiveDestinationWaitsForDeadOnes(t *testing.T) {
 	}, func(c *Config) { c.Sessions, c.MaxConnecting = 10, 30 })
 }
 
-// Who is hurried still asks the second server.
+// A session with a shortened connect timeout still tries the second MX host.
 func TestBackupMXIsTriedWithShortenedTimeout(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		queues := f.addRemoteDomains(100, "world", func(i int) []string { return append(distinctAddrs(100)(i), distinctAddrs(101)(i)...) })
@@ -117,7 +117,7 @@ func TestDeadServersAreSkippedForAllTheirDomains(t *testing.T) {
 		}
 		f.net.blackhole(server, false)
 		m := f.serve(server, &fakeMX{extensions: allExtensions})
-		f.advance(41 * time.Minute) // the longest wait of a queue that has failed so often
+		f.advance(41 * time.Minute) // the longest retry interval after this many failures
 		for _, q := range queues {
 			f.wantQueued(q, 0)
 		}
@@ -141,7 +141,7 @@ func TestDestinationConcurrencyGrowsWithSuccess(t *testing.T) {
 			t.Errorf("it began with %d connections", m.peakConns())
 		}
 		f.advance(time.Minute)
-		const ending = 10 // that the server has not seen the end of, while the next have begun
+		const ending = 10 // closed connections that the server still counts as open
 		if len(m.received()) != len(queues) || m.peakConns() > 20+ending || m.peakConns() < 2*initialWindow {
 			t.Errorf("%d messages over at most %d connections", len(m.received()), m.peakConns())
 		}

@@ -10,27 +10,27 @@ import (
 	"bsmtpd/spool"
 )
 
-// slotReleaseDelay is how long a session that looks for a server in the world keeps its place.
+// slotReleaseDelay is how long an outbound session keeps its slot while it is resolving or connecting.
 const slotReleaseDelay = 250 * time.Millisecond
 
-// dialWaiters is where sessions wait for an answer to their connections. Half of the world may be dead
-// at any time, and a connection that nobody answers takes longer than most mail needs: so a
-// session that waits for one gives its place back. A socket costs little, but not nothing: there
-// is room for so many, and when more want to wait, those that have waited longest are hurried.
+// dialWaiters tracks outbound sessions that are slow to connect. Many remote servers may be unreachable at any
+// time, and a connect timeout takes longer than most deliveries, so a waiting session releases its slot. Sockets
+// are cheap but not free, so the number of released slots is limited. Beyond the limit, the connect timeouts of the
+// oldest waiters are shortened.
 type dialWaiters struct {
-	onChange func() // the planner has more or fewer places
+	onChange func() // notifies the scheduler that the number of free slots has changed
 
-	mu                 sync.Mutex // guards what follows
+	mu                 sync.Mutex // guards the following fields
 	limit              int
 	waiters            []*dialWaiter // in order of arrival
-	released           int           // of them, those that have given their places back
-	releasedBackground int           // of these, those that a timer or sweep started
+	released           int           // number of waiters that have released their slots
+	releasedBackground int           // how many of those were started by a timer or sweep
 }
 
-// dialWaiter is one session in the lobby.
+// dialWaiter is one session's lookup or connection attempt.
 type dialWaiter struct {
 	owner          *dialWaiters
-	timer          *time.Timer // calls lobby.enter
+	timer          *time.Timer // calls dialWaiters.add after slotReleaseDelay
 	shortenTimeout context.CancelFunc
 	background     bool
 	released       bool
@@ -38,13 +38,13 @@ type dialWaiter struct {
 	done           bool
 }
 
-// add is called for a session that has waited for a while.
+// add registers an attempt that has lasted slotReleaseDelay, and releases its slot if the limit allows.
 func (d *dialWaiters) add(w *dialWaiter) {
 	defer d.onChange()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if w.done {
-		return // it has just ended its search
+		return // the attempt has just finished
 	}
 	d.waiters = append(d.waiters, w)
 	if d.released < d.limit {
@@ -54,7 +54,7 @@ func (d *dialWaiters) add(w *dialWaiter) {
 	}
 }
 
-// shortenOldest makes room for one more.
+// shortenOldest shortens the timeout of the oldest waiter that still has its full timeout.
 func (d *dialWaiters) shortenOldest() {
 	for _, w := range d.waiters {
 		if !w.shortened {
@@ -65,7 +65,7 @@ func (d *dialWaiters) shortenOldest() {
 	}
 }
 
-// adjustReleased lets a session out of its place, or back into one.
+// adjustReleased releases the slot of w if delta is 1, and takes it back if delta is -1.
 func (d *dialWaiters) adjustReleased(w *dialWaiter, delta int) {
 	w.released = delta > 0
 	d.released += delta
@@ -74,7 +74,7 @@ func (d *dialWaiters) adjustReleased(w *dialWaiter, delta int) {
 	}
 }
 
-// remove is called when the session has a connection, or has given up.
+// remove unregisters an attempt that has succeeded or failed. Another waiter may then release its slot.
 func (d *dialWaiters) remove(w *dialWaiter) {
 	d.mu.Lock()
 	w.done = true
@@ -91,7 +91,7 @@ func (d *dialWaiters) remove(w *dialWaiter) {
 	d.onChange()
 }
 
-// releasedSlots is how many sessions hold no place, and how many of them a timer or sweep started.
+// releasedSlots returns how many sessions have released their slots, and how many of them a timer or sweep started.
 func (d *dialWaiters) releasedSlots() (total, background int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -24,7 +24,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// wantBounceStatus fails the test unless one bounce is owed with a status.
+// wantBounceStatus fails the test unless exactly one bounce is pending and it has the given status.
 func (f *fixture) wantBounceStatus(status string) spool.DSNRecipient {
 	f.t.Helper()
 	f.wantQueued(customerQueue, 0)
@@ -147,7 +147,7 @@ func TestManyRecipientsTakeSeveralTransactions(t *testing.T) {
 	})
 }
 
-// TestBodiesArriveAsTheyAre over every way of sending, whatever stands in them.
+// Bodies must arrive unchanged in every sending mode, regardless of their content.
 func TestBodiesArriveAsTheyAre(t *testing.T) {
 	tier.LongUnderRace(t)
 	piece := rapid.SampledFrom([]string{".", "..", ".\r\n", "\r\n.\r\n", "\r\n", "a", "text", "\r\n..", "BDAT 1 LAST\r\n", "QUIT\r\n", strings.Repeat(strings.Repeat("y", 68)+"\r\n", 1000)})
@@ -207,7 +207,7 @@ func TestEndOfDataPassesAPixInOneSegment(t *testing.T) {
 	}
 }
 
-// selfSignedCert is a server's own for names, and the pool that trusts it.
+// selfSignedCert returns a server configuration with a self-signed certificate for name, and a pool that trusts it.
 func selfSignedCert(t *testing.T, name string) (*tls.Config, *x509.CertPool) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -250,7 +250,7 @@ func TestTLSPolicies(t *testing.T) {
 		offersTLS bool
 		trusted   bool
 		script    func(*mxConn, string) (string, bool)
-		reason    string // of the failure; empty: it arrives
+		reason    string // expected failure reason; empty if the message is delivered
 		secure    bool
 		conns     int
 	}{
@@ -302,7 +302,7 @@ func TestTLSPolicies(t *testing.T) {
 	}
 }
 
-// In TLS 1.3 a client has finished the handshake before the server has seen that it shows no certificate.
+// In TLS 1.3, the client completes the handshake before the server detects the missing client certificate.
 func TestAServerThatWantsOurCertificateGetsItsMailInClearText(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		conf, _ := selfSignedCert(t, "mail.jansen.example")
@@ -317,8 +317,8 @@ func TestAServerThatWantsOurCertificateGetsItsMailInClearText(t *testing.T) {
 	})
 }
 
-// Some that throttle a sender take his connection and STARTTLS, and then say nothing more. The queue behind
-// it must not wait for ever, nor for the next time.
+// Some servers throttle a sender by accepting STARTTLS and then not responding. The queue must neither hang nor
+// wait for its next retry.
 func TestAServerThatHangsAmidTheHandshakeHoldsUpNothingForLong(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		conf, _ := selfSignedCert(t, "mail.jansen.example")
@@ -340,7 +340,7 @@ func TestAServerThatHangsAmidTheHandshakeHoldsUpNothingForLong(t *testing.T) {
 	})
 }
 
-// TestDrainIsBoundByBandwidthNotLatency: 100 messages at 200 ms round trip.
+// The test sends 100 messages with a 200 ms round trip.
 func TestDrainIsBoundByBandwidthNotLatency(t *testing.T) {
 	for name, limit := range map[string]time.Duration{"chunking": 2 * time.Second, "pipelining": 23 * time.Second} {
 		t.Run(name, func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 
 const failoverQueue = spool.QueueName("out/world.example")
 
-// addTwoMXHosts is a domain in the world with a second server for when the first takes nothing.
+// addTwoMXHosts gives world.example a primary and a backup MX host. A nil server refuses connections.
 func (f *fixture) addTwoMXHosts(first, second *fakeMX) {
 	f.dns.mx = map[string][]*net.MX{"world.example": {{Host: "mx2.world.example.", Pref: 20}, {Host: "mx1.world.example.", Pref: 10}}}
 	f.dns.addrs = map[string][]netip.Addr{"mx1.world.example": addrs("192.0.2.51"), "mx2.world.example": addrs("192.0.2.52")}
@@ -28,7 +28,7 @@ func (f *fixture) addTwoMXHosts(first, second *fakeMX) {
 	}
 }
 
-// replyTo answers a command with a text; one that ends in "$" is the last.
+// replyTo returns a script that replies to verb with text. If text ends in "$", the server then disconnects.
 func replyTo(verb, text string) func(*mxConn, string) (string, bool) {
 	return func(c *mxConn, line string) (string, bool) {
 		if !strings.HasPrefix(line, verb) {
@@ -72,7 +72,7 @@ func TestNextMXIsTriedAfterDeferral(t *testing.T) {
 	}
 }
 
-// The first server sees what waits before the second is asked, and yet not a whole long queue.
+// Waiting mail is offered to the first server before failover, but not all of a long queue.
 func TestALongQueueIsNotShownToAServerThatTakesNothing(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var rcpts atomic.Int32
@@ -98,8 +98,7 @@ func TestALongQueueIsNotShownToAServerThatTakesNothing(t *testing.T) {
 	})
 }
 
-// Some recipients are put off, and others are to be asked for once more, in a transaction of
-// their own: the latter are, however many of the former there are.
+// Recipients over the server's limit are retried in a new transaction, however many other recipients are deferred.
 func TestExcessRecipientsAreRetriedAmongManyDeferrals(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		first := &fakeMX{extensions: allExtensions, script: func(c *mxConn, line string) (string, bool) {
@@ -128,7 +127,7 @@ func TestExcessRecipientsAreRetriedAmongManyDeferrals(t *testing.T) {
 	}, func(c *Config) { c.WindowMessages = 4 })
 }
 
-// The first server says "later", the second takes no message of that size: it is not returned.
+// The first server defers the message, and it exceeds the second server's size limit. It must not bounce.
 func TestBackupMXSizeLimitDoesNotBounceDeferredMail(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addTwoMXHosts(&fakeMX{extensions: extensionsExcept("CHUNKING"), script: replyTo("RCPT", "451 4.7.1 greylisted")}, &fakeMX{extensions: []string{"SIZE 100"}})
@@ -178,8 +177,8 @@ func TestAMessageIsDeferredWhenNoServerTakesIt(t *testing.T) {
 	}
 }
 
-// A server may look for viruses for ten minutes before it answers (RFC 5321 section
-// 4.5.3.2.6). Whoever asks for the queue meanwhile must not make a second copy.
+// A server may scan a message for ten minutes before it replies (RFC 5321 section 4.5.3.2.6). Triggering the queue
+// meanwhile must not cause a duplicate.
 func TestTriggerDoesNotAbortWaitForFinalReply(t *testing.T) {
 	tier.LongUnderRace(t)
 	for name, trigger := range map[string]func(*fixture){
@@ -203,10 +202,10 @@ func TestTriggerDoesNotAbortWaitForFinalReply(t *testing.T) {
 	}
 }
 
-// A line of 33.6 kbit/s carries what our system has taken from us for a minute. A login or an
-// operator meanwhile must not make another copy.
+// At 33.6 kbit/s, the socket's send buffer takes a minute to drain. A login or operator trigger meanwhile must not
+// cause a duplicate.
 func TestTriggerDoesNotAbortSlowTransfer(t *testing.T) {
-	for _, size := range []int{200_000, 1_000_000} { // all of it waits in our system; or a part
+	for _, size := range []int{200_000, 1_000_000} { // smaller and larger than the send buffer
 		forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 			f.net.setBandwidth(33_600, 200*time.Millisecond)
 			f.addCustomer(m)
@@ -224,8 +223,8 @@ func TestTriggerDoesNotAbortSlowTransfer(t *testing.T) {
 	}
 }
 
-// What a connection has not brought to the other side when it is given up must not arrive
-// later, beside the copy that is sent over the next one.
+// Unsent data of an aborted connection must be discarded. Otherwise it could arrive in addition to the copy sent on
+// the next connection.
 func TestWhatIsGivenUpDoesNotArriveLater(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var mails atomic.Int32
@@ -249,9 +248,9 @@ func TestWhatIsGivenUpDoesNotArriveLater(t *testing.T) {
 	})
 }
 
-// The line that a connection was made over may be gone: then a login ends it soon.
+// A connection's link may be gone, so a login aborts a stalled connection early.
 func TestALoginEndsAConnectionThatIsDead(t *testing.T) {
-	for _, verb := range []string{"RCPT", "BDAT"} { // at BDAT the message has left us, and reaches nobody
+	for _, verb := range []string{"RCPT", "BDAT"} { // at BDAT, the message has been written but is never received
 		withFixture(t, func(t *testing.T, f *fixture) {
 			first := true
 			m := f.addCustomer(&fakeMX{extensions: allExtensions, script: func(_ *mxConn, line string) (string, bool) {

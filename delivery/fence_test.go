@@ -12,12 +12,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// stallSecondNode is n2 in the middle of a push of c2's queue when the process is stopped (as
-// by SIGSTOP): it neither extends its claim nor hears anything. The other side's slowness
-// stands for the writer who stands still.
+// stallSecondNode simulates n2 being frozen, as by SIGSTOP, while it delivers the queue of c2. It can neither renew
+// its claim nor receive RPCs. A slow receiver simulates the frozen writer.
 func stallSecondNode(f *clusterFixture, body string) {
 	f.t.Helper()
-	f.enqueueFor("c1", "1\r\n") // which n1 pushes for hours
+	f.enqueueFor("c1", "1\r\n") // keeps n1 busy for a long time
 	f.advance(time.Second)
 	f.enqueueFor("c2", body)
 	f.advance(5 * time.Second)
@@ -65,7 +64,8 @@ func TestASessionThatWakesAfterItsClaimBeginsNoBody(t *testing.T) {
 	}
 }
 
-// The other node is refused, so that the message is still there to be ended.
+// The server drops the other node's connection, so the message is still queued when the stalled session could
+// complete it.
 func TestASessionThatWakesAfterItsClaimDoesNotEndAMessage(t *testing.T) {
 	body := strings.Repeat(strings.Repeat("x", 62)+"\r\n", 40_000) // 2.4 MiB
 	for _, offers := range [][]string{{"8BITMIME"}, {"PIPELINING"}, allExtensions} {
@@ -75,9 +75,9 @@ func TestASessionThatWakesAfterItsClaimDoesNotEndAMessage(t *testing.T) {
 					return "drop", i == 1 && c.n == 2
 				}}
 			})
-			f.net.setBandwidth(8*3000, 0) // 14 minutes
+			f.net.setBandwidth(8*3000, 0) // the body takes 14 minutes
 			stallSecondNode(f, body)
-			f.net.setBandwidth(8_000_000, 0) // for connections from now on
+			f.net.setBandwidth(8_000_000, 0) // applies only to new connections
 			f.advance(20 * time.Minute)
 			if n, conns := len(all[1].received()), all[1].connections(); n != 0 || conns != 2 {
 				t.Fatalf("%v: %d arrived over %d connections; the woken session ended its message", offers, n, conns)
@@ -91,12 +91,13 @@ func TestASessionThatWakesAfterItsClaimDoesNotEndAMessage(t *testing.T) {
 	}
 }
 
-// What had left whole when the claim ended is believed; what had not is sent again.
+// A message that was fully sent before the claim expired is recorded as delivered. A partially sent one is sent
+// again.
 func TestMailSentBeforeClaimExpiryIsRecorded(t *testing.T) {
 	body := strings.Repeat(strings.Repeat("x", 62)+"\r\n", 20_000)
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(20 * time.Second)})
-		f.net.setBandwidth(8*10_000, 0) // two minutes
+		f.net.setBandwidth(8*10_000, 0) // the body takes two minutes
 		f.pusher.Pause(true)
 		f.enqueueFor("jansen", "1\r\n")
 		f.enqueueFor("jansen", body)
@@ -115,7 +116,7 @@ func TestMailSentBeforeClaimExpiryIsRecorded(t *testing.T) {
 	}, func(c *Config) { c.DataTimeout = 30 * time.Minute })
 }
 
-// laggingState have no bodies for a while.
+// laggingState is a State whose body reads fail with err while lagging is set.
 type laggingState struct {
 	State
 	lagging atomic.Bool

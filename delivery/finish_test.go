@@ -15,7 +15,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// wantDueNow fails the test unless a queue with n messages is due at once.
+// wantDueNow fails the test unless the customer's queue has n messages and is unclaimed and due.
 func (f *fixture) wantDueNow(n int) {
 	f.t.Helper()
 	f.wantQueued(customerQueue, n)
@@ -24,7 +24,7 @@ func (f *fixture) wantDueNow(n int) {
 	}
 }
 
-// acceptAfter answers the end of each message after a time.
+// acceptAfter returns an onData function that accepts each message after a delay of d.
 func acceptAfter(d time.Duration) func(*mxConn, *receivedMessage) string {
 	return func(*mxConn, *receivedMessage) string {
 		time.Sleep(d)
@@ -43,7 +43,7 @@ func TestMailThatTheStoppedSessionHadSeenIsDueAtOnce(t *testing.T) {
 		f.stop()
 		f.wantDueNow(1)
 	})
-	withFixture(t, func(t *testing.T, f *fixture) { // it had not come to the second route
+	withFixture(t, func(t *testing.T, f *fixture) { // the session stops before its second route
 		f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: acceptAfter(5 * time.Second)})
 		f.dir.putDomain("branch.example", "jansen", directory.Route{Host: "192.0.2.20"})
 		f.pusher.Pause(true)
@@ -72,7 +72,7 @@ func TestStopDuringTheSearchForAServerSaysNothingAboutIt(t *testing.T) {
 		f.addCustomer(&fakeMX{extensions: allExtensions})
 		f.net.blackhole(customerAddr, true)
 		f.enqueueFor("jansen", "1\r\n")
-		f.advance(45 * time.Minute) // three attempts, of which none found the server
+		f.advance(45 * time.Minute) // three failed attempts
 		before := f.accountQueue("jansen")
 		f.trigger(customerQueue, spool.CauseOperator)
 		f.advance(time.Second)
@@ -97,7 +97,7 @@ func TestSessionLingersWhileAnAnswerIsAwaited(t *testing.T) {
 	})
 }
 
-// slowSpool takes a time for each command.
+// slowSpool delays each Settle and Finish command.
 type slowSpool struct {
 	*fixture
 	delay time.Duration
@@ -117,7 +117,7 @@ func (l *slowSpool) Finish(ctx context.Context, c spool.Finish) (spool.FinishRes
 	return l.fixture.Finish(ctx, c)
 }
 
-// What the customer's server has taken at the last moment is not sent again after the start.
+// A message accepted just before the shutdown timeout must not be sent again after the restart.
 func TestStopRecordsWhatWasSentAtTheLastMoment(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
@@ -145,7 +145,7 @@ func (l *lateMailSpool) Finish(ctx context.Context, c spool.Finish) (spool.Finis
 	r, err := l.fixture.Finish(ctx, c)
 	l.once.Do(func() {
 		l.enqueueFor("jansen", "late\r\n")
-		time.Sleep(10 * time.Millisecond) // the hint is taken while the session still counts as running
+		time.Sleep(10 * time.Millisecond) // the wakeup is handled while the session still counts as running
 	})
 	return r, err
 }
@@ -173,7 +173,7 @@ func TestWindowBoundsWhatIsInFlight(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(t *testing.T, f *fixture) {
 				m := f.addCustomer(&fakeMX{extensions: allExtensions, onData: acceptAfter(time.Minute)})
-				f.net.latency = time.Second // the commands are seen before the first answer
+				f.net.latency = time.Second // the commands are sent before the first reply arrives
 				f.pusher.Pause(true)
 				for range 10 {
 					f.enqueueFor("jansen", strings.Repeat("x", 998)+"\r\n")

@@ -31,8 +31,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// fixture is a spool with real rows, moved by real moves without a log, and a made-up
-// network. Its methods are what happens in a story.
+// fixture runs a Pusher against a real spool and a simulated network. Commands are applied directly, without a Raft
+// log. Its methods are the steps of a test scenario.
 type fixture struct {
 	t   *testing.T
 	net *memNet
@@ -41,16 +41,16 @@ type fixture struct {
 	reg *metric.Registry
 
 	db          *kv.Store
-	mu          sync.Mutex // guards what follows, and orders the moves
+	mu          sync.Mutex // guards the following fields and serializes commands
 	index       uint64
-	clockSkew   atomic.Int64 // how far machine time is ahead of the right time
-	spoolErr    error        // what every command answers, while it is set
+	clockSkew   atomic.Int64 // how far the state machine's time is ahead of the system clock
+	spoolErr    error        // if not nil, every command fails with it
 	onCommand   func(command any)
-	statsFunc   func() EnqueueStats // of new mail; nil: there is none
+	statsFunc   func() EnqueueStats // nil if there is no incoming mail
 	pusher      *Pusher
-	housekeeper *Housekeeper // nil: nobody keeps house
-	peers       []*Pusher    // of the other nodes, if there are any
-	copies      []spool.Copy // of what is queued from now on; nil: as it comes
+	housekeeper *Housekeeper // may be nil
+	peers       []*Pusher    // the other nodes, if any
+	copies      []spool.Copy // applied to newly queued messages; nil to store them unchanged
 	cancel      context.CancelFunc
 	done        chan struct{}
 }
@@ -62,7 +62,7 @@ func testConfig() Config {
 		ClaimTTL: 10 * time.Minute, ReportInterval: 50 * time.Millisecond, StopTimeout: 20 * time.Second, PixPause: 200 * time.Millisecond}
 }
 
-// withFixture runs a test in a bubble with faked time.
+// withFixture runs fn in a synctest bubble, with a fake clock.
 func withFixture(t *testing.T, fn func(t *testing.T, f *fixture), opts ...func(*Config)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -80,7 +80,7 @@ func newFixture(t *testing.T, opts ...func(*Config)) *fixture {
 	return f
 }
 
-// newBareFixture has nobody yet who pushes.
+// newBareFixture returns a fixture without a Pusher.
 func newBareFixture(t *testing.T) *fixture {
 	db, err := kv.Open("/db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 256 << 10, Logger: discardLogger{}})
 	if err != nil {
@@ -102,7 +102,7 @@ func (f *fixture) config(opts ...func(*Config)) Config {
 	return cfg
 }
 
-// deps are a node's, its spool aside.
+// deps returns a node's dependencies, except for Spool.
 func (f *fixture) deps(node string, reg *metric.Registry) Deps {
 	return Deps{Host: f.host(), Self: Self{node, smtpclient.Identity{Hostname: "bsmtp.example.net",
 		ListenAddrs: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("198.51.100.1:25")} }}},
@@ -110,7 +110,7 @@ func (f *fixture) deps(node string, reg *metric.Registry) Deps {
 		Log: slog.New(slog.NewTextHandler(f.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), MailLog: metric.NewMailLog(slog.New(slog.DiscardHandler)), Metrics: reg}
 }
 
-// enqueueStats is what cluster.Node.Arrivals gives.
+// enqueueStats simulates cluster.Node.IntakeStats.
 func (f *fixture) enqueueStats() EnqueueStats {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -120,7 +120,7 @@ func (f *fixture) enqueueStats() EnqueueStats {
 	return f.statsFunc()
 }
 
-// now is what cluster.Node.Now gives.
+// now simulates cluster.Node.Now.
 func (f *fixture) now() mail.Time { return mail.At(time.Now().Add(time.Duration(f.clockSkew.Load()))) }
 
 type discardLogger struct{}
@@ -157,7 +157,7 @@ func (f *fixture) close() {
 	}
 }
 
-// apply applies one command and hands out its effects, as the cluster does.
+// apply applies one command and dispatches its effects, as the cluster does.
 func (f *fixture) apply(command any, fn func(*spool.Txn) error) error {
 	f.mu.Lock()
 	if f.onCommand != nil {
@@ -255,8 +255,7 @@ var (
 	_ HousekeepingSpool = (*fixture)(nil)
 )
 
-// serve starts a customer's server at 192.0.2.N:25 for account "jansen" and makes
-// the account, if it is the first.
+// serve starts m at addr on the simulated network.
 func (f *fixture) serve(addr string, m *fakeMX) *fakeMX {
 	f.t.Helper()
 	m.t = f.t
@@ -271,13 +270,13 @@ func (f *fixture) serve(addr string, m *fakeMX) *fakeMX {
 
 const customerAddr = "192.0.2.10:25"
 
-// addCustomer is a customer with a server at 192.0.2.10.
+// addCustomer creates the account jansen and starts m as its server at customerAddr.
 func (f *fixture) addCustomer(m *fakeMX) *fakeMX {
 	f.dir.putAccount("jansen", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.10")}})
 	return f.serve(customerAddr, m)
 }
 
-// enqueueFor queues a message for an address of the account and lets it be pushed.
+// enqueueFor queues a message for an account, which triggers delivery. The default recipient is info@LOGIN.example.
 func (f *fixture) enqueueFor(login, body string, to ...string) mail.ID {
 	f.t.Helper()
 	if len(to) == 0 {
@@ -321,7 +320,7 @@ func (f *fixture) enqueue(q spool.QueueName, env mail.Envelope, body string, to 
 }
 
 func notifyOf(env mail.Envelope) mail.Notify {
-	if env.EnvID != "" { // a sender who asks for notifications
+	if env.EnvID != "" { // a sender that requests DSNs
 		return mail.NotifySuccess | mail.NotifyFailure
 	}
 	return 0
@@ -352,7 +351,7 @@ func (f *fixture) act(a spool.Act) (r spool.ActResult) {
 	return r
 }
 
-// advance lets time pass, and then whatever is under way come to rest.
+// advance advances the clock by d and waits until all goroutines are blocked.
 func (f *fixture) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -388,7 +387,8 @@ func (f *fixture) pendingDSNs() []spool.PendingDSN {
 	return o
 }
 
-// wantQueued fails the test unless a queue holds n messages and has a next event if any.
+// wantQueued fails the test unless q holds n messages and every queue with mail is scheduled. It returns the
+// messages.
 func (f *fixture) wantQueued(q spool.QueueName, n int) []spool.Message {
 	f.t.Helper()
 	got := f.messages(q)
@@ -396,7 +396,7 @@ func (f *fixture) wantQueued(q spool.QueueName, n int) []spool.Message {
 		row, _, _ := spool.Reader{R: f.db}.Queue(q)
 		f.t.Fatalf("%d messages left in %s, want %d; last words %q", len(got), q, n, row.LastReason)
 	}
-	snap := f.db.Snapshot() // a session may be at work
+	snap := f.db.Snapshot() // a session may be running
 	defer snap.Close()
 	if unscheduled, err := (spool.Reader{R: snap}).CountUnscheduled(); unscheduled != 0 || err != nil {
 		f.t.Fatalf("%d queues without a next event, %v", unscheduled, err)
@@ -450,13 +450,12 @@ type memDirectory struct {
 	accounts     map[mail.Login]directory.Account
 	domains      map[mail.Domain]directory.Domain
 	servers      []*fakeMX
-	routeChanged mail.Time // when the last new way was set
+	routeChanged mail.Time // time of the last route change
 }
 
 var _ session.Directory = (*memDirectory)(nil)
 
-// distantPast is when the routes of the tests were set: what the servers there took lately they
-// took since then.
+// distantPast is the default change time of routes in tests. It precedes every delivery.
 const distantPast mail.Time = -1
 
 func (d *memDirectory) putAccount(login mail.Login, a directory.Account) {
@@ -492,7 +491,7 @@ func (d *memDirectory) Domain(name mail.Domain) (*directory.Domain, error) {
 	return nil, nil
 }
 
-// RouteChangedSince goes by what markRouteChanged and markQuotaChanged have done.
+// RouteChangedSince reports changes made by markRouteChanged, but not by markQuotaChanged.
 func (d *memDirectory) RouteChangedSince(login mail.Login, since mail.Time) (bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -511,11 +510,11 @@ func (d *memDirectory) DomainsOf(login mail.Login) ([]directory.Domain, error) {
 	return out, nil
 }
 
-// memDNS answers from its maps; what is in neither does not exist.
+// memDNS resolves names from its maps. All other names do not exist.
 type memDNS struct {
 	mx    map[string][]*net.MX
 	addrs map[string][]netip.Addr
-	err   error // of every look-up
+	err   error // if not nil, every lookup fails with it
 }
 
 var _ host.DNS = (*memDNS)(nil)

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// rejectAndDisconnect refuses one recipient for good, and hangs up with that.
+// rejectAndDisconnect is a script that permanently rejects the recipient bad@ and then disconnects.
 func rejectAndDisconnect(c *mxConn, line string) (string, bool) {
 	if !strings.HasPrefix(line, "RCPT TO:<bad@") {
 		return "", false
@@ -107,18 +107,17 @@ func TestRecipientsThatWereTooManyGetATransactionOfTheirOwn(t *testing.T) {
 
 var flakySeed = flag.Uint64("flaky-seed", 0, "the only seed for TestFlakyServers; 0: several")
 
-// flakyServer is a server that at any point answers, refuses, stalls or hangs up. It remembers
-// what it said, and to whom.
+// flakyServer randomly accepts, refuses, stalls or disconnects at any step. It records its final reply for each
+// recipient.
 type flakyServer struct {
 	t       *testing.T
 	mu      sync.Mutex // guards what follows
 	rng     *rand.Rand
 	healthy bool
-	replies map[string]string // "message recipient" that was taken or refused for good, and told so
+	replies map[string]string // final replies, keyed by "sender recipient"
 }
 
-// nextFault is what happens at one command: an answer in place of the usual one, and whether
-// the connection ends with it.
+// nextFault chooses the fault for one command: a replacement reply, if any, and whether to disconnect.
 func (s *flakyServer) nextFault() (reply string, disconnect bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,8 +145,8 @@ func (s *flakyServer) nextFault() (reply string, disconnect bool) {
 	return "", false
 }
 
-// recordReply notes an answer that ends a recipient's wait. One who was refused may be tried again:
-// nothing speaks for the server yet.
+// recordReply records a final reply, and fails the test if the recipient was already accepted. A rejected recipient
+// may be retried, because the server may still be unproven.
 func (s *flakyServer) recordReply(from, to, reply string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -220,8 +219,8 @@ func (s *flakyServer) onData(c *mxConn, a *receivedMessage) string {
 	return "drop"
 }
 
-// Whatever a server does at whatever point: sessions end, each answer that it gave counts,
-// nothing arrives again after it said yes, and in the end all mail has arrived or gone back.
+// Regardless of the server's faults, sessions must end and every reply must count. An acknowledged message must not
+// be sent again, and all mail must eventually be delivered or bounced.
 func TestFlakyServers(t *testing.T) {
 	tier.LongUnderRace(t)
 	seeds := []uint64{*flakySeed}
@@ -245,7 +244,7 @@ func TestFlakyServers(t *testing.T) {
 }
 
 func runFlakyServer(t *testing.T, f *fixture, rng *rand.Rand) {
-	// A stream of its own: the server answers while the story still draws.
+	// The server needs its own RNG, because it runs concurrently with the test.
 	s := &flakyServer{t: t, rng: rand.New(rand.NewPCG(rng.Uint64(), 4)), replies: map[string]string{}}
 	m := &fakeMX{script: s.script, onData: s.onData, strict: rng.IntN(2) == 0, delay: time.Duration(rng.IntN(3)) * 10 * time.Millisecond}
 	for _, offer := range allExtensions {

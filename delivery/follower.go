@@ -6,19 +6,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// assignmentRequest is a session that another node's planner has asked for.
+// assignmentRequest passes an Assignment from the leader to this node's scheduler loop.
 type assignmentRequest struct {
 	Assignment
-	reply   chan error    // 1 deep; nil: the session is at work
-	started chan struct{} // closed when the answer to the claim is known
-	report  chan Report   // 1 deep
+	reply   chan error    // capacity 1; receives nil if the session is running
+	started chan struct{} // closed when the claim is granted or denied
+	report  chan Report   // capacity 1
 }
 
-// Serve pushes a queue for the leader, exactly as a session of this node's own
-// planner, and returns when the session has ended. claimed is called when the answer
-// to its claim is known. If ctx ends the session goes on, for its claim stands in the
-// rows. An error that is ErrNotStarted means that there was no session; mail.Limit: all
-// places of this node are taken.
+// Serve runs a session that the leader has assigned to this node, just like a locally scheduled one, and waits for
+// it to end. It calls onClaim when the claim is granted or denied. If ctx is canceled, the session continues,
+// because its claim is in the replicated state.
+//
+// An error that wraps ErrNotStarted means that no session was started. Its kind is mail.Limit if this node has no
+// free slot.
 func (p *Pusher) Serve(ctx context.Context, a Assignment, onClaim func()) (Report, error) {
 	stopped := p.stopped.Load()
 	if stopped == nil {
@@ -49,7 +50,7 @@ func (p *Pusher) Serve(ctx context.Context, a Assignment, onClaim func()) (Repor
 	}
 }
 
-// Capacity is what this node can take from a leader.
+// Capacity returns this node's capacity for sessions assigned by the leader.
 func (p *Pusher) Capacity() Capacity {
 	accepting := false
 	if stopped := p.stopped.Load(); stopped != nil && !p.paused.Load() {
@@ -63,14 +64,15 @@ func (p *Pusher) Capacity() Capacity {
 	return Capacity{Sessions: p.conf.Load().Sessions, Dialing: dialing, BackgroundDialing: backgroundDialing, Accepting: accepting}
 }
 
-// slots is how many sessions this node may have now.
+// slots returns the current limit on this node's sessions, including sessions that released their slots while
+// connecting.
 func (p *Pusher) slots() int {
 	dialing, _ := p.dialWaiters.releasedSlots()
 	return p.conf.Load().Sessions + dialing
 }
 
-// handleAssignment begins the session that another node asks for. A queue that this node pushes
-// already, for a leader before, has the one session: the caller waits for its end.
+// handleAssignment starts the session that the leader has requested. If this node already has a session for the
+// queue, assigned by a previous leader, the request waits for that session instead.
 func (p *Pusher) handleAssignment(ctx context.Context, req *assignmentRequest) {
 	s := p.sessions[req.Queue]
 	switch {

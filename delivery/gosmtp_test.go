@@ -22,7 +22,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// goSMTPServer is go-smtp's server: somebody else's reading of the standards.
+// goSMTPServer is a backend for the go-smtp server, an independent implementation of the standards.
 type goSMTPServer struct {
 	mu   sync.Mutex // guards mail
 	mail []receivedMessage
@@ -67,7 +67,7 @@ func (s *goSMTPSession) Data(r io.Reader) error {
 	return nil
 }
 
-// noChunkListener takes CHUNKING out of what a server offers.
+// noChunkListener hides CHUNKING from a server's EHLO reply.
 type noChunkListener struct{ net.Listener }
 
 func (l noChunkListener) Accept() (net.Conn, error) {
@@ -93,7 +93,7 @@ func TestGoSMTPServerTakesEverything(t *testing.T) {
 	}
 }
 
-// listen starts the peer on this machine, until the test has ended.
+// listen runs the server on the loopback interface until the test ends.
 func (p *goSMTPServer) listen(t *testing.T, chunking, withTLS bool) netip.AddrPort {
 	srv := smtp.NewServer(p)
 	srv.Domain, srv.EnableSMTPUTF8, srv.EnableDSN, srv.MaxRecipients = "peer.example", true, true, 1000
@@ -106,7 +106,7 @@ func (p *goSMTPServer) listen(t *testing.T, chunking, withTLS bool) netip.AddrPo
 		t.Fatal(err)
 	}
 	addr := l.Addr().(*net.TCPAddr).AddrPort()
-	if !chunking && !withTLS { // inside TLS nothing can be masked
+	if !chunking && !withTLS { // the EHLO reply cannot be altered under TLS
 		l = noChunkListener{l}
 	}
 	served := make(chan error, 1)

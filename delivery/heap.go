@@ -1,11 +1,11 @@
 package delivery
 
-// indexedHeap is a binary heap whose elements know their place in it, so that one in
-// the middle can be moved or taken out in O(log n).
+// indexedHeap is a binary heap whose elements store their own index, so that any element can be updated or removed
+// in O(log n).
 type indexedHeap[T any] struct {
 	items []*T
 	less  func(a, b *T) bool
-	index func(*T) *int // where an element keeps its place; -1: not in this heap
+	index func(*T) *int // returns an element's index field, which is -1 outside the heap
 }
 
 func (h *indexedHeap[T]) len() int { return len(h.items) }

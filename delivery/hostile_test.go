@@ -9,8 +9,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// sendAndWantQueued fails the test unless the mail is still queued after a session that
-// ended within a time, with these words and this outcome.
+// sendAndWantQueued queues a message. It fails the test unless the session ends within d with the given outcome and
+// reason, leaving the message queued.
 func (f *fixture) sendAndWantQueued(d time.Duration, outcome spool.Outcome, reason string) {
 	f.t.Helper()
 	f.enqueueFor("jansen", "hello\r\n")
@@ -28,7 +28,7 @@ func (f *fixture) sendAndWantQueued(d time.Duration, outcome spool.Outcome, reas
 	}
 }
 
-// rawScript serves a function for each connection.
+// rawScript returns a script that passes the connection to f at the first command and then disconnects.
 func rawScript(f func(c *mxConn)) func(c *mxConn, line string) (string, bool) {
 	return func(c *mxConn, _ string) (string, bool) {
 		f(c)
@@ -104,7 +104,7 @@ func TestPrematureSuccessReplyIsIgnored(t *testing.T) {
 		m := f.addCustomer(&fakeMX{extensions: allExtensions, script: func(c *mxConn, line string) (string, bool) {
 			if strings.HasPrefix(line, "BDAT") {
 				c.reply("250 2.0.0 ok")
-				time.Sleep(time.Minute) // and reads nothing more
+				time.Sleep(time.Minute) // stop reading
 				return "drop", true
 			}
 			return "", false
@@ -124,7 +124,7 @@ func TestUnreachableServerIsTriedAgainAfterTwentyMinutes(t *testing.T) {
 		f.net.blackhole(customerAddr, true)
 		start := time.Now()
 		f.sendAndWantQueued(15*time.Second, spool.OutcomeFailed, "connection to 192.0.2.10:25 timed out after 10s")
-		f.enqueueFor("jansen", "second\r\n") // is not tried: the server is known to be away
+		f.enqueueFor("jansen", "second\r\n") // triggers no attempt, because the server is known to be offline
 		f.advance(19 * time.Minute)
 		if n := len(f.net.dialled()); n != 1 {
 			t.Fatal(n, "connections were tried")
@@ -166,8 +166,8 @@ func TestLoginPushesAtOnce(t *testing.T) {
 	})
 }
 
-// TestConnectionLostInTheMiddle: the message in doubt says so and waits for the timer, and
-// all others arrive over the next connection.
+// The interrupted message records the lost connection and waits for its retry. All others arrive on the next
+// connection.
 func TestConnectionLostInTheMiddle(t *testing.T) {
 	for _, reply := range []string{"keep and drop", "drop"} {
 		forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -198,7 +198,7 @@ func TestConnectionLostInTheMiddle(t *testing.T) {
 			f.wantQueued(customerQueue, 0)
 			want := "1 2 4 5 6 3"
 			if reply == "keep and drop" {
-				want = "1 2 3 4 5 6 3" // nobody could know
+				want = "1 2 3 4 5 6 3" // an unavoidable duplicate
 			}
 			if got := m.bodies(); got != want {
 				t.Fatal(got)
@@ -271,8 +271,7 @@ func TestRejectedBDATFallsBackToDATA(t *testing.T) {
 	})
 }
 
-// TestOneBadMessageDoesNotBlockTheQueue: a message that makes the server drop the
-// connection goes last after its second try.
+// A message that makes the server disconnect is sent last after its second attempt.
 func TestOneBadMessageDoesNotBlockTheQueue(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: extensionsExcept("CHUNKING"), onData: func(_ *mxConn, a *receivedMessage) string {

@@ -13,21 +13,21 @@ import (
 )
 
 const (
-	sweepCheckInterval  = time.Minute      // how often it is asked whether a sweep is due
-	repairInterval      = 5 * time.Minute  // the watchdog between sweeps (B24)
-	expireInterval      = 30 * time.Second // and what the passing of time asks for
-	sweepLimit          = spool.MaxItems   // queues in one command
-	expireLimit         = 200              // rows in one command
-	housekeepingTimeout = 30 * time.Second // of one command
+	sweepCheckInterval  = time.Minute      // how often to check whether a sweep is due
+	repairInterval      = 5 * time.Minute  // between repair-only sweeps (guarantee B24)
+	expireInterval      = 30 * time.Second // between runs of expiry and of the extra tasks
+	sweepLimit          = spool.MaxItems   // queues per command
+	expireLimit         = 200              // records per command
+	housekeepingTimeout = 30 * time.Second // timeout for one command or task
 )
 
-// HousekeepingSpool takes the housekeeper's commands.
+// HousekeepingSpool commits the Housekeeper's commands.
 type HousekeepingSpool interface {
 	command.Proposer
 	Expire(ctx context.Context, c spool.Expire) (spool.ExpireResult, error)
 }
 
-// HousekeepingState are what the housekeeper reads.
+// HousekeepingState is the queue state that the Housekeeper reads.
 type HousekeepingState interface {
 	LastSweep() (mail.Time, error)
 	HasExpired(now mail.Time) (bool, error)
@@ -37,9 +37,9 @@ type HousekeepingState interface {
 
 var _ HousekeepingState = spool.Reader{}
 
-// Housekeeper proposes what time asks for: the sweep every four hours (B4), the
-// watchdog that repairs queues without a next event (B24), and the end of what has
-// a life. Only one node of a cluster does it, see Active.
+// Housekeeper proposes periodic maintenance commands: the sweep every four hours (guarantee B4), the repair of
+// queues without a scheduled attempt (guarantee B24), and the expiry of items with a lifetime. Only one node in a
+// cluster does this; see SetActive.
 type Housekeeper struct {
 	spool     HousekeepingSpool
 	state     HousekeepingState
@@ -48,21 +48,20 @@ type Housekeeper struct {
 	log       *slog.Logger
 	metrics   *metrics
 	active    atomic.Bool
-	activated chan struct{} // 1 deep: this node is the one now
-	resumed   chan struct{} // 1 deep: delivery is not suspended any more
+	activated chan struct{} // capacity 1; signals that this node has become active
+	resumed   chan struct{} // capacity 1; signals that delivery was resumed
 
 	tasks          []task
-	tasksActivated chan struct{} // as begin, for them
+	tasksActivated chan struct{} // like activated, for runTasks
 }
 
-// task is what else time asks for.
+// task is an extra periodic job; see AddTask.
 type task struct {
 	name string
 	run  func(context.Context) error
 }
 
-// NewHousekeeper makes the housekeeper that belongs to a Pusher; they share their
-// metrics.
+// NewHousekeeper returns a Housekeeper that shares the settings, clock and metrics of p.
 func (p *Pusher) NewHousekeeper(sp HousekeepingSpool, state HousekeepingState) *Housekeeper {
 	h := &Housekeeper{spool: sp, state: state, settings: p.Settings, now: p.Now, log: p.Log, metrics: p.metrics,
 		activated: make(chan struct{}, 1), resumed: make(chan struct{}, 1), tasksActivated: make(chan struct{}, 1)}
@@ -70,16 +69,15 @@ func (p *Pusher) NewHousekeeper(sp HousekeepingSpool, state HousekeepingState) *
 	return h
 }
 
-// AddTask lets it do something else as often as it ends what is past its life. It is called before
-// Run. do proposes nothing where nothing is due, and what fails is done at its next turn. Queues
-// do not wait for it.
+// AddTask registers a task that runs every expireInterval. It must be called before Run. run should propose no
+// command if nothing is due. A failed task is retried at the next interval. Tasks have their own goroutine, so they
+// do not delay queue maintenance.
 func (h *Housekeeper) AddTask(name string, run func(context.Context) error) {
 	h.tasks = append(h.tasks, task{name, run})
 }
 
-// SetActive says whether this node is the one that keeps house: the leader. At first it
-// is, unless there are others. One that becomes it looks at everything at once. It
-// never blocks.
+// SetActive sets whether this node does the housekeeping, which is the leader's job. Initially only a single node
+// without a cluster is active. A node that becomes active runs all checks immediately. SetActive never blocks.
 func (h *Housekeeper) SetActive(on bool) {
 	if h.active.Swap(on) || !on {
 		return
@@ -92,14 +90,13 @@ func (h *Housekeeper) SetActive(on bool) {
 	}
 }
 
-// Run keeps house until ctx ends. A failed command is tried again at its next
-// turn.
+// Run does the housekeeping until ctx is done. A failed command is retried at its next interval.
 func (h *Housekeeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { h.runTasks(ctx) })
 	now := time.Now()
-	// A node that starts looks at once for queues without a next event.
+	// Check for unscheduled queues immediately at startup.
 	sweepAt, repairAt, expireAt := now, now, now
 	t := time.NewTimer(0)
 	defer t.Stop()
@@ -146,14 +143,14 @@ func (h *Housekeeper) sweepIfDue(ctx context.Context) {
 		h.log.Error("cannot read time of last sweep; sweeping now", "error", err)
 		last = 0
 	}
-	// A clock that was set back must not put the sweep off for ever.
+	// A clock that was set back must not postpone the sweep indefinitely.
 	at := h.now()
 	if at >= last.Add(h.settings().SweepInterval) || last > at.Add(h.settings().SweepInterval) {
 		h.sweep(ctx, false)
 	}
 }
 
-// sweep goes over all queues in stretches.
+// sweep sweeps all queues, in batches of sweepLimit.
 func (h *Housekeeper) sweep(ctx context.Context, repairOnly bool) {
 	after, due, repaired := spool.QueueName(""), 0, 0
 	for ctx.Err() == nil && h.active.Load() {
@@ -187,8 +184,8 @@ func (h *Housekeeper) logSweep(repairOnly bool, due, repaired int) {
 	}
 }
 
-// expire ends what is past its life, until nothing is left that is. An idle node
-// writes nothing to its log for it.
+// expire processes expired items until none are left. It first checks whether there are any, so that an idle node
+// writes nothing to the Raft log.
 func (h *Housekeeper) expire(ctx context.Context) {
 	if !h.active.Load() {
 		return

@@ -18,7 +18,7 @@ func TestHousekeeping(t *testing.T) {
 		f.net.blackhole(customerAddr, true)
 		f.enqueueFor("jansen", "x\r\n")
 		f.advance(time.Minute)
-		f.stop() // the planner is gone; the housekeeper alone brings the queue back
+		f.stop() // stop the scheduler, so that only the housekeeper can make the queue due
 		housekeeper := f.pusher.NewHousekeeper(f, spool.Reader{R: f.db})
 		ctx := t.Context()
 		go housekeeper.Run(ctx)
@@ -49,7 +49,7 @@ func TestHousekeeping(t *testing.T) {
 	})
 }
 
-// What the filter and the history want done may take long, and waits for nobody's mail.
+// Tasks for the filter and the history may be slow, and must not delay mail.
 func TestHousekeepingTasksDoNotDelayQueues(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
@@ -77,7 +77,7 @@ func TestHousekeepingTasksDoNotDelayQueues(t *testing.T) {
 	})
 }
 
-// TestLostScheduleRowIsRepaired: the timer's row is removed by a fault.
+// The test deletes a queue's schedule record to simulate a bug.
 func TestLostScheduleRowIsRepaired(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: allExtensions})
@@ -145,11 +145,11 @@ func TestHousekeepingStartsOnBecomingLeader(t *testing.T) {
 		if sp.sweeps.Load() != 0 || sp.expires.Load() != 0 {
 			t.Fatal(sp.sweeps.Load(), sp.expires.Load(), "commands of a follower")
 		}
-		f.advance(20 * time.Second) // amid the times at which it would look
+		f.advance(20 * time.Second) // between two periodic checks
 		housekeeper.SetActive(true)
 		housekeeper.SetActive(true)
 		f.advance(time.Millisecond)
-		if sp.sweeps.Load() != 2 { // the sweep that is due, and the watchdog
+		if sp.sweeps.Load() != 2 { // the full sweep that is due and the repair sweep
 			t.Fatal(sp.sweeps.Load(), "sweeps of a new leader")
 		}
 	})

@@ -7,28 +7,28 @@ import (
 	"bsmtpd/spool"
 )
 
-// Mail that came during a session makes its queue due at once, and each session costs two
-// commands in the log of all nodes. So whatever keeps sessions from doing anything (a rule
-// that they go by and the planner does not know, a bug) could become a loop. The brake lets
-// a queue whose sessions learn nothing wait, each time twice as long. A login, or whoever
-// else knows more than new mail does, is not held up.
+// Mail that arrives during a session makes its queue due again immediately, and each session adds two commands to
+// the Raft log of every node. Anything that keeps sessions from making progress, such as a bug or a condition that
+// only sessions check, could therefore cause a busy loop. A queue with repeated idle sessions backs off
+// exponentially. Logins and other causes more urgent than new mail are not delayed.
 
 const (
-	idleThreshold  = 2 // sessions in a row that may learn nothing
+	idleThreshold  = 2 // consecutive idle sessions allowed without backoff
 	minIdleBackoff = time.Second
 	maxIdleBackoff = 5 * time.Minute
-	maxIdleQueues  = 10_000 // queues
+	maxIdleQueues  = 10_000 // maximum number of queues tracked
 )
 
-// idleBackoff knows the queues whose last sessions learned nothing.
+// idleBackoff tracks the queues whose latest sessions were idle; see session.Result.Idle.
 type idleBackoff map[spool.QueueName]idleState
 
+// idleState holds a queue's number of consecutive idle sessions and the end of its backoff.
 type idleState struct {
 	count int
 	until mail.Time
 }
 
-// record hears of a session.
+// record updates the backoff of q after a session.
 func (b idleBackoff) record(q spool.QueueName, idle bool, now mail.Time) {
 	if !idle {
 		delete(b, q)
@@ -39,12 +39,12 @@ func (b idleBackoff) record(q spool.QueueName, idle bool, now mail.Time) {
 		i.until = now.Add(min(minIdleBackoff<<min(i.count-idleThreshold-1, 10), maxIdleBackoff))
 	}
 	if len(b) >= maxIdleQueues && i.count == 1 {
-		clear(b) // they begin anew
+		clear(b) // restarts the backoff of all queues
 	}
 	b[q] = i
 }
 
-// notBefore is when an item may go that is due.
+// notBefore returns the earliest time at which a session for the item may start.
 func (b idleBackoff) notBefore(it planItem) mail.Time {
 	if it.Cause < spool.CauseNew {
 		return it.At

@@ -7,12 +7,12 @@ import (
 	"bsmtpd/spool"
 )
 
-// Sessions that never do anything, for whatever reason: the queue does not cost the log
-// thousands of commands, and a login is served at once all the same.
+// Repeated idle sessions must not add thousands of commands to the Raft log, but a login must still start delivery
+// immediately.
 func TestAQueueWhoseSessionsDoNothingIsNotTriedAllTheTime(t *testing.T) {
 	withCluster(t, 2, func(t *testing.T, f *clusterFixture) {
 		all := f.addCustomers(2, slowServers(0))
-		for _, m := range f.nodes { // they hear of no leader, and yet their commands go through
+		for _, m := range f.nodes { // the nodes report stale leader contact, although their commands succeed
 			since := time.Now().Add(-20 * time.Second)
 			m.leaderLostAt.Store(&since)
 		}

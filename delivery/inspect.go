@@ -8,7 +8,7 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Inspect looks at the servers that mail for a domain in the world would go to, as a session would.
+// Inspect connects to the servers for outbound mail to d, as a session would, and reports on each of them.
 func (p *Pusher) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.InspectResult, error) {
 	cfg := p.conf.Load()
 	c := p.smtpClient(cfg)
@@ -25,7 +25,7 @@ func (p *Pusher) Inspect(ctx context.Context, d mail.Domain) ([]smtpclient.Inspe
 	out := c.Inspect(ctx, t)
 	if !t.Outbound {
 		for i := range out {
-			out[i].Policy = "smarthost" // which looks after the rest of the way
+			out[i].Policy = "smarthost" // the smarthost is responsible for the next hop
 		}
 	}
 	return out, nil

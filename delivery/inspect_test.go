@@ -9,7 +9,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// As long as relay.pool is empty mail leaves from wherever the system says, and so does who looks.
+// If relay.pool is empty, the system chooses the source IP, for Inspect as for delivery.
 func TestInspectUsesOutboundSourceIP(t *testing.T) {
 	for _, pool := range []bool{false, true} {
 		withFixture(t, func(t *testing.T, f *fixture) {

@@ -17,7 +17,8 @@ import (
 
 const lateRejection = "550 5.1.10 RESOLVER.ADR.RecipientNotFound; Recipient not found by SMTP address lookup"
 
-// rejectAfterData takes every name, and refuses a message behind its text if one of them is nobody's.
+// rejectAfterData returns an onData function that rejects a message with reply if any recipient starts with
+// "nobody".
 func rejectAfterData(reply string) func(*mxConn, *receivedMessage) string {
 	return func(_ *mxConn, a *receivedMessage) string {
 		if slices.ContainsFunc(a.to, func(to string) bool { return strings.HasPrefix(to, "<nobody") }) {
@@ -27,7 +28,8 @@ func rejectAfterData(reply string) func(*mxConn, *receivedMessage) string {
 	}
 }
 
-// outcomes counts how often each recipient has got a message, and gives those who were returned.
+// outcomes returns how often each recipient received the message with the given body, and the recipients that
+// bounced.
 func (f *fixture) outcomes(m *fakeMX, body string) (got map[string]int, bounced []string) {
 	got = map[string]int{}
 	for _, a := range m.received() {
@@ -46,8 +48,7 @@ func (f *fixture) outcomes(m *fakeMX, body string) (got map[string]int, bounced 
 	return got, bounced
 }
 
-// One typing error among the recipients must not cost the others their mail, nor teach anybody that
-// they do not exist.
+// One mistyped recipient must not make the others bounce or be cached as unknown.
 func TestUnknownUserRejectedAfterData(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		cache := &fakeRecipientCache{}
@@ -78,7 +79,7 @@ func TestUnknownUserRejectedAfterData(t *testing.T) {
 	})
 }
 
-// What is said of the sender or the text is the same for all: it would be refused to each of them, too.
+// A rejection of the sender or content applies to all recipients, so they are not split.
 func TestAMessageThatIsRefusedForItselfStaysWhole(t *testing.T) {
 	for _, reply := range []string{"550 5.7.1 Message rejected as spam by Content Filtering.", "552 5.3.4 Message size exceeds fixed maximum message size", "554 5.6.0 Message contains NUL characters",
 		"550 Verification failed for <anna@example.net>; No such user here; Sender verify failed", "550 5.1.1 the sender's address: user unknown"} {
@@ -88,7 +89,7 @@ func TestAMessageThatIsRefusedForItselfStaysWhole(t *testing.T) {
 			f.enqueueFor("jansen", "hello\r\n")
 			f.advance(time.Minute)
 			f.enqueueFor("jansen", "to three\r\n", "anna@jansen.example", "nobody@jansen.example", "piet@jansen.example")
-			f.advance(4 * time.Hour) // a server that knows nobody is believed after some attempts
+			f.advance(4 * time.Hour) // some of these rejections bounce only after several attempts
 			f.wantQueued(customerQueue, 0)
 			_, bounced := f.outcomes(m, "to three")
 			if transcript := m.transcript(); len(bounced) != 3 || strings.Count(transcript, "RCPT") != 1+3*(strings.Count(transcript, "MAIL")-1) {
@@ -98,15 +99,15 @@ func TestAMessageThatIsRefusedForItselfStaysWhole(t *testing.T) {
 	}
 }
 
-// Whatever such a server is like: who exists gets the mail once, the others are returned, it ends, and
-// does not cost hundreds of texts.
+// In every scenario, valid recipients must receive the message once and the others must bounce. Splitting must end
+// within a bounded number of transmissions.
 func TestRandomRejectionsAfterData(t *testing.T) {
 	tier.NoRace(t)
 	for seed := range uint64(42) {
 		rng := rand.New(rand.NewPCG(seed, 77))
 		n := 2 + rng.IntN(1+int(seed)*3)
 		unknown := 1 + rng.IntN(min(n, 1+int(seed)/4))
-		if seed >= 40 { // somebody guesses names
+		if seed >= 40 { // a dictionary attack
 			n = 100 + 900*int(seed-40)
 			unknown = n
 		}
@@ -175,8 +176,8 @@ func TestRandomRejectionsAfterData(t *testing.T) {
 	}
 }
 
-// Such a server was short of room for a weekend, or is that of one domain alone, of which nothing is known: those who
-// exist get their mail all the same.
+// Valid recipients must receive the message even if the server's disk was full for a weekend, or if the server is
+// on an unproven route for one domain.
 func TestValidRecipientsNeverBounceWithUnknownOnes(t *testing.T) {
 	tier.NoRace(t)
 	for _, c := range []struct {

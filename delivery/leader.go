@@ -11,41 +11,41 @@ import (
 )
 
 const (
-	lostPollInterval  = time.Second     // between two looks at rows whose sessions nobody tells of
-	lostClaimGrace    = 5 * time.Second // in which a session that nobody tells of may still claim its queue
-	fullNodeBackoff   = time.Second     // so long a node that refused a session gets no other one
-	lostNodeBackoff   = 5 * time.Second // likewise one that could not be reached or was lost
-	noSlotRetryDelay  = time.Second     // after no node had a place
+	lostPollInterval  = time.Second     // how often the queue records of lost sessions are read
+	lostClaimGrace    = 5 * time.Second // how long a lost session has to claim its queue
+	fullNodeBackoff   = time.Second     // how long a node with no free slot gets no sessions
+	lostNodeBackoff   = 5 * time.Second // the same for a node that is unreachable or unavailable
+	noSlotRetryDelay  = time.Second     // retry delay if no node has a free slot
 	remoteEventBuffer = 64
 )
 
-// remoteSession is a session that runs on another node, and holds a place of the plan.
+// remoteSession is a session on another node that occupies a slot in the plan. It is "lost" if no RPC is waiting
+// for its result.
 type remoteSession struct {
 	node    string
-	started bool      // the answer to its claim is known
-	lostAt  time.Time // since when nobody tells of it; zero: a call does
+	started bool      // the claim has been granted or denied
+	lostAt  time.Time // when the session was lost; zero while an RPC tracks it
 }
 
-// remoteEvent is what a call tells of a session on another node.
+// remoteEvent reports the progress of an RPC to another node to the scheduler loop.
 type remoteEvent struct {
-	term        uint64 // in which the session was given away
+	term        uint64 // the term in which the RPC was started
 	queue       spool.QueueName
-	started     bool // and no more is known yet
+	started     bool // the claim was granted or denied; there is no report yet
 	report      Report
 	err         error
-	queriedNode string // a node that was asked what it still pushes; nothing else is said then
+	queriedNode string // if set, the event only reports that the orphan check of that node has ended
 }
 
-// remoteSessions is what a leader knows of the sessions of other nodes. It belongs to the
-// loop.
+// remoteSessions is the leader's view of the sessions on other nodes. Only the scheduler loop uses it.
 type remoteSessions struct {
 	byQueue      map[spool.QueueName]*remoteSession
-	lost         map[spool.QueueName]*remoteSession // those of away that nobody tells of
-	countByNode  map[string]int                     // of away, by node
-	backoffUntil map[string]time.Time               // nodes that get no sessions until then
-	querying     map[string]bool                    // nodes that are being asked what they still push
-	nodes        []nodeLoad                         // for this turn of the loop
-	nextPoll     time.Time                          // when rows of lost are read again
+	lost         map[spool.QueueName]*remoteSession // the sessions in byQueue that no RPC tracks
+	countByNode  map[string]int                     // number of sessions in byQueue per node
+	backoffUntil map[string]time.Time               // nodes that get no sessions until the given time
+	querying     map[string]bool                    // nodes with an orphan check in progress
+	nodes        []nodeLoad                         // recomputed in each iteration of the loop; this node is first
+	nextPoll     time.Time                          // when pollLost next reads the queue records
 }
 
 func newRemoteSessions() remoteSessions {
@@ -70,9 +70,9 @@ func (rs *remoteSessions) remove(q spool.QueueName) {
 	delete(rs.lost, q)
 }
 
-// SetLeader says whether this node plans for the cluster. A Pusher with a Remote does not
-// at first, one without does. It never blocks. A follower pushes what it is given,
-// see Serve.
+// SetLeader sets whether this node schedules deliveries for the cluster. A Pusher starts as a follower if it has a
+// Remote, and as the leader otherwise. A follower runs the sessions assigned to it; see Serve. SetLeader never
+// blocks.
 func (p *Pusher) SetLeader(on bool) {
 	for {
 		term := p.requestedTerm.Load()
@@ -86,16 +86,15 @@ func (p *Pusher) SetLeader(on bool) {
 	}
 }
 
-// noTerm is followed by any term that was asked for.
+// noTerm differs from every requested term, so it forces updateTerm to start a new term.
 const noTerm = ^uint64(1)
 
-// isLeaderTerm reports whether a term is one of leading: they take turns with those of
-// following, so that a change and its opposite are not mistaken for nothing.
+// isLeaderTerm reports whether this node is the leader in term. Terms count local role changes: odd for leader and
+// even for follower. Unlike a flag, the counter shows when leadership was lost and regained between two checks.
 func isLeaderTerm(term uint64) bool { return term%2 == 1 }
 
-// updateTerm begins a new term, if one was asked for. The list is made of hints and of
-// rows as an earlier leader saw them, so it is forgotten. Sessions go on wherever they
-// run: their claims are theirs.
+// updateTerm starts a new term if SetLeader has changed the role. It discards the plan, which is based on wakeups
+// and state from the previous term. Running sessions continue on all nodes, because they still hold their claims.
 func (p *Pusher) updateTerm(ctx context.Context, now time.Time) {
 	term := p.requestedTerm.Load()
 	if term == p.term {
@@ -103,7 +102,7 @@ func (p *Pusher) updateTerm(ctx context.Context, now time.Time) {
 	}
 	p.term = term
 	if p.cancelTerm != nil {
-		p.cancelTerm() // the calls; not the sessions
+		p.cancelTerm() // cancels RPCs and lookups, but not sessions
 	}
 	p.termCtx, p.cancelTerm = context.WithCancel(ctx)
 	p.plan = newPlan(p.conf.Load().limits(), p.plan.destLimiter)
@@ -123,12 +122,11 @@ func (p *Pusher) updateTerm(ctx context.Context, now time.Time) {
 	p.Log.Info("delivery scheduler running as leader", "sessions", len(p.sessions), "elsewhere", len(p.remotes.byQueue))
 }
 
-// adoptClaims counts the sessions that an earlier leader gave to other nodes: they hold
-// their places until their claims are gone or over.
+// adoptClaims adds the sessions that a previous leader assigned to other nodes to the plan. They occupy their slots
+// until their claims are released or expire.
 func (p *Pusher) adoptClaims(sysNow time.Time) {
-	// The schedule row of a claimed queue stands at the claim's end. (A node with a
-	// longer claim_life than ours may have claims behind what is read here: then
-	// their places are not counted, and the claims are as safe as ever.)
+	// A claimed queue is scheduled at its claim's expiry time. Claims of a node with a longer claim_life may lie
+	// beyond the scanned range. Their slots are then not counted, but the claims remain valid.
 	now := p.Now()
 	end := now.Add(p.conf.Load().ClaimTTL)
 	page, err := p.State.DueAfter(spool.Due{At: now, Queue: maxQueueName}, end, scanPageSize)
@@ -139,7 +137,7 @@ func (p *Pusher) adoptClaims(sysNow time.Time) {
 			}
 			row, ok, err := p.State.Queue(d.Queue)
 			if err != nil || !ok || row.Claim == nil || row.Claim.Until <= now {
-				continue // a session that is to push the queue reports a row that cannot be read
+				continue // an unreadable record is reported by the queue's next session
 			}
 			p.adoptClaim(d.Queue, row.Claim, sysNow)
 		}
@@ -159,7 +157,7 @@ func (p *Pusher) adoptClaim(q spool.QueueName, c *spool.ActiveClaim, sysNow time
 	p.remotes.add(q, &remoteSession{node: c.Node, started: true, lostAt: sysNow})
 }
 
-// watchClaim counts a queue whose claim nobody tells of; false: it has none.
+// watchClaim tracks the current claim on q as a lost session. It returns false if q has no unexpired claim.
 func (p *Pusher) watchClaim(q spool.QueueName, now mail.Time) bool {
 	row, ok, err := p.State.Queue(q)
 	if err != nil || !ok || row.Claim == nil || row.Claim.Until <= now {
@@ -169,7 +167,8 @@ func (p *Pusher) watchClaim(q spool.QueueName, now mail.Time) bool {
 	return true
 }
 
-// currentLimits are the planner's limits, with the places of all usable nodes.
+// currentLimits returns the limits for the plan, based on the slots of all usable nodes. It also refreshes
+// p.remotes.nodes.
 func (p *Pusher) currentLimits(now time.Time) planLimits {
 	cfg := &p.conf.Load().Config
 	l := cfg.limits()
@@ -199,9 +198,9 @@ func (p *Pusher) currentLimits(now time.Time) planLimits {
 	return l
 }
 
-// dispatch gives a queue that the plan has admitted to a node.
+// dispatch starts a session for a queue that the plan has admitted, on the least loaded node.
 func (p *Pusher) dispatch(ctx context.Context, it planItem) {
-	if s := p.sessions[it.Queue]; s != nil { // its customer has come for it
+	if s := p.sessions[it.Queue]; s != nil { // an ATRN session is already running
 		p.plan.MarkStarted(it.Queue)
 		s.Wake()
 		return
@@ -223,14 +222,14 @@ func (p *Pusher) dispatch(ctx context.Context, it planItem) {
 	}
 }
 
-// reschedule puts a queue that no session was begun for on the list again.
+// reschedule returns an admitted queue to the waiting list because no session was started for it.
 func (p *Pusher) reschedule(it planItem, delay time.Duration) {
 	now := p.Now()
 	pendingCause := p.plan.Done(it.Queue)
 	p.plan.Add(now, planItem{Queue: it.Queue, Cause: moreUrgent(pendingCause, it.Cause), At: now.Add(delay), Dest: it.Dest})
 }
 
-// dispatchRemote gives a queue to another node.
+// dispatchRemote assigns a queue to another node. The outcome is sent to p.remoteEvents.
 func (p *Pusher) dispatchRemote(it planItem, node string) {
 	p.remotes.add(it.Queue, &remoteSession{node: node})
 	ctx, term := p.termCtx, p.term
@@ -251,7 +250,8 @@ func (p *Pusher) dispatchRemote(it planItem, node string) {
 	})
 }
 
-// handleRemoteEvent takes what a call tells of a session elsewhere.
+// handleRemoteEvent updates the plan after an event from an RPC to another node. It ignores events from earlier
+// terms.
 func (p *Pusher) handleRemoteEvent(ev remoteEvent) {
 	rs := &p.remotes
 	if ev.term == p.term && ev.queriedNode != "" {
@@ -293,13 +293,14 @@ func nodeBackoff(err error) time.Duration {
 	return lostNodeBackoff
 }
 
-// finishRemote takes the end of a session elsewhere.
+// finishRemote handles the end of a session on another node.
 func (p *Pusher) finishRemote(q spool.QueueName, res session.Result) {
 	p.remotes.remove(q)
 	p.finishSession(res)
 }
 
-// pollLost looks in the rows for the ends of sessions that nobody tells of.
+// pollLost reads the queue records of lost sessions to detect their end, and starts orphan checks for the remaining
+// claims.
 func (p *Pusher) pollLost(sysNow time.Time) {
 	rs := &p.remotes
 	if len(rs.lost) == 0 || sysNow.Before(rs.nextPoll) {

@@ -19,14 +19,14 @@ type localSession struct {
 	assignments []*assignmentRequest // requests from leaders that wait for the session to end
 }
 
-// startSession begins the session of a queue.
+// startSession creates and starts a session on this node.
 func (p *Pusher) startSession(ctx context.Context, it planItem) *localSession {
 	s := p.newSession(ctx, it, nil)
 	p.runSession(s)
 	return s
 }
 
-// newSession creates a session without starting it. t is nil unless the session uses an ATRN connection.
+// newSession creates a session without starting it. atrn is nil unless the session uses an ATRN connection.
 func (p *Pusher) newSession(ctx context.Context, it planItem, atrn *atrnRequest) *localSession {
 	cfg := p.conf.Load()
 	deps := session.Deps{
@@ -69,7 +69,7 @@ func (p *Pusher) runSession(s *localSession) {
 	})
 }
 
-// rotation counts sessions.
+// rotation is a counter that rotates sessions through the source IPs.
 type rotation struct{ n atomic.Uint64 }
 
 func (r *rotation) next() uint64 { return r.n.Add(1) - 1 }

@@ -21,7 +21,7 @@ func (f *fixture) Enqueue(_ context.Context, c spool.Enqueue, body io.Reader) (r
 	return r, err
 }
 
-// flakyMailboxes fail once, and are full once.
+// flakyMailboxes fails the first Enqueue and reports a full mailbox for the second.
 type flakyMailboxes struct {
 	*fixture
 	calls atomic.Int64
@@ -37,7 +37,7 @@ func (s *flakyMailboxes) Enqueue(ctx context.Context, c spool.Enqueue, body io.R
 	return s.fixture.Enqueue(ctx, c, body)
 }
 
-// Its MX record leads to this server by now, which would send the mail back.
+// The domain's MX record now points to this server, so following it would bounce the mail.
 func TestQueuedMailForNewMailboxDomainIsStoredLocally(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.pusher.Mailboxes = &flakyMailboxes{fixture: f}

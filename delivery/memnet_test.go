@@ -16,17 +16,17 @@ import (
 	"bsmtpd/host"
 )
 
-// memNet is a network in memory, so that tests can fake time.
+// memNet is an in-memory network, which lets tests use a fake clock.
 type memNet struct {
 	mu         sync.Mutex // guards what follows
 	listeners  map[string]*memListener
 	blackholed map[string]bool // addresses that never answer
 	latency    time.Duration   // one way
-	up, down   *link           // to the customers, and back; nil: without end
+	up, down   *link           // toward the servers and back; nil for unlimited bandwidth
 	dials      []string        // "source > destination"
 	lastPort   uint16
-	openConns  map[string]int // connections that the side which dialled has not closed, by destination
-	peakConns  map[string]int // of them at one time
+	openConns  map[string]int // connections not yet closed by the client, by destination
+	peakConns  map[string]int // maximum of openConns, by destination
 }
 
 var _ host.Net = (*memNet)(nil)
@@ -84,7 +84,7 @@ func (n *memNet) Dial(ctx context.Context, _ string, local netip.Addr, address s
 	}
 }
 
-// trackConn counts a connection until gone is called.
+// trackConn counts a connection as open until onClose is called.
 func (n *memNet) trackConn(address string) (onClose func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -97,7 +97,7 @@ func (n *memNet) trackConn(address string) (onClose func()) {
 	})
 }
 
-// connRefusedError is the system's word for it.
+// connRefusedError returns the error of a real dial that fails with ECONNREFUSED.
 func connRefusedError(address string) error {
 	return &net.OpError{Op: "dial", Net: "tcp", Addr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(address)),
 		Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
@@ -154,10 +154,10 @@ type halfConn struct {
 	readerClosed bool // the reader has closed
 	deadline     time.Time
 	changed      chan struct{} // closed and replaced at each change
-	segments     [][]byte      // the writes, small ones only
+	segments     [][]byte      // a copy of each small write
 	latency      time.Duration
 	link         *link
-	arrivals     []arrival // of what is in buf, in order
+	arrivals     []arrival // when the data in buf reaches the reader, in order
 }
 
 type arrival struct {
@@ -167,7 +167,7 @@ type arrival struct {
 
 const (
 	connBufferBytes = 256 << 10
-	recvBufferBytes = 64 << 10 // of them, which the reader has not read
+	recvBufferBytes = 64 << 10 // the part of the buffer that is on the receiving side
 	segmentBytes    = 1460
 )
 
@@ -259,7 +259,7 @@ func (h *halfConn) update(f func()) {
 	h.mu.Unlock()
 }
 
-// dropInFlight drops what has not arrived: the reader's system has room for so much. The lock is held.
+// dropInFlight discards the data that has not reached the receive buffer. The caller must hold h.mu.
 func (h *halfConn) dropInFlight() {
 	left := 0
 	for i, a := range h.arrivals {
@@ -275,11 +275,11 @@ func (h *halfConn) dropInFlight() {
 type memConn struct {
 	r, w          *halfConn
 	local, remote net.Addr
-	onClose       func()      // nil: nobody counts
+	onClose       func()      // may be nil
 	resetOnClose  atomic.Bool // see SetLinger
 }
 
-// SetLinger is what host.Abort calls.
+// SetLinger makes Close discard unsent data. host.Abort calls it.
 func (c *memConn) SetLinger(int) error {
 	c.resetOnClose.Store(true)
 	return nil
@@ -301,7 +301,7 @@ func (c *memConn) Close() error {
 	return nil
 }
 
-// Unacked is what host.Unacked finds.
+// Unacked returns the number of written bytes that the peer has not read. host.Unacked calls it.
 func (c *memConn) Unacked() int {
 	c.w.mu.Lock()
 	defer c.w.mu.Unlock()

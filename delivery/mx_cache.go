@@ -16,30 +16,30 @@ import (
 	"bsmtpd/spool"
 )
 
-// Whose servers a domain of the world uses is looked up before its queue gets in line, for the
-// planner counts connections to a set of servers and not to a domain. The session looks again,
-// and finds the answer with the name server that was just asked.
+// A remote domain's MX hosts are looked up before its queue enters the plan, because connections are limited per
+// set of MX hosts and not per domain. The session repeats the lookup, which the resolver then answers from its
+// cache.
 
 const (
-	mxLookupTimeout = 250 * time.Millisecond // then the domain stands for its servers
-	mxCacheTTL      = time.Hour              // a domain may move
-	maxMXLookups    = 200                    // questions at one time
-	destCacheSize   = 50_000                 // domains or sets of servers that are remembered, twice
-	maxMXSetHosts   = 5                      // of a set that make its name
+	mxLookupTimeout = 250 * time.Millisecond // on timeout, the domain's name serves as its MX set
+	mxCacheTTL      = time.Hour              // limited because MX records change
+	maxMXLookups    = 200                    // concurrent lookups
+	destCacheSize   = 50_000                 // domains or destinations per genCache generation
+	maxMXSetHosts   = 5                      // hostnames included in the name of an MX set
 )
 
-// mxCache is what is known of domains. It belongs to the loop.
+// mxCache maps remote domains to their MX sets. Only the scheduler loop uses it.
 type mxCache struct {
 	entries  genCache[mail.Domain, mxResult]
-	pending  map[spool.QueueName]planItem // whose domains are being looked up
-	queued   []spool.QueueName            // of them, those whose turn to be looked up has not come
-	inFlight int                          // questions under way
+	pending  map[spool.QueueName]planItem // queues that are waiting for a lookup result
+	queued   []spool.QueueName            // pending queues whose lookup has not started
+	inFlight int                          // number of lookups in progress
 }
 
-// mxResult is the answer to one question.
+// mxResult is the result of one MX lookup.
 type mxResult struct {
 	queue spool.QueueName
-	mxSet string // empty: nobody has answered in time
+	mxSet string // empty if the lookup failed or timed out
 	at    time.Time
 	term  uint64
 }
@@ -48,8 +48,8 @@ func newMXCache() mxCache {
 	return mxCache{entries: newGenCache[mail.Domain, mxResult](destCacheSize), pending: map[spool.QueueName]planItem{}}
 }
 
-// destination is where the servers of a queue stand, as far as that is known. To a smarthost goes as
-// much as there is.
+// destination returns the destination of q. known is false if an MX lookup is needed. Mail to a smarthost has the
+// zero Destination, which has no connection limit.
 func (p *Pusher) destination(q spool.QueueName) (dest Destination, known bool) {
 	if !q.IsOutbound() {
 		return Destination{Network: routeNetwork(p.Directory, q)}, true
@@ -61,7 +61,8 @@ func (p *Pusher) destination(q spool.QueueName) (dest Destination, known bool) {
 	return Destination{MXSet: entry.mxSet}, ok && time.Since(entry.at) < mxCacheTTL
 }
 
-// queueMXLookup lets a queue get in line when its servers are known; false: too many are in front of it.
+// queueMXLookup requests an MX lookup, after which the queue is added to the plan. It returns false if too many
+// queues are waiting.
 func (p *Pusher) queueMXLookup(it planItem) bool {
 	c := &p.mxCache
 	if prev, ok := c.pending[it.Queue]; ok {
@@ -78,7 +79,7 @@ func (p *Pusher) queueMXLookup(it planItem) bool {
 	return true
 }
 
-// startMXLookups asks the next questions.
+// startMXLookups starts queued lookups, up to maxMXLookups at a time.
 func (p *Pusher) startMXLookups() {
 	c := &p.mxCache
 	for ; c.inFlight < maxMXLookups && len(c.queued) > 0; c.queued = c.queued[1:] {
@@ -94,7 +95,8 @@ func (p *Pusher) startMXLookups() {
 	}
 }
 
-// lookupMXSet names the set of servers that a domain uses; empty: that is not known.
+// lookupMXSet returns a name for the set of MX hosts of d, or "" if the lookup fails. All domains of a known
+// provider get the same name.
 func (p *Pusher) lookupMXSet(ctx context.Context, d mail.Domain) string {
 	ctx, cancel := context.WithTimeout(ctx, mxLookupTimeout)
 	defer cancel()
@@ -115,7 +117,7 @@ func (p *Pusher) lookupMXSet(ctx context.Context, d mail.Domain) string {
 	return string(d)
 }
 
-// mxSetName makes one name of a set of servers, whatever their order.
+// mxSetName returns a name for a set of MX records that is independent of their order.
 func mxSetName(mxs []*net.MX) string {
 	mxs = slices.Clone(mxs)
 	slices.SortFunc(mxs, func(a, b *net.MX) int {
@@ -128,7 +130,7 @@ func mxSetName(mxs []*net.MX) string {
 	return strings.Join(names, " ")
 }
 
-// handleMXResult lets a queue get in line whose servers are known now.
+// handleMXResult caches the result of a lookup and adds its queue to the plan.
 func (p *Pusher) handleMXResult(res mxResult) {
 	c := &p.mxCache
 	if res.term != p.term {
@@ -147,7 +149,7 @@ func (p *Pusher) handleMXResult(res mxResult) {
 	p.startMXLookups()
 }
 
-// networkPrefix is the network whose sessions are counted together: /24 or /64.
+// networkPrefix returns the IPv4 /24 or IPv6 /64 that contains a. Per-network limits apply to this prefix.
 func networkPrefix(a netip.Addr) netip.Prefix {
 	a = a.Unmap()
 	bits := 24
@@ -161,14 +163,14 @@ func networkPrefix(a netip.Addr) netip.Prefix {
 	return p
 }
 
-// routeNetwork is the network of an account's own route, where that is an address.
+// routeNetwork returns the network of an account's route, or the zero prefix if the route is not an IP address.
 func routeNetwork(dir session.Directory, q spool.QueueName) netip.Prefix {
 	if !q.IsAccount() {
 		return netip.Prefix{}
 	}
 	a, err := dir.Account(q.Login())
 	if err != nil || a == nil {
-		return netip.Prefix{} // the session will say what is wrong
+		return netip.Prefix{} // the session will report the error
 	}
 	addr, err := netip.ParseAddr(directory.RouteOf(a, nil).Host)
 	if err != nil {

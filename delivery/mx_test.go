@@ -15,27 +15,27 @@ import (
 	"time"
 )
 
-// fakeMX is a customer's mail server that can be told to misbehave.
+// fakeMX is an SMTP server that can be scripted to misbehave.
 type fakeMX struct {
 	t            *testing.T
 	banner       string   // with code; default "220 mail.jansen.example ESMTP"
-	extensions   []string // lines of EHLO after the first; nil: EHLO is not known
+	extensions   []string // EHLO keywords; nil if EHLO is not supported
 	tls          *tls.Config
-	strict       bool // a second MAIL gets 503 (otherwise it just begins anew)
-	unusualCodes bool // its replies have the usual first digits alone
+	strict       bool // a nested MAIL gets 503 instead of restarting the transaction
+	unusualCodes bool // use nonstandard reply codes with the correct first digit
 	delay        time.Duration
 
-	// script may answer a command itself: an empty answer means no answer at all,
-	// ok false that the command goes its usual way.
+	// script can override the handling of a command by returning true. An empty reply sends nothing, and "drop"
+	// closes the connection.
 	script func(c *mxConn, line string) (reply string, ok bool)
-	// onData answers the end of a message; nil: 250.
+	// onData returns the reply to the end of a message. If it is nil, the reply is 250.
 	onData func(c *mxConn, m *receivedMessage) string
 
 	mu       sync.Mutex // guards what follows
 	messages []receivedMessage
 	lines    []string // every command line
 	conns    int
-	maxOpen  int // connections at one time
+	maxOpen  int // peak number of concurrent connections
 	l        net.Listener
 	wg       sync.WaitGroup
 	open     map[net.Conn]bool
@@ -62,7 +62,7 @@ func extensionsExcept(keyword string) []string {
 	return out
 }
 
-// peakConns is how many connections there were at most.
+// peakConns returns the peak number of concurrent connections.
 func (m *fakeMX) peakConns() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,7 +129,7 @@ func (m *fakeMX) transcript() string {
 	return strings.Join(m.lines, "\n")
 }
 
-// bodies are the arrived bodies, joined by a space.
+// bodies returns the received bodies, trimmed and joined by spaces.
 func (m *fakeMX) bodies() string {
 	var out []string
 	for _, a := range m.received() {
@@ -142,12 +142,12 @@ type mxConn struct {
 	mx            *fakeMX
 	nc            net.Conn
 	r             *bufio.Reader
-	n             int // its number
+	n             int // sequence number of the connection, starting at 1
 	from          string
 	inTransaction bool
 	to            []string
 	secure        bool
-	count         int // messages
+	count         int // messages received on this connection
 }
 
 func (c *mxConn) reply(s string) {
@@ -280,7 +280,7 @@ func (c *mxConn) bdat(arg string) bool {
 		return false
 	}
 	if len(c.to) == 0 {
-		c.reply("503 5.5.1 no valid recipients") // and the transaction stays open
+		c.reply("503 5.5.1 no valid recipients") // the transaction stays open
 		return true
 	}
 	return c.finishMessage(string(body))

@@ -10,49 +10,47 @@ import (
 	"bsmtpd/spool"
 )
 
-// A claim can outlive its session: the process died, the answer to the claim came too
-// late, the end could not be recorded. Until its time is over nobody may push the queue,
-// and that is long. So a leader that hears nothing of a session asks the node which of
-// its queues it still pushes, and ends the claims of all others (Remote.Gone says what
-// counts as an answer where there is none).
+// A claim can outlive its session if the process dies, the response to the claim arrives too late, or the end of
+// the session cannot be recorded. Such an orphaned claim blocks delivery until it expires, which takes a long time.
+// A leader that has lost track of a session therefore asks the claiming node which queues it is still delivering,
+// and releases the other claims. See Remote.FindOrphans for nodes that do not respond.
 
 const (
-	orphanQueryTimeout    = 10 * time.Second // that a node, and others in its place, are asked for
-	maxQueuesPerQuery     = 1000             // queues in one question
-	maxConcurrentReleases = 32               // claims that are ended at the same time
+	orphanQueryTimeout    = 10 * time.Second // for querying a node, or other nodes about it
+	maxQueuesPerQuery     = 1000
+	maxConcurrentReleases = 32
 )
 
-// queueClaim is a queue and the session that has it by the rows.
+// queueClaim is a queue and its claim as stored in the replicated state.
 type queueClaim struct {
 	queue spool.QueueName
 	spool.ActiveClaim
 }
 
-// idleQuery asks a node's loop which of some queues it pushes.
+// idleQuery asks the scheduler loop which of the given queues have no session on this node.
 type idleQuery struct {
 	queues []spool.QueueName
-	reply  chan []spool.QueueName // 1 deep
+	reply  chan []spool.QueueName // capacity 1
 }
 
-// IdleQueues gives those of some queues that this node does not push. What its name claimed
-// before is of an earlier life, or of a session that has ended.
+// IdleQueues returns the subset of queues that have no session on this node. An earlier claim by this node on such
+// a queue is orphaned: its session has ended or the node has restarted.
 func (p *Pusher) IdleQueues(ctx context.Context, queues []spool.QueueName) ([]spool.QueueName, error) {
 	stopped := p.stopped.Load()
 	if stopped == nil {
-		return queues, nil // it has begun no session yet
+		return queues, nil // Run has not started, so there are no sessions
 	}
 	q := &idleQuery{queues, make(chan []spool.QueueName, 1)}
 	select {
 	case p.idleQueries <- q:
 		return <-q.reply, nil
-	case <-*stopped: // some may still end in peace
+	case <-*stopped: // sessions may still be finishing gracefully
 		return nil, mail.Fail(mail.Unavailable, "the node is stopping")
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-// handleIdleQuery answers a question.
 func (p *Pusher) handleIdleQuery(q *idleQuery) {
 	var out []spool.QueueName
 	for _, name := range q.queues {
@@ -63,8 +61,8 @@ func (p *Pusher) handleIdleQuery(q *idleQuery) {
 	q.reply <- out
 }
 
-// startOrphanCheck asks a node what it still pushes of what it has claimed, and ends the other
-// claims. One question at a time goes to each node.
+// startOrphanCheck asks a node, in the background, which of its claims still have a session, and releases the
+// others. At most one check per node runs at a time.
 func (p *Pusher) startOrphanCheck(node string, claims []queueClaim) {
 	if p.remotes.querying[node] {
 		return
@@ -121,8 +119,8 @@ func (p *Pusher) findOrphans(ctx context.Context, node string, queues []spool.Qu
 	return p.Remote.FindOrphans(ctx, node, queues)
 }
 
-// releaseClaim ends a session's claim in its place, and makes the queue due. If it is not that
-// session's any more nothing happens.
+// releaseClaim releases a claim on behalf of its session and makes the queue due. It has no effect if that session
+// no longer holds the claim.
 func (p *Pusher) releaseClaim(ctx context.Context, name spool.QueueName, c spool.ActiveClaim, reason string) error {
 	ctx, cancel := context.WithTimeout(ctx, session.CallTimeout)
 	defer cancel()

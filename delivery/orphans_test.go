@@ -9,8 +9,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// startPushOn lets a node push the queue of c1, to a server that takes its time for each
-// message.
+// startPushOn starts a session for c1 on node, to a server that takes delay to accept each message.
 func startPushOn(f *clusterFixture, node string, messages int, delay time.Duration) *fakeMX {
 	f.t.Helper()
 	all := f.addCustomers(1, slowServers(delay))
@@ -40,7 +39,7 @@ func TestAQueueOfADeadNodeIsPushedByAnotherAtOnce(t *testing.T) {
 	}, withSessions(4))
 }
 
-// It begins no message after 15 s, writes nothing after 25 s, and loses its claim after 30.
+// A node without a leader starts no message after 15 s, stops writing after 25 s, and loses its claim after 30 s.
 func TestASilentNodeGivesUpBeforeItsQueueIsAnothers(t *testing.T) {
 	withCluster(t, 2, func(t *testing.T, f *clusterFixture) {
 		m := startPushOn(f, "n2", 10, 4*time.Second)
@@ -67,7 +66,7 @@ func TestASilentNodeGivesUpBeforeItsQueueIsAnothers(t *testing.T) {
 	}, withSessions(4), func(c *Config) { c.WindowMessages = 1 })
 }
 
-// Only calls are cut, and both nodes are well: the one that pushes is not disturbed.
+// No RPC tracks the session, but both nodes are healthy, so the session must not be disturbed.
 func TestANodeThatAnswersKeepsItsQueues(t *testing.T) {
 	withCluster(t, 2, func(t *testing.T, f *clusterFixture) {
 		m := startPushOn(f, "n2", 5, 20*time.Second)
@@ -79,7 +78,7 @@ func TestANodeThatAnswersKeepsItsQueues(t *testing.T) {
 	}, withSessions(4))
 }
 
-// The answer to a claim did not come, and the claim stands: nobody has the queue.
+// The claim was committed but its response was lost, so no session holds it.
 func TestAClaimThatNobodyHasIsEnded(t *testing.T) {
 	claim := func(f *fixture, node string) {
 		f.t.Helper()
@@ -100,7 +99,7 @@ func TestAClaimThatNobodyHasIsEnded(t *testing.T) {
 			f.wantDelivered(all, "1")
 		}, withSessions(4))
 	}
-	withFixture(t, func(t *testing.T, f *fixture) { // a node that is alone
+	withFixture(t, func(t *testing.T, f *fixture) { // a single node
 		m := f.serve("192.0.2.1:25", &fakeMX{extensions: allExtensions})
 		f.dir.putAccount("c1", directory.Account{Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}})
 		claim(f, f.pusher.Self.Node)

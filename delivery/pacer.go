@@ -2,9 +2,8 @@ package delivery
 
 import "time"
 
-// EnqueueStats counts new mail on its way into the log: how much of it was stored since
-// the node began, how long all of that took together, from the proposal of a message
-// until it was applied, and how many messages are on their way now.
+// EnqueueStats measures how fast new mail is stored. Stored counts the messages since the node started, and
+// TotalLatency sums their times from proposal to application. InFlight is the number of messages being stored now.
 type EnqueueStats struct {
 	Stored       uint64
 	TotalLatency time.Duration
@@ -12,61 +11,56 @@ type EnqueueStats struct {
 }
 
 const (
-	paceInterval         = 100 * time.Millisecond // between two decisions
-	minStarting          = 1                      // sessions that may always be starting
-	messagesPerStarting  = 8                      // and one for each so many messages on their way
-	initialStarting      = 16                     // before anything is known
-	maxSlowdown          = 1.25                   // new mail may take so many times as long as usual
-	messagesPerAdmission = 6                      // messages for each session that begins, while new mail is slower
-	minAdmissions        = 5                      // sessions that may always begin between two decisions
+	paceInterval         = 100 * time.Millisecond // time between updates
+	minStarting          = 1                      // lower bound for the limit on starting sessions
+	messagesPerStarting  = 8                      // the lower bound is at least one session per this many messages in flight
+	initialStarting      = 16                     // the limit before any measurement
+	maxSlowdown          = 1.25                   // tolerated ratio of enqueue latency to the baseline
+	messagesPerAdmission = 6                      // stored messages per admitted session while enqueuing is slow
+	minAdmissions        = 5                      // sessions that may always be admitted per paceInterval
 
-	baselineWindow = 10 * time.Second       // over which what is usual is averaged while no queue waits
-	latencyWindow  = 300 * time.Millisecond // over which what is now is averaged
-	sparseSamples  = 16                     // messages below which an average counts less
+	baselineWindow = 10 * time.Second       // averaging window of the baseline while there is no backlog
+	latencyWindow  = 300 * time.Millisecond // averaging window of the current latency
+	sparseSamples  = 16                     // a sample of this many messages has half weight
 
-	probeInterval    = 10 * time.Second // while queues wait
-	probeWarmupTicks = 4                // decisions of a probe in which earlier sessions come to their ends
-	probeTicks       = 8                // decisions of a probe
+	probeInterval    = 10 * time.Second // time between baseline probes during a backlog
+	probeWarmupTicks = 4                // initial updates of a probe, ignored while earlier sessions finish
+	probeTicks       = 8                // length of a probe, in updates
 )
 
-// pacer says how many sessions may be starting at one time, that is between being
-// admitted and the answer to their claims. It is pure: no clock.
+// pacer limits the number of starting sessions, so that deliveries do not starve incoming mail. A session is
+// starting from its admission until its claim is granted or denied. The pacer does no I/O and reads no clock.
 //
-// In a storm of logins what is scarce is the processor, and a session costs as much
-// of it as some messages that come in. 200 sessions beside 16 senders would leave
-// new mail a few per cent of its speed. The number of sessions is no measure for
-// that: most of their time they may wait for slow lines, which costs nothing. How
-// many start at one time is one, for a session that starts costs the same wherever
-// its customer is.
+// During a login storm the CPU is the bottleneck, and one session costs as much as several incoming messages. With
+// 200 sessions and 16 senders, incoming mail would drop to a few percent of its normal rate. The number of running
+// sessions is a poor measure of load, because sessions may spend most of their time waiting for slow links. The
+// number of starting sessions is a good measure, because starting costs the same for every customer.
 //
-// So what is watched is how long new mail takes to be stored, compared with what is
-// usual without many sessions. When it takes maxSlowdown times as long, fewer sessions
-// may start, else more, up to no limit worth the name. A slow disk makes both times
-// long, and so keeps nobody out. A fixed share is left to sessions whatever new mail
-// does: neither starves the other.
+// The pacer compares the latency of storing new mail with a baseline measured while few sessions run. The limit
+// falls while the latency exceeds maxSlowdown times the baseline, and otherwise rises until it has no effect. A
+// slow disk increases both values, so it does not throttle sessions. Sessions always keep a minimum share, so
+// neither kind of work starves the other.
 //
-// Claims may be answered fast while the senders themselves wait for the processor, and
-// sessions would pile up behind their claims. So while new mail is slow, also no more
-// begin than one for every messagesPerAdmission messages.
+// Claims may be granted quickly while the senders wait for the CPU, which would let running sessions pile up. While
+// storing is slow, the pacer therefore also admits only one session per messagesPerAdmission messages.
 //
-// What is usual changes with the senders and the disk, so in a storm it is probed:
-// for a moment no more sessions start than always may. (To remember it from before
-// the storm was not enough: 64 senders who filled the queues had made it so long that
-// 16 others were left a quarter of their speed.)
+// The baseline depends on the senders and the disk, so during a storm it is probed by briefly lowering the limit to
+// its minimum. A baseline from before the storm is not enough: one measured with 64 senders is so high that 16
+// senders get only a quarter of their normal rate.
 type pacer struct {
-	maxLimit   int     // more never start: the sessions that a node may have
-	limit      float64 // that may be starting
-	admissions int     // that may begin before the next decision; 0: no limit
-	minLimit   float64 // that always may
+	maxLimit   int     // upper bound for limit: the number of session slots
+	limit      float64 // number of sessions that may be starting
+	admissions int     // sessions that may be admitted before the next update; 0 for no limit
+	minLimit   float64 // lower bound for limit
 
-	updatedAt time.Time // of the last decision
+	updatedAt time.Time
 	lastStats EnqueueStats
-	baseline  float64 // seconds that a message takes; 0: not known
+	baseline  float64 // normal enqueue latency in seconds; 0 if unknown
 	latency   float64
 
-	probeTicksLeft int // decisions until the probe ends; 0: none is under way
+	probeTicksLeft int // updates until the probe ends; 0 if none is running
 	probedAt       time.Time
-	probeStored    float64 // in the probe
+	probeStored    float64 // messages stored during the probe
 	probeLatency   float64
 }
 
@@ -74,7 +68,7 @@ func newPacer(now time.Time, maxLimit int) pacer {
 	return pacer{maxLimit: maxLimit, limit: min(initialStarting, float64(maxLimit)), minLimit: minStarting, updatedAt: now}
 }
 
-// maxStarting is the limit in force.
+// maxStarting returns the current limit on starting sessions.
 func (p *pacer) maxStarting() int {
 	if p.probeTicksLeft > 0 {
 		return max(1, int(p.minLimit))
@@ -82,13 +76,14 @@ func (p *pacer) maxStarting() int {
 	return max(1, int(p.limit))
 }
 
-// maxAdmissions is how many sessions may begin before the next decision; 0: no limit.
+// maxAdmissions returns how many sessions may be admitted before the next update, or 0 for no limit.
 func (p *pacer) maxAdmissions() int { return p.admissions }
 
-// nextUpdate is when decide wants to be asked again, if sessions are held back.
+// nextUpdate returns the time at which update is next due.
 func (p *pacer) nextUpdate() time.Time { return p.updatedAt.Add(paceInterval) }
 
-// update takes what is known of new mail by now. waits: queues that are due wait.
+// update adjusts the limits from the latest statistics. backlog indicates that due queues have been waiting for a
+// slot.
 func (p *pacer) update(now time.Time, stats EnqueueStats, backlog bool) {
 	elapsed := now.Sub(p.updatedAt)
 	if elapsed < paceInterval {
@@ -115,7 +110,7 @@ func (p *pacer) update(now time.Time, stats EnqueueStats, backlog bool) {
 		} else {
 			p.limit *= 0.75
 		}
-	case stats.InFlight > 0: // it takes longer than anybody has seen the end of
+	case stats.InFlight > 0: // storing has stalled: no message finished in this interval
 		p.limit *= 0.75
 	default:
 		p.probeTicksLeft, p.limit = 0, 1.5*p.limit+1
@@ -123,8 +118,8 @@ func (p *pacer) update(now time.Time, stats EnqueueStats, backlog bool) {
 	p.limit = min(max(p.limit, p.minLimit), maxLimit)
 }
 
-// advanceProbe goes on with a probe, or begins one if it is time to; true: one is under
-// way.
+// advanceProbe continues the baseline probe, or starts one if it is due. It reports whether this update belongs to
+// a probe.
 func (p *pacer) advanceProbe(now time.Time, stored, totalLatency float64) bool {
 	if p.probeTicksLeft == 0 {
 		if p.baseline != 0 && !p.probedAt.IsZero() && now.Sub(p.probedAt) < probeInterval {
@@ -139,7 +134,7 @@ func (p *pacer) advanceProbe(now time.Time, stored, totalLatency float64) bool {
 	}
 	if p.probeTicksLeft == 0 && p.probeStored > 0 {
 		latency := p.probeLatency / p.probeStored
-		if p.baseline > 0 { // a disk that stood still for a moment is not usual
+		if p.baseline > 0 { // a brief disk stall must not become the baseline
 			latency = min(latency, 2*p.baseline)
 		}
 		p.baseline = latency
@@ -147,7 +142,7 @@ func (p *pacer) advanceProbe(now time.Time, stored, totalLatency float64) bool {
 	return true
 }
 
-// observe brings the averages up to date with what a message took over a time.
+// observe adds the mean latency over elapsed to the moving averages. The baseline is not updated during a backlog.
 func (p *pacer) observe(latency float64, elapsed time.Duration, weight float64, backlog bool) {
 	if p.baseline == 0 {
 		p.baseline, p.latency = latency, latency
@@ -159,7 +154,7 @@ func (p *pacer) observe(latency float64, elapsed time.Duration, weight float64, 
 	}
 }
 
-// smoothingFactor is how much a stretch of a time counts in an average over another.
+// smoothingFactor returns the weight of a sample that covers elapsed in an exponential moving average over window.
 func smoothingFactor(elapsed, window time.Duration) float64 {
 	return float64(elapsed) / float64(elapsed+window)
 }

@@ -11,16 +11,16 @@ import (
 	"bsmtpd/spool"
 )
 
-// pacerSim is a node with senders who bring mail without end, and a storm: as many
-// sessions as may start do.
+// pacerSim simulates a node with continuous incoming mail. During a storm, as many sessions start as the pacer
+// allows.
 type pacerSim struct {
 	pacer    pacer
 	now      time.Time
 	stats    EnqueueStats
 	senders  float64
-	latency  func(starting float64) time.Duration // how long one takes while so many sessions start
+	latency  func(starting float64) time.Duration // enqueue latency for a given number of starting sessions
 	stored   float64
-	starting float64 // summed up over the steps
+	starting float64 // sum over all steps
 	steps    int
 }
 
@@ -29,7 +29,7 @@ func newPacerSim(senders int, latency func(starting float64) time.Duration) *pac
 	return &pacerSim{pacer: newPacer(at, 200), now: at, senders: float64(senders), latency: latency}
 }
 
-// runQuiet lets mail come in beside no session; storm, beside all that may start.
+// runQuiet simulates incoming mail without any sessions.
 func (p *pacerSim) runQuiet(d time.Duration) { p.run(d, false) }
 func (p *pacerSim) runStorm(d time.Duration) { p.run(d, true) }
 
@@ -55,8 +55,7 @@ func (p *pacerSim) run(d time.Duration, storm bool) {
 
 func (p *pacerSim) meanStarting() float64 { return p.starting / float64(p.steps) }
 
-// cpuBoundLatency is a node whose processor is what is scarce: each session that starts takes as
-// much of it as four messages.
+// cpuBoundLatency models a CPU-bound node on which each starting session costs as much as four messages.
 func cpuBoundLatency(starting float64) time.Duration {
 	return time.Duration((1 + starting/4) * float64(2*time.Millisecond))
 }
@@ -65,7 +64,7 @@ func TestInAStormNewMailKeepsHalfOfItsSpeed(t *testing.T) {
 	p := newPacerSim(16, cpuBoundLatency)
 	p.runQuiet(10 * time.Second)
 	normal := p.stored / 10
-	p.runStorm(5 * time.Second) // it finds its measure
+	p.runStorm(5 * time.Second) // let the pacer converge
 	p.runStorm(time.Minute)
 	if part := p.stored / 60 / normal; part < 0.5 || part > 0.9 {
 		t.Errorf("new mail has %.0f %% of its speed", part*100)
@@ -89,7 +88,7 @@ func TestStormWithoutInboundMailIsNotThrottled(t *testing.T) {
 	}
 }
 
-// Many commands share an fsync, so sessions cost new mail nothing there.
+// Many commands share one fsync, so sessions do not slow down incoming mail on a disk-bound node.
 func TestASlowDiskKeepsNoSessionBack(t *testing.T) {
 	p := newPacerSim(16, func(float64) time.Duration { return 20 * time.Millisecond })
 	p.runQuiet(10 * time.Second)
@@ -99,7 +98,7 @@ func TestASlowDiskKeepsNoSessionBack(t *testing.T) {
 	}
 }
 
-// After an outage the node begins its life with everybody logging in.
+// After an outage, the node starts in the middle of a login storm.
 func TestBaselineIsMeasuredDuringStorm(t *testing.T) {
 	p := newPacerSim(16, cpuBoundLatency)
 	p.runStorm(5 * time.Second)
@@ -109,8 +108,7 @@ func TestBaselineIsMeasuredDuringStorm(t *testing.T) {
 	}
 }
 
-// The mail for the customers who are away came from many senders at once, so each
-// message took long.
+// The queues were filled by many concurrent senders, so the earlier baseline is too high.
 func TestBaselineAdaptsToFewerSenders(t *testing.T) {
 	p := newPacerSim(64, func(starting float64) time.Duration { return 4 * cpuBoundLatency(starting) })
 	p.runQuiet(time.Minute)
@@ -131,7 +129,7 @@ func TestSessionsKeepAShareHoweverSlowNewMailIs(t *testing.T) {
 	if n := p.pacer.maxStarting(); n < 64/messagesPerStarting || n > 64/messagesPerStarting*3/2 {
 		t.Errorf("%d sessions may start; a share of 1 in %d is theirs", n, messagesPerStarting)
 	}
-	for range 50 { // a disk that takes nothing for five seconds
+	for range 50 { // the disk stalls for five seconds
 		p.now, p.stats.InFlight = p.now.Add(paceInterval), 64
 		p.pacer.update(p.now, p.stats, true)
 	}
@@ -157,7 +155,7 @@ func TestOneLoginDoesNotWaitForThePace(t *testing.T) {
 	})
 }
 
-// stallEnqueues lets new mail wait without end.
+// stallEnqueues makes the statistics report that incoming mail is stalled.
 func (f *fixture) stallEnqueues() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

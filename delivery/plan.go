@@ -8,58 +8,55 @@ import (
 	"bsmtpd/spool"
 )
 
-// planItem is one queue that is to be tried.
+// planItem is a request for a delivery attempt for one queue.
 type planItem struct {
 	Queue spool.QueueName
 	Cause spool.Cause
-	At    mail.Time   // when it came to be due; in the future: not before
-	Dest  Destination // where its servers stand; the zero site when that is not known
+	At    mail.Time   // when the queue became or becomes due
+	Dest  Destination // the zero value if it is unknown
 
-	// Of mail to the world, when its turn has come.
-	MaxConns   int    // connections that the session may make there
-	SkipReason string // why no connection is made now, and what its queue is told; empty: one is
+	// The following fields are set by plan.Next and apply to outbound queues.
+	MaxConns   int    // connections that the session may open
+	SkipReason string // if not empty, the attempt fails for this reason without connecting
 }
 
-// planLimits bound what runs at the same time. Zero PerNetwork: no such limit.
+// planLimits holds the concurrency limits of a plan.
 type planLimits struct {
 	Sessions       int
-	Background     int // of them, sessions that a timer or sweep started
-	PerNetwork     int // customers' servers; in the world it depends on the servers, see destinations
-	PerDestination int // at most, in the world
+	Background     int // how many of the sessions a timer or sweep may start
+	PerNetwork     int // sessions per network of customers' servers; 0 for no limit
+	PerDestination int // upper bound on connections per remote destination; see destLimiter
 	MaxWaiting     int
-	Starting       int // sessions that have not been told their claims' answers; 0: no such limit
-	Admissions     int // sessions that begin before Renew is called again; 0: no such limit
+	Starting       int // sessions waiting for the result of their claim; 0 for no limit
+	Admissions     int // sessions admitted between calls to ResetAdmissions; 0 for no limit
 }
 
-// plan says which of the queues that are due are tried next; when one is due, spool says
-// (spool/retry.go). It is pure: no clock, no goroutine.
+// plan decides which due queues are tried next. The spool decides when a queue is due (spool/retry.go). A plan
+// reads no clock and starts no goroutine.
 //
-// Order: every waiting queue has a rank, the time when it was added plus a
-// patience that depends on its cause. The least rank goes first, so logins pass
-// timers, yet a timer that has waited long enough passes fresh logins: nothing
-// starves. (Strict classes were not enough: a provider with logins all day would
-// never come to its timers.) Rank counts from the moment of adding and not from
-// the due time, or thousands of timers that came due while the node was down
-// would all pass the first login after it.
+// Each waiting queue has a rank: the time it was added plus a delay that depends on its cause. The lowest rank goes
+// first. Logins therefore overtake scheduled retries, but a retry that has waited long enough overtakes new logins.
+// With strict priorities, constant logins would starve the retries. The rank is not based on the due time, because
+// thousands of retries that became due while the node was down would then precede the first login.
 //
-// Timers mostly meet servers that are offline and hold their place for the whole
-// connect timeout, so they may never take all places (Background).
+// Retries mostly find servers offline and hold their slot for the whole connect timeout, so they may not use all
+// slots (planLimits.Background).
 //
-// Each operation takes O(log n): within a class of causes the waiting queues of
-// one site form a heap, and the sites that have room form a heap of heaps.
+// Each operation takes O(log n). Within a priority class, the waiting queues of each destination form a heap, and
+// the destinations with free capacity form a heap of those heaps.
 type plan struct {
 	limits      planLimits
 	destLimiter *destLimiter
 	seq         uint64
 	waiting     map[spool.QueueName]*waiter
-	future      indexedHeap[waiter] // by At
-	classes     [2]priorityClass    // foreground, background
+	future      indexedHeap[waiter] // waiters that are not yet due, ordered by At
+	classes     [2]priorityClass    // indexed by foreground and background
 
 	running    map[spool.QueueName]*activeQueue
-	background int                 // of running
-	starting   int                 // likewise
-	admitted   int                 // since Renew
-	conns      map[Destination]int // connections
+	background int                 // running queues in the background class
+	starting   int                 // running queues that await the result of their claim
+	admitted   int                 // queues admitted since ResetAdmissions
+	conns      map[Destination]int // connections allotted to running queues
 }
 
 const (
@@ -67,15 +64,17 @@ const (
 	background = 1
 )
 
+// waiter is a queue on the plan's waiting list.
 type waiter struct {
 	planItem
 	rank   mail.Time
 	seq    uint64
 	class  int
-	bucket *bucket // nil: not yet due
+	bucket *bucket // nil if the queue is not yet due
 	index  int
 }
 
+// activeQueue is the plan's state for a queue with a running session.
 type activeQueue struct {
 	dest         Destination
 	conns        int
@@ -84,15 +83,17 @@ type activeQueue struct {
 	starting     bool
 }
 
+// priorityClass holds the due queues of the foreground or background class, grouped by destination.
 type priorityClass struct {
 	buckets map[Destination]*bucket
-	ready   indexedHeap[bucket] // buckets whose site has room
+	ready   indexedHeap[bucket] // buckets whose destination has free capacity
 }
 
+// bucket holds the due queues of one priority class and destination, ordered by rank.
 type bucket struct {
 	dest    Destination
 	waiters indexedHeap[waiter]
-	index   int // in ready; -1: the site is full
+	index   int // position in priorityClass.ready; -1 if the destination is full
 }
 
 func waiterIndex(w *waiter) *int { return &w.index }
@@ -117,7 +118,7 @@ func byTime(a, b *waiter) bool {
 
 func byTop(a, b *bucket) bool { return byRank(a.waiters.top(), b.waiters.top()) }
 
-// newPlan makes an empty plan. world is what an earlier one knew; nil: nothing is known.
+// newPlan returns an empty plan. limiter carries over the destination state of an earlier plan, and may be nil.
 func newPlan(l planLimits, limiter *destLimiter) *plan {
 	if limiter == nil {
 		limiter = newDestLimiter()
@@ -137,7 +138,7 @@ func newPlan(l planLimits, limiter *destLimiter) *plan {
 	return p
 }
 
-// rankDelay is how long a queue lets later, more urgent ones pass.
+// rankDelay returns how long a queue with cause c can be overtaken by the most urgent queues added after it.
 func rankDelay(c spool.Cause) time.Duration {
 	switch {
 	case c < spool.CauseNew:
@@ -157,9 +158,9 @@ func classOf(c spool.Cause) int {
 	return foreground
 }
 
-// Add puts a queue on the list. One that waits already takes the more urgent
-// cause and the earlier time; one that runs is marked to be told by Done. false:
-// the list is full; the queue stays due in its row, so read the rows later.
+// Add puts a queue on the waiting list. If the queue is already waiting, it takes the more urgent cause and the
+// earlier time. If it is running, the cause is saved for Done to return. Add returns false if the list is full. The
+// queue then stays due in the spool, which the caller must rescan later.
 func (p *plan) Add(now mail.Time, it planItem) bool {
 	if r := p.running[it.Queue]; r != nil {
 		r.pendingCause = moreUrgent(r.pendingCause, it.Cause)
@@ -185,7 +186,7 @@ func (p *plan) Add(now mail.Time, it planItem) bool {
 	return true
 }
 
-// insert lines w up, in the future or in its bucket.
+// insert adds w to its bucket if it is due, and to the future heap otherwise.
 func (p *plan) insert(now mail.Time, w *waiter) {
 	if w.At > now {
 		p.future.push(w)
@@ -203,7 +204,7 @@ func (p *plan) insert(now mail.Time, w *waiter) {
 	p.fixBucket(c, b)
 }
 
-// remove undoes put.
+// remove undoes insert.
 func (p *plan) remove(w *waiter) {
 	if w.bucket == nil {
 		p.future.remove(w)
@@ -211,7 +212,7 @@ func (p *plan) remove(w *waiter) {
 	}
 	c, b := &p.classes[w.class], w.bucket
 	w.bucket = nil
-	// The bucket leaves its heap first: without its top it could not be compared.
+	// Remove the bucket from its heap first, because comparing buckets requires their top waiter.
 	if b.index >= 0 {
 		c.ready.remove(b)
 	}
@@ -219,7 +220,7 @@ func (p *plan) remove(w *waiter) {
 	p.fixBucket(c, b)
 }
 
-// fixBucket brings a bucket's place in ready up to date.
+// fixBucket updates the presence and position of b in c.ready, and deletes b if it is empty.
 func (p *plan) fixBucket(c *priorityClass, b *bucket) {
 	switch {
 	case b.waiters.len() == 0:
@@ -238,7 +239,7 @@ func (p *plan) fixBucket(c *priorityClass, b *bucket) {
 	}
 }
 
-// isFull reports whether a site has as many connections as may go there.
+// isFull reports whether dest has reached its connection limit.
 func (p *plan) isFull(dest Destination) bool {
 	if dest.MXSet != "" {
 		return p.conns[dest] >= p.destLimiter.connLimit(dest)
@@ -246,8 +247,8 @@ func (p *plan) isFull(dest Destination) bool {
 	return dest.Network.IsValid() && p.limits.PerNetwork > 0 && p.conns[dest] >= p.limits.PerNetwork
 }
 
-// maxConns is how many connections the session of w may make: one, and half of the room there if
-// nobody else waits for it.
+// maxConns returns how many connections the session of w may open. That is half of a remote destination's free
+// capacity if no other queue is waiting for it, and otherwise one.
 func (p *plan) maxConns(w *waiter) int {
 	if w.Dest.MXSet == "" {
 		return 1
@@ -260,7 +261,7 @@ func (p *plan) maxConns(w *waiter) int {
 	return p.destLimiter.sessionConns(w.Dest, p.conns[w.Dest])
 }
 
-// nextWaiter is the waiter that may start now, or nil.
+// nextWaiter returns the waiter that may start now, or nil if there is none.
 func (p *plan) nextWaiter() *waiter {
 	if p.atPaceLimit() {
 		return nil
@@ -268,15 +269,15 @@ func (p *plan) nextWaiter() *waiter {
 	return p.candidate()
 }
 
-// atPaceLimit reports whether none may begin now, whoever has a place.
+// atPaceLimit reports whether the Starting or Admissions limit prevents new sessions, even if slots are free.
 func (p *plan) atPaceLimit() bool {
 	return p.limits.Starting > 0 && p.starting >= p.limits.Starting || p.limits.Admissions > 0 && p.admitted >= p.limits.Admissions
 }
 
-// ResetAdmissions begins a new count for the limit Begin.
+// ResetAdmissions restarts the count for the Admissions limit.
 func (p *plan) ResetAdmissions() { p.admitted = 0 }
 
-// candidate is the waiter that has a place, or nil.
+// candidate returns the best-ranked waiter for which a slot is free, or nil if there is none.
 func (p *plan) candidate() *waiter {
 	if len(p.running) >= p.limits.Sessions {
 		return nil
@@ -294,7 +295,7 @@ func (p *plan) candidate() *waiter {
 	return best
 }
 
-// Next gives the queues to start now, and counts them as running until Done.
+// Next returns the queues to start now, and counts them as running until Done is called.
 func (p *plan) Next(now mail.Time) []planItem {
 	for w := p.future.top(); w != nil && w.At <= now; w = p.future.top() {
 		p.future.remove(w)
@@ -319,8 +320,7 @@ func (p *plan) Next(now mail.Time) []planItem {
 	return out
 }
 
-// Adopt counts a queue as running that was admitted elsewhere, whatever the limits
-// are.
+// Adopt counts a queue as running, regardless of the limits. It is for sessions that this plan did not admit.
 func (p *plan) Adopt(it planItem) {
 	if p.Contains(it.Queue) {
 		return
@@ -333,7 +333,7 @@ func (p *plan) Adopt(it planItem) {
 	p.addConns(r.dest, r.conns)
 }
 
-// MarkStarted says that a queue's session knows the answer to its claim.
+// MarkStarted records that the claim of a queue's session has been granted or denied.
 func (p *plan) MarkStarted(q spool.QueueName) {
 	if r := p.running[q]; r != nil && r.starting {
 		r.starting = false
@@ -341,12 +341,11 @@ func (p *plan) MarkStarted(q spool.QueueName) {
 	}
 }
 
-// IsThrottled reports whether a queue that has a place waits for others to have started, or
-// for Renew.
+// IsThrottled reports whether a queue is delayed only by the Starting or Admissions limit.
 func (p *plan) IsThrottled() bool { return p.atPaceLimit() && p.candidate() != nil }
 
-// Done says that a queue's session has ended. again is the most urgent cause
-// that was added meanwhile; CauseNone: nothing was.
+// Done records that a queue's session has ended. It returns the most urgent cause added during the session, or
+// CauseNone.
 func (p *plan) Done(q spool.QueueName) (pendingCause spool.Cause) {
 	r := p.running[q]
 	if r == nil {
@@ -372,7 +371,7 @@ func (p *plan) addConns(dest Destination, delta int) {
 	p.fixBuckets(dest)
 }
 
-// fixBuckets brings the places of a site's buckets up to date when its room has changed.
+// fixBuckets updates the buckets of dest after its free capacity has changed.
 func (p *plan) fixBuckets(dest Destination) {
 	for i := range p.classes {
 		if b := p.classes[i].buckets[dest]; b != nil {
@@ -381,9 +380,8 @@ func (p *plan) fixBuckets(dest Destination) {
 	}
 }
 
-// ApplyFeedback takes what the session of a queue, which is over but not yet Done, has seen of the
-// servers in the world. again are queues that can be tried now: they were told not to wait for
-// these servers, which answer again.
+// ApplyFeedback updates the destination of q with the feedback from its finished session. It must be called before
+// Done. If the destination has recovered, it returns the queues that were skipped while it was down.
 func (p *plan) ApplyFeedback(q spool.QueueName, now mail.Time, fb session.DestFeedback) (retry []spool.QueueName) {
 	r := p.running[q]
 	if r == nil || r.dest.MXSet == "" {
@@ -394,11 +392,11 @@ func (p *plan) ApplyFeedback(q spool.QueueName, now mail.Time, fb session.DestFe
 	return retry
 }
 
-// HasBacklog reports whether a queue that is due waits for a place.
+// HasBacklog reports whether any due queue is waiting for a slot.
 func (p *plan) HasBacklog() bool { return len(p.waiting) > p.future.len() }
 
-// NextTime is the nearest time at which Next may give something without an Add or
-// Done before; now, if it would at once; 0 if never.
+// NextTime returns the earliest time at which Next may return a queue without a prior call to Add or Done. It
+// returns now if a queue can start immediately, and 0 if there is no such time.
 func (p *plan) NextTime(now mail.Time) mail.Time {
 	if p.nextWaiter() != nil {
 		return now
@@ -409,25 +407,25 @@ func (p *plan) NextTime(now mail.Time) mail.Time {
 	return 0
 }
 
-// SetLimits changes the limits. What runs goes on.
+// SetLimits changes the limits. Running sessions are not affected.
 func (p *plan) SetLimits(l planLimits) {
 	same := p.limits.PerNetwork == l.PerNetwork && p.limits.PerDestination == l.PerDestination
 	p.limits, p.destLimiter.maxConns = l, l.PerDestination
-	if same { // the others often change, and no site's room with them
+	if same { // the other limits change often and do not affect the buckets
 		return
 	}
 	for i := range p.classes {
 		c := &p.classes[i]
-		for _, b := range c.buckets { // the order does not matter: each finds its own place
+		for _, b := range c.buckets { // map order does not matter, because the heap orders the buckets
 			p.fixBucket(c, b)
 		}
 	}
 }
 
-// Contains reports whether a queue waits or runs.
+// Contains reports whether a queue is waiting or running.
 func (p *plan) Contains(q spool.QueueName) bool { return p.waiting[q] != nil || p.running[q] != nil }
 
-// moreUrgent is the more urgent of two causes.
+// moreUrgent returns the more urgent of two causes. CauseNone is the least urgent.
 func moreUrgent(a, b spool.Cause) spool.Cause {
 	if a == spool.CauseNone || b != spool.CauseNone && b < a {
 		return b

@@ -1,15 +1,15 @@
 package delivery
 
-// The planner by names that simulation can use: it drives machine and planner in
-// one goroutine, step by step.
+// These aliases export the plan for the simulation tests, which step the state machine and the plan in one
+// goroutine.
 type (
-	// Plan says which queues are tried next.
+	// Plan decides which due queues are tried next.
 	Plan = plan
-	// PlanItem is one queue that is to be tried.
+	// PlanItem is a request for a delivery attempt for one queue.
 	PlanItem = planItem
-	// PlanLimits bound what runs at the same time.
+	// PlanLimits holds the concurrency limits of a Plan.
 	PlanLimits = planLimits
 )
 
-// NewPlan makes an empty plan.
+// NewPlan returns an empty plan.
 func NewPlan(l PlanLimits) *Plan { return newPlan(l, nil) }

@@ -63,7 +63,7 @@ func TestOldDueTimesDoNotPassALogin(t *testing.T) {
 	p := newPlan(planLimits{Sessions: 1, Background: 1, MaxWaiting: 1000}, nil)
 	for i := range 100 {
 		it := dueItem(fmt.Sprintf("timer%d", i), spool.CauseTimer)
-		it.At = 1 // due for ages: the node was down
+		it.At = 1 // long overdue, because the node was down
 		p.Add(planStart, it)
 	}
 	p.Add(planStart, dueItem("jansen", spool.CauseLogin))
@@ -152,13 +152,12 @@ func TestFutureQueueWaitsForItsTime(t *testing.T) {
 	}
 }
 
-// TestPlanMatchesModel drives a plan with random steps beside a slow model
-// that looks at every queue each time.
+// TestPlanMatchesModel applies random operations to a plan and compares it with a brute-force model.
 func TestPlanMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := newPlan(testLimits, nil)
 		now := planStart
-		added := map[spool.QueueName]planItem{} // waiting, by the model
+		added := map[spool.QueueName]planItem{} // the model's waiting queues
 		active := map[spool.QueueName]planItem{}
 		dests := []Destination{{}, {Network: netip.MustParsePrefix("192.0.2.0/24")}, {MXSet: "mx1.example mx2.example"}}
 		for range rapid.IntRange(1, 200).Draw(t, "steps") {
@@ -199,7 +198,7 @@ func TestPlanMatchesModel(t *testing.T) {
 				t.Fatalf("%d waiting, %d running; the model has %d and %d", len(p.waiting), len(p.running), len(added), len(active))
 			}
 		}
-		for range 1000 { // liveness: everything gets its turn
+		for range 1000 { // liveness: every queue eventually starts
 			for q := range active {
 				p.Done(q)
 				delete(active, q)
@@ -217,7 +216,7 @@ func TestPlanMatchesModel(t *testing.T) {
 	})
 }
 
-// checkPlanInvariants fails if a limit is passed, or if a queue waits that no limit stops.
+// checkPlanInvariants fails if a limit is exceeded, or if a queue is waiting although no limit blocks it.
 func checkPlanInvariants(t *rapid.T, p *plan, now mail.Time, added, active map[spool.QueueName]planItem) {
 	conns, numBackground := map[Destination]int{}, 0
 	for _, it := range active {
@@ -231,7 +230,7 @@ func checkPlanInvariants(t *rapid.T, p *plan, now mail.Time, added, active map[s
 	}
 	for s, c := range conns {
 		if s.MXSet != "" {
-			c-- // it may be the one that looks
+			c-- // allow for a session that probes the destination
 		}
 		if s != (Destination{}) && c > testLimits.PerNetwork {
 			t.Fatalf("%d connections to %v", c, s)
@@ -308,7 +307,7 @@ func TestPlanStartsOnlySoManyAtATime(t *testing.T) {
 	if got := itemLogins(p.Next(planStart)); got != "c " {
 		t.Fatal(got)
 	}
-	p.Done(spool.AccountQueue("b")) // its claim was refused
+	p.Done(spool.AccountQueue("b")) // its claim was denied
 	if got := itemLogins(p.Next(planStart)); got != "d " || p.IsThrottled() {
 		t.Fatal(got, p.IsThrottled())
 	}

@@ -17,7 +17,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// addGoogleDomains is a world in which all domains have their mail there.
+// addGoogleDomains creates n remote domains with Google's MX hosts, served by m, and returns their queues.
 func (f *fixture) addGoogleDomains(n int, m *fakeMX) (queues []spool.QueueName) {
 	f.dns.mx, f.dns.addrs = map[string][]*net.MX{}, map[string][]netip.Addr{"aspmx.l.google.com": addrs("192.0.2.60")}
 	for i := range n {
@@ -58,7 +58,7 @@ func TestPauseRuleStopsConnectionsToProvider(t *testing.T) {
 	}, func(c *Config) { c.ReplyRules = []string{`google 421 "tss04" pause 3h`} })
 }
 
-// What is about the address that mail leaves from is no fault of a customer's message.
+// A rejection of the source IP is not the fault of the customer's message.
 func TestMailIsKeptWhenAReceiverBlocksOurAddress(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var mu sync.Mutex
@@ -79,11 +79,12 @@ func TestMailIsKeptWhenAReceiverBlocksOurAddress(t *testing.T) {
 	})
 }
 
-// The lists know our address before we do: customers' mail is not returned for that.
+// A source IP can be blocklisted before bsmtpd detects it. Customers' mail must not bounce immediately because of
+// that.
 func TestMailIsTriedForADayWhileABlockListHasOurAddress(t *testing.T) {
 	const q = spool.QueueName("out/world.example")
 	for _, c := range []struct {
-		after time.Duration // the list lets the address go
+		after time.Duration // time until the IP is delisted
 		dsns  int
 	}{{12 * time.Hour, 0}, {48 * time.Hour, 1}} {
 		withFixture(t, func(t *testing.T, f *fixture) {
@@ -132,8 +133,8 @@ func TestSpamRejectionRecordsAbuse(t *testing.T) {
 	})
 }
 
-// Whoever has mail servers can have customers write to him, and call that spam; and what a customer
-// only forwards or returns was written by others. None of it may get his server blocked.
+// An attacker can attract mail from a customer and reject it as spam, and customers do not write the mail that they
+// forward or bounce. None of these rejections may get the customer's server blocked.
 func TestNobodyGetsACustomersServerBlocked(t *testing.T) {
 	const q = spool.QueueName("out/world.example")
 	jansen := &spool.Sender{Login: "jansen"}
@@ -142,7 +143,7 @@ func TestNobodyGetsACustomersServerBlocked(t *testing.T) {
 		host   string
 		sender *spool.Sender
 		from   mail.Address
-		want   int // complaints that count, of 20
+		want   int // how many of the 20 complaints count
 	}{
 		{"a large receiver", "aspmx.l.google.com", jansen, "info@jansen.example", 20},
 		{"anybody", "mx.world.example", jansen, "info@jansen.example", maxComplaintsPerNetwork},

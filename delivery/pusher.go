@@ -1,5 +1,5 @@
-// Package delivery schedules queues and delivers their messages by SMTP: in order, fairly, and
-// within the limits of each destination.
+// Package delivery schedules queues and delivers their messages by SMTP: in order, fairly, and within the limits of
+// each destination.
 //
 // Code that sends mail, or generates mail to send, belongs in this folder:
 //
@@ -12,11 +12,11 @@
 //	notice          all other generated mail, and the choice of its recipients
 //	session         delivers the messages of one queue by SMTP
 //
-// The planner (plan.go) says which queue is next, and the pusher (pusher.go, schedule.go) is the loop
-// around it. It starts a session.Session for each queue that is due (local_session.go).
+// Pusher is the scheduler (pusher.go, schedule.go). Its loop takes due queues from a Plan (plan.go) and starts a
+// session.Session for each (local_session.go). Housekeeper runs the periodic sweeps and expiry (housekeeping.go).
 //
-// In a cluster the leader plans for all nodes (leader.go), and they push (follower.go). Claims
-// that nobody has any more are ended (orphans.go).
+// In a cluster, the leader schedules for all nodes (leader.go) and assigns sessions to followers through a Remote
+// (follower.go). It also releases claims that no longer have a session (orphans.go).
 package delivery
 
 import (
@@ -41,53 +41,56 @@ import (
 )
 
 const (
-	scanPageSize       = 1000            // due rows that are read at once
-	maxAddedPerScan    = 10_000          // new ones after which a scan is long enough
-	finalReportTimeout = 8 * time.Second // after StopTimeout, for the last results; node.stop_timeout leaves room for it
-	scanInterval       = time.Minute     // between two scans when nothing calls for one
-	claimRetryDelay    = 5 * time.Second // after a claim that was not committed
-	lowWater           = 500             // waiting queues below which more rows are read
-	maxWakeups         = 200_000         // hints that are kept between two turns of the loop
+	scanPageSize       = 1000            // schedule records read at a time
+	maxAddedPerScan    = 10_000          // a scan stops after adding this many queues
+	finalReportTimeout = 8 * time.Second // for the last results after StopTimeout; node.stop_timeout allows for it
+	scanInterval       = time.Minute     // maximum time between scans of the schedule
+	claimRetryDelay    = 5 * time.Second // retry delay after a claim could not be committed
+	lowWater           = 500             // an incomplete scan resumes when fewer queues are waiting
+	maxWakeups         = 200_000         // wakeups buffered between iterations of the loop
 )
 
-// Self is who this node is.
+// Self identifies this node in the cluster and in SMTP.
 type Self struct {
 	Node string // name in the cluster
 	smtpclient.Identity
 }
 
-// Deps are what a Pusher works with.
+// Deps are the dependencies of a Pusher.
 type Deps struct {
-	Host           host.Host
-	Self           Self
-	Spool          Spool
-	Mailboxes      session.Mailboxes
-	State          State
-	Directory      session.Directory
-	Settings       func() spool.Settings
-	Now            func() mail.Time                            // what times in rows are compared with; nil: the system's clock
-	AppliedTime    func() mail.Time                            // the time of the last entry that was applied here; nil: Now
-	EnqueueStats   func() EnqueueStats                         // of new mail; nil: there is none that pushes could slow down
-	Remote         Remote                                      // the other nodes; nil: this one is alone
-	LeaderContact  func(since time.Time) session.LeaderContact // the worst that lasted beyond a moment; nil: this node is alone
-	RecipientCache session.RecipientCache                      // nil: nobody wants to know
-	RecordAbuse    func(relay.Evidence)                        // hears whose mail a server has refused as spam; it must not wait. Nil: nobody wants to know
-	OnSourceBlock  func(session.SourceBlock)                   // hears that a receiver does not like an address of ours; likewise
-	IsSuspended    func(*spool.Message) bool                   // reports mail that a rule suspends, and that has no hold yet; likewise
-	SourceIPs      SourceIPFunc                                // of mail to the world; nil: it leaves as pushes do
-	RouteGuards    smtpclient.RouteGuardFunc                   // restrict the routes that customers set
-	TLSPolicies    smtpclient.PolicyResolver                   // how mail travels to the world; nil: encrypted where that works
-	Traces         *smtptrace.Registry                         // nil: nobody looks on
-	Log            *slog.Logger
-	MailLog        *metric.MailLog
-	Metrics        *metric.Registry
+	Host         host.Host
+	Self         Self
+	Spool        Spool
+	Mailboxes    session.Mailboxes
+	State        State
+	Directory    session.Directory
+	Settings     func() spool.Settings
+	Now          func() mail.Time    // the clock that stored times are compared with; nil for the system clock
+	AppliedTime  func() mail.Time    // the time of the last log entry applied on this node; nil to use Now
+	EnqueueStats func() EnqueueStats // input for the pacer; nil disables pacing
+	Remote       Remote              // the other nodes; nil on a single node
+	// LeaderContact returns the worst state of contact with a leader since the given time. It is nil on a single
+	// node.
+	LeaderContact  func(since time.Time) session.LeaderContact
+	RecipientCache session.RecipientCache    // may be nil
+	RecordAbuse    func(relay.Evidence)      // receives spam rejections; must not block; may be nil
+	OnSourceBlock  func(session.SourceBlock) // receives blocked source IPs; must not block; may be nil
+	// IsSuspended reports whether a rule blocks a message that has no hold yet. It must not block, and may be nil.
+	IsSuspended func(*spool.Message) bool
+	SourceIPs   SourceIPFunc              // for outbound mail; nil to use Config.SourceAddresses
+	RouteGuards smtpclient.RouteGuardFunc // restrict the routes that customers set
+	TLSPolicies smtpclient.PolicyResolver // for outbound mail; nil for opportunistic TLS only
+	Traces      *smtptrace.Registry       // nil disables SMTP tracing
+	Log         *slog.Logger
+	MailLog     *metric.MailLog
+	Metrics     *metric.Registry
 }
 
-// SourceIPFunc says, for one session, from where mail to a domain in the world leaves: it depends on whose
-// it is. nil: all of it leaves as pushes do.
+// SourceIPFunc is called once per outbound session with the recipient domain. It returns a function that chooses
+// the source IP for each sender, or nil to use Config.SourceAddresses for all mail.
 type SourceIPFunc func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP
 
-// Pusher is the part of a node that pushes mail.
+// Pusher schedules and runs the SMTP delivery sessions of a node, both to customers' servers and to remote domains.
 type Pusher struct {
 	Deps
 	metrics        *metrics
@@ -98,37 +101,37 @@ type Pusher struct {
 	dialWaiters    *dialWaiters
 	complaints     *complaintLimiter
 	paused         atomic.Bool
-	backlog        atomic.Bool // queues that are due wait for a place
+	backlog        atomic.Bool // due queues are waiting for a slot
 	conf           atomic.Pointer[parsedConfig]
-	requestedTerm  atomic.Uint64                 // the term that Lead asked for
-	stopped        atomic.Pointer[chan struct{}] // closed when Run ends; nil: it has not begun
+	requestedTerm  atomic.Uint64                 // the term set by SetLeader; see isLeaderTerm
+	stopped        atomic.Pointer[chan struct{}] // closed when the loop ends; nil before it starts
 	assignments    chan *assignmentRequest
 	idleQueries    chan *idleQuery
 	atrnRequests   chan *atrnRequest
 
-	// What follows belongs to the loop. Waiting is counted on the monotonic
-	// clock, and only what is compared with rows by Deps.Now: that may leap.
+	// Only the scheduler loop uses the following fields. Delays are measured on the monotonic clock. Deps.Now can
+	// jump, so it is used only for comparisons with stored times.
 	plan         *plan
 	pacer        pacer
-	hadBacklog   bool // queues that were due waited for a place, since the pace's last decision
+	hadBacklog   bool // there has been a backlog since the pacer's last update
 	sessions     map[spool.QueueName]*localSession
 	term         uint64
 	remotes      remoteSessions
 	idleBackoff  idleBackoff
 	mxCache      mxCache
 	mxResults    chan mxResult
-	termCtx      context.Context // of this term
+	termCtx      context.Context // canceled when the term ends
 	cancelTerm   context.CancelFunc
 	remoteEvents chan remoteEvent
 	results      chan session.Result
-	started      chan spool.QueueName // whose claims were answered
+	started      chan spool.QueueName // receives queues whose claim was granted or denied
 	scanAt       time.Time
-	moreDue      bool // the last scan left due rows behind
+	moreDue      bool // the spool has due queues that were not added to the plan
 	wg           sync.WaitGroup
-	reportCtx    context.Context // of what sessions record
+	reportCtx    context.Context // for the sessions' spool commands; outlives their connections
 }
 
-// parsedConfig is a Config with what is made of it.
+// parsedConfig is a Config together with the values derived from it.
 type parsedConfig struct {
 	Config
 	session     session.Config
@@ -137,7 +140,7 @@ type parsedConfig struct {
 	replyRules  *providers.Table
 }
 
-// New makes a Pusher. cfg must have passed Check.
+// New returns a Pusher. cfg must have passed Check.
 func New(cfg Config, d Deps) *Pusher {
 	if d.Now == nil {
 		d.Now = func() mail.Time { return mail.At(time.Now()) }
@@ -161,48 +164,46 @@ func New(cfg Config, d Deps) *Pusher {
 	return p
 }
 
-// SetConfig changes the settings. Sessions at work keep theirs.
+// SetConfig changes the settings. Running sessions keep their old settings.
 func (p *Pusher) SetConfig(cfg Config) {
 	src, err := smtpclient.ParseSources(cfg.SourceAddresses)
 	if err != nil {
-		src = nil // Check has refused it
+		src = nil // unreachable if cfg has passed Check
 	}
 	limit := rate.Inf
 	if cfg.Bandwidth > 0 {
 		limit = rate.Limit(cfg.Bandwidth)
 	}
 	p.limiter.SetLimit(limit)
-	ownNetworks, _ := smtpclient.ParseNetworks(cfg.OwnNetworks) // Check has refused what is none
+	ownNetworks, _ := smtpclient.ParseNetworks(cfg.OwnNetworks) // validated by Check
 	replyRules, _ := providers.New(cfg.ReplyRules)
 	p.conf.Store(&parsedConfig{cfg, cfg.sessionConfig(), src, ownNetworks, replyRules})
 	p.dialWaiters.setLimit(cfg.MaxConnecting)
 	p.wakeups.signal()
 }
 
-// Sources gives the addresses that pushes leave from; none: the system chooses.
+// Sources returns the configured source IPs. If there are none, the system chooses the source address.
 func (p *Pusher) Sources() []netip.Addr { return p.conf.Load().sources.All() }
 
-// HasSmarthost reports whether all mail to the world goes to one server.
+// HasSmarthost reports whether all outbound mail is sent to a smarthost.
 func (p *Pusher) HasSmarthost() bool { return p.conf.Load().Smarthost != "" }
 
-// Wake says that a queue is due, or has new mail. It never blocks.
+// Wake notifies the scheduler that a queue is due or has new mail. It never blocks.
 func (p *Pusher) Wake(queue spool.QueueName, cause spool.Cause) { p.wakeups.add(queue, cause) }
 
-// Stop asks the session at work on a queue, if there is one, to end after the
-// messages in flight; the queue spool.ScopeAll means every session. It never
-// blocks.
+// Stop asks the session of a queue, if there is one, to end after the messages in flight. The name spool.ScopeAll
+// stops every session. Stop never blocks.
 func (p *Pusher) Stop(queue spool.QueueName) { p.wakeups.addStop(queue) }
 
-// Pause stops or resumes the beginning of sessions, for a spool that cannot record
-// what they do. Sessions at work end after the messages in flight.
+// Pause stops or resumes starting sessions. It is used while the spool cannot record delivery results. Running
+// sessions end after the messages in flight.
 func (p *Pusher) Pause(on bool) {
 	if p.paused.Swap(on) != on {
 		p.wakeups.signal()
 	}
 }
 
-// Run pushes until ctx ends, and then lets the messages in flight end for at most
-// Config.StopTimeout.
+// Run runs the scheduler loop until ctx is done. It then waits up to Config.StopTimeout for the messages in flight.
 func (p *Pusher) Run(ctx context.Context) error {
 	connCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -246,7 +247,8 @@ func (p *Pusher) Run(ctx context.Context) error {
 	return nil
 }
 
-// handleStarted hears that a session of this node knows the answer to its claim.
+// handleStarted records that the claim of a local session was granted or denied, and notifies the waiting
+// assignments.
 func (p *Pusher) handleStarted(q spool.QueueName) {
 	p.plan.MarkStarted(q)
 	if s := p.sessions[q]; s != nil && !s.started {
@@ -257,7 +259,7 @@ func (p *Pusher) handleStarted(q spool.QueueName) {
 	}
 }
 
-// finishLocal takes the end of a session of this node.
+// finishLocal handles the end of a session on this node.
 func (p *Pusher) finishLocal(res session.Result) {
 	if s := p.sessions[res.Queue]; s != nil {
 		for _, req := range s.assignments {
@@ -270,8 +272,8 @@ func (p *Pusher) finishLocal(res session.Result) {
 	}
 }
 
-// finishSession takes the end of a session, wherever it ran. What was added while it ran is
-// looked up in the row: the session may have seen to it.
+// finishSession updates the plan after a session has ended on any node. If the queue was triggered during the
+// session, it checks the queue record before rescheduling, because the session may have handled that mail.
 func (p *Pusher) finishSession(res session.Result) {
 	now := p.Now()
 	for _, q := range p.plan.ApplyFeedback(res.Queue, now, res.Feedback) {
@@ -299,8 +301,8 @@ func (p *Pusher) finishSession(res session.Result) {
 	}
 }
 
-// shutdown ends all sessions, in peace or at once. What was sent must still be recorded, or it
-// is sent again after the start.
+// shutdown halts all sessions and aborts them after StopTimeout. It allows extra time to record their results,
+// because unrecorded deliveries are repeated after the restart.
 func (p *Pusher) shutdown(cancel, cancelReports context.CancelFunc) {
 	for _, s := range p.sessions {
 		s.Halt()
@@ -324,8 +326,7 @@ func (p *Pusher) shutdown(cancel, cancelReports context.CancelFunc) {
 	p.wg.Wait()
 }
 
-// Advice is what the sender of a message can do about a refusal by a server in the world; empty:
-// nothing is known.
+// Advice returns advice for the sender about a remote server's rejection, or "" if no provider rule has any.
 func (p *Pusher) Advice(host string, reply mail.Reply) string {
 	return p.conf.Load().replyRules.Match(host, reply).Advice
 }

@@ -107,8 +107,7 @@ func TestHeldAndPostponedMessagesArePassedOver(t *testing.T) {
 	})
 }
 
-// TestOperatorsChangeEndsTheSession: what an operator removes must not arrive after
-// he was told that it is removed.
+// A message must not be delivered after its removal has been confirmed to the operator.
 func TestOperatorsChangeEndsTheSession(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: func(*mxConn, *receivedMessage) string {
@@ -129,7 +128,7 @@ func TestOperatorsChangeEndsTheSession(t *testing.T) {
 			f.advance(20 * time.Millisecond)
 		}
 		if n := len(f.wantQueued(customerQueue, 1)); n != 1 || m.bodies() != "1" {
-			t.Fatal(m.bodies()) // the first message ended, and the session with it
+			t.Fatal(m.bodies()) // the session ends after the first message
 		}
 		f.advance(10 * time.Minute)
 		if f.wantQueued(customerQueue, 0); m.bodies() != "1 2" {
@@ -189,7 +188,7 @@ func TestClaimOfAnotherSessionEndsThisOne(t *testing.T) {
 		}
 		f.pusher.Pause(false)
 		f.advance(time.Second)
-		steal := func(m *spool.Txn) error { // as if this node had slept past its claim
+		steal := func(m *spool.Txn) error { // as if this node had been suspended until its claim expired
 			if _, err := (spool.Finish{Queue: customerQueue, Session: f.accountQueue("jansen").Claim.Session, Outcome: spool.OutcomeDone, LastSeenID: 1}).Apply(m); err != nil {
 				return err
 			}
@@ -200,7 +199,7 @@ func TestClaimOfAnotherSessionEndsThisOne(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.advance(5 * time.Minute)
-		// The first was sent, and that is believed. The second was on its way.
+		// The first message is recorded as delivered despite the lost claim. The second was in flight.
 		if f.wantQueued(customerQueue, 2); len(m.received()) > 2 {
 			t.Fatal(m.bodies())
 		}
@@ -210,7 +209,7 @@ func TestClaimOfAnotherSessionEndsThisOne(t *testing.T) {
 	})
 }
 
-// A session that has sent all it found reports that and its end at once.
+// A short session commits its results and its end in one command.
 func TestAShortSessionIsTwoCommands(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var commands []string
@@ -259,7 +258,7 @@ func TestUnreportedMailMayArriveTwiceAndIsCounted(t *testing.T) {
 		}
 		f.setSpoolError(nil)
 		m.setOnData(nil)
-		f.advance(10 * time.Minute) // until the claim has ended
+		f.advance(10 * time.Minute) // until the claim has expired
 		f.wantQueued(customerQueue, 0)
 		if len(m.received()) != 2 {
 			t.Fatal(len(m.received()))
@@ -287,8 +286,7 @@ func TestClaimThatIsNotCommittedIsAskedForAgain(t *testing.T) {
 	})
 }
 
-// TestGracefulStop: the message in flight ends and is recorded, the others stay
-// and are due at once.
+// The message in flight is completed and recorded. The others stay queued and are due immediately.
 func TestGracefulStop(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: []string{"8BITMIME"}, onData: func(*mxConn, *receivedMessage) string {
@@ -350,12 +348,12 @@ func TestPauseStopsPushing(t *testing.T) {
 	})
 }
 
-// TestLostHintsLoseNothing: all work is found in the rows.
+// Without any wakeups, scanning the schedule still finds all due queues.
 func TestLostHintsLoseNothing(t *testing.T) {
 	tier.LongUnderRace(t)
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
-		const n = 2500 // more than a page of the schedule, more than the list holds
+		const n = 2500 // more than scanPageSize and MaxWaiting
 		for i := range n {
 			login := fmt.Sprintf("c%d", i)
 			a := netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)})
@@ -394,7 +392,7 @@ func TestWakesAreBoundedAndKeepTheMostUrgentCause(t *testing.T) {
 	}
 }
 
-// failingState fail in ways that rows do not.
+// failingState is a State that can panic or fail to read bodies.
 type failingState struct {
 	State
 	panics  atomic.Bool

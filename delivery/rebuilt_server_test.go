@@ -15,9 +15,10 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// A new server may stand where the old one stood, and know nobody yet.
+// These tests replace a customer's server with a new one at the same address that has no users yet.
 
-// rebuiltServerScript is a server that takes all mail, then is gone, and then a new one that has a postmaster and no users.
+// rebuiltServerScript returns a script that initially accepts all mail. It replies 421 while down is set, and
+// accepts only postmaster while rebuilt is set.
 func rebuiltServerScript(down, rebuilt *atomic.Bool) func(*mxConn, string) (string, bool) {
 	return func(c *mxConn, line string) (string, bool) {
 		switch {
@@ -30,7 +31,8 @@ func rebuiltServerScript(down, rebuilt *atomic.Bool) func(*mxConn, string) (stri
 	}
 }
 
-// checkServerReplacement lets a server that took mail yesterday be gone while mail comes, and a new one stand at its address. Nobody gets anything back until somebody has added them.
+// checkServerReplacement takes a working server down, calls duringOutage to queue total messages, and brings the
+// server back without users. Nothing may bounce, and all mail must arrive once the users exist.
 func checkServerReplacement(t *testing.T, total int, duringOutage func(f *fixture)) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var down, rebuilt atomic.Bool
@@ -58,7 +60,7 @@ func (f *fixture) enqueueNumbered(n int) {
 	}
 }
 
-// No route is changed, and the mail of a night or a weekend waits for it.
+// The route is unchanged, and mail has been queued for a night or a weekend.
 func TestRebuiltServerBouncesNothing(t *testing.T) {
 	tier.NoRace(t)
 	checkServerReplacement(t, 5, func(f *fixture) { f.enqueueNumbered(5); f.advance(12 * time.Hour) })
@@ -90,7 +92,7 @@ func TestMailForANewServerAtTheOldAddressBouncesAfterItsGracePeriod(t *testing.T
 	})
 }
 
-// What the new one takes first is for its postmaster.
+// The first message that the new server accepts is for postmaster.
 func TestPostmasterMailDoesNotProveRebuiltServer(t *testing.T) {
 	tier.NoRace(t)
 	checkServerReplacement(t, 6, func(f *fixture) {
@@ -100,7 +102,8 @@ func TestPostmasterMailDoesNotProveRebuiltServer(t *testing.T) {
 	})
 }
 
-// The shop's server is replaced at its old address, while the other one takes mail all the time.
+// The server for shop.example is replaced at its old address, while the account's other server keeps accepting
+// mail.
 func TestRebuiltServerOfOneDomainBouncesNothing(t *testing.T) {
 	tier.NoRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -124,7 +127,7 @@ func TestRebuiltServerOfOneDomainBouncesNothing(t *testing.T) {
 	})
 }
 
-// slowState take their time for each page of a queue.
+// slowState is a State that delays each read of a page of messages.
 type slowState struct{ State }
 
 func (r slowState) Messages(q spool.QueueName, after mail.ID, err *error) iter.Seq[spool.Message] {
@@ -132,8 +135,8 @@ func (r slowState) Messages(q spool.QueueName, after mail.ID, err *error) iter.S
 	return r.State.Messages(q, after, err)
 }
 
-// The server has refused one order when the others are still on the disk, behind a page of other mail. That it is
-// the only one for nobody is not known before all are read.
+// The server rejects one message while more for the same domain are still unread, behind a page of other mail. The
+// rejection must not be taken for an isolated typo.
 func TestANewServerIsNotJudgedBeforeTheQueueIsRead(t *testing.T) {
 	tier.LongUnderRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -156,8 +159,9 @@ func TestANewServerIsNotJudgedBeforeTheQueueIsRead(t *testing.T) {
 	})
 }
 
-// rebuildOvernight has five messages wait for a server that took mail yesterday. It stands there anew, and has not been
-// tried yet. At each recipient but its postmaster it calls told, with the number of these, which may have another answer.
+// rebuildOvernight queues five messages while a formerly working server is down, and then replaces it with a server
+// without users that has not been tried yet. onRcpt is called with a running count for each recipient other than
+// postmaster. A nonempty result overrides the reply.
 func (f *fixture) rebuildOvernight(m *fakeMX, onRcpt func(n int64) (respond string)) {
 	var down, rebuilt atomic.Bool
 	var rcpts atomic.Int64
@@ -180,7 +184,7 @@ func (f *fixture) rebuildOvernight(m *fakeMX, onRcpt func(n int64) (respond stri
 	rebuilt.Store(true)
 }
 
-// The session is asked to end, as by a node that stops, when the server has seen the first of five.
+// The session is stopped, as at shutdown, after the server has seen the first of five messages.
 func TestInterruptedSessionToNewServerBouncesNothing(t *testing.T) {
 	tier.LongUnderRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -199,7 +203,8 @@ func TestInterruptedSessionToNewServerBouncesNothing(t *testing.T) {
 	})
 }
 
-// New mail is tried at once and alone, while the rest waits for its time. It is not the only one for nobody.
+// New mail is tried immediately and alone, while older mail waits for its retry. Its rejection must not be taken
+// for an isolated typo.
 func TestMailBetweenTwoAttemptsWaitsWithTheRestForANewServer(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var tried atomic.Int64
@@ -214,7 +219,7 @@ func TestMailBetweenTwoAttemptsWaitsWithTheRestForANewServer(t *testing.T) {
 	})
 }
 
-// So many recipients are in doubt after the first message that the server is asked for its postmaster at once.
+// The first message alone reaches MaxPendingRefusals, so the probe is sent before the remaining mail.
 func TestMessageWithManyRecipientsWaitsForNewServer(t *testing.T) {
 	tier.NoRace(t)
 	checkServerReplacement(t, 6, func(f *fixture) {
@@ -228,7 +233,7 @@ func TestMessageWithManyRecipientsWaitsForNewServer(t *testing.T) {
 	})
 }
 
-// One connection has its refusal, and nothing more to send, while the others wait for theirs.
+// One connection has received its rejection and has nothing more to send, while the others still wait for replies.
 func TestANewServerIsNotJudgedByTheFirstOfItsConnections(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.rebuildOvernight(&fakeMX{extensions: extensionsExcept("CHUNKING"), delay: 200 * time.Millisecond}, func(n int64) string {
@@ -240,7 +245,8 @@ func TestANewServerIsNotJudgedByTheFirstOfItsConnections(t *testing.T) {
 	}, func(c *Config) { c.ConnectionsPerAccount = 5 })
 }
 
-// Servers say "later" after a few unknown recipients. Whether they know the others nobody has heard then.
+// Servers start deferring after a few unknown recipients. Those deferrals do not show whether the other users
+// exist.
 func TestDeferralsDoNotProveNewServer(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		f.rebuildOvernight(m, func(n int64) string {
@@ -254,7 +260,7 @@ func TestDeferralsDoNotProveNewServer(t *testing.T) {
 	})
 }
 
-// partialState have no text yet of messages behind one; 0: they have all.
+// partialState is a State that lacks the bodies of messages after lastAvailable, unless that is 0.
 type partialState struct {
 	State
 	lastAvailable atomic.Uint64
@@ -282,7 +288,7 @@ func TestUnreplicatedBodiesDoNotProveNewServer(t *testing.T) {
 	})
 }
 
-// A new server comes for the mail of one domain after the other.
+// A new server fetches mail with ATRN for one domain at a time.
 func TestANewServerIsNotJudgedByTheDomainThatItAsksFor(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var down, rebuilt atomic.Bool

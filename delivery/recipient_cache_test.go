@@ -13,9 +13,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeRecipientCache notes what it is told.
+// fakeRecipientCache records the calls to RecordPush.
 type fakeRecipientCache struct {
-	mu       sync.Mutex // guards told
+	mu       sync.Mutex // guards recorded
 	recorded []string
 }
 
@@ -25,8 +25,8 @@ func (cache *fakeRecipientCache) RecordPush(login mail.Login, to mail.Address, r
 	cache.recorded = append(cache.recorded, fmt.Sprintf("%s %s %d", login, to.Local(), reply.Code))
 }
 
-// What a server says of one recipient is passed on. What it says to everybody, or of a
-// message, is not about him.
+// Only replies that show whether a particular recipient exists are cached. Rejections of all recipients or of a
+// message are not.
 func TestPushesUpdateRecipientCache(t *testing.T) {
 	for name, c := range map[string]struct {
 		filtered bool
@@ -74,8 +74,8 @@ func TestPushesUpdateRecipientCache(t *testing.T) {
 	}
 }
 
-// Mail may be there whose account is not, when rows were damaged. It goes where its domain's
-// does, and nobody knows whether there is a filter to tell.
+// Damaged records can leave a queue without its account. The mail follows the domain's route, but the cache is not
+// updated, because it is unknown whether filtering is enabled.
 func TestMissingAccountDoesNotUpdateRecipientCache(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		cache := &fakeRecipientCache{}

@@ -6,14 +6,12 @@ import (
 	"bsmtpd/spool"
 )
 
-// recoverClaims ends the claims of this node's earlier life. A server that was killed
-// leaves those of its sessions in the rows, and until their time is over nobody may
-// push these queues: a login would start nothing for ClaimTTL. It must run before
-// this life makes a claim of its own, for all that bear the node's name are ended.
-// A server that is alone inherits those of all names: its rows may come from a backup
-// of another machine.
+// recoverClaims releases the claims that this node held before an unclean shutdown. They would otherwise block
+// their queues, even after a login, for up to ClaimTTL. It must run before the node makes any new claim, because it
+// releases all claims with the node's name. A single node releases the claims of all names, because its state may
+// come from another machine's backup.
 func (p *Pusher) recoverClaims(ctx context.Context) {
-	// The schedule row of a claimed queue stands at the claim's end.
+	// A claimed queue is scheduled at its claim's expiry time.
 	end := p.Now().Add(p.conf.Load().ClaimTTL)
 	page, err := p.State.Due(end, scanPageSize)
 	for err == nil && len(page) > 0 && ctx.Err() == nil {
@@ -27,11 +25,11 @@ func (p *Pusher) recoverClaims(ctx context.Context) {
 	}
 }
 
-// recoverClaim makes a queue due at once if a session of this node left it claimed.
+// recoverClaim releases a claim left from before the restart, which makes the queue due immediately.
 func (p *Pusher) recoverClaim(ctx context.Context, name spool.QueueName) {
 	q, ok, err := p.State.Queue(name)
 	if err != nil || !ok || q.Claim == nil || q.Claim.Node != p.Self.Node && p.Remote != nil {
-		return // a session that is to push the queue reports a row that cannot be read
+		return // an unreadable record is reported by the queue's next session
 	}
 	if err := p.releaseClaim(ctx, name, *q.Claim, "delivery was interrupted by an unclean shutdown"); err != nil {
 		p.Log.Warn("cannot release queue claim from before the restart; delivery resumes when it expires", "queue", name, "error", err)

@@ -16,8 +16,8 @@ func TestAQueueLeftByAKilledSessionIsPushedAtOnce(t *testing.T) {
 	}{
 		{"n1", "1", false},
 		{"n1", "1", true},
-		{"n2", "", true},    // its session may be alive
-		{"old", "1", false}, // the rows are from a backup of that machine
+		{"n2", "", true},    // the other node's session may still be running
+		{"old", "1", false}, // the state was restored from that machine's backup
 	} {
 		node, want := c.node, c.want
 		withFixture(t, func(t *testing.T, f *fixture) {
@@ -43,7 +43,7 @@ func TestAQueueLeftByAKilledSessionIsPushedAtOnce(t *testing.T) {
 	}
 }
 
-// unreachableRemote are other nodes of which nothing is known.
+// unreachableRemote is a Remote that cannot reach any other node.
 type unreachableRemote struct{}
 
 func (unreachableRemote) Nodes() []RemoteNode { return nil }

@@ -12,8 +12,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// A server that refuses everybody: until its owner has put it right nothing is returned,
-// and then all arrives, in order.
+// While a server rejects all mail, nothing bounces. Once it is fixed, all mail arrives in order.
 func TestMisconfiguredServerBouncesNothing(t *testing.T) {
 	for _, refusal := range []string{"MAIL 530 5.7.1 Client was not authenticated", "MAIL 550 client host blocked",
 		"RCPT 554 5.7.1 <info@jansen.example>: Relay access denied", "RCPT 504 5.5.2 <mx1>: Helo command rejected: need fully-qualified hostname",
@@ -57,7 +56,8 @@ func TestMisconfiguredServerBouncesNothing(t *testing.T) {
 	}
 }
 
-// One sender's mail is held for forged, the others' is taken: it waits, and stops nobody.
+// The server rejects one sender's mail as forged and accepts the rest. That message stays queued without blocking
+// the others.
 func TestDeferredMessageDoesNotBlockQueue(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = func(c *mxConn, line string) (string, bool) {
@@ -73,7 +73,7 @@ func TestDeferredMessageDoesNotBlockQueue(t *testing.T) {
 		f.enqueueFor("jansen", "3\r\n")
 		f.advance(time.Minute)
 		f.wantQueued(customerQueue, 1)
-		f.advance(25 * time.Minute) // an attempt for the kept one alone, which brings nothing
+		f.advance(25 * time.Minute) // an unsuccessful attempt for the deferred message alone
 		f.enqueueFor("jansen", "4\r\n")
 		f.advance(time.Minute)
 		left := f.wantQueued(customerQueue, 1)
@@ -83,7 +83,8 @@ func TestDeferredMessageDoesNotBlockQueue(t *testing.T) {
 	})
 }
 
-// The world is believed as RFC 5321 has it; a smarthost is one's own, and can be set wrong.
+// A 5xx reply from a remote server is final, as in RFC 5321. A smarthost is part of the operator's setup and may be
+// misconfigured.
 func TestASmarthostThatWantsALoginKeepsTheMail(t *testing.T) {
 	out := spool.OutboundQueue("[192.0.2.20]")
 	for _, smarthost := range []bool{true, false} {
@@ -101,7 +102,7 @@ func TestASmarthostThatWantsALoginKeepsTheMail(t *testing.T) {
 			if smarthost {
 				c.Smarthost = "192.0.2.20"
 			} else {
-				c.OwnNetworks = []string{"192.0.2.20"} // the world, by its address
+				c.OwnNetworks = []string{"192.0.2.20"} // allow direct delivery to the address literal
 			}
 		})
 	}

@@ -10,93 +10,91 @@ import (
 	"bsmtpd/spool"
 )
 
-// Assignment is a session that the leader's planner gives to a node. It is no more
-// than a hint: the node claims the queue by itself, and rows decide who may push it.
+// Assignment is the leader's request that a node run a session. It grants no rights: the node claims the queue
+// itself, and the replicated state decides which session gets it.
 type Assignment struct {
 	Queue   spool.QueueName `json:"queue"`
 	Cause   spool.Cause     `json:"cause"`
-	Backlog bool            `json:"crowded,omitempty"` // other queues wait for a place, see Config.Linger
+	Backlog bool            `json:"crowded,omitempty"` // other queues are waiting for a slot; see Config.Linger
 
-	// Of mail to the world.
-	MaxConns   int    `json:"lanes,omitempty"` // connections that the session may make
-	SkipReason string `json:"aside,omitempty"` // it makes none, for this reason
+	// The following fields apply to outbound queues.
+	MaxConns   int    `json:"lanes,omitempty"` // connections that the session may open
+	SkipReason string `json:"aside,omitempty"` // if not empty, the attempt fails for this reason without connecting
 }
 
-// Report is what the leader's planner hears of a session that has ended.
+// Report is the result of an assigned session, as returned to the leader.
 type Report struct {
-	Retry bool        `json:"retry,omitempty"` // the claim could not be asked for
-	Next  mail.Time   `json:"next,omitempty"`  // when the queue is next due; 0: not known
+	Retry bool        `json:"retry,omitempty"` // the claim request failed or the session panicked
+	Next  mail.Time   `json:"next,omitempty"`  // when the queue is next due; 0 if unknown
 	Cause spool.Cause `json:"cause,omitempty"`
 
-	// Claimed: the queue has a claim that is not, or not any more, the session's.
+	// ClaimedByOther means that the queue is still claimed, by another session or because this session's end could
+	// not be recorded.
 	ClaimedByOther bool `json:"claimed,omitempty"`
 
-	Idle     bool                 `json:"idle,omitempty"` // nothing was learned: see brake
+	Idle     bool                 `json:"idle,omitempty"` // the session had no results; see idleBackoff
 	Feedback session.DestFeedback `json:"met,omitzero"`
 }
 
-// RemoteNode is another node of the cluster as the planner sees it.
+// RemoteNode is the scheduler's view of another node in the cluster.
 type RemoteNode struct {
 	Name              string
-	Sessions          int  // it may have at the same time, beside the next
-	Dialing           int  // that only wait for an answer to their connections; they hold no place
-	BackgroundDialing int  // of these, those that a timer or sweep started
-	Usable            bool // it can be reached, and takes sessions now
+	Sessions          int  // limit on concurrent sessions, not counting Dialing
+	Dialing           int  // sessions that have released their slots while connecting
+	BackgroundDialing int  // how many of those were started by a timer or sweep
+	Usable            bool // the node is reachable and accepts sessions
 }
 
-// ErrNotStarted is an error of Remote.Push after which the node surely has not begun
-// with the session, and will not.
+// ErrNotStarted is wrapped by an error from Remote.Push if the node has definitely not started the session and will
+// not start it.
 var ErrNotStarted = errors.New("the node did not start the session")
 
-// NotStarted is an ErrNotStarted that says why.
+// NotStarted returns an error of the given kind that wraps ErrNotStarted.
 func NotStarted(kind mail.Kind, reason string) error {
 	return &mail.Error{Op: "push", Kind: kind, Err: fmt.Errorf("%w: %s", ErrNotStarted, reason)}
 }
 
-// Remote gives sessions to the other nodes.
+// Remote runs sessions on the other nodes of the cluster.
 type Remote interface {
-	// Nodes are the other nodes of the cluster, in any order. It is asked often, and
-	// must not block.
+	// Nodes returns the other nodes, in any order. It is called often and must not block.
 	Nodes() []RemoteNode
 
-	// Push lets a node push a queue, and returns when the session has ended; its
-	// error is ErrNotStarted, or else nobody knows what became of the session. claimed
-	// is called at most once, when the node knows the answer to its claim. The end of
-	// ctx ends the call, and not the session.
+	// Push runs a session on a node and waits for it to end. After an error other than ErrNotStarted, the state of
+	// the session is unknown. onClaim is called at most once, when the claim is granted or denied. Canceling ctx
+	// ends the RPC but not the session.
 	Push(ctx context.Context, node string, a Assignment, onClaim func()) (Report, error)
 
-	// FindOrphans gives those of some queues that a node has claimed and surely pushes no more,
-	// with the reason in words: it says so itself, it is dead, or it has been silent for
-	// so long that it has given them up (Touch). An error: that is not known now.
+	// FindOrphans returns the subset of a node's claimed queues that it is definitely no longer delivering, and a
+	// reason. Either the node confirms this, or it is down, or it has been out of contact long enough to have
+	// stopped its sessions (see session.LeaderContact). An error means that this cannot be determined now.
 	FindOrphans(ctx context.Context, node string, queues []spool.QueueName) (orphans []spool.QueueName, reason string, err error)
 }
 
-// Capacity is what a node can take.
+// Capacity describes a node's capacity for assigned sessions.
 type Capacity struct {
 	Sessions          int  `json:"sessions"`
 	Dialing           int  `json:"waiting,omitempty"` // see RemoteNode
 	BackgroundDialing int  `json:"timers,omitempty"`
-	Accepting         bool `json:"open"` // it takes sessions now
+	Accepting         bool `json:"open"` // the node currently accepts sessions
 }
 
-// nodeLoad is what a node has to do, for the choice between nodes.
+// nodeLoad is a node's current load, used to choose a node for a session.
 type nodeLoad struct {
 	name    string
-	limit   int // sessions
+	limit   int // maximum number of sessions
 	running int
 	usable  bool
 }
 
-// leastLoaded gives the node that has the most room for its size, -1 if none has any.
-// Among equals it is the first, and the leader stands first: a session at home
-// costs no call. Large nodes fill in the same proportion as small ones.
+// leastLoaded returns the index of the usable node with the lowest load relative to its limit, or -1 if none has a
+// free slot. Ties go to the first node. The leader is listed first, because a local session needs no RPC.
 func leastLoaded(nodes []nodeLoad) int {
 	best := -1
 	for i, n := range nodes {
 		if !n.usable || n.running >= n.limit {
 			continue
 		}
-		// With the session that is to come: of empty nodes the largest is first.
+		// Include the new session, so that the largest of several idle nodes is chosen.
 		if best < 0 || (n.running+1)*nodes[best].limit < (nodes[best].running+1)*n.limit {
 			best = i
 		}
@@ -104,8 +102,8 @@ func leastLoaded(nodes []nodeLoad) int {
 	return best
 }
 
-// clusterSlots is how many sessions the cluster may have now: those of the usable nodes,
-// and whatever runs elsewhere and still holds its place. running counts all.
+// clusterSlots returns the cluster's current session limit: the running sessions on all nodes plus the free slots
+// of the usable nodes.
 func clusterSlots(nodes []nodeLoad, running int) int {
 	total := running
 	for _, n := range nodes {

@@ -17,13 +17,13 @@ func TestLeastLoadedNodeIsChosen(t *testing.T) {
 		want  int
 	}{
 		{nil, -1},
-		{[]nodeLoad{{"a", 10, 0, true}, {"b", 10, 0, true}}, 0},    // the leader among equals
-		{[]nodeLoad{{"a", 10, 1, true}, {"b", 10, 0, true}}, 1},    //
-		{[]nodeLoad{{"a", 10, 0, true}, {"b", 200, 0, true}}, 1},   // the larger one of two empty ones
+		{[]nodeLoad{{"a", 10, 0, true}, {"b", 10, 0, true}}, 0},    // the leader wins a tie
+		{[]nodeLoad{{"a", 10, 1, true}, {"b", 10, 0, true}}, 1},    // the lower load
+		{[]nodeLoad{{"a", 10, 0, true}, {"b", 200, 0, true}}, 1},   // the larger of two idle nodes
 		{[]nodeLoad{{"a", 10, 5, true}, {"b", 200, 120, true}}, 0}, // relative to the limit: 0.6 and 0.605
-		{[]nodeLoad{{"a", 10, 10, true}, {"b", 10, 9, false}}, -1}, // full, and not usable
-		{[]nodeLoad{{"a", 10, 12, true}, {"b", 10, 9, true}}, 1},   // above its limit, since that was lowered
-		{[]nodeLoad{{"a", 0, 0, true}, {"b", 1, 0, true}}, 1},      // no places at all
+		{[]nodeLoad{{"a", 10, 10, true}, {"b", 10, 9, false}}, -1}, // one is full and the other unusable
+		{[]nodeLoad{{"a", 10, 12, true}, {"b", 10, 9, true}}, 1},   // over a limit that was lowered
+		{[]nodeLoad{{"a", 0, 0, true}, {"b", 1, 0, true}}, 1},      // a node without slots
 		{[]nodeLoad{{"a", 1, 0, false}, {"b", 1, 1, true}, {"c", 2, 1, true}}, 2},
 	} {
 		if got := leastLoaded(c.nodes); got != c.want {
@@ -32,8 +32,8 @@ func TestLeastLoadedNodeIsChosen(t *testing.T) {
 	}
 }
 
-// Filling all places one by one: there is a node for each place that is counted, none
-// gets more than its limit, and the shares stay within one session of each other.
+// The test fills all slots one by one. Every counted slot must have a node, no node may exceed its limit, and the
+// relative loads must stay balanced to within one session.
 func TestSlotsAreFilledEvenly(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := make([]nodeLoad, rapid.IntRange(1, 5).Draw(t, "nodes"))
@@ -75,7 +75,7 @@ func TestFullNodeRejectsAssignment(t *testing.T) {
 		if _, err := n2.Serve(t.Context(), Assignment{Queue: spool.AccountQueue("c2")}, func() {}); mail.KindOf(err) != mail.Limit {
 			t.Fatal(err)
 		}
-		// n1 does not know that n2 is full, and does not lose count of it.
+		// n1 did not assign the session that fills n2, but must still account for it.
 		n1.Pause(true)
 		f.advance(time.Second)
 		n1.SetLeader(true)
@@ -91,7 +91,8 @@ func TestFullNodeRejectsAssignment(t *testing.T) {
 	}, withSessions(1))
 }
 
-// Refusals by a node that says it can: others serve, and it gets its share again.
+// A node refuses sessions although it advertises capacity. Other nodes take them, and it gets its share again after
+// it recovers.
 func TestANodeThatRefusesIsAvoidedForAMomentOnly(t *testing.T) {
 	tier.LongUnderRace(t)
 	withCluster(t, 2, func(t *testing.T, f *clusterFixture) {
@@ -125,7 +126,7 @@ func TestLeadDoesNotBlockAndAMomentaryLossIsNotMissed(t *testing.T) {
 		p := f.nodes["n1"]
 		p.cancel()
 		<-p.done
-		for range 1000 { // nobody listens
+		for range 1000 { // the scheduler loop is not running
 			p.SetLeader(true)
 			p.SetLeader(false)
 			p.SetLeader(true)

@@ -9,11 +9,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// resumeWorkers is how many queues are made due at a time. The log takes them together, and the
-// planner sees to it that not too many begin.
+// resumeWorkers is the number of queues that are triggered concurrently. The Raft log batches the commands, and the
+// plan limits how many sessions start.
 const resumeWorkers = 32
 
-// NotifyResumed says that delivery is not suspended any more. It never blocks.
+// NotifyResumed signals that suspended delivery has been resumed. It never blocks.
 func (h *Housekeeper) NotifyResumed() {
 	select {
 	case h.resumed <- struct{}{}:
@@ -21,8 +21,8 @@ func (h *Housekeeper) NotifyResumed() {
 	}
 }
 
-// resume makes queues due that were put off while delivery was suspended. If it is broken
-// off, or the lead changes, the others come back by their rows, within Settings.Retry.
+// resume triggers the queues that were postponed while delivery was suspended. If it is interrupted or the leader
+// changes, the remaining queues are retried on schedule, within Settings.Retry.
 func (h *Housekeeper) resume(ctx context.Context) {
 	if !h.active.Load() {
 		return
@@ -60,13 +60,13 @@ func (h *Housekeeper) resume(ctx context.Context) {
 	h.log.Info("delivery resumed", "due", queues)
 }
 
-// isDelayedBySuspension reports whether a queue waits only because its claim was denied: an attempt for new
-// mail, a login or an operator has no later time of its own, and a retry comes a fixed time
-// after the attempt before.
+// isDelayedBySuspension reports whether a queue is scheduled in the future only because its claim was denied. This
+// can be inferred because an attempt for new mail, a login or an operator is normally due immediately, and an
+// account's retry is due a fixed time after the previous attempt.
 func (h *Housekeeper) isDelayedBySuspension(d spool.Due, settings spool.Settings) bool {
 	q, ok, err := h.state.Queue(d.Queue)
 	if err != nil || !ok || q.Claim != nil || q.Hold != nil {
-		return false // a session that is to push the queue reports a row that cannot be read
+		return false // an unreadable record is reported by the queue's next session
 	}
 	return d.Cause < spool.CauseTimer || q.LastAttempt == 0 || q.Name.IsAccount() && d.At > spool.NextAccountRetry(settings, q.LastAttempt, 0)
 }

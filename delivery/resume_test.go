@@ -18,8 +18,8 @@ func (f *fixture) suspend(s spool.Suspend) {
 	}
 }
 
-// What came while delivery was suspended goes at once when it is resumed, and no server that
-// did not answer is tried before its time.
+// Mail that arrived during the suspension is delivered immediately on resuming, but unreachable servers are not
+// retried early.
 func TestResumedDeliveryGoesAtOnce(t *testing.T) {
 	for _, scope := range []spool.Scope{spool.ScopeAll, spool.Scope(customerQueue)} {
 		withFixture(t, func(t *testing.T, f *fixture) {

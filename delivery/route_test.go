@@ -75,7 +75,7 @@ func TestAccountWithoutARouteSaysSo(t *testing.T) {
 }
 
 func TestRouteBackToThisServerIsRefused(t *testing.T) {
-	withFixture(t, func(t *testing.T, f *fixture) { // by its address
+	withFixture(t, func(t *testing.T, f *fixture) { // detected by its IP address
 		f.dir.putAccount("jansen", directory.Account{Route: directory.Route{Host: "198.51.100.1"}})
 		f.sendAndWantQueued(time.Second, spool.OutcomeFailed, "route loops back to this server")
 		if len(f.net.dialled()) != 0 {
@@ -117,8 +117,8 @@ func TestSourceAddressesRotate(t *testing.T) {
 	}, func(c *Config) { c.SourceAddresses = []string{"203.0.113.1", "203.0.113.2"} })
 }
 
-// sendOutbound queues a message to the world; reply is that of the bounce which is owed
-// soon after, or "" if none is.
+// sendOutbound queues an outbound message and checks that it promptly bounces with reply. If reply is "", it checks
+// that no bounce is pending.
 func (f *fixture) sendOutbound(domain, reply string) {
 	f.t.Helper()
 	f.enqueue(spool.OutboundQueue(mail.Domain(domain)), mail.Envelope{From: "sender@example.net"}, "x\r\n", "info@"+domain)
@@ -250,7 +250,7 @@ func TestOutboundMail(t *testing.T) {
 	})
 }
 
-// Its MX record leads to this server by now, which would send the mail back.
+// The domain's MX record now points to this server, so following it would bounce the mail.
 func TestQueuedMailForNewCustomerDomainIsPushed(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.dns.mx = map[string][]*net.MX{"world.example": {{Host: "bsmtp.example.net.", Pref: 5}}}

@@ -8,9 +8,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// What is due, and when the pusher looks again: one turn of its loop.
+// This file holds one iteration of the scheduler loop: it finds the due queues and computes when to run again.
 
-// step does what is to be done now.
+// step runs one iteration of the scheduler loop.
 func (p *Pusher) step(ctx context.Context) {
 	now := time.Now()
 	for more := true; more; {
@@ -42,7 +42,7 @@ func (p *Pusher) step(ctx context.Context) {
 	p.metrics.runningRemote.Set(float64(len(p.remotes.byQueue)))
 }
 
-// leaderStep does what the leader has to do now.
+// leaderStep polls lost sessions, scans for due queues if needed, and dispatches the queues that the plan admits.
 func (p *Pusher) leaderStep(ctx context.Context, now time.Time) {
 	p.pollLost(now)
 	p.updateLimits(now)
@@ -59,7 +59,7 @@ func (p *Pusher) leaderStep(ctx context.Context, now time.Time) {
 	p.backlog.Store(crowded)
 }
 
-// updateLimits gives the planner its limits for now.
+// updateLimits sets the plan's limits from the settings, the usable nodes and the pacer.
 func (p *Pusher) updateLimits(now time.Time) {
 	l := p.currentLimits(now)
 	if p.EnqueueStats != nil {
@@ -98,7 +98,7 @@ func (p *Pusher) nextStepAt() time.Time {
 	return at
 }
 
-// systemTime is when it will be a time of the rows.
+// systemTime converts a time on the Deps.Now clock to the system clock.
 func (p *Pusher) systemTime(t mail.Time) time.Time { return time.Now().Add(t.Sub(p.Now())) }
 
 func earlier(a, b time.Time) time.Time {
@@ -136,7 +136,8 @@ func (p *Pusher) handleWakeups(sysNow time.Time) {
 	}
 }
 
-// schedule puts a queue on the planner's list; false: the list is full.
+// schedule adds a queue to the plan, after an MX lookup if one is needed. It returns false if the waiting list is
+// full.
 func (p *Pusher) schedule(now mail.Time, it planItem) bool {
 	if !p.plan.Contains(it.Queue) {
 		var known bool
@@ -147,7 +148,7 @@ func (p *Pusher) schedule(now mail.Time, it planItem) bool {
 	return p.addToPlan(now, it)
 }
 
-// addToPlan lets a queue get in line.
+// addToPlan adds a queue to the plan, subject to its idle backoff. It returns false if the waiting list is full.
 func (p *Pusher) addToPlan(now mail.Time, it planItem) bool {
 	it.At = p.idleBackoff.notBefore(it)
 	if p.plan.Add(now, it) {
@@ -158,8 +159,9 @@ func (p *Pusher) addToPlan(now mail.Time, it planItem) bool {
 	return false
 }
 
-// scanDue reads due rows: the truth behind all hints. Rows of queues that wait or run
-// already are passed over, so those behind them are reached.
+// scanDue schedules the queues that are due according to the spool, which is authoritative; wakeups are only hints.
+// Queues that are already waiting or running do not count toward maxAddedPerScan, so the scan reaches the queues
+// after them.
 func (p *Pusher) scanDue(sysNow time.Time) {
 	now := p.Now()
 	p.moreDue = false
@@ -172,7 +174,7 @@ func (p *Pusher) scanDue(sysNow time.Time) {
 				continue
 			}
 			if added++; !p.schedule(now, planItem{Queue: d.Queue, Cause: d.Cause, At: d.At}) {
-				return // p.more is set: the rest has to wait for room on the list
+				return // the waiting list is full; a later scan adds the rest
 			}
 		}
 		if len(page) < scanPageSize {
@@ -185,7 +187,7 @@ func (p *Pusher) scanDue(sysNow time.Time) {
 		page, err = p.State.DueAfter(page[len(page)-1], now, scanPageSize)
 	}
 	if err == nil {
-		// The next row that comes due is the time of the next scan.
+		// Scan again when the next queue becomes due.
 		page, err = p.State.DueAfter(spool.Due{At: now, Queue: maxQueueName}, now.Add(scanInterval), 1)
 		if err == nil && len(page) > 0 {
 			p.scanAt = sysNow.Add(page[0].At.Sub(now))

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// markRouteChanged says that the way to jansen was changed a moment ago.
+// markRouteChanged records that the route of jansen has just changed.
 func (f *fixture) markRouteChanged() {
 	a := f.dir.accounts["jansen"]
 	a.Changed = f.now()
@@ -36,14 +36,14 @@ func (f *fixture) migrateTo(m *fakeMX) {
 	f.markRouteChanged()
 }
 
-// markQuotaChanged says that something else of jansen was changed.
+// markQuotaChanged records a change to the account jansen that does not affect its route.
 func (f *fixture) markQuotaChanged() {
 	a := f.dir.accounts["jansen"]
 	a.Changed = f.now()
 	f.dir.putAccount("jansen", a)
 }
 
-// acceptOnly is a server that refuses all recipients but those named.
+// acceptOnly returns a script that rejects all recipients except the given local parts.
 func acceptOnly(names ...string) func(*mxConn, string) (string, bool) {
 	return func(c *mxConn, line string) (string, bool) {
 		if !strings.HasPrefix(line, "RCPT") {
@@ -70,8 +70,8 @@ func (f *fixture) problem(q spool.QueueName) *spool.DeliveryProblem {
 	return &t
 }
 
-// A typing error in a route leads to a stranger's server, which knows none of the customer's
-// users. Nothing is returned, and it sees no text. When the route is right, all arrives.
+// A mistyped route leads to the wrong host, which has none of the customer's users. Nothing may bounce, and that
+// host must receive no message data. All mail arrives once the route is corrected.
 func TestWrongHostBouncesNothing(t *testing.T) {
 	tier.LongUnderRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -108,8 +108,8 @@ func TestWrongHostBouncesNothing(t *testing.T) {
 	})
 }
 
-// Postfix says "later" to mail for domains that it does not have. That will never be: it must be told like a refusal
-// for good, also while the next attempt is at work, and be over when the server has the domain.
+// Postfix denies relaying with a 4xx reply, although retrying does not help. The problem must be reported like a
+// permanent rejection, stay reported during retries, and be cleared once the server accepts the domain.
 func TestWrongHostThatDefersIsReported(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var fixed atomic.Bool
@@ -134,8 +134,8 @@ func TestWrongHostThatDefersIsReported(t *testing.T) {
 	})
 }
 
-// A server that knows its postmaster speaks for its domain: once it has taken mail, the sender of a
-// mistyped address hears of it at once. The first message that a server sees waits, for it may have no users yet.
+// Once a server has accepted mail for the domain, a mistyped address bounces immediately. Before that it waits for
+// the grace period, because the server may have no users yet.
 func TestAServerThatKnowsItsPostmasterIsBelieved(t *testing.T) {
 	tier.LongUnderRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -159,8 +159,8 @@ func TestAServerThatKnowsItsPostmasterIsBelieved(t *testing.T) {
 	})
 }
 
-// A customer moves to a new server, which knows its postmaster, as all do when they are installed, and
-// none of his people. Nothing is returned, somebody hears of it, and all arrives when they are there.
+// A customer moves to a freshly installed server, which accepts only postmaster. Nothing may bounce, the problem
+// must be reported, and all mail must arrive once the users exist.
 func TestNewServerWithoutUsersBouncesNothing(t *testing.T) {
 	tier.NoRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -172,7 +172,7 @@ func TestNewServerWithoutUsersBouncesNothing(t *testing.T) {
 			return acceptOnly("postmaster")(c, line)
 		}
 		f.migrateTo(m)
-		for i := range 12 { // one by one, as mail comes
+		for i := range 12 { // the messages arrive one at a time
 			f.enqueueFor("jansen", fmt.Sprintf("%d\r\n", i))
 			f.advance(time.Minute)
 		}
@@ -190,7 +190,8 @@ func TestNewServerWithoutUsersBouncesNothing(t *testing.T) {
 	})
 }
 
-// The same with a customer who gets a message every few hours: no three of them ever wait together for six attempts.
+// Like TestNewServerWithoutUsersBouncesNothing, but with hours between messages, so that few are retried together
+// at first.
 func TestNewServerWithoutUsersBouncesNoInfrequentMail(t *testing.T) {
 	tier.NoRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -207,7 +208,8 @@ func TestNewServerWithoutUsersBouncesNoInfrequentMail(t *testing.T) {
 	})
 }
 
-// addTwoRoutes gives jansen a server for his mail and another one for that of his shop, which was changed a moment ago.
+// addTwoRoutes gives jansen a main server and a newly routed server for shop.example, and sends one message to
+// each.
 func (f *fixture) addTwoRoutes(main, shop *fakeMX) {
 	f.addCustomer(main)
 	f.serve("192.0.2.11:25", shop)
@@ -222,7 +224,7 @@ func (f *fixture) addTwoRoutes(main, shop *fakeMX) {
 	f.advance(3 * time.Hour)
 }
 
-// Made-up names at both are no trouble of either.
+// Mail for nonexistent users on both servers is not a problem of either server.
 func TestUnknownUsersOnTwoServersReportNoProblem(t *testing.T) {
 	for _, names := range [][]string{{"x@shop.example", "y@jansen.example", "z@jansen.example"}, {"x@shop.example", "y@shop.example", "z@shop.example", "x@jansen.example"}} {
 		forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -241,7 +243,7 @@ func TestUnknownUsersOnTwoServersReportNoProblem(t *testing.T) {
 	}
 }
 
-// Who is online for an hour a day, and gets nothing but spam for made-up names, does not find his mailbox full of it.
+// A customer is online for an hour a day and gets only spam for nonexistent users. It must not fill the queue.
 func TestMadeUpNamesDoNotFillTheMailboxOfWhoIsRarelyOnline(t *testing.T) {
 	tier.NoRace(t)
 	withFixture(t, func(t *testing.T, f *fixture) {
@@ -271,7 +273,7 @@ func TestMadeUpNamesDoNotFillTheMailboxOfWhoIsRarelyOnline(t *testing.T) {
 	})
 }
 
-// Some servers hang up with their "no such user", so nobody can ask for the postmaster. The sender hears of it all the same.
+// Some servers disconnect after "no such user", so no probe can be sent. The message must still bounce eventually.
 func TestTypoBouncesAlthoughServerDisconnects(t *testing.T) {
 	tier.LongUnderRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -295,7 +297,7 @@ func TestTypoBouncesAlthoughServerDisconnects(t *testing.T) {
 	})
 }
 
-// Three letters for one full mailbox do not make a server one that knows nobody.
+// Three messages for one full mailbox must not be taken for a server without users.
 func TestAFullMailboxIsKnown(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = func(_ *mxConn, line string) (string, bool) {
@@ -312,7 +314,7 @@ func TestAFullMailboxIsKnown(t *testing.T) {
 	})
 }
 
-// The server without users is that of one domain, and mail for the customer's others arrives at his old one.
+// The server without users serves only one domain, while the customer's old server accepts mail for the others.
 func TestNewServerOfOneDomainBouncesNothing(t *testing.T) {
 	tier.NoRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -335,7 +337,8 @@ func TestNewServerOfOneDomainBouncesNothing(t *testing.T) {
 	})
 }
 
-// The first that a new server takes is often for its postmaster, to whom strangers write as well. It still has no users.
+// The first mail that a new server accepts is often external mail for postmaster. That does not prove that it has
+// users.
 func TestMailForThePostmasterSaysNothingOfANewServersUsers(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = acceptOnly("postmaster")
@@ -354,7 +357,7 @@ func TestMailForThePostmasterSaysNothingOfANewServersUsers(t *testing.T) {
 	})
 }
 
-// A customer gets more room at an evening on which only mail for made-up names comes. His server is as good as before.
+// A customer's quota changes while only mail for nonexistent users arrives. The server must still count as proven.
 func TestANewQuotaMakesNoNewServer(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = acceptOnly("info", "postmaster")
@@ -373,7 +376,7 @@ func TestANewQuotaMakesNoNewServer(t *testing.T) {
 	})
 }
 
-// Mail to names that somebody has made up does not fill the queue of a server that gets no other for ever.
+// Mail for nonexistent users eventually bounces, even if the server gets no other mail.
 func TestMailForMadeUpNamesEnds(t *testing.T) {
 	tier.NoRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -390,12 +393,12 @@ func TestMailForMadeUpNamesEnds(t *testing.T) {
 	})
 }
 
-// Servers hang up after a few unknown recipients. Mail for made-up names, which is kept for a new server, must not keep
-// what is behind it from ever having its turn.
+// Servers disconnect after a few unknown recipients. Mail for nonexistent users that is deferred for a new server
+// must not starve the mail behind it.
 func TestGoodMailPassesWhatANewServerRefuses(t *testing.T) {
 	tier.LongUnderRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
-		var rejections atomic.Int64 // recipients of the connection, of which there is one at a time
+		var rejections atomic.Int64 // on the current connection; there is only one at a time
 		m.script = func(c *mxConn, line string) (string, bool) {
 			if strings.HasPrefix(line, "EHLO") || strings.HasPrefix(line, "HELO") {
 				rejections.Store(0)
@@ -422,7 +425,8 @@ func TestGoodMailPassesWhatANewServerRefuses(t *testing.T) {
 	})
 }
 
-// A customer has a second domain, which his server does not know yet. Mail for the first arrives as it comes.
+// The customer's server is not yet configured for their second domain. Mail for the first domain must not be
+// delayed.
 func TestADomainThatAServerLacksKeepsNoOtherWaiting(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = func(_ *mxConn, line string) (string, bool) {
@@ -443,8 +447,8 @@ func TestADomainThatAServerLacksKeepsNoOtherWaiting(t *testing.T) {
 	})
 }
 
-// Many servers have no postmaster. A message that they take speaks for them as well, before
-// or behind the one that they refuse.
+// Many servers have no postmaster. An accepted message also proves that a server works, whether it comes before or
+// after the rejected one.
 func TestAServerThatTakesAMessageIsBelieved(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = acceptOnly("info")
@@ -463,8 +467,8 @@ func TestAServerThatTakesAMessageIsBelieved(t *testing.T) {
 	})
 }
 
-// A server that took mail yesterday has been started anew, and knows no users for an hour. Nothing
-// is returned. When that lasts it is believed: many servers have no postmaster.
+// A working server loses its users for an hour after a restart, and nothing may bounce. If the rejections persist,
+// mail does bounce, because many servers have no postmaster.
 func TestBriefLossOfUsersBouncesNothing(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var broken atomic.Bool
@@ -503,8 +507,8 @@ func TestBriefLossOfUsersBouncesNothing(t *testing.T) {
 	})
 }
 
-// One sender's mail is refused for a reason that is about us, and the server takes all other
-// mail: nobody is told that it takes none.
+// The server rejects one sender's mail because of this relay's IP address, but accepts other senders. It must not
+// be reported as rejecting all mail.
 func TestOneDeferredMessageReportsNoProblem(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = func(c *mxConn, line string) (string, bool) {
@@ -521,8 +525,8 @@ func TestOneDeferredMessageReportsNoProblem(t *testing.T) {
 	})
 }
 
-// Domino refuses the sender's domain at MAIL without a reason: the postmaster is asked for with
-// the empty sender, and tells the two apart.
+// Domino rejects a sender's domain at MAIL without a reason. The postmaster probe uses the null sender, which
+// distinguishes that from a server that rejects all mail.
 func TestAnUnclearRefusalOfASenderIsAskedAbout(t *testing.T) {
 	for _, all := range []bool{true, false} {
 		forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -540,8 +544,7 @@ func TestAnUnclearRefusalOfASenderIsAskedAbout(t *testing.T) {
 	}
 }
 
-// A server that answers the question with "later", or hangs up, has said nothing: the next
-// attempt asks again.
+// A probe that is deferred or ends in a disconnect proves nothing, so the next attempt repeats it.
 func TestDeferredPostmasterProbeIsInconclusive(t *testing.T) {
 	tier.LongUnderRace(t)
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
@@ -577,11 +580,11 @@ func TestDeferredPostmasterProbeIsInconclusive(t *testing.T) {
 	})
 }
 
-// What a session has found out of a server is in force for all its lanes, and none begins
-// before the server is known.
+// All workers of a session share its evidence about the server, and no extra worker starts until the server is
+// proven.
 func TestFurtherConnectionsWaitUntilAServerIsKnown(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		var first atomic.Value // what had arrived when the second one began
+		var first atomic.Value // the bodies received when the second connection started
 		m := &fakeMX{extensions: allExtensions, delay: 50 * time.Millisecond}
 		m.script = func(c *mxConn, line string) (string, bool) {
 			if c.n > 1 {
@@ -604,9 +607,8 @@ func TestFurtherConnectionsWaitUntilAServerIsKnown(t *testing.T) {
 	}, func(c *Config) { c.ConnectionsPerAccount = 4 })
 }
 
-// A customer comes back from a holiday, and the filter on his server has died meanwhile: it
-// refuses every text without a reason. Mail that waited for a week was not tried for a week.
-// Where it was, it goes back.
+// A customer returns after a week offline with a broken content filter that rejects every message without a reason.
+// Time offline does not count as retrying, so the mail bounces only after days of actual attempts.
 func TestMailThatWaitedForItsCustomerIsNotGivenUpAtOnce(t *testing.T) {
 	tier.LongUnderRace(t)
 	withFixture(t, func(t *testing.T, f *fixture) {
@@ -627,8 +629,8 @@ func TestMailThatWaitedForItsCustomerIsNotGivenUpAtOnce(t *testing.T) {
 	})
 }
 
-// The route is changed, with a typing error, while a session hands mail over to the server of
-// before. What that took does not speak for the stranger.
+// The route is changed to a mistyped address while a session delivers to the old server. That delivery must not
+// make the wrong host count as proven.
 func TestASuccessOnTheOldRouteSaysNothingOfTheNewOne(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := f.addCustomer(&fakeMX{extensions: allExtensions, delay: 2 * time.Second})
@@ -653,8 +655,8 @@ func TestASuccessOnTheOldRouteSaysNothingOfTheNewOne(t *testing.T) {
 	})
 }
 
-// Somebody sends mail with forged senders, and the server refuses that alone. Nobody is told
-// that it takes nothing, however long no other mail comes.
+// The server rejects only mail with forged senders. It must not be reported as rejecting all mail, however long no
+// other mail arrives.
 func TestForgedMailReportsNoProblem(t *testing.T) {
 	for from, reply := range map[mail.Address]string{"anna@bank.example": "550 5.7.23 SPF check failed", "info@jansen.example": "553 5.7.1 Sender address rejected: not logged in",
 		"anna@gone.example": "554 5.3.5 Local configuration error"} {
@@ -663,7 +665,7 @@ func TestForgedMailReportsNoProblem(t *testing.T) {
 				if strings.HasPrefix(line, "MAIL FROM:<"+string(from)) {
 					return reply, true
 				}
-				return acceptOnly("info")(c, line) // and no postmaster
+				return acceptOnly("info")(c, line) // postmaster is rejected too
 			}})
 			f.pusher.Pause(true)
 			f.enqueue(customerQueue, mail.Envelope{From: from}, "forged\r\n", "info@jansen.example")
@@ -680,8 +682,8 @@ func TestForgedMailReportsNoProblem(t *testing.T) {
 	}
 }
 
-// What was sent is recorded before anything that is said of the server: if the node stops
-// while that takes long, nothing is sent twice.
+// Delivery results are committed before the server's status, so that a shutdown during a slow status update causes
+// no duplicates.
 func TestResultsAreRecordedBeforeProblemIsCleared(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		var fixed atomic.Bool
@@ -705,8 +707,8 @@ func TestResultsAreRecordedBeforeProblemIsCleared(t *testing.T) {
 	}, func(c *Config) { c.ReportInterval = time.Second })
 }
 
-// A server whose list of users is down puts all mail off for hours, and knows nobody when it
-// answers again. A message to many was not tried many times, and what was put off not refused.
+// A server with a failed user database defers all mail for hours and then rejects every user. Deferrals must not
+// count as rejections, and an attempt with many recipients counts only once.
 func TestTriesAreThoseThatWereRefused(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		var phase atomic.Int32
@@ -745,8 +747,8 @@ func TestTriesAreThoseThatWereRefused(t *testing.T) {
 	})
 }
 
-// The customer's name server is down, or his filter has gone wrong: every sender and every text is
-// refused, each with a reason of its own. A few messages go back, the others wait until he sees it.
+// The customer's DNS or content filter is broken, so every message is rejected for its sender or content. A few
+// messages bounce, and the rest wait for the customer to fix it.
 func TestServerThatRejectsEveryMessageBouncesFew(t *testing.T) {
 	tier.LongUnderRace(t)
 	for _, reply := range []string{"MAIL 550 5.1.8 Sender address rejected: Domain not found", "end 550 5.7.1 Message rejected as spam"} {
@@ -782,8 +784,8 @@ func TestServerThatRejectsEveryMessageBouncesFew(t *testing.T) {
 	}
 }
 
-// Mail with forged senders is refused because of SPF, which is about us and is kept. It must not
-// fill the account: the server takes other mail every day, so at last each goes back.
+// SPF rejections are deferred, because relaying may have caused them. Forged mail must not fill the quota, so it
+// eventually bounces if the server accepts other mail every day.
 func TestForgedMailDoesNotStayForEver(t *testing.T) {
 	tier.NoRace(t)
 	withFixture(t, func(t *testing.T, f *fixture) {

@@ -28,7 +28,7 @@ func TestNewMailIsPushedAtOnce(t *testing.T) {
 	})
 }
 
-// serverModes are the ways of sending that a server's offers lead to.
+// serverModes has one server configuration for each sending method.
 var serverModes = map[string]*fakeMX{
 	"chunking":   {extensions: allExtensions, strict: true},
 	"pipelining": {extensions: extensionsExcept("CHUNKING"), strict: true},
@@ -68,7 +68,7 @@ func TestOrderOfArrivalIsKept(t *testing.T) {
 	})
 }
 
-// RFC 5321 section 4.2.1: who does not expect a code goes by its first digit.
+// A client must interpret an unexpected reply code by its first digit (RFC 5321 section 4.2.1).
 func TestServersWithCodesOfTheirOwn(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.unusualCodes = true
@@ -83,8 +83,7 @@ func TestServersWithCodesOfTheirOwn(t *testing.T) {
 	})
 }
 
-// TestRefusedRecipientsTakeNothingElseWithThem: refusals at every stage, between
-// good messages, with a server that keeps the failed transaction open.
+// The test mixes good messages with refusals at every stage, against a server that keeps a failed transaction open.
 func TestRefusedRecipientsTakeNothingElseWithThem(t *testing.T) {
 	forEachMode(t, func(t *testing.T, f *fixture, m *fakeMX) {
 		m.script = func(c *mxConn, line string) (string, bool) {

@@ -8,8 +8,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Nearly every server takes 8-bit text, whatever it offers, and a signature holds then. One that does not gets another
-// form: the text is worth more than the signature.
+// Signed mail is first sent unconverted, because nearly all servers accept 8-bit data even without 8BITMIME. If the
+// server rejects it, it is converted, because delivery matters more than the signature.
 func TestSignedMailReachesAServerThatTakesNoEightBitText(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		m := &fakeMX{extensions: []string{"PIPELINING"}, onData: func(_ *mxConn, a *receivedMessage) string {

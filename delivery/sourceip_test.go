@@ -12,7 +12,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// useIPPool lets own mail leave from 203.0.113.1 and forwards from 203.0.113.2.
+// useIPPool sends forwarded mail from 203.0.113.2 and other outbound mail from 203.0.113.1.
 func (f *fixture) useIPPool() {
 	f.pusher.SourceIPs = func(mail.Domain) func(*spool.Sender) smtpclient.SourceIP {
 		return func(s *spool.Sender) smtpclient.SourceIP {
@@ -24,7 +24,7 @@ func (f *fixture) useIPPool() {
 	}
 }
 
-// enqueueFrom queues a message on somebody's behalf.
+// enqueueFrom queues a message submitted by s.
 func (f *fixture) enqueueFrom(q spool.QueueName, s *spool.Sender, body string) {
 	f.t.Helper()
 	c := spool.Enqueue{Envelope: mail.Envelope{From: "sender@example.net"}, Size: int64(len(body)),
@@ -46,7 +46,7 @@ func TestForwardsLeaveFromAnotherAddressThanCustomersOwnMail(t *testing.T) {
 			f.enqueueFrom(q, s, "x\r\n")
 		}
 		f.advance(time.Second)
-		f.wantQueued(q, 5) // nobody listens there yet
+		f.wantQueued(q, 5) // the server is not listening yet
 		m := f.serve("192.0.2.51:25", &fakeMX{extensions: allExtensions})
 		before := len(f.net.dialled())
 		f.trigger(q, spool.CauseOperator)

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// A message that does not decode is passed over, and set aside at the end.
+// An undecodable message is skipped, and set aside when the session ends.
 func TestADamagedMessageLeavesItsQueue(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.stop()
@@ -45,8 +45,8 @@ func TestADamagedMessageLeavesItsQueue(t *testing.T) {
 	})
 }
 
-// An account whose domains go to more servers than a session notes at once: the
-// last must not wait behind the first, which are down for ever.
+// The account has more routes than a session can have pending. The last routes must not starve behind the first
+// ones, which are permanently down.
 func TestManyRoutesOfOneAccountAreAllTried(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		const dead, alive = 40, 3

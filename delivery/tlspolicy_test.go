@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// staticPolicy is the policy of a domain, for all its servers.
+// staticPolicy is a policy resolver that applies one MTA-STS policy to all servers.
 type staticPolicy struct{ tlspolicy.STSPolicy }
 
 func (s staticPolicy) Resolve(_ context.Context, server tlspolicy.Server) (tlspolicy.HostPolicy, error) {
@@ -24,7 +24,7 @@ func (staticPolicy) RecordSession(tlspolicy.SessionResult) {}
 
 const outboundQueue = spool.QueueName("out/world.example")
 
-// enqueueWithTLS is a message of a sender with wishes for its way.
+// enqueueWithTLS queues an outbound message with the given TLS requirement.
 func (f *fixture) enqueueWithTLS(tls mail.TLS, body string) {
 	f.t.Helper()
 	c := spool.Enqueue{Envelope: mail.Envelope{From: "jan@jansen.example"}, Size: int64(len(body)),
@@ -63,7 +63,7 @@ func TestPolicyFailureDefersAllButTLSOptionalMail(t *testing.T) {
 	})
 }
 
-// unfetchablePolicy is a policy that a domain has, on a web server that does not answer before it is mended.
+// unfetchablePolicy is an MTA-STS policy that cannot be fetched until available is set.
 type unfetchablePolicy struct {
 	staticPolicy
 	available atomic.Bool
@@ -100,7 +100,7 @@ func TestMailThatRequiresTLSWaitsForAPolicy(t *testing.T) {
 
 func TestRequireTLSNeedsCompliantServer(t *testing.T) {
 	for _, c := range []struct {
-		name, policy, certificate, want string // want: "", or what its sender hears
+		name, policy, certificate, want string // want is part of the bounce text, or "" if the mail is delivered
 		offers                          []string
 	}{
 		{"all is well", "world.example", "world.example", "", append(slices.Clone(allExtensions), "REQUIRETLS")},

@@ -309,7 +309,7 @@ func TestDeferredMailKeepsItsOrder(t *testing.T) {
 	})
 }
 
-// unreadableHistory fails to read what was accepted.
+// unreadableHistory is a State that fails to read the history of accepted recipients.
 type unreadableHistory struct{ State }
 
 func (unreadableHistory) Acceptance(spool.QueueName, mail.Address, mail.Time) (spool.Acceptance, error) {

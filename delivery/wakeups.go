@@ -6,20 +6,21 @@ import (
 	"bsmtpd/spool"
 )
 
-// wakeupQueue collects hints from the apply path until the pusher takes them. Adding
-// never waits for anything but the short lock; past the bound the hint becomes
-// "read the rows", for rows are the truth.
+// wakeupQueue buffers wakeups from applied commands until the scheduler loop drains them. Adding waits only for a
+// briefly held mutex. Beyond the limit, a wakeup is dropped and overflow is set, which makes the scheduler scan the
+// authoritative schedule in the spool.
 type wakeupQueue struct {
 	limit int
 	ready chan struct{}
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the following fields
 	pending  []wakeup
 	index    map[spool.QueueName]int
 	stops    []spool.QueueName
 	overflow bool
 }
 
+// wakeup is a hint that a queue is due or has new mail.
 type wakeup struct {
 	queue spool.QueueName
 	cause spool.Cause

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// blockingState give no body until they are let go, as a disk that hangs.
+// blockingState simulates a hung disk: body reads block until release is closed.
 type blockingState struct {
 	State
 	release chan struct{}

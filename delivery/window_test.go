@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestALostConnectionPutsFewMessagesInDoubt: a server that works on a second for each.
+// The server takes one second for each message.
 func TestALostConnectionPutsFewMessagesInDoubt(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.addCustomer(&fakeMX{extensions: allExtensions, onData: func(c *mxConn, _ *receivedMessage) string {

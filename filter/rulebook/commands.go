@@ -9,18 +9,18 @@ import (
 	"bsmtpd/mail"
 )
 
-// Add makes a rule of terms that Check has given.
+// Add is the command that creates a rule. Its Spec must come from Normalize.
 type Add struct {
 	Spec     Spec          `cbor:"1,keyasint"`
 	By       string        `cbor:"2,keyasint"`
 	Reason   string        `cbor:"3,keyasint"`
-	Lifetime time.Duration `cbor:"4,keyasint,omitempty"` // 0: it does not end by itself
+	Lifetime time.Duration `cbor:"4,keyasint,omitempty"` // 0 if the rule never expires
 }
 
 // Result implements command.WithResult.
 func (Add) Result() (_ Rule) { return }
 
-// Apply does it. mail.Exists: a rule in force says the same.
+// Apply creates the rule and returns it. It fails with mail.Exists if an identical rule is active.
 func (c Add) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 	if err := c.Spec.validate(); err != nil {
 		return Rule{}, err
@@ -60,7 +60,7 @@ func expiryTime(now mail.Time, lifetime time.Duration) mail.Time {
 	return now.Add(lifetime)
 }
 
-// getActiveRule reads a rule that has not ended; mail.Conflict: it has.
+// getActiveRule reads a rule. It fails with mail.Conflict if the rule has ended.
 func getActiveRule(tx kv.Tx, id ID, now mail.Time) (Rule, error) {
 	r, err := Reader{R: tx}.Rule(id)
 	if err == nil && !r.IsActive(now) {
@@ -73,17 +73,17 @@ func getActiveRule(tx kv.Tx, id ID, now mail.Time) (Rule, error) {
 	return r, err
 }
 
-// Extend gives a rule in force another end, counted from now.
+// Extend is the command that gives an active rule a new lifetime, counted from now.
 type Extend struct {
 	ID       ID            `cbor:"1,keyasint"`
 	By       string        `cbor:"2,keyasint"`
-	Lifetime time.Duration `cbor:"3,keyasint,omitempty"` // as in Add
+	Lifetime time.Duration `cbor:"3,keyasint,omitempty"` // 0 if the rule never expires
 }
 
 // Result implements command.WithResult.
 func (Extend) Result() (_ Rule) { return }
 
-// Apply does it.
+// Apply sets the new expiry time and returns the rule before and after the change.
 func (c Extend) Apply(tx kv.Tx, now mail.Time) (old, updated Rule, err error) {
 	if old, err = getActiveRule(tx, c.ID, now); err != nil {
 		return old, updated, err
@@ -93,7 +93,7 @@ func (c Extend) Apply(tx kv.Tx, now mail.Time) (old, updated Rule, err error) {
 	return old, updated, putRule(tx, &updated)
 }
 
-// Remove ends a rule now.
+// Remove is the command that ends a rule immediately.
 type Remove struct {
 	ID     ID     `cbor:"1,keyasint"`
 	By     string `cbor:"2,keyasint"`
@@ -103,7 +103,8 @@ type Remove struct {
 // Result implements command.WithResult.
 func (Remove) Result() (_ Rule) { return }
 
-// Apply does it. Of a damaged rule nobody knows what it was, so what it keeps stays.
+// Apply ends the rule and returns it. A damaged rule's action is unknown, so it is treated as a hold rule and its
+// mail stays on hold.
 func (c Remove) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 	r, err := getActiveRule(tx, c.ID, now)
 	if IsUndecodable(err) {
@@ -116,7 +117,7 @@ func (c Remove) Apply(tx kv.Tx, now mail.Time) (Rule, error) {
 	return r, putRule(tx, &r)
 }
 
-// Advance is the leader's word that a rule has come to a stage.
+// Advance is the command by which the leader moves a rule to a later stage.
 type Advance struct {
 	ID ID    `cbor:"1,keyasint"`
 	To Stage `cbor:"2,keyasint"`
@@ -125,7 +126,8 @@ type Advance struct {
 // NoResult implements command.WithoutResult.
 func (Advance) NoResult() {}
 
-// Apply does it, and gives the rule with what it has done. mail.Conflict: it is not so, by the time of the log.
+// Apply advances the rule and returns it with its statistics. It fails with mail.Conflict if the transition is
+// invalid at now, the time of the log entry.
 func (c Advance) Apply(tx kv.Tx, now mail.Time) (Rule, Stats, error) {
 	r, err := Reader{R: tx}.Rule(c.ID)
 	if err != nil {
@@ -148,8 +150,9 @@ func (c Advance) Apply(tx kv.Tx, now mail.Time) (Rule, Stats, error) {
 	return r, stats, putRule(tx, &r)
 }
 
-// EndAccountRules ends the rules about an account that is removed, and gives them: the next of that name is somebody else.
-// What he has sent does not leave because he does, so what was suspended is held.
+// EndAccountRules ends and returns the rules that refer to a deleted account, so that they do not apply to a later
+// account with the same login. Suspend rules become hold rules, so that deleting the account does not release the
+// mail that it sent.
 func EndAccountRules(tx kv.Tx, now mail.Time, login mail.Login) (ended []Rule, err error) {
 	rules, _, err := Reader{R: tx}.Rules()
 	for _, r := range rules {
@@ -164,7 +167,7 @@ func EndAccountRules(tx kv.Tx, now mail.Time, login mail.Login) (ended []Rule, e
 	return ended, err
 }
 
-// CountRejections adds the refusals that a node has gathered.
+// CountRejections is the command that adds the rejections counted by one node to the rules' statistics.
 type CountRejections struct {
 	Counts []RejectionCount `cbor:"1,keyasint"`
 }
@@ -172,13 +175,13 @@ type CountRejections struct {
 // NoResult implements command.WithoutResult.
 func (CountRejections) NoResult() {}
 
-// RejectionCount is how often a rule was the reason.
+// RejectionCount is the number of rejections caused by one rule.
 type RejectionCount struct {
 	ID    ID    `cbor:"1,keyasint"`
 	Count int64 `cbor:"2,keyasint"`
 }
 
-// Apply does it for the rules that are still there.
+// Apply adds the counts. It skips rules that no longer exist.
 func (c CountRejections) Apply(tx kv.Tx, now mail.Time) error {
 	for _, rc := range c.Counts {
 		r, ok, err := lookupRule(tx, rc.ID)
@@ -202,7 +205,7 @@ func (r *Rule) addRejections(tx kv.Tx, now mail.Time, n int64) error {
 	})
 }
 
-// lookupRule reads a rule of which it is no fault that it has gone.
+// lookupRule reads a rule that need not exist. If the rule is missing or undecodable, ok is false and err is nil.
 func lookupRule(tx kv.Tx, id ID) (r Rule, ok bool, err error) {
 	r, err = Reader{R: tx}.Rule(id)
 	if mail.KindOf(err) == mail.NotFound || IsUndecodable(err) {

@@ -7,8 +7,8 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// DeleteAll drops at most so many rows, on the way to a release that knows no rules, and says how many. What they hold
-// stays held, and their numbers stay taken.
+// DeleteAll deletes up to limit rule and statistics records and returns the number deleted. It prepares a downgrade
+// to a protocol version without rules. Held mail stays on hold, and the rule IDs are not reused.
 func DeleteAll(tx kv.Tx, limit int) (n int, err error) {
 	var keys [][]byte
 	for k := range tx.Scan([]byte(keyPrefix), kv.PrefixEnd([]byte(keyPrefix)), &err) {

@@ -8,21 +8,23 @@ import (
 	"bsmtpd/spool"
 )
 
-// Match says that a node has found a rule to match a message that comes.
+// Match records that a node matched a rule against an incoming message.
 type Match struct {
 	ID      ID    `cbor:"1,keyasint"`
-	Targets []int `cbor:"2,keyasint"` // of the message
+	Targets []int `cbor:"2,keyasint"` // indexes of the message's targets that match
 }
 
-// Decision is what the marks of a message come to, by the rules as they are at its place in the log.
+// Decision is the result of evaluating a message's matches against the rules as they are when its command is
+// applied.
 type Decision struct {
-	ExceededLimit *Rule // the limit that has no room for it; nil: it may be kept
+	ExceededLimit *Rule // the limit rule that defers the message; nil if it may be stored
 
-	matched []Rule // for which it counts if it is
+	matched []Rule // rules that count the message if it is stored
 }
 
-// Evaluate gives the copies of a message their holds. A rule that holds comes before one that suspends, and the older
-// before the newer. A limit without room counts that.
+// Evaluate applies the matched rules that are still active, by setting holds in cmd.Copies. A hold rule takes
+// precedence over a suspend rule, and an older rule over a newer one. If a rate limit is exhausted, Evaluate counts
+// a deferral and sets ExceededLimit instead.
 func Evaluate(txn *spool.Txn, matches []Match, cmd *spool.EnqueueFiltered) (Decision, error) {
 	tx, now := txn.Tx, txn.Now
 	var out Decision
@@ -61,7 +63,7 @@ func Evaluate(txn *spool.Txn, matches []Match, cmd *spool.EnqueueFiltered) (Deci
 	return out, nil
 }
 
-// RecordMatches is for a message that was kept.
+// RecordMatches counts the message in the statistics of the matched rules. Call it only if the message was stored.
 func (d *Decision) RecordMatches(tx kv.Tx, now mail.Time) error {
 	for _, r := range d.matched {
 		if err := updateStats(tx, r.ID, func(stats *Stats) { stats.RecordAccepted(&r.Spec, now) }); err != nil {
@@ -71,7 +73,8 @@ func (d *Decision) RecordMatches(tx kv.Tx, now mail.Time) error {
 	return nil
 }
 
-// HoldQueued lets a rule in force keep queued messages. Those that somebody else holds stay his.
+// HoldQueued is the command that applies an active rule's hold to queued messages. It skips messages whose hold the
+// rule cannot replace (see Rule.CanReplaceHold).
 type HoldQueued struct {
 	ID    ID           `cbor:"1,keyasint"`
 	Items []spool.Item `cbor:"2,keyasint"`
@@ -80,7 +83,7 @@ type HoldQueued struct {
 // Result implements command.WithResult.
 func (HoldQueued) Result() (_ spool.ActResult) { return }
 
-// Apply does it, as spool.Act.Apply does.
+// Apply puts the messages on hold. Its result is that of spool.Act.Apply.
 func (c HoldQueued) Apply(txn *spool.Txn) (spool.ActResult, error) {
 	r, ok, err := lookupRule(txn.Tx, c.ID)
 	if !ok || !r.IsActive(txn.Now) || !r.Spec.Action.HoldsMail() {
@@ -98,7 +101,7 @@ func (c HoldQueued) Apply(txn *spool.Txn) (spool.ActResult, error) {
 	return res, updateStats(txn.Tx, r.ID, func(stats *Stats) { stats.Matched, stats.Last = stats.Matched+int64(res.Done), txn.Now })
 }
 
-// ReleaseSuspended lets messages go that a rule has suspended, which has Ended.
+// ReleaseSuspended is the command that releases the messages of a suspend rule in StageEnded.
 type ReleaseSuspended struct {
 	ID    ID           `cbor:"1,keyasint"`
 	Items []spool.Item `cbor:"2,keyasint"`
@@ -107,7 +110,7 @@ type ReleaseSuspended struct {
 // Result implements command.WithResult.
 func (ReleaseSuspended) Result() (_ spool.ActResult) { return }
 
-// Apply does it, as spool.Release.Apply does.
+// Apply releases the messages that the rule still suspends. Its result is that of spool.Release.Apply.
 func (c ReleaseSuspended) Apply(txn *spool.Txn) (spool.ActResult, error) {
 	r, ok, err := lookupRule(txn.Tx, c.ID)
 	if !ok || r.Stage != StageEnded || r.Spec.Action != Suspend {
@@ -120,7 +123,7 @@ func (c ReleaseSuspended) Apply(txn *spool.Txn) (spool.ActResult, error) {
 	return spool.Release{Action: spool.ActRelease, Items: items, By: c.ID.String()}.Apply(txn)
 }
 
-// filterByHold are the messages that are still there, with such a hold.
+// filterByHold returns the items that are still queued and whose hold, which may be nil, satisfies match.
 func filterByHold(tx kv.Tx, items []spool.Item, match func(*spool.Hold) bool) (out []spool.Item, err error) {
 	for _, it := range items {
 		msg, ok, err := spool.Reader{R: tx}.Message(it.Queue, it.ID)

@@ -10,20 +10,20 @@ import (
 	"bsmtpd/spool"
 )
 
-// Mail is what is known of a message for one recipient.
+// Mail holds the attributes of a message and one of its recipients that rules are matched against.
 type Mail struct {
-	ToAccount, FromAccount mail.Login // the customers who get it and who send it; empty: there is none
+	ToAccount, FromAccount mail.Login // the receiving and sending customers; empty if there is none
 	From, To               mail.Address
 	Queue                  spool.QueueName
-	NextHop                string     // the host to which it is pushed, or the domain in the world
-	Client                 netip.Addr // not valid: there is none, or nobody knows
+	NextHop                string     // the host of the customer's route, or the remote domain
+	Client                 netip.Addr // invalid if there is no SMTP client or it is unknown
 	Helo                   string
 	Subject                string
 }
 
 const nullSender = "<>"
 
-// pattern is a condition on a text. Its zero value matches all.
+// pattern is a compiled condition on a string. The zero value matches everything.
 type pattern struct{ re *regexp.Regexp }
 
 func (p pattern) matches(s string) bool { return p.re == nil || p.re.MatchString(s) }
@@ -32,8 +32,8 @@ func isRegexp(s string) bool { return len(s) > 2 && s[0] == '/' && s[len(s)-1] =
 
 func hasWildcard(s string) bool { return strings.ContainsAny(s, "*?") }
 
-// compilePattern reads /REGEXP/ (RE2), which may match anywhere, or a text with * and ?, which is the whole unless
-// anywhere says otherwise. Case never counts.
+// compilePattern compiles /REGEXP/ (RE2 syntax) or a wildcard pattern with * and ?. A regular expression may match
+// anywhere. A wildcard pattern must match the whole string unless unanchored is set. Both are case-insensitive.
 func compilePattern(name, s string, unanchored bool) (pattern, error) {
 	expr := strings.NewReplacer(`\*`, `.*`, `\?`, `.`).Replace(regexp.QuoteMeta(s))
 	switch {
@@ -51,7 +51,7 @@ func compilePattern(name, s string, unanchored bool) (pattern, error) {
 	return pattern{re}, nil
 }
 
-// addressPattern is the pattern for the whole of an address.
+// addressPattern expands the shorthands <> and @DOMAIN to patterns for a whole address.
 func addressPattern(s string) string {
 	switch {
 	case s == nullSender:
@@ -62,7 +62,7 @@ func addressPattern(s string) string {
 	return s
 }
 
-// Matcher is a rule that is ready for mail. Several goroutines may use it.
+// Matcher is a compiled rule. It is safe for concurrent use.
 type Matcher struct {
 	Rule
 
@@ -71,7 +71,7 @@ type Matcher struct {
 	client netip.Prefix
 }
 
-// Compile makes one.
+// Compile compiles the conditions of r.
 func Compile(r Rule) (*Matcher, error) {
 	m, c := &Matcher{Rule: r}, &r.Spec.When
 	var errs [6]error
@@ -92,12 +92,12 @@ func Compile(r Rule) (*Matcher, error) {
 	return m, nil
 }
 
-// Matches reports whether all conditions do.
+// Matches reports whether msg meets all conditions of the rule.
 func (m *Matcher) Matches(msg *Mail) bool {
 	return m.MatchesEnvelope(msg) && m.subject.matches(msg.Subject)
 }
 
-// MatchesEnvelope is Matches for mail whose subject is not known.
+// MatchesEnvelope is like Matches but ignores the subject condition.
 func (m *Matcher) MatchesEnvelope(msg *Mail) bool {
 	return m.matchesAccount(msg) && (!m.client.IsValid() || m.client.Contains(msg.Client.Unmap().WithZone(""))) &&
 		m.sender.matches(string(msg.From)) && m.helo.matches(msg.Helo) && m.recipient.matches(string(msg.To)) && m.matchesDestination(msg)
@@ -119,25 +119,26 @@ func (m *Matcher) matchesDestination(msg *Mail) bool {
 	return m.domain.matches(string(msg.To.Domain())) && (m.route.matches(string(msg.Queue)) || msg.NextHop != "" && m.route.matches(msg.NextHop))
 }
 
-// TargetsRecipient reports whether the rule singles out the customer, domain or route of l, whoever sends the mail.
+// TargetsRecipient reports whether the rule specifically names the receiving account, domain or route of msg.
+// Conditions on the sender are ignored.
 func (m *Matcher) TargetsRecipient(msg *Mail) bool {
 	c := &m.Spec.When
 	return c.Direction != Sent && c.Account+mail.Login(c.Domain+c.Recipient+c.Route) != "" && (c.Account == "" || c.Account == msg.ToAccount) && m.matchesDestination(msg) &&
 		(m.recipient.matches(string(msg.To)) || strings.HasSuffix(c.Recipient, "@"+string(msg.To.Domain())))
 }
 
-// RuleSet is all rules that have not ended, the oldest first. It does not change.
+// RuleSet holds all rules that have not reached StageEnded, compiled and oldest first. It is immutable once in use.
 type RuleSet struct {
 	Rules  []*Matcher
-	LastID ID // Reader.Newest before the rules were read
+	LastID ID // Reader.LastID, read before the rules
 
-	NeedsRoute, NeedsSubject bool // a rule asks for Mail.Hop, or for Mail.Subject: these cost a look
+	NeedsRoute, NeedsSubject bool // a rule uses Mail.NextHop or Mail.Subject, which each take an extra read
 }
 
-// NewRuleSet makes the book of some rules. What the one before has, which may be nil, is not compiled again. A rule that
-// cannot be is left out, and the error tells of it.
+// NewRuleSet compiles rules. It reuses the matchers of unchanged rules from prev, which may be nil. A rule that
+// fails to compile is omitted and reported in err, and rs is still usable.
 func NewRuleSet(rules []Rule, prev *RuleSet) (rs *RuleSet, err error) {
-	compiled := map[Rule]*Matcher{} // read by name only
+	compiled := map[Rule]*Matcher{} // never iterated, so map order does not matter
 	if prev != nil {
 		for _, m := range prev.Rules {
 			compiled[m.Rule] = m
@@ -162,8 +163,9 @@ func NewRuleSet(rules []Rule, prev *RuleSet) (rs *RuleSet, err error) {
 	return rs, err
 }
 
-// RejectingRule gives the rule that refuses mail; nil: none does. One that leaves it with its sender comes first.
-// whole: the message is there, and rules about its subject are asked instead of the others.
+// RejectingRule returns the active rule that refuses msg, or nil if there is none. A temporary refusal takes
+// precedence over a permanent one. If afterData is set, only rules with a subject condition are checked; otherwise
+// only rules without one are.
 func (rs *RuleSet) RejectingRule(msg *Mail, afterData bool, now mail.Time) (found *Matcher) {
 	for _, m := range rs.Rules {
 		if m.Spec.Action != Refuse || (m.Spec.When.Subject != "") != afterData || !m.IsActive(now) || !m.Matches(msg) {
@@ -179,7 +181,7 @@ func (rs *RuleSet) RejectingRule(msg *Mail, afterData bool, now mail.Time) (foun
 	return found
 }
 
-// SuspendingRule gives the rule by which mail is not delivered now; nil: there is none.
+// SuspendingRule returns the first active rule that suspends delivery of msg, or nil if there is none.
 func (rs *RuleSet) SuspendingRule(msg *Mail, now mail.Time) *Matcher {
 	for _, m := range rs.Rules {
 		if m.Spec.Action == Suspend && m.IsActive(now) && m.Matches(msg) {

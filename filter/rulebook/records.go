@@ -11,11 +11,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// The rows.
+// Key layout:
 //
 //	rule/r<id>  Rule
-//	rule/t<id>  Tally: one that does not decode begins anew
-//	rules       the last ID
+//	rule/t<id>  Stats; an undecodable record restarts from zero
+//	rules       the last ID assigned
 const (
 	keyPrefix   = "rule/"
 	rulePrefix  = "rule/r"
@@ -27,7 +27,7 @@ func recordKey(prefix string, id ID) []byte {
 	return binary.BigEndian.AppendUint64([]byte(prefix), uint64(id))
 }
 
-// Reader reads them.
+// Reader reads rules and their statistics from the state store.
 type Reader struct{ R kv.Reader }
 
 func decodeRule(id ID, v []byte) (Rule, error) {
@@ -42,10 +42,11 @@ func decodeRule(id ID, v []byte) (Rule, error) {
 	return r, nil
 }
 
-// IsUndecodable reports a row whose bytes are the same on all nodes, and make no sense.
+// IsUndecodable reports whether err is about a record that was read intact but cannot be decoded. Unlike local disk
+// damage, such an error is the same on all nodes.
 func IsUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// Rule reads one; mail.NotFound: there is none.
+// Rule returns the rule with the given ID. It fails with mail.NotFound if there is none.
 func (r Reader) Rule(id ID) (Rule, error) {
 	v, err := r.R.Get(recordKey(rulePrefix, id))
 	if err != nil {
@@ -57,7 +58,8 @@ func (r Reader) Rule(id ID) (Rule, error) {
 	return decodeRule(id, v)
 }
 
-// Rules reads all, the oldest first. damaged tells of those that do not decode.
+// Rules returns all rules, oldest first. Undecodable rules are skipped, and the last of their errors is returned in
+// damaged.
 func (r Reader) Rules() (rules []Rule, damaged, err error) {
 	for k, v := range r.R.Scan([]byte(rulePrefix), kv.PrefixEnd([]byte(rulePrefix)), &err) {
 		if len(k) != len(rulePrefix)+8 {
@@ -84,27 +86,27 @@ func (r Reader) LastID() (ID, error) {
 // statsTable treats a damaged record as absent.
 var statsTable = kv.Table[Stats]{Prefix: statsPrefix}
 
-// Stats reads what a rule has done.
+// Stats returns the statistics of a rule.
 func (r Reader) Stats(id ID) (stats Stats, err error) {
 	return statsTable.GetOrZero(r.R, recordKey(statsPrefix, id))
 }
 
-// HeldMessages gives the messages that rules hold or suspend: in one queue, or with "" in all. Rows that do not decode are
-// passed over.
+// HeldMessages iterates over the messages that rules hold or suspend in queue, or in all queues if it is "". It
+// skips undecodable records.
 func (r Reader) HeldMessages(queue spool.QueueName, err *error) iter.Seq2[ID, spool.Item] {
 	return r.ScanHeld(&HeldScan{Queue: queue}, err)
 }
 
-// HeldScan is for who bounds the work of Kept, or must know whether it has seen all.
+// HeldScan limits a scan by Reader.ScanHeld and reports whether it was complete.
 type HeldScan struct {
 	Queue   spool.QueueName
-	Limit   int  // messages to look at; 0: all
-	Partial bool // afterwards: there were more, or rows that do not decode
+	Limit   int  // maximum number of messages to examine; 0 for no limit
+	Partial bool // set if the scan reached Limit or skipped undecodable records
 
 	scanned int
 }
 
-// ScanHeld is Kept.
+// ScanHeld is like HeldMessages, but takes its queue and limit from s and sets s.Partial.
 func (r Reader) ScanHeld(s *HeldScan, err *error) iter.Seq2[ID, spool.Item] {
 	reader := spool.Reader{R: r.R}
 	canContinue := func(e error) bool {

@@ -1,8 +1,10 @@
-// Package rulebook has the rules by which operators hold, suspend, refuse or limit mail, and says which mail they are about.
+// Package rulebook stores and matches the operator rules that hold, suspend, refuse or rate-limit mail.
 //
-// A node matches a message against its compiled Book; the command that keeps the message names the rules, and the
-// rows decide whether they still count. What a rule holds or suspends has a hold of the spool, like any other, with
-// the rule as its holder. See doc/design/filter.md.
+// A Rule has a Spec, which combines an Action with Conditions. The receiving node matches each message (as Mail)
+// against its RuleSet of compiled Matchers. The command that stores the message lists the matching rules in a
+// Screening, and the replicated state decides whether they are still active. A held or suspended message gets an
+// ordinary spool hold that names the rule as its holder. Reader reads the stored rules and their Stats. See
+// doc/design/filter.md.
 package rulebook
 
 import (
@@ -17,9 +19,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// Bounds of rules.
+// Limits and defaults for rules.
 const (
-	MaxRules    = 200 // those that have ended and still hold mail included
+	MaxRules    = 200 // including ended rules that still hold mail
 	MaxText     = 200 // bytes of a pattern, a reason or a reply
 	MaxRate     = 1_000_000
 	MinPeriod   = time.Minute
@@ -29,57 +31,59 @@ const (
 	DefaultLifetime = 24 * time.Hour
 )
 
-// MinProtocolVersion is what all members must speak for rules to be made, changed or ended.
+// MinProtocolVersion is the protocol version that all nodes must support before rules can be added, changed or
+// ended.
 const MinProtocolVersion = 13
 
-// RejectReason is the word under which refusals by rules are counted.
+// RejectReason is the reason under which rejections by rules are counted.
 const RejectReason = "rule"
 
-// ID is a rule's number, which no other ever gets.
+// ID identifies a rule. IDs are never reused.
 type ID uint64
 
 const holderPrefix = "rule "
 
-// String is what replies, the history and holds call the rule.
+// String returns "rule N", the rule's name in SMTP replies, the history and holds.
 func (id ID) String() string { return holderPrefix + strconv.FormatUint(uint64(id), 10) }
 
-// Action is what a rule does; the words are stored.
+// Action is what a rule does with matching mail. The values are stored and must not change.
 type Action string
 
-// The actions.
+// Values of Action.
 const (
-	Hold    Action = "hold"    // mail is kept until somebody releases it
-	Suspend Action = "suspend" // it is kept until the rule ends
+	Hold    Action = "hold"    // hold mail until an operator releases it
+	Suspend Action = "suspend" // hold mail until the rule ends
 	Refuse  Action = "refuse"
-	Limit   Action = "limit" // it is put off beyond so many messages in a period
+	Limit   Action = "limit" // defer mail beyond Spec.Rate messages per Spec.Period
 )
 
-// HoldsMail reports an action by which mail is taken, and not delivered.
+// HoldsMail reports whether the action accepts mail but withholds it from delivery.
 func (a Action) HoldsMail() bool { return a == Hold || a == Suspend }
 
-// Direction says which side of customers' mail a rule is about; empty: both.
+// Direction restricts a rule to mail that customers send or receive. The empty value means both.
 type Direction string
 
-// The ways.
+// Values of Direction.
 const (
 	Received Direction = "received"
 	Sent     Direction = "sent"
 )
 
-// Conditions must all match. Those that are empty do. For patterns see compile.
+// Conditions selects the mail that a rule applies to. All nonempty conditions must match. See compilePattern for
+// the pattern syntax.
 type Conditions struct {
 	Account   mail.Login `cbor:"1,keyasint,omitempty"`
 	Direction Direction  `cbor:"2,keyasint,omitempty"`
-	Domain    string     `cbor:"3,keyasint,omitempty"` // the recipient's
+	Domain    string     `cbor:"3,keyasint,omitempty"` // the recipient's domain
 	Recipient string     `cbor:"4,keyasint,omitempty"`
-	Route     string     `cbor:"5,keyasint,omitempty"` // the queue, or the next hop
+	Route     string     `cbor:"5,keyasint,omitempty"` // a queue name or the next hop
 	Sender    string     `cbor:"6,keyasint,omitempty"`
-	Client    string     `cbor:"7,keyasint,omitempty"` // an address or a network
+	Client    string     `cbor:"7,keyasint,omitempty"` // an IP address or network
 	Helo      string     `cbor:"8,keyasint,omitempty"`
 	Subject   string     `cbor:"9,keyasint,omitempty"`
 }
 
-// String says for people which mail is meant.
+// String describes the matching mail in human-readable form.
 func (c Conditions) String() string { return c.describe("from client") }
 
 func (c Conditions) describe(clientLabel string) string {
@@ -112,16 +116,16 @@ func (c Conditions) describe(clientLabel string) string {
 	return "mail " + strings.Join(parts, ", ")
 }
 
-// Spec are what somebody asks for.
+// Spec is the definition of a rule: its action, conditions and parameters.
 type Spec struct {
 	Action Action     `cbor:"1,keyasint"`
 	When   Conditions `cbor:"2,keyasint"`
 
-	Reply     string `cbor:"3,keyasint,omitempty"` // what senders read
-	Permanent bool   `cbor:"4,keyasint,omitempty"` // of Refuse: 5xx
+	Reply     string `cbor:"3,keyasint,omitempty"` // custom SMTP reply text
+	Permanent bool   `cbor:"4,keyasint,omitempty"` // for Refuse: reply 5xx instead of 4xx
 
-	Rate   int64         `cbor:"5,keyasint,omitempty"` // of Limit: so many messages
-	Period time.Duration `cbor:"6,keyasint,omitempty"` // in so long
+	Rate   int64         `cbor:"5,keyasint,omitempty"` // for Limit: messages allowed per Period
+	Period time.Duration `cbor:"6,keyasint,omitempty"` // for Limit: length of the sliding window
 }
 
 // ActionText returns the action as the API and the audit log name it.
@@ -151,25 +155,25 @@ func (s *Spec) AuditText(tx *spool.Txn) (action, conditions string) {
 	return s.ActionText(), tx.Wording(s.When.String(), s.When.describe("brought by"))
 }
 
-// Stage is how far a rule has come; numbers are stored.
+// Stage is a rule's position in its life cycle. The values are stored and must not change.
 type Stage uint8
 
-// The stages, in their order.
+// Values of Stage, in order.
 const (
-	StagePending Stage = 0 // what was queued before it is still to be looked at
+	StagePending Stage = 0 // not yet applied to the mail that was already queued
 	StageApplied Stage = 1
-	StageEnded   Stage = 2 // nothing more is held by it, whatever the clocks say
-	StageDeleted Stage = 3 // it holds nothing: its rows leave
+	StageEnded   Stage = 2 // places no new holds, regardless of any node's clock
+	StageDeleted Stage = 3 // holds no mail, so its records are deleted
 )
 
-// Rule is the row of one.
+// Rule is the stored record of an operator rule.
 type Rule struct {
 	ID     ID        `cbor:"-"`
 	Spec   Spec      `cbor:"1,keyasint"`
 	By     string    `cbor:"2,keyasint"`
-	Reason string    `cbor:"3,keyasint"` // for the provider's people alone
+	Reason string    `cbor:"3,keyasint"` // shown only to the provider's staff
 	At     mail.Time `cbor:"4,keyasint"`
-	Until  mail.Time `cbor:"5,keyasint,omitempty"` // 0: until somebody removes it
+	Until  mail.Time `cbor:"5,keyasint,omitempty"` // expiry time; 0 if the rule lasts until it is removed
 	Stage  Stage     `cbor:"6,keyasint,omitempty"`
 
 	// Reopened is set if mail with this rule's hold has entered a queue since the rule ended. The leader's
@@ -177,12 +181,12 @@ type Rule struct {
 	Reopened bool `cbor:"7,keyasint,omitempty"`
 }
 
-// IsActive reports whether the rule counts for mail now.
+// IsActive reports whether the rule has neither ended nor expired at now.
 func (r *Rule) IsActive(now mail.Time) bool {
 	return r.Stage < StageEnded && (r.Until == 0 || r.Until > now)
 }
 
-// Reply is what a sender hears of a rule that refuses or limits.
+// Reply returns the SMTP reply for mail that the rule refuses or rate-limits.
 func (r *Rule) Reply() mail.Reply {
 	reply, text := mail.Reply{Code: 451, Status: mail.Status{4, 7, 1}}, "message deferred by local policy; try again later"
 	switch {
@@ -195,14 +199,14 @@ func (r *Rule) Reply() mail.Reply {
 	return reply
 }
 
-// Customers read the holds of their mail, so these have other words than the rule's reason.
+// Customers can see the holds on their mail, so holds use these fixed texts instead of the rule's reason.
 const (
 	heldReason       = "on hold until an operator releases it"
 	legacyHeldReason = "kept until somebody releases it"
 	suspendedReason  = "suspended until the rule ends"
 )
 
-// NewHold is what a message has that the rule keeps from now on.
+// NewHold returns the hold that the rule places on a message at tx.Now.
 func (r *Rule) NewHold(tx *spool.Txn) *spool.Hold {
 	if r.Spec.Action == Suspend {
 		return &spool.Hold{By: r.ID.String(), Reason: suspendedReason, At: tx.Now}
@@ -210,7 +214,7 @@ func (r *Rule) NewHold(tx *spool.Txn) *spool.Hold {
 	return &spool.Hold{By: r.ID.String(), Reason: tx.Wording(heldReason, legacyHeldReason), At: tx.Now}
 }
 
-// HoldingRule is the rule whose hold it is; 0: there is no hold, or it is somebody else's.
+// HoldingRule returns the ID of the rule that placed h, or 0 if h is nil or was not placed by a rule.
 func HoldingRule(h *spool.Hold) ID {
 	if h == nil || !strings.HasPrefix(h.By, holderPrefix) {
 		return 0
@@ -219,20 +223,20 @@ func HoldingRule(h *spool.Hold) ID {
 	return ID(n)
 }
 
-// IsUnheldOrSuspended reports a message that will be delivered without anybody's word: it has no hold, or is only suspended.
-// Whoever holds mail takes such a message over.
+// IsUnheldOrSuspended reports whether h is nil or the hold of a suspend rule. Such a message is eventually
+// delivered without operator action, so any other hold may replace h.
 func IsUnheldOrSuspended(h *spool.Hold) bool {
 	return h == nil || h.Reason == suspendedReason && HoldingRule(h) != 0
 }
 
-// CanReplaceHold reports whether a message with that hold is one for the rule to keep. A rule that holds takes over the holds
-// that end without anybody's word.
+// CanReplaceHold reports whether the rule may place its hold on a message whose current hold is h, which may be
+// nil. Only a hold rule replaces an existing hold, and only if that hold would be released automatically.
 func (r *Rule) CanReplaceHold(h *spool.Hold) bool {
 	return h == nil || r.Spec.Action == Hold && (IsUnheldOrSuspended(h) || h.By == relay.Actor)
 }
 
-// AppliesToQueue reports whether the rule keeps mail that comes into a queue. A hold keeps it out of sight in a mailbox,
-// too; there is no delivery to suspend.
+// AppliesToQueue reports whether the rule's hold applies to mail entering q. A hold rule also hides mail in a
+// mailbox. A suspend rule does not, because a mailbox has no delivery to suspend.
 func (r *Rule) AppliesToQueue(q spool.QueueName) bool {
 	return q.IsPushed() || r.Spec.Action == Hold && q.IsMailbox()
 }

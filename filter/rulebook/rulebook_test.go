@@ -36,7 +36,7 @@ func TestConditionsMatch(t *testing.T) {
 	out := Mail{FromAccount: "jansen", To: "bob@gmail.com", Queue: "out/gmail.com", NextHop: "gmail.com"}
 	for _, c := range []struct {
 		when Conditions
-		want string // which of the two
+		want string // which of the messages in and out match
 	}{
 		{Conditions{}, "in out"},
 		{Conditions{Account: "Jansen"}, "in out"},
@@ -166,7 +166,7 @@ func TestThereAreOnlySoManyRulesAndNoNumberComesTwice(t *testing.T) {
 	}
 }
 
-// The node that has taken the message may not have heard yet that the rule is over.
+// The node that accepted the message may have matched it against a rule that has since ended.
 func TestARuleThatHasEndedHoldsNothingMore(t *testing.T) {
 	tx := newTx(t)
 	Add{Spec: Spec{Action: Suspend}, Reason: "x"}.Apply(tx, noon)
@@ -182,7 +182,7 @@ func TestARuleThatHasEndedHoldsNothingMore(t *testing.T) {
 	}
 }
 
-// The warden lets its mail go when the server is safe again.
+// A reputation hold is released automatically when the sending server recovers, so a hold rule must replace it.
 func TestHoldRuleReplacesReputationHold(t *testing.T) {
 	hold, suspend, reputationHold := Rule{Spec: Spec{Action: Hold}}, Rule{Spec: Spec{Action: Suspend}}, &spool.Hold{By: relay.Actor}
 	if !hold.CanReplaceHold(reputationHold) || suspend.CanReplaceHold(reputationHold) || hold.CanReplaceHold(&spool.Hold{By: "anna"}) {
@@ -203,7 +203,7 @@ func TestADamagedRuleStopsNoOtherAndCanBeRemoved(t *testing.T) {
 	}
 }
 
-// What Check lets through can be compiled, and matched.
+// Any Spec that Normalize accepts must compile and be usable for matching.
 func FuzzNormalize(f *testing.F) {
 	for _, s := range []string{"a@b.example", "*.bäcker.example", "/a+/", "<>", "out/x.example", "[::1]", "100/1h", "<", "@"} {
 		f.Add(s, uint8(0))

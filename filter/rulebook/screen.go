@@ -11,7 +11,7 @@ import (
 // Screening is the result of matching mail against the rules on one node. It travels in the command that
 // puts the mail into its queues. See doc/design/queue.md.
 type Screening struct {
-	LastID  ID      `cbor:"1,keyasint,omitempty"` // the newest rule that the node knew
+	LastID  ID      `cbor:"1,keyasint,omitempty"` // the newest rule at the time of matching
 	Matches []Match `cbor:"2,keyasint,omitempty"` // the matching rules, oldest first
 }
 
@@ -27,8 +27,8 @@ func (s *Screening) Check(r kv.Reader) error {
 	return err
 }
 
-// ApplyHolds gives messages the holds of the marked rules that are still in force. entered is indexed by Mark.Targets.
-// It names the messages that the current command has queued, and has a zero Item for each that it has not.
+// ApplyHolds places the holds of the matched rules that are still active. enqueued is indexed by Match.Targets. It
+// lists the messages that the current command has queued, with a zero Item for each target that was not queued.
 func (s *Screening) ApplyHolds(tx *spool.Txn, enqueued []spool.Item) error {
 	for _, match := range s.Matches {
 		r, ok, err := lookupRule(tx.Tx, match.ID)

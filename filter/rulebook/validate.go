@@ -20,10 +20,11 @@ func invalidf(format string, args ...any) error {
 	return mail.Fail(mail.Invalid, fmt.Sprintf(format, args...))
 }
 
-// Normalize reads terms as people give them, and says what cannot work. Errors are mail.Invalid, and begin with the
-// name of what is wrong. all: they may be about all mail.
+// Normalize validates a Spec entered by a user and returns it in canonical form. Errors are of kind mail.Invalid
+// and start with the name of the invalid field. A rule that matches all mail is rejected unless allowAll is set.
 //
-// It is for whoever proposes a rule: what is a regular expression may differ from build to build.
+// Normalize must run before a rule is proposed and not when it is applied, because builds may differ in the regular
+// expressions that they accept.
 func Normalize(s Spec, allowAll bool) (Spec, error) {
 	var err error
 	if s.When, err = normalizeConditions(s.When); err != nil {
@@ -41,7 +42,7 @@ func Normalize(s Spec, allowAll bool) (Spec, error) {
 	return s, nil
 }
 
-// validate refuses what cannot go together.
+// validate rejects invalid values and incompatible combinations of fields.
 func (s *Spec) validate() error {
 	c, holds := &s.When, s.Action.HoldsMail()
 	switch {
@@ -76,7 +77,7 @@ func (c *Conditions) dependsOnRecipient() bool {
 	return c.Domain+c.Recipient+c.Route != "" || c.Direction == Received || c.Account != "" && c.Direction != Sent
 }
 
-// matchesAll reports conditions that any mail meets, in one way at least.
+// matchesAll reports whether the conditions match all mail in at least one direction.
 func (c *Conditions) matchesAll() bool {
 	for _, p := range []string{c.Domain, c.Recipient, c.Route, c.Sender, c.Helo, c.Subject} {
 		if strings.Trim(p, "*?@./^$+") != "" {
@@ -130,7 +131,7 @@ func parseLogin(s string) (string, error) {
 	return string(login), err
 }
 
-// parseDomain takes wildcards for letters.
+// parseDomain normalizes a domain that may contain wildcards. For validation, they count as ordinary characters.
 func parseDomain(s string) (string, error) {
 	labels := strings.Split(strings.TrimSuffix(strings.TrimPrefix(s, "@"), "."), ".")
 	for i := range labels {
@@ -147,7 +148,7 @@ func parseDomain(s string) (string, error) {
 
 func replaceWildcards(s string) string { return strings.NewReplacer("*", "x", "?", "x").Replace(s) }
 
-// parseAddress gives <>, an address, @DOMAIN, or a pattern for the whole address.
+// parseAddress normalizes an address condition to <>, an address, @DOMAIN or a pattern for the whole address.
 func parseAddress(s string) (string, error) {
 	if s == nullSender || s == "mailer-daemon" {
 		return nullSender, nil
@@ -195,13 +196,14 @@ func parseRoute(s string) (string, error) {
 		return parseDomain(s)
 	}
 	r, err := directory.ParseRoute(s)
-	if err != nil || !strings.ContainsAny(r.Host, ".:") && r.Host != "localhost" { // one word is more likely a login
+	if err != nil || !strings.ContainsAny(r.Host, ".:") && r.Host != "localhost" { // a name without dots is more likely a login
 		return "", errInvalid
 	}
 	return r.Host, nil
 }
 
-// parseClient takes an address as logs have it, too: [192.0.2.1].
+// parseClient normalizes an IP address or network. It also accepts the bracketed form used in logs, such as
+// [192.0.2.1].
 func parseClient(s string) (string, error) {
 	prefixes, err := mail.ParseNetworks([]string{strings.TrimPrefix(strings.Trim(s, "[]"), "ipv6:")})
 	if err != nil {
@@ -217,7 +219,7 @@ func parseClient(s string) (string, error) {
 	return p.String(), nil
 }
 
-// ParseRate reads so many messages in so long: 100/1h, or 100/h.
+// ParseRate parses a number of messages per period, such as 100/1h or 100/h.
 func ParseRate(s string) (rate int64, period time.Duration, err error) {
 	count, per, _ := strings.Cut(strings.ReplaceAll(strings.ToLower(s), " ", ""), "/")
 	if unit, ok := map[string]string{"m": "m", "min": "m", "minute": "m", "h": "h", "hour": "h", "d": "d", "day": "d"}[per]; ok {
@@ -231,7 +233,7 @@ func ParseRate(s string) (rate int64, period time.Duration, err error) {
 	return rate, period, nil
 }
 
-// RateText is what ParseRate reads; empty: there is no limit.
+// RateText formats the rate in the syntax of ParseRate. It returns "" unless the action is Limit.
 func (s *Spec) RateText() string {
 	switch {
 	case s.Action != Limit:
@@ -244,7 +246,7 @@ func (s *Spec) RateText() string {
 	return fmt.Sprintf("%d/%s", s.Rate, s.Period)
 }
 
-// ParseLifetime reads how long a rule lasts: DefaultLifetime where nothing is said, and 0 for "never".
+// ParseLifetime parses a rule's lifetime. It returns DefaultLifetime for an empty string and 0 for "never".
 func ParseLifetime(s string) (time.Duration, error) {
 	switch s = strings.ToLower(strings.TrimSpace(s)); s {
 	case "":

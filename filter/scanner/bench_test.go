@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// BenchmarkScan is what asking costs beside what the engine does: a message of 4 KiB, and an
-// engine in the same process that answers at once.
+// BenchmarkScan measures the overhead of a scan, using a 4 KiB message and an in-process scanner that responds
+// immediately.
 func BenchmarkScan(b *testing.B) {
 	text := testMessage + strings.Repeat("a line of text\r\n", 250)
 	for kind, c := range map[string]Config{

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/host"
 )
 
-// clamd speaks with the virus scanner (clamd(8), "INSTREAM"). Each message has a connection of
-// its own: what clamd does to one of them, at a limit or a restart, happens to no other message.
+// clamd is a client for the INSTREAM command of the ClamAV daemon; see clamd(8). It uses one connection per
+// message, so that a connection closed by a limit or a restart affects no other message.
 type clamd struct {
 	net     host.Net
 	address string
@@ -27,8 +27,8 @@ func newClamd(h host.Net, cfg settings) client { return &clamd{h, cfg.Address} }
 func (c *clamd) close() {}
 
 const (
-	chunkBytes       = 64 << 10 // read and sent at a time
-	maxClamdResponse = 4 << 10  // of clamd, in bytes
+	chunkBytes       = 64 << 10 // bytes read and sent at a time
+	maxClamdResponse = 4 << 10  // bytes
 )
 
 func (c *clamd) scan(ctx context.Context, _ *Envelope, m Message) (Result, error) {
@@ -42,7 +42,8 @@ func (c *clamd) scan(ctx context.Context, _ *Envelope, m Message) (Result, error
 	if errors.Is(sendErr, errMessageRead) {
 		return Result{}, sendErr
 	}
-	// At its limit clamd answers while we still send, and closes: the answer is there all the same.
+	// At its size limit, clamd responds and closes the connection in mid-stream, so read the response even if
+	// sending failed.
 	response, err := readClamdResponse(conn)
 	if err != nil {
 		return Result{}, errors.Join(sendErr, err)
@@ -50,10 +51,11 @@ func (c *clamd) scan(ctx context.Context, _ *Envelope, m Message) (Result, error
 	return parseClamdResponse(response)
 }
 
-// sendInstream sends the message in chunks with their length in front; one of length 0 ends it.
+// sendInstream sends the INSTREAM command and the message as length-prefixed chunks, terminated by a chunk of
+// length 0.
 func sendInstream(conn net.Conn, m Message) error {
 	const lengthBytes = 4
-	buf := make([]byte, min(m.Size+64, chunkBytes)) // a small message goes out in one piece
+	buf := make([]byte, min(m.Size+64, chunkBytes)) // a small message is sent in one write
 	n := copy(buf, "zINSTREAM\x00")
 	for r := m.newReader(); ; n = 0 {
 		k, err := io.ReadFull(r, buf[n+lengthBytes:len(buf)-lengthBytes])
@@ -74,7 +76,7 @@ func sendInstream(conn net.Conn, m Message) error {
 	}
 }
 
-// readClamdResponse reads up to the NUL that ends the answer.
+// readClamdResponse reads a NUL-terminated response.
 func readClamdResponse(r io.Reader) (string, error) {
 	buf := make([]byte, 0, maxClamdResponse)
 	for len(buf) < maxClamdResponse {
@@ -90,7 +92,7 @@ func readClamdResponse(r io.Reader) (string, error) {
 	return "", fmt.Errorf("unterminated clamd response: %q", buf[:40])
 }
 
-// parseClamdResponse understands "stream: OK", "stream: NAME FOUND" and "TEXT ERROR".
+// parseClamdResponse parses "stream: OK", "stream: NAME FOUND" and "TEXT ERROR".
 func parseClamdResponse(response string) (Result, error) {
 	text := strings.TrimPrefix(response, "stream: ")
 	name, found := strings.CutSuffix(text, " FOUND")

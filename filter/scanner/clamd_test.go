@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// fakeClamd answers each stream with what say makes of it.
+// fakeClamd returns a handler that reads an INSTREAM request and replies with the result of respond.
 func fakeClamd(respond func(text string) string) func(net.Conn) {
 	return func(c net.Conn) {
 		r := bufio.NewReader(c)
@@ -72,7 +72,7 @@ func TestClamdGetsEachByteOfAnySize(t *testing.T) {
 	}
 }
 
-// At its limit clamd answers in the middle of a message and closes the connection.
+// At its size limit, clamd responds in the middle of a message and closes the connection.
 func TestClamdAnswersWhileWeStillSend(t *testing.T) {
 	addr := serve(t, func(c net.Conn) {
 		io.CopyN(io.Discard, c, 100_000)

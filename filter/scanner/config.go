@@ -12,14 +12,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config are the engines that are asked about mail.
+// Config holds the settings of all spam and virus scanners.
 type Config struct {
 	Rspamd  RspamdConfig   `key:"rspamd" doc:"Rspamd spam scoring. Rspamd's greylisting is disabled for these messages, because bsmtpd does its own."`
 	Clamd   ClamdConfig    `key:"clamd" doc:"Virus scanning with clamd (ClamAV)."`
 	Milters []MilterConfig `key:"milters" reload:"yes" doc:"Milters, in the order they are called. They are called after the entire message has been received."`
 }
 
-// RspamdConfig are the settings of Rspamd.
+// RspamdConfig holds the settings for Rspamd.
 type RspamdConfig struct {
 	Address      string        `key:"address" default:"" reload:"yes" doc:"HOST:PORT of Rspamd's normal worker, such as 127.0.0.1:11333, or its socket path. Empty: disabled."`
 	Timeout      time.Duration `key:"timeout" default:"30s" reload:"yes" doc:"Scan timeout per message. Rspamd stops its own checks after 8 seconds (task_timeout)."`
@@ -30,7 +30,7 @@ type RspamdConfig struct {
 	MaxWaiting   int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
 }
 
-// ClamdConfig are the settings of clamd.
+// ClamdConfig holds the settings for clamd.
 type ClamdConfig struct {
 	Address      string        `key:"address" default:"" reload:"yes" doc:"HOST:PORT of clamd, or its socket path, such as /run/clamav/clamd.ctl. Empty: disabled."`
 	Timeout      time.Duration `key:"timeout" default:"60s" reload:"yes" doc:"Scan timeout per message. clamd may be unresponsive while it reloads signatures."`
@@ -41,7 +41,7 @@ type ClamdConfig struct {
 	MaxWaiting   int           `key:"waiting" default:"200" reload:"yes" doc:"Maximum messages waiting for a scan. Beyond this, when_down applies."`
 }
 
-// MilterConfig are the settings of one milter.
+// MilterConfig holds the settings for one milter.
 type MilterConfig struct {
 	Name         string        `key:"name" default:"" reload:"yes" doc:"Name of the milter in logs, metrics and the history: lowercase letters, digits and hyphens."`
 	Address      string        `key:"address" default:"" reload:"yes" doc:"HOST:PORT of the milter, or its socket path."`
@@ -61,7 +61,7 @@ const (
 	policyStrict     = "strict"
 )
 
-// Largest values that make sense.
+// Upper limits of the settings.
 const (
 	maxMilters        = 20
 	maxTimeout        = 10 * time.Minute
@@ -74,7 +74,7 @@ func (c MilterConfig) settings() settings {
 	return settings{c.Address, c.Timeout, c.MaxMessage, c.WhenDown, c.WhenTooLarge, c.Connections, c.MaxWaiting}
 }
 
-// Check says what is wrong with the engines that have an address; each text begins with its key.
+// Check validates the settings of the enabled scanners. Each error message starts with the key of the setting.
 func (c Config) Check() error {
 	errs := []error{settings(c.Rspamd).check("rspamd."), settings(c.Clamd).check("clamd.")}
 	if len(c.Milters) > maxMilters {

@@ -10,24 +10,24 @@ import (
 	"time"
 )
 
-// An engine can fail at one message each time that it is sent: one that takes it too long, or
-// makes it crash. Such a message would be deferred until its sender gives up. After maxFailures
-// failures it therefore counts as one that the engine cannot look at.
+// A particular message can make a scanner time out or crash on every attempt, and would then be deferred until its
+// sender gives up. After maxFailures failures it is therefore treated as unscannable.
 //
-// While an engine fails at all messages, this one is not to blame. So a failure counts only if
-// the engine has had an answer for somebody since the one before.
+// A message is not at fault if the scanner fails on all mail. A further failure therefore counts only if the
+// scanner has completed another scan since the previous one.
 const (
 	maxFailures        = 3
-	maxTrackedMessages = 1000           // messages that are remembered, for all engines together
-	failureTTL         = 24 * time.Hour // more than the time between two attempts of any sender
+	maxTrackedMessages = 1000           // for all scanners together
+	failureTTL         = 24 * time.Hour // longer than any sender's retry interval
 )
 
-// failureTracker knows at which messages engines have failed.
+// failureTracker counts scan failures per scanner and message.
 type failureTracker struct {
-	mu      sync.Mutex // guards tried
+	mu      sync.Mutex // guards entries
 	entries map[failureKey]failureEntry
 }
 
+// failureKey identifies a scanner and a message; see Message.digest.
 type failureKey struct {
 	scanner string
 	digest  [sha256.Size]byte
@@ -35,11 +35,11 @@ type failureKey struct {
 
 type failureEntry struct {
 	count int
-	last  time.Time // of the failure that counted last
+	last  time.Time // time of the last counted failure
 }
 
-// record notes a failure and reports whether there are enough now. answered is when the engine
-// last had an answer for anybody. The message is read for it.
+// record counts a failed scan of m and reports whether maxFailures has been reached. lastSuccess is when the
+// scanner last completed any scan. record reads the whole message to compute its digest.
 func (ft *failureTracker) record(scanner string, m Message, lastSuccess, now time.Time) bool {
 	digest, err := m.digest()
 	if err != nil {
@@ -60,8 +60,8 @@ func (ft *failureTracker) record(scanner string, m Message, lastSuccess, now tim
 	return entry.count >= maxFailures
 }
 
-// digest knows a message again when it is sent once more: some servers write their fields anew each
-// time, and sign each attempt.
+// digest returns a hash that identifies a message across retries. It covers the body and only a few headers,
+// because some servers regenerate headers and signatures for each attempt.
 func (m Message) digest() ([sha256.Size]byte, error) {
 	sum, h := sha256.New(), newHeaderReader(m.newReader())
 	for name, value, ok := h.next(); ok; name, value, ok = h.next() {
@@ -73,7 +73,8 @@ func (m Message) digest() ([sha256.Size]byte, error) {
 	return [sha256.Size]byte(sum.Sum(nil)), err
 }
 
-// evict drops what is too old, or else the oldest.
+// evict frees an entry if the tracker is full. It deletes the expired entries, or the oldest one if none has
+// expired.
 func (ft *failureTracker) evict(now time.Time) {
 	if len(ft.entries) < maxTrackedMessages {
 		return

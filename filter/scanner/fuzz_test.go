@@ -14,7 +14,7 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// cannedNet is a network in which everybody says the same, whatever he hears.
+// cannedNet is a network whose connections discard writes and return a fixed response.
 type cannedNet struct{ response []byte }
 
 var _ host.Net = cannedNet{}
@@ -34,7 +34,7 @@ func (c *cannedConn) Read(m []byte) (int, error)  { return c.Reader.Read(m) }
 func (c *cannedConn) Write(m []byte) (int, error) { return len(m), nil }
 func (c *cannedConn) Close() error                { return nil }
 
-// checkInvariants checks what holds for each result, whatever an engine says.
+// checkInvariants checks the properties that every Result must have, regardless of the scanner's response.
 func checkInvariants(t *testing.T, r Result) {
 	t.Helper()
 	if (r.Action == Defer) != r.Reply.Temporary() || (r.Action == Reject) != r.Reply.Permanent() {
@@ -60,7 +60,7 @@ func checkInvariants(t *testing.T, r Result) {
 	}
 }
 
-// scanCanned asks an engine that says the same to everything.
+// scanCanned scans a message with a scanner that sends a fixed response, and checks the result.
 func scanCanned(t *testing.T, c Config, response []byte) {
 	m := NewManager(cannedNet{response}, slog.New(slog.DiscardHandler), metric.New())
 	if err := m.SetConfig(c); err != nil {
@@ -70,7 +70,7 @@ func scanCanned(t *testing.T, c Config, response []byte) {
 }
 
 func FuzzMilterAnswers(f *testing.F) {
-	hello := "\x00\x00\x00\x0dO\x00\x00\x00\x06\x00\x00\x01\xff\x00\x0f\xf0\x80" // answers at the end only
+	hello := "\x00\x00\x00\x0dO\x00\x00\x00\x06\x00\x00\x01\xff\x00\x0f\xf0\x80" // negotiates a single response at the end
 	for _, s := range []string{
 		"\x00\x00\x00\x01c", "\x00\x00\x00\x0fy550 5.7.1 no\r\n\x00", "\x00\x00\x00\x07hX\x00y\n\x00\x00", "\x00\x00\x00\x04qno\x00\x00\x00\x00\x01a",
 		"\x00\x00\x00\x0ai\x00\x00\x00\x01A\x00b\x00\x00\x00\x00\x01a", "\x00\x00\x00\x00", "\x00\x00\x00\x02b\x00\x00\x00\x00\x01t",
@@ -101,7 +101,8 @@ func FuzzRspamdAnswers(f *testing.F) {
 	})
 }
 
-// FuzzHeader: the fields and the body are the message, but for white space and what is cut.
+// FuzzHeader checks that the parsed fields and body account for the whole message, apart from white space and
+// truncation.
 func FuzzHeader(f *testing.F) {
 	for _, s := range []string{testMessage, "", "\r\n", "A:b", "A:b\n c\n\n", "From x\r\nA: b\r\n\r\n", "A : b\r\n\r\n\r\n", strings.Repeat("A", 1100) + ": b\r\n", ":\r\n", " A: b\r\n"} {
 		f.Add([]byte(s))
@@ -120,7 +121,7 @@ func FuzzHeader(f *testing.F) {
 			if !bytes.HasPrefix(rest, []byte(name)) {
 				t.Fatalf("header %q is not at %.40q", name, rest)
 			}
-			// It ends where the first line begins that does not continue it.
+			// The field ends at the first line that is not a continuation line.
 			for first := true; len(rest) > 0 && (first || rest[0] == ' ' || rest[0] == '\t'); first = false {
 				_, rest, _ = bytes.Cut(rest, []byte("\n"))
 			}

@@ -17,10 +17,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// shortTimeout is a time-out for engines that never answer. Those that do have a minute.
+// shortTimeout is the timeout for fake scanners that never respond. The others use the default timeout.
 const shortTimeout = 200 * time.Millisecond
 
-// defaultConfig fills settings as their tags say.
+// defaultConfig returns a T with each field set from its default tag.
 func defaultConfig[T any](t testing.TB) T {
 	t.Helper()
 	var c T
@@ -65,7 +65,7 @@ func milterConfig(t testing.TB, addr string) Config {
 	return Config{Milters: []MilterConfig{m}}
 }
 
-// withShortTimeout gives all engines little time.
+// withShortTimeout sets the timeout of all scanners to shortTimeout.
 func withShortTimeout(c Config) Config {
 	c.Clamd.Timeout, c.Rspamd.Timeout = shortTimeout, shortTimeout
 	for i := range c.Milters {
@@ -74,7 +74,7 @@ func withShortTimeout(c Config) Config {
 	return c
 }
 
-// fixture is a panel with its log and metrics.
+// fixture is a Manager whose log and metrics are captured.
 type fixture struct {
 	*Manager
 	t    testing.TB
@@ -98,13 +98,13 @@ func (fx *fixture) mustSetConfig(c Config) {
 	}
 }
 
-// scan the one engine that there is.
+// scan submits text to the fixture's only scanner.
 func (fx *fixture) scan(text string) Result {
 	fx.t.Helper()
 	return fx.Scanners()[0].Scan(fx.t.Context(), testEnvelope(), newMessage(text))
 }
 
-// metricValue is the value of a metric of one engine, and of one result if that is given.
+// metricValue returns the value of a metric. labels holds a scanner name and optionally a result.
 func (fx *fixture) metricValue(name string, labels ...string) float64 {
 	fx.t.Helper()
 	families, err := fx.reg.Gatherer().Gather()
@@ -143,7 +143,8 @@ func (b *safeBuffer) lines() []string {
 	return strings.Split(strings.TrimSuffix(b.buf.String(), "\n"), "\n")
 }
 
-// serve plays an engine: each connection is one call of f, and ends with it.
+// serve starts a fake scanner and returns its address. It calls f for each connection and then closes the
+// connection.
 func serve(t testing.TB, f func(net.Conn)) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -183,7 +184,7 @@ func serve(t testing.TB, f func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// closedAddr is an address where nobody listens: the system gives this port to no one.
+// closedAddr is an address without a listener. The system never assigns this port automatically.
 const closedAddr = "127.0.0.1:1"
 
 func newMessage(text string) Message {

@@ -7,13 +7,14 @@ import (
 	"strings"
 )
 
-// maxFieldValue is what a milter is told of one field: libmilter takes no packet above 64 KiB.
+// maxFieldValue is the number of bytes of a header value that are sent to a milter. libmilter rejects packets over
+// 64 KiB.
 const maxFieldValue = 60_000
 
-// headerReader reads the fields of a message one after the other, in bounded memory.
+// headerReader reads the header fields of a message one at a time, in bounded memory.
 type headerReader struct {
 	r    *bufio.Reader
-	line []byte // what was read last and not used; valid until the next read
+	line []byte // the lookahead line; valid until the next read
 	err  error
 }
 
@@ -23,7 +24,7 @@ func newHeaderReader(r io.Reader) *headerReader {
 	return h
 }
 
-// readLine gets the next line, or as much of it as the buffer holds.
+// readLine reads the next line into h.line, or as much of it as fits in the buffer.
 func (h *headerReader) readLine() {
 	h.line, h.err = h.r.ReadSlice('\n')
 	if h.err == bufio.ErrBufferFull || h.err == io.EOF && len(h.line) > 0 {
@@ -31,8 +32,8 @@ func (h *headerReader) readLine() {
 	}
 }
 
-// next gives the next field. Its value is as it stands in the message behind the colon, with a
-// single LF between its lines. At the end of the header ok is false.
+// next returns the next header field. The value is the raw text after the colon, with LF between folded lines. ok
+// is false at the end of the header.
 func (h *headerReader) next() (name, value string, ok bool) {
 	if h.err != nil {
 		return "", "", false
@@ -40,7 +41,7 @@ func (h *headerReader) next() (name, value string, ok bool) {
 	before, after, found := bytes.Cut(h.line, []byte(":"))
 	name = strings.TrimRight(string(before[:min(len(before), maxLineLen)]), " \t")
 	if !found || !isHeaderName(name) {
-		return "", "", false // an empty line, or the body without one
+		return "", "", false // an empty line, or a body that starts without one
 	}
 	var v []byte
 	add := func(b []byte) { v = append(v, b[:min(len(b), maxFieldValue-len(v))]...) }
@@ -57,7 +58,8 @@ func (h *headerReader) next() (name, value string, ok bool) {
 	return name, strings.ReplaceAll(string(bytes.TrimRight(v, "\n")), "\x00", ""), true
 }
 
-// body is what follows the header and the empty line behind it.
+// body returns a reader for the message body, without the empty line before it. Call it after next has returned
+// false.
 func (h *headerReader) body() io.Reader {
 	if h.err != nil {
 		return errReader{h.err}
@@ -68,12 +70,12 @@ func (h *headerReader) body() io.Reader {
 	return io.MultiReader(bytes.NewReader(bytes.Clone(h.line)), h.r)
 }
 
-// errReader is a reader that has ended.
+// errReader is a reader that always returns err.
 type errReader struct{ err error }
 
 func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
-// hasHeader reports whether the header of a message has a field so many times.
+// hasHeader reports whether the message has at least count header fields with the given name.
 func (m Message) hasHeader(name string, count int) bool {
 	h := newHeaderReader(m.newReader())
 	for {

@@ -10,8 +10,7 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// labelAnswered is the label of the metric where an engine has looked at a message; the others are
-// the values of Missed.
+// labelAnswered is the metric's result label for a completed scan. The other labels are the values of Failure.
 const labelAnswered = "answered"
 
 type metrics struct {
@@ -28,23 +27,23 @@ func newMetrics(reg *metric.Registry) *metrics {
 	}
 }
 
-// failureLogInterval is the least time between two reports that an engine fails.
+// failureLogInterval is the minimum time between logged failures of one scanner.
 const failureLogInterval = 5 * time.Minute
 
-// health is what outlives a change of an engine's settings.
+// health tracks whether a scanner is working. It is preserved when the scanner's settings change.
 type health struct {
 	name string
 	log  *slog.Logger
 	up   prometheus.Gauge
 
-	mu          sync.Mutex // guards the rest
-	succeededAt time.Time  // when the engine last looked at a message
-	failures    int        // since then
-	loggedAt    time.Time  // the last report that it fails
-	logRecovery bool       // that it works again is to be reported
+	mu          sync.Mutex // guards the following fields
+	succeededAt time.Time  // time of the last completed scan
+	failures    int        // failures since succeededAt
+	loggedAt    time.Time  // when a failure was last logged
+	logRecovery bool       // a failure was logged, so the recovery must be logged too
 }
 
-// recordSuccess notes an answer.
+// recordSuccess records a completed scan.
 func (h *health) recordSuccess(now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -59,8 +58,8 @@ func (h *health) recordSuccess(now time.Time) {
 	h.failures, h.logRecovery = 0, false
 }
 
-// recordFailure notes a failure. The first of a row is reported, and one now and then if it goes on.
-// whenDown is the setting, which tells what becomes of mail.
+// recordFailure records a failed scan and logs it, at most once per failureLogInterval. The when_down setting is
+// logged too, to show what happens to mail meanwhile.
 func (h *health) recordFailure(kind Failure, err error, whenDown string, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -74,7 +73,7 @@ func (h *health) recordFailure(kind Failure, err error, whenDown string, now tim
 		"failures", h.failures, "when_down", whenDown)
 }
 
-// lastSuccess is when the engine last looked at a message.
+// lastSuccess returns the time of the last completed scan.
 func (h *health) lastSuccess() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -9,37 +9,38 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// Names of the engines that there is one of.
+// Names of the scanners other than milters.
 const (
 	clamdName  = "clamd"
 	rspamdName = "rspamd"
 )
 
-// Manager is the engines of a node, as its settings name them.
+// Manager holds the configured scanners of a node.
 type Manager struct {
 	net      host.Net
 	log      *slog.Logger
 	metrics  *metrics
 	failures *failureTracker
 
-	mu       sync.Mutex // guards the rest
-	scanners []*Scanner // the list itself never changes
+	mu       sync.Mutex // guards the following fields
+	scanners []*Scanner // replaced by SetConfig, never modified in place
 	health   map[string]*health
 }
 
-// NewManager makes a panel without engines; SetConfig brings them.
+// NewManager returns a Manager without scanners. Call SetConfig to add them.
 func NewManager(h host.Net, log *slog.Logger, r *metric.Registry) *Manager {
 	return &Manager{net: h, log: log, metrics: newMetrics(r), failures: &failureTracker{entries: map[failureKey]failureEntry{}}, health: map[string]*health{}}
 }
 
-// Scanners are those that have an address: clamd, Rspamd and the milters in their order.
+// Scanners returns the enabled scanners: clamd, Rspamd and then the milters in their configured order.
 func (m *Manager) Scanners() []*Scanner {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.scanners
 }
 
-// SetConfig exchanges the engines whose settings differ. What the old ones are at they finish.
+// SetConfig validates c and replaces the scanners whose settings have changed. Scans in progress finish with the
+// old settings.
 func (m *Manager) SetConfig(c Config) error {
 	if err := c.Check(); err != nil {
 		return err
@@ -67,7 +68,8 @@ func (m *Manager) SetConfig(c Config) error {
 	return nil
 }
 
-// add adds an engine: the old one, if its settings are the same. The lock is held.
+// add appends a scanner if cfg has an address. It reuses the scanner from old if its settings are unchanged. The
+// caller must hold m.mu.
 func (m *Manager) add(old []*Scanner, name string, cfg settings, newClient func(host.Net, settings) client) {
 	if cfg.Address == "" {
 		return
@@ -88,7 +90,7 @@ func (m *Manager) add(old []*Scanner, name string, cfg settings, newClient func(
 	})
 }
 
-// Close ends the connections that are kept. Nobody asks any more.
+// Close closes the scanners' idle connections. No scan may be started afterward.
 func (m *Manager) Close() {
 	for _, s := range m.Scanners() {
 		s.client.close()

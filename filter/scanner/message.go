@@ -9,13 +9,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// Envelope is who brings a message, and for whom. Texts that are not known are empty.
+// Envelope describes the SMTP client, sender and recipients of a message. Unknown values are empty.
 type Envelope struct {
-	ID       string // of the message, for the engines' logs
-	Hostname string // our own name
+	ID       string // the message's ID, for the scanners' logs
+	Hostname string // this server's hostname
 
 	Client     netip.AddrPort // the port may be 0
-	ClientName string         // the client's reverse name, if that leads back to its address
+	ClientName string         // the client's forward-confirmed reverse DNS name
 	Helo       string
 	TLS        string // version, such as TLSv1.3
 	Cipher     string
@@ -23,25 +23,25 @@ type Envelope struct {
 	From mail.Address
 	To   []mail.Address
 
-	// User is the customer who sends it to the world; empty: it comes from a stranger. Engines then
-	// do not hold against him what is usual for customers, such as an address that changes.
+	// User is the customer who submitted an outbound message, or "" for an unauthenticated client. If it is set,
+	// scanners do not penalize traits that are normal for customers, such as a dynamic IP address.
 	User string
 
 	Outbound bool // the message is submitted here, by a customer or a local program
 }
 
-// Message is the text as the client sent it, without the fields that this server puts in front
-// of it: each attempt to send it is to look the same. It can be read again and by several at once.
-// Nobody reads once Ask has returned.
+// Message is the message data as the client sent it. It excludes the headers that this server prepends, so that a
+// retry has the same content. Open may be called repeatedly and concurrently. No reads happen after Scanner.Scan
+// has returned.
 type Message struct {
 	Open func() io.Reader
-	Size int64 // bytes that Open gives
+	Size int64 // length of the data in bytes
 }
 
-// errMessageRead is an error of the message, and not of an engine.
+// errMessageRead marks a local failure to read the message, as opposed to a scanner failure.
 var errMessageRead = errors.New("the message cannot be read")
 
-// messageReader reads a message and tells its errors from those of an engine.
+// messageReader reads a message of known size and wraps its errors in errMessageRead.
 type messageReader struct {
 	r         io.Reader
 	remaining int64

@@ -16,8 +16,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// milterClient speaks with a milter: the whole session that brought the message, once it is there. Each
-// message has a connection of its own, as few milters can begin anew on an old one.
+// milterClient is a client for the milter protocol. It replays the whole SMTP session after the message has been
+// received. It uses one connection per message, because few milters can start a new session on an existing
+// connection.
 type milterClient struct {
 	net     host.Net
 	address string
@@ -29,8 +30,8 @@ func newMilter(h host.Net, cfg settings) client { return &milterClient{h, cfg.Ad
 
 func (c *milterClient) close() {}
 
-// init keeps the library from writing to the standard log, which is not ours. What it would
-// warn of does no harm.
+// init stops the milter library from writing to the standard logger, which bsmtpd does not use. Its warnings are
+// harmless.
 func init() { milter.LogWarning = func(string, ...any) {} }
 
 func (c *milterClient) scan(ctx context.Context, env *Envelope, m Message) (Result, error) {
@@ -41,7 +42,7 @@ func (c *milterClient) scan(ctx context.Context, env *Envelope, m Message) (Resu
 	mc := newMilterConn(conn)
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	// All actions are offered: a milter leaves if one that it may need is missing.
+	// All actions are offered, because a milter disconnects if an action that it may need is missing.
 	options := append(macroOptions(), milter.WithDialer(connDialer{mc}), milter.WithReadTimeout(0), milter.WithWriteTimeout(0))
 	macroValues := newMacros(env, time.Now())
 	s, err := milter.NewClient("", "", options...).Session(macroValues)
@@ -59,22 +60,22 @@ func (c *milterClient) scan(ctx context.Context, env *Envelope, m Message) (Resu
 	return ms.result, nil
 }
 
-// connDialer is a dialer for a connection that is there.
+// connDialer is a dialer that returns an existing connection.
 type connDialer struct{ *milterConn }
 
 func (d connDialer) Dial(string, string) (net.Conn, error) { return d.milterConn, nil }
 
-// milterSession is one conversation.
+// milterSession is the exchange with a milter about one message.
 type milterSession struct {
 	client *milter.ClientSession
 	macros macros
 	env    *Envelope
 	msg    Message
 	result Result
-	done   bool // the milter has made up its mind
+	done   bool // the milter has made its final decision
 }
 
-// run goes through the steps of a session until the milter wants to know no more.
+// run performs the protocol steps until the milter makes a final decision.
 func (ms *milterSession) run() error {
 	for _, step := range []func() error{ms.sendConnectAndMail, ms.sendRecipients, ms.sendMessage, ms.finish} {
 		if err := step(); err != nil || ms.done {
@@ -84,7 +85,7 @@ func (ms *milterSession) run() error {
 	return nil
 }
 
-// handleAction takes the answer to a step that is about the whole message.
+// handleAction records a response that applies to the whole message.
 func (ms *milterSession) handleAction(a *milter.Action, err error) error {
 	if err != nil {
 		return err
@@ -115,11 +116,11 @@ func actionForReply(r mail.Reply) Action {
 	return Reject
 }
 
-// milterReply reads "550 5.7.1 words", of several lines perhaps.
+// milterReply parses a milter's SMTP reply, such as "550 5.7.1 text", which may have several lines.
 func milterReply(a *milter.Action) mail.Reply {
 	var lines []string
 	for line := range strings.SplitSeq(a.SMTPReply, "\n") {
-		if len(line) > 4 { // behind the code
+		if len(line) > 4 { // skip the reply code
 			status, text := mail.ParseStatus(strings.TrimSpace(line[4:]))
 			if len(lines) == 0 && status != (mail.Status{}) {
 				text = status.String() + " " + text
@@ -131,7 +132,7 @@ func milterReply(a *milter.Action) mail.Reply {
 	if code/100 == 4 {
 		status, fallback = mail.Status{4, 7, 1}, "please send the message again later"
 	}
-	if code == 421 { // would say that we hang up
+	if code == 421 { // 421 would announce that this server closes the connection
 		code = 451
 	}
 	return newReply(strings.Join(lines, " "), code, status, fallback)
@@ -158,7 +159,8 @@ func (ms *milterSession) sendConnectAndMail() error {
 	return ms.handleAction(ms.client.Mail(ms.env.From.Wire(), ""))
 }
 
-// sendRecipients tells each. A refusal is for this one; if all are refused, so is the message.
+// sendRecipients sends each recipient to the milter. A refusal applies only to that recipient. If all are refused,
+// so is the message.
 func (ms *milterSession) sendRecipients() error {
 	for _, to := range ms.env.To {
 		ms.macros[milter.MacroRcptAddr], ms.macros[milter.MacroRcptHost] = to.Wire(), string(to.Domain())
@@ -177,7 +179,7 @@ func (ms *milterSession) sendRecipients() error {
 	if n := len(ms.result.Rejected); n > 0 && n == len(ms.env.To) {
 		ms.done = true
 		ms.result.Reply = ms.result.Rejected[0].Reply
-		for _, rej := range ms.result.Rejected { // who may come again does so for all
+		for _, rej := range ms.result.Rejected { // one temporary refusal defers the whole message
 			if rej.Reply.Temporary() {
 				ms.result.Reply = rej.Reply
 				break
@@ -188,7 +190,7 @@ func (ms *milterSession) sendRecipients() error {
 	return nil
 }
 
-// sendMessage tells the fields, and the body if the milter wants it.
+// sendMessage sends the header fields and, unless the milter declines it, the body.
 func (ms *milterSession) sendMessage() error {
 	if err := ms.handleAction(ms.client.DataStart()); err != nil || ms.done {
 		return err
@@ -232,7 +234,7 @@ func (ms *milterSession) sendBody(r io.Reader) error {
 	}
 }
 
-// finish takes what the milter would change, and its last word.
+// finish sends the end of the message, and records the milter's modifications and final action.
 func (ms *milterSession) finish() error {
 	changes, a, err := ms.client.End()
 	if err != nil {
@@ -247,7 +249,7 @@ func (ms *milterSession) finish() error {
 	return ms.handleAction(a, nil)
 }
 
-// maxChanges is how many a milter may want; for some the header is read again.
+// maxChanges limits the modifications processed for one scan, because some require rereading the header.
 const maxChanges = 100
 
 func (ms *milterSession) applyChange(c milter.ModifyAction) {
@@ -262,7 +264,7 @@ func (ms *milterSession) applyChange(c milter.ModifyAction) {
 			ms.result.addIgnored("remove header " + c.HeaderName)
 		case exists:
 			ms.result.addIgnored("change header " + c.HeaderName + ": " + c.HeaderValue)
-		case c.HeaderValue != "": // to change what is not there is to add it
+		case c.HeaderValue != "": // changing a missing header adds it
 			ms.result.addHeader(c.HeaderName, c.HeaderValue, false)
 		}
 	case milter.ActionQuarantine:
@@ -276,7 +278,7 @@ func (ms *milterSession) applyChange(c milter.ModifyAction) {
 	}
 }
 
-// addressLiteral is the name of a client without one.
+// addressLiteral formats a as an SMTP address literal, for use as the name of a client without a hostname.
 func addressLiteral(a netip.Addr) string {
 	switch {
 	case !a.IsValid():

@@ -8,41 +8,41 @@ import (
 	"net"
 )
 
-// milterConn stands between go-milter and a milter, and keeps the memory and time bounded that the
-// library does not: it would make room for any length that it is told, keep all of a new body,
-// and wait anew for each sign of life. The context of the whole conversation ends it instead.
+// milterConn wraps the connection between go-milter and a milter to bound memory and time. The library alone would
+// allocate any announced packet length, buffer a whole replacement body, and restart its timeout on each progress
+// packet. The scan's context limits the total time instead.
 //
-// What is sent waits until an answer is read, so steps that the milter does not answer travel
-// together.
+// Writes are buffered until a response is read, so steps that the milter does not respond to are sent together.
 type milterConn struct {
 	net.Conn
 	in  *bufio.Reader
 	out *bufio.Writer
 
-	head         []byte // of the packet that is being read: what of its first bytes is still to be given
-	remaining    int64  // bytes of it behind those
-	total        int64  // of all packets
-	bodyReplaced bool   // the milter has sent a new body
+	head         []byte // unread part of the current packet's length and code
+	remaining    int64  // unread bytes of the current packet's data
+	total        int64  // bytes received, counted toward maxResponseBytes
+	bodyReplaced bool   // the milter sent a replacement body, which was discarded
 
-	skippedEmptyBody bool // the last step was an empty body, of which the milter knows nothing
+	skippedEmptyBody bool // Write dropped an empty body packet, so Read must fake the response
 }
 
-// Limits of a milter's answers.
+// Limits on a milter's responses, and protocol constants.
 const (
 	maxPacketSize    = 1 << 20
-	maxResponseBytes = 4 << 20 // bytes of all packets together, without those of a new body
+	maxResponseBytes = 4 << 20 // total of all packets, excluding a replacement body
 
-	codeReplaceBody = 'b' // the code of a packet (SMFIR_REPLBODY)
+	codeReplaceBody = 'b' // SMFIR_REPLBODY
 
-	packetEmptyBody = "\x00\x00\x00\x01B" // a packet (SMFIC_BODY)
-	packetContinue  = "\x00\x00\x00\x01c" // and its answer (SMFIR_CONTINUE)
+	packetEmptyBody = "\x00\x00\x00\x01B" // SMFIC_BODY without data
+	packetContinue  = "\x00\x00\x00\x01c" // SMFIR_CONTINUE
 )
 
 func newMilterConn(c net.Conn) *milterConn {
 	return &milterConn{Conn: c, in: bufio.NewReader(c), out: bufio.NewWriter(c)}
 }
 
-// Write leaves an empty body out: the library insists on one, and libmilter hangs up at it.
+// Write buffers p, but drops an empty body packet. The library requires one for an empty body, and libmilter
+// disconnects on receiving it.
 func (c *milterConn) Write(p []byte) (int, error) {
 	if c.skippedEmptyBody = string(p) == packetEmptyBody; c.skippedEmptyBody {
 		return len(p), nil
@@ -66,7 +66,8 @@ func (c *milterConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// nextPacket begins a packet: four bytes of length, one of code, and the rest.
+// nextPacket flushes pending writes and reads the header of the next packet: a four-byte length and a one-byte
+// code. It discards packets of a replacement body.
 func (c *milterConn) nextPacket() error {
 	if c.skippedEmptyBody {
 		c.skippedEmptyBody, c.head = false, []byte(packetContinue)
@@ -96,6 +97,6 @@ func (c *milterConn) nextPacket() error {
 }
 
 func (c *milterConn) Close() error {
-	_ = c.out.Flush() // a last "quit", or nothing where the connection is broken
+	_ = c.out.Flush() // sends the final quit command, unless the connection is broken
 	return c.Conn.Close()
 }

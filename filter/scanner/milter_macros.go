@@ -6,7 +6,7 @@ import (
 	"github.com/d--j/go-milter"
 )
 
-// macros are what a milter is told beside the steps of a session, by their names in sendmail.
+// macros holds the sendmail macros that are sent to a milter with the protocol steps.
 type macros map[milter.MacroName]string
 
 var _ milter.Macros = macros(nil)
@@ -20,8 +20,8 @@ func (m macros) GetEx(name milter.MacroName) (string, bool) {
 	return value, ok
 }
 
-// macroOptions says which macros go with which step; a milter may ask for others. The date b belongs
-// to the beginning: with each recipient it makes filters believe in mail from the future.
+// macroOptions returns the default macros for each step; a milter may request others. The date macro b is sent only
+// at connect. If it is sent with each recipient, filters conclude that the mail is dated in the future.
 func macroOptions() []milter.Option {
 	const id = milter.MacroQueueId
 	return []milter.Option{
@@ -41,8 +41,8 @@ func macroOptions() []milter.Option {
 	}
 }
 
-// newMacros a visit. The one that tells of a log-in means "trusted", and is there for customers' own
-// mail alone.
+// newMacros returns the macro values for a message. Milters treat {auth_authen} as a sign of trust, so it is set
+// only for mail that customers submit.
 func newMacros(env *Envelope, now time.Time) macros {
 	addr := env.Client.Addr().Unmap().WithZone("")
 	client := addressLiteral(addr)
@@ -69,7 +69,7 @@ func newMacros(env *Envelope, now time.Time) macros {
 	}
 	for name, value := range m {
 		if m[name] = sanitize(value); m[name] == "" {
-			delete(m, name) // what is not known is not said
+			delete(m, name) // omit unknown values
 		}
 	}
 	return m

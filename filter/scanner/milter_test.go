@@ -14,28 +14,28 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bits by which a milter says what it does not want, and what it does not answer (mfdef.h).
+// Protocol flags with which a milter declines steps or omits responses (mfdef.h).
 const (
 	noConnect, noHelo, noMail, noRcpt, noBody, noHeader, noEOH, noData = 0x1, 0x2, 0x4, 0x8, 0x10, 0x20, 0x40, 0x200
 
-	noReplies    = 0x80 | 0x1000 | 0x2000 | 0x4000 | 0x8000 | 0x10000 | 0x40000 | 0x80000 // answers at the end only
+	noReplies    = 0x80 | 0x1000 | 0x2000 | 0x4000 | 0x8000 | 0x10000 | 0x40000 | 0x80000 // respond only at the end of the message
 	canSkip      = 0x400
 	leadingSpace = 0x100000
 )
 
-// fakeMilter speaks the protocol by hand and writes down what it hears.
+// fakeMilter is a minimal milter that records the packets that it receives.
 type fakeMilter struct {
-	version  uint32 // 0: 6
+	version  uint32 // protocol version; 0 means 6
 	protocol uint32
-	respond  func(code byte, data string) []string // packets, each its code and data; nil: continue
+	respond  func(code byte, data string) []string // returns packets as code plus data; nil means continue
 
-	sessions sync.WaitGroup // conversations
+	sessions sync.WaitGroup // unfinished sessions
 
-	mu       sync.Mutex // guards heard
+	mu       sync.Mutex // guards received
 	received []string
 }
 
-// listen gives the address where it listens for one conversation.
+// listen starts the milter for one session and returns its address.
 func (f *fakeMilter) listen(t testing.TB) string {
 	f.sessions.Add(1)
 	return serve(t, func(c net.Conn) {
@@ -109,7 +109,7 @@ func (f *fakeMilter) transcript() string {
 	return strings.Join(f.received, "\n")
 }
 
-// commands are the codes of what was heard, without macros.
+// commands returns the codes of the received packets, excluding macros.
 func (f *fakeMilter) commands() string {
 	f.sessions.Wait()
 	out := ""
@@ -128,7 +128,7 @@ func TestMilterReceivesWholeSession(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	got := f.transcript()
-	// The date differs.
+	// Remove the date, which varies.
 	before, rest, _ := strings.Cut(got, "|b|")
 	_, after, _ := strings.Cut(rest, "|")
 	want := `O
@@ -185,7 +185,7 @@ func TestStepsThatAMilterDoesNotWantOrAnswer(t *testing.T) {
 
 func TestEmptyBodyIsNotSentToMilter(t *testing.T) {
 	head, _, _ := strings.Cut(testMessage, "\r\n\r\n")
-	twoChunks := strings.Repeat("x", 2*(64<<10-1)) // two chunks to the byte
+	twoChunks := strings.Repeat("x", 2*(64<<10-1)) // exactly two chunks
 	for _, protocol := range []uint32{0, noReplies} {
 		for text, want := range map[string]string{
 			head + "\r\n": "OCHMRRTLLLNEQ", head + "\r\n\r\n": "OCHMRRTLLLNEQ", "": "OCHMRRTNEQ", head + "\r\n\r\n" + twoChunks: "OCHMRRTLLLNBBEQ",
@@ -211,7 +211,8 @@ func TestAMilterSkipsTheRestOfABody(t *testing.T) {
 	}
 }
 
-// respondWith gives answers to the steps with these codes; others go on.
+// respondWith returns a respond function for a fakeMilter. Each answer is a command code followed by response
+// packets separated by " + ". Other commands get "continue".
 func respondWith(answers ...string) func(byte, string) []string {
 	return func(code byte, _ string) []string {
 		for _, a := range answers {
@@ -282,7 +283,7 @@ func TestAMilterRefusesSomeRecipients(t *testing.T) {
 	}
 }
 
-// A milter that is alive and never done is given up all the same.
+// A scan must end even if the milter sends progress packets forever.
 func TestAMilterMakesProgressForEver(t *testing.T) {
 	addr := serve(t, func(c net.Conn) {
 		f := fakeMilter{respond: func(code byte, _ string) []string {

@@ -4,10 +4,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// Action is what an engine itself would do with a message.
+// Action is a scanner's recommendation for a message.
 type Action uint8
 
-// The actions, the mildest first.
+// Values of Action, from least to most severe.
 const (
 	None Action = iota
 	Tag
@@ -16,83 +16,81 @@ const (
 	Reject
 )
 
-// String is the action in logs.
+// String returns the action's name in logs.
 func (a Action) String() string {
 	return [...]string{"none", "tag", "quarantine", "defer", "reject"}[a]
 }
 
-// Failure is why an engine has not looked at a message. Empty: it has.
+// Failure is the reason why a message was not scanned. It is empty if the scan completed.
 type Failure string
 
-// What Result.Missed can be; also values of a metric's label.
+// Values of Failure. They are also used as metric labels.
 const (
-	TooLarge      Failure = "too_large" // for the engine
-	Down          Failure = "down"      // it cannot be reached
-	Busy          Failure = "busy"      // too many messages wait for it
-	TimedOut      Failure = "late"      // it had no answer in time
-	ProtocolError Failure = "broken"    // it hung up in the middle, or answered what makes no sense
-	ReadError     Failure = "unread"    // the message could not be read on our side
+	TooLarge      Failure = "too_large" // the message exceeds the scanner's size limit
+	Down          Failure = "down"      // the scanner is unreachable
+	Busy          Failure = "busy"      // too many messages are waiting for the scanner
+	TimedOut      Failure = "late"      // the scanner did not respond in time
+	ProtocolError Failure = "broken"    // the scanner disconnected or sent an invalid response
+	ReadError     Failure = "unread"    // the message could not be read locally
 )
 
-// Result is what an engine found. It is the engine's word alone: what becomes of the message
-// is for others to decide, by the settings of its recipients.
+// Result is the outcome of one scan. It is only the scanner's assessment: the caller decides what happens to the
+// message, based on the recipients' settings.
 type Result struct {
 	Scanner string // rspamd, clamd, or the name of a milter
 
-	// Failure says that the engine has not looked at the message; Why tells it to people.
-	// Action is then what the engine's settings want: None, Quarantine or Defer.
+	// Failure is set if the message was not scanned, and FailureText describes the cause. Action is then None,
+	// Quarantine or Defer, according to the scanner's settings.
 	Failure     Failure
 	FailureText string
 
-	// Action is what the engine would do by its own settings. Where it gives a score, others may
-	// compare that with thresholds of their own instead, unless the action is Forced: then it has
-	// nothing to do with the score. Reply are the engine's words for Defer and Reject, clean and
-	// short; there is always a code.
+	// Action is the scanner's own recommendation. If there is a score, the caller may apply its own thresholds
+	// instead, unless Forced indicates that the action is independent of the score. Reply is the scanner's
+	// sanitized and truncated reply for Defer and Reject, and always has a code for those actions.
 	Action Action
 	Forced bool
 	Reply  mail.Reply
 
-	// Score of an engine that gives one (Scored), and the score from which it would reject.
+	// If Scored is set, Score is the spam score and Threshold is the score at which the scanner rejects.
 	Scored           bool
 	Score, Threshold float64
 
-	Virus     string // its name
-	Heuristic string // a name as that of a virus, for what may as well be wanted: it can only score
+	Virus     string // name of the detected virus
+	Heuristic string // name of a detection that may be a false positive; it only adds to the score
 
-	Subject string        // the whole subject as the engine would have it; empty: as it is
-	Headers []HeaderField // that the engine wants on top of the message, in this order
-	Reasons []Reason      // for the history, the weightiest first
+	Subject string        // replacement subject; empty to keep the original
+	Headers []HeaderField // headers to prepend to the message, in this order
+	Reasons []Reason      // for the history, most significant first
 
-	// Rejected are the recipients for whom a milter refuses the message, while it lets it pass
-	// for others.
+	// Rejected lists the recipients that a milter refused individually.
 	Rejected []Rejection
 
-	// Ignored are changes that a milter wanted and that are not made, for the log.
+	// Ignored describes the requested modifications that were not applied, for the log.
 	Ignored []string
 }
 
-// Reason is one thing that made up an engine's mind.
+// Reason is one factor in a scanner's result, such as an Rspamd symbol.
 type Reason struct {
 	Name  string
 	Score float64
 	Text  string // details; may be empty
 }
 
-// Rejection is a milter's answer for one recipient.
+// Rejection is a milter's refusal of one recipient.
 type Rejection struct {
 	To    mail.Address
 	Reply mail.Reply
 }
 
-// Limits of what is taken over from an engine.
+// Limits on the scanner output that is stored in a Result.
 const (
 	maxReasons = 50
 	maxHeaders = 50
-	maxIgnored = 20  // and a line that there were more
+	maxIgnored = 20  // plus one entry that counts the changes beyond maxChanges
 	maxTextLen = 500 // bytes of a reply, a reason or a subject
 )
 
-// addIgnored notes a change that is not made.
+// addIgnored records a modification that was not applied.
 func (r *Result) addIgnored(change string) {
 	if len(r.Ignored) < maxIgnored {
 		r.Ignored = append(r.Ignored, sanitize(change))

@@ -15,33 +15,34 @@ import (
 	"bsmtpd/mail"
 )
 
-// rspamd asks Rspamd's normal worker by HTTP (rspamd.com/doc/architecture/protocol.html).
+// rspamd is an HTTP client for Rspamd's normal worker (rspamd.com/doc/architecture/protocol.html).
 type rspamd struct {
 	transport          *http.Transport
-	nonRejectThreshold atomic.Uint64 // the bits of a threshold that is not that of rejecting; see mend
+	nonRejectThreshold atomic.Uint64 // float64 bits of a reported threshold that does not reject; see fixThreshold
 }
 
 var _ client = (*rspamd)(nil)
 
 const (
-	// maxRspamdIdleConns is how many connections are kept, where Rspamd lets us: 3.4 closes each.
+	// maxRspamdIdleConns is the number of connections kept for reuse, if Rspamd allows it. Version 3.4 closes every
+	// connection.
 	maxRspamdIdleConns = 4
 	rspamdIdleTimeout  = 30 * time.Second
 
-	// maxRspamdRcpts is how many recipients Rspamd is told. It closes the connection at a header
-	// of more than 80 KB, and to its rules all numbers from 50 on are the same.
+	// maxRspamdRcpts is the maximum number of recipients sent to Rspamd. It closes the connection if the request
+	// header exceeds 80 KB, and its rules treat all counts from 50 upward alike.
 	maxRspamdRcpts = 100
 
 	maxRspamdReply    = 4 << 20
-	rspamdPingTimeout = 5 * time.Second // to say that it is there
+	rspamdPingTimeout = 5 * time.Second // timeout for the /ping request
 
-	// minRspamdSizeLimit is a size that no limit of Rspamd is below.
+	// minRspamdSizeLimit is the lowest size limit that Rspamd is assumed to have.
 	minRspamdSizeLimit = 1 << 20
 )
 
-// rspamdSettings hold for each message. The highest threshold that a score reaches is Rspamd's
-// action, so that of greylisting would hide a lower one to tag. Its own greylisting wakes up as
-// soon as it has a Redis; this server has done that already.
+// rspamdSettings is sent with every request to disable Rspamd's greylisting. Rspamd returns the action with the
+// highest threshold reached, so the greylist action would hide a lower tagging threshold. Rspamd also starts
+// greylisting as soon as Redis is configured, and bsmtpd has already done its own.
 const rspamdSettings = `{"actions":{"greylist":null},"symbols_disabled":["GREYLIST_CHECK","GREYLIST_SAVE"]}`
 
 func newRspamd(h host.Net, cfg settings) client {
@@ -58,7 +59,7 @@ func (r *rspamd) close() { r.transport.CloseIdleConnections() }
 
 func (r *rspamd) scan(ctx context.Context, env *Envelope, m Message) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	var readers sync.WaitGroup // the transport may go on reading when there is an answer
+	var readers sync.WaitGroup // the transport may still read the body after the response has arrived
 	defer readers.Wait()
 	defer cancel()
 	open := func() (io.ReadCloser, error) {
@@ -93,8 +94,9 @@ func (r *rspamd) scan(ctx context.Context, env *Envelope, m Message) (Result, er
 	return res, err
 }
 
-// fixThreshold puts the threshold of a Rspamd right that never rejects: it names that of its next milder
-// action, and wanted mail would seem to be spam. That shows where a score is above it.
+// fixThreshold corrects the threshold of an Rspamd that is configured never to reject. It then reports the
+// threshold of its next milder action, which would make legitimate mail appear to be spam. This is detected when a
+// score reaches the threshold without a rejection.
 func (r *rspamd) fixThreshold(res *Result) {
 	reported := math.Float64bits(res.Threshold)
 	switch {
@@ -109,7 +111,7 @@ func (r *rspamd) fixThreshold(res *Result) {
 	}
 }
 
-// requestBody is a message that an HTTP request sends.
+// requestBody is a message used as an HTTP request body. Closing it calls onClose once.
 type requestBody struct {
 	*messageReader
 	once    sync.Once
@@ -121,13 +123,14 @@ func (b *requestBody) Close() error {
 	return nil
 }
 
-// newRspamdRequest is to the one place where the transport connects; the name does not matter.
+// newRspamdRequest returns a request for path. The hostname is a placeholder, because the transport always dials
+// the configured address.
 func newRspamdRequest(ctx context.Context, method, path string) (*http.Request, error) {
 	return http.NewRequestWithContext(ctx, method, "http://rspamd"+path, nil)
 }
 
-// setRspamdHeaders tells who sends the message. User says that the client has logged in, and switches checks
-// off that are about strangers: so it is there for customers' own mail alone.
+// setRspamdHeaders passes the envelope in request headers. The User header marks the client as authenticated and
+// disables the checks for external senders, so it is set only for mail that customers submit.
 func setRspamdHeaders(h http.Header, env *Envelope) {
 	set := func(name, value string) {
 		if value = sanitize(value); value != "" {
@@ -139,7 +142,7 @@ func setRspamdHeaders(h http.Header, env *Envelope) {
 	}
 	set("Hostname", env.ClientName)
 	set("Helo", env.Helo)
-	set("From", "<"+env.From.Wire()+">") // <> for none
+	set("From", "<"+env.From.Wire()+">") // <> for the null sender
 	for _, to := range env.To[:min(len(env.To), maxRspamdRcpts)] {
 		set("Rcpt", "<"+to.Wire()+">")
 	}
@@ -151,8 +154,9 @@ func setRspamdHeaders(h http.Header, env *Envelope) {
 	set("Settings", rspamdSettings)
 }
 
-// diagnose finds out why there was no answer. Rspamd closes the connection without a word at a
-// message that is too large for it (max_message in its options), as it does when it ends.
+// diagnose classifies a request that got no response. Rspamd silently closes the connection both when it shuts down
+// and when a message exceeds its max_message option. If it still responds to a ping, a large message is reported as
+// TooLarge.
 func (r *rspamd) diagnose(ctx context.Context, m Message, cause error) error {
 	if failureOf(cause) != ProtocolError || ctx.Err() != nil || m.Size <= minRspamdSizeLimit {
 		return cause

@@ -12,28 +12,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// rspamdResponse is Rspamd's answer. Only action and score must be there. The rest comes from rules in
-// Lua, where an empty table is a list as well as an object, so each part is understood or left out.
+// rspamdResponse is the JSON response of /checkv2. Only action and score are required. The other parts come from
+// Lua rules, where an empty table may be encoded as an array or an object, so each is decoded separately and
+// ignored if that fails.
 type rspamdResponse struct {
 	Action   string          `json:"action"`
 	Score    *float64        `json:"score"`
 	Required float64         `json:"required_score"`
-	Skipped  bool            `json:"is_skipped"` // by a rule of its operator
+	Skipped  bool            `json:"is_skipped"` // Rspamd's configuration exempted the message
 	Subject  json.RawMessage `json:"subject"`
 	Symbols  json.RawMessage `json:"symbols"`
 	Messages json.RawMessage `json:"messages"`
 	Milter   json.RawMessage `json:"milter"`
 }
 
+// rspamdSymbol is the result of one Rspamd rule.
 type rspamdSymbol struct {
 	Score   float64         `json:"score"`
 	Options json.RawMessage `json:"options"`
 }
 
-// defaultRejectScore is the score from which Rspamd rejects, where it does not say.
+// defaultRejectScore is the reject threshold assumed if Rspamd does not report one.
 const defaultRejectScore = 15
 
-// maxSymbolOptions is how many details of a symbol are kept.
+// maxSymbolOptions is the number of a symbol's options that are kept.
 const maxSymbolOptions = 5
 
 func parseRspamdResponse(data []byte, m Message) (Result, error) {
@@ -62,7 +64,7 @@ func parseRspamdResponse(data []byte, m Message) (Result, error) {
 	return r, nil
 }
 
-// decodeOrZero reads a part of an answer; the zero value is one that is not there, or of another form.
+// decodeOrZero decodes raw, and returns the zero value if it is missing or has another type.
 func decodeOrZero[T any](raw json.RawMessage) T {
 	var v, zero T
 	if len(raw) == 0 || json.Unmarshal(raw, &v) != nil {
@@ -71,12 +73,12 @@ func decodeOrZero[T any](raw json.RawMessage) T {
 	return v
 }
 
-// setRspamdAction translates Rspamd's action. Words for the sender come with one that was forced, and
-// then the score means nothing: the action holds, whatever the thresholds are.
+// setRspamdAction translates Rspamd's action. Reply text accompanies a forced action, which applies regardless of
+// the score and thresholds.
 func (r *Result) setRspamdAction(action, replyText string) {
 	r.Forced = replyText != ""
 	switch action {
-	case "no action", "greylist": // it would greylist, which was done at RCPT
+	case "no action", "greylist": // greylisting was already done at RCPT
 	case "add header", "rewrite subject":
 		r.Action = Tag
 	case "soft reject":
@@ -85,7 +87,7 @@ func (r *Result) setRspamdAction(action, replyText string) {
 	case "reject":
 		r.Action = Reject
 		r.Reply = newReply(replyText, 550, mail.Status{5, 7, 1}, "the message looks like spam")
-	default: // discard, quarantine, or a name of one's own; nothing is dropped silently
+	default: // discard, quarantine or a custom action; mail is never dropped silently
 		r.Action, r.Forced = Quarantine, true
 		r.addReason(Reason{Name: action, Text: replyText})
 	}
@@ -106,14 +108,14 @@ func (r *Result) addSymbols(symbols map[string]json.RawMessage) {
 	}
 }
 
-// rspamdChanges are what Rspamd would have a milter do.
+// rspamdChanges holds the header modifications from the milter section of a response.
 type rspamdChanges struct {
 	Add    map[string]json.RawMessage `json:"add_headers"`
 	Remove map[string]json.RawMessage `json:"remove_headers"`
 }
 
-// applyRspamdChanges takes the fields over. Each is a text, an object with a place among them, or a list
-// of such.
+// applyRspamdChanges adds the requested headers to r and records removals as ignored. Each added header is a
+// string, an object with a value and an order, or an array of those.
 func (r *Result) applyRspamdChanges(changes rspamdChanges, m Message) {
 	type orderedHeader struct {
 		Name  string
@@ -142,7 +144,7 @@ func (r *Result) applyRspamdChanges(changes rspamdChanges, m Message) {
 		r.addHeader(f.Name, f.Value, false)
 	}
 	removed := slices.Sorted(maps.Keys(changes.Remove))
-	for _, name := range removed[:min(len(removed), maxChanges)] { // for each the header is read again
+	for _, name := range removed[:min(len(removed), maxChanges)] { // limited, because each check rereads the header
 		if m.hasHeader(name, 1) {
 			r.addIgnored("remove header " + name)
 		}

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeRspamd answers /checkv2 with what say makes of the request, whose body has been read, and
-// then closes the connection, as Rspamd does.
+// fakeRspamd returns a handler that reads a request and its body, and replies with the result of respond. Like
+// Rspamd, it serves one request per connection.
 func fakeRspamd(respond func(r *http.Request, text string) string) func(net.Conn) {
 	return func(c net.Conn) {
 		r, err := http.ReadRequest(bufio.NewReader(c))
@@ -53,7 +53,8 @@ func TestRspamdRequestHeaders(t *testing.T) {
 		}
 	}
 
-	// A notification by a client without a name, to a crowd. Above 80 KB of header Rspamd hangs up.
+	// A message with a null sender, no client hostname and many recipients. Rspamd disconnects if the header
+	// exceeds 80 KB.
 	bulk := &Envelope{Helo: "evil\r\nUser: boss", To: make([]mail.Address, 10_000)}
 	for i := range bulk.To {
 		bulk.To[i] = mail.Address(fmt.Sprintf("user%d@jansen.example", i))
@@ -127,8 +128,7 @@ func TestRspamdsReasonsAndFields(t *testing.T) {
 	}
 }
 
-// Rspamd closes the connection without a word where a message is too large, and also where it
-// ends itself.
+// Rspamd silently closes the connection both for an oversized message and when it shuts down.
 func TestRspamdHangsUp(t *testing.T) {
 	alive := serve(t, func(c net.Conn) {
 		r := bufio.NewReader(c)
@@ -171,7 +171,7 @@ func TestRspamdErrorResponses(t *testing.T) {
 	}
 }
 
-// With none, or one of 1, nearly all mail would seem to be spam.
+// With a threshold of 0 or 1, nearly all mail would appear to be spam.
 func TestRspamdWithoutRejectThreshold(t *testing.T) {
 	for _, required := range []string{"", `"required_score":null,`, `"required_score":0,`} {
 		r, err := parseRspamdResponse([]byte(`{"action":"no action",`+required+`"score":3}`), newMessage(testMessage))
@@ -181,7 +181,7 @@ func TestRspamdWithoutRejectThreshold(t *testing.T) {
 	}
 }
 
-// Its operator has written "reject = null", and it names the 6 from which it marks mail.
+// With "reject = null" in its configuration, Rspamd reports its tagging threshold (6) as required_score.
 func TestARspamdThatNeverRejects(t *testing.T) {
 	var answer atomic.Value
 	fx := newFixture(t, rspamdConfig(t, serve(t, fakeRspamd(func(*http.Request, string) string { return answer.Load().(string) }))))
@@ -192,7 +192,7 @@ func TestARspamdThatNeverRejects(t *testing.T) {
 		{`{"score":9,"required_score":6,"action":"add header"}`, defaultRejectScore},
 		{`{"score":5,"required_score":6,"action":"no action"}`, defaultRejectScore},
 		{`{"score":5,"required_score":10,"action":"no action"}`, 10},
-		{`{"score":7,"required_score":6,"action":"reject"}`, 6}, // it does by now
+		{`{"score":7,"required_score":6,"action":"reject"}`, 6}, // Rspamd now rejects at 6
 		{`{"score":5,"required_score":6,"action":"no action"}`, 6},
 	} {
 		answer.Store(x.answer)

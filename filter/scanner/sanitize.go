@@ -7,22 +7,21 @@ import (
 	"bsmtpd/mail"
 )
 
-// HeaderField is a header field as it stands in a message: further lines of the value begin with
-// white space, and lines end in CRLF.
+// HeaderField is a header field in wire format. The lines of a folded Value are separated by CRLF and white space.
 type HeaderField struct{ Name, Value string }
 
-// String is the field with its CRLF.
+// String returns the field with a trailing CRLF.
 func (f HeaderField) String() string { return f.Name + ": " + f.Value + "\r\n" }
 
-// Limits of a field that an engine may put on a message.
+// Limits on a header field that a scanner adds.
 const (
 	maxHeaderNameLen  = 76
 	maxHeaderValueLen = 16 << 10
 	maxLineLen        = 998 // RFC 5322 section 2.1.1
 )
 
-// addHeader puts a field of an engine below those that are there, or on top of them. What would
-// break the header is left out.
+// addHeader appends or prepends a field to r.Headers. A field that is invalid or exceeds a limit is recorded as
+// ignored.
 func (r *Result) addHeader(name, value string, prepend bool) {
 	value, ok := sanitizeHeaderValue(value)
 	if !ok || !isHeaderName(name) || len(name) > maxHeaderNameLen || len(r.Headers) >= maxHeaders {
@@ -37,12 +36,13 @@ func (r *Result) addHeader(name, value string, prepend bool) {
 	}
 }
 
-// isHeaderName reports the name of a header field (RFC 5322 section 2.2).
+// isHeaderName reports whether s is a valid header field name (RFC 5322 section 2.2).
 func isHeaderName(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' || r == ':' })
 }
 
-// sanitizeHeaderValue makes a value fit to stand in a header, whatever its line ends are.
+// sanitizeHeaderValue normalizes the line endings and folding of a header value and removes control characters. It
+// returns false if the value or one of its lines is too long.
 func sanitizeHeaderValue(s string) (string, bool) {
 	if len(s) > maxHeaderValueLen {
 		return "", false
@@ -74,11 +74,11 @@ func dropControl(r rune) rune {
 	return r
 }
 
-// sanitize makes an engine's words fit for a reply or a log: one line of valid text, not long.
+// sanitize reduces s to one line of printable UTF-8 of at most maxTextLen bytes, which is safe in a reply or log.
 func sanitize(s string) string {
 	s = strings.ToValidUTF8(s[:min(len(s), maxTextLen)], " ")
 	s = strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) { // marks that turn text around, too
+		if !unicode.IsPrint(r) { // includes bidirectional override characters
 			return ' '
 		}
 		return r
@@ -86,8 +86,8 @@ func sanitize(s string) string {
 	return strings.Join(strings.Fields(s), " ")
 }
 
-// newReply makes a reply of an engine's words, which may begin with a code of their own. Where
-// they do not fit the action, or there are none, it is code and status that are given.
+// newReply builds an SMTP reply from a scanner's text. A leading enhanced status code in raw replaces status if its
+// class matches code. If there is no text, fallback is used.
 func newReply(raw string, code int, status mail.Status, fallback string) mail.Reply {
 	r := mail.Reply{Code: code, Status: status}
 	s, text := mail.ParseStatus(sanitize(raw))
@@ -98,7 +98,7 @@ func newReply(raw string, code int, status mail.Status, fallback string) mail.Re
 		text = fallback
 	}
 	r.Text = strings.Map(func(r rune) rune {
-		if r > '~' { // not every client takes other than ASCII
+		if r > '~' { // some clients accept only ASCII
 			return '?'
 		}
 		return r

@@ -1,8 +1,9 @@
-// Package scanner asks spam and virus engines about a message: Rspamd, clamd and milters.
+// Package scanner submits messages to external spam and virus scanners: Rspamd, clamd and milters.
 //
-// An Engine gives a Result whatever happens: what hangs, answers garbage or is not there is
-// bounded in time and memory, counted, and logged once. The three protocols stand in
-// rspamd.go, clamd.go and milter.go; what they have in common is here.
+// A Manager holds one Scanner for each scanner in the Config. Given an Envelope and a Message, a Scanner always
+// returns a Result. A scanner that hangs, sends garbage or is down costs bounded time and memory. Its failures are
+// counted, and their logging is rate-limited. The protocols are implemented in rspamd.go, clamd.go and milter.go,
+// and the common logic in scanner.go.
 package scanner
 
 import (
@@ -20,30 +21,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// Scanner is one engine as its settings name it. It is safe for use by many goroutines.
+// Scanner is one configured spam or virus scanner. It is safe for concurrent use.
 type Scanner struct {
 	name     string
 	settings settings
 	client   client
 
-	slots   chan struct{} // one for each message that the engine may have at a time
-	waiting atomic.Int64  // messages without a place
+	slots   chan struct{} // semaphore that limits concurrent scans
+	waiting atomic.Int64  // number of messages waiting for a slot
 
 	health   *health
 	failures *failureTracker
 	metrics  *metrics
 }
 
-// client speaks the protocol of an engine.
+// client implements the protocol of one kind of scanner.
 type client interface {
-	// scan returns when nobody reads the message any more, soon after ctx has ended. Its
-	// errors are a *failure where more is known than that the engine did not do well.
+	// scan submits a message. It returns promptly when ctx is done, but only after all reads of the message have
+	// finished. The error is a *scanError if a cause more specific than ProtocolError is known.
 	scan(ctx context.Context, env *Envelope, m Message) (Result, error)
-	// close ends connections that are not in use.
+	// close closes idle connections.
 	close()
 }
 
-// settings are the settings that all engines have; config.go tells them.
+// settings holds the settings common to all scanners. They are documented in config.go.
 type settings struct {
 	Address      string
 	Timeout      time.Duration
@@ -54,7 +55,7 @@ type settings struct {
 	MaxWaiting   int
 }
 
-// scanError is an error that says why a message was not looked at.
+// scanError is a scan error with a known kind of Failure.
 type scanError struct {
 	kind Failure
 	err  error
@@ -63,21 +64,21 @@ type scanError struct {
 func (e *scanError) Error() string { return e.err.Error() }
 func (e *scanError) Unwrap() error { return e.err }
 
-// errDeadlinePassed is no fault of the engine: those before it have used up the time.
+// errDeadlinePassed means that earlier scanners used up the available time. It does not count against this scanner.
 var errDeadlinePassed = scanErrorf(TimedOut, "timed out before the scan started")
 
 func scanErrorf(kind Failure, format string, args ...any) error {
 	return &scanError{kind, fmt.Errorf(format, args...)}
 }
 
-// Name is the engine's name: rspamd, clamd, or that of a milter.
+// Name returns "rspamd", "clamd" or the name of a milter.
 func (s *Scanner) Name() string { return s.name }
 
-// IsRequired reports whether mail waits for the engine while it is down.
+// IsRequired reports whether mail is deferred while the scanner is down.
 func (s *Scanner) IsRequired() bool { return s.settings.WhenDown == policyDefer }
 
-// Scan asks the engine about a message. It takes at most twice the engine's timeout, half of that
-// to wait for a place, and ends soon after ctx.
+// Scan submits a message to the scanner. It takes at most twice the scanner's timeout: once to wait for a slot and
+// once to scan. It returns promptly when ctx is done.
 func (s *Scanner) Scan(ctx context.Context, env *Envelope, m Message) Result {
 	r, err := s.tryScan(ctx, env, m)
 	if err != nil {
@@ -90,13 +91,13 @@ func (s *Scanner) Scan(ctx context.Context, env *Envelope, m Message) Result {
 	return r
 }
 
-// failureResult is the result where the engine has not looked at the message.
+// failureResult records a failed scan and returns the result that when_down or when_too_large prescribes.
 func (s *Scanner) failureResult(ctx context.Context, env *Envelope, m Message, err error) Result {
 	r := Result{Failure: failureOf(err), FailureText: sanitize(err.Error())}
 	unscannable := r.Failure == TooLarge
 	switch {
 	case unscannable, r.Failure == ReadError, errors.Is(err, errDeadlinePassed):
-	case errors.Is(ctx.Err(), context.Canceled): // who wanted to know has gone
+	case errors.Is(ctx.Err(), context.Canceled): // canceled by the caller; not the scanner's fault
 	default:
 		s.health.recordFailure(r.Failure, err, s.settings.WhenDown, time.Now())
 		if r.Failure == TimedOut || r.Failure == ProtocolError {
@@ -114,7 +115,7 @@ func (s *Scanner) failureResult(ctx context.Context, env *Envelope, m Message, e
 	return r
 }
 
-// tryScan asks if the message may go to the engine at all, and there is a place for it.
+// tryScan checks the size limit, waits for a slot and runs the scan with the scanner's timeout.
 func (s *Scanner) tryScan(ctx context.Context, env *Envelope, m Message) (Result, error) {
 	if ctx.Err() != nil {
 		return Result{}, errDeadlinePassed
@@ -132,13 +133,13 @@ func (s *Scanner) tryScan(ctx context.Context, env *Envelope, m Message) (Result
 	defer cancel()
 	r, err := s.client.scan(ctx, env, m)
 	if err != nil && ctx.Err() != nil && failureOf(err) == ProtocolError {
-		// What the end of the time did to a connection tells nobody anything.
+		// The timeout closed the connection, so the resulting I/O error would be misleading.
 		err = scanErrorf(TimedOut, "timed out after %s", time.Since(start).Round(time.Millisecond))
 	}
 	return r, err
 }
 
-// acquireSlot waits for a place.
+// acquireSlot waits for a scan slot. It fails with Busy on timeout or if too many messages are waiting.
 func (s *Scanner) acquireSlot(ctx context.Context) error {
 	select {
 	case s.slots <- struct{}{}:
@@ -159,7 +160,7 @@ func (s *Scanner) acquireSlot(ctx context.Context) error {
 	}
 }
 
-// failureOf is the kind of an error of ask.
+// failureOf classifies an error from tryScan.
 func failureOf(err error) Failure {
 	var e *scanError
 	switch {
@@ -171,7 +172,7 @@ func failureOf(err error) Failure {
 	return ProtocolError
 }
 
-// network is the kind of an address: HOST:PORT, or the path of a socket.
+// network returns "unix" for a socket path and "tcp" for HOST:PORT.
 func network(address string) string {
 	if path.IsAbs(address) {
 		return "unix"
@@ -179,7 +180,7 @@ func network(address string) string {
 	return "tcp"
 }
 
-// dial reaches an engine.
+// dial connects to a scanner. A failure is reported as Down unless ctx is done.
 func dial(ctx context.Context, h host.Net, address string) (net.Conn, error) {
 	c, err := h.Dial(ctx, network(address), netip.Addr{}, address)
 	if err != nil && ctx.Err() != nil {

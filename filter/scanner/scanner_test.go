@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// allConfigs gives each kind of engine the same address.
+// allConfigs returns a Config for each kind of scanner, all with the same address.
 func allConfigs(t testing.TB, addr string) map[string]Config {
 	return map[string]Config{"clamd": clamdConfig(t, addr), "rspamd": rspamdConfig(t, addr), "milter": milterConfig(t, addr)}
 }
@@ -74,7 +74,7 @@ func TestScannerDownDefersOrPassesMail(t *testing.T) {
 	}
 }
 
-// What goes wrong with an engine, and what it is called.
+// Each kind of scanner misbehavior must be classified correctly and use bounded memory.
 func TestBrokenScannerCostsLittle(t *testing.T) {
 	endless := func(text string) func(net.Conn) {
 		return func(c net.Conn) {
@@ -111,7 +111,7 @@ func TestBrokenScannerCostsLittle(t *testing.T) {
 			runtime.ReadMemStats(&before)
 			r := fx.scan(testMessage + strings.Repeat("more of the same\r\n", 20_000))
 			runtime.ReadMemStats(&afterScan)
-			// On a busy machine any answer may be late, that to the connection too.
+			// On a busy machine any step may time out, including the connect.
 			late := r.Failure == TimedOut || r.Failure == Down && strings.Contains(r.FailureText, "i/o timeout")
 			if silent := name == "says nothing" || name == "does not even read"; !late && (silent || r.Failure != ProtocolError) {
 				t.Errorf("%s, %s: %+v", kind, name, r)
@@ -123,7 +123,7 @@ func TestBrokenScannerCostsLittle(t *testing.T) {
 	}
 }
 
-// endlessReader is a text without end.
+// endlessReader returns an infinite stream of text lines.
 type endlessReader struct{}
 
 func (endlessReader) Read(p []byte) (int, error) {
@@ -133,7 +133,7 @@ func (endlessReader) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// drain reads without keeping anything.
+// drain reads and discards the given number of bytes.
 func drain(c net.Conn, bytes int64) { io.CopyN(io.Discard, c, bytes) }
 
 func TestALargeMessageTakesLittleMemory(t *testing.T) {
@@ -149,7 +149,7 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(cleanResponse), cleanResponse)
 			io.Copy(io.Discard, c)
 		}},
-		// All that it would say about 800 chunks is said at once; it wants to read nothing but them.
+		// This milter negotiates a single final response, so it can discard the 800 chunks without parsing them.
 		"milter": {milterConfig, func(c net.Conn) {
 			io.WriteString(c, "\x00\x00\x00\x0dO\x00\x00\x00\x06\x00\x00\x01\xff\x00\x0f\xf0\x80")
 			drain(c, size)
@@ -174,7 +174,7 @@ func TestALargeMessageTakesLittleMemory(t *testing.T) {
 	}
 }
 
-// An engine that is down is reported once, not once per message, and so is its return.
+// An outage and the recovery are each logged once, not once per message.
 func TestScannerOutageIsLoggedOnce(t *testing.T) {
 	var mu sync.Mutex
 	down := true
@@ -209,7 +209,7 @@ func TestScannerOutageIsLoggedOnce(t *testing.T) {
 	}
 }
 
-// A message at which the engine fails each time is not deferred for ever.
+// A message that makes the scanner fail every time is not deferred forever.
 func TestUnscannableMessageIsTriedThreeTimes(t *testing.T) {
 	var mu sync.Mutex
 	down := false
@@ -227,7 +227,7 @@ func TestUnscannableMessageIsTriedThreeTimes(t *testing.T) {
 			t.Errorf("%+v; want %s", r, want)
 		}
 	}
-	makeMessage := func(what string, at int) string { // by a server that signs each attempt
+	makeMessage := func(what string, at int) string { // the sending server signs each attempt anew
 		return fmt.Sprintf("DKIM-Signature: v=1; t=%d\r\nSubject: %s\r\n\r\npoison", at, what)
 	}
 	want(makeMessage("an order", 1), Defer)
@@ -235,10 +235,10 @@ func TestUnscannableMessageIsTriedThreeTimes(t *testing.T) {
 	want(makeMessage("an order", 2), Defer)
 	want(makeMessage("another", 3), Defer)
 	fx.scan(testMessage)
-	fx.mustSetConfig(clamdConfig(t, fx.Scanners()[0].settings.Address)) // a reload forgets nothing
+	fx.mustSetConfig(clamdConfig(t, fx.Scanners()[0].settings.Address)) // a reload preserves the failure counts
 	want(makeMessage("an order", 4), None)
 
-	// While the engine fails at all mail, no message is to blame.
+	// Failures do not count against a message while the scanner fails on all mail.
 	mu.Lock()
 	down = true
 	mu.Unlock()
@@ -306,7 +306,7 @@ func TestScannerQueueIsBounded(t *testing.T) {
 	}
 }
 
-// A client that leaves while its message is looked at says nothing about the engine.
+// An SMTP client that disconnects during a scan must not make the scanner count as down.
 func TestCancellationIsNotScannerFailure(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	fx := newFixture(t, clamdConfig(t, serve(t, func(c net.Conn) {
@@ -346,7 +346,7 @@ func TestUnreadableMessageIsDeferred(t *testing.T) {
 	}
 }
 
-// slowReader is a message that takes its time, and knows if somebody reads it.
+// slowReader delays each read and counts the reads in progress.
 type slowReader struct{ readers *atomic.Int32 }
 
 func (s slowReader) Read(p []byte) (int, error) {
@@ -356,7 +356,7 @@ func (s slowReader) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// The message may be gone when Ask has returned.
+// The caller may release the message as soon as Scan returns.
 func TestNoReadsAfterScanReturns(t *testing.T) {
 	early := serve(t, func(c net.Conn) {
 		drain(c, 1000)

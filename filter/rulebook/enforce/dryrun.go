@@ -12,15 +12,16 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Bounds of a dry run.
+// Limits of a dry run.
 const (
-	dryRunTimeout    = 10 * time.Second // with the history, and again with the queues
-	dryRunPageSize   = 2000             // attempts that are read at a time
-	maxDryRunMatches = 5_000_000        // and in all
-	maxExamples      = 5                // of each of the two
+	dryRunTimeout    = 10 * time.Second // applies separately to the history search and the queue scan
+	dryRunPageSize   = 2000             // history entries read at a time
+	maxDryRunMatches = 5_000_000        // accepted matches after which the search stops
+	maxExamples      = 5                // examples each from the history and from the queues
 )
 
-// DryRun tells what a rule would have matched in the last day, and what it would keep now. It changes nothing.
+// DryRun reports the mail that a rule would have matched in the last day, and the queued mail that it would hold
+// now. It changes nothing.
 func (e *Enforcer) DryRun(ctx context.Context, spec rulebook.Spec) (rulebook.DryRunResult, error) {
 	r, err := rulebook.Compile(rulebook.Rule{Spec: spec})
 	if err != nil {
@@ -63,7 +64,8 @@ func dryRunCaveats(spec *rulebook.Spec) (caveats []string) {
 	return caveats
 }
 
-// dryRunHistory goes back from now. A message for several accounts has a row for each, one behind the other.
+// dryRunHistory matches r against the history, newest first. An attempt has consecutive entries for each account
+// involved, but is counted only once.
 func (e *Enforcer) dryRunHistory(ctx context.Context, r *rulebook.Matcher, res *rulebook.DryRunResult) error {
 	var times []mail.Time
 	var lastSeen, lastCounted history.AttemptID
@@ -114,7 +116,7 @@ func countDeferred(limit *rulebook.Spec, times []mail.Time) (n int64) {
 	return n
 }
 
-// matchEntry gives the first recipient of an attempt whom the rule is about.
+// matchEntry returns the first recipient of a history entry that r matches, and reports whether there is one.
 func (e *Enforcer) matchEntry(r *rulebook.Matcher, entry *history.Entry) (rulebook.Mail, bool) {
 	msg := rulebook.Mail{From: entry.From, Client: entry.Client, Helo: entry.Helo}
 	if entry.Outbound {

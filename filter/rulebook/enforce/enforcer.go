@@ -1,5 +1,5 @@
-// Package enforce does what operators' rules say: it answers for mail that comes and goes, keeps what was queued
-// before a rule, lets suspended mail go after it, and tells what a rule would have matched.
+// Package enforce applies operator rules to mail. Its main type, Enforcer, checks mail on arrival and before
+// delivery, applies new rules to queued mail, releases suspended mail when its rule ends, and performs dry runs.
 package enforce
 
 import (
@@ -19,7 +19,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Cluster has the rows, and takes the commands; cluster.Node does.
+// Cluster reads the replicated state and commits commands. cluster.Node implements it.
 type Cluster interface {
 	command.Proposer
 	Rulebook() rulebook.Reader
@@ -31,15 +31,15 @@ type Cluster interface {
 	CommonProtocol() (int, error)
 }
 
-// Deps is what a Desk stands on.
+// Deps are the dependencies of an Enforcer.
 type Deps struct {
 	Cluster     Cluster
-	ReadBarrier func(context.Context) error // returns when this node knows what the others know; nil: it is alone
+	ReadBarrier func(context.Context) error // waits until this node has caught up with the cluster; nil on a single node
 	Log         *slog.Logger
 	Metrics     *metric.Registry
 }
 
-// Enforcer is a node's. Make it with New, then Run it.
+// Enforcer applies operator rules on one node. Create it with New and then call Run.
 type Enforcer struct {
 	Deps
 	cached       atomic.Pointer[cachedRules]
@@ -47,22 +47,22 @@ type Enforcer struct {
 	endedHolding prometheus.Gauge
 
 	isLeader  atomic.Bool
-	busyItems sync.Map      // by rulebook.ID; see left
-	changed   chan struct{} // 1 deep: there may be other rules
-	flushWake chan struct{} // 1 deep: there is something in what follows
+	busyItems sync.Map      // rulebook.ID to []spool.Item; see remainingItems
+	changed   chan struct{} // capacity 1; signals that the rules may have changed
+	flushWake chan struct{} // capacity 1; signals new entries in rejections or pendingHolds
 
-	mu           sync.Mutex // guards the rest; nothing is waited for while it is held
+	mu           sync.Mutex // guards the following fields; never held while blocking
 	rejections   map[rulebook.ID]int64
-	pendingHolds map[spool.Item]rulebook.ID // see Stops; at most batch
+	pendingHolds map[spool.Item]rulebook.ID // see BlocksDelivery; at most maxBatch entries
 }
 
-// cachedRules is the book of a RulesVersion.
+// cachedRules is the compiled rule set for one value of Cluster.RulesVersion.
 type cachedRules struct {
 	version uint64
 	rules   *rulebook.RuleSet
 }
 
-// New makes a Desk.
+// New returns an Enforcer and registers its metrics.
 func New(deps Deps) *Enforcer {
 	e := &Enforcer{Deps: deps, changed: make(chan struct{}, 1), flushWake: make(chan struct{}, 1), rejections: map[rulebook.ID]int64{}, pendingHolds: map[spool.Item]rulebook.ID{},
 		matches: deps.Metrics.CounterVecWithValues("rule_matches_total", "Messages and recipients matched by operator rules on this node, by action. Limit rules also count mail within the limit.", "action",
@@ -82,7 +82,8 @@ func New(deps Deps) *Enforcer {
 	return e
 }
 
-// ruleSet is asked for every message and recipient. It reads rows only after a change.
+// ruleSet returns the compiled rules. It is called for every message and recipient, so it reads the state store
+// only after the rules have changed.
 func (e *Enforcer) ruleSet() (*rulebook.RuleSet, error) {
 	version, cached := e.Cluster.RulesVersion(), e.cached.Load()
 	if cached != nil && cached.version == version {
@@ -110,7 +111,8 @@ func (e *Enforcer) ruleSet() (*rulebook.RuleSet, error) {
 	return rs, nil
 }
 
-// nextHop says where mail goes next. A row that cannot be read leads nowhere.
+// nextHop returns the route's host for an account queue, or the domain for an outbound queue. Unreadable directory
+// records are treated as missing.
 func (e *Enforcer) nextHop(q spool.QueueName, to mail.Address) string {
 	if !q.IsAccount() {
 		return string(q.Domain())

@@ -20,13 +20,13 @@ import (
 
 const noon = mail.Time(1_800_000_000_000_000)
 
-// fakeNode has rules, and nothing else.
+// fakeNode is a Cluster that provides only rules.
 type fakeNode struct {
 	Cluster
 	tx         kv.Tx
 	version    uint64
 	reads      int
-	versionLag int // levels, of the oldest member
+	versionLag int // how far the common protocol version is below rulebook.MinProtocolVersion
 }
 
 func (n *fakeNode) Rulebook() rulebook.Reader { n.reads++; return rulebook.Reader{R: n.tx} }
@@ -75,7 +75,7 @@ func TestStaleNodeNeverRejectsPermanently(t *testing.T) {
 		{func(context.Context) error { return nil }, 550},
 		{func(context.Context) error { return errors.New("no leader") }, 451},
 		{func(context.Context) error { n.versionLag = 1; return nil }, 451},
-		{func(context.Context) error { // another node has removed it
+		{func(context.Context) error { // another node has removed the rule
 			n.version, n.versionLag = n.version+1, 0
 			_, err := rulebook.Remove{ID: 1}.Apply(n.tx, noon)
 			return err

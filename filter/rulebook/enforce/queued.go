@@ -11,9 +11,10 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// BlocksDelivery reports a message without a hold that must not be delivered now. A rule suspends it: a letter of our own, or
-// mail that somebody has released. Or a new rule that holds has not come to it yet. It gets its hold soon. Stops waits
-// for no other node.
+// BlocksDelivery reports whether a rule forbids delivering a message that has no hold. That is the case if a
+// suspend rule matches a generated or released message, or if a new hold rule has not been applied to the message
+// yet. The hold is then placed asynchronously, so BlocksDelivery never waits for another node. It also returns true
+// if the rules cannot be read.
 func (e *Enforcer) BlocksDelivery(m *spool.Message) bool {
 	rs, err := e.ruleSet()
 	if err != nil || len(rs.Rules) == 0 {
@@ -47,7 +48,8 @@ func (e *Enforcer) blockingRule(rs *rulebook.RuleSet, m *spool.Message) *ruleboo
 	return nil
 }
 
-// isPending reports whether a rule has yet to look at a message. The book does not hear that a rule is Caught.
+// isPending reports whether a new rule has yet to be applied to m. It rereads the rule, because the cached rule set
+// is not refreshed when a rule reaches StageApplied.
 func (e *Enforcer) isPending(id rulebook.ID, m *spool.Message) bool {
 	if remaining, scanned := e.remainingItems(id); scanned {
 		return slices.Contains(remaining, spool.Item{Queue: m.Queue, ID: m.ID})
@@ -56,7 +58,7 @@ func (e *Enforcer) isPending(id rulebook.ID, m *spool.Message) bool {
 	return err == nil && r.Stage == rulebook.StagePending
 }
 
-// WouldHold gives the rule that would hold a message, were it not in quarantine; 0: there is none.
+// WouldHold returns the rule that would hold m if it were released from quarantine, or 0 if there is none.
 func (e *Enforcer) WouldHold(m spool.Message) (rulebook.ID, error) {
 	rs, err := e.ruleSet()
 	if err != nil {
@@ -76,7 +78,8 @@ func (e *Enforcer) WouldHold(m spool.Message) (rulebook.ID, error) {
 	return 0, nil
 }
 
-// expandQueued gives l for each recipient of a queued message.
+// expandQueued returns a copy of msg for each recipient of the queued message m, and for the original recipients of
+// forwarded mail.
 func (e *Enforcer) expandQueued(m *spool.Message, msg rulebook.Mail, withNextHop bool) (rcpts []rulebook.Mail) {
 	msg.ToAccount, msg.Queue = m.Queue.Login(), m.Queue
 	forwarded := m.Sender != nil && m.Sender.Forwarded
@@ -98,8 +101,9 @@ func (e *Enforcer) expandQueued(m *spool.Message, msg rulebook.Mail, withNextHop
 	return rcpts
 }
 
-// scanQueued gives the queued messages that a rule would keep, and nil for each that it would not: whoever asks may have
-// no more time. What is in a mailbox has arrived.
+// scanQueued iterates over all messages awaiting delivery. It yields each message that r would hold, and nil for
+// every other message so that the caller can check its deadline. Mailboxes are skipped, because their mail is
+// already delivered.
 func (e *Enforcer) scanQueued(r *rulebook.Matcher, err *error) iter.Seq[*spool.Message] {
 	return func(yield func(*spool.Message) bool) {
 		reader := e.Cluster.Spool()
@@ -126,7 +130,8 @@ func (e *Enforcer) scanQueued(r *rulebook.Matcher, err *error) iter.Seq[*spool.M
 	}
 }
 
-// ignoreUndecodable leaves out the error of a row that does not decode: whoever wants to deliver it finds that.
+// ignoreUndecodable returns nil if err is about an undecodable record, which is left for the delivery session to
+// detect. It returns other errors unchanged.
 func ignoreUndecodable(err error) error {
 	if rulebook.IsUndecodable(err) {
 		return nil
@@ -134,10 +139,11 @@ func ignoreUndecodable(err error) error {
 	return err
 }
 
-// matchesQueued looks into the history and the text only where the rule asks for what stands there.
+// matchesQueued reports whether r matches any recipient of a queued message. It reads the history and the message
+// data only if the rule's conditions require them.
 func (e *Enforcer) matchesQueued(r *rulebook.Matcher, m *spool.Message) bool {
 	c, msg := &r.Spec.When, rulebook.Mail{From: m.From}
-	if c.Client+c.Helo != "" || c.Sender != "" && m.Sender != nil { // mail to the world may leave in another name
+	if c.Client+c.Helo != "" || c.Sender != "" && m.Sender != nil { // the sender of outbound mail may have been rewritten
 		if entries, _ := e.Cluster.History().Lookup(history.AttemptID{ID: m.ID}, ""); len(entries) > 0 {
 			msg.From, msg.Client, msg.Helo = entries[0].From, entries[0].Client, entries[0].Helo
 		}
@@ -148,7 +154,7 @@ func (e *Enforcer) matchesQueued(r *rulebook.Matcher, m *spool.Message) bool {
 		return i >= 0
 	}
 	data, err := e.Cluster.Spool().OpenBody(m.Body)
-	if err != nil { // it has left
+	if err != nil { // the message has left the queue
 		return false
 	}
 	defer data.Close()

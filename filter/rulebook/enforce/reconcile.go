@@ -16,25 +16,26 @@ import (
 )
 
 const (
-	maxBatch       = 500                    // messages in one command
-	rescanInterval = time.Minute            // while there are rules
-	retryInterval  = 5 * time.Second        // after a failure
-	flushInterval  = time.Second            // between two counts of refusals
-	busyRetryDelay = 100 * time.Millisecond // for a session that is asked to end,
-	maxBusyRetries = 50                     // so many times
+	maxBatch       = 500                    // messages per command
+	rescanInterval = time.Minute            // between reconciliations, while any rule exists
+	retryInterval  = 5 * time.Second        // after a failed reconciliation
+	flushInterval  = time.Second            // minimum time between flushes of rejection counts and pending holds
+	busyRetryDelay = 100 * time.Millisecond // between retries while waiting for a delivery session to stop
+	maxBusyRetries = 50                     // limit on those retries
 )
 
-// SetLeader says whether this node is the one that looks after queued mail. All that it has to do stands in rows, so what one
-// leader leaves undone the next one does.
+// SetLeader sets whether this node applies rules to queued mail. The outstanding work is derived from the
+// replicated state, so a new leader finishes what the previous one left undone.
 func (e *Enforcer) SetLeader(on bool) {
 	e.isLeader.Store(on)
 	e.RulesChanged()
 }
 
-// RulesChanged hears that there may be other rules. It never waits.
+// RulesChanged notifies the Enforcer that the rules may have changed. It never blocks.
 func (e *Enforcer) RulesChanged() { signal(e.changed) }
 
-// Run works until ctx ends.
+// Run flushes this node's rule activity and, on the leader, applies the rules to queued mail. It returns when ctx
+// is done.
 func (e *Enforcer) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -59,7 +60,8 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	}
 }
 
-// flushLoop brings what sessions have noted into the rows. What is lost of it is a count, or is found again.
+// flushLoop commits the rejection counts and pending holds that sessions have recorded. Failures are not retried: a
+// lost count affects only the statistics, and a missing hold is detected again later.
 func (e *Enforcer) flushLoop(ctx context.Context) {
 	for {
 		select {
@@ -96,7 +98,8 @@ func (e *Enforcer) flushLoop(ctx context.Context) {
 	}
 }
 
-// reconcile takes each rule as far as it can go, and says when to look again; 0: when there is a rule.
+// reconcile advances each rule as far as possible. It returns the delay until the next run, or 0 if there are no
+// rules.
 func (e *Enforcer) reconcile(ctx context.Context) (wait time.Duration, err error) {
 	rules, _, err := e.Cluster.Rulebook().Rules()
 	var ended []rulebook.Rule
@@ -105,7 +108,7 @@ func (e *Enforcer) reconcile(ctx context.Context) (wait time.Duration, err error
 		switch active := r.IsActive(e.Cluster.Now()); {
 		case active && r.Stage == rulebook.StagePending:
 			rerr = e.holdQueued(ctx, r)
-		case !active && r.Stage < rulebook.StageEnded: // by the log's word first: until then more may be held
+		case !active && r.Stage < rulebook.StageEnded: // commit the end first; until then the rule can still place holds
 			e.busyItems.Delete(r.ID)
 			if rerr = e.advance(ctx, r.ID, rulebook.StageEnded); rerr == nil {
 				ended = append(ended, r)
@@ -131,8 +134,9 @@ func (e *Enforcer) advance(ctx context.Context, id rulebook.ID, to rulebook.Stag
 	return command.Do(ctx, e.Cluster, rulebook.Advance{ID: id, To: to})
 }
 
-// holdQueued lets a new rule keep what was queued before it. A queue whose session does not end keeps no other from that,
-// and only its messages are tried again: of the others somebody may have released some.
+// holdQueued applies a new rule to the mail that was already queued. A queue whose delivery session does not stop
+// does not prevent holds in other queues. Only its messages are retried, because an operator may have released some
+// of the others meanwhile.
 func (e *Enforcer) holdQueued(ctx context.Context, rule rulebook.Rule) error {
 	r, err := rulebook.Compile(rule)
 	if err != nil {
@@ -173,14 +177,15 @@ func (e *Enforcer) holdQueued(ctx context.Context, rule rulebook.Rule) error {
 	if e.busyItems.Store(r.ID, busy); len(busy) > 0 {
 		return errBusy
 	}
-	if err := e.advance(ctx, r.ID, rulebook.StageApplied); err != nil && mail.KindOf(err) != mail.Conflict { // else it was removed meanwhile
+	if err := e.advance(ctx, r.ID, rulebook.StageApplied); err != nil && mail.KindOf(err) != mail.Conflict { // Conflict: the rule was removed meanwhile
 		return err
 	}
 	e.busyItems.Delete(r.ID)
 	return nil
 }
 
-// remainingItems is what a Fresh rule has still to catch, if this node has been through the queues for it.
+// remainingItems returns the messages that a rule in StagePending has yet to hold. scanned is false if this node
+// has not finished scanning the queues for the rule.
 func (e *Enforcer) remainingItems(id rulebook.ID) (items []spool.Item, scanned bool) {
 	v, scanned := e.busyItems.Load(id)
 	items, _ = v.([]spool.Item)
@@ -189,7 +194,8 @@ func (e *Enforcer) remainingItems(id rulebook.ID) (items []spool.Item, scanned b
 
 var errBusy = errors.New("a delivery session is still using the queue")
 
-// holdItems gives, with errBusy, the messages that it could not get at.
+// holdItems places a rule's hold on items, retrying while delivery sessions use their queues. If it gives up, it
+// returns the remaining items and errBusy.
 func (e *Enforcer) holdItems(ctx context.Context, id rulebook.ID, items []spool.Item) ([]spool.Item, error) {
 	for attempt := 0; len(items) > 0; attempt++ {
 		if attempt == maxBusyRetries || attempt > 0 && host.Sleep(ctx, busyRetryDelay) != nil {
@@ -204,7 +210,8 @@ func (e *Enforcer) holdItems(ctx context.Context, id rulebook.ID, items []spool.
 	return nil, nil
 }
 
-// finishEnded lets go what ended rules have suspended, and drops those that keep nothing any more.
+// finishEnded releases the mail that ended rules have suspended, and deletes the rules that no longer hold any
+// mail.
 func (e *Enforcer) finishEnded(ctx context.Context, ended []rulebook.Rule) (err error) {
 	action, holding, toRelease := map[rulebook.ID]rulebook.Action{}, map[rulebook.ID]bool{}, map[rulebook.ID][]spool.Item{}
 	for _, r := range ended {
@@ -239,7 +246,7 @@ func (e *Enforcer) finishEnded(ctx context.Context, ended []rulebook.Rule) (err 
 		if err == nil {
 			err = release(r.ID)
 		}
-		if err == nil && !holding[r.ID] && !(scan.Partial && r.Spec.Action.HoldsMail()) { // a damaged row may hide its mail
+		if err == nil && !holding[r.ID] && !(scan.Partial && r.Spec.Action.HoldsMail()) { // an undecodable record may hide held mail
 			err = e.advance(ctx, r.ID, rulebook.StageDeleted)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // suspend it like new mail. They do not refuse or limit it, because no sender is there to retry.
 
 // ScreenAccepted matches accepted mail that is about to be queued as a new message. header is the beginning of the
-// message data. The marks index the message's targets.
+// message data. In the result, Match.Targets indexes the message's targets.
 func (e *Enforcer) ScreenAccepted(cmd spool.EnqueueFiltered, arrival history.Arrival, header []byte) (rulebook.Screening, error) {
 	rs, err := e.ruleSet()
 	if err != nil {
@@ -25,9 +25,9 @@ func (e *Enforcer) ScreenAccepted(cmd spool.EnqueueFiltered, arrival history.Arr
 	return e.screen(rs, msg, cmd, arrival, false), nil
 }
 
-// ScreenStored matches n stored messages that are about to enter a queue under their own IDs. load returns message i
-// with the queue and the recipients that it will have, or nil if rules do not apply to it. It is called only if there
-// are rules. The marks index the messages.
+// ScreenStored matches n stored messages that are about to enter a queue under their own IDs. load returns message
+// i with the queue and the recipients that it will have, or nil if rules do not apply to it. It is called only if
+// there are rules. In the result, Match.Targets indexes the messages.
 func (e *Enforcer) ScreenStored(n int, load func(i int) (*spool.Message, error)) (rulebook.Screening, error) {
 	rs, err := e.ruleSet()
 	if err != nil {

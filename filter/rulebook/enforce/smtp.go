@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	barrierTimeout = 10 * time.Second // to learn what the other nodes know
-	maxSubjectLen  = 2 << 10          // bytes of one that are looked at
+	barrierTimeout = 10 * time.Second // timeout for Deps.ReadBarrier
+	maxSubjectLen  = 2 << 10          // bytes of a subject that are matched
 )
 
-// CheckRecipient may refuse one recipient of a message. l needs neither For, Hop nor Subject. Errors are *policy.Rejection, or
-// else faults.
+// CheckRecipient applies refuse and limit rules to one recipient. The caller need not set ToAccount, NextHop or
+// Subject in msg. A refusal is returned as a *policy.Rejection; any other error is an internal failure.
 func (e *Enforcer) CheckRecipient(ctx context.Context, msg rulebook.Mail) error {
 	rs, err := e.ruleSet()
 	if err != nil || len(rs.Rules) == 0 {
@@ -38,7 +38,8 @@ func (e *Enforcer) checkRecipient(ctx context.Context, rs *rulebook.RuleSet, msg
 	if err := e.checkRejectRules(ctx, rs, &msg, false, replyPrefix); err != nil {
 		return err
 	}
-	// The command that keeps the message decides. What is known to be full is told here, where it costs no others their mail.
+	// Rate limits are enforced by the command that stores the message. An exhausted limit is also reported here, at
+	// RCPT, where the deferral does not affect the other recipients.
 	now := e.Cluster.Now()
 	for _, r := range rs.Rules {
 		if r.Spec.Action != rulebook.Limit || r.Spec.When.Subject != "" || !r.IsActive(now) || !r.Matches(&msg) {
@@ -55,7 +56,9 @@ func (e *Enforcer) checkRecipient(ctx context.Context, rs *rulebook.RuleSet, msg
 	return nil
 }
 
-// checkRejectRules decides once more before it does so for good: the rule may have been removed on another node.
+// checkRejectRules returns a rejection if a refuse rule matches msg. Before rejecting permanently, it catches up
+// with the cluster and checks again, because the rule may have been removed on another node. If that fails, the
+// rejection is temporary.
 func (e *Enforcer) checkRejectRules(ctx context.Context, rs *rulebook.RuleSet, msg *rulebook.Mail, afterData bool, replyPrefix string) (err error) {
 	r := rs.RejectingRule(msg, afterData, e.Cluster.Now())
 	if r != nil && r.Spec.Permanent && e.ReadBarrier != nil {
@@ -77,13 +80,15 @@ func (e *Enforcer) checkRejectRules(ctx context.Context, rs *rulebook.RuleSet, m
 	return e.reject(&r.Rule, replyPrefix)
 }
 
-// canChangeRules reports whether a rule could be removed now. One that cannot must not return mail.
+// canChangeRules reports whether the cluster's protocol version allows removing rules. A rule that cannot be
+// removed must not bounce mail.
 func (e *Enforcer) canChangeRules() bool {
 	version, err := e.Cluster.CommonProtocol()
 	return err == nil && version >= rulebook.MinProtocolVersion
 }
 
-// reject counts one. Customers read the history, so it names the rule and not its reason.
+// reject counts and returns a rejection by r. Customers can read the history, so the rejection names the rule but
+// not its reason.
 func (e *Enforcer) reject(r *rulebook.Rule, replyPrefix string) error {
 	e.matches.WithLabelValues(string(r.Spec.Action)).Inc()
 	e.mu.Lock()
@@ -97,8 +102,9 @@ func (e *Enforcer) reject(r *rulebook.Rule, replyPrefix string) error {
 	return rej
 }
 
-// CheckMessage may refuse a whole message for its subject, and says which rules hold, suspend or limit it. Errors are as of
-// Recipient. text is an io.ReaderAt, and is left as it is.
+// CheckMessage applies refuse rules with a subject condition to a whole message, and returns the rules that hold,
+// suspend or limit it. Errors are as for CheckRecipient. data must implement io.ReaderAt, and its read position is
+// not changed.
 func (e *Enforcer) CheckMessage(ctx context.Context, cmd spool.EnqueueFiltered, arrival history.Arrival, data io.Reader) (rulebook.Screening, error) {
 	rs, err := e.ruleSet()
 	if err != nil {
@@ -118,7 +124,8 @@ func (e *Enforcer) CheckMessage(ctx context.Context, cmd spool.EnqueueFiltered, 
 	return e.screen(rs, msg, cmd, arrival, true), nil
 }
 
-// screen marks the targets that each rule holds or suspends, and with limits also those that a rule limits.
+// screen returns the targets that each active hold or suspend rule matches. If withLimits is set, it includes limit
+// rules.
 func (e *Enforcer) screen(rs *rulebook.RuleSet, msg rulebook.Mail, cmd spool.EnqueueFiltered, arrival history.Arrival, withLimits bool) rulebook.Screening {
 	s := rulebook.Screening{LastID: rs.LastID}
 	if len(rs.Rules) == 0 {
@@ -156,8 +163,8 @@ func matchesAny(r *rulebook.Matcher, rcpts []rulebook.Mail) bool {
 	return false
 }
 
-// withoutForwardTargets leaves out where mail is forwarded to. A full limit on that could not be told at RCPT, and would put the message
-// off for all its recipients.
+// withoutForwardTargets removes the destinations of forwards from rcpts. An exhausted limit on such a destination
+// cannot be reported at RCPT, so it would defer the message for all its recipients.
 func withoutForwardTargets(rcpts []rulebook.Mail, forwards []history.Forward) (out []rulebook.Mail) {
 	for _, msg := range rcpts {
 		switch {
@@ -173,7 +180,8 @@ func withoutForwardTargets(rcpts []rulebook.Mail, forwards []history.Forward) (o
 	return out
 }
 
-// expandTargets gives l for each recipient of each target. Who has his mail forwarded is one where it goes.
+// expandTargets returns a copy of msg for each recipient of each target. A forwarded address also counts as a
+// recipient of the target that its mail is forwarded to.
 func (e *Enforcer) expandTargets(msg rulebook.Mail, cmd spool.EnqueueFiltered, forwards []history.Forward, withNextHop bool) [][]rulebook.Mail {
 	byTarget := make([][]rulebook.Mail, len(cmd.Enqueue.Targets))
 	for i, t := range cmd.Enqueue.Targets {
@@ -194,7 +202,7 @@ func (e *Enforcer) expandTargets(msg rulebook.Mail, cmd spool.EnqueueFiltered, f
 	return byTarget
 }
 
-// readSubject is the subject as people read it.
+// readSubject returns the message's decoded Subject header, truncated to maxSubjectLen.
 func readSubject(data io.Reader) string {
 	s := mimeparse.Open(io.LimitReader(data, mimeparse.MaxHeaderBytes), mimeparse.Primary).Header.Decoded("Subject")
 	return s[:min(len(s), maxSubjectLen)]
