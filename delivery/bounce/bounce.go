@@ -25,13 +25,13 @@ import (
 )
 
 const (
-	pageSize      = 100             // owed rows that are read at once
-	pollInterval  = time.Minute     // between two looks without a Wake
-	minRetryDelay = time.Second     // after a failure; doubles
-	maxRetryDelay = 1 * time.Minute // and ends here
+	pageSize      = 100             // pending DSNs read at a time
+	pollInterval  = time.Minute     // time between scans if Wake is not called
+	minRetryDelay = time.Second     // initial backoff after a failure; doubles each time
+	maxRetryDelay = 1 * time.Minute // maximum backoff
 )
 
-// Why a notification is given to nobody: labels of the counter.
+// Reasons for discarding a DSN, used as metric labels.
 const (
 	discardRefused = "refused"
 	discardSender  = "sender"
@@ -39,7 +39,7 @@ const (
 	discardFlood   = "flood"
 )
 
-// Config is what an operator can set.
+// Config holds the settings for DSNs.
 type Config struct {
 	Locale     string        `key:"locale" default:"en" doc:"Language of bounces and other delivery status notifications (DSNs) to external senders: en or nl. Customers get the language of their account." reload:"yes"`
 	MaxReturn  mail.Size     `key:"max_return" default:"50KiB" doc:"Maximum size of a message that is attached in full to a DSN when the sender requested RET=FULL. For larger messages only the headers are attached. If 0, only the headers are ever attached." reload:"yes"`
@@ -49,12 +49,12 @@ type Config struct {
 	Parallel   int           `key:"parallel" default:"8" doc:"Number of DSNs that are composed and queued concurrently."`
 }
 
-// maxReturnLimit bounds the memory of one notification.
+// maxReturnLimit is the largest allowed Config.MaxReturn. It bounds the memory used to compose one DSN.
 const maxReturnLimit = 10 << 20
 
 const maxDelayAfter = 30 * 24 * time.Hour
 
-// Check reports what is not possible.
+// Check validates the settings and returns all errors found.
 func (c Config) Check() error {
 	var errs []error
 	if !mailgen.Locale(c.Locale).Valid() {
@@ -81,7 +81,7 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// Spool is what is owed, and the bodies that are kept for it.
+// Spool reads the pending DSNs and the original messages that are retained for them.
 type Spool interface {
 	PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, error)
 	OpenBody(id spool.BodyID) (io.ReadCloser, error)
@@ -89,57 +89,59 @@ type Spool interface {
 
 var _ Spool = spool.Reader{}
 
-// Queue takes notifications.
+// Queue commits the commands that send or discard DSNs.
 type Queue interface {
-	// Proposer takes spool.DiscardDSN, which clears a pending DSN without sending it; mail.NotFound as for Enqueue.
+	// Proposer commits spool.DiscardDSN, which clears a pending DSN without sending it. It returns mail.NotFound if
+	// the DSN is no longer pending.
 	command.Proposer
-	// Enqueue with Settles queues the notification and clears the owed row in
-	// one command. mail.NotFound: the row is not there any more. An answer
-	// with ID 0: the target refused it, and the row still stands.
+	// Enqueue queues a DSN and, in the same command, clears the pending record named by m.SettlesDSN. It returns
+	// mail.NotFound if that record no longer exists. A result with ID 0 means that the target queue refused the
+	// DSN, which is then still pending.
 	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }
 
-// Resolver knows whose mail is kept here.
+// Resolver finds the local queue for a DSN's recipient.
 type Resolver interface {
-	// Resolve says where mail to an address goes. here false: its domain is
-	// not one of ours, and it goes to the world. mail.NotFound or mail.Denied:
-	// the domain is ours, and the address takes no mail.
+	// Resolve returns the destination of mail for an address. local is false if the domain is remote. An error of
+	// kind mail.NotFound or mail.Denied means that the domain is local but the address accepts no mail.
 	Resolve(to mail.Address) (dest mailgen.Destination, local bool, err error)
 }
 
-// Deps are the parts that a Server stands on.
+// Deps are the dependencies of a Server.
 type Deps struct {
-	Hostname  string // this server's, a domain name
-	Host      host.Host
-	Spool     Spool
-	Queue     Queue
-	Resolver  Resolver
-	Metrics   *metric.Registry
-	Log       *slog.Logger
-	MailLog   *metric.MailLog
-	Advice    func(host string, reply mail.Reply) string // what a sender can do about a server's refusal; empty: nothing is known. Nil: likewise
-	Clustered bool                                       // there are other nodes: nobody is told anything before Lead(true)
+	Hostname string // this server's hostname; must be a valid domain name
+	Host     host.Host
+	Spool    Spool
+	Queue    Queue
+	Resolver Resolver
+	Metrics  *metric.Registry
+	Log      *slog.Logger
+	MailLog  *metric.MailLog
+	// Advice returns advice for the sender about a server's rejection, or "" if there is none. It may be nil.
+	Advice    func(host string, reply mail.Reply) string
+	Clustered bool // if set, no DSN is sent before SetLeader(true)
 
-	// Usage says what fills an account that is full; nil: nobody is told.
+	// Usage returns what occupies an account's quota, for inclusion in over-quota bounces. It may be nil.
 	Usage func(mail.Login) (spool.UsageBreakdown, error)
 }
 
-// Server notifies senders. Wake, Lead and SetConfig may be called at any time; Run
-// once. Only the leader works. While leaders change, two may work on the same rows:
-// then work is done twice, but senders are told once, for the row is cleared with
-// the notification.
+// Server composes and queues the spool's pending DSNs. Call Run once; Wake, SetLeader and SetConfig may be called
+// at any time.
+//
+// Only the leader sends DSNs. During a leader change, two nodes may process the same record. The sender still gets
+// only one DSN, because the command that queues it also clears the record.
 type Server struct {
 	deps    Deps
 	metrics metrics
 	wake    chan struct{}
 	leader  atomic.Bool
 
-	limiter rateLimiter // Run's
+	limiter rateLimiter // used only by Run
 
-	mu     sync.Mutex // guards the rest; nothing waits under it
+	mu     sync.Mutex // guards the following fields; never held while blocking
 	cfg    Config
 	rand   *rand.Rand
-	merged map[spool.DSNKey]bool // rows that were told with another, and are still to be cleared
+	merged map[spool.DSNKey]bool // records that were sent as part of another DSN but are not yet cleared
 }
 
 type metrics struct {
@@ -151,7 +153,7 @@ type metrics struct {
 	delay     prometheus.Histogram
 }
 
-// New makes a Server from a checked Config.
+// New returns a Server. cfg must have passed Check.
 func New(cfg Config, d Deps) *Server {
 	s := &Server{deps: d, cfg: cfg, wake: make(chan struct{}, 1), merged: map[spool.DSNKey]bool{}, rand: d.Host.Rand("bounce"), metrics: metrics{
 		queued: d.Metrics.CounterVec("bounce_queued_total", "DSNs queued, by action: failed, delayed or relayed.", "action"),
@@ -166,16 +168,16 @@ func New(cfg Config, d Deps) *Server {
 	return s
 }
 
-// SetLeader says whether this node is the one that notifies. One that becomes it reads
-// what is owed at once. It never blocks.
+// SetLeader sets whether this node sends DSNs. A new leader scans the pending DSNs immediately. SetLeader never
+// blocks.
 func (s *Server) SetLeader(on bool) {
 	if !s.leader.Swap(on) && on {
 		s.Wake()
 	}
 }
 
-// SetConfig puts a checked Config in force for the next notification; Parallel
-// for the next page.
+// SetConfig changes the settings, starting with the next DSN. Parallel takes effect with the next page. cfg must
+// have passed Check.
 func (s *Server) SetConfig(cfg Config) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -188,7 +190,7 @@ func (s *Server) config() Config {
 	return s.cfg
 }
 
-// Wake says that a notification is owed. It never blocks.
+// Wake signals that a DSN is pending. It never blocks.
 func (s *Server) Wake() {
 	select {
 	case s.wake <- struct{}{}:
@@ -196,7 +198,7 @@ func (s *Server) Wake() {
 	}
 }
 
-// Run notifies until ctx ends, whose end is no error.
+// Run sends DSNs until ctx is done, and then returns nil.
 func (s *Server) Run(ctx context.Context) error {
 	backoff := minRetryDelay
 	for ctx.Err() == nil {
@@ -204,8 +206,8 @@ func (s *Server) Run(ctx context.Context) error {
 		unsent, coalescing := s.scan(ctx)
 		switch {
 		case unsent > 0:
-			// At least so long also when woken: new rows do not make an old
-			// trouble better.
+			// Wait at least this long even if Wake is called, because new pending DSNs do not fix the earlier
+			// failure.
 			if host.Sleep(ctx, minRetryDelay) != nil {
 				return nil
 			}
@@ -229,19 +231,19 @@ func (s *Server) Run(ctx context.Context) error {
 	return nil
 }
 
-// scan goes over everything that is owed once, and returns how many rows it had to leave
-// because something failed, and about how many messages there may soon be more (young).
+// scan processes all pending DSNs once. unsent is the number that failed and must be retried. coalescing is the
+// number of messages whose DSN is briefly delayed in case more recipients fail.
 func (s *Server) scan(ctx context.Context) (unsent, coalescing int) {
 	now, limit := mail.At(time.Now()), s.config().PerSender
 	s.limiter.beginScan(now)
 	var after spool.DSNKey
-	var rest []spool.PendingDSN // of the last page: perhaps not all that is owed about its message
+	var rest []spool.PendingDSN // the last message's records, which may continue on the next page
 	for ctx.Err() == nil && s.leader.Load() {
 		page, err := s.deps.Spool.PendingDSNs(after, pageSize)
 		if err != nil {
 			s.deps.Log.Error("cannot read pending DSNs; will retry", "error", err)
 			if mail.KindOf(err) == mail.Broken {
-				return unsent, coalescing // only damaged rows are left: somebody has to repair them
+				return unsent, coalescing // only damaged records remain, so retrying sooner does not help
 			}
 			return unsent + 1, coalescing
 		}
@@ -269,8 +271,8 @@ func (s *Server) scan(ctx context.Context) (unsent, coalescing int) {
 	return unsent, coalescing
 }
 
-// groupByMessage puts together what is owed about one message: such rows follow each other.
-// Unless they are the last there are, those of the last message are given back.
+// groupByMessage groups pending DSNs by original message; the records of a message are adjacent. Unless lastPage is
+// set, the final group may be incomplete and is returned in rest.
 func groupByMessage(dsns []spool.PendingDSN, lastPage bool) (groups [][]spool.PendingDSN, rest []spool.PendingDSN) {
 	start := 0
 	for i := range dsns {
@@ -286,7 +288,8 @@ func groupByMessage(dsns []spool.PendingDSN, lastPage bool) (groups [][]spool.Pe
 	return groups, nil
 }
 
-// applyLimits leaves what is to be told now; young: so many are next looked at in a moment.
+// applyLimits applies the rate limit and returns the groups to send now. coalescing is the number of groups that
+// must be checked again after coalesceDelay.
 func (s *Server) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, now mail.Time, limit int) (ready [][]spool.PendingDSN, coalescing int) {
 	for _, dsns := range groups {
 		switch s.limiter.decide(dsns, now, limit) {
@@ -315,8 +318,8 @@ func (s *Server) applyLimits(ctx context.Context, groups [][]spool.PendingDSN, n
 	return ready, coalescing
 }
 
-// notifyAll deals with some letters, each of which is one or more rows about one message.
-// down: all failed for a reason that lies with the node and not with them.
+// notifyAll concurrently sends one DSN for each group of records and returns the number of failures. nodeDown means
+// that all of them failed because the node is unavailable or low on disk space.
 func (s *Server) notifyAll(ctx context.Context, groups [][]spool.PendingDSN) (failed int, nodeDown bool) {
 	errs := make([]error, len(groups))
 	var g errgroup.Group
@@ -347,7 +350,8 @@ func (s *Server) notifyAll(ctx context.Context, groups [][]spool.PendingDSN) (fa
 	return failed, nodeErrs > 0 && nodeErrs == len(groups)
 }
 
-// compose opens the original and composes. A panic is an error of this row.
+// compose composes a DSN, omitting the original message if it is unreadable. A panic is returned as an error for
+// this DSN.
 func (s *Server) compose(dsn spool.PendingDSN, locale mailgen.Locale) (n Notice, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -381,12 +385,12 @@ func (s *Server) options(locale mailgen.Locale) Options {
 		Boundary: s.newBoundary(), MaxReturn: int64(cfg.MaxReturn), Advice: s.deps.Advice}
 }
 
-// ComposeUnqueued composes the notification about mail that was never queued.
+// ComposeUnqueued composes a DSN for a message that was never queued.
 func (s *Server) ComposeUnqueued(dsn spool.PendingDSN, original io.Reader) (Notice, error) {
 	return Compose(dsn, original, s.options(""))
 }
 
-// newBoundary cannot be foreseen by whoever wrote the original.
+// newBoundary returns a random MIME boundary that the author of the original message cannot predict.
 func (s *Server) newBoundary() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

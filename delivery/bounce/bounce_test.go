@@ -24,7 +24,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// fixture is a spool in memory with a Server on it.
+// fixture is a Server with an in-memory spool.
 type fixture struct {
 	t      *testing.T
 	server *Server
@@ -35,11 +35,11 @@ type fixture struct {
 	discarded []spool.DiscardDSN
 	faults
 	destinations map[mail.Address]mailgen.Destination
-	seq          uint64 // of rows that fails has added
+	seq          uint64 // last sequence number assigned by addFailure
 	log          bytes.Buffer
 }
 
-// faults is what goes wrong, by sender.
+// faults holds the injected failures. The maps are keyed by sender.
 type faults struct {
 	enqueueErr map[mail.Address]error
 	refusals   map[mail.Address]spool.Refusal
@@ -64,7 +64,7 @@ func newFixture(t *testing.T) *fixture {
 	return f
 }
 
-// AddPending adds a row for a sender and wakes the server.
+// AddPending adds a pending DSN for a sender and wakes the server.
 func (f *fixture) AddPending(from mail.Address) {
 	f.mu.Lock()
 	dsn := pendingDSN(func(dsn *spool.PendingDSN) { dsn.From, dsn.Created = from, mail.At(time.Now()) })
@@ -114,7 +114,7 @@ func (f *fixture) Resolve(a mail.Address) (mailgen.Destination, bool, error) {
 	return dest, local, f.resolveErr[a]
 }
 
-// counts is how many notifications were sent, and how many rows were dropped without one.
+// counts returns the numbers of sent DSNs and discarded records.
 func (f *fixture) counts() (sent, discarded int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -161,7 +161,7 @@ func (f *fixture) Discard(_ context.Context, c spool.DiscardDSN) error {
 	return err
 }
 
-// withFixture gives the story a running server in a bubble.
+// withFixture runs fn with a running Server in a synctest bubble.
 func withFixture(t *testing.T, fn func(t *testing.T, f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -315,7 +315,7 @@ func TestFailingDSNsDoNotBlockOthers(t *testing.T) {
 			f.AddPending("els@example.org")
 		}
 		f.AddPending("kees@example.com")
-		time.Sleep(minRetryDelay) // the first look may have come before the last row
+		time.Sleep(minRetryDelay) // the first scan may have run before the last record was added
 		synctest.Wait()
 		if len(f.sent) != 1 || f.NumPending() != 2*pageSize {
 			t.Errorf("sent %d, left %d", len(f.sent), f.NumPending())

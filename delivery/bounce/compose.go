@@ -1,6 +1,7 @@
-// Package bounce tells senders what became of their mail: it turns the owed
-// bounces of the spool into delivery status notifications (RFC 3464) and queues
-// those.
+// Package bounce generates delivery status notifications (DSNs, RFC 3464).
+//
+// Server turns the spool's pending DSNs into messages with Compose, and queues them. DelayWarner requests delay
+// warnings for outbound mail. LifetimeEnforcer applies the delay warning and queue lifetime of customers' domains.
 package bounce
 
 import (
@@ -21,38 +22,37 @@ import (
 const (
 	crlf = "\r\n"
 
-	// maxHeaderBytes of the original's headers are returned, whole lines.
+	// maxHeaderBytes limits the original headers that are attached to a DSN. They are truncated at a line boundary.
 	maxHeaderBytes = 64 << 10
-	// maxBoundaryBytes leaves room for what makes a boundary unique (RFC 2046
-	// section 5.1.1 allows 70).
+	// maxBoundaryBytes limits Options.Boundary, so that a suffix that makes it unique fits in the 70 characters
+	// allowed by RFC 2046 section 5.1.1.
 	maxBoundaryBytes = 60
 )
 
-// Options are what a notification depends on besides the owed row.
+// Options holds the inputs to Compose other than the pending DSN and the original message.
 type Options struct {
-	Hostname  string         // of this server, the Reporting-MTA
-	From      string         // header value; empty: Mail Delivery System <MAILER-DAEMON@Hostname>
-	Locale    mailgen.Locale // of the text; English where it is not known
-	Now       mail.Time      // the Date
-	Boundary  string         // letters and digits drawn by chance; changed where a part contains it
-	MaxReturn int64          // bytes of a message that is returned in full at most
+	Hostname  string         // this server's hostname, used as the Reporting-MTA
+	From      string         // From header; if empty, Mail Delivery System <MAILER-DAEMON@Hostname>
+	Locale    mailgen.Locale // language of the text; English if it is not valid
+	Now       mail.Time      // value of the Date header
+	Boundary  string         // random letters and digits; extended if a part contains it
+	MaxReturn int64          // maximum size in bytes of an original that is attached in full
 
-	Advice func(host string, reply mail.Reply) string // see Deps
+	Advice func(host string, reply mail.Reply) string // see Deps.Advice
 }
 
-// Notice is a composed notification with what its envelope must say.
+// Notice is a composed DSN and the SMTP extensions that its envelope must declare.
 type Notice struct {
 	Body     []byte
 	UTF8     bool // the headers need SMTPUTF8
 	EightBit bool // a part needs 8BITMIME
 }
 
-// Compose writes the notification for an owed row. original is the body that is
-// kept for it; nil where it cannot be read, then nothing is returned with the
-// notification. Whatever strangers wrote (addresses, words, ENVID, the
-// original) the result is a well-formed multipart/report. An error means that
-// the row cannot be reported to anybody, ever, or is an *OriginalError or an
-// *OptionsError.
+// Compose builds the message for a pending DSN. original is the original message, or nil to attach nothing. The
+// result is a well-formed multipart/report regardless of untrusted input in addresses, reply texts, ENVID or the
+// original.
+//
+// An error other than *OriginalError or *OptionsError means that the DSN can never be sent.
 func Compose(dsn spool.PendingDSN, original io.Reader, opt Options) (Notice, error) {
 	if !opt.Locale.Valid() {
 		opt.Locale = mailgen.English
@@ -82,8 +82,8 @@ func Compose(dsn spool.PendingDSN, original io.Reader, opt Options) (Notice, err
 	return assemble(&dsn, opt, subject, orig.messageID, parts), nil
 }
 
-// redactOperatorReason leaves out why an operator returned a message, which is no stranger's
-// business; the log and the audit have it.
+// redactOperatorReason returns a copy of to without the operator's reason for bouncing the message. The reason is
+// not meant for the sender, and remains in the log and the audit log.
 func redactOperatorReason(to []spool.DSNRecipient) []spool.DSNRecipient {
 	const (
 		byOperator    = "delivery canceled by the administrator"
@@ -100,7 +100,7 @@ func redactOperatorReason(to []spool.DSNRecipient) []spool.DSNRecipient {
 
 func validate(dsn *spool.PendingDSN, opt *Options) error {
 	if dsn.From.IsNull() {
-		// RFC 5321 section 6.1: a notification must never be answered with another.
+		// A DSN must never be sent in response to another DSN (RFC 5321 section 6.1).
 		return errors.New("DSNs are never sent to the null sender")
 	}
 	if _, err := mail.ParseAddress(string(dsn.From)); err != nil {
@@ -115,13 +115,13 @@ func validate(dsn *spool.PendingDSN, opt *Options) error {
 	return nil
 }
 
-// OptionsError says that Options are wrong, which is no fault of the owed row: it
-// must wait until they are put right.
+// OptionsError reports invalid Options. The DSN itself is valid, and must stay pending until the options are
+// corrected.
 type OptionsError struct{ Err error }
 
 func (e *OptionsError) Error() string { return e.Err.Error() }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (e *OptionsError) Unwrap() error { return e.Err }
 
 func validateOptions(opt *Options) error {
@@ -156,7 +156,7 @@ func assemble(dsn *spool.PendingDSN, opt Options, subject, inReplyTo string, par
 	header("Subject", mime.QEncoding.Encode("utf-8", subject))
 	header("Date", mailgen.HeaderDate(opt.Now))
 	header("Message-ID", fmt.Sprintf("<%s.%s@%s>", dsn.Key.ID, opt.Boundary, opt.Hostname))
-	if inReplyTo != "" { // so that it stands beside the message in its sender's program (RFC 3834 section 3.1.5)
+	if inReplyTo != "" { // lets mail clients thread the DSN with the original (RFC 3834 section 3.1.5)
 		header("In-Reply-To", inReplyTo)
 		header("References", inReplyTo)
 	}

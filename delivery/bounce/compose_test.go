@@ -36,7 +36,7 @@ func testOptions() Options {
 	return Options{Hostname: "mx.example.net", Locale: mailgen.English, Now: noon, Boundary: "dsn4f1x", MaxReturn: 50 << 10}
 }
 
-// pendingDSN is one failed recipient of Els's message.
+// pendingDSN returns a pending DSN with one failed recipient, modified by the change functions.
 func pendingDSN(change ...func(*spool.PendingDSN)) spool.PendingDSN {
 	dsn := spool.PendingDSN{
 		Key:     spool.DSNKey{ID: mail.NewID(7, 1), Queue: "account/jansen", Seq: 3},
@@ -108,7 +108,7 @@ func TestEveryCauseInEveryLanguageReadsAsRecorded(t *testing.T) {
 func checkGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	file := filepath.Join("testdata", name)
-	got = bytes.ReplaceAll(got, []byte("\r\n"), []byte("\n")) // for reviews; mustBeWellFormed looks at line ends
+	got = bytes.ReplaceAll(got, []byte("\r\n"), []byte("\n")) // for readable diffs; mustBeWellFormed checks line endings
 	if *update {
 		if err := os.WriteFile(file, got, 0o644); err != nil {
 			t.Fatal(err)
@@ -172,7 +172,7 @@ func TestRETDecidesWhatIsReturned(t *testing.T) {
 	}
 }
 
-// A mail program shows the notification beside the message that it is about.
+// A DSN refers to the original's Message-ID, so that mail clients can thread them.
 func TestANotificationNamesItsMessage(t *testing.T) {
 	for header, want := range map[string]string{
 		"Subject: s\r\nMESSAGE-ID:\r\n <a.b$1@pc>\r\n": "<a.b$1@pc>",
@@ -317,7 +317,7 @@ var (
 	rcptFields    = []string{"Original-Recipient", "Final-Recipient", "Action", "Status", "Remote-Mta", "Diagnostic-Code", "Last-Attempt-Date", "Will-Retry-Until"}
 )
 
-// mustBeWellFormed reads a notification as a stranger would.
+// mustBeWellFormed parses and validates a DSN as a receiver would, and returns its parts.
 func mustBeWellFormed(t *testing.T, dsn *spool.PendingDSN, n Notice) []parsedPart {
 	t.Helper()
 	if !mailgen.HasValidLines(n.Body) {

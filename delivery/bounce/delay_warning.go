@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	scanInterval       = 10 * time.Minute // between two looks at all mail to the world
-	maxWarningsPerHour = 10               // that one sender gets in an hour: room is left for news of failures
-	scanBatchSize      = 100              // messages of one command
+	scanInterval       = 10 * time.Minute // time between scans for delayed mail
+	maxWarningsPerHour = 10               // per sender; leaves part of Config.PerSender for bounces
+	scanBatchSize      = 100              // messages per command
 )
 
-// DelayWarner finds mail to the world that is late and has its senders told. Remind is called every
-// now and then, by one goroutine; most calls do nothing.
+// DelayWarner finds delayed outbound mail and requests delay warnings for its senders. One goroutine must call
+// RunOnce periodically; most calls do nothing.
 type DelayWarner struct {
 	State interface {
 		DelayedMessages(now mail.Time, age time.Duration, err *error) iter.Seq[spool.Message]
@@ -25,21 +25,21 @@ type DelayWarner struct {
 		WarnDelayed(ctx context.Context, c spool.WarnDelayed) (warned int, err error)
 	}
 	Now        func() mail.Time
-	DelayAfter func() time.Duration // mail that waits so long is late; 0: nobody is told
+	DelayAfter func() time.Duration // queue time before a warning; 0 disables warnings
 
 	scanState
 }
 
-// scanState say when all late mail is looked at, and who has heard enough of it.
+// scanState schedules the scans for delayed mail and limits the warnings per sender.
 type scanState struct {
-	nextScan    mail.Time // look
-	windowStart mail.Time // the hour that told is about
+	nextScan    mail.Time
+	windowStart mail.Time // start of the hour that warned covers
 	warned      map[mail.Address]int
 }
 
-// beginScan reports whether a round is due.
+// beginScan reports whether a scan is due. If so, it resets the warning counts once their hour has passed.
 func (s *scanState) beginScan(now mail.Time) bool {
-	if now < s.nextScan && s.nextScan.Sub(now) <= scanInterval { // else the clock was set back
+	if now < s.nextScan && s.nextScan.Sub(now) <= scanInterval { // a longer wait means that the clock was set back
 		return false
 	}
 	if s.warned == nil || windowExpired(s.windowStart, now) {
@@ -48,15 +48,16 @@ func (s *scanState) beginScan(now mail.Time) bool {
 	return true
 }
 
-// allowWarning counts a late message, and reports whether its sender is to hear of it.
+// allowWarning counts a delayed message and reports whether its sender is within the hourly warning limit.
 func (s *scanState) allowWarning(from mail.Address) bool {
 	s.warned[from]++
 	return s.warned[from] <= maxWarningsPerHour
 }
 
-// endScan is for a round that began at now, in which senders have heard of so many messages.
+// endScan finishes a scan that started at now. warned is the number of warnings that it produced. After an error,
+// the scan stays due.
 func (s *scanState) endScan(now mail.Time, warned int, err error) {
-	if warned == 0 { // while there are older members nobody is told, and nothing counts
+	if warned == 0 { // nodes at an older protocol version prevent warnings; do not count those
 		clear(s.warned)
 	}
 	if err == nil {
@@ -64,10 +65,10 @@ func (s *scanState) endScan(now mail.Time, warned int, err error) {
 	}
 }
 
-// DelayAfter is the setting of that name.
+// DelayAfter returns the current Config.DelayAfter.
 func (s *Server) DelayAfter() time.Duration { return s.config().DelayAfter }
 
-// RunOnce is one turn. What it had no time for is done by the next.
+// RunOnce scans for delayed mail if a scan is due. If it is interrupted, the next call does the remaining work.
 func (w *DelayWarner) RunOnce(ctx context.Context) error {
 	now, age := w.Now(), w.DelayAfter()
 	if age == 0 || !w.beginScan(now) {

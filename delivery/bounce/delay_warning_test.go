@@ -12,7 +12,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// delayedSpool is mail to the world that waits, and what is said about it.
+// delayedSpool is a fake spool of outbound mail that counts delay warnings.
 type delayedSpool struct {
 	now         mail.Time
 	messages    []spool.Message
@@ -20,7 +20,7 @@ type delayedSpool struct {
 	warned      map[mail.Address]int
 	suppressed  int
 	err         error
-	oldProtocol bool // a member knows no such news
+	oldProtocol bool // a node's protocol version does not support delay warnings
 }
 
 func (s *delayedSpool) DelayedMessages(now mail.Time, age time.Duration, _ *error) iter.Seq[spool.Message] {
@@ -34,7 +34,7 @@ func (s *delayedSpool) DelayedMessages(now mail.Time, age time.Duration, _ *erro
 	}
 }
 
-// fakeProposer is what takes the command.
+// fakeProposer applies spool.WarnDelayed to a delayedSpool.
 type fakeProposer struct{ *delayedSpool }
 
 func (s fakeProposer) WarnDelayed(_ context.Context, c spool.WarnDelayed) (int, error) {
@@ -74,8 +74,7 @@ func (s *delayedSpool) add(n int, from mail.Address) {
 	}
 }
 
-// A newsletter to a thousand dead addresses must not bring its sender a thousand letters, nor keep
-// others from hearing.
+// A newsletter to 1,000 unreachable addresses must not cause 1,000 warnings or suppress those for other senders.
 func TestDelayWarningsAreLimitedPerSender(t *testing.T) {
 	age := 4 * time.Hour
 	s, warner := newDelayedSpool(&age)
@@ -117,7 +116,7 @@ func TestDelayWarningIsRetriedSoon(t *testing.T) {
 	}
 }
 
-// Before all nodes are new nobody is told. Then everybody is, however long the upgrade took.
+// No warnings are sent until all nodes support them. All are sent then, however long the upgrade took.
 func TestDelayWarningWaitsForUpgrade(t *testing.T) {
 	age := time.Hour
 	s, warner := newDelayedSpool(&age)
@@ -136,7 +135,7 @@ func TestDelayWarningWaitsForUpgrade(t *testing.T) {
 	}
 }
 
-// News of a delay is none an hour later, so it never waits for the sender's next hour.
+// A delay warning would be outdated an hour later, so it never waits for the sender's next window.
 func TestRateLimitedDelayWarningIsDiscarded(t *testing.T) {
 	withRateLimit(t, 2, func(t *testing.T, f *fixture) {
 		for i := range 3 {

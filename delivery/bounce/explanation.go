@@ -15,7 +15,7 @@ var english string
 //go:embed nl.txt
 var dutch string
 
-// catalogs are those of each language, by name.
+// catalogs holds the DSN texts for each language.
 var catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
 
 // explanation builds the human-readable part of a DSN.
@@ -30,8 +30,8 @@ func newExplanation(locale mailgen.Locale, dsn *spool.PendingDSN, hostname strin
 	}}
 }
 
-// render composes the whole text. returned names what is attached: "full",
-// "headers" or nothing.
+// render returns the complete text. attached indicates how much of the original is attached: "full", "headers" or
+// "".
 func (e *explanation) render(dsn *spool.PendingDSN, attached string) (string, error) {
 	if err := e.Add(0, "greeting"); err != nil {
 		return "", err
@@ -100,7 +100,7 @@ func (e *explanation) addRecipient(r spool.DSNRecipient) error {
 	return e.Add(4, "do-"+adviceName(r))
 }
 
-// causeName is the end of a sentence's name.
+// causeName returns the suffix of the catalog key that describes the recipient's result.
 func causeName(r spool.DSNRecipient) string {
 	switch actionOf(r) {
 	case spool.NotifyDelayed:
@@ -123,9 +123,8 @@ func causeName(r spool.DSNRecipient) string {
 	return "unknown"
 }
 
-// adviceName is the end of the name of the sentence that says what to do. For a
-// refusal by the other side its enhanced status code (RFC 3463) tells more than
-// that it refused.
+// adviceName returns the suffix of the catalog key that advises the sender. For a rejection by a remote server, it
+// chooses specific advice by the enhanced status code (RFC 3463).
 func adviceName(r spool.DSNRecipient) string {
 	cause := causeName(r)
 	if cause == "unknown" {

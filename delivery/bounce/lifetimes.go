@@ -12,8 +12,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// LifetimeEnforcer finds customers' mail that has reached the ages of its domain (B25), and has it told of or returned.
-// Turn is called every now and then, by one goroutine; most calls do nothing.
+// LifetimeEnforcer requests delay warnings and bounces for customers' mail that has reached its domain's delay
+// warning time or queue lifetime (guarantee B25). One goroutine must call RunOnce periodically; most calls do
+// nothing.
 type LifetimeEnforcer struct {
 	State interface {
 		AgingMessages(now mail.Time, err *error) iter.Seq[spool.AgingMessage]
@@ -23,14 +24,15 @@ type LifetimeEnforcer struct {
 		EnforceLifetimes(ctx context.Context, c spool.EnforceLifetimes) (spool.EnforceResult, error)
 	}
 	Now       func() mail.Time
-	PerSender func() int // the setting of that name
+	PerSender func() int // returns Config.PerSender
 	Log       *slog.Logger
 
 	scanState
 	pacer bouncePacer
 }
 
-// RunOnce is one turn. What it had no time for is done by the next.
+// RunOnce scans for delayed and expired mail if a scan is due. If it is interrupted, the next call does the
+// remaining work.
 func (e *LifetimeEnforcer) RunOnce(ctx context.Context) error {
 	now := e.Now()
 	if !e.beginScan(now) {
@@ -69,10 +71,11 @@ func (e *LifetimeEnforcer) add(c *spool.EnforceLifetimes, msg *spool.AgingMessag
 		c.Check = append(c.Check, msg.Queue)
 	}
 	it := spool.Item{Queue: msg.Queue, ID: msg.ID}
-	// The sender of spam is forged and must not be written to. But the mark may be wrong, so it cannot leave in silence.
+	// Spam has a forged sender, so it must not cause a DSN. The classification may be wrong, so it cannot be
+	// dropped silently either. It stays queued.
 	spam := strings.Contains(msg.PrependHeaders, policy.SpamFlag)
 	switch {
-	case msg.Expired && !spam: // of those recipients nobody hears any more that they are late
+	case msg.Expired && !spam: // an expired message gets no delay warning
 		if e.pacer.allow(&msg.Message) {
 			c.Bounce = append(c.Bounce, it)
 		}
@@ -88,25 +91,26 @@ type pendingDSNReader interface {
 	PendingDSNs(after spool.DSNKey, limit int) ([]spool.PendingDSN, error)
 }
 
-// PerSender is the setting of that name.
+// PerSender returns the current Config.PerSender.
 func (s *Server) PerSender() int { return s.config().PerSender }
 
-// bouncePacer lets mail go back no faster than its senders are told of it: what is too much for the restraint is told to
-// nobody. The rest stays in its queue. Another leader begins another hour, but sees what is owed.
+// bouncePacer expires mail no faster than its DSNs can be sent, because rateLimiter discards an excessive backlog
+// of DSNs. The remaining mail stays queued. A new leader starts with fresh hourly counts, but still takes the
+// pending DSNs into account.
 type bouncePacer struct {
-	limit       int // for one sender in an hour; 0: any number
+	limit       int // bounces per sender per hour; 0 for no limit
 	windowStart mail.Time
-	bounced     map[mail.Address]int        // in the hour since then
-	pending     map[mail.Address]dsnBacklog // with what this round adds
+	bounced     map[mail.Address]int        // bounces since windowStart
+	pending     map[mail.Address]dsnBacklog // includes the bounces of the current scan
 }
 
-// dsnBacklog is what one sender is still to be told.
+// dsnBacklog is the number of a sender's pending DSNs and the total size of their original messages.
 type dsnBacklog struct {
 	count int
 	size  int64
 }
 
-// beginScan is called before each round.
+// beginScan sets the limit and counts each sender's pending DSNs. It must be called before each scan.
 func (p *bouncePacer) beginScan(state pendingDSNReader, now mail.Time, perSender int) error {
 	if p.limit = 0; perSender == 0 {
 		return nil
@@ -117,7 +121,7 @@ func (p *bouncePacer) beginScan(state pendingDSNReader, now mail.Time, perSender
 	}
 	for after := (spool.DSNKey{}); ; {
 		page, err := state.PendingDSNs(after, pageSize)
-		if err != nil && mail.KindOf(err) != mail.Broken { // else only damaged rows are left
+		if err != nil && mail.KindOf(err) != mail.Broken { // Broken means that only damaged records remain
 			return err
 		}
 		for _, dsn := range page {
@@ -134,7 +138,8 @@ func (p *bouncePacer) addPending(from mail.Address, size int64) {
 	p.pending[from] = dsnBacklog{p.pending[from].count + 1, p.pending[from].size + size}
 }
 
-// allow reports whether a message may go back now, and counts it. Half of what may wait for a sender is left to other news.
+// allow reports whether msg may bounce now, and counts it if so. It leaves half of the sender's backlog limit for
+// other DSNs.
 func (p *bouncePacer) allow(msg *spool.Message) bool {
 	if p.limit == 0 || msg.From.IsNull() || !slices.ContainsFunc(msg.To, func(r spool.Recipient) bool { return r.Notify.OnFailure() }) {
 		return true

@@ -13,7 +13,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// expiredSpool is mail that has reached its greatest age, and what is owed for that which went back.
+// expiredSpool is a fake spool of messages that have exceeded their queue lifetime, with the pending DSNs of those
+// already bounced.
 type expiredSpool struct {
 	now      mail.Time
 	messages []spool.AgingMessage
@@ -54,7 +55,7 @@ func (s *expiredSpool) EnforceLifetimes(_ context.Context, c spool.EnforceLifeti
 	return spool.EnforceResult{Bounced: c.Bounce}, nil
 }
 
-// newLeader gives the rounds of one that knows nothing yet.
+// newLeader creates a LifetimeEnforcer with no prior state, and returns a function that runs one scan.
 func (s *expiredSpool) newLeader(t *testing.T) (scan func()) {
 	a := &LifetimeEnforcer{State: s, Proposer: s, Now: func() mail.Time { return s.now }, PerSender: func() int { return 30 }, Log: slog.New(slog.DiscardHandler)}
 	return func() {

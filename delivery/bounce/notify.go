@@ -15,9 +15,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// notify deals with all that is owed about one message. An error: it still stands, try later.
-// One command queues the notification and clears the first row. Should the process die
-// before the others are cleared, the sender is told of those once more.
+// notify sends one DSN for all pending records of a message. After an error they are still pending and must be
+// retried. One command queues the DSN and clears the first record. If the process dies before the others are
+// cleared, their recipients are reported again.
 func (s *Server) notify(ctx context.Context, dsns []spool.PendingDSN) error {
 	dsns, err := s.discardMerged(ctx, dsns)
 	if err != nil || len(dsns) == 0 {
@@ -36,12 +36,12 @@ func (s *Server) notify(ctx context.Context, dsns []spool.PendingDSN) error {
 		return nil
 	}
 	if len(dsns) > 1 {
-		return s.notify(ctx, dsns[1:]) // the first was dropped, or dealt with elsewhere
+		return s.notify(ctx, dsns[1:]) // the first was discarded or handled by another node
 	}
 	return nil
 }
 
-// mergeDSNs is one row that has the recipients of all.
+// mergeDSNs returns a copy of the first DSN with the recipients of all of them.
 func mergeDSNs(dsns []spool.PendingDSN) spool.PendingDSN {
 	dsn := dsns[0]
 	for _, r := range dsns[1:] {
@@ -58,7 +58,7 @@ func (s *Server) markMerged(dsns []spool.PendingDSN) {
 	}
 }
 
-// discardMerged clears the rows whose sender was told, and returns the others.
+// discardMerged clears the records that were already sent as part of another DSN, and returns the others.
 func (s *Server) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (remaining []spool.PendingDSN, err error) {
 	for _, dsn := range dsns {
 		s.mu.Lock()
@@ -78,7 +78,8 @@ func (s *Server) discardMerged(ctx context.Context, dsns []spool.PendingDSN) (re
 	return remaining, nil
 }
 
-// send queues a notification; told: its first row is cleared with it.
+// send composes and queues a DSN, or discards it if it is undeliverable. sent means that this call queued it and
+// cleared dsn.Key.
 func (s *Server) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, err error) {
 	if dsn.From.IsNull() {
 		return false, s.discard(ctx, dsn, discardPoison, "DSNs are never sent to the null sender")
@@ -113,7 +114,7 @@ func (s *Server) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, err
 	}, bytes.NewReader(n.Body))
 	switch kind := mail.KindOf(err); {
 	case kind == mail.NotFound:
-		return false, nil // another node was faster
+		return false, nil // another node has already handled it
 	case kind == mail.Invalid:
 		s.deps.Log.Error("DSN rejected as invalid, discarding it; please report this bug",
 			"id", dsn.Key.ID.String(), "error", err)
@@ -130,7 +131,8 @@ func (s *Server) send(ctx context.Context, dsn spool.PendingDSN) (sent bool, err
 	return true, nil
 }
 
-// withUsage adds what fills a full account. The row does not say: replicas of older builds write it, too.
+// withUsage adds the account's storage usage to over-quota replies. The pending record cannot include it, because
+// nodes running older builds must write an identical record.
 func (s *Server) withUsage(dsn spool.PendingDSN) spool.PendingDSN {
 	isFull := func(r spool.DSNRecipient) bool { return r.Cause == spool.FailQuota }
 	if s.deps.Usage == nil || !slices.ContainsFunc(dsn.To, isFull) {
@@ -138,7 +140,7 @@ func (s *Server) withUsage(dsn spool.PendingDSN) spool.PendingDSN {
 	}
 	usage, err := s.deps.Usage(dsn.Key.Queue.Login())
 	if err != nil {
-		return dsn // it is full all the same
+		return dsn // send the bounce without the details
 	}
 	dsn.To = slices.Clone(dsn.To)
 	for i, r := range dsn.To {
@@ -165,7 +167,7 @@ func (s *Server) discard(ctx context.Context, dsn spool.PendingDSN, cause, reaso
 	err := command.Do(ctx, s.deps.Queue, spool.DiscardDSN{Key: dsn.Key, Reason: strings.ToValidUTF8(reason[:min(len(reason), spool.MaxReplyTextBytes)], "")})
 	switch {
 	case mail.KindOf(err) == mail.NotFound:
-		return nil // another node was faster
+		return nil // another node has already handled it
 	case err != nil:
 		return fmt.Errorf("discard DSN for %s: %w", dsn.Key.ID, err)
 	}

@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// A server that does not know its own name can tell nobody anything. That is put
-// right by its operator; until then nothing that is owed may be dropped.
+// Without a valid hostname, no DSN can be composed. Pending DSNs must be kept until the operator corrects it.
 func TestInvalidHostnameKeepsDSNsPending(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.server.deps.Hostname = "not a name"

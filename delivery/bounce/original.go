@@ -13,26 +13,26 @@ import (
 	"bsmtpd/spool"
 )
 
-// OriginalError says that the original could not be read, which is no fault of
-// the owed row: compose again without it.
+// OriginalError reports that the original message could not be read. The DSN itself is valid, and should be
+// composed again without the original.
 type OriginalError struct{ Err error }
 
 func (e *OriginalError) Error() string { return "read original message: " + e.Err.Error() }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (e *OriginalError) Unwrap() error { return e.Err }
 
-// attachedOriginal is the part that gives the original back.
+// attachedOriginal is the part of a DSN that returns the original message or its headers.
 type attachedOriginal struct {
 	part      mailgen.Part
-	kind      string // "full", "headers", or empty: nothing is given back
-	messageID string // the message's Message-ID; empty: it has none that can be repeated
+	kind      string // "full", "headers", or "" if nothing is attached
+	messageID string // the original's Message-ID; empty if it is missing or unsafe to copy
 }
 
-// messageIDRE finds the identifier in a header.
+// messageIDRE extracts a well-formed Message-ID from a message header.
 var messageIDRE = regexp.MustCompile(`(?im)^message-id[ \t]*:[ \t]*(?:\r?\n[ \t]+)?(<[!-;=?-~]{1,250}>)`)
 
-// withID adds the identifier of the original, whose header is at the beginning of text.
+// withID returns a with the Message-ID from the header at the start of data.
 func (a attachedOriginal) withID(data []byte) attachedOriginal {
 	head, _, _ := bytes.Cut(data, []byte(crlf+crlf))
 	if m := messageIDRE.FindSubmatch(head); m != nil {
@@ -41,10 +41,9 @@ func (a attachedOriginal) withID(data []byte) attachedOriginal {
 	return a
 }
 
-// attachOriginal makes the third part by RET (RFC 3461 section 6.2): the whole
-// message only where a failure is reported, the sender asked for it, and it is
-// not too large. For a full account it is always the headers: the sender would
-// get back many large messages that nobody wants twice.
+// attachOriginal builds the third part of a DSN according to RET (RFC 3461 section 6.2). The full message is
+// attached only for a failure, if the sender requested it and it does not exceed maxReturn. Over-quota bounces
+// always have only the headers, because they would otherwise return many large messages.
 func attachOriginal(dsn *spool.PendingDSN, original io.Reader, maxReturn int64) (attachedOriginal, error) {
 	if original == nil {
 		return attachedOriginal{}, nil
@@ -61,8 +60,8 @@ func attachOriginal(dsn *spool.PendingDSN, original io.Reader, maxReturn int64) 
 	if err != nil {
 		return attachedOriginal{}, &OriginalError{err}
 	}
-	// A message with broken lines would need an encoding, and message/rfc822
-	// allows none (RFC 2046 section 5.2.1).
+	// A message with invalid lines would need a transfer encoding, which message/rfc822 does not allow (RFC 2046
+	// section 5.2.1).
 	if int64(len(data)) > maxReturn || !mailgen.HasValidLines(data) {
 		head, err := readHeaders(bytes.NewReader(data))
 		return headersPart(head, dsn.UTF8).withID(head), err
@@ -96,8 +95,7 @@ func headersPart(head []byte, utf8Mail bool) attachedOriginal {
 	return attachedOriginal{part: mailgen.Part{Header: contentHeaders("text/rfc822-headers", encoding), Content: content}, kind: "headers"}
 }
 
-// readHeaders reads up to the empty line, which it leaves out, and not more
-// than maxHeaderBytes.
+// readHeaders reads at most maxHeaderBytes of a message's header, excluding the empty line that ends it.
 func readHeaders(r io.Reader) ([]byte, error) {
 	br := bufio.NewReader(io.LimitReader(r, maxHeaderBytes))
 	var head []byte
@@ -108,8 +106,7 @@ func readHeaders(r io.Reader) ([]byte, error) {
 		}
 		switch {
 		case errors.Is(err, io.EOF):
-			// Cut off in the middle of a line by the limit, or a message
-			// without an end: half a header says nothing.
+			// The size limit or the end of the message cut off this line. Drop it unless it is the only line.
 			if len(head) == 0 && len(line) > 0 {
 				head = append(line, crlf...)
 			}

@@ -9,42 +9,41 @@ import (
 )
 
 const (
-	coalesceDelay       = 500 * time.Millisecond // in which most refusals of one message come together
+	coalesceDelay       = 500 * time.Millisecond // time to wait for further failures of the same message
 	limitWindow         = time.Hour
-	maxPendingPerSender = 1000      // for one sender; beyond them, what waits longest is told to nobody
-	maxPendingBytes     = 256 << 20 // bytes of the originals that are kept for them
+	maxPendingPerSender = 1000      // messages with waiting DSNs; beyond this, the oldest are discarded
+	maxPendingBytes     = 256 << 20 // total size of their retained originals, per sender
 )
 
-// rateLimiter decides who is told something now. Senders are easily forged: without it, one
-// message to a thousand customers could bring a stranger a thousand notifications, and a
-// thousand messages to one customer as well. So a sender gets one notification in an hour
-// about one message, and so many about all (limit). Nothing is forgotten for it: what is not
-// told now waits where it is owed, and is told later, with all else about its message.
+// rateLimiter limits DSNs to prevent backscatter. Without it, a forged sender could get a thousand DSNs for one
+// message to a thousand customers, or for a thousand messages to one customer. In each hour, a sender gets at most
+// one DSN per message and Config.PerSender in total. A DSN over the limit stays pending, and is later sent together
+// with the other records of its message. See decisionDiscard and evictExcess for the exceptions.
 //
-// It belongs to one goroutine. What it knows is lost with the process, or when another node
-// leads: then a sender may get twice as many in that hour.
+// A rateLimiter is not safe for concurrent use. Its state is lost on a restart or leader change, so a sender may
+// get twice the limit in that hour.
 type rateLimiter struct {
 	notifiedAt map[mail.ID]mail.Time
 	senders    map[mail.Address]*senderWindow
 }
 
-// senderWindow is what one sender got since then.
+// senderWindow tracks one sender's DSNs in the hour since start.
 type senderWindow struct {
 	start   mail.Time
 	sent    int
-	logged  bool         // the log knows that something waits
-	waiting []waitingDSN // in this pass
+	logged  bool         // reaching the limit has been logged
+	waiting []waitingDSN // rebuilt in each scan
 	size    int64
 }
 
-// waitingDSN is what is owed about one message that waits.
+// waitingDSN identifies the pending records of one message whose DSN is rate-limited.
 type waitingDSN struct {
 	created mail.Time
 	size    int64
 	keys    []spool.DSNKey
 }
 
-// beginScan is called before each pass over what is owed.
+// beginScan drops expired windows and clears the waiting lists. It must be called before each scan.
 func (r *rateLimiter) beginScan(now mail.Time) {
 	if r.notifiedAt == nil {
 		r.notifiedAt, r.senders = map[mail.ID]mail.Time{}, map[mail.Address]*senderWindow{}
@@ -62,21 +61,21 @@ func (r *rateLimiter) beginScan(now mail.Time) {
 	}
 }
 
-// windowExpired reports that an hour has gone by, or that the clock was set back.
+// windowExpired reports whether limitWindow has passed since at, or the clock was set back.
 func windowExpired(at, now mail.Time) bool { return now.Sub(at) >= limitWindow || now < at }
 
-// decision is what becomes of what is owed about one message.
+// decision is the rate limiter's result for the pending DSNs of one message.
 type decision uint8
 
 const (
 	decisionSend         decision = iota
-	decisionCoalesce              // more about the message may come in a moment
-	decisionDefer                 // it waits for its hour
-	decisionLimitReached          // the same, for a sender who has not waited in this hour
-	decisionDiscard               // news of a delay, which an hour later is none
+	decisionCoalesce              // wait briefly for further failures of the message
+	decisionDefer                 // wait for the next hour
+	decisionLimitReached          // like decisionDefer, when the sender first exceeds the limit in this hour
+	decisionDiscard               // discard a delay warning, which would be outdated in an hour
 )
 
-// decide is asked about each message in turn. rows are what is owed about it.
+// decide returns the decision for the pending records of one message, and counts a DSN that may be sent.
 func (r *rateLimiter) decide(dsns []spool.PendingDSN, now mail.Time, limit int) decision {
 	dsn := &dsns[0]
 	if age := now.Sub(dsn.Created); 0 <= age && age < coalesceDelay {
@@ -90,7 +89,7 @@ func (r *rateLimiter) decide(dsns []spool.PendingDSN, now mail.Time, limit int) 
 	_, notified := r.notifiedAt[dsn.Key.ID]
 	if !notified && win.sent < limit {
 		win.sent++
-		if !onlyDelays(dsns) { // who hears that it is late must not wait for the end
+		if !onlyDelays(dsns) { // a delay warning must not delay a later bounce
 			r.notifiedAt[dsn.Key.ID] = now
 		}
 		return decisionSend
@@ -117,9 +116,9 @@ func onlyDelays(dsns []spool.PendingDSN) bool {
 	})
 }
 
-// evictExcess gives back what is too much for a sender to wait: what has waited longest, so that
-// forgeries do not keep a later failure of the sender's own mail from being told. Rows are
-// read in the order of their messages, and one that was tried for days is new here.
+// evictExcess removes and returns the waiting DSNs that exceed a sender's backlog limits. It evicts the oldest, so
+// that forged mail cannot suppress a later bounce of the sender's own mail. Age is the DSN's creation time and not
+// the scan order, which follows message IDs: a message that was retried for days has a new DSN.
 func (r *rateLimiter) evictExcess(from mail.Address) (keys []spool.DSNKey) {
 	win := r.senders[from]
 	for win != nil && (len(win.waiting) > maxPendingPerSender || win.size > maxPendingBytes && len(win.waiting) > 1) {
@@ -136,7 +135,7 @@ func (r *rateLimiter) evictExcess(from mail.Address) (keys []spool.DSNKey) {
 	return keys
 }
 
-// refund takes back that a sender was told.
+// refund undoes the accounting of decide for a DSN that could not be sent.
 func (r *rateLimiter) refund(dsn *spool.PendingDSN) {
 	delete(r.notifiedAt, dsn.Key.ID)
 	if win := r.senders[dsn.From]; win != nil {

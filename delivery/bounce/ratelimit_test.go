@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// addFailure adds what is owed about one message, a row for each customer.
+// addFailure adds a pending DSN for each customer, all for the same message.
 func (f *fixture) addFailure(number int, from mail.Address, customers ...string) {
 	f.mu.Lock()
 	for _, c := range customers {
@@ -47,7 +47,7 @@ func withRateLimit(t *testing.T, limit int, fn func(t *testing.T, f *fixture)) {
 	})
 }
 
-// Whoever forges a sender must not bring him a notification for each customer.
+// A forged sender must not get a separate DSN for each customer.
 func TestOneMessageMakesOneNotification(t *testing.T) {
 	withRateLimit(t, 10, func(t *testing.T, f *fixture) {
 		var customers []string
@@ -69,7 +69,7 @@ func TestOneMessageMakesOneNotification(t *testing.T) {
 				t.Errorf("%s is not named", c)
 			}
 		}
-		f.addFailure(1, "els@example.org", "late", "later") // their servers were off
+		f.addFailure(1, "els@example.org", "late", "later") // these customers' servers were offline
 		time.Sleep(30 * time.Minute)
 		if n := len(f.sentTo("els@example.org")); n != 1 {
 			t.Errorf("told %d times within the hour", n)
@@ -103,7 +103,7 @@ func TestExcessDSNsWaitForNextHour(t *testing.T) {
 	})
 }
 
-// What waits keeps the originals, and the disk is not a stranger's.
+// Pending DSNs retain their original messages, so an external sender could otherwise fill the disk.
 func TestPendingDSNsPerSenderAreBounded(t *testing.T) {
 	withRateLimit(t, 1, func(t *testing.T, f *fixture) {
 		for i := range maxPendingPerSender + 11 {
@@ -116,8 +116,8 @@ func TestPendingDSNsPerSenderAreBounded(t *testing.T) {
 	})
 }
 
-// Anna's own letters fail after a stranger's under her name: one that was sent after them, and
-// one from before, whose server was off for days and which is therefore read first.
+// Two real messages from Anna fail after a flood of forgeries in her name. One was sent after the flood. The other
+// was sent earlier, to a server that was offline for days, so the scan reads it first.
 func TestForgeriesDoNotDropALaterRealFailure(t *testing.T) {
 	withRateLimit(t, 1, func(t *testing.T, f *fixture) {
 		f.seq = 1
@@ -138,7 +138,7 @@ func TestForgeriesDoNotDropALaterRealFailure(t *testing.T) {
 			strings.Count(f.log.String(), "too many DSNs pending for anna@example.org") != 101 {
 			t.Errorf("dropped %v, left %d", n, f.NumPending())
 		}
-		f.server.SetConfig(Config{Locale: "en", Parallel: 4}) // no limit: all that waits is told
+		f.server.SetConfig(Config{Locale: "en", Parallel: 4}) // remove the limit to send all waiting DSNs
 		time.Sleep(2 * time.Minute)
 		sent := strings.Join(f.sentTo("anna@example.org"), "")
 		for _, c := range []string{"new", "old"} {
@@ -149,7 +149,6 @@ func TestForgeriesDoNotDropALaterRealFailure(t *testing.T) {
 	})
 }
 
-// An attempt that failed is no notification.
 func TestFailedSendDoesNotCountTowardLimit(t *testing.T) {
 	withRateLimit(t, 1, func(t *testing.T, f *fixture) {
 		f.mu.Lock()
@@ -179,7 +178,7 @@ func TestOperatorReasonIsRedacted(t *testing.T) {
 	}
 }
 
-// A sender hears that his message is late. When it fails soon after, he hears that at once, and not in an hour.
+// A bounce shortly after a delay warning for the same message is sent immediately, not an hour later.
 func TestDelayWarningDoesNotDelayBounce(t *testing.T) {
 	withRateLimit(t, 10, func(t *testing.T, f *fixture) {
 		f.addFailure(1, "els@example.org", "jansen")

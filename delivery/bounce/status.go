@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	foldWidth     = 76                          // where the lines of words are broken
-	maxWordBytes  = 900                         // a longer word is broken too: with the field's name a line stays below 998
-	maxFieldBytes = 2 * spool.MaxReplyTextBytes // the rest is cut off
+	foldWidth     = 76                          // line width for folded free-text fields
+	maxWordBytes  = 900                         // longer words are split, so that a line with its field name stays below 998
+	maxFieldBytes = 2 * spool.MaxReplyTextBytes // longer values are truncated
 )
 
-// actionsBySeverity are the actions, the worst first.
+// actionsBySeverity lists the DSN actions, most severe first.
 var actionsBySeverity = []spool.NotifyAction{spool.NotifyFailed, spool.NotifyDelayed, spool.NotifyRelayed}
 
-// actionOf takes an action that this build does not know for a failure.
+// actionOf returns the recipient's action. An action unknown to this build counts as a failure.
 func actionOf(r spool.DSNRecipient) spool.NotifyAction {
 	if r.Action == spool.NotifyDelayed || r.Action == spool.NotifyRelayed {
 		return r.Action
@@ -27,7 +27,7 @@ func actionOf(r spool.DSNRecipient) spool.NotifyAction {
 	return spool.NotifyFailed
 }
 
-// actionName is the value of RFC 3464 section 2.3.3.
+// actionName returns the value of the Action field (RFC 3464 section 2.3.3).
 func actionName(a spool.NotifyAction) string {
 	switch a {
 	case spool.NotifyDelayed:
@@ -38,7 +38,7 @@ func actionName(a spool.NotifyAction) string {
 	return "failed"
 }
 
-// worstAction is the action that the subject tells.
+// worstAction returns the most severe action among the recipients, which determines the DSN's subject.
 func worstAction(dsn *spool.PendingDSN) spool.NotifyAction {
 	for _, a := range actionsBySeverity {
 		for _, r := range dsn.To {
@@ -50,9 +50,8 @@ func worstAction(dsn *spool.PendingDSN) spool.NotifyAction {
 	return spool.NotifyFailed
 }
 
-// statusPart is the part that programs read (RFC 3464 section 2). With
-// international addresses it is the one of RFC 6533 section 4, which may carry
-// them as they are.
+// statusPart builds the machine-readable part of a DSN (RFC 3464 section 2). For internationalized recipient
+// addresses it uses message/global-delivery-status, which allows UTF-8 (RFC 6533 section 4).
 func statusPart(dsn *spool.PendingDSN, hostname string) mailgen.Part {
 	global := false
 	for _, r := range dsn.To {
@@ -87,14 +86,15 @@ type statusWriter struct {
 	global bool // UTF-8 is allowed
 }
 
-// field writes one field on one line, if that is possible at all: an address or
-// identifier that is broken compares equal to nothing.
+// field writes a field without folding if possible, because a folded address or identifier would no longer match
+// the original.
 func (s *statusWriter) field(name, value string) { s.write(name, value, maxWordBytes) }
 
 // foldedField writes a field of free text, folded.
 func (s *statusWriter) foldedField(name, value string) { s.write(name, value, foldWidth) }
 
-// write makes the value harmless, so that no caller can forget it.
+// write writes a field, folded at width. It sanitizes and truncates the value itself, so that no caller can omit
+// that.
 func (s *statusWriter) write(name, value string, width int) {
 	value = mailgen.Printable(value, s.global)
 	if len(value) > maxFieldBytes {
@@ -131,7 +131,7 @@ func (s *statusWriter) recipient(r spool.DSNRecipient) {
 	case r.Reply.Code != 0:
 		s.foldedField("Diagnostic-Code", "smtp; "+r.Reply.String())
 	case r.Reply.Text != "":
-		// Not words of SMTP: a name or route could not be reached.
+		// The text is a local error, such as a failed lookup or connection, and not an SMTP reply.
 		s.foldedField("Diagnostic-Code", "x-bsmtpd; "+r.Reply.Text)
 	}
 	if r.LastAttempt != 0 {
@@ -142,8 +142,8 @@ func (s *statusWriter) recipient(r spool.DSNRecipient) {
 	}
 }
 
-// statusOf is the Status field: the other side's code where it fits the action,
-// else one that says the cause (RFC 3464 section 2.3.4).
+// statusOf returns the value of the Status field (RFC 3464 section 2.3.4). It is the reply's status code if that is
+// consistent with the action, and otherwise a code for the cause.
 func statusOf(r spool.DSNRecipient) mail.Status {
 	status := r.Reply.Status
 	switch actionOf(r) {
@@ -172,8 +172,7 @@ func statusOf(r spool.DSNRecipient) mail.Status {
 	return mail.Status{5, 0, 0}
 }
 
-// xtext encodes what would not survive in a field (RFC 3461 section 4), and
-// leaves everything else readable.
+// xtext encodes control and non-ASCII bytes as in RFC 3461 section 4, and leaves all other bytes readable.
 func xtext(s string) string {
 	var b strings.Builder
 	for i := range len(s) {
@@ -186,7 +185,7 @@ func xtext(s string) string {
 	return b.String()
 }
 
-// sanitizeAtom keeps of an address type what may stand in one.
+// sanitizeAtom removes the characters that are not allowed in an address type.
 func sanitizeAtom(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '-' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' {

@@ -1,5 +1,8 @@
-// Package dispatch carries the sessions that a leader gives to other nodes: over one HTTP/2
-// call to each, which stays open.
+// Package dispatch carries the leader's delivery assignments to other nodes, over one long-lived HTTP/2 stream per
+// node.
+//
+// Dispatcher is the leader's side and implements delivery.Remote. Server is the receiving side. ElectionTimeout
+// determines when a node without a leader stops delivering and when its claims are released.
 package dispatch
 
 import (
@@ -15,40 +18,40 @@ import (
 	"bsmtpd/mail"
 )
 
-// Deps are what Lines need of the cluster.
+// Deps are the dependencies of a Dispatcher.
 type Deps struct {
-	Client          *http.Client                    // reaches a node by its name
+	Client          *http.Client                    // accepts node names as hostnames
 	Peers           func() []string                 // names of the other nodes
-	SinceContact    func(node string) time.Duration // see cluster.Node
-	SelfFences      func(node string) bool          // likewise
+	SinceContact    func(node string) time.Duration // see cluster.Node.SinceContact
+	SelfFences      func(node string) bool          // reports whether a node stops delivering when it has no leader
 	ElectionTimeout ElectionTimeout
 	Log             *slog.Logger
 }
 
-// Dispatcher are the leader's lines to the other nodes. A node that is alone has none, and a
-// nil *Lines.
+// Dispatcher maintains the leader's streams to the other nodes and assigns sessions over them. A single node has a
+// nil *Dispatcher.
 type Dispatcher struct {
 	Deps
 	url                         func(node, path string) string
-	idleTimeout, reconnectDelay time.Duration // streamIdleTimeout and streamReconnectDelay
-	queryTimeout                time.Duration // idleQueryTimeout
+	idleTimeout, reconnectDelay time.Duration // streamIdleTimeout and streamReconnectDelay, except in tests
+	queryTimeout                time.Duration // idleQueryTimeout, except in tests
 
-	leaderChanged chan struct{} // 1 deep: leads has changed
+	leaderChanged chan struct{} // capacity 1; signaled by SetLeader
 
 	mu      sync.Mutex // guards what follows
 	leader  bool
-	streams map[string]*stream // one for each member, while this node leads
+	streams map[string]*stream // one per peer while this node is the leader
 }
 
 var _ delivery.Remote = (*Dispatcher)(nil)
 
-// New makes the lines of a node that follows.
+// New returns a Dispatcher that starts as a follower.
 func New(d Deps) *Dispatcher {
 	return &Dispatcher{Deps: d, url: func(node, path string) string { return "https://" + node + path },
 		idleTimeout: streamIdleTimeout, reconnectDelay: streamReconnectDelay, queryTimeout: idleQueryTimeout, leaderChanged: make(chan struct{}, 1), streams: map[string]*stream{}}
 }
 
-// SetLeader says whether this node leads: only a leader has lines. It does not block.
+// SetLeader sets whether this node is the leader. Only the leader keeps streams open. SetLeader never blocks.
 func (d *Dispatcher) SetLeader(on bool) {
 	d.mu.Lock()
 	d.leader = on
@@ -59,7 +62,7 @@ func (d *Dispatcher) SetLeader(on bool) {
 	}
 }
 
-// Run keeps the lines until ctx ends.
+// Run maintains the streams until ctx is done. On a nil Dispatcher, it only waits for ctx.
 func (d *Dispatcher) Run(ctx context.Context) error {
 	if d == nil {
 		<-ctx.Done()
@@ -82,7 +85,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	}
 }
 
-// reconcile brings the lines in step with the members.
+// reconcile opens and closes streams to match the current peers and this node's role.
 func (d *Dispatcher) reconcile(ctx context.Context, wg *sync.WaitGroup) {
 	peers := d.Peers()
 	d.mu.Lock()

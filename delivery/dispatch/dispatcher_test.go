@@ -18,14 +18,14 @@ import (
 	"bsmtpd/spool"
 )
 
-// fakeRunner is a node that can be told how its sessions go.
+// fakeRunner is a sessionRunner whose sessions last until the test ends them.
 type fakeRunner struct {
 	limit int
 
 	mu       sync.Mutex // guards what follows
 	sessions map[spool.QueueName]delivery.Assignment
-	canceled int                             // calls that ended before their sessions
-	done     map[spool.QueueName]chan string // closed or told: the session ends
+	canceled int                             // Serve calls canceled before their sessions ended
+	done     map[spool.QueueName]chan string // closing a channel ends its session
 	closed   bool
 }
 
@@ -73,7 +73,7 @@ func (runner *fakeRunner) finish(q spool.QueueName) {
 	close(runner.done[q])
 }
 
-// startTwoNodes are a leader's lines, and a worker over real HTTP/2.
+// startTwoNodes returns a Dispatcher and a fakeRunner that it reaches over real HTTP/2.
 func startTwoNodes(t *testing.T, limit int) (*Dispatcher, *fakeRunner, *httptest.Server) {
 	runner := &fakeRunner{limit: limit, sessions: map[spool.QueueName]delivery.Assignment{}, done: map[spool.QueueName]chan string{}}
 	srv := httptest.NewUnstartedServer(streamHandler{func() sessionRunner { return runner }})
@@ -126,7 +126,7 @@ func TestManySessionsOverOneStream(t *testing.T) {
 	if n := d.Nodes()[0]; n.Sessions != 1000 {
 		t.Fatal(n)
 	}
-	const sessions = 600 // more than calls may be at work over one link
+	const sessions = 600 // more than the limit on concurrent RPCs per link
 	var claims, ends sync.WaitGroup
 	claims.Add(sessions)
 	for i := range sessions {
@@ -170,7 +170,7 @@ func TestAFullNodeSaysSo(t *testing.T) {
 	runner.finish(testQueue(1))
 }
 
-// What was given over a line that breaks may have begun, so nobody may say it has not.
+// A session assigned over a broken stream may have started, so the error must not be ErrNotStarted.
 func TestBrokenStreamReconnects(t *testing.T) {
 	d, runner, srv := startTwoNodes(t, 10)
 	d.SetLeader(true)
@@ -222,7 +222,7 @@ func TestFormerLeaderClosesStreams(t *testing.T) {
 func TestANodeThatSaysNothingIsNotUsable(t *testing.T) {
 	var streams atomic.Int64
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if streams.Add(1) > 1 { // the first was given up
+		if streams.Add(1) > 1 { // the first stream has timed out
 			http.Error(w, "no more", http.StatusServiceUnavailable)
 			return
 		}
@@ -260,14 +260,14 @@ func TestInvalidStreamIsRejected(t *testing.T) {
 	for _, body := range []string{"nonsense\n", `{"id":0,"queue":"account/c1"}` + "\n", `{"id":1,"queue":"` + string(bytes.Repeat([]byte("x"), maxMessageBytes)) + "\n"} {
 		r := httptest.NewRequest("POST", pushPath, bytes.NewReader([]byte(body)))
 		r.ProtoMajor = 2
-		streamHandler{func() sessionRunner { return runner }}.ServeHTTP(httptest.NewRecorder(), r) // and it ends
+		streamHandler{func() sessionRunner { return runner }}.ServeHTTP(httptest.NewRecorder(), r) // must return
 	}
 	if runner.running() != 0 {
 		t.Fatal("nonsense was pushed")
 	}
 }
 
-// instantRunner is a node whose sessions take no time.
+// instantRunner is a sessionRunner whose sessions end immediately.
 type instantRunner struct{}
 
 func (instantRunner) Serve(_ context.Context, a delivery.Assignment, onClaim func()) (delivery.Report, error) {

@@ -16,28 +16,30 @@ import (
 	"bsmtpd/spool"
 )
 
-// idleQueryPath is the call that asks a node which of some queues it pushes no more, or to
-// ask another node that: the way from here to there may be the only one that is cut.
+// idleQueryPath is the RPC that asks a node which of the given queues it is not delivering. The query can be
+// relayed through a third node, in case only the direct link is down.
 const idleQueryPath = "/v1/pushing"
 
 const (
-	maxIdleQueryBytes = 1 << 20         // bytes of a question or an answer
-	idleQueryTimeout  = 2 * time.Second // for a node's answer; whoever asks it for others waits twice as long
+	maxIdleQueryBytes = 1 << 20         // maximum size of a request or response
+	idleQueryTimeout  = 2 * time.Second // for a direct query; a relayed query gets twice as long
 )
 
+// idleQuery asks which of Queues have no session on Node.
 type idleQuery struct {
 	Node   string            `json:"node"`
 	Queues []spool.QueueName `json:"queues"`
 }
 
+// idleResponse is the result of an idleQuery.
 type idleResponse struct {
-	Responded   bool              `json:"known"`             // the node has answered
-	Idle        []spool.QueueName `json:"idle,omitempty"`    // then: what it does not push
-	ConnRefused bool              `json:"refused,omitempty"` // nobody listens at its port
+	Responded   bool              `json:"known"`             // the queried node responded
+	Idle        []spool.QueueName `json:"idle,omitempty"`    // if Responded, the queues without a session
+	ConnRefused bool              `json:"refused,omitempty"` // the node refused the connection
 }
 
-// serveIdleQuery answers also while this node starts: then it pushes nothing, and what it
-// had claimed before is nobody's.
+// serveIdleQuery answers a query about this node, or relays a query about another node. It also works during
+// startup, when it reports all queues as idle, because claims from before the restart have no session.
 func (s Server) serveIdleQuery(w http.ResponseWriter, r *http.Request) {
 	var q idleQuery
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxIdleQueryBytes)).Decode(&q); err != nil {
@@ -62,7 +64,7 @@ func (s Server) serveIdleQuery(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(res)
 }
 
-// queryIdle asks a node, about itself or another one.
+// queryIdle sends q to node, which relays it unless it is q.Node.
 func (d *Dispatcher) queryIdle(ctx context.Context, node string, q idleQuery, timeout time.Duration) (res idleResponse) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -87,10 +89,9 @@ func (d *Dispatcher) queryIdle(ctx context.Context, node string, q idleQuery, ti
 
 // FindOrphans implements delivery.Remote.
 //
-// A port that refuses is proof only if nobody else gets an answer either, and if the node
-// is silent on the connections that it had. Should all of that be so, and the node live
-// behind a firewall that refuses in its name, it hears of no leader, and begins no message
-// after contactStaleAfter.
+// A refused connection shows that the node is down only if no peer gets a response either and its existing
+// connections have been silent for deadAfter. The node could still be running behind a firewall that refuses
+// connections. In that case it has no leader, so it starts no new message after contactStaleAfter.
 func (d *Dispatcher) FindOrphans(ctx context.Context, node string, queues []spool.QueueName) ([]spool.QueueName, string, error) {
 	q := idleQuery{node, queues}
 	res := d.queryIdle(ctx, node, q, d.queryTimeout)
@@ -109,7 +110,7 @@ func (d *Dispatcher) FindOrphans(ctx context.Context, node string, queues []spoo
 	return nil, "", mail.Fail(mail.Unavailable, "node "+node+" is not responding")
 }
 
-// queryViaPeers asks all others about a node that has not answered this one.
+// queryViaPeers relays q through all other peers. It returns best if none of them gets a response.
 func (d *Dispatcher) queryViaPeers(ctx context.Context, q idleQuery, best idleResponse) idleResponse {
 	var mu sync.Mutex
 	var wg sync.WaitGroup

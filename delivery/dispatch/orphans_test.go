@@ -15,7 +15,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// startingNodeHandler is a node that is asked before it pushes anything.
+// startingNodeHandler returns the idle query handler of a node that has not started delivering.
 func startingNodeHandler(name string, dispatcher *Dispatcher) http.Handler {
 	srv := Server{Node: name, Pusher: func() *delivery.Pusher { return new(delivery.Pusher) }, Ready: func() bool { return false }, Dispatcher: func() *Dispatcher { return dispatcher }}
 	return srv.Handlers()["POST "+idleQueryPath]
@@ -25,15 +25,15 @@ func TestFindOrphans(t *testing.T) {
 	queues := []spool.QueueName{testQueue(1), testQueue(2)}
 	n2 := httptest.NewServer(startingNodeHandler("n2", nil))
 	defer n2.Close()
-	const dead = "http://127.0.0.1:1" // its port refuses
+	const dead = "http://127.0.0.1:1" // refuses connections
 	unreachable := httptest.NewServer(http.NotFoundHandler())
 	defer unreachable.Close()
 	for name, c := range map[string]struct {
-		from, fromPeer string // where n2 is for the leader, and for n3
+		from, fromPeer string // the URL of n2 as seen by the leader and by n3
 		sinceContact   time.Duration
 		selfFences     bool
 		election       ElectionTimeout
-		want           string // why; empty: that is not known
+		want           string // expected reason; empty if FindOrphans must fail
 	}{
 		"it says so":                      {from: n2.URL, fromPeer: unreachable.URL, want: "no longer delivering"},
 		"it says so to another":           {from: unreachable.URL, fromPeer: n2.URL, want: "no longer delivering"},
@@ -66,7 +66,7 @@ func TestFindOrphans(t *testing.T) {
 	}
 }
 
-// By the time at which a leader gives its queues away, a node must have stopped to push them.
+// A node must have stopped delivering by the time the leader reassigns its queues.
 func TestANodeWithoutALeaderGivesUpBeforeOthersTakeOver(t *testing.T) {
 	for _, p := range []ElectionTimeout{0, ElectionTimeout(defaultElectionTimeout), ElectionTimeout(4 * defaultElectionTimeout)} {
 		expiry := p.scale(orphanedAfter)

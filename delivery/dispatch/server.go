@@ -6,15 +6,16 @@ import (
 	"bsmtpd/delivery"
 )
 
-// Server answers what other nodes ask of this one. They may ask before its parts are built.
+// Server handles the dispatch RPCs from other nodes. Requests may arrive before the node's components have been
+// created.
 type Server struct {
-	Node       string                  // its name
-	Pusher     func() *delivery.Pusher // nil: not built yet
-	Ready      func() bool             // it takes sessions
-	Dispatcher func() *Dispatcher      // looked at once there is a Pusher
+	Node       string                  // this node's name
+	Pusher     func() *delivery.Pusher // returns nil until the Pusher exists
+	Ready      func() bool             // reports whether the node accepts sessions
+	Dispatcher func() *Dispatcher      // called only once the Pusher exists
 }
 
-// Handlers are the handlers, by pattern.
+// Handlers returns the RPC handlers, keyed by http.ServeMux pattern.
 func (s Server) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
 		pushPath:                streamHandler{s.runner},
@@ -22,7 +23,7 @@ func (s Server) Handlers() map[string]http.Handler {
 	}
 }
 
-// runner is whoever takes sessions of a leader; nil: nobody does yet.
+// runner returns the Pusher, or nil if the node does not accept sessions yet.
 func (s Server) runner() sessionRunner {
 	if p := s.Pusher(); p != nil && s.Ready() {
 		return p

@@ -18,7 +18,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// stream is the line to one node. It is opened again whenever it breaks.
+// stream is the leader's dispatch stream to one node. It reconnects after every failure.
 type stream struct {
 	node   string
 	url    string
@@ -29,17 +29,17 @@ type stream struct {
 	idleTimeout, reconnectDelay time.Duration
 
 	mu       sync.Mutex  // guards what follows
-	conn     *streamConn // nil: it is not
+	conn     *streamConn // nil while disconnected
 	capacity delivery.Capacity
 	lastID   uint64
 }
 
-// streamConn is a line as long as it holds.
+// streamConn is one connection of a stream.
 type streamConn struct {
 	out  chan []byte
-	done chan struct{} // closed when it breaks
+	done chan struct{} // closed when the connection ends
 
-	pending map[uint64]chan event // guarded by the line's mutex
+	pending map[uint64]chan event // by assignment ID; guarded by stream.mu
 }
 
 func (s *stream) currentCapacity() delivery.Capacity {
@@ -51,9 +51,9 @@ func (s *stream) currentCapacity() delivery.Capacity {
 	return s.capacity
 }
 
-// push sends one assignment and hears of it.
+// push sends one assignment and waits for its result.
 func (s *stream) push(ctx context.Context, a delivery.Assignment, onClaim func()) (delivery.Report, error) {
-	events := make(chan event, 2) // all that can come: claimed, and ended or refused
+	events := make(chan event, 2) // at most two events: claimed, then ended or refused
 	s.mu.Lock()
 	c := s.conn
 	s.lastID++
@@ -89,7 +89,7 @@ func (s *stream) push(ctx context.Context, a delivery.Assignment, onClaim func()
 			return delivery.Report{}, context.Cause(ctx)
 		case <-c.done:
 			select {
-			case e = <-events: // it came before the line broke
+			case e = <-events: // the event arrived before the connection ended
 			default:
 				return delivery.Report{}, errors.New("lost the dispatch stream to node " + s.node)
 			}
@@ -109,7 +109,7 @@ func (s *stream) push(ctx context.Context, a delivery.Assignment, onClaim func()
 	}
 }
 
-// run opens the line again and again until ctx ends.
+// run keeps the stream connected until ctx is done.
 func (s *stream) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		err := s.runOnce(ctx)
@@ -122,7 +122,7 @@ func (s *stream) run(ctx context.Context) {
 	}
 }
 
-// runOnce opens the line and uses it until it breaks.
+// runOnce opens a connection and uses it until it fails.
 func (s *stream) runOnce(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -130,7 +130,7 @@ func (s *stream) runOnce(ctx context.Context) error {
 	defer idleTimer.Stop()
 	r, w := io.Pipe()
 	defer w.Close()
-	// net/http does not look at ctx while it waits for more of the body.
+	// net/http does not check ctx while it is blocked reading the request body.
 	defer context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })()
 	c := &streamConn{out: make(chan []byte, sendBuffer), done: make(chan struct{}), pending: map[uint64]chan event{}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url, r)
@@ -148,7 +148,7 @@ func (s *stream) runOnce(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer w.Close() // ends a write
+	defer w.Close() // unblocks writeLoop
 	defer close(c.done)
 	wg.Go(func() { c.writeLoop(w) })
 	s.setConn(c)
@@ -166,7 +166,7 @@ func (s *stream) setConn(c *streamConn) {
 	s.conn, s.capacity = c, delivery.Capacity{}
 }
 
-// writeLoop sends what is to be sent; messages that wait share a frame.
+// writeLoop writes queued assignments, combining all that are waiting into one frame.
 func (c *streamConn) writeLoop(w io.Writer) {
 	for {
 		var data []byte
@@ -179,12 +179,12 @@ func (c *streamConn) writeLoop(w io.Writer) {
 			data = append(data, <-c.out...)
 		}
 		if _, err := w.Write(data); err != nil {
-			return // the reader finds out
+			return // readLoop detects the failure
 		}
 	}
 }
 
-// readLoop hands out what comes up the line.
+// readLoop reads the node's events, stores its capacity, and passes the other events to the waiting push calls.
 func (s *stream) readLoop(body io.Reader, c *streamConn, onEvent func()) error {
 	scanner := bufio.NewScanner(body)
 	scanner.Buffer(nil, maxMessageBytes)
@@ -203,7 +203,7 @@ func (s *stream) readLoop(body io.Reader, c *streamConn, onEvent func()) error {
 		if events != nil {
 			select {
 			case events <- e:
-			default: // more than there can be; nobody waits for it
+			default: // drop unexpected extra events
 			}
 		}
 	}

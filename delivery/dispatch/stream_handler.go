@@ -13,41 +13,39 @@ import (
 	"bsmtpd/mail"
 )
 
-// pushPath is the call over which a leader gives sessions to a node. One call is a
-// line that stays open: assignments go down in the request's body, and what becomes of
-// them comes up in the answer's, a line of JSON each. (A call for each session was the
-// first idea. A link bounds how many are at work at one time, and proposals would wait
-// behind sessions that take an hour.)
+// pushPath is the RPC with which the leader assigns sessions to a node. It is a long-lived bidirectional stream of
+// JSON lines: assignments in the request body and events in the response body. One RPC per session would not work,
+// because a link between nodes limits concurrent RPCs, so proposals would wait behind hour-long sessions.
 const pushPath = "/v1/push"
 
 const (
-	maxMessageBytes      = 16 << 10        // of one message on a push line
-	heartbeatInterval    = time.Second     // between two messages about the node's capacity
-	eventBuffer          = 256             // that wait to be written
-	maxAssigned          = 20_000          // sessions of one line: delivery.sessions may not be more
-	streamIdleTimeout    = 5 * time.Second // a line of which nothing is heard is given up
-	streamReconnectDelay = time.Second     // between two tries to open one
-	memberPollInterval   = time.Second     // between two looks who is a member
-	sendBuffer           = 256             // that wait to be sent
+	maxMessageBytes      = 16 << 10        // maximum size of an assignment or event
+	heartbeatInterval    = time.Second     // time between capacity events
+	eventBuffer          = 256             // events waiting to be written
+	maxAssigned          = 20_000          // sessions per stream; the maximum of delivery.sessions
+	streamIdleTimeout    = 5 * time.Second // a stream without events for this long is closed
+	streamReconnectDelay = time.Second     // time between connection attempts
+	memberPollInterval   = time.Second     // how often the list of peers is checked
+	sendBuffer           = 256             // assignments waiting to be sent
 )
 
-// assignment is what goes down a push line.
+// assignment is a message from the leader on a dispatch stream.
 type assignment struct {
 	ID uint64 `json:"id"`
 	delivery.Assignment
 }
 
-// event is what comes up.
+// event is a message to the leader on a dispatch stream.
 type event struct {
-	ID       uint64             `json:"id,omitempty"` // 0: it is about the node
+	ID       uint64             `json:"id,omitempty"` // the assignment's ID; 0 for a capacity event
 	Capacity *delivery.Capacity `json:"capacity,omitempty"`
 	Claimed  bool               `json:"claimed,omitempty"`
 	Ended    *delivery.Report   `json:"ended,omitempty"`
-	Refused  string             `json:"refused,omitempty"` // there was no session
-	Full     bool               `json:"full,omitempty"`    // because all places are taken
+	Refused  string             `json:"refused,omitempty"` // why no session was started
+	Full     bool               `json:"full,omitempty"`    // the refusal was for lack of a free slot
 }
 
-// sessionRunner pushes what it is given.
+// sessionRunner runs assigned delivery sessions.
 type sessionRunner interface {
 	Serve(ctx context.Context, a delivery.Assignment, onClaim func()) (delivery.Report, error)
 	Capacity() delivery.Capacity
@@ -55,7 +53,7 @@ type sessionRunner interface {
 
 var _ sessionRunner = (*delivery.Pusher)(nil)
 
-// streamHandler takes sessions of leaders. who gives nil while there is nobody yet.
+// streamHandler serves a leader's dispatch stream. runner returns nil while the node is starting.
 type streamHandler struct{ runner func() sessionRunner }
 
 var _ http.Handler = streamHandler{}
@@ -75,7 +73,7 @@ func (h streamHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel() // the sessions go on: their claims stand in the rows
+	defer cancel() // the sessions continue, because their claims are in the replicated state
 	events := make(chan event, eventBuffer)
 	go func() {
 		defer cancel()
@@ -85,7 +83,7 @@ func (h streamHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	writeEvents(ctx, w, runner, events)
 }
 
-// readAssignments takes what comes down a line until it ends.
+// readAssignments starts a session for each assignment in the request body, until the body ends.
 func readAssignments(ctx context.Context, r *http.Request, runner sessionRunner, events chan<- event) {
 	var active atomic.Int64
 	scanner := bufio.NewScanner(r.Body)
@@ -99,7 +97,7 @@ func readAssignments(ctx context.Context, r *http.Request, runner sessionRunner,
 	for scanner.Scan() {
 		var a assignment
 		if err := json.Unmarshal(scanner.Bytes(), &a); err != nil || a.ID == 0 {
-			return // not a leader that we understand: it hears so from the end of the line
+			return // malformed assignment; closing the stream reports the failure
 		}
 		if active.Load() >= maxAssigned {
 			emit(event{ID: a.ID, Refused: "too many sessions on one dispatch stream", Full: true})
@@ -119,8 +117,8 @@ func readAssignments(ctx context.Context, r *http.Request, runner sessionRunner,
 	}
 }
 
-// writeEvents writes what is to be told, and every moment what the node can take: that is the
-// line's sign of life as well.
+// writeEvents writes events to the response. It also sends the node's capacity periodically, which serves as the
+// heartbeat.
 func writeEvents(ctx context.Context, w http.ResponseWriter, runner sessionRunner, events <-chan event) {
 	enc, rc := json.NewEncoder(w), http.NewResponseController(w)
 	tick := time.NewTicker(heartbeatInterval)
@@ -141,7 +139,7 @@ func writeEvents(ctx context.Context, w http.ResponseWriter, runner sessionRunne
 			err = sendCapacity()
 		case e := <-events:
 			err = enc.Encode(e)
-			for n := len(events); n > 0 && err == nil; n-- { // they share a frame
+			for n := len(events); n > 0 && err == nil; n-- { // send waiting events in one frame
 				err = enc.Encode(<-events)
 			}
 		}

@@ -6,31 +6,29 @@ import (
 	"bsmtpd/delivery/session"
 )
 
-// ElectionTimeout is node.cluster.election, by which the times below grow.
+// ElectionTimeout is the node.cluster.election setting, which scales the timeouts below.
 //
-// A node that hears of no leader gives up what it pushes, step by step, and the leader
-// gives it to others a little later. The times are those of the default, and longer where
-// the setting is.
+// A node without contact to a leader stops delivering in stages, and the leader reassigns its queues shortly
+// afterward. The constants apply to the default setting and grow in proportion to a longer one.
 type ElectionTimeout time.Duration
 
 const (
-	contactStaleAfter = 15 * time.Second // so long it begins messages
-	contactLostAfter  = 25 * time.Second // so long it writes on at those that it has begun
-	orphanedAfter     = 30 * time.Second // after that its claims are over
+	contactStaleAfter = 15 * time.Second // the node stops starting messages
+	contactLostAfter  = 25 * time.Second // the node stops writing the messages in flight
+	orphanedAfter     = 30 * time.Second // the leader releases the node's claims
 
-	deadAfter = 1500 * time.Millisecond // of silence, beside a port that refuses
+	deadAfter = 1500 * time.Millisecond // silence after which a node that refuses connections counts as down
 )
 
-// defaultElectionTimeout is the setting's default.
+// defaultElectionTimeout is the default of node.cluster.election.
 const defaultElectionTimeout = 750 * time.Millisecond
 
-// scale is one of the times above, as this node counts it.
+// scale multiplies d by the ratio of t to the default. The result is never less than d.
 func (t ElectionTimeout) scale(d time.Duration) time.Duration {
 	return max(d, time.Duration(float64(d)*float64(t)/float64(defaultElectionTimeout)))
 }
 
-// LeaderContact says how far a node may rely on its claims that has been without a leader for so
-// long.
+// LeaderContact returns how far a node can rely on its claims after sinceContact without a leader.
 func (t ElectionTimeout) LeaderContact(sinceContact time.Duration) session.LeaderContact {
 	switch {
 	case sinceContact >= t.scale(contactLostAfter):

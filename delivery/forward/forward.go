@@ -1,5 +1,8 @@
-// Package forward sends the mail of customers on to other places, and brings notifications about it
-// back. Where it goes is in the rows of package relay; here it gets its envelope.
+// Package forward builds the envelopes of customers' forwarded mail and routes its bounces back, using the Sender
+// Rewriting Scheme (SRS). The forwarding addresses themselves are stored by package relay.
+//
+// Forwarder expands forwards and chooses envelope senders. MXChecker verifies that bounces to the SRS domain reach
+// this cluster.
 package forward
 
 import (
@@ -18,13 +21,13 @@ import (
 	"bsmtpd/mail/srs"
 )
 
-// Config are the settings of forwarding, under the key relay.
+// Config holds the forwarding settings, in the relay section of the configuration.
 type Config struct {
 	SRSDomain   mail.Domain `key:"srs_domain" default:"" reload:"yes" doc:"Domain for the rewritten envelope senders of forwarded mail (SRS). It receives bounces, so its MX records must point to this cluster, and its SPF record must authorize the sending servers. Use a separate organizational domain, such as provider-mail.example for provider.example: it is also used when a customer does not own the sender address, and must not align with the From domain. If empty, the first of node.provider_domains is used, or else the hostname."`
 	MaxForwards int         `key:"max_forwards" default:"100" reload:"yes" doc:"Maximum number of forwarded addresses and domains per customer."`
 }
 
-// Check reports every impossible value; each text begins with its key.
+// Check validates the settings. Each error message starts with the key of the setting.
 func (c Config) Check() error {
 	var errs []error
 	if _, err := mail.ParseDomain(string(c.SRSDomain)); err != nil && c.SRSDomain != "" {
@@ -36,18 +39,20 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// Deps are what a Desk works with.
+// Deps are the dependencies of a Forwarder.
 type Deps struct {
 	Hostname  string
 	Relay     relay.Reader
 	Directory directory.Reader
-	Now       func() mail.Time // the spool's
+	Now       func() mail.Time // the spool's clock
 
-	// Sealer gives the key of a domain of the provider; nil: there is none. May itself be nil.
+	// Sealer returns the ARC sealer for one of the provider's domains, or nil if it has no key. The field may be
+	// nil.
 	Sealer func(context.Context, mail.Domain) (*policy.Sealer, error)
 }
 
-// Forwarder is a node's. Make it with New.
+// Forwarder expands forwarded addresses, and chooses and reverses the envelope senders of mail sent on customers'
+// behalf. Each node has one. Create it with New.
 type Forwarder struct {
 	deps  Deps
 	cfg   atomic.Pointer[Config]
@@ -56,7 +61,7 @@ type Forwarder struct {
 	lastNoSender atomic.Pointer[noSenderEvent] // the latest one; nil if there was none
 }
 
-// New makes a desk.
+// New returns a Forwarder.
 func New(c Config, deps Deps) *Forwarder {
 	f := &Forwarder{deps: deps}
 	f.SetConfig(c)
@@ -64,13 +69,14 @@ func New(c Config, deps Deps) *Forwarder {
 	return f
 }
 
-// SetConfig takes new settings for messages that come from now on.
+// SetConfig changes the settings for messages that arrive from now on.
 func (f *Forwarder) SetConfig(c Config) { f.cfg.Store(&c) }
 
-// MaxForwards is how many forwards a customer may have.
+// MaxForwards returns the maximum number of forwards per customer.
 func (f *Forwarder) MaxForwards() int { return f.cfg.Load().MaxForwards }
 
-// SRSDomain is that of the senders of forwarded mail.
+// SRSDomain returns the domain for rewritten envelope senders: the configured one, or else the first provider
+// domain, or else the hostname.
 func (f *Forwarder) SRSDomain() mail.Domain {
 	switch cfg := f.cfg.Load(); {
 	case cfg.SRSDomain != "":
@@ -81,14 +87,15 @@ func (f *Forwarder) SRSDomain() mail.Domain {
 	return mail.Domain(strings.ToLower(f.deps.Hostname))
 }
 
-// Expand says where mail for an address goes; nil: it stays. whose is the customer it is for.
+// Expand returns the forwarding targets of an address, or nil if it is not forwarded. dest is the directory's
+// lookup result for the address.
 func (f *Forwarder) Expand(to mail.Address, dest directory.Destination) (*relay.Expansion, error) {
 	return f.deps.Relay.Expand(f.deps.Directory, to, dest)
 }
 
-// ReverseSRS says to whom a notification for an address goes. The error is *policy.Rejection where it is
-// none that leads back, though it looks like one; empty without an error: it is an address like
-// others.
+// ReverseSRS returns the original sender for one of this cluster's SRS addresses. It returns a *policy.Rejection
+// for a malformed, forged or expired SRS address at one of the provider's domains. For any other address it returns
+// "" and no error.
 func (f *Forwarder) ReverseSRS(to mail.Address) (mail.Address, error) {
 	if !srs.IsAddress(to) {
 		return "", nil
@@ -106,8 +113,8 @@ func (f *Forwarder) ReverseSRS(to mail.Address) (mail.Address, error) {
 	return "", &policy.Rejection{Reply: mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: fmt.Sprintf("<%s>: %v", to, err)}, Reason: "forwarded"}
 }
 
-// DeliveredTo gives the addresses by whose forwards a message has come before. Each stands in a field that
-// other servers know as well.
+// DeliveredTo returns the addresses through which a message has already been forwarded. They come from its
+// Delivered-To headers, which other servers also use.
 func (f *Forwarder) DeliveredTo(data policy.Message) []mail.Address {
 	h := mimeparse.Open(data.Open(), mimeparse.Primary).Header
 	var deliveredTo []mail.Address
@@ -119,8 +126,7 @@ func (f *Forwarder) DeliveredTo(data policy.Message) []mail.Address {
 	return deliveredTo
 }
 
-// Sealer is who seals forwarded mail: the domain in whose name it leaves, if it has a key that is in
-// DNS.
+// Sealer returns the ARC sealer for forwarded mail, or nil if the SRS domain has no key published in DNS.
 func (f *Forwarder) Sealer(ctx context.Context) (*policy.Sealer, error) {
 	if f.deps.Sealer == nil {
 		return nil, nil

@@ -40,8 +40,8 @@ func newForwarder(t *testing.T, a directory.Account) *Forwarder {
 		Directory: directory.Reader{R: db, ProviderDomains: []mail.Domain{"provider.example"}}})
 }
 
-// Others forward, too, and make such senders with keys of their own. A notification that a customer's server
-// sends to one of them is mail like any other, while one that claims to be ours must be.
+// Other forwarders create SRS addresses with their own keys, and mail to those is ordinary mail. An SRS address at
+// the provider's domain must be valid.
 func TestForeignSRSAddressIsNotReversed(t *testing.T) {
 	f := newForwarder(t, directory.Account{Login: "jansen"})
 	rewritten, err := f.Sender(ownership.Origin{From: "anna@world.example", Login: "jansen", SenderVerified: true})
@@ -69,7 +69,7 @@ func TestForeignSRSAddressIsNotReversed(t *testing.T) {
 	}
 }
 
-// Who cannot be proven to have sent a message hears nothing of it. The customer does, wherever he reads mail.
+// An unverified sender gets no bounces. They go to the customer's contact address or mailbox.
 func TestBouncesForUnverifiedSenderGoToCustomer(t *testing.T) {
 	for contact, want := range map[mail.Address]string{
 		"":                   "jansen@provider.example",

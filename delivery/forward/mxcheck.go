@@ -38,10 +38,10 @@ func (c *MXChecker) Warnings() []string {
 	return nil
 }
 
-// mxLookupTimeout is for the question where they go.
+// mxLookupTimeout limits the MX lookup for the SRS domain.
 const mxLookupTimeout = 20 * time.Second
 
-// Check looks whether the domain in the senders of forwarded mail leads here.
+// Check verifies that mail for the SRS domain arrives at this cluster, and updates the warning.
 func (c *MXChecker) Check(ctx context.Context) error {
 	hasForwards, err := c.Relay.HasForwards()
 	if err != nil || !hasForwards {
@@ -64,8 +64,8 @@ func (c *MXChecker) Check(ctx context.Context) error {
 	defer cancel()
 	records, _, err := c.DNS.MX(ctx, string(domain))
 	switch mxHosts := append(slices.Clone(*c.hosts.Load()), c.Hostname); {
-	case err != nil && !host.IsNotFound(err): // nobody knows now
-	case len(records) == 0 && strings.EqualFold(string(domain), c.Hostname): // then its address counts (RFC 5321 section 5.1)
+	case err != nil && !host.IsNotFound(err): // inconclusive; keep the previous result
+	case len(records) == 0 && strings.EqualFold(string(domain), c.Hostname): // implicit MX (RFC 5321 section 5.1)
 		c.warning.Store(nil)
 	case len(records) == 0:
 		warn("%s has no MX record", domain)

@@ -12,11 +12,11 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// ReleaseTargets says where a message goes that was kept from one address and is let out of the quarantine.
-// Without targets it goes to the customer, as it does when it has been here before. own is what his
-// copy has, if he keeps one.
+// ReleaseTargets returns the forwarding targets for one recipient of a message that is released from quarantine. If
+// there are none, for example because the forward would loop, the message goes to the customer. localCopy is used
+// for the customer's own copy, if they keep one.
 //
-// Who has sent it is no longer known for certain, so the customer hears of a failure.
+// The sender can no longer be verified, so bounces go to the customer.
 func (f *Forwarder) ReleaseTargets(msg *spool.Message, r *spool.Recipient, dest directory.Destination, localCopy spool.Copy, data policy.Message) (targets []spool.Target, copies []spool.Copy, record history.Forward, err error) {
 	expansion, err := f.Expand(r.Address, dest)
 	if expansion == nil || err != nil {
@@ -37,7 +37,7 @@ func (f *Forwarder) ReleaseTargets(msg *spool.Message, r *spool.Recipient, dest 
 	}
 	record.Login, record.From = login, r.Address
 	original := r.Original
-	if original == "" { // see smtpd
+	if original == "" { // set ORCPT, as smtpd does when forwarding
 		original = "rfc822;" + string(r.Address)
 	}
 	for _, target := range expansion.Targets {

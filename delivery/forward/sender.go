@@ -13,8 +13,8 @@ import (
 
 // Names are the provider's names that come from other sections of the configuration.
 type Names struct {
-	HELO       []mail.Domain // of the source addresses, in addition to the hostname
-	DKIMDomain mail.Domain   // of the fallback DKIM signature; may be empty
+	HELO       []mail.Domain // the HELO names of the source IPs, in addition to the hostname
+	DKIMDomain mail.Domain   // the domain of the fallback DKIM signature; may be empty
 }
 
 // SetNames sets the names for messages that arrive from now on.
@@ -168,8 +168,8 @@ func (f *Forwarder) unalignedDomain(o ownership.Origin) (mail.Domain, error) {
 	return "", err
 }
 
-// rewriteSRS returns the SRS address for a sender. behind is the sender if it is too long to be part of
-// that address, and must be stored with the message.
+// rewriteSRS returns the SRS address for a sender. If the sender is too long to be embedded in that address, it is
+// returned as original and must be stored with the message.
 func (f *Forwarder) rewriteSRS(sender mail.Address, domain mail.Domain) (address, original mail.Address, err error) {
 	keys, err := f.deps.Relay.SRSKeys()
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// newForwarderWithAccounts returns a Desk with the accounts jansen and bakker, which have domains, and piet, which
-// has only a mailbox that is forwarded.
+// newForwarderWithAccounts returns a Forwarder with the accounts jansen and bakker, which have domains, and piet,
+// which has only a forwarded mailbox.
 func newForwarderWithAccounts(t *testing.T) *Forwarder {
 	t.Helper()
 	f := newForwarder(t, directory.Account{Login: "jansen"})

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// warningTTL is how long a noSender is reported.
+// warningTTL is how long a noSenderEvent is reported.
 const warningTTL = 24 * time.Hour
 
 // noSenderEvent records a message for which none of the provider's domains could be the sender domain.

@@ -1,6 +1,7 @@
-// Package ippool decides from which of a node's addresses mail to the world leaves.
+// Package ippool chooses the source IP for outbound mail from a node's IP pool.
 //
-// It is pure: what is known of the addresses, and the time, are given to it.
+// A Selector picks an Address according to its weight, Purpose, warm-up and Fault. Status reports the state of an
+// address. The package does no I/O: the caller supplies the state of the addresses and the time.
 package ippool
 
 import (
@@ -10,54 +11,54 @@ import (
 	"time"
 )
 
-// Purpose is the mail that an address carries. Forwards bring spam that nobody has stopped, and
-// ruin the name of the address that they come from: customers' own mail should not share it.
+// Purpose is the kind of mail that is sent from an address. Forwarded mail includes undetected spam, which harms
+// the reputation of its source IP, so customers' own mail should use another one.
 type Purpose string
 
-// The purposes.
+// Values of Purpose.
 const (
 	PurposeBoth     Purpose = "both"
-	PurposeOwn      Purpose = "own"      // what customers send, and notifications
-	PurposeForwards Purpose = "forwards" // what came for a customer, and is passed on
+	PurposeOwn      Purpose = "own"      // mail submitted by customers, and generated mail
+	PurposeForwards Purpose = "forwards" // inbound mail that customers forward
 )
 
-// allows reports whether an address has mail of one kind.
+// allows reports whether p includes forwarded mail or, if forwarded is false, customers' own mail.
 func (p Purpose) allows(forwarded bool) bool {
 	return p == PurposeBoth || p == "" || (p == PurposeForwards) == forwarded
 }
 
-// Fault is what speaks against an address; the greatest counts.
+// Fault is a reason not to use an address. If several apply, the highest value is used.
 type Fault uint8
 
-// The faults.
+// Values of Fault, from least to most severe.
 const (
 	Clean         Fault = iota
-	Unchecked           // nobody has looked yet
-	Blocklisted         // block lists have it
-	BadReverseDNS       // its name and its PTR record do not fit together
-	Blocked             // a large receiver has said that it takes nothing from it
-	NotLocal            // this machine does not have it
+	Unchecked           // reverse DNS has not been checked yet
+	Blocklisted         // listed on a DNSBL
+	BadReverseDNS       // the configured name and the DNS records do not match
+	Blocked             // a large provider rejects all mail from it
+	NotLocal            // not configured on this host
 )
 
-// Address is one address, and what is known of it.
+// Address is a source IP with its settings and current state.
 type Address struct {
 	Addr        netip.Addr
-	Name        string // by which it introduces itself
+	Name        string // EHLO hostname
 	Weight      float64
 	Purpose     Purpose
-	WarmUpStart time.Time // when it began to carry mail; zero: long ago
+	WarmUpStart time.Time // when the address started sending; zero for no warm-up
 	Fault       Fault
 }
 
-// WarmUp is how long an address grows until it carries its whole share. Receivers distrust one
-// that sends much on its first day.
+// WarmUp is how long a new address takes to reach its full weight. Receivers distrust an IP that sends a large
+// volume on its first day.
 const WarmUp = 28 * 24 * time.Hour
 
-// warmUpDoublings is how often its share doubles in that time: it begins with a 128th.
+// warmUpDoublings is how often the weight doubles during WarmUp. It starts at 1/128.
 const warmUpDoublings = 7
 
-// effectiveWeight is what an address can carry now. It changes once a day: each change moves some mail to
-// another address, where a greylisting server sees it for the first time.
+// effectiveWeight returns the weight of the address, reduced during warm-up. It changes only once a day, because
+// each change moves some mail to another IP, which may be greylisted again.
 func (a *Address) effectiveWeight(now time.Time) float64 {
 	age := now.Sub(a.WarmUpStart).Truncate(24 * time.Hour)
 	if a.WarmUpStart.IsZero() || age >= WarmUp {
@@ -66,23 +67,23 @@ func (a *Address) effectiveWeight(now time.Time) float64 {
 	return a.Weight * math.Exp2(warmUpDoublings*(max(0, age).Hours()/WarmUp.Hours()-1))
 }
 
-// Selector is from where mail leaves at one moment.
+// Selector chooses source IPs based on a snapshot of the pool.
 type Selector struct {
 	candidates [2][2][]candidate // by kind (own, forwards) and family (IPv4, IPv6)
 }
 
-// candidate is an address that is in use.
+// candidate is a usable address with its effective weight.
 type candidate struct {
 	*Address
 	weight float64
 }
 
-// minHealthyShare is the part of the strength of all addresses that those without a fault must have, or
-// others stay in use: whoever sends everything from an address that has hardly carried anything
-// is throttled there at once.
+// minHealthyShare is the fraction of the total weight that must remain after excluding faulty addresses. Otherwise
+// they stay in use, because receivers would immediately throttle a little-used IP that suddenly carried all mail.
 const minHealthyShare = 0.25
 
-// NewSelector makes a Choice. An address with a fault is left out, but never the last one.
+// NewSelector returns a Selector for addrs at the given time. It excludes faulty addresses, but never all
+// addresses.
 func NewSelector(now time.Time, addrs []Address) *Selector {
 	s := &Selector{}
 	for kind := range s.candidates {
@@ -94,8 +95,8 @@ func NewSelector(now time.Time, addrs []Address) *Selector {
 			}
 		}
 		s.candidates[kind][0] = excludeFaulty(byFamily[0], false)
-		// Nearly every server can be reached by IPv4. Large receivers refuse mail for good that
-		// comes by IPv6 from an address with a fault, so it waits rather than leave from there.
+		// Nearly every server is reachable over IPv4, and large providers permanently reject mail from a faulty
+		// IPv6 address. If the pool has IPv4, it is better to delay mail than to use such an address.
 		s.candidates[kind][1] = excludeFaulty(byFamily[1], len(byFamily[0]) > 0)
 	}
 	return s
@@ -108,7 +109,8 @@ func familyIndex(a netip.Addr) int {
 	return 1
 }
 
-// excludeFaulty leaves out those with a fault, as far as the others can do without them; strict: in any case.
+// excludeFaulty returns the candidates without a fault. Unless strict is set, it adds faulty ones, least severe
+// fault first, until minHealthyShare is reached.
 func excludeFaulty(candidates []candidate, strict bool) (usable []candidate) {
 	total := 0.0
 	for _, c := range candidates {
@@ -129,24 +131,23 @@ func excludeFaulty(candidates []candidate, strict bool) (usable []candidate) {
 	return usable
 }
 
-// Pick gives the addresses from which the mail of one sender to a domain leaves, one for each
-// family; nil: none. It is the same at each attempt, for a greylisting server knows its visitors by
-// their address. One sender's mail to a large domain leaves from one address, that of all senders
-// from all of them: so what a new address carries grows at each receiver.
+// Pick returns the IPv4 and IPv6 source addresses for a sender's mail to a domain. Either is nil if the family has
+// no usable address. The result is the same for every attempt, because greylisting identifies clients by IP.
+// Different senders to one domain are spread over all addresses, so that a new address warms up at every receiver.
 func (s *Selector) Pick(domain, sender string, forwarded bool) (v4, v6 *Address) {
 	kind := 0
 	if forwarded {
 		kind = 1
 	}
 	v4 = pick(s.candidates[kind][0], domain, sender)
-	if v4 != nil { // as many pairs as there are addresses, and no more: each costs a connection
+	if v4 != nil { // pair each IPv4 address with one IPv6 address, because each pair needs its own connection
 		sender = v4.Addr.String()
 	}
 	return v4, pick(s.candidates[kind][1], domain, sender)
 }
 
-// pick is weighted rendezvous hashing: what leaves from an address goes elsewhere only if that
-// address loses strength, or another one gains some.
+// pick chooses a candidate by weighted rendezvous hashing. Mail moves to another address only if its address loses
+// weight or the other one gains weight.
 func pick(candidates []candidate, domain, sender string) (best *Address) {
 	bestScore := math.Inf(-1)
 	for _, c := range candidates {
@@ -157,7 +158,7 @@ func pick(candidates []candidate, domain, sender string) (best *Address) {
 	return best
 }
 
-// Share is the part of the mail of one kind, and of its family, that an address carries now.
+// Share returns the fraction of own or forwarded mail that a carries within its address family.
 func (s *Selector) Share(a netip.Addr, forwarded bool) float64 {
 	kind := 0
 	if forwarded {

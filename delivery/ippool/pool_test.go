@@ -25,7 +25,7 @@ func daysOld(days int) func(*Address) {
 	return func(a *Address) { a.WarmUpStart = now.AddDate(0, 0, -days) }
 }
 
-// distribution sends the mail of 20000 customers to one large domain.
+// distribution returns each IPv4 address's share of the mail from 20,000 customers to one domain.
 func distribution(addrs ...Address) map[string]float64 {
 	c := NewSelector(now, addrs)
 	out := map[string]float64{}

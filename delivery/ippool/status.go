@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// String is the fault in a word.
+// String returns the fault's name as used in Status.
 func (f Fault) String() string {
 	switch f {
 	case Clean:
@@ -22,7 +22,7 @@ func (f Fault) String() string {
 	return "absent"
 }
 
-// Status is how an address is, as nodes tell it each other and people.
+// Status is the state of a source IP, as reported to other nodes and to operators.
 type Status struct {
 	Address     netip.Addr `json:"address"`
 	Name        string     `json:"name,omitempty"`
@@ -30,15 +30,15 @@ type Status struct {
 	Weight      float64    `json:"weight"`
 	WarmUpStart time.Time  `json:"since,omitzero"`
 
-	OwnShare     float64 `json:"own"`      // part of customers' own mail that it carries now
-	ForwardShare float64 `json:"forwards"` // the same of forwards
+	OwnShare     float64 `json:"own"`      // current fraction of customers' own mail
+	ForwardShare float64 `json:"forwards"` // current fraction of forwarded mail
 
 	Fault      string   `json:"fault"`
-	Reasons    []string `json:"why,omitempty"` // what speaks against it
+	Reasons    []string `json:"why,omitempty"` // descriptions of the address's faults
 	Blocklists []string `json:"lists,omitempty"`
 }
 
-// DescribeUse says in words whether mail leaves from it.
+// DescribeUse returns a phrase that states whether a faulty address is still used for sending.
 func (s *Status) DescribeUse() string {
 	if s.OwnShare+s.ForwardShare == 0 {
 		return "currently not used for sending"

@@ -7,22 +7,22 @@ import (
 	"bsmtpd/spool"
 )
 
-// Locale is the language of a notification's text.
+// Locale is the language of generated mail.
 type Locale string
 
-// The languages.
+// The supported languages.
 const (
 	English Locale = "en"
 	Dutch   Locale = "nl"
 )
 
-// Valid reports a language that there is a text for.
+// Valid reports whether l is a supported language.
 func (l Locale) Valid() bool { return l == English || l == Dutch }
 
-// Destination is where a notification goes.
+// Destination describes where generated mail for an address is queued.
 type Destination struct {
-	Queue          spool.QueueName // of the address's account or mailbox
-	Locale         Locale          // of the account; empty: not known
-	OriginalSender mail.Address    // whom the address stands for, if it is one under which mail was forwarded
+	Queue          spool.QueueName // the account queue or mailbox of a local address
+	Locale         Locale          // the account's language; empty if unknown
+	OriginalSender mail.Address    // for an SRS address, the address that it encodes
 	AccountCreated mail.Time       // for an address at the provider's domain, when its account was created; otherwise 0
 }

@@ -13,21 +13,21 @@ const crlf = "\r\n"
 // MaxLineBytes is the maximum length of a line without its CRLF (RFC 5322 section 2.1.1).
 const MaxLineBytes = 998
 
-// Part is one body part, encoded.
+// Part is an encoded MIME body part.
 type Part struct {
-	Header  string // Content- lines with their CRLF
+	Header  string // Content-* header fields, each ending in CRLF
 	Content []byte // ends with CRLF
 }
 
-// TextPart is what people read.
+// TextPart returns text as a UTF-8 text/plain part in language l.
 func TextPart(text string, l Locale) Part {
 	h := "Content-Type: text/plain; charset=utf-8" + crlf + "Content-Language: " + string(l) + crlf
 	content, encoding := EncodeText([]byte(text))
 	return Part{h + "Content-Transfer-Encoding: " + encoding + crlf, content}
 }
 
-// EncodeText gives the bytes as they are where they are short lines of ASCII,
-// else as quoted-printable.
+// EncodeText returns b unchanged if it is valid 7bit content, and as quoted-printable otherwise. It also returns
+// the name of the transfer encoding.
 func EncodeText(b []byte) (content []byte, encoding string) {
 	if HasValidLines(b) && IsASCII(b) {
 		return b, "7bit"
@@ -47,8 +47,8 @@ func QuotedPrintable(b []byte) []byte {
 	return out.Bytes()
 }
 
-// HasValidLines reports that b is whole lines ended by CRLF, none of them too long,
-// without NUL: fit to travel as 7bit or 8bit (RFC 2045 section 2.7, 2.8).
+// HasValidLines reports whether b consists of CRLF-terminated lines of at most MaxLineBytes without NUL, as the
+// 7bit and 8bit encodings require (RFC 2045 sections 2.7 and 2.8).
 func HasValidLines(b []byte) bool {
 	if len(b) == 0 {
 		return true
@@ -77,5 +77,5 @@ func IsASCII[T string | []byte](b T) bool {
 // HeaderDate formats a time as an RFC 5322 date.
 func HeaderDate(t mail.Time) string { return t.Std().UTC().Format(time.RFC1123Z) }
 
-// HeaderAddress writes an address that ParseAddress takes as a header value.
+// HeaderAddress formats an address as a header value. a must be valid according to mail.ParseAddress.
 func HeaderAddress(a mail.Address) string { return "<" + a.Wire() + ">" }

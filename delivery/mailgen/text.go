@@ -12,15 +12,15 @@ import (
 
 const wrapWidth = 72
 
-// Text is the part that people read.
+// Text builds the human-readable body of a message from catalog entries.
 type Text struct {
 	Catalog i18n.Catalog
 	Body    strings.Builder
 
-	// What the sentences may name, in braces.
+	// Values of the placeholders {host}, {arrived}, {id}, {remote} and {account}.
 	Host, Arrived, ID, Remote, Account string
 
-	Placeholders []string // other names, each with its brackets, and what they stand for
+	Placeholders []string // further pairs of a placeholder, with its braces, and its value
 }
 
 // DisplayTime formats a time for the text of a message.
@@ -28,7 +28,8 @@ func DisplayTime(t mail.Time) string {
 	return t.Std().UTC().Format("2006-01-02 15:04 UTC")
 }
 
-// Sentence fills one in. What it puts there is not looked at again.
+// Sentence returns the named catalog entry with its placeholders replaced. Placeholders within the substituted
+// values are not expanded.
 func (t *Text) Sentence(name string) (string, error) {
 	text, ok := t.Catalog[name]
 	if !ok {
@@ -38,7 +39,7 @@ func (t *Text) Sentence(name string) (string, error) {
 	return strings.NewReplacer(names...).Replace(text), nil
 }
 
-// Add adds sentences as one paragraph.
+// Add appends the named catalog entries as one paragraph.
 func (t *Text) Add(indent int, names ...string) error {
 	var sentences []string
 	for _, n := range names {
@@ -59,7 +60,7 @@ const maxUnwrappedBytes = 900
 func (t *Text) Paragraph(indent int, text string) {
 	margin := strings.Repeat(" ", indent)
 	if before, record, found := strings.Cut(text, "v=spf1 "); found && before != "" && len(text) > wrapWidth-indent && len(record) < maxUnwrappedBytes {
-		t.Paragraph(indent, before) // a record is copied, and half of it does harm
+		t.Paragraph(indent, before) // readers copy the record, and a partial one would be harmful
 		t.Body.WriteString(margin + "v=spf1 " + record + crlf)
 		return
 	}
@@ -71,8 +72,8 @@ func (t *Text) Paragraph(indent int, text string) {
 // BlankLine adds an empty line.
 func (t *Text) BlankLine() { t.Body.WriteString(crlf) }
 
-// Wrap breaks text at spaces into lines of at most width bytes. A longer word has
-// a line of its own, and is cut, at a character, where it is longer than cutAt.
+// Wrap breaks text at spaces into lines of at most width bytes. A longer word gets its own line, and is split at a
+// character boundary if it exceeds maxWord bytes.
 func Wrap(text string, width, maxWord int) []string {
 	var lines []string
 	line := ""
@@ -102,9 +103,8 @@ func Wrap(text string, width, maxWord int) []string {
 	return lines
 }
 
-// Printable makes a text of strangers harmless: one line, no control or format
-// characters (which could break a header or turn a reader's line around), valid
-// UTF-8, and ASCII unless utf8ok.
+// Printable sanitizes untrusted text. The result is one line of valid UTF-8, or of ASCII unless allowUTF8 is set.
+// It has no control or format characters, which could break a header or reverse the text direction.
 func Printable(s string, allowUTF8 bool) string {
 	clean := strings.Map(func(r rune) rune {
 		switch {

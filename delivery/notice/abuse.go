@@ -14,34 +14,35 @@ import (
 	"bsmtpd/spool"
 )
 
-// AbuseDeps are the parts that an Accuser stands on.
+// AbuseDeps are the dependencies of an AbuseNotifier.
 type AbuseDeps struct {
 	Hostname string
-	// Recipients are the operator and the contact of an account.
+	// Recipients returns the operator and the account's contact.
 	Recipients func(operator mail.Address, login mail.Login) Recipients
-	// Commit queues a letter and notes that people were told; mail.NotFound: they were before.
+	// Commit queues the notice and records it as sent. It returns mail.NotFound if it was already sent or no longer
+	// applies.
 	Commit func(ctx context.Context, c relay.Client, since mail.Time, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Now    func() mail.Time
 	Log    *slog.Logger
 }
 
-// AbuseNotifier writes to the operator and to a customer whose server seems to send spam.
+// AbuseNotifier notifies the operator and the customer when a customer's server is suspected of sending spam.
 type AbuseNotifier struct {
 	deps     AbuseDeps
 	operator atomic.Value // mail.Address
 }
 
-// NewAbuseNotifier makes an Accuser.
+// NewAbuseNotifier returns an AbuseNotifier without an operator address.
 func NewAbuseNotifier(d AbuseDeps) *AbuseNotifier {
 	a := &AbuseNotifier{deps: d}
 	a.SetOperator("")
 	return a
 }
 
-// SetOperator says where the operator reads mail; empty: nowhere.
+// SetOperator sets the operator's address, or "" if there is none.
 func (a *AbuseNotifier) SetOperator(to string) { a.operator.Store(mail.Address(to)) }
 
-// Send writes one letter about a server's status as it is now.
+// Send queues one notice about the server's current reputation.
 func (a *AbuseNotifier) Send(ctx context.Context, rep *relay.Reputation) {
 	rcpts := a.deps.Recipients(a.operator.Load().(mail.Address), rep.Client.Login)
 	var notice spool.Enqueue
@@ -56,7 +57,7 @@ func (a *AbuseNotifier) Send(ctx context.Context, rep *relay.Reputation) {
 	}
 	res, err := a.deps.Commit(ctx, rep.Client, rep.Since, notice, body)
 	switch {
-	case err != nil && mail.KindOf(err) == mail.NotFound: // another node was faster, or it is over
+	case err != nil && mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
 	case err != nil:
 		a.deps.Log.Warn("cannot queue spam notification; will retry", "server", rep.Client.String(), "error", err)
 	case len(rcpts.To) == 0:
@@ -67,7 +68,7 @@ func (a *AbuseNotifier) Send(ctx context.Context, rep *relay.Reputation) {
 	}
 }
 
-// composeAbuse is a whole message in plain text.
+// composeAbuse returns the abuse notice as a complete plain-text message.
 func composeAbuse(rep *relay.Reputation, rcpts Recipients, hostname string, now mail.Time) ([]byte, error) {
 	locale := cmp.Or(rcpts.Locale, mailgen.English)
 	if !locale.Valid() {

@@ -13,27 +13,27 @@ import (
 	"bsmtpd/spool"
 )
 
-// announceBatchSize are the letters of one turn of the Announcer, one each half a minute: 6,000 an hour. The
-// servers that take them see no burst, and who has made a mistake can withdraw it.
+// announceBatchSize is the number of notices per call to Announcer.RunOnce. At one call every 30 seconds, that is
+// 6,000 an hour. Receiving servers get no burst, and an operator has time to withdraw a mistaken announcement.
 const announceBatchSize = 50
 
-// Announcer writes to customers from where they will get their mail. Tell is called every now and then,
-// by one goroutine; most calls do nothing.
+// Announcer notifies customers of new source IPs for their deliveries. One goroutine must call RunOnce
+// periodically; most calls do nothing.
 type Announcer struct {
 	Hostname  string
 	Directory func() directory.Reader
-	// Commit queues the letter and notes that its customer was told, both or neither; mail.NotFound: he
-	// was, or need not be any more.
+	// Commit atomically queues the notice and records the customer as notified. It returns mail.NotFound if the
+	// customer was already notified or no longer needs to be.
 	Commit func(ctx context.Context, c directory.AdvanceAnnouncement, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Expire func(context.Context) (int, error)
-	// Contact is where an account's contact gets mail.
+	// Contact returns an account's contact as the recipient.
 	Contact   func(mail.Login) Recipients
-	PortalURL func() string // where customers see the whole list; empty: nowhere
+	PortalURL func() string // the portal page that lists all source IPs; "" if there is none
 	Now       func() mail.Time
 	Log       *slog.Logger
 }
 
-// RunOnce is one turn.
+// RunOnce sends the next batch of notices and deletes expired announcements.
 func (a *Announcer) RunOnce(ctx context.Context) error {
 	announcements, err := a.Directory().Announcements()
 	if err != nil {
@@ -47,7 +47,7 @@ func (a *Announcer) RunOnce(ctx context.Context) error {
 		}
 		for announcements[i].CompletedAt == 0 && remaining > 0 {
 			if err := a.notifyNext(ctx, &announcements[i]); err != nil {
-				if mail.KindOf(err) == mail.NotFound { // another leader was faster, or it was withdrawn
+				if mail.KindOf(err) == mail.NotFound { // already sent by another leader, or withdrawn
 					break
 				}
 				return err
@@ -61,7 +61,7 @@ func (a *Announcer) RunOnce(ctx context.Context) error {
 	return err
 }
 
-// notifyNext tells the next customer, and brings his step into one.
+// notifyNext notifies the next customer and advances the cursor in ann.
 func (a *Announcer) notifyNext(ctx context.Context, ann *directory.Announcement) error {
 	c, acct, err := a.Directory().NextAnnouncementStep(ann)
 	if err != nil {
@@ -114,7 +114,7 @@ func (a *Announcer) compose(rcpts Recipients, ann *directory.Announcement) (spoo
 		return spool.Enqueue{}, nil, err
 	}
 	text.BlankLine()
-	text.Body.WriteString("    " + strings.Join(addrs, crlf+"    ") + crlf) // to be copied
+	text.Body.WriteString("    " + strings.Join(addrs, crlf+"    ") + crlf) // one per line, for copying
 	text.BlankLine()
 	if err := text.Add(0, "sources-do"); err != nil {
 		return spool.Enqueue{}, nil, err
@@ -124,7 +124,7 @@ func (a *Announcer) compose(rcpts Recipients, ann *directory.Announcement) (spoo
 		if err := text.Add(0, "sources-more"); err != nil {
 			return spool.Enqueue{}, nil, err
 		}
-		text.Body.WriteString(crlf + portalURL + crlf) // on a line of its own, however long
+		text.Body.WriteString(crlf + portalURL + crlf) // URLs are never wrapped
 	}
 	body := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<sources.%s@%s>", mail.ID(now), a.Hostname), now)
 	return enqueueCommand(rcpts, body), body, nil

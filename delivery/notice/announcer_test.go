@@ -18,13 +18,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// announceFixture has customers, and takes letters to them.
+// announceFixture holds a directory of customers and records the notices sent to them.
 type announceFixture struct {
 	t       *testing.T
 	db      *kv.Store
 	now     mail.Time
 	notices []string
-	fault   func(n int) (before, after error) // the power, before or after the command of the letter n is applied
+	fault   func(n int) (before, after error) // injects a crash before or after notice n is committed
 }
 
 func newAnnounceFixture(t *testing.T) *announceFixture {
@@ -77,7 +77,7 @@ func (f *announceFixture) commit(_ context.Context, c directory.AdvanceAnnouncem
 	return out, after
 }
 
-// newLeader is a new one: it knows nothing but the rows.
+// newLeader returns a new Announcer, which has only the stored state.
 func (f *announceFixture) newLeader() *Announcer {
 	return &Announcer{Hostname: "mx.provider.example", Directory: f.reader, Commit: f.commit, Now: func() mail.Time { return f.now }, Log: slog.New(slog.DiscardHandler),
 		Expire: func(context.Context) (n int, err error) {
@@ -85,7 +85,7 @@ func (f *announceFixture) newLeader() *Announcer {
 		},
 		Contact: func(login mail.Login) Recipients {
 			a, err := f.reader().Account(login)
-			if err != nil || a.Contact == "nobody@provider.example" { // there is no such mailbox
+			if err != nil || a.Contact == "nobody@provider.example" { // this mailbox does not exist
 				return Recipients{}
 			}
 			return Recipients{Locale: mailgen.Locale(a.Locale), To: []spool.Target{{Queue: "out/" + spool.QueueName(a.Contact.Domain()), To: []mail.Recipient{{Address: a.Contact}}}}}
@@ -93,7 +93,7 @@ func (f *announceFixture) newLeader() *Announcer {
 		PortalURL: func() string { return "https://mail.provider.example/my/setup" }}
 }
 
-// Leaders lose power before and after a customer is told. The next one goes on where the rows say.
+// Leaders crash before and after notifying a customer. The next leader resumes from the stored cursor.
 func TestAnnouncementIsSentOnceDespiteLeaderCrashes(t *testing.T) {
 	f := newAnnounceFixture(t)
 	f.addCustomer("anna", "boss@anna.example", "nl")
@@ -142,7 +142,7 @@ func TestAnnouncementIsSentOnceDespiteLeaderCrashes(t *testing.T) {
 	}
 }
 
-// Receivers see no burst, and an operator who was wrong has time to withdraw it.
+// Batching avoids bursts at receivers and gives the operator time to withdraw a mistaken announcement.
 func TestAnnouncementsAreSentInBatches(t *testing.T) {
 	f := newAnnounceFixture(t)
 	for i := range announceBatchSize + 1 {

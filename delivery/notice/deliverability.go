@@ -20,28 +20,29 @@ type Queue interface {
 	Enqueue(ctx context.Context, m spool.Enqueue, body io.Reader) (spool.EnqueueResult, error)
 }
 
-// DeliverabilityDeps are the parts that a Listed stands on.
+// DeliverabilityDeps are the dependencies of a DeliverabilityNotifier.
 type DeliverabilityDeps struct {
 	Hostname string
 	Queue    Queue
 	Operator func() Recipients
-	Owners   func(mail.Login) Recipients // see QuotaDeps
-	// CommitListings notes what lists say, and queues the letter if it is the first time.
+	Owners   func(mail.Login) Recipients // see QuotaDeps.Owners
+	// CommitListings records a server's DNSBL listings, and queues the notice if the server is newly listed.
 	CommitListings func(ctx context.Context, c relay.RecordListings, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
-	// CommitSPFStatus is the same for a domain's record.
+	// CommitSPFStatus does the same for the status of a domain's SPF record.
 	CommitSPFStatus func(ctx context.Context, c relay.RecordSPFStatus, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Now             func() mail.Time
 }
 
-// DeliverabilityNotifier writes to people whose addresses are on block lists.
+// DeliverabilityNotifier sends notices about blocked source IPs, blocklisted customer servers and failing SPF
+// records.
 type DeliverabilityNotifier struct{ deps DeliverabilityDeps }
 
-// NewDeliverabilityNotifier makes one.
+// NewDeliverabilityNotifier returns a DeliverabilityNotifier.
 func NewDeliverabilityNotifier(d DeliverabilityDeps) *DeliverabilityNotifier {
 	return &DeliverabilityNotifier{d}
 }
 
-// NotifySourceBlock tells the operator that an address of ours is blocked.
+// NotifySourceBlock notifies the operator that a source IP is listed or blocked.
 func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool.Status) error {
 	rcpts := n.deps.Operator()
 	if len(rcpts.To) == 0 {
@@ -59,7 +60,8 @@ func (n *DeliverabilityNotifier) NotifySourceBlock(ctx context.Context, s ippool
 	return err
 }
 
-// NotifyListings notes what lists say of a customer's server, and tells him. mail.NotFound: it is known.
+// NotifyListings records the DNSBL listings of a customer's server, and notifies the customer if it is newly
+// listed. It returns mail.NotFound if they are already recorded.
 func (n *DeliverabilityNotifier) NotifyListings(ctx context.Context, c relay.Client, lists []string) error {
 	cmd := relay.RecordListings{Login: c.Login, Name: c.Server, Lists: lists}
 	rcpts := n.deps.Owners(c.Login)
@@ -75,8 +77,8 @@ func (n *DeliverabilityNotifier) NotifyListings(ctx context.Context, c relay.Cli
 	return err
 }
 
-// NotifySPFStatus notes whether a domain's record lets this server send, and tells the customer what is
-// wrong; says is empty: nothing. mail.NotFound: it is known.
+// NotifySPFStatus records whether a domain's SPF record authorizes this server, and notifies the customer if it
+// does not. problem is "" if the record is correct. It returns mail.NotFound if the status is already recorded.
 func (n *DeliverabilityNotifier) NotifySPFStatus(ctx context.Context, login mail.Login, domain mail.Domain, problem string) error {
 	cmd := relay.RecordSPFStatus{Login: login, Domain: domain, Failing: problem != ""}
 	rcpts := n.deps.Owners(login)
@@ -92,7 +94,8 @@ func (n *DeliverabilityNotifier) NotifySPFStatus(ctx context.Context, login mail
 	return err
 }
 
-// compose is a whole message in plain text, about an address. The second paragraph is indented.
+// compose returns a complete plain-text message about an address or domain. paragraphs holds catalog keys; the
+// second paragraph is indented.
 func (n *DeliverabilityNotifier) compose(rcpts Recipients, kind, address, reason string, paragraphs ...string) ([]byte, error) {
 	locale := rcpts.Locale
 	if !locale.Valid() {

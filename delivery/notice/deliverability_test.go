@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// outbox takes letters.
+// outbox records queued notices.
 type outbox struct {
 	Queue
 	notices  []string

@@ -16,35 +16,36 @@ import (
 	"bsmtpd/spool"
 )
 
-// problemNoticeDelay is how long a trouble has lasted before people hear of it: most are over when
-// somebody has restarted a server or put a route right.
+// problemNoticeDelay is how long a delivery problem must last before a notice is sent. Most problems end sooner,
+// with a server restart or a corrected route.
 const problemNoticeDelay = 30 * time.Minute
 
-// ProblemDeps are the parts that an Alarm stands on.
+// ProblemDeps are the dependencies of a ProblemNotifier.
 type ProblemDeps struct {
 	Hostname string
 	Spool    interface {
 		Problems(err *error) iter.Seq[spool.DeliveryProblem]
 		Queue(name spool.QueueName) (spool.Queue, bool, error)
 	}
-	// Commit queues a letter and notes that people were told; mail.NotFound: they were before.
+	// Commit queues the notice and records it as sent. It returns mail.NotFound if it was already sent or no longer
+	// applies.
 	Commit func(ctx context.Context, p spool.NotifyProblems, body []byte) (spool.EnqueueResult, error)
-	// Recipients are those who can mend a queue's server, beside the operator.
+	// Recipients returns the operator and the contact responsible for the queue's server.
 	Recipients func(operator mail.Address, q spool.QueueName) Recipients
 	Now        func() mail.Time
 	Log        *slog.Logger
-	Clustered  bool // there are other nodes: nobody is told anything before Lead(true)
+	Clustered  bool // if set, no notice is sent before SetLeader(true)
 }
 
-// ProblemNotifier writes to people whose mail waits because their server takes nothing: one letter about
-// each trouble. Only the leader's works.
+// ProblemNotifier notifies the operator and the customer when mail is queued because a server rejects all of it. It
+// sends one notice per problem, and only on the leader.
 type ProblemNotifier struct {
 	deps     ProblemDeps
 	leader   atomic.Bool
 	operator atomic.Value // mail.Address
 }
 
-// NewProblemNotifier makes an Alarm.
+// NewProblemNotifier returns a ProblemNotifier without an operator address.
 func NewProblemNotifier(d ProblemDeps) *ProblemNotifier {
 	n := &ProblemNotifier{deps: d}
 	n.leader.Store(!d.Clustered)
@@ -52,16 +53,16 @@ func NewProblemNotifier(d ProblemDeps) *ProblemNotifier {
 	return n
 }
 
-// SetOperator says where the operator reads mail; empty: nowhere.
+// SetOperator sets the operator's address, or "" if there is none.
 func (n *ProblemNotifier) SetOperator(to string) { n.operator.Store(mail.Address(to)) }
 
-// Operator is where the operator reads mail; empty: nowhere.
+// Operator returns the operator's address, or "" if there is none.
 func (n *ProblemNotifier) Operator() mail.Address { return n.operator.Load().(mail.Address) }
 
-// SetLeader says whether this node is the one that writes.
+// SetLeader sets whether this node sends the notices.
 func (n *ProblemNotifier) SetLeader(on bool) { n.leader.Store(on) }
 
-// Run looks for troubles until ctx ends.
+// Run polls for delivery problems until ctx is done.
 func (n *ProblemNotifier) Run(ctx context.Context) error {
 	for host.Sleep(ctx, pollInterval) == nil {
 		if n.leader.Load() {
@@ -73,7 +74,7 @@ func (n *ProblemNotifier) Run(ctx context.Context) error {
 
 func (n *ProblemNotifier) poll(ctx context.Context) {
 	var err error
-	var outbound []spool.QueueName // to the world: all of them go through one smarthost
+	var outbound []spool.QueueName // these queues share the smarthost, so they get one notice
 	var first spool.DeliveryProblem
 	cutoff := n.deps.Now().Add(-problemNoticeDelay)
 	for p := range n.deps.Spool.Problems(&err) {
@@ -82,7 +83,7 @@ func (n *ProblemNotifier) poll(ctx context.Context) {
 			return
 		case p.NotifiedAt != 0 || p.Since > cutoff:
 		case !p.Queue.IsOutbound():
-			if q, _, err := n.deps.Spool.Queue(p.Queue); err != nil || q.Messages > 0 { // the next message that waits tells
+			if q, _, err := n.deps.Spool.Queue(p.Queue); err != nil || q.Messages > 0 { // no notice until mail is waiting
 				n.send(ctx, p, p.Queue)
 			}
 		case len(outbound) < spool.MaxNotifyQueues:
@@ -100,7 +101,7 @@ func (n *ProblemNotifier) poll(ctx context.Context) {
 	}
 }
 
-// send queues the letter about a trouble that some queues have.
+// send queues one notice about a problem that affects the given queues.
 func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, queues ...spool.QueueName) {
 	operator := n.Operator()
 	rcpts := n.deps.Recipients(operator, p.Queue)
@@ -116,7 +117,7 @@ func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, que
 	}
 	res, err := n.deps.Commit(ctx, c, body)
 	switch {
-	case mail.KindOf(err) == mail.NotFound && err != nil: // another node was faster, or it is over
+	case mail.KindOf(err) == mail.NotFound && err != nil: // already sent by another node, or no longer applies
 	case err != nil:
 		n.deps.Log.Warn("cannot queue server failure notification; will retry", "queue", p.Queue, "error", err)
 	default:
@@ -127,7 +128,7 @@ func (n *ProblemNotifier) send(ctx context.Context, p spool.DeliveryProblem, que
 	}
 }
 
-// composeProblem is a whole message in plain text.
+// composeProblem returns the notice about a delivery problem as a complete plain-text message.
 func composeProblem(p *spool.DeliveryProblem, rcpts Recipients, hostname string, now mail.Time) ([]byte, error) {
 	locale := rcpts.Locale
 	if !locale.Valid() {

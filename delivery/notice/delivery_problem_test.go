@@ -19,12 +19,12 @@ import (
 	"bsmtpd/spool"
 )
 
-// problemFixture are those of a spool in memory, and the letters about them.
+// problemFixture is an in-memory spool of delivery problems that records the notices about them.
 type problemFixture struct {
 	mu           sync.Mutex // held by the test, except while time passes
 	log          bytes.Buffer
-	noOperator   bool // nobody gets the operator's mail
-	empty        bool // nothing waits
+	noOperator   bool // the operator's address is undeliverable
+	empty        bool // the queues have no messages
 	problems     map[spool.QueueName]*spool.DeliveryProblem
 	notices      []string
 	noticeQueues [][]spool.QueueName
@@ -66,7 +66,7 @@ func (f *problemFixture) commit(_ context.Context, t spool.NotifyProblems, body 
 	return spool.EnqueueResult{}, nil
 }
 
-// advance lets time go by, in which the alarm is at work.
+// advance unlocks the fixture and advances the clock by d, so that the notifier can run.
 func (f *problemFixture) advance(d time.Duration) {
 	f.mu.Unlock()
 	time.Sleep(d)
@@ -104,7 +104,7 @@ func (f *problemFixture) addProblem(q spool.QueueName, class replyclass.Class) {
 		Reply: ours.Reply{Code: 554, Status: ours.Status{5, 7, 1}, Text: "Relay access denied\r\nBcc: everybody@example.org"}}}
 }
 
-// A route leads to a wrong server for an hour: one letter, to those who can mend it.
+// A route that points to the wrong host for hours causes one notice, to the operator and the customer.
 func TestServerThatRejectsAllMailCausesOneNotice(t *testing.T) {
 	for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch, "fy"} {
 		withProblemNotifier(t, l, func(f *problemFixture) {
@@ -138,8 +138,7 @@ func TestServerThatRejectsAllMailCausesOneNotice(t *testing.T) {
 	}
 }
 
-// All mail to the world waits for one smarthost: the operator gets one letter, not one for
-// each domain.
+// All outbound queues wait for the same smarthost, so the operator gets one notice instead of one per domain.
 func TestSmarthostProblemCausesOneNotice(t *testing.T) {
 	withProblemNotifier(t, mailgen.English, func(f *problemFixture) {
 		f.addProblem("out/a.example", replyclass.AuthRequired)
@@ -151,7 +150,7 @@ func TestSmarthostProblemCausesOneNotice(t *testing.T) {
 	})
 }
 
-// An operator has taken out what waited: people hear of the server when more mail waits for it.
+// After an operator has emptied the queue, the notice is sent only when new mail is waiting.
 func TestEmptyQueueCausesNoNotice(t *testing.T) {
 	withProblemNotifier(t, mailgen.English, func(f *problemFixture) {
 		f.addProblem("account/jansen", replyclass.RelayDenied)
@@ -168,7 +167,7 @@ func TestEmptyQueueCausesNoNotice(t *testing.T) {
 	})
 }
 
-// Whatever a server can be in trouble for has its sentence, in both languages.
+// Every class of server problem must have a text in both languages.
 func TestEachProblemClassHasAdvice(t *testing.T) {
 	for class := replyclass.AuthRequired; class.String() != ""; class++ {
 		for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
@@ -179,7 +178,7 @@ func TestEachProblemClassHasAdvice(t *testing.T) {
 	}
 }
 
-// The operator's address is in no mailbox: the customer gets his letter, and the log tells it.
+// If the operator's address is undeliverable, the customer still gets the notice and a warning is logged.
 func TestUnreachableOperatorIsLogged(t *testing.T) {
 	for _, noOperator := range []bool{false, true} {
 		withProblemNotifier(t, mailgen.English, func(f *problemFixture) {

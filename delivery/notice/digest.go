@@ -19,14 +19,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Bounds of digests.
+// Limits for quarantine digests.
 const (
-	digestPollInterval = 5 * time.Minute // how late one may be
-	maxDigests         = 10_000          // of one look; the next one writes the others
-	maxDigestItems     = 20              // messages that a letter describes of those that stand apart, and of plain spam
+	digestPollInterval = 5 * time.Minute // also the maximum delay of a digest
+	maxDigests         = 10_000          // per poll; the next poll sends the rest
+	maxDigestItems     = 20              // messages listed in each group of a digest
 )
 
-// DigesterDeps are the parts that a Digester stands on.
+// DigesterDeps are the dependencies of a Digester.
 type DigesterDeps struct {
 	Hostname string
 	Spool    interface {
@@ -36,26 +36,28 @@ type DigesterDeps struct {
 		Open(m *spool.Message) (io.ReadCloser, error)
 		QueueTrash(queue spool.QueueName, from mail.ID, err *error) iter.Seq[spool.TrashEntry]
 	}
-	// Enabled reports whether an account is to be told.
+	// Enabled reports whether an account receives digests.
 	Enabled func(mail.Login) (bool, error)
-	// ReleaseRestriction is what keeps an account from releasing a message itself; nil: nothing ever does.
+	// ReleaseRestriction returns what prevents the customer from releasing a message. If it is nil, there are no
+	// restrictions.
 	ReleaseRestriction func(*spool.Message) (policy.Restriction, error)
-	// IsPrivate reports whether a digest to these readers must not quote a message. It may be nil.
+	// IsPrivate reports whether a digest to these recipients must not quote a message. It may be nil.
 	IsPrivate func(*spool.Message, Recipients) bool
-	// Recipients is who reads what an account is told.
+	// Recipients returns the recipients of an account's digest.
 	Recipients func(mail.Login) Recipients
-	// Commit queues a letter and notes up to where it tells; mail.NotFound: that was told before.
+	// Commit queues the digest and records the last message that it covers. It returns mail.NotFound if those
+	// messages were already reported.
 	Commit    func(ctx context.Context, c spool.Digest, body []byte) (spool.EnqueueResult, error)
 	Now       func() mail.Time
-	Zone      *time.Location // of the time of day, and of the times in letters
+	Zone      *time.Location // time zone of the sending time and of the times in digests
 	Log       *slog.Logger
 	Metrics   *metric.Registry
-	Clustered bool // there are other nodes: nobody is told anything before Lead(true)
+	Clustered bool // if set, no digest is sent before SetLeader(true)
 }
 
-// Digester writes to customers once a day what has come into their quarantine. Only the leader's
-// writes; each knows how long the oldest message waits to be told of, so that somebody notices
-// when none does.
+// Digester sends each customer a daily digest of their newly quarantined mail. Only the leader sends digests. Every
+// node exports the age of the oldest unreported message, so that monitoring can detect when no node is sending
+// them.
 type Digester struct {
 	deps       DigesterDeps
 	leader     atomic.Bool
@@ -63,11 +65,11 @@ type Digester struct {
 	operator   atomic.Value // mail.Address
 	pendingAge prometheus.Gauge
 
-	noRecipient map[mail.Login]bool // who cannot be told; of Run, which says so once a day
-	day         mail.Time           // to which silent belongs
+	noRecipient map[mail.Login]bool // accounts already logged as having no recipient; used only by Run
+	day         mail.Time           // the sending time that noRecipient applies to; it is reset daily
 }
 
-// NewDigester makes a Digester.
+// NewDigester returns a Digester and registers its metric.
 func NewDigester(deps DigesterDeps) *Digester {
 	d := &Digester{deps: deps, pendingAge: deps.Metrics.Gauge("quarantine_untold_seconds",
 		"Age of the oldest quarantined message not yet reported in a digest, among accounts with digests enabled; 0 if there is none. "+
@@ -78,16 +80,16 @@ func NewDigester(deps DigesterDeps) *Digester {
 	return d
 }
 
-// SetTime says how long after midnight letters are written.
+// SetTime sets the time of day at which digests are sent, as an offset from midnight.
 func (d *Digester) SetTime(timeOfDay time.Duration) { d.timeOfDay.Store(int64(timeOfDay)) }
 
-// SetOperator says who can be asked for a message; empty: the letters name nobody.
+// SetOperator sets the address at which customers can request a release. If it is "", digests name no address.
 func (d *Digester) SetOperator(to string) { d.operator.Store(mail.Address(to)) }
 
-// SetLeader says whether this node is the one that writes.
+// SetLeader sets whether this node sends the digests.
 func (d *Digester) SetLeader(on bool) { d.leader.Store(on) }
 
-// Run looks into all quarantines until ctx ends.
+// Run polls the quarantines and sends due digests until ctx is done.
 func (d *Digester) Run(ctx context.Context) error {
 	for host.Sleep(ctx, digestPollInterval) == nil {
 		d.poll(ctx)
@@ -95,11 +97,11 @@ func (d *Digester) Run(ctx context.Context) error {
 	return nil
 }
 
-// pendingDigest is an account that has not heard of all that is kept from it.
+// pendingDigest identifies a quarantine with messages that no digest has reported yet.
 type pendingDigest struct {
 	queue    spool.QueueName
 	position spool.DigestPosition
-	oldest   mail.Time // of the first message
+	oldest   mail.Time // arrival time of the oldest unreported message
 }
 
 func (d *Digester) poll(ctx context.Context) {
@@ -109,7 +111,7 @@ func (d *Digester) poll(ctx context.Context) {
 	}
 	for _, p := range d.refreshPending() {
 		if p.oldest >= due || p.position.At >= due {
-			continue // tomorrow
+			continue // not due until the next sending time
 		}
 		if n == maxDigests || ctx.Err() != nil || !d.leader.Load() {
 			break
@@ -131,7 +133,7 @@ func (d *Digester) poll(ctx context.Context) {
 	}
 }
 
-// refreshPending finds who does not know all, and says how long somebody has waited.
+// refreshPending returns the pending digests and updates the metric for the oldest unreported message.
 func (d *Digester) refreshPending() []pendingDigest {
 	pending, err := d.listPending()
 	if err != nil {
@@ -145,7 +147,8 @@ func (d *Digester) refreshPending() []pendingDigest {
 	return pending
 }
 
-// lastOccurrence is when it was last so long after midnight.
+// lastOccurrence returns the latest time, not after now, at which the wall clock in now's location showed
+// timeOfDay.
 func lastOccurrence(now time.Time, timeOfDay time.Duration) time.Time {
 	y, m, d := now.Date()
 	onDay := func(day int) time.Time {
@@ -157,7 +160,8 @@ func lastOccurrence(now time.Time, timeOfDay time.Duration) time.Time {
 	return onDay(d - 1)
 }
 
-// listPending gives the accounts that want to hear and do not know all. An error is of some of them.
+// listPending returns the quarantines with unreported messages, for accounts that have digests enabled. If err is
+// not nil, the list may be incomplete but is still usable.
 func (d *Digester) listPending() (pending []pendingDigest, err error) {
 	var scanErr error
 	for q := range d.deps.Spool.Queues(spool.QuarantineQueue(""), &scanErr) {
@@ -187,7 +191,7 @@ func (d *Digester) listPending() (pending []pendingDigest, err error) {
 	return pending, cmp.Or(scanErr, err)
 }
 
-// send queues the letter about all that an account does not know.
+// send queues a digest of all unreported messages in a quarantine.
 func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients) {
 	login := p.queue.Login()
 	content, err := d.collect(p)
@@ -213,7 +217,7 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 	}
 	res, err := d.deps.Commit(ctx, c, body)
 	switch {
-	case err != nil && mail.KindOf(err) == mail.NotFound: // another node was faster, or the account has gone
+	case err != nil && mail.KindOf(err) == mail.NotFound: // already sent by another node, or account deleted
 	case err != nil:
 		d.deps.Log.Warn("cannot queue quarantine digest; will retry", "account", login, "error", err)
 	case looped:
@@ -225,13 +229,13 @@ func (d *Digester) send(ctx context.Context, p *pendingDigest, rcpts Recipients)
 	}
 }
 
-// digestContent is what an account does not know.
+// digestContent holds the unreported messages of a quarantine, grouped by category.
 type digestContent struct {
 	lastID                     mail.ID // the newest message
 	attachments, caution, spam digestGroup
 }
 
-// groups are those of a letter, in their order.
+// groups returns the groups in the order in which a digest lists them.
 func (c *digestContent) groups() []*digestGroup {
 	return []*digestGroup{&c.attachments, &c.caution, &c.spam}
 }
@@ -243,18 +247,18 @@ func (c *digestContent) count() (total int) {
 	return total
 }
 
-// digestGroup are messages of one kind.
+// digestGroup holds the number of messages in one category and the newest of them.
 type digestGroup struct {
 	count  int
 	newest []digestItem // the newest first
 }
 
-// digestItem is a message with what the filter has said of it.
+// digestItem is a quarantined message with the filter's summary.
 type digestItem struct {
 	spool.Message
 	summary policy.Summary
 
-	restricted bool // only his provider may release it
+	restricted bool // only the provider may release it
 }
 
 func (d *Digester) collect(p *pendingDigest) (*digestContent, error) {
@@ -285,13 +289,13 @@ func (d *Digester) collect(p *pendingDigest) (*digestContent, error) {
 			group.newest[i].restricted = d.isRestricted(&group.newest[i].Message)
 		}
 	}
-	if mail.KindOf(err) == mail.Broken && out.lastID != 0 { // of one row: the others are told
+	if mail.KindOf(err) == mail.Broken && out.lastID != 0 { // a damaged record does not prevent reporting the others
 		err = nil
 	}
 	return out, err
 }
 
-// isRestricted reports whether somebody would be told in vain to release a message himself.
+// isRestricted reports whether the customer cannot release m, in which case the digest must not suggest it.
 func (d *Digester) isRestricted(m *spool.Message) bool {
 	if d.deps.ReleaseRestriction == nil {
 		return false

@@ -9,7 +9,8 @@ import (
 	"bsmtpd/filter/policy"
 )
 
-// Who must ask his provider is not told of a command that would refuse him, and files are no spam.
+// A digest mentions the release command only if the customer may use it, and lists risky attachments separately
+// from spam.
 func TestDigestListsAttachmentsAndReleaseRestrictions(t *testing.T) {
 	const command, restricted = "bsmtpd quarantine release", "Only your provider can release this message."
 	for _, strict := range []bool{false, true} {

@@ -20,19 +20,19 @@ import (
 	"bsmtpd/spool"
 )
 
-// What a digest shows of a message: enough to know it again. In bytes.
+// Limits on what a digest shows of a message, which need only be enough to recognize it.
 const (
-	maxPreviewRead      = 256 << 10 // that are read of a message
-	maxDefangInput      = 4 << 10   // of a text before it is cleaned
-	maxSubjectBytes     = 120       // of a subject
-	maxNameBytes        = 80        // of an address, or of its name
-	maxPreviewBytes     = 200       // of a text
-	maxReasonBytes      = 400       // of a reason: it names files
-	maxListedRecipients = 3         // recipients that are named
+	maxPreviewRead      = 256 << 10 // bytes read from a message
+	maxDefangInput      = 4 << 10   // bytes of a string that defang processes
+	maxSubjectBytes     = 120
+	maxNameBytes        = 80  // for an address or a display name
+	maxPreviewBytes     = 200 // for the excerpt of the body
+	maxReasonBytes      = 400 // generous because a reason can list file names
+	maxListedRecipients = 3   // recipients shown per message
 )
 
-// compose is a whole message in plain text. Its lines are as long as they are: a telephone breaks
-// them where its screen ends, and lines that were broken before would be broken twice.
+// compose returns the digest as a complete plain-text message. Its lines are not wrapped, because phones would wrap
+// them again at the screen width.
 func (d *Digester) compose(login mail.Login, n *digestContent, rcpts Recipients) ([]byte, error) {
 	text, locale, operator := d.newText(login, &rcpts)
 	placeholders := text.Placeholders
@@ -106,7 +106,8 @@ func (d *Digester) assemble(text *mailgen.Text, content *digestContent, locale m
 	return b
 }
 
-// composeWithoutDetails is a letter without a word of strangers, for a server that has taken theirs for ours.
+// composeWithoutDetails returns a digest that quotes nothing from the quarantined messages. It is for a server that
+// has rejected an earlier digest, presumably for the quoted spam.
 func (d *Digester) composeWithoutDetails(login mail.Login, content *digestContent, rcpts Recipients) ([]byte, error) {
 	text, locale, operator := d.newText(login, &rcpts)
 	text.Placeholders = append(text.Placeholders, "{count}", strconv.Itoa(content.count()))
@@ -124,11 +125,11 @@ func (d *Digester) composeWithoutDetails(login mail.Login, content *digestConten
 	return d.assemble(text, content, locale, rcpts, subject, operator), nil
 }
 
-// recentRejection is what a reader's own server has said to a letter of the last days; empty: nothing. A letter
-// about unwanted mail quotes it, and many a filter goes by words.
+// recentRejection returns the reply with which a recipient's server rejected a digest that is still in the trash,
+// or "" if there is none. Digests quote spam, so content filters may reject them.
 func (d *Digester) recentRejection(to []spool.Target) string {
 	for _, t := range to {
-		var err error // of one row: then the letter is as usual
+		var err error // ignored; an unreadable record results in a normal digest
 		for r := range d.deps.Spool.QueueTrash(t.Queue, 0, &err) {
 			if len(r.Bounced) == 0 || !r.Message.From.IsNull() {
 				continue
@@ -141,7 +142,7 @@ func (d *Digester) recentRejection(to []spool.Target) string {
 	return ""
 }
 
-// addLines adds sentences, each on a line of its own; one without a name is an empty line.
+// addLines appends the named catalog entries, each on its own unwrapped line. An empty name adds a blank line.
 func addLines(text *mailgen.Text, names ...string) error {
 	for _, name := range names {
 		if name != "" {
@@ -156,7 +157,8 @@ func addLines(text *mailgen.Text, names ...string) error {
 	return nil
 }
 
-// itemLines names the sentences about a message, without those that would say nothing.
+// itemLines returns the catalog keys of the lines that describe a message, omitting those whose placeholder is
+// empty.
 func itemLines(placeholders []string) (names []string) {
 	for i := 0; i < len(placeholders); i += 2 {
 		if placeholders[i+1] != "" {
@@ -166,7 +168,7 @@ func itemLines(placeholders []string) (names []string) {
 	return append(names, "digest-item-id")
 }
 
-// itemPlaceholders says what there is to say of a message, in the order in which people want to know.
+// itemPlaceholders returns the placeholder and value pairs that describe a message, in display order.
 func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog map[string]string, locale mailgen.Locale) []string {
 	formatTime := func(t mail.Time) string { return t.Std().In(d.deps.Zone).Format("2006-01-02 15:04 MST") }
 	var subject, from, excerpt string
@@ -176,7 +178,7 @@ func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog 
 	}
 	sender := safeAddress(string(item.From))
 	if sender == from || strings.HasSuffix(from, "<"+sender+">") {
-		sender = "" // said once
+		sender = "" // already shown as the From address
 	}
 	var to []string
 	for _, r := range item.To[:min(len(item.To), maxListedRecipients)] {
@@ -195,8 +197,8 @@ func (d *Digester) itemPlaceholders(item *digestItem, rcpts Recipients, catalog 
 	}
 }
 
-// quarantineReason is a message's reason as its reader has it; empty: it looks unwanted, as a whole. Reasons that name
-// files stay as they are.
+// quarantineReason returns the reason for quarantining in the recipient's language, or "" if the generic text for
+// suspected spam applies. Reasons that name files are not translated.
 func quarantineReason(reason string, locale mailgen.Locale) string {
 	switch c := policy.CauseOf(reason, ""); {
 	case c == policy.CauseFile, c == policy.CauseUnscanned, c == policy.CauseVirus, c == policy.CauseOther && locale == mailgen.English:
@@ -206,8 +208,8 @@ func quarantineReason(reason string, locale mailgen.Locale) string {
 	}
 }
 
-// preview reads what people would see first of a message. What cannot be read is empty: they
-// hear of the message all the same.
+// preview returns the defanged subject, author and first text of a message. Unreadable values are empty, so that
+// the message is still listed.
 func (d *Digester) preview(msg *spool.Message) (subject, from, excerpt string) {
 	defer d.recoverPanic(msg)
 	body, err := d.deps.Spool.Open(msg)
@@ -215,7 +217,7 @@ func (d *Digester) preview(msg *spool.Message) (subject, from, excerpt string) {
 		return "", "", ""
 	}
 	defer body.Close()
-	v, _ := mimeparse.Summarize(io.LimitReader(body, maxPreviewRead), mimeparse.Primary) // an error: what came before it
+	v, _ := mimeparse.Summarize(io.LimitReader(body, maxPreviewRead), mimeparse.Primary) // on error, use the partial result
 	subject = defang(v.Header.Decoded("Subject"), maxSubjectBytes)
 	if addrs := v.Header.Addresses("From"); len(addrs) > 0 {
 		from = safeAddress(addrs[0].Addr)
@@ -229,12 +231,12 @@ func (d *Digester) preview(msg *spool.Message) (subject, from, excerpt string) {
 	return subject, from, excerpt
 }
 
-// digestIDRE is how the Message-ID of a digest begins, whichever node has written it. Mailing lists
-// send digests, too, and those are mail like any other.
+// digestIDRE matches the Message-ID of a quarantine digest from any node. It must not match mailing list digests,
+// which are ordinary mail.
 var digestIDRE = regexp.MustCompile(`^<digest\.[0-9A-V]{13}\.[0-9A-V]{13}@`)
 
-// isLoop reports whether all that is new are digests that somebody has sent on to the account:
-// a letter about them would come back as well, day after day.
+// isLoop reports whether all unreported messages are digests that were forwarded back to the account. A digest
+// about them would come back too, every day.
 func (d *Digester) isLoop(content *digestContent) bool {
 	for _, group := range content.groups() {
 		if group.count > len(group.newest) {
@@ -249,8 +251,8 @@ func (d *Digester) isLoop(content *digestContent) bool {
 	return true
 }
 
-// isDigest reports whether a message calls itself a digest, as anybody's can, and whether it has come
-// from elsewhere: then this server's Received field stands in it, which letters that are written here lack.
+// isDigest reports whether a message has the Message-ID of a digest, which any sender can forge. received means
+// that the message came from outside: it has a Received header, which locally generated digests lack.
 func (d *Digester) isDigest(msg *spool.Message) (ok, received bool) {
 	defer d.recoverPanic(msg)
 	body, err := d.deps.Spool.Open(msg)
@@ -262,15 +264,15 @@ func (d *Digester) isDigest(msg *spool.Message) (ok, received bool) {
 	return digestIDRE.MatchString(strings.TrimSpace(h.Get("Message-ID"))), h.Get("Received") != ""
 }
 
-// recoverPanic is deferred where a message is read. Some are made to break programs, and one that
-// breaks this must not end the node, and then the next one that leads.
+// recoverPanic must be deferred by functions that parse a message. Quarantined mail may be malicious, and a parser
+// panic would otherwise crash each successive leader.
 func (d *Digester) recoverPanic(msg *spool.Message) {
 	if p := recover(); p != nil {
 		d.deps.Log.Error("panic while parsing quarantined message; please report this bug", "id", msg.ID, "panic", p, "stack", string(debug.Stack()))
 	}
 }
 
-// plainAddressRE is one of which a mail program makes an address and nothing else.
+// plainAddressRE matches addresses that mail clients cannot interpret as anything else, such as a web link.
 var plainAddressRE = regexp.MustCompile(`^[A-Za-z0-9._+=-]+@[A-Za-z0-9.-]+$`)
 
 func safeAddress(a string) string {
@@ -280,9 +282,9 @@ func safeAddress(a string) string {
 	return defang(a, maxNameBytes)
 }
 
-// defang makes a text of strangers one line of at most so many bytes, in which nothing is hidden
-// and of which no program makes a link: example[.]com. A character that nobody sees would not do
-// for that, for programs pass over it, as those do that look up names.
+// defang converts untrusted text to one line without hidden characters, truncated after limit bytes. It breaks up
+// anything that a mail client could turn into a link, as in example[.]com. An invisible separator would not work,
+// because mail clients and name lookups ignore such characters.
 func defang(s string, limit int) string {
 	s = strings.ToValidUTF8(s[:min(len(s), maxDefangInput)], "")
 	var words []string
@@ -302,8 +304,8 @@ func defang(s string, limit int) string {
 	return s[:end] + "…"
 }
 
-// visibleRune drops what has no form of its own: control characters, and those that turn the line
-// around or hide between letters.
+// visibleRune is a strings.Map function that turns white space into spaces and drops control, bidirectional and
+// zero-width characters.
 func visibleRune(r rune) rune {
 	switch {
 	case unicode.IsSpace(r):
@@ -314,10 +316,10 @@ func visibleRune(r rune) rune {
 	return r
 }
 
-// defangWord takes a word apart where it might be an address on the web.
+// defangWord brackets the separators in a word that could be a URL, hostname or IP address.
 func defangWord(word string) string {
 	word = strings.ReplaceAll(word, "://", "[:]//")
-	isNumber := strings.Count(word, ".") >= 3 // an address of four numbers
+	isNumber := strings.Count(word, ".") >= 3 // possibly an IPv4 address
 	var b strings.Builder
 	prev := ' '
 	for i, r := range word {

@@ -25,8 +25,8 @@ func (f *digestFixture) QueueTrash(q spool.QueueName, _ ours.ID, _ *error) iter.
 	}
 }
 
-// Whoever knows how a letter is called could take its words away from a customer, with a message that his
-// server is sure to refuse.
+// An attacker could otherwise suppress a customer's digest details, by forging a digest that the customer's server
+// rejects.
 func TestRejectionOfForgedDigestIsIgnored(t *testing.T) {
 	withDigester(t, func(_ context.Context, f *digestFixture) {
 		f.advanceTo("12:00")
@@ -44,8 +44,8 @@ func TestRejectionOfForgedDigestIsIgnored(t *testing.T) {
 	})
 }
 
-// A customer's server has a filter of its own, which takes the words of unwanted mail for unwanted mail. He
-// would never hear that something is kept from him, until it is deleted.
+// The customer's own content filter rejects digests because they quote spam. Without a fallback, quarantined mail
+// would expire without the customer being notified.
 func TestDigestOmitsDetailsAfterRejection(t *testing.T) {
 	for _, locale := range []mailgen.Locale{mailgen.English, mailgen.Dutch} {
 		withDigester(t, func(_ context.Context, f *digestFixture) {
@@ -55,7 +55,7 @@ func TestDigestOmitsDetailsAfterRejection(t *testing.T) {
 			f.advanceTo("07:10")
 			f.wantDigests(1, "in the morning")
 
-			// His server sends that back, and somebody's notification.
+			// The server rejects the digest and an unrelated null-sender message.
 			f.bodies[1000], f.bodies[1001] = "Message-ID: <1@else.example>\r\n\r\n", f.digests[0]
 			for id := ours.ID(1000); id <= 1001; id++ {
 				f.trash = append(f.trash, spool.TrashEntry{Message: spool.Message{ID: id, Queue: "mailbox/jansen"}, Bounced: []ours.Address{"jansen@provider.example"}, Reason: "554 5.7.1 this is spam"})
@@ -73,7 +73,7 @@ func TestDigestOmitsDetailsAfterRejection(t *testing.T) {
 				t.Errorf("the operator does not learn of it:\n%s", &f.log)
 			}
 
-			f.trash = f.trash[:1] // that was days ago
+			f.trash = f.trash[:1] // the rejected digest has expired from the trash
 			f.quarantine(policy.CategorySpam, "", "Subject: the lottery is over\r\n\r\nx\r\n")
 			f.advanceTo("07:10")
 			f.wantDigests(3, "days later")

@@ -25,7 +25,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// digestFixture is the quarantine of one account, jansen, on a cluster of two nodes.
+// digestFixture simulates the quarantine of the account jansen on a two-node cluster.
 type digestFixture struct {
 	*testing.T
 	mu           sync.Mutex // held by the test, except while time passes
@@ -35,10 +35,10 @@ type digestFixture struct {
 	position     spool.DigestPosition
 	disabled     bool
 	noRecipient  bool
-	providerOnly bool // his provider alone releases mail
+	providerOnly bool // only the provider may release mail
 	locale       mailgen.Locale
-	commitErr    error // of the log
-	loseReply    bool  // the answer, not the command
+	commitErr    error // if not nil, commits fail with it
+	loseReply    bool  // commits succeed but return an error
 	digests      []string
 	trash        []spool.TrashEntry
 	log          bytes.Buffer
@@ -86,7 +86,7 @@ func (f *digestFixture) Open(m *spool.Message) (io.ReadCloser, error) {
 	return nil, ours.Fail(ours.Broken, "the text is damaged")
 }
 
-// commit is the command: its rules are those of spool.Digest.
+// commit simulates the spool.Digest command.
 func (f *digestFixture) commit(_ context.Context, d spool.Digest, body []byte) (spool.EnqueueResult, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -107,7 +107,7 @@ func (f *digestFixture) commit(_ context.Context, d spool.Digest, body []byte) (
 	return spool.EnqueueResult{ID: 1}, nil
 }
 
-// startNode starts a node, as after a crash.
+// startNode starts node i with a new Digester, as after a crash.
 func (f *digestFixture) startNode(ctx context.Context, i int) {
 	f.nodes[i] = NewDigester(DigesterDeps{Hostname: "mx.example.net", Spool: f, Commit: f.commit, Now: func() ours.Time { return ours.At(time.Now()) },
 		Zone: time.UTC, Log: slog.New(slog.NewTextHandler(&f.log, nil)), Metrics: metric.New(), Clustered: true,
@@ -152,7 +152,7 @@ func (f *digestFixture) quarantine(category policy.Category, reason, text string
 	return id
 }
 
-// advanceTo lets time pass to a time of day.
+// advanceTo advances the clock to the next occurrence of a time of day.
 func (f *digestFixture) advanceTo(clock string) {
 	t, _ := time.Parse("15:04", clock)
 	now := time.Now().UTC()
@@ -173,7 +173,7 @@ func (f *digestFixture) wantDigests(n int, when string) {
 	}
 }
 
-// pendingAge is for how many seconds the oldest message waits to be told of, as a node's metric says.
+// pendingAge returns node i's metric for the age of the oldest unreported message, in seconds.
 func (f *digestFixture) pendingAge(i int) float64 {
 	f.Helper()
 	all, err := f.nodes[i].deps.Metrics.Gatherer().Gather()
@@ -183,7 +183,7 @@ func (f *digestFixture) pendingAge(i int) float64 {
 	return all[0].GetMetric()[0].GetGauge().GetValue()
 }
 
-// readDigest gives a letter as its reader sees it.
+// readDigest returns the decoded subject and body of digest i.
 func (f *digestFixture) readDigest(i int) (subject, text string) {
 	f.Helper()
 	m, err := mail.ReadMessage(strings.NewReader(f.digests[i]))
@@ -222,7 +222,7 @@ func withDigester(t *testing.T, fn func(ctx context.Context, f *digestFixture)) 
 
 const invoice = "From: \"Piet de Vries\" <piet@friend.example>\r\nSubject: Invoice 7\r\n\r\nDear Jansen,\r\nplease find it on https://friend.example/7\r\n"
 
-// A customer hears each morning of what came since the morning before, and not at all of nothing.
+// Each morning's digest covers the mail quarantined since the previous one. No digest is sent if there is none.
 func TestDigestIsSentOnceADay(t *testing.T) {
 	for _, l := range []mailgen.Locale{mailgen.English, mailgen.Dutch, "fy"} {
 		withDigester(t, func(_ context.Context, f *digestFixture) {
@@ -253,7 +253,7 @@ func TestDigestIsSentOnceADay(t *testing.T) {
 			}
 			subject, text := f.readDigest(0)
 			t.Logf("%s\n\n%s", subject, text)
-			reason := "its words (8.0)" // as the filter says it, in English
+			reason := "its words (8.0)" // the filter's English text, unchanged
 			if l == mailgen.Dutch {
 				reason = "Reden: vermoedelijk spam"
 			}
@@ -270,7 +270,7 @@ func TestDigestIsSentOnceADay(t *testing.T) {
 	}
 }
 
-// Whatever happens in the minutes in which the letter is due, the customer gets one.
+// The customer gets exactly one digest, regardless of failures around the sending time.
 func TestDigestIsSentOnceDespiteFailover(t *testing.T) {
 	for name, scenario := range map[string]func(ctx context.Context, f *digestFixture){
 		"another leads before": func(_ context.Context, f *digestFixture) { f.setLeader(1) },
@@ -316,7 +316,7 @@ func TestDigestIsSentOnceDespiteFailover(t *testing.T) {
 	}
 }
 
-// Ten thousand messages have come in a night, viruses among them.
+// The test quarantines 10,000 messages in one night, including some viruses.
 func TestDigestOfManyMessagesIsShort(t *testing.T) {
 	withDigester(t, func(_ context.Context, f *digestFixture) {
 		for i := range 10_000 {
@@ -346,7 +346,8 @@ func TestDigestOfManyMessagesIsShort(t *testing.T) {
 	})
 }
 
-// Who wants no letters gets none, and what nobody can be told is not taken for told.
+// A customer who has opted out gets no digest. If there is no recipient, the messages must not be marked as
+// reported.
 func TestNoDigestIfDisabledOrWithoutRecipient(t *testing.T) {
 	withDigester(t, func(_ context.Context, f *digestFixture) {
 		f.disabled = true
@@ -363,16 +364,16 @@ func TestNoDigestIfDisabledOrWithoutRecipient(t *testing.T) {
 			t.Errorf("it is not reported: %v s\n%s", age, &f.log)
 		}
 		f.noRecipient = false
-		delete(f.bodies, f.quarantined[0].ID) // its text is damaged
+		delete(f.bodies, f.quarantined[0].ID) // simulate a damaged body
 		f.advanceTo("07:20")
 		f.wantDigests(1, "the customer has one again")
 	})
 }
 
-// linkRE finds what programs take for one: a name with a dot in it, a scheme, or four numbers.
+// linkRE matches text that mail clients turn into a link: a dotted name, a URL scheme or an IPv4 address.
 var linkRE = regexp.MustCompile(`://|[\pL\pN_-][.。．｡][\pL]|\d\.\d+\.\d+\.\d`)
 
-// What strangers write stays on its line, cannot be clicked, and hides nothing.
+// Untrusted text must stay on one line and contain no links or hidden characters.
 func TestUntrustedTextIsDefanged(t *testing.T) {
 	for in, want := range map[string]string{
 		"Now only 3.50 at www.evil.example!":                 "Now only 3.50 at www[.]evil[.]example!",
@@ -422,7 +423,7 @@ func FuzzDefang(f *testing.F) {
 	})
 }
 
-// The letter leaves at the time that the clock on the wall says, also when it is put forward.
+// Digests follow local wall clock time across daylight saving changes.
 func TestDigestTimeFollowsDaylightSaving(t *testing.T) {
 	zone, err := time.LoadLocation("Europe/Amsterdam")
 	if err != nil {
@@ -436,7 +437,7 @@ func TestDigestTimeFollowsDaylightSaving(t *testing.T) {
 	}
 }
 
-// Many customers have neither a contact nor a mailbox here, and the log is for other things, too.
+// Many customers have neither a contact nor a mailbox, and warnings about them must not flood the log.
 func TestMissingRecipientIsLoggedOnceADay(t *testing.T) {
 	withDigester(t, func(_ context.Context, f *digestFixture) {
 		f.noRecipient = true
@@ -468,7 +469,7 @@ func TestMessageThatPanicsParserIsListed(t *testing.T) {
 	})
 }
 
-// A customer's contact may be elsewhere, and send all mail on to his address here.
+// A customer's contact address may be external and forward all mail back to the account.
 func TestQuarantinedDigestDoesNotLoop(t *testing.T) {
 	withDigester(t, func(_ context.Context, f *digestFixture) {
 		f.advanceTo("12:00")

@@ -14,7 +14,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// ComposeDNS writes to a customer about one of his domains. pages is where he reaches his pages; empty: nowhere.
+// ComposeDNS composes a notice about the DNS records or the removal of a customer's domain. portalURL is "" if
+// there is no portal.
 func ComposeDNS(n findings.Notice, rcpts Recipients, hostname, portalURL string, now mail.Time) (spool.Enqueue, []byte, error) {
 	if len(rcpts.To) == 0 {
 		return spool.Enqueue{}, nil, nil
@@ -49,7 +50,7 @@ func ComposeDNS(n findings.Notice, rcpts Recipients, hostname, portalURL string,
 	return enqueueCommand(rcpts, body), body, nil
 }
 
-// addFindings tells what is wrong, what is not any more, and what to do.
+// addFindings describes the faulty records, the repaired records and the required action.
 func addFindings(text *mailgen.Text, status *findings.DomainStatus, kind findings.NoticeKind) (err error) {
 	for _, f := range status.Faults {
 		text.BlankLine()
@@ -77,7 +78,7 @@ func addFindings(text *mailgen.Text, status *findings.DomainStatus, kind finding
 	return errors.Join(err, text.Add(0, keys...))
 }
 
-// addRemoval says what becomes of the mail of a domain that was removed.
+// addRemoval explains what happens to mail for a removed domain.
 func addRemoval(text *mailgen.Text, mx findings.Finding) (err error) {
 	switch mx.Verdict {
 	case findings.OK, findings.MXIncomplete, findings.MXAlias, findings.MXCompeting:
@@ -88,7 +89,8 @@ func addRemoval(text *mailgen.Text, mx findings.Finding) (err error) {
 	return errors.Join(err, text.Add(0, "dns-removal-do"))
 }
 
-// addValues are never wrapped: they are copied, and half of a record does harm.
+// addValues lists DNS record values under a title. They are never wrapped, because readers copy them and a partial
+// record would be harmful.
 func addValues(text *mailgen.Text, title string, values []string) error {
 	err := text.Add(2, title)
 	for _, v := range values {
@@ -100,7 +102,7 @@ func addValues(text *mailgen.Text, title string, values []string) error {
 	return err
 }
 
-// recordName is what the forms of DNS providers ask for: a type, and a name.
+// recordName returns a record's type and name, which DNS providers' forms ask for.
 func recordName(f findings.Finding) string {
 	kind := map[findings.RecordKind]string{findings.MX: "MX", findings.Host: "A/AAAA", findings.SPF: "TXT (SPF)", findings.DKIM: "TXT (DKIM)"}[f.Kind]
 	return kind + "  " + f.Name

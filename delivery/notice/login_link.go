@@ -9,14 +9,14 @@ import (
 	"bsmtpd/spool"
 )
 
-// PortalComposer writes letters with a link by which somebody can log in.
+// PortalComposer composes the portal's mail: login links and order notices.
 type PortalComposer struct {
 	Hostname string
 	Now      func() mail.Time
 }
 
-// LoginLink is one to who asked for it. The link shows a page, on which a button logs him in: programs
-// that look at all links of a letter use up nothing.
+// LoginLink composes the message for a user who requested a login link. The link opens a page with a login button,
+// so scanners that fetch every link in a message do not use it up.
 func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spool.Enqueue, []byte, error) {
 	locale := rcpts.Locale
 	if !locale.Valid() {
@@ -24,7 +24,7 @@ func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spoo
 	}
 	now := c.Now()
 	portalHost := c.Hostname
-	if u, err := url.Parse(link); err == nil && u.Host != "" { // whoever gets it knows the pages, and no node
+	if u, err := url.Parse(link); err == nil && u.Host != "" { // users recognize the portal's hostname, not the node's
 		portalHost = u.Hostname()
 	}
 	text := &mailgen.Text{Catalog: catalogs[locale], Host: c.Hostname, Placeholders: []string{"{minutes}", minutes, "{place}", portalHost}}
@@ -36,7 +36,7 @@ func (c *PortalComposer) LoginLink(rcpts Recipients, link, minutes string) (spoo
 		return spool.Enqueue{}, nil, err
 	}
 	text.BlankLine()
-	text.Body.WriteString(link + crlf) // on a line of its own, however long
+	text.Body.WriteString(link + crlf) // URLs are never wrapped
 	text.BlankLine()
 	if err := text.Add(0, "link-not-you"); err != nil {
 		return spool.Enqueue{}, nil, err

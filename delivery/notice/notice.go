@@ -1,5 +1,9 @@
-// Package notice composes and sends the mail that the server generates, other than DSNs: quota warnings, quarantine
-// digests, delivery alerts, abuse and DNS notices, login links and so on. Router chooses the recipients and queues.
+// Package notice composes and sends the mail that the server generates, other than DSNs.
+//
+// Most kinds of notice have their own type: QuotaNotifier, Digester (quarantine digests), ProblemNotifier (delivery
+// alerts), AbuseNotifier, DeliverabilityNotifier, Port25Notifier, WebhookNotifier, Announcer (new source IPs) and
+// PortalComposer (login links and orders). ComposeDNS composes DNS notices. Router chooses the Recipients and their
+// queues.
 package notice
 
 import (
@@ -25,12 +29,12 @@ var english string
 //go:embed nl.txt
 var dutch string
 
-// catalogs are those of each language, by name.
+// catalogs holds the notice texts for each language.
 var catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(english), mailgen.Dutch: i18n.Parse(dutch)}
 
-// Recipients are who is told of a trouble, and where their mail goes.
+// Recipients holds the addresses and queues that a notice is sent to, and its language.
 type Recipients struct {
-	To     []spool.Target // none: nobody can be told
+	To     []spool.Target // empty if there is no deliverable address
 	Locale mailgen.Locale
 }
 
@@ -43,7 +47,7 @@ func targetAddresses(to []spool.Target) (addrs []mail.Address) {
 	return addrs
 }
 
-// buildMessage makes a message of a letter that nobody has asked for.
+// buildMessage returns a complete message with the given text, marked as auto-generated.
 func buildMessage(text *mailgen.Text, locale mailgen.Locale, rcpts Recipients, subject, id string, now mail.Time) []byte {
 	part := mailgen.TextPart(text.Body.String(), locale)
 	var b bytes.Buffer

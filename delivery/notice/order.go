@@ -8,7 +8,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// OrderNotice is a letter to the provider about what a customer has ordered.
+// OrderNotice composes a notice to the provider about a customer's order.
 func (c *PortalComposer) OrderNotice(rcpts Recipients, account, offer, price, orderedBy string) (spool.Enqueue, []byte, error) {
 	now := c.Now()
 	text := &mailgen.Text{Catalog: catalogs[mailgen.English], Host: c.Hostname, Account: mailgen.Printable(account, true),

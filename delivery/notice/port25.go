@@ -25,19 +25,20 @@ var port25NL string
 
 var port25Catalogs = map[mailgen.Locale]i18n.Catalog{mailgen.English: i18n.Parse(port25EN), mailgen.Dutch: i18n.Parse(port25NL)}
 
-// Port25Composer is one about port 25, or about a case (A9).
+// Port25Composer composes one notice about a port 25 exception or an abuse case (guarantee A9).
 type Port25Composer struct {
 	Hostname  string
-	PortalURL string // where customers see their cases; empty: nowhere
+	PortalURL string // the portal's port 25 page; "" if there is none
 	Record    *port25.Record
 	Notice    port25.Notice
-	Notes     []port25.Note // of its case
+	Notes     []port25.Note // the notes of the notice's case
 
 	text *mailgen.Text
-	err  error // the first
+	err  error // the first error while composing
 }
 
-// Compose gives the whole message. It has no targets where what it is about has gone, or is otherwise by now.
+// Compose returns the enqueue command and the message. The command has no targets if there are no recipients, or if
+// the exception or case has since been removed or changed state.
 func (p *Port25Composer) Compose(rcpts Recipients, now mail.Time) (spool.Enqueue, []byte, error) {
 	locale := rcpts.Locale
 	if !locale.Valid() || p.Notice.Kind.IsForProvider() {
@@ -67,7 +68,8 @@ func (p *Port25Composer) Compose(rcpts Recipients, now mail.Time) (spool.Enqueue
 	return enqueueCommand(rcpts, body), body, nil
 }
 
-// outdated: a request that is decided needs no letter, and a decision that was changed has another.
+// isOutdated reports whether the notice no longer matches the exception. A request that has been decided needs no
+// notice, and a changed decision gets its own.
 func (p *Port25Composer) isOutdated(x *port25.Exception) bool {
 	if p.Notice.Kind.IsForProvider() {
 		return x.State != port25.Requested
@@ -81,7 +83,7 @@ func (p *Port25Composer) addPlaceholders(pairs ...string) {
 	}
 }
 
-// addParagraph adds a paragraph of sentences.
+// addParagraph adds the named catalog entries as a new paragraph.
 func (p *Port25Composer) addParagraph(indent int, names ...string) {
 	if p.text.Body.Len() > 0 {
 		p.text.BlankLine()
@@ -89,7 +91,7 @@ func (p *Port25Composer) addParagraph(indent int, names ...string) {
 	p.err = cmp.Or(p.err, p.text.Add(indent, names...))
 }
 
-// addQuote adds somebody's words.
+// addQuote adds user-supplied text, sanitized and indented.
 func (p *Port25Composer) addQuote(text string) {
 	p.text.BlankLine()
 	for line := range strings.Lines(text) {
@@ -97,7 +99,7 @@ func (p *Port25Composer) addQuote(text string) {
 	}
 }
 
-// addCommand adds a line to be copied, which is not wrapped.
+// addCommand adds a command line. It is not wrapped, so that it can be copied.
 func (p *Port25Composer) addCommand(name string) {
 	text, err := p.text.Sentence(name)
 	p.err = cmp.Or(p.err, err)
@@ -148,7 +150,7 @@ func (p *Port25Composer) addCase(c *port25.Case) {
 	}
 	if p.PortalURL != "" {
 		p.addParagraph(0, "pages")
-		p.text.Body.WriteString(fmt.Sprintf("%s%s/cases/%d%[1]s", crlf, p.PortalURL, c.Number)) // on a line of its own, however long
+		p.text.Body.WriteString(fmt.Sprintf("%s%s/cases/%d%[1]s", crlf, p.PortalURL, c.Number)) // URLs are never wrapped
 	}
 	if kind == port25.NoticeOpenRelay {
 		p.addTranscript(p.lastNote(port25.NoteFinding))
@@ -164,7 +166,7 @@ func (p *Port25Composer) lastNote(kind port25.NoteKind) port25.Note {
 	return port25.Note{}
 }
 
-// stillBlockedKey names the sentence that says why a test has lifted nothing.
+// stillBlockedKey returns the catalog key that explains why a relay test did not lift the block.
 func (p *Port25Composer) stillBlockedKey(c *port25.Case) string {
 	switch t := p.Record.LatestTest(c.Address); {
 	case t != nil && t.Stage == port25.StageInconclusive:
@@ -175,7 +177,7 @@ func (p *Port25Composer) stillBlockedKey(c *port25.Case) string {
 	return "still-queue"
 }
 
-// addInstructions tells what is closed, and how it is opened again.
+// addInstructions describes what is blocked and how to get it unblocked.
 func (p *Port25Composer) addInstructions(c *port25.Case) {
 	b := p.Record.Blocks(c)
 	p.addParagraph(0, "closed")
@@ -236,8 +238,8 @@ type Port25Notifier struct {
 	Commit func(ctx context.Context, sent port25.MarkNotified, notice spool.Enqueue, body []byte) error
 }
 
-// Send writes a letter that a dossier owes. One that nobody can get is owed no more: pages and commands tell
-// the same.
+// Send sends a pending notice of a port 25 record. A notice without a deliverable recipient is still marked as
+// sent, because the portal and the command line show the same information.
 func (n *Port25Notifier) Send(ctx context.Context, rec *port25.Record, pending port25.Notice) error {
 	notes, err := n.Cases.Notes(rec.Login, pending.Case)
 	if err != nil {
@@ -252,7 +254,7 @@ func (n *Port25Notifier) Send(ctx context.Context, rec *port25.Record, pending p
 		if rcpts = n.Router.ForQueue(n.Operator(), spool.QuarantineQueue("")); len(rcpts.To) == 0 {
 			n.Log.Warn("cannot send port 25 notification to the provider: set smtpd.postmaster to a deliverable address", "account", rec.Login, "about", string(pending.Kind))
 		}
-	} else if len(rcpts.To) == 0 { // his mailbox is there though no address leads to it
+	} else if len(rcpts.To) == 0 { // the account has a mailbox even if no address routes to it
 		rcpts.To = mailboxTarget(rec.Login, n.Hostname)
 	}
 	notice, body, err := composer.Compose(rcpts, n.Now())

@@ -11,7 +11,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// Each letter can be written in each language, whatever a test has found, and others' words add no line of their own.
+// Every notice must compose in every language and for every relay test result. Untrusted text must not be able to
+// inject lines.
 func TestEveryPort25NoticeComposes(t *testing.T) {
 	a, untrusted := netip.MustParseAddr("192.0.2.10"), "x\r.\x00\x1b[2J{case}"
 	notes := []port25.Note{{Kind: port25.NoteFinding, Blocklists: []string{"list.example"}, Transcript: []port25.TranscriptLine{{Text: "250 " + untrusted, ShouldReject: true}}}, {Kind: port25.NoteCustomerReply, Text: untrusted}, {Kind: port25.NoteProviderComment, Text: untrusted}}

@@ -17,15 +17,15 @@ import (
 	"bsmtpd/spool"
 )
 
-// Bounds of warnings about quotas.
+// Limits for quota warnings.
 const (
 	quotaPollInterval = 5 * time.Minute
-	maxWarnings       = 500    // of one look
-	maxSummaryScan    = 20_000 // messages of a queue that are looked at for one letter
+	maxWarnings       = 500    // per poll
+	maxSummaryScan    = 20_000 // messages per queue that are examined for one warning
 	maxLargestListed  = 5
 )
 
-// QuotaDeps are the parts that a Warner stands on.
+// QuotaDeps are the dependencies of a QuotaNotifier.
 type QuotaDeps struct {
 	Hostname string
 	Quota    interface {
@@ -36,35 +36,36 @@ type QuotaDeps struct {
 		Queue(name spool.QueueName) (spool.Queue, bool, error)
 		Messages(queue spool.QueueName, from mail.ID, err *error) iter.Seq[spool.Message]
 	}
-	// Limit is an account's quota in bytes; 0: there is no such account.
+	// Limit returns an account's quota in bytes, or 0 if the account does not exist.
 	Limit func(mail.Login) int64
-	// Owners are the account's mailbox and contact.
+	// Owners returns the account's mailbox and contact as recipients.
 	Owners func(mail.Login) Recipients
-	// Commit queues a letter and notes the mark; mail.NotFound: it is not so any more, or was told.
+	// Commit queues the notice and records the threshold. It returns mail.NotFound if the threshold no longer
+	// applies or is already recorded.
 	Commit    func(ctx context.Context, login mail.Login, threshold int, notice spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 	Now       func() mail.Time
 	Log       *slog.Logger
-	Clustered bool // there are other nodes: nobody is told anything before Lead(true)
+	Clustered bool // if set, no warning is sent before SetLeader(true)
 }
 
-// QuotaNotifier writes to customers whose mail fills their quota, once at each mark (quota.Threshold). Only
-// the leader's works.
+// QuotaNotifier warns customers who approach their quota, once at each threshold (see quota.Threshold). Only the
+// leader sends warnings.
 type QuotaNotifier struct {
 	deps   QuotaDeps
 	leader atomic.Bool
 }
 
-// NewQuotaNotifier makes a Warner.
+// NewQuotaNotifier returns a QuotaNotifier.
 func NewQuotaNotifier(d QuotaDeps) *QuotaNotifier {
 	n := &QuotaNotifier{deps: d}
 	n.leader.Store(!d.Clustered)
 	return n
 }
 
-// SetLeader says whether this node is the one that writes.
+// SetLeader sets whether this node sends the warnings.
 func (n *QuotaNotifier) SetLeader(on bool) { n.leader.Store(on) }
 
-// Run looks at all quotas until ctx ends.
+// Run checks the usage of all accounts periodically until ctx is done.
 func (n *QuotaNotifier) Run(ctx context.Context) error {
 	for host.Sleep(ctx, quotaPollInterval) == nil {
 		if n.leader.Load() {
@@ -74,7 +75,7 @@ func (n *QuotaNotifier) Run(ctx context.Context) error {
 	return nil
 }
 
-// thresholdChange is an account that has come to another mark.
+// thresholdChange describes an account whose usage has moved to a higher or lower threshold.
 type thresholdChange struct {
 	login           mail.Login
 	used, limit     int64
@@ -102,7 +103,7 @@ func (n *QuotaNotifier) poll(ctx context.Context) {
 		n.deps.Log.Error("cannot read quota usage; will retry", "error", cmp.Or(werr, err))
 		return
 	}
-	if err == nil { // those whose mail has all gone
+	if err == nil { // the remaining accounts were warned earlier but now have no mail
 		for login := range thresholds {
 			add(login, 0)
 		}
@@ -115,7 +116,7 @@ func (n *QuotaNotifier) poll(ctx context.Context) {
 	}
 }
 
-// send tells an account of its mark, or only notes that there is room again.
+// send records an account's new threshold, and queues a warning if it has risen.
 func (n *QuotaNotifier) send(ctx context.Context, c *thresholdChange) {
 	var notice spool.Enqueue
 	var body []byte
@@ -132,7 +133,7 @@ func (n *QuotaNotifier) send(ctx context.Context, c *thresholdChange) {
 	}
 	res, err := n.deps.Commit(ctx, c.login, c.threshold, notice, body)
 	switch {
-	case err != nil && mail.KindOf(err) == mail.NotFound: // another node was faster, or it is over
+	case err != nil && mail.KindOf(err) == mail.NotFound: // already sent by another node, or no longer applies
 	case err != nil:
 		n.deps.Log.Warn("cannot queue quota warning; will retry", "account", c.login, "error", err)
 	case c.threshold > c.prev && len(rcpts.To) == 0:
@@ -142,7 +143,7 @@ func (n *QuotaNotifier) send(ctx context.Context, c *thresholdChange) {
 	}
 }
 
-// queueSummary is what a queue holds, with what is worth telling of it.
+// queueSummary holds a queue's totals, oldest arrival time and largest messages, for a quota warning.
 type queueSummary struct {
 	spool.Queue
 	oldest  mail.Time
@@ -171,14 +172,14 @@ func (n *QuotaNotifier) summarize(name spool.QueueName) (queueSummary, error) {
 	return s, err
 }
 
-// keepLargest keeps the largest messages, the largest first.
+// keepLargest adds messages to list and returns up to maxLargestListed of them, largest first.
 func keepLargest(list []spool.Message, more ...spool.Message) []spool.Message {
 	list = append(list, more...)
 	slices.SortStableFunc(list, func(a, b spool.Message) int { return cmp.Compare(b.Size, a.Size) })
 	return list[:min(len(list), maxLargestListed)]
 }
 
-// compose is a whole message in plain text.
+// compose returns the quota warning as a complete plain-text message.
 func (n *QuotaNotifier) compose(c *thresholdChange, rcpts Recipients) ([]byte, error) {
 	queue, err := n.summarize(spool.AccountQueue(c.login))
 	if err != nil {

@@ -20,9 +20,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// quotaFixture is one account, jansen, and what is known of its quota.
+// quotaFixture simulates the quota usage of the account jansen.
 type quotaFixture struct {
-	mu        sync.Mutex // what the story has changed is seen by whoever looks next
+	mu        sync.Mutex // synchronizes the test with the notifier
 	used      int64
 	threshold int
 	failing   bool
@@ -106,7 +106,7 @@ func withQuotaNotifier(t *testing.T, locale mailgen.Locale, fn func(f *quotaFixt
 	})
 }
 
-// Holidays: mail piles up, some is collected, and more comes.
+// Usage rises, falls when some mail is fetched, and rises again.
 func TestCustomerIsWarnedOncePerThreshold(t *testing.T) {
 	withQuotaNotifier(t, mailgen.English, func(f *quotaFixture, n *QuotaNotifier) {
 		for i, step := range []struct {

@@ -49,8 +49,8 @@ func (rt Router) Resolve(to mail.Address) (mailgen.Destination, bool, error) {
 	return dest, true, nil
 }
 
-// refusalToNotFound is an error of forward.Forwarder.Back as bounce knows it: nobody can be told at an address that
-// has expired.
+// refusalToNotFound converts a rejection from forward.Forwarder.ReverseSRS to mail.NotFound. Package bounce then
+// discards the DSN, because an expired or invalid SRS address is undeliverable.
 func refusalToNotFound(err error) error {
 	var r *policy.Rejection
 	if errors.As(err, &r) {
@@ -59,8 +59,8 @@ func refusalToNotFound(err error) error {
 	return err
 }
 
-// ForQueue are the operator and the customer's contact, as far as they can get mail about a
-// queue: what goes to the queue itself waits there.
+// ForQueue returns the operator and the customer's contact as recipients of a notice about q. It omits
+// undeliverable addresses and those whose mail would be stuck in q itself.
 func (rt Router) ForQueue(operator mail.Address, q spool.QueueName) Recipients {
 	var out Recipients
 	addrs := []mail.Address{operator}
@@ -88,12 +88,12 @@ func (rt Router) ForQueue(operator mail.Address, q spool.QueueName) Recipients {
 	return out
 }
 
-// Contacts are the operator and an account's contact, wherever their mail waits.
+// Contacts returns the operator and an account's contact, regardless of the queues that their mail goes to.
 func (rt Router) Contacts(operator mail.Address, login mail.Login) Recipients {
-	return rt.ForQueue(operator, spool.QuarantineQueue(login)) // no letter goes there
+	return rt.ForQueue(operator, spool.QuarantineQueue(login)) // no notice is routed there, so none is omitted
 }
 
-// Owners are whom an account's own affairs are told: its mailbox, and its contact.
+// Owners returns the recipients of notices about an account: its mailbox and its contact.
 func (rt Router) Owners(login mail.Login) Recipients {
 	dir := rt.Directory
 	acct, err := dir.Account(login)
@@ -113,7 +113,7 @@ func (rt Router) Owners(login mail.Login) Recipients {
 	if acct.Contact != "" {
 		dest, local, err := rt.Resolve(acct.Contact)
 		switch {
-		case err != nil: // there is no such mailbox
+		case err != nil: // the contact's mailbox does not exist
 		case local:
 			add(dest.Queue, acct.Contact)
 		default:
@@ -123,15 +123,15 @@ func (rt Router) Owners(login mail.Login) Recipients {
 	return out
 }
 
-// ForDigest is who reads what is kept from an account: its contact, and where it has none that gets
-// mail, its mailbox.
+// ForDigest returns the recipient of an account's quarantine digest: its contact if that is deliverable, and
+// otherwise its mailbox.
 func (rt Router) ForDigest(login mail.Login) Recipients {
 	out := rt.Owners(login)
 	out.To = out.To[max(0, len(out.To)-1):]
 	return out
 }
 
-// ForAddress is where mail for one reader waits.
+// ForAddress returns a single address and its queue as the recipient.
 func (rt Router) ForAddress(to mail.Address) (Recipients, error) {
 	dest, local, err := rt.Resolve(to)
 	if err != nil {
@@ -143,7 +143,8 @@ func (rt Router) ForAddress(to mail.Address) (Recipients, error) {
 	return Recipients{To: []spool.Target{{Queue: dest.Queue, To: []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}}}}, nil
 }
 
-// IsPrivate reports whether a quarantined message is hidden from partners, and a partner could read a digest to these readers.
+// IsPrivate reports whether a quarantined message is hidden from partners, and a partner could read a digest sent
+// to rcpts.
 func (rt Router) IsPrivate(m *spool.Message, rcpts Recipients) bool {
 	dir := rt.Directory
 	if slices.ContainsFunc(m.To, func(r spool.Recipient) bool { return dir.IsPushed(r.Address) }) {
@@ -159,8 +160,9 @@ func (rt Router) IsPrivate(m *spool.Message, rcpts Recipients) bool {
 	})
 }
 
-// ForDNS is who hears of a domain: the account's contact, or without one a postmaster of his, and the
-// account's mailbox. An address at a domain that is here gets it without a look at DNS, which may be what is wrong.
+// ForDNS returns the recipients of a notice about a domain: the account's mailbox, and its contact or else the
+// postmaster of one of its domains. Mail for a hosted domain is queued directly, because its DNS records may be the
+// problem.
 func (rt Router) ForDNS(n *findings.Notice) (Recipients, error) {
 	status, dir := &n.Status, rt.Directory
 	acct, err := dir.Account(status.Login)
@@ -176,8 +178,9 @@ func (rt Router) ForDNS(n *findings.Notice) (Recipients, error) {
 		}
 	}
 	add := func(q spool.QueueName, to mail.Address) {
-		// An account is removed when it has no mail. So a closed one gets none, and one that may be on its way
-		// out only where mail for its other domains has to be waited for as well.
+		// An account can be deleted only when it has no mail, and a notice must not delay that. A disabled account
+		// therefore gets none in its own queues. After a domain's removal, which may precede deletion, only queues
+		// that its remaining domains also use get one.
 		usesQueue := func(d directory.Domain) bool { return spool.InboundQueue(status.Login, !d.IsPushed()) == q }
 		blocksRemoval := q.Login() == status.Login && (acct.Inactive != "" || removal && !slices.ContainsFunc(remaining, usesQueue))
 		if !blocksRemoval && !slices.ContainsFunc(out.To, func(t spool.Target) bool { return t.Queue == q }) {
@@ -188,16 +191,16 @@ func (rt Router) ForDNS(n *findings.Notice) (Recipients, error) {
 	switch {
 	case acct.Contact != "" && !(removal && acct.Contact.Domain() == status.Domain && n.MX.Verdict != findings.MXElsewhere):
 		to = acct.Contact
-	case acct.Contact != "" && status.Pushed: // DNS would lead it to us, or nowhere: it goes where his mail went
+	case acct.Contact != "" && status.Pushed: // the MX records point here or nowhere, so use the account's route
 		add(spool.AccountQueue(status.Login), acct.Contact)
 	case !removal:
 		to = mail.Address("postmaster@" + string(status.Domain))
-	case len(remaining) > 0: // that of the removed domain may be a stranger
+	case len(remaining) > 0: // the removed domain may now belong to a third party
 		to = mail.Address("postmaster@" + string(remaining[0].Name))
 	}
 	if to != "" {
 		switch dest, local, err := rt.Resolve(to); {
-		case mail.KindOf(err) == mail.NotFound && err != nil: // there is no such mailbox
+		case mail.KindOf(err) == mail.NotFound && err != nil: // the mailbox does not exist
 		case err != nil:
 			return out, err
 		case local:

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// ComposeWebhook is the letter to the owner of one that gets no calls any more. pages is where customers log in; empty: nowhere.
+// ComposeWebhook composes the notice that a webhook has been disabled. portalURL is "" if there is no portal.
 func ComposeWebhook(h *events.Hook, rcpts Recipients, hostname, portalURL string, now mail.Time) (spool.Enqueue, []byte, error) {
 	locale := rcpts.Locale
 	if !locale.Valid() {
@@ -39,7 +39,7 @@ func ComposeWebhook(h *events.Hook, rcpts Recipients, hostname, portalURL string
 		return spool.Enqueue{}, nil, err
 	}
 	if portalURL != "" {
-		text.Body.WriteString(fmt.Sprintf("%s%s/my/events/webhooks/%d%[1]s", crlf, portalURL, h.Number)) // on a line of its own, however long
+		text.Body.WriteString(fmt.Sprintf("%s%s/my/events/webhooks/%d%[1]s", crlf, portalURL, h.Number)) // URLs are never wrapped
 	}
 	body := buildMessage(text, locale, rcpts, subject, fmt.Sprintf("<webhook.%d.%s@%s>", h.Number, mail.ID(now), hostname), now)
 	return enqueueCommand(rcpts, body), body, nil
@@ -57,10 +57,10 @@ type WebhookNotifier struct {
 	Commit func(ctx context.Context, sent events.MarkNotified, notice spool.Enqueue, body []byte) error
 }
 
-// Send writes the letter about one that gets no calls any more.
+// Send notifies the account that h has been disabled.
 func (n *WebhookNotifier) Send(ctx context.Context, h *events.Hook) error {
 	rcpts := n.Router.Owners(h.Login)
-	if len(rcpts.To) == 0 { // his mailbox is there though no address leads to it
+	if len(rcpts.To) == 0 { // the account has a mailbox even if no address routes to it
 		rcpts.To = mailboxTarget(h.Login, n.Hostname)
 	}
 	notice, body, err := ComposeWebhook(h, rcpts, n.Hostname, strings.TrimRight(n.PortalURL(), "/"), n.Now())

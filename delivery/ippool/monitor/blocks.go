@@ -18,24 +18,24 @@ import (
 const (
 	dnsblInterval    = 15 * time.Minute
 	dnsblTimeout     = 10 * time.Second
-	delistCooldown   = 6 * time.Hour  // until an address that lists have let go is used again: many come back
-	blockCooldown    = 24 * time.Hour // after a receiver has said that it takes nothing from it
-	maxReasonBytes   = 500            // of a receiver that are kept
-	maxNonPoolBlocks = 100            // addresses with a trouble that are not in the pool
+	delistCooldown   = 6 * time.Hour  // wait before reusing a delisted IP, because many are listed again
+	blockCooldown    = 24 * time.Hour // how long an IP is excluded after a receiver has blocked it
+	maxReasonBytes   = 500            // bytes of a receiver's reply that are stored
+	maxNonPoolBlocks = 100            // allowance for blocked addresses that are not in the pool
 
 	blocksFile         = "exits.json"
 	maxBlocksFileBytes = 1 << 20
 )
 
-// blockState is what others hold against an address. It outlives a restart: the address would be used
-// again at once, and people would be told once more.
+// blockState records the DNSBL listings and receiver blocks of an address. It is saved to disk, because a restart
+// would otherwise put the address back in use and notify the operator again.
 type blockState struct {
-	Blocklists    []string  `json:"lists,omitempty"`  // that have it now
-	ListedAt      time.Time `json:"listed,omitzero"`  // since when one has it, or had it until not long ago
-	DelistedAt    time.Time `json:"clean,omitzero"`   // since when none has it
-	BlockedAt     time.Time `json:"blocked,omitzero"` // when a receiver last said that it takes nothing from it
-	Reason        string    `json:"words,omitempty"`  // in which words
-	NoticePending bool      `json:"untold,omitempty"` // the operator is to hear of it
+	Blocklists    []string  `json:"lists,omitempty"`  // DNSBLs that currently list the address
+	ListedAt      time.Time `json:"listed,omitzero"`  // start of the listing; kept during delistCooldown
+	DelistedAt    time.Time `json:"clean,omitzero"`   // when the last DNSBL removed the address
+	BlockedAt     time.Time `json:"blocked,omitzero"` // when a receiver last reported blocking the address
+	Reason        string    `json:"words,omitempty"`  // that receiver's reply
+	NoticePending bool      `json:"untold,omitempty"` // the operator has yet to be notified
 }
 
 func (b *blockState) fault() ippool.Fault {
@@ -48,7 +48,7 @@ func (b *blockState) fault() ippool.Fault {
 	return ippool.Clean
 }
 
-// reasons says it in words.
+// reasons describes the listings and the block for the operator.
 func (b *blockState) reasons() (out []string) {
 	switch {
 	case len(b.Blocklists) > 0:
@@ -64,7 +64,7 @@ func (b *blockState) reasons() (out []string) {
 
 func formatTime(at time.Time) string { return at.UTC().Format("2006-01-02 15:04 UTC") }
 
-// updateListings takes what lists say now, and reports whether that is news.
+// updateListings records the DNSBLs that currently list the address, and reports whether the state changed.
 func (b *blockState) updateListings(lists []string, now time.Time) bool {
 	prev := *b
 	b.Blocklists = lists
@@ -83,7 +83,7 @@ func (b *blockState) updateListings(lists []string, now time.Time) bool {
 	return !slices.Equal(prev.Blocklists, b.Blocklists) || prev.ListedAt != b.ListedAt || prev.DelistedAt != b.DelistedAt
 }
 
-// checkBlocklists asks the block lists about an address.
+// checkBlocklists queries the DNSBLs for an address, at most once per dnsblInterval.
 func (m *Monitor) checkBlocklists(ctx context.Context, ip *sourceIP) {
 	if time.Now().Before(ip.listsCheckedAt.Add(dnsblInterval)) {
 		return
@@ -92,7 +92,7 @@ func (m *Monitor) checkBlocklists(ctx context.Context, ip *sourceIP) {
 	lookupCtx, cancel := context.WithTimeout(ctx, dnsblTimeout)
 	lists, complete := m.deps.Blocklists(lookupCtx, ip.Addr)
 	cancel()
-	if ctx.Err() != nil || !complete && len(lists) == 0 { // silence says nothing
+	if ctx.Err() != nil || !complete && len(lists) == 0 { // a failed lookup does not prove delisting
 		return
 	}
 	m.mu.Lock()
@@ -110,7 +110,7 @@ func (m *Monitor) checkBlocklists(ctx context.Context, ip *sourceIP) {
 	}
 }
 
-// RecordBlock hears that a receiver takes nothing from an address, whatever is sent. It never waits.
+// RecordBlock records that a receiver rejects all mail from an address. It never blocks.
 func (m *Monitor) RecordBlock(a netip.Addr, reason string) {
 	a = a.Unmap().WithZone("")
 	m.mu.Lock()
@@ -126,7 +126,7 @@ func (m *Monitor) RecordBlock(a netip.Addr, reason string) {
 	m.signal()
 }
 
-// blockStateOf finds what is held against an address; k.mu is held.
+// blockStateOf returns the state of an address, creating it if necessary. The caller must hold m.mu.
 func (m *Monitor) blockStateOf(a netip.Addr) *blockState {
 	b := m.blocks[a]
 	if b == nil {
@@ -138,7 +138,7 @@ func (m *Monitor) blockStateOf(a netip.Addr) *blockState {
 	return b
 }
 
-// prune forgets what is over.
+// prune clears expired receiver blocks and deletes the state of clean addresses.
 func (m *Monitor) prune() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -153,7 +153,7 @@ func (m *Monitor) prune() {
 	}
 }
 
-// notifyOperator writes to the operator about each trouble that he has not heard of.
+// notifyOperator sends the pending notices about listed or blocked addresses.
 func (m *Monitor) notifyOperator(ctx context.Context) {
 	for _, s := range m.allStatuses() {
 		m.mu.Lock()
@@ -176,7 +176,7 @@ func (m *Monitor) notifyOperator(ctx context.Context) {
 	}
 }
 
-// save writes the troubles down, if they have changed.
+// save writes m.blocks to disk if it has changed.
 func (m *Monitor) save() {
 	m.mu.Lock()
 	if !m.dirty {
@@ -194,7 +194,7 @@ func (m *Monitor) save() {
 	}
 }
 
-// load reads what keep has written.
+// load reads the state that save has written.
 func (m *Monitor) load() {
 	data, err := host.ReadFile(m.deps.Host.FS, m.statePath(), maxBlocksFileBytes)
 	if err == nil {

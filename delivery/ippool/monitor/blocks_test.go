@@ -17,7 +17,7 @@ func TestAListedAddressIsTakenOutAndComesBack(t *testing.T) {
 		}
 		f.update(func() { clear(f.lists); f.dnsblDown = true })
 		f.advance(10 * time.Hour)
-		f.wantSources("192.0.2.2 192.0.2.3") // silence is no acquittal
+		f.wantSources("192.0.2.2 192.0.2.3") // a DNSBL outage does not count as delisting
 		f.update(func() { f.dnsblDown = false })
 		f.advance(5 * time.Hour)
 		f.wantSources("192.0.2.2 192.0.2.3")
@@ -49,9 +49,9 @@ func TestWhenAllAreListedAllAreUsed(t *testing.T) {
 func TestBlockedAddressIsExcludedForADay(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		const reason = "550 5.7.1 messages from [192.0.2.3] weren't sent, part of their network is on our block list (S3150)"
-		f.update(func() { f.down = true }) // there is no leader
+		f.update(func() { f.down = true }) // notices fail, as if there were no leader
 		f.monitor.RecordBlock(netip.MustParseAddr("::ffff:192.0.2.3"), reason)
-		f.wantSources("192.0.2.1 192.0.2.2") // at once
+		f.wantSources("192.0.2.1 192.0.2.2") // the block takes effect immediately
 		f.advance(time.Hour)
 		f.update(func() { f.down = false })
 		f.stop()
@@ -78,7 +78,7 @@ func TestOperatorIsNotifiedOfBlockOutsidePool(t *testing.T) {
 	})
 }
 
-// A small provider has one address and no pool. Somebody's spam has put it on a list, and all mail is refused.
+// A small provider has one address and no pool. Spam gets it listed, so that all its mail is rejected.
 func TestDefaultAddressIsCheckedAgainstBlocklists(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.update(func() {

@@ -12,12 +12,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// PoolConfig are the settings, under the key relay.
+// PoolConfig holds the IP pool settings, in the relay section of the configuration.
 type PoolConfig struct {
 	Pool []Address `key:"pool" reload:"yes" doc:"IP pool: this node's source IPs for outbound mail. Each combination of customer and domain consistently uses the same address. The pool is not used for deliveries to customers or with delivery.smarthost. If empty, delivery.source_addresses applies."`
 }
 
-// Address is one address.
+// Address holds the settings of one source IP.
 type Address struct {
 	Address     string  `key:"address" default:"" doc:"An IP address of this node."`
 	Name        string  `key:"name" default:"" doc:"EHLO host name for this address. The PTR record must point to this name, and the name must resolve back to the address. Otherwise receivers distrust the address, and it is excluded from the pool."`
@@ -26,13 +26,13 @@ type Address struct {
 	WarmUpStart string  `key:"since" default:"" doc:"Date on which the address started sending, such as 2026-01-31. Its share of traffic ramps up over the next four weeks (IP warm-up). If empty, there is no warm-up."`
 }
 
-// dateLayout is how Since is written.
+// dateLayout is the format of Address.WarmUpStart.
 const dateLayout = "2006-01-02"
 
-// MaxPoolSize bounds the addresses of a node.
+// MaxPoolSize is the maximum number of addresses in a node's pool.
 const MaxPoolSize = 256
 
-// Check reports every impossible value; each text begins with its key.
+// Check validates the settings. Each error message starts with the key of the setting.
 func (c PoolConfig) Check() error {
 	addrs, err := c.addresses()
 	if err != nil || len(addrs) == 0 {
@@ -42,7 +42,7 @@ func (c PoolConfig) Check() error {
 	if len(addrs) > MaxPoolSize {
 		errs = append(errs, fmt.Errorf("pool: too many addresses (%d); the maximum is %d", len(addrs), MaxPoolSize))
 	}
-	inFamily, familyName := netip.Addr.Is6, "" // what each kind of mail needs
+	inFamily, familyName := netip.Addr.Is6, "" // each purpose needs an address in this family
 	if slices.ContainsFunc(addrs, func(a ippool.Address) bool { return a.Addr.Is4() }) {
 		inFamily, familyName = netip.Addr.Is4, " IPv4"
 	}
@@ -56,7 +56,7 @@ func (c PoolConfig) Check() error {
 	return errors.Join(errs...)
 }
 
-// addresses are those of Pool.
+// addresses parses Pool.
 func (c PoolConfig) addresses() (out []ippool.Address, err error) {
 	var errs []error
 	seen := map[netip.Addr]bool{}

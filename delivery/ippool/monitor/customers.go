@@ -14,42 +14,43 @@ import (
 	"bsmtpd/mail"
 )
 
-// Customers' servers are asked about slowly: lists count the questions, and the customers are many.
+// Customers' servers are checked slowly, because there are many of them and DNSBLs limit queries.
 const (
 	customerScanInterval = 6 * time.Hour
 	customerLookupDelay  = 2 * time.Second
 )
 
-// CustomerDeps are what Customers work with.
+// CustomerDeps are the dependencies of a CustomerMonitor.
 type CustomerDeps struct {
-	Relay          relay.Reader
-	Blocklists     func(ctx context.Context, a netip.Addr) (lists []string, complete bool) // see Deps
-	RecordAbuse    func(relay.Evidence)
-	RecordListings func(ctx context.Context, c relay.Client, lists []string) error // mail.NotFound: it is known
+	Relay       relay.Reader
+	Blocklists  func(ctx context.Context, a netip.Addr) (lists []string, complete bool) // see Deps.Blocklists
+	RecordAbuse func(relay.Evidence)
+	// RecordListings stores a server's listings. It returns mail.NotFound if they are already recorded.
+	RecordListings func(ctx context.Context, c relay.Client, lists []string) error
 	Now            func() mail.Time
 	Log            *slog.Logger
-	Clustered      bool // there are other nodes: nobody is asked before Lead(true)
+	Clustered      bool // if set, nothing is checked before SetLeader(true)
 }
 
-// CustomerMonitor finds out whose server is on block lists: it has sent spam, or soon nobody takes its
-// mail. Only the leader's works.
+// CustomerMonitor checks customers' servers against DNSBLs. A listed server has sent spam, or will soon have its
+// mail rejected. Only the leader runs the checks.
 type CustomerMonitor struct {
 	deps   CustomerDeps
 	leader atomic.Bool
 }
 
-// NewCustomerMonitor makes them.
+// NewCustomerMonitor returns a CustomerMonitor.
 func NewCustomerMonitor(d CustomerDeps) *CustomerMonitor {
 	c := &CustomerMonitor{deps: d}
 	c.leader.Store(!d.Clustered)
 	return c
 }
 
-// SetLeader says whether this node is the one that asks.
+// SetLeader sets whether this node runs the checks.
 func (c *CustomerMonitor) SetLeader(on bool) { c.leader.Store(on) }
 
-// Run asks about all servers again and again, until ctx ends. The first round waits a little: the
-// block lists must have passed their test.
+// Run checks all servers periodically until ctx is done. The first scan is delayed, because the DNSBLs must pass
+// their health check first.
 func (c *CustomerMonitor) Run(ctx context.Context) error {
 	wait := time.Minute
 	for host.Sleep(ctx, wait) == nil {
@@ -83,7 +84,7 @@ func (c *CustomerMonitor) scan(ctx context.Context) {
 	}
 }
 
-// checkServer finds out about one server.
+// checkServer queries the DNSBLs for one server. It records a listing as abuse evidence and stores any change.
 func (c *CustomerMonitor) checkServer(ctx context.Context, client relay.Client, a netip.Addr) {
 	lookupCtx, cancel := context.WithTimeout(ctx, dnsblTimeout)
 	lists, complete := c.deps.Blocklists(lookupCtx, a)

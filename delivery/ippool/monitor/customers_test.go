@@ -84,7 +84,7 @@ func TestCustomerIsNotifiedOnceOfListing(t *testing.T) {
 		setListings()
 		expect(1, "jansen/198.51.100.2")
 		setListings("zen.example")
-		expect(1, "jansen/198.51.100.2") // it was off for hours only
+		expect(1, "jansen/198.51.100.2") // no new notice, because it was delisted for only a few hours
 		setListings()
 		expect(40, "jansen/198.51.100.2")
 		setListings("zen.example")

@@ -1,7 +1,8 @@
-// Package monitor looks after the addresses from which a node's mail to the world leaves: whether
-// their names are right (rdns.go), and whether somebody blocks them (blocks.go). Which of them a
-// message takes is decided by delivery/ippool. It watches the addresses of customers' servers, too
-// (customers.go).
+// Package monitor checks the health of a node's source IPs for outbound mail.
+//
+// Monitor verifies their reverse DNS (rdns.go) and tracks DNSBL listings and blocks by receivers (blocks.go).
+// Package delivery/ippool uses the results to choose the address for a message. CustomerMonitor checks customers'
+// servers against DNSBLs (customers.go).
 package monitor
 
 import (
@@ -25,48 +26,49 @@ import (
 	"bsmtpd/spool"
 )
 
-// pollInterval is how often it is looked at what is to be done.
+// pollInterval is how often the Monitor runs the checks that are due.
 const pollInterval = time.Minute
 
-// Deps are what a Keeper works with.
+// Deps are the dependencies of a Monitor.
 type Deps struct {
 	Host host.Host
-	Dir  string          // of the node's data
-	DNS  func() host.DNS // that is asked about names
+	Dir  string          // the node's data directory
+	DNS  func() host.DNS // returns the resolver for reverse DNS checks
 
-	// Blocklists gives the DNS block lists that have an address; certain: all have answered.
+	// Blocklists returns the DNSBLs that list an address. complete means that all DNSBLs responded.
 	Blocklists func(ctx context.Context, a netip.Addr) (lists []string, complete bool)
-	// DefaultAddrs gives the addresses that mail leaves from where there is no pool; nil: nobody knows.
+	// DefaultAddrs returns the source IPs that are used if there is no pool. It may be nil.
 	DefaultAddrs func() []netip.Addr
-	// Notify writes to the operator that an address is blocked.
+	// Notify sends the operator a notice about a listed or blocked address.
 	Notify func(context.Context, ippool.Status) error
 
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }
 
-// Monitor is a node's. Make it with New, then Run it.
+// Monitor tracks the health of one node's source IPs and provides the usable ones for delivery. Create it with New
+// and then call Run.
 type Monitor struct {
 	deps     Deps
 	inUse    *prometheus.GaugeVec
-	wake     chan struct{} // 1 deep: there are new addresses
-	defaults []*sourceIP   // those of Deps.Plain; Run's alone
+	wake     chan struct{} // capacity 1; signals new addresses or a new block
+	defaults []*sourceIP   // from Deps.DefaultAddrs; used only by Run
 
-	mu            sync.Mutex // guards the rest; nobody is asked under it
+	mu            sync.Mutex // guards the following fields; never held during I/O
 	pool          []*sourceIP
-	blocks        map[netip.Addr]*blockState // also of addresses that are not in the pool
-	dirty         bool                       // they have changed since they were written down
-	notifyFailing bool                       // the log knows that the operator cannot be told now
+	blocks        map[netip.Addr]*blockState // includes addresses that are not in the pool
+	dirty         bool                       // blocks has changed since it was saved
+	notifyFailing bool                       // a failure to notify the operator has been logged
 }
 
-// sourceIP is an address, and what was found out about it.
+// sourceIP is an address with the results of its checks.
 type sourceIP struct {
 	ippool.Address
 	rdns           rdnsState
-	listsCheckedAt time.Time // when the lists were; Run's alone
+	listsCheckedAt time.Time // time of the last DNSBL check; updated only by Run
 }
 
-// New makes a keeper. c must have passed Check.
+// New returns a Monitor with the saved block state. c must have passed Check.
 func New(c PoolConfig, d Deps) *Monitor {
 	m := &Monitor{deps: d, wake: make(chan struct{}, 1),
 		inUse: d.Metrics.GaugeVec("relay_exit_in_use", "1 if this relay.pool address is available for outbound mail, 0 if it is excluded. \"bsmtpd relay pool\" shows the reason.", "address")}
@@ -75,9 +77,9 @@ func New(c PoolConfig, d Deps) *Monitor {
 	return m
 }
 
-// SetConfig takes other addresses. What is known of those that stay is kept.
+// SetConfig replaces the pool. Addresses whose IP and name are unchanged keep their check results.
 func (m *Monitor) SetConfig(c PoolConfig) {
-	list, _ := c.addresses() // Check has refused what is none
+	list, _ := c.addresses() // validated by Check
 	m.mu.Lock()
 	var pool []*sourceIP
 	for _, a := range list {
@@ -97,7 +99,7 @@ func (m *Monitor) SetConfig(c PoolConfig) {
 	m.signal()
 }
 
-// signal lets Run look at once.
+// signal makes Run poll immediately. It never blocks.
 func (m *Monitor) signal() {
 	select {
 	case m.wake <- struct{}{}:
@@ -105,7 +107,7 @@ func (m *Monitor) signal() {
 	}
 }
 
-// Run looks after the addresses until ctx ends.
+// Run checks the addresses periodically until ctx is done.
 func (m *Monitor) Run(ctx context.Context) error {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
@@ -120,7 +122,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 	}
 }
 
-// poll does what is due.
+// poll runs the checks that are due, sends pending notices and saves the state.
 func (m *Monitor) poll(ctx context.Context) {
 	m.mu.Lock()
 	pool := slices.Clone(m.pool)
@@ -143,8 +145,8 @@ func (m *Monitor) poll(ctx context.Context) {
 	m.save()
 }
 
-// checkDefaultAddrs asks the block lists about the addresses of a node without a pool. Nothing can rest there, but the
-// operator hears of it. Addresses within a network are on no list.
+// checkDefaultAddrs queries the DNSBLs for the source IPs of a node without a pool. Such an address cannot be
+// excluded, but the operator is notified. Private addresses are skipped, because they are never listed.
 func (m *Monitor) checkDefaultAddrs(ctx context.Context) {
 	if m.deps.DefaultAddrs == nil {
 		return
@@ -167,7 +169,7 @@ func (m *Monitor) checkDefaultAddrs(ctx context.Context) {
 	}
 }
 
-// updateFaults puts together what speaks against each address; k.mu is held.
+// updateFaults sets each pool address's Fault to the most severe one found. The caller must hold m.mu.
 func (m *Monitor) updateFaults() {
 	for _, ip := range m.pool {
 		ip.Fault = ip.rdns.fault()
@@ -177,7 +179,7 @@ func (m *Monitor) updateFaults() {
 	}
 }
 
-// selector is from where mail leaves now; k.mu is held.
+// selector returns a Selector for the current state of the pool. The caller must hold m.mu.
 func (m *Monitor) selector() *ippool.Selector {
 	pool := make([]ippool.Address, len(m.pool))
 	for i, ip := range m.pool {
@@ -186,8 +188,8 @@ func (m *Monitor) selector() *ippool.Selector {
 	return ippool.NewSelector(time.Now(), pool)
 }
 
-// SourceIPs is a delivery.SourceIPFunc. One choice holds for a whole session: what was sent once must not seem
-// to go another way in the middle of it.
+// SourceIPs is a delivery.SourceIPFunc. The returned function uses one snapshot of the pool for the whole session,
+// so that a message that was already sent cannot be assigned to another source IP's pass.
 func (m *Monitor) SourceIPs(to mail.Domain) func(*spool.Sender) smtpclient.SourceIP {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -212,7 +214,7 @@ func toSource(a *ippool.Address) smtpclient.Source {
 	return smtpclient.Source{Addr: a.Addr, Name: a.Name}
 }
 
-// Addresses tells how they are, in the order of the configuration.
+// Addresses returns the status of the pool's addresses, in configuration order.
 func (m *Monitor) Addresses() []ippool.Status {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -232,7 +234,7 @@ func (m *Monitor) Addresses() []ippool.Status {
 	return out
 }
 
-// allStatuses is Addresses, and those outside of the pool that somebody blocks.
+// allStatuses is like Addresses, but adds listed or blocked addresses that are not in the pool.
 func (m *Monitor) allStatuses() []ippool.Status {
 	out := m.Addresses()
 	m.mu.Lock()
@@ -245,7 +247,7 @@ func (m *Monitor) allStatuses() []ippool.Status {
 	return out
 }
 
-// Warnings are what an operator must look at.
+// Warnings returns a warning for the operator about each source IP with a problem.
 func (m *Monitor) Warnings() (out []string) {
 	for _, s := range m.allStatuses() {
 		if len(s.Reasons) == 0 {
@@ -256,7 +258,7 @@ func (m *Monitor) Warnings() (out []string) {
 	return out
 }
 
-// updateMetrics moves the metric.
+// updateMetrics sets the in-use gauge of each pool address.
 func (m *Monitor) updateMetrics() {
 	for _, s := range m.Addresses() {
 		inUse := 0.0

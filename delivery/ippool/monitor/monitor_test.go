@@ -21,20 +21,20 @@ import (
 	"bsmtpd/spool"
 )
 
-// fixture is the DNS, and the addresses that this machine has.
+// fixture runs a Monitor with fake DNS, DNSBLs and local addresses.
 type fixture struct {
-	defaultAddrs []netip.Addr // without a pool
+	defaultAddrs []netip.Addr // the source IPs if there is no pool
 	t            *testing.T
 	mu           sync.Mutex
 	down         bool
 	ptr          map[string]string // name by address
 	addrs        map[string]string // address by name
-	notLocal     map[string]bool   // addresses that this machine does not have
+	notLocal     map[string]bool   // addresses that cannot be bound
 	monitor      *Monitor
 
-	lists     map[string][]string // block lists by the address that they have
-	dnsblDown bool                // the lists
-	notices   []string            // to the operator
+	lists     map[string][]string // DNSBL listings by address
+	dnsblDown bool                // DNSBL lookups are incomplete
+	notices   []string            // notices sent to the operator
 	fs        host.FS
 	stop      func()
 }
@@ -55,7 +55,7 @@ func (f *fixture) notify(_ context.Context, s ippool.Status) error {
 	return nil
 }
 
-// start starts the node anew.
+// start creates and runs a new Monitor, as after a restart.
 func (f *fixture) start(c PoolConfig) (stop func()) {
 	f.monitor = New(c, Deps{Host: host.Host{Net: f, FS: f.fs}, Dir: "data", DNS: func() host.DNS { return f }, Blocklists: f.lookupBlocklists, Notify: f.notify, DefaultAddrs: func() []netip.Addr { f.mu.Lock(); defer f.mu.Unlock(); return f.defaultAddrs },
 		Log: slog.New(slog.NewTextHandler(f.t.Output(), nil)), Metrics: metric.New()})
@@ -121,20 +121,20 @@ func (f *fixture) lookup(records map[string]string, key string) (string, error) 
 	}
 }
 
-// update changes the world.
+// update calls fn with the fixture locked.
 func (f *fixture) update(fn func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fn()
 }
 
-// advance lets time pass, and then whatever is under way come to rest.
+// advance advances the clock by d and waits until all goroutines are blocked.
 func (f *fixture) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// sourcesInUse gives the addresses from which the mail of 200 customers to one domain leaves.
+// sourcesInUse returns the source IPs chosen for the mail of 200 customers to one domain.
 func (f *fixture) sourcesInUse() string {
 	f.t.Helper()
 	pick := f.monitor.SourceIPs("example.org")
@@ -165,7 +165,7 @@ func poolOf(n ...int) (c PoolConfig) {
 	return c
 }
 
-// withFixture runs a node with 192.0.2.1 to 192.0.2.3, whose names are right.
+// withFixture runs fn with a pool of 192.0.2.1 to 192.0.2.3, all with correct DNS records.
 func withFixture(t *testing.T, fn func(f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fixture{t: t, ptr: map[string]string{}, addrs: map[string]string{}, notLocal: map[string]bool{}, lists: map[string][]string{}, fs: host.MemFS(vfs.NewMem())}
@@ -198,7 +198,7 @@ func TestAnAddressWithAWrongNameIsLeftOut(t *testing.T) {
 		f.wantSources("192.0.2.2")
 		f.update(func() { clear(f.ptr) })
 		f.advance(25 * time.Hour)
-		f.wantSources("192.0.2.1 192.0.2.2 192.0.2.3") // never the last
+		f.wantSources("192.0.2.1 192.0.2.2 192.0.2.3") // if all are faulty, all are used
 	})
 }
 
@@ -208,7 +208,7 @@ func TestANewAddressJoinsWhenItsNameWasSeen(t *testing.T) {
 		f.monitor.SetConfig(poolOf(1, 2, 3, 4))
 		f.advance(2 * time.Hour)
 		f.wantSources("192.0.2.1 192.0.2.2 192.0.2.3")
-		f.advance(24 * time.Hour) // silence says nothing against those that were right
+		f.advance(24 * time.Hour) // a DNS outage does not exclude verified addresses
 		f.wantSources("192.0.2.1 192.0.2.2 192.0.2.3")
 		f.update(func() { f.down = false })
 		f.advance(2 * time.Minute)

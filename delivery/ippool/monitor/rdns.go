@@ -12,20 +12,20 @@ import (
 	"bsmtpd/host"
 )
 
-// How often names are looked up, and how long that may take.
+// Intervals and timeout of the reverse DNS check.
 const (
 	rdnsInterval        = 24 * time.Hour
-	rdnsRecheckInterval = 10 * time.Minute // so that what was mended is soon in use
-	rdnsRetryDelay      = time.Minute      // when DNS did not answer
+	rdnsRecheckInterval = 10 * time.Minute // for a misconfigured address, so that a fix takes effect soon
+	rdnsRetryDelay      = time.Minute      // after a failed DNS lookup
 	rdnsTimeout         = 20 * time.Second
 )
 
-// rdnsState is what is known of an address's name.
+// rdnsState is the result of an address's last reverse DNS and bind check.
 type rdnsState struct {
-	nextCheck time.Time // when it is looked at again
-	checked   bool      // it was found right or wrong; before, it is not in use while others are
-	problem   string    // why; empty: it is right
-	notLocal  bool      // this machine does not have the address
+	nextCheck time.Time
+	checked   bool   // a check was conclusive; until then, other addresses are preferred
+	problem   string // empty if the configuration is correct
+	notLocal  bool   // the address is not configured on this host
 }
 
 func (s *rdnsState) fault() ippool.Fault {
@@ -40,7 +40,8 @@ func (s *rdnsState) fault() ippool.Fault {
 	return ippool.Clean
 }
 
-// checkRDNS looks whether this machine has an address, and whether its name leads to it and back.
+// checkRDNS verifies, if a check is due, that the address is configured on this host and has forward-confirmed
+// reverse DNS for its name.
 func (m *Monitor) checkRDNS(ctx context.Context, ip *sourceIP) {
 	m.mu.Lock()
 	prev, a := ip.rdns, ip.Address
@@ -80,7 +81,7 @@ func (m *Monitor) checkRDNS(ctx context.Context, ip *sourceIP) {
 	}
 }
 
-// bindProblem says why mail cannot leave from an address; empty: it can.
+// bindProblem returns why a socket cannot be bound to a, or "" if it can.
 func (m *Monitor) bindProblem(a netip.Addr) string {
 	l, err := m.deps.Host.Net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
 	if err != nil {
@@ -90,8 +91,8 @@ func (m *Monitor) bindProblem(a netip.Addr) string {
 	return ""
 }
 
-// rdnsProblem says what is wrong with the name of an address; empty: nothing. An error is a DNS that
-// does not tell.
+// rdnsProblem returns what is wrong with the forward or reverse DNS of a, or "" if both are correct. An error means
+// that a lookup failed, so the result is unknown.
 func (m *Monitor) rdnsProblem(ctx context.Context, a ippool.Address) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, rdnsTimeout)
 	defer cancel()
