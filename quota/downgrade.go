@@ -6,7 +6,8 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// DeleteWarnings deletes at most so many of these rows, which the release before does not know.
+// DeleteWarnings deletes at most limit Warning records and returns how many it deleted. Builds at an older protocol
+// version do not support them.
 func DeleteWarnings(tx kv.Tx, limit int) (deleted int, err error) {
 	var keys [][]byte
 	for k := range tx.Scan([]byte(warningPrefix), kv.PrefixEnd([]byte(warningPrefix)), &err) {

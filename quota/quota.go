@@ -1,6 +1,6 @@
-// Package quota limits how much mail an account may store, counting its queue and its mailbox
-// together. Usage accounting and the decision whether a message fits belong here. It is a state
-// package and has no sub-packages.
+// Package quota limits how much mail an account may store, counting its queue and its mailbox together. Usage
+// accounting ([Usage]), the decision whether a message fits, and the state of quota warnings ([Warning]) belong
+// here. It is a state package and has no sub-packages.
 package quota
 
 import (
@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Usage is what an account holds now. Bytes are message sizes as stored,
+// Usage is the amount of mail that an account currently stores. Bytes is the sum of the stored message sizes,
 // counted once per account.
 type Usage struct {
 	Bytes    int64 `cbor:"1,keyasint,omitempty"`
@@ -22,7 +22,7 @@ const usagePrefix = "u/"
 
 func usageKey(login mail.Login) []byte { return append([]byte(usagePrefix), login...) }
 
-// Get reads an account's usage; an account that holds nothing has no row.
+// Get returns an account's usage. An empty account has no record, and zero usage.
 func Get(r kv.Reader, login mail.Login) (Usage, error) {
 	v, err := r.Get(usageKey(login))
 	if err != nil || v == nil {
@@ -35,12 +35,11 @@ func Get(r kv.Reader, login mail.Login) (Usage, error) {
 	return u, nil
 }
 
-// Fits reports whether a message of size bytes may join what u counts under a
-// limit. A limit is inclusive: an account may be filled to the last byte.
+// Fits reports whether a message of size bytes can be added to u without exceeding limit. The limit is inclusive:
+// an account may be filled to the last byte.
 func Fits(u Usage, size, limit int64) bool { return size <= limit-u.Bytes }
 
-// Charge adds a message to an account's usage if it fits, and reports whether it
-// did. Nothing changes where it does not fit.
+// Charge adds a message to an account's usage if it fits, and reports whether it did. Otherwise it changes nothing.
 func Charge(tx kv.Tx, login mail.Login, size, limit int64) (bool, error) {
 	u, err := Get(tx, login)
 	if err != nil {
@@ -52,8 +51,8 @@ func Charge(tx kv.Tx, login mail.Login, size, limit int64) (bool, error) {
 	return true, put(tx, login, Usage{u.Bytes + size, u.Messages + 1})
 }
 
-// Refund takes messages off an account's usage. Taking off more than there is
-// means that rows contradict each other: an error, and nothing changes.
+// Refund subtracts messages from an account's usage. Refunding more than was charged means that the records are
+// inconsistent, so it returns an error and changes nothing.
 func Refund(tx kv.Tx, login mail.Login, bytes, messages int64) error {
 	u, err := Get(tx, login)
 	if err != nil {
@@ -69,7 +68,7 @@ func Refund(tx kv.Tx, login mail.Login, bytes, messages int64) error {
 	return put(tx, login, u)
 }
 
-// Set replaces an account's usage by what was counted.
+// Set replaces an account's usage with a recomputed value.
 func Set(tx kv.Tx, login mail.Login, u Usage) error { return put(tx, login, u) }
 
 func put(tx kv.Tx, login mail.Login, u Usage) error {
@@ -79,14 +78,14 @@ func put(tx kv.Tx, login mail.Login, u Usage) error {
 	return tx.Set(usageKey(login), kv.Encode(u))
 }
 
-// Reader reads usage for those who decide nothing.
+// Reader provides read-only access to usage and warnings.
 type Reader struct{ R kv.Reader }
 
-// Usage is the function Of on the reader's rows.
+// Usage returns an account's usage; see Get.
 func (r Reader) Usage(login mail.Login) (Usage, error) { return Get(r.R, login) }
 
-// All gives the usage of every account that holds mail, in order of login. A row
-// that does not decode is passed over, and *err then says so at the end.
+// All yields the usage of every account that has mail, sorted by login. It skips undecodable records and reports
+// one in *err at the end.
 func (r Reader) All(err *error) iter.Seq2[mail.Login, Usage] {
 	return func(yield func(mail.Login, Usage) bool) {
 		var decodeErr error

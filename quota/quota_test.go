@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Whatever comes and goes, usage is the sum of what is there, an account never
-// takes more than its limit of the moment, and what does not fit changes nothing.
+// After any sequence of operations, usage is the sum of the stored messages. No charge exceeds the current limit,
+// and a refused charge changes nothing.
 func TestUsageIsSumOfStoredMessages(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})

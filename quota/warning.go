@@ -8,16 +8,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// A customer is warned when his mail passes these shares of his quota, in percent. The next
-// time is news only when it has been below by calm.
+// A customer is warned when their usage reaches these percentages of the quota. A warning is repeated only after
+// usage has fallen more than hysteresis percentage points below its threshold.
 const (
 	WarnPercent     = 80
 	CriticalPercent = 95
 	hysteresis      = 10
 )
 
-// Threshold is the mark at which an account stands, which was at another before: above that one it
-// is to be warned; below it there is room again, and nobody needs to hear of that. 0: at none.
+// Threshold returns the warning threshold that an account has reached, or 0 for none, given its previous threshold
+// prev. A result above prev calls for a warning. A result below prev means that space was freed, and needs no
+// notification.
 func Threshold(used, limit int64, prev int) int {
 	if limit <= 0 {
 		return 0
@@ -30,14 +31,15 @@ func Threshold(used, limit int64, prev int) int {
 	return 0
 }
 
-// hasReached reports whether used is so many percent of limit, without a product that is too large.
+// hasReached reports whether used is at least the given percentage of limit, avoiding integer overflow.
 func hasReached(used, limit, percent int64) bool {
 	return used >= limit/100*percent+limit%100*percent/100
 }
 
-// Warning is at which mark an account stands, since its owner was last told or room was found.
+// Warning records an account's current threshold, and when it last changed because of a warning or because space
+// was freed.
 //
-//	uw/<login>  Warned
+//	uw/<login>  Warning
 type Warning struct {
 	Threshold int       `cbor:"1,keyasint"`
 	At        mail.Time `cbor:"2,keyasint"`
@@ -47,7 +49,7 @@ const warningPrefix = "uw/"
 
 func warningKey(login mail.Login) []byte { return append([]byte(warningPrefix), login...) }
 
-// LastWarning gives it; without a row, or with one that does not decode, the account is at none.
+// LastWarning returns an account's Warning, or the zero value if the record is missing or undecodable.
 func LastWarning(r kv.Reader, login mail.Login) (Warning, error) {
 	v, err := r.Get(warningKey(login))
 	var w Warning
@@ -57,7 +59,7 @@ func LastWarning(r kv.Reader, login mail.Login) (Warning, error) {
 	return w, nil
 }
 
-// SetWarning notes it.
+// SetWarning stores an account's Warning. A zero Threshold deletes the record.
 func SetWarning(tx kv.Tx, login mail.Login, w Warning) error {
 	if w.Threshold == 0 {
 		return tx.Delete(warningKey(login))
@@ -65,13 +67,13 @@ func SetWarning(tx kv.Tx, login mail.Login, w Warning) error {
 	return tx.Set(warningKey(login), kv.Encode(w))
 }
 
-// Warnings gives all accounts that stand at a mark.
+// Warnings yields all accounts that have a Warning record.
 func (r Reader) Warnings(err *error) iter.Seq2[mail.Login, Warning] {
 	return func(yield func(mail.Login, Warning) bool) {
 		for k, v := range r.R.Scan([]byte(warningPrefix), kv.PrefixEnd([]byte(warningPrefix)), err) {
 			var w Warning
 			if kv.Decode(v, &w) != nil {
-				w = Warning{} // the next warning writes it anew
+				w = Warning{} // the next warning rewrites the damaged record
 			}
 			if !yield(mail.Login(k[len(warningPrefix):]), w) {
 				return
@@ -80,7 +82,8 @@ func (r Reader) Warnings(err *error) iter.Seq2[mail.Login, Warning] {
 	}
 }
 
-// NoWarningDueError says that an account does not stand at the mark that somebody speaks of, or was warned.
+// NoWarningDueError returns the error for an account that is not at the given threshold, or has already been
+// warned.
 func NoWarningDueError(login mail.Login, threshold int) error {
 	return &mail.Error{Op: "quota", Kind: mail.NotFound, Err: fmt.Errorf("account %s needs no quota warning for %d %%", login, threshold)}
 }

@@ -2,7 +2,7 @@ package quota
 
 import "testing"
 
-// An account whose mail comes and goes around a mark hears of it once.
+// An account whose usage fluctuates around a threshold is warned only once.
 func TestThresholdHysteresis(t *testing.T) {
 	threshold := 0
 	for i, step := range []struct {

@@ -1,6 +1,6 @@
-// Package i18n reads the sentences that people get to see in their language: in letters, in advice
-// and on pages. A language is a file with lines "name: sentence", in which {words} in braces are
-// filled in; empty lines and those that begin with "#" are for the reader.
+// Package i18n provides translated text for notices, advice and the portal. The [Catalog] of a language is parsed
+// from a file of "key: message" lines, in which {names} in braces are placeholders. Empty lines and lines that
+// begin with "#" are ignored.
 package i18n
 
 import (
@@ -8,11 +8,10 @@ import (
 	"strings"
 )
 
-// Catalog has the sentences of a language by name.
+// Catalog maps keys to the message templates of one language.
 type Catalog map[string]string
 
-// Parse reads a file of the program itself, and panics at a line that is no sentence or a second one
-// of its name.
+// Parse parses a catalog file that is built into the program. It panics on a malformed line or a duplicate key.
 func Parse(text string) Catalog {
 	out := Catalog{}
 	for line := range strings.Lines(text) {
@@ -29,9 +28,9 @@ func Parse(text string) Catalog {
 	return out
 }
 
-// Translate fills a sentence in. with are names and what stands for them; what is put in is not looked at
-// again. Where count is one of the names, NAME-one or NAME-many may stand for NAME. false: there is no
-// such sentence.
+// Translate returns the message for key with its placeholders replaced, and reports whether the message exists.
+// args holds alternating names and values. Substituted values are not expanded again. If one name is "count", the
+// key with the suffix -one or -many is used instead, if it exists.
 func (c Catalog) Translate(key string, args ...string) (string, bool) {
 	replacements := make([]string, 0, len(args))
 	for i := 0; i+1 < len(args); i += 2 {

@@ -10,8 +10,8 @@ var causesNL string
 
 var causes = map[string]Catalog{"en": Parse(causesEN), "nl": Parse(causesNL)}
 
-// Causes has a sentence for each cause of filter/policy, by its name: why a message was not simply taken. In a
-// language that is not there it is the English one.
+// Causes returns the catalog that explains why a message was not simply accepted, keyed by the cause names of
+// package filter/policy. It falls back to English for an unknown language.
 func Causes(lang string) Catalog {
 	if c, ok := causes[lang]; ok {
 		return c

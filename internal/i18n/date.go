@@ -10,8 +10,8 @@ var months = map[string][12]string{
 	"nl": {"januari", "februari", "maart", "april", "mei", "juni", "juli", "augustus", "september", "oktober", "november", "december"},
 }
 
-// FormatDate is the day of a moment as people write it, in en or nl: 15 January 2027. In any other language it
-// is the English one.
+// FormatDate formats the date of t in English ("en") or Dutch ("nl"), as in "15 January 2027". It falls back to
+// English for other languages.
 func FormatDate(lang string, t time.Time) string {
 	names, ok := months[lang]
 	if !ok {

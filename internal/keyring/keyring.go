@@ -1,5 +1,6 @@
-// Package keyring keeps the secrets that a cluster makes for itself, each with a number. The newest one
-// is used; what older ones have made is known for as long as they stay.
+// Package keyring stores and rotates the secret keys that a cluster generates for itself. A [Ring] holds a numbered
+// [Key] for each rotation. The newest key is the active one. Values made with an older key can be verified for as
+// long as that key is retained.
 package keyring
 
 import (
@@ -12,34 +13,34 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of keys.
+// Limits on keys.
 const (
-	MaxKeys          = 24 // in a ring
-	MinSecretBytes   = 16 // bytes
+	MaxKeys          = 24 // per ring
+	MinSecretBytes   = 16
 	MaxSecretBytes   = 64
-	RotationInterval = 90 * 24 * time.Hour // after this the newest one is old
+	RotationInterval = 90 * 24 * time.Hour // age at which the newest key should be replaced
 )
 
-// Key is one of them.
+// Key is one numbered secret in a Ring.
 type Key struct {
 	Number  uint32    `cbor:"-"`
 	Secret  []byte    `cbor:"1,keyasint"`
 	Created mail.Time `cbor:"2,keyasint"`
 }
 
-// Put adds a key, which is used from now on.
+// Put is the command that adds a key and makes it the active one.
 type Put struct {
-	Secret     []byte `cbor:"1,keyasint"` // drawn by whoever proposes it
-	PrevNumber uint32 `cbor:"2,keyasint"` // the newest number that he knows; there must be no newer
+	Secret     []byte `cbor:"1,keyasint"` // generated randomly by the proposer
+	PrevNumber uint32 `cbor:"2,keyasint"` // the newest key number known to the proposer; there must be no newer key
 }
 
-// Ring is one kind of keys. Its rows are Rows and the number, big-endian.
+// Ring describes the keys for one purpose. Each is stored under Prefix followed by its big-endian number.
 type Ring struct {
 	Prefix    string
-	Retention time.Duration // of what a key has made: so long it stays once there is a newer one; 0: as long as there is room
+	Retention time.Duration // how long a replaced key is kept for the values made with it; 0 keeps up to MaxKeys
 }
 
-// Put adds a key, gives it its number, and drops those that nobody needs any more.
+// Put adds a key and returns its number. It deletes the keys that are past Retention or exceed MaxKeys.
 func (ring Ring) Put(tx kv.Tx, now mail.Time, c Put) (uint32, error) {
 	if len(c.Secret) < MinSecretBytes || len(c.Secret) > MaxSecretBytes {
 		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("the key has %d bytes; expected %d to %d", len(c.Secret), MinSecretBytes, MaxSecretBytes))
@@ -55,7 +56,7 @@ func (ring Ring) Put(tx kv.Tx, now mail.Time, c Put) (uint32, error) {
 	if c.PrevNumber != number-1 {
 		return 0, mail.Fail(mail.Conflict, fmt.Sprintf("there is a newer key than number %d", c.PrevNumber))
 	}
-	replacedAt := now // when the next one came
+	replacedAt := now // when old was replaced by its successor
 	for i, old := range keys {
 		if i >= MaxKeys-1 || ring.Retention > 0 && now.Sub(replacedAt) > ring.Retention {
 			if err := tx.Delete(ring.recordKey(old.Number)); err != nil {
@@ -71,7 +72,7 @@ func (ring Ring) recordKey(n uint32) []byte {
 	return binary.BigEndian.AppendUint32([]byte(ring.Prefix), n)
 }
 
-// Keys gives all of them, the newest first. One that does not decode has no Secret.
+// Keys returns all keys, newest first. An undecodable key has a nil Secret.
 func (ring Ring) Keys(r kv.Reader) ([]Key, error) {
 	var out []Key
 	var err error
@@ -90,7 +91,8 @@ func (ring Ring) Keys(r kv.Reader) ([]Key, error) {
 	return out, err
 }
 
-// NextRotation gives what a new key follows, and whether one is wanted.
+// NextRotation returns the Put.PrevNumber for a new key, and reports whether one is due. keys is the result of
+// Ring.Keys.
 func NextRotation(keys []Key, now mail.Time) (prevNumber uint32, due bool) {
 	if len(keys) == 0 {
 		return 0, true

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// A cluster renews its keys for ten years. What a key has made is known for as long as that lives, a member
-// who did not know the newest one adds none, and the ring never grows without end.
+// A cluster rotates its keys for ten years. Each key is kept for its retention period, a node that has not seen the
+// newest key cannot add one, and the ring stays bounded.
 func TestRotationAndRetention(t *testing.T) {
 	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A batch reads what it wrote, in whichever order it gets, scans, sets and
-// deletes, and whether values are small or large; others see all of it or nothing.
+// A batch reads its own writes, for any order of gets, scans, sets and deletes, and for small and large values.
+// Other readers see all of the batch or nothing.
 func TestBatchReadsItsOwnWrites(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, err := Open("db", Options{FS: vfs.NewMem()})
@@ -103,9 +103,8 @@ func checkLast(t *rapid.T, r Reader, below string, want map[string]string) {
 	}
 }
 
-// Pebble hands out batches that were used before, small ones too. One that is begun
-// for a change of known size must have room for it, or each of the change's rows
-// copies those before it.
+// Pebble reuses earlier batches, including small ones. A batch started with a known size must have that capacity,
+// or adding records repeatedly copies the earlier ones.
 func TestABatchOfKnownSizeDoesNotGrow(t *testing.T) {
 	db, err := Open("db", Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 )
 
-// Bounds of what Decode takes; a row or command never comes near them.
+// Limits on the input to Decode. No valid record or command comes near them.
 const (
 	maxArrayElements = 1 << 17
 	maxMapPairs      = 1 << 12
@@ -19,11 +19,10 @@ var (
 		MaxArrayElements: maxArrayElements,
 		MaxMapPairs:      maxMapPairs,
 		MaxNestedLevels:  maxNestedLevels,
-		// Other servers' words and sessions' names come in any encoding. What
-		// Encode wrote must be readable, or it would stop the node for good.
+		// Replies from other servers and names from SMTP sessions can be in any encoding. Everything that Encode
+		// writes must be decodable, or the node could never start again.
 		UTF8: cbor.UTF8DecodeInvalid,
-		// A field that this build does not know was written by a newer one;
-		// dropping it silently would lose it at the next write.
+		// An unknown field was written by a newer build. Ignoring it would lose it at the next write.
 		ExtraReturnErrors: cbor.ExtraDecErrorUnknownField,
 	}.DecMode())
 )
@@ -35,11 +34,11 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// Encode gives the one deterministic CBOR form of v (RFC 8949 section 4.2).
-// Structs carry integer keys. It panics on a type that CBOR cannot hold.
+// Encode returns the deterministic CBOR encoding of v (RFC 8949 section 4.2). Structs use integer keys. It panics
+// if CBOR cannot represent the type.
 func Encode(v any) []byte { return must(encMode.Marshal(v)) }
 
-// Decode reads what Encode wrote into v, a pointer. It is safe on hostile bytes.
+// Decode decodes data written by Encode into v, which must be a pointer. It is safe for untrusted input.
 func Decode(data []byte, v any) error {
 	if err := decMode.Unmarshal(data, v); err != nil {
 		return fmt.Errorf("decode %T: %w", v, err)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// testRecord has a field of every type that rows and commands are made of.
+// testRecord has a field of every type used in records and commands.
 type testRecord struct {
 	Text  string            `cbor:"1,keyasint,omitempty"`
 	N     int64             `cbor:"2,keyasint,omitempty"`
@@ -18,8 +18,8 @@ type testRecord struct {
 	Bool  bool              `cbor:"9,keyasint,omitempty"`
 }
 
-// A customer's server may answer in Latin-1. Its words go into commands of the
-// log; if they could be written but not read, the node could never start again.
+// A customer's server may reply in Latin-1, and its reply text goes into Raft commands. If these could be encoded
+// but not decoded, the node could never start again.
 func TestStringsInAnyEncodingRoundTrip(t *testing.T) {
 	for _, text := range []string{"", "ascii", "bo\u00eete", "bo\xeete pleine", "\xff\xfe\x00", "\xed\xa0\x80"} {
 		var got testRecord
@@ -67,7 +67,7 @@ func FuzzDecodeOfHostileBytes(f *testing.F) {
 		if Decode(data, &got) != nil {
 			return
 		}
-		once := Encode(got) // what was understood has one form
+		once := Encode(got) // a decoded value must have a stable encoding
 		var again testRecord
 		if err := Decode(once, &again); err != nil {
 			t.Fatalf("%x was understood, but not what it was written as: %v", data, err)

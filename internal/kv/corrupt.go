@@ -2,25 +2,22 @@ package kv
 
 import "bytes"
 
-// CorruptPrefix begins the keys of rows that were set aside; the key under which the
-// row stood follows.
+// CorruptPrefix is prepended to the original key of a record that is set aside.
 const CorruptPrefix = "br/"
 
-// CorruptRecord is a row that did not decode and was set aside, for somebody to look at.
+// CorruptRecord is an undecodable record that was set aside for an operator to inspect.
 type CorruptRecord struct {
-	Key    string `cbor:"-"`          // where it stood
-	At     int64  `cbor:"1,keyasint"` // when, in microseconds since 1970 (mail.Time)
+	Key    string `cbor:"-"`          // the original key
+	At     int64  `cbor:"1,keyasint"` // when it was set aside, in microseconds since 1970 (mail.Time)
 	Reason string `cbor:"2,keyasint"`
-	Value  []byte `cbor:"3,keyasint"` // as it was
+	Value  []byte `cbor:"3,keyasint"` // the original value
 }
 
-// corruptReason stands in every row that was set aside. What the decoder says is for the
-// log alone: another build's says it otherwise, and rows must be alike on all
-// nodes.
+// corruptReason is the Reason of every CorruptRecord. The decoder's error is only logged, because its text can
+// differ between builds and records must be identical on all nodes.
 const corruptReason = "does not decode; the log of that time says more"
 
-// SetAside moves a row out of the way as it is. Where there is none nothing
-// happens.
+// SetAside moves a record under CorruptPrefix, preserving its value. It does nothing if the record does not exist.
 func SetAside(tx Tx, key []byte, at int64) error {
 	v, err := tx.Get(key)
 	if err != nil || v == nil {

@@ -10,13 +10,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// DamageError says that files do not hold what was written to them: a block whose
-// checksum is wrong, a file that is gone, a body that cannot be read from the log. Whoever asked for the row
-// can go on with others; what cannot be read must not be taken for "not there".
+// DamageError reports on-disk corruption: a block with a bad checksum, a missing file, or a body that cannot be
+// read from the Raft log. The caller can continue with other records, but must not treat an unreadable record as
+// absent.
 type DamageError struct {
-	File string // empty: it is not known which
-	Part string // of the node's data, where that is not a file of the database
-	Key  []byte // of the record, if only its large value is unreadable
+	File string // empty if the file is unknown
+	Part string // the damaged part of the node's data, if it is not a database file
+	Key  []byte // the record's key, if only its value in a blob file is unreadable
 	Err  error
 
 	// Retry repeats the read of a Part, without any cache.
@@ -25,7 +25,7 @@ type DamageError struct {
 
 var _ error = (*DamageError)(nil)
 
-// Error names the file.
+// Error describes the damage, naming the file or part if it is known.
 func (d *DamageError) Error() string {
 	if d.Part != "" {
 		return fmt.Sprintf("%s is damaged: %s", d.Part, d.Err)
@@ -36,7 +36,7 @@ func (d *DamageError) Error() string {
 	return fmt.Sprintf("state store file %s is damaged: %s", d.File, d.Err)
 }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (d *DamageError) Unwrap() error { return d.Err }
 
 // Damaged marks the error as mail.Broken: see mail.KindOf.
@@ -48,8 +48,7 @@ func IsDamage(err error) bool {
 	return errors.As(err, &d)
 }
 
-// wrapDamage makes Damage of pebble's errors about damaged files and leaves others
-// alone.
+// wrapDamage converts a pebble corruption error to a *DamageError. It returns other errors unchanged.
 func wrapDamage(err error) error {
 	if err == nil || IsDamage(err) || !pebble.IsCorruptionError(err) {
 		return err
@@ -61,7 +60,7 @@ func wrapDamage(err error) error {
 	return d
 }
 
-// wrapValueDamage converts an error in reading a value to a Damage that names the key, if it is damage.
+// wrapValueDamage is like wrapDamage for an error in reading a value, and also sets DamageError.Key.
 func wrapValueDamage(key []byte, err error) error {
 	if err == nil {
 		return nil
@@ -73,7 +72,7 @@ func wrapValueDamage(key []byte, err error) error {
 	return err
 }
 
-// reportDamage tells of damage that pebble itself does not tell of: in a large value.
+// reportDamage calls Options.OnDamage for damage in blob values, which pebble's event listener does not report.
 func (s *Store) reportDamage(err error) {
 	var d *DamageError
 	if s.onDamage != nil && errors.As(err, &d) && (d.File == "" || d.Key != nil) {
@@ -81,10 +80,9 @@ func (s *Store) reportDamage(err error) {
 	}
 }
 
-// recoverBlobPanic turns a panic of pebble's about a file of large values that is missing
-// or unreadable as a whole into an error: pebble 2.1.7 has no words for that case
-// (fileCacheHandle.findOrCreateBlob reports it without saying of which file). Call
-// it deferred.
+// recoverBlobPanic converts pebble's panic over a missing or entirely unreadable blob file to a *DamageError.
+// Pebble 2.1.7 cannot report this case, because fileCacheHandle.findOrCreateBlob does not identify the file. The
+// call must be deferred.
 func recoverBlobPanic(err *error) {
 	p := recover()
 	if p == nil {
@@ -97,8 +95,8 @@ func recoverBlobPanic(err *error) {
 	panic(p)
 }
 
-// recoverLeakPanic turns pebble's complaint about what caught left open into an error. Call
-// it deferred.
+// recoverLeakPanic converts pebble's panic on Close over leaked references to an error. A panic caught by
+// recoverBlobPanic leaks such references. The call must be deferred.
 func recoverLeakPanic(err *error) {
 	p := recover()
 	if p == nil {
@@ -111,14 +109,13 @@ func recoverLeakPanic(err *error) {
 	panic(p)
 }
 
-// checkBlobFiles looks whether the files of large values are there with their sizes, as
-// pebble by itself does for its other files.
+// checkBlobFiles checks that all blob files exist and have the expected size. Pebble does this only for its other
+// files.
 func checkBlobFiles(db *pebble.DB, fs vfs.FS, dir string) error {
 	return checkFilesExist(func() map[string]uint64 { return blobFiles(db) }, fs, dir)
 }
 
-// blobFiles are the files of large values that the database refers to now, and
-// their sizes in bytes.
+// blobFiles returns the names and sizes in bytes of the blob files that the database currently uses.
 func blobFiles(db *pebble.DB) map[string]uint64 {
 	out := map[string]uint64{}
 	version, release := pinVersion(db, db.DebugCurrentVersion)
@@ -129,9 +126,8 @@ func blobFiles(db *pebble.DB) map[string]uint64 {
 	return out
 }
 
-// checkFilesExist looks for files by name and size. An open database compacts: a file may
-// be replaced and removed between being named and being looked for, so only one
-// that is named again after it was missed is missing.
+// checkFilesExist checks that the listed files exist and have the listed sizes. A compaction may delete a file
+// between the listing and the check, so a file counts as missing only if it is still listed afterward.
 func checkFilesExist(listFiles func() map[string]uint64, fs vfs.FS, dir string) error {
 	for file, size := range listFiles() {
 		name := fs.PathJoin(dir, file)
@@ -149,15 +145,15 @@ func checkFilesExist(listFiles func() map[string]uint64, fs vfs.FS, dir string) 
 	return nil
 }
 
-// CheckFiles reads every block of rows in the database and compares its checksum.
-// Large values are only read where somebody asks for them.
+// CheckFiles reads every table block in the database and verifies its checksum. It does not read the values in blob
+// files.
 func (s *Store) CheckFiles() (err error) {
 	defer recoverBlobPanic(&err)
 	return wrapDamage(s.db.CheckLevels(nil))
 }
 
-// newEventListener tells of damaged files. By itself pebble would end the process at the
-// first bad block, also one that only a reader of one message met.
+// newEventListener returns a listener that passes corruption to o.OnDamage and logs other background errors. By
+// default pebble exits the process at the first bad block, even if it affects only one message.
 func newEventListener(o Options) *pebble.EventListener {
 	l := &pebble.EventListener{DataCorruption: func(info pebble.DataCorruptionInfo) {
 		if o.OnDamage != nil {
@@ -166,7 +162,7 @@ func newEventListener(o Options) *pebble.EventListener {
 	}}
 	if o.Logger != nil {
 		l.BackgroundError = func(err error) {
-			if !pebble.IsCorruptionError(err) { // else it was told above
+			if !pebble.IsCorruptionError(err) { // DataCorruption has already reported corruption
 				o.Logger.Errorf("background error: %s", err)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// newPopulatedFS makes a database of one file of rows and one of large values.
+// newPopulatedFS returns a file system with a database of one table and one blob file.
 func newPopulatedFS(t *testing.T) *vfs.MemFS {
 	t.Helper()
 	fs := vfs.NewMem()
@@ -37,7 +37,7 @@ func newPopulatedFS(t *testing.T) *vfs.MemFS {
 	return fs
 }
 
-// findFile is the one file with a suffix.
+// findFile returns the path of the database file with the given suffix.
 func findFile(t *testing.T, fs vfs.FS, suffix string) string {
 	t.Helper()
 	names, err := fs.List("db")
@@ -70,8 +70,8 @@ func flipBit(t *testing.T, fs vfs.FS, name string, offset int64) {
 	}
 }
 
-// A bad block costs the rows in it and not the process; nobody takes a row that
-// cannot be read for one that is not there.
+// A bad block makes only its own records unreadable, and does not end the process. An unreadable record is never
+// reported as absent.
 func TestDamageIsReportedAndRestIsReadable(t *testing.T) {
 	for _, c := range []struct {
 		name, good string
@@ -173,7 +173,7 @@ func TestAFileThatACompactionRemovesMeanwhileIsNotLost(t *testing.T) {
 	fs := newPopulatedFS(t)
 	file := path.Base(findFile(t, fs, ".blob"))
 	for name, c := range map[string]struct {
-		secondListing map[string]uint64 // what is named when one was missed
+		secondListing map[string]uint64 // the listing after a file was not found
 		lost          bool
 	}{
 		"removed by a compaction": {map[string]uint64{"000099.blob": 1}, false},

@@ -7,9 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// releasedFormat is what the release before wrote. Who has to raise it takes away the way
-// back (doc/howto/upgrade.md): then "bsmtpd spool downgrade" must refuse, and the
-// document must say so.
+// releasedFormat is the pebble format version that released builds write. Raising it makes a downgrade impossible:
+// "bsmtpd spool downgrade" must then refuse, and doc/howto/upgrade.md must say so.
 const releasedFormat = "024"
 
 func TestPebbleFormatVersionIsPinned(t *testing.T) {

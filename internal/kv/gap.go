@@ -54,7 +54,7 @@ func (g Gaps) Overlaps(r Range) bool {
 	return slices.ContainsFunc(g, func(gap Gap) bool { return gap.Overlaps(r) })
 }
 
-// merged sorts the gaps and joins those that overlap.
+// merged sorts the gaps and joins overlapping ones.
 func (g Gaps) merged() (out Gaps) {
 	slices.SortFunc(g, func(a, b Gap) int { return bytes.Compare(a.From, b.From) })
 	for _, gap := range g {
@@ -106,13 +106,13 @@ func (s *Store) Locate(d *DamageError) (Gaps, error) {
 	return found, nil
 }
 
-// unreadableValues returns the consecutive records, from the one that d names, whose large values cannot be read.
+// unreadableValues returns the range of consecutive records, starting at d.Key, whose blob values cannot be read.
 func (s *Store) unreadableValues(d *DamageError) (Gaps, error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: d.Key, UpperBound: PrefixEnd(d.Key[:1])})
 	if err != nil {
 		return nil, err
 	}
-	defer it.Close() // its error is the damage
+	defer it.Close() // Close would only repeat the damage error
 	gap := Gap{Range{From: d.Key}, d.File}
 	for next := d.Key; it.SeekGE(next); next = gap.To {
 		key := bytes.Clone(it.Key())

@@ -59,7 +59,8 @@ type testLogger struct{ *testing.T }
 func (testLogger) Infof(string, ...any)  {}
 func (testLogger) Errorf(string, ...any) {}
 
-// forEachBitFlip calls check with copies of fs that have a bit flipped at two places of one file, for places in all parts of all files.
+// forEachBitFlip calls check with copies of fs that have one or two bits flipped in one file. The offsets cover all
+// parts of every table and blob file.
 func forEachBitFlip(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, fs vfs.FS)) {
 	names, _ := fs.List("db")
 	for _, name := range names {

@@ -1,9 +1,10 @@
-// Package kv keeps ordered keys that change in one atomic batch, on pebble.
+// Package kv is an ordered key-value store with atomic batches, built on pebble. [Store] is the database. Code
+// reads it through [Reader] and changes it through [Tx], which [Batch] and [Overlay] implement. [Table] provides
+// typed records.
 //
-// The write-ahead log of pebble is off: the Raft log is the only one. What is
-// on disk after a crash is therefore the state after some earlier batch, whole;
-// the owner writes the index of the last command into every batch and replays
-// from there. Flush makes everything before it durable.
+// Pebble's write-ahead log is disabled, because the Raft log takes its place. After a crash, the disk therefore
+// holds the complete state as of some earlier batch. The caller stores the index of the last command in every batch
+// and replays the Raft log from there. [Store.Flush] makes all earlier batches durable.
 package kv
 
 import (
@@ -22,82 +23,81 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Reader reads rows. Values it returns belong to the caller.
+// Reader reads records. The values returned by Get and Last belong to the caller.
 type Reader interface {
-	// Get returns nil and no error where there is no such row.
+	// Get returns the value for key, or nil and no error if there is no such record.
 	Get(key []byte) ([]byte, error)
 
-	// Scan gives the rows with lower <= key < upper in order. Key and value
-	// are only good until the next step. A failing disk ends the sequence and
-	// sets *err, which may be nil to begin with.
+	// Scan yields the records with lower <= key < upper, in order. Each key and value is valid only until the next
+	// iteration. A read error ends the sequence and is stored in *err.
 	Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte]
 
-	// Last returns the row with the greatest key in the range, or nil.
+	// Last returns the record with the greatest key in [lower, upper), or a nil key if there is none.
 	Last(lower, upper []byte) (key, value []byte, err error)
 }
 
-// Tx is one atomic change: its own writes are seen by its reads.
+// Tx is an atomic transaction whose reads see its own writes.
 type Tx interface {
 	Reader
 	Set(key, value []byte) error
 	Delete(key []byte) error
 }
 
-// Options tune a Store. Zero values mean the defaults beside them.
+// Options configures a Store. A zero value selects the default.
 type Options struct {
 	FS              vfs.FS // required
-	CacheBytes      int64  // 64 MiB
-	MemTableBytes   uint64 // 16 MiB
-	OpenFiles       int    // 1000; pebble keeps 64 at least
+	CacheBytes      int64  // default 64 MiB
+	MemTableBytes   uint64 // default 16 MiB
+	OpenFiles       int    // default 1000; pebble uses at least 64
 	Logger          pebble.Logger
 	ReadOnly        bool
-	MustExist       bool // refuse to make a new database
-	AllowIncomplete bool // open it although files are missing or truncated, for Salvage
+	MustExist       bool // fail instead of creating a new database
+	AllowIncomplete bool // open even if files are missing or truncated, for Salvage
 
 	// Splits are sorted keys at which a new file begins, so that one damaged block never
 	// holds records from both sides.
 	Splits [][]byte
 
-	// OnDamage is told of each bad block or lost file that a read or a compaction
-	// meets, which may be often. It must not block.
+	// OnDamage is called whenever a read or a compaction finds a bad block or a missing file, which may be often.
+	// It must not block.
 	OnDamage func(*DamageError)
 }
 
-// maxMemTables are the tables of changes in memory that may wait to be written to
-// files; with that many, writes wait.
+// maxMemTables is the number of unflushed memtables at which writes stall.
 const maxMemTables = 4
 
-// targetTableBytes is the size of a table's rows and of the values kept beside them.
+// targetTableBytes is the target size of a table, including the blob values to which it refers.
 const targetTableBytes = 64 << 20
 
 // MinBlobBytes is the size in bytes from which a value is stored in a blob file, apart from its key.
 const MinBlobBytes = 1 << 10
 
-// formatVersion is pebble's form of the files. It is not that of a newer pebble unless something
-// needs it: the release before would refuse the data directory, and there is no way back.
+// formatVersion is pebble's on-disk format. Raise it only if a feature requires that, because older builds would
+// refuse the data directory and the change cannot be undone.
 const formatVersion = pebble.FormatValueSeparation
 
-// compression leaves a third of rows and half of letters, and gives up at once on attachments (doc/design/storage.md).
-// Every release reads it.
+// compression returns the Snappy profile, which every release can read. It shrinks records to a third and messages
+// to half, and spends little time on incompressible attachments (doc/design/storage.md).
 func compression() *sstable.CompressionProfile { return sstable.SnappyCompression }
 
-// Store is a pebble database without its write-ahead log.
+// Store is a pebble database with the write-ahead log disabled.
 type Store struct {
 	db       *pebble.DB
 	live     liveView
 	fs       vfs.FS
 	dir      string
 	splits   [][]byte
-	onDamage func(*DamageError) // nil: nobody is told
+	onDamage func(*DamageError) // from Options.OnDamage; may be nil
 }
 
-// Open opens the database in dir, making it where there is none.
+// Open opens the database in dir, creating it if necessary.
 //
-// Errors in the background go three ways. What pebble can undo, such as a full
-// disk while rows are written to a file, goes to Logger.Errorf and is tried again
-// until it succeeds. What it cannot undo, a failed write or fsync of its list of
-// files, goes to Logger.Fatalf, which must stop the node and not return. A damaged
-// file goes to Options.Damaged and, as *Damage, to whoever wanted to read it.
+// Background errors are reported in three ways:
+//   - A recoverable error, such as a full disk during a flush, goes to Logger.Errorf, and pebble retries until it
+//     succeeds.
+//   - An unrecoverable error, a failed write or fsync of the manifest, goes to Logger.Fatalf, which must stop the
+//     node and not return.
+//   - A damaged file is reported to Options.OnDamage, and as a *DamageError to the caller that tried to read it.
 func Open(dir string, o Options) (*Store, error) {
 	if o.CacheBytes == 0 {
 		o.CacheBytes = 64 << 20
@@ -105,14 +105,13 @@ func Open(dir string, o Options) (*Store, error) {
 	if o.MemTableBytes == 0 {
 		o.MemTableBytes = 16 << 20
 	}
-	// Pebble takes the memory of its tables of changes out of the cache. Without
-	// theirs on top, a busy node had no cache at all and read the same few
-	// account rows from files for each recipient.
+	// Pebble reserves the memory for its memtables from the cache. Without this addition, a busy node would have no
+	// cache left, and would read the same few account records from disk for every recipient.
 	cache := pebble.NewCache(o.CacheBytes + maxMemTables*int64(o.MemTableBytes))
 	defer cache.Unref()
 	var rewriteBlobs atomic.Bool // see canOpenBlobFiles
 	db, err := pebble.Open(dir, pebbleOptions(o, cache, &rewriteBlobs))
-	if errors.Is(err, syscall.EAGAIN) { // what the lock of the directory says
+	if errors.Is(err, syscall.EAGAIN) { // the directory is locked
 		return nil, fmt.Errorf("the state store in %s is in use by another bsmtpd process; stop it, or specify another data directory: %w", dir, err)
 	}
 	if err != nil {
@@ -144,18 +143,16 @@ func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *p
 	opts.Experimental.SpanPolicyFunc = func(key []byte) (pebble.SpanPolicy, []byte, error) {
 		return pebble.SpanPolicy{}, nextSplit(o.Splits, key), nil
 	}
-	// Without pebble's own log a table that waits among the changes in memory would be
-	// lost with them, and Replace would have to be trusted before it is durable.
+	// Without pebble's write-ahead log, an ingested table that is queued behind the memtables would be lost in a
+	// crash, so Replace would return before its result is durable.
 	opts.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	opts.Experimental.CompactionScheduler = newScheduler()
 	opts.CompactionConcurrencyRange = func() (lower, upper int) { return 1, 1 } // see newScheduler
-	// Bodies that were brought home from the log (spool/body/copyout.go) are large, written
-	// once and deleted once. Kept apart from the rows they are not rewritten by
-	// every compaction of the tree; with a small depth they were written once more
-	// as soon as their rows were compacted. What a large one costs is locality, and
-	// bodies are read one at a time.
+	// Bodies copied out of the Raft log (spool/body/copyout.go) are large, written once and deleted once. In blob
+	// files they are not rewritten by every compaction. A small MaxBlobReferenceDepth would rewrite them as soon as
+	// their keys are compacted. A large one costs only locality, and bodies are read one at a time.
 	opts.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
-		garbageRatio := 1.0 // never
+		garbageRatio := 1.0 // never rewrite blob files
 		if rewriteBlobs.Load() {
 			garbageRatio = 0.3
 		}
@@ -167,9 +164,8 @@ func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *p
 			RewriteMinimumAge:     0,
 		}
 	}
-	// Pebble counts the values that a table refers to as part of its size. With the
-	// usual 2 MiB each flush of bodies made a dozen tables of a few rows, and an
-	// fsync for each of them.
+	// Pebble counts the blob values that a table refers to toward its size. With the default of 2 MiB, each flush
+	// of bodies would create a dozen tables with a few records each, and fsync every one.
 	for i := range opts.TargetFileSizes {
 		opts.TargetFileSizes[i] = targetTableBytes
 	}
@@ -177,7 +173,7 @@ func pebbleOptions(o Options, cache *pebble.Cache, rewriteBlobs *atomic.Bool) *p
 	return opts
 }
 
-// Close flushes nothing: what was not flushed is replayed from the log.
+// Close closes the database without flushing it. Unflushed changes are replayed from the Raft log.
 func (s *Store) Close() (err error) {
 	defer recoverLeakPanic(&err)
 	return s.db.Close()
@@ -186,17 +182,16 @@ func (s *Store) Close() (err error) {
 // Flush returns when everything committed before the call is durable.
 func (s *Store) Flush() error { return s.db.Flush() }
 
-// Compact writes the rows between two keys anew without what was deleted, and so gives its
-// room back.
+// Compact rewrites the records between two keys to reclaim the disk space of deleted ones.
 func (s *Store) Compact(ctx context.Context, from, to []byte) error {
 	return s.db.Compact(ctx, from, to, false)
 }
 
-// Checkpoint makes a copy of the database in dir by hard links. Flush first:
-// there is no log that would carry what is in memory.
+// Checkpoint copies the database to dir using hard links. Call Flush first, because there is no write-ahead log to
+// carry unflushed changes.
 func (s *Store) Checkpoint(dir string) error { return s.db.Checkpoint(dir) }
 
-// Metrics gives pebble's own figures.
+// Metrics returns pebble's statistics.
 func (s *Store) Metrics() *pebble.Metrics { return s.db.Metrics() }
 
 var _ Reader = (*Store)(nil)
@@ -208,7 +203,7 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	return v, err
 }
 
-// Scan implements Reader on the state at the first step.
+// Scan implements Reader. It sees the state at the start of the iteration.
 func (s *Store) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
 		scan(&s.live, lower, upper, err)(yield)
@@ -221,13 +216,12 @@ func (s *Store) Last(lower, upper []byte) ([]byte, []byte, error) {
 	return last(&s.live, lower, upper)
 }
 
-// Snapshot is one unchanging state of a Store; Close it soon, it keeps deleted
-// rows on disk.
+// Snapshot is an immutable view of a Store. Close it promptly, because it keeps deleted records on disk.
 type Snapshot struct{ sn *pebble.Snapshot }
 
 var _ Reader = (*Snapshot)(nil)
 
-// Snapshot freezes the newest committed state.
+// Snapshot returns a snapshot of the latest committed state.
 func (s *Store) Snapshot() *Snapshot { return &Snapshot{s.db.NewSnapshot()} }
 
 // Get implements Reader.
@@ -241,15 +235,14 @@ func (s *Snapshot) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byt
 // Last implements Reader.
 func (s *Snapshot) Last(lower, upper []byte) ([]byte, []byte, error) { return last(s.sn, lower, upper) }
 
-// Close releases the state.
+// Close releases the snapshot.
 func (s *Snapshot) Close() error { return s.sn.Close() }
 
-// Batch is a Tx of a Store: nothing of it is seen by others before Commit.
+// Batch is a Tx on a Store. Its writes are invisible to other readers until Commit.
 //
-// Most changes only get and set single rows. For those a map of what the batch
-// has touched is enough; pebble's index over the batch costs as much as the rest
-// of it, and is made when somebody scans. Until then what is set again and again,
-// as a queue's row is by each message for it, is written once.
+// Most transactions only get and set single records, for which a map of the accessed keys is enough. Pebble's batch
+// index doubles the cost of a batch, so it is built only when needed, as for a scan. Until then, a record that is
+// set repeatedly, such as a queue record for each new message, is written only once.
 type Batch struct {
 	db      *pebble.DB
 	b       *pebble.Batch
@@ -257,35 +250,34 @@ type Batch struct {
 	cache   map[string]cacheEntry
 }
 
-// cacheEntry is a row that a Batch has read or written.
+// cacheEntry is a record that a Batch has read or written.
 type cacheEntry struct {
-	value     []byte // nil: there is none
-	batchOnly bool   // the value is large and only in the batch
-	dirty     bool   // the value, or that there is none, is not in the batch yet
+	value     []byte // nil if the record does not exist
+	batchOnly bool   // the value is too large to cache, and is only in the pebble batch
+	dirty     bool   // the write or deletion is not in the pebble batch yet
 }
 
-// maxCachedValueBytes bounds the values that a Batch keeps a second time.
+// maxCachedValueBytes is the size of the largest value that a Batch caches.
 const maxCachedValueBytes = 1 << 10
 
 var _ Tx = (*Batch)(nil)
 
-// maxRetainedBatchBytes is the memory of a batch that is kept for the next one.
+// maxRetainedBatchBytes is the size of the largest batch buffer that is kept for reuse.
 const maxRetainedBatchBytes = 2 << 20
 
-// Begin starts a change. End it with Commit or Discard.
+// Begin starts a transaction, which the caller must end with Commit or Discard.
 func (s *Store) Begin() *Batch { return s.BeginSized(0) }
 
-// BeginSized starts a change of about so many bytes: a batch that grows step by
-// step copies bodies again and again. Pebble hands out batches that were used
-// before, whose memory is kept however small it is: it has to be told to look, and
-// only powers of two let the next change use what this one leaves.
+// BeginSized is like Begin, but preallocates the expected number of bytes, because a batch that grows gradually
+// copies its bodies repeatedly. Pebble reuses earlier batches with their buffers, however small, unless a size is
+// requested. The size is rounded up to a power of two, so that the next transaction can reuse the buffer.
 func (s *Store) BeginSized(bytes int) *Batch {
 	capacity := 1 << bits.Len(uint(max(bytes, 1<<10)-1))
 	b := s.db.NewBatchWithSize(capacity, pebble.WithMaxRetainedSizeBytes(maxRetainedBatchBytes))
 	return &Batch{db: s.db, b: b, cache: map[string]cacheEntry{}}
 }
 
-// ensureIndexed lets reads see the batch itself.
+// ensureIndexed converts the pebble batch to an indexed one, which supports reading its own writes.
 func (tx *Batch) ensureIndexed() error {
 	if tx.indexed {
 		return nil
@@ -308,7 +300,7 @@ func (tx *Batch) Get(key []byte) ([]byte, error) {
 	if ok && !entry.batchOnly {
 		return bytes.Clone(entry.value), nil
 	}
-	if !ok { // so the batch does not have it
+	if !ok { // the batch has not written this key
 		v, err := get(tx.db, key)
 		if err == nil && len(v) <= maxCachedValueBytes {
 			tx.cache[string(key)] = cacheEntry{value: bytes.Clone(v)}
@@ -365,7 +357,8 @@ func (tx *Batch) write(key, value []byte) error {
 	return tx.b.Set(key, value, nil)
 }
 
-// writeDirty writes what is owed, in order of keys: pebble takes that faster.
+// writeDirty writes the dirty cache entries to the pebble batch. It sorts them, because pebble applies sorted keys
+// faster.
 func (tx *Batch) writeDirty() error {
 	keys := make([]string, 0, len(tx.cache))
 	for k, entry := range tx.cache { // order does not matter: sorted below
@@ -385,8 +378,7 @@ func (tx *Batch) writeDirty() error {
 	return nil
 }
 
-// Commit makes the change visible, all of it or nothing. It does not make it
-// durable: see Flush.
+// Commit makes the batch's writes visible atomically. It does not make them durable; see Store.Flush.
 func (tx *Batch) Commit() error {
 	if err := tx.writeDirty(); err != nil {
 		return fmt.Errorf("write a change: %w", err)
@@ -397,12 +389,12 @@ func (tx *Batch) Commit() error {
 	return tx.b.Close()
 }
 
-// Discard drops the change.
+// Discard abandons the batch's writes.
 func (tx *Batch) Discard() error { return tx.b.Close() }
 
 func get(r pebble.Reader, key []byte) (out []byte, err error) {
 	defer func() {
-		if d, ok := err.(*DamageError); ok { // from caught
+		if d, ok := err.(*DamageError); ok { // set by recoverBlobPanic
 			d.Key = bytes.Clone(key)
 		}
 	}()
@@ -416,15 +408,15 @@ func get(r pebble.Reader, key []byte) (out []byte, err error) {
 	}
 	out = bytes.Clone(v)
 	if out == nil {
-		out = []byte{} // an empty row is a row
+		out = []byte{} // distinguish an empty value from a missing record
 	}
-	if err := closer.Close(); err != nil { // what became of a large value is told here
+	if err := closer.Close(); err != nil { // an error in reading a blob value is returned here
 		return nil, fmt.Errorf("read record %q: %w", key, wrapValueDamage(key, err))
 	}
 	return out, nil
 }
 
-// iterSource is what scan and last need of a pebble.Reader.
+// iterSource is the part of pebble.Reader that scan and last use.
 type iterSource interface {
 	NewIter(*pebble.IterOptions) (*pebble.Iterator, error)
 }
@@ -470,7 +462,7 @@ func last(r iterSource, lower, upper []byte) ([]byte, []byte, error) {
 	return bytes.Clone(it.Key()), bytes.Clone(v), nil
 }
 
-// valueOf is the value at the iterator's place.
+// valueOf returns the value at the iterator's position. It reports an unreadable value as a *DamageError.
 func valueOf(it *pebble.Iterator) (v []byte, err error) {
 	key := it.Key()
 	defer func() { err = wrapValueDamage(key, err) }()
@@ -478,8 +470,8 @@ func valueOf(it *pebble.Iterator) (v []byte, err error) {
 	return it.ValueAndErr()
 }
 
-// PrefixEnd is the smallest key greater than every key that begins with prefix:
-// the upper bound for a Scan of the prefix. The prefix must not be all 0xff.
+// PrefixEnd returns the smallest key greater than every key that begins with prefix, which is the upper bound for a
+// Scan of the prefix. The prefix must not be all 0xff.
 func PrefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	for i := len(end) - 1; i >= 0; i-- {

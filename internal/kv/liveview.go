@@ -9,26 +9,26 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// liveView is the newest committed state, also while all rows are exchanged. Pebble takes the old
-// rows away a moment before it shows the new ones, and who reads then finds none at all: no domain
-// is anybody's, no queue has mail. So readers go by the rows of before until that is over. They do
-// not wait for it, for an exchange waits for the disk, which may be full.
+// liveView reads the latest committed state, and stays consistent during Store.Replace. Pebble removes the old
+// records just before it exposes the new ones, so a reader could briefly find no domains and no mail. Readers
+// therefore see the old records until the replacement is complete. They do not block, because the replacement waits
+// for the disk, which may be full.
 type liveView struct {
 	db  *pebble.DB
-	seq atomic.Uint64 // beginnings and ends of exchanges: odd during one
+	seq atomic.Uint64 // incremented when a replacement starts or ends; odd during one
 
-	mu     sync.RWMutex     // guards before; no row is read under it
-	frozen *pebble.Iterator // keeps the rows of before; nil: there is no exchange
+	mu     sync.RWMutex     // guards frozen; not held while records are read
+	frozen *pebble.Iterator // pins the old records during a replacement; otherwise nil
 }
 
-// withFrozen lets exchange work unseen.
+// withFrozen calls replace, and shows readers the previous state until it returns.
 func (l *liveView) withFrozen(replace func() error) error {
 	frozen, err := l.db.NewIter(nil)
 	if err != nil {
 		return fmt.Errorf("preserve the state for active readers: %w", err)
 	}
 	l.setFrozen(frozen)
-	defer frozen.Close() // it has read nothing, so nothing can have gone wrong
+	defer frozen.Close() // cannot fail, because the iterator has read nothing
 	defer l.setFrozen(nil)
 	return replace()
 }
@@ -40,7 +40,7 @@ func (l *liveView) setFrozen(frozen *pebble.Iterator) {
 	l.seq.Add(1)
 }
 
-// NewIter implements ordered.
+// NewIter implements iterSource.
 func (l *liveView) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -50,7 +50,8 @@ func (l *liveView) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
 	return l.db.NewIter(o)
 }
 
-// get asks pebble's Get, which is faster than an iterator, and believes it if no exchange came between.
+// get reads one record. It uses pebble's Get, which is faster, and falls back to an iterator if a replacement
+// overlaps the read.
 func (l *liveView) get(key []byte) ([]byte, error) {
 	if seq := l.seq.Load(); seq%2 == 0 {
 		if v, err := get(l.db, key); l.seq.Load() == seq {
@@ -59,7 +60,7 @@ func (l *liveView) get(key []byte) ([]byte, error) {
 	}
 	found, v, err := last(l, key, append(slices.Clip(key), 0))
 	if found != nil && v == nil {
-		v = []byte{} // an empty row is a row
+		v = []byte{} // distinguish an empty value from a missing record
 	}
 	return v, err
 }

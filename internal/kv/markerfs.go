@@ -7,10 +7,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// markerSyncFS is a file system on which a marker never outlives what it points to. Pebble writes
-// a new list of its files and the marker that names it, and syncs the directory once, after
-// both. By the letter of POSIX a power cut before that may keep the marker and lose the
-// list, and then the database cannot be opened.
+// markerSyncFS syncs the directory before creating a pebble marker file, so that a marker never survives without
+// the file that it names. Pebble writes a new manifest and its marker, and syncs the directory only after both.
+// POSIX allows a power failure before that sync to keep the marker and lose the manifest, after which the database
+// cannot be opened.
 type markerSyncFS struct{ vfs.FS }
 
 // Create implements vfs.FS.

@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// A start writes the list of files anew. Wherever the power fails meanwhile, and whatever of
-// the names that were not synced is kept, the database opens and has its rows.
+// Opening the database writes a new manifest. After a power failure at any point, the database must open with its
+// records, whichever unsynced directory entries survive.
 func TestAPowerCutDuringAStart(t *testing.T) {
 	tier.LongUnderRace(t)
 	disk := vfs.NewCrashableMem()

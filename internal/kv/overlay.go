@@ -7,20 +7,19 @@ import (
 	"strings"
 )
 
-// Overlay is a Tx on top of another, which Apply passes on to it and Discard
-// forgets. A command that fails half-way leaves nothing behind that way, while
-// the commands before it in the same batch stay.
+// Overlay is a Tx that buffers writes on top of another Tx. Apply passes them on, and Discard drops them. A command
+// that fails halfway thus leaves nothing behind, while earlier commands in the same batch are kept.
 type Overlay struct {
 	base   Tx
-	writes map[string][]byte // nil: deleted
+	writes map[string][]byte // a nil value is a deletion
 }
 
 var _ Tx = (*Overlay)(nil)
 
-// NewOverlay begins a change on top of base.
+// NewOverlay returns an empty Overlay on top of base.
 func NewOverlay(base Tx) *Overlay { return &Overlay{base: base, writes: map[string][]byte{}} }
 
-// Set implements Tx. Unlike a Batch it keeps value: do not change it afterwards.
+// Set implements Tx. Unlike Batch.Set it retains value, so the caller must not modify it afterward.
 func (o *Overlay) Set(key, value []byte) error {
 	if value == nil {
 		value = []byte{}
@@ -35,9 +34,9 @@ func (o *Overlay) Delete(key []byte) error {
 	return nil
 }
 
-// Apply passes the change on to the base and begins anew.
+// Apply writes the buffered changes to the base Tx and empties the overlay.
 func (o *Overlay) Apply() error {
-	for k, v := range o.writes { // order does not matter: each row is changed once
+	for k, v := range o.writes { // order does not matter: each key occurs once
 		var err error
 		if v != nil {
 			err = o.base.Set([]byte(k), v)
@@ -52,7 +51,7 @@ func (o *Overlay) Apply() error {
 	return nil
 }
 
-// Discard forgets the change and begins anew.
+// Discard drops the buffered changes. The overlay can be used again.
 func (o *Overlay) Discard() { clear(o.writes) }
 
 // Get implements Reader.
@@ -74,7 +73,7 @@ func (o *Overlay) WrittenKeys(prefix string) (keys []string) {
 	return keys
 }
 
-// sortedKeys gives the changed keys in a range.
+// sortedKeys returns the keys in [lower, upper) that the overlay has set or deleted, in order.
 func (o *Overlay) sortedKeys(lower, upper []byte) []string {
 	keys := make([]string, 0, len(o.writes))
 	for k := range o.writes { // order does not matter: sorted below
@@ -86,8 +85,7 @@ func (o *Overlay) sortedKeys(lower, upper []byte) []string {
 	return keys
 }
 
-// Scan implements Reader: the base's rows with the changes at the first step
-// merged in.
+// Scan implements Reader. It merges the base's records with the changes buffered at the start of the iteration.
 func (o *Overlay) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
 		keys := o.sortedKeys(lower, upper)
@@ -125,7 +123,7 @@ func (o *Overlay) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte
 func (o *Overlay) Last(lower, upper []byte) ([]byte, []byte, error) {
 	var lastKey string
 	found := false
-	for k, v := range o.writes { // order does not matter: the greatest is taken
+	for k, v := range o.writes { // order does not matter: the greatest key is selected
 		if v != nil && k >= string(lower) && k < string(upper) && k >= lastKey {
 			lastKey, found = k, true
 		}

@@ -9,8 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// An overlay on a batch on a store must read like one map, whatever mixture of
-// sets and deletes stands in each layer.
+// An overlay on a batch on a store must read like one map, for any mix of sets and deletes in each layer.
 func TestOverlayReadsLikeOneMap(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s, err := Open("db", Options{FS: vfs.NewMem()})

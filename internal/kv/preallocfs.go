@@ -8,15 +8,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// preallocFS is a file system on which a file of large values that was written can also be finished.
-// Where the disk is full before, pebble gives the file up and tries again later; where its last
-// piece finds no room, pebble 2.1.7 panics (fileBufferedWritable.Finish forgets the file, and
-// Abort closes it once more). So there is room kept for that piece, where the file system can. One
-// file in 4096 ends with a full piece, which asks for more and may not get it.
+// preallocFS preallocates space for the final write of each blob file, if the file system supports it. If the disk
+// fills up earlier, pebble abandons the file and retries later. But if the final write fails, pebble 2.1.7 panics
+// (fileBufferedWritable.Finish clears the file, and Abort closes it again).
+//
+// One file in 4096 ends with a full-size write. That write preallocates more space, and so can still fail.
 type preallocFS struct{ vfs.FS }
 
-// maxFinalWrite is what pebble has not written yet when it finishes a file, at most: the buffer of a
-// bufio.Writer. What it writes before comes in pieces that are no smaller.
+// maxFinalWrite is the maximum size of the write with which pebble finishes a file. It is the buffer size of a
+// bufio.Writer. All earlier writes are at least this large.
 const maxFinalWrite = 4096
 
 // Create implements vfs.FS.
@@ -35,7 +35,7 @@ func (p preallocFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 // Unwrap implements vfs.FS.
 func (p preallocFS) Unwrap() vfs.FS { return p.FS }
 
-// blobFile is a file of large values while it is written.
+// blobFile is a blob file that is being written, with space preallocated for its final write.
 type blobFile struct {
 	vfs.File
 	size, reserved int64
@@ -53,7 +53,8 @@ func (f *blobFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// reserve keeps room for the next bytes, where the file system can.
+// reserve preallocates the given number of bytes after the data written so far. It fails only for lack of space,
+// not if preallocation is unsupported.
 func (f *blobFile) reserve(bytes int64) error {
 	end := f.size + bytes
 	if end <= f.reserved {

@@ -13,14 +13,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// limitedFS is a disk with little room: what a file writes, or asks to have kept for it, takes some
-// of it, and comes back when the file is removed.
+// limitedFS simulates a disk with limited free space. Writes and preallocations use space, and removing a file
+// frees it.
 type limitedFS struct {
 	vfs.FS
-	mu        sync.Mutex // guards the rest
+	mu        sync.Mutex // guards the following fields
 	free      int64
 	allocated map[string]int64
-	failures  int // writes and requests that found no room
+	failures  int // writes and preallocations that failed for lack of space
 }
 
 func (l *limitedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
@@ -36,14 +36,14 @@ func (l *limitedFS) Remove(name string) error {
 	return l.FS.Remove(name)
 }
 
-// allocate makes a file as long as end, if there is room.
+// allocate extends a file's allocation to end bytes, or returns ENOSPC.
 func (l *limitedFS) allocate(name string, end int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	needed := max(0, end-l.allocated[name])
 	if needed > l.free {
 		if l.failures++; l.failures == 3 {
-			l.free = 1 << 40 // somebody has made room
+			l.free = 1 << 40 // simulate an operator freeing space
 		}
 		return syscall.ENOSPC
 	}
@@ -64,7 +64,7 @@ func (f *limitedFile) Preallocate(off, length int64) error {
 }
 
 func (f *limitedFile) Write(p []byte) (int, error) {
-	// The list of files has room: without it the node would stop, as it should.
+	// Manifest writes never fail here, because that would rightly stop the node.
 	if err := f.disk.allocate(f.name, f.size+int64(len(p))); err != nil && (strings.HasSuffix(f.name, ".blob") || strings.HasSuffix(f.name, ".sst")) {
 		return 0, err
 	}
@@ -73,7 +73,7 @@ func (f *limitedFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Wherever in its files the disk becomes full, the database waits for room and has lost nothing.
+// If the disk fills up at any point during a flush, the database waits for free space and loses nothing.
 func TestAFullDiskIsWaitedFor(t *testing.T) {
 	tier.LongUnderRace(t)
 	fullRuns := 0
@@ -88,7 +88,7 @@ func TestAFullDiskIsWaitedFor(t *testing.T) {
 		b := s.Begin()
 		for j := range 1 + r.IntN(20) {
 			k, v := fmt.Sprintf("row%d", j), make([]byte, r.IntN(8000))
-			rand.NewChaCha8([32]byte{byte(j)}).Read(v) // it does not compress
+			rand.NewChaCha8([32]byte{byte(j)}).Read(v) // incompressible
 			if err := b.Set([]byte(k), v); err != nil {
 				t.Fatal(err)
 			}

@@ -14,24 +14,22 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Every row's key lies between these two: prefixes are ASCII.
+// All keys are in [firstKey, endKey), because their prefixes are ASCII.
 var (
 	firstKey = []byte{0}
 	endKey   = []byte{0xff}
 )
 
-// ingestTableBytes is about the size of one of the files that Replace makes. A file's
-// index is held in memory until the file is whole.
+// ingestTableBytes is the approximate size of each table that Replace creates. A table's index stays in memory
+// until the table is complete.
 const ingestTableBytes = 64 << 20
 
-// Replace exchanges all rows for those that fill puts, whose keys must ascend. It
-// is atomic and durable: whoever reads, and whoever starts after a crash, finds the
-// rows of before or the new ones, and the new ones once Replace has returned nil. If
-// fill fails, nothing has changed. Nobody may write meanwhile.
+// Replace replaces all records with the ones that fill passes to put, in ascending key order. It is atomic and
+// durable: readers, and a restart after a crash, see either the old records or the new ones, and always the new
+// ones once Replace has returned nil. If fill fails, nothing changes. There must be no concurrent writes.
 //
-// The new rows are written to files in scratch first, a folder that is the Store's
-// alone for that and on its file system; what is found there is removed. A Snapshot
-// of before does not hold after it: let go of them all first.
+// The new records are first written to scratchDir, which must be on the Store's file system and used for nothing
+// else. Its contents are deleted. Replace invalidates existing snapshots, so close them all first.
 func (s *Store) Replace(scratchDir string, fill func(put func(key, value []byte) error) error) error {
 	if err := s.fs.RemoveAll(scratchDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("clear %s: %w", scratchDir, err)
@@ -57,7 +55,7 @@ func (s *Store) Replace(scratchDir string, fill func(put func(key, value []byte)
 	return err
 }
 
-// tableWriter writes sorted rows to files as pebble takes them in.
+// tableWriter writes sorted records to tables that pebble can ingest.
 type tableWriter struct {
 	fs     vfs.FS
 	dir    string
@@ -65,9 +63,9 @@ type tableWriter struct {
 	splits [][]byte
 
 	names   []string
-	w       *sstable.Writer // nil: none is begun
+	w       *sstable.Writer // nil if no table is open
 	bytes   int
-	lastKey []byte // key
+	lastKey []byte
 }
 
 func (t *tableWriter) put(key, value []byte) error {
@@ -98,7 +96,7 @@ func (t *tableWriter) put(key, value []byte) error {
 	return nil
 }
 
-// finish makes the file that is written to whole and durable.
+// finish completes and syncs the open table, if there is one.
 func (t *tableWriter) finish() error {
 	if t.w == nil {
 		return nil
@@ -108,14 +106,14 @@ func (t *tableWriter) finish() error {
 	return err
 }
 
-// SizedValue is a value as Sizes gives it.
+// SizedValue is a value as yielded by Snapshot.ScanSizes.
 type SizedValue struct {
-	Len   int    // bytes
-	Bytes []byte // nil where it is not short
+	Len   int    // length in bytes
+	Bytes []byte // nil if Len exceeds maxLen
 }
 
-// ScanSizes gives the rows of a range as Scan does, but only the lengths of values of
-// more than short bytes: those that stand in a file of their own are not read.
+// ScanSizes is like Scan, but yields only the length of values longer than maxLen, so they need not be read from
+// blob files.
 func (s *Snapshot) ScanSizes(lower, upper []byte, maxLen int, errp *error) iter.Seq2[[]byte, SizedValue] {
 	return func(yield func(k []byte, v SizedValue) bool) {
 		it, err := s.sn.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})

@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// dumpRecords gives all rows as one text each.
+// dumpRecords returns a short description of every record.
 func dumpRecords(t *testing.T, r Reader) []string {
 	t.Helper()
 	var err error
@@ -28,8 +28,8 @@ func dumpRecords(t *testing.T, r Reader) []string {
 	return out
 }
 
-// writeOldRecords writes rows of before: some in files, some in files of large values, some in
-// memory alone.
+// writeOldRecords writes the records to be replaced, in three batches with growing values. The first two are
+// flushed, and the last stays in the memtable.
 func writeOldRecords(t *testing.T, s *Store, n int) {
 	t.Helper()
 	for part := range 3 {
@@ -117,8 +117,8 @@ func TestFailedReplaceKeepsRecords(t *testing.T) {
 	}
 }
 
-// A crash at any moment of an exchange leaves the rows of before or the new ones,
-// and the new ones once it was said to be done.
+// A crash at any point during Replace leaves either the old records or the new ones, and always the new ones once
+// Replace has returned.
 func TestPowerCutDuringReplace(t *testing.T) {
 	for cut := int64(1); ; cut++ {
 		disk := vfs.NewCrashableMem()
@@ -136,7 +136,7 @@ func TestPowerCutDuringReplace(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := fmt.Sprint(dumpRecords(t, s))
-		b := s.Begin() // is in memory alone when the rows are exchanged
+		b := s.Begin() // still only in the memtable when Replace runs
 		b.Set([]byte("k0002"), []byte("more"))
 		if err := b.Commit(); err != nil {
 			t.Fatal(err)
@@ -182,7 +182,7 @@ func TestLengthsOfLargeValuesAreKnownWithoutReadingThem(t *testing.T) {
 	}
 	defer s.Close()
 	b := s.Begin()
-	b.Set([]byte("large/0001"), bytes.Repeat([]byte("m"), 4000)) // in memory
+	b.Set([]byte("large/0001"), bytes.Repeat([]byte("m"), 4000)) // stays in the memtable
 	if err := b.Commit(); err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +211,7 @@ func (quietLogger) Infof(string, ...any)         {}
 func (quietLogger) Errorf(string, ...any)        {}
 func (quietLogger) Fatalf(f string, args ...any) { panic(fmt.Sprintf(f, args...)) }
 
-// countingFS counts what changes the disk, and calls back before one such change.
+// countingFS counts the operations that modify the disk, and calls onTrigger before operation number triggerAt.
 type countingFS struct {
 	vfs.FS
 	n, triggerAt atomic.Int64
@@ -255,8 +255,8 @@ func (f *countingFile) Sync() error {
 	return f.File.Sync()
 }
 
-// A node takes the rows of another while it answers senders. A row that is there before and after is there at all
-// times: else a customer's domain would be nobody's for a moment.
+// A node serves SMTP clients while it installs another node's state. A record that exists before and after must be
+// visible throughout, or a customer's domain would briefly be unknown.
 func TestRecordsStayVisibleDuringReplace(t *testing.T) {
 	key := []byte("k0002")
 	for name, lookup := range map[string]func(*Store) (bool, error){

@@ -7,12 +7,12 @@ import (
 	"slices"
 )
 
-// Salvage passes the newest readable version of each record to put, in order of keys. The store must
-// be read-only. Key and value are valid until put returns.
+// Salvage passes the newest readable version of each record to put, in key order. The store must be read-only. Key
+// and value are valid until put returns.
 //
-// known is the result of Gaps. Inside a gap, a record may be missing, outdated or already deleted.
-// Salvage fails at any other damage, which a failing disk may develop meanwhile. A record whose
-// large value cannot be read goes to lost instead of put.
+// knownGaps is the result of Gaps. Inside a gap, a record may be missing, outdated or already deleted. Salvage
+// fails at any other damage, which a failing disk may develop meanwhile. A record whose blob value cannot be read
+// is passed to onLost instead of put.
 func (s *Store) Salvage(knownGaps Gaps, put func(key, value []byte) error, onLost func(key []byte)) (err error) {
 	var cursors []*cursor // the newest run first
 	runs, release := s.sortedRuns()

@@ -6,9 +6,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// scheduler starts pebble's compactions, and works around a panic in pebble 2.1.7: a manual compaction
-// that is cancelled while it waits for a slot stays in pebble's cache of picked compactions, and an
-// assertion fails when the slot becomes free.
+// scheduler starts pebble's compactions, and works around a panic in pebble 2.1.7: a manual compaction that is
+// canceled while it waits for a slot stays in pebble's cache of picked compactions, and an assertion fails when the
+// slot becomes free.
 type scheduler struct{ pebble.CompactionScheduler }
 
 // newScheduler returns the scheduler for one database. It wraps the only scheduler that pebble exports.
@@ -22,11 +22,11 @@ func (s scheduler) Register(goroutines int, db pebble.DBForCompaction) {
 	s.CompactionScheduler.Register(goroutines, scheduledDB{db})
 }
 
-// scheduledDB is a database that skips cancelled compactions.
+// scheduledDB is a database that skips canceled compactions.
 type scheduledDB struct{ pebble.DBForCompaction }
 
-// Schedule implements pebble.DBForCompaction. When the assertion fails, pebble has dropped the cancelled
-// compaction and released its locks, so a second call picks the next compaction.
+// Schedule implements pebble.DBForCompaction. When the assertion fails, pebble has dropped the canceled compaction
+// and released its locks, so a second call picks the next compaction.
 func (db scheduledDB) Schedule(grant pebble.CompactionGrantHandle) (started bool) {
 	defer func() {
 		p := recover()

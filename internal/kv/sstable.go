@@ -25,7 +25,7 @@ import (
 type sortedTable struct {
 	store *Store
 	file  string
-	keys  Range // of a virtual table, only a part of the file
+	keys  Range // for a virtual table, this is only part of the file
 
 	// blobs prepares the reading of values that are stored in blob files.
 	blobs func() (*blob.ValueFetcher, sstable.TableBlobContext)
@@ -44,7 +44,7 @@ func (s *Store) sortedRuns() (runs [][]sortedTable, release func()) {
 			t.blobs = func() (*blob.ValueFetcher, sstable.TableBlobContext) {
 				return sstable.LoadValBlobContext(&version.BlobFiles, newBlobOpener(s, m.TableBacking.DiskFileNum), &m.BlobReferences)
 			}
-			if level == 0 { // these overlap, and the oldest is listed first
+			if level == 0 { // level 0 tables overlap, and the oldest is listed first
 				runs = slices.Insert(runs, 0, []sortedTable{t})
 			} else {
 				run = append(run, t)
@@ -75,8 +75,8 @@ func (o blobOpener[N]) GetValueReader(ctx context.Context, number N) (blob.Value
 	return r, func() { r.Close() }, nil
 }
 
-// canOpenBlobFiles reports whether all blob files have a readable footer. Pebble 2.1.7 panics in
-// the background when it rewrites one that has not, so it must then rewrite none.
+// canOpenBlobFiles reports whether all blob files have a readable footer. Pebble 2.1.7 panics in the background
+// when it rewrites a file with a damaged footer, so rewriting must then be disabled.
 func (s *Store) canOpenBlobFiles() bool {
 	version, release := pinVersion(s.db, s.db.DebugCurrentVersion)
 	defer release()
@@ -103,7 +103,7 @@ func (s *Store) openFile(name string) (objstorage.Readable, error) {
 	return r, nil
 }
 
-// isTransient reports an error that says nothing about the content of a file.
+// isTransient reports whether err is a permission or resource error, which does not imply that the file is damaged.
 func isTransient(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
@@ -135,7 +135,7 @@ func (t sortedTable) open() (*tableReader, error) {
 	return r, nil
 }
 
-// close ignores errors: nothing was written, and read errors have been seen.
+// close closes the table. It ignores errors, because nothing was written and read errors have already been handled.
 func (r *tableReader) close() {
 	r.Iterator.Close()
 	r.values.Close()
@@ -149,8 +149,8 @@ type version struct {
 	value   func() ([]byte, error)
 }
 
-// walk passes the newest readable version of each key to visit, in order, until that returns
-// false. It returns the gaps that it has passed.
+// walk passes the newest readable version of each key to visit, in order, until visit returns false. It returns the
+// gaps that it skipped.
 func (t sortedTable) walk(visit func(version) bool) (gaps []Gap, err error) {
 	r, err := t.open()
 	if isTransient(err) {
@@ -189,8 +189,8 @@ func (t sortedTable) walk(visit func(version) bool) (gaps []Gap, err error) {
 	return gaps, nil
 }
 
-// resume finds the first readable key past the damage that follows the key after. It returns
-// that key and the key to seek in order to reach it, or nil if the rest of the table is unreadable.
+// resume finds the first readable key beyond the damage that follows after. It returns the key to seek to and the
+// readable key that this reaches, or nil if the rest of the table is unreadable.
 func (r *tableReader) resume(after []byte) (seek, first []byte) {
 	failed := false
 	for _, separator := range r.separators() {
@@ -236,9 +236,8 @@ func (r *tableReader) separators() (all [][]byte) {
 // gaps reads all keys of the table and returns the ranges that cannot be read.
 func (t sortedTable) gaps() ([]Gap, error) { return t.walk(func(version) bool { return true }) }
 
-// canExcise reports whether the keys next to a range are readable in this table. Excise looks
-// them up, and pebble 2.1.7 takes a read error there for the end of the table: it would
-// silently drop all the rest.
+// canExcise reports whether the keys next to a range are readable in this table. Excise seeks to them, and pebble
+// 2.1.7 treats a read error there as the end of the table, so it would silently drop the rest.
 func (t sortedTable) canExcise(cut Range) bool {
 	before, after := bytes.Compare(t.keys.From, cut.From) < 0, bytes.Compare(cut.To, t.keys.To) < 0
 	if !t.keys.Overlaps(cut) || !before && !after {

@@ -11,8 +11,8 @@ type Table[T any] struct {
 	// and may be nil.
 	FromKey func(record *T, name []byte)
 
-	// DecodeError returns the error for a record that cannot be decoded. If Damaged is nil, such a record is treated
-	// as absent. Read errors of the store are always returned unchanged.
+	// DecodeError returns the error for a record that cannot be decoded. If DecodeError is nil, such a record is
+	// treated as absent. Read errors of the store are always returned unchanged.
 	DecodeError func(key []byte, cause error) error
 }
 
@@ -38,7 +38,7 @@ func (t Table[T]) GetOrZero(r Reader, key []byte) (T, error) {
 // Put stores a record, replacing any that has the same key.
 func (Table[T]) Put(tx Tx, key []byte, record T) error { return tx.Set(key, Encode(record)) }
 
-// Decode decodes a stored value. For a damaged one it returns nil and the error from t.Damaged, if any.
+// Decode decodes a stored value. For a damaged one it returns nil and the error from t.DecodeError, if any.
 func (t Table[T]) Decode(key, value []byte) (*T, error) {
 	record := new(T)
 	if err := Decode(value, record); err != nil {
@@ -67,7 +67,7 @@ func (t Table[T]) ScanAfter(r Reader, name string, err *error) iter.Seq[T] {
 	return t.Scan(r, keys, err)
 }
 
-// List returns all records in key order. With an error, it still returns those that it could read.
+// List returns all records in key order. On error, it still returns the readable ones.
 func (t Table[T]) List(r Reader) (records []T, err error) {
 	for record := range t.Scan(r, Prefix(t.Prefix), &err) {
 		records = append(records, record)

@@ -7,38 +7,36 @@ import (
 	"time"
 )
 
-// maxPendingBytes bounds the log lines that wait to be written; past it whoever
-// logs waits too.
+// maxPendingBytes is the amount of buffered log output at which Write blocks.
 const maxPendingBytes = 1 << 20
 
-// writeTimeout is how long. Whatever reads the log may hang, as a journal or a container's log does, and a server that
-// waited for it would take no mail.
+// writeTimeout is how long a write may block before the output counts as stalled. The log's consumer, such as a
+// journal or a container runtime, may hang, and a server that waited for it would accept no mail.
 const writeTimeout = 10 * time.Second
 
-// minWriteInterval is the least time between two writes of the log.
+// minWriteInterval is the minimum time between two writes to the output.
 const minWriteInterval = 5 * time.Millisecond
 
-// LineWriter hands lines to a writer from a goroutine of its own. Lines that come during
-// a write and the rest after it share the next: an idle node's line is written at once,
-// and a busy one does not pay a system call for each. A process that is killed loses the
-// lines of its last moment.
+// LineWriter buffers log lines and writes them from its own goroutine. Lines that arrive during a write or the
+// pause after it share the next write. An idle node's lines thus appear immediately, and a busy node does not make
+// a system call for each. If the process is killed, the most recent lines are lost.
 type LineWriter struct {
 	w    io.Writer
 	done chan struct{}
 
-	mu         sync.Mutex // guards the rest
-	notEmpty   *sync.Cond // pending has grown, or closed
-	notFull    *sync.Cond // pending was taken
+	mu         sync.Mutex // guards the following fields
+	notEmpty   *sync.Cond // signaled when pending grows or closed is set
+	notFull    *sync.Cond // signaled when pending is emptied
 	pending    []byte
 	closed     bool
-	drained    bool      // closed, and all is written: nobody else writes
-	err        error     // of the last write
-	writeStart time.Time // the write that is under way; zero: none is
+	drained    bool      // closed and fully flushed, so run no longer writes
+	err        error     // result of the last write
+	writeStart time.Time // start of the write in progress; zero if there is none
 }
 
 var _ io.WriteCloser = (*LineWriter)(nil)
 
-// NewLineWriter starts writing to w; end it with Close.
+// NewLineWriter returns a LineWriter that writes to w. The caller must Close it.
 func NewLineWriter(w io.Writer) *LineWriter {
 	l := &LineWriter{w: w, done: make(chan struct{})}
 	l.notEmpty, l.notFull = sync.NewCond(&l.mu), sync.NewCond(&l.mu)
@@ -46,8 +44,8 @@ func NewLineWriter(w io.Writer) *LineWriter {
 	return l
 }
 
-// Write implements io.Writer. After Close it writes at once. A line is lost where the write before has taken
-// writeTimeout; see Err.
+// Write implements io.Writer. It blocks while the buffer is full, but drops the line if the output has been stalled
+// for writeTimeout; see Err. After Close has flushed the buffer, it writes directly.
 func (l *LineWriter) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	for len(l.pending) >= maxPendingBytes && !l.closed {
@@ -69,12 +67,13 @@ func (l *LineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// isStalled reports a write that takes too long; l.mu is held.
+// isStalled reports whether the write in progress has lasted writeTimeout or longer. l.mu must be held.
 func (l *LineWriter) isStalled() bool {
 	return !l.writeStart.IsZero() && time.Since(l.writeStart) >= writeTimeout
 }
 
-// Err says why the last lines are lost, or soon will be; nil: they were written. The log cannot tell that.
+// Err returns an error if the last write failed or the output is stalled, so that lines are or will be lost. It
+// exists because such a failure cannot be reported in the log itself.
 func (l *LineWriter) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,7 +83,7 @@ func (l *LineWriter) Err() error {
 	return l.err
 }
 
-// Close returns when all lines are written, or nobody takes them.
+// Close waits until all buffered lines are written, but at most writeTimeout, and returns Err.
 func (l *LineWriter) Close() error {
 	l.mu.Lock()
 	l.closed = true

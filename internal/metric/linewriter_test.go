@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// gatedWriter is a writer whose writes take until it is opened.
+// gatedWriter is a writer whose writes block until the channel open is closed.
 type gatedWriter struct {
 	mu     sync.Mutex
 	got    bytes.Buffer
@@ -42,7 +42,7 @@ func TestLinesShareAWriteWhileOneIsUnderWay(t *testing.T) {
 			line := fmt.Sprintf("line %d\n", i)
 			want.WriteString(line)
 			fmt.Fprint(l, line)
-			synctest.Wait() // the first is on its way before the second comes
+			synctest.Wait() // the first line is being written before the second arrives
 		}
 		close(g.open)
 		if l.Close(); g.got.String() != want.String() {
@@ -105,7 +105,7 @@ func TestWriteBlocksWhenBufferIsFull(t *testing.T) {
 	})
 }
 
-// failingWriter is a disk without room, until somebody has made some.
+// failingWriter simulates a full disk until err is cleared.
 type failingWriter struct{ err error }
 
 func (f *failingWriter) Write(p []byte) (int, error) { return len(p), f.err }
@@ -156,7 +156,7 @@ func TestStalledOutputDropsLines(t *testing.T) {
 	})
 }
 
-// Whoever reads the log hangs while the server ends, and its last parts still have something to say.
+// The log's consumer hangs during shutdown, while parts of the server are still logging.
 func TestStalledOutputDoesNotBlockClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &gatedWriter{open: make(chan struct{})}

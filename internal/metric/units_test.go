@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A program that reads the log in JSON finds each duration under its old name, and in seconds beside it.
+// In a JSON log, each duration appears under its own key in nanoseconds, and also in seconds.
 func TestDurationsHaveTheirUnit(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(slog.NewJSONHandler(&out, &slog.HandlerOptions{ReplaceAttr: AddDurationSeconds}))

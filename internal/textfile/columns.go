@@ -7,7 +7,7 @@ import (
 	"unicode"
 )
 
-// WarnFunc receives a notice about input that was ignored. A nil Warn discards it.
+// WarnFunc receives a notice about input that was ignored. A nil WarnFunc discards it.
 type WarnFunc func(line int, text string)
 
 // Schema describes the columns that an importer understands.
@@ -132,8 +132,7 @@ func (t *Reader) checkHeader(line int, cells []string) (repeated bool, err error
 	return same, nil
 }
 
-// EditDistance is the number of single-byte edits, and swaps of neighbours, that
-// turn a into b.
+// EditDistance returns the number of single-byte edits and swaps of adjacent bytes that turn a into b.
 func EditDistance(a, b string) int {
 	rows := make([][]int, len(a)+1)
 	for i := range rows {

@@ -1,5 +1,6 @@
-// Package textfile reads tables, mail and other files of text, as people and their programs save
-// them.
+// Package textfile reads tables, lists and mail from text files, tolerating the encodings and formats in which
+// users' programs save them. [Reader] and [Writer] handle CSV tables, [Lines] reads lists, and [Messages] reads
+// single messages and mbox files.
 package textfile
 
 import (
@@ -15,8 +16,8 @@ import (
 	"golang.org/x/text/encoding/charmap"
 )
 
-// NewDecoder gives a file as UTF-8 without a byte-order mark, its lines ended by \n alone. It
-// knows UTF-16 by its mark, or by the zeros beside the first two letters.
+// NewDecoder returns a reader that converts r to UTF-8 without a byte order mark and with \n line endings. It
+// detects UTF-16 by its byte order mark, or by a zero byte in the first character.
 func NewDecoder(r io.Reader) io.Reader {
 	in := bufio.NewReaderSize(r, 32<<10)
 	b, _ := in.Peek(4)
@@ -36,12 +37,12 @@ func NewDecoder(r io.Reader) io.Reader {
 	return &newlineReader{r: in}
 }
 
-// errReader is a reader of a file that cannot be read as text.
+// errReader is a reader that always fails. It is used for a file that is not text.
 type errReader struct{ err error }
 
 func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
-// rejectBinary tells a file by its first bytes that is none of text.
+// rejectBinary returns an error if prefix starts with the signature of a known binary format.
 func rejectBinary(prefix []byte) error {
 	for _, format := range []struct{ magic, reason string }{
 		{"PK\x03\x04", "the file is a workbook or ZIP archive; if it is a spreadsheet, save the sheet as \"CSV UTF-8\""},
@@ -56,7 +57,7 @@ func rejectBinary(prefix []byte) error {
 	return nil
 }
 
-// Decode is Text for a small file that was read already, such as a list or a secret.
+// Decode is like NewDecoder for a small file that is already in memory, such as a list or a secret.
 func Decode(data []byte) ([]byte, error) {
 	text, err := io.ReadAll(NewDecoder(bytes.NewReader(data)))
 	if errors.Is(err, io.ErrUnexpectedEOF) {
@@ -65,7 +66,8 @@ func Decode(data []byte) ([]byte, error) {
 	return bytes.TrimSuffix(text, []byte{dosEOF}), err
 }
 
-// ToUTF8 gives a word that was typed or saved somewhere as UTF-8. What is none has the letters of Windows.
+// ToUTF8 converts user input to UTF-8 without a byte order mark. Input that is not valid UTF-8 is decoded as
+// Windows-1252.
 func ToUTF8(s string) string {
 	s = strings.TrimPrefix(s, string(bom))
 	if !utf8.ValidString(s) {
@@ -74,7 +76,7 @@ func ToUTF8(s string) string {
 	return s
 }
 
-// isDoubleEncoded reports UTF-8 that a program has taken for letters of Windows and saved as such: KÃ¶ln.
+// isDoubleEncoded reports whether s is UTF-8 that was misread as Windows-1252 and encoded again, as in KÃ¶ln.
 func isDoubleEncoded(s string) bool {
 	i := strings.IndexAny(s, "ÂÃ")
 	if i < 0 {
@@ -86,24 +88,24 @@ func isDoubleEncoded(s string) bool {
 
 const bom = '\ufeff'
 
-// utf16Reader turns UTF-16 into UTF-8.
+// utf16Reader converts UTF-16 to UTF-8.
 type utf16Reader struct {
 	r             *bufio.Reader
 	order         binary.ByteOrder
-	pending       []byte // not yet taken
-	highSurrogate rune   // the first half of a pair; 0: none
+	pending       []byte // decoded bytes not yet returned
+	highSurrogate rune   // first half of a surrogate pair; 0 if there is none
 }
 
 func (u *utf16Reader) Read(p []byte) (int, error) {
 	for len(u.pending) == 0 {
-		// What has come is given before more is waited for.
+		// Return what has been decoded rather than block for more input.
 		for u.pending = u.pending[:0]; len(u.pending) == 0 || u.r.Buffered() >= 2 && len(u.pending) < 16<<10; {
 			var unit [2]byte
 			if _, err := io.ReadFull(u.r, unit[:]); err != nil {
 				if len(u.pending) > 0 {
 					break
 				}
-				return 0, err // half a letter at the end is io.ErrUnexpectedEOF
+				return 0, err // a truncated final code unit yields io.ErrUnexpectedEOF
 			}
 			u.decodeUnit(rune(u.order.Uint16(unit[:])))
 		}
@@ -126,11 +128,11 @@ func (u *utf16Reader) decodeUnit(r rune) {
 	u.pending = utf8.AppendRune(u.pending, r)
 }
 
-// newlineReader makes one \n of whatever ends a line: \r\n, the \r of old spreadsheets for
-// Macintosh, or the \r\r\n of scripts on Windows.
+// newlineReader normalizes line endings to \n. It accepts \r\n, the \r of old Macintosh spreadsheets, and the
+// \r\r\n written by some Windows scripts.
 type newlineReader struct {
 	r       io.Reader
-	afterCR bool // the last byte was a \r, whose line has ended
+	afterCR bool // the previous byte was \r, and its \n has been emitted
 }
 
 func (nr *newlineReader) Read(p []byte) (int, error) {

@@ -6,14 +6,14 @@ import (
 	"unicode"
 )
 
-// maxTitleLines is how many lines may stand above the one that names the columns: what the table is
-// about, when it was made, units.
+// maxTitleLines is the maximum number of lines above the header row, such as a title, a date or units.
 const maxTitleLines = 20
 
-// HeaderMatcher tells the line that names the columns from a title. names are in lower case.
+// HeaderMatcher reports whether a line is the header row rather than a title. names holds the line's cells in lower
+// case.
 type HeaderMatcher func(names []string) bool
 
-// MatchColumns is Columns that have one of each of these sets of names.
+// MatchColumns returns a HeaderMatcher that requires at least one name from each set.
 func MatchColumns(sets ...[]string) HeaderMatcher {
 	return func(names []string) bool {
 		for _, set := range sets {
@@ -25,7 +25,7 @@ func MatchColumns(sets ...[]string) HeaderMatcher {
 	}
 }
 
-// HasHeader reports whether a text begins as a table does whose columns are these.
+// HasHeader reports whether text has a matching header row after at most maxTitleLines lines.
 func (m HeaderMatcher) HasHeader(text string) bool {
 	n := 0
 	for line := range strings.Lines(text) {
@@ -49,19 +49,19 @@ func parseColumnNames(line string) []string {
 
 func columnName(cell string) string { return strings.ToLower(Trim(strings.Clone(cell))) }
 
-// dosEOF is what DOS programs and "copy" on Windows put at the end.
+// dosEOF is the end-of-file marker that DOS programs and the Windows "copy" command append.
 const dosEOF = '\x1a'
 
-// Trim takes off what nobody sees around a text: blanks of all kinds, and the marks that come with
-// what is copied from a letter or a page.
+// Trim removes leading and trailing invisible characters: all kinds of white space, and the formatting characters
+// that come with text copied from an email or a web page.
 func Trim(s string) string {
 	return strings.TrimFunc(s, func(r rune) bool {
-		return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) || r == dosEOF // Cf: byte-order marks, directions, joiners
+		return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) || r == dosEOF // Cf includes byte order marks, direction marks and joiners
 	})
 }
 
-// ParseBool understands what people write, and what spreadsheets make of it in their languages. Nothing
-// at all is no.
+// ParseBool parses the usual words for yes and no, including those of localized spreadsheets. The empty string is
+// false. ok is false if s is not recognized.
 func ParseBool(s string) (value, ok bool) {
 	s = strings.ToLower(Trim(s))
 	if slices.Contains([]string{"", "no", "n", "false", "f", "0", "off", "nee", "neen", "onwaar", "uit", "falsch", "faux", "falso"}, s) {
@@ -70,7 +70,7 @@ func ParseBool(s string) (value, ok bool) {
 	return true, slices.Contains([]string{"yes", "y", "true", "t", "1", "on", "ja", "j", "waar", "aan", "wahr", "vrai", "verdadero", "vero"}, s)
 }
 
-// isFormulaError reports what a spreadsheet has in the place of a value that it could not compute.
+// isFormulaError reports whether s is a spreadsheet error value, such as #N/A.
 func isFormulaError(s string) bool {
 	return len(s) > 2 && s[0] == '#' && slices.Contains([]string{"N/A", "N/B", "NV", "REF!", "VERW!", "BEZUG!", "VALUE!", "WAARDE!", "WERT!", "VALEUR!",
 		"NAME?", "NAAM?", "NOM?", "DIV/0!", "DEEL/0!", "NUM!", "GETAL!", "ZAHL!", "NULL!", "LEEG!", "####"}, s[1:])

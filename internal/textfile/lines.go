@@ -20,8 +20,8 @@ type Line struct {
 	Indented bool
 }
 
-// Lines returns the lines of text that are neither empty nor # comments. The text must come from Text.
-// A read error, or a line of more than maxBytes, ends the sequence with a fatal *Error.
+// Lines returns the lines of text that are neither empty nor # comments. The text must come from NewDecoder. A read
+// error, or a line of more than maxBytes, ends the sequence with a fatal *Error.
 func Lines(text io.Reader, maxBytes int) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
 		scanner := bufio.NewScanner(text)

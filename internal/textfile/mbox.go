@@ -10,12 +10,12 @@ import (
 	"regexp"
 )
 
-// ErrNotMessage says that a file is no message, nor a mailbox of them.
+// ErrNotMessage means that a file is neither a message nor an mbox file.
 var ErrNotMessage = errors.New("not an email message")
 
-// Messages gives the messages in a file: one, or all of a mailbox in the mbox form. Their lines
-// end in \r\n, whatever they ended in. A message of more than most bytes is an error, after
-// which nothing comes; a file without any is ErrNotMessage with what it is instead.
+// Messages yields the single message in a file, or all messages of an mbox file, with line endings converted to
+// \r\n. A message larger than maxBytes ends the sequence with an error. A file without a message yields an error
+// that wraps ErrNotMessage and describes the problem.
 func Messages(file io.Reader, maxBytes int) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		in := bufio.NewReaderSize(file, 32<<10)
@@ -48,23 +48,23 @@ func Messages(file io.Reader, maxBytes int) iter.Seq2[[]byte, error] {
 }
 
 var (
-	outlookMagic      = []byte{0xd0, 0xcf, 0x11, 0xe0, 0xa1, 0xb1, 0x1a, 0xe1} // a compound file
+	outlookMagic      = []byte{0xd0, 0xcf, 0x11, 0xe0, 0xa1, 0xb1, 0x1a, 0xe1} // signature of an OLE compound file
 	headerPattern     = regexp.MustCompile(`^[!-9;-~]+[ \t]*:`)                // RFC 5322 section 2.2
 	fromLinePattern   = regexp.MustCompile(`^From .*[0-9]{1,2}:[0-9]{2}.*[0-9]{4}`)
 	quotedFromPattern = regexp.MustCompile(`^>+From `)
 )
 
-// mboxReader parts a file at its lines "From SENDER DATE".
+// mboxReader splits a file into messages at its "From SENDER DATE" lines.
 type mboxReader struct {
 	in       *bufio.Reader
 	maxBytes int
-	isMbox   bool // it began with such a line
+	isMbox   bool // the file began with such a line
 }
 
-// next gives one message; none: the file has ended.
+// next returns the next message, or an empty one at the end of the file.
 func (m *mboxReader) next() ([]byte, error) {
 	var out []byte
-	midLine, prevBlank := false, true // whether the last part was not a whole line; and whether the last line was empty
+	midLine, prevBlank := false, true // whether the last read ended within a line, and whether the last line was empty
 	for {
 		part, err := m.in.ReadSlice('\n')
 		if err != nil && err != io.EOF && err != bufio.ErrBufferFull {
@@ -74,7 +74,7 @@ func (m *mboxReader) next() ([]byte, error) {
 		line := bytes.TrimSuffix(part, []byte("\n"))
 		switch atLineStart := !midLine; {
 		case atLineStart && len(out) == 0 && len(line) == 0 && err != io.EOF:
-			continue // above the header
+			continue // skip blank lines before the header
 		case atLineStart && len(out) == 0 && !m.isMbox && bytes.HasPrefix(line, []byte("From ")):
 			m.isMbox = true
 			continue

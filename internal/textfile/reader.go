@@ -12,13 +12,13 @@ import (
 	"unicode/utf8"
 )
 
-// Reader reads records of cells that are separated by commas, semicolons, tabs or
-// bars, whichever the first line has.
+// Reader reads a table whose cells are separated by commas, semicolons, tabs or vertical bars. It detects the
+// separator from the header row.
 type Reader struct {
 	csv          *csv.Reader
 	limiter      *RecordLimiter
-	names        []string // of the columns; empty: one without a name
-	skippedLines int      // lines before those that csv sees
+	names        []string // column names; "" for an unnamed column
+	skippedLines int      // lines skipped before the input of csv
 
 	hasTitles  bool            // text above the header row was skipped
 	knownNames map[string]bool // folded column names, to recognize a second header row
@@ -26,22 +26,23 @@ type Reader struct {
 	hideValues bool            // errors must not quote cells
 }
 
-// Error says where a table is wrong.
+// Error is an error at a specific line of the input.
 type Error struct {
 	Line int
 	Err  error
-	// Fatal: what follows cannot be read either.
+	// Fatal means that the rest of the input cannot be read either.
 	Fatal bool
 }
 
+// Error returns the line number and the underlying error's text.
 func (e *Error) Error() string { return fmt.Sprintf("line %d: %v", e.Line, e.Err) }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (e *Error) Unwrap() error { return e.Err }
 
-// NewReader reads the line that names the columns: the first that has them, for people write titles
-// above, or the first at all where none has. most bounds a record in bytes. io.EOF: there is none. Any
-// other error is an *Error.
+// NewReader reads the header row and returns a Reader for the records. Titles may precede the header, so it is the
+// first line that isHeader accepts or, failing that, the first non-empty line. maxBytes limits the size of a
+// record. The error is io.EOF if the input is empty, and otherwise an *Error.
 func NewReader(r io.Reader, maxBytes int, isHeader HeaderMatcher) (*Reader, error) {
 	t := &Reader{limiter: NewRecordLimiter(NewDecoder(r), maxBytes)}
 	in := bufio.NewReader(t.limiter)
@@ -51,7 +52,7 @@ func NewReader(r io.Reader, maxBytes int, isHeader HeaderMatcher) (*Reader, erro
 	}
 	t.csv = csv.NewReader(io.MultiReader(strings.NewReader(headerLine), strings.NewReader(rest), in))
 	t.csv.Comma = detectSeparator(headerLine)
-	t.csv.FieldsPerRecord = -1 // told with our own words
+	t.csv.FieldsPerRecord = -1 // parseCells checks the count, with a clearer message
 	t.csv.TrimLeadingSpace = t.csv.Comma != '\t'
 	t.csv.ReuseRecord = true
 	header, err := t.csv.Read()
@@ -73,9 +74,9 @@ func NewReader(r io.Reader, maxBytes int, isHeader HeaderMatcher) (*Reader, erro
 	return t, nil
 }
 
-// readHeader gives the line that names the columns, and what was read behind it. Excel may write "sep=;" above.
+// readHeader returns the header row, and any text after it that was read ahead. It skips Excel's "sep=;" line.
 func (t *Reader) readHeader(in *bufio.Reader, isHeader HeaderMatcher) (headerLine, rest string, err error) {
-	var lines []string // from the first on that holds anything
+	var lines []string // starting with the first non-empty line
 	size := 0
 	for len(lines) <= maxTitleLines && size < t.limiter.limit {
 		t.limiter.Reset()
@@ -107,12 +108,12 @@ func (t *Reader) readHeader(in *bufio.Reader, isHeader HeaderMatcher) (headerLin
 	return lines[0], strings.Join(lines[1:], ""), nil
 }
 
-// IsSepDirective reports whether a line only tells Excel what stands between the columns, as "sep=;".
+// IsSepDirective reports whether line is an Excel separator directive, such as "sep=;".
 func IsSepDirective(line string) bool {
 	return strings.HasPrefix(strings.ToLower(strings.Trim(Trim(line), `"`)), "sep=")
 }
 
-// detectSeparator is what stands most often between the names of the columns.
+// detectSeparator returns the separator that occurs most often in the header row. The default is a comma.
 func detectSeparator(header string) rune {
 	best, bestCount := ',', 0
 	for _, sep := range ",;\t|" {
@@ -123,14 +124,14 @@ func detectSeparator(header string) rune {
 	return best
 }
 
-// Names gives the columns in lower case.
+// Names returns the column names in lower case.
 func (t *Reader) Names() []string { return t.names }
 
-// HeaderLine is the line that names the columns.
+// HeaderLine returns the line number of the header row.
 func (t *Reader) HeaderLine() int { return t.skippedLines + 1 }
 
-// Read gives the next record that holds anything: its line, and one cell for each of
-// Names, without space around it and as a Writer was given it. io.EOF: there is none. Any other error is an *Error.
+// Read returns the next non-empty record and its line number. There is one cell for each of Names, trimmed and with
+// Writer's escaping removed. The error is io.EOF at the end of the input, and otherwise an *Error.
 func (t *Reader) Read() (line int, cells []string, err error) {
 	for {
 		t.limiter.Reset()
@@ -162,7 +163,7 @@ func (t *Reader) Read() (line int, cells []string, err error) {
 // HideValues keeps cells out of errors, for a table that contains passwords.
 func (t *Reader) HideValues() { t.hideValues = true }
 
-// quote returns a cell as an error may show it.
+// quote formats a cell for an error message, respecting HideValues.
 func (t *Reader) quote(cell string) string {
 	if t.hideValues {
 		return "a value"
@@ -170,7 +171,8 @@ func (t *Reader) quote(cell string) string {
 	return strconv.Quote(cell)
 }
 
-// parseCells fits the fields of a record to the columns; nil: all are empty.
+// parseCells trims and validates the fields of a record, and returns one cell per column. It returns nil if all
+// fields are empty.
 func (t *Reader) parseCells(fields []string) ([]string, error) {
 	var out []string
 	for i, f := range fields {
@@ -204,8 +206,8 @@ func (t *Reader) parseCells(fields []string) ([]string, error) {
 	return out, nil
 }
 
-// checkCell says what a program has made of a cell that was to hold something else. A Writer puts a ' in
-// front of texts that are meant to be so.
+// checkCell returns an error if a spreadsheet has evidently corrupted a cell. A Writer marks such text as
+// intentional by prefixing it with an apostrophe.
 func checkCell(s string) error {
 	switch {
 	case isFormulaError(s):
@@ -216,8 +218,8 @@ func checkCell(s string) error {
 	return nil
 }
 
-// wrapError says where an error is. After a misplaced quote the next line can be read,
-// after anything else (the disk, the network, the budget) nothing can.
+// wrapError converts err to an *Error. After a misplaced quote, reading can continue with the next line. Anything
+// else, such as an I/O error or an oversized record, is fatal.
 func (t *Reader) wrapError(err error) *Error {
 	var p *csv.ParseError
 	if !errors.As(err, &p) {
@@ -227,21 +229,22 @@ func (t *Reader) wrapError(err error) *Error {
 	return &Error{Line: t.skippedLines + p.Line, Err: p.Err, Fatal: !isQuoteErr}
 }
 
-// RecordLimiter is a reader that bounds what one record may take: a parser would gather a text
-// whose quote never closes until memory ends.
+// RecordLimiter is a reader that limits the bytes read for one record. Without it, an unclosed quote would make a
+// parser buffer input until memory runs out.
 type RecordLimiter struct {
 	r                io.Reader
 	limit, remaining int
 }
 
-// NewRecordLimiter gives each record at most so many bytes.
+// NewRecordLimiter returns a RecordLimiter that allows maxBytes per record.
 func NewRecordLimiter(r io.Reader, maxBytes int) *RecordLimiter {
 	return &RecordLimiter{r, maxBytes, maxBytes}
 }
 
-// Reset begins a record.
+// Reset restores the full limit, for the start of a new record.
 func (l *RecordLimiter) Reset() { l.remaining = l.limit }
 
+// Read implements io.Reader. It fails once the current record has reached the limit.
 func (l *RecordLimiter) Read(p []byte) (int, error) {
 	if l.remaining <= 0 {
 		return 0, fmt.Errorf("the record is longer than %dMiB; check for an unclosed quote", l.limit>>20)

@@ -11,7 +11,7 @@ import (
 	"unicode/utf16"
 )
 
-// readAll gives one line for each record or error.
+// readAll reads a table and returns its column names, followed by one line for each record or error.
 func readAll(r io.Reader) string {
 	t, err := NewReader(r, 1<<20, MatchColumns([]string{"login", "a"}))
 	if err != nil {

@@ -7,18 +7,19 @@ import (
 	"unicode/utf8"
 )
 
-// A spreadsheet takes a text that begins with one of these for a formula, and computes it; some pass over
-// a tab or a line end in front. Customers write some of the texts that operators export.
+// formulaPrefixes are the initial characters that make a spreadsheet evaluate a cell as a formula. Some
+// spreadsheets skip a leading tab or line ending first. This matters because customers control some of the text
+// that operators export.
 const formulaPrefixes = "=+-@\t\r\n＝＋－＠"
 
-// Writer writes a table whose cells stay text: where one would be a formula there is a ' in front,
-// which a Reader takes off.
+// Writer writes CSV that is safe to open in a spreadsheet. It prefixes an apostrophe to any cell that could be
+// taken for a formula, and Reader removes it.
 type Writer struct{ csv *csv.Writer }
 
-// NewWriter writes to w. Call Flush at the end.
+// NewWriter returns a Writer that writes to w. The caller must call Flush at the end.
 func NewWriter(w io.Writer) *Writer { return &Writer{csv.NewWriter(w)} }
 
-// Write adds a record.
+// Write writes one record.
 func (w *Writer) Write(cells []string) error {
 	out := make([]string, len(cells))
 	for i, s := range cells {
@@ -29,7 +30,7 @@ func (w *Writer) Write(cells []string) error {
 	return w.csv.Write(out)
 }
 
-// Flush hands over what was written, and says whether all of it could be.
+// Flush writes any buffered data, and returns any error from this or an earlier write.
 func (w *Writer) Flush() error {
 	w.csv.Flush()
 	return w.csv.Error()
@@ -42,7 +43,8 @@ func unescapeCell(s string) string {
 	return s
 }
 
-// needsEscape reports a formula, and what a Reader would ask about, also behind ' that were there before.
+// needsEscape reports whether s, ignoring leading apostrophes, resembles a formula or would be rejected by
+// checkCell.
 func needsEscape(s string) bool {
 	s = strings.TrimLeft(s, "'")
 	first, _ := utf8.DecodeRuneInString(s)

@@ -2,8 +2,9 @@ package folders
 
 import "bsmtpd/internal/kv"
 
-// Downgrade is for the way back to a release that knows nothing of this package: loans end, and folders
-// follow the spool no more, at most so many at a time. They stay, and catch up when they are next opened.
+// Downgrade prepares for a build without folder support. It ends all leases and stops the folders from tracking the
+// spool. It deletes at most limit records and returns how many it deleted. The folders themselves are kept, and are
+// reindexed when they are next opened.
 func Downgrade(tx kv.Tx, limit int) (int, error) {
 	n, err := deletePrefix(tx, []byte(leasePrefix), limit)
 	if err != nil || n == limit {

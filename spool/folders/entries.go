@@ -9,24 +9,24 @@ import (
 	"bsmtpd/spool"
 )
 
-// Bounds of what is done with entries.
+// Limits on entries and on the commands that change them.
 const (
-	MaxEntries = 500 // of one command
-	MaxCopies  = 15  // of one that makes messages, each with an ID: see machine.MaxCommands
+	MaxEntries = 500 // entries per command
+	MaxCopies  = 15  // per command that creates messages, since each needs an ID; see machine.MaxCommands
 
-	MaxKeywords       = 32 // of one message
+	MaxKeywords       = 32 // keywords per message
 	MaxKeywordBytes   = 100
-	maxFolderKeywords = 128 // that a folder tells of; its messages may have others
+	maxFolderKeywords = 128 // listed in Folder.Keywords; messages may have others
 )
 
-// Selection are entries of one folder. Those that are not there any more are passed over.
+// Selection identifies entries of one folder by UID. Commands skip UIDs that no longer exist.
 type Selection struct {
 	Login  mail.Login `cbor:"1,keyasint"`
 	Folder FolderID   `cbor:"2,keyasint"`
 	UIDs   []UID      `cbor:"3,keyasint"`
 }
 
-// each calls do with those that are there, if they are not more than most.
+// each calls fn for each selected entry that exists. It returns an error if the selection has more than limit UIDs.
 func (s *Selection) each(u *update, limit int, fn func(*cachedFolder, *Entry) error) error {
 	if len(s.UIDs) > limit {
 		return errorf(mail.Invalid, "%d messages in one command; at most %d", len(s.UIDs), limit)
@@ -47,27 +47,27 @@ func (s *Selection) each(u *update, limit int, fn func(*cachedFolder, *Entry) er
 	return nil
 }
 
-// EditResult says what became of Some.
+// EditResult is the result of a Delete or Transfer.
 type EditResult struct {
-	UIDs     []UID // those with which it was done
-	DestUIDs []UID `cbor:"As"` // of a Transfer: their numbers in the other folder
+	UIDs     []UID // the entries that were deleted, copied or moved
+	DestUIDs []UID `cbor:"As"` // for a Transfer, their UIDs in the destination folder
 
-	// Busy: the mail is being pushed, and nothing was done, for it may be on the wire. The session was
-	// asked to end: ask again.
+	// Busy means that nothing was changed, because a delivery session may be sending the mail. The session has been
+	// asked to stop, so the caller should retry.
 	Busy bool
 }
 
-// FlagOp says what becomes of the marks that a message has; numbers are stored.
+// FlagOp is how StoreFlags changes a message's flags and keywords. The values are stored and must not change.
 type FlagOp uint8
 
-// The ways.
+// The operations that replace, add and remove flags.
 const (
 	FlagsSet   FlagOp = 1
 	FlagsAdd   FlagOp = 2
 	FlagsClear FlagOp = 3
 )
 
-// StoreFlags changes marks.
+// StoreFlags is the command that changes the flags and keywords of messages, like IMAP STORE.
 type StoreFlags struct {
 	Selection Selection `cbor:"1,keyasint"`
 	Op        FlagOp    `cbor:"2,keyasint"`
@@ -77,7 +77,7 @@ type StoreFlags struct {
 // NoResult implements command.WithoutResult.
 func (StoreFlags) NoResult() {}
 
-// Apply does it.
+// Apply updates the flags and keywords of the selected entries.
 func (cmd StoreFlags) Apply(tx *spool.Txn) error {
 	if cmd.Op < FlagsSet || cmd.Op > FlagsClear {
 		return errorf(mail.Invalid, "unknown flag operation %d", cmd.Op)
@@ -101,7 +101,7 @@ func (cmd StoreFlags) Apply(tx *spool.Txn) error {
 	})
 }
 
-// With is what becomes of marks.
+// With returns the result of setting, adding or clearing the flags and keywords of other. It does not modify s.
 func (s FlagSet) With(op FlagOp, other FlagSet) FlagSet {
 	switch s.Keywords = slices.Clone(s.Keywords); op {
 	case FlagsClear:
@@ -118,7 +118,7 @@ func (s FlagSet) With(op FlagOp, other FlagSet) FlagSet {
 	return s
 }
 
-// validate lets keywords pass that are atoms of IMAP.
+// validate checks that the keywords are IMAP atoms and within the limits.
 func (s *FlagSet) validate() error {
 	if len(s.Keywords) > MaxKeywords {
 		return errorf(mail.Limit, "a message is limited to %d keywords", MaxKeywords)
@@ -132,11 +132,11 @@ func (s *FlagSet) validate() error {
 	return nil
 }
 
-// Delete throws messages away. One of Waiting is not pushed any more.
+// Delete is the command that deletes messages from a folder. A message deleted from Waiting is no longer pushed.
 type Delete struct {
 	Selection   Selection `cbor:"1,keyasint"`
-	OnlyFlagged bool      `cbor:"2,keyasint,omitempty"` // only those that have the flag Deleted
-	By          string    `cbor:"3,keyasint"`           // for the history
+	OnlyFlagged bool      `cbor:"2,keyasint,omitempty"` // delete only messages that have the Deleted flag
+	By          string    `cbor:"3,keyasint"`           // who deleted them, for the history
 
 	KeepLimit int64 `cbor:"4,keyasint,omitempty"` // see spool.RemoveOptions
 }
@@ -151,7 +151,7 @@ func keepLimitVersion(limit int64) int {
 	return 11
 }
 
-// Apply does it.
+// Apply removes the selected copies from the folder and the spool.
 func (d Delete) Apply(tx *spool.Txn) (result EditResult, err error) {
 	err = updateIndexed(tx, d.Selection.Login, func(u *update) error {
 		removal, entriesByID := spool.RemoveOptions{Kind: spool.DispositionDeleted, By: d.By, MaxTrashBytes: d.KeepLimit}, map[mail.ID][]Entry{}
@@ -177,8 +177,9 @@ func (d Delete) Apply(tx *spool.Txn) (result EditResult, err error) {
 	return result, err
 }
 
-// preemptPush finds out whether mail can leave a folder now, when the first message is about to. Programs
-// expunge whenever they close one: that alone must not end a push.
+// preemptPush sets result.Busy and asks the delivery session to stop if mail is about to leave Waiting during a
+// push. It is called only once there is a message to remove, because IMAP clients expunge whenever they close a
+// folder, and that alone must not stop a push.
 func (u *update) preemptPush(from FolderID, result *EditResult) (err error) {
 	if from == Waiting && !result.Busy && len(result.UIDs) == 0 {
 		result.Busy, err = u.PreemptDelivery(spool.AccountQueue(u.login))
@@ -186,7 +187,8 @@ func (u *update) preemptPush(from FolderID, result *EditResult) (err error) {
 	return err
 }
 
-// removeCopies takes the copies of entries of one message out of the spool, which tells of it.
+// removeCopies removes the copies for entries, which must all belong to one message, from the spool. The spool's
+// OnChange hook then deletes the entries.
 func (u *update) removeCopies(from FolderID, entries []Entry, removal spool.RemoveOptions) error {
 	it, to := entries[0].Copy(from).Item(u.login), make([]mail.Address, len(entries))
 	for i := range entries {
@@ -194,14 +196,14 @@ func (u *update) removeCopies(from FolderID, entries []Entry, removal spool.Remo
 	}
 	removed, err := u.RemoveCopies(it, to, removal)
 	for _, e := range entries {
-		if err == nil && !slices.Contains(removed, e.To) { // it had lost its mail
+		if err == nil && !slices.Contains(removed, e.To) { // the entry was orphaned
 			err = u.deleteEntryAndRef(it, entryRef{To: e.To, Folder: from, UID: e.UID})
 		}
 	}
 	return err
 }
 
-// deleteEntryAndRef drops an entry of a message, with its place.
+// deleteEntryAndRef deletes an entry and the message's reference to it.
 func (u *update) deleteEntryAndRef(it spool.Item, old entryRef) error {
 	refs, err := u.readRefs(it)
 	if err == nil {
@@ -213,19 +215,19 @@ func (u *update) deleteEntryAndRef(it spool.Item, old entryRef) error {
 	return u.putRefs(it, slices.DeleteFunc(refs, func(ref entryRef) bool { return ref == old }))
 }
 
-// Transfer copies or moves messages to another folder. A copy takes room as any message does; where
-// there is none the error is OverQuota, and nothing is done.
+// Transfer is the command that copies or moves messages to another folder. A copy is charged to the quota like any
+// message. If it does not fit, the command fails with mail.OverQuota and changes nothing.
 type Transfer struct {
 	Selection Selection `cbor:"1,keyasint"`
 	To        FolderID  `cbor:"2,keyasint"`
 	Move      bool      `cbor:"3,keyasint,omitempty"`
-	By        string    `cbor:"4,keyasint,omitempty"` // for the history
+	By        string    `cbor:"4,keyasint,omitempty"` // who moved them, for the history
 }
 
 // Result implements command.WithResult.
 func (Transfer) Result() (_ EditResult) { return }
 
-// MaxMessages is how many messages it may name.
+// MaxMessages returns the maximum number of UIDs that t may select.
 func (t *Transfer) MaxMessages() int {
 	if t.Move && t.Selection.Folder != Waiting {
 		return MaxEntries
@@ -233,7 +235,7 @@ func (t *Transfer) MaxMessages() int {
 	return MaxCopies
 }
 
-// Apply does it.
+// Apply copies or moves the selected messages and returns their old and new UIDs.
 func (t Transfer) Apply(tx *spool.Txn) (result EditResult, err error) {
 	err = updateIndexed(tx, t.Selection.Login, func(u *update) error {
 		to, err := u.targetFolder(t.To)
@@ -259,8 +261,8 @@ func (t Transfer) Apply(tx *spool.Txn) (result EditResult, err error) {
 	return result, err
 }
 
-// moveEntries moves entries whose mail stays in the mailbox. The places of a message, which may be a thousand, are
-// written once.
+// moveEntries moves entries between folders without changing the messages in the mailbox. It writes each message's
+// references only once, because there may be a thousand of them.
 func (t *Transfer) moveEntries(u *update, result *EditResult) error {
 	var messages []spool.Item
 	refsByItem := map[spool.Item][]entryRef{}
@@ -287,7 +289,7 @@ func (t *Transfer) moveEntries(u *update, result *EditResult) error {
 	return err
 }
 
-// targetFolder is a folder into which mail is to be put.
+// targetFolder returns a folder to which mail is about to be added. It rejects Waiting.
 func (u *update) targetFolder(id FolderID) (*cachedFolder, error) {
 	if id == Waiting {
 		return nil, errorf(mail.Denied, "folder %q shows mail queued for your server; messages cannot be added to it", WaitingName)
@@ -295,7 +297,8 @@ func (u *update) targetFolder(id FolderID) (*cachedFolder, error) {
 	return u.folder(id)
 }
 
-// copyMessage copies an entry with its mail, or moves one out of the queue.
+// copyMessage copies an entry and its message into another folder, and returns the new UID. For a move out of
+// Waiting, it also removes the original from the queue.
 func (t *Transfer) copyMessage(u *update, from, to *cachedFolder, e *Entry) (UID, error) {
 	it := e.Copy(from.ID).Item(u.login)
 	msg, ok, err := spool.Reader{R: u.Tx}.Message(it.Queue, it.ID)
@@ -317,8 +320,8 @@ func (t *Transfer) copyMessage(u *update, from, to *cachedFolder, e *Entry) (UID
 	return uid, u.removeCopies(from.ID, []Entry{*e}, spool.RemoveOptions{Kind: spool.DispositionFetched, By: t.By, Reason: "moved to folder " + to.Name})
 }
 
-// mergeWithNewest lets a copy that leaves the queue share a message with the one that came into the folder before it. Else who
-// deletes a message for five colleagues, by way of Trash, would need five times its room.
+// mergeWithNewest tries to add a copy that is leaving the queue to the folder's newest message, if both have the
+// same content. Otherwise, moving a message with five recipients to Trash would use five times its size in quota.
 func (u *update) mergeWithNewest(folderID FolderID, msg *spool.Message, to mail.Address) (merged bool, err error) {
 	for last := range (Reader{R: u.Tx}).NewestFirst(u.login, folderID, 0, &err) {
 		return u.AddMailboxRecipient(last.ID, msg, to)
@@ -336,23 +339,23 @@ func refusalError(r spool.TargetResult) error {
 	return errorf(mail.NotFound, "the account no longer exists")
 }
 
-// QuotaError is what a customer hears who has no room for one more message.
+// QuotaError returns the error shown to a customer when a message does not fit in their quota.
 func QuotaError(usage, quota int64) error {
 	return errorf(mail.OverQuota, "quota exceeded: your folders and queued mail use %s of %s; delete some messages", mail.Size(usage), mail.Size(quota))
 }
 
-// Append puts a message into a folder that its customer brings himself. The text comes beside
-// the command, or was staged.
+// Append is the command that stores a message uploaded by the customer in a folder, like IMAP APPEND. The body
+// either accompanies the command or has been staged.
 type Append struct {
 	Login   mail.Login   `cbor:"1,keyasint"`
 	Folder  FolderID     `cbor:"2,keyasint"`
 	Size    int64        `cbor:"3,keyasint"`
 	Staged  spool.BodyID `cbor:"4,keyasint,omitempty"`
-	Date    mail.Time    `cbor:"5,keyasint,omitempty"` // 0: now
+	Date    mail.Time    `cbor:"5,keyasint,omitempty"` // internal date; 0 means now
 	FlagSet FlagSet      `cbor:"6,keyasint,omitzero"`
 }
 
-// Apply gives its number.
+// Apply stores the message and returns its UID.
 func (a Append) Apply(tx *spool.Txn, body []byte) (uid UID, err error) {
 	if err := a.FlagSet.validate(); err != nil {
 		return 0, err
@@ -364,7 +367,7 @@ func (a Append) Apply(tx *spool.Txn, body []byte) (uid UID, err error) {
 		if _, err := u.targetFolder(a.Folder); err != nil {
 			return err
 		}
-		flow := tx.Flow // no mail has come
+		flow := tx.Flow // restored below, because an upload does not count as inbound mail
 		uid, err = u.storeInFolder(a.Folder, Entry{Date: cmp.Or(a.Date, tx.Now), FlagSet: FlagSet{}.With(FlagsSet, a.FlagSet)}, func() error {
 			res, err := tx.Enqueue(message, body)
 			if err != nil {

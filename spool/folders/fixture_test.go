@@ -36,7 +36,7 @@ type fixture struct {
 	cluster string
 	lastID  mail.ID
 	quota   int64          // bytes
-	effects []spool.Effect // of the last committed command
+	effects []spool.Effect // effects of the last committed command
 }
 
 // newUnopened returns an account that has no folders yet.
@@ -122,7 +122,7 @@ func (f *fixture) usage(r kv.Reader) (bytes int64) {
 	return bytes
 }
 
-// indexBatch applies one Sort command and reports whether the folders are up to date.
+// indexBatch applies one Index command and reports whether the folders are up to date.
 func (f *fixture) indexBatch(size int) (bool, error) {
 	f.t.Helper()
 	return apply(f, func(tx *spool.Txn) (bool, error) {

@@ -9,32 +9,32 @@ import (
 	"bsmtpd/spool"
 )
 
-// FolderID names a folder of an account whatever it is called. None is used twice.
+// FolderID identifies a folder within an account, regardless of its name. IDs are never reused.
 type FolderID uint32
 
 // The folders that every account has. They cannot be renamed or removed.
 const (
-	Inbox   FolderID = 1 // where mail arrives that is kept for the account
-	Waiting FolderID = 2 // the queue: what waits to be pushed. Nothing can be put there
+	Inbox   FolderID = 1 // receives the new mail for the account's mailbox
+	Waiting FolderID = 2 // shows the mail queued for push; nothing can be added to it
 )
 
-// Their names.
+// The names of the Inbox and Waiting folders.
 const (
 	InboxName   = "INBOX"
 	WaitingName = "Waiting"
 )
 
-// UID is the number of a message in its folder. Numbers ascend from 1, and none is used twice
-// (RFC 3501 section 2.3.1.1).
+// UID identifies a message within its folder. UIDs ascend from 1 and are never reused (RFC 3501 section 2.3.1.1).
 type UID uint32
 
-// MaxUID is above every number that is given out.
+// MaxUID is greater than every UID that is assigned.
 const MaxUID UID = math.MaxUint32
 
-// SpecialUse is what mail programs keep in a folder (RFC 6154), which has that name at first.
+// SpecialUse is a folder's special-use attribute (RFC 6154). It is also the initial name of the default folder for
+// that use.
 type SpecialUse string
 
-// The uses.
+// The supported special uses.
 const (
 	Archive SpecialUse = "Archive"
 	Drafts  SpecialUse = "Drafts"
@@ -43,45 +43,46 @@ const (
 	Trash   SpecialUse = "Trash"
 )
 
-// specialUses are all of them.
+// specialUses returns all supported special uses.
 func specialUses() []SpecialUse { return []SpecialUse{Drafts, Sent, Archive, Junk, Trash} }
 
-// Mailbox is what an account has beside its folders.
+// Mailbox is the per-account record that holds folder counters and subscriptions.
 type Mailbox struct {
-	AccountCreated  mail.Time `cbor:"1,keyasint"` // when its account was made
+	AccountCreated  mail.Time `cbor:"1,keyasint"` // creation time of the account
 	LastFolderID    FolderID  `cbor:"2,keyasint"`
-	LastUIDValidity uint32    `cbor:"3,keyasint"`           // the last that a folder got
-	Subscribed      []string  `cbor:"4,keyasint,omitempty"` // names, sorted; there need not be such a folder
+	LastUIDValidity uint32    `cbor:"3,keyasint"`           // the most recently assigned UIDVALIDITY
+	Subscribed      []string  `cbor:"4,keyasint,omitempty"` // sorted folder names; the folders need not exist
 }
 
-// Folder is the row of one.
+// Folder is the record of one folder.
 type Folder struct {
 	ID FolderID `cbor:"-"`
 
-	Name        string     `cbor:"1,keyasint"` // with those above it: "Customers/Jansen". These need not be there
+	Name        string     `cbor:"1,keyasint"` // full path, such as "Customers/Jansen"; the parents need not exist
 	SpecialUse  SpecialUse `cbor:"2,keyasint,omitempty"`
-	UIDValidity uint32     `cbor:"3,keyasint"`           // UIDVALIDITY: no folder of the account had it before
-	UIDNext     UID        `cbor:"4,keyasint"`           // UIDNEXT
-	UIDOffset   uint32     `cbor:"5,keyasint,omitempty"` // so much of era.Ahead is in Next, or was there before the folder
+	UIDValidity uint32     `cbor:"3,keyasint"`           // never reused within the account
+	UIDNext     UID        `cbor:"4,keyasint"`           // the next UID to assign
+	UIDOffset   uint32     `cbor:"5,keyasint,omitempty"` // the part of uidEpoch.UIDOffset that is included in UIDNext or predates the folder
 
 	Messages int64    `cbor:"6,keyasint,omitempty"`
 	Unseen   int64    `cbor:"7,keyasint,omitempty"`
-	Keywords []string `cbor:"8,keyasint,omitempty"` // that its messages have, or had
+	Keywords []string `cbor:"8,keyasint,omitempty"` // keywords that its messages have or once had
 
-	// ChangeSeq counts the commands that have changed entries. Of the last of them Recent has the least
-	// and the greatest number that each has touched.
+	// ChangeSeq counts the commands that have changed entries. For each of the most recent ones, ChangeLog holds a
+	// pair: the lowest and the highest UID that it changed.
 	ChangeSeq uint64 `cbor:"9,keyasint,omitempty"`
 	ChangeLog []UID  `cbor:"10,keyasint,omitempty"`
 }
 
-// maxChangeLog is of how many changes a folder knows where they were.
+// maxChangeLog is the number of changes that Folder.ChangeLog retains.
 const maxChangeLog = 16
 
-// UIDRange is the numbers from one to another, both included.
+// UIDRange is an inclusive range of UIDs.
 type UIDRange struct{ From, To UID }
 
-// ChangedSince says where entries may have come, gone or changed since the folder had so many Changes: in
-// order, and without overlap. Whoever is far behind gets all of the folder. No span reaches Next.
+// ChangedSince returns the ranges in which entries may have been added, removed or changed since ChangeSeq was seq.
+// The ranges are sorted, disjoint and below UIDNext. If seq is older than the change log, the result covers the
+// whole folder.
 func (f *Folder) ChangedSince(seq uint64) []UIDRange {
 	behind := f.ChangeSeq - seq
 	if behind > uint64(len(f.ChangeLog)/2) {
@@ -102,17 +103,17 @@ func (f *Folder) ChangedSince(seq uint64) []UIDRange {
 	return merged
 }
 
-// recordChange counts a command that has changed entries.
+// recordChange adds one command's changed range to the change log.
 func (f *Folder) recordChange(r UIDRange) {
 	f.ChangeSeq++
 	f.ChangeLog = append(f.ChangeLog, r.From, r.To)
 	f.ChangeLog = f.ChangeLog[max(0, len(f.ChangeLog)-2*maxChangeLog):]
 }
 
-// Flags are those of RFC 3501 section 2.3.2 that stay.
+// Flags is a set of permanent IMAP system flags (RFC 3501 section 2.3.2).
 type Flags uint8
 
-// The flags; numbers are stored, never change them.
+// The system flags. The values are stored and must not change.
 const (
 	Seen Flags = 1 << iota
 	Answered
@@ -121,37 +122,37 @@ const (
 	Draft
 )
 
-// FlagSet are what a customer has noted of a message.
+// FlagSet holds the system flags and keywords of a message.
 type FlagSet struct {
 	Flags    Flags    `cbor:"1,keyasint,omitempty"`
-	Keywords []string `cbor:"2,keyasint,omitempty"` // each once, whatever its case
+	Keywords []string `cbor:"2,keyasint,omitempty"` // unique, ignoring case
 }
 
-// HasKeyword reports a keyword.
+// HasKeyword reports whether s contains keyword, ignoring case.
 func (s *FlagSet) HasKeyword(keyword string) bool { return keywordIndex(s.Keywords, keyword) >= 0 }
 
 func keywordIndex(keywords []string, keyword string) int {
 	return slices.IndexFunc(keywords, func(k string) bool { return strings.EqualFold(k, keyword) })
 }
 
-// Entry is one recipient's copy of a message, as it stands in a folder.
+// Entry is one recipient's copy of a message in a folder.
 type Entry struct {
 	UID UID `cbor:"-"`
 
 	ID      mail.ID      `cbor:"1,keyasint"`
 	To      mail.Address `cbor:"2,keyasint"`
-	Date    mail.Time    `cbor:"3,keyasint"` // when it arrived, or what its customer says of that
+	Date    mail.Time    `cbor:"3,keyasint"` // internal date: the arrival time, or the date given in Append
 	FlagSet FlagSet      `cbor:"4,keyasint,omitzero"`
 }
 
-// Copy names one recipient's copy of a message of an account.
+// Copy identifies one recipient's copy of a message within an account.
 type Copy struct {
 	ID     mail.ID      `cbor:"1,keyasint"`
 	To     mail.Address `cbor:"2,keyasint"`
-	Queued bool         `cbor:"3,keyasint,omitempty"` // it is in the queue, not in the mailbox
+	Queued bool         `cbor:"3,keyasint,omitempty"` // in the account queue rather than the mailbox
 }
 
-// Item is where it stands in the spool.
+// Item returns the spool location of the copy's message.
 func (c Copy) Item(login mail.Login) spool.Item {
 	if c.Queued {
 		return spool.Item{Queue: spool.AccountQueue(login), ID: c.ID}
@@ -159,24 +160,24 @@ func (c Copy) Item(login mail.Login) spool.Item {
 	return spool.Item{Queue: spool.MailboxQueue(login), ID: c.ID}
 }
 
-// Copy is what an entry of a folder points to.
+// Copy returns the copy to which e refers, given the folder that contains e.
 func (e *Entry) Copy(folderID FolderID) Copy {
 	return Copy{ID: e.ID, To: e.To, Queued: folderID == Waiting}
 }
 
-// entryRef is where one recipient's copy has its entry.
+// entryRef points from a message to the folder entry for one of its recipients.
 type entryRef struct {
 	To     mail.Address `cbor:"1,keyasint"`
 	Folder FolderID     `cbor:"2,keyasint"`
 	UID    UID          `cbor:"3,keyasint"`
 
-	// Held is the entry while an operator holds the message: it stands in no folder, and has no UID.
+	// Held saves the entry while the message is on hold. During that time the entry is in no folder and has no UID.
 	Held *Entry `cbor:"4,keyasint,omitempty"`
 }
 
-// placeholderDomain is the domain of the recipient that a message has which its customer has put into a folder
-// himself. The spool wants one, and there was none.
+// placeholderDomain is the address suffix of the dummy recipient of an appended message. Such a message has no
+// envelope, but the spool requires a recipient.
 const placeholderDomain = "@stored.invalid"
 
-// IsPlaceholder reports that recipient.
+// IsPlaceholder reports whether to is the dummy recipient of a message stored by Append.
 func IsPlaceholder(to mail.Address) bool { return strings.HasSuffix(string(to), placeholderDomain) }

@@ -8,31 +8,33 @@ import (
 	"bsmtpd/spool"
 )
 
-// MaxIndexBatch is how many messages one Sort looks at, for nothing else is applied meanwhile.
+// MaxIndexBatch is the maximum number of messages that one Index command processes. It is limited because no other
+// command is applied in the meantime.
 const MaxIndexBatch = 2000
 
-// Any stranger can give a message a thousand entries. It counts once more for so many recipients, or
-// for so many bytes of its places.
+// Any external sender can create a thousand entries with one message. A message therefore counts as one more unit
+// of Index.Limit for every recipientsPerUnit recipients, or every refBytesPerUnit bytes of entry references.
 const (
 	recipientsPerUnit = 8
 	refBytesPerUnit   = 512
 )
 
-// Index makes an account's folders where it has none, lets them follow the spool from now on, and
-// takes the next step by which they catch up with the mail that is there.
+// Index is the command that brings an account's folders up to date. It creates the default folders if there are
+// none, makes the folders track the spool from now on, and indexes the next batch of existing mail.
 type Index struct {
 	Login   mail.Login `cbor:"1,keyasint"`
-	Cluster string     `cbor:"2,keyasint"` // see Restored
+	Cluster string     `cbor:"2,keyasint"` // see SetCluster
 	Limit   int        `cbor:"3,keyasint"`
 }
 
-// indexProgress is how far that has come.
+// indexProgress records where the next Index command continues.
 type indexProgress struct {
 	Phase indexPhase `cbor:"1,keyasint,omitempty"`
 	After mail.ID    `cbor:"2,keyasint,omitempty"`
 }
 
-// readProgress gives the beginning where there is no row, or a damaged one.
+// readProgress returns an account's indexing progress. If the record is missing or damaged, indexing starts from
+// the beginning.
 func readProgress(r kv.Reader, login mail.Login) (p indexProgress, err error) {
 	if _, err = readRecord(r, accountKey(progressPrefix, login), &p); isCorrupt(err) {
 		return indexProgress{}, nil
@@ -40,7 +42,8 @@ func readProgress(r kv.Reader, login mail.Login) (p indexProgress, err error) {
 	return p, err
 }
 
-// indexPhase is what is looked at. Entries lose their mail only while nothing follows the spool: see Suspend.
+// indexPhase is a stage of indexing. The prune phases delete orphaned entries, which arise only while the folders
+// do not track the spool (see Downgrade). The index phases add missing entries.
 type indexPhase uint8
 
 const (
@@ -51,7 +54,7 @@ const (
 	phaseDone
 )
 
-// Apply reports whether all is sorted. made is when the account was.
+// Apply indexes one batch and reports whether indexing is complete. created is the creation time of the account.
 func (cmd Index) Apply(tx *spool.Txn, created mail.Time) (done bool, err error) {
 	if cmd.Limit < 1 || cmd.Limit > MaxIndexBatch {
 		return false, errorf(mail.Invalid, "cannot sort %d messages at once; use 1 to %d", cmd.Limit, MaxIndexBatch)
@@ -81,7 +84,8 @@ func (cmd Index) Apply(tx *spool.Txn, created mail.Time) (done bool, err error) 
 	return p.Phase == phaseDone, errors.Join(err, tx.Tx.Set(accountKey(progressPrefix, cmd.Login), kv.Encode(p)))
 }
 
-// ensureFolders sees to it that an account has folders, and that they can be read.
+// ensureFolders creates an account's default folders if it has none, and repairs damaged mailbox and folder
+// records.
 func ensureFolders(tx *spool.Txn, login mail.Login, created mail.Time) error {
 	mb, err := Reader{R: tx.Tx}.Mailbox(login)
 	if isCorrupt(err) {
@@ -101,7 +105,8 @@ func ensureFolders(tx *spool.Txn, login mail.Login, created mail.Time) error {
 	return tx.Tx.Set(accountKey(mailboxPrefix, login), kv.Encode(mb))
 }
 
-// createDefaults makes the folders that an account begins with. Those of an earlier one of its name go.
+// createDefaults creates an account's initial folders. It first deletes those of any earlier account with the same
+// login.
 func (mb *Mailbox) createDefaults(tx *spool.Txn, login mail.Login) error {
 	if err := deleteFolders(tx.Tx, login); err != nil {
 		return err
@@ -118,7 +123,8 @@ func (mb *Mailbox) createDefaults(tx *spool.Txn, login mail.Login) error {
 	return nil
 }
 
-// indexBatch looks at the next messages of a step, until they count for so many, and says for how many they did.
+// indexBatch processes messages of the current phase until it has used limit units of work. It returns the units
+// used and the last message ID.
 func (u *update) indexBatch(p indexProgress, limit int) (n int, last mail.ID, err error) {
 	queue, reader := spool.MailboxQueue(u.login), spool.Reader{R: u.Tx}
 	if p.Phase == phasePruneQueue || p.Phase == phaseIndexQueue {
@@ -148,7 +154,7 @@ func (u *update) indexBatch(p indexProgress, limit int) (n int, last mail.ID, er
 			}
 		}
 	}
-	if isCorrupt(err) { // such a message is nobody's until it is mended
+	if isCorrupt(err) { // a damaged message is in no folder until it is repaired
 		err = nil
 	}
 	for i := 0; err == nil && i < len(missing); i++ {

@@ -9,30 +9,32 @@ import (
 	"bsmtpd/spool"
 )
 
-// A POP3 client has an account's mail to itself, in the whole cluster: no second one gets it, and
-// what it may have read is not pushed before it has said what it keeps.
+// A POP3 client holds an exclusive, cluster-wide lease on an account's mail. No second client gets the lease, and
+// mail that the client may have read is not pushed until the client has committed its deletions.
 
-// Bounds of a loan.
+// Lease timeouts.
 const (
-	// LeaseTTL is how long one holds that is not renewed: so long mail is locked whose node has died.
+	// LeaseTTL is how long a lease lasts unless it is renewed, and so how long mail stays locked after a node
+	// crashes.
 	LeaseTTL = 30 * time.Second
 
-	// MaxClientIdle is how long a client may say nothing before another may take its place. Its line has
-	// broken, most likely, and the other is the same customer.
+	// MaxClientIdle is how long a client may be idle before another may take over its lease. Most likely its
+	// connection is broken and the new client is the same customer.
 	MaxClientIdle = time.Minute
 )
 
-// Lease is an account's mail in the hands of a client.
+// Lease is a POP3 session's expiring lock on an account's mail.
 type Lease struct {
 	Session     mail.ID   `cbor:"1,keyasint"`
 	Node        string    `cbor:"2,keyasint"`
 	Acquired    mail.Time `cbor:"3,keyasint"`
 	Expires     mail.Time `cbor:"4,keyasint"`
-	LastActive  mail.Time `cbor:"5,keyasint"`           // of the client
-	CoversQueue bool      `cbor:"6,keyasint,omitempty"` // the queue is a part of it: no push begins
+	LastActive  mail.Time `cbor:"5,keyasint"`           // when the client was last active
+	CoversQueue bool      `cbor:"6,keyasint,omitempty"` // the account queue is locked too, so no push may start
 }
 
-// LeasedUntil is for spool.Txn.Lent.
+// LeasedUntil returns the expiry of the lease that covers q, or 0 if there is none. It implements
+// spool.Txn.LeasedUntil.
 func LeasedUntil(r kv.Reader, q spool.QueueName) (mail.Time, error) {
 	l, err := Reader{R: r}.Lease(q.Login())
 	if err != nil || !l.CoversQueue {
@@ -41,27 +43,27 @@ func LeasedUntil(r kv.Reader, q spool.QueueName) (mail.Time, error) {
 	return l.Expires, nil
 }
 
-// LeaseResult answers Borrow and Renew.
+// LeaseResult is the result of an AcquireLease or RenewLease.
 type LeaseResult struct {
-	Lease   Lease `cbor:"Loan"` // his, or that which stands in his way
+	Lease   Lease `cbor:"Loan"` // the granted lease, or the existing one if the request was denied
 	Granted bool
 
-	// Delivering: a session that began before is still at work on the queue, whose mail is not his before
-	// a Renew says otherwise.
+	// Delivering means that an earlier delivery session is still running. The client must not access queued mail
+	// until a RenewLease reports that the session has ended.
 	Delivering bool `cbor:"Pushing"`
 }
 
-// AcquireLease asks for a loan. A push that is at work is asked to end.
+// AcquireLease is the command that requests a lease. A running push is asked to stop.
 type AcquireLease struct {
 	Login        mail.Login `cbor:"1,keyasint"`
 	Node         string     `cbor:"2,keyasint"`
-	StaleSession mail.ID    `cbor:"3,keyasint,omitempty"` // a session of which its node knows that it is over
+	StaleSession mail.ID    `cbor:"3,keyasint,omitempty"` // a session that its node knows has ended, whose lease may be replaced
 }
 
 // Result implements command.WithResult.
 func (AcquireLease) Result() (_ LeaseResult) { return }
 
-// Apply does it.
+// Apply grants a new lease unless an active client holds an unexpired one.
 func (a AcquireLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 	prev, err := Reader{R: tx.Tx}.Lease(a.Login)
 	if err != nil || prev.Expires > tx.Now && prev.Session != a.StaleSession && tx.Now.Sub(prev.LastActive) < MaxClientIdle {
@@ -80,7 +82,8 @@ func (a AcquireLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 	return LeaseResult{Lease: l, Granted: true, Delivering: pushing && l.CoversQueue}, l.replace(tx, a.Login, prev)
 }
 
-// replace writes a loan in the place of another; its zero value is none.
+// replace stores l in place of prev, or deletes the lease if l is zero. It resumes delivery if the queue is no
+// longer covered.
 func (l Lease) replace(tx *spool.Txn, login mail.Login, prev Lease) error {
 	if prev.CoversQueue && !l.CoversQueue {
 		if err := tx.ResumeAfterLease(spool.AccountQueue(login), prev.Expires); err != nil {
@@ -93,18 +96,19 @@ func (l Lease) replace(tx *spool.Txn, login mail.Login, prev Lease) error {
 	return tx.Tx.Set(accountKey(leasePrefix, login), kv.Encode(l))
 }
 
-// RenewLease asks for more time. A loan that has run out goes on if nobody else has had the mail since.
+// RenewLease is the command that extends a lease. An expired lease can be renewed if no other client or delivery
+// session has had access to the mail since.
 type RenewLease struct {
 	Login        mail.Login    `cbor:"1,keyasint"`
 	Session      mail.ID       `cbor:"2,keyasint"`
-	Idle         time.Duration `cbor:"3,keyasint,omitempty"` // for so long the client has been
-	ReleaseQueue bool          `cbor:"4,keyasint,omitempty"` // he does without it
+	Idle         time.Duration `cbor:"3,keyasint,omitempty"` // how long the client has been idle
+	ReleaseQueue bool          `cbor:"4,keyasint,omitempty"` // give up the lock on the account queue
 }
 
 // Result implements command.WithResult.
 func (RenewLease) Result() (_ LeaseResult) { return }
 
-// Apply does it.
+// Apply extends the lease by LeaseTTL from now, if the session still holds it.
 func (r RenewLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 	prev, err := Reader{R: tx.Tx}.Lease(r.Login)
 	if err != nil || prev.Session != r.Session || r.Session == 0 {
@@ -124,14 +128,17 @@ func (r RenewLease) Apply(tx *spool.Txn) (LeaseResult, error) {
 	return LeaseResult{Lease: l, Granted: true, Delivering: pushing}, l.replace(tx, r.Login, prev)
 }
 
-// ReleaseLease takes the copies away that a client keeps, and ends its loan. It is believed whoever has the
-// loan now, as a server is that has taken mail: the customer has them. What he has put into another
-// folder meanwhile stays: he wants it there, and a client may delete what it has never read.
+// ReleaseLease is the command that removes the copies that a POP3 client has collected, and ends its lease. The
+// copies are removed even if the session has lost the lease, because the customer has them, as after a successful
+// SMTP delivery.
+//
+// A copy that was moved to another folder in the meantime is kept. The customer filed it deliberately, and a POP3
+// client may delete messages that it has never read.
 type ReleaseLease struct {
 	Login     mail.Login `cbor:"1,keyasint"`
-	Session   mail.ID    `cbor:"2,keyasint,omitempty"` // 0: the loan goes on, for more follow
+	Session   mail.ID    `cbor:"2,keyasint,omitempty"` // 0 keeps the lease, because more batches follow
 	Collected []Copy     `cbor:"3,keyasint,omitempty"`
-	By        string     `cbor:"4,keyasint,omitempty"` // for the history
+	By        string     `cbor:"4,keyasint,omitempty"` // who collected them, for the history
 
 	KeepLimit int64 `cbor:"5,keyasint,omitempty"` // see spool.RemoveOptions
 }
@@ -139,7 +146,7 @@ type ReleaseLease struct {
 // MinProtocol returns the protocol version that the command needs.
 func (r ReleaseLease) MinProtocol() int { return keepLimitVersion(r.KeepLimit) }
 
-// Apply says how many copies were there.
+// Apply removes the collected copies, releases the lease, and returns the number of copies removed.
 func (r ReleaseLease) Apply(tx *spool.Txn) (removed int, err error) {
 	if len(r.Collected) > MaxEntries {
 		return 0, errorf(mail.Invalid, "%d messages in one command; at most %d", len(r.Collected), MaxEntries)
@@ -162,7 +169,8 @@ func (r ReleaseLease) Apply(tx *spool.Txn) (removed int, err error) {
 	return removed, Lease{}.replace(tx, r.Login, prev)
 }
 
-// removeCopies is for copies of one message.
+// removeCopies removes copies that all belong to one message, except any filed outside Inbox and Waiting. It
+// returns how many it removed.
 func (r *ReleaseLease) removeCopies(tx *spool.Txn, copies []Copy) (int, error) {
 	it, u := copies[0].Item(r.Login), update{Txn: tx, login: r.Login}
 	refs, err := u.readRefs(it)

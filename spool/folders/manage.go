@@ -12,42 +12,44 @@ import (
 	"bsmtpd/spool"
 )
 
-// Bounds of an account's folders.
+// Limits on an account's folders.
 const (
 	MaxFolders   = 2000
 	MaxNameBytes = 255
-	MaxDepth     = 12 // a list of all has each level of each name
+	MaxDepth     = 12 // limited because a full listing includes every parent of every folder
 )
 
-// Separator stands between the name of a folder and that of the one above it.
+// Separator is the hierarchy delimiter in folder names.
 const Separator = '/'
 
-// FolderOp is what is done with a folder; numbers are stored.
+// FolderOp is an operation on a folder. The values are stored and must not change.
 type FolderOp uint8
 
-// The verbs.
+// The operations of a Manage command.
 const (
 	Create      FolderOp = 1
-	Rename      FolderOp = 2 // with all that are below it
-	Remove      FolderOp = 3 // an empty one; those below it stay
+	Rename      FolderOp = 2 // also renames the subfolders
+	Remove      FolderOp = 3 // the folder must be empty; its subfolders are kept
 	Subscribe   FolderOp = 4
 	Unsubscribe FolderOp = 5
 )
 
-// Manage changes which folders an account has. Its errors: Invalid for a name that none can have,
-// Exists, NotFound, Denied for Inbox and Waiting, Conflict for one that is not empty, Limit.
+// Manage is the command that creates, renames or removes a folder, or changes its subscription. It fails with an
+// error of kind Invalid for an illegal name, Exists, NotFound, Denied for Inbox and Waiting, Conflict for a folder
+// that is not empty, or Limit.
 type Manage struct {
 	Login      mail.Login `cbor:"1,keyasint"`
 	Op         FolderOp   `cbor:"2,keyasint"`
 	Name       string     `cbor:"3,keyasint"`
-	NewName    string     `cbor:"4,keyasint,omitempty"` // of Rename
-	SpecialUse SpecialUse `cbor:"5,keyasint,omitempty"` // of Create
+	NewName    string     `cbor:"4,keyasint,omitempty"` // for Rename only
+	SpecialUse SpecialUse `cbor:"5,keyasint,omitempty"` // for Create only
 }
 
 // NoResult implements command.WithoutResult.
 func (Manage) NoResult() {}
 
-// NormalizeName is a folder's name as rows have it: without a separator at its end, and INBOX in capitals.
+// NormalizeName returns a folder name in its stored form: without a trailing separator, and with a top-level INBOX
+// in upper case.
 func NormalizeName(input string) string {
 	name := strings.TrimSuffix(input, string(Separator))
 	if top, _, _ := strings.Cut(name, string(Separator)); len(top) == len(InboxName) && strings.EqualFold(top, InboxName) {
@@ -70,7 +72,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// Apply does it.
+// Apply performs the folder operation and notifies the account's sessions.
 func (cmd Manage) Apply(tx *spool.Txn) error {
 	cmd.Name, cmd.NewName = NormalizeName(cmd.Name), NormalizeName(cmd.NewName)
 	return updateIndexed(tx, cmd.Login, func(c *update) error {
@@ -113,7 +115,7 @@ func findByName(folders []Folder, name string) *Folder {
 	return nil
 }
 
-// checkNewName says why no folder can get a name.
+// checkNewName returns an error if name is already in use or invalid.
 func checkNewName(folders []Folder, name string) error {
 	if findByName(folders, name) != nil {
 		return errorf(mail.Exists, "folder %q already exists", name)
@@ -131,21 +133,22 @@ func (cmd *Manage) create(tx *spool.Txn, mb *Mailbox, folders []Folder) error {
 		return errorf(mail.Invalid, "unsupported special use %q", cmd.SpecialUse)
 	}
 	f := Folder{Name: cmd.Name, SpecialUse: cmd.SpecialUse}
-	// Who makes Trash again means it as Trash.
+	// A recreated folder with a special-use name, such as Trash, gets that use unless another folder has it.
 	if use := SpecialUse(cmd.Name); cmd.SpecialUse == "" && slices.Contains(specialUses(), use) && !slices.ContainsFunc(folders, func(f Folder) bool { return f.SpecialUse == use }) {
 		f.SpecialUse = use
 	}
 	return mb.createFolder(tx, cmd.Login, f)
 }
 
-// createFolder writes a new folder.
+// createFolder assigns an ID to f and stores it as a new folder.
 func (mb *Mailbox) createFolder(tx *spool.Txn, login mail.Login, f Folder) error {
 	mb.LastFolderID++
 	f.ID, f.UIDNext = mb.LastFolderID, 1
 	return mb.putWithNewValidity(tx, login, f)
 }
 
-// putWithNewValidity writes a folder with a new validity. That is the time, so that it is another after a backup was restored.
+// putWithNewValidity stores f with a new UIDVALIDITY. The value is based on the current time, so that it is not
+// reused after a backup is restored.
 func (mb *Mailbox) putWithNewValidity(tx *spool.Txn, login mail.Login, f Folder) error {
 	e, err := readEpoch(tx.Tx)
 	if err != nil {
@@ -175,7 +178,7 @@ func (cmd *Manage) rename(tx *spool.Txn, mb *Mailbox, folders []Folder) error {
 		oldName := f.Name
 		renamed, f.Name = true, cmd.NewName+suffix
 		err := checkNewName(folders, f.Name)
-		if err == nil && mb.unsubscribe(oldName) { // else programs that show only those would lose sight of it
+		if err == nil && mb.unsubscribe(oldName) { // keep the folder visible in clients that show only subscribed folders
 			err = mb.subscribe(f.Name)
 		}
 		if err = errors.Join(err, tx.Tx.Set(folderKey(cmd.Login, f.ID), kv.Encode(f))); err != nil {
@@ -213,7 +216,7 @@ func (mb *Mailbox) subscribe(name string) error {
 	return nil
 }
 
-// unsubscribe reports whether there was a subscription.
+// unsubscribe removes a subscription and reports whether it existed.
 func (mb *Mailbox) unsubscribe(name string) bool {
 	i, exists := slices.BinarySearch(mb.Subscribed, name)
 	if exists {

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// Placements returns the folder, flags and date of the copies of msg that are not as they arrived.
-// It skips damaged records: such a copy is restored as new mail.
+// Placements returns the folder, flags and date of each copy of msg that has changed since it arrived. It skips
+// damaged records: such a copy is restored as new mail.
 func Placements(r kv.Reader, msg *spool.Message) ([]spool.Placement, error) {
 	it := spool.Item{Queue: msg.Queue, ID: msg.ID}
 	var refs []entryRef
@@ -33,7 +33,7 @@ func Placements(r kv.Reader, msg *spool.Message) ([]spool.Placement, error) {
 	return out, nil
 }
 
-// placementOf returns as much as it could read, also with an error.
+// placementOf returns the placement of the copy that ref points to. On error it returns as much as it could read.
 func placementOf(r Reader, msg *spool.Message, ref entryRef) (spool.Placement, error) {
 	login, out := msg.Queue.Login(), spool.Placement{To: ref.To, Date: msg.Arrived}
 	e := ref.Held
@@ -64,11 +64,11 @@ func ignoreUnusable(err error) error {
 	return err
 }
 
-// RestorePlacements prepares the entries of a message that the spool is about to write. They are stored
-// like the entries of a held message, so Changed shows them as soon as the message is offered.
+// RestorePlacements prepares the entries of a message that the spool is about to write. They are stored like the
+// entries of a held message, so OnMessageChange adds them to their folders as soon as the message is visible.
 //
-// created is the creation time of the account. deleted means that the customer deleted the message:
-// its \Deleted flag is then cleared, or the next EXPUNGE would delete it again.
+// created is the creation time of the account. deleted means that the customer deleted the message: its \Deleted
+// flag is then cleared, or the next EXPUNGE would delete it again.
 func RestorePlacements(tx *spool.Txn, it spool.Item, created mail.Time, saved []spool.Placement, deleted bool) error {
 	u := &update{Txn: tx, login: it.Queue.Login()}
 	if err := u.ensureIndexed(created); err != nil {
@@ -98,8 +98,8 @@ func RestorePlacements(tx *spool.Txn, it spool.Item, created mail.Time, saved []
 	return u.putRefs(it, refs)
 }
 
-// ensureIndexed creates the folders of an account that has none, such as one that was removed and added
-// again, and makes them track the spool. The next Sort indexes the account's other mail.
+// ensureIndexed creates the folders of an account that has none, for example because it was removed and added
+// again, and makes them track the spool. The next Index command indexes the account's other mail.
 func (u *update) ensureIndexed(created mail.Time) error {
 	k := accountKey(progressPrefix, u.login)
 	if v, err := u.Tx.Get(k); err != nil || v != nil {

@@ -8,12 +8,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// Reader reads folders. It sees the newest applied state at each call. Its errors are those of the
-// disk, or mail.Broken for a row that does not decode.
+// Reader reads folders, entries and leases. Each call sees the latest applied state. Its errors are either disk
+// errors or, for an undecodable record, of kind mail.Broken.
 type Reader struct{ R kv.Reader }
 
-// IsIndexed reports whether the folders of the account that was made at a time show its mail. If not,
-// Sort is to be proposed.
+// IsIndexed reports whether the folders of the account with the given creation time are up to date with its mail.
+// If not, the caller must propose Index.
 func (r Reader) IsIndexed(login mail.Login, created mail.Time) (bool, error) {
 	if p, err := readProgress(r.R, login); err != nil || p.Phase < phaseDone {
 		return false, err
@@ -25,13 +25,13 @@ func (r Reader) IsIndexed(login mail.Login, created mail.Time) (bool, error) {
 	return mb.AccountCreated == created, err
 }
 
-// Mailbox is empty for an account that was never opened.
+// Mailbox returns an account's Mailbox record, or the zero value if its folders were never opened.
 func (r Reader) Mailbox(login mail.Login) (mb Mailbox, err error) {
 	_, err = readRecord(r.R, accountKey(mailboxPrefix, login), &mb)
 	return mb, err
 }
 
-// Folder reads one; mail.NotFound: it is not there any more.
+// Folder returns a folder, or an error of kind mail.NotFound if it does not exist.
 func (r Reader) Folder(login mail.Login, id FolderID) (Folder, error) {
 	f := Folder{ID: id}
 	ok, err := readRecord(r.R, folderKey(login, id), &f)
@@ -46,7 +46,7 @@ func (r Reader) Folder(login mail.Login, id FolderID) (Folder, error) {
 	return f, err
 }
 
-// Folders gives all of an account, the oldest first.
+// Folders returns all folders of an account, oldest first.
 func (r Reader) Folders(login mail.Login) (folders []Folder, err error) {
 	e, err := readEpoch(r.R)
 	if err != nil {
@@ -64,15 +64,15 @@ func (r Reader) Folders(login mail.Login) (folders []Folder, err error) {
 	return folders, err
 }
 
-// Entry reads one; ok false: it is not there any more.
+// Entry returns the entry with the given UID, and reports whether it exists.
 func (r Reader) Entry(login mail.Login, folderID FolderID, uid UID) (e Entry, ok bool, err error) {
 	e.UID = uid
 	ok, err = readRecord(r.R, entryKey(login, folderID, uid), &e)
 	return e, ok && err == nil, err
 }
 
-// Entries gives those of a folder within a span, in order. The loop holds the rows as they were: wait
-// for nobody in it. An entry that does not decode is passed over.
+// Entries yields a folder's entries within a UID range, in order, skipping undecodable ones. The iteration pins the
+// state as it was at the start, so the loop body must not block.
 func (r Reader) Entries(login mail.Login, folderID FolderID, uids UIDRange, err *error) iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
 		if uids.From > uids.To {
@@ -87,8 +87,8 @@ func (r Reader) Entries(login mail.Login, folderID FolderID, uids UIDRange, err 
 	}
 }
 
-// NewestFirst gives the entries of a folder below a number (0: all), the last first. Each step looks for its row
-// anew, and holds nothing.
+// NewestFirst yields a folder's entries with UIDs less than below, or all of them if below is 0, in descending
+// order. Each step is a separate seek, so no state stays pinned.
 func (r Reader) NewestFirst(login mail.Login, folderID FolderID, below UID, err *error) iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
 		for upper := cmp.Or(below, MaxUID); upper > 0; {
@@ -106,7 +106,7 @@ func (r Reader) NewestFirst(login mail.Login, folderID FolderID, below UID, err 
 	}
 }
 
-// FiledCopies gives the copies that an account has put into other folders than Inbox.
+// FiledCopies yields an account's copies in folders other than Inbox and Waiting.
 func (r Reader) FiledCopies(login mail.Login, err *error) iter.Seq[Copy] {
 	return func(yield func(Copy) bool) {
 		for k, v := range r.R.Scan(entryKey(login, Waiting+1, 0), kv.PrefixEnd(accountKey(entryPrefix, login)), err) {
@@ -118,10 +118,10 @@ func (r Reader) FiledCopies(login mail.Login, err *error) iter.Seq[Copy] {
 	}
 }
 
-// Lease is who has an account's mail in his hands, or had; its zero value: nobody.
+// Lease returns an account's lease, which may have expired, or the zero value if there is none.
 func (r Reader) Lease(login mail.Login) (l Lease, err error) {
 	if _, err = readRecord(r.R, accountKey(leasePrefix, login), &l); isCorrupt(err) {
-		return Lease{}, nil // it would have ended in a moment
+		return Lease{}, nil // a damaged lease would soon have expired anyway
 	}
 	return l, err
 }

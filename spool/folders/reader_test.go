@@ -59,7 +59,7 @@ func TestChangedSinceReturnsRanges(t *testing.T) {
 		start + 3: nil,
 		start + 2: {{From: 4, To: 4}},
 		start:     {{From: 2, To: 4}, {From: 9, To: 9}},
-		1:         {{From: 1, To: 20}}, // older than the changes that the folder remembers
+		1:         {{From: 1, To: 20}}, // older than the folder's change log
 	} {
 		wantSlice(t, fmt.Sprintf("Since(%d)", changes), inbox.ChangedSince(changes), want...)
 	}

@@ -1,10 +1,12 @@
-// Package folders knows in which folder a customer has each of his messages, with which number and
-// flags, and who has his mail in his hands.
+// Package folders stores each account's mail folders, the UIDs and flags of their messages, and POP3 leases. Its
+// main types are [Folder], [Entry] and [Lease], which are read through [Reader] and changed by commands such as
+// [Manage], [StoreFlags] and [Transfer].
 //
-// It is pure, as package spool is. The mail itself stays there, in the account's mailbox and in its
-// queue. An entry of a folder points to one recipient of one message; the spool tells of each change
-// (Changed), so entries come and go with the mail, whoever moves it. That begins when an account is
-// first opened (Sort): who never looks into folders has no rows here.
+// Like spool, it is a deterministic state package. The messages themselves stay in the spool, in the account's
+// mailbox and queue. An entry points to one recipient of one message. The spool reports every change to
+// [OnMessageChange], so entries are added and removed with the mail, whichever command moves it. Tracking starts
+// when an account's folders are first opened ([Index]), so an account that never uses folders has no folder
+// records.
 package folders
 
 import (
@@ -18,18 +20,18 @@ import (
 	"bsmtpd/spool"
 )
 
-// The rows of this package. Numbers are big-endian, so that keys sort as they do.
+// The keys and values of this package's records. Numbers are big-endian, so that keys sort numerically.
 //
-//	Cb/<login>\0               Box
+//	Cb/<login>\0               Mailbox
 //	Cf/<login>\0<folder>       Folder
 //	Ce/<login>\0<folder><uid>  Entry
-//	Cp/<login>\0<queue><id>    []place: the entries of a message. queue is a byte, see refKey
-//	Cs/<login>\0               progress: the entries follow the spool, or are about to
-//	Cl/<login>\0               Loan
-//	C/                         era
+//	Cp/<login>\0<queue><id>    []entryRef: the entries of a message. queue is one byte; see refKey
+//	Cs/<login>\0               indexProgress: present if the folders track the spool
+//	Cl/<login>\0               Lease
+//	C/                         uidEpoch
 //
-// Commands that older builds know write here only for accounts with a row below Cs/, and read
-// only Cl/. There is none of either while such a build is a member (Suspend).
+// Commands that also exist at older protocol versions write these records only for accounts that have a Cs/ record,
+// and otherwise depend only on Cl/. Neither kind exists while a node at such a version is a member (see Downgrade).
 const (
 	mailboxPrefix  = "Cb/"
 	folderPrefix   = "Cf/"
@@ -61,10 +63,11 @@ func refKey(it spool.Item) []byte {
 	return binary.BigEndian.AppendUint64(append(accountKey(refPrefix, it.Queue.Login()), queue), uint64(it.ID))
 }
 
-// keySuffix is the number at the end of a key of an entry or of places.
+// keySuffix returns the last eight bytes of a key as a number: the folder and UID of an entry key, or the message
+// ID of a reference key.
 func keySuffix(k []byte) uint64 { return binary.BigEndian.Uint64(k[len(k)-8:]) }
 
-// readRecord decodes a row into v, and reports whether there is one.
+// readRecord decodes the record with key k into v, and reports whether it exists.
 func readRecord(r kv.Reader, k []byte, v any) (bool, error) {
 	value, err := r.Get(k)
 	if err != nil || value == nil {
@@ -80,10 +83,10 @@ func decode(k, value []byte, v any) error {
 	return nil
 }
 
-// isCorrupt reports an error about a row that is there and says nothing.
+// isCorrupt reports whether err means that a record was read but cannot be decoded, as opposed to disk corruption.
 func isCorrupt(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// deletePrefix deletes rows of a prefix, at most so many unless that is 0.
+// deletePrefix deletes at most limit records under prefix, or all of them if limit is 0.
 func deletePrefix(tx kv.Tx, prefix []byte, limit int) (n int, err error) {
 	var keys [][]byte
 	for k := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
@@ -97,9 +100,9 @@ func deletePrefix(tx kv.Tx, prefix []byte, limit int) (n int, err error) {
 	return len(keys), err
 }
 
-// DeleteAccount drops the rows of an account that is removed, and has no mail. Folders that do not follow
-// the spool stay, as they do on a member of an older build; the next account of that name does not
-// get them (Sort).
+// DeleteAccount deletes the folders and lease of an empty account that is being removed. Folders that do not track
+// the spool are kept, as they would be on a node at an older protocol version. Index ensures that a later account
+// with the same login does not inherit them.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	tracked, err := tx.Get(accountKey(progressPrefix, login))
 	if err == nil && tracked != nil {

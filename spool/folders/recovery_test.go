@@ -94,7 +94,7 @@ func TestCorruptRecordsAreRepairedWithoutLosingMail(t *testing.T) {
 			}
 
 			f.fillInbox(1) // delivery must not wait for the repair
-			f.downgrade()  // makes the next Sort check every message
+			f.downgrade()  // makes the next Index check every message
 			f.open()
 
 			wantSlice(t, "folders", f.names(), defaultNames...)

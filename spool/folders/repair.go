@@ -9,19 +9,19 @@ import (
 	"bsmtpd/spool"
 )
 
-// A row that does not decode must keep no mail from its customer for good (C15). It is set aside, as
-// in package spool, and made anew of what is there. Mail does not wait for that: where its entry cannot
-// be written the account counts as not sorted, and the next Sort mends and catches up.
+// An undecodable record must not permanently hide mail from its customer (guarantee C15). It is set aside, as in
+// package spool, and rebuilt from the remaining records. Mail does not wait for the repair. If an entry cannot be
+// written, the account is marked as not indexed, and the next Index command repairs and reindexes it.
 //
-//	Cp/  made of the entries, by whoever needs it
-//	Ce/  by Sort: its message gets a new one, without marks
-//	Cf/  by Sort: made of the entries, with another validity and perhaps another name
-//	Cb/  by Sort: made of the folders, all subscribed
-//	Cs/  Sort begins anew
-//	Cl/  is no loan
-//	C/   by Restored: made of the folders, with a leap
+//	Cp/  rebuilt from the entries by any command that needs it
+//	Ce/  Index gives the message a new entry, without flags
+//	Cf/  Index rebuilds it from the entries, with a new UIDVALIDITY and possibly a new name
+//	Cb/  Index rebuilds it from the folders, and subscribes to all of them
+//	Cs/  Index starts over
+//	Cl/  treated as no lease
+//	C/   SetCluster rebuilds it from the folders, and skips the UIDs ahead
 
-// reportDamage tells the operator of a row that is damaged.
+// reportDamage emits a spool.EffectDamaged to alert the operator to a damaged record.
 func reportDamage(tx *spool.Txn, login mail.Login, cause error) {
 	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectDamaged, Queue: spool.MailboxQueue(login), Login: login, Text: cause.Error()})
 }
@@ -31,7 +31,7 @@ func setAside(tx *spool.Txn, login mail.Login, k []byte, cause error) error {
 	return kv.SetAside(tx.Tx, k, int64(tx.Now))
 }
 
-// repairRefs looks for the entries of a message in all folders.
+// repairRefs rebuilds a message's damaged reference record by scanning all of the account's entries.
 func (u *update) repairRefs(it spool.Item, cause error) (refs []entryRef, err error) {
 	prefix := accountKey(entryPrefix, u.login)
 	for k, v := range u.Tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
@@ -49,7 +49,7 @@ func (u *update) repairRefs(it spool.Item, cause error) (refs []entryRef, err er
 	return refs, u.putRefs(it, refs)
 }
 
-// repairEntries forgets the places of a message at which no entry can be read.
+// repairEntries deletes a message's references to missing or undecodable entries.
 func (u *update) repairEntries(it spool.Item) error {
 	refs, err := u.readRefs(it)
 	if err != nil {
@@ -70,7 +70,8 @@ func (u *update) repairEntries(it spool.Item) error {
 	return nil
 }
 
-// deleteDamagedEntry takes an entry out of its folder of which nobody knows whether it was seen.
+// deleteDamagedEntry sets aside an undecodable entry. It recounts the folder, because the entry's Seen flag is
+// unknown.
 func (u *update) deleteDamagedEntry(f *cachedFolder, uid UID, cause error) error {
 	if err := setAside(u.Txn, u.login, entryKey(u.login, f.ID, uid), cause); err != nil {
 		return err
@@ -80,7 +81,7 @@ func (u *update) deleteDamagedEntry(f *cachedFolder, uid UID, cause error) error
 	return err
 }
 
-// recount counts the entries of a folder anew, and gives the number of the last.
+// recount recomputes f.Messages and f.Unseen from the entries, and returns the highest UID.
 func (f *Folder) recount(r kv.Reader, login mail.Login) (last UID, err error) {
 	f.Messages, f.Unseen = 0, 0
 	for k, v := range r.Scan(entryKey(login, f.ID, 0), entryKey(login, f.ID, MaxUID), &err) {
@@ -93,7 +94,7 @@ func (f *Folder) recount(r kv.Reader, login mail.Login) (last UID, err error) {
 	return last, err
 }
 
-// repairFolders makes an account's damaged folders anew.
+// repairFolders rebuilds an account's undecodable folder records.
 func repairFolders(tx *spool.Txn, login mail.Login, mb *Mailbox) (err error) {
 	var intact, damaged []Folder
 	prefix := accountKey(folderPrefix, login)
@@ -121,12 +122,12 @@ func repairFolders(tx *spool.Txn, login mail.Login, mb *Mailbox) (err error) {
 		if err != nil {
 			return err
 		}
-		_ = mb.subscribe(f.Name) // who has too many finds it in the list of all
+		_ = mb.subscribe(f.Name) // at the subscription limit, the folder still appears in a full listing
 	}
 	return nil
 }
 
-// fallbackName is the name of a folder that has lost its own.
+// fallbackName returns a unique name for a folder whose name was lost.
 func fallbackName(id FolderID, others []Folder) string {
 	switch id {
 	case Inbox:
@@ -141,7 +142,7 @@ func fallbackName(id FolderID, others []Folder) string {
 	return name
 }
 
-// repairMailbox makes the row of an account's box anew.
+// repairMailbox sets aside an account's Mailbox record and returns one rebuilt from its folders.
 func repairMailbox(tx *spool.Txn, login mail.Login, created mail.Time, cause error) (mb Mailbox, err error) {
 	mb.AccountCreated = created
 	prefix := accountKey(folderPrefix, login)
@@ -157,7 +158,8 @@ func repairMailbox(tx *spool.Txn, login mail.Login, created mail.Time, cause err
 	return mb, setAside(tx, login, accountKey(mailboxPrefix, login), cause)
 }
 
-// repairEpoch gives an era that is as far ahead as any folder, and of no cluster that there is.
+// repairEpoch sets aside the uidEpoch record and returns a replacement. That has the highest UIDOffset of any
+// folder, and an ID that matches no real cluster.
 func repairEpoch(tx *spool.Txn, cause error) (e uidEpoch, err error) {
 	e = uidEpoch{Cluster: "unknown", Since: tx.Now}
 	for k, v := range tx.Tx.Scan([]byte(folderPrefix), kv.PrefixEnd([]byte(folderPrefix)), &err) {

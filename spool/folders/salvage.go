@@ -9,10 +9,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// Salvage makes an account's folders consistent with each other and with its mail, after the records
-// in gaps were lost. A message whose entry is lost reappears unread in its first folder, and a
-// folder whose name is lost gets a placeholder name. made is when the account was created. The Tx must
-// write through (kv.Direct).
+// Salvage makes an account's folders consistent with each other and with its mail, after the records in gaps were
+// lost. A message whose entry is lost reappears unread in Inbox or Waiting, and a folder whose name is lost gets a
+// placeholder name. created is the creation time of the account. The Tx must write through (kv.Direct).
 func Salvage(tx *spool.Txn, login mail.Login, created mail.Time, gaps kv.Gaps) error {
 	used := false
 	for _, prefix := range []string{mailboxPrefix, folderPrefix, entryPrefix, progressPrefix} {
@@ -68,7 +67,7 @@ func salvageFolders(tx *spool.Txn, login mail.Login, created mail.Time, gaps kv.
 		}
 		f := Folder{ID: id, Name: fallbackName(id, folders), UIDNext: 1}
 		folders = append(folders, f)
-		_ = mb.subscribe(f.Name) // beyond the limit it is still in the list of all folders
+		_ = mb.subscribe(f.Name) // at the subscription limit, the folder still appears in a full listing
 		return mb.putWithNewValidity(tx, login, f)
 	}
 	err = errors.Join(recreate(Inbox), recreate(Waiting), kv.Each(tx.Tx, accountRange(entryPrefix, login), func(k, _ []byte) error {

@@ -8,19 +8,19 @@ import (
 	"bsmtpd/spool"
 )
 
-// Rows that come from a backup, or from a rescued node, do not know the last numbers that were given
-// out. A mail program that has seen one would take new mail with it for the old message, and never
-// fetch it. Such rows are those of a cluster with another ID; then all folders go on far ahead.
+// State from a backup or a rescued node lacks the most recently assigned UIDs. If one of them were reused, a mail
+// client that had seen it would mistake the new message for the old one and never fetch it. Such state is
+// recognized by its different cluster ID, and all folders then skip their UIDs far ahead.
 
-// uidEpoch is the cluster that gives out numbers.
+// uidEpoch records which cluster assigns UIDs, and since when.
 type uidEpoch struct {
 	Cluster   string    `cbor:"1,keyasint"`
 	Since     mail.Time `cbor:"2,keyasint"`
-	UIDOffset uint32    `cbor:"3,keyasint,omitempty"` // all leaps together
+	UIDOffset uint32    `cbor:"3,keyasint,omitempty"` // sum of all skips
 }
 
-// A leap is so far, and further by the time that the era before has lasted: a backup may be restored
-// twice. In 34 years that is half of all numbers.
+// Each skip is minUIDSkip, plus one UID for every uidSkipInterval that the previous epoch lasted, because the same
+// backup may be restored twice. At this rate, half of the UID space lasts 34 years.
 const (
 	minUIDSkip      = 1 << 20
 	uidSkipInterval = time.Second / 2
@@ -31,14 +31,14 @@ func readEpoch(r kv.Reader) (e uidEpoch, err error) {
 	return e, err
 }
 
-// advance makes the leaps that a folder has not made yet.
+// advance adds to f.UIDNext the skips that it does not include yet.
 func (e *uidEpoch) advance(f *Folder) {
 	f.UIDNext = UID(min(uint64(f.UIDNext)+uint64(e.UIDOffset-f.UIDOffset), uint64(MaxUID)))
 	f.UIDOffset = e.UIDOffset
 }
 
-// IsFromOtherCluster reports rows in which another cluster than this one has given out numbers. Then Restored
-// is to be proposed before mail is taken.
+// IsFromOtherCluster reports whether the stored UIDs were assigned by a different cluster. If so, SetCluster must
+// be proposed before mail is accepted.
 func (r Reader) IsFromOtherCluster(cluster string) (bool, error) {
 	e, err := readEpoch(r.R)
 	if isCorrupt(err) {
@@ -47,12 +47,12 @@ func (r Reader) IsFromOtherCluster(cluster string) (bool, error) {
 	return e.Cluster != "" && e.Cluster != cluster, err
 }
 
-// SetCluster says which cluster has the rows now.
+// SetCluster is the command that records which cluster now owns the state.
 type SetCluster struct {
 	Cluster string `cbor:"1,keyasint"`
 }
 
-// Apply leaps, if that is news.
+// Apply records the cluster ID. If it replaces a different one, the UIDs of all folders skip ahead.
 func (c SetCluster) Apply(tx *spool.Txn) error {
 	e, err := readEpoch(tx.Tx)
 	if isCorrupt(err) {

@@ -9,21 +9,22 @@ import (
 	"bsmtpd/spool"
 )
 
-// update is what one command does to the entries of one account. It keeps the rows of folders in
-// step, and writes each of them once, at its end.
+// update holds one command's changes to the entries of one account. It caches the affected folder records, keeps
+// their counts current, and writes each once in flush.
 type update struct {
 	*spool.Txn
 	login   mail.Login
 	folders []*cachedFolder
 }
 
+// cachedFolder is a folder record that an update has loaded.
 type cachedFolder struct {
 	Folder
-	dirty UIDRange // of entries that were changed; zero: none
+	dirty UIDRange // covers the changed entries; zero if there are none
 }
 
-// updateIndexed lets do change the entries of an account whose folders are sorted. Before that an entry may be of
-// mail that was delivered or is held.
+// updateIndexed is like runUpdate, but fails unless the account is fully indexed. Until then, an entry may refer to
+// mail that has been delivered or is on hold.
 func updateIndexed(tx *spool.Txn, login mail.Login, fn func(*update) error) error {
 	p, err := readProgress(tx.Tx, login)
 	if err != nil {
@@ -35,7 +36,8 @@ func updateIndexed(tx *spool.Txn, login mail.Login, fn func(*update) error) erro
 	return runUpdate(tx, login, fn)
 }
 
-// runUpdate lets do change entries. What the spool tells meanwhile is a part of the change.
+// runUpdate calls fn with a new update and then flushes it. Changes that the spool reports during fn become part of
+// the same update.
 func runUpdate(tx *spool.Txn, login mail.Login, fn func(*update) error) error {
 	u, prevHook := &update{Txn: tx, login: login}, tx.OnChange
 	tx.OnChange = u.syncMessage
@@ -46,7 +48,8 @@ func runUpdate(tx *spool.Txn, login mail.Login, fn func(*update) error) error {
 	return u.flush()
 }
 
-// OnMessageChange is for spool.Txn.Changed. Mail moves whatever is wrong with the rows of folders.
+// OnMessageChange updates the entries of a message that the spool has written or removed. It implements
+// spool.Txn.OnChange. Damaged folder records are reported, but never block the spool's change.
 func OnMessageChange(tx *spool.Txn, it spool.Item, msg *spool.Message) error {
 	login := it.Queue.Login()
 	tracked, err := tx.Tx.Get(accountKey(progressPrefix, login))
@@ -56,7 +59,7 @@ func OnMessageChange(tx *spool.Txn, it spool.Item, msg *spool.Message) error {
 	u := update{Txn: tx, login: login}
 	err = errors.Join(u.syncMessage(it, msg), u.flush())
 	switch {
-	case isCorrupt(err): // Sort mends it, and catches up
+	case isCorrupt(err): // the next Index command repairs the record and reindexes
 		reportDamage(tx, login, err)
 		return tx.Tx.Set(accountKey(progressPrefix, login), kv.Encode(indexProgress{}))
 	case mail.KindOf(err) == mail.Limit || mail.KindOf(err) == mail.NotFound:
@@ -98,12 +101,12 @@ func (u *update) flush() error {
 	return nil
 }
 
-// notify wakes those who wait for news of the account.
+// notify emits a spool.EffectFolders to wake the sessions that watch the account.
 func (u *update) notify() {
 	u.Effects = append(u.Effects, spool.Effect{Kind: spool.EffectFolders, Login: u.login})
 }
 
-// adjustCounts notes that an entry has come (1) or gone (-1).
+// adjustCounts updates f's counts for an added (delta 1) or removed (delta -1) entry, and marks its UID as changed.
 func (f *cachedFolder) adjustCounts(e *Entry, delta int64) {
 	f.Messages += delta
 	if e.FlagSet.Flags&Seen == 0 {
@@ -115,7 +118,7 @@ func (f *cachedFolder) adjustCounts(e *Entry, delta int64) {
 	f.dirty.To = max(f.dirty.To, e.UID)
 }
 
-// putEntry writes an entry, and counts it.
+// putEntry stores an entry and adds it to the folder's counts and keywords.
 func (u *update) putEntry(f *cachedFolder, e *Entry) error {
 	f.adjustCounts(e, 1)
 	for _, k := range e.FlagSet.Keywords {
@@ -126,7 +129,7 @@ func (u *update) putEntry(f *cachedFolder, e *Entry) error {
 	return u.Tx.Set(entryKey(u.login, f.ID, e.UID), kv.Encode(e))
 }
 
-// addEntry gives an entry the next number of a folder.
+// addEntry stores e in a folder under the next UID.
 func (u *update) addEntry(folderID FolderID, e Entry) (entryRef, error) {
 	f, err := u.folder(folderID)
 	if err != nil {
@@ -140,7 +143,7 @@ func (u *update) addEntry(folderID FolderID, e Entry) (entryRef, error) {
 	return entryRef{To: e.To, Folder: folderID, UID: e.UID}, u.putEntry(f, &e)
 }
 
-// deleteEntry takes an entry out of its folder.
+// deleteEntry removes an entry from its folder. The caller must update the message's references.
 func (u *update) deleteEntry(ref entryRef) error {
 	f, err := u.folder(ref.Folder)
 	if err != nil {
@@ -171,7 +174,8 @@ func (u *update) putRefs(it spool.Item, refs []entryRef) error {
 	return u.Tx.Set(refKey(it), kv.Encode(refs))
 }
 
-// syncMessage gives a message one entry for each copy that is offered, and no other. A nil message has left.
+// syncMessage ensures that a message has exactly one entry for each visible recipient. A nil msg means that the
+// message has left its queue.
 func (u *update) syncMessage(it spool.Item, msg *spool.Message) error {
 	oldRefs, err := u.readRefs(it)
 	if err != nil {
@@ -211,7 +215,7 @@ func (u *update) syncMessage(it spool.Item, msg *spool.Message) error {
 	return u.putRefs(it, newRefs)
 }
 
-// defaultFolder is the folder in which a message stands at first.
+// defaultFolder returns the folder in which a new message appears.
 func defaultFolder(it spool.Item) FolderID {
 	if it.Queue.IsAccount() {
 		return Waiting
@@ -219,8 +223,9 @@ func defaultFolder(it spool.Item) FolderID {
 	return Inbox
 }
 
-// hideEntry takes the entry of a held message out of its folder, and remembers it. Else a hold of all that an
-// account has would end with all of it in Inbox, unread, for the next POP3 client to take away.
+// hideEntry removes a held message's entry from its folder and saves it in the returned reference. Without that,
+// holding and releasing all of an account's mail would put it all in Inbox, unread, for the next POP3 client to
+// remove.
 func (u *update) hideEntry(msg *spool.Message, ref entryRef) (entryRef, error) {
 	if ref.Held != nil {
 		return ref, nil
@@ -235,12 +240,12 @@ func (u *update) hideEntry(msg *spool.Message, ref entryRef) (entryRef, error) {
 	return entryRef{To: ref.To, Folder: ref.Folder, Held: &e}, u.deleteEntry(ref)
 }
 
-// unhideEntry puts an entry back that was hidden, with a new number.
+// unhideEntry restores an entry saved by hideEntry, with a new UID.
 func (u *update) unhideEntry(it spool.Item, ref entryRef) (entryRef, error) {
 	if ref.Held == nil {
 		return ref, nil
 	}
-	if _, err := u.folder(ref.Folder); mail.KindOf(err) == mail.NotFound { // it looked empty, and was removed
+	if _, err := u.folder(ref.Folder); mail.KindOf(err) == mail.NotFound { // the folder appeared empty and was removed
 		ref.Folder = defaultFolder(it)
 	} else if err != nil {
 		return ref, err
@@ -248,13 +253,14 @@ func (u *update) unhideEntry(it spool.Item, ref entryRef) (entryRef, error) {
 	return u.addEntry(ref.Folder, *ref.Held)
 }
 
-// storeInFolder lets keep put one message into the spool, or one more recipient into a message. His entry is then like e, in
-// a folder of choice. Its number is 0 if nothing was kept.
+// storeInFolder calls store, which must add one message to the spool or one recipient to a message. It creates that
+// recipient's entry in the given folder, with the date and flags of e. It returns the UID, or 0 if nothing was
+// stored.
 func (u *update) storeInFolder(folderID FolderID, e Entry, store func() error) (uid UID, err error) {
 	prevHook := u.OnChange
 	defer func() { u.OnChange = prevHook }()
 	u.OnChange = func(it spool.Item, msg *spool.Message) error {
-		if msg == nil { // a damaged one was set aside on the way
+		if msg == nil { // a damaged message was set aside as a side effect
 			return prevHook(it, nil)
 		}
 		refs, err := u.readRefs(it)

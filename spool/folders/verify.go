@@ -11,8 +11,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// Verify tells of rows that do not decode, and compares the folders that are sorted with the mail of their
-// accounts, which it counts. The error is the disk's.
+// Verify reports undecodable records, and checks the folders of each fully indexed account against its mail. It
+// returns the number of those accounts. It returns an error only if reading the disk fails.
 func (r Reader) Verify(report func(text string)) (accounts int64, err error) {
 	v := verifier{r, report}
 	err = errors.Join(checkEncoding[uidEpoch](v, epochKey), checkEncoding[Mailbox](v, mailboxPrefix), checkEncoding[Folder](v, folderPrefix), checkEncoding[Entry](v, entryPrefix),
@@ -28,7 +28,7 @@ func (r Reader) Verify(report func(text string)) (accounts int64, err error) {
 		accounts++
 		login := mail.Login(bytes.TrimSuffix(k[len(progressPrefix):], []byte{0}))
 		for _, verr := range []error{v.checkFolders(login), v.checkQueue(spool.MailboxQueue(login)), v.checkQueue(spool.AccountQueue(login))} {
-			if verr != nil && !isCorrupt(verr) { // of such a row it was told
+			if verr != nil && !isCorrupt(verr) { // undecodable records have already been reported
 				return accounts, verr
 			}
 		}
@@ -36,12 +36,13 @@ func (r Reader) Verify(report func(text string)) (accounts int64, err error) {
 	return accounts, err
 }
 
+// verifier holds the state of one call to Reader.Verify.
 type verifier struct {
 	Reader
 	report func(string)
 }
 
-// checkEncoding looks at the rows of a prefix.
+// checkEncoding reports each record under prefix that does not decode as a Row.
 func checkEncoding[Row any](v verifier, prefix string) (err error) {
 	for k, value := range v.R.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
 		if derr := decode(k, value, new(Row)); derr != nil {
@@ -51,7 +52,7 @@ func checkEncoding[Row any](v verifier, prefix string) (err error) {
 	return err
 }
 
-// checkFolders looks for the mail of each entry.
+// checkFolders checks that each of an account's entries has a message, and that the folder counts are correct.
 func (v verifier) checkFolders(login mail.Login) error {
 	folders, err := v.Folders(login)
 	for i := 0; err == nil && i < len(folders); i++ {
@@ -86,7 +87,7 @@ func (v verifier) checkEntry(login mail.Login, f *Folder, e *Entry) error {
 	return err
 }
 
-// checkQueue looks for the entries of each message.
+// checkQueue checks that each visible recipient of each message in q has an entry.
 func (v verifier) checkQueue(q spool.QueueName) (err error) {
 	for msg := range (spool.Reader{R: v.R}).Messages(q, 0, &err) {
 		if err := v.checkMessage(&msg); err != nil && !isCorrupt(err) {

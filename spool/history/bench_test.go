@@ -32,14 +32,14 @@ func openOnDisk(tb testing.TB) *kv.Store {
 // startTime is the time of the first attempt in tests.
 var startTime = mail.At(time.Date(2026, 12, 1, 8, 0, 0, 0, time.UTC))
 
-// typicalAttempt is an attempt as most are.
+// typicalAttempt returns the ith of a series of realistic attempts.
 func typicalAttempt(i int, login mail.Login) Attempt {
 	return Attempt{Login: login, From: mail.Address(fmt.Sprintf("sender%d@shop%d.example", i%5000, i%700)),
 		To: []mail.Address{mail.Address(fmt.Sprintf("info%d@%s.example", i%7, login))}, Client: netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)}),
 		Helo: fmt.Sprintf("mail.shop%d.example", i%700), Size: 4096 + int64(i%1000), Score: int64(i % 300)}
 }
 
-// fill writes so many messages, a command and an event each, 20 in an entry.
+// fill records n messages, each with one command and one event, in log entries of 20.
 func fill(tb testing.TB, db *kv.Store, n int, login func(i int) mail.Login) {
 	const batchSize = 20
 	attempts := make([]Attempt, 10_000)
@@ -69,7 +69,7 @@ func fill(tb testing.TB, db *kv.Store, n int, login func(i int) mail.Login) {
 	}
 }
 
-// cpuTime is the processor time of this process so far, pebble's work in the background included.
+// cpuTime returns the CPU time used by this process, including pebble's background work.
 func cpuTime(tb testing.TB) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -80,7 +80,7 @@ func cpuTime(tb testing.TB) time.Duration {
 
 func sampleLogin(i int) mail.Login { return mail.Login("customer" + strconv.Itoa(i*7919%1000)) }
 
-// BenchmarkWrite is what each replica does for a message and its way.
+// BenchmarkWrite measures what it costs a replica to record one message and its delivery.
 func BenchmarkWrite(b *testing.B) {
 	db := openOnDisk(b)
 	b.ReportAllocs()
@@ -95,14 +95,14 @@ func BenchmarkWrite(b *testing.B) {
 	b.ReportMetric(float64(diskUsage(db))/float64(b.N), "disk-B/op")
 }
 
-// diskUsage is what rows and large values take on disk.
+// diskUsage returns the total size of the tables and live blob files.
 func diskUsage(db *kv.Store) int64 {
 	m := db.Metrics()
 	total := m.Total()
 	return total.TablesSize + int64(m.BlobFiles.LiveSize)
 }
 
-// BenchmarkSearch looks through a million messages for one that is not there.
+// BenchmarkSearch searches a million messages without finding a match.
 func BenchmarkSearch(b *testing.B) {
 	const million = 1_000_000
 	for name, c := range map[string]struct {

@@ -2,18 +2,18 @@ package history
 
 import "bytes"
 
-// maxSkipped rows of others are passed over on the way to the next one that is wanted. If it is
-// farther, looking it up is cheaper.
+// maxSkipped is how many unrelated records a scan steps over to reach the next candidate. Beyond that, a new seek
+// is cheaper.
 const maxSkipped = 20
 
-// candidates is what is wanted among the attempts of all.
+// candidates is a sorted list of attempt keys that a scan over all attempts should examine.
 type candidates struct {
-	want    []byte   // the key of the next one; empty: there is none
-	rest    [][]byte // the keys of the others, behind attemptPrefix
+	want    []byte   // full key of the next candidate; empty if there is none
+	rest    [][]byte // keys of the later candidates, without attemptPrefix
 	skipped int
 }
 
-// next goes on to the next one.
+// next advances to the next candidate.
 func (c *candidates) next() {
 	c.want, c.skipped = c.want[:0], 0
 	if len(c.rest) > 0 {
@@ -22,10 +22,11 @@ func (c *candidates) next() {
 	}
 }
 
-// match looks at the key of an attempt; lost: the next one is far off, or there is none.
+// match reports whether k is a candidate's key, and advances past it. reseek means that the scan should stop,
+// because the next candidate is far away or there is none.
 func (c *candidates) match(k []byte) (matched, reseek bool) {
 	order := bytes.Compare(c.want, k)
-	for ; order < 0 && len(c.want) > 0; order = bytes.Compare(c.want, k) { // its row is damaged or lost
+	for ; order < 0 && len(c.want) > 0; order = bytes.Compare(c.want, k) { // the candidate's record is damaged or missing
 		c.next()
 	}
 	switch {

@@ -2,8 +2,8 @@ package history
 
 import "bsmtpd/internal/kv"
 
-// Downgrade drops at most so many rows, on the way to a release that knows no history, and says
-// how many.
+// Downgrade deletes at most limit history records, for a build without history support, and returns how many it
+// deleted.
 func (w *Writer) Downgrade(limit int) (int, error) {
 	return kv.DeleteFirst(w.Tx, kv.Range{From: []byte(accountPrefix), To: kv.PrefixEnd([]byte(summaryPrefix))}, limit)
 }

@@ -6,24 +6,25 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// maxReadAhead is how many events are read at a time.
+// maxReadAhead is the maximum number of events that an eventReader reads at once.
 const maxReadAhead = 1000
 
-// eventReader reads what became of messages, for one that is asked for after the other, in the order
-// of their rows. Where each is asked for it reads far ahead, and else little more than it must.
+// eventReader reads the events of successive messages, which must be requested in key order. Its read-ahead adapts:
+// it is large if every message is requested, and minimal otherwise.
 type eventReader struct {
 	r       kv.Reader
-	records []eventRecord // from the message that was asked for last
-	used    int           // of those that were read together
-	buf     []byte        // the memory of rows
+	records []eventRecord // buffered events that follow the last requested message
+	used    int           // how many events of the current batch were returned
+	buf     []byte        // backing storage of records
 	prefix  []byte
-	lastKey []byte // the row that was read last
-	eof     bool   // there are no more
+	lastKey []byte // key of the last record read
+	eof     bool   // no events follow the buffered ones
 }
 
+// eventRecord is the key and encoded value of an event.
 type eventRecord struct{ key, value []byte }
 
-// forAttempt gives the events of a message; of a refused attempt there are none. They are good until the
+// forAttempt returns the encoded events of a message. A refused attempt has none. The result is valid until the
 // next call.
 func (e *eventReader) forAttempt(k *parsedKey) (out [][]byte, err error) {
 	if k.attempt.Seq != 0 {
@@ -51,7 +52,7 @@ func (e *eventReader) forAttempt(k *parsedKey) (out [][]byte, err error) {
 	}
 }
 
-// fill takes the next rows, from the message that is asked for on.
+// fill reads the next batch of events, starting no earlier than the requested message.
 func (e *eventReader) fill() (err error) {
 	lower := append(bytes.Clone(e.lastKey), 0)
 	if bytes.Compare(lower, e.prefix) < 0 {
@@ -59,7 +60,7 @@ func (e *eventReader) fill() (err error) {
 	}
 	limit := min(2*e.used+2, maxReadAhead)
 	e.used, e.eof, e.records = 0, true, e.records[:0]
-	e.buf = make([]byte, 0, limit*128) // what was given before is still read
+	e.buf = make([]byte, 0, limit*128) // a new buffer, because values in the old one are still in use
 	for k, v := range e.r.Scan(lower, kv.PrefixEnd([]byte(eventPrefix)), &err) {
 		if len(e.records) == limit {
 			e.eof = false

@@ -11,30 +11,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxExpireBatch is how many rows one Expire drops at most.
+// MaxExpireBatch is the maximum Limit of an Expire.
 const MaxExpireBatch = 2000
 
-// Expire drops what is older than its life, and what removed accounts have left.
+// Expire is the command that deletes history older than Retention, and the history of removed accounts.
 type Expire struct {
 	Retention time.Duration `cbor:"1,keyasint"`
-	Limit     int           `cbor:"2,keyasint"` // of attempts and events
+	Limit     int           `cbor:"2,keyasint"` // counts both attempts and events
 
-	// After is that of the last answer, if there is More. Without it each command would pass
-	// over all that those before have dropped.
+	// After is the previous ExpireResult.After, if that result had More set. Without it, each command would scan
+	// past all the records that earlier ones deleted.
 	After mail.ID `cbor:"3,keyasint,omitempty"`
 }
 
 // Result implements command.WithResult.
 func (Expire) Result() (_ ExpireResult) { return }
 
-// ExpireResult answers an Expire.
+// ExpireResult is the result of an Expire. If More is set, the caller should repeat the command with After.
 type ExpireResult struct {
 	Records int `cbor:"Rows"`
 	After   mail.ID
 	More    bool
 }
 
-// Expire does it.
+// Expire deletes one batch of records, starting with those of removed accounts.
 func (w *Writer) Expire(c Expire) (ExpireResult, error) {
 	if c.Limit < 1 || c.Limit > MaxExpireBatch || c.Retention <= 0 {
 		return ExpireResult{}, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records older than %s at once; use 1 to %d", c.Limit, c.Retention, MaxExpireBatch))
@@ -48,7 +48,8 @@ func (w *Writer) Expire(c Expire) (ExpireResult, error) {
 	return res, err
 }
 
-// dropDeletedAccounts drops what accounts that were removed have left.
+// dropDeletedAccounts deletes at most limit attempts of removed accounts. It deletes an account's tombstone once
+// all its attempts are gone.
 func (w *Writer) dropDeletedAccounts(limit int) (n int, err error) {
 	for n < limit {
 		var login mail.Login
@@ -74,7 +75,8 @@ func (w *Writer) dropDeletedAccounts(limit int) (n int, err error) {
 	return n, nil
 }
 
-// dropAccount drops the attempts of an account from an inverted ID on.
+// dropAccount deletes at most limit of an account's attempts and their events, starting at the inverted ID from and
+// moving back in time.
 func (w *Writer) dropAccount(login mail.Login, from []byte, limit int) (n int, err error) {
 	prefix := accountKey(login)
 	keys, err := kv.Keys(w.Tx, kv.Range{From: append(bytes.Clone(prefix), from...), To: kv.PrefixEnd(prefix)}, limit)
@@ -88,7 +90,7 @@ func (w *Writer) dropAccount(login mail.Login, from []byte, limit int) (n int, e
 		n++
 		id, ok := decodeAttemptID(k[len(prefix):])
 		if !ok {
-			continue // no attempt has such a key
+			continue // a malformed key refers to no attempt
 		}
 		if err := w.Tx.Delete(attemptKey(login, id)); err != nil {
 			return n, err
@@ -104,8 +106,8 @@ func (w *Writer) dropAccount(login mail.Login, from []byte, limit int) (n int, e
 	return n, nil
 }
 
-// dropExpired drops a stretch of what is old: attempts, and the events of the same time. What stands
-// under one ID goes together.
+// dropExpired deletes one batch of expired attempts, with the events and summaries in the same ID range. Records
+// with the same ID are always deleted together.
 func (w *Writer) dropExpired(c Expire, limit int) (res ExpireResult, err error) {
 	from := appendID(nil, c.After-1)
 	if c.After == 0 {
@@ -124,7 +126,7 @@ func (w *Writer) dropExpired(c Expire, limit int) (res ExpireResult, err error) 
 	if err != nil {
 		return res, err
 	}
-	if lastEventID != nil { // so many events that they end earlier
+	if lastEventID != nil { // the events reached their limit first
 		last = lastEventID
 		attempts = slices.DeleteFunc(attempts, func(k []byte) bool { return bytes.Compare(invertedID(k), last) > 0 })
 	}
@@ -150,18 +152,21 @@ func (w *Writer) dropExpired(c Expire, limit int) (res ExpireResult, err error) 
 	return res, nil
 }
 
-// summaryKeys gives the sheets that end between two inverted IDs, or up to the end. One of which some
-// attempts stay goes as well: they are the oldest, and few, and searched without it.
+// summaryKeys returns the keys of the summaries that end between the inverted IDs from and last. A nil last means
+// no upper bound. This includes a summary whose attempts have only partly expired; the few that remain are the
+// oldest, and are searched without it.
 func (w *Writer) summaryKeys(from, last []byte) ([][]byte, error) {
 	keys := kv.Range{From: append([]byte(summaryPrefix), from...), To: kv.PrefixEnd(append([]byte(summaryPrefix), last...))}
 	return kv.Keys(w.Tx, keys, MaxExpireBatch)
 }
 
-// invertedID is the inverted ID in a key below attemptPrefix or eventPrefix; a damaged key may have less.
+// invertedID returns the inverted ID in a key under attemptPrefix or eventPrefix. It may be shorter than idBytes if
+// the key is damaged.
 func invertedID(k []byte) []byte { return k[len(attemptPrefix):min(len(k), idEnd)] }
 
-// scanKeys gives the rows from an inverted ID on up to another one, or up to the end; at least
-// limit of them, and then those of the same ID. last is that ID, if there are more.
+// scanKeys returns the keys under prefix with inverted IDs from from through until, or to the end if until is nil.
+// It stops after limit keys, but never between two keys with the same ID. If it stops early, last is the final
+// inverted ID; otherwise it is nil.
 func (w *Writer) scanKeys(prefix string, from, until []byte, limit int) (keys [][]byte, last []byte, err error) {
 	for k := range w.Tx.Scan(append([]byte(prefix), from...), kv.PrefixEnd([]byte(prefix)), &err) {
 		id := invertedID(k)
@@ -176,11 +181,11 @@ func (w *Writer) scanKeys(prefix string, from, until []byte, limit int) (keys []
 	return keys, nil, err
 }
 
-// seekTime finds the newest attempt that is as old as t, or older; nil: there is none. They
-// stand in order of time, give or take MaxAttemptAge.
+// seekTime returns the key of the newest attempt made at or before t, or nil if there is none. It uses binary
+// search, because attempts are sorted by time to within MaxAttemptAge.
 func seekTime(r kv.Reader, t mail.Time) ([]byte, error) {
 	upper := kv.PrefixEnd([]byte(attemptPrefix))
-	probe := func(id uint64) (key []byte, old bool, err error) { // the first sound one from an inverted ID on
+	probe := func(id uint64) (key []byte, old bool, err error) { // reads the first intact attempt at or after an inverted ID
 		lower := binary.BigEndian.AppendUint64([]byte(attemptPrefix), id)
 		for k, v := range r.Scan(lower, upper, &err) {
 			_, ok := parseKey(k)
@@ -194,7 +199,7 @@ func seekTime(r kv.Reader, t mail.Time) ([]byte, error) {
 	if err != nil || key == nil || old {
 		return key, err
 	}
-	low, high := binary.BigEndian.Uint64(key[len(attemptPrefix):]), ^uint64(0) // low is too new, high old enough
+	low, high := binary.BigEndian.Uint64(key[len(attemptPrefix):]), ^uint64(0) // invariant: low is too new, and high is old enough
 	key = nil
 	for low+1 < high {
 		mid := low + (high-low)/2
@@ -211,7 +216,7 @@ func seekTime(r kv.Reader, t mail.Time) ([]byte, error) {
 	return key, nil
 }
 
-// attemptTime is when an attempt was made, of its row; 0 of a damaged one.
+// attemptTime returns the time in an encoded attempt, or 0 if the record is damaged.
 func attemptTime(v []byte) mail.Time {
 	r := recordReader{b: v}
 	r.checkVersion()
@@ -219,7 +224,7 @@ func attemptTime(v []byte) mail.Time {
 	return r.time()
 }
 
-// HasExpired reports whether an Expire at now would find anything.
+// HasExpired reports whether an Expire command applied at now would have anything to delete.
 func (r Reader) HasExpired(now mail.Time, retention time.Duration) (bool, error) {
 	if found, err := kv.Any(r.R, kv.Prefix(tombstonePrefix)); found || err != nil {
 		return found, err

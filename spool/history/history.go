@@ -1,10 +1,11 @@
-// Package history tells what became of each attempt to send a customer mail.
+// Package history records the outcome of each attempt to send mail to or from a customer. [Writer] stores each
+// [Attempt] and [Event], and [Reader] returns each [Entry] that matches a [Query].
 //
-// An attempt has one row, written in the same batch as the message itself, or by a Note where
-// it was refused. What happens to an accepted message later stands in small rows beside its
-// own, and is merged when somebody reads: nothing is read in order to write.
+// An attempt has one record. It is written in the same batch as the message, or by [RecordRefusals] if the attempt
+// was refused. Later events for an accepted message are separate small records that are merged on reading, so that
+// writing needs no reads.
 //
-// Attempts to push a message that fail and are made again stand in its queue, not here.
+// Failed delivery attempts that will be retried are recorded in the queue, not here.
 package history
 
 import (
@@ -15,84 +16,84 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of what one row keeps.
+// Limits on the contents of one record.
 const (
-	MaxTextBytes  = 300 // of a reason, a name or a server's words
-	MaxRecipients = 100 // recipients of a refused attempt that are kept by name
+	MaxTextBytes  = 300 // length of a reason, name or reply text
+	MaxRecipients = 100 // recipient addresses stored for a refused attempt
 )
 
-// Verdict is what was decided about an attempt; numbers are stored.
+// Verdict is the decision about an attempt. The values are stored and must not change.
 type Verdict uint8
 
 // The verdicts.
 const (
 	Accept     Verdict = 0
-	Tag        Verdict = 1 // accepted, and marked
-	Quarantine Verdict = 2 // accepted, and kept back
-	Reject     Verdict = 3 // refused for good: 5xx
-	Defer      Verdict = 4 // refused for now: 4xx
+	Tag        Verdict = 1 // accepted and tagged
+	Quarantine Verdict = 2 // accepted into the quarantine
+	Reject     Verdict = 3 // refused permanently (5xx)
+	Defer      Verdict = 4 // refused temporarily (4xx)
 )
 
 var verdictNames = [...]string{"accept", "tag", "quarantine", "reject", "defer"}
 
-// String is the verdict's name in commands and JSON.
+// String returns the verdict's name, as used in commands and JSON.
 func (v Verdict) String() string { return nameOf(verdictNames[:], int(v)) }
 
-// ParseVerdict reads what String wrote.
+// ParseVerdict parses a name returned by Verdict.String.
 func ParseVerdict(s string) (Verdict, error) {
 	i, err := parseName("verdict", verdictNames[:], s)
 	return Verdict(i), err
 }
 
-// IsRefusal reports whether the sender kept the message.
+// IsRefusal reports whether the message was rejected or deferred.
 func (v Verdict) IsRefusal() bool { return v == Reject || v == Defer }
 
-// EventKind happened to an accepted message; numbers are stored.
+// EventKind is what happened to an accepted message. The values are stored and must not change.
 type EventKind uint8
 
-// What can happen.
+// The kinds of event.
 const (
-	Delivered   EventKind = 1  // the customer's server took it
-	Bounced     EventKind = 2  // it was given up, and its sender told if he wants to be
-	Removed     EventKind = 3  // an operator or the customer took it out of the queue
-	Restored    EventKind = 4  // what was removed or returned is in the queue again
-	Released    EventKind = 5  // it left the quarantine for the queue
-	Expired     EventKind = 6  // its time in the quarantine was over
-	Purged      EventKind = 7  // it was removed for good
-	Quarantined EventKind = 8  // when it came, for some of its recipients alone
-	Forwarded   EventKind = 9  // when it came, to others who are recipients, too
-	Copied      EventKind = 10 // the same, and the customer got it as well
-	Collected   EventKind = 11 // the customer has come and got it
-	Deleted     EventKind = 12 // he has thrown it away, out of a folder
+	Delivered   EventKind = 1  // the destination server accepted it
+	Bounced     EventKind = 2  // delivery failed permanently, with a DSN if one was requested
+	Removed     EventKind = 3  // an operator or the customer removed it from the queue
+	Restored    EventKind = 4  // requeued after it was removed or bounced
+	Released    EventKind = 5  // released from the quarantine
+	Expired     EventKind = 6  // expired from the quarantine
+	Purged      EventKind = 7  // deleted permanently
+	Quarantined EventKind = 8  // quarantined on arrival, for only some recipients
+	Forwarded   EventKind = 9  // forwarded on arrival; the new addresses are listed as recipients too
+	Copied      EventKind = 10 // like Forwarded, but the customer also kept a copy
+	Collected   EventKind = 11 // fetched by the customer
+	Deleted     EventKind = 12 // deleted from a folder by the customer
 )
 
 var eventKindNames = [...]string{"", "delivered", "returned", "removed", "restored", "released", "expired", "purged", "quarantined", "forwarded", "copied",
 	"collected", "deleted"}
 
-// String is its name in JSON.
+// String returns the event kind's name, as used in JSON.
 func (k EventKind) String() string { return nameOf(eventKindNames[:], int(k)) }
 
-// State is how an attempt stands now, for all of its recipients together.
+// State is the current status of an attempt, summarized over all its recipients.
 type State uint8
 
-// The states. Of several recipients the one that has most to tell decides: see stateOf.
+// The states. If recipients differ, statePriority selects the state of the attempt; see stateOf.
 const (
-	AnyState         State = iota
-	StateWaiting           // in the customer's queue or mailbox
-	StateDelivered         //
-	StateBounced           // to its sender, as a whole or in part
-	StateRemoved           //
-	StateQuarantined       //
-	StateExpired           // in the quarantine
-	StateRefused           // never accepted
+	AnyState     State = iota
+	StateWaiting       // in the customer's queue or mailbox
+	StateDelivered
+	StateBounced // for some or all recipients
+	StateRemoved
+	StateQuarantined
+	StateExpired // expired from the quarantine
+	StateRefused // never accepted
 )
 
 var stateNames = [...]string{"", "waiting", "delivered", "returned", "removed", "quarantined", "expired", "refused"}
 
-// String is the state's name in commands and JSON.
+// String returns the state's name, as used in commands and JSON.
 func (s State) String() string { return nameOf(stateNames[:], int(s)) }
 
-// ParseState reads what String wrote; "" is AnyState.
+// ParseState parses a name returned by State.String. The empty string is AnyState.
 func ParseState(s string) (State, error) {
 	i, err := parseName("state", stateNames[:], s)
 	return State(i), err
@@ -114,58 +115,59 @@ func parseName(label string, names []string, s string) (int, error) {
 	return 0, mail.Fail(mail.Invalid, label+" "+strconv.Quote(s)+" is unknown; use "+strings.TrimPrefix(strings.Join(names, ", "), ", "))
 }
 
-// Attempt is one attempt to send an account a message, or of an account to send one to others, or, with Times, many of one kind.
+// Attempt is one attempt to send a message to an account or, if Outbound is set, from an account. If Count is set,
+// it is an aggregate of many similar attempts.
 type Attempt struct {
-	Login   mail.Login     `cbor:"1,keyasint,omitempty"` // empty: refused before a customer was named
+	Login   mail.Login     `cbor:"1,keyasint,omitempty"` // empty if it was refused before an account was identified
 	From    mail.Address   `cbor:"2,keyasint,omitempty"`
 	To      []mail.Address `cbor:"3,keyasint,omitempty"`
 	Client  netip.Addr     `cbor:"4,keyasint,omitempty"`
 	Helo    string         `cbor:"5,keyasint,omitempty"`
-	Size    int64          `cbor:"6,keyasint,omitempty"` // 0: it was refused before it was known
+	Size    int64          `cbor:"6,keyasint,omitempty"` // 0 if it was refused before the size was known
 	Verdict Verdict        `cbor:"7,keyasint,omitempty"`
 	Score   int64          `cbor:"8,keyasint,omitempty"`  // in hundredths: 735 is 7.35
-	Reason  string         `cbor:"9,keyasint,omitempty"`  // our own words, for people
-	Reply   string         `cbor:"10,keyasint,omitempty"` // what the sender's server was told, if it was refused
+	Reason  string         `cbor:"9,keyasint,omitempty"`  // human-readable reason for the verdict
+	Reply   string         `cbor:"10,keyasint,omitempty"` // the SMTP reply to the client, if it was refused
 
-	// Age is how long before the command it happened, the last of several.
-	Age int64 `cbor:"11,keyasint,omitempty"` // µs
+	// Age is the time from the attempt, or the last attempt of an aggregate, to the command.
+	Age int64 `cbor:"11,keyasint,omitempty"` // in microseconds
 
-	// Times: so many attempts that were not written down one by one, for there were too many.
-	// They have Login, Verdict and Reason in common, and a Client within so many Bits.
+	// Count, if not 0, is the number of attempts that were aggregated because there were too many to record
+	// individually. They share Login, Verdict, Reason and the first PrefixBits bits of Client.
 	Count      int64 `cbor:"12,keyasint,omitempty"`
 	PrefixBits uint8 `cbor:"13,keyasint,omitempty"`
-	Duration   int64 `cbor:"14,keyasint,omitempty"` // µs from the first to the last
+	Duration   int64 `cbor:"14,keyasint,omitempty"` // microseconds from the first to the last aggregated attempt
 
-	Outbound bool `cbor:"15,keyasint,omitempty"` // the account has sent it to others
+	Outbound bool `cbor:"15,keyasint,omitempty"` // the account is the sender
 }
 
-// Arrival is what is told of a message beside its envelope.
+// Arrival holds what the history records about a new message in addition to its envelope.
 type Arrival struct {
 	Client    netip.Addr `cbor:"1,keyasint,omitempty"`
 	Helo      string     `cbor:"2,keyasint,omitempty"`
-	Decisions []Decision `cbor:"3,keyasint,omitempty"` // as the message's targets; none: it was accepted for all
+	Decisions []Decision `cbor:"3,keyasint,omitempty"` // parallel to the message's targets; empty means Accept for all
 
 	Forwards []Forward `cbor:"4,keyasint,omitempty"`
 
-	Submitter mail.Login `cbor:"-"` // the customer who sends it, for the rules of the node that takes it
+	Submitter mail.Login `cbor:"-"` // the sending customer, for the operator rules on the receiving node
 }
 
-// Forward is a recipient whose mail an account has forwarded.
+// Forward records that an account forwarded the mail for the recipient From.
 type Forward struct {
 	Login    mail.Login     `cbor:"1,keyasint"`
 	From     mail.Address   `cbor:"2,keyasint"`
-	To       []mail.Address `cbor:"3,keyasint"`           // others
-	KeepCopy bool           `cbor:"4,keyasint,omitempty"` // he gets it, too
+	To       []mail.Address `cbor:"3,keyasint"`           // the forwarding addresses
+	KeepCopy bool           `cbor:"4,keyasint,omitempty"` // the original recipient also gets the message
 }
 
-// Decision is what was decided for one target of a message.
+// Decision is the filter's decision for one target of a message.
 type Decision struct {
 	Verdict Verdict `cbor:"1,keyasint,omitempty"`
-	Score   int64   `cbor:"2,keyasint,omitempty"` // see Attempt
+	Score   int64   `cbor:"2,keyasint,omitempty"` // in hundredths, as in Attempt
 	Reason  string  `cbor:"3,keyasint,omitempty"`
 }
 
-// Decision is that of target i.
+// Decision returns the decision for target i. The default is Accept.
 func (a *Arrival) Decision(i int) Decision {
 	if i < len(a.Decisions) {
 		return a.Decisions[i]
@@ -173,26 +175,27 @@ func (a *Arrival) Decision(i int) Decision {
 	return Decision{}
 }
 
-// Event is what became of an accepted message, or of some of its recipients.
+// Event records something that happened to an accepted message, or to some of its recipients.
 type Event struct {
 	At   mail.Time
 	Kind EventKind
-	To   []mail.Address // nil: all
-	By   string         // the other server, or who did it
-	Text string         // of the server, or the reason
+	To   []mail.Address // nil means all recipients
+	By   string         // the remote server or the acting user
+	Text string         // the server's reply, or the reason
 
-	// What kept them until they were delivered: the last attempt that had failed, and what was said then.
-	LastFailureAt mail.Time // 0: there was none
+	// LastFailureAt and LastFailure are the time and reason of the last failed attempt before a delivery.
+	LastFailureAt mail.Time // 0 if no attempt failed
 	LastFailure   string
 }
 
-// AttemptID names an attempt: the command that wrote it down, and for one of a Note its number there.
+// AttemptID identifies an attempt by the ID from the command that recorded it and, for RecordRefusals, its sequence
+// number in that command.
 type AttemptID struct {
 	ID  mail.ID
-	Seq uint16 // 0: a message, whose ID it is
+	Seq uint16 // 0 if ID is the ID of a message
 }
 
-// String is the ID, and the number behind a hyphen: "000000000S002-3".
+// String returns the ID, followed by a hyphen and Seq unless that is 0, as in "000000000S002-3".
 func (a AttemptID) String() string {
 	if a.Seq == 0 {
 		return a.ID.String()
@@ -200,7 +203,7 @@ func (a AttemptID) String() string {
 	return a.ID.String() + "-" + strconv.Itoa(int(a.Seq))
 }
 
-// ParseAttemptID reads what String wrote.
+// ParseAttemptID parses the format returned by AttemptID.String.
 func ParseAttemptID(s string) (AttemptID, error) {
 	text, number, hasSeq := strings.Cut(s, "-")
 	id, err := mail.ParseID(text)

@@ -18,7 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fixture is a history in memory, with a clock and a log of its own.
+// fixture is an in-memory history with a manual clock and log index.
 type fixture struct {
 	t     *testing.T
 	db    *kv.Store
@@ -35,7 +35,7 @@ func newFixture(t *testing.T) *fixture {
 	return &fixture{t: t, db: db, now: startTime}
 }
 
-// apply lets one be applied; its ID.
+// apply runs fn as one command and returns the command's ID.
 func (f *fixture) apply(fn func(w *Writer) error) mail.ID {
 	f.t.Helper()
 	f.index++
@@ -74,7 +74,7 @@ func (f *fixture) recordRefusals(attempts ...Attempt) mail.ID {
 
 func (f *fixture) advance(d time.Duration) { f.now = f.now.Add(d) }
 
-// search gives all that a query finds, in pages of a few.
+// search returns all results of q, fetching them in small pages.
 func (f *fixture) search(q Query) (out []Entry) {
 	f.t.Helper()
 	for cursor := (Cursor{}); ; {
@@ -89,7 +89,7 @@ func (f *fixture) search(q Query) (out []Entry) {
 	}
 }
 
-// formatEntries is what entries say, in short.
+// formatEntries formats the sender, account and state of each entry.
 func formatEntries(entries []Entry) string {
 	var out []string
 	for _, e := range entries {
@@ -155,7 +155,7 @@ func TestSearchFiltersAndLookup(t *testing.T) {
 	heldID := f.recordArrival(held)
 	f.wantResults(Query{Login: "jansen"}, "bert>jansen waiting; bert>jansen refused; anna>jansen delivered")
 	f.wantResults(Query{AllAccounts: true}, "carla>devries quarantined; bert>jansen waiting; bert>jansen refused; anna>jansen delivered")
-	f.wantResults(Query{}, "") // what is nobody's
+	f.wantResults(Query{}, "") // selects the attempts without an account
 	f.wantResults(Query{AllAccounts: true, To: NewPattern("piet@devries.example")}, "carla>devries quarantined")
 	f.wantResults(Query{AllAccounts: true, To: NewPattern("PIET")}, "carla>devries quarantined")
 	f.wantResults(Query{AllAccounts: true, FromOrTo: NewPattern("PIET")}, "carla>devries quarantined")
@@ -176,7 +176,7 @@ func TestSearchFiltersAndLookup(t *testing.T) {
 	}
 }
 
-// One message has a row for each account that it goes to, and each its own end.
+// A message has a separate record and outcome for each account that receives it.
 func TestAMessageForTwoCustomers(t *testing.T) {
 	f := newFixture(t)
 	id := f.apply(func(w *Writer) error {
@@ -252,7 +252,7 @@ func TestExpireDeletesOnlyOldRecords(t *testing.T) {
 		if n := f.expire(61*time.Hour, limit); n != 0 || f.countRecords() != all {
 			t.Errorf("%d rows left before their time", n)
 		}
-		f.expire(20*time.Hour, limit) // of the last 20 hours 20 are left: the one on the edge goes
+		f.expire(20*time.Hour, limit) // leaves 19 hours of records, because those exactly 20 hours old expire too
 		if got := len(f.search(Query{AllAccounts: true})); got != 3*19 || f.countRecords() != 7*19 {
 			t.Errorf("limit %d: %d attempts are left in %d rows, want %d in %d", limit, got, f.countRecords(), 3*19, 7*19)
 		}
@@ -269,7 +269,7 @@ func TestHistoryIsDeletedWithAccount(t *testing.T) {
 	f.recordArrival(newAttempt("other", "jansens"))
 	f.apply(func(w *Writer) error { return w.DeleteAccount("jansen") })
 	f.apply(func(w *Writer) error { return w.DeleteAccount("nobody") })
-	newID := f.recordArrival(newAttempt("new", "jansen")) // another customer
+	newID := f.recordArrival(newAttempt("new", "jansen")) // a new customer with the same login
 	f.wantResults(Query{Login: "jansen"}, "new>jansen waiting")
 	f.wantResults(Query{AllAccounts: true}, "new>jansen waiting; other>jansens waiting")
 	if entries, err := (Reader{f.db}).Lookup(AttemptID{ID: id}, ""); len(entries) != 0 || err != nil {
@@ -287,7 +287,7 @@ func TestHistoryIsDeletedWithAccount(t *testing.T) {
 	f.wantResults(Query{Login: "jansen"}, "new>jansen waiting")
 }
 
-// A row that does not decode, or is lost, hides nothing but itself.
+// An undecodable or missing record does not hide other records.
 func TestDamageHidesNothingElse(t *testing.T) {
 	f := newFixture(t)
 	var ids []mail.ID
@@ -334,7 +334,7 @@ func TestRecordRefusalsLimits(t *testing.T) {
 	}
 }
 
-// What is drawn at random is found as a plain search through a list finds it.
+// Random queries on random data return the same results as a linear scan of a list.
 func TestSearchMatchesLinearScan(t *testing.T) {
 	tier.NoRace(t)
 	for seed := range uint64(20) {
@@ -345,7 +345,7 @@ func TestSearchMatchesLinearScan(t *testing.T) {
 		for range 150 {
 			f.advance(time.Duration(rng.IntN(100)) * time.Second)
 			n := 1 + rng.IntN(3)
-			if rng.IntN(2) == 0 { // a message for some accounts
+			if rng.IntN(2) == 0 { // one message for several accounts
 				rng.Shuffle(len(logins), func(i, j int) { logins[i], logins[j] = logins[j], logins[i] })
 				f.apply(func(w *Writer) error {
 					for _, login := range logins[:n] {
@@ -439,7 +439,7 @@ func FuzzRow(f *testing.F) {
 	f.Add(encodeAttempt(&a, startTime))
 	a.Count, a.PrefixBits, a.Duration = 7, 24, 9
 	f.Add(encodeAttempt(&a, startTime))
-	f.Add(append(encodeAttempt(&a, startTime)[:len(encodeAttempt(&a, startTime))-3], 1, 18, 24)) // stands for -1
+	f.Add(append(encodeAttempt(&a, startTime)[:len(encodeAttempt(&a, startTime))-3], 1, 18, 24)) // an aggregate with Count -1
 	f.Add(encodeEvent(&Event{At: startTime, Kind: Delivered, To: a.To, LastFailureAt: startTime, LastFailure: "no answer"}))
 	f.Add(encodeEvent(&Event{At: startTime, Kind: Bounced, To: a.To, By: "x", Text: "550 no"}))
 	f.Add([]byte{formatVersion, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})
@@ -462,7 +462,8 @@ func FuzzRow(f *testing.F) {
 	})
 }
 
-// A search reads events ahead, and an expiry takes as many of them as of attempts.
+// Events stay with their message although searches read them ahead, and although expiry limits them to as many as
+// attempts.
 func TestEachMessageHasItsOwnEvents(t *testing.T) {
 	f := newFixture(t)
 	const messages = 700

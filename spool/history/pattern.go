@@ -7,17 +7,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// Pattern is an address as people look for it, in any case. The zero Pattern matches all.
+// Pattern is a case-insensitive search pattern for addresses. The zero Pattern matches every address.
 type Pattern struct {
 	null  bool
-	parts []string // in this order, the first at the beginning and the last at the end
+	parts []string // the literals between wildcards; the first and last are anchored
 }
 
-// nullSender is how the empty reverse-path is written, beside <>.
+// nullSender is an alternative to <> as the pattern for the null reverse-path.
 const nullSender = "mailer-daemon"
 
-// NewPattern reads a whole address, @DOMAIN, a part of an address, any of them with * for
-// whatever may stand there, or <> for the empty sender.
+// NewPattern parses a search term: a complete address, @DOMAIN, a substring, a pattern with * wildcards, or <> for
+// the null sender.
 func NewPattern(s string) Pattern {
 	s = strings.ToLower(strings.TrimSpace(s))
 	if len(s) > 2 && s[0] == '<' && s[len(s)-1] == '>' { // copied from a header
@@ -39,7 +39,7 @@ func NewPattern(s string) Pattern {
 	return Pattern{parts: []string{"", s, ""}}
 }
 
-// ExactAddress is the address that a pattern stands for, or empty: it may match several.
+// ExactAddress returns the only address that p matches, or "" if p is not a complete address.
 func (p *Pattern) ExactAddress() mail.Address {
 	if len(p.parts) == 1 {
 		return mail.Address(p.parts[0])
@@ -49,7 +49,7 @@ func (p *Pattern) ExactAddress() mail.Address {
 
 func (p *Pattern) matchesAll() bool { return !p.null && p.parts == nil }
 
-// match wants an address in lower case.
+// match reports whether p matches the address s, which must be in lower case. p must not be the zero Pattern.
 func (p *Pattern) match(s []byte) bool {
 	if p.null {
 		return len(s) == 0

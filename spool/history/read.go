@@ -9,8 +9,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// Lookup is all that is known of an attempt, for each account that it was about, or with only
-// for that one. What others have is not even read then: nobody hears of its damage.
+// Lookup returns an attempt with its events, as one Entry for each account involved. If login is not empty, it
+// returns only that account's entry. The other accounts' records are then not decoded, so their damage is not
+// revealed.
 func (r Reader) Lookup(id AttemptID, login mail.Login) (out []Entry, err error) {
 	tombstones, err := r.tombstones()
 	if err != nil {
@@ -44,7 +45,8 @@ func (r Reader) Lookup(id AttemptID, login mail.Login) (out []Entry, err error) 
 	return out, err
 }
 
-// ClientAddr is who has brought a message; not valid: that is not known, or no more.
+// ClientAddr returns the IP address of the client that sent a message. The address is invalid if it was never
+// recorded or has expired.
 func (r Reader) ClientAddr(id mail.ID) (addr netip.Addr, err error) {
 	lower := appendID([]byte(attemptPrefix), id)
 	for k, v := range r.R.Scan(lower, kv.PrefixEnd(lower), &err) {
@@ -57,7 +59,7 @@ func (r Reader) ClientAddr(id mail.ID) (addr netip.Addr, err error) {
 	return addr, err
 }
 
-// decodeAttemptID reads what stands behind the name in a row of an account's list.
+// decodeAttemptID decodes the part of an account index key that follows the login.
 func decodeAttemptID(rest []byte) (id AttemptID, ok bool) {
 	if len(rest) != idBytes && len(rest) != idBytes+seqBytes {
 		return id, false
@@ -69,7 +71,7 @@ func decodeAttemptID(rest []byte) (id AttemptID, ok bool) {
 	return id, true
 }
 
-// decodeEntry puts an attempt together with its events.
+// decodeEntry decodes an attempt and its events into an Entry.
 func decodeEntry(login mail.Login, id AttemptID, v []byte, events [][]byte) (Entry, error) {
 	a, at, err := decodeAttempt(v)
 	if err != nil {
@@ -88,8 +90,8 @@ func decodeEntry(login mail.Login, id AttemptID, v []byte, events [][]byte) (Ent
 	return out, nil
 }
 
-// peekState is the state of an attempt, without decoding it. It is sure where there is one
-// recipient.
+// peekState returns the state of an attempt without fully decoding it. exact is false if a record is damaged, or if
+// the attempt has both several recipients and events.
 func peekState(v []byte, events [][]byte) (state State, exact bool) {
 	r := recordReader{b: v}
 	r.take(2)
@@ -109,16 +111,16 @@ func peekState(v []byte, events [][]byte) (state State, exact bool) {
 	return state, true
 }
 
-// statePriority says which of several recipients' states is told: the first here.
+// statePriority ranks the states of recipients. An attempt has the first state that any of its recipients has.
 var statePriority = [...]State{StateQuarantined, StateWaiting, StateBounced, StateExpired, StateRemoved, StateDelivered}
 
-// stateOf is the state of an attempt after all that happened to it.
+// stateOf returns the state of an attempt after all its events.
 func stateOf(a *Attempt, events []Event) State {
 	state := initialState(a.Verdict)
 	if state == StateRefused {
 		return state
 	}
-	if len(a.To) < 2 || len(events) == 0 { // mostly
+	if len(a.To) < 2 || len(events) == 0 { // the common case
 		for _, e := range events {
 			state = nextState(state, e.Kind)
 		}
@@ -143,7 +145,7 @@ func stateOf(a *Attempt, events []Event) State {
 	return state
 }
 
-// initialState is the state of an attempt to which nothing has happened yet.
+// initialState returns the state of an attempt that has no events yet.
 func initialState(v Verdict) State {
 	switch {
 	case v.IsRefusal():
@@ -154,8 +156,8 @@ func initialState(v Verdict) State {
 	return StateWaiting
 }
 
-// nextState is a recipient's state after something happened to all that were where it happens:
-// who was delivered to before is not removed.
+// nextState returns a recipient's state after an event. An event affects only recipients in a state to which it
+// applies; for example, a delivered recipient does not become removed.
 func nextState(s State, kind EventKind) State {
 	pending := s == StateWaiting || s == StateQuarantined
 	switch {
@@ -165,7 +167,7 @@ func nextState(s State, kind EventKind) State {
 		return StateWaiting
 	case !pending:
 		return s
-	case kind == Delivered, kind == Collected, kind == Forwarded: // those to whom it went have states of their own
+	case kind == Delivered, kind == Collected, kind == Forwarded: // the forwarding addresses have their own states
 		return StateDelivered
 	case kind == Bounced:
 		return StateBounced

@@ -11,36 +11,36 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package. IDs stand inverted, so that the newest come first.
+// The keys and values of this package's records. IDs are bitwise inverted, so that the newest sort first.
 //
-//	Hi/<^id><login>\0          an accepted message: Attempt, as encode writes it
-//	Hi/<^id><login>\0<n, 2>    a refused attempt
-//	He/<^id><login>\0<step>    an Event of that message: 10 bytes, in order of time
-//	H/<login>\0<^id><n>        nothing: the attempts of an account
-//	Hg/<login>                 ID, inverted: the account was removed then, and what stands up
-//	                           to there is not its successor's. Expire takes it away
-//	Hs/<^id>                   a sheet: what searches look at of some thousand attempts, down to
-//	                           that ID
+//	Hi/<^id><login>\0          an accepted message: Attempt, as written by encodeAttempt
+//	Hi/<^id><login>\0<n, 2>    a refused attempt, with its 2-byte AttemptID.Seq
+//	He/<^id><login>\0<step>    an Event of that message; step has 10 bytes and sorts by time
+//	H/<login>\0<^id><n>        empty: index of attempts by account
+//	Hg/<login>                 tombstone: the inverted ID at which the account was removed. Records up to
+//	                           that ID are hidden from a new account with that login, until Expire deletes them
+//	Hs/<^id>                   a summary: the searchable fields of about a thousand attempts, the oldest
+//	                           of which has that ID
 //
-// All that is told of a time stands together. So it is written where the rows of a moment ago
-// are, searched in one walk, and leaves in one stretch. Events stand apart, for a search that
-// does not ask for a state needs none of them but those of what it finds.
+// Records from the same period are adjacent. New records are therefore written next to recent ones, a search is a
+// single scan, and expiry deletes a contiguous range. Events are stored separately, because a search that does not
+// filter by state needs only the events of its results.
 const (
 	accountPrefix   = "H/"
 	attemptPrefix   = "Hi/"
-	eventPrefix     = "He/" // as long as attemptPrefix
+	eventPrefix     = "He/" // must have the same length as attemptPrefix
 	tombstonePrefix = "Hg/"
-	summaryPrefix   = "Hs/" // the last of all
+	summaryPrefix   = "Hs/" // must sort after the other prefixes
 )
 
 const (
 	idBytes          = 8
 	seqBytes         = 2
 	eventSuffixBytes = 10
-	idEnd            = len(attemptPrefix) + idBytes // where the login begins
+	idEnd            = len(attemptPrefix) + idBytes // offset of the login in an attempt or event key
 )
 
-// accountKey begins the rows of an account.
+// accountKey returns the key prefix of an account's index records.
 func accountKey(login mail.Login) []byte {
 	b := make([]byte, 0, len(accountPrefix)+len(login)+1+idBytes+seqBytes)
 	return append(append(append(b, accountPrefix...), login...), 0)
@@ -55,12 +55,12 @@ func appendSeq(b []byte, seq uint16) []byte {
 	return binary.BigEndian.AppendUint16(b, seq)
 }
 
-// accountIndexKey is the row by which an account finds an attempt.
+// accountIndexKey returns the key of an attempt in the index by account.
 func accountIndexKey(login mail.Login, id AttemptID) []byte {
 	return appendSeq(appendID(accountKey(login), id.ID), id.Seq)
 }
 
-// eventKey begins the events of a message for one account.
+// eventKey returns the key prefix of a message's events for one account.
 func eventKey(login mail.Login, id mail.ID) []byte {
 	return appendBaseKey(make([]byte, 0, idEnd+len(login)+1+eventSuffixBytes), eventPrefix, login, id)
 }
@@ -79,15 +79,15 @@ func appendBaseKey(b []byte, prefix string, login mail.Login, id mail.ID) []byte
 
 func tombstoneKey(login mail.Login) []byte { return append([]byte(tombstonePrefix), login...) }
 
-// parsedKey is a key below attemptPrefix. Its parts share the key's memory.
+// parsedKey is a parsed key under attemptPrefix. It shares memory with the key.
 type parsedKey struct {
 	attempt AttemptID
-	base    []byte // the key up to the NUL behind the login
+	base    []byte // the key up to and including the NUL after the login
 }
 
 func (k *parsedKey) login() mail.Login { return mail.Login(k.base[idEnd : len(k.base)-1]) }
 
-// parseKey splits a key below attemptPrefix; not ok: it is damaged.
+// parseKey parses a key under attemptPrefix. ok is false if the key is damaged.
 func parseKey(key []byte) (out parsedKey, ok bool) {
 	if len(key) <= idEnd {
 		return out, false
@@ -114,17 +114,17 @@ func corruptError(key []byte, err error) error {
 
 var errTruncated = errors.New("the record is truncated")
 
-// formatVersion is the first byte of an Attempt and of an Event. What is added to either gets the
-// next one.
+// formatVersion is the first byte of an encoded Attempt or Event. Extending either format requires a new version.
 const formatVersion = 1
 
-// Flags of an Attempt.
+// The flag bits of an encoded Attempt.
 const (
-	flagAggregate = 1 // Times, Bits and Over follow
+	flagAggregate = 1 // Count, Duration and PrefixBits are appended
 	flagOutbound  = 2
 )
 
-// encodeAttempt writes an attempt: first what searches look at. CBOR took five times as long.
+// encodeAttempt encodes an attempt, with the searchable fields first. It uses a custom format because CBOR is five
+// times slower.
 func encodeAttempt(a *Attempt, at mail.Time) []byte {
 	n := 48 + len(a.From) + len(a.Helo) + len(a.Reason) + len(a.Reply)
 	for _, to := range a.To {
@@ -174,7 +174,7 @@ func appendAddr(b []byte, a netip.Addr) []byte {
 	return append(b, 0)
 }
 
-// recordReader reads an Attempt or Event from the front. After an error all that follows is empty.
+// recordReader decodes the fields of a record sequentially. After an error, all further reads return zero values.
 type recordReader struct {
 	b   []byte
 	err error
@@ -228,10 +228,10 @@ func (r *recordReader) time() mail.Time {
 	return 0
 }
 
-// addresses reads addresses; nil for none.
+// addresses reads a list of addresses. It returns nil if the list is empty.
 func (r *recordReader) addresses() []mail.Address {
 	n := r.uvarint()
-	if n > uint64(len(r.b)) { // each has a byte at least
+	if n > uint64(len(r.b)) { // each address takes at least one byte
 		r.fail()
 	}
 	if n == 0 || r.err != nil {
@@ -244,14 +244,14 @@ func (r *recordReader) addresses() []mail.Address {
 	return out
 }
 
-// checkVersion checks the form.
+// checkVersion reads the version byte, and fails unless it is formatVersion.
 func (r *recordReader) checkVersion() {
 	if f := r.byte(); f != formatVersion && r.err == nil {
 		r.b, r.err = nil, fmt.Errorf("the record has format %d, but this build supports %d; a newer build wrote it", f, formatVersion)
 	}
 }
 
-// decodeAttempt reads what encode wrote.
+// decodeAttempt decodes a record written by encodeAttempt.
 func decodeAttempt(v []byte) (a Attempt, at mail.Time, err error) {
 	r := recordReader{b: v}
 	r.checkVersion()
@@ -284,7 +284,7 @@ func encodeEvent(e *Event) []byte {
 		b = appendText(b, string(to))
 	}
 	b = appendText(appendText(b, e.By), e.Text)
-	if e.LastFailureAt == 0 { // builds of a level below 10 read up to here
+	if e.LastFailureAt == 0 { // builds below protocol version 10 read only this far
 		return b
 	}
 	return appendText(binary.BigEndian.AppendUint64(b, uint64(e.LastFailureAt)), e.LastFailure)
@@ -297,14 +297,14 @@ func decodeEvent(v []byte) (e Event, err error) {
 	e.To = r.addresses()
 	e.By, e.Text = string(r.text()), string(r.text())
 	if len(r.b) > 0 {
-		if failedAt, reason := r.time(), r.text(); failedAt != 0 { // no reason is written without its time
+		if failedAt, reason := r.time(), r.text(); failedAt != 0 { // a reason is never encoded without a time
 			e.LastFailureAt, e.LastFailure = failedAt, string(reason)
 		}
 	}
 	return e, r.err
 }
 
-// truncate shortens others' words to what is kept.
+// truncate shortens s to at most MaxTextBytes without splitting a UTF-8 sequence.
 func truncate(s string) string {
 	if len(s) > MaxTextBytes {
 		s = strings.ToValidUTF8(s[:MaxTextBytes], "")

@@ -10,65 +10,65 @@ import (
 	"bsmtpd/mail"
 )
 
-// Query says which attempts are wanted. All that is said must match.
+// Query selects attempts. An attempt must match every field that is set.
 type Query struct {
-	Login       mail.Login // of this account
-	AllAccounts bool       // of all accounts, and those before a customer was named
+	Login       mail.Login // the account to search, unless AllAccounts is set
+	AllAccounts bool       // search all accounts, and the attempts without an account
 
 	From      Pattern
-	To        Pattern      // one of the recipients
-	FromOrTo  Pattern      // the sender or one of the recipients
-	Domain    mail.Domain  // of one of the recipients, the same that To is about
-	Since     mail.Time    // 0: from the beginning
-	Until     mail.Time    // 0: up to now
-	Verdicts  uint8        // 1<<Verdict of each; 0: any
-	Client    netip.Prefix // invalid: any
+	To        Pattern      // matches any recipient
+	FromOrTo  Pattern      // matches the sender or any recipient
+	Domain    mail.Domain  // domain of a recipient, which must also match To
+	Since     mail.Time    // 0 means no lower bound
+	Until     mail.Time    // 0 means no upper bound
+	Verdicts  uint8        // bit mask of 1<<Verdict; 0 matches any verdict
+	Client    netip.Prefix // an invalid prefix matches any client
 	State     State
 	Direction Direction
 }
 
-// Direction is whether an account has got mail or sent it.
+// Direction distinguishes mail that an account received from mail that it sent.
 type Direction uint8
 
-// The ways.
+// The directions that a Query can select.
 const (
 	AnyDirection Direction = iota
 	Inbound
 	Outbound
 )
 
-// Entry is an attempt with all that became of it.
+// Entry is an attempt with its events and its current state.
 type Entry struct {
 	Attempt
 	AttemptID AttemptID
 	At        mail.Time
 	State     State
-	Events    []Event // the first one first
+	Events    []Event // oldest first
 }
 
 // Reader reads the history.
 type Reader struct{ R kv.Reader }
 
-// maxScanPerPage are looked at for one Page at most, so that whoever has gone does not keep a
-// search over all there is alive.
+// maxScanPerPage limits the attempts scanned for one Page, so that an abandoned search does not go on through the
+// whole history.
 const maxScanPerPage = 200_000
 
-// Page is a stretch of what a search finds, the newest first.
+// Page is one page of search results, newest first.
 type Page struct {
 	Entries []Entry
-	Next    Cursor // where the next one begins
-	More    bool   // there is one, which may be empty, too
-	Damaged int    // rows that were passed over
+	Next    Cursor // where the next page begins
+	More    bool   // another page follows, although it may be empty
+	Damaged int    // number of damaged records skipped
 }
 
-// Cursor is where a search goes on: after this attempt. The zero Cursor is the beginning.
-// Attempts for several accounts can have one Place; in a search of one account Login is empty.
+// Cursor identifies the attempt after which a search continues. The zero Cursor starts a search. Login
+// distinguishes the accounts that share an AttemptID, and is empty in a search of one account.
 type Cursor struct {
 	AttemptID AttemptID
 	Login     mail.Login
 }
 
-// Search gives at most limit attempts behind a cursor.
+// Search returns the page of at most limit matching attempts that follows the cursor.
 func (r Reader) Search(q *Query, after Cursor, limit int) (Page, error) {
 	s := search{r: r, q: q, limit: limit, domain: string(q.Domain), events: eventReader{r: r.R}}
 	tombstones, err := r.tombstones()
@@ -98,7 +98,7 @@ func (r Reader) Search(q *Query, after Cursor, limit int) (Page, error) {
 	return s.page, cmp.Or(err, s.err)
 }
 
-// tombstones are the accounts that were removed lately, and the inverted ID at which each was.
+// tombstones returns the recently removed accounts, each with the inverted ID at which it was removed.
 func (r Reader) tombstones() (tombstones map[mail.Login]string, err error) {
 	for k, v := range r.R.Scan([]byte(tombstonePrefix), kv.PrefixEnd([]byte(tombstonePrefix)), &err) {
 		if tombstones == nil {
@@ -109,24 +109,24 @@ func (r Reader) tombstones() (tombstones map[mail.Login]string, err error) {
 	return tombstones, err
 }
 
-// search is one Search at work.
+// search holds the state of one call to Reader.Search.
 type search struct {
 	r          Reader
 	q          *Query
 	limit      int
 	domain     string
-	lowerBuf   []byte // memory for addresses in lower case
+	lowerBuf   []byte // scratch buffer for lowercasing addresses
 	tombstones map[mail.Login]string
 
 	events eventReader
 
 	page    Page
 	scanned int
-	done    bool  // the page ends
-	err     error // why it ends early
+	done    bool  // the page is complete
+	err     error // the error that ended the page early
 }
 
-// scanAll walks through what everybody has, from a key on.
+// scanAll searches the attempts of all accounts, starting at the key from. It uses summaries where they exist.
 func (s *search) scanAll(from []byte) (err error) {
 	lower := append([]byte(summaryPrefix), from[len(attemptPrefix):min(len(from), idEnd)]...)
 	for k, v := range s.r.R.Scan(lower, kv.PrefixEnd([]byte(summaryPrefix)), &err) {
@@ -155,13 +155,13 @@ func (s *search) scanAll(from []byte) (err error) {
 }
 
 const (
-	// minIndexBatch of an account are read at first. If one sheet has them all, it is the faster
-	// way; if not, four times as many are read next.
+	// minIndexBatch is the number of index records that scanAccount reads first. If one summary covers them all,
+	// scanning that is faster. Otherwise the next batch is four times as large, up to maxIndexBatch.
 	minIndexBatch = 32
 	maxIndexBatch = 4096
 )
 
-// scanAccount walks through what one account has, from a key of its list on.
+// scanAccount searches the attempts of one account, starting at the index key lower.
 func (s *search) scanAccount(lower []byte) (err error) {
 	prefixLen := len(accountKey(s.q.Login))
 	upper := kv.PrefixEnd(accountKey(s.q.Login))
@@ -204,8 +204,8 @@ func (s *search) scanAccount(lower []byte) (err error) {
 	return nil
 }
 
-// trySummary looks at the sheet that has all of these attempts, if there is one, and gives the inverted
-// ID at which it ends.
+// trySummary searches the summary that covers all of keys, and returns the inverted ID at which it ends. It returns
+// nil if there is no such intact summary.
 func (s *search) trySummary(keys [][]byte) (end []byte, err error) {
 	first, last := keys[0], keys[len(keys)-1]
 	for k, v := range s.r.R.Scan(append([]byte(summaryPrefix), first[:idBytes]...), kv.PrefixEnd([]byte(summaryPrefix)), &err) {
@@ -222,8 +222,8 @@ func (s *search) trySummary(keys [][]byte) (end []byte, err error) {
 	return nil, err
 }
 
-// scanSummary looks at the attempts of a sheet from a key on, and at the rows of those that may match;
-// not ok: it is damaged, and nothing was looked at.
+// scanSummary filters a summary's attempts, starting at the key from, and examines the full records of possible
+// matches. If the summary is damaged, it examines nothing and returns false.
 func (s *search) scanSummary(sum *summary, from []byte) (ok bool, err error) {
 	if s.stopIfFull() {
 		return true, nil
@@ -254,13 +254,14 @@ func (s *search) scanSummary(sum *summary, from []byte) (ok bool, err error) {
 	s.scanned += n
 	if k, ok := parseKey(append([]byte(attemptPrefix), last...)); ok {
 		s.advanceCursor(&k)
-		s.page.Next.AttemptID.Seq = math.MaxUint16 // all of that ID were looked at
+		s.page.Next.AttemptID.Seq = math.MaxUint16 // all attempts with this ID have been scanned
 	}
 	s.done = tooOld
 	return true, nil
 }
 
-// mayMatch looks at an attempt of a sheet: what has no head must be looked up.
+// mayMatch reports whether a summary entry could match the query. An entry without a head can be decided only from
+// its full record.
 func (s *search) mayMatch(key []byte, state State, head []byte) bool {
 	if s.q.State != AnyState && state != AnyState && state != s.q.State {
 		return false
@@ -271,7 +272,7 @@ func (s *search) mayMatch(key []byte, state State, head []byte) bool {
 	return len(head) == 0 || s.match(head)
 }
 
-// scanCandidates looks at the attempts of a trail.
+// scanCandidates examines the records of the candidates until the page is complete.
 func (s *search) scanCandidates(cands *candidates) error {
 	for cands.next(); len(cands.want) > 0 && !s.done; {
 		if err := s.scanRange(bytes.Clone(cands.want), kv.PrefixEnd([]byte(attemptPrefix)), cands); err != nil {
@@ -281,7 +282,8 @@ func (s *search) scanCandidates(cands *candidates) error {
 	return nil
 }
 
-// scanRange goes through the rows from one key to another, up to the end of the page or of a trail.
+// scanRange examines the attempts with keys in [from, to) until the page is complete. If cands is not nil, it
+// examines only the candidates, and returns when a new seek is needed or none are left.
 func (s *search) scanRange(from, to []byte, cands *candidates) (err error) {
 	for k, v := range s.r.R.Scan(from, to, &err) {
 		key, ok := parseKey(k)
@@ -303,12 +305,12 @@ func (s *search) scanRange(from, to []byte, cands *candidates) (err error) {
 		}
 	}
 	if cands != nil {
-		cands.want = nil // there are no more rows
+		cands.want = nil // no records remain
 	}
 	return err
 }
 
-// examine looks at the row of one.
+// examine adds an attempt to the page if it matches, and advances the cursor.
 func (s *search) examine(k *parsedKey, v []byte) {
 	if s.stopIfFull() {
 		return
@@ -324,7 +326,7 @@ func (s *search) examine(k *parsedKey, v []byte) {
 	}
 }
 
-// stopIfFull ends the page if it has enough.
+// stopIfFull ends the page if it has reached the result limit or the scan limit, and reports whether it has ended.
 func (s *search) stopIfFull() bool {
 	if s.scanned > 0 && (len(s.page.Entries) >= s.limit || s.scanned >= maxScanPerPage) {
 		s.done, s.page.More = true, true
@@ -332,7 +334,7 @@ func (s *search) stopIfFull() bool {
 	return s.done
 }
 
-// advanceCursor lets the next page begin behind an attempt.
+// advanceCursor makes the next page begin after k.
 func (s *search) advanceCursor(k *parsedKey) {
 	s.page.Next.AttemptID = k.attempt
 	if s.q.AllAccounts {
@@ -348,7 +350,7 @@ func (s *search) isAccountDeleted(k *parsedKey) bool {
 	return ok && string(k.base[len(attemptPrefix):idEnd]) >= deletedAt
 }
 
-// addMatch takes an attempt that matches, if its state does too.
+// addMatch adds an otherwise matching attempt to the page if its state matches too.
 func (s *search) addMatch(k *parsedKey, v []byte) {
 	events, err := s.events.forAttempt(k)
 	if err != nil {
@@ -368,7 +370,7 @@ func (s *search) addMatch(k *parsedKey, v []byte) {
 	}
 }
 
-// isTooOld reports whether an attempt, and so all that follow, are too old.
+// isTooOld reports whether an attempt is so far before Query.Since that no later record in the scan can match.
 func (s *search) isTooOld(v []byte) bool {
 	if s.q.Since == 0 {
 		return false
@@ -377,7 +379,8 @@ func (s *search) isTooOld(v []byte) bool {
 	return at != 0 && at < s.q.Since-MaxAttemptAge
 }
 
-// match reads as little of a row as it can.
+// match reports whether an encoded attempt matches the query, apart from account and state. It decodes as little as
+// possible.
 func (s *search) match(v []byte) bool {
 	q, r := s.q, recordReader{b: v}
 	r.checkVersion()
@@ -415,7 +418,8 @@ func (s *search) match(v []byte) bool {
 	return false
 }
 
-// matchClient compares addresses; where a row stands for many, networks.
+// matchClient reports whether the client address b is in Query.Client. For an aggregate, it reports whether the
+// networks overlap.
 func (s *search) matchClient(b []byte, flags byte, v []byte) bool {
 	ip, ok := netip.AddrFromSlice(b)
 	if !ok {
@@ -438,7 +442,7 @@ func (s *search) matchAddress(p *Pattern, address []byte) bool {
 	return p.match(s.lowerBuf)
 }
 
-// hasDomain reports whether an address has a domain, which is in lower case in both.
+// hasDomain reports whether address is in domain. The domain must be in lower case in both arguments.
 func hasDomain(address []byte, domain string) bool {
 	i := len(address) - len(domain)
 	return i > 0 && address[i-1] == '@' && string(address[i:]) == domain

@@ -8,29 +8,29 @@ import (
 	"bsmtpd/mail"
 )
 
-// A sheet has what searches look at of some thousand attempts, one behind the other: it is read
-// in a tenth of the time that their rows take, and only rows that may be wanted are looked up. Rows
-// remain the truth; where there is no sheet, or one is damaged, they are walked through.
+// A summary is one record that holds the searchable fields of about a thousand consecutive attempts. It is read in
+// a tenth of the time that their records take, and only the records of possible matches are then fetched. The
+// attempt records remain authoritative, and are scanned directly where a summary is missing or damaged.
 //
-// About one attempt in a thousand writes one, by chance of its place, so nobody has to count. It
-// leaves out the newest attempts, most of which are still on their way, and ends where the sheet
-// before begins. What a removed account has had stays there, found by nobody, until it is old.
+// About one attempt in a thousand triggers a summary. It is selected by a hash of its ID, so no counter is needed.
+// A summary omits the newest attempts, most of which are still being delivered, and extends back to the previous
+// summary. The attempts of a removed account stay in it until they expire, but are never returned.
 const (
-	summaryIntervalBits = 10                 // bits of chance: one in 1024
-	summaryLag          = 2048               // in no sheet yet
-	maxSummaryAttempts  = 4096               // attempts; what is beyond them stays without,
-	maxSummaryScanBytes = 8 << 20            // and so does what is beyond so many bytes of rows
-	summarySizeHint     = 128 << 10          // bytes
-	maxHeadBytes        = 512                // bytes of one; what has more is looked up
-	hashMultiplier      = 0x9e3779b97f4a7c15 // places over all numbers
+	summaryIntervalBits = 10                 // one attempt in 1024 triggers a summary
+	summaryLag          = 2048               // number of newest attempts that a summary omits
+	maxSummaryAttempts  = 4096               // per summary; older attempts stay unsummarized
+	maxSummaryScanBytes = 8 << 20            // likewise, for the bytes of records scanned
+	summarySizeHint     = 128 << 10          // initial buffer size in bytes
+	maxHeadBytes        = 512                // a longer head is omitted, so searches fetch the record
+	hashMultiplier      = 0x9e3779b97f4a7c15 // spreads IDs evenly over all 64-bit values
 )
 
-// isSummaryDue reports whether this attempt's turn is to write a sheet.
+// isSummaryDue reports whether recording this attempt triggers a summary.
 func isSummaryDue(id AttemptID) bool {
 	return (uint64(id.ID)+uint64(id.Seq))*hashMultiplier>>(64-summaryIntervalBits) == 0
 }
 
-// writeSummary writes the next one. All rows of IDs before id are there.
+// writeSummary writes the next summary. It considers only IDs below id, whose records have all been written.
 func (w *Writer) writeSummary(id mail.ID) (err error) {
 	upper := kv.PrefixEnd([]byte(attemptPrefix))
 	for _, v := range w.Tx.Scan([]byte(summaryPrefix), kv.PrefixEnd([]byte(summaryPrefix)), &err) {
@@ -42,7 +42,7 @@ func (w *Writer) writeSummary(id mail.ID) (err error) {
 	if err != nil {
 		return err
 	}
-	var b, last []byte // last: the inverted ID of the row before
+	var b, last []byte // last is the inverted ID of the previous record
 	events := eventReader{r: w.Tx}
 	n, bytesRead := 0, 0
 	for k, v := range w.Tx.Scan(appendID([]byte(attemptPrefix), id-1), upper, &err) {
@@ -50,7 +50,7 @@ func (w *Writer) writeSummary(id mail.ID) (err error) {
 		if !ok {
 			continue
 		}
-		if current := invertedID(k); !bytes.Equal(current, last) { // what stands under one ID stays together
+		if current := invertedID(k); !bytes.Equal(current, last) { // never split the records of one ID
 			if n >= summaryLag+maxSummaryAttempts || bytesRead >= maxSummaryScanBytes {
 				break
 			}
@@ -72,9 +72,9 @@ func (w *Writer) writeSummary(id mail.ID) (err error) {
 	return w.Tx.Set(append([]byte(summaryPrefix), last...), b)
 }
 
-// appendSummaryEntry writes what searches look at of one attempt: the key behind attemptPrefix, its state if
-// that is the last one it will have, and the row up to its recipients. Of one with very many
-// recipients there is only the key.
+// appendSummaryEntry appends one attempt to a summary: its key without attemptPrefix, its state if that is final,
+// and its head (see attemptHead). If the head exceeds maxHeadBytes, as with very many recipients, only the key is
+// stored.
 func appendSummaryEntry(b []byte, k *parsedKey, v []byte, events *eventReader) ([]byte, error) {
 	key := appendSeq(k.base[len(attemptPrefix):len(k.base):len(k.base)], k.attempt.Seq)
 	b = append(binary.AppendUvarint(b, uint64(len(key))), key...)
@@ -87,7 +87,7 @@ func appendSummaryEntry(b []byte, k *parsedKey, v []byte, events *eventReader) (
 	return append(binary.AppendUvarint(b, uint64(len(head))), head...), err
 }
 
-// finalState is the state of an attempt if it will have no other, or else AnyState.
+// finalState returns the state of an attempt if it can no longer change, and AnyState otherwise.
 func finalState(v []byte, events [][]byte) State {
 	state, exact := peekState(v, events)
 	if !exact {
@@ -103,7 +103,8 @@ func finalState(v []byte, events [][]byte) State {
 	return AnyState
 }
 
-// attemptHead is as much of an attempt's row as match and over read.
+// attemptHead returns the prefix of an encoded attempt that search.match and search.isTooOld read. It ends after
+// the recipients, except that an aggregate is returned whole.
 func attemptHead(v []byte) []byte {
 	r := recordReader{b: v}
 	r.checkVersion()
@@ -120,9 +121,9 @@ func attemptHead(v []byte) []byte {
 	return v[:len(v)-len(r.b)]
 }
 
-// summary is one that is read. Its parts share the row's memory.
+// summary decodes a summary record. The slices that it returns share memory with the record.
 type summary struct {
-	newest []byte // inverted ID
+	newest []byte // inverted ID of its newest attempt
 	recordReader
 }
 
@@ -133,7 +134,7 @@ func openSummary(v []byte) (s summary, ok bool) {
 	return s, s.err == nil
 }
 
-// next gives one attempt after the other; no key: there are no more.
+// next returns the next entry. The key is nil at the end or after an error.
 func (s *summary) next() (key []byte, state State, head []byte) {
 	if len(s.b) == 0 {
 		return nil, 0, nil

@@ -15,8 +15,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// populate lets so much happen that there are sheets: letters that arrive late or never, floods,
-// a customer who leaves and another who takes his name.
+// populate records enough activity to produce summaries: messages that are delivered late or never, floods of
+// refusals, and a removed account whose login is reused.
 func (f *fixture) populate(rng *rand.Rand, attempts int) {
 	logins := []mail.Login{"", "a", "ab", "b", "large", "large", "large"}
 	type messageRef struct {
@@ -46,7 +46,7 @@ func (f *fixture) populate(rng *rand.Rand, attempts int) {
 		case login == "":
 		default:
 			a := newAttempt(fmt.Sprint("s", rng.IntN(40)), login)
-			for i := range rng.IntN(30) * rng.IntN(2) * rng.IntN(2) { // some have more than a sheet takes
+			for i := range rng.IntN(30) * rng.IntN(2) * rng.IntN(2) { // some exceed maxHeadBytes
 				a.To = append(a.To, mail.Address(fmt.Sprintf("somebody.%d@%s.example", i, login)))
 			}
 			a.Client = netip.AddrFrom4([4]byte{192, 0, 2, byte(n)})
@@ -60,7 +60,7 @@ func (f *fixture) populate(rng *rand.Rand, attempts int) {
 	}
 }
 
-// searchPaged gives what a query finds, in pages of so many.
+// searchPaged returns all results of q, fetching them in pages of limit entries.
 func (f *fixture) searchPaged(q Query, limit int) (out []string) {
 	f.t.Helper()
 	for cursor := (Cursor{}); ; {
@@ -86,7 +86,7 @@ func (f *fixture) summaryKeys() (keys [][]byte) {
 	return keys
 }
 
-// A search finds with sheets what it finds without.
+// A search returns the same results with and without summaries.
 func TestSummariesDoNotChangeResults(t *testing.T) {
 	tier.NoRace(t)
 	f := newFixture(t)
@@ -100,7 +100,7 @@ func TestSummariesDoNotChangeResults(t *testing.T) {
 	if len(keys) < 3 || len(keys) >= first {
 		t.Fatalf("there were %d sheets, and after an expiry %d", first, len(keys))
 	}
-	f.apply(func(w *Writer) error { // one is damaged
+	f.apply(func(w *Writer) error { // damage one summary
 		v, err := w.Tx.Get(keys[1])
 		if err != nil {
 			return err
@@ -157,13 +157,13 @@ func TestSummariesDoNotChangeResults(t *testing.T) {
 	}
 }
 
-// faultyTx is a Tx whose attempts of before may be damaged, or very large.
+// faultyTx is a Tx whose scans of earlier attempts can simulate damage or very large records.
 type faultyTx struct {
 	kv.Tx
 	damaged    bool
-	largeValue []byte // the row of each; nil: they are as they are
+	largeValue []byte // the value of every scanned attempt; nil for the real records
 
-	scans, bytesRead int // of attempts, and bytes of large rows
+	scans, bytesRead int // number of attempt scans, and bytes of largeValue read
 }
 
 func (tx *faultyTx) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []byte] {
@@ -187,7 +187,7 @@ func (tx *faultyTx) Scan(lower, upper []byte, err *error) iter.Seq2[[]byte, []by
 	return tx.Tx.Scan(lower, upper, err)
 }
 
-// triggerSummary lets a message arrive for some customers whose turn is to write a sheet.
+// triggerSummary records a message for the given accounts, with an ID that triggers a summary.
 func (f *fixture) triggerSummary(tx *faultyTx, logins ...mail.Login) {
 	f.t.Helper()
 	for !isSummaryDue(AttemptID{ID: mail.NewID(f.index+1, 0)}) {
@@ -205,7 +205,7 @@ func (f *fixture) triggerSummary(tx *faultyTx, logins ...mail.Login) {
 	})
 }
 
-// What a sheet costs is paid while all mail waits.
+// The cost of a summary must be bounded, because all mail waits while it is written.
 func TestSummaryCostIsBounded(t *testing.T) {
 	f := newFixture(t)
 	f.populate(rand.New(rand.NewPCG(1, 1)), 4000)

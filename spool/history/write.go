@@ -9,31 +9,31 @@ import (
 	"bsmtpd/mail"
 )
 
-// Writer writes what one command has to tell. It reads nothing, but where an account leaves and
-// for a sheet.
+// Writer writes the history records of one command. Recording needs no reads, except to write a summary or to
+// remove an account.
 type Writer struct {
 	Tx  kv.Tx
 	Now mail.Time
 
-	// CommandID is the command's place in the log, in the form of an ID: two events of one message
-	// may have the same time. No message of an earlier entry has a greater ID.
+	// CommandID is the command's position in the Raft log, as an ID. It orders the events of a message, which may
+	// have equal times. No message from an earlier log entry has a greater ID.
 	CommandID  mail.ID
-	LastID     mail.ID // the newest that was given before this command, which may be one of several in an entry
-	eventSeq   uint16  // events of this command
-	summarized bool    // a sheet, or had nothing to write one of
+	LastID     mail.ID // the last ID assigned before this command, possibly in the same log entry
+	eventSeq   uint16  // number of events written by this command
+	summarized bool    // this command has already called writeSummary
 
-	Observer Observer // nil: nobody listens
+	Observer Observer // nil if there is none
 }
 
-// Observer hears what is written down, in the same command. It gets values, so that nothing moves to the heap for
-// the sake of one that is not there.
+// Observer is notified of each attempt and event, within the command that records it. Arguments are passed by
+// value, so that they do not escape to the heap when there is no observer.
 type Observer interface {
 	OnAttempt(attemptID AttemptID, a Attempt, at mail.Time) error
 	OnEvent(login mail.Login, id mail.ID, e Event) error
 }
 
-// RecordArrival writes down an attempt that the spool has accepted as a message, or has refused:
-// id is then one that no message has.
+// RecordArrival records an attempt that reached the spool. id is the message's ID or, if the spool refused the
+// message, an ID that no message has.
 func (w *Writer) RecordArrival(id mail.ID, a *Attempt) error {
 	return w.put(AttemptID{ID: id}, a, w.Now)
 }
@@ -52,15 +52,15 @@ func (w *Writer) put(attemptID AttemptID, a *Attempt, at mail.Time) error {
 		return err
 	}
 	w.summarized = true
-	// No mail is kept out because old rows are damaged on this disk. Other replicas have one more
-	// sheet then, and this one is to be replaced anyhow.
+	// Local disk damage in old history records must not block mail. The other replicas then have one more summary,
+	// but this replica must be replaced anyway.
 	if err := w.writeSummary(attemptID.ID); !kv.IsDamage(err) {
 		return err
 	}
 	return nil
 }
 
-// RecordEvent writes down what became of a message that had Arrived, or of some of its recipients.
+// RecordEvent records an event for a message that RecordArrival has recorded, or for some of its recipients.
 func (w *Writer) RecordEvent(login mail.Login, id mail.ID, e Event) error {
 	e.At, e.By, e.Text, e.LastFailure = w.Now, truncate(e.By), truncate(e.Text), truncate(e.LastFailure)
 	if w.Observer != nil {
@@ -73,8 +73,8 @@ func (w *Writer) RecordEvent(login mail.Login, id mail.ID, e Event) error {
 	return w.Tx.Set(binary.BigEndian.AppendUint16(key, w.eventSeq), encodeEvent(&e))
 }
 
-// DeleteAccount takes the history from an account that is being removed: from now on nobody finds
-// it, and Expire drops its rows.
+// DeleteAccount writes a tombstone for an account that is being removed. This hides its history immediately, and
+// Expire deletes the records later.
 func (w *Writer) DeleteAccount(login mail.Login) error {
 	if found, err := kv.Any(w.Tx, kv.Prefix(accountKey(login))); !found {
 		return err
@@ -82,18 +82,19 @@ func (w *Writer) DeleteAccount(login mail.Login) error {
 	return w.Tx.Set(tombstoneKey(login), appendID(nil, w.LastID))
 }
 
-// Bounds of a Note.
+// Limits on a RecordRefusals command.
 const (
 	MaxAttempts   = 500
-	MaxAttemptAge = 2 * 60 * 1_000_000 // µs; what is said to be older is taken for that
+	MaxAttemptAge = 2 * 60 * 1_000_000 // in microseconds; a greater Attempt.Age is clamped to this
 )
 
-// RecordRefusals writes down refused attempts that a node has gathered, the oldest first.
+// RecordRefusals is the command that records a node's batch of refused attempts, oldest first.
 type RecordRefusals struct {
 	Attempts []Attempt `cbor:"1,keyasint"`
 }
 
-// MinProtocol is the level of builds that know all of it: see cluster/machine/protocol_versions.go.
+// MinProtocol returns the lowest protocol version that supports all fields set in c; see
+// cluster/machine/protocol_versions.go.
 func (c RecordRefusals) MinProtocol() int {
 	for i := range c.Attempts {
 		if c.Attempts[i].Outbound {
@@ -103,7 +104,7 @@ func (c RecordRefusals) MinProtocol() int {
 	return 4
 }
 
-// InboundOnly is c without what customers have sent.
+// InboundOnly returns a copy of c without its outbound attempts.
 func (c RecordRefusals) InboundOnly() (out RecordRefusals) {
 	for _, a := range c.Attempts {
 		if !a.Outbound {
@@ -113,7 +114,7 @@ func (c RecordRefusals) InboundOnly() (out RecordRefusals) {
 	return out
 }
 
-// Check says what is impossible about c.
+// Check returns an error if c exceeds a limit or contains an invalid attempt.
 func (c *RecordRefusals) Check() error {
 	if len(c.Attempts) > MaxAttempts {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("too many attempts in one command: %d (limit %d)", len(c.Attempts), MaxAttempts))
@@ -132,7 +133,7 @@ func (c *RecordRefusals) Check() error {
 	return nil
 }
 
-// RecordRefusals writes c down; id is one that no message has.
+// RecordRefusals records the attempts in c under id, which must not be the ID of any message.
 func (w *Writer) RecordRefusals(id mail.ID, c RecordRefusals) error {
 	if err := c.Check(); err != nil {
 		return err
@@ -140,7 +141,7 @@ func (w *Writer) RecordRefusals(id mail.ID, c RecordRefusals) error {
 	for i := range c.Attempts {
 		a := &c.Attempts[i]
 		age := mail.Time(min(max(a.Age, 0), MaxAttemptAge))
-		attemptID := AttemptID{ID: id, Seq: uint16(len(c.Attempts) - i)} // the newest stands first
+		attemptID := AttemptID{ID: id, Seq: uint16(len(c.Attempts) - i)} // so that the newest sorts first
 		if err := w.put(attemptID, a, w.Now-min(age, w.Now)); err != nil {
 			return err
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// updateInterval is how old the figures of the queues may be: they come from a
-// reading of all queue rows, which a scrape should not wait for.
+// updateInterval is the time between updates of the gauges. An update reads all queue records, so a scrape should
+// not wait for one.
 const updateInterval = 15 * time.Second
 
 // Collector updates the queue gauges.

@@ -1,7 +1,9 @@
-// Package recorder brings refused attempts from all SMTP sessions of a node into the history.
+// Package recorder batches the refused attempts of a node's SMTP sessions and writes them to the history; see
+// [Recorder].
 //
-// An attempt stands there at once. In a flood the first of each kind do, and the rest are
-// counted: a kind is an account, a verdict, a reason and the client's network.
+// An attempt is normally recorded immediately. During a flood, only the first attempts of each group are recorded
+// individually, and the rest are counted in an aggregate. A group shares an account, a direction, a verdict, a
+// reason and a client network.
 package recorder
 
 import (
@@ -15,43 +17,44 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Bounds of what is gathered.
+// Limits on batching and aggregation.
 const (
-	minWriteInterval      = time.Second      // between two notes
-	aggregateWindow       = time.Minute      // a count is written down after so long
-	maxPending            = 50               // attempts in one note that are written down one by one
-	maxPendingPerGroup    = 10               // and of them those of one kind
-	maxPendingBytes       = 128 << 10        // and their words together
-	maxGroups             = 1000             // counts at a time; what is of other kinds is counted by its verdict alone
-	maxAggregatesPerWrite = 200              // counts in one note
-	writeTimeout          = 20 * time.Second // with one note
+	minWriteInterval      = time.Second      // between two batches
+	aggregateWindow       = time.Minute      // an aggregate is written this long after its first attempt
+	maxPending            = 50               // individual attempts per batch
+	maxPendingPerGroup    = 10               // individual attempts per group in one batch
+	maxPendingBytes       = 128 << 10        // total text size of a batch's individual attempts
+	maxGroups             = 1000             // open aggregates; further groups are counted by verdict only
+	maxAggregatesPerWrite = 200              // aggregates per batch
+	writeTimeout          = 20 * time.Second // for writing one batch
 )
 
-// Store takes notes; cluster.Node does.
+// Store commits batches of refused attempts. It is implemented by cluster.Node.
 type Store interface {
 	RecordRefusals(context.Context, history.RecordRefusals) error
 }
 
-// Recorder gathers.
+// Recorder collects refused attempts and writes them to a Store in batches. It is safe for concurrent use.
 type Recorder struct {
 	store Store
 	log   *slog.Logger
-	wake  chan struct{} // 1 deep: there is something
+	wake  chan struct{} // signals new attempts to Run; capacity 1
 
-	mu              sync.Mutex // guards what follows; nothing is waited for while it is held
+	mu              sync.Mutex // guards the following fields; never held while blocking
 	pending         []timedAttempt
 	pendingBytes    int
-	pendingPerGroup map[groupKey]int // of singles
+	pendingPerGroup map[groupKey]int // number of attempts in pending, by group
 	aggregates      map[groupKey]*aggregate
 }
 
+// timedAttempt is an attempt and the time at which it was refused.
 type timedAttempt struct {
 	history.Attempt
 	at time.Time
 }
 
-// groupKey is what attempts that are counted together have in common. Its zero Login, reason and
-// network stand for several, too.
+// groupKey is what the attempts of one aggregate have in common. In the overflow groups beyond maxGroups, only the
+// verdict is meaningful.
 type groupKey struct {
 	login    mail.Login
 	outbound bool
@@ -60,18 +63,19 @@ type groupKey struct {
 	network  string
 }
 
+// aggregate counts the attempts of one group that are not recorded individually.
 type aggregate struct {
 	attempt     history.Attempt
 	first, last time.Time
 	count       int64
 }
 
-// New makes a gatherer, which gathers before it runs, too.
+// New returns a Recorder. It accepts attempts even before Run is called.
 func New(store Store, log *slog.Logger) *Recorder {
 	return &Recorder{store: store, log: log, wake: make(chan struct{}, 1), pendingPerGroup: map[groupKey]int{}, aggregates: map[groupKey]*aggregate{}}
 }
 
-// RecordRefusal takes an attempt that was refused now. It never waits.
+// RecordRefusal queues an attempt that has just been refused. It never blocks.
 func (r *Recorder) RecordRefusal(a history.Attempt) {
 	now := time.Now()
 	if len(a.To) > history.MaxRecipients {
@@ -96,7 +100,7 @@ func (r *Recorder) RecordRefusal(a history.Attempt) {
 	}
 }
 
-// Bits of a client's network.
+// The prefix lengths by which clients are grouped.
 const (
 	ipv4PrefixBits = 24
 	ipv6PrefixBits = 64
@@ -114,7 +118,7 @@ func groupOf(a *history.Attempt) (k groupKey, bits int) {
 	return k, bits
 }
 
-// addToAggregate adds an attempt to those of its kind.
+// addToAggregate counts an attempt in its group's aggregate. r.mu must be held.
 func (r *Recorder) addToAggregate(k groupKey, bits int, a *history.Attempt, now time.Time) {
 	agg := r.aggregates[k]
 	if agg == nil && len(r.aggregates) >= maxGroups {
@@ -131,12 +135,12 @@ func (r *Recorder) addToAggregate(k groupKey, bits int, a *history.Attempt, now 
 	agg.count, agg.last = agg.count+1, now
 }
 
-// takeBatch gives what is to be written down now: the attempts, and the counts that are old
-// enough, or all. next is when there is more; the zero time: when somebody is refused.
+// takeBatch removes and returns the pending attempts and the aggregates that are due. With flushAll, every
+// aggregate is due. next is when the earliest remaining aggregate is due, or zero if none remain.
 func (r *Recorder) takeBatch(now time.Time, flushAll bool) (out []timedAttempt, next time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for k, agg := range r.aggregates { // order does not matter: they are told apart by their times
+	for k, agg := range r.aggregates { // order does not matter: each aggregate carries its own time
 		due := agg.first.Add(aggregateWindow)
 		if (flushAll || !due.After(now)) && len(out) < maxAggregatesPerWrite {
 			agg.attempt.Count, agg.attempt.Duration = agg.count, agg.last.Sub(agg.first).Microseconds()
@@ -152,8 +156,8 @@ func (r *Recorder) takeBatch(now time.Time, flushAll bool) (out []timedAttempt, 
 	return out, next
 }
 
-// Run writes down what was gathered until ctx ends, and then the rest. A first attempt is
-// written at once; those that come while a note is on its way, or soon after it, share the next.
+// Run writes batches until ctx is done, and then flushes the rest. The first attempt is written immediately.
+// Attempts that arrive during a write or soon after it share the next batch.
 func (r *Recorder) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -183,7 +187,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 	}
 }
 
-// drain writes down what is left when the node ends.
+// drain writes the remaining attempts at shutdown.
 func (r *Recorder) drain(ctx context.Context) {
 	for {
 		batch, _ := r.takeBatch(time.Now(), true)
@@ -193,8 +197,8 @@ func (r *Recorder) drain(ctx context.Context) {
 	}
 }
 
-// write brings attempts into the log. What fails may be there all the same, and is not
-// written again: a hole in the history is better than a count that is too high.
+// write commits a batch and reports whether it succeeded. A failed batch is not retried, because it may have been
+// committed anyway, and a gap in the history is better than an inflated count.
 func (r *Recorder) write(ctx context.Context, batch []timedAttempt) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 	defer cancel()

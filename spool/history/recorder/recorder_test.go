@@ -15,7 +15,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// fakeStore keeps notes, and how long after the first each came.
+// fakeStore records each batch and the time at which it arrived.
 type fakeStore struct {
 	mu      sync.Mutex
 	batches []history.RecordRefusals
@@ -33,7 +33,7 @@ func (s *fakeStore) RecordRefusals(_ context.Context, batch history.RecordRefusa
 	return errors.Join(err, batch.Check())
 }
 
-// total counts the attempts, and the rows that tell of them.
+// total returns the number of attempts, and the number of records that represent them.
 func (s *fakeStore) total() (attempts int64, records int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,10 +89,10 @@ func TestFirstAttemptIsWrittenImmediately(t *testing.T) {
 func TestAFloodIsBoundedAndCountedExactly(t *testing.T) {
 	for name, c := range map[string]struct {
 		networks, accounts int
-		records            int // at most
+		records            int // upper bound
 	}{
-		// Counting begins twice in 90 seconds. Each time the recorder may run in the middle of
-		// a burst, so up to 2*maxPendingPerGroup single attempts precede the count.
+		// Aggregation starts twice in 90 seconds. Each time the recorder may run in the middle of a burst, so up to
+		// 2*maxPendingPerGroup individual attempts precede the aggregate.
 		"one sender":    {1, 1, 1 + 2*(2*maxPendingPerGroup+1)},
 		"many networks": {5000, 3, 100*maxPending + 3*maxGroups},
 	} {
@@ -127,7 +127,7 @@ func TestAFloodIsBoundedAndCountedExactly(t *testing.T) {
 	}
 }
 
-// One customer's flood does not hide what another one asks the help desk for.
+// A flood for one account does not hide a single attempt for another, about which that customer may ask support.
 func TestFloodDoesNotHideOtherAccounts(t *testing.T) {
 	s := &fakeStore{}
 	run(t, s, func(r *Recorder) {
