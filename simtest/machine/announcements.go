@@ -12,9 +12,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// Customers hear of addresses from which they will get their mail.
+// This file generates and models announcements, which notify customers of new source IPs for their mail.
 
-// announcement is an announcement.
+// announcement is the model's state of one announcement, including which accounts have been notified.
 type announcement struct {
 	at, from  mail.Time
 	addresses []netip.Addr
@@ -33,7 +33,7 @@ type noticeGenerator struct {
 	dnsWatch      *dnsWatchModel
 }
 
-// announcementCommand begins one, goes on with one, or withdraws one.
+// announcementCommand generates a command that starts, advances, withdraws or expires announcements.
 func (g *noticeGenerator) announcementCommand() proposal {
 	const day = 24 * time.Hour
 	addrs := []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(g.rng.IntN(4))})}
@@ -54,7 +54,7 @@ func (g *noticeGenerator) announcementCommand() proposal {
 	return proposal{payload: directory.Announce{Addresses: addrs, From: from, ShortNotice: g.rng.IntN(2) == 0, Customers: 3, By: "op"}}
 }
 
-// sendAnnouncement is mostly the next step.
+// sendAnnouncement generates the command that advances a to the next account, sometimes with a stale cursor.
 func (g *noticeGenerator) sendAnnouncement(a announcement) proposal {
 	c := machine.SendAnnouncement{Advance: directory.AdvanceAnnouncement{At: a.at, PrevCursor: a.cursor, AddressCount: len(a.addresses), Done: true}}
 	for _, login := range slices.Sorted(slices.Values(logins)) {
@@ -64,7 +64,7 @@ func (g *noticeGenerator) sendAnnouncement(a announcement) proposal {
 		}
 	}
 	if g.rng.IntN(5) == 0 {
-		c.Advance.PrevCursor = pick(g.rng, logins...) + "x" // where none ever stands: a step leads forward
+		c.Advance.PrevCursor = pick(g.rng, logins...) + "x" // never a real cursor value, so the command cannot move the cursor backward
 	}
 	if c.Advance.Done || g.rng.IntN(4) == 0 {
 		return proposal{payload: c}
@@ -80,7 +80,7 @@ type announcementModel struct {
 	*baseModel
 	spool *spoolModel
 
-	active []announcement // about addresses to come, the oldest first
+	active []announcement // oldest first
 }
 
 func (m *announcementModel) announce(c directory.Announce, err error) {
@@ -116,7 +116,7 @@ func (m *announcementModel) withdraw(c directory.WithdrawAnnouncement, err error
 	expectErr(err, true, mail.NotFound)
 }
 
-// inform: everybody hears of an announcement once, whatever is repeated.
+// send checks that no account is notified of an announcement twice, even if commands are repeated.
 func (m *announcementModel) send(index uint64, c machine.SendAnnouncement, body []byte, r machine.Reply) {
 	i := slices.IndexFunc(m.active, func(ann announcement) bool { return ann.at == c.Advance.At })
 	if i < 0 || m.active[i].done || m.active[i].cursor != c.Advance.PrevCursor || len(m.active[i].addresses) != c.Advance.AddressCount {

@@ -12,10 +12,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// This file holds a replica's rows against the model: the promises of
+// This file compares a replica's state with the model. The numbered invariants are listed in
 // doc/reference/guarantees.md.
 
-// check checks everything that must be so after each entry.
+// check verifies the conditions that must hold after every log entry.
 func (sim *simulation) check() {
 	sim.model.spool.checkCopies(sim.node)
 	sim.model.folders.checkDeleted(sim.node)
@@ -42,7 +42,7 @@ func (sim *simulation) check() {
 	sim.model.membership.check(sim.node.store, sim.model.now)
 }
 
-// checkCopies: every copy is where the model has it, and nowhere else.
+// checkCopies checks that every copy is where the model expects it, and nowhere else (invariant 1).
 func (m *spoolModel) checkCopies(node *replica) {
 	have := map[copyKey]copyState{}
 	record := func(id mail.ID, q spool.QueueName, to mail.Address, p copyState) {
@@ -64,7 +64,7 @@ func (m *spoolModel) checkCopies(node *replica) {
 	must(err)
 	for r := range reader.Trash(spool.Item{}, &err) {
 		for _, to := range r.Message.To {
-			if !slices.Contains(r.Bounced, to.Address) { // its sender is told, or was
+			if !slices.Contains(r.Bounced, to.Address) { // a bounced copy is accounted for by its DSN
 				record(r.Message.ID, r.Message.Queue, to.Address, stateRemoved)
 			}
 		}
@@ -104,12 +104,12 @@ func (m *spoolModel) checkCopies(node *replica) {
 	}
 }
 
-// compare lets a seed tell of the same copy each time.
+// compare orders copies, so that a given seed always reports the same one.
 func (k copyKey) compare(o copyKey) int {
 	return cmp.Or(cmp.Compare(k.id, o.id), cmp.Compare(k.queue, o.queue), cmp.Compare(k.to, o.to))
 }
 
-// checkProblems: none is about a queue that has gone.
+// checkProblems checks that no delivery problem refers to a deleted queue.
 func (sim *simulation) checkProblems() {
 	var err error
 	for problem := range sim.node.spool().Problems(&err) {
@@ -120,8 +120,8 @@ func (sim *simulation) checkProblems() {
 	must(err)
 }
 
-// checkLedger: what was acknowledged is known, and what counts as delivered was
-// delivered.
+// checkLedger checks that every acknowledged copy is accounted for, and that every copy recorded as delivered has
+// reached a server (invariant 1).
 func (sim *simulation) checkLedger() {
 	for _, k := range sim.acknowledged {
 		f, known := sim.model.spool.copies[k]
@@ -134,8 +134,8 @@ func (sim *simulation) checkLedger() {
 	}
 }
 
-// checkUsage: an account is charged what it holds, and no more than its quota was
-// when the last message came (3).
+// checkUsage checks that account usage and queue totals match the stored messages (invariant 3). The quota itself
+// is checked in spoolModel.enqueue.
 func (m *spoolModel) checkUsage(node *replica) {
 	for _, login := range logins {
 		bytes, messages := m.usage(login)
@@ -155,14 +155,14 @@ func (m *spoolModel) checkUsage(node *replica) {
 	must(err)
 }
 
-// Bounds of a next event that lies ahead, beside Retry.
+// Allowances, apart from Settings.Retry, for how far ahead a queue's next attempt may be.
 const (
-	quietSlack    = 11_000_000           // µs, spool.quietFor and a bit
-	outboundSlack = 5 * 3600 * 1_000_000 // µs, the longest wait for a server in the world
+	quietSlack    = 11_000_000           // in microseconds; slightly more than spool's reserveMicros
+	outboundSlack = 5 * 3600 * 1_000_000 // in microseconds; covers the longest outbound backoff
 )
 
-// checkSchedule: every queue with mail has a next event, soon enough, and one row
-// that says so (6).
+// checkSchedule checks that every queue awaiting delivery has a timely next attempt and exactly one schedule record
+// (invariant 6).
 func (m *spoolModel) checkSchedule(node *replica) {
 	scheduled := map[spool.QueueName][]mail.Time{}
 	var err error
@@ -203,7 +203,7 @@ func (m *spoolModel) checkSchedule(node *replica) {
 	}
 }
 
-// checkBodies: bodies are whole, and none is left that nobody needs.
+// checkBodies checks that all queued messages are intact, and that no unreferenced body remains.
 func (sim *simulation) checkBodies() {
 	reader := sim.node.spool()
 	needed := map[spool.BodyID]bool{}
@@ -251,7 +251,8 @@ func (sim *simulation) checkBodies() {
 	}
 }
 
-// checkReplicasEqual compares the replicas, which have applied the same (7).
+// checkReplicasEqual checks that the two replicas have identical state after applying the same entries (invariant
+// 7).
 func (sim *simulation) checkReplicasEqual() {
 	sim.node.checkShared()
 	if a, b := sim.node.hash(), sim.follower.hash(); a != b || sim.node.m.Applied() != sim.follower.m.Applied() {

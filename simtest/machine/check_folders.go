@@ -13,13 +13,13 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// folderSnapshot is a folder as a mail program has seen it.
+// folderSnapshot is the content of a folder at one point, as a mail client would have seen it.
 type folderSnapshot struct {
 	changeSeq uint64
 	entries   map[folders.UID]entrySnapshot
 }
 
-// entrySnapshot is an entry in a form that can be compared.
+// entrySnapshot is a folder entry in comparable form.
 type entrySnapshot struct {
 	key      copyKey
 	flags    folders.Flags
@@ -30,11 +30,11 @@ func snapshotEntry(k copyKey, m folders.FlagSet) entrySnapshot {
 	return entrySnapshot{k, m.Flags, strings.Join(slices.Sorted(slices.Values(m.Keywords)), " ")}
 }
 
-// maxFolderSnapshots is more than a folder knows of its changes.
+// maxFolderSnapshots limits the snapshots kept per folder. It exceeds the length of a folder's change log.
 const maxFolderSnapshots = 20
 
-// syncFolders holds folders against the model, which learns by it what numbers were given out. It is done after each
-// entry of the log.
+// syncFolders compares the stored folders with the model, and copies newly assigned UIDs into the model. It runs
+// after every log entry.
 func (m *mailboxModel) syncFolders(node *replica) {
 	for _, login := range logins {
 		mb := m.folders.mailboxes[login]
@@ -64,7 +64,7 @@ func (m *mailboxModel) syncFolders(node *replica) {
 	}
 }
 
-// syncFolder looks at one folder, and notes the copies in it.
+// syncFolder compares one folder with the model, and adds its copies to seen.
 func (mb *mailboxState) syncFolder(r folders.Reader, login mail.Login, rec *folders.Folder, seen map[copyKey]bool) {
 	f := mb.folders[rec.ID]
 	if f == nil || f.name != rec.Name || rec.UIDNext < f.uidNext || f.uidValidity != rec.UIDValidity && (f.uidValidity != 0 || rec.UIDValidity <= mb.maxUIDValidity) {
@@ -81,7 +81,7 @@ func (mb *mailboxState) syncFolder(r folders.Reader, login mail.Login, rec *fold
 			mb.entries[k] = expected
 		}
 		if expected != nil && expected.wasAbsent && (expected.folder != rec.ID || expected.uid != e.UID) {
-			if expected.uid, expected.hidden = 0, false; rec.ID == defaultFolder(k) { // it may have left, and come back
+			if expected.uid, expected.hidden = 0, false; rec.ID == defaultFolder(k) { // the copy may have been removed and added again
 				expected.folder, expected.flags, expected.date = rec.ID, e.FlagSet, e.Date
 			}
 		}
@@ -107,7 +107,8 @@ func (mb *mailboxState) syncFolder(r folders.Reader, login mail.Login, rec *fold
 	f.checkChanges(rec, snapshot)
 }
 
-// see: whoever has looked before is told of each number at which something is another.
+// checkChanges checks that, for each earlier snapshot, Folder.ChangedSince covers every UID that has changed. It
+// then saves the new snapshot.
 func (f *folder) checkChanges(rec *folders.Folder, snapshot folderSnapshot) {
 	if n := len(f.snapshots); n > 0 && f.snapshots[n-1].changeSeq == snapshot.changeSeq && maps.Equal(f.snapshots[n-1].entries, snapshot.entries) {
 		return
@@ -125,7 +126,7 @@ func (f *folder) checkChanges(rec *folders.Folder, snapshot folderSnapshot) {
 	f.snapshots = append(f.snapshots[max(0, len(f.snapshots)-maxFolderSnapshots):], snapshot)
 }
 
-// dumpFolderRecords are those of an account's folders, as they are stored.
+// dumpFolderRecords returns the raw keys and values of an account's folder records, concatenated.
 func (r *replica) dumpFolderRecords(login mail.Login) string {
 	var all strings.Builder
 	var err error
@@ -140,7 +141,8 @@ func (r *replica) dumpFolderRecords(login mail.Login) string {
 	return all.String()
 }
 
-// checkFolders: who has none has no rows, be it that he has never looked or that he has left.
+// checkFolders checks each account's indexing state and subscriptions. An account that has never opened its
+// folders, or whose folders were removed with it, must have no folder records.
 func (m *folderModel) checkFolders(node *replica) {
 	r := folders.Reader{R: node.store}
 	for _, login := range logins {
@@ -160,7 +162,7 @@ func (m *folderModel) checkFolders(node *replica) {
 	}
 }
 
-// verify asks what "bsmtpd spool verify" asks, which counts the users of each body, too.
+// verify runs the checks of "bsmtpd spool verify", including those of the bodies' reference counts.
 func (sim *simulation) verify() {
 	_, err := folders.Reader{R: sim.node.store}.Verify(func(text string) { fail(0, "%s", text) })
 	must(err)

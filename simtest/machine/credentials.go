@@ -9,17 +9,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// By what customers sign in.
+// This file generates and models the credentials with which customers authenticate.
 
-// sampleHashes are passwords as they are kept. The rows do not look into them.
+// sampleHashes are dummy password hashes. The state machine treats them as opaque.
 var sampleHashes = []pwhash.Hash{"$1$one", "$6$two", "$argon2id$three"}
 
-const atrnSecret = "0123456789abcdef" // a secret for ATRN
+const atrnSecret = "0123456789abcdef"
 
-// credentialCommand sets, renews or takes one.
+// credentialCommand generates a command that sets, renews or removes a credential.
 func (g *relayGenerator) credentialCommand() proposal {
 	login, server := pick(g.rng, logins...), pick(g.rng, "", "", "office", "198.51.100.1")
-	for _, login := range logins { // few have one, so somebody who has is asked for
+	for _, login := range logins { // few accounts have a credential, so prefer removing an existing one
 		if _, exists := g.clients.secrets[relay.Client{Login: login}]; exists && g.rng.IntN(3) == 0 {
 			return proposal{payload: credentials.Remove{Login: login, By: "op"}}
 		}
@@ -43,7 +43,7 @@ func (g *relayGenerator) credentialCommand() proposal {
 	return proposal{payload: c}
 }
 
-// secretMap are the hashes, and the secrets for ATRN under the server "atrn".
+// secretMap holds the password hashes, and the ATRN secrets under the server name atrnServer.
 type secretMap map[relay.Client]pwhash.Hash
 
 const atrnServer = " atrn"
@@ -87,12 +87,12 @@ func (m *relayClientModel) renewSecret(c credentials.Renew, err error) {
 	}
 }
 
-// removeIf forgets the secrets of an account, or of one of its servers, that has gone.
+// removeIf deletes the matching secrets, when an account or one of its servers is removed.
 func (s secretMap) removeIf(match func(relay.Client) bool) {
 	maps.DeleteFunc(s, func(c relay.Client, _ pwhash.Hash) bool { return match(c) })
 }
 
-// checkSecrets: everybody signs in by what was last set for him, and by nothing else.
+// checkSecrets checks that the stored credentials are exactly the ones that were last set.
 func (m *relayClientModel) checkSecrets(node *replica) {
 	reader, have := credentials.Reader{R: node.store}, secretMap{}
 	var err error

@@ -9,9 +9,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// What senders hear of mail to the world that is late.
+// This file generates and models delay warnings for outbound mail.
 
-// warnDelayed names what the leader finds, and sometimes what has left meanwhile or was told of before.
+// warnDelayed generates a WarnDelayed for the messages that the leader's scan finds, plus a random one, which may
+// not qualify or may already have had its warning.
 func (g *spoolGenerator) warnDelayed() proposal {
 	var c spool.WarnDelayed
 	var err error
@@ -33,7 +34,7 @@ func (g *spoolGenerator) warnDelayed() proposal {
 	return proposal{payload: c}
 }
 
-// overdue: a sender hears of each message once, and the message stays.
+// warnDelayed checks that each message causes at most one delay warning. The message stays queued.
 func (m *spoolModel) warnDelayed(c spool.WarnDelayed, r machine.Reply) {
 	if len(c.Warn)+len(c.Suppress) == 0 {
 		expectErr(r.Err, true, mail.Invalid)

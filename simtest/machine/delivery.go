@@ -9,27 +9,27 @@ import (
 	"bsmtpd/spool"
 )
 
-// session pushes one queue, as delivery's do: it claims, reads messages a page at
-// a time, hands them over, reports, and says how it ended.
+// session simulates a delivery session for one queue. Like a real one, it claims the queue, reads messages a page
+// at a time, delivers them, reports the results and finishes.
 type session struct {
 	queue         spool.QueueName
 	id            uint64
-	until         mail.Time // the end of the claim, as the spool said
+	until         mail.Time // expiry of the claim, from ClaimResult
 	cause         spool.Cause
 	startedAt     mail.Time
-	prevAttempt   mail.Time // of the claim
+	prevAttempt   mail.Time // from ClaimResult
 	page          []spool.Message
 	cursor        mail.ID
 	results       []spool.Result // not reported yet
 	lastSeenID    mail.ID
-	earliestRetry mail.Time // the least of what stays
+	earliestRetry mail.Time // earliest RetryAt of the messages left in the queue
 	sent          int
 	halted        bool
 	connLost      bool
 }
 
-// pageSize is how many messages a session reads at once: what it has read may have
-// been changed when it comes to it.
+// pageSize is the number of messages that a session reads at once. A message may change between being read and
+// being delivered.
 const pageSize = 3
 
 // deliverySimulator runs the delivery scheduler and its sessions, and records what the receiving servers get.
@@ -43,10 +43,10 @@ type deliverySimulator struct {
 	plan              *delivery.Plan
 	effects           []spool.Effect
 	sessions          map[spool.QueueName]*session
-	delivered         map[copyKey]int // copies at servers
-	allowedDuplicates map[copyKey]int // of them, those that may come again
+	delivered         map[copyKey]int // how often a server has received each copy
+	allowedDuplicates map[copyKey]int // how many duplicates of each copy are explained by lost results
 	attempted         map[spool.Item]bool
-	lastAttemptedID   map[spool.QueueName]mail.ID // the greatest that was tried in order
+	lastAttemptedID   map[spool.QueueName]mail.ID // highest ID that has had its first attempt, to check the order
 }
 
 func newDeliverySimulator(env *environment, spoolState *spoolModel, node *replica, bugs *plantedBugs,
@@ -65,8 +65,7 @@ func newDeliverySimulator(env *environment, spoolState *spoolModel, node *replic
 	}
 }
 
-// schedule is a turn of the pusher's loop: hints and due rows go to the planner, and
-// sessions begin.
+// schedule runs one iteration of the scheduler. It passes effects and due queues to the plan, and starts sessions.
 func (d *deliverySimulator) schedule() {
 	effects := d.effects
 	d.effects = nil
@@ -92,7 +91,7 @@ func (d *deliverySimulator) schedule() {
 	plan := d.plan
 	for _, it := range plan.Next(d.clock) {
 		d.startSession(it)
-		if d.plan != plan { // the power failed
+		if d.plan != plan { // a simulated power failure has reset the plan
 			return
 		}
 	}
@@ -117,13 +116,14 @@ func (d *deliverySimulator) startSession(it delivery.PlanItem) {
 		return
 	}
 	s.cause, s.id, s.until = got.Cause, got.Session, got.Until
-	if s.id%2 == 0 { // the others are of an older build
+	if s.id%2 == 0 { // the other sessions simulate an older build
 		s.prevAttempt = got.PrevAttempt
 	}
 	d.sessions[s.queue] = s
 }
 
-// releaseSlot frees a queue's place. What was added meanwhile is looked up in the row.
+// releaseSlot frees a queue's session slot. If the queue was triggered during the session, it is planned again if
+// its record says that it is due.
 func (d *deliverySimulator) releaseSlot(q spool.QueueName) {
 	delete(d.sessions, q)
 	if d.plan.Done(q) == spool.CauseNone {
@@ -136,10 +136,10 @@ func (d *deliverySimulator) releaseSlot(q spool.QueueName) {
 	}
 }
 
-// hasClaim reports whether the claim is surely the session's for a while.
+// hasClaim reports whether the session's claim is still valid, with a safety margin.
 func (d *deliverySimulator) hasClaim(s *session) bool { return d.clock.Add(claimTTL/10) < s.until }
 
-// stepSession does one step of a session.
+// stepSession advances a session by one random step.
 func (d *deliverySimulator) stepSession(s *session) {
 	switch {
 	case s.halted || s.connLost || !d.hasClaim(s):
@@ -160,7 +160,7 @@ func (d *deliverySimulator) stepSession(s *session) {
 	}
 }
 
-// readPage reads a page; false: there is nothing more.
+// readPage reads the session's next page, and reports whether it has any messages.
 func (d *deliverySimulator) readPage(s *session) bool {
 	var err error
 	for m := range d.node.spool().Messages(s.queue, s.cursor, &err) {
@@ -174,7 +174,7 @@ func (d *deliverySimulator) readPage(s *session) bool {
 	return len(s.page) > 0
 }
 
-// processMessage decides about a message as delivery's feed does.
+// processMessage skips or delivers a message by the same rules as a real session.
 func (d *deliverySimulator) processMessage(s *session, m *spool.Message) {
 	s.lastSeenID = max(s.lastSeenID, m.ID)
 	switch {
@@ -192,8 +192,8 @@ func (s *session) recordRetry(until mail.Time) {
 	}
 }
 
-// deliver hands a message over to the customer's server, which takes it or not. What
-// a server was given must wait for it (2), in order (4).
+// deliver simulates sending a message, with a random result for each recipient. It checks that a delivered copy was
+// still queued (invariant 2), and that first attempts are in order of arrival (invariant 4).
 func (d *deliverySimulator) deliver(s *session, m *spool.Message) {
 	it := spool.Item{Queue: s.queue, ID: m.ID}
 	if msg := d.spool.queues[it]; !d.attempted[it] && s.queue.IsAccount() && msg != nil && !msg.operatorChanged {
@@ -238,7 +238,8 @@ func (d *deliverySimulator) recordDelivery(k copyKey) {
 	}
 }
 
-// allowDuplicates notes copies whose delivery may go unrecorded.
+// allowDuplicates permits one more delivery of each sent copy in results, because these results may never be
+// recorded.
 func (d *deliverySimulator) allowDuplicates(q spool.QueueName, results []spool.Result) {
 	for _, r := range results {
 		for _, rr := range r.To {
@@ -249,7 +250,7 @@ func (d *deliverySimulator) allowDuplicates(q spool.QueueName, results []spool.R
 	}
 }
 
-// report reports what the session has learned; false: the power failed.
+// report settles the session's pending results. It returns false after a simulated power failure.
 func (d *deliverySimulator) report(s *session) bool {
 	c := spool.Settle{Queue: s.queue, Session: s.id, Results: s.results, PrevAttempt: s.prevAttempt}
 	d.bugs.corruptSettle(&c, d.node.spool(), func(id mail.ID) bool { return id <= s.cursor })
@@ -264,9 +265,9 @@ func (d *deliverySimulator) report(s *session) bool {
 	return true
 }
 
-// clearResults takes the answer to what the session has told.
+// clearResults drops the session's pending results once they have been settled.
 func (d *deliverySimulator) clearResults(s *session) {
-	for _, r := range s.results { // what the record does not say any more may be sent again: it was removed meanwhile
+	for _, r := range s.results { // a copy that was removed meanwhile is not recorded as sent, and may be sent again
 		for _, rr := range r.To {
 			if k := (copyKey{r.ID, s.queue, rr.Address}); rr.Status == spool.Sent && !d.spool.copies[k].sent {
 				d.allowedDuplicates[k]++
@@ -286,8 +287,8 @@ func (d *deliverySimulator) renewClaim(s *session) {
 	}
 }
 
-// finish ends a session. What it has read and not handed out it has not seen. Its last
-// results it reports before or along with that.
+// finish ends a session. Messages that it has read but not processed do not count as seen. It reports its last
+// results either before the Finish command or with it.
 func (d *deliverySimulator) finish(s *session) {
 	if len(s.results) > 0 && d.shouldFail(2) && !d.report(s) {
 		return
@@ -311,7 +312,7 @@ func (d *deliverySimulator) finish(s *session) {
 	}
 }
 
-// killSession ends a session without a word.
+// killSession simulates a session that crashes without reporting anything.
 func (d *deliverySimulator) killSession(s *session) {
 	d.countFault("a session dies")
 	d.allowDuplicates(s.queue, s.results)
@@ -323,7 +324,7 @@ func (d *deliverySimulator) resetPlan() {
 	d.effects = nil
 }
 
-// activeSessions are the sessions at work, in order.
+// activeSessions returns the running sessions in a deterministic order.
 func (d *deliverySimulator) activeSessions() []*session {
 	var out []*session
 	for _, q := range queues {

@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// directiveArgs are the arguments of a directive.
+// directiveArgs provides the arguments of a transcript directive.
 type directiveArgs struct {
 	t *testing.T
 	d *datadriven.TestData
@@ -37,10 +37,11 @@ func (args directiveArgs) number(key string) uint64 {
 	return n
 }
 
-// name is the first word, which has no key.
+// name returns the first argument, which is positional.
 func (args directiveArgs) name() string { return args.d.CmdArgs[0].Key }
 
-// lookupArg finds a word in a list.
+// lookupArg returns the element of values that the argument key names, or that fallback names if the argument is
+// absent.
 func lookupArg[T any](args directiveArgs, key, fallback string, values map[string]T) T {
 	v, ok := values[args.text(key, fallback)]
 	if !ok {
@@ -49,7 +50,7 @@ func lookupArg[T any](args directiveArgs, key, fallback string, values map[strin
 	return v
 }
 
-// proposal is the command that a directive asks for.
+// proposal converts a directive to a command.
 func (s *script) proposal(t *testing.T, d *datadriven.TestData) proposal {
 	args := directiveArgs{t, d}
 	queue := func() spool.QueueName { return spool.QueueName(args.name()) }
@@ -98,8 +99,8 @@ func (s *script) id(args directiveArgs) mail.ID {
 	return s.ids[n-1]
 }
 
-// mail is one message to queues; settles=m1 makes it the notification that is owed
-// for that one.
+// mail returns an Enqueue for the queues named in the arguments. With settles=1, the message is the notification
+// for m1's pending DSN.
 func (s *script) mail(args directiveArgs) proposal {
 	body := []byte(strings.Repeat("x", int(args.number("size"))))
 	c := spool.Enqueue{Envelope: mail.Envelope{From: mail.Address(args.text("from", "sender@world.example"))}, Size: int64(len(body))}
@@ -127,7 +128,7 @@ func (s *script) mail(args directiveArgs) proposal {
 	return proposal{c, body}
 }
 
-// settle reports one message, for all of its recipients.
+// settle returns a Settle that reports the same status for all recipients of one message.
 func (s *script) settle(args directiveArgs) proposal {
 	statuses := map[string]spool.DeliveryStatus{"sent": spool.Sent, "deferred": spool.Deferred, "failed": spool.Failed}
 	status := lookupArg(args, "fate", "sent", statuses)

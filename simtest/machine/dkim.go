@@ -12,10 +12,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// Keys that sign customers' mail.
+// This file generates and models the DKIM keys that sign customers' mail.
 
-// dkimCommand gives a domain a key, lets one sign, or removes it. Some are of an account whose domain it
-// is not.
+// dkimCommand generates a command that adds, activates or removes a domain's key. It sometimes names an account
+// that does not own the domain.
 func (g *relayGenerator) dkimCommand() proposal {
 	login := pick(g.rng, logins...)
 	domain := mail.Domain(login) + ".example"
@@ -40,16 +40,17 @@ func (g *relayGenerator) dkimCommand() proposal {
 	return proposal{payload: c}
 }
 
+// domainKey is a map key that identifies a domain of an account.
 type domainKey struct {
 	login  mail.Login
 	domain mail.Domain
 }
 
-// signingKey is one of a domain's, in the order in which they were made.
+// signingKey is one DKIM key. A domain's keys are listed in order of creation.
 type signingKey struct {
 	selector string
 	active   bool
-	until    mail.Time // 0: no other one has taken over
+	until    mail.Time // when a replaced key expires; 0 if it has not been replaced
 }
 
 // dkimModel predicts the DKIM keys.

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// recordListings says that block lists have a customer's server, or not any more.
+// recordListings generates a command that records on which DNSBLs, if any, a customer's server is listed.
 func (g *relayGenerator) recordListings() proposal {
 	client := g.pickServer(relay.Client{Login: pick(g.rng, logins...), Server: "198.51.100.2"})
 	c := machine.RecordListings{Update: relay.RecordListings{Login: client.Login, Name: client.Server,
@@ -22,13 +22,14 @@ func (g *relayGenerator) recordListings() proposal {
 	return proposal{c, body}
 }
 
-// listing is what is known of a customer's server.
+// listing is a server's DNSBL status and when the customer was last notified. dnsWatchModel also uses it for SPF
+// failures.
 type listing struct {
 	lists      []string
 	notifiedAt mail.Time
 }
 
-// list: a customer hears that his server is listed, and in a week not again.
+// recordListings checks that a customer is notified when their server becomes listed, at most once a week.
 func (m *relayClientModel) recordListings(index uint64, c machine.RecordListings, body []byte, r machine.Reply) {
 	client := relay.Client{Login: c.Update.Login, Server: c.Update.Name}
 	prev := m.listings[client]

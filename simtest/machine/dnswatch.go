@@ -12,16 +12,16 @@ import (
 	"bsmtpd/spool"
 )
 
-// The DNS of customers' domains is watched.
+// This file generates and models the DNS monitoring of customers' domains.
 
-// dnsWatchModel are the versions of its rows, and how far its round is.
+// dnsWatchModel predicts the versions of the domain status records and the progress of the DNS scan.
 type dnsWatchModel struct {
 	*baseModel
 	spool *spoolModel
 
 	versions    map[findings.Key]mail.Time
 	scan        findings.ScanProgress
-	spfFailures map[domainKey]listing // domains whose records are wrong, or were
+	spfFailures map[domainKey]listing // domains whose SPF record is or was wrong
 }
 
 func newDNSWatchModel(base *baseModel, spoolState *spoolModel) *dnsWatchModel {
@@ -39,17 +39,17 @@ func (m *dnsWatchModel) reset() {
 	m.scan = findings.ScanProgress{}
 }
 
-// removeDomain drops the row of a domain.
+// removeDomain deletes a domain's status record.
 func (m *dnsWatchModel) removeDomain(login mail.Login, d mail.Domain) {
 	delete(m.versions, findings.Key{Login: login, Domain: d})
 }
 
-// removeAccount drops the rows of an account.
+// removeAccount deletes the status records of an account's domains.
 func (m *dnsWatchModel) removeAccount(login mail.Login) {
 	maps.DeleteFunc(m.versions, func(k findings.Key, _ mail.Time) bool { return k.Login == login })
 }
 
-// dnsWatchCommand is a command of the watch, now and then of a leader who is behind.
+// dnsWatchCommand generates a DNS monitoring command, sometimes as from a leader with stale state.
 func (g *noticeGenerator) dnsWatchCommand() proposal {
 	login := pick(g.rng, logins...)
 	k := findings.Key{Login: login, Domain: mail.Domain(pick(g.rng, login, login, login, logins[0])) + ".example"}
@@ -100,8 +100,8 @@ func (m *model) applyDNSWatch(index uint64, p proposal, r machine.Reply) {
 	}
 }
 
-// looked: of two who have read the same row one writes, and only about a domain that is the customer's, or
-// that was and is nobody's.
+// recordCheck checks that only one of two updates based on the same record version succeeds. Findings require that
+// the account owns the domain, and a removal notice requires that no account does.
 func (m *dnsWatchModel) recordCheck(index uint64, c machine.RecordDNSCheck, body []byte, r machine.Reply) {
 	status, versions := &c.Update.Status, m.versions
 	k, owned := status.Key(), m.domains[status.Domain] == status.Login
@@ -112,7 +112,7 @@ func (m *dnsWatchModel) recordCheck(index uint64, c machine.RecordDNSCheck, body
 	if versions[k] = max(m.now, versions[k]+1); len(status.Notified) == 0 {
 		delete(versions, k)
 	}
-	key := domainKey{k.Login, k.Domain} // who was told of his SPF record gets no letter about it alone
+	key := domainKey{k.Login, k.Domain} // a notice that covers SPF suppresses the separate SPF notice
 	switch prev := m.spfFailures[key]; {
 	case !owned || (len(prev.lists) > 0) == status.Notified.Has(findings.SPF):
 	case len(prev.lists) > 0:

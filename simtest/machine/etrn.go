@@ -6,10 +6,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// Customers who ask for their mail by SMTP.
+// This file generates and models customers' requests for delivery: ETRN, ATRN and wake-up mail.
 
-// deliveryRequest is a customer who wants his mail now, or to have it over a connection of his own though a
-// session is at work.
+// deliveryRequest generates a request for immediate delivery, or an ATRN takeover of a queue that has a running
+// session.
 func (d *deliverySimulator) deliveryRequest() proposal {
 	sessions := slices.DeleteFunc(d.activeSessions(), func(s *session) bool { return s.queue.IsOutbound() })
 	if len(sessions) > 0 && d.rng.IntN(3) == 0 {
@@ -18,7 +18,7 @@ func (d *deliverySimulator) deliveryRequest() proposal {
 	return proposal{payload: spool.RequestDelivery{Queue: pick(d.rng, queues...), Cause: pick(d.rng, spool.CauseWakeup, spool.CauseETRN)}}
 }
 
-// claimCommand is how a session that the planner wants gets its queue, or one on a customer's connection.
+// claimCommand generates the claim for a new session: usually a Claim, and sometimes a TakeOver as for ATRN.
 func (d *deliverySimulator) claimCommand(q spool.QueueName, cause spool.Cause) proposal {
 	if q.IsAccount() && d.isUpgraded() && d.rng.IntN(5) == 0 {
 		rec, _, err := d.node.spool().Queue(q)

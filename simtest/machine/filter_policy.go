@@ -12,10 +12,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file proposes and models what customers want of the filter, and the keys that sign what
-// it says of their mail.
+// This file generates and models customers' filter settings, and the keys that sign the filter's verdicts.
 
-// policyModel are the settings that were made, and the keys, the newest first.
+// policyModel predicts the filter settings and the signing keys, which are listed newest first.
 type policyModel struct {
 	*baseModel
 
@@ -30,11 +29,12 @@ func newPolicyModel(base *baseModel) *policyModel {
 	}
 }
 
-// policyCommand sets something for an account or domain that there may be, or adds a key.
+// policyCommand generates a command that adds a key, or changes the settings of an account or domain that may not
+// exist.
 func (g *filterGenerator) policyCommand() proposal {
 	if g.rng.IntN(4) == 0 {
 		c := policy.PutKey{Secret: bytes.Repeat([]byte{byte(g.seq)}, pick(g.rng, policy.MinSecretBytes, policy.MinSecretBytes, policy.MinSecretBytes, policy.MinSecretBytes-1))}
-		if len(g.policies.keys) > 0 && g.rng.IntN(8) > 0 { // else somebody has added one meanwhile
+		if len(g.policies.keys) > 0 && g.rng.IntN(8) > 0 { // otherwise simulate a concurrently added key
 			c.PrevNumber = g.policies.keys[0].Number
 		}
 		return proposal{payload: c}
@@ -102,12 +102,12 @@ func (m *policyModel) putKey(c policy.PutKey, r machine.Reply) {
 	m.keys = m.keys[:min(len(m.keys), keyring.MaxKeys)]
 }
 
-// leave: what was set for a domain or an account has left with it.
+// removeIf deletes the settings of the matching scopes, when a domain or account is removed.
 func (m *policyModel) removeIf(match func(policy.Scope) bool) {
 	maps.DeleteFunc(m.byScope, func(scope policy.Scope, _ policy.Settings) bool { return match(scope) })
 }
 
-// checkPolicies: what was set is there, of all that there may be, and so are the keys.
+// checkPolicies compares the settings of every possible scope, and the keys, with the model.
 func (m *policyModel) checkPolicies(node *replica) {
 	reader := policy.Reader{R: node.store}
 	for _, login := range logins {

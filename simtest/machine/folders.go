@@ -12,10 +12,10 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// mailboxState is the folders of an account.
+// mailboxState is the model of one account's folders.
 type mailboxState struct {
-	accountCreated mail.Time // when its account was made
-	tracking       bool      // the mail
+	accountCreated mail.Time
+	tracking       bool // the folders track the spool
 	indexed        bool
 
 	folders    map[folders.FolderID]*folder
@@ -23,26 +23,27 @@ type mailboxState struct {
 	subscribed map[string]bool
 	entries    map[copyKey]*folderEntry
 
-	maxUIDValidity uint32 // the greatest that was seen
-	frozenRecords  string // its rows, while it does not follow
+	maxUIDValidity uint32 // the highest value observed
+	frozenRecords  string // its stored records while tracking is off; they must not change
 }
 
+// folder is the model of one folder.
 type folder struct {
 	name        string
-	uidValidity uint32           // 0: not seen yet
-	uidNext     folders.UID      // no new number is below it
-	snapshots   []folderSnapshot // the last times that it was another
+	uidValidity uint32           // 0 until it is observed
+	uidNext     folders.UID      // lower bound for new UIDs
+	snapshots   []folderSnapshot // its most recent distinct states
 }
 
-// folderEntry is where a copy stands.
+// folderEntry is the expected folder, UID, flags and date of a copy.
 type folderEntry struct {
 	folder    folders.FolderID
-	uid       folders.UID // 0: not seen yet
+	uid       folders.UID // 0 until it is observed
 	flags     folders.FlagSet
-	date      mail.Time // 0: not seen yet
-	inQueue   bool      // it was in its queue after the last command
-	hidden    bool      // it is held
-	wasAbsent bool      // it was not offered for a time in which the folders were not sorted: it may stand there anew
+	date      mail.Time // 0 until it is observed
+	inQueue   bool      // the copy was in its queue after the last command
+	hidden    bool      // the message is on hold
+	wasAbsent bool      // the copy was invisible while the folders were not indexed, so it may have a new entry
 }
 
 func (mb *mailboxState) create(name string) {
@@ -59,7 +60,7 @@ func (mb *mailboxState) folderID(name string) folders.FolderID {
 	return 0
 }
 
-// entryByUID is the copy that has a number.
+// entryByUID returns the visible copy with the given UID and its entry, which is nil if there is none.
 func (mb *mailboxState) entryByUID(folderID folders.FolderID, uid folders.UID) (copyKey, *folderEntry) {
 	for k, e := range mb.entries {
 		if e.folder == folderID && e.uid == uid && !e.hidden {
@@ -75,9 +76,9 @@ type folderModel struct {
 
 	trash      trashMetadata
 	mailboxes  map[mail.Login]*mailboxState
-	uidCluster string // the cluster that has given out numbers in them
+	uidCluster string // the cluster that last assigned UIDs
 	leases     map[mail.Login]leaseState
-	deferred   map[spool.QueueName]bool // a push was denied for a loan
+	deferred   map[spool.QueueName]bool // queues whose claim was denied because of a lease
 }
 
 func newFolderModel(base *baseModel) *folderModel {
@@ -90,13 +91,13 @@ func newFolderModel(base *baseModel) *folderModel {
 	}
 }
 
-// isFiled reports a copy in a folder into which mail does not come by itself.
+// isFiled reports whether a copy is in a folder other than Inbox and Waiting.
 func (m *folderModel) isFiled(login mail.Login, k copyKey) bool {
 	mb := m.mailboxes[login]
 	return mb != nil && mb.entries[k] != nil && mb.entries[k].folder > folders.Waiting
 }
 
-// defaultFolder is where a copy stands at first.
+// defaultFolder returns the folder in which a new copy appears.
 func defaultFolder(k copyKey) folders.FolderID {
 	if k.queue.IsAccount() {
 		return folders.Waiting
@@ -111,7 +112,7 @@ type mailboxModel struct {
 	spool   *spoolModel
 }
 
-// syncEntries is done after each command: there is an entry for each copy that is offered, and no other.
+// syncEntries updates the model after each command, so that exactly the visible copies have a visible entry.
 func (m *mailboxModel) syncEntries() {
 	for login, mb := range m.folders.mailboxes {
 		for k, e := range mb.entries {
@@ -140,10 +141,10 @@ func (m *mailboxModel) syncEntries() {
 	maps.DeleteFunc(m.folders.deferred, func(q spool.QueueName, _ bool) bool { return m.spool.queueLen(q) == 0 || m.spool.isHeld(q) })
 }
 
-// cluster is the one that gives out numbers.
+// cluster returns the ID of the cluster that assigns UIDs.
 func (m *folderModel) cluster() string { return cmp.Or(m.uidCluster, "first") }
 
-// restored: in another cluster all numbers go on far ahead.
+// setCluster models folders.SetCluster: a new cluster ID makes the UIDs of all folders skip ahead.
 func (m *folderModel) setCluster(cluster string) {
 	for _, mb := range m.mailboxes {
 		for _, f := range mb.folders {
@@ -184,7 +185,7 @@ func (m *folderModel) openMailbox(login mail.Login) *mailboxState {
 	return mb
 }
 
-// rejectCase is why a command may be refused.
+// rejectCase is a condition under which a command must fail, and the expected kind of error.
 type rejectCase struct {
 	applies bool
 	kind    mail.Kind
@@ -192,7 +193,8 @@ type rejectCase struct {
 
 func rejectIf(applies bool, kind mail.Kind) rejectCase { return rejectCase{applies, kind} }
 
-// expectRejection compares a reply with the first reason that holds, and reports whether one does.
+// expectRejection checks a reply against the first case that applies, and reports whether one does. If none does,
+// the command must have succeeded.
 func expectRejection(r machine.Reply, cases ...rejectCase) bool {
 	for _, rc := range cases {
 		if rc.applies {
@@ -204,7 +206,8 @@ func expectRejection(r machine.Reply, cases ...rejectCase) bool {
 	return false
 }
 
-// withMailbox is a command that needs an account's folders.
+// withMailbox calls fn if the account's folders are indexed. Otherwise it checks that the command failed with
+// mail.Conflict.
 func (m *folderModel) withMailbox(login mail.Login, r machine.Reply, fn func(*mailboxState)) {
 	if mb := m.mailboxes[login]; mb != nil && mb.indexed {
 		fn(mb)
@@ -279,7 +282,7 @@ func (mb *mailboxState) storeFlags(g folders.StoreFlags, r machine.Reply) {
 	}
 }
 
-// deleteMessages: nothing leaves that may be on the wire (2).
+// deleteMessages models folders.Delete, which must not remove mail that may be in transit (invariant 2).
 func (m *mailboxModel) deleteMessages(mb *mailboxState, d folders.Delete, r machine.Reply) {
 	if expectRejection(r, rejectIf(mb.folders[d.Selection.Folder] == nil, mail.NotFound)) {
 		return
@@ -308,7 +311,7 @@ func checkEditResult(command any, got, expected folders.EditResult) {
 	}
 }
 
-// addEntry gives a copy the next number of a folder.
+// addEntry adds a copy to a folder and returns its new UID.
 func (mb *mailboxState) addEntry(k copyKey, folderID folders.FolderID, flags folders.FlagSet, date mail.Time) folders.UID {
 	f := mb.folders[folderID]
 	mb.entries[k] = &folderEntry{folder: folderID, uid: f.uidNext, flags: flags, date: date}
@@ -316,7 +319,7 @@ func (mb *mailboxState) addEntry(k copyKey, folderID folders.FolderID, flags fol
 	return f.uidNext - 1
 }
 
-// store puts a message into an account's mailbox, of which nobody is ever told.
+// store adds a message that never causes a DSN to an account's mailbox, and returns its copy.
 func (m *mailboxModel) store(id mail.ID, login mail.Login, msg message, to mail.Address) copyKey {
 	k := copyKey{id, spool.MailboxQueue(login), to}
 	msg.to, msg.arrivedAt = []mail.Recipient{{Address: to, Notify: mail.NotifyNever}}, m.now
@@ -324,7 +327,8 @@ func (m *mailboxModel) store(id mail.ID, login mail.Login, msg message, to mail.
 	return k
 }
 
-// mergeRecipient gives a recipient to the last message of a folder, if that has his text and not him. If not he stays as he is.
+// mergeRecipient adds k's recipient to the newest message in a folder, if that has the same content and lacks the
+// recipient. It returns the new copy, or k if it cannot merge.
 func (m *mailboxModel) mergeRecipient(mb *mailboxState, folderID folders.FolderID, k copyKey) copyKey {
 	last, uid := k, folders.UID(0)
 	for other, e := range mb.entries {
@@ -341,7 +345,8 @@ func (m *mailboxModel) mergeRecipient(mb *mailboxState, folderID folders.FolderI
 	return last
 }
 
-// transfer: copies need room, all or none (3). What is moved needs none.
+// transfer models folders.Transfer. Copies are made only if all of them fit in the quota (invariant 3). A move
+// needs no quota.
 func (m *mailboxModel) transfer(mb *mailboxState, index uint64, t folders.Transfer, r machine.Reply) {
 	login, from, created := t.Selection.Login, t.Selection.Folder, 0
 	if expectRejection(r, rejectIf(t.To == folders.Waiting, mail.Denied), rejectIf(mb.folders[t.To] == nil || mb.folders[from] == nil, mail.NotFound), rejectIf(!t.Move && !m.fitsQuota(mb, t), mail.OverQuota)) {
@@ -373,7 +378,8 @@ func (m *mailboxModel) transfer(mb *mailboxState, index uint64, t folders.Transf
 	checkEditResult(t, mustResult[folders.EditResult](r), expected)
 }
 
-// fitsQuota reports room for all copies. One that is made may be named, too.
+// fitsQuota reports whether all copies of t fit in the quota. The selection may include the UID of a copy that t
+// itself creates.
 func (m *mailboxModel) fitsQuota(mb *mailboxState, t folders.Transfer) bool {
 	copySizes, total := map[folders.UID]int64{}, int64(0)
 	for _, uid := range t.Selection.UIDs {
@@ -405,7 +411,7 @@ func (m *mailboxModel) append(mb *mailboxState, index uint64, a folders.Append, 
 	}
 }
 
-// apply is a command of those who come and get their mail.
+// apply applies a POP3 or IMAP command to the model.
 func (m *mailboxModel) apply(index uint64, p proposal, r machine.Reply) {
 	switch cmd := p.payload.(type) {
 	case folders.Index:
@@ -432,7 +438,7 @@ func (m *mailboxModel) apply(index uint64, p proposal, r machine.Reply) {
 	}
 }
 
-// downgrade is for a step back.
+// downgrade models a downgrade, which ends all leases and stops the folders from tracking the spool.
 func (m *folderModel) downgrade() {
 	for _, mb := range m.mailboxes {
 		mb.tracking, mb.indexed = false, false
@@ -441,7 +447,8 @@ func (m *folderModel) downgrade() {
 	clear(m.deferred)
 }
 
-// removeAccount is for an account that is removed. Older builds leave its folders, so all do where there may be one.
+// removeAccount deletes an account's lease, and its folders if they track the spool. Older builds keep the folders,
+// so all nodes do while such a build may be a member.
 func (m *folderModel) removeAccount(login mail.Login) {
 	if mb := m.mailboxes[login]; mb != nil && mb.tracking {
 		delete(m.mailboxes, login)

@@ -11,9 +11,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// What customers have forwarded, and the keys with which that is done.
+// This file generates and models customers' forwards, and the SRS keys used for forwarding.
 
-// forwardModel are those that were made, by account and address; and the keys, the newest first.
+// forwardModel predicts the forwards, by account and address, and the SRS keys, which are listed newest first.
 type forwardModel struct {
 	*baseModel
 
@@ -28,11 +28,12 @@ func newForwardModel(base *baseModel) *forwardModel {
 	}
 }
 
-// forwardCommand sends mail on to the world, or to another customer who may do so, too.
+// forwardCommand generates a command that adds a key, or sets or removes a forward. A forward goes to a remote
+// address and to a customer, who may have a forward too.
 func (g *relayGenerator) forwardCommand() proposal {
 	if g.rng.IntN(4) == 0 {
 		c := relay.PutKey{Secret: bytes.Repeat([]byte{byte(g.seq)}, pick(g.rng, 16, 16, 16, 15))}
-		if keys := g.forwards.keys; len(keys) > 0 && g.rng.IntN(8) > 0 { // else somebody has added one meanwhile
+		if keys := g.forwards.keys; len(keys) > 0 && g.rng.IntN(8) > 0 { // otherwise simulate a concurrently added key
 			c.PrevNumber = keys[0].Number
 		}
 		return proposal{payload: c}
@@ -65,7 +66,8 @@ func (m *forwardModel) putForward(c relay.PutForward, err error) {
 	}
 }
 
-// reaches reports whether mail to some addresses comes to another one. There is no circle so far.
+// reaches reports whether mail for any address in from reaches the address to. It relies on the existing forwards
+// having no loop.
 func (m *forwardModel) reaches(from []mail.Address, to mail.Address) bool {
 	return slices.ContainsFunc(from, func(a mail.Address) bool {
 		return a == to || m.reaches(m.byAccount[m.domains[a.Domain()]][a].To, to)
@@ -97,14 +99,14 @@ func (m *forwardModel) putForwardKey(c relay.PutKey, r machine.Reply) {
 	}
 }
 
-// removeDomain forgets what belongs to a domain.
+// removeDomain deletes the forwards of a domain.
 func (m *forwardModel) removeDomain(domain mail.Domain) {
 	for _, byAddr := range m.byAccount {
 		delete(byAddr, "info@"+mail.Address(domain))
 	}
 }
 
-// checkForwards: what was made is there, and nothing else.
+// checkForwards compares the stored forwards and keys with the model.
 func (m *forwardModel) checkForwards(node *replica) {
 	reader := relay.Reader{R: node.store}
 	for _, login := range logins {

@@ -7,9 +7,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// Mail to the world while nobody may try it, and the day that it has afterwards.
+// This file models the expiry of held or suspended outbound mail, and its one-day grace period afterward.
 
-// adaptToVersion is how a node of this build proposes a command: as one of the last release while there is one.
+// adaptToVersion converts a command to the form that a current node proposes. It keeps the legacy form while a node
+// at an older protocol version is a member.
 func (e *environment) adaptToVersion(payload any) any {
 	if e.hasOldMember {
 		return payload
@@ -30,17 +31,18 @@ func (e *environment) adaptToVersion(payload any) any {
 	return payload
 }
 
-// graceModel is what has kept mail to the world from being tried.
+// graceModel tracks when outbound queues were held or suspended, to predict their grace periods.
 type graceModel struct {
-	stoppedUntil map[spool.QueueName]mail.Time // the last moment of it
-	lastAttempt  map[spool.QueueName]mail.Time // when the last one began, before the entry that is taken
+	stoppedUntil map[spool.QueueName]mail.Time // the latest time at which each queue was stopped
+	lastAttempt  map[spool.QueueName]mail.Time // Queue.LastAttempt before the current log entry
 }
 
 func newGraceModel() graceModel {
 	return graceModel{stoppedUntil: map[spool.QueueName]mail.Time{}, lastAttempt: map[spool.QueueName]mail.Time{}}
 }
 
-// update is done before each command: whatever stops a queue has done so until now, or until it was over.
+// update runs before each command. It records that each hold or suspension has stopped its queues until now, or
+// until it expired.
 func (g *graceModel) update(m *spoolModel) {
 	for _, q := range queues {
 		if !q.IsOutbound() {
@@ -61,7 +63,8 @@ func (g *graceModel) update(m *spoolModel) {
 	}
 }
 
-// recordSessionStart is for a session that begins. If nobody has tried the queue for long, its mail has a day from now on.
+// recordSessionStart is called when a session starts. If this is the first attempt since q was stopped and it is
+// overdue, the grace period starts now.
 func (g *graceModel) recordSessionStart(m *spoolModel, q spool.QueueName) {
 	last := g.stoppedUntil[q]
 	if g.lastAttempt[q] >= last || m.now <= last.Add(m.settings.Spool.OutboundRetryMax) {
@@ -74,19 +77,20 @@ func (g *graceModel) recordSessionStart(m *spoolModel, q spool.QueueName) {
 	}
 }
 
-// deadline is until when a message stays, whatever its age is.
+// deadline returns the time until which a message stays queued regardless of its age, or 0 if it has no grace
+// period.
 func (g *graceModel) deadline(m *spoolModel, it spool.Item, msg *message) mail.Time {
 	last := g.stoppedUntil[it.Queue]
 	switch {
 	case !it.Queue.IsOutbound() || msg.arrivedAt > last:
 		return 0
-	case g.lastAttempt[it.Queue] < last: // nobody has tried it since
+	case g.lastAttempt[it.Queue] < last: // no attempt since the queue was stopped
 		last = m.now
 	}
 	return last.Add(24 * time.Hour)
 }
 
-// lasts: mail to the world that is released has a day at least.
+// extendReleased gives released outbound mail at least one more day before it expires.
 func (m *spoolModel) extendReleased(c spool.Release) {
 	for _, it := range c.Items {
 		if msg := m.queues[it]; msg != nil && msg.held && it.Queue.IsOutbound() {

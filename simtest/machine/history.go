@@ -13,16 +13,16 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// What the history must tell: of each message that came by Arrive what became of its copies,
-// and each attempt that was refused.
+// This file models the history. It must record the outcome of each copy of a filtered message, and every refused
+// attempt.
 
-// told is one attempt for one account.
+// attemptKey identifies the attempts that one command recorded for one account.
 type attemptKey struct {
-	id    mail.ID // of the message, or of the Note
+	id    mail.ID // ID of the message or of the RecordRefusals command
 	login mail.Login
 }
 
-// attemptLog is when each was made, and how many of a Note there were.
+// attemptLog holds the time and number of the attempts for each key. Only RecordRefusals records more than one.
 type attemptLog map[attemptKey]struct {
 	at    mail.Time
 	count int
@@ -34,7 +34,7 @@ func (l attemptLog) add(id mail.ID, login mail.Login, at mail.Time) {
 	l[attemptKey{id, login}] = rec
 }
 
-// removeAccount drops what an account has had.
+// removeAccount deletes an account's attempts.
 func (l attemptLog) removeAccount(login mail.Login) {
 	for a := range l {
 		if a.login == login {
@@ -49,7 +49,7 @@ type historyModel struct {
 	spool *spoolModel
 
 	attempts  attemptLog
-	withoutID int // messages that nobody had room for
+	withoutID int // messages that every target refused, and that therefore got no ID
 }
 
 func newHistoryModel(base *baseModel, spoolState *spoolModel) *historyModel {
@@ -60,10 +60,10 @@ func newHistoryModel(base *baseModel, spoolState *spoolModel) *historyModel {
 	}
 }
 
-// arrived: a message that came by Arrive has a row for each account that it was for.
+// recordEnqueue expects one history record for each account that a filtered message involves.
 func (m *historyModel) recordEnqueue(c spool.EnqueueFiltered, r machine.Reply) {
 	out, ok := r.Value.(spool.EnqueueResult)
-	if !ok || r.Err != nil || out.ID == 0 { // its row has an ID that nobody is told
+	if !ok || r.Err != nil || out.ID == 0 { // the reply does not reveal the ID of its history record
 		if r.Err == nil {
 			m.withoutID++
 		}
@@ -109,7 +109,7 @@ func (m *historyModel) expire(c history.Expire, r machine.Reply) {
 	}
 }
 
-// historyCommands is what the history is told beside mail.
+// historyCommands generates commands that record refusals or expire the history.
 func (g *spoolGenerator) historyCommands() []proposal {
 	if g.rng.IntN(3) == 0 {
 		full := proposal{payload: history.Expire{Retention: 20 * time.Hour, Limit: history.MaxExpireBatch}}
@@ -123,7 +123,7 @@ func (g *spoolGenerator) historyCommands() []proposal {
 	return []proposal{{payload: c}}
 }
 
-// checkHistory compares what the history tells with what happened.
+// checkHistory compares the stored history with the model.
 func (m *historyModel) checkHistory(node *replica) {
 	have, withoutID := attemptLog{}, 0
 	q := history.Query{AllAccounts: true}
@@ -135,7 +135,7 @@ func (m *historyModel) checkHistory(node *replica) {
 		}
 		for _, e := range page.Entries {
 			if _, ok := m.attempts[attemptKey{e.AttemptID.ID, e.Login}]; !ok && e.State == history.StateRefused && e.From != "refused@world.example" {
-				withoutID++ // nobody had room
+				withoutID++ // every target refused the message
 				continue
 			}
 			have.add(e.AttemptID.ID, e.Login, e.At)
@@ -158,7 +158,7 @@ func (m *historyModel) checkHistory(node *replica) {
 
 func (a attemptKey) String() string { return fmt.Sprintf("%s of %q", a.id, a.login) }
 
-// checkEntry: the last that the history tells of each recipient is where his copy is.
+// checkEntry checks that each recipient's last event matches the state of its copy.
 func (m *historyModel) checkEntry(e *history.Entry) {
 	if e.State == history.StateRefused {
 		return
@@ -172,7 +172,7 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 		}
 		status, quarantined := m.statusOf(e, to)
 		if merged, ok := m.spool.copies[copyKey{e.AttemptID.ID, spool.MailboxQueue(e.Login), to}]; ok && status.state == stateFetched && last != history.Collected {
-			status = merged // he has filed it with the same message for another address, and it went on from there
+			status = merged // the copy was filed by merging it into the same message in the mailbox, so follow it there
 		}
 		if status.notInHistory {
 			status.state = stateQueued
@@ -180,7 +180,7 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 		failed := slices.Contains([]copyState{stateDSNPending, stateDSNSent, stateDSNDiscarded, stateFailedNoDSN}, status.state) && !status.sent
 		ok := map[history.EventKind]bool{
 			0: status.state == stateQueued && quarantined == (e.Verdict == history.Quarantine), history.Quarantined: status.state == stateQueued && quarantined,
-			history.Restored: status.state == stateQueued && !quarantined, history.Released: status.state == stateQueued && !quarantined, history.Forwarded: status == copyStatus{}, // by another ID
+			history.Restored: status.state == stateQueued && !quarantined, history.Released: status.state == stateQueued && !quarantined, history.Forwarded: status == copyStatus{}, // forwarded under another ID
 			history.Expired:   status.state == statePurged && quarantined,
 			history.Delivered: status.sent, history.Bounced: failed,
 			history.Removed: status.state == stateRemoved || status.state == statePurged, history.Purged: status.state == statePurged || failed,
@@ -192,10 +192,10 @@ func (m *historyModel) checkEntry(e *history.Entry) {
 	}
 }
 
-// statusOf is what became of a recipient's copy, and whether that was in quarantine.
+// statusOf returns the status of a recipient's copy, and reports whether that copy belongs to a quarantine.
 func (m *historyModel) statusOf(e *history.Entry, to mail.Address) (status copyStatus, quarantined bool) {
 	ownQueues := []spool.QueueName{spool.AccountQueue(e.Login), spool.MailboxQueue(e.Login), spool.QuarantineQueue(e.Login)}
-	for _, q := range slices.Concat(ownQueues, queues) { // what he has sent waits in those to the world
+	for _, q := range slices.Concat(ownQueues, queues) { // mail sent by the account is in the outbound queues
 		if status, ok := m.spool.copies[copyKey{e.AttemptID.ID, q, to}]; ok && status.state != stateMoved {
 			return status, q.IsQuarantine()
 		}

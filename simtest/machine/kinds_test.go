@@ -9,15 +9,15 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// knownKinds asks a machine which kinds of commands it knows, by giving it fields
-// that are none: only a kind that it knows complains about them.
+// knownKinds discovers the command kinds that the state machine supports, by applying each with an invalid payload.
+// Only a supported kind fails because of its payload.
 func knownKinds(t *testing.T) map[uint64]bool {
 	t.Helper()
 	known := map[uint64]bool{}
 	for kind := range uint64(300) {
 		b := binary.BigEndian.AppendUint64([]byte{1}, uint64(epoch))
 		b = binary.AppendUvarint(binary.AppendUvarint(b, kind), 1)
-		b = append(b, 1, 0xff, 0) // fields of one byte, and nothing beside
+		b = append(b, 1, 0xff, 0) // a one-byte payload and no body
 		m, err := machine.Load(newMemStore())
 		must(err)
 		_, err = m.Apply(kv.NewOverlay(newMemStore()), machine.Position{Index: 1}, b)

@@ -11,14 +11,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// learnedModel is what the filter must remember: lists and taught words exactly, and what
-// servers said of addresses for as long as that is believed.
+// learnedModel predicts the filter's learned data. Recipient lists and trained tokens must match exactly, and
+// recipient verifications must match until they expire.
 type learnedModel struct {
 	*baseModel
 
 	recipientLists map[mail.Domain]map[string]bool
 	verifications  map[mail.Domain]map[string]learned.Verification
-	resetAt        map[mail.Domain]mail.Time // what was heard until then may count or not
+	resetAt        map[mail.Domain]mail.Time // verifications up to this time may or may not have been kept
 	tokens         map[mail.Login]map[uint64]tokenCount
 }
 
@@ -35,7 +35,8 @@ func newLearnedModel(base *baseModel) *learnedModel {
 // reset drops all learned data, as a downgrade does.
 func (m *learnedModel) reset() { *m = *newLearnedModel(m.baseModel) }
 
-// tokenCount is what was taught of a word, and on which day it was last. A message is a word, too.
+// tokenCount holds a token's training counts and the day on which it was last trained. Each message also counts as
+// a token.
 type tokenCount struct {
 	spam, ham int
 	lastDay   mail.Time
@@ -43,7 +44,7 @@ type tokenCount struct {
 
 const day = 24 * 3600 * 1_000_000
 
-// at is what counts of it at a time.
+// at returns the counts that are valid at now, which are zero once the token has expired.
 func (c tokenCount) at(now mail.Time) tokenCount {
 	ttlDays := mail.Time(400)
 	if c.spam+c.ham <= 1 {
@@ -55,7 +56,7 @@ func (c tokenCount) at(now mail.Time) tokenCount {
 	return c
 }
 
-// leave: a domain is its account's no more.
+// removeDomain deletes the learned data of a domain that leaves its account.
 func (m *learnedModel) removeDomain(d mail.Domain, now mail.Time) {
 	delete(m.recipientLists, d)
 	delete(m.verifications, d)
@@ -64,13 +65,13 @@ func (m *learnedModel) removeDomain(d mail.Domain, now mail.Time) {
 
 func localName(n int) string { return fmt.Sprint("name", n) }
 
-// What there is in a town to be remembered.
+// The amounts of distinct data that a simulation can learn.
 const (
 	localNames     = 6
-	sampleMessages = 5 // messages of which people say something
+	sampleMessages = 5 // messages used for training
 )
 
-// messageToken is the number of a message among the words: its only mark that no other has.
+// messageToken returns the token that identifies sample message n. It is the only token unique to that message.
 func messageToken(n int) uint64 { return uint64(100 + n) }
 
 // filterGenerator generates commands for the filter's settings, lists and learned data.
@@ -81,27 +82,27 @@ type filterGenerator struct {
 	node     *replica
 }
 
-// trainingSample is what somebody says of a message.
+// trainingSample generates a sample that trains or untrains a message as spam or ham.
 func (g *filterGenerator) trainingSample(login mail.Login) learned.Sample {
 	n := g.rng.IntN(sampleMessages)
 	return learned.Sample{Login: login, Tokens: []uint64{messageToken(n), 0, uint64(1 + n), uint64(2 + n)}, Spam: g.rng.IntN(2) == 0, Undo: g.rng.IntN(3) == 0}
 }
 
-// learnedCommand is something that the filter learns or forgets, or is told.
+// learnedCommand generates a command that adds, changes or expires learned data.
 func (g *filterGenerator) learnedCommand() proposal {
 	g.seq++
 	login := pick(g.rng, logins...)
 	domain := mail.Domain(login) + ".example"
 	local := localName(g.rng.IntN(localNames))
 	switch n := g.rng.IntN(16); {
-	case n == 0: // to somebody else
+	case n == 0: // move the domain to a random account
 		return proposal{payload: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,
 			Domain: directory.Domain{Name: domain, Login: pick(g.rng, logins...)}}}}}
 	case n < 5:
 		expired, _, err := learned.Reader{R: g.node}.ExpiredKeys(nil, g.base.now, 1+g.rng.IntN(100))
 		must(err)
 		for k := range g.node.Scan([]byte(learned.Prefix), []byte(learned.Prefix+"b"), &err) {
-			expired = append(expired, slices.Clone(k)) // which may have to stay
+			expired = append(expired, slices.Clone(k)) // these records may not have expired, and must then be kept
 		}
 		must(err)
 		return proposal{payload: learned.Expire{Keys: expired}}
@@ -110,7 +111,7 @@ func (g *filterGenerator) learnedCommand() proposal {
 		for range g.rng.IntN(4) {
 			c.Add = append(c.Add, localName(g.rng.IntN(localNames)))
 		}
-		if g.rng.IntN(3) == 0 { // nothing may be taken off a list that is replaced
+		if g.rng.IntN(3) == 0 { // invalid in combination with Replace
 			c.Remove = append(c.Remove, local)
 		}
 		return proposal{payload: c}
@@ -136,7 +137,7 @@ func (m *learnedModel) learn(c learned.Learn, err error) {
 		_, ok := m.accounts[sample.Login]
 		return !ok && sample.Login != ""
 	})
-	refused := slices.ContainsFunc(samples, func(sample learned.Sample) bool { // there is one at most
+	refused := slices.ContainsFunc(samples, func(sample learned.Sample) bool { // there is at most one sample
 		prev := m.tokens[sample.Login][sample.Tokens[0]].at(m.now)
 		return sample.Undo && (sample.Spam && prev.spam == 0 || !sample.Spam && prev.ham == 0)
 	})
@@ -203,7 +204,7 @@ func (m *learnedModel) changeRecipients(c learned.ChangeRecipients, r machine.Re
 	}
 }
 
-// checkLearned: whoever is asked about gets the answer that the model has.
+// checkLearned compares the recipient lists, verifications and token counts with the model.
 func (m *learnedModel) checkLearned(node *replica) {
 	reader := learned.Reader{R: node}
 	for domain, login := range m.domains {

@@ -7,20 +7,20 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// leaseState is an account's mail in the hands of a client.
+// leaseState is the model of an account's POP3 lease.
 type leaseState struct {
 	folders.Lease
-	pushOverlapped bool // a push was at work at some time since it began
-	pushStarted    bool // one has begun since
+	pushOverlapped bool // a push was running at some time since the lease began
+	pushStarted    bool // a push has started since the lease began
 }
 
-// isLeased reports a queue on which no push may begin.
+// isLeased reports whether a lease prevents a push of q from starting.
 func (m *folderModel) isLeased(q spool.QueueName) bool {
 	l := m.leases[q.Login()]
 	return q.IsAccount() && l.CoversQueue && l.Expires > m.now
 }
 
-// recordPush notes a session that begins or ends.
+// recordPush records the activity of a delivery session on q, which is new if starting is set.
 func (m *folderModel) recordPush(q spool.QueueName, starting bool) {
 	delete(m.deferred, q)
 	if l, ok := m.leases[q.Login()]; ok && q.IsAccount() {
@@ -54,7 +54,8 @@ func (m *mailboxModel) renewLease(c folders.RenewLease, got folders.LeaseResult)
 	expected := folders.LeaseResult{Lease: l.Lease, Granted: l.Session == c.Session}
 	coversQueue := l.CoversQueue && !c.ReleaseQueue
 	if expected.Granted && coversQueue && l.Expires <= m.now {
-		// Of a push that began before the loan, its node's clock says when.
+		// For a push that began before the lease, the start time comes from its node's clock, so either result is
+		// allowed.
 		expected.Granted = !l.pushStarted && !m.spool.isClaimed(q) && (got.Granted || !l.pushOverlapped)
 	}
 	if expected.Granted {
@@ -66,7 +67,7 @@ func (m *mailboxModel) renewLease(c folders.RenewLease, got folders.LeaseResult)
 	}
 }
 
-// releaseLease: what a client keeps has left, unless it was put into a folder.
+// releaseLease models folders.ReleaseLease: collected copies are removed unless they were filed in another folder.
 func (m *mailboxModel) releaseLease(c folders.ReleaseLease, got int) {
 	var keys []copyKey
 	for _, fetched := range c.Collected {
@@ -84,7 +85,8 @@ func (m *mailboxModel) releaseLease(c folders.ReleaseLease, got int) {
 	}
 }
 
-// checkLeases: a queue that was put off for a loan is tried when that ends (6).
+// checkLeases compares the leases with the model, and checks that a queue postponed by a lease is due when the
+// lease ends (invariant 6).
 func (m *folderModel) checkLeases(node *replica) {
 	for _, login := range logins {
 		l, err := folders.Reader{R: node.store}.Lease(login)

@@ -10,13 +10,14 @@ import (
 	"bsmtpd/spool"
 )
 
-// The ages of a domain's mail. When something is old enough is told by the tests of spool; here it is that nothing else
-// goes back, and that what does is accounted for.
+// This file generates and models per-domain queue lifetimes. The tests of package spool cover exactly when mail
+// expires. The simulation checks that no other mail bounces, and that bounced mail is accounted for.
 
-// recipientDomain is that of all recipients of a town.
+// recipientDomain is the domain of the recipients of generated mail.
 const recipientDomain mail.Domain = "example.com"
 
-// lifetimeCommand gives the domain to an account, gives it ages, or names all that waits as old.
+// lifetimeCommand generates a command that assigns recipientDomain to an account, sets its lifetimes, or submits
+// all queued mail to EnforceLifetimes.
 func (g *spoolGenerator) lifetimeCommand() proposal {
 	if g.base.domains[recipientDomain] == "" {
 		return proposal{payload: directory.PutDomains{By: "op", Items: []directory.PutDomain{{IfVersion: directory.AnyVersion,

@@ -11,10 +11,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// How much customers may send, and how far their servers are trusted, as lists and maps that
-// nobody has to keep small.
+// This file generates and models sending limits and the reputation of customers' servers. The model uses plain
+// lists and maps, because it need not bound their size.
 
-// submission is what is said of a message that leaves, by plans that are soon full.
+// submission generates the Submission for a message, with limits that are quickly reached. It returns nil if there
+// are no outbound recipients.
 func (g *relayGenerator) submission(a *spool.EnqueueFiltered) *relay.Submission {
 	login := pick(g.rng, logins...)
 	s := &relay.Submission{Client: relay.Client{Login: login, Server: pick(g.rng, "", "198.51.100.1")}, Bounce: g.rng.IntN(8) == 0, HoldUnsafe: g.rng.IntN(2) == 0, AllKnown: g.rng.IntN(3) == 0,
@@ -35,7 +36,7 @@ var thresholds = []relay.Threshold{
 	{Kind: relay.SentSpam, Count: 2, Within: 24 * time.Hour, Status: relay.Suspect}, {Kind: relay.SentSpam, Count: 4, Within: 24 * time.Hour, Status: relay.Unsafe},
 	{Kind: relay.SentVirus, Count: 1, Within: time.Hour, Status: relay.Suspect}}
 
-// reputationCommand is what speaks against a server, or what an operator says of it.
+// reputationCommand generates abuse evidence against a server, an abuse notice, or an operator's status change.
 func (g *relayGenerator) reputationCommand() proposal {
 	client := relay.Client{Login: pick(g.rng, logins...), Server: pick(g.rng, "", "198.51.100.1")}
 	if g.rng.IntN(4) == 0 {
@@ -48,7 +49,7 @@ func (g *relayGenerator) reputationCommand() proposal {
 		Observations: []relay.Observation{{Evidence: relay.Evidence{Client: client, Kind: pick(g.rng, relay.SentSpam, relay.SentVirus), Detail: pick(g.rng, "", "Eicar")}, Count: 1 + g.rng.IntN(2)}}}}
 }
 
-// abuseNotice tells people of a server that is trusted less, or was.
+// abuseNotice generates the notice about a server whose reputation is or was lowered.
 func (g *relayGenerator) abuseNotice(client relay.Client) proposal {
 	g.seq++
 	body := []byte(fmt.Sprintf("your server sends spam %d", g.seq))
@@ -60,7 +61,7 @@ func (g *relayGenerator) abuseNotice(client relay.Client) proposal {
 	return proposal{c, body}
 }
 
-// limitsModel is what the model knows of them.
+// limitsModel predicts the sending limits, the usage counters and the reputations.
 type limitsModel struct {
 	*baseModel
 	spool   *spoolModel
@@ -81,27 +82,30 @@ func newLimitsModel(base *baseModel, spoolState *spoolModel, history *historyMod
 	}
 }
 
+// sentMessage is an outbound message that counts toward the rate limits.
 type sentMessage struct {
 	relay.Client
 	at                     mail.Time
 	unknownSender, suspect bool
 }
 
+// usageKey identifies the usage counters of one account, month and domain.
 type usageKey struct {
 	login  mail.Login
 	month  relay.Month
 	domain mail.Domain
 }
 
+// reputation is the model of one sending server's reputation.
 type reputation struct {
-	noticePending bool // and nobody has heard
+	noticePending bool // the status has changed, and no notice has been sent
 	since         mail.Time
 	status        relay.Status
-	lastEvidence  mail.Time // evidence
+	lastEvidence  mail.Time
 	evidence      map[relay.AbuseKind][]mail.Time
 }
 
-// resetAccount is for an account that begins.
+// resetAccount clears all of an account's state, including its usage, as for a new account.
 func (m *limitsModel) resetAccount(login mail.Login) {
 	m.removeAccount(login)
 	for u := range m.usage {
@@ -111,7 +115,7 @@ func (m *limitsModel) resetAccount(login mail.Login) {
 	}
 }
 
-// removeAccount is for one that has gone, and whose usage is still to be billed.
+// removeAccount clears the state of a removed account, but keeps its usage for billing.
 func (m *limitsModel) removeAccount(login mail.Login) {
 	m.sent = slices.DeleteFunc(m.sent, func(s sentMessage) bool { return s.Login == login })
 	for c := range m.reputations {
@@ -135,7 +139,7 @@ func (rep *reputation) statusAt(now mail.Time) relay.Status {
 	return rep.status
 }
 
-// countRecent counts messages of the half minute that it is, and of the five minutes before.
+// countRecent counts the matching messages in the current 30-second bucket and the five minutes before it.
 func (m *limitsModel) countRecent(now mail.Time, match func(*sentMessage) bool) (n int) {
 	const bucket = mail.Time(30_000_000)
 	for i := range m.sent {
@@ -146,7 +150,8 @@ func (m *limitsModel) countRecent(now mail.Time, match func(*sentMessage) bool) 
 	return n
 }
 
-// enqueueRelayed is a message that counts. What does not leave, stays with its sender.
+// enqueueRelayed models a message that counts toward limits and usage. A message over a limit is refused and not
+// stored.
 func (m *limitsModel) enqueueRelayed(index uint64, c machine.EnqueueRelayed, body []byte, r machine.Reply) {
 	if c.Submission != nil {
 		if code := m.rejectCode(m.now, c.Submission, c.Message.Enqueue.Size); code != 0 {
@@ -174,7 +179,7 @@ func (m *spoolModel) expectOverLimit(e *spool.Enqueue, code int, r machine.Reply
 	delete(m.staged, e.Staged)
 }
 
-// rejectCode gives the code of the reply to a message that may not leave now; 0: it may.
+// rejectCode returns the SMTP code with which a submission must be refused at now, or 0 if it is allowed.
 func (m *limitsModel) rejectCode(now mail.Time, s *relay.Submission, size int64) int {
 	status, p := m.reputationOf(s.Client).statusAt(now), s.Plan
 	sameAccount := func(o *sentMessage) bool { return o.Login == s.Client.Login }
@@ -201,7 +206,8 @@ func (m *limitsModel) rejectCode(now mail.Time, s *relay.Submission, size int64)
 	return 0
 }
 
-// count: a message that was kept counts for who has sent it, and for whose domains it is.
+// recordUsage counts a stored message as outbound traffic of its sender and as inbound traffic of its recipients'
+// domains.
 func (m *limitsModel) recordUsage(c *machine.EnqueueRelayed, out *spool.EnqueueResult) {
 	l, size, month := m, c.Message.Enqueue.Size, relay.MonthOf(m.now)
 	if s := c.Submission; s != nil {
@@ -231,7 +237,8 @@ func (m *limitsModel) recordUsage(c *machine.EnqueueRelayed, out *spool.EnqueueR
 	}
 }
 
-// expireRelay names rows that are past their life, and others, which have to stay: see checkLimits.
+// expireRelay generates a relay.Expire with expired keys and some live ones. checkLimits verifies that the live
+// records are kept.
 func (g *relayGenerator) expireRelay() proposal {
 	expired, _, err := relay.Reader{R: g.node}.ExpiredKeys(nil, g.clock, 1+g.rng.IntN(100))
 	must(err)
@@ -277,7 +284,7 @@ func (m *limitsModel) recordAbuse(c relay.RecordAbuse, r machine.Reply) {
 	}
 }
 
-// accuse: people hear once of each change by evidence.
+// sendAbuseNotice checks that each status change caused by evidence is notified at most once.
 func (m *limitsModel) sendAbuseNotice(index uint64, c machine.SendAbuseNotice, body []byte, r machine.Reply) {
 	rep := m.reputationOf(c.Client)
 	if !rep.noticePending || rep.since != c.Since {
@@ -301,15 +308,15 @@ func (m *limitsModel) setStatus(c relay.SetStatus, err error) {
 		clear(rep.evidence)
 	}
 	m.sent = slices.Clone(m.sent)
-	for i := range m.sent { // its messages while it was suspect are forgotten
+	for i := range m.sent { // earlier messages no longer count toward the limit for suspect servers
 		if m.sent[i].Client == c.Client {
 			m.sent[i].suspect = false
 		}
 	}
 }
 
-// checkLimits: what accounts have sent and got is counted to the byte, and each server is what it
-// must be.
+// checkLimits checks that the usage counters match the model to the byte, and that each server has the expected
+// status.
 func (m *limitsModel) checkLimits(node *replica) {
 	reader, l := relay.Reader{R: node.store}, m
 	var err error

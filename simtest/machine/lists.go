@@ -8,9 +8,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file proposes and models whom somebody blocks or allows.
+// This file generates and models blocklist and allowlist entries.
 
-// listCommand makes a command about entries, of accounts that there may be.
+// listCommand generates a command that adds, removes or expires entries, for accounts that may not exist.
 func (g *filterGenerator) listCommand() proposal {
 	if g.rng.IntN(5) == 0 {
 		return proposal{payload: lists.Expire{Limit: lists.MaxBatch}}
@@ -35,7 +35,7 @@ func (g *filterGenerator) listCommand() proposal {
 type listModel struct {
 	*baseModel
 
-	entries map[lists.Key]lists.Entry // whom somebody blocks or allows
+	entries map[lists.Key]lists.Entry
 }
 
 func newListModel(base *baseModel) *listModel {
@@ -65,7 +65,7 @@ func (m *listModel) putLists(c lists.Put, results []lists.PutResult) {
 		case errKind != mail.Other:
 		case it.Remove:
 			delete(m.entries, e.Key())
-		case exists && old.Allow == e.Allow && old.Until == e.Until: // and nothing is written
+		case exists && old.Allow == e.Allow && old.Until == e.Until: // an unchanged entry is not rewritten
 		default:
 			e.By, e.At = c.By, m.now
 			m.entries[e.Key()] = e
@@ -81,7 +81,7 @@ func (m *listModel) expireLists(out lists.ExpireResult) {
 	}
 }
 
-// checkLists: the entries are those that were made, and those of an account have left with it.
+// checkLists compares the stored entries with the model, in which a removed account has none.
 func (m *listModel) checkLists(node *replica) {
 	var err error
 	n := 0

@@ -11,12 +11,12 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// What customers do who come and get their mail: in their folders (folders.go) and with loans (leases.go).
+// This file generates the IMAP and POP3 commands that folders.go and leases.go model.
 
 var folderNames = []string{"a", "a/b", "a/b/c", "b", "b/b", "Archive", "Trash", "INBOX", "Waiting", "a*"}
 
-// stepMailbox lets a customer do a few things. Each is the first command of its entry, so that the model
-// knows the IDs that it takes, and the numbers of all messages that it can name.
+// stepMailbox submits a few mailbox commands for one account. Each is the first command of its log entry, so that
+// the model knows the IDs that it uses and the UIDs of all messages that it can select.
 func (sim *simulation) stepMailbox() {
 	if sim.hasOldMember {
 		sim.proposeOne()
@@ -67,7 +67,7 @@ func (g *mailboxGenerator) randomFlags() folders.FlagSet {
 	return folders.FlagSet{Flags: folders.Flags(g.rng.IntN(32)), Keywords: pick(g.rng, nil, []string{"work"}, []string{"$Junk", "work"})}
 }
 
-// randomSelection are mostly messages that are there.
+// randomSelection selects a few UIDs in one folder, most of which exist.
 func (g *mailboxGenerator) randomSelection(login mail.Login) folders.Selection {
 	s := folders.Selection{Login: login, Folder: folders.FolderID(1 + g.rng.IntN(8))}
 	mb := g.folders.mailboxes[login]
@@ -98,7 +98,7 @@ func (g *mailboxGenerator) appendCommand(login mail.Login) proposal {
 	return proposal{c, body}
 }
 
-// leaseCommand is what a POP3 client does, also one whose loan is over.
+// leaseCommand generates a command of a POP3 client, which may have lost its lease.
 func (g *mailboxGenerator) leaseCommand(login mail.Login) any {
 	l := g.folders.leases[login]
 	session := pick(g.rng, l.Session, l.Session, l.Session, 77)
@@ -117,7 +117,7 @@ func (g *mailboxGenerator) leaseCommand(login mail.Login) any {
 	return c
 }
 
-// visibleCopies are the copies that a customer can get, in order.
+// visibleCopies returns the copies that a customer can fetch, sorted.
 func (m *spoolModel) visibleCopies(login mail.Login) (keys []copyKey) {
 	for it, msg := range m.queues {
 		if it.Queue.Login() == login && !it.Queue.IsQuarantine() && !msg.held {
@@ -132,7 +132,7 @@ func (m *spoolModel) visibleCopies(login mail.Login) (keys []copyKey) {
 
 func (k copyKey) item() spool.Item { return spool.Item{Queue: k.queue, ID: k.id} }
 
-// leaves: a customer is done with a copy.
+// removeCopy removes a copy that the customer has fetched or deleted.
 func (m *spoolModel) removeCopy(k copyKey, state copyState) {
 	msg := m.queues[k.item()]
 	if msg.to = slices.DeleteFunc(slices.Clone(msg.to), func(r mail.Recipient) bool { return r.Address == k.to }); len(msg.to) == 0 {

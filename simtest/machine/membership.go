@@ -15,12 +15,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// The names of nodes and the life of a token in a town.
+// nodeNames are the names of the simulated cluster's nodes.
 var nodeNames = []string{"n1", "n2", "n3", "n4"}
 
 const tokenLifetime = 40 * time.Hour
 
-// membershipModel is what must be so of the members of the cluster.
+// membershipModel predicts the cluster's members, join tokens and revoked certificates.
 type membershipModel struct {
 	initialized  bool
 	cluster      string
@@ -28,10 +28,11 @@ type membershipModel struct {
 	backup       *membership.Backup
 	tokens       map[string]pki.TokenRecord
 	revoked      map[string]revocation
-	issuedTokens []pki.TokenRecord // all tokens, as they were made
-	uniqueSeq    int               // keys and certificates
+	issuedTokens []pki.TokenRecord // the most recently generated tokens, in their initial state
+	uniqueSeq    int               // counter for uniqueBytes
 }
 
+// revocation records a revoked certificate's node, and until when it must stay revoked.
 type revocation struct {
 	node  string
 	until mail.Time
@@ -41,7 +42,7 @@ func newMembershipModel() *membershipModel {
 	return &membershipModel{members: map[string]membership.Member{}, tokens: map[string]pki.TokenRecord{}, revoked: map[string]revocation{}}
 }
 
-// uniqueBytes is 32 bytes that nobody has had.
+// uniqueBytes returns 32 bytes that it has not returned before, for keys and serial numbers.
 func (mm *membershipModel) uniqueBytes() []byte {
 	mm.uniqueSeq++
 	return fmt.Appendf(nil, "%032d", mm.uniqueSeq)
@@ -53,13 +54,12 @@ type membershipGenerator struct {
 	model *membershipModel
 }
 
-// next makes a command about members, by what the rows say at this moment or
-// have said before.
+// next generates a membership command based on the current or an earlier state.
 func (g *membershipGenerator) next() proposal {
 	mm := g.model
 	node := pick(g.rng, nodeNames...)
 	known := slices.Sorted(maps.Keys(mm.members))
-	if len(known) > 1 && g.rng.IntN(3) > 0 { // few towns come so far
+	if len(known) > 1 && g.rng.IntN(3) > 0 { // few runs reach two members, so favor a removal then
 		return proposal{payload: membership.RemoveMember{Node: pick(g.rng, known...), By: "op"}}
 	}
 	switch n := g.rng.IntN(14); {
@@ -93,7 +93,7 @@ func (g *membershipGenerator) next() proposal {
 	case n == 12:
 		return proposal{payload: membership.RotateCA{Cluster: pick(g.rng, mm.cluster, mm.cluster, "another"), Authority: mm.uniqueBytes(), By: "op"}}
 	}
-	if len(known) > 1 { // one that is there can go
+	if len(known) > 1 { // prefer an existing member, which can be removed
 		node = pick(g.rng, append(known, node)...)
 	}
 	return proposal{payload: membership.RemoveMember{Node: node, By: "op"}}
@@ -104,13 +104,13 @@ func (g *membershipGenerator) newMember(node string) membership.Member {
 	return membership.Member{Node: node, Address: node + ".example:25", Protocol: 1 + g.rng.IntN(2), Key: mm.uniqueBytes(), Serial: string(mm.uniqueBytes()), NotAfter: g.clock.Add(pki.NodeCertLifetime)}
 }
 
-// admit is a node that asks to be let in, as its member has decided by the token's
-// record of before: other uses may have come between.
+// admit generates a node's request to join. The admitting member based it on an earlier token record, so other
+// nodes may have used the token since.
 func (g *membershipGenerator) admit(node string) proposal {
 	mm := g.model
 	m := g.newMember(node)
 	if old, known := mm.members[node]; known && g.rng.IntN(2) == 0 {
-		m.Key = old.Key // it was not answered
+		m.Key = old.Key // a retry after a lost reply
 	}
 	r := pick(g.rng, mm.issuedTokens...)
 	if g.rng.IntN(4) > 0 {
@@ -176,7 +176,7 @@ func (mm *membershipModel) revokeToken(d membership.RevokeToken, err error) {
 	delete(mm.tokens, d.ID)
 }
 
-// countVoters are the members that vote, without one.
+// countVoters returns the number of voting members other than except.
 func (mm *membershipModel) countVoters(except string) int {
 	n := 0
 	for _, m := range mm.members {
@@ -187,7 +187,7 @@ func (mm *membershipModel) countVoters(except string) int {
 	return n
 }
 
-// isLastVoter says that a change would take the last vote.
+// isLastVoter reports whether node is the only voting member.
 func (mm *membershipModel) isLastVoter(node string) bool {
 	m, known := mm.members[node]
 	return known && !m.Learner && mm.countVoters(node) == 0
@@ -238,7 +238,7 @@ func (mm *membershipModel) admit(a membership.Admit, now mail.Time, r machine.Re
 	}
 }
 
-// renewCert is false where a node has too many certificates.
+// renewCert records a member's new certificate. It returns false if the member has too many unexpired certificates.
 func renewCert(m *membership.Member, serial string, until, now mail.Time) bool {
 	var live []membership.Certificate
 	seen := serial == m.Serial
@@ -284,7 +284,7 @@ func (mm *membershipModel) putMember(p membership.PutMember, now mail.Time, r ma
 	mm.members[p.Node] = m
 }
 
-// lower: no member says that it knows newer commands.
+// downgrade lowers every member's protocol version to at most 1.
 func (mm *membershipModel) downgrade() {
 	for node, m := range mm.members {
 		m.Protocol = min(m.Protocol, 1)
@@ -310,7 +310,7 @@ func (mm *membershipModel) removeMember(d membership.RemoveMember, r machine.Rep
 	maps.DeleteFunc(mm.tokens, func(_ string, t pki.TokenRecord) bool { return t.UsedBy(d.Node) })
 }
 
-// check holds the rows against the model: the members, tokens and revocations.
+// check compares the stored members, tokens, last backup and revocations with the model.
 func (mm *membershipModel) check(r kv.Reader, now mail.Time) {
 	reader := membership.Reader{R: r}
 	members, err := reader.Members()

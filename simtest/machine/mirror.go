@@ -11,9 +11,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// Domains have encrypted copies of their mail. What a copy holds is not the machine's business.
+// This file generates and models mirrors, which keep encrypted copies of a domain's mail. The state machine treats
+// the content of a copy as opaque.
 
-// mirrorModel are the mirrors of a model.
+// mirrorModel predicts the mirrors, their copies and their revoked keys.
 type mirrorModel struct {
 	*baseModel
 	spool   *spoolModel
@@ -23,7 +24,7 @@ type mirrorModel struct {
 	byDomain  map[mail.Domain]*mirrorState
 	copies    map[spool.BodyID]*mirrorCopy
 	revoked   map[catalog.KeyRef]bool
-	lastKeyID catalog.KeyID // so far
+	lastKeyID catalog.KeyID // the last key ID generated
 }
 
 func newMirrorModel(base *baseModel, spoolState *spoolModel, history *historyModel, limits *limitsModel) *mirrorModel {
@@ -38,6 +39,7 @@ func newMirrorModel(base *baseModel, spoolState *spoolModel, history *historyMod
 	}
 }
 
+// mirrorState is the model of one domain's mirror.
 type mirrorState struct {
 	ref              catalog.KeyRef
 	retention        time.Duration
@@ -47,6 +49,7 @@ type mirrorState struct {
 	attemptsSince    mail.Time
 }
 
+// mirrorCopy is the model of one encrypted copy.
 type mirrorCopy struct {
 	ref         catalog.KeyRef
 	at, until   mail.Time
@@ -70,7 +73,7 @@ func (m *mirrorModel) removeDomain(domain mail.Domain) {
 	}
 }
 
-// downgrade is for the release before, which keeps none.
+// downgrade deletes all mirrors and copies, which builds at an older protocol version do not support.
 func (m *mirrorModel) downgrade() {
 	for _, domain := range slices.Sorted(maps.Keys(m.byDomain)) {
 		m.removeDomain(domain)
@@ -84,7 +87,7 @@ func (sim *simulation) stepMirror() {
 	}
 }
 
-// mirrorCommand is one step in the life of anna's, mostly one that can come next.
+// mirrorCommand generates a command for the mirror of anna.example. It is usually valid in the current state.
 func (g *ruleGenerator) mirrorCommand() proposal {
 	const domain = "anna.example"
 	mirrors := g.mirrors
@@ -169,7 +172,8 @@ func (m *mirrorModel) apply(index uint64, p proposal, r machine.Reply) {
 	}
 }
 
-// findMirror is the mirror with a key; without one, a command must have been refused.
+// findMirror returns the domain's mirror if that uses the key ref. Otherwise it checks that the command failed with
+// mail.NotFound, and returns nil.
 func (m *mirrorModel) findMirror(ref catalog.KeyRef, domain mail.Domain, err error) *mirrorState {
 	if state := m.byDomain[domain]; state != nil && state.ref == ref {
 		return state
@@ -178,7 +182,7 @@ func (m *mirrorModel) findMirror(ref catalog.KeyRef, domain mail.Domain, err err
 	return nil
 }
 
-// configure: no copies are destroyed unless that is meant.
+// configure models catalog.Configure, which must not destroy copies unless Destroy is set.
 func (m *mirrorModel) configure(c catalog.Configure, err error) {
 	state := m.byDomain[c.Domain]
 	switch {
@@ -210,7 +214,7 @@ func (m *mirrorModel) configure(c catalog.Configure, err error) {
 	}
 }
 
-// storeCopy: a message that was taken has its copy, or is counted.
+// storeCopy models storing a copy. An accepted message either gets its copy or is counted as missed.
 func (m *mirrorModel) storeCopy(c catalog.StagedCopy, messageID mail.ID) {
 	staged, state := m.spool.staged[c.Body] != nil, m.byDomain[c.Domain]
 	delete(m.spool.staged, c.Body)
@@ -223,7 +227,7 @@ func (m *mirrorModel) storeCopy(c catalog.StagedCopy, messageID mail.ID) {
 	}
 }
 
-// resend: a copy is queued once for each time that it was read, and never after its time.
+// resend checks that a copy is queued at most once for each time that it was read, and never after it has expired.
 func (m *mirrorModel) resend(index uint64, c machine.Resend, body []byte, r machine.Reply) {
 	state, stored := m.findMirror(c.Mark.Ref, c.Mark.Domain, r.Err), m.copies[c.Mark.Copy.Body]
 	switch {
@@ -243,7 +247,7 @@ func (m *mirrorModel) resend(index uint64, c machine.Resend, body []byte, r mach
 	}
 }
 
-// checkMirrors: the rows have these mirrors and copies, and no others.
+// checkMirrors compares the stored mirrors and copies with the model.
 func (m *mirrorModel) checkMirrors(node *replica) {
 	reader, n := catalog.Reader{R: node.store}, 0
 	var err error

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// violation is a promise that does not hold: which of doc/reference/guarantees.md, or 0 for an
-// answer or a row that is not what the model says.
+// violation is a failed check. guarantee is the number of the simulation invariant in doc/reference/guarantees.md,
+// or 0 for any other reply or record that differs from the model.
 type violation struct {
 	guarantee int
 	detail    string
@@ -23,7 +23,7 @@ type violation struct {
 
 func (v violation) Error() string { return fmt.Sprintf("promise %d: %s", v.guarantee, v.detail) }
 
-// fail ends a run.
+// fail ends the run by panicking with a violation.
 func fail(guarantee int, format string, args ...any) {
 	panic(violation{guarantee, fmt.Sprintf(format, args...)})
 }
@@ -32,16 +32,16 @@ func fail(guarantee int, format string, args ...any) {
 type baseModel struct {
 	now       mail.Time
 	settings  machine.Settings
-	accounts  map[mail.Login]int64 // quota as set
+	accounts  map[mail.Login]int64 // each account's configured quota
 	domains   map[mail.Domain]mail.Login
-	createdAt map[mail.Login]mail.Time // when accounts were
+	createdAt map[mail.Login]mail.Time // each account's creation time
 }
 
-// model is what must be so, in maps. It is told each command with its reply, in the
-// order of the log, and fails the run where the reply is not what it expects.
+// model is the expected state, kept in maps. It receives each command and its reply in log order, and fails the run
+// if the reply is not the expected one.
 //
-// Each feature has its own model, which may use those listed before it. This type dispatches commands to them
-// and handles the commands that affect many features.
+// Each feature has its own model, which may use those listed before it. This type dispatches commands to them and
+// handles the commands that affect many features.
 type model struct {
 	*baseModel
 
@@ -134,14 +134,14 @@ func (m *model) putDomains(c directory.PutDomains, results []directory.PutResult
 	}
 }
 
-// detachDomain: a domain is its account's no more.
+// detachDomain updates all feature models for a domain that leaves its account.
 func (m *model) detachDomain(name mail.Domain) {
 	m.ownership.retain(name)
 	m.learned.removeDomain(name, m.now)
 	m.policies.removeIf(func(scope policy.Scope) bool { return scope.Domain == name })
 	m.forwards.removeDomain(name)
 	m.mirrors.removeDomain(name)
-	if m.membership.minProtocol() >= 12 { // else an older member would not
+	if m.membership.minProtocol() >= 12 { // a node at an older protocol version would keep the record
 		m.dnsWatch.removeDomain(m.domains[name], name)
 	}
 	maps.DeleteFunc(m.dkim.byDomain, func(s domainKey, _ []signingKey) bool { return s.domain == name && s.login != "" })

@@ -23,7 +23,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// apply brings one command of the entry at an index into the model.
+// apply applies one command of the log entry at index to the model, and checks its reply.
 func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 	m.spool.grace.update(m.spool)
 	defer m.mailbox.syncEntries()
@@ -112,7 +112,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 		expectErr(r.Err, false, 0)
 	case spool.NotifyProblems:
 		if mail.KindOf(r.Err) == mail.NotFound && r.Err != nil {
-			break // somebody was told before, or the queue has gone
+			break // the problem was already reported, or the queue no longer exists
 		}
 		m.spool.ignoreQuota = true
 		m.spool.enqueue(index, spool.EnqueueFiltered{Enqueue: c.Notice}, p.body, r)
@@ -234,7 +234,7 @@ func (m *model) apply(index uint64, p proposal, r machine.Reply) {
 	}
 }
 
-// mustResult is the reply of a command that cannot fail.
+// mustResult returns the result of a command that must have succeeded.
 func mustResult[R any](r machine.Reply) R {
 	if r.Err != nil {
 		fail(0, "a command was refused: %v", r.Err)
@@ -242,7 +242,7 @@ func mustResult[R any](r machine.Reply) R {
 	return r.Value.(R)
 }
 
-// expectErr compares whether a command was refused.
+// expectErr checks that err has the given kind if wantErr is set, and is nil otherwise.
 func expectErr(err error, wantErr bool, kind mail.Kind) {
 	if wantErr != (err != nil) || err != nil && mail.KindOf(err) != kind {
 		fail(0, "a command was answered with %v; to be refused: %v", err, wantErr)

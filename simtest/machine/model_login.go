@@ -6,7 +6,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// login checks the debounce (B6), and that a session's Start counts once.
+// login checks the debouncing of logins (guarantee B6), and that a RADIUS session's Start counts only once.
 func (m *spoolModel) login(e directory.Event, r machine.Reply) {
 	result := mustResult[directory.EventResult](r)
 	_, known := m.accounts[e.Login]
@@ -33,7 +33,7 @@ func (m *spoolModel) login(e directory.Event, r machine.Reply) {
 	if result.Queued != m.queueLen(q) {
 		fail(0, "a login of %s reports %d messages; there are %d", e.Login, result.Queued, m.queueLen(q))
 	}
-	pushable := false // held mail is nothing that an attempt could push
+	pushable := false // held mail cannot be pushed
 	for it, msg := range m.queues {
 		pushable = pushable || it.Queue == q && !msg.held
 	}

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// claim checks who is given a queue. Whether it is kept quiet for an operator is
-// read from the reply: that is over within seconds.
+// claim checks whether a claim is granted correctly. The model does not track reservations for operator actions,
+// which last only seconds, so it accepts Held in place of Granted.
 func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 	prev := m.claims[c.Queue]
 	isRenewal := c.Session != 0 && prev.Session == c.Session && prev.Node == c.Node
@@ -21,7 +21,7 @@ func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 		expected = spool.NotPushed
 	case m.queueLen(c.Queue) == 0:
 		expected = spool.Empty
-	case isRenewal && m.isClaimed(c.Queue): // also of a session that was asked to end
+	case isRenewal && m.isClaimed(c.Queue): // granted even if the session was asked to stop
 	case m.isHeld(c.Queue):
 		expected = spool.Held
 	case m.isClaimed(c.Queue):
@@ -56,8 +56,8 @@ func (m *spoolModel) claim(c spool.Claim, got spool.ClaimResult) {
 	}
 }
 
-// checkStale checks what a session is told about its claim. One whose time has passed
-// and that nobody else took may be told either.
+// checkStale checks the Stale flag returned to a session. Either value is allowed if its claim has expired and no
+// other session has claimed the queue.
 func (m *spoolModel) checkStale(q spool.QueueName, session uint64, reportedStale bool) {
 	ownsClaim := m.claims[q].Session == session
 	if !ownsClaim && !reportedStale || ownsClaim && m.isClaimed(q) && reportedStale {
@@ -127,10 +127,11 @@ func (m *spoolModel) sweep(c spool.Sweep, r machine.Reply) {
 	}
 }
 
-// fullExpiryLimit is a limit that leaves nothing behind.
+// fullExpiryLimit is an Expire limit large enough to process everything that has expired in a run.
 const fullExpiryLimit = 500
 
-// expire: a town asks for a little only together with a whole expiry behind it.
+// expire models spool.Expire. It ignores a partial expiry, because the simulation always follows that with a full
+// one.
 func (m *spoolModel) expire(c spool.Expire, r machine.Reply) {
 	expectErr(r.Err, c.Limit < 1, mail.Invalid)
 	if c.Limit != fullExpiryLimit {
@@ -142,14 +143,14 @@ func (m *spoolModel) expire(c spool.Expire, r machine.Reply) {
 	for _, it := range sortedItems(m.queues) {
 		switch msg := m.queues[it]; {
 		case msg.expires == 0 || msg.expires > m.now:
-		case it.Queue.IsQuarantine(): // without a word
+		case it.Queue.IsQuarantine(): // expires without a DSN
 			m.setState(it, msg, statePurged)
 			delete(m.queues, it)
-		case c.SkipHeld && msg.held: // whoever is at work on the queue passes it over
+		case c.SkipHeld && msg.held: // sessions skip held mail, so a claim does not matter
 			msg.expires = m.now.Add(24 * time.Hour)
 		case c.SkipStoppedQueues && m.grace.deadline(m, it, msg) > m.now:
 			msg.expires = m.grace.deadline(m, it, msg)
-		case m.isClaimed(it.Queue): // it may be on the wire
+		case m.isClaimed(it.Queue): // the message may be in transit
 			msg.expires = m.claims[it.Queue].Until
 		default:
 			if m.bounce(it, msg); !c.ReportBounces {
@@ -174,7 +175,7 @@ func (m *spoolModel) expire(c spool.Expire, r machine.Reply) {
 	}
 }
 
-// hush: the history is not told that a message went back.
+// omitFromHistory marks a message's copies as bounced without a history event.
 func (m *spoolModel) omitFromHistory(it spool.Item, msg *message) {
 	for _, to := range msg.to {
 		k := copyKey{it.ID, it.Queue, to.Address}
@@ -184,7 +185,7 @@ func (m *spoolModel) omitFromHistory(it spool.Item, msg *message) {
 	}
 }
 
-// purge forgets a removed message for good.
+// purge permanently deletes a message from the trash.
 func (m *spoolModel) purge(it spool.Item) {
 	for _, to := range m.trash[it].to {
 		if k := (copyKey{it.ID, it.Queue, to.Address}); m.bounced[k] {
@@ -242,13 +243,13 @@ func (m *spoolModel) act(c spool.Act, out spool.ActResult, toTrash bool) {
 			delete(m.queues, it)
 			m.setState(it, msg, stateRemoved)
 			msg.remainingTTL = max(msg.expires-m.now, 0)
-			if !toTrash && !it.Queue.IsQuarantine() { // older builds are to read it
+			if !toTrash && !it.Queue.IsQuarantine() { // the legacy trash must be readable by older builds
 				msg.downgrade()
 			}
 			for i := 0; toTrash && i < len(msg.to); i++ {
 				m.folders.savePlacement(copyKey{it.ID, it.Queue, msg.to[i].Address}, msg, it.Queue)
 			}
-			if before := m.trash[it]; before != nil { // a part of it was returned
+			if before := m.trash[it]; before != nil { // some recipients bounced earlier
 				msg.to = append(msg.to, before.to...)
 				msg.inheritHold(before)
 			}
@@ -299,7 +300,7 @@ func (m *spoolModel) requeue(it spool.Item, out *spool.ActResult) {
 	m.queues[it] = msg
 }
 
-// keep: what was returned can be brought back, unless nobody would.
+// trashBounced puts a bounced recipient into the trash, except for null-sender mail outside account queues.
 func (m *spoolModel) trashBounced(it spool.Item, msg *message, to mail.Recipient) {
 	if msg.nullSender && !it.Queue.IsAccount() {
 		return
@@ -317,8 +318,8 @@ func (m *spoolModel) trashBounced(it spool.Item, msg *message, to mail.Recipient
 	m.bounced[copyKey{it.ID, it.Queue, to.Address}] = true
 }
 
-// untell: the sender of mail that comes back is not told any more that it failed, or was
-// told so and is not told again.
+// cancelDSN models requeuing bounced mail. A pending failure DSN is canceled. If the DSN was already sent, further
+// failure DSNs are disabled.
 func (m *spoolModel) cancelDSN(it spool.Item, msg *message) {
 	for i := range msg.to {
 		to := &msg.to[i]
@@ -337,7 +338,7 @@ func (m *spoolModel) cancelDSN(it spool.Item, msg *message) {
 		}
 		for key, d := range m.pendingDSNs {
 			if key.ID == it.ID && key.Queue == it.Queue && slices.Contains(d.to, to.Address) {
-				d.settled = true // what is left of it is owed anew
+				d.settled = true // its other recipients move to a new pending DSN
 				m.pendingDSNs[key] = d
 			}
 		}
@@ -345,10 +346,10 @@ func (m *spoolModel) cancelDSN(it spool.Item, msg *message) {
 }
 
 func (m *spoolModel) holdQueue(c spool.HoldQueue, err error) {
-	expectErr(err, c.Queue.IsQuarantine(), mail.Invalid) // there is nothing to hold
+	expectErr(err, c.Queue.IsQuarantine(), mail.Invalid) // a quarantine has no delivery to hold
 	switch {
 	case err != nil:
-	case c.Release, c.RecordEnd && c.Until != 0 && c.Until <= m.now: // it is over already
+	case c.Release, c.RecordEnd && c.Until != 0 && c.Until <= m.now: // an already expired hold acts as a release
 		delete(m.holds, c.Queue)
 	default:
 		m.holds[c.Queue] = c.Until

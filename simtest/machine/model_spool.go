@@ -11,70 +11,71 @@ import (
 	"bsmtpd/spool"
 )
 
-// copyKey is one recipient's copy of a message.
+// copyKey identifies one recipient's copy of a message in one queue.
 type copyKey struct {
 	id    mail.ID
 	queue spool.QueueName
 	to    mail.Address
 }
 
-// where a copy is.
+// copyState is the current location or final outcome of a copy.
 type copyState string
 
 const (
 	stateQueued       copyState = "queued"
-	stateRemoved      copyState = "removed" // by an operator, and can be brought back
-	stateDSNPending   copyState = "owed"    // its sender is to be told
-	stateDSNSent      copyState = "told"    // and was
-	stateDSNDiscarded copyState = "waived"  // nobody could be told
-	stateFailedNoDSN  copyState = "nobody"  // failed, and nobody wants to know
-	statePurged       copyState = "gone"    // removed for good
-	stateDelivered    copyState = "done"    // delivered
-	stateMoved        copyState = "renamed" // in another queue, or by another ID
+	stateRemoved      copyState = "removed" // moved to the trash by an operator
+	stateDSNPending   copyState = "owed"    // its DSN is pending
+	stateDSNSent      copyState = "told"    // its DSN was queued
+	stateDSNDiscarded copyState = "waived"  // its DSN was discarded
+	stateFailedNoDSN  copyState = "nobody"  // failed, and no DSN is required
+	statePurged       copyState = "gone"    // deleted permanently
+	stateDelivered    copyState = "done"
+	stateMoved        copyState = "renamed" // continues in another queue or under another ID
 
-	stateFetched copyState = "collected" // by its customer
-	stateDeleted copyState = "deleted"   // by him
+	stateFetched copyState = "collected" // fetched by the customer
+	stateDeleted copyState = "deleted"   // deleted by the customer
 )
 
-// copyStatus is what became of a copy.
+// copyStatus is the model's record of what happened to a copy.
 type copyStatus struct {
 	state        copyState
 	sent         bool
-	notInHistory bool // the history has it where it was before
+	notInHistory bool // the history still shows it as queued
 
-	fetchedDuringPush bool // it was collected while a push was at work: its server may get it, too
+	fetchedDuringPush bool // fetched while a push was running, so it may be delivered as well
 }
 
-// message is one in a queue, or one that was removed from it.
+// message is the model of a message in a queue or in the trash.
 type message struct {
-	headers         string // that stand before the body
-	skipBytes       int64  // bytes of the body's beginning that are left out
+	headers         string // prepended to the body
+	skipBytes       int64  // omitted from the start of the body
 	body            string
-	bodyID          mail.ID // with which the body was stored: one that is sent again is stored again
+	bodyID          mail.ID // identifies the stored body; a resent message gets a new one
 	nullSender      bool
-	to              []mail.Recipient // that are left
+	to              []mail.Recipient // the remaining recipients
 	arrivedAt       mail.Time
 	expires         mail.Time
-	operatorChanged bool      // an operator did something to it
-	held            bool      // and that is, it is held
-	delayWarned     bool      // its sender was told so
-	forwarded       bool      // it came to a customer's address, and goes on to another
-	remainingTTL    mail.Time // of its life in quarantine, when it was removed
+	operatorChanged bool      // an operator has acted on it
+	held            bool      // it is on hold
+	delayWarned     bool      // its delay warning was issued or suppressed
+	forwarded       bool      // it is forwarded from a customer's address
+	remainingTTL    mail.Time // quarantine lifetime that was left when it was removed
 
-	rule      rulebook.ID // whose hold it is; 0: none's
-	suspended bool        // and that ends with the rule
+	rule      rulebook.ID // the rule that holds it; 0 if there is none
+	suspended bool        // the hold ends when that rule ends
 }
 
 func (m *message) data() string { return m.headers + m.body[m.skipBytes:] }
 func (m *message) size() int64  { return int64(len(m.data())) }
 
+// stagedBody is the model of a body that is waiting for its envelope.
 type stagedBody struct {
 	content string
 	chunks  int
 	until   mail.Time
 }
 
-// pendingDSN is an owed bounce.
+// pendingDSN is the model of a spool.PendingDSN.
 type pendingDSN struct {
 	to      []mail.Address
 	settled bool
@@ -86,24 +87,24 @@ type spoolModel struct {
 	rules   *ruleModel
 	folders *folderModel
 
-	ignoreQuota   bool            // a letter is queued whatever the quota
-	lifetimes     spool.Lifetimes // of recipientDomain
+	ignoreQuota   bool            // set while enqueuing mail that is exempt from the quota, such as a notice
+	lifetimes     spool.Lifetimes // the lifetimes of recipientDomain
 	copies        map[copyKey]copyStatus
 	queues        map[spool.Item]*message
 	trash         map[spool.Item]*message
 	trashExpiry   map[spool.Item]mail.Time
-	bounced       map[copyKey]bool // what is in the trash because it failed
+	bounced       map[copyKey]bool // copies that are in the trash because they bounced
 	claims        map[spool.QueueName]spool.ActiveClaim
-	holds         map[spool.QueueName]mail.Time // 0: for ever
+	holds         map[spool.QueueName]mail.Time // expiry of each queue hold; 0 means indefinite
 	suspensions   map[spool.Scope]mail.Time
 	staged        map[spool.BodyID]*stagedBody
-	pendingDSNs   map[spool.DSNKey]pendingDSN // those that were read for a Settles or Waive
-	debounceStart map[mail.Login]mail.Time    // when a login last found mail
-	loginTriggers map[mail.Login]int          // such logins
-	loginClaims   map[mail.Login]int          // claims that were granted for a login
-	nasSessions   map[string]bool             // of access servers, heard of
-	sessionIDs    map[uint64]bool             // of push sessions
-	maxRetry      int64                       // the longest Retry so far, µs
+	pendingDSNs   map[spool.DSNKey]pendingDSN // only DSNs that were read for Enqueue.SettlesDSN or DiscardDSN
+	debounceStart map[mail.Login]mail.Time    // when a login last triggered delivery
+	loginTriggers map[mail.Login]int          // number of logins that triggered delivery
+	loginClaims   map[mail.Login]int          // number of claims granted with CauseLogin
+	nasSessions   map[string]bool             // RADIUS sessions seen so far
+	sessionIDs    map[uint64]bool             // delivery session IDs seen so far
+	maxRetry      int64                       // the longest Settings.Retry so far, in microseconds
 	grace         graceModel
 }
 
@@ -148,7 +149,7 @@ func (m *spoolModel) isSuspended(q spool.QueueName) bool {
 	return false
 }
 
-// totals is what an account's or a queue's messages are together.
+// totals returns the total size and number of the messages in the matching queues.
 func (m *spoolModel) totals(match func(spool.QueueName) bool) (bytes, messages int64) {
 	for it, msg := range m.queues {
 		if match(it.Queue) {
@@ -158,7 +159,7 @@ func (m *spoolModel) totals(match func(spool.QueueName) bool) (bytes, messages i
 	return bytes, messages
 }
 
-// usage is what counts for the quota: not what is in quarantine.
+// usage returns what counts toward an account's quota, which excludes the quarantine.
 func (m *spoolModel) usage(login mail.Login) (bytes, messages int64) {
 	return m.totals(func(q spool.QueueName) bool { return q.Login() == login && !q.IsQuarantine() })
 }
@@ -168,7 +169,7 @@ func (m *spoolModel) queueLen(q spool.QueueName) int64 {
 	return n
 }
 
-// checkQuota says whether an account has room.
+// checkQuota predicts whether q's account accepts size more bytes.
 func (m *spoolModel) checkQuota(q spool.QueueName, size int64) spool.Refusal {
 	login := q.Login()
 	if login == "" {
@@ -187,7 +188,7 @@ func (m *spoolModel) checkQuota(q spool.QueueName, size int64) spool.Refusal {
 	return spool.Accepted
 }
 
-// enqueue is a message that comes. copyOf gives what a target has for itself.
+// enqueue checks the reply to an enqueue command, and adds the message to the model.
 func (m *spoolModel) enqueue(index uint64, a spool.EnqueueFiltered, body []byte, r machine.Reply) {
 	c := a.Enqueue
 	content, invalid := string(body), int64(len(body)) != c.Size
@@ -256,9 +257,9 @@ func (m *spoolModel) enqueue(index uint64, a spool.EnqueueFiltered, body []byte,
 	}
 }
 
-// refusals says which targets of a message have no room.
+// refusals predicts the Refusal for each target of a message.
 func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
-	reserved := map[mail.Login]int64{} // what targets before took
+	reserved := map[mail.Login]int64{} // quota used by earlier targets
 	for i, t := range a.Enqueue.Targets {
 		login, size := t.Queue.Login(), sizeOf(a, i)
 		refusal := m.checkQuota(t.Queue, reserved[login]+size)
@@ -270,7 +271,7 @@ func (m *spoolModel) refusals(a spool.EnqueueFiltered) (out []spool.Refusal) {
 	return m.applyQuarantineLimits(a, out)
 }
 
-// bounce: the recipients that are left have failed.
+// bounce fails the remaining recipients of a message and removes it from its queue.
 func (m *spoolModel) bounce(it spool.Item, msg *message) {
 	for _, to := range msg.to {
 		m.failRecipient(it, msg, to)
@@ -287,21 +288,21 @@ func (m *spoolModel) failRecipient(it spool.Item, msg *message, to mail.Recipien
 	}
 }
 
-// trackDSN notes an owed bounce that somebody has read.
+// trackDSN records a pending DSN that a generator has read, so that settleDSN can check the command for it.
 func (m *spoolModel) trackDSN(dsn spool.PendingDSN) {
 	if _, ok := m.pendingDSNs[dsn.Key]; ok {
 		return
 	}
 	var d pendingDSN
 	for _, to := range dsn.To {
-		if to.Action != spool.NotifyDelayed { // that copy is in its queue
+		if to.Action != spool.NotifyDelayed { // a delayed copy is still queued
 			d.to = append(d.to, to.Address)
 		}
 	}
 	m.pendingDSNs[dsn.Key] = d
 }
 
-// pay: an owed bounce is queued, or dropped.
+// settleDSN models queuing or discarding a pending DSN, which must succeed only once.
 func (m *spoolModel) settleDSN(k spool.DSNKey, state copyState, err error) {
 	d, known := m.pendingDSNs[k]
 	expectErr(err, !known || d.settled, mail.NotFound)
@@ -335,7 +336,7 @@ func (m *spoolModel) stage(c spool.Stage, chunk []byte, r machine.Reply) {
 	}
 }
 
-// sortedItems gives the keys of a map in order.
+// sortedItems returns the keys of a map, sorted by ID and then by queue.
 func sortedItems[V any](in map[spool.Item]V) []spool.Item {
 	return slices.SortedFunc(maps.Keys(in), func(a, b spool.Item) int {
 		if a.ID != b.ID {

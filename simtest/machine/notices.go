@@ -10,14 +10,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// What customers are told of their quarantines.
+// This file generates and models quarantine digests, and models quota warnings.
 
-// digest writes to somebody what is kept from him, as the leader does; or it comes too late, or
-// with nonsense.
+// digest generates a quarantine digest, as the leader does. Some are stale or invalid.
 func (g *noticeGenerator) digest() proposal {
 	g.seq++
 	login := pick(g.rng, logins...)
-	for _, it := range sortedItems(g.spool.queues) { // mostly somebody who does not know all
+	for _, it := range sortedItems(g.spool.queues) { // prefer an account with unreported messages
 		if it.Queue.IsQuarantine() && it.ID > g.notices.digestCursor[it.Queue.Login()] && g.rng.IntN(4) > 0 {
 			login = it.Queue.Login()
 		}
@@ -30,14 +29,14 @@ func (g *noticeGenerator) digest() proposal {
 	}
 	switch g.rng.IntN(8) {
 	case 0:
-		c.After /= 2 // written before somebody else's
+		c.After /= 2 // stale: composed before another digest was applied
 	case 1:
 		c.Queue = pick(g.rng, c.Queue, spool.AccountQueue(login))
 	}
 	body := []byte(fmt.Sprintf("this is kept from you %d", g.seq))
 	c.Notice = spool.Enqueue{Size: int64(len(body)), Targets: []spool.Target{{Queue: pick(g.rng, spool.MailboxQueue(login), "out/x.example"),
 		To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example", Notify: mail.NotifyNever}}}}}
-	if g.rng.IntN(8) == 0 { // nothing is worth a letter
+	if g.rng.IntN(8) == 0 { // nothing to report
 		c.Notice, body = spool.Enqueue{}, nil
 	}
 	return proposal{c, body}
@@ -48,8 +47,8 @@ type noticeModel struct {
 	*baseModel
 	spool *spoolModel
 
-	warnedThreshold map[mail.Login]int     // the mark of his quota at which a customer stands
-	digestCursor    map[mail.Login]mail.ID // up to where of his quarantine a customer was told
+	warnedThreshold map[mail.Login]int     // each account's current quota warning threshold
+	digestCursor    map[mail.Login]mail.ID // the last quarantined message reported to each account
 }
 
 func newNoticeModel(base *baseModel, spoolState *spoolModel) *noticeModel {
@@ -61,7 +60,7 @@ func newNoticeModel(base *baseModel, spoolState *spoolModel) *noticeModel {
 	}
 }
 
-// digest: every customer is told once of each message.
+// digest checks that each quarantined message is reported to its account only once.
 func (m *noticeModel) digest(index uint64, c spool.Digest, body []byte, r machine.Reply) {
 	login := c.Queue.Login()
 	_, exists := m.accounts[login]
@@ -83,7 +82,7 @@ func (m *noticeModel) digest(index uint64, c spool.Digest, body []byte, r machin
 	}
 }
 
-// checkDigests: what customers were told is noted, and nothing of those who have gone.
+// checkDigests compares the digest positions with the model, in which a removed account has none.
 func (m *noticeModel) checkDigests(node *replica) {
 	for _, login := range logins {
 		d, err := node.spool().DigestPosition(spool.QuarantineQueue(login))
@@ -94,13 +93,13 @@ func (m *noticeModel) checkDigests(node *replica) {
 	}
 }
 
-// quotaThreshold is the one at which an account stands now.
+// quotaThreshold returns the warning threshold that an account has currently reached.
 func (m *noticeModel) quotaThreshold(login mail.Login) int {
 	used, _ := m.spool.usage(login)
 	return quota.Threshold(used, m.settings.Limits.QuotaOf(&directory.Account{Quota: m.accounts[login]}), m.warnedThreshold[login])
 }
 
-// warn: everybody hears once of each mark that he has reached.
+// sendQuotaWarning checks that a customer is warned once for each threshold that they reach.
 func (m *noticeModel) sendQuotaWarning(index uint64, c machine.SendQuotaWarning, body []byte, r machine.Reply) {
 	_, exists := m.accounts[c.Login]
 	if !exists || m.quotaThreshold(c.Login) != c.Threshold || c.Threshold == m.warnedThreshold[c.Login] {

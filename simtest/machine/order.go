@@ -9,7 +9,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// placeOrder is a customer who pays for more room. Sometimes nobody is told of it.
+// placeOrder generates a customer's order for a larger quota, sometimes without a notice.
 func (g *accountGenerator) placeOrder() proposal {
 	c := machine.PlaceOrder{Put: g.putAccount(pick(g.rng, logins...), pick(g.rng, int64(0), 4000, 8000)).payload.(directory.PutAccounts), Offer: "More room", Price: "2.50 a month"}
 	body := []byte(fmt.Sprintf("an order %d", g.seq))

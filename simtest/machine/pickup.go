@@ -9,8 +9,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// pickupCommand is a message that a node finds in a file. Sometimes it has died before it could remove
-// the file, and finds it once more.
+// pickupCommand generates the command for a message found in a pickup file. File names sometimes repeat, as when a
+// node crashes before deleting the file and finds it again.
 func (g *relayGenerator) pickupCommand(c machine.EnqueueRelayed, body []byte) proposal {
 	pickup := relay.Pickup{Node: "n1", Name: fmt.Sprint("file", g.rng.IntN(g.seq+1))}
 	if g.rng.IntN(2) == 0 {
@@ -23,7 +23,7 @@ func (g *relayGenerator) pickupCommand(c machine.EnqueueRelayed, body []byte) pr
 type pickupModel struct {
 	limits *limitsModel
 
-	accepted map[string]bool // files of local programs
+	accepted map[string]bool // names of the files already enqueued
 }
 
 func newPickupModel(limits *limitsModel) *pickupModel {
@@ -33,7 +33,7 @@ func newPickupModel(limits *limitsModel) *pickupModel {
 	}
 }
 
-// collect: what is in a file is kept once.
+// enqueue checks that the message in a pickup file is stored only once.
 func (m *pickupModel) enqueue(index uint64, c machine.EnqueuePickup, body []byte, r machine.Reply) {
 	if m.accepted[c.Pickup.Name] {
 		expectErr(r.Err, true, mail.Exists)

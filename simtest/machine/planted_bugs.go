@@ -10,23 +10,22 @@ import (
 	"bsmtpd/spool"
 )
 
-// plantedBugs are bugs that a run is to find. They sit at seams that the machine has
-// anyway: its transaction, the commands it is given, the log, and what a replica is
-// restored from. Both replicas have them alike where nothing else is said, so it is not
-// their difference that gives them away.
+// plantedBugs selects deliberate bugs that a run must detect. They are injected at the state machine's existing
+// boundaries: its transaction, its commands, the log, and the snapshot from which a replica is restored. Unless
+// noted otherwise, both replicas have the same bug, so comparing them does not reveal it.
 type plantedBugs struct {
-	ackEarly     bool // a command is answered before its entry is in the log
-	skipSchedule bool // a row of the schedule is not written
-	refundTwice  bool // what leaves a queue is taken off the usage twice
-	settleUnsent bool // a message counts as sent that was not sent
-	keepCharge   bool // what leaves a queue stays charged
-	applyTwice   bool // an entry that was applied is applied again after a restart
-	readClock    bool // each replica writes what its own clock says
-	loseRecord   bool // a snapshot misses a row
-	hideRecord   bool // rows that all share are written where each has its own
+	ackEarly     bool // a command is acknowledged before its log entry is durable
+	skipSchedule bool // a schedule record is not written
+	refundTwice  bool // a message that leaves a queue is refunded twice
+	settleUnsent bool // an unsent message is settled as sent
+	keepCharge   bool // a message that leaves a queue is not refunded
+	applyTwice   bool // the last entry is applied again after a restart
+	readClock    bool // each replica stores a time from its own clock
+	loseRecord   bool // a snapshot lacks a record
+	hideRecord   bool // replicated records are written under the replica-local prefix
 }
 
-// bugInterval is how many entries lie between two that a bug strikes.
+// bugInterval is the distance between the log entries that faultyTx affects.
 const bugInterval = 13
 
 func (p *plantedBugs) wrap(tx kv.Tx, index uint64, replica string) kv.Tx {
@@ -36,7 +35,7 @@ func (p *plantedBugs) wrap(tx kv.Tx, index uint64, replica string) kv.Tx {
 	return &faultyTx{tx, p, replica}
 }
 
-// corruptSnapshot is what a replica is restored from.
+// corruptSnapshot deletes a message record from a restored replica if loseRecord is set.
 func (p *plantedBugs) corruptSnapshot(tx kv.Tx, src kv.Reader) error {
 	if p == nil || !p.loseRecord {
 		return nil
@@ -48,7 +47,7 @@ func (p *plantedBugs) corruptSnapshot(tx kv.Tx, src kv.Reader) error {
 	return err
 }
 
-// faultyTx is a transaction that does not do all that it is told.
+// faultyTx is a transaction that drops or alters some writes, according to the planted bugs.
 type faultyTx struct {
 	kv.Tx
 	bugs    *plantedBugs
@@ -63,7 +62,7 @@ func (f *faultyTx) Set(key, value []byte) error {
 	case f.bugs.readClock && hasPrefix(key, "q/"):
 		var q spool.Queue
 		must(kv.Decode(value, &q))
-		q.LastAttempt = q.LastAttempt.Add(time.Duration(f.replica[0]) * time.Microsecond) // how their clocks differ
+		q.LastAttempt = q.LastAttempt.Add(time.Duration(f.replica[0]) * time.Microsecond) // simulates a different clock on each replica
 		return f.Tx.Set(key, kv.Encode(&q))
 	case f.bugs.hideRecord && hasPrefix(key, "z/"):
 		return f.Tx.Set([]byte(spool.LocalPrefix+string(key[2:])), value)
@@ -83,7 +82,7 @@ func (f *faultyTx) Delete(key []byte) error {
 	return f.Tx.Delete(key)
 }
 
-// setUsage writes an account's usage, wrongly where it becomes less.
+// setUsage stores an account's usage, applying the planted bugs to refunds.
 func (f *faultyTx) setUsage(key []byte, next quota.Usage) error {
 	before, err := quota.Get(f.Tx, mail.Login(key[2:]))
 	must(err)
@@ -102,7 +101,7 @@ func (f *faultyTx) setUsage(key []byte, next quota.Usage) error {
 	return f.Tx.Set(key, kv.Encode(next))
 }
 
-// corruptSettle lets a report of a session also speak of a message that it has not sent.
+// corruptSettle sometimes adds a Sent result for a message that the session has not sent, if settleUnsent is set.
 func (p *plantedBugs) corruptSettle(c *spool.Settle, reader spool.Reader, wasSent func(mail.ID) bool) {
 	if p == nil || !p.settleUnsent || len(c.Results) == 0 || c.Session%3 != 0 {
 		return
@@ -122,7 +121,7 @@ func (p *plantedBugs) corruptSettle(c *spool.Settle, reader spool.Reader, wasSen
 	must(err)
 }
 
-// rewindApplied lets a machine forget that it has applied its last entry.
+// rewindApplied decrements the stored applied index, so that the last entry is applied again.
 func rewindApplied(tx kv.Tx) error {
 	key := []byte("0/applied")
 	v, err := tx.Get(key)

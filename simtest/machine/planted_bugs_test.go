@@ -7,11 +7,10 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// maxPlantedSeeds is within how many runs a planted bug must be found.
+// maxPlantedSeeds is the number of runs within which a planted bug must be found.
 const maxPlantedSeeds = 200
 
-// The checks bite: each bug that is planted is found, and by the promise that it
-// breaks.
+// The checks are effective: each planted bug is detected as a violation of the invariant that it breaks.
 func TestPlantedBugsAreFound(t *testing.T) {
 	tier.NoRace(t)
 	for _, bug := range []struct {

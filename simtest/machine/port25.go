@@ -14,48 +14,50 @@ import (
 	"bsmtpd/spool"
 )
 
-// Port 25 and its cases. The model knows of each block why it is there, and what alone may end it.
+// This file generates and models port 25 exceptions and abuse cases. The model records the cause of each block, and
+// the only conditions under which it may be lifted.
 
-// accessTypes are those of the accounts that dial in.
+// accessTypes gives the access type of the dial-up accounts.
 var accessTypes = map[mail.Login]directory.Access{"anna": directory.AccessDialup}
 
-// caseKey is a case.
+// caseKey identifies a case, or a notice, by account and number.
 type caseKey struct {
 	login  mail.Login
 	number int
 }
 
-// blockCause is why it blocks.
+// blockCause is the reason why a case blocks an account.
 type blockCause struct {
 	address      netip.Addr
 	hasComplaint bool
-	relayedForms []int // the forms whose messages have arrived
+	relayedForms []int // the forms of the relay test whose messages arrived
 }
 
-// accountAddr is an address of an account.
+// accountAddr is one IP address of an account.
 type accountAddr struct {
 	login   mail.Login
 	address netip.Addr
 }
 
-// relayTest is a test that has begun.
+// relayTest is an open relay test that has started.
 type relayTest struct {
 	accountAddr
-	queueEmptied bool // who asked for it had emptied the queue
+	queueEmptied bool // the requester confirmed that the server's queue was emptied
 	reportedAt   mail.Time
 	report       port25.ReportTest
 	confirmed    bool
 }
 
+// port25Model predicts the port 25 exceptions, relay tests and blocks.
 type port25Model struct {
 	*baseModel
 	spool *spoolModel
 
 	causes       map[caseKey]*blockCause
 	granted      map[accountAddr]bool
-	queueEmptied map[accountAddr]bool  // of the test that is wanted
-	tests        map[string]*relayTest // by token; the latest of each line
-	notified     map[caseKey]bool      // letters, by their numbers
+	queueEmptied map[accountAddr]bool  // for requested tests that have not started
+	tests        map[string]*relayTest // by token; only the latest test of each address
+	notified     map[caseKey]bool      // notices sent, by notice number
 }
 
 func newPort25Model(base *baseModel, spoolState *spoolModel) *port25Model {
@@ -78,11 +80,11 @@ func (m *port25Model) removeAccount(login mail.Login) {
 	maps.DeleteFunc(m.notified, func(k caseKey, _ bool) bool { return k.login == login })
 }
 
-// stepPort25 takes some steps in a row.
+// stepPort25 submits several port 25 commands in a row.
 func (sim *simulation) stepPort25() {
 	for range 6 {
 		sim.submit(sim.port25Gen.next())
-		sim.checkPort25() // the next test takes the place of the one that has lifted a block
+		sim.checkPort25() // check now, because the next test replaces a test that has lifted a block
 	}
 }
 
@@ -92,7 +94,8 @@ type port25Generator struct {
 	node *replica
 }
 
-// next is mostly the next step of what an account is in the middle of, for a block is far from the beginning.
+// next generates a port 25 command. It usually continues the account's current workflow, because reaching a block
+// takes many steps.
 func (g *port25Generator) next() proposal {
 	login := pick(g.rng, logins[0], logins[0], logins[0], pick(g.rng, logins...))
 	a := netip.AddrFrom4([4]byte{203, 0, 113, login[0]})
@@ -147,7 +150,7 @@ func (g *port25Generator) notice(login mail.Login, number int) proposal {
 		Targets: []spool.Target{{Queue: spool.MailboxQueue(login), To: []mail.Recipient{{Address: mail.Address(login) + "@provider.example"}}}}}}, body}
 }
 
-// notified: no letter is written twice.
+// applyNotice checks that no port 25 notice is sent twice.
 func (m *port25Model) applyNotice(index uint64, c machine.SendPort25Notice, body []byte, r machine.Reply) {
 	if r.Err != nil {
 		expectErr(r.Err, true, mail.NotFound)
@@ -162,7 +165,7 @@ func (m *port25Model) applyNotice(index uint64, c machine.SendPort25Notice, body
 	m.spool.ignoreQuota = false
 }
 
-// apply takes what a command that was not refused means for blocks.
+// apply updates the exceptions, tests and block causes after a successful command.
 func (m *port25Model) apply(command port25.Command, r machine.Reply) {
 	if r.Err != nil {
 		return
@@ -200,11 +203,11 @@ func (m *port25Model) apply(command port25.Command, r machine.Reply) {
 	}
 }
 
-// isResolved reports whether the reason of a block has gone: nobody has complained, and the latest test, for which the
-// queue was emptied, has met a server that refuses, or of which nothing has arrived in an hour. One that takes the
-// plain form, or one that it has relayed, does not refuse.
+// isResolved reports whether the cause of a block is gone. There must be no complaint, and the queue must have been
+// emptied for the latest test. In that test, either the server refused every form, or no accepted message arrived
+// within an hour. A server that accepts the plain form, or a form that it relayed before, does not pass.
 func (m *port25Model) isResolved(k caseKey, cause *blockCause) bool {
-	for _, p := range m.tests { // one at most is of that line
+	for _, p := range m.tests { // at most one test is for this address
 		if p.accountAddr == (accountAddr{k.login, cause.address}) {
 			accepts := slices.ContainsFunc(p.report.AcceptedForms, func(form int) bool { return form == 1 || slices.Contains(cause.relayedForms, form) })
 			return !cause.hasComplaint && p.queueEmptied && !p.confirmed && !accepts && p.reportedAt != 0 && p.report.Inconclusive == "" &&
@@ -214,8 +217,8 @@ func (m *port25Model) isResolved(k caseKey, cause *blockCause) bool {
 	return false
 }
 
-// checkPort25: a block is never lifted by itself before its reason has gone, and the export has nothing else than
-// what is granted and not blocked.
+// checkPort25 checks that no block is lifted automatically while its cause remains, and that the export lists only
+// addresses that are granted and not blocked (invariant 12).
 func (sim *simulation) checkPort25() {
 	b, reader := sim.model.port25, port25.Reader{R: sim.node.store}
 	var liftedEarly []string

@@ -9,9 +9,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// What the filter brings: mail with header fields for each queue, and the quarantine.
+// This file generates and models filtered mail, with its per-queue headers, and the quarantine.
 
-// filteredMessage is a letter that the filter has looked at.
+// filteredMessage generates a message that has passed through the filter, with random headers and quarantine
+// targets.
 func (g *spoolGenerator) filteredMessage() proposal {
 	c, body := g.newEnqueue()
 	a := spool.EnqueueFiltered{Enqueue: c}
@@ -21,7 +22,7 @@ func (g *spoolGenerator) filteredMessage() proposal {
 	}
 	for i := range *targets {
 		q := pick(g.rng, quarantines...)
-		if login := (*targets)[i].Queue.Login(); login != "" && g.rng.IntN(2) == 0 { // beside others of the same customer
+		if login := (*targets)[i].Queue.Login(); login != "" && g.rng.IntN(2) == 0 { // use the same account's quarantine
 			q = spool.QuarantineQueue(login)
 		}
 		switch {
@@ -40,7 +41,7 @@ func (g *spoolGenerator) filteredMessage() proposal {
 		if g.rng.IntN(40) == 0 {
 			c.PrependHeaders = "X-Cut: of"
 		}
-		if g.rng.IntN(4) == 0 { // Fields have the beginning of the text otherwise
+		if g.rng.IntN(4) == 0 { // PrependHeaders replaces the start of the body
 			c.SkipBytes = int64(g.rng.IntN(len(c.PrependHeaders) + 1 + g.rng.IntN(2)))
 		}
 		if target.Queue.IsQuarantine() {
@@ -54,7 +55,8 @@ func (g *spoolGenerator) filteredMessage() proposal {
 	return g.relayGen.enqueueCommand(a, body)
 }
 
-// releaseQuarantine releases some of what is in quarantine, for all of its recipients or some.
+// releaseQuarantine generates a command that releases a few quarantined messages, for all or some of their
+// recipients.
 func (g *spoolGenerator) releaseQuarantine() proposal {
 	c := spool.ReleaseQuarantine{By: "op"}
 	quarantined := slices.DeleteFunc(sortedItems(g.spool.queues), func(it spool.Item) bool { return !it.Queue.IsQuarantine() })
@@ -67,7 +69,7 @@ func (g *spoolGenerator) releaseQuarantine() proposal {
 		targets := []spool.Target{{Queue: spool.AccountQueue(login)}, {Queue: spool.MailboxQueue(login)}}
 		if msg := g.spool.queues[it.Item]; msg != nil {
 			for _, to := range msg.to {
-				n := g.rng.IntN(5) * 2 / 5 // the greater part is pushed
+				n := g.rng.IntN(5) * 2 / 5 // favor the account queue over the mailbox
 				if g.rng.IntN(5) > 0 {
 					targets[n].To = append(targets[n].To, to)
 				}
@@ -79,15 +81,16 @@ func (g *spoolGenerator) releaseQuarantine() proposal {
 	return proposal{payload: c}
 }
 
-// stepDowngrade is the way to the release before, whose nodes are upgraded again at once. Of mail
-// that was returned it makes mail that was removed, which is told in package spool.
+// stepDowngrade downgrades the cluster, after which the nodes count as upgraded again. It does nothing while
+// bounced mail is in the trash, because a downgrade turns that into removed mail, which the tests of package spool
+// cover.
 func (sim *simulation) stepDowngrade() {
 	if len(sim.model.spool.bounced) == 0 {
-		sim.submit(proposal{payload: machine.Downgrade{By: "op", AfterLogin: pick(sim.rng, "", logins[0]), Limit: 100 * machine.DowngradeBatch}}) // all at once
+		sim.submit(proposal{payload: machine.Downgrade{By: "op", AfterLogin: pick(sim.rng, "", logins[0]), Limit: 100 * machine.DowngradeBatch}}) // in a single batch
 	}
 }
 
-// copyOf is what a target of a message has for itself.
+// copyOf returns the Copy for target i, or the zero Copy if there is none.
 func copyOf(a spool.EnqueueFiltered, i int) spool.Copy {
 	if a.Copies == nil {
 		return spool.Copy{}
@@ -99,15 +102,15 @@ func isValidCopy(c spool.Copy, bodySize int64) bool {
 	return (c.PrependHeaders == "" || c.PrependHeaders[len(c.PrependHeaders)-1] == '\n') && c.SkipBytes <= min(bodySize, int64(len(c.PrependHeaders)))
 }
 
-// sizeOf is how many bytes a message has for one of its targets.
+// sizeOf returns the size in bytes of the message as target i receives it.
 func sizeOf(a spool.EnqueueFiltered, i int) int64 {
 	c := copyOf(a, i)
 	return a.Enqueue.Size + int64(len(c.PrependHeaders)) - c.SkipBytes
 }
 
-// applyQuarantineLimits brings the rooms of quarantines into what the accounts say. They count only
-// where nobody else gets the message; and then all of it is refused if a part is: a sender, who
-// may be another than he says, would have to be told of that, or nobody could be.
+// applyQuarantineLimits adjusts the quota results for the quarantines' size limits, which apply only if no other
+// queue accepts the message. In that case, the refusal of another target also refuses the whole message. Otherwise
+// a possibly forged sender would get a bounce, or the mail would be lost without one.
 func (m *spoolModel) applyQuarantineLimits(a spool.EnqueueFiltered, quotaRefusals []spool.Refusal) []spool.Refusal {
 	refusals, fits, otherRefused := slices.Clone(quotaRefusals), false, false
 	for i, t := range a.Enqueue.Targets {
@@ -158,7 +161,8 @@ func (m *spoolModel) releaseQuarantine(c spool.ReleaseQuarantine, out spool.ActR
 	}
 }
 
-// releaseTo brings some recipients of a quarantined message to a queue; false: there is no room.
+// releaseTo moves the recipients in t from a quarantined message to t's queue. It returns false if the quota check
+// refuses the message.
 func (m *spoolModel) releaseTo(release spool.ReleaseItem, msg *message, t spool.Target) bool {
 	released := &message{headers: release.PrependHeaders, skipBytes: release.SkipBytes, body: msg.body, bodyID: msg.bodyID, nullSender: msg.nullSender, arrivedAt: msg.arrivedAt, operatorChanged: true}
 	var rest []mail.Recipient
@@ -186,13 +190,14 @@ func (m *spoolModel) releaseTo(release spool.ReleaseItem, msg *message, t spool.
 	return true
 }
 
-// former: the release before knows neither.
+// downgrade clears the fields that builds at an older protocol version do not support.
 func (m *message) downgrade() {
 	m.headers, m.skipBytes, m.delayWarned, m.forwarded = "", 0, false, false
 }
 
-// stepBack: no message has fields, and what was in quarantine, or removed from there, is in the
-// trash of the account's queue. Where another part of the message waits it has an ID of its own.
+// downgrade models a downgrade. Messages lose their prepended headers. Mail in a quarantine or its trash moves to
+// the trash of the account's queue. A trash entry gets a new ID if the message is still queued there for other
+// recipients.
 func (m *spoolModel) downgrade(index uint64) {
 	created := 0
 	moveToTrash := func(it spool.Item, msg *message, until mail.Time) {
@@ -228,7 +233,7 @@ func (m *spoolModel) downgrade(index uint64) {
 	}
 }
 
-// sortByQueue is the order of rows.
+// sortByQueue stably sorts items by queue. For items sorted by ID, this gives the key order of their records.
 func sortByQueue(items []spool.Item) []spool.Item {
 	slices.SortStableFunc(items, func(a, b spool.Item) int { return slices.Compare([]byte(a.Queue), []byte(b.Queue)) })
 	return items

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// forwardQuarantined releases a message for one of its recipients, whose mail goes on to others.
+// forwardQuarantined generates a command that releases a quarantined message to a recipient's forwarding addresses.
 func (g *spoolGenerator) forwardQuarantined() proposal {
 	g.seq++
 	c := spool.ForwardQuarantined{Item: spool.Item{Queue: quarantines[0], ID: 77}, Recipient: "nobody@example.com", By: "op"}
@@ -37,7 +37,8 @@ func (g *spoolGenerator) forwardQuarantined() proposal {
 	return proposal{payload: machine.ForwardQuarantined{Release: c}}
 }
 
-// sendOn: all who are to get the message have room, or it stays where it is.
+// forwardQuarantined checks that a message is forwarded only if every target accepts it, and otherwise stays in the
+// quarantine.
 func (m *limitsModel) forwardQuarantined(index uint64, c spool.ForwardQuarantined, r machine.Reply) {
 	msg := m.spool.queues[c.Item]
 	matches := func(to mail.Recipient) bool { return to.Address == c.Recipient }

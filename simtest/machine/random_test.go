@@ -18,7 +18,7 @@ var (
 	firstSeed = flag.Uint64("first", 1, "the seed of the first of them; the next one has the next seed")
 )
 
-// stepsPerRun is how much happens to a town.
+// stepsPerRun is the number of random steps in one simulation.
 const stepsPerRun = 250
 
 func seeds(n uint64) []uint64 {
@@ -32,8 +32,8 @@ func seeds(n uint64) []uint64 {
 	return out
 }
 
-// TestRandom lets towns live with everything that can happen, by chance. One that
-// finds a promise broken says its seed; -seed N gives the same run to the bit.
+// TestRandom runs simulations with random commands and faults. A failing run prints its seed, and -seed N
+// reproduces it exactly.
 func TestRandom(t *testing.T) {
 	tier.NoRace(t)
 	start := time.Now()
@@ -50,7 +50,8 @@ func TestRandom(t *testing.T) {
 	for _, s := range seeds(*runCount) {
 		run(s)
 	}
-	// Some kinds need many steps before them, and each new kind changes what all seeds draw.
+	// Add runs until every command kind has succeeded. Some kinds need many preceding steps, and each new kind
+	// changes what every seed generates.
 	neverSucceeded := func(kind uint64) bool { return total.kinds[kind] == total.refused[kind] }
 	for *seed == 0 && !t.Failed() && runs < max(5**runCount, 1000) && slices.ContainsFunc(slices.Collect(maps.Keys(known)), neverSucceeded) {
 		run(*firstSeed + runs)
@@ -69,8 +70,8 @@ func TestRandom(t *testing.T) {
 	}
 }
 
-// The same seed gives the same run: to the bit, but where a replica has a real
-// database (newSimulation), which flushes when it likes.
+// The same seed gives exactly the same run, unless a replica uses pebble (see newSimulation), whose flushes are not
+// deterministic.
 func TestSameSeedGivesSameRun(t *testing.T) {
 	tier.NoRace(t)
 	for s := uint64(1); s <= 8; s++ {
@@ -104,7 +105,7 @@ func (s *stats) add(o stats) {
 	}
 }
 
-// String is what was covered.
+// String summarizes the commands and faults that the runs have covered.
 func (s stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d entries\ncommands by kind (refused):", s.entries)

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// What the relay brings: mail that customers send, and the servers that may send it.
+// This file generates and models mail that customers relay, and the servers that may send it.
 
 // relayGenerator generates commands for outbound mail: sending servers, limits, credentials, keys and forwards.
 type relayGenerator struct {
@@ -21,7 +21,7 @@ type relayGenerator struct {
 	node     *replica
 }
 
-// enqueueCommand is a message as newer nodes propose it, or as older ones do.
+// enqueueCommand wraps a message in a randomly chosen enqueue command, as proposed by current or older nodes.
 func (g *relayGenerator) enqueueCommand(a spool.EnqueueFiltered, body []byte) proposal {
 	hasSender := slices.ContainsFunc(a.Copies, func(c spool.Copy) bool { return c.Sender != nil })
 	if g.rng.IntN(3) == 0 && !hasSender {
@@ -37,7 +37,7 @@ func (g *relayGenerator) enqueueCommand(a spool.EnqueueFiltered, body []byte) pr
 	return proposal{c, body}
 }
 
-// miscCommand is a command about what customers may send.
+// miscCommand generates a command from one of the smaller generators, most of which concern outbound mail.
 func (sim *simulation) miscCommand() proposal {
 	return pick(sim.rng,
 		sim.relayGen.serverCommand,
@@ -57,7 +57,7 @@ func (sim *simulation) miscCommand() proposal {
 	)()
 }
 
-// serverCommand lets a customer's server send, or not any more.
+// serverCommand generates a command that registers or removes a customer's sending server.
 func (g *relayGenerator) serverCommand() proposal {
 	login, name := pick(g.rng, logins...), pick(g.rng, "198.51.100.1", "198.51.100.2", "office", "no name")
 	if g.rng.IntN(3) == 0 {
@@ -67,7 +67,7 @@ func (g *relayGenerator) serverCommand() proposal {
 	return proposal{payload: relay.PutServer{Login: login, Name: name, MaxServers: pick(g.rng, 1, 3), By: "op"}}
 }
 
-// pickServer is mostly a server that is there, if there is one.
+// pickServer usually returns a registered server if there is one, and otherwise fallback.
 func (g *relayGenerator) pickServer(fallback relay.Client) relay.Client {
 	for _, login := range logins {
 		for _, name := range []string{"198.51.100.1", "198.51.100.2", "office"} {
@@ -79,7 +79,7 @@ func (g *relayGenerator) pickServer(fallback relay.Client) relay.Client {
 	return fallback
 }
 
-// serverSet are those that may send, by account and name.
+// serverSet is the set of registered sending servers, keyed by account and name.
 type serverSet map[relay.Client]bool
 
 // relayClientModel predicts the customers' sending servers, their credentials and their blocklist entries.
@@ -89,7 +89,7 @@ type relayClientModel struct {
 
 	servers  serverSet
 	secrets  secretMap
-	listings map[relay.Client]listing // of block lists
+	listings map[relay.Client]listing // DNSBL status of each server
 }
 
 func newRelayClientModel(base *baseModel, spoolState *spoolModel) *relayClientModel {
@@ -141,7 +141,7 @@ func (m *relayClientModel) removeServer(c relay.RemoveServer, err error) {
 	}
 }
 
-// removeAccount forgets the servers of an account that has gone.
+// removeAccount deletes the servers of a removed account.
 func (s serverSet) removeAccount(login mail.Login) {
 	for c := range s {
 		if c.Login == login {

@@ -16,7 +16,7 @@ import (
 
 type screenedReassign = machine.Screened[machine.MirroredReassign]
 
-// retainedDomain models the data that is kept of a domain for its former owner.
+// retainedDomain models the data of a removed domain that is kept for its former owner.
 type retainedDomain struct {
 	until      mail.Time
 	keys       []signingKey
@@ -84,7 +84,7 @@ func newOwnershipModel(base *baseModel, rules *ruleModel, spoolState *spoolModel
 	}
 }
 
-// retain saves a domain's data before detachDomain forgets it.
+// retain saves a domain's data before detachDomain deletes it.
 func (m *ownershipModel) retain(name mail.Domain) {
 	login := m.domains[name]
 	if login == "" || m.settings.Spool.TrashRetention == 0 {

@@ -19,7 +19,7 @@ var record = flag.Bool("record", false, "write the recording of this build's pro
 const (
 	oldestRecording = 13 // protocol version
 	recordedRuns    = 40
-	hashInterval    = 20 // entries
+	hashInterval    = 20 // log entries between state hashes
 )
 
 // recordedRun is the log of one simulation run, with the state hashes of the build that recorded it.

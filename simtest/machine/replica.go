@@ -9,7 +9,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// replica is a machine on its rows.
+// replica is a state machine with its store.
 type replica struct {
 	name string
 	store
@@ -32,7 +32,7 @@ func (r *replica) load() {
 	r.m = m
 }
 
-// apply applies an entry. An entry that was applied before gives no replies.
+// apply applies a log entry. An entry that was already applied yields no replies.
 func (r *replica) apply(index uint64, entry []byte) (replies []machine.Reply, effects []spool.Effect) {
 	must(r.update(func(tx kv.Tx) error {
 		result, err := r.m.Apply(r.bugs.wrap(tx, index, r.name), machine.Position{Index: index}, entry)
@@ -42,12 +42,12 @@ func (r *replica) apply(index uint64, entry []byte) (replies []machine.Reply, ef
 	return replies, effects
 }
 
-// skip notes an entry of Raft's own.
+// skip advances the applied index past an internal Raft entry.
 func (r *replica) skip(index uint64) {
 	must(r.update(func(tx kv.Tx) error { return r.m.Skip(tx, index) }))
 }
 
-// crash is a power failure; the log has to be brought again.
+// crash simulates a power failure and restart. The caller must then replay the log.
 func (r *replica) crash(rng *rand.Rand) {
 	after := r.crashClone(rng)
 	r.close()
@@ -55,7 +55,7 @@ func (r *replica) crash(rng *rand.Rand) {
 	r.load()
 }
 
-// restore makes the replica a copy of another, as it was at its last flush.
+// restore replaces r's state with that of src at its last flush.
 func (r *replica) restore(src *replica) {
 	r.close()
 	r.store = src.snapshot()
@@ -69,8 +69,8 @@ func (r *replica) hash() string {
 	return fmt.Sprintf("%x", h[:8])
 }
 
-// checkShared: whatever a command writes is compared. A replica whose bodies stand in rows
-// has none of its own, so one that machine.Hash passes over was hidden from it by mistake.
+// checkShared checks that the replica comparison covers every record that commands write. A replica that stores its
+// bodies inline has no local records, so any record that machine.Hash skips is excluded by mistake.
 func (r *replica) checkShared() {
 	var err error
 	for k, v := range r.Scan([]byte{0}, []byte{0xff}, &err) {

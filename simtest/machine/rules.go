@@ -11,16 +11,16 @@ import (
 	"bsmtpd/spool"
 )
 
-// Operators make rules. Which mail these match is not the machine's business.
+// This file generates and models operator rules. Matching rules against mail happens outside the state machine.
 
-// ruleModel is the rules of a model.
+// ruleModel predicts the operator rules.
 type ruleModel struct {
 	*baseModel
 	membership *membershipModel
 
 	lastID   rulebook.ID
 	byID     map[rulebook.ID]*rulebook.Rule
-	admitted map[rulebook.ID][]mail.Time // what limits have let pass
+	admitted map[rulebook.ID][]mail.Time // when each rate limit admitted a message
 }
 
 func newRuleModel(base *baseModel, members *membershipModel) *ruleModel {
@@ -52,7 +52,7 @@ type ruleGenerator struct {
 	spoolGen *spoolGenerator
 }
 
-// next is a step in the life of a rule, mostly of one that is there.
+// next generates a command that adds, changes or applies a rule, usually an existing one.
 func (g *ruleGenerator) next() proposal {
 	ids := slices.Sorted(maps.Keys(g.rules.byID))
 	pickID := func() rulebook.ID { return pick(g.rng, append(ids, ids[len(ids)-1], g.rules.lastID+1)...) }
@@ -90,7 +90,7 @@ func (g *ruleGenerator) next() proposal {
 	return proposal{c, body}
 }
 
-// activeRule is nil where a rule has ended, or there is none.
+// activeRule returns the rule with the given ID, or nil if it has ended or does not exist.
 func (m *ruleModel) activeRule(id rulebook.ID) *rulebook.Rule {
 	if r := m.byID[id]; r != nil && r.Stage < rulebook.StageEnded && (r.Until == 0 || r.Until > m.now) {
 		return r
@@ -105,7 +105,8 @@ func (m *ruleModel) expiry(lifetime time.Duration) mail.Time {
 	return m.now.Add(lifetime)
 }
 
-// requireActive is the rule that an operator's command is about; without one, it must have been refused.
+// requireActive returns the active rule to which an operator's command refers. If there is none, it checks that the
+// command failed, and returns nil.
 func (m *ruleModel) requireActive(id rulebook.ID, err error) *rulebook.Rule {
 	if m.byID[id] == nil {
 		expectErr(err, true, mail.NotFound)
@@ -140,7 +141,7 @@ func (m *screeningModel) apply(index uint64, p proposal, r machine.Reply) {
 				m.spool.queues[it].holdByRule(rule)
 			}
 		}
-	case rulebook.ReleaseSuspended: // nothing goes that a rule holds, or that one in force suspends
+	case rulebook.ReleaseSuspended: // must not release the mail of a hold rule or of an active suspend rule
 		rule := m.rules.byID[c.ID]
 		suspensionEnded := rule != nil && rule.Stage == rulebook.StageEnded && rule.Spec.Action == rulebook.Suspend
 		act := spool.Act{Action: spool.ActRelease, Items: m.filterItems(c.Items, func(msg *message) bool { return suspensionEnded && msg.held && msg.rule == c.ID })}
@@ -203,7 +204,8 @@ func (m *ruleModel) advanceRule(c rulebook.Advance, err error) {
 	}
 }
 
-// enqueueWithRules: no limit lets more pass than it says, and none puts mail off for much longer than its period.
+// enqueueWithRules applies the matched rules to a new message. It checks that no rate limit admits more than its
+// rate, or defers mail for much longer than its period.
 func (m *screeningModel) enqueueWithRules(index uint64, c machine.EnqueueWithRules, body []byte, r machine.Reply) {
 	e := &c.Message.Relayed.Message.Enqueue
 	var limits []rulebook.ID
@@ -237,7 +239,7 @@ func (m *screeningModel) enqueueWithRules(index uint64, c machine.EnqueueWithRul
 	}
 }
 
-// removeAccount: an account's rules end with it, and let nothing go.
+// removeAccount ends the rules of a removed account without releasing their mail.
 func (m *ruleModel) removeAccount(login mail.Login) {
 	for id, rule := range m.byID {
 		if m.membership.minProtocol() < 13 || rule.Spec.When.Account != login || m.activeRule(id) == nil {
@@ -249,7 +251,7 @@ func (m *ruleModel) removeAccount(login mail.Login) {
 	}
 }
 
-// checkRules: the rows have these rules, and each keeps the mail that it must.
+// checkRules compares the stored rules, and the messages that each holds, with the model.
 func (m *screeningModel) checkRules(node *replica) {
 	reader := rulebook.Reader{R: node.store}
 	all, damaged, err := reader.Rules()

@@ -12,9 +12,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// Commands that put mail into queues together with its rule holds and mirror copies.
+// This file generates and models screened commands, which put mail into queues together with its rule holds and
+// mirror copies.
 
-// screening marks some of the rules. Sometimes it comes from a node that has not seen the newest rule.
+// screening generates matches for some of the rules. It sometimes simulates a node that has not seen the newest
+// rule.
 func (g *ruleGenerator) screening() rulebook.Screening {
 	s := rulebook.Screening{LastID: g.rules.lastID}
 	if s.LastID > 0 && g.rng.IntN(8) == 0 {
@@ -29,7 +31,7 @@ func (g *ruleGenerator) screening() rulebook.Screening {
 	return s
 }
 
-// screenedCommand draws one such command.
+// screenedCommand generates a random screened command.
 func (g *ruleGenerator) screenedCommand() proposal {
 	var copies []catalog.StagedCopy
 	if mirror := g.mirrors.byDomain["anna.example"]; mirror != nil && g.rng.IntN(3) > 0 {
@@ -125,7 +127,8 @@ func (m *screeningModel) applyScreened(index uint64, p proposal, r machine.Reply
 	return true
 }
 
-// checkUpToDate checks that a command is rejected exactly if it has not been matched against every rule.
+// checkUpToDate checks that a command is rejected as stale if and only if it was not matched against every rule. It
+// reports whether the command was up to date.
 func (m *ruleModel) checkUpToDate(s rulebook.Screening, r machine.Reply) bool {
 	stale := s.LastID < m.lastID
 	if stale != errors.Is(r.Err, rulebook.ErrStale) {
@@ -141,7 +144,8 @@ func targetItems(targets []spool.Target, id mail.ID) (items []spool.Item) {
 	return items
 }
 
-// applyWithScreening applies a change. Those of all that gain recipients by it get their copies and their holds, and no others do.
+// applyWithScreening calls change, and then applies mirror copies and rule holds to exactly the items that gained
+// recipients.
 func (m *screeningModel) applyWithScreening(s rulebook.Screening, copies []catalog.StagedCopy, items []spool.Item, change func()) {
 	recipients := func() (n []int) {
 		for _, it := range items {
@@ -191,7 +195,8 @@ func (m *screeningModel) inheritHold(msg *message, original mail.ID) {
 	m.rules.reopenRule(msg)
 }
 
-// reopenRule: the rule whose hold a message brings back into a queue exists, and survives the next request to delete it.
+// reopenRule models a held message returning to a queue. The rule that holds it is recreated if necessary, and
+// survives the next request to delete it.
 func (m *ruleModel) reopenRule(msg *message) {
 	if msg == nil || !msg.held || msg.rule == 0 {
 		return

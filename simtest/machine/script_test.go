@@ -18,9 +18,10 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// The transcripts tell the cases that people want to read: each command, what it is
-// answered, and what it asks for. A difference is looked at first; if it is meant:
-// go test ./simtest/machine -rewrite
+// The transcripts document selected cases by showing each command, its reply and its effects. Review any
+// difference, and if it is intended, run:
+//
+//	go test ./simtest/machine -rewrite
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := &script{replica: newReplica("node", newMemStore(), nil), clock: epoch,
@@ -29,12 +30,12 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-// script is a machine and a planner that do what a transcript says.
+// script runs a transcript against a state machine and a delivery plan.
 type script struct {
 	*replica
 	clock mail.Time
 	log   [][]byte
-	ids   []mail.ID // of messages, in order: m1, m2, ...
+	ids   []mail.ID // message IDs in order of creation, shown as m1, m2, ...
 	plan  *delivery.Plan
 }
 
@@ -57,7 +58,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 		return s.formatPendingDSNs()
 	case "schedule":
 		return s.formatSchedule()
-	case "lose-row": // as a bug would
+	case "lose-row": // simulates a bug that loses a schedule record
 		q, _, err := s.spool().Queue(spool.QueueName(d.CmdArgs[0].Key))
 		must(err)
 		key := append([]byte("s/"), encodeEntry(q.Next)[1:9]...)
@@ -81,7 +82,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	return s.submit(s.proposal(t, d))
 }
 
-// submit brings one command into the log and tells what became of it.
+// submit appends one command to the log, applies it, and formats its reply and effects.
 func (s *script) submit(p proposal) string {
 	e := encodeEntry(s.clock, p)
 	s.log = append(s.log, e)
@@ -101,7 +102,7 @@ func (s *script) submit(p proposal) string {
 	return s.shortenIDs(strings.TrimRight(text, " "))
 }
 
-// formatReply is an answer without what is usual.
+// formatReply formats a reply briefly, omitting zero fields.
 func (s *script) formatReply(r machine.Reply) string {
 	if r.Err != nil {
 		return "refused: " + r.Err.Error()
@@ -143,7 +144,7 @@ func (s *script) formatReply(r machine.Reply) string {
 	return strings.Join(parts, ", ")
 }
 
-// formatTime is told as a distance from the beginning.
+// formatTime formats t as an offset from epoch.
 func (s *script) formatTime(t mail.Time) string {
 	if t == 0 {
 		return "never"
@@ -151,7 +152,7 @@ func (s *script) formatTime(t mail.Time) string {
 	return "+" + t.Sub(epoch).String()
 }
 
-// shortenIDs puts short names in the place of IDs.
+// shortenIDs replaces message IDs with the short names m1, m2, and so on.
 func (s *script) shortenIDs(text string) string {
 	for i, id := range s.ids {
 		text = strings.ReplaceAll(text, id.String(), fmt.Sprintf("m%d", i+1))
@@ -229,7 +230,7 @@ func (s *script) formatSchedule() string {
 	return b.String()
 }
 
-// replay brings the whole log again, as a restart does.
+// replay applies the whole log again, as a restart does.
 func (s *script) replay() string {
 	skipped, applied := 0, 0
 	for i, e := range s.log {
@@ -242,7 +243,7 @@ func (s *script) replay() string {
 	return fmt.Sprintf("%d entries skipped, %d applied", skipped, applied)
 }
 
-// next is what the planner would start now.
+// next lists the sessions that the plan would start now.
 func (s *script) next() string {
 	var out []string
 	for _, it := range s.plan.Next(s.clock) {

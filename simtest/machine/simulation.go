@@ -19,20 +19,20 @@ var (
 	quarantines = []spool.QueueName{"quarantine/anna", "quarantine/bert", "quarantine/nobody"}
 )
 
-// epoch is when every run begins.
+// epoch is the start time of every run.
 var epoch = mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 
-// claimTTL is how long a session may be unheard of.
+// claimTTL is how long a simulated session's claim lasts without renewal.
 const claimTTL = 10 * time.Minute
 
-// simulation is all that is around a machine.
+// simulation is one run: the log, two replicas, the model, the delivery simulator and the command generators.
 type simulation struct {
 	*environment
 
-	log         [][]byte // nil: an entry of Raft's own
-	durableLen  int      // of log; more only where a bug is planted
+	log         [][]byte // a nil element is an internal Raft entry
+	durableLen  int      // entries of log that survive a crash; all of them unless ackEarly is planted
 	commands    [][]proposal
-	replyHashes []uint64 // of each entry, as a digest
+	replyHashes []uint64 // hash of each entry's replies
 	recent      []proposal
 
 	node, follower *replica
@@ -56,19 +56,19 @@ type simulation struct {
 // environment is what all parts of a run share: the random number generator, the clock and the statistics.
 type environment struct {
 	rng            *rand.Rand
-	clock          mail.Time // of the node: it never goes back, nor is it behind the machine's time
-	skew           mail.Time // by how much the next entry's time differs from it
-	faultsDisabled bool      // nothing fails any more
-	seq            int       // of letters and sessions
-	hasOldMember   bool      // the last release is among the members
+	clock          mail.Time // the node's clock; never goes backward or lags behind cluster time
+	skew           mail.Time // offset of the next entry's time from clock
+	faultsDisabled bool      // no more faults are injected
+	seq            int       // counter that distinguishes generated messages and sessions
+	hasOldMember   bool      // a node at an older protocol version is a member
 	stats          stats
 }
 
-// stats is what a run came across.
+// stats counts the log entries, commands and faults of a run.
 type stats struct {
 	entries int
-	kinds   map[uint64]int // commands that were taken, by kind
-	refused map[uint64]int // and of them those that were refused
+	kinds   map[uint64]int // commands applied, by kind
+	refused map[uint64]int // commands that returned an error, by kind
 	faults  map[string]int
 }
 
@@ -83,7 +83,7 @@ func newSimulation(seed uint64, bugs *plantedBugs) *simulation {
 		}
 		return newMemStore()
 	}
-	// Some towns have the disk of a real node.
+	// Some runs use pebble, as a real node does.
 	sim.node = newReplica("node", newStore(seed%32 == 0), bugs)
 	sim.follower = newReplica("twin", newStore(seed%32 == 16), bugs)
 	sim.delivery = newDeliverySimulator(env, m.spool, sim.node, sim.bugs, sim.submit)
@@ -112,13 +112,13 @@ func (sim *simulation) close() {
 
 func (e *environment) shouldFail(oneIn int) bool { return !e.faultsDisabled && e.rng.IntN(oneIn) == 0 }
 
-// countFault counts one.
+// countFault counts an injected fault or other notable event in the statistics.
 func (e *environment) countFault(name string) { e.stats.faults[name]++ }
 
-// submit brings commands into the log as one entry; false: the power failed, and
-// nobody has heard an answer.
+// submit appends commands to the log as one entry, applies it and returns the replies. It returns false if a
+// simulated power failure prevented the replies.
 func (sim *simulation) submit(commands ...proposal) ([]machine.Reply, bool) {
-	at := sim.clock + sim.skew + mail.Time(sim.rng.IntN(4_000_000)-2_000_000) // the clocks of two nodes are not one
+	at := sim.clock + sim.skew + mail.Time(sim.rng.IntN(4_000_000)-2_000_000) // node clocks differ slightly
 	sim.skew = 0
 	for i := range commands {
 		commands[i].payload = sim.adaptToVersion(commands[i].payload)
@@ -170,7 +170,7 @@ func (sim *simulation) appendEntry(e []byte, commands []proposal) {
 	}
 }
 
-// acknowledge is what senders are told.
+// acknowledge records the copies whose acceptance has been confirmed to their senders.
 func (sim *simulation) acknowledge(commands []proposal, replies []machine.Reply) {
 	for i, r := range replies {
 		c, ok := commands[i].payload.(spool.Enqueue)
@@ -197,8 +197,8 @@ func (sim *simulation) acknowledge(commands []proposal, replies []machine.Reply)
 	}
 }
 
-// applyToModel brings an applied entry into the model. One that was applied before, and
-// was brought again after a crash, must have the same replies.
+// applyToModel passes an applied entry and its replies to the model. For an entry that is replayed after a crash,
+// it only checks that the replies are unchanged.
 func (sim *simulation) applyToModel(index uint64, replies []machine.Reply) {
 	commands, e := sim.commands[index-1], sim.log[index-1]
 	if len(replies) != len(commands) {
@@ -231,8 +231,8 @@ func (sim *simulation) applyToModel(index uint64, replies []machine.Reply) {
 	}
 }
 
-// crash is a power failure of the node: what it held in memory is gone, and the
-// log is brought again, also entries that its rows have already.
+// crash simulates a power failure of the node. All in-memory state is lost, and the log is replayed, including some
+// entries that the store already reflects.
 func (sim *simulation) crash() {
 	for _, s := range sim.delivery.activeSessions() {
 		sim.delivery.killSession(s)
@@ -256,7 +256,8 @@ func (sim *simulation) crash() {
 	sim.check()
 }
 
-// advanceFollower lets the other replica apply some of what it has not.
+// advanceFollower applies some of the outstanding entries to the follower. If all is set, it applies all of them
+// and compares the replicas.
 func (sim *simulation) advanceFollower(all bool) {
 	applied := sim.follower.m.Applied()
 	to := uint64(len(sim.log))
@@ -275,7 +276,7 @@ func (sim *simulation) advanceFollower(all bool) {
 	}
 }
 
-// restoreFollower gives the other replica the rows of the node.
+// restoreFollower restores the follower from a snapshot of the node.
 func (sim *simulation) restoreFollower() {
 	sim.countFault("a replica is restored from a snapshot")
 	sim.node.flush()
@@ -283,8 +284,7 @@ func (sim *simulation) restoreFollower() {
 	sim.checkReplicasEqual()
 }
 
-// runSimulation lets a town live through steps, and then heals it. The error is a broken
-// promise.
+// runSimulation runs the given number of random steps and then calls heal. The error, if any, is a violation.
 func runSimulation(seed uint64, steps int, bugs *plantedBugs) (st stats, err error) {
 	sim := newSimulation(seed, bugs)
 	defer sim.close()
@@ -309,7 +309,7 @@ func runSimulation(seed uint64, steps int, bugs *plantedBugs) (st stats, err err
 	return sim.stats, nil
 }
 
-// heal ends all that is wrong, and expects that everything arrives (8).
+// heal stops all faults, lifts all holds, and checks that the queues drain (invariant 8).
 func (sim *simulation) heal() {
 	sim.faultsDisabled = true
 	sim.verify()

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// recordSPFStatus says that the record of a customer's domain is wrong, or right again.
+// recordSPFStatus generates a command that records a domain's SPF record as wrong or as fixed.
 func (g *relayGenerator) recordSPFStatus() proposal {
 	login := pick(g.rng, logins...)
 	c := machine.RecordSPFStatus{Update: relay.RecordSPFStatus{Login: login, Domain: mail.Domain(pick(g.rng, login, login, logins[0])) + ".example", Failing: g.rng.IntN(2) == 0}}
@@ -20,7 +20,7 @@ func (g *relayGenerator) recordSPFStatus() proposal {
 	return proposal{c, body}
 }
 
-// publish: a customer hears that his record is wrong, and in a week not again.
+// recordSPFStatus checks that a customer is notified of a wrong SPF record, at most once a week.
 func (m *dnsWatchModel) recordSPFStatus(index uint64, c machine.RecordSPFStatus, body []byte, r machine.Reply) {
 	key := domainKey{c.Update.Login, c.Update.Domain}
 	prev := m.spfFailures[key]

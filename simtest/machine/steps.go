@@ -21,11 +21,11 @@ func entryTime(e []byte) mail.Time { return mail.Time(binary.BigEndian.Uint64(e[
 
 func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
 
-// setUp makes the accounts that a town begins with.
+// setUp creates the initial accounts and domains.
 func (sim *simulation) setUp() {
 	sim.submit(sim.accountGen.putAccount("anna", 4000), sim.accountGen.putAccount("bert", 0), sim.accountGen.putAccount("carla", 1000))
 	sim.submit(sim.putDomain("anna"), sim.putDomain("bert"))
-	if sim.rng.IntN(2) == 0 { // else few live long enough to see mail go back for its age
+	if sim.rng.IntN(2) == 0 { // with the default lifetime, few runs last long enough for mail to expire
 		s := machine.DefaultSettings()
 		s.Spool.OutboundLifetime = 30 * time.Hour
 		sim.submit(proposal{payload: s})
@@ -52,7 +52,7 @@ func (sim *simulation) putDomain(login mail.Login) proposal {
 	return proposal{payload: directory.PutDomains{By: "op", RouteBy: setter, Items: []directory.PutDomain{{IfVersion: directory.AnyVersion, Domain: d}}}}
 }
 
-// step lets one thing happen.
+// step performs one action, chosen at random by weight.
 func (sim *simulation) step() {
 	actions := []struct {
 		weight int
@@ -83,13 +83,13 @@ func (sim *simulation) stepPowerFailure() {
 	sim.crash()
 }
 
-// advanceClock lets time pass.
+// advanceClock moves the clock forward by a random amount.
 func (sim *simulation) advanceClock() {
 	d := pick(sim.rng, time.Second, time.Minute, 5*time.Minute, 20*time.Minute, 4*time.Hour, 30*time.Hour)
 	sim.clock += mail.Time(sim.rng.Int64N(d.Microseconds()))
 }
 
-// skewClock lets an entry come from a node whose clock is wrong.
+// skewClock makes the next entry come from a node whose clock is wrong by up to a day.
 func (sim *simulation) skewClock() {
 	sim.countFault("an entry is from another time")
 	sim.skew = mail.Time(sim.rng.Int64N(48*3600*1_000_000) - 24*3600*1_000_000)
@@ -98,7 +98,7 @@ func (sim *simulation) skewClock() {
 func (sim *simulation) stepExpire() {
 	c := spool.Expire{Limit: fullExpiryLimit, SkipHeld: sim.rng.IntN(2) == 0, ReportBounces: sim.rng.IntN(2) == 0}
 	if sim.rng.IntN(3) == 0 {
-		a := c // of the same node: one that spares nothing would return what the model keeps
+		a := c // same flags as c, or it could bounce mail that the model keeps
 		a.Limit = sim.rng.IntN(3)
 		sim.submit(proposal{payload: a}, proposal{payload: c})
 		return
@@ -106,7 +106,7 @@ func (sim *simulation) stepExpire() {
 	sim.submit(proposal{payload: c})
 }
 
-// repeatCommand proposes something a second time, as whoever was not answered does.
+// repeatCommand proposes a recent command again, as a proposer does after a lost reply.
 func (sim *simulation) repeatCommand() {
 	if len(sim.recent) == 0 {
 		return
@@ -114,12 +114,12 @@ func (sim *simulation) repeatCommand() {
 	p := pick(sim.rng, sim.recent...)
 	switch c := p.payload.(type) {
 	case spool.Expire, spool.ExpireWithGrace, history.Expire, machine.Downgrade:
-		return // what a small expiry leaves, only the whole one behind it tells
+		return // the model can check a partial expiry only if a full one follows
 	case spool.Claim, spool.TakeOver:
-		return // each session has a number of its own
+		return // a repeat would create another session
 	case spool.HoldQueue:
 		if sim.hasOldMember && c.Until != 0 && c.Until <= sim.maxEntryTime() {
-			return // see maybe
+			return // see randomDeadline
 		}
 	}
 	sim.countFault("a command is repeated")
@@ -136,7 +136,8 @@ func (sim *simulation) proposeMany() {
 	sim.submit(batch...)
 }
 
-// randomCommand makes a command. Those of sessions are made where sessions are, Expire above.
+// randomCommand generates a random command. Delivery commands come from deliverySimulator instead, and spool.Expire
+// from stepExpire.
 func (sim *simulation) randomCommand() proposal {
 	switch n := sim.rng.IntN(200); {
 	case n > 145:
@@ -202,8 +203,9 @@ func (sim *simulation) randomCommand() proposal {
 	return proposal{payload: s}
 }
 
-// randomDeadline is a time ahead, or none. A hold may be over when it comes, by the clock of a node that is behind. In the place
-// of a longer one, those of older builds leave the queue's next attempt where the longer one would have ended.
+// randomDeadline returns the expiry for a hold: 0, a future time, or a past time as from a node whose clock is
+// behind. It returns no past time while an older node is a member, because such a hold from an older build leaves
+// the next attempt at the end of the longer hold that it replaces.
 func (e *environment) randomDeadline(within time.Duration) mail.Time {
 	n := mail.Time(e.rng.Int64N(within.Microseconds()))
 	switch k := e.rng.IntN(8); {
@@ -215,7 +217,7 @@ func (e *environment) randomDeadline(within time.Duration) mail.Time {
 	return e.maxEntryTime() + n
 }
 
-// maxEntryTime is after the time of the next entry: see submit.
+// maxEntryTime returns an upper bound for the time of the next entry; see submit.
 func (e *environment) maxEntryTime() mail.Time { return e.clock + max(e.skew, 0) + 2_000_000 }
 
 // spoolGenerator generates commands that store messages or act on queued messages.
@@ -227,7 +229,7 @@ type spoolGenerator struct {
 	relayGen *relayGenerator
 }
 
-// plainMessage is what somebody writes, proposed as members do that know no filter, or have none.
+// plainMessage generates an unfiltered message, as proposed by a node that does not support or use the filter.
 func (g *spoolGenerator) plainMessage() proposal {
 	c, body := g.newEnqueue()
 	if g.isUpgraded() && c.SettlesDSN == nil {
@@ -236,7 +238,8 @@ func (g *spoolGenerator) plainMessage() proposal {
 	return proposal{c, body}
 }
 
-// newEnqueue makes mail, a notification that is owed, or mail that cannot be.
+// newEnqueue generates an Enqueue and its body: ordinary mail, the notification for a pending DSN, or an invalid
+// message.
 func (g *spoolGenerator) newEnqueue() (spool.Enqueue, []byte) {
 	g.seq++
 	body := []byte(fmt.Sprintf("letter %d %s", g.seq, strings.Repeat("x", g.rng.IntN(400))))
@@ -255,7 +258,7 @@ func (g *spoolGenerator) newEnqueue() (spool.Enqueue, []byte) {
 	}
 	switch g.rng.IntN(8) {
 	case 0:
-		c.Size += int64(g.rng.IntN(2)) // not the body's, perhaps
+		c.Size += int64(g.rng.IntN(2)) // sometimes the wrong size
 	case 1, 2:
 		if dsn, ok := g.pickPendingDSN(); ok {
 			c.Envelope.From, c.SettlesDSN = "", &dsn.Key
@@ -268,7 +271,7 @@ func (g *spoolGenerator) newEnqueue() (spool.Enqueue, []byte) {
 	return c, body
 }
 
-// pickPendingDSN reads a bounce that is owed, as bounce does.
+// pickPendingDSN reads a random pending DSN, as the DSN generator does, and reports whether there is one.
 func (g *spoolGenerator) pickPendingDSN() (spool.PendingDSN, bool) {
 	all, err := g.node.spool().PendingDSNs(spool.DSNKey{}, 10)
 	must(err)
@@ -320,7 +323,7 @@ func (g *accountGenerator) login() proposal {
 	case 2:
 		e.Login = ""
 	}
-	if g.seq%2 == 0 { // newer builds
+	if g.seq%2 == 0 { // as proposed by newer builds
 		e.At, e.MultiSessionID = mail.Time(g.seq)*mail.Time(time.Second/time.Microsecond), fmt.Sprint("line", g.seq%3)
 		return proposal{payload: e.Timed()}
 	}
@@ -351,7 +354,7 @@ func (g *spoolGenerator) act() proposal {
 	return proposal{payload: c}
 }
 
-// problemCommand is a server that takes nothing, or something again, or a letter that tells of it.
+// problemCommand generates a command that sets, clears or notifies a delivery problem, or a quota warning.
 func (g *noticeGenerator) problemCommand() proposal {
 	g.seq++
 	c := spool.SetProblem{Queue: pick(g.rng, queues...)}
@@ -372,7 +375,7 @@ func (g *noticeGenerator) problemCommand() proposal {
 		Targets: []spool.Target{{Queue: "mailbox/anna", To: []mail.Recipient{{Address: "anna@provider.example"}}}}}}, body}
 }
 
-// quotaWarning tells somebody that his quota fills up: mostly who must hear of it, if there is one.
+// quotaWarning generates a quota warning, usually for an account whose threshold has changed, if there is one.
 func (g *noticeGenerator) quotaWarning() proposal {
 	c := machine.SendQuotaWarning{Login: pick(g.rng, logins...), Threshold: pick(g.rng, 0, quota.WarnPercent, quota.CriticalPercent)}
 	for _, login := range logins {
@@ -385,11 +388,12 @@ func (g *noticeGenerator) quotaWarning() proposal {
 	return proposal{c, body}
 }
 
-// upgraded: all members know the commands that keep what is returned. Before, nobody
-// proposes them, and afterwards nobody their forerunners.
+// isUpgraded reports whether the run has passed its simulated upgrade, after which all members support newer
+// commands, such as those for keeping bounced mail. Those are proposed only after the upgrade, and replace their
+// predecessors.
 func (e *environment) isUpgraded() bool { return e.seq > 20 }
 
-// releaseAll ends all holds and suspensions, and brings no removed mail back.
+// releaseAll lifts all holds and suspensions. It does not requeue removed mail.
 func (sim *simulation) releaseAll() {
 	for _, s := range []spool.Scope{spool.ScopeAll, "account/anna", "out/x.example"} {
 		sim.submit(proposal{payload: spool.Suspend{Scope: s, Resume: true, By: "op"}})

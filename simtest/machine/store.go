@@ -14,22 +14,21 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// store is where a replica keeps its rows.
+// store is a replica's state store.
 type store interface {
 	kv.Reader
-	// update makes an atomic change.
+	// update runs fn in a transaction.
 	update(fn func(tx kv.Tx) error) error
 	// flush makes everything so far durable.
 	flush()
-	// crashClone is what is found after the power failed now.
+	// crashClone returns the store as it would be found after a power failure now.
 	crashClone(rng *rand.Rand) store
-	// snapshot is another replica's store, restored from this one as it was at
-	// its last flush.
+	// snapshot returns a new store with this one's state at its last flush.
 	snapshot() store
 	close()
 }
 
-// memStore keeps rows in a map. It loses everything after its last flush.
+// memStore is an in-memory store. A crash loses everything since the last flush.
 type memStore struct {
 	sortedMap
 	durable sortedMap
@@ -47,7 +46,7 @@ func (m *memStore) crashClone(*rand.Rand) store       { return &memStore{m.durab
 func (m *memStore) snapshot() store                   { return m.crashClone(nil) }
 func (m *memStore) close()                            {}
 
-// sortedMap are ordered keys with values.
+// sortedMap is an ordered in-memory map that implements kv.Tx.
 type sortedMap struct {
 	keys   []string
 	values map[string][]byte
@@ -106,8 +105,8 @@ func (m *sortedMap) Delete(key []byte) error {
 	return nil
 }
 
-// pebbleStore keeps rows where a node keeps them: in pebble, on a file system that loses
-// what was not synced. It is a hundred times as slow.
+// pebbleStore is a store that uses pebble, as a real node does, on a file system that loses unsynced data in a
+// crash. It is about a hundred times slower than memStore.
 type pebbleStore struct {
 	*kv.Store
 	fs *vfs.MemFS
@@ -135,7 +134,8 @@ func (s *pebbleStore) update(fn func(kv.Tx) error) error {
 
 func (s *pebbleStore) flush() { must(s.Flush()) }
 
-// crashClone implements store: pebble may have flushed more than it was asked to.
+// crashClone implements store. The result may include changes after the last flush, because pebble also flushes on
+// its own.
 func (s *pebbleStore) crashClone(rng *rand.Rand) store {
 	return openPebbleStore(s.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng}), stateDir)
 }
@@ -163,6 +163,7 @@ func copyDir(from, to *vfs.MemFS, dir string) {
 
 func (s *pebbleStore) close() { must(s.Store.Close()) }
 
+// panicLogger is a pebble.Logger that panics on any error.
 type panicLogger struct{}
 
 func (panicLogger) Infof(string, ...any)      {}
@@ -170,7 +171,7 @@ func (panicLogger) Errorf(f string, a ...any) { panic(fmt.Sprintf(f, a...)) }
 func (panicLogger) Fatalf(f string, a ...any) { panic(fmt.Sprintf(f, a...)) }
 func hasPrefix(key []byte, p string) bool     { return strings.HasPrefix(string(key), p) }
 
-// must is for what cannot fail in memory.
+// must panics on an error from an operation that cannot fail in memory.
 func must(err error) {
 	if err != nil {
 		panic(err)

@@ -10,13 +10,14 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// This file models what the trash remembers beside the message: holds, folder entries, and the mail
-// that customers have deleted.
+// This file models the holds and folder entries that the trash stores with a message, and the mail that customers
+// have deleted.
 
-// trashMetadata is keyed by the copy as the trash names it.
+// trashMetadata holds additional data for the copies in the trash. Its keys use the queue name that a copy has in
+// the trash.
 type trashMetadata struct {
 	placements map[copyKey]placement
-	origins    map[copyKey]copyKey // where each deleted copy was
+	origins    map[copyKey]copyKey // the original location of each deleted copy
 }
 
 func newTrashMetadata() trashMetadata {
@@ -37,7 +38,7 @@ func (g *mailboxGenerator) keepLimit() int64 {
 	return pick[int64](g.rng, 0, deletedUnit-1, deletedUnit, 3*deletedUnit, 1<<30, 1<<30)
 }
 
-// inheritHold gives a message the hold of another part of it, unless it has one.
+// inheritHold gives m the hold of other, with which it is being merged, unless m is already held.
 func (m *message) inheritHold(other *message) {
 	if !m.held {
 		m.held, m.rule, m.suspended = other.held, other.rule, other.suspended
@@ -119,7 +120,7 @@ func (m *mailboxModel) trashDeleted(k copyKey, limit int64) {
 	m.spool.trash[it], m.spool.trashExpiry[it] = &trashed, m.now.Add(m.settings.Spool.TrashRetention)
 }
 
-// evictDeleted leaves the newest deleted mail of an account that fits the limit.
+// evictDeleted drops an account's oldest deleted mail until the rest fits the limit.
 func (m *mailboxModel) evictDeleted(login mail.Login, limit int64) {
 	all := slices.DeleteFunc(sortedItems(m.spool.trash), func(it spool.Item) bool { return it.Queue != spool.DeletedQueue(login) })
 	slices.SortStableFunc(all, func(a, b spool.Item) int { return cmp.Compare(m.spool.trashExpiry[a], m.spool.trashExpiry[b]) })
@@ -180,7 +181,8 @@ func (m *folderModel) checkDeleted(node *replica) {
 	}
 }
 
-// removeOrRestore is an operator's action on one message of an account. It makes undo frequent among folder commands.
+// removeOrRestore generates an operator's removal or requeue of one of an account's messages, so that restores are
+// frequent among the folder commands.
 func (g *mailboxGenerator) removeOrRestore(login mail.Login) proposal {
 	inOtherAccount := func(it spool.Item) bool { return it.Queue.Login() != login }
 	if all := slices.DeleteFunc(sortedItems(g.spool.trash), inOtherAccount); len(all) > 0 && g.rng.IntN(3) > 0 {

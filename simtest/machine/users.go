@@ -13,9 +13,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// Who may look at the pages, and who is logged in.
+// This file generates and models portal users and their sessions.
 
-// userModel are those that the town knows.
+// userModel predicts the portal users, sessions, TOTP secrets and passkeys.
 type userModel struct {
 	*baseModel
 	spool *spoolModel
@@ -59,7 +59,7 @@ func (g *accountGenerator) userCommand() proposal {
 	if p := g.users.byName[principal.User()]; g.rng.IntN(20) > 0 {
 		start.Session.OwnerCreated, start.Session.PasswordSetAt = p.Created, p.PasswordSetAt
 	}
-	for _, name := range devices { // few towns have a passkey, and chance alone would hardly ever find it
+	for _, name := range devices { // few runs have a passkey, and a random choice would rarely match it
 		device := users.PasskeyDigest([]byte(name))
 		if p := g.users.passkeys[device]; p != nil && g.rng.IntN(3) == 0 {
 			return proposal{payload: users.RemovePasskey{Principal: p.Principal, Digest: device, By: "op"}}
@@ -82,7 +82,7 @@ func (g *accountGenerator) userCommand() proposal {
 	case 6:
 		return proposal{payload: users.EndSessions{Digest: digest, Principal: pick(g.rng, "", "", principal)}}
 	case 7, 11:
-		for i := range 6 { // rather one that there is
+		for i := range 6 { // prefer an existing session
 			if s, exists := g.users.sessions[tokenDigest(i)]; exists && !s.Link {
 				digest = tokenDigest(i)
 			}
@@ -130,7 +130,7 @@ func (g *accountGenerator) userCommand() proposal {
 	return proposal{payload: start}
 }
 
-// startSession is what must be so of a log-in: no link and no code is good twice.
+// startSession models a portal login. No login link or code may be accepted twice.
 func (m *userModel) startSession(c users.StartSession, err error) {
 	v, s := m, c.Session
 	if o, exists := v.sessions[c.Digest]; exists && o.Principal != s.Principal {
@@ -182,7 +182,7 @@ func (m *userModel) authenticate(c users.StartSession) bool {
 	}
 	totp := m.totp[c.Session.Principal]
 	switch {
-	case totp == nil || totp.OwnerCreated != c.Session.OwnerCreated: // that of somebody of the same name before him
+	case totp == nil || totp.OwnerCreated != c.Session.OwnerCreated: // none, or it belongs to an earlier user with the same name
 		return true
 	case c.RecoveryCode != users.Digest{}:
 		if len(totp.RecoveryCodes) == 0 {
@@ -216,7 +216,7 @@ func (m *userModel) countTOTPAttempt(c users.CountTOTPAttempt, err error) {
 	}
 }
 
-// putUser: whoever has another role or password, or is closed, has to log in again.
+// putUser models users.Put. Changing a user's role or password, or disabling the user, ends their sessions.
 func (m *userModel) putUser(c users.Put, endSessions func(users.Principal, users.Digest)) {
 	u, exists := m.byName[c.Name]
 	if !exists {
@@ -235,7 +235,7 @@ func (m *userModel) putUser(c users.Put, endSessions func(users.Principal, users
 	m.byName[c.Name] = u
 }
 
-// apply brings such a command into the model.
+// apply applies a user or session command to the model.
 func (m *userModel) apply(index uint64, p proposal, r machine.Reply) {
 	v := m
 	endSessions := func(principal users.Principal, except users.Digest) {
@@ -314,7 +314,8 @@ func (m *userModel) putPasskey(c users.PutPasskey, err error) {
 	}
 }
 
-// removePasskeys takes one of somebody, or all, and says how many.
+// removePasskeys deletes one of a principal's passkeys, or all of them if digest is zero, and returns how many it
+// deleted.
 func (m *userModel) removePasskeys(principal users.Principal, digest users.Digest) int {
 	before := len(m.passkeys)
 	maps.DeleteFunc(m.passkeys, func(d users.Digest, p *users.Passkey) bool {
@@ -323,7 +324,7 @@ func (m *userModel) removePasskeys(principal users.Principal, digest users.Diges
 	return before - len(m.passkeys)
 }
 
-// checkSessions: who is logged in is who has logged in, and has not left.
+// checkSessions compares the stored sessions and passkeys with the model.
 func (m *userModel) checkSessions(node *replica) {
 	var err error
 	reader, n := (users.Reader{R: node.store}), 0

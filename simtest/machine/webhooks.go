@@ -10,14 +10,15 @@ import (
 	"bsmtpd/spool"
 )
 
-// Accounts have feeds and webhooks.
+// This file generates and models the accounts' event feeds and webhooks.
 
-// accountHooks are those of an account.
+// accountHooks holds the webhooks of one account.
 type accountHooks struct {
 	lastNumber uint64
 	byNumber   map[uint64]*hook
 }
 
+// hook is the model of one webhook.
 type hook struct {
 	version       uint64
 	failures      int
@@ -25,7 +26,7 @@ type hook struct {
 	noticePending bool
 }
 
-// stepWebhooks proposes some commands about those of one account.
+// stepWebhooks submits several webhook commands for one account.
 func (sim *simulation) stepWebhooks() {
 	if !sim.isUpgraded() {
 		return
@@ -36,7 +37,7 @@ func (sim *simulation) stepWebhooks() {
 	}
 }
 
-// webhookCommand is one of them, now and then of a leader who is behind.
+// webhookCommand generates a webhook or feed command, sometimes as from a leader with stale state.
 func (g *accountGenerator) webhookCommand(login mail.Login) proposal {
 	noticePending := false
 	id, version := events.HookID{Login: login, Number: 1}, uint64(0)
@@ -161,7 +162,7 @@ func (h *hook) recordProgress(c events.RecordProgress, err error) {
 	h.noticePending = h.stopped
 }
 
-// checkFeeds: each feed can be read to its end without a hole, and has the webhooks of the model.
+// checkFeeds checks that each feed can be read without gaps, and that its webhooks match the model.
 func (m *webhookModel) checkFeeds(node *replica) {
 	reader := events.Reader{R: node.store}
 	for _, login := range logins {
