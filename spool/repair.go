@@ -24,7 +24,7 @@ import (
 //	          References are no longer counted, so the body is eventually leaked
 //	o/        set aside by Sweep, by DiscardDSN, or by the Enqueue that settles it
 //	tr/, tq/  set aside when it is requeued or expires
-//	x/        in force until an operator resumes: no delivery is safer than a wrong one
+//	x/        in force until an operator resumes, because a delay is safer than a wrong delivery
 //	w/        recomputed
 //
 // Records under s/, e/, te/ and g/ with a malformed key are dropped. The sweep rewrites the schedule.
