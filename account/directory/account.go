@@ -1,6 +1,8 @@
-// Package directory knows the customers: accounts, their domains, addresses and
-// routes, who is online, and who changed what. It decides only; see cluster for
-// who applies its commands and api for who may send them.
+// Package directory is the customer database. It stores each [Account] and [Domain] with its addresses and [Route],
+// the [Presence] that login events report, and the audit log ([AuditRecord]). [Reader] queries the records and
+// resolves an address to a [Destination]. The package also imports and exports accounts as CSV and JSON.
+//
+// The package is deterministic. Package cluster applies its commands, and package api authorizes them.
 package directory
 
 import (
@@ -10,7 +12,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Plan is what the customer pays.
+// Plan is an account's subscription plan.
 type Plan string
 
 // The plans.
@@ -19,17 +21,17 @@ const (
 	PlanPaid Plan = "paid"
 )
 
-// Access is how the customer's line is built.
+// Access is the technology of the customer's access line.
 type Access string
 
-// The kinds of access.
+// The access technologies.
 const (
 	AccessDialup Access = "dialup"
 	AccessISDN   Access = "isdn"
 	AccessADSL   Access = "adsl"
 )
 
-// Locale is the language of messages to the customer.
+// Locale is the language of notices to the customer.
 type Locale string
 
 // The languages.
@@ -38,10 +40,10 @@ const (
 	LocaleNL Locale = "nl"
 )
 
-// TLSPolicy says what a push does about TLS on a route.
+// TLSPolicy controls the use of TLS when pushing mail to a route.
 type TLSPolicy string
 
-// The policies. The zero value is TLSOpportunistic.
+// The TLS policies. The zero value is TLSOpportunistic.
 const (
 	TLSOpportunistic TLSPolicy = ""        // STARTTLS when offered, any certificate
 	TLSNone          TLSPolicy = "none"    // never STARTTLS
@@ -49,66 +51,65 @@ const (
 	TLSVerify        TLSPolicy = "verify"  // STARTTLS with a valid certificate for the route's host, or defer
 )
 
-// DefaultPort is where a route goes that names no port.
+// DefaultPort is the port of a route that does not specify one.
 const DefaultPort = 25
 
-// Route is where mail is pushed. The zero Route means: not set here.
+// Route is the host and port to which mail is pushed. The zero Route means that none is set; see RouteOf.
 type Route struct {
 	Host string    `cbor:"1,keyasint,omitempty"` // host name, or IP address without brackets
-	Port uint16    `cbor:"2,keyasint,omitempty"` // 0: DefaultPort
+	Port uint16    `cbor:"2,keyasint,omitempty"` // 0 means DefaultPort
 	TLS  TLSPolicy `cbor:"3,keyasint,omitempty"`
 }
 
-// Account is one customer subscription. Its JSON form is that of the audit and of
-// JSON lines (import_export.go).
+// Account is one customer subscription. Its JSON form is used in the audit log and in JSON Lines files
+// (import_export.go).
 type Account struct {
 	Login     mail.Login   `cbor:"1,keyasint" json:"login"`
-	Addresses []netip.Addr `cbor:"2,keyasint,omitempty" json:"addresses,omitempty"` // fixed addresses; each belongs to one account
+	Addresses []netip.Addr `cbor:"2,keyasint,omitempty" json:"addresses,omitempty"` // fixed IP addresses, unique across accounts
 	Plan      Plan         `cbor:"3,keyasint,omitempty" json:"plan,omitempty"`
-	Quota     int64        `cbor:"4,keyasint,omitempty" json:"quota,omitempty"` // bytes; 0: the default of Limits
+	Quota     int64        `cbor:"4,keyasint,omitempty" json:"quota,omitempty"` // bytes; 0 for the default in Limits
 	Contact   mail.Address `cbor:"5,keyasint,omitempty" json:"contact,omitempty"`
 	Locale    Locale       `cbor:"6,keyasint,omitempty" json:"locale,omitempty"`
-	Inactive  string       `cbor:"7,keyasint,omitempty" json:"inactive,omitempty"` // why the account takes no mail; empty: active
+	Inactive  string       `cbor:"7,keyasint,omitempty" json:"inactive,omitempty"` // why the account is disabled; empty if active
 	Access    Access       `cbor:"8,keyasint,omitempty" json:"access,omitempty"`
-	Route     Route        `cbor:"9,keyasint,omitempty" json:"route,omitzero"`      // zero: the first fixed address, port 25
-	Aliases   []string     `cbor:"10,keyasint,omitempty" json:"aliases,omitempty"`  // local parts beside the login at the provider's domains
+	Route     Route        `cbor:"9,keyasint,omitempty" json:"route,omitzero"`      // if zero, the first fixed address on port 25
+	Aliases   []string     `cbor:"10,keyasint,omitempty" json:"aliases,omitempty"`  // additional local parts at the provider's domains
 	Filtered  bool         `cbor:"11,keyasint,omitempty" json:"filtered,omitempty"` // the spam filter is on
 	Created   mail.Time    `cbor:"12,keyasint,omitempty" json:"-"`
 	Changed   mail.Time    `cbor:"13,keyasint,omitempty" json:"-"`
-	Version   uint64       `cbor:"14,keyasint,omitempty" json:"version,omitempty"` // grows with every change, 1 at first
+	Version   uint64       `cbor:"14,keyasint,omitempty" json:"version,omitempty"` // starts at 1 and increases with every change
 
 	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // a customer or partner set Route; see RouteSetter
-	PartnerRoute  bool `cbor:"21,keyasint,omitempty" json:"-"`                        // a partner did; implies CustomerRoute
+	PartnerRoute  bool `cbor:"21,keyasint,omitempty" json:"-"`                        // a partner set Route; implies CustomerRoute
 }
 
 // Domain is a mail domain that belongs to one account.
 type Domain struct {
 	Name    mail.Domain `cbor:"1,keyasint" json:"domain"`
 	Login   mail.Login  `cbor:"2,keyasint" json:"account"`
-	Route   Route       `cbor:"3,keyasint,omitempty" json:"route,omitzero"` // zero: the account's
+	Route   Route       `cbor:"3,keyasint,omitempty" json:"route,omitzero"` // if zero, the account's route
 	Created mail.Time   `cbor:"4,keyasint,omitempty" json:"-"`
 	Changed mail.Time   `cbor:"5,keyasint,omitempty" json:"-"`
 	Version uint64      `cbor:"6,keyasint,omitempty" json:"version,omitempty"`
 
 	Kind      DomainKind `cbor:"7,keyasint,omitempty" json:"kind,omitempty"`
-	Addresses []string   `cbor:"8,keyasint,omitempty" json:"addresses,omitempty"` // local parts that a box takes
+	Addresses []string   `cbor:"8,keyasint,omitempty" json:"addresses,omitempty"` // local parts that a KindMailbox domain accepts
 
 	CustomerRoute bool `cbor:"20,keyasint,omitempty" json:"customer_route,omitempty"` // as in Account
 	PartnerRoute  bool `cbor:"21,keyasint,omitempty" json:"-"`                        // as in Account
 }
 
-// Limits are the part of the replicated settings that is about customers.
+// Limits holds the replicated settings that apply to accounts.
 type Limits struct {
-	Quota         int64 `cbor:"1,keyasint"` // bytes, of an account without its own
-	QuotaFiltered int64 `cbor:"2,keyasint"` // likewise, with the spam filter on
+	Quota         int64 `cbor:"1,keyasint"` // default quota in bytes
+	QuotaFiltered int64 `cbor:"2,keyasint"` // default quota in bytes for accounts with the spam filter on
 
-	// SessionLifetime is how long a session of which nothing is heard stays online. 0:
-	// until its Stop or its access server's restart. Settings of builds that knew
-	// no such end read as that.
+	// SessionLifetime is how long a session stays online without any event. If it is 0, a session lasts until its
+	// Stop or a restart of its access server. Settings written by builds without this field decode as 0.
 	SessionLifetime time.Duration `cbor:"3,keyasint,omitempty"`
 }
 
-// QuotaOf is the account's quota in bytes.
+// QuotaOf returns the account's effective quota in bytes.
 func (l Limits) QuotaOf(a *Account) int64 {
 	switch {
 	case a.Quota > 0:

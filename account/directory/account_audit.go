@@ -33,7 +33,7 @@ type copiedRange struct {
 	Since mail.Time `cbor:"3,keyasint"` // the time of record First
 }
 
-// readCopiedRange treats a missing or undecodable record as an empty range.
+// readCopiedRange returns the stored range. It treats a missing or undecodable record as an empty range.
 func readCopiedRange(r kv.Reader) (c copiedRange, err error) {
 	v, err := r.Get([]byte(copiedRangeKey))
 	if err != nil || v == nil || kv.Decode(v, &c) != nil {
@@ -81,7 +81,7 @@ func copyAudit(tx *kv.Overlay, limit uint64) error {
 
 func copyRecord(tx kv.Tx, rec *AuditRecord, limit uint64) error {
 	logins, domains := mentionedNames(rec)
-	owners := map[string]string{} // read by name only
+	owners := map[string]string{} // never iterated, so the result is deterministic
 	for _, name := range domains {
 		d, err := Reader{R: tx}.Domain(mail.Domain(name))
 		if err != nil && !isUndecodable(err) {
@@ -110,7 +110,8 @@ func copyRecord(tx kv.Tx, rec *AuditRecord, limit uint64) error {
 	return nil
 }
 
-// mentionedNames returns every login and domain by which trail.keep might select a record, and possibly others.
+// mentionedNames returns every login and domain by which auditFilter.keep might select a record, and possibly
+// others.
 func mentionedNames(rec *AuditRecord) (logins, domains []string) {
 	logins = []string{parseAuditedOwner(rec.Before), parseAuditedOwner(rec.After)}
 	lines := []string{rec.Object}

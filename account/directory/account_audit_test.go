@@ -9,7 +9,7 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// appendAndCopyAudit appends a record the way the machine does at protocol version 15.
+// appendAndCopyAudit appends an audit record as the state machine does at protocol version 15.
 func (fx *fixture) appendAndCopyAudit(limit uint64, rec AuditRecord) {
 	fx.t.Helper()
 	fx.now = fx.now.Add(time.Second)

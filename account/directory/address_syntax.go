@@ -9,16 +9,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// Limits of what an account holds, in octets: those of RFC 5321 section 4.5.3.1.
+// Length limits for an account's email addresses, in octets (RFC 5321 section 4.5.3.1).
 const (
 	maxLocalBytes   = 64
 	maxMailboxBytes = 254
 )
 
-// parseMailbox reads an address that an account holds: its contact, or one that an alias
-// makes. The rule stands here and not in mail, which takes whatever real senders have: all
-// replicas decide by it, those of older builds too, so it changes with the version of a
-// command only.
+// parseMailbox parses an account's contact address or an address formed from an alias. It does not use the local
+// part rules of package mail, which accept whatever real senders use. All replicas, including older builds, must
+// reach the same result, so these rules can change only with a new protocol version.
 func parseMailbox(s string) (mail.Address, error) {
 	if len(s) > maxMailboxBytes {
 		return "", fmt.Errorf("address of %d bytes is longer than %d", len(s), maxMailboxBytes)
@@ -66,7 +65,8 @@ func isAtext(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || strings.IndexByte("!#$%&'*+-/=?^_`{|}~", c) >= 0
 }
 
-// checkQuotedPart is not that of package mail, which has become stricter: all replicas must take the same rows.
+// checkQuotedPart validates a quoted local part. It does not use the stricter check in package mail, because all
+// replicas must accept the same records.
 func checkQuotedPart(s string) error {
 	if len(s) < 2 || s[len(s)-1] != '"' {
 		return errors.New("the local part has no closing quote")

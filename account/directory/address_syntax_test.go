@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Nodes of older builds decide by the same rule: what they refuse is refused here, though
-// the edge takes mail from such senders, and what they take is taken.
+// parseMailbox must accept exactly the addresses that older builds accept, even where the MX listener is more
+// lenient about senders.
 func TestAccountsHoldWhatAllBuildsAgreeOn(t *testing.T) {
 	long := strings.Repeat("a", 65)
 	for s, ok := range map[string]bool{

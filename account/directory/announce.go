@@ -13,30 +13,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// Announcement is that customers get their mail from more addresses from a day on. Each of them gets a
-// letter before it, in order of login, so that he lets them in.
+// Announcement records that mail will be pushed from additional source IPs, starting on a given day. Before then,
+// each customer is sent a notice, in login order, so that they can update their firewall.
 //
 //	An/<At, 8 bytes>  Announcement
 type Announcement struct {
-	At        mail.Time    `cbor:"1,keyasint"` // when it was made; no two have the same
+	At        mail.Time    `cbor:"1,keyasint"` // creation time; unique among announcements
 	Addresses []netip.Addr `cbor:"2,keyasint"`
-	From      mail.Time    `cbor:"3,keyasint"` // that day's beginning, in UTC
+	From      mail.Time    `cbor:"3,keyasint"` // midnight UTC of the first day of use
 	By        string       `cbor:"4,keyasint"`
-	Customers int64        `cbor:"5,keyasint"` // who were to get a letter when it was made
+	Customers int64        `cbor:"5,keyasint"` // number of customers to notify, counted at creation
 
-	Cursor   mail.Login `cbor:"6,keyasint,omitempty"` // the last that was told, or passed over
+	Cursor   mail.Login `cbor:"6,keyasint,omitempty"` // last account notified or skipped
 	Notified int64      `cbor:"7,keyasint,omitempty"`
 	SkipCounts
-	CompletedAt mail.Time `cbor:"10,keyasint,omitempty"` // when nobody was left; 0: somebody is
+	CompletedAt mail.Time `cbor:"10,keyasint,omitempty"` // when the last account was processed; 0 until then
 }
 
-// SkipCounts are customers who get no letter.
+// SkipCounts counts the accounts that are not notified of an announcement.
 type SkipCounts struct {
-	NoContact int64 `cbor:"8,keyasint,omitempty"` // their accounts have no contact that takes mail
-	Inactive  int64 `cbor:"9,keyasint,omitempty"` // their accounts take no mail
+	NoContact int64 `cbor:"8,keyasint,omitempty"` // accounts without a usable contact address
+	Inactive  int64 `cbor:"9,keyasint,omitempty"` // disabled accounts
 }
 
-// countIfSkipped counts an account whose customer gets no letter, and reports whether it is one.
+// countIfSkipped reports whether an account gets no notice, and counts it if so.
 func (s *SkipCounts) countIfSkipped(a *Account) bool {
 	switch {
 	case a.Inactive != "":
@@ -49,16 +49,16 @@ func (s *SkipCounts) countIfSkipped(a *Account) bool {
 	return true
 }
 
-// Bounds of announcements.
+// Announcement limits.
 const (
-	MaxAnnouncedAddresses = 32  // addresses of one
-	maxAnnouncements      = 100 // at a time
+	MaxAnnouncedAddresses = 32  // per announcement
+	maxAnnouncements      = 100 // stored at one time
 
 	day                   = 24 * time.Hour
-	minNoticePeriod       = 14 * day  // what customers need to change a firewall
-	maxNoticePeriod       = 366 * day // a later day is a slip of the pen
-	announcementRetention = 28 * day  // after the day
-	maxSkippedPerStep     = 1000      // accounts that one step may pass over
+	minNoticePeriod       = 14 * day  // time that customers need to update a firewall
+	maxNoticePeriod       = 366 * day // a later date is probably a typo
+	announcementRetention = 28 * day  // measured from Announcement.From
+	maxSkippedPerStep     = 1000      // accounts skipped by one AdvanceAnnouncement
 )
 
 const announcementPrefix = "An/"
@@ -67,7 +67,7 @@ func announcementKey(at mail.Time) []byte {
 	return binary.BigEndian.AppendUint64([]byte(announcementPrefix), uint64(at))
 }
 
-// Announcements are those that stand, the oldest first. A damaged row is none.
+// Announcements returns the current announcements, oldest first. It skips undecodable records.
 func (r Reader) Announcements() (out []Announcement, err error) {
 	for _, v := range r.R.Scan([]byte(announcementPrefix), kv.PrefixEnd([]byte(announcementPrefix)), &err) {
 		a := Announcement{}
@@ -78,24 +78,24 @@ func (r Reader) Announcements() (out []Announcement, err error) {
 	return out, err
 }
 
-// CountAudience counts who would get a letter now, and who not.
+// CountAudience counts the accounts that an announcement made now would notify and skip.
 func (r Reader) CountAudience() (customers int64, skipped SkipCounts, err error) {
 	for a := range r.Accounts("", &err) {
 		if !skipped.countIfSkipped(&a) {
 			customers++
 		}
 	}
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) { // of one row: that customer is passed over later, too
+	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) { // undecodable accounts are also skipped when sending
 		err = nil
 	}
 	return customers, skipped, err
 }
 
-// Announce begins an announcement.
+// Announce is the command that creates an Announcement.
 type Announce struct {
 	Addresses   []netip.Addr `cbor:"1,keyasint"`
-	From        mail.Time    `cbor:"2,keyasint"`           // the beginning of a day, in UTC
-	ShortNotice bool         `cbor:"3,keyasint,omitempty"` // customers may have less time than they need
+	From        mail.Time    `cbor:"2,keyasint"`           // midnight UTC of the first day of use
+	ShortNotice bool         `cbor:"3,keyasint,omitempty"` // allow less than minNoticePeriod
 	Customers   int64        `cbor:"4,keyasint"`           // see Announcement
 	By          string       `cbor:"5,keyasint"`
 	Reason      string       `cbor:"6,keyasint,omitempty"`
@@ -104,8 +104,8 @@ type Announce struct {
 // NoResult implements command.WithoutResult.
 func (Announce) NoResult() {}
 
-// Check says why it cannot be: a day that does not do is mail.Invalid, an address that customers have
-// heard of mail.Exists.
+// Check validates the command. It returns mail.Invalid for an unacceptable date or address, mail.Exists if an
+// address is already announced, and mail.Limit if there are too many announcements.
 func (c *Announce) Check(r Reader, now mail.Time) error {
 	if len(c.Addresses) == 0 || len(c.Addresses) > MaxAnnouncedAddresses {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("cannot announce %d addresses; specify 1 to %d", len(c.Addresses), MaxAnnouncedAddresses))
@@ -145,7 +145,7 @@ func (c *Announce) Check(r Reader, now mail.Time) error {
 	return nil
 }
 
-// Apply does it.
+// Apply stores the announcement and writes an audit record.
 func (c Announce) Apply(tx kv.Tx, now mail.Time) error {
 	r := Reader{R: tx}
 	if err := c.Check(r, now); err != nil {
@@ -174,8 +174,8 @@ func announcementObject(addrs []netip.Addr) string {
 	return "source/" + strings.Join(all, ",")
 }
 
-// WithdrawAnnouncement takes an address out of its announcement. Who was not told yet is not told, and who was
-// hears nothing more.
+// WithdrawAnnouncement is the command that removes an address from its announcement. The remaining notices omit the
+// address. Customers who were already notified get no correction.
 type WithdrawAnnouncement struct {
 	Address netip.Addr `cbor:"1,keyasint"`
 	By      string     `cbor:"2,keyasint"`
@@ -185,7 +185,8 @@ type WithdrawAnnouncement struct {
 // NoResult implements command.WithoutResult.
 func (WithdrawAnnouncement) NoResult() {}
 
-// Apply does it. mail.NotFound: it is not announced.
+// Apply removes the address, and deletes the announcement if none is left. It returns mail.NotFound if the address
+// is not announced.
 func (c WithdrawAnnouncement) Apply(tx kv.Tx, now mail.Time) error {
 	all, err := Reader{R: tx}.Announcements()
 	if err != nil {
@@ -209,18 +210,19 @@ func (c WithdrawAnnouncement) Apply(tx kv.Tx, now mail.Time) error {
 		Before: auditJSON(map[string]any{"from": a.From.Std().Format(time.DateOnly), "told": a.Notified})}.Apply(tx, now)
 }
 
-// AdvanceAnnouncement is a step of an announcement: one customer gets his letter, and those before him who get none
-// are passed over.
+// AdvanceAnnouncement is one step of an announcement. It moves the cursor past any skipped accounts and at most one
+// notified account.
 type AdvanceAnnouncement struct {
-	At           mail.Time  `cbor:"1,keyasint"`           // which announcement
-	PrevCursor   mail.Login `cbor:"2,keyasint,omitempty"` // where it stood
-	Cursor       mail.Login `cbor:"3,keyasint,omitempty"` // and stands now
-	AddressCount int        `cbor:"4,keyasint"`           // how many addresses the letter has
-	Done         bool       `cbor:"5,keyasint,omitempty"` // nobody is left
+	At           mail.Time  `cbor:"1,keyasint"`           // identifies the announcement
+	PrevCursor   mail.Login `cbor:"2,keyasint,omitempty"` // cursor before the step
+	Cursor       mail.Login `cbor:"3,keyasint,omitempty"` // cursor after the step
+	AddressCount int        `cbor:"4,keyasint"`           // number of addresses in the notice, to detect a withdrawal
+	Done         bool       `cbor:"5,keyasint,omitempty"` // no accounts remain
 	SkipCounts
 }
 
-// NextAnnouncementStep finds who is next; nil: nobody is told in this step.
+// NextAnnouncementStep returns the next step of a and the account to notify, which is nil if the step sends no
+// notice.
 func (r Reader) NextAnnouncementStep(a *Announcement) (c AdvanceAnnouncement, recipient *Account, err error) {
 	c = AdvanceAnnouncement{At: a.At, PrevCursor: a.Cursor, Cursor: a.Cursor, AddressCount: len(a.Addresses), Done: true}
 	scanned := 0
@@ -241,8 +243,8 @@ func (r Reader) NextAnnouncementStep(a *Announcement) (c AdvanceAnnouncement, re
 	return c, nil, err
 }
 
-// Apply does it; told: somebody has got a letter. mail.NotFound: he was told before, or what the letter
-// says is not so any more.
+// Apply advances the announcement. notified indicates that a notice was queued. Apply returns mail.NotFound if the
+// step was already applied or an address in the notice has been withdrawn.
 func (c AdvanceAnnouncement) Apply(tx kv.Tx, now mail.Time, notified bool) error {
 	a, err := announcementTable.Get(tx, announcementKey(c.At))
 	if err != nil {
@@ -261,18 +263,19 @@ func (c AdvanceAnnouncement) Apply(tx kv.Tx, now mail.Time, notified bool) error
 	return tx.Set(announcementKey(c.At), kv.Encode(a))
 }
 
-// IsExpired reports an announcement whose day is long past. Its addresses are as all others by then.
+// IsExpired reports whether announcementRetention has passed since the start date. The addresses are then ordinary
+// source IPs.
 func (a *Announcement) IsExpired(now mail.Time) bool { return now.Sub(a.From) > announcementRetention }
 
-// ExpireAnnouncements removes those that are over.
+// ExpireAnnouncements is the command that deletes expired announcements.
 type ExpireAnnouncements struct{}
 
-// Apply does it, and says how many.
+// Apply deletes the expired announcements and returns their number.
 func (ExpireAnnouncements) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	return deleteAnnouncements(tx, maxAnnouncements, func(a *Announcement) bool { return a.IsExpired(now) })
 }
 
-// deleteAnnouncements removes damaged rows as well.
+// deleteAnnouncements deletes up to limit announcements that match or cannot be decoded, and returns their number.
 func deleteAnnouncements(tx kv.Tx, limit int, match func(*Announcement) bool) (int, error) {
 	var keys [][]byte
 	var err error

@@ -64,7 +64,7 @@ func TestCustomersHaveTwoWeeksToOpenTheirFirewalls(t *testing.T) {
 	}
 	fx.now = midnight("2027-02-10").Add(12 * time.Hour)
 	removed := 0
-	for range 2 { // only the second one is four weeks later
+	for range 2 { // only the second run is past the four-week retention
 		fx.now = fx.now.Add(24 * time.Hour)
 		fx.update(func(tx kv.Tx) error {
 			n, err := ExpireAnnouncements{}.Apply(tx, fx.now)
@@ -77,7 +77,7 @@ func TestCustomersHaveTwoWeeksToOpenTheirFirewalls(t *testing.T) {
 	}
 }
 
-// Each step is made twice, as by a leader who has heard no answer and one who comes after him.
+// Each step is applied twice, as when a leader gets no reply and its successor retries.
 func TestEachCustomerIsNotifiedOnceDespiteRetries(t *testing.T) {
 	fx := newFixture(t)
 	fx.now = midnight("2027-01-01")

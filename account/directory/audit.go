@@ -11,34 +11,34 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxAuditRecords are kept; the oldest is dropped for the newest.
+// MaxAuditRecords is the capacity of the audit log. When it is full, each new record replaces the oldest.
 const MaxAuditRecords = 1_000_000
 
-// AuditRecord is one change by a person or program.
+// AuditRecord describes one action by a user or program.
 type AuditRecord struct {
-	Seq    uint64    `cbor:"-"` // its number, from the row's key
+	Seq    uint64    `cbor:"-"` // sequence number, taken from the key
 	At     mail.Time `cbor:"1,keyasint"`
 	By     string    `cbor:"2,keyasint"`
 	Action string    `cbor:"3,keyasint"`           // "account set", "queue remove"
 	Object string    `cbor:"4,keyasint"`           // "account/jansen"
-	Before string    `cbor:"5,keyasint,omitempty"` // JSON of the object, "" where there was none
+	Before string    `cbor:"5,keyasint,omitempty"` // the object as JSON; empty if it did not exist
 	After  string    `cbor:"6,keyasint,omitempty"`
 	Reason string    `cbor:"7,keyasint,omitempty"`
 }
 
-// Apply appends the record with the next number; At becomes now.
+// Apply appends the record to the audit log with the next sequence number, and sets At to now.
 func (c AuditRecord) Apply(tx kv.Tx, now mail.Time) error {
 	log := auditLog{tx: tx, now: now, by: c.By}
 	return log.append(c)
 }
 
-// auditLog appends the records of one command.
+// auditLog appends the audit records of one command.
 type auditLog struct {
 	tx         kv.Tx
 	now        mail.Time
 	by         string
-	nextSeq    uint64 // 0: not read yet; the first record has number 1
-	maxRecords uint64 // 0: MaxAuditRecords
+	nextSeq    uint64 // 0 until read from the store; sequence numbers start at 1
+	maxRecords uint64 // 0 means MaxAuditRecords
 }
 
 func (l *auditLog) append(rec AuditRecord) error {
@@ -56,7 +56,7 @@ func (l *auditLog) append(rec AuditRecord) error {
 	if err := l.tx.Set(auditKey(l.nextSeq), kv.Encode(rec)); err != nil {
 		return err
 	}
-	// Numbers have no gaps, so one record leaves for each that comes.
+	// Sequence numbers have no gaps, so deleting one record per append keeps the limit.
 	if l.nextSeq > l.maxRecords {
 		if err := l.tx.Delete(auditKey(l.nextSeq - l.maxRecords)); err != nil {
 			return err
@@ -66,8 +66,8 @@ func (l *auditLog) append(rec AuditRecord) error {
 	return nil
 }
 
-// recordChange records that an object became after; before and after are pointers, nil
-// for none.
+// recordChange records that an object was added, changed or removed. before and after point to its old and new
+// values, and are nil where it does not exist.
 func (l *auditLog) recordChange(kind, name string, before, after any) error {
 	rec := AuditRecord{By: l.by, Object: kind + "/" + name, Before: auditJSON(before), After: auditJSON(after)}
 	switch {
@@ -84,7 +84,7 @@ func (l *auditLog) recordChange(kind, name string, before, after any) error {
 func auditJSON(v any) string {
 	b, err := json.Marshal(v)
 	if err != nil {
-		panic("directory: " + err.Error()) // a field of ours that JSON cannot hold
+		panic("directory: " + err.Error()) // programming error: a field cannot be encoded as JSON
 	}
 	if string(b) == "null" {
 		return ""
@@ -92,7 +92,7 @@ func auditJSON(v any) string {
 	return string(b)
 }
 
-// lastAuditSeq is the number of the newest record, 0 where there is none.
+// lastAuditSeq returns the sequence number of the newest audit record, or 0 if there is none.
 func lastAuditSeq(r kv.Reader) (uint64, error) {
 	key, _, err := r.Last([]byte(auditPrefix), kv.PrefixEnd([]byte(auditPrefix)))
 	if err != nil || key == nil {
@@ -108,7 +108,7 @@ func auditSeq(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(key[len(auditPrefix):]), nil
 }
 
-// Audit gives the records after a number, the oldest first.
+// Audit iterates over the audit records after a sequence number, oldest first.
 func (r Reader) Audit(after uint64, errp *error) iter.Seq[AuditRecord] {
 	if after == math.MaxUint64 {
 		return func(func(AuditRecord) bool) {}
@@ -116,8 +116,8 @@ func (r Reader) Audit(after uint64, errp *error) iter.Seq[AuditRecord] {
 	return kv.ScanFunc(r.R, kv.Range{From: auditKey(after + 1), To: kv.PrefixEnd([]byte(auditPrefix))}, errp, decodeAuditRecord)
 }
 
-// AuditNewest gives the records before a number, the newest first; before 0: from
-// the newest of all.
+// AuditNewest iterates over the audit records before a sequence number, newest first. If before is 0, it starts at
+// the newest record.
 func (r Reader) AuditNewest(before uint64, errp *error) iter.Seq[AuditRecord] {
 	return func(yield func(AuditRecord) bool) {
 		last, err := lastAuditSeq(r.R)
@@ -134,7 +134,7 @@ func (r Reader) AuditNewest(before uint64, errp *error) iter.Seq[AuditRecord] {
 				*errp = err
 				return
 			}
-			if v == nil { // dropped for its age, and so are all before it
+			if v == nil { // this record and all older ones have been pruned
 				return
 			}
 			rec, err := decodeAuditRecord(auditKey(seq), v)

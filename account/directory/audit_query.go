@@ -18,19 +18,20 @@ import (
 // protocol version 15 need that: later ones are copied to their accounts (account_audit.go).
 const maxAuditScan = 20_000
 
-// maxPrefilterNames is for how many names a record is looked through before it is cheaper to decode it.
+// maxPrefilterNames is the number of domain names at which decoding an audit record becomes cheaper than searching
+// its bytes for each name.
 const maxPrefilterNames = 20
 
-// AuditPage is a stretch of what was done or looked at about one account.
+// AuditPage is one page of an account's audit log, which covers changes and views.
 type AuditPage struct {
-	Records []AuditRecord // the newest first
-	Next    uint64        // goes on with the records before it; 0: there are none
-	Since   mail.Time     // how far back this stretch goes
+	Records []AuditRecord // newest first
+	Next    uint64        // the before argument for the next page; 0 on the last page
+	Since   mail.Time     // earliest time that this page covers
 }
 
-// AccountAuditPage reads what the audit tells about an account: at most so many records, in a stretch before the
-// given one (0: from the newest). What is older than the account is about another one of its name. Of
-// what was done to several accounts at once, only this one's part is told.
+// AccountAuditPage returns up to limit audit records about an account that precede the sequence number before, or
+// the newest ones if before is 0. It omits records older than the account, which concern an earlier account with
+// the same login. Records of batch operations are reduced to this account's part.
 func (r Reader) AccountAuditPage(a *Account, before uint64, limit int) (AuditPage, error) {
 	last, err := lastAuditSeq(r.R)
 	if err != nil || last == 0 {
@@ -154,7 +155,8 @@ func (r Reader) domainHistory(login mail.Login, from uint64) (ownership, error) 
 	return o, err
 }
 
-// mayChangeOwner reports whether a record holds a domain's own record, which names its account.
+// mayChangeOwner reports whether rec adds, changes or removes a domain. Its Before and After then name the owning
+// account.
 func mayChangeOwner(rec *AuditRecord) bool {
 	return rec.Action == "domain add" || rec.Action == "domain set" || rec.Action == "domain remove"
 }
@@ -164,13 +166,14 @@ func isBatch(rec *AuditRecord) bool {
 	return rec.Action == "lists change" || rec.Action == "password import" || strings.HasPrefix(rec.Action, "queue ") || strings.HasPrefix(rec.Action, "quarantine ")
 }
 
-// auditFilter knows what is one account's. Its selection is stored (CopyAudit), so a change needs a new protocol version.
+// auditFilter selects the audit records of one account. CopyAudit stores the selection, so changing it requires a
+// new protocol version.
 type auditFilter struct {
 	login     string
 	hadDomain func(name string, seq uint64) bool // the account owned the domain when record seq was written
 }
 
-// keep reports a record about the account, and takes out of it what is not.
+// keep reports whether rec concerns the account, and removes the parts of rec that concern other accounts.
 func (f *auditFilter) keep(rec *AuditRecord) bool {
 	object, _, _ := strings.Cut(rec.Object, " ")
 	kind, name, _ := strings.Cut(object, "/")
@@ -185,13 +188,14 @@ func (f *auditFilter) keep(rec *AuditRecord) bool {
 	return kind == "list" && (f.owns(rec.Before) || f.owns(rec.After))
 }
 
-// ownsQueue reports the account itself as well: they are called alike.
+// ownsQueue reports whether name is one of the account's queues. This includes the account itself, whose object
+// name is also account/LOGIN.
 func (f *auditFilter) ownsQueue(name string) bool {
 	kind, login, _ := strings.Cut(name, "/")
 	return login == f.login && slices.Contains([]string{"account", "mailbox", "quarantine", "deleted"}, kind)
 }
 
-// keepDomain hides who else had a domain.
+// keepDomain implements keep for a record about a domain. It hides the domain's previous or next owner.
 func (f *auditFilter) keepDomain(rec *AuditRecord, name string) bool {
 	if !mayChangeOwner(rec) {
 		return f.hadDomain(name, rec.Seq)
@@ -206,7 +210,7 @@ func (f *auditFilter) keepDomain(rec *AuditRecord, name string) bool {
 	return before || after
 }
 
-// owns reports the text of something that names the account as its owner.
+// owns reports whether an object's JSON names the account as its owner.
 func (f *auditFilter) owns(text string) bool { return parseAuditedOwner(text) == f.login }
 
 // parseAuditedOwner returns the account that an object's JSON names as its owner, or "".
@@ -218,7 +222,7 @@ func parseAuditedOwner(text string) string {
 	return obj.Account
 }
 
-// keepBatchLines finds the account's lines in what was done to many things at once.
+// keepBatchLines reduces the record of a batch operation to the account's lines, and reports whether there are any.
 func (f *auditFilter) keepBatchLines(rec *AuditRecord) bool {
 	var ownLines []string
 	n := 0
@@ -241,7 +245,7 @@ func (f *auditFilter) keepBatchLines(rec *AuditRecord) bool {
 		return false
 	}
 	if len(ownLines) < n {
-		rec.Reason = "" // it may name the others
+		rec.Reason = "" // the reason may mention other accounts
 	}
 	rec.After, rec.Object = strings.Join(ownLines, "\n"), fmt.Sprintf("%d of account %s", len(ownLines), f.login)
 	if len(ownLines) == 1 {
@@ -250,8 +254,9 @@ func (f *auditFilter) keepBatchLines(rec *AuditRecord) bool {
 	return true
 }
 
-// RouteChangedSince reports whether an account's way was changed after a time: its fixed addresses or its route. People change
-// other things of it, too. Where the audit does not reach so far, it was.
+// RouteChangedSince reports whether an account's effective route, which may come from its fixed addresses, changed
+// after since. It ignores other changes to the account. It returns true if the audit log cannot be searched back
+// that far.
 func (r Reader) RouteChangedSince(login mail.Login, since mail.Time) (changed bool, err error) {
 	n := 0
 	for rec := range r.AuditNewest(0, &err) {

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// appendAudit writes a record as the machine does.
+// appendAudit appends an audit record without copying it to any account.
 func (fx *fixture) appendAudit(rec AuditRecord) {
 	fx.t.Helper()
 	fx.now = fx.now.Add(time.Second)
@@ -40,8 +40,8 @@ func formatAuditPage(page AuditPage) string {
 	return b.String()
 }
 
-// A trail tells what was done to an account, and nothing of others: not of one that had the name before,
-// not of whoever had a domain before, and only its own part of what was done to many.
+// An account's audit log omits an earlier account with the same login, a domain's previous owner, and other
+// accounts' parts of batch operations.
 func TestAccountAuditExcludesOtherAccounts(t *testing.T) {
 	fx := newFixture(t)
 	step := func() { fx.now = fx.now.Add(time.Second) }
@@ -82,7 +82,8 @@ account add account/jansen [] [{"login":"jansen","plan":"free","locale":"en","ve
 	}
 }
 
-// A look goes back by a stretch, and the next one goes on there: each is quick, whatever the others do.
+// Each page scans a bounded range and the next page continues there, so requests stay fast however many records
+// other accounts have.
 func TestAccountAuditIsPaginated(t *testing.T) {
 	fx := newFixture(t)
 	fx.mustPutAccount("jansen")

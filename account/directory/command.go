@@ -2,7 +2,7 @@ package directory
 
 import "bsmtpd/mail"
 
-// Bounds of the commands, so that one entry of the log stays small.
+// Command limits, which keep Raft log entries small.
 const (
 	MaxBatch     = 500 // accounts or domains in one command
 	MaxAddresses = 64  // fixed addresses of an account
@@ -10,34 +10,33 @@ const (
 	MaxDomains   = 10_000 // domains of an account
 )
 
-// PutAccounts adds or replaces accounts. The items are independent: one that
-// fails leaves the others.
+// PutAccounts is the command that adds or replaces accounts. Each item succeeds or fails independently.
 type PutAccounts struct {
 	Items []PutAccount `cbor:"1,keyasint"`
-	By    string       `cbor:"2,keyasint"` // who, for the audit: "root@admin.sock", "token:portal"
+	By    string       `cbor:"2,keyasint"` // actor for the audit log, such as "root@admin.sock" or "token:portal"
 
-	RouteBy RouteSetter `cbor:"20,keyasint,omitempty"` // of all items
+	RouteBy RouteSetter `cbor:"20,keyasint,omitempty"` // applies to all items
 }
 
 // Result implements command.WithResult.
 func (PutAccounts) Result() (_ []PutResult) { return }
 
-// PutAccount is one account to write. IfVersion 0: it must not exist yet;
-// otherwise it must have that version; AnyVersion: either.
+// PutAccount is one account to write. The stored account must have version IfVersion, where 0 means that it must
+// not exist and AnyVersion disables the check.
 type PutAccount struct {
 	Account   Account `cbor:"1,keyasint"`
 	IfVersion uint64  `cbor:"2,keyasint,omitempty"`
 }
 
-// AnyVersion as IfVersion writes whatever is there.
+// AnyVersion, used as IfVersion, makes a write unconditional.
 const AnyVersion = ^uint64(0)
 
-// PutDomains adds or replaces domains, in the manner of PutAccounts.
+// PutDomains is the command that adds or replaces domains. It works like PutAccounts.
 type PutDomains struct {
 	Items []PutDomain `cbor:"1,keyasint"`
 	By    string      `cbor:"2,keyasint"`
 
-	RouteBy RouteSetter `cbor:"20,keyasint,omitempty"` // of all items
+	RouteBy RouteSetter `cbor:"20,keyasint,omitempty"` // applies to all items
 }
 
 // Result implements command.WithResult.
@@ -49,18 +48,18 @@ type PutDomain struct {
 	IfVersion uint64 `cbor:"2,keyasint,omitempty"`
 }
 
-// RemoveAccount removes an account that has no domains; the machine refuses one
-// that still holds mail.
+// RemoveAccount is the command that removes an account without domains. The state machine rejects it if the account
+// still has mail.
 type RemoveAccount struct {
 	Login mail.Login `cbor:"1,keyasint"`
 	By    string     `cbor:"2,keyasint"`
 
-	// KeepUsage leaves what it has sent and got to whoever writes the last bill: until that is old, or
-	// somebody else gets the login.
+	// KeepUsage retains the account's traffic statistics for the final bill, until they expire or the login is
+	// reused.
 	KeepUsage bool `cbor:"3,keyasint,omitempty"`
 }
 
-// MinProtocol is the level of builds that know all of it: see cluster/machine/protocol_versions.go.
+// MinProtocol returns the protocol version that the command needs; see cluster/machine/protocol_versions.go.
 func (c RemoveAccount) MinProtocol() int {
 	if c.KeepUsage {
 		return 7
@@ -68,8 +67,8 @@ func (c RemoveAccount) MinProtocol() int {
 	return 1
 }
 
-// RemoveDomain removes a domain. Mail that is queued for it stays queued for the
-// account.
+// RemoveDomain is the command that removes a domain. Mail already queued for the domain stays in the account's
+// queue.
 type RemoveDomain struct {
 	Name mail.Domain `cbor:"1,keyasint"`
 	By   string      `cbor:"2,keyasint"`
@@ -78,15 +77,15 @@ type RemoveDomain struct {
 // NoResult implements command.WithoutResult.
 func (RemoveDomain) NoResult() {}
 
-// PutResult says what became of an item of PutAccounts or PutDomains.
+// PutResult is the outcome of one item of PutAccounts or PutDomains.
 type PutResult struct {
-	Version uint64 `cbor:"1,keyasint,omitempty"` // the new one
+	Version uint64 `cbor:"1,keyasint,omitempty"` // version after the write
 	Created bool   `cbor:"2,keyasint,omitempty"`
-	Kind    uint8  `cbor:"3,keyasint,omitempty"` // a mail.Kind when it failed
-	Reason  string `cbor:"4,keyasint,omitempty"` // why; empty: done
+	Kind    uint8  `cbor:"3,keyasint,omitempty"` // the mail.Kind of the failure
+	Reason  string `cbor:"4,keyasint,omitempty"` // error text; empty on success
 }
 
-// Err is the failure as an error, or nil.
+// Err returns the item's error, or nil if it succeeded.
 func (p PutResult) Err() error {
 	if p.Reason == "" {
 		return nil

@@ -9,23 +9,23 @@ import (
 	"bsmtpd/mail"
 )
 
-// DomainKind says what becomes of a domain's mail; see doc/design/mailbox.md.
+// DomainKind determines how a domain's mail is delivered; see doc/design/mailbox.md.
 type DomainKind string
 
-// The kinds. The zero value is KindPush.
+// The domain kinds. The zero value is KindPush.
 const (
 	KindPush     DomainKind = ""          // pushed to the customer's server
-	KindMailbox  DomainKind = "box"       // kept in the account's mailbox, for some addresses (Destination.Takes)
-	KindCatchAll DomainKind = "catch-all" // likewise, for every address
+	KindMailbox  DomainKind = "box"       // stored in the account's mailbox, for known addresses (Destination.Accepts)
+	KindCatchAll DomainKind = "catch-all" // stored in the account's mailbox, for all addresses
 )
 
-// MaxMailboxAddresses are listed on one domain.
+// MaxMailboxAddresses limits the address list of a mailbox domain.
 const MaxMailboxAddresses = 100
 
-// domainKindsVersion is that of builds that know them: see cluster/machine/protocol_versions.go.
+// domainKindsVersion is the first protocol version with domain kinds; see cluster/machine/protocol_versions.go.
 const domainKindsVersion = 11
 
-// String is the word for a kind.
+// String returns "push", "box" or "catch-all".
 func (k DomainKind) String() string {
 	if k == KindPush {
 		return "push"
@@ -33,7 +33,7 @@ func (k DomainKind) String() string {
 	return string(k)
 }
 
-// ParseKind reads that word; none is KindPush.
+// ParseKind parses the name of a DomainKind. The empty string means KindPush.
 func ParseKind(s string) (DomainKind, error) {
 	switch k := normalizeEnum(DomainKind(s)); k {
 	case KindPush, "push":
@@ -47,20 +47,20 @@ func ParseKind(s string) (DomainKind, error) {
 // IsPushed reports whether the domain's mail goes to a server of the customer.
 func (d *Domain) IsPushed() bool { return d.Kind == KindPush }
 
-// SetKind changes the kind. The list of addresses is a box's, and ends with it.
+// SetKind changes the domain's kind. It clears the address list unless k is KindMailbox.
 func (d *Domain) SetKind(k DomainKind) {
 	if d.Kind = k; k != KindMailbox {
 		d.Addresses = nil
 	}
 }
 
-// HasSameSettings compares what a person can set.
+// HasSameSettings reports whether d and o have the same owner, route, kind and addresses.
 func (d *Domain) HasSameSettings(o *Domain) bool {
 	return d.Login == o.Login && d.Route == o.Route && d.Kind == o.Kind && slices.Equal(d.Addresses, o.Addresses)
 }
 
-// checkMailboxAddresses gives a domain's addresses as rows have them: local parts in lower case, in order, each once.
-// People write the domain behind them, too.
+// checkMailboxAddresses validates a domain's address list and returns it in stored form: lowercase local parts,
+// sorted and without duplicates. An entry may include the "@domain" suffix.
 func checkMailboxAddresses(d *Domain) ([]string, error) {
 	if len(d.Addresses) > 0 && d.Kind != KindMailbox {
 		return nil, fmt.Errorf("only a mailbox domain has an address list, and this domain's kind is %s", d.Kind)
@@ -83,14 +83,14 @@ func checkMailboxAddresses(d *Domain) ([]string, error) {
 	return out, nil
 }
 
-// InMailbox reports whether the mail is kept in the account's mailbox, and never pushed.
+// InMailbox reports whether the mail is stored in the account's mailbox instead of being pushed.
 func (d Destination) InMailbox() bool {
 	return d.Kind == Mailbox || d.Domain != nil && !d.Domain.IsPushed()
 }
 
-// Accepts reports whether the address that was looked up is one of its domain. Only a box has not all: it has those
-// on its list, the account's login and aliases, postmaster and abuse, with any +tag. It takes what is
-// forwarded as well, of which this package knows nothing.
+// Accepts reports whether addr, the address that was looked up, exists in its domain. Only a KindMailbox domain
+// restricts addresses. It accepts those on its list, the account's login and aliases, postmaster and abuse, each
+// with any +tag. It also accepts forwarded addresses, but the caller must check for those.
 func (d Destination) Accepts(addr mail.Address) bool {
 	if d.Domain == nil || d.Domain.Kind != KindMailbox {
 		return true
@@ -104,7 +104,7 @@ func (d Destination) Accepts(addr mail.Address) bool {
 	return false
 }
 
-// MinProtocol is the level of builds that know all of it: see cluster/machine/protocol_versions.go.
+// MinProtocol returns the protocol version that the command needs; see cluster/machine/protocol_versions.go.
 func (c PutDomains) MinProtocol() int {
 	if c.RouteBy != RouteUnstated || slices.ContainsFunc(c.Items, func(item PutDomain) bool { return item.Domain.CustomerRoute }) {
 		return RouteSettersVersion

@@ -68,7 +68,7 @@ func TestKindsSurviveAnExport(t *testing.T) {
 	}
 }
 
-// Programs that know no kinds write whole files every night.
+// Scripts that predate domain kinds import complete files every night, and must not reset the kinds.
 func TestAFileThatNamesNoKindLeavesIt(t *testing.T) {
 	old := &Domain{Name: "a.example", Login: "jansen", Kind: KindMailbox, Addresses: []string{"info"}}
 	describe := func(d Domain) string { return fmt.Sprint(d.Kind, " ", d.Addresses) }

@@ -7,12 +7,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxScannedPerChange is how many rows may be looked at for one that is changed.
+// maxScannedPerChange limits the records that DowngradePresence scans, as a multiple of its limit on changes.
 const maxScannedPerChange = 10
 
-// DowngradePresence takes out of the rows of presence what builds do not read that do not know
-// Timed. It looks at some of them after a login, changes at most so many, and says up to
-// which it came; empty: to the last.
+// DowngradePresence clears the presence fields that builds without TimedEvent cannot decode. It scans a batch of
+// records after the given login and changes at most limit of them. last is the login at which to resume, or empty
+// if the scan is complete.
 func DowngradePresence(tx kv.Tx, after mail.Login, limit int) (changed int, last mail.Login, err error) {
 	type update struct{ key, value []byte }
 	var updates []update
@@ -37,7 +37,7 @@ func DowngradePresence(tx kv.Tx, after mail.Login, limit int) (changed int, last
 	return len(updates), last, err
 }
 
-// downgrade reports whether there was anything that older builds do not know.
+// downgrade clears the session fields that older builds cannot decode, and reports whether any was set.
 func (p *Presence) downgrade() (changed bool) {
 	for i := range p.Sessions {
 		s := &p.Sessions[i]
@@ -47,12 +47,13 @@ func (p *Presence) downgrade() (changed bool) {
 	return changed
 }
 
-// DeleteAnnouncements removes so many, whatever their day.
+// DeleteAnnouncements deletes up to limit announcements, expired or not, and returns their number.
 func DeleteAnnouncements(tx kv.Tx, limit int) (int, error) {
 	return deleteAnnouncements(tx, limit, func(*Announcement) bool { return true })
 }
 
-// ClearRouteSetters clears both marks in up to most records, because older builds cannot decode them.
+// ClearRouteSetters clears CustomerRoute and PartnerRoute in up to limit records, because older builds cannot
+// decode them.
 func ClearRouteSetters(tx kv.Tx, limit int) (changed int, err error) {
 	changed, err = clearRouteFlags(tx, accountTable, limit, func(a *Account) (*bool, *bool) { return &a.CustomerRoute, &a.PartnerRoute })
 	if err != nil || changed == limit {
@@ -62,8 +63,8 @@ func ClearRouteSetters(tx kv.Tx, limit int) (changed int, err error) {
 	return changed + more, err
 }
 
-// DowngradeDomains makes pushed domains of at most so many others, for builds that know no kinds. The audit
-// keeps what each was.
+// DowngradeDomains converts up to limit domains to KindPush, for builds without domain kinds. The audit log records
+// their previous settings.
 func DowngradeDomains(tx kv.Tx, now mail.Time, limit int) (changed int, err error) {
 	var found []*Domain
 	for k, v := range tx.Scan([]byte(domainPrefix), kv.PrefixEnd([]byte(domainPrefix)), &err) {

@@ -9,33 +9,33 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxDryRunRecords bounds what a Trial keeps in memory: some hundred MiB.
+// MaxDryRunRecords limits the writes that a DryRun holds in memory to a few hundred MiB.
 const MaxDryRunRecords = 2_000_000
 
-// DryRun is a directory on which commands are tried and not written. What was tried
-// before counts for what comes after it.
+// DryRun applies commands to an in-memory overlay of the directory without storing them. Each command sees the
+// effects of the earlier ones.
 type DryRun struct {
 	Reader
 	tx *dryRunTx
 }
 
-// NewDryRun begins with the directory as it is.
+// NewDryRun returns a DryRun that starts from the current contents of r.
 func NewDryRun(r Reader) *DryRun {
 	tx := &dryRunTx{Overlay: kv.NewOverlay(readOnlyTx{r.R}), base: r.R}
 	return &DryRun{Reader: Reader{R: tx, ProviderDomains: r.ProviderDomains}, tx: tx}
 }
 
-// PutAccounts answers as PutAccounts.Apply does.
+// PutAccounts returns the results that c.Apply would return.
 func (d *DryRun) PutAccounts(c PutAccounts, now mail.Time) ([]PutResult, error) {
 	return c.Apply(d.tx, now)
 }
 
-// PutDomains answers as PutDomains.Apply does.
+// PutDomains returns the results that c.Apply would return.
 func (d *DryRun) PutDomains(c PutDomains, now mail.Time) ([]PutResult, error) {
 	return c.Apply(d.tx, now)
 }
 
-// dryRunTx keeps changes in memory, without their audit.
+// dryRunTx holds writes in memory and discards audit records.
 type dryRunTx struct {
 	*kv.Overlay
 	base   kv.Reader
@@ -61,7 +61,7 @@ func (d *dryRunTx) Last(lower, upper []byte) (key, value []byte, err error) {
 	return d.Overlay.Last(lower, upper)
 }
 
-// readOnlyTx is a Tx that is only read.
+// readOnlyTx is a kv.Tx that rejects writes.
 type readOnlyTx struct{ kv.Reader }
 
 var errReadOnly = errors.New("directory: a dry run cannot write")

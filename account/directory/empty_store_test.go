@@ -6,7 +6,7 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// emptyStore is a store without rows.
+// emptyStore is a kv.Reader without records.
 type emptyStore struct{}
 
 var _ kv.Reader = emptyStore{}

@@ -15,17 +15,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// column is one column of the CSV form. Lists stand with spaces between their
-// items; a domain with a route of its own is "domain=route", and one that is not pushed has its
-// kind and addresses behind that: "domain(box:info:sales)".
+// column describes one column of the account CSV format. List items are separated by spaces. A domain with its own
+// route is written "domain=route". A domain that is not pushed is followed by its kind and addresses, as in
+// "domain(box:info:sales)".
 type column struct {
 	name    string
 	get     func(*Record) string
 	set     func(*Record, string) error
-	inherit func(dst, old *Account) // for what a file does not say
+	inherit func(dst, old *Account) // copies the stored value if the file lacks the column
 }
 
-// columns are the names that files carry for ever, in the order of writing.
+// columns returns the CSV columns in export order. Their names must never change.
 func columns() []column {
 	return []column{
 		{"login", func(r *Record) string { return string(r.Account.Login) },
@@ -57,12 +57,14 @@ func columnNames() []string {
 	return names
 }
 
-// splitList splits a list as people write it. Some blanks do not break, and come with what is copied from a page.
+// splitList splits s at commas, semicolons and white space, including the no-break spaces in text copied from a web
+// page.
 func splitList(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return unicode.IsSpace(r) || r == ',' || r == ';' })
 }
 
-// setLogin keeps the sums of a spreadsheet from becoming customers. An export has logins in small letters.
+// setLogin sets the login, but rejects the label of a spreadsheet's totals row. Lowercase labels are accepted,
+// because exported logins are in lower case.
 func setLogin(r *Record, s string) error {
 	if totalLabels := []string{"total", "totals", "totaal", "subtotal", "subtotaal", "sum", "som", "gesamt", "summe"}; s != strings.ToLower(s) && slices.Contains(totalLabels, strings.ToLower(s)) {
 		return fmt.Errorf("%q looks like a totals row; remove the line, or write the login in lower case", s)
@@ -151,7 +153,7 @@ func csvRow(rec Record) []string {
 	var out []string
 	for _, c := range columns() {
 		text := c.get(&rec)
-		if c.name == "quota" { // which calls tell in octets
+		if c.name == "quota" { // get returns plain bytes for the API; files need a unit
 			text = mail.Size(rec.Account.Quota).Exact()
 		}
 		out = append(out, text)
@@ -164,7 +166,8 @@ type csvLayout[T any] struct {
 	schema textfile.Schema
 	warn   textfile.WarnFunc
 
-	// parser returns the function that reads a row. at maps cells to schema.Names, and fields is the set of those present.
+	// parser returns the function that parses a row. indexes maps cells to schema.Names, and fields is the set of
+	// columns present.
 	parser func(indexes []int, fields Fields) func(cells []string) (T, error)
 }
 
@@ -222,7 +225,7 @@ func toLineError(name string, err error) *LineError {
 	return &LineError{File: name, Line: fileErr.Line, Err: fileErr.Err, Fatal: fileErr.Fatal}
 }
 
-// accountSchema lists the columns of a table of accounts; others are those of Record.Filter.
+// accountSchema returns the schema of an account table. extra names the columns that go into Record.Filter.
 func accountSchema(extra []string) textfile.Schema {
 	return textfile.Schema{Names: append(columnNames(), extra...), Similar: map[string]string{
 		"active": "inactive", "actief": "inactive", "enabled": "inactive", "disabled": "inactive", "status": "inactive",

@@ -13,27 +13,29 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// DomainRecord is a domain as a file tells of it.
+// DomainRecord is one domain read from an import file.
 type DomainRecord struct {
 	Domain Domain
 	Position
-	Extra     map[string]string // what the file says in other columns, or in the object "filter"
+	Extra     map[string]string // values of the ExtraColumns, or of the JSON object "filter"
 	Lifetimes RawLifetimes
-	fields    Fields // of domainColumns
+	fields    Fields // the domainColumns present in the file
 }
 
-// RawLifetimes is what a file says of how long a domain's mail waits, which is no business of this package; nil: nothing.
+// RawLifetimes holds a domain's delay warning and queue lifetime as written in a file. This package does not
+// interpret them. A field is nil if the file does not specify it.
 type RawLifetimes struct {
 	DelayAfter *string `json:"delay_after,omitempty"`
 	MaxAge     *string `json:"max_age,omitempty"`
 }
 
-// fillMissing is for a row that leaves out what is empty: an age that it does not name is none.
+// fillMissing replaces nil fields with "", which clears the setting. It is for complete records that omit empty
+// values.
 func (l RawLifetimes) fillMissing() RawLifetimes {
 	return RawLifetimes{DelayAfter: cmp.Or(l.DelayAfter, new("")), MaxAge: cmp.Or(l.MaxAge, new(""))}
 }
 
-// ExtraColumns are columns that another package knows.
+// ExtraColumns describes additional import columns that another package defines and validates.
 type ExtraColumns struct {
 	Names []string
 	Check func(map[string]string) error
@@ -47,12 +49,12 @@ func (e *ExtraColumns) check(values map[string]string) error {
 	return e.Check(values)
 }
 
-// domainColumns are the names of the columns, and of the fields in JSON.
+// domainColumns returns the names of the CSV columns and JSON fields of a domain file.
 func domainColumns() []string {
 	return []string{"domain", "account", "route", "kind", "addresses", "delay_after", "max_age"}
 }
 
-// Those columns as Fields.
+// The Fields bits that correspond to domainColumns.
 const (
 	fieldAccount Fields = 2 << iota
 	fieldRoute
@@ -69,7 +71,7 @@ func (f Fields) when(cond bool) Fields {
 	return 0
 }
 
-// mergeDomain takes from old what a file has not told of a domain; nil: it is new.
+// mergeDomain returns d with the fields that are not in present copied from old. old is nil for a new domain.
 func mergeDomain(d Domain, present Fields, old *Domain) Domain {
 	if old == nil {
 		old = &Domain{Login: d.Login, Route: d.Route}
@@ -89,7 +91,7 @@ func mergeDomain(d Domain, present Fields, old *Domain) Domain {
 	return d
 }
 
-// ReadDomains reads domains from a file, in the manner of ReadRecords.
+// ReadDomains iterates over the domains in a file. It reports errors as ReadRecords does.
 func ReadDomains(r io.Reader, name string, format Format, extra ExtraColumns) iter.Seq2[DomainRecord, error] {
 	check := func(rec DomainRecord, err error) (DomainRecord, error) {
 		if err == nil {
@@ -107,8 +109,8 @@ func ReadDomains(r io.Reader, name string, format Format, extra ExtraColumns) it
 	return readFile(r, name, format, layout, func(line []byte) (DomainRecord, error) { return check(parseDomainJSON(line)) })
 }
 
-// Merge is the domain as it is after the record: what the file has no column for stays as
-// it is in old; nil: there is none, and the file must say whose it is.
+// Merge returns the domain that results from importing r. Fields that the file lacks keep their values from old. If
+// old is nil, the domain is new and the file must name its account.
 func (r *DomainRecord) Merge(old *Domain) (Domain, error) {
 	d := mergeDomain(r.Domain, r.fields, old)
 	if d.Login == "" {
@@ -144,7 +146,7 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 	d, present := j.domain()
 	row := domainCells{string(j.Name), string(j.Login), d.Route.String(), string(d.Kind), strings.Join(d.Addresses, " ")}
 	fields := presentFields(line, domainColumns())&(fieldAccount|fieldRoute) | present
-	if j.Created != nil && j.Changed != nil { // a whole row of "bsmtpd domain list -o json", as in recordJSON
+	if j.Created != nil && j.Changed != nil { // output of "bsmtpd domain list -o json"; see recordJSON.isListOutput
 		fields |= fieldAccount | fieldRoute
 		j.RawLifetimes = j.RawLifetimes.fillMissing()
 	}
@@ -153,7 +155,7 @@ func parseDomainJSON(line []byte) (DomainRecord, error) {
 	return rec, err
 }
 
-// domainCells are the cells of domainColumns.
+// domainCells holds one value for each of domainColumns.
 type domainCells [7]string
 
 func newDomainRecord(row domainCells, fields Fields) (rec DomainRecord, err error) {

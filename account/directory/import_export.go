@@ -11,42 +11,40 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxRecordBytes bounds one record of a file; an account with MaxDomains domains
-// fits.
+// MaxRecordBytes limits one record of an import file. It is enough for an account with MaxDomains domains.
 const MaxRecordBytes = 4 << 20
 
-// Format is how accounts stand in a file.
+// Format is an import or export file format.
 type Format string
 
-// The formats. CSV has a first line with the names of its columns, in any order;
-// JSONLines has one object per line. Both carry an account together with its
-// domains, under the same names.
+// The file formats. FormatCSV has a header row that names the columns, in any order. FormatJSONLines has one object
+// per line. In both, a record is an account with its domains, and the field names are the same.
 const (
 	FormatCSV       Format = "csv"
 	FormatJSONLines Format = "jsonl"
 )
 
-// LineError says where a file is wrong.
+// LineError is an error at a specific line of an import file.
 type LineError struct {
 	File string
 	Line int
 	Err  error
-	// Fatal: what follows cannot be read either.
+	// Fatal reports that the rest of the file cannot be read.
 	Fatal bool
 }
 
-// Error is "FILE:LINE: what is wrong".
+// Error returns "FILE:LINE: message".
 func (e *LineError) Error() string { return fmt.Sprintf("%s:%d: %v", e.File, e.Line, e.Err) }
 
-// Unwrap gives the cause.
+// Unwrap returns the underlying error.
 func (e *LineError) Unwrap() error { return e.Err }
 
-// Position is where a record stands in its file.
+// Position is the location of a record in its file.
 type Position struct{ Line int }
 
 func (p *Position) setLine(line int) { p.Line = line }
 
-// withLine is a record of a file with its line, which also an error that is found later can name.
+// withLine returns rec with its line number set, so that errors found later can cite it.
 func withLine[T any](rec T, line int) T {
 	if p, ok := any(&rec).(interface{ setLine(int) }); ok {
 		p.setLine(line)
@@ -54,9 +52,9 @@ func withLine[T any](rec T, line int) T {
 	return rec
 }
 
-// ReadRecords reads accounts with their domains; name stands for the file in
-// errors. A wrong record is given as a *LineError, and reading goes on with the
-// next unless it is Fatal. What is given passes CheckAccount, CheckDomain and others.Check.
+// ReadRecords iterates over the accounts and their domains in a file. name identifies the file in errors. An
+// invalid record yields a *LineError, and iteration continues unless Fatal is set. Every record yielded without an
+// error has passed CheckAccount, CheckDomain and extra.Check.
 func ReadRecords(r io.Reader, name string, format Format, extra ExtraColumns) iter.Seq2[Record, error] {
 	check := func(rec Record, err error) (Record, error) {
 		if err == nil {
@@ -100,8 +98,8 @@ type RecordWriter struct {
 	wroteHeader  bool
 }
 
-// NewRecordWriter writes to w in a format that ReadRecords reads. others are the names of those
-// of Record.Filter.
+// NewRecordWriter returns a writer whose output ReadRecords can read. extra names the keys of Record.Filter to
+// write as CSV columns.
 func NewRecordWriter(w io.Writer, format Format, extra []string) (*RecordWriter, error) {
 	switch format {
 	case FormatCSV:
@@ -137,8 +135,7 @@ func (w *RecordWriter) writeHeader() error {
 	return w.csv.Write(append(columnNames(), w.extraColumns...))
 }
 
-// Flush writes what is still held back; a CSV file without records gets its
-// column names.
+// Flush writes any buffered data. A CSV file without records still gets its header row.
 func (w *RecordWriter) Flush() error {
 	if w.csv == nil {
 		return nil

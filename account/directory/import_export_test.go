@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// readAll gives one line per record or error.
+// readAll parses text and returns one line per record or error.
 func readAll(text string, f Format) string {
 	var out []string
 	for rec, err := range ReadRecords(strings.NewReader(text), "f", f, ExtraColumns{}) {
@@ -26,7 +26,7 @@ func readAll(text string, f Format) string {
 	return strings.Join(out, "\n")
 }
 
-// formatRecord is what a record says of an account and its domains.
+// formatRecord formats a record's account and domains for comparison.
 func formatRecord(r Record) string { return fmt.Sprintf("%+v %+v", r.Account, r.Domains) }
 
 func TestImportReportsErrorsWithLineNumbers(t *testing.T) {
@@ -142,7 +142,7 @@ func FuzzReadRecords(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			// What is read is canonical, and survives being written.
+			// A parsed record is canonical and survives a round trip.
 			again, err := canonicalize(rec)
 			if err != nil || formatRecord(again) != formatRecord(rec) {
 				t.Fatalf("not canonical: %+v %v", rec, err)

@@ -17,8 +17,8 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// recordJSON is a Record in JSON: the account's fields, and its domains beside
-// them. All are written, for what is left out stays as it is when the file is read.
+// recordJSON is the JSON form of a Record. Empty account fields are written too, because an import leaves omitted
+// fields unchanged.
 type recordJSON struct {
 	Login     mail.Login   `json:"login"`
 	Addresses []netip.Addr `json:"addresses"`
@@ -33,10 +33,10 @@ type recordJSON struct {
 	Filtered  boolOrString `json:"filtered"`
 	Domains   []domainJSON `json:"domains"`
 
-	// An object that tells all else, as an exported one does, tells all of these, too.
+	// If the object has all other fields, as in an export, Filter is also treated as complete.
 	Filter map[string]string `json:"filter"`
 
-	// What "bsmtpd account show -o json" tells beside them is read and passed over.
+	// These fields of "bsmtpd account show -o json" are accepted and ignored.
 	Version    json.RawMessage `json:"version,omitempty"`
 	Created    json.RawMessage `json:"created,omitempty"`
 	Changed    json.RawMessage `json:"changed,omitempty"`
@@ -45,28 +45,30 @@ type recordJSON struct {
 	Messages   json.RawMessage `json:"messages,omitempty"`
 }
 
-// isListOutput reports what "bsmtpd account list -o json" wrote: it leaves out what is empty.
+// isListOutput reports whether j comes from "bsmtpd account list -o json", which is complete but omits empty
+// fields.
 func (j *recordJSON) isListOutput() bool { return j.Created != nil && j.Changed != nil }
 
+// domainJSON is the JSON form of a domain, inside a recordJSON or in a domain file.
 type domainJSON struct {
 	Name  mail.Domain `json:"domain"`
-	Route *Route      `json:"route"` // nil: not told
+	Route *Route      `json:"route"` // nil if not specified
 
-	// Not written for a domain that is pushed, which older builds can read then.
+	// Kind and Addresses are omitted for a pushed domain, so that older builds can read it.
 	Kind         *DomainKind `json:"kind,omitempty"`
 	Addresses    []string    `json:"addresses,omitempty"`
-	RawLifetimes             // likewise, for one that has none
+	RawLifetimes             // omitted if unset, for the same reason
 
 	Filter map[string]string `json:"filter"`
 
-	Login   mail.Login      `json:"account,omitempty"` // of domains alone
-	Version json.RawMessage `json:"version,omitempty"` // as of recordJSON
+	Login   mail.Login      `json:"account,omitempty"` // used only in domain files
+	Version json.RawMessage `json:"version,omitempty"` // ignored, as in recordJSON
 	Created json.RawMessage `json:"created,omitempty"`
 	Changed json.RawMessage `json:"changed,omitempty"`
 }
 
-// domain is what the object says of the route and the kind, and which of it. Who names the kind has told all
-// addresses: an export leaves out a list that is empty.
+// domain returns the domain that j describes and the fields that j specifies. If the kind is present, the address
+// list counts as present too, because an export omits an empty list.
 func (j *domainJSON) domain() (Domain, Fields) {
 	d := Domain{Name: j.Name, Addresses: j.Addresses}
 	if j.Route != nil {
@@ -75,12 +77,12 @@ func (j *domainJSON) domain() (Domain, Fields) {
 	if j.Kind != nil {
 		d.Kind = *j.Kind
 	} else if len(j.Addresses) > 0 {
-		d.Kind = KindMailbox // to check them by; whether it is one is seen later
+		d.Kind = KindMailbox // provisional, so that the addresses validate; the merge sets the real kind
 	}
 	return d, fieldRoute.when(j.Route != nil) | fieldKind.when(j.Kind != nil) | fieldAddresses.when(j.Kind != nil || j.Addresses != nil)
 }
 
-// quotaJSON is read from a number of bytes or a text such as "20MiB".
+// quotaJSON is a quota that decodes from a number of bytes or a string such as "20MiB".
 type quotaJSON int64
 
 func (q *quotaJSON) UnmarshalJSON(b []byte) error {
@@ -101,7 +103,7 @@ func (q *quotaJSON) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// boolOrString is a text, or true or false.
+// boolOrString decodes from a JSON string, a boolean, 0 or 1.
 type boolOrString string
 
 func (s *boolOrString) UnmarshalJSON(b []byte) error {
@@ -113,7 +115,7 @@ func (s *boolOrString) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*string)(s))
 }
 
-// MarshalJSON writes true and false as such.
+// MarshalJSON encodes "true" and "false" as booleans and other values as strings.
 func (s boolOrString) MarshalJSON() ([]byte, error) {
 	if s == "true" || s == "false" {
 		return []byte(s), nil
@@ -121,11 +123,11 @@ func (s boolOrString) MarshalJSON() ([]byte, error) {
 	return json.Marshal(string(s))
 }
 
-// readJSON reads one object from each line, or those of a list or of several lines each, as
-// jq writes them.
+// readJSON iterates over the objects in a JSON Lines file. It also accepts an array or a sequence of multiline
+// objects, as jq writes them.
 func readJSON[T any](r io.Reader, name string, parse func(object []byte) (T, error)) iter.Seq2[T, error] {
 	in := bufio.NewReaderSize(textfile.NewDecoder(r), 64<<10)
-	for n := 1; ; n++ { // the first that is not white space stands within the buffer, or the file is none of ours
+	for n := 1; ; n++ { // find the first non-space byte, which a valid file has within the buffer
 		b, err := in.Peek(n)
 		switch {
 		case err != nil:
@@ -138,7 +140,7 @@ func readJSON[T any](r io.Reader, name string, parse func(object []byte) (T, err
 	}
 }
 
-// isLoneBrace reports whether nothing but the opening brace stands on a line.
+// isLoneBrace reports whether the line is blank after the first n bytes of in, which end in an opening brace.
 func isLoneBrace(in *bufio.Reader, n int) bool {
 	for n++; ; n++ {
 		b, err := in.Peek(n)
@@ -179,7 +181,7 @@ func readJSONLines[T any](r io.Reader, name string, parse func(line []byte) (T, 
 	}
 }
 
-// readJSONValues reads objects that stand in a list, or behind each other.
+// readJSONValues iterates over the objects in a JSON array or a stream of concatenated values.
 func readJSONValues[T any](r io.Reader, name string, isArray bool, parse func(object []byte) (T, error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		lines := &lineCounter{r: r}
@@ -217,7 +219,8 @@ func readJSONValues[T any](r io.Reader, name string, isArray bool, parse func(ob
 	}
 }
 
-// lineCounter knows where the lines end that were read and not yet asked for.
+// lineCounter is a reader that maps byte offsets to line numbers. It keeps only the line ends that lineAt has not
+// yet passed.
 type lineCounter struct {
 	r           io.Reader
 	offset      int64
@@ -236,7 +239,7 @@ func (l *lineCounter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// lineAt is the line of a place. Places are asked for in order.
+// lineAt returns the line number at offset. Offsets must not decrease between calls.
 func (l *lineCounter) lineAt(offset int64) int {
 	for len(l.lineEnds) > 0 && l.lineEnds[0] < offset {
 		l.lineEnds = l.lineEnds[1:]
@@ -245,7 +248,7 @@ func (l *lineCounter) lineAt(offset int64) int {
 	return l.linesPassed + 1
 }
 
-// parseJSON reads an account. others are the names of what can stand in its filter.
+// parseJSON parses one account. extra lists the possible keys of its filter object.
 func parseJSON(line []byte, extra []string) (Record, error) {
 	var j recordJSON
 	if err := unmarshalStrict(line, &j); err != nil {
@@ -253,7 +256,7 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 	}
 	rec := Record{Account: Account{Login: trimSpace(j.Login), Addresses: j.Addresses, Plan: normalizeEnum(j.Plan), Quota: int64(j.Quota), Contact: trimSpace(j.Contact),
 		Locale: normalizeEnum(j.Locale), Access: normalizeEnum(j.Access), Route: j.Route, Aliases: j.Aliases}, Filter: j.Filter}
-	if reason := string(trimSpace(j.Inactive)); reason != "" && isPlaceholder(reason) { // programs write what they mean
+	if reason := string(trimSpace(j.Inactive)); reason != "" && isPlaceholder(reason) { // JSON is machine-generated, so take it literally
 		rec.Account.Inactive = reason
 	} else if err := setInactive(&rec, reason); err != nil {
 		return Record{}, err
@@ -264,10 +267,10 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 	rec.Fields = presentFields(line, columnNames())
 	for _, d := range j.Domains {
 		rec.addDomain(d.domain())
-		if rec.Fields == AllFields() && d.Route != nil && d.Filter != nil { // as an export has it
+		if rec.Fields == AllFields() && d.Route != nil && d.Filter != nil { // a complete record, as in an export
 			d.RawLifetimes = d.RawLifetimes.fillMissing()
 		}
-		name, _ := mail.ParseDomain(idn.ToASCII(string(d.Name))) // canonical says what is wrong with it
+		name, _ := mail.ParseDomain(idn.ToASCII(string(d.Name))) // canonicalize reports an invalid name
 		if d.RawLifetimes != (RawLifetimes{}) {
 			if rec.Lifetimes == nil {
 				rec.Lifetimes = map[mail.Domain]RawLifetimes{}
@@ -293,7 +296,8 @@ func parseJSON(line []byte, extra []string) (Record, error) {
 	return canonicalize(rec)
 }
 
-// fillMissingColumns adds what a set leaves out; nil: the file does not speak of it.
+// fillMissingColumns sets each of names that values lacks to "". It leaves a nil map unchanged, because that means
+// the file has no filter settings.
 func fillMissingColumns(values map[string]string, names []string) {
 	for _, name := range names {
 		if _, present := values[name]; values != nil && !present {
@@ -304,18 +308,18 @@ func fillMissingColumns(values map[string]string, names []string) {
 
 func trimSpace[S ~string](s S) S { return S(strings.TrimSpace(string(s))) }
 
-// normalizeEnum is one of a fixed list, which people write in capitals, too.
+// normalizeEnum trims an enumeration value and converts it to lower case.
 func normalizeEnum[S ~string](s S) S { return trimSpace(S(strings.ToLower(string(s)))) }
 
-// presentFields tells which of the known names an object has.
+// presentFields returns the set of known names that occur as keys in a JSON object.
 func presentFields(object []byte, known []string) (fields Fields) {
 	var given map[string]json.RawMessage
 	if json.Unmarshal(object, &given) != nil {
-		return 0 // it was read before
+		return 0 // unreachable: the caller has already decoded the object
 	}
 	for i, name := range known {
 		for key := range given { //deterministic: the result is a set
-			if strings.EqualFold(key, name) { // as encoding/json matches names
+			if strings.EqualFold(key, name) { // case-insensitive, like encoding/json
 				fields |= 1 << i
 			}
 		}
@@ -352,7 +356,7 @@ func toRecordJSON(rec Record) recordJSON {
 	return j
 }
 
-// unmarshalStrict reads exactly one value, all of whose fields must be known.
+// unmarshalStrict decodes exactly one JSON value and rejects unknown fields.
 func unmarshalStrict(data []byte, v any) error {
 	if !utf8.Valid(data) {
 		return errors.New("not UTF-8 text; save the file as UTF-8, or convert it with iconv")

@@ -8,16 +8,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// The first release left out of its JSON what was empty. Such an export tells all of each
-// account, and who reads yesterday's wants the account as it was; but a list that was made
-// to change some fields leaves the others out, too. The two are told apart by the bytes.
+// The legacy export format, written by the first release, omits empty fields. Importing such a file must restore
+// each account completely, and so clear the omitted fields. In any other file, an omitted field stays unchanged. A
+// legacy export is recognized by its exact encoding.
 
-// legacyRecord is a Record as the first release wrote it.
+// legacyRecord is a Record in the legacy export format.
 type legacyRecord struct {
 	Account
-	Quota   int64           `json:"quota,omitempty"` // behind the others
+	Quota   int64           `json:"quota,omitempty"` // redeclared so that it is encoded after the other account fields
 	Domains []legacyDomain  `json:"domains,omitempty"`
-	Version json.RawMessage `json:"version,omitempty"` // was not written
+	Version json.RawMessage `json:"version,omitempty"` // hides Account.Version, which legacy exports lack
 }
 
 type legacyDomain struct {
@@ -25,9 +25,8 @@ type legacyDomain struct {
 	Route Route       `json:"route,omitzero"`
 }
 
-// isLegacyExport reports whether a file is an export of the first release: up to the first
-// account with domains each line is what it would have written. It reads no further ahead
-// than that, and not at all beyond the buffer.
+// isLegacyExport reports whether a file is a legacy export: every line up to the first account with domains must
+// match that format exactly. It peeks only as far as that account, and never beyond the buffer.
 func isLegacyExport(in *bufio.Reader) bool {
 	for offset := 0; ; {
 		b, _ := in.Peek(in.Buffered())
@@ -50,7 +49,7 @@ func isLegacyExport(in *bufio.Reader) bool {
 	}
 }
 
-// parseExact reads a line, and reports whether it is what the first release would have written.
+// parseExact decodes a line and reports whether it matches the legacy encoding byte for byte.
 func (r *legacyRecord) parseExact(line []byte) bool {
 	if json.Unmarshal(line, r) != nil || r.Plan == "" || r.Locale == "" {
 		return false
@@ -61,14 +60,14 @@ func (r *legacyRecord) parseExact(line []byte) bool {
 	return enc.Encode(r) == nil && bytes.Equal(bytes.TrimSuffix(encoded.Bytes(), []byte("\n")), line)
 }
 
-// parseLegacyJSON reads a line of an old export. One that somebody has put in changes what it
-// has fields for.
+// parseLegacyJSON parses a line of a legacy export. A line in any other encoding, such as one added by hand,
+// changes only the fields that it contains.
 func parseLegacyJSON(line []byte, extra []string) (Record, error) {
 	rec, err := parseJSON(line, extra)
 	var legacy legacyRecord
 	if err == nil && legacy.parseExact(line) {
 		rec.Fields, rec.inactiveNoReason = AllFields(), false
-		rec.Account.Inactive = legacy.Inactive // a reason, whatever it reads like
+		rec.Account.Inactive = legacy.Inactive // always a literal reason, even if it reads "no"
 	}
 	return rec, err
 }

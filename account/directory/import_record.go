@@ -11,27 +11,26 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// Record is an account with its domains, one record of a file. The domains' Login
-// is the account's.
+// Record is one entry of an import or export file: an account and its domains. Each domain's Login is that of the
+// account.
 type Record struct {
 	Account Account
 	Domains []Domain
 	Position
 
-	// Fields are the columns that the file has. Onto keeps the others as they are.
+	// Fields is the set of columns present in the file. Merge leaves the others unchanged.
 	Fields Fields
 
-	// What the file says of the filter, for the account and for its domains by name; no
-	// business of this package.
+	// Filter settings for the account and, by name, for its domains. This package does not interpret them.
 	Filter        map[string]string
 	DomainFilters map[mail.Domain]map[string]string
 	Lifetimes     map[mail.Domain]RawLifetimes
 
-	domainFields     []Fields // of Domains: what the file says of each, by domainColumns
-	inactiveNoReason bool     // inactive, for a reason that the file does not tell
+	domainFields     []Fields // for each of Domains, the domainColumns present in the file
+	inactiveNoReason bool     // the file marks the account inactive without giving a reason
 }
 
-// checkFilters finds what is wrong with what the file says of the filter.
+// checkFilters validates the filter settings of the account and its domains.
 func (r *Record) checkFilters(extra *ExtraColumns) error {
 	if err := extra.check(r.Filter); err != nil {
 		return err
@@ -44,26 +43,26 @@ func (r *Record) checkFilters(extra *ExtraColumns) error {
 	return nil
 }
 
-// Fields is a set of columns, by their place in columns.
+// Fields is a bit set of columns, indexed by their position in columns or domainColumns.
 type Fields uint32
 
-// AllFields are those of a file that tells everything, as an exported one does.
+// AllFields returns the set of all account columns, as found in an export.
 func AllFields() Fields { return 1<<len(columns()) - 1 }
 
-// IsComplete reports whether nothing of an account that is there already stays.
+// IsComplete reports whether the record replaces every field of an existing account.
 func (r *Record) IsComplete() bool { return r.Fields == AllFields() && !r.inactiveNoReason }
 
-// defaultInactiveReason is why an account is inactive of which a file says no more than that.
+// defaultInactiveReason is used when a file marks an account inactive without giving a reason.
 const defaultInactiveReason = "closed"
 
-// addDomain puts a domain into the record; told is what the file says of it.
+// addDomain appends a domain to the record. present is the set of its fields that the file specifies.
 func (r *Record) addDomain(d Domain, present Fields) {
 	r.Domains = append(r.Domains, d)
 	r.domainFields = append(r.domainFields, present)
 }
 
-// Merge is the account as it is after the record: what the file has no column for
-// stays as it is in old; nil: there is none.
+// Merge returns the account that results from importing r. Fields that the file lacks keep their values from old,
+// which is nil for a new account.
 func (r *Record) Merge(old *Account) Account {
 	a := r.Account
 	if old == nil {
@@ -80,8 +79,8 @@ func (r *Record) Merge(old *Account) Account {
 	return a
 }
 
-// MergeDomain is Onto for one of the record's domains. A file with all columns tells of
-// routes by leaving them out, too; but not of kinds, for it may be older than they are.
+// MergeDomain is like Merge for r.Domains[i]. In a file with all columns, an omitted route clears the route. An
+// omitted kind stays unchanged, because the file may predate domain kinds.
 func (r *Record) MergeDomain(i int, old *Domain) Domain {
 	d := r.Domains[i]
 	if i >= len(r.domainFields) {
@@ -94,11 +93,11 @@ func (r *Record) MergeDomain(i int, old *Domain) Domain {
 	return mergeDomain(d, present, old)
 }
 
-// Difference is a column that has another value.
+// Difference is a column whose value differs between two accounts.
 type Difference struct{ Name, Old, New string }
 
-// Differences tells what is another in b than in a, as files write it; nil for a: all
-// that b has.
+// Differences returns the columns that differ between a and b, with their values as text. If a is nil, b is
+// compared with a default account.
 func Differences(a, b *Account) (out []Difference) {
 	if a == nil {
 		a = &Account{Login: b.Login, Plan: PlanFree, Locale: LocaleEN}
@@ -111,7 +110,7 @@ func Differences(a, b *Account) (out []Difference) {
 	return out
 }
 
-// canonicalize checks a record as a whole.
+// canonicalize validates a record's account and domains and converts them to canonical form.
 func canonicalize(rec Record) (Record, error) {
 	rec.Account.Contact = mail.Address(idn.AddressToASCII(string(rec.Account.Contact)))
 	a, err := CheckAccount(rec.Account)
@@ -131,10 +130,10 @@ func canonicalize(rec Record) (Record, error) {
 	return rec, nil
 }
 
-// reasonPrefix stands before a reason that would be read as something else.
+// reasonPrefix escapes a reason in the inactive column that would otherwise be parsed as a keyword.
 const reasonPrefix = "inactive: "
 
-// formatReason writes why an account is inactive so that setInactive reads it back.
+// formatReason formats Account.Inactive so that setInactive parses it back unchanged.
 func formatReason(reason string) string {
 	if _, known := textfile.ParseBool(reason); reason != "" && (known || isStatusKeyword(reason) || isPlaceholder(reason) || strings.HasPrefix(reason, reasonPrefix)) {
 		return reasonPrefix + reason
@@ -142,19 +141,19 @@ func formatReason(reason string) string {
 	return reason
 }
 
-// isStatusKeyword reports the words of a column that says what the account is, not why.
+// isStatusKeyword reports whether s is "active" or "inactive", in English or Dutch, rather than a reason.
 func isStatusKeyword(s string) bool {
 	return slices.Contains([]string{"active", "actief", "inactive", "inactief"}, strings.ToLower(s))
 }
 
-// isPlaceholder reports what people write where they have nothing to say, and a customer whose mail was
-// refused for it would get a strange reason.
+// isPlaceholder reports whether s is filler for an empty cell, such as "-" or "n/a". Taken as a reason, it would
+// make the account reject mail with a meaningless reply.
 func isPlaceholder(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }) ||
 		slices.Contains([]string{"none", "null", "nil", "nan", "n/a", "na", "nvt", "n.v.t.", "geen"}, strings.ToLower(s))
 }
 
-// setInactive reads yes, no or a reason.
+// setInactive parses the inactive column, which holds yes, no or a reason.
 func setInactive(r *Record, s string) error {
 	if reason, marked := strings.CutPrefix(s, reasonPrefix); marked {
 		r.Account.Inactive = reason

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// mergeIntoJansen is jansen's row after a file with one record, which must be right.
+// mergeIntoJansen returns the account jansen after importing text, which must hold exactly one valid record.
 func mergeIntoJansen(t *testing.T, text string, f Format) Account {
 	t.Helper()
 	jansen := Account{Login: "jansen", Plan: PlanPaid, Quota: 1 << 30, Contact: "beheer@jansen.example", Locale: LocaleNL, Access: AccessADSL,
@@ -46,7 +46,7 @@ func TestWhatAFileHasNoColumnForStaysAsItIs(t *testing.T) {
 func TestInactiveIsYesNoOrAReason(t *testing.T) {
 	for word, want := range map[string]string{
 		"no": "", "FALSE": "", "nee": "", "0": "", "onwaar": "", "actief": "", "": "",
-		"ja": "bill not paid", "TRUE": "bill not paid", "1": "bill not paid", "WAAR": "bill not paid", "inactief": "bill not paid", // the reason is known
+		"ja": "bill not paid", "TRUE": "bill not paid", "1": "bill not paid", "WAAR": "bill not paid", "inactief": "bill not paid", // the existing reason is kept
 		"moved to Norway": "moved to Norway", "no longer a customer": "no longer a customer", "inactive: no": "no",
 	} {
 		for text, format := range map[string]Format{"login,inactive\njansen," + word + "\n": FormatCSV, `{"login":"jansen","inactive":"` + word + `"}`: FormatJSONLines} {
@@ -156,7 +156,7 @@ func TestDryRunReturnsResultsWithoutWriting(t *testing.T) {
 		want    mail.Kind
 	}{
 		{Account{Login: "piet", Aliases: []string{"sales"}}, 0},
-		{Account{Login: "klaas", Aliases: []string{"sales"}}, mail.Exists}, // tried just before
+		{Account{Login: "klaas", Aliases: []string{"sales"}}, mail.Exists}, // conflicts with the previous dry-run write
 		{Account{Login: "klaas", Aliases: []string{"info"}}, mail.Exists},
 		{Account{Login: "jansen"}, 0},
 		{Account{Login: "klaas", Aliases: []string{"info"}}, 0},
@@ -177,7 +177,7 @@ func TestLegacyExportRestoresAccounts(t *testing.T) {
 		piet   = `{"login":"piet","addresses":["192.0.2.1"],"plan":"paid","locale":"nl","inactive":"no","quota":5,"domains":[{"domain":"piet.example"}]}`
 	)
 	current := Account{Plan: PlanPaid, Locale: LocaleNL, Route: Route{Host: "new.example"}, Aliases: []string{"new"}, Inactive: "moved", Quota: 9}
-	// after tells what is left of now in each record's account.
+	// after merges each record into current and returns the resulting login, route and inactive reason.
 	after := func(text string) (out []string) {
 		for rec, err := range ReadRecords(strings.NewReader(text), "f", FormatJSONLines, ExtraColumns{}) {
 			if err != nil {

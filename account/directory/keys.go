@@ -9,16 +9,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package. Presence has its own (presence.go), and so have removed domains (removed_domains.go),
-// retired logins (retired_logins.go) and the accounts' audit logs (account_audit.go).
+// Key layout. Further keys are described with presence (presence.go), announcements (announce.go), removed domains
+// (removed_domains.go), retired logins (retired_logins.go) and the accounts' audit logs (account_audit.go).
 //
 //	A/<login>           Account
 //	D/<domain>          Domain
-//	d/<login>           number of the account's domains, no row for none
-//	d/<login>/<domain>  empty: the domains of an account
-//	a/<address>         login: whose fixed address it is
-//	l/<local>           login: whose local part at the provider's domains it is,
-//	                    logins and aliases alike, so that no two can collide (local_parts.go)
+//	d/<login>           number of the account's domains; absent if 0
+//	d/<login>/<domain>  empty: index of an account's domains
+//	a/<address>         login that owns the fixed IP address
+//	l/<local>           login that owns the local part at the provider's domains;
+//	                    covers logins and aliases, so that they cannot collide (local_parts.go)
 //	z/<seq, 8 bytes>    AuditRecord
 const (
 	accountPrefix     = "A/"
@@ -35,7 +35,8 @@ func localPartKey(local string) []byte   { return joinKey(localPartPrefix, local
 
 func domainCountKey(login mail.Login) []byte { return joinKey(domainIndexPrefix, string(login)) }
 
-// domainIndexOf begins the index rows of one account; a login has no slash.
+// domainIndexOf returns the key prefix of an account's domain index. It is unambiguous because logins contain no
+// slash.
 func domainIndexOf(login mail.Login) []byte { return append(domainCountKey(login), '/') }
 
 func domainIndexKey(login mail.Login, name mail.Domain) []byte {
@@ -67,13 +68,13 @@ func damagedRecord(key []byte, err error) error {
 	return &mail.Error{Op: "directory", Kind: mail.Broken, Err: fmt.Errorf("record %q: %w", key, err)}
 }
 
-// readOwner reads an index row whose value is a login; empty: there is none.
+// readOwner returns the login stored in an index record, or "" if there is no record.
 func readOwner(r kv.Reader, key []byte) (mail.Login, error) {
 	v, err := r.Get(key)
 	return mail.Login(v), err
 }
 
-// domainCount is the number of an account's domains.
+// domainCount returns the number of an account's domains.
 func domainCount(r kv.Reader, login mail.Login) (uint64, error) {
 	v, err := r.Get(domainCountKey(login))
 	if err != nil || v == nil {

@@ -10,17 +10,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// Earlier builds left the rows of local parts out of backups and of what a new node is
-// sent, and mail for mailboxes was refused there. All that they say follows from the
-// accounts, so they are made anew: for rows that arrive in order (Locals), and for rows
-// that are here (RepairLocalParts). A login is always its own account's. An alias that two
-// accounts have, which can come of missing rows alone, stays whose it is, or else is that of
-// the first.
+// Backups and snapshots written by older builds lack the local part index, without which mail for mailboxes is
+// rejected. The index can be derived from the accounts: LocalPartIndexer rebuilds it from an ordered stream of
+// records, and RepairLocalParts repairs it in place.
+//
+// A login always maps to its own account. Two accounts can have the same alias only if the index was once missing.
+// The alias then keeps its current owner or, if it has none, goes to the first account in login order.
 
-// LocalPartPrefix begins the keys of those rows.
+// LocalPartPrefix is the key prefix of the local part index.
 const LocalPartPrefix = localPartPrefix
 
-// LocalPartIndexer collects whose the local parts are.
+// LocalPartIndexer builds the local part index from account records.
 type LocalPartIndexer struct{ entries []localPartEntry }
 
 type localPartEntry struct {
@@ -28,7 +28,7 @@ type localPartEntry struct {
 	login mail.Login
 }
 
-// Add looks at a row of any kind.
+// Add indexes the login and aliases of an account record. It ignores other records.
 func (l *LocalPartIndexer) Add(key, value []byte) {
 	login, aliases, ok := decodeLocalParts(key, value)
 	if !ok {
@@ -40,8 +40,8 @@ func (l *LocalPartIndexer) Add(key, value []byte) {
 	}
 }
 
-// decodeLocalParts reads the row of an account. Of one that does not decode its key still says the
-// login, and mail for it must not be refused for good.
+// decodeLocalParts returns the login and aliases of an account record. If the value cannot be decoded, it still
+// returns the login from the key, so that the account's mail is not permanently rejected.
 func decodeLocalParts(key, value []byte) (login mail.Login, aliases []string, ok bool) {
 	name, ok := bytes.CutPrefix(key, []byte(accountPrefix))
 	if !ok {
@@ -53,7 +53,7 @@ func decodeLocalParts(key, value []byte) (login mail.Login, aliases []string, ok
 	return mail.Login(name), aliases, true
 }
 
-// Records gives the rows in order of keys.
+// Records iterates over the index records in key order.
 func (l *LocalPartIndexer) Records() iter.Seq2[[]byte, []byte] {
 	slices.SortFunc(l.entries, func(a, b localPartEntry) int {
 		if c := cmp.Compare(a.part, b.part); c != 0 {
@@ -76,17 +76,18 @@ func (l *LocalPartIndexer) Records() iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// RepairResult is what RepairLocalParts has done.
+// RepairResult is the result of RepairLocalParts.
 type RepairResult struct {
-	Repaired  int        // rows that were missing or wrong
-	Conflicts []string   // aliases that another account has, "alias of LOGIN"; the first few
-	Last      mail.Login // up to which accounts were looked at; empty: all
+	Repaired  int        // index records that were missing or wrong
+	Conflicts []string   // the first few aliases that another account owns, as "ALIAS of LOGIN"
+	Last      mail.Login // last account examined; empty if the scan is complete
 }
 
-// maxReportedConflicts bounds Mended.Twice.
+// maxReportedConflicts limits RepairResult.Conflicts.
 const maxReportedConflicts = 10
 
-// RepairLocalParts writes what is missing for at most so many accounts after a login.
+// RepairLocalParts writes the missing index records of up to limit accounts after the given login. A negative limit
+// means all accounts.
 func RepairLocalParts(tx kv.Tx, src kv.Reader, after mail.Login, limit int) (res RepairResult, err error) {
 	lower := accountKey(after)
 	if after != "" {

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// readLocalPartIndex gives whose each local part is, as rows say.
+// readLocalPartIndex returns the stored owner of each local part.
 func readLocalPartIndex(t *testing.T, r kv.Reader) map[string]mail.Login {
 	t.Helper()
 	out := map[string]mail.Login{}
@@ -23,7 +23,7 @@ func readLocalPartIndex(t *testing.T, r kv.Reader) map[string]mail.Login {
 	return out
 }
 
-// Whether the rows come in order from elsewhere or are here, the same is made of them.
+// LocalPartIndexer and RepairLocalParts build the same index.
 func TestLocalPartsFollowFromTheAccounts(t *testing.T) {
 	fx := newFixture(t)
 	db := fx.store
@@ -36,7 +36,7 @@ func TestLocalPartsFollowFromTheAccounts(t *testing.T) {
 	set := func(a Account) {
 		change(func(tx kv.Tx) error { return tx.Set(accountKey(a.Login), kv.Encode(a)) })
 	}
-	set(Account{Login: "bakker", Aliases: []string{"piet", "jansen", "info"}}) // the last two are others' as well
+	set(Account{Login: "bakker", Aliases: []string{"piet", "jansen", "info"}}) // the last two conflict with other accounts
 	set(Account{Login: "devries", Aliases: []string{"info"}})
 	set(Account{Login: "jansen"})
 	change(func(tx kv.Tx) error { return tx.Set(accountKey("smit"), []byte("damaged")) })
@@ -78,8 +78,8 @@ func TestLocalPartsFollowFromTheAccounts(t *testing.T) {
 		t.Errorf("a second look makes %d rows and tells of %v", repaired, conflicts)
 	}
 
-	// What is somebody's already stays his, but for logins; and who gives up an alias does
-	// not take it from the other one.
+	// An indexed alias keeps its owner unless it is another account's login. An account that drops a shared alias
+	// does not delete the owner's index entry.
 	change(func(tx kv.Tx) error { return tx.Set(localPartKey("info"), []byte("devries")) })
 	repairAll()
 	if put := fx.putAccounts(PutAccount{Account: Account{Login: "bakker"}, IfVersion: AnyVersion}); put[0].Err() != nil {

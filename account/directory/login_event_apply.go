@@ -11,35 +11,33 @@ import (
 	"bsmtpd/mail"
 )
 
-// Apply records a login event and tells what it led to. now is the machine's
-// time, which never goes back; life is Limits.SessionLife.
+// Apply records a login event and returns its outcome. now is the state machine's time, which never decreases, and
+// lifetime is Limits.SessionLifetime.
 //
-// A session is known by access server, restart of that server and
-// Acct-Session-Id. A Start that was heard before, and everything about a session
-// that has ended, is a Duplicate: nothing changes. So packets may be repeated and
-// may overtake each other, and a late Start does not bring a session back.
+// A session is identified by its access server, that server's restart count and the Acct-Session-Id. A repeated
+// Start, and any event for an ended session, is a duplicate and changes nothing. Packets may therefore be
+// retransmitted and reordered, and a late Start does not revive a session.
 //
-// An event without a session ID (HTTP hook, file, command) speaks of every
-// session that it does not contradict by access server or address. A Start
-// without ID always Triggers; told twice it makes no second session.
+// An event without a session ID (HTTP hook, file, command line) matches any session whose access server and address
+// do not contradict it. A Start without an ID always triggers a push, but repeating it does not create a second
+// session.
 //
-// A session that was silent for life is over, and no second login is one too many
-// for it. A Start begins it anew, a late Stop ends it, and an Interim-Update takes
-// back that it was over.
+// A session without events for lifetime times out, and no longer makes another session a duplicate login. After a
+// timeout, a Start begins a new session, a late Stop ends the old one, and an Interim-Update resumes it.
 //
-// Errors: mail.Invalid for an event that no source may send, then nothing is
-// changed; mail.Broken for an account's row that does not decode; those of the
-// disk.
+// Apply returns mail.Invalid, without changing anything, for a malformed event, and mail.Broken if the account
+// record cannot be decoded. Other errors come from the disk.
 func (e Event) Apply(tx kv.Tx, now mail.Time, lifetime time.Duration) (EventResult, error) {
 	e.At, e.MultiSessionID = 0, ""
 	return e.apply(tx, now, lifetime, false)
 }
 
-// Apply is Event.Apply, and knows more: a Start that is newer than all that was heard
-// of its session is another login, for an access server that lost its power begins its
-// IDs anew; a restart ends only the sessions that are older; and neither the second
-// channel of a line nor a line that comes back before its old session has ended is a
-// double login.
+// Apply is like Event.Apply, with these additional rules:
+//   - A Start that is newer than all events of its session is a new login, because an access server reuses IDs
+//     after a power failure.
+//   - A restart ends only the sessions that started before it.
+//   - Neither the second channel of a multilink connection nor a reconnect before the old session's Stop is a
+//     duplicate login.
 func (e TimedEvent) Apply(tx kv.Tx, now mail.Time, lifetime time.Duration) (EventResult, error) {
 	e.Event.At, e.Event.MultiSessionID = e.At, e.MultiSessionID
 	return e.Event.apply(tx, now, lifetime, true)
@@ -69,10 +67,10 @@ func (e Event) apply(tx kv.Tx, now mail.Time, lifetime time.Duration, timed bool
 	return result, nil
 }
 
-// occurredAt is when it did, by our clock.
+// occurredAt returns the time of the event on the cluster's clock: now minus the clamped Delay.
 func (e Event) occurredAt(now mail.Time) mail.Time { return now.Add(-min(max(e.Delay, 0), MaxDelay)) }
 
-// applySession applies an event of one session.
+// applySession applies a Start, Stop or Interim-Update.
 func (e Event) applySession(r *repairer, lifetime time.Duration, timed bool) (EventResult, error) {
 	result := EventResult{Login: e.Login}
 	account, err := Reader{R: r.tx}.Account(e.Login)
@@ -113,7 +111,7 @@ func (e Event) applySession(r *repairer, lifetime time.Duration, timed bool) (Ev
 	return result, nil
 }
 
-// applyRestart applies Accounting-On and -Off (RFC 2866 section 5.1), which happened at when.
+// applyRestart applies an Accounting-On or Accounting-Off (RFC 2866 section 5.1) that occurred at eventTime.
 func (e Event) applyRestart(r *repairer, eventTime mail.Time) (EventResult, error) {
 	nas, err := r.server(e.NAS)
 	if err != nil {
@@ -132,14 +130,14 @@ func (e Event) applyRestart(r *repairer, eventTime mail.Time) (EventResult, erro
 	return result, nas.write(r.tx, e.NAS)
 }
 
-// eventHandler is one event on its way into a Presence.
+// eventHandler applies one event to an account's Presence.
 type eventHandler struct {
 	Event
-	timed     bool // by the rules of Timed
+	timed     bool // apply the rules of TimedEvent
 	presence  *Presence
 	account   *Account
-	boot      uint64    // of the event's access server
-	eventTime mail.Time // when it happened
+	boot      uint64    // restart count of the event's access server
+	eventTime mail.Time // see Event.occurredAt
 	result    *EventResult
 }
 
@@ -151,7 +149,7 @@ func (h *eventHandler) applyWithID() {
 		return
 	}
 	if s != nil && (s.TimedOut || h.isReusedID(s)) {
-		// Nobody repeats a Start for that long, or with a newer time: the ID is used again.
+		// A retransmitted Start would not be this late or have a newer timestamp, so the ID has been reused.
 		stale := *s
 		h.presence.Sessions = slices.DeleteFunc(h.presence.Sessions, func(s Session) bool { return s == stale })
 		s = nil
@@ -162,7 +160,7 @@ func (h *eventHandler) applyWithID() {
 	case s != nil:
 		h.refresh(s)
 	case h.Kind == EventStop:
-		// The Start may still come; it must find that the session is over.
+		// Record the session as ended, in case its Start arrives later.
 		s = h.adopt()
 		if s == nil {
 			s = h.addSession()
@@ -178,14 +176,14 @@ func (h *eventHandler) applyWithID() {
 	}
 }
 
-// isReusedID reports a Start that is newer than all that was heard of s. A repeated packet
-// is not, whether its sender repeats the time or counts on; a second is lost where both
-// are rounded.
+// isReusedID reports whether the event is a Start that is newer than all events of s. A retransmission is not
+// newer, whether the sender repeats the timestamp or advances it along with the delay. The one-second margin allows
+// for rounding of both values.
 func (h *eventHandler) isReusedID(s *Session) bool {
 	return h.timed && h.Kind == EventStart && h.At != 0 && s.At != 0 && h.At.Sub(s.At) > time.Second
 }
 
-// applyWithoutID applies an event without one.
+// applyWithoutID applies an event that has no Acct-Session-Id.
 func (h *eventHandler) applyWithoutID() {
 	if h.Kind == EventStop {
 		for i := range h.presence.Sessions {
@@ -202,7 +200,7 @@ func (h *eventHandler) applyWithoutID() {
 			h.refresh(s)
 			if h.Kind == EventStart {
 				h.result.TriggersPush = true
-				if oldAddr == s.Address { // else refresh has looked at it
+				if oldAddr == s.Address { // otherwise refresh has already checked the address
 					h.checkAddress()
 				}
 			}
@@ -213,7 +211,7 @@ func (h *eventHandler) applyWithoutID() {
 	h.startSession()
 }
 
-// findSession gives the session that the event names, or nil.
+// findSession returns the session that the event identifies, or nil.
 func (h *eventHandler) findSession() *Session {
 	for i := range h.presence.Sessions {
 		if s := &h.presence.Sessions[i]; s.NAS == h.NAS && s.ID == h.Session && s.BootCount == h.boot {
@@ -223,7 +221,7 @@ func (h *eventHandler) findSession() *Session {
 	return nil
 }
 
-// resume applies a Stop or Interim-Update to a session that was thought to be over.
+// resume applies a Stop or Interim-Update to a session that has timed out.
 func (h *eventHandler) resume(s *Session) {
 	other := slices.IndexFunc(h.presence.Sessions, Session.IsOnline)
 	s.TimedOut, s.Stopped = false, 0
@@ -233,8 +231,8 @@ func (h *eventHandler) resume(s *Session) {
 	}
 }
 
-// adopt gives a name to a session that another source told of without one, and
-// returns it; nil where there is none.
+// adopt assigns the event's session ID to a matching session that another source reported without one. It returns
+// that session, or nil if there is none.
 func (h *eventHandler) adopt() *Session {
 	for i := range h.presence.Sessions {
 		if s := &h.presence.Sessions[i]; s.IsOnline() && s.ID == "" && !h.contradicts(s) {
@@ -246,21 +244,21 @@ func (h *eventHandler) adopt() *Session {
 	return nil
 }
 
-// contradicts reports whether the event cannot be about s, where one of the two
-// is without a session ID.
+// contradicts reports whether the event and s name different access servers or addresses. It is used for matching
+// when one of them has no session ID.
 func (h *eventHandler) contradicts(s *Session) bool {
 	return h.NAS != "" && s.NAS != "" && h.NAS != s.NAS ||
 		h.Address.IsValid() && s.Address.IsValid() && h.Address != s.Address
 }
 
-// addSession puts a session at the end of the list.
+// addSession appends a new session for the event and returns it.
 func (h *eventHandler) addSession() *Session {
 	h.presence.Sessions = append(h.presence.Sessions, Session{NAS: h.NAS, ID: h.Session, Address: h.Address,
 		Started: h.eventTime, LastSeen: h.eventTime, StartReceived: h.Kind == EventStart, BootCount: h.boot, Source: h.Source, At: h.At, MultiSessionID: h.MultiSessionID})
 	return &h.presence.Sessions[len(h.presence.Sessions)-1]
 }
 
-// startSession adds a session that is online now, and looks whether it is one too many.
+// startSession adds an online session and checks for a duplicate login.
 func (h *eventHandler) startSession() {
 	reconnected := false
 	i := slices.IndexFunc(h.presence.Sessions, func(s Session) bool {
@@ -284,9 +282,9 @@ func (h *eventHandler) startSession() {
 	h.reportConcurrentSession(other)
 }
 
-// checkReconnect looks at a session that is heard of. If its line came back more than
-// ReconnectGrace ago, it was no return: somebody else has logged in with the same name, and
-// got the same fixed address.
+// checkReconnect handles an event for old, which a newer session appeared to replace. If the newer session started
+// more than ReconnectGrace earlier, it was not a reconnect: a second client logged in with the same name and got
+// the same fixed address. That is reported as a duplicate login.
 func (h *eventHandler) checkReconnect(old *Session) {
 	for i := range h.presence.Sessions {
 		s := &h.presence.Sessions[i]
@@ -299,7 +297,7 @@ func (h *eventHandler) checkReconnect(old *Session) {
 	}
 }
 
-// reportConcurrentSession tells of a session beside another one.
+// reportConcurrentSession records a duplicate login because other is also online.
 func (h *eventHandler) reportConcurrentSession(other Session) {
 	h.reportDuplicateLogin(DuplicateLoginSession, fmt.Sprintf("logged in%s while another session is online%s since %s",
 		describeOrigin(h.NAS, h.Address), describeOrigin(other.NAS, other.Address), other.Started.Std().Format("2006-01-02 15:04:05Z")))
@@ -327,8 +325,8 @@ func (h *eventHandler) refresh(s *Session) {
 	}
 }
 
-// checkAddress tells of a framed address that is not the account's. An account
-// without a fixed address of that family has nothing to compare with.
+// checkAddress records a duplicate login if the framed address is not one of the account's fixed addresses. It does
+// nothing if the account has no fixed address of that family.
 func (h *eventHandler) checkAddress() {
 	if !h.Address.IsValid() || slices.Contains(h.account.Addresses, h.Address) {
 		return

@@ -9,39 +9,39 @@ import (
 	"bsmtpd/mail"
 )
 
-// DestinationKind says whose mail an address is.
+// DestinationKind classifies a recipient address.
 type DestinationKind uint8
 
 // The kinds of destination.
 const (
-	Unknown       DestinationKind = iota // a domain that is not ours
-	Customer                             // any address of a customer's domain (B8), of whatever kind: see InMailbox and Takes
-	Mailbox                              // login or alias at a domain of the provider (B9)
-	NoSuchMailbox                        // a domain of the provider, and nobody's local part
+	Unknown       DestinationKind = iota // a domain that this server does not host
+	Customer                             // any address at a customer's domain (guarantee B8); see InMailbox and Accepts
+	Mailbox                              // a login or alias at a provider domain (guarantee B9)
+	NoSuchMailbox                        // an unknown local part at a provider domain
 )
 
-// Destination is where mail for an address belongs.
+// Destination is the result of looking up a recipient address.
 type Destination struct {
 	Kind    DestinationKind
-	Account *Account // Customer, Mailbox; it may be inactive
-	Domain  *Domain  // Customer
+	Account *Account // set for Customer and Mailbox; may be inactive
+	Domain  *Domain  // set for Customer
 
-	// Elsewhere: mail for the address is forwarded, so the customer's server need not know it.
+	// Forwarded is set if the address is forwarded, so it need not exist on the customer's server.
 	Forwarded bool
 
 	// Configured is set if the address has a forward or is the postmaster's, so it need not be on a recipient list.
 	Configured bool
 
-	// Blank: there is no domain at all, or no account. Then this is a new server, or one
-	// that has lost its data, and nothing may be refused for good.
+	// DirectoryEmpty is set if the lookup failed because there are no domains or no accounts at all. The server is
+	// then new or has lost its data, and must not reject mail permanently.
 	DirectoryEmpty bool
 }
 
-// maxTags bounds the look-ups that one address with many plus signs can cost.
+// maxTags limits the lookups for an address with many plus signs.
 const maxTags = 8
 
-// Lookup says whose an address is. Local parts at the provider's domains are
-// compared without case, and login+tag is the login's.
+// Lookup returns the destination of an address. At the provider's domains, local parts are case-insensitive and
+// login+tag resolves to login.
 func (r Reader) Lookup(addr mail.Address) (Destination, error) {
 	name := addr.Domain()
 	if slices.Contains(r.ProviderDomains, name) {
@@ -69,8 +69,8 @@ func (r Reader) IsPushed(addr mail.Address) bool {
 	return err == nil && d.Account != nil && !d.InMailbox()
 }
 
-// localPartCandidates gives an address's local part in lower case, and then with one +tag less each time. A name may
-// itself have a plus sign, so the longest comes first.
+// localPartCandidates yields the lowercase local part of addr, and then the same with one more +tag removed each
+// time. The longest comes first, because a login or alias may itself contain a plus sign.
 func localPartCandidates(addr mail.Address) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		local := strings.ToLower(mail.UnquoteLocal(addr.Local()))
@@ -100,23 +100,24 @@ func (r Reader) lookupMailbox(addr mail.Address) (Destination, error) {
 	}
 	var err error
 	for a := range r.Accounts("", &err) {
-		if a.Login != Postmaster { // which a server makes that knows nobody
+		if a.Login != Postmaster { // even an empty server creates this account
 			return Destination{Kind: NoSuchMailbox}, err
 		}
 	}
 	return Destination{Kind: NoSuchMailbox, DirectoryEmpty: err == nil}, err
 }
 
-// Postmaster is the account that keeps the postmaster's mail where the operator has said nothing of it.
+// Postmaster is the login of the account that receives postmaster mail unless the operator configures another
+// destination.
 const Postmaster mail.Login = "postmaster"
 
-// Postmaster is the account that has this name, or this alias; nil: there is none.
+// Postmaster returns the account with the login or alias "postmaster", or nil if there is none.
 func (r Reader) Postmaster() (*Account, error) {
 	d, err := r.lookupMailbox(mail.Address(Postmaster + "@"))
 	return d.Account, err
 }
 
-// HasNoDomains reports whether no customer has a domain.
+// HasNoDomains reports whether the directory contains no customer domains.
 func (r Reader) HasNoDomains() (bool, error) {
 	var err error
 	for range r.Domains("", &err) {
@@ -125,7 +126,8 @@ func (r Reader) HasNoDomains() (bool, error) {
 	return err == nil, err
 }
 
-// indexedAccount reads the account that an index row names.
+// indexedAccount reads an account that another record refers to. It returns mail.Broken if the account does not
+// exist.
 func (r Reader) indexedAccount(login mail.Login, kind, name string) (*Account, error) {
 	a, err := r.Account(login)
 	if err == nil && a == nil {

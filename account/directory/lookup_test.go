@@ -33,7 +33,7 @@ func TestLookupFindsAddressOwner(t *testing.T) {
 		"jan@provider.example":              "nobody",
 		"+jansen@provider.example":          "nobody",
 		"jansen+@provider.example":          "mailbox jansen",
-		"a+++++++++++++++@provider.example": "nobody", // more tags than are looked through
+		"a+++++++++++++++@provider.example": "nobody", // more than maxTags
 		`"@provider.example`:                "nobody",
 	} {
 		d, err := fx.reader().Lookup(addr)
@@ -53,8 +53,7 @@ func TestLookupFindsAddressOwner(t *testing.T) {
 	}
 }
 
-// Where nothing was entered yet, or all was lost, nobody can say that an address does not
-// exist.
+// A directory that is new or has lost its data cannot prove that an address does not exist.
 func TestAnEmptyDirectorySaysSo(t *testing.T) {
 	fx := newFixture(t)
 	wantEmpty := func(addr mail.Address, want bool) {
@@ -65,7 +64,7 @@ func TestAnEmptyDirectorySaysSo(t *testing.T) {
 	}
 	wantEmpty("info@jansen.example", true)
 	wantEmpty("jansen@provider.example", true)
-	fx.mustPutAccount("postmaster") // a server that knows nobody makes it
+	fx.mustPutAccount("postmaster") // even an empty server creates this account
 	wantEmpty("jansen@provider.example", true)
 	fx.mustPutAccount("pietersen")
 	wantEmpty("info@jansen.example", true)

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// TestIndexesKeepInStepWithRows writes and removes at random and compares every
-// row of the directory with those that the accounts and domains ask for.
+// TestIndexesKeepInStepWithRows applies random writes and removals, and compares all stored records with those
+// expected for a model of the accounts and domains.
 func TestIndexesKeepInStepWithRows(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		fx := openFixture(t)
@@ -82,7 +82,7 @@ func TestIndexesKeepInStepWithRows(t *testing.T) {
 	})
 }
 
-// hasConflict reports what CheckAccount or checkUnique must refuse.
+// hasConflict reports whether CheckAccount or checkUnique must reject a.
 func hasConflict(a Account, accounts map[mail.Login]Account) bool {
 	if slices.Contains(a.Aliases, string(a.Login)) {
 		return true
@@ -108,7 +108,7 @@ func hasConflict(a Account, accounts map[mail.Login]Account) bool {
 	return false
 }
 
-// dumpRecords lists all rows but the audit's.
+// dumpRecords lists all records except the audit log.
 func dumpRecords(t *testing.T, r kv.Reader) string {
 	var out []string
 	var err error

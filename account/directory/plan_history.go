@@ -11,20 +11,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// PlanHistory knows which plans accounts had. An account has the one of today; what it was before, the audit
-// tells. So a bill for December is the same in January, whatever has been changed since.
+// PlanHistory reconstructs past plans from the audit log, because an Account holds only the current one. A bill for
+// a past month therefore does not depend on later changes.
 type PlanHistory struct {
-	changes map[mail.Login][]planChange // the latest first
+	changes map[mail.Login][]planChange // newest first
 }
 
-// planChange is what an account had until then; empty: it was not there.
+// planChange holds the plan that an account had until the time at. plan is empty if the account did not exist.
 type planChange struct {
 	at   mail.Time
 	plan Plan
 }
 
-// PlansSince reads the changes from a moment on. In memory stay only accounts whose plan is another
-// since then, or that have left. A damaged record is passed over, and the error says so.
+// PlansSince reads the plan changes at or after from. It keeps only accounts that changed their plan or were
+// removed. It skips undecodable audit records and reports them in the error.
 func (r Reader) PlansSince(from mail.Time) (PlanHistory, error) {
 	p := PlanHistory{map[mail.Login][]planChange{}}
 	var err error
@@ -39,7 +39,8 @@ func (r Reader) PlansSince(from mail.Time) (PlanHistory, error) {
 	return p, err
 }
 
-// PlansOf is PlansSince for one account. What does not name it is not decoded: a customer's page asks for this.
+// PlansOf is like PlansSince for one account. The customer portal calls it, so for speed it decodes only records
+// that mention the account.
 func (r Reader) PlansOf(login mail.Login, from mail.Time) (PlanHistory, error) {
 	p := PlanHistory{map[mail.Login][]planChange{}}
 	last, err := lastAuditSeq(r.R)
@@ -69,13 +70,13 @@ func (r Reader) PlansOf(login mail.Login, from mail.Time) (PlanHistory, error) {
 func (p *PlanHistory) addChange(login mail.Login, rec *AuditRecord) {
 	before, after := parseAuditedPlan(rec.Before), parseAuditedPlan(rec.After)
 	changes, known := p.changes[login]
-	if before == after || before == "" && !known { // of an account that is there, Created tells as much
+	if before == after || before == "" && !known { // Account.Created already shows when an existing account was added
 		return
 	}
 	p.changes[login] = append(changes, planChange{rec.At, before})
 }
 
-// parseAuditedPlan is the plan in the audit's text of an account; empty: there is none.
+// parseAuditedPlan returns the plan in an account's audit JSON, or "" if text holds no account.
 func parseAuditedPlan(text string) Plan {
 	var a struct{ Plan Plan }
 	if text == "" || json.Unmarshal([]byte(text), &a) != nil {
@@ -84,8 +85,8 @@ func parseAuditedPlan(text string) Plan {
 	return cmp.Or(a.Plan, PlanFree)
 }
 
-// PlanDuring is the plan that an account had at the end of a stretch of time, or when it left within that;
-// empty: it was not there. now is the account as it is; nil: it has left.
+// PlanDuring returns the plan that an account had at the end of a period, or at its removal within the period. It
+// returns "" if the account did not exist then. current is the present account, or nil if it has been removed.
 func (p PlanHistory) PlanDuring(from, until mail.Time, login mail.Login, current *Account) (plan Plan) {
 	if current != nil && current.Created < until {
 		plan = cmp.Or(current.Plan, PlanFree)
@@ -99,7 +100,7 @@ func (p PlanHistory) PlanDuring(from, until mail.Time, login mail.Login, current
 	return plan
 }
 
-// Logins are the accounts in memory, in order: those that have left are among them.
+// Logins returns the sorted logins in the history, including those of removed accounts.
 func (p PlanHistory) Logins() []mail.Login {
 	return slices.Sorted(maps.Keys(p.changes)) //deterministic: sorted
 }

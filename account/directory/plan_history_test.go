@@ -8,8 +8,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// A bill is for the plan that the account had when the month ended, or when it left, whatever has been
-// changed since.
+// A bill uses the plan that the account had at the end of the month or at its removal, regardless of later changes.
 func TestABillKnowsThePlanOfThen(t *testing.T) {
 	fx := newFixture(t)
 	day := func(text string) mail.Time {
@@ -32,7 +31,7 @@ func TestABillKnowsThePlanOfThen(t *testing.T) {
 		{"2026-10-05", func() { fx.mustPutAccount("returns", plan(PlanPaid)) }},
 		{"2026-10-15", func() { fx.mustPutAccount("up", plan(PlanPaid)); fx.mustPutAccount("leaves", plan(PlanPaid)) }},
 		{"2026-10-20", func() { fx.removeAccount("returns") }},
-		{"2026-10-25", func() { fx.mustPutAccount("always", plan(PlanPaid), withAliases("info")) }}, // another change
+		{"2026-10-25", func() { fx.mustPutAccount("always", plan(PlanPaid), withAliases("info")) }}, // not a plan change
 		{"2026-11-01", func() { fx.mustPutAccount("down", plan(PlanFree)) }},
 		{"2026-11-30", func() { fx.removeAccount("leaves") }},
 		{"2026-12-02", func() { fx.mustPutAccount("new", plan(PlanPaid)); fx.mustPutAccount("returns") }},

@@ -13,21 +13,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of presence.
+// Presence limits.
 const (
-	MaxSessions      = 16             // remembered sessions of a login, ended ones included; the oldest goes first
-	MaxNASName       = 253            // bytes of Event.NAS, as much as a RADIUS attribute holds
+	MaxSessions      = 16             // sessions kept per login, including ended ones; the oldest is dropped first
+	MaxNASName       = 253            // bytes of Event.NAS; the maximum size of a RADIUS attribute value
 	MaxSessionID     = 253            // bytes of Event.Session
-	SessionRetention = 24 * time.Hour // an ended session is known that long, so that a late packet does not bring it back
+	SessionRetention = 24 * time.Hour // how long an ended session is kept, so that a late packet cannot revive it
 )
 
-// ReconnectGrace is how long after the new Start of a line the Stop of its old session
-// may come: an access server notices late that a line has dropped.
+// ReconnectGrace is how long after the Start of a reconnect the Stop of the old session may arrive. An access
+// server can be slow to detect a dropped line.
 const ReconnectGrace = 5 * time.Minute
 
-// RestartRetransmitWindow is how long an Accounting-On or -Off of the same access server
-// with the same Acct-Session-Id counts as a retransmission. Longer would be
-// wrong: many access servers send one and the same ID at every restart.
+// RestartRetransmitWindow is how long an Accounting-On or -Off with the same access server and Acct-Session-Id
+// counts as a retransmission. It must be short, because many access servers send the same ID at every restart.
 const RestartRetransmitWindow = 2 * time.Minute
 
 const (
@@ -35,47 +34,47 @@ const (
 	serverPrefix   = "p/" // p/<nas>: an accessServer
 )
 
-// Presence is what login events tell about one account.
+// Presence is an account's online status, derived from login events.
 type Presence struct {
 	Login               mail.Login `cbor:"8,keyasint"`
 	Online              bool       `cbor:"1,keyasint,omitempty"`
-	Since               mail.Time  `cbor:"2,keyasint,omitempty"` // when it last went online or offline
-	LastEvent           mail.Time  `cbor:"3,keyasint,omitempty"` // the last event that was applied
-	Sessions            []Session  `cbor:"4,keyasint,omitempty"` // in order of first being heard of, at most MaxSessions
-	DuplicateLogins     int        `cbor:"5,keyasint,omitempty"` // events that broke the one-session rule (B16)
+	Since               mail.Time  `cbor:"2,keyasint,omitempty"` // when Online last changed
+	LastEvent           mail.Time  `cbor:"3,keyasint,omitempty"` // when the last event was applied
+	Sessions            []Session  `cbor:"4,keyasint,omitempty"` // in order of arrival; at most MaxSessions
+	DuplicateLogins     int        `cbor:"5,keyasint,omitempty"` // violations of the one-session rule (guarantee B16)
 	LastDuplicate       mail.Time  `cbor:"6,keyasint,omitempty"`
-	LastDuplicateDetail string     `cbor:"7,keyasint,omitempty"` // in words
+	LastDuplicateDetail string     `cbor:"7,keyasint,omitempty"` // human-readable description
 }
 
 // Session is one connection of a customer to the access network.
 type Session struct {
-	NAS      string     `cbor:"1,keyasint,omitempty"` // access server; empty: told by HTTP, file or command
-	ID       string     `cbor:"2,keyasint,omitempty"` // Acct-Session-Id; empty: the source gives none
-	Address  netip.Addr `cbor:"3,keyasint,omitempty"` // invalid: not told
-	Started  mail.Time  `cbor:"4,keyasint,omitempty"` // when it was first heard of
-	LastSeen mail.Time  `cbor:"5,keyasint,omitempty"` // when it was last heard of
-	Stopped  mail.Time  `cbor:"6,keyasint,omitempty"` // 0: it is online
+	NAS      string     `cbor:"1,keyasint,omitempty"` // access server; empty for HTTP, file and command line events
+	ID       string     `cbor:"2,keyasint,omitempty"` // Acct-Session-Id; empty if the source has none
+	Address  netip.Addr `cbor:"3,keyasint,omitempty"` // zero if not reported
+	Started  mail.Time  `cbor:"4,keyasint,omitempty"` // time of the first event
+	LastSeen mail.Time  `cbor:"5,keyasint,omitempty"` // time of the latest event
+	Stopped  mail.Time  `cbor:"6,keyasint,omitempty"` // 0 while online
 
-	StartReceived bool   `cbor:"7,keyasint,omitempty"` // by a Start; else by an Interim-Update or Stop alone
-	BootCount     uint64 `cbor:"8,keyasint,omitempty"` // accessServer.Boot when it began
-	Source        string `cbor:"9,keyasint,omitempty"` // Event.Source that first told of it
+	StartReceived bool   `cbor:"7,keyasint,omitempty"` // false if only an Interim-Update or Stop has arrived
+	BootCount     uint64 `cbor:"8,keyasint,omitempty"` // accessServer.BootCount when the session began
+	Source        string `cbor:"9,keyasint,omitempty"` // Event.Source of the first event
 
-	// TimedOut says that the session ended because nobody heard of it for
-	// Limits.SessionLife, which has gone by at Stopped: its Stop was lost, or its
-	// access server sends no Interim-Updates. One brings it back.
+	// TimedOut reports that the session ended at Stopped because it had no event for Limits.SessionLifetime. Either
+	// its Stop was lost or its access server sends no Interim-Updates. An Interim-Update resumes the session.
 	TimedOut bool `cbor:"10,keyasint,omitempty"`
 
 	At             mail.Time `cbor:"11,keyasint,omitempty"` // the newest Event.At
-	MultiSessionID string    `cbor:"12,keyasint,omitempty"` // Event.Line
-	Reconnected    bool      `cbor:"13,keyasint,omitempty"` // began while another session had its line; see hearing.stillThere
+	MultiSessionID string    `cbor:"12,keyasint,omitempty"` // see Event.MultiSessionID
+	// began while another session had the same NAS and address; see eventHandler.checkReconnect
+	Reconnected bool `cbor:"13,keyasint,omitempty"`
 }
 
 // IsOnline reports whether the session is online.
 func (s Session) IsOnline() bool { return s.Stopped == 0 }
 
-// expireIfIdle ends the session if nothing was heard of it for life; 0 is for ever. What
-// ended at its access server's restart may have been over long before. A Stop is
-// heard of when it ends a session, so it ends none that is over.
+// expireIfIdle marks the session as timed out if it had no event for lifetime; 0 disables the timeout. It also
+// applies to a session that a restart ended, which may have timed out long before. A session that a Stop ended is
+// unaffected, because the Stop updates LastSeen.
 func (s *Session) expireIfIdle(now mail.Time, lifetime time.Duration) {
 	end := s.Stopped
 	if s.IsOnline() {
@@ -86,22 +85,22 @@ func (s *Session) expireIfIdle(now mail.Time, lifetime time.Duration) {
 	}
 }
 
-// accessServer is the row of one access server.
+// accessServer is the record of one access server (NAS).
 //
-// Accounting-On and -Off end all its sessions, and there can be tens of
-// thousands. Touching their rows would make one command as long as that, and a
-// limit per command would leave the rest wrong. So the server only counts its
-// restarts, and a session that began under an earlier count is over, whoever
-// looks at it. A time would not do instead of a count: commands of one log entry
-// share their time. Live says how many sessions a restart ends; those that only
-// grew old count until their login's next event.
+// Accounting-On and -Off end all of the server's sessions, possibly tens of thousands. Updating each would make one
+// command too slow, and a per-command limit would leave the rest wrong. Instead the record counts restarts, and
+// every reader treats a session with a lower BootCount as ended. A timestamp cannot replace the count, because the
+// commands of one log entry share their time.
 //
-// The row goes when nothing is in it; what stays is one row for each access
-// server that ever restarted.
+// OnlineSessions is the number of sessions that a restart ends. It includes timed-out sessions until the next event
+// for their login.
+//
+// The record is deleted when both counts are 0, so one record remains for each access server that has ever
+// restarted.
 type accessServer struct {
-	BootCount      uint64    `cbor:"1,keyasint,omitempty"` // restarts so far
-	LastRestart    mail.Time `cbor:"2,keyasint,omitempty"` // the last one
-	OnlineSessions int       `cbor:"3,keyasint,omitempty"` // sessions online, all logins together
+	BootCount      uint64    `cbor:"1,keyasint,omitempty"` // number of restarts
+	LastRestart    mail.Time `cbor:"2,keyasint,omitempty"`
+	OnlineSessions int       `cbor:"3,keyasint,omitempty"` // across all logins
 	OnAt           mail.Time `cbor:"4,keyasint,omitempty"`
 	OnID           string    `cbor:"5,keyasint,omitempty"` // Acct-Session-Id of the last Accounting-On
 	OffAt          mail.Time `cbor:"6,keyasint,omitempty"`
@@ -112,7 +111,7 @@ func presenceKey(login mail.Login) []byte { return append([]byte(presencePrefix)
 func serverKey(nas string) []byte         { return append([]byte(serverPrefix), nas...) }
 
 func readServer(r kv.Reader, nas string) (accessServer, error) {
-	if nas == "" { // events without an access server never speak of its restart
+	if nas == "" { // events without an access server never report a restart
 		return accessServer{}, nil
 	}
 	s, err := accessServerTable.Get(r, serverKey(nas))
@@ -129,9 +128,8 @@ func (s accessServer) write(tx kv.Tx, nas string) error {
 	return tx.Set(serverKey(nas), kv.Encode(s))
 }
 
-// Presence reads what is known about a login's sessions at a time; the zero
-// Presence with its Login where nothing is. life is Limits.SessionLife. Errors are
-// those of the disk, or mail.Broken.
+// Presence returns a login's presence as of now. If there is no record, only Login is set. lifetime is
+// Limits.SessionLifetime. An error is a disk error or mail.Broken.
 func (r Reader) Presence(login mail.Login, now mail.Time, lifetime time.Duration) (Presence, error) {
 	p, err := presenceTable.Get(r.R, presenceKey(login))
 	if isUndecodable(err) {
@@ -145,8 +143,8 @@ func (r Reader) Presence(login mail.Login, now mail.Time, lifetime time.Duration
 	return *p, err
 }
 
-// Presences gives the presence of all logins after one that were ever heard of,
-// in order of login. now and life are as for Presence.
+// Presences iterates in login order over the presence records after the given login. now and lifetime are as for
+// Presence.
 func (r Reader) Presences(after mail.Login, now mail.Time, lifetime time.Duration, errp *error) iter.Seq[Presence] {
 	return func(yield func(Presence) bool) {
 		for p := range presenceTable.ScanAfter(r.R, string(after), errp) {
@@ -161,9 +159,8 @@ func (r Reader) Presences(after mail.Login, now mail.Time, lifetime time.Duratio
 	}
 }
 
-// endStaleSessions ends the sessions whose access server has restarted since, and those of
-// which nothing was heard for life. It gives the sessions as they count at their
-// access servers, where nobody knows of age.
+// endStaleSessions ends the sessions whose access server has restarted, and those without an event for lifetime. It
+// returns the sessions as accessServer.OnlineSessions currently counts them, that is, before applying timeouts.
 func (p *Presence) endStaleSessions(server func(nas string) (accessServer, error), now mail.Time, lifetime time.Duration) ([]Session, error) {
 	var late []int
 	for i := range p.Sessions {
@@ -177,7 +174,7 @@ func (p *Presence) endStaleSessions(server func(nas string) (accessServer, error
 		}
 		switch {
 		case s.BootCount < nas.BootCount && s.Started > nas.LastRestart:
-			// The restart was told late, and is older than the session.
+			// The restart was reported late and predates the session.
 			s.BootCount = nas.BootCount
 			late = append(late, i)
 		case s.BootCount < nas.BootCount:
@@ -185,7 +182,7 @@ func (p *Presence) endStaleSessions(server func(nas string) (accessServer, error
 		}
 	}
 	counted := slices.Clone(p.Sessions)
-	for _, i := range late { // the restart has set the count to 0
+	for _, i := range late { // the restart reset OnlineSessions, so these are not counted
 		counted[i].Stopped = now
 	}
 	for i := range p.Sessions {
@@ -200,8 +197,8 @@ func (p *Presence) endStaleSessions(server func(nas string) (accessServer, error
 	return counted, nil
 }
 
-// TimedOutSession gives the session that ended last, if the login is offline only because
-// nothing was heard of it.
+// TimedOutSession returns the most recently ended session, and reports whether the login is offline only because
+// that session timed out.
 func (p *Presence) TimedOutSession() (Session, bool) {
 	var last Session
 	for _, s := range p.Sessions {
@@ -225,7 +222,7 @@ func (p *Presence) countOnline() int {
 	return n
 }
 
-// pruneSessions forgets what is too old or too much: ended sessions first.
+// pruneSessions enforces SessionRetention and MaxSessions. It drops ended sessions first.
 func (p *Presence) pruneSessions(now mail.Time) {
 	p.Sessions = slices.DeleteFunc(p.Sessions, func(s Session) bool {
 		return !s.IsOnline() && now.Sub(s.Stopped) >= SessionRetention
@@ -236,8 +233,8 @@ func (p *Presence) pruneSessions(now mail.Time) {
 	}
 }
 
-// write stores p, and what changed in the count of its access servers. before
-// are the sessions as settle gave them, at is when the event happened.
+// write stores p and updates the session counts of its access servers. before is the result of endStaleSessions,
+// and at is the time of the event.
 func (p *Presence) write(r *repairer, before []Session, at mail.Time) error {
 	p.pruneSessions(r.now)
 	p.LastEvent = r.now
@@ -250,14 +247,13 @@ func (p *Presence) write(r *repairer, before []Session, at mail.Time) error {
 	return r.tx.Set(presenceKey(p.Login), kv.Encode(p))
 }
 
-// updateOnlineCounts moves the access servers' counts from one state of a login's
-// sessions to another.
+// updateOnlineCounts adjusts each access server's OnlineSessions for a change in a login's sessions.
 func updateOnlineCounts(r *repairer, before, after []Session) error {
 	type delta struct {
 		nas string
 		n   int
 	}
-	var deltas []delta // at most 2*MaxSessions; a slice keeps its order, a map does not
+	var deltas []delta // at most 2*MaxSessions; a slice, for deterministic order
 	add := func(sessions []Session, n int) {
 		for _, s := range sessions {
 			if !s.IsOnline() || s.NAS == "" {
@@ -288,8 +284,7 @@ func updateOnlineCounts(r *repairer, before, after []Session) error {
 	return nil
 }
 
-// deletePresence removes all that is known about a login's sessions. Whoever
-// removes an account calls it.
+// deletePresence deletes the presence of a removed account and updates the session counts of its access servers.
 func deletePresence(tx kv.Tx, now mail.Time, login mail.Login) error {
 	r := &repairer{tx: tx, now: now}
 	p, err := r.presence(login)
@@ -306,7 +301,7 @@ func deletePresence(tx kv.Tx, now mail.Time, login mail.Login) error {
 	return tx.Delete(presenceKey(login))
 }
 
-// validate refuses events that no source may send.
+// validate returns mail.Invalid for a malformed event.
 func (e Event) validate() error {
 	var err error
 	switch {

@@ -20,15 +20,15 @@ var (
 	foreignAddr = netip.MustParseAddr("198.51.100.7")
 )
 
-// presenceFixture is the access network and the directory that listens to it.
+// presenceFixture applies login events to a directory, with a fake clock.
 type presenceFixture struct {
 	t   rapid.TB
 	tx  kv.Tx
 	now mail.Time
 
-	lifetime time.Duration // Limits.SessionLife; 0: sessions do not grow old
+	lifetime time.Duration // Limits.SessionLifetime; 0 disables timeouts
 
-	timed bool // events are Timed
+	timed bool // apply events as TimedEvent
 }
 
 func openStore(t testing.TB) *kv.Store {
@@ -41,7 +41,7 @@ func openStore(t testing.TB) *kv.Store {
 	return s
 }
 
-// newPresenceFixture knows jansen with one fixed address, and pietersen without any.
+// newPresenceFixture creates the accounts jansen, with one fixed address, and pietersen, with none.
 func newPresenceFixture(t testing.TB) *presenceFixture {
 	tx := openStore(t).Begin()
 	t.Cleanup(func() { tx.Discard() })
@@ -157,7 +157,7 @@ func TestAnAccessServersRestartEndsItsSessionsOnly(t *testing.T) {
 	if fx.presence("jansen").Online || !fx.presence("pietersen").Online {
 		t.Fatal("jansen must be offline and pietersen online at nas2")
 	}
-	// The same moment and the same ID: after a restart IDs begin anew.
+	// After a restart, the same ID is a new session, even at the same instant.
 	wantResult(t, "start after on", fx.start("a"), EventResult{Login: "jansen", Online: true, TriggersPush: true})
 	wantResult(t, "off", fx.restart(EventOff, "nas1", "00000000"), EventResult{SessionsEnded: 1})
 	fx.advance(RestartRetransmitWindow)
@@ -295,11 +295,10 @@ func TestListingAndForgettingPresence(t *testing.T) {
 	}
 }
 
-// presenceModel is presence as one would explain it: sessions end when their access
-// server restarts, at once.
+// presenceModel is a simple reference model in which a restart ends an access server's sessions immediately.
 type presenceModel struct {
-	sessions map[string]*modelSession // by login, nas, id
-	live     map[string][]string      // login: keys of sessions online
+	sessions map[string]*modelSession // keyed by login/nas/id
+	live     map[string][]string      // keys of the online sessions, by login
 }
 
 type modelSession struct {
@@ -347,8 +346,8 @@ func (m *presenceModel) apply(kind EventKind, login, nas, id string) EventResult
 	return result
 }
 
-// Packets in any order, repeated at will, lead to what the model says. The
-// numbers of servers and IDs keep a login below MaxSessions between restarts.
+// Reordered and repeated packets give the same results as the model. The small number of servers and IDs keeps a
+// login below MaxSessions between restarts.
 func TestPresenceFollowsItsModel(t *testing.T) {
 	store := openStore(t)
 	logins, servers, ids := []string{"jansen", "pietersen"}, []string{"nas1", "nas2"}, []string{"a", "b", "c"}
@@ -399,7 +398,7 @@ func TestADelayedEventIsDatedBack(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 	fx.start("2")
-	stop.Session, stop.Delay = "2", 1<<62 // never before it began, and bounded
+	stop.Session, stop.Delay = "2", 1<<62 // clamped to MaxDelay and to the session's start
 	fx.apply(stop)
 	if s := read().Sessions[1]; s.Stopped != s.Started || s.Started != began.Add(30*time.Minute) {
 		t.Errorf("%+v", s)

@@ -11,14 +11,14 @@ import (
 
 const twoDays = 48 * time.Hour
 
-// newTimeoutFixture is a line on which sessions grow old.
+// newTimeoutFixture returns a presenceFixture whose sessions time out after two days.
 func newTimeoutFixture(t *testing.T) *presenceFixture {
 	fx := newPresenceFixture(t)
 	fx.lifetime = twoDays
 	return fx
 }
 
-// onlineCount is how many sessions an access server's restart would end.
+// onlineCount returns the number of sessions that a restart of nas would end.
 func (fx *presenceFixture) onlineCount(nas string) int {
 	fx.t.Helper()
 	s, err := readServer(fx.tx, nas)
@@ -164,7 +164,7 @@ func TestADamagedPresenceIsBegunAnew(t *testing.T) {
 
 func TestADamagedAccessServerCountsAsRestarted(t *testing.T) {
 	fx := newTimeoutFixture(t)
-	fx.restart(EventOn, "nas1", "") // its sessions have a count above 0
+	fx.restart(EventOn, "nas1", "") // gives the sessions a nonzero BootCount
 	fx.start("a")
 	fx.apply(Event{Kind: EventStart, Login: "pietersen", NAS: "nas1", Session: "b"})
 	fx.corrupt(serverKey("nas1"))

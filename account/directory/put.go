@@ -10,8 +10,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Apply writes the accounts. A failed item is a Put; the error is one of the disk.
-// An account whose row is damaged can be written with AnyVersion only.
+// Apply writes the accounts. Item failures are reported in the results; the error is for storage failures. An
+// account with a corrupt record can be overwritten only with AnyVersion.
 func (c PutAccounts) Apply(tx kv.Tx, now mail.Time) ([]PutResult, error) {
 	return putEach(tx, now, c.By, c.Items, c.putAccount)
 }
@@ -76,13 +76,13 @@ func (c PutAccounts) putAccount(tx kv.Tx, now mail.Time, log *auditLog, item Put
 	return PutResult{Version: a.Version, Created: old == nil}, log.recordChange("account", string(a.Login), old, &a)
 }
 
-// sameAccount compares what a person can set.
+// sameAccount reports whether a and b are equal apart from Changed and Version.
 func sameAccount(a, b Account) bool {
 	a.Changed, a.Version = b.Changed, b.Version
 	return reflect.DeepEqual(a, b)
 }
 
-// checkUnique refuses names and addresses that belong to another account.
+// checkUnique rejects a login, alias or fixed address that belongs to another account.
 func checkUnique(tx kv.Tx, a *Account) (PutResult, error) {
 	other, err := readOwner(tx, localPartKey(string(a.Login)))
 	if err != nil {
@@ -112,7 +112,7 @@ func checkUnique(tx kv.Tx, a *Account) (PutResult, error) {
 	return PutResult{}, nil
 }
 
-// indexAccount brings the index rows from old to a; either may be nil.
+// indexAccount updates the local part and address indexes for a change from old to a. Either may be nil.
 func indexAccount(tx kv.Tx, old, a *Account) error {
 	var login mail.Login
 	var before, after []string
@@ -136,7 +136,7 @@ func updateIndex[T comparable](tx kv.Tx, login mail.Login, before, after []T, ke
 		if slices.Contains(after, v) {
 			continue
 		}
-		// Where rows were missing once, two accounts may have got one alias.
+		// If the index was once missing, two accounts may have the same alias. Keep the other account's entry.
 		if holder, err := readOwner(tx, key(v)); err != nil || holder != login {
 			if err != nil {
 				return err
@@ -157,7 +157,7 @@ func updateIndex[T comparable](tx kv.Tx, login mail.Login, before, after []T, ke
 	return nil
 }
 
-// Apply writes the domains, in the manner of PutAccounts.Apply.
+// Apply writes the domains. It reports failures as PutAccounts.Apply does.
 func (c PutDomains) Apply(tx kv.Tx, now mail.Time) ([]PutResult, error) {
 	return putEach(tx, now, c.By, c.Items, c.putDomain)
 }
@@ -203,7 +203,7 @@ func (c PutDomains) putDomain(tx kv.Tx, now mail.Time, log *auditLog, item PutDo
 	return PutResult{Version: d.Version, Created: old == nil}, log.recordChange("domain", string(d.Name), old, &d)
 }
 
-// indexDomain moves a domain's index row and counts from old to d; either may be nil.
+// indexDomain updates the domain index and counts for a change from old to d. Either may be nil.
 func indexDomain(tx kv.Tx, old, d *Domain) (PutResult, error) {
 	if old != nil && d != nil && old.Login == d.Login {
 		return PutResult{}, nil
@@ -240,8 +240,8 @@ func indexDomain(tx kv.Tx, old, d *Domain) (PutResult, error) {
 	return PutResult{}, setDomainCount(tx, old.Login, n-1)
 }
 
-// Apply removes the account, its index rows and presence. NotFound, or Conflict where
-// domains are left.
+// Apply deletes the account, its index records and its presence. It returns mail.NotFound if the account does not
+// exist, and mail.Conflict if it still has domains.
 func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 	old, err := Reader{R: tx}.Account(c.Login)
 	if err != nil {
@@ -270,7 +270,7 @@ func (c RemoveAccount) Apply(tx kv.Tx, now mail.Time) error {
 	return log.recordChange("account", string(c.Login), old, (*Account)(nil))
 }
 
-// Apply removes the domain and its index row; NotFound where there is none.
+// Apply deletes the domain and its index record. It returns mail.NotFound if the domain does not exist.
 func (c RemoveDomain) Apply(tx kv.Tx, now mail.Time) error {
 	old, err := domainTable.Get(tx, domainKey(c.Name))
 	if err != nil {
@@ -297,8 +297,8 @@ func errNoDomain(name mail.Domain) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no domain %s", name))
 }
 
-// checkVersion compares the version that a writer expects with the one there is;
-// 0 is none in both.
+// checkVersion returns a failure unless the version that the writer expects matches the current one. Version 0
+// means that the record does not exist.
 func checkVersion(kind, name string, want, current uint64) PutResult {
 	switch {
 	case want == AnyVersion || want == current:

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// fixture is a directory on real rows, with the verbs of an operator.
+// fixture is a directory on an in-memory state store, with helpers for operator commands.
 type fixture struct {
 	t     testing.TB
 	store *kv.Store
@@ -26,7 +26,7 @@ func newFixture(t testing.TB) *fixture {
 	return fx
 }
 
-// openFixture leaves closing the store to the caller.
+// openFixture is like newFixture, but the caller must close the store.
 func openFixture(t testing.TB) *fixture {
 	t.Helper()
 	s, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
@@ -40,7 +40,7 @@ func (fx *fixture) reader() Reader {
 	return Reader{R: fx.store, ProviderDomains: []mail.Domain{"provider.example", "isp.example"}}
 }
 
-// update runs f in one batch; time goes on by a second.
+// update advances the clock by a second and runs f in one transaction.
 func (fx *fixture) update(f func(tx kv.Tx) error) error {
 	fx.t.Helper()
 	fx.now += 1_000_000
@@ -82,7 +82,7 @@ func (fx *fixture) putDomains(items ...PutDomain) []PutResult {
 	return results
 }
 
-// mustPutAccount writes an account that must be taken.
+// mustPutAccount writes an account and fails the test if it is rejected.
 func (fx *fixture) mustPutAccount(login string, opts ...func(*Account)) {
 	fx.t.Helper()
 	a := Account{Login: mail.Login(login)}
@@ -121,7 +121,7 @@ func withAliases(names ...string) func(*Account) {
 	return func(a *Account) { a.Aliases = names }
 }
 
-// auditRecords gives "by action object" of all records.
+// auditRecords returns all audit records, oldest first.
 func (fx *fixture) auditRecords() []AuditRecord {
 	fx.t.Helper()
 	var out []AuditRecord
@@ -250,10 +250,10 @@ func TestNamesAndAddressesHaveOneOwner(t *testing.T) {
 	} {
 		wantKind(t, fx.putAccounts(PutAccount{a, AnyVersion})[0].Err(), mail.Exists, wantText)
 	}
-	// Within one command too.
+	// Conflicts within one command are detected too.
 	results := fx.putAccounts(PutAccount{Account: Account{Login: "x", Aliases: []string{"sales"}}}, PutAccount{Account: Account{Login: "sales"}})
 	wantKind(t, results[1].Err(), mail.Exists, "alias of account x")
-	// What is given up can be taken.
+	// A released alias or address can be reused.
 	fx.mustPutAccount("jansen")
 	fx.mustPutAccount("p", withAddresses("192.0.2.1"), withAliases("info"))
 	if login, _ := fx.reader().ByAddress(netip.MustParseAddr("::ffff:192.0.2.1")); login != "p" {

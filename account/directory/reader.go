@@ -9,37 +9,36 @@ import (
 	"bsmtpd/mail"
 )
 
-// Reader reads the directory. It sees the newest applied state at each call; wrap
-// a kv.Snapshot for one unchanging state over several. Errors are those of the
-// disk, or mail.Broken for a row that does not decode; a sequence passes over such
-// a row and sets the error at its end.
+// Reader reads the directory. Each call sees the latest applied state; set R to a kv.Snapshot for a consistent view
+// across calls. Methods return disk errors, or mail.Broken for a record that cannot be decoded. Iterators skip such
+// a record and report the error at the end.
 type Reader struct {
 	R               kv.Reader
-	ProviderDomains []mail.Domain // the provider's own mail domains: mail there is for mailboxes
+	ProviderDomains []mail.Domain // the provider's own domains, whose mail goes to mailboxes
 }
 
-// Account reads one account; nil: there is none.
+// Account returns an account, or nil if it does not exist.
 func (r Reader) Account(login mail.Login) (*Account, error) {
 	a, err := accountTable.Get(r.R, accountKey(login))
 	return a, wrapAccountError(login, err)
 }
 
-// Accounts gives the accounts after a login, in order of login.
+// Accounts iterates in login order over the accounts after the given login.
 func (r Reader) Accounts(after mail.Login, err *error) iter.Seq[Account] {
 	return accountTable.ScanAfter(r.R, string(after), err)
 }
 
-// Domain reads one domain; nil: there is none.
+// Domain returns a domain, or nil if it does not exist.
 func (r Reader) Domain(name mail.Domain) (*Domain, error) {
 	return domainTable.Get(r.R, domainKey(name))
 }
 
-// Domains gives the domains after a name, in order of name.
+// Domains iterates in name order over the domains after the given name.
 func (r Reader) Domains(after mail.Domain, err *error) iter.Seq[Domain] {
 	return domainTable.ScanAfter(r.R, string(after), err)
 }
 
-// DomainsOf gives the domains of an account in order of name, at most MaxDomains.
+// DomainsOf returns an account's domains in name order. There are at most MaxDomains.
 func (r Reader) DomainsOf(login mail.Login) ([]Domain, error) {
 	var out []Domain
 	var err error
@@ -58,7 +57,7 @@ func (r Reader) DomainsOf(login mail.Login) ([]Domain, error) {
 	return out, err
 }
 
-// ByAddress is the account that a fixed address belongs to; empty: nobody's.
+// ByAddress returns the login that owns a fixed IP address, or "" if there is none.
 func (r Reader) ByAddress(a netip.Addr) (mail.Login, error) {
 	if !a.IsValid() {
 		return "", nil
@@ -66,8 +65,8 @@ func (r Reader) ByAddress(a netip.Addr) (mail.Login, error) {
 	return readOwner(r.R, addressKey(a))
 }
 
-// InNetwork is an account with a fixed address in a network, and that address; empty: there is
-// none. It looks at all fixed addresses, unless the network is one address.
+// InNetwork returns an account that has a fixed address in n, and that address. login is empty if there is none.
+// Unless n is a single address, InNetwork scans all fixed addresses.
 func (r Reader) InNetwork(n netip.Prefix) (login mail.Login, a netip.Addr, err error) {
 	if n.IsSingleIP() {
 		login, err = r.ByAddress(n.Addr())

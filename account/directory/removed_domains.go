@@ -52,7 +52,7 @@ type RemovedDomain struct {
 	DKIMKeys   int               `cbor:"5,keyasint,omitempty"`
 	Forwards   int               `cbor:"6,keyasint,omitempty"`
 	Recipients int               `cbor:"7,keyasint,omitempty"`
-	Mirror     bool              `cbor:"8,keyasint,omitempty"` // account/mirror/catalog retains the mirror itself
+	Mirror     bool              `cbor:"8,keyasint,omitempty"` // the domain had a mirror, which account/mirror/catalog retains
 }
 
 // Restorable reports whether the data may be restored to the account that was created at the given time.
@@ -121,8 +121,8 @@ func (r Reader) RemovedDomain(d AccountDomain) (*RemovedDomain, error) {
 	return new(decodeRemoved(key, v)), nil
 }
 
-// RemovedDomains lists the removed domains of an account, or of all accounts if login is empty.
-// It starts behind after, unless that is nil.
+// RemovedDomains iterates over the removed domains of an account, or of all accounts if login is empty. If after is
+// not nil, it starts at the following domain.
 func (r Reader) RemovedDomains(login mail.Login, after *RemovedDomain, err *error) iter.Seq[RemovedDomain] {
 	return func(yield func(RemovedDomain) bool) {
 		prefix := []byte(removedPrefix)

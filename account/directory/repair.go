@@ -9,29 +9,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// A row that does not decode must stop nothing but itself (C15). Presence and the
-// counts of access servers only repeat what the access network says, and it says
-// it again; so an event sets such a row aside (kv.SetAside) and begins it anew:
+// An undecodable record must not affect other records (guarantee C15). Presence and access server records only
+// reflect events that the access network will repeat. An event therefore moves such a record aside (kv.SetAside)
+// and starts over:
 //
-//	P/  as if the login had never been heard of. What its sessions counted for at
-//	    their access servers stays counted there until their restart
-//	p/  as after a restart of the access server, for how often it restarted is
-//	    not known: its sessions are over, and each comes back with its next
-//	    Interim-Update
-//	A/  refused: it is what somebody configured. It can be written anew as a whole
+//	P/  Reset as if the login had no events. Its sessions stay counted at their
+//	    access servers until those restart.
+//	p/  Reset as if the access server had restarted, because its restart count
+//	    is lost. Its sessions end, and each returns with its next Interim-Update.
+//	A/  Not reset, because an account is configured data. The event fails until
+//	    the whole account is overwritten.
 //
-// Whoever only reads passes over p/ and is told of P/ and A/. Every replica has
-// the same bytes there. Bytes that only this disk lost are a *kv.DamageError, and
-// never set aside.
+// Readers ignore an undecodable p/ record and return an error for P/ and A/. The repair is deterministic because
+// every replica has the same bytes. Corruption on only the local disk is a *kv.DamageError, and is never moved
+// aside.
 
-// isUndecodable reports an error about a row that is there and says nothing.
+// isUndecodable reports whether err is about a record that exists but cannot be decoded, rather than about local
+// disk damage.
 func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// repairer reads the rows of presence for an event.
+// repairer reads presence and access server records for an event, and resets undecodable ones.
 type repairer struct {
 	tx      kv.Tx
 	now     mail.Time
-	repairs []string // what was damaged
+	repairs []string // error texts of the records that were reset
 }
 
 func (r *repairer) setAside(key []byte, cause error) error {
@@ -39,7 +40,7 @@ func (r *repairer) setAside(key []byte, cause error) error {
 	return kv.SetAside(r.tx, key, int64(r.now))
 }
 
-// summary is for Seen.Mended.
+// summary returns the text for EventResult.Repairs.
 func (r *repairer) summary() string { return strings.Join(r.repairs, "; ") }
 
 func (r *repairer) presence(login mail.Login) (Presence, error) {
@@ -61,14 +62,13 @@ func (r *repairer) server(nas string) (accessServer, error) {
 	if err := r.setAside(serverKey(nas), err); err != nil {
 		return s, err
 	}
-	// Microseconds are more than any number of restarts, so every session began
-	// under a smaller count.
+	// The time in microseconds exceeds any real restart count, so all existing sessions end.
 	s = accessServer{BootCount: uint64(r.now), LastRestart: r.now}
 	return s, s.write(r.tx, nas)
 }
 
-// lenientServerReader reads an access server's row for whoever changes nothing: of a damaged
-// one no restart is known.
+// lenientServerReader returns a lookup of access servers for read-only callers. It treats an undecodable record as
+// a server that has never restarted.
 func lenientServerReader(r kv.Reader) func(nas string) (accessServer, error) {
 	return func(nas string) (accessServer, error) {
 		s, err := readServer(r, nas)
@@ -79,7 +79,7 @@ func lenientServerReader(r kv.Reader) func(nas string) (accessServer, error) {
 	}
 }
 
-// wrapAccountError adds to an error about an account's row what to do.
+// wrapAccountError adds repair instructions to an error about an undecodable account record.
 func wrapAccountError(login mail.Login, err error) error {
 	if !isUndecodable(err) {
 		return err
@@ -88,12 +88,12 @@ func wrapAccountError(login mail.Login, err error) error {
 		Err: fmt.Errorf("the record of account %s is damaged (%w); replace the whole account with bsmtpd account import FILE, or PUT /api/v1/accounts/%s", login, err, login)}
 }
 
-// discardDamagedAccount makes room for an account whose row is damaged: the row is set aside,
-// and what the indexes say of it is dropped. It gives the version that the lost
-// row counts as: no writer has seen that one or a greater one.
+// discardDamagedAccount moves an undecodable account record aside and deletes its index entries, so that the
+// account can be rewritten. It returns a version to assume for the lost record, higher than any that a writer has
+// seen.
 //
-// Which index rows there are stood in the row alone, so all are looked at: of a
-// million accounts that takes about a second.
+// Only the lost record listed its index entries, so both indexes are scanned in full. That takes about a second for
+// a million accounts.
 func discardDamagedAccount(tx kv.Tx, now mail.Time, login mail.Login) (version uint64, err error) {
 	if err := kv.SetAside(tx, accountKey(login), int64(now)); err != nil {
 		return 0, err
@@ -114,5 +114,5 @@ func discardDamagedAccount(tx kv.Tx, now mail.Time, login mail.Login) (version u
 			return 0, err
 		}
 	}
-	return uint64(now / 1_000_000), nil // seconds are more than any number of changes
+	return uint64(now / 1_000_000), nil // the time in seconds exceeds any real version
 }

@@ -9,8 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// A damaged account stays refused until somebody writes all of it anew; then
-// nothing of what it was is left in the indexes.
+// Operations on a corrupt account fail until it is overwritten in full, which also removes its old index entries.
 func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 	fx := openFixture(t)
 	fx.now = mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
@@ -43,7 +42,7 @@ func TestADamagedAccountIsWrittenAnewAsAWhole(t *testing.T) {
 		t.Error(results[2].Err())
 	}
 
-	// What cannot be written leaves the row for whoever can mend it.
+	// A rejected replacement leaves the corrupt record in place for a later repair.
 	clash := Account{Login: "anna"}
 	withAddresses("192.0.2.3")(&clash)
 	if p := fx.putAccounts(PutAccount{clash, AnyVersion})[0]; mail.KindOf(p.Err()) != mail.Exists {

@@ -10,9 +10,8 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// RouteOf is where mail for a domain of an account is pushed: the domain's route,
-// else the account's, else the first fixed address on DefaultPort. d may be nil.
-// The zero Route means that there is nowhere to push.
+// RouteOf returns the effective route for a domain of an account: the domain's route, else the account's, else the
+// first fixed address on DefaultPort. d may be nil. The zero Route means that there is nowhere to push.
 func RouteOf(a *Account, d *Domain) Route {
 	var r Route
 	switch {
@@ -43,9 +42,8 @@ func (d *Domain) DropFormerRoute(old *Domain) bool {
 	return true
 }
 
-// ParseRoute reads HOST[:PORT][/TLS]: a host name or IP address, an IPv6 address
-// with a port in brackets, and one of the TLS policies none, require, verify. The
-// empty string is the zero Route.
+// ParseRoute parses HOST[:PORT][/TLS]. HOST is a name or an IP address; an IPv6 address needs brackets if a port
+// follows. TLS is none, require or verify. The empty string yields the zero Route.
 func ParseRoute(s string) (Route, error) {
 	if s == "" {
 		return Route{}, nil
@@ -91,7 +89,7 @@ func cutPort(s string) (host, port string, found bool) {
 	return s[:i], s[i+1:], true
 }
 
-// String is the route as ParseRoute reads it.
+// String formats the route in the syntax of ParseRoute.
 func (r Route) String() string {
 	if r == (Route{}) {
 		return ""
@@ -109,10 +107,10 @@ func (r Route) String() string {
 	return s
 }
 
-// MarshalText lets JSON carry the route as String writes it.
+// MarshalText implements encoding.TextMarshaler using String.
 func (r Route) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// UnmarshalText reads what ParseRoute does.
+// UnmarshalText implements encoding.TextUnmarshaler using ParseRoute.
 func (r *Route) UnmarshalText(text []byte) error {
 	v, err := ParseRoute(string(text))
 	if err == nil {
@@ -121,8 +119,8 @@ func (r *Route) UnmarshalText(text []byte) error {
 	return err
 }
 
-// checkRoute gives the canonical form: IP addresses as netip writes them, names in
-// lower case.
+// checkRoute validates a route and returns its canonical form, with an IP address formatted by netip or a host name
+// in lower case.
 func checkRoute(r Route) (Route, error) {
 	if r == (Route{}) {
 		return r, nil
@@ -146,7 +144,7 @@ func checkRoute(r Route) (Route, error) {
 	if err != nil {
 		return r, fmt.Errorf("route host %q is neither an IP address nor a host name: %w", r.Host, err)
 	}
-	// A name of digits only, "192.0.2", is a mistyped address, never a host.
+	// A name whose last label is numeric, such as "192.0.2", is a mistyped IP address.
 	if last := string(d[strings.LastIndexByte(string(d), '.')+1:]); strings.Trim(last, "0123456789") == "" {
 		return r, fmt.Errorf("route host %q is neither an IP address nor a host name", r.Host)
 	}

@@ -13,24 +13,25 @@ import (
 // RouteSettersVersion is the first protocol version that records who set a route.
 const RouteSettersVersion = 15
 
-// RouteSetter says who chose the route in a PutAccounts or PutDomains. A customer's route may not lead to an
-// internal address, and an operator's may. The numbers are stored.
+// RouteSetter identifies who chose the route in a PutAccounts or PutDomains. Only an operator's route may point to
+// an internal address. The numbers are stored and must not change.
 type RouteSetter uint8
 
-// The setters.
+// The route setters.
 const (
 	RouteUnstated   RouteSetter = 0 // an unchanged route keeps its setter, and a changed one is the operator's
 	RouteByOperator RouteSetter = 1 // the operator adopts the route, even if it is unchanged
 	RouteByCustomer RouteSetter = 2
-	RouteByPartner  RouteSetter = 3 // restricted like a customer's route, and no login link is sent by it
+	RouteByPartner  RouteSetter = 3 // restricted like a customer's route; login links are not delivered through it
 )
 
-// customerFlag returns the CustomerRoute of a record with route r. was says that r is unchanged and was a customer's.
+// customerFlag returns the value of CustomerRoute for a record with route r. wasSet indicates that r is unchanged
+// and already had the flag.
 func (by RouteSetter) customerFlag(r Route, wasSet bool) bool {
 	return r != Route{} && (by == RouteByCustomer || by == RouteByPartner || by == RouteUnstated && wasSet)
 }
 
-// partnerFlag is the same as marks for PartnerRoute.
+// partnerFlag is like customerFlag, for PartnerRoute.
 func (by RouteSetter) partnerFlag(r Route, wasSet bool) bool {
 	return by != RouteByCustomer && by.customerFlag(r, wasSet)
 }
@@ -61,13 +62,14 @@ func (c PutAccounts) MinProtocol() int {
 
 // auditedRoute is the part of an Account or Domain in the audit log that concerns its route.
 type auditedRoute struct {
-	Owner         mail.Login `json:"account"` // of a domain
+	Owner         mail.Login `json:"account"` // set only for a domain
 	Route         Route      `json:"route"`
 	CustomerRoute bool       `json:"customer_route"`
 }
 
-// UnmarkedRoutes returns the unmarked records whose route a customer set before RouteSettersVersion, as far as
-// the audit log shows it. isCustomer reports whether the By of an audit record is a customer or a partner.
+// UnmarkedRoutes returns the accounts and domains that lack CustomerRoute although the audit log shows that a
+// customer set their route, before RouteSettersVersion. isCustomer reports whether the By of an audit record is a
+// customer or a partner.
 func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutAccount, domains []PutDomain, err error) {
 	routes := map[string]Route{} // by AuditRecord.Object
 	for rec := range r.Audit(0, &err) {
@@ -83,7 +85,7 @@ func (r Reader) UnmarkedRoutes(isCustomer func(by string) bool) (accounts []PutA
 		var before, after auditedRoute
 		switch {
 		case json.Unmarshal([]byte(rec.Before), &before) != nil, json.Unmarshal([]byte(rec.After), &after) != nil, before.CustomerRoute, after.CustomerRoute:
-			delete(routes, rec.Object) // removed, or the record has stated its setter since
+			delete(routes, rec.Object) // the object was removed, or its setter has been recorded since
 		case before == after:
 		case byCustomer && after.Route != (Route{}):
 			routes[rec.Object] = after.Route

@@ -22,7 +22,7 @@ type Salvage struct {
 	// Gaps are the key ranges in which records may be missing, outdated or already deleted.
 	Gaps kv.Gaps
 
-	// Created returns when an account was created, if other records know it, or 0.
+	// Created returns an account's creation time as found in other records, or 0.
 	Created func(mail.Login) mail.Time
 
 	// Recreated is called for each account or domain that was recreated without its settings.
@@ -62,7 +62,7 @@ func (s Salvage) Run() error {
 	return s.reindex()
 }
 
-// EachOutdated passes the accounts and domains whose key outdated accepts to visit.
+// EachOutdated calls visit for each account and domain whose key satisfies outdated.
 func (s Salvage) EachOutdated(outdated func(key []byte) bool, visit func(login mail.Login, description string)) error {
 	err := kv.Each(s.Tx, kv.Prefix(accountPrefix), func(key, _ []byte) error {
 		if login := string(key[len(accountPrefix):]); outdated(key) {
@@ -122,7 +122,7 @@ func (s Salvage) recreateDomains() error {
 	})
 }
 
-// version is higher than any that a lost record had.
+// version returns a version higher than that of any lost record.
 func (s Salvage) version() uint64 { return uint64(s.Now / 1_000_000) }
 
 // EnsureAccount recreates an account unless it exists.

@@ -9,12 +9,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxIndexMatches bounds the accounts that one search finds by something else than their own row.
+// maxIndexMatches limits the accounts that one search finds through their domains and fixed addresses.
 const maxIndexMatches = 10_000
 
-// Search gives accounts after a login, in order, that have a text in their login, contact, aliases or
-// reasons, or in the name of a domain or an address: at most so many. It looks at rows before it decodes
-// them, so that a hundred thousand accounts take some hundredths of a second.
+// Search returns up to limit accounts after the given login, in login order, that contain query in their login,
+// contact, aliases, route host, inactive reason, domain names or fixed addresses. It filters on the raw bytes
+// before decoding, so searching 100,000 accounts takes tens of milliseconds.
 func (r Reader) Search(query string, after mail.Login, limit int) (out []Account, err error) {
 	query = strings.ToLower(strings.TrimSpace(query))
 	indexMatches, err := r.searchIndexes(query)
@@ -37,7 +37,7 @@ func (r Reader) Search(query string, after mail.Login, limit int) (out []Account
 			decodeErr = derr
 			continue
 		}
-		if query != "" && !indexMatches[a.Login] && !a.containsText(query) { // the row has it between two fields
+		if query != "" && !indexMatches[a.Login] && !a.containsText(query) { // the raw match was not within a searched field
 			continue
 		}
 		if out = append(out, *a); len(out) == limit {
@@ -50,7 +50,7 @@ func (r Reader) Search(query string, after mail.Login, limit int) (out []Account
 	return out, err
 }
 
-// appendLower adds text with the letters A to Z in lower case.
+// appendLower appends src to dst, converting ASCII to lower case.
 func appendLower(dst, src []byte) []byte {
 	for _, c := range src {
 		if 'A' <= c && c <= 'Z' {
@@ -70,7 +70,7 @@ func (a *Account) containsText(query string) bool {
 	return false
 }
 
-// searchIndexes finds accounts by their domains and fixed addresses. An address of mail is looked up as mail is.
+// searchIndexes finds accounts by domain name and fixed address. It also resolves an email address with Lookup.
 func (r Reader) searchIndexes(query string) (map[mail.Login]bool, error) {
 	out := map[mail.Login]bool{}
 	if query == "" {
@@ -113,7 +113,7 @@ func (r Reader) searchIndexes(query string) (map[mail.Login]bool, error) {
 	return out, err
 }
 
-// Matches reports whether Search would find an account, where few are looked at.
+// Matches reports whether Search would find a. It is meant for filtering a small number of accounts.
 func (r Reader) Matches(a *Account, query string) (bool, error) {
 	query = strings.ToLower(strings.TrimSpace(query))
 	if query == "" || a.containsText(query) {

@@ -31,7 +31,7 @@ func TestSearchFindsAccountsByAnyField(t *testing.T) {
 		"nobody":                nil,
 	} {
 		var got []mail.Login
-		for after := mail.Login(""); ; { // by pages of one
+		for after := mail.Login(""); ; { // one result per page
 			page, err := fx.reader().Search(text, after, 1)
 			if err != nil {
 				t.Fatal(err)
@@ -45,7 +45,7 @@ func TestSearchFindsAccountsByAnyField(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Errorf("%q finds %q, not %q", text, got, want)
 		}
-		for _, login := range []mail.Login{"bakker", "devries", "jansen"} { // one by one it is the same
+		for _, login := range []mail.Login{"bakker", "devries", "jansen"} { // Matches must agree with Search
 			a, err := fx.reader().Account(login)
 			if err != nil {
 				t.Fatal(err)

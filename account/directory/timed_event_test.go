@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// newTimedFixture is a line whose access server tells the time.
+// newTimedFixture returns a presenceFixture that applies events as TimedEvent.
 func newTimedFixture(t *testing.T) *presenceFixture {
 	fx := newPresenceFixture(t)
 	fx.timed = true
@@ -19,8 +19,8 @@ func (fx *presenceFixture) startAt(id string, at mail.Time) EventResult {
 	return fx.apply(Event{Kind: EventStart, Login: "jansen", Address: fixedAddr, NAS: "nas1", Session: id, Source: "radius", At: at})
 }
 
-// The access server restarts at 0:00, jansen dials in at 0:01, and the Accounting-On,
-// which nobody answered at first, comes at 0:05. pietersen was online before.
+// The access server restarts at 0:00 and jansen dials in at 0:01, but the retransmitted Accounting-On arrives only
+// at 0:05. pietersen was online before the restart.
 func TestALateAccountingOnEndsOnlyOlderSessions(t *testing.T) {
 	for _, timed := range []bool{true, false} {
 		fx := newPresenceFixture(t)
@@ -35,7 +35,7 @@ func TestALateAccountingOnEndsOnlyOlderSessions(t *testing.T) {
 			t.Fatalf("timed %v: pietersen %+v, jansen %+v", timed, fx.presence("pietersen"), fx.presence("jansen"))
 		}
 		if !timed {
-			continue // members of older builds come to the same rows
+			continue // a plain Event must behave as it does in older builds
 		}
 		fx.advance(3 * time.Minute)
 		late.Delay += 3 * time.Minute
@@ -80,13 +80,13 @@ func TestReconnectIsNotDuplicateLogin(t *testing.T) {
 		t.Fatalf("%+v", p)
 	}
 
-	// Somebody who knows the password gets the same fixed address, and both stay.
+	// A second client with the password gets the same fixed address, and both sessions stay online.
 	wantResult(t, "a stranger", fx.start("3"), fresh)
 	fx.advance(ReconnectGrace + time.Second)
 	wantResult(t, "both are there", fx.interim("2"), EventResult{Login: "jansen", Online: true, DuplicateLogin: DuplicateLoginSession})
 	wantResult(t, "it is told once", fx.interim("2"), EventResult{Login: "jansen", Online: true})
 
-	// Another access server is another line.
+	// A session at another access server is never a reconnect.
 	result := fx.apply(Event{Kind: EventStart, Login: "jansen", Address: fixedAddr, NAS: "nas2", Session: "4", Source: "radius"})
 	wantResult(t, "elsewhere", result, EventResult{Login: "jansen", Online: true, TriggersPush: true, DuplicateLogin: DuplicateLoginSession})
 }

@@ -11,22 +11,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of an account's fields.
+// Limits on an account's fields.
 const (
 	MaxInactiveBytes = 500
 	MaxQuota         = int64(1) << 50
 )
 
-// CheckAccount gives an account in its canonical form, in which rows are kept and
-// compared: login, contact's domain, aliases and route in lower case, addresses
-// unmapped, plan and locale filled in. The error says which field is wrong.
-// What depends on other accounts is checked when it is applied.
+// CheckAccount validates an account and returns the canonical form in which it is stored and compared. In that form
+// the login, the contact's domain, the aliases and the route are in lower case, addresses are unmapped, and the
+// plan and locale are filled in. An error names the invalid field. Conflicts with other accounts are checked when
+// the command is applied.
 func CheckAccount(a Account) (Account, error) {
 	login, err := mail.ParseLogin(string(a.Login))
 	if err != nil {
 		return a, err
 	}
-	a.Login, a.CustomerRoute, a.PartnerRoute = login, false, false // only a RouteSetter sets the marks
+	a.Login, a.CustomerRoute, a.PartnerRoute = login, false, false // only a RouteSetter sets these flags
 	if a.Addresses, err = checkAddresses(a.Addresses); err != nil {
 		return a, err
 	}
@@ -50,7 +50,7 @@ func CheckAccount(a Account) (Account, error) {
 	return checkEnums(a)
 }
 
-// checkEnums checks the fields that take a word of a fixed list.
+// checkEnums validates Plan, Locale and Access, and fills in defaults.
 func checkEnums(a Account) (Account, error) {
 	switch a.Plan {
 	case "":
@@ -102,7 +102,7 @@ func checkAliases(login mail.Login, in []string) ([]string, error) {
 		if strings.HasPrefix(s, `"`) {
 			return nil, fmt.Errorf("alias %s: write it without quotes; local parts that need them are not supported", s)
 		}
-		// parseMailbox knows which local parts are legal.
+		// Add a dummy domain to validate the local part.
 		if _, err := parseMailbox(s + "@x"); err != nil {
 			return nil, fmt.Errorf("alias %q is not the local part of an address: %w", s, err)
 		}
@@ -121,14 +121,14 @@ func checkInactiveReason(s string) error {
 	if len(s) > MaxInactiveBytes {
 		return fmt.Errorf("the reason for deactivation is too long: %d bytes (limit %d)", len(s), MaxInactiveBytes)
 	}
-	// It is spoken in SMTP replies, where a line break would end the reply.
+	// The reason appears in SMTP replies, where a line break would end the reply.
 	if !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) {
 		return fmt.Errorf("the reason for deactivation must be one line of UTF-8 text")
 	}
 	return nil
 }
 
-// CheckDomain gives a domain in its canonical form, or says what is wrong.
+// CheckDomain validates a domain and returns its canonical form.
 func CheckDomain(d Domain) (Domain, error) {
 	name, err := mail.ParseDomain(string(d.Name))
 	if err != nil {
@@ -139,7 +139,7 @@ func CheckDomain(d Domain) (Domain, error) {
 			return d, fmt.Errorf("domain %q: write international labels in their ASCII form (xn--...)", name)
 		}
 	}
-	d.Name, d.CustomerRoute, d.PartnerRoute = name, false, false // only a RouteSetter sets the marks
+	d.Name, d.CustomerRoute, d.PartnerRoute = name, false, false // only a RouteSetter sets these flags
 	if d.Login, err = mail.ParseLogin(string(d.Login)); err != nil {
 		return d, fmt.Errorf("domain %s: %w", name, err)
 	}

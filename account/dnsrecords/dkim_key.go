@@ -1,5 +1,6 @@
-// Package dnsrecords is what domains publish in DNS so that their mail is welcome elsewhere: the keys
-// of DKIM, and SPF. It writes the records, and says whether the live ones are right.
+// Package dnsrecords generates the DKIM keys and the DKIM and SPF records that a domain needs for outbound mail,
+// and verifies the published records. A [Record] is a TXT record to publish, and [SPF] is the analysis of a
+// domain's SPF record.
 package dnsrecords
 
 import (
@@ -14,10 +15,10 @@ import (
 	"bsmtpd/host"
 )
 
-// keyBits is what RFC 8301 section 3.2 wants of signers, and the most that all receivers check.
+// keyBits is the RSA key size that RFC 8301 section 3.2 recommends, and the largest that all receivers support.
 const keyBits = 2048
 
-// NewRSA draws a key, in PKCS #1.
+// NewRSA generates an RSA private key in PKCS #1 DER form.
 func NewRSA() ([]byte, error) {
 	k, err := host.GenerateRSAKey(keyBits)
 	if err != nil {
@@ -26,14 +27,14 @@ func NewRSA() ([]byte, error) {
 	return x509.MarshalPKCS1PrivateKey(k), nil
 }
 
-// NewEd25519 draws the seed of a key.
+// NewEd25519 generates the seed of an Ed25519 private key.
 func NewEd25519(random io.Reader) ([]byte, error) {
 	seed := make([]byte, ed25519.SeedSize)
 	_, err := io.ReadFull(random, seed)
 	return seed, err
 }
 
-// NewSigner makes a secret ready for use: one of NewRSA or NewEd25519.
+// NewSigner returns a signer for a private key from NewRSA or NewEd25519.
 func NewSigner(secret []byte) (crypto.Signer, error) {
 	if len(secret) == ed25519.SeedSize {
 		return ed25519.NewKeyFromSeed(secret), nil
@@ -41,7 +42,7 @@ func NewSigner(secret []byte) (crypto.Signer, error) {
 	return x509.ParsePKCS1PrivateKey(secret)
 }
 
-// DKIMRecordText is the record that belongs to a secret (RFC 6376 section 3.6.1).
+// DKIMRecordText returns the text of the DKIM key record for a private key (RFC 6376 section 3.6.1).
 func DKIMRecordText(secret []byte) (string, error) {
 	s, err := NewSigner(secret)
 	if err != nil {

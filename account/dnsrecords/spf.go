@@ -11,40 +11,39 @@ import (
 	"bsmtpd/mail/msgauth"
 )
 
-// What receivers allow (RFC 7208 section 4.6.4). One more look-up, and the record counts for nothing.
+// DNS lookup limits of SPF (RFC 7208 section 4.6.4). A record that exceeds them is invalid.
 const (
 	maxLookups     = 10
 	maxVoidLookups = 2
 )
 
-// Bounds of what is looked at. No record that works comes near them.
+// Limits of the analysis. No valid record comes close to them.
 const (
 	maxTerms = 200
 	maxDepth = 10
 )
 
-// Term is a part of an SPF record, or of one that it includes.
+// Term is a mechanism or modifier in an SPF record or in an included record.
 type Term struct {
 	Text    string
-	Depth   int    // 0: of the domain's own record
-	Lookups int    // that it costs, with those below it
-	Voids   int    // of these, the ones that find nothing
-	Note    string // what is odd about it
+	Depth   int    // include depth; 0 in the domain's own record
+	Lookups int    // DNS lookups that the term causes, including nested ones
+	Voids   int    // how many of those lookups return no records
+	Note    string // warning about the term, if any
 }
 
-// SPF is a domain's live record, and what it costs those who check it.
+// SPF is the analysis of a domain's published SPF record, including the DNS lookups that it causes.
 type SPF struct {
 	Domain      string
-	Records     []string // there must be one
+	Records     []string // a valid domain has exactly one
 	Terms       []Term
 	Lookups     int
 	VoidLookups int
-	Problems    []string // each makes it void, or useless
-	LookupError string   // why DNS does not say now; empty: it does
+	Problems    []string // errors that make the record invalid or ineffective
+	LookupError string   // temporary DNS failure that stopped the analysis, if any
 }
 
-// ReadSPF walks through the record of a domain as for a client that no term lets pass: then each
-// question has to be asked.
+// ReadSPF analyzes a domain's SPF record. It counts lookups for the worst case, a client that matches no mechanism.
 func ReadSPF(ctx context.Context, dns host.DNS, domain string) *SPF {
 	w := spfWalker{ctx: ctx, dns: dns, result: &SPF{Domain: domain}}
 	s := w.result
@@ -71,7 +70,7 @@ func ReadSPF(ctx context.Context, dns host.DNS, domain string) *SPF {
 	return s
 }
 
-// costliestTermHint says where to begin.
+// costliestTermHint returns advice about the top-level term that causes the most lookups.
 func (s *SPF) costliestTermHint() string {
 	var costliest Term
 	for _, t := range s.Terms {
@@ -82,7 +81,7 @@ func (s *SPF) costliestTermHint() string {
 	return fmt.Sprintf("%s alone needs %d, so replace it with its IP addresses or remove it", costliest.Text, costliest.Lookups)
 }
 
-// spfWalker is one reading of a record.
+// spfWalker holds the state of one ReadSPF call.
 type spfWalker struct {
 	ctx    context.Context
 	dns    host.DNS
@@ -95,7 +94,7 @@ func (w *spfWalker) addProblem(format string, args ...any) {
 	}
 }
 
-// lookupRecords gives the SPF records of a domain.
+// lookupRecords returns the SPF records of a domain.
 func (w *spfWalker) lookupRecords(domain string) (out []string) {
 	txts, err := w.dns.TXT(w.ctx, domain)
 	if w.recordFailure(domain, err) {
@@ -109,7 +108,7 @@ func (w *spfWalker) lookupRecords(domain string) (out []string) {
 	return out
 }
 
-// recordFailure notes that DNS has no answer now.
+// recordFailure reports whether err is a temporary DNS failure, and stores it in the result if so.
 func (w *spfWalker) recordFailure(name string, err error) bool {
 	if err == nil || host.IsNotFound(err) {
 		return false
@@ -118,7 +117,7 @@ func (w *spfWalker) recordFailure(name string, err error) bool {
 	return true
 }
 
-// walkRecord walks through one. above are the domains that have led to it, and its own.
+// walkRecord analyzes one record and returns its lookup counts. chain is the include path that ends in domain.
 func (w *spfWalker) walkRecord(domain, record string, chain []string) (lookups, voids int) {
 	if badTerm := msgauth.InvalidSPFTerm(record); badTerm != "" {
 		w.addProblem("the SPF record of %s has a syntax error in %q, which invalidates the whole record", domain, badTerm)
@@ -164,27 +163,27 @@ func (w *spfWalker) walkRecord(domain, record string, chain []string) (lookups, 
 	return lookups, voids
 }
 
-// addCost notes what a term has cost.
+// addCost stores the cost of term i and adds it to the totals.
 func (w *spfWalker) addCost(i int, cost Term, lookups, voids *int) {
 	t := &w.result.Terms[i]
 	t.Lookups, t.Voids, t.Note = cost.Lookups, cost.Voids, cost.Note
 	*lookups, *voids = *lookups+cost.Lookups, *voids+cost.Voids
 }
 
-// splitTerm parts a term into its name and the domain that it names.
+// splitTerm returns the name of a term, without its qualifier, and its domain argument.
 func splitTerm(term string) (name, value string) {
 	name = strings.TrimLeft(term, "+-~?")
 	if i := strings.IndexAny(name, ":=/"); i >= 0 {
 		name, value = name[:i], strings.TrimPrefix(strings.TrimPrefix(name[i:], ":"), "=")
 	}
 	name = strings.ToLower(name)
-	if name == "a" || name == "mx" { // what is behind a slash is the size of a network
+	if name == "a" || name == "mx" { // strip the CIDR length
 		value, _, _ = strings.Cut(value, "/")
 	}
 	return name, strings.TrimSuffix(value, ".")
 }
 
-// walkTerm asks what a receiver would have to ask.
+// walkTerm performs the lookups that a receiver would for one term, and returns their cost.
 func (w *spfWalker) walkTerm(domain, name, value string, chain []string) (t Term) {
 	if value == "" {
 		value = domain
@@ -211,7 +210,7 @@ func (w *spfWalker) walkTerm(domain, name, value string, chain []string) (t Term
 	return t
 }
 
-// walkInclude walks through a record that another one names.
+// walkInclude analyzes the target of an include or redirect, and returns its cost.
 func (w *spfWalker) walkInclude(domain string, chain []string) Term {
 	t := Term{Lookups: 1}
 	switch {
@@ -240,8 +239,9 @@ func (w *spfWalker) walkInclude(domain string, chain []string) Term {
 	return t
 }
 
-// Candidates makes the record that the domain should have, strict and loose: what the live one has, and
-// these addresses, or the name of a record that has them.
+// Candidates returns the record that the domain should publish, ending in -all (strict) and in ~all (soft). It
+// keeps the published mechanisms and adds the missing addresses. If include is not empty, it names a record to
+// include instead of listing those addresses.
 func (s *SPF) Candidates(missing []netip.Addr, include string) (strict, soft string) {
 	terms := []string{"v=spf1"}
 	add := func(t string) {
@@ -279,8 +279,9 @@ func (s *SPF) Candidates(missing []netip.Addr, include string) (strict, soft str
 	return text + " -all", text + " ~all"
 }
 
-// Recommended is the one of these that is to be published: as strict as the live record. Who has none, or one that others pass,
-// may have others who send for him, such as a web shop or the provider before, and their mail is not to be refused.
+// Recommended returns the strict candidate if the published record has -all, and the soft one otherwise. A domain
+// without a strict record may have other senders, such as a web shop or a previous provider, whose mail must not be
+// rejected.
 func (s *SPF) Recommended(missing []netip.Addr, include string) string {
 	strict, soft := s.Candidates(missing, include)
 	if len(s.Records) == 1 && slices.ContainsFunc(strings.Fields(s.Records[0]), func(t string) bool { return strings.EqualFold(t, "-all") }) {

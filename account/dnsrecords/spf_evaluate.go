@@ -9,16 +9,16 @@ import (
 	"bsmtpd/mail/msgauth"
 )
 
-// SPFResult is what a receiver makes of mail from one address.
+// SPFResult is the result that a receiver's SPF check gives for one source IP.
 type SPFResult struct {
 	Addr   netip.Addr
 	Result msgauth.Result
 	Reason string
 }
 
-// EvaluateSPF says what receivers make of mail of a domain from some addresses.
+// EvaluateSPF runs an SPF check of domain for each address.
 func EvaluateSPF(ctx context.Context, dns host.DNS, domain mail.Domain, addrs []netip.Addr) []SPFResult {
-	verifier := msgauth.New(dns, msgauth.Settings{}) // each asks anew: somebody may just have changed his record
+	verifier := msgauth.New(dns, msgauth.Settings{}) // a new verifier avoids cached results for a just-changed record
 	out := make([]SPFResult, len(addrs))
 	for i, a := range addrs {
 		s := verifier.CheckSPF(ctx, a, string(domain), mail.Address("postmaster@"+string(domain)))
@@ -27,7 +27,8 @@ func EvaluateSPF(ctx context.Context, dns host.DNS, domain mail.Domain, addrs []
 	return out
 }
 
-// Unauthorized are the addresses that may not send. sure: DNS has answered for all.
+// Unauthorized returns the addresses that did not pass, other than those with a temporary error. conclusive is
+// false if there was such an error.
 func Unauthorized(results []SPFResult) (missing []netip.Addr, conclusive bool) {
 	conclusive = true
 	for _, v := range results {

@@ -16,8 +16,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// zone is the TXT records of a made-up DNS; a name that begins with "!" has no answer. Every name
-// with a record has an address, and an MX.
+// zone is a fake DNS that maps names to TXT records. An entry "!NAME" makes lookups of NAME fail. Every name with a
+// TXT record also has an address and an MX record.
 type zone map[string][]string
 
 func (z zone) TXT(_ context.Context, name string) ([]string, error) {
@@ -76,7 +76,7 @@ func TestSPFProblemsAreReported(t *testing.T) {
 		lookups, voids int
 		problems       []string
 	}{
-		"good.example":   {5, 0, nil}, // mx, include, and in it include, a and redirect
+		"good.example":   {5, 0, nil}, // mx and include, plus a nested include, a and redirect
 		"none.example":   {0, 0, []string{"none.example has no SPF record"}},
 		"twice.example":  {0, 0, []string{"twice.example has no SPF record, but there is one at twice.example.twice.example; your DNS provider appends twice.example automatically, so enter @ (or nothing) as the name"}},
 		"open.example":   {0, 0, []string{"allows anyone to send mail for the domain"}},
@@ -102,7 +102,7 @@ func TestSPFProblemsAreReported(t *testing.T) {
 	}
 }
 
-// The library has no count, but a limit. The least one under which it is content is the count.
+// The SPF library does not report its lookup count, so the test finds the lowest limit that it does not exceed.
 func TestTheCountIsThatOfReceivers(t *testing.T) {
 	z := newTestZone()
 	for domain := range z {
@@ -160,7 +160,7 @@ func TestTheRecordToPublishKeepsWhatIsThere(t *testing.T) {
 		if strict != want+" -all" || loose != want+" ~all" {
 			t.Errorf("%s should have %q, not %q", domain, want, strict)
 		}
-		// With it, receivers let both pass.
+		// The recommended record authorizes both addresses.
 		z["new.example"] = []string{strict}
 		if missing, _ = dnsrecords.Unauthorized(dnsrecords.EvaluateSPF(t.Context(), z, "new.example", sources)); len(missing) > 0 {
 			t.Errorf("%s: %v may not send with %q", domain, missing, strict)
@@ -171,7 +171,7 @@ func TestTheRecordToPublishKeepsWhatIsThere(t *testing.T) {
 	}
 }
 
-// Whoever else sends for a domain must not lose his mail by a record that we have advised.
+// The recommended record must not cause mail from the domain's other senders to be rejected.
 func TestTheAdvisedRecordIsAsStrictAsTheLiveOne(t *testing.T) {
 	z := newTestZone()
 	z["soft.example"] = []string{"v=spf1 mx ~all"}

@@ -11,10 +11,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxTXTStringBytes is what one string of a TXT record holds (RFC 1035 section 3.3).
+// maxTXTStringBytes is the maximum length of one string in a TXT record (RFC 1035 section 3.3).
 const maxTXTStringBytes = 255
 
-// SplitTXT cuts the text of a TXT record. Whoever reads it joins them without a blank.
+// SplitTXT splits text into the strings of a TXT record. Readers concatenate them without spaces.
 func SplitTXT(text string) []string {
 	var out []string
 	for ; len(text) > maxTXTStringBytes; text = text[maxTXTStringBytes:] {
@@ -23,7 +23,7 @@ func SplitTXT(text string) []string {
 	return append(out, text)
 }
 
-// ZoneEntry is the record as zone files have it: those of BIND, NSD, Knot and PowerDNS.
+// ZoneEntry formats the record for a BIND, NSD, Knot or PowerDNS zone file.
 func (r Record) ZoneEntry() string {
 	pieces := SplitTXT(r.Text)
 	for i, p := range pieces {
@@ -35,30 +35,30 @@ func (r Record) ZoneEntry() string {
 	return fmt.Sprintf("%s. IN TXT (\n\t%s )\n", r.Name, strings.Join(pieces, "\n\t"))
 }
 
-// State is whether a live record is right.
+// State is the result of comparing a published record with the expected one.
 type State string
 
 // The states.
 const (
 	Correct   State = "right"
-	Incorrect State = "wrong"   // there is another one
-	Absent    State = "absent"  // there is none
-	Unknown   State = "unknown" // DNS gives no answer now
+	Incorrect State = "wrong"   // a different record is published
+	Absent    State = "absent"  // no record is published
+	Unknown   State = "unknown" // the lookup failed temporarily
 )
 
-// DKIMRecordName is where the record of a key stands.
+// DKIMRecordName returns the DNS name of a DKIM key record.
 func DKIMRecordName(selector, domain string) string { return selector + "._domainkey." + domain }
 
 // Record is a TXT record.
 type Record struct{ Name, Text string }
 
-// Secret is one of a key's, with the selector of its own.
+// Secret is a DKIM private key and its selector.
 type Secret struct {
 	Selector string
 	Secret   []byte
 }
 
-// Secrets are what a key signs with.
+// Secrets returns the RSA key of k and, if there is one, its Ed25519 key.
 func Secrets(k *relay.DKIMKey) []Secret {
 	out := []Secret{{k.Selector, k.RSA}}
 	if len(k.Ed25519) > 0 {
@@ -67,7 +67,7 @@ func Secrets(k *relay.DKIMKey) []Secret {
 	return out
 }
 
-// DKIMRecords gives the records that belong to a key.
+// DKIMRecords returns the TXT records to publish for a DKIM key.
 func DKIMRecords(domain mail.Domain, k *relay.DKIMKey) ([]Record, error) {
 	var out []Record
 	for _, s := range Secrets(k) {
@@ -80,7 +80,7 @@ func DKIMRecords(domain mail.Domain, k *relay.DKIMKey) ([]Record, error) {
 	return out, nil
 }
 
-// Verify compares the record of a key with what is in DNS. words say what is wrong.
+// Verify compares the DKIM key record r with the published one. reason explains any state other than Correct.
 func (r Record) Verify(ctx context.Context, dns host.DNS) (s State, reason string) {
 	published, err := dns.TXT(ctx, r.Name)
 	switch {
@@ -107,11 +107,12 @@ func (r Record) Verify(ctx context.Context, dns host.DNS) (s State, reason strin
 	return Incorrect, "the record at " + r.Name + " contains a different key"
 }
 
-// maxZoneCandidates is how many zones a domain is taken to be in.
+// maxZoneCandidates is how many names, from the domain upward, misplacedRecordHint tries as the zone.
 const maxZoneCandidates = 3
 
-// misplacedRecordHint says where else a record stands that is missing at a name of a domain; "": nowhere. Most
-// providers' forms put the domain behind the name by themselves, and people enter it, too.
+// misplacedRecordHint searches common wrong locations for a record that is missing at name. It returns advice to
+// append to the error, or "" if it finds nothing. Most DNS providers' forms append the zone to the name, so a user
+// who enters the full name gets the zone twice.
 func misplacedRecordHint(ctx context.Context, dns host.DNS, name, domain string, match func(text string) bool) string {
 	existsAt := func(location string) bool {
 		published, _ := dns.TXT(ctx, location)
@@ -144,7 +145,8 @@ func keyType(tags map[string]string) string {
 	return "rsa"
 }
 
-// parseTags reads the list of a key record. Blanks mean nothing in a key, and providers' forms add some.
+// parseTags parses the tag list of a DKIM key record. It removes white space, which is insignificant in a key and
+// which DNS providers' forms may insert.
 func parseTags(record string) map[string]string {
 	out := map[string]string{}
 	for part := range strings.SplitSeq(record, ";") {

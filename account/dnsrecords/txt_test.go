@@ -7,7 +7,7 @@ import (
 	"bsmtpd/account/dnsrecords"
 )
 
-// Providers' forms add the domain to a name that has it already, and the record seems to be lost.
+// DNS providers' forms append the zone to a name that already includes it, so the record appears to be missing.
 func TestARecordThatWasEnteredAtAnotherNameIsFound(t *testing.T) {
 	const text = "v=DKIM1; k=rsa; p=MIIB"
 	r := dnsrecords.Record{Name: "bsmtp1._domainkey.shop.jansen.example", Text: text}

@@ -9,12 +9,12 @@ import (
 	"bsmtpd/host"
 )
 
-// cachingResolver is a resolver for the time of one look, in which it is asked nothing twice: an SPF record is
-// walked once for each of our addresses, and all walks are to see the same one. What records may ask for
-// is bounded (RFC 7208 section 4.6.4), and so is this.
+// cachingResolver caches all answers for the duration of one domain check. An SPF record is evaluated once per
+// source IP, and all evaluations must see the same data. The SPF lookup limits (RFC 7208 section 4.6.4) bound the
+// size of the cache.
 type cachingResolver struct {
 	host.DNS
-	answers sync.Map // by asked
+	answers sync.Map // cacheKey to answer[T]
 }
 
 type cacheKey struct{ kind, name string }
@@ -37,7 +37,7 @@ func cachedLookup[T any](c *cachingResolver, kind, name string, lookup func() (T
 	return records, err
 }
 
-// MX implements host.DNS; nobody here asks what is signed.
+// MX implements host.DNS. It always reports the answer as unsigned, because the checks do not use DNSSEC.
 func (c *cachingResolver) MX(ctx context.Context, domain string) ([]*net.MX, bool, error) {
 	records, err := cachedLookup(c, "MX", domain, func() ([]*net.MX, error) {
 		records, _, err := c.DNS.MX(ctx, domain)

@@ -14,24 +14,24 @@ import (
 	"bsmtpd/mail"
 )
 
-// checkTimeout is what one resolver gets for one question: enough to ask it a second time.
+// checkTimeout limits one recordCheck on one resolver. It allows for one retransmission.
 const checkTimeout = 8 * time.Second
 
-// What is kept of a stranger's records.
+// Limits on the untrusted DNS data stored in a finding.
 const (
 	maxFoundRecords = 10
-	maxRecordBytes  = 500 // bytes
+	maxRecordBytes  = 500 // per record
 )
 
-// recordCheck is about one record. judge gives its verdict, what is found and what is wanted.
+// recordCheck is the check of one DNS record. evaluate returns the verdict and the found and expected values.
 type recordCheck struct {
 	topic    findings.RecordKind
 	name     string
 	evaluate func(context.Context, host.DNS) findings.Finding
 }
 
-// CheckDomain says what stands in DNS now. It is one try, and nothing is written down. mail.Unavailable: the
-// resolvers cannot be believed.
+// CheckDomain checks a domain's DNS records once, without storing the result. It returns mail.Unavailable if fewer
+// than two resolvers are usable.
 func (w *Watcher) CheckDomain(ctx context.Context, acct *directory.Account, d *directory.Domain) (findings.Findings, error) {
 	stored, err := w.deps.Findings.Status(findings.Key{Login: d.Login, Domain: d.Name})
 	if err != nil {
@@ -42,14 +42,15 @@ func (w *Watcher) CheckDomain(ctx context.Context, acct *directory.Account, d *d
 		return nil, mail.Fail(mail.Unavailable, env.problem)
 	}
 	results, err := w.checkDomain(ctx, env, acct, d, stored.Faults.Has(findings.SPF))
-	if ctx.Err() != nil && results != nil { // the caller hears what there was time for
+	if ctx.Err() != nil && results != nil { // return the partial results
 		return results, nil
 	}
 	return results, err
 }
 
-// checkDomain asks about all that is watched of a domain. The SPF record is, while the domain sends by us, and then
-// until it is right (wrongSPF). A look that was cut short comes with the context's error.
+// checkDomain checks all monitored records of a domain. It checks SPF if the domain has recently sent mail through
+// this server, or if wrongSPF indicates an unresolved SPF fault. If ctx ends early, it returns the partial results
+// with ctx's error.
 func (w *Watcher) checkDomain(ctx context.Context, env *environment, acct *directory.Account, d *directory.Domain, wrongSPF bool) (findings.Findings, error) {
 	checks := []recordCheck{env.mxCheck(d.Name)}
 	if d.IsPushed() {
@@ -65,7 +66,7 @@ func (w *Watcher) checkDomain(ctx context.Context, env *environment, acct *direc
 		}
 	}
 	keys, err := w.deps.Relay.DKIM(d.Login, d.Name)
-	if err != nil && mail.KindOf(err) != mail.Broken { // a damaged key signs nothing
+	if err != nil && mail.KindOf(err) != mail.Broken { // a corrupt key is not used for signing
 		return nil, err
 	}
 	if k := keys.ActiveKey(); k != nil {
@@ -77,7 +78,7 @@ func (w *Watcher) checkDomain(ctx context.Context, env *environment, acct *direc
 	return env.runChecks(ctx, checks), ctx.Err()
 }
 
-// hasSentRecently reports whether mail has left in a domain's name in this month or the one before.
+// hasSentRecently reports whether the domain has sent outbound mail in this month or the previous one.
 func (w *Watcher) hasSentRecently(d *directory.Domain) (sent bool, err error) {
 	month := relay.MonthOf(w.deps.Now())
 	for _, m := range []relay.Month{month, month.Add(-1)} {
@@ -90,8 +91,8 @@ func (w *Watcher) hasSentRecently(d *directory.Domain) (sent bool, err error) {
 	return false, err
 }
 
-// runChecks asks the questions, of which the first is about the domain itself. Where the domain is gone, or nobody
-// answers for it, the others are spared.
+// runChecks runs checks in order. The first must be for the domain's own name. If it finds that the domain does not
+// exist or gets no answer, the other lookups are skipped.
 func (env *environment) runChecks(ctx context.Context, checks []recordCheck) (out findings.Findings) {
 	resolvers := make([]host.DNS, len(env.resolvers))
 	for i, r := range env.resolvers {
@@ -110,8 +111,8 @@ func (env *environment) runChecks(ctx context.Context, checks []recordCheck) (ou
 	return out
 }
 
-// confirmedFinding is what the resolvers say together. That a record is right, the first to answer says alone; a fault
-// takes two that see the same one.
+// confirmedFinding runs c on the resolvers in order. An OK from the first resolver that answers is final. A fault
+// must be confirmed by a second resolver.
 func confirmedFinding(ctx context.Context, resolvers []host.DNS, c recordCheck) findings.Finding {
 	var first *findings.Finding
 	for _, dns := range resolvers {
@@ -134,7 +135,7 @@ func confirmedFinding(ctx context.Context, resolvers []host.DNS, c recordCheck) 
 	return findings.Finding{Verdict: findings.NoAnswer}
 }
 
-// truncateRecords bounds what is found.
+// truncateRecords returns a copy of found, limited to maxFoundRecords and maxRecordBytes.
 func truncateRecords(found []string) []string {
 	found = slices.Clone(found[:min(len(found), maxFoundRecords)])
 	for i, text := range found {

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// faults are those of jansen.example at this moment, a line for each.
+// faults checks jansen.example and returns one line for each finding that is not OK.
 func (fx *fixture) faults(change func(*directory.Domain)) string {
 	dir := directory.Reader{R: fx.db}
 	acct, _ := dir.Account("jansen")
@@ -69,8 +69,8 @@ func TestWhichMXRecordsAreRight(t *testing.T) {
 func TestOnlyAHostThatIsTheCustomersServerLeadsPastTheFilter(t *testing.T) {
 	runScenario(t, func(fx *fixture) {
 		fx.addCustomers("jansen")
-		fx.publish("mail.jansen.example A", "198.51.100.80") // his web host
-		fx.publish("mx.jansen.example A", "203.0.113.1")     // we
+		fx.publish("mail.jansen.example A", "198.51.100.80") // the customer's web host
+		fx.publish("mx.jansen.example A", "203.0.113.1")     // the provider's MX host
 		if got := fx.faults(nil); got != "" {
 			t.Error(got)
 		}

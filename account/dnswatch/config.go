@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Config is what an operator can set.
+// Config holds the DNS monitoring settings.
 type Config struct {
 	Enabled         bool          `key:"enabled" default:"true" reload:"yes" doc:"Monitor the DNS records of customer domains and notify their owners of problems. Requires api.mx_hosts and two resolvers; \"bsmtpd dns status\" shows what is missing."`
 	Resolvers       []string      `key:"resolvers" default:"" reload:"yes" doc:"Addresses of at least two resolvers with a public view of DNS, with optional ports. The first working resolver handles all lookups, and the next must confirm any problem. If empty, delivery.resolver is used, or else the system resolvers."`
@@ -19,10 +19,10 @@ type Config struct {
 	MaxDailyNotices int           `key:"most_letters" default:"0" reload:"yes" doc:"Maximum number of domains to send notifications for per day. Exceeding it suggests a fault on your side, so notifications are held until the number drops or you run \"bsmtpd dns send\" or \"bsmtpd dns skip\". 0 means 1% of domains, with a minimum of 25."`
 }
 
-// maxResolvers bounds how long a domain that nobody answers for can take.
+// maxResolvers limits the resolvers used, and so the time spent on a domain whose name servers do not respond.
 const maxResolvers = 4
 
-// Check reports what is not possible.
+// Check reports all invalid settings.
 func (c Config) Check() error {
 	const day = 24 * time.Hour
 	_, err := c.parseResolvers()
@@ -47,7 +47,7 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// parseResolvers are the addresses of Resolvers.
+// parseResolvers validates c.Resolvers and returns their addresses. The default port is 53.
 func (c Config) parseResolvers() (out []netip.AddrPort, err error) {
 	for _, text := range c.Resolvers {
 		ap, err := netip.ParseAddrPort(text)

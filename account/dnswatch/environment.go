@@ -14,23 +14,23 @@ import (
 	"bsmtpd/mail"
 )
 
-// environment is what all looks of some moments stand on.
+// environment is the provider-side data that domain checks share. It is rebuilt after each poll interval.
 type environment struct {
 	settings          *settings
 	created           time.Time
-	resolvers         []host.Resolver // that can be believed
-	mxAddrs           []netip.Addr    // of the MX hosts
-	sources           []netip.Addr    // that SPF records must allow; none: these are not looked at
-	sourcesIncomplete bool            // a node's are missing, so no record can be judged
+	resolvers         []host.Resolver // resolvers that passed probeResolvers
+	mxAddrs           []netip.Addr    // addresses of the provider's MX hosts
+	sources           []netip.Addr    // source IPs that SPF records must authorize; if empty, SPF is not checked
+	sourcesIncomplete bool            // some node's source IPs are unknown, so SPF cannot be evaluated
 	include           mail.Domain
-	includeVerdict    findings.Verdict // of the provider's own record; Right also where there is none to judge
-	problem           string           // why nothing can be said of any domain
-	problemSince      time.Time        // since when
+	includeVerdict    findings.Verdict // verdict on the provider's SPF record; OK if there is none
+	problem           string           // why no domain can be checked; empty if checks work
+	problemSince      time.Time        // when the problem began
 }
 
 func (w *Watcher) resolvers(cfg *settings) []host.Resolver {
 	dns := w.deps.DNS
-	if configured, _ := cfg.parseResolvers(); len(configured) > 0 { // Check has seen them
+	if configured, _ := cfg.parseResolvers(); len(configured) > 0 { // validated by Config.Check
 		dns = host.NewDNS(configured)
 	}
 	multi, ok := dns.(host.MultiResolver)
@@ -41,10 +41,10 @@ func (w *Watcher) resolvers(cfg *settings) []host.Resolver {
 	return resolvers[:min(len(resolvers), maxResolvers)]
 }
 
-// maxSources are judged by an SPF record.
+// maxSources limits the source IPs that are evaluated against an SPF record.
 const maxSources = 64
 
-// currentEnv gives the ground of this moment.
+// currentEnv returns the cached environment, or builds a new one if it has expired or the settings have changed.
 func (w *Watcher) currentEnv(ctx context.Context) *environment {
 	cfg, last := w.settings.Load(), w.env.Load()
 	if last != nil && last.settings == cfg && time.Since(last.created) < cfg.pollInterval() {
@@ -57,7 +57,7 @@ func (w *Watcher) currentEnv(ctx context.Context) *environment {
 	}
 	if enabled, include := w.deps.SPF(); enabled {
 		addrs, complete := w.deps.Sources(ctx)
-		if !complete && last != nil { // a node that is down mends nobody's record
+		if !complete && last != nil { // keep a down node's addresses, or faulty SPF records would appear fixed
 			addrs = slices.Concat(addrs, last.sources)
 		}
 		env.sourcesIncomplete = !complete && (last == nil || last.sourcesIncomplete || len(last.sources) == 0)
@@ -65,17 +65,18 @@ func (w *Watcher) currentEnv(ctx context.Context) *environment {
 		env.sources, env.include = addrs[:min(len(addrs), maxSources)], include
 		env.includeVerdict = env.evaluateInclude(ctx)
 	}
-	if env.created = time.Now(); ctx.Err() == nil { // a caller in a hurry says nothing about resolvers
+	if env.created = time.Now(); ctx.Err() == nil { // a canceled probe does not show that the resolvers failed
 		w.env.Store(env)
 	}
 	return env
 }
 
-// probeTimeout is for a resolver to show that it works. What it is asked it has been asked a minute ago.
+// probeTimeout limits the resolver health check. It can be short, because the same queries were sent a minute
+// earlier.
 const probeTimeout = 3 * time.Second
 
-// probeResolvers takes the resolvers that know all of the provider's own MX hosts: so neither one that denies
-// everything nor a typing error in api.mx_hosts makes a domain wrong.
+// probeResolvers selects the resolvers that can resolve all of the provider's MX hosts. This keeps a resolver that
+// denies every name, or a typo in api.mx_hosts, from marking domains as faulty.
 func (env *environment) probeResolvers(ctx context.Context, resolvers []host.Resolver) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -98,7 +99,7 @@ func (env *environment) probeResolvers(ctx context.Context, resolvers []host.Res
 	}
 }
 
-// resolveHosts gives those of all these hosts; each must have one.
+// resolveHosts returns the addresses of all hosts. It fails if any host has none.
 func resolveHosts(ctx context.Context, dns host.DNS, hosts []string) (out []netip.Addr, err error) {
 	for _, h := range hosts {
 		addrs, _, err := dns.Addrs(ctx, h)
@@ -110,13 +111,14 @@ func resolveHosts(ctx context.Context, dns host.DNS, hosts []string) (out []neti
 	return out, nil
 }
 
-// ResolverProblem says why this node can say nothing of any domain just now; empty: it can.
+// ResolverProblem returns why this node cannot check domains at the moment, or "" if it can.
 func (w *Watcher) ResolverProblem(ctx context.Context) string { return w.currentEnv(ctx).problem }
 
-// outageThreshold is trouble that is more than the restart of a resolver.
+// outageThreshold is how long a resolver problem must last to count as an outage rather than a restart.
 const outageThreshold = time.Hour
 
-// IsMonitoring reports that customers hear from here of their records: the watch is on, and in no lasting trouble.
+// IsMonitoring reports whether the Watcher is notifying customers of DNS problems: it is enabled and its resolvers
+// have no outage.
 func (w *Watcher) IsMonitoring() bool {
 	env := w.env.Load()
 	return w.DisabledReason() == "" && (env == nil || env.problem == "" || env.created.Sub(env.problemSince) < outageThreshold)

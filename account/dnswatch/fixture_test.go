@@ -32,16 +32,15 @@ import (
 
 const (
 	day          = 24 * time.Hour
-	scanInterval = 2 * time.Hour // each simulated minute costs a little
+	scanInterval = 2 * time.Hour // short, because each simulated minute costs real time
 )
 
-// fakeResolver is a resolver. Its records are by "NAME TYPE"; a name that ends in .example and has none has our MX
-// records, unless it begins with mail. or mx. The one value "gone" is a name that is not there, and "silent" one
-// that nobody answers for.
+// fakeResolver is a host.DNS whose records are keyed by "NAME TYPE". A name without an MX entry gets the provider's
+// MX records. The value "gone" produces NXDOMAIN, and "silent" produces a timeout.
 type fakeResolver struct {
-	records  sync.Map     // of []string
-	override atomic.Value // string: stands for every value, as in an outage
-	queries  atomic.Int64 // questions on the wire
+	records  sync.Map     // values are []string
+	override atomic.Value // string; replaces every value, to simulate an outage
+	queries  atomic.Int64 // DNS queries that a real resolver would send
 }
 
 func (r *fakeResolver) lookup(ctx context.Context, name, kind string) (values []string, err error) {
@@ -94,23 +93,23 @@ func (r *fakeResolver) PTR(_ context.Context, a netip.Addr) ([]string, error) {
 	return nil, host.NotFoundError(a.String(), host.ErrNoName)
 }
 
-// fixture is a provider with two resolvers, in a bubble.
+// fixture simulates a provider with two resolvers, inside a synctest bubble.
 type fixture struct {
 	*fakeResolver // the first resolver
 	second        *fakeResolver
 	t             *testing.T
 	db            *kv.Store
-	writeLock     chan struct{} // 1 deep: who has filled it changes rows
+	writeLock     chan struct{} // capacity 1; held while writing to db
 	config        Config
 	watcher       *Watcher
 
-	hasOlderMember atomic.Bool  // a member knows no such commands
-	nodesDown      atomic.Int64 // so many of the two nodes do not say from where they send
+	hasOlderMember atomic.Bool  // a node does not support the DNS commands
+	nodesDown      atomic.Int64 // how many of the two nodes do not report their source IP
 	include        atomic.Value // string: relay.spf.include
-	repliesToDrop  atomic.Int64 // so many answers to commands with letters do not arrive
+	repliesToDrop  atomic.Int64 // number of commands with notices whose replies are lost
 	commands       atomic.Int64
 	logBytes       atomic.Int64
-	notices        []string // "DOMAIN KIND", guarded by turn
+	notices        []string // "DOMAIN KIND"; guarded by writeLock
 }
 
 var providerMXHosts = []string{"MX1.provider.example.", "mx2.provider.example"}
@@ -131,7 +130,7 @@ func runScenario(t *testing.T, scenario func(fx *fixture)) {
 	})
 }
 
-// startWatcher starts one, which leads.
+// startWatcher starts a Watcher that acts as the leader.
 func (fx *fixture) startWatcher() *Watcher {
 	w := New(fx.config, providerMXHosts, Deps{Findings: fx.reader(), Directory: directory.Reader{R: fx.db}, Relay: relay.Reader{R: fx.db}, Store: fx, DNS: fx,
 		SPF: func() (bool, mail.Domain) {
@@ -167,7 +166,7 @@ func (fx *fixture) publish(record string, values ...string) {
 	fx.second.records.Store(record, values)
 }
 
-// fixMX gives a domain our MX records.
+// fixMX restores the provider's MX records for a domain.
 func (fx *fixture) fixMX(domain string) {
 	fx.records.Delete(domain + " MX")
 	fx.second.records.Delete(domain + " MX")
@@ -247,7 +246,7 @@ func (fx *fixture) addCustomers(logins ...string) {
 	}
 }
 
-// addManyCustomers adds so many.
+// addManyCustomers adds count customers and returns their logins.
 func (fx *fixture) addManyCustomers(count int) (logins []string) {
 	for i := range count {
 		logins = append(logins, fmt.Sprintf("c%06d", i))
@@ -256,7 +255,7 @@ func (fx *fixture) addManyCustomers(count int) (logins []string) {
 	return logins
 }
 
-// recordSentMail lets mail leave in the name of a customer's domain.
+// recordSentMail records an outbound message from LOGIN.example.
 func (fx *fixture) recordSentMail(login string) {
 	fx.mustApply(func(tx kv.Tx) error {
 		_, err := (&relay.Submission{Client: relay.Client{Login: mail.Login(login)}, AccountDomain: mail.Domain(login + ".example"), Recipients: 1}).Charge(tx, now(), 100)
@@ -264,7 +263,7 @@ func (fx *fixture) recordSentMail(login string) {
 	})
 }
 
-// removeDomain takes LOGIN.example from its account.
+// removeDomain removes LOGIN.example from its account.
 func (fx *fixture) removeDomain(login string) {
 	fx.mustApply(func(tx kv.Tx) error {
 		d, err := directory.Reader{R: tx}.Domain(mail.Domain(login + ".example"))
@@ -279,7 +278,7 @@ func (fx *fixture) decide(d findings.Action) {
 	fx.mustApply(func(tx kv.Tx) error { return findings.Decide{Action: d}.Apply(tx, now()) })
 }
 
-// collectNotices lets time pass, and gives the letters that have left in it.
+// collectNotices sleeps for d and returns the notices sent since the previous call, sorted.
 func (fx *fixture) collectNotices(d time.Duration) (notices []string) {
 	time.Sleep(d)
 	fx.mustApply(func(kv.Tx) error { notices, fx.notices = fx.notices, nil; return nil })
@@ -287,7 +286,7 @@ func (fx *fixture) collectNotices(d time.Duration) (notices []string) {
 	return notices
 }
 
-// wantNotices wants exactly these letters within a time.
+// wantNotices checks that exactly the given notices are sent within d.
 func (fx *fixture) wantNotices(d time.Duration, notices ...string) {
 	fx.t.Helper()
 	if got := fx.collectNotices(d); !slices.Equal(got, notices) {

@@ -10,11 +10,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// followUpBatchSize are followed up before the rows are counted anew.
+// followUpBatchSize is the number of due domains processed before the summary is recomputed.
 const followUpBatchSize = 200
 
-// followUp looks at the domains whose second try or letter is due; more: there are others. Nobody else writes
-// letters, so the survey has counted each before it leaves.
+// followUp processes a batch of domains that are due for a recheck or a notice, and reports whether more may be
+// due. Only followUp sends notices, so the summary counts each one before it is sent.
 func (w *Watcher) followUp(ctx context.Context) (more bool) {
 	if !w.shouldRun(ctx) {
 		w.reportStatus(&findings.Summary{})
@@ -25,7 +25,7 @@ func (w *Watcher) followUp(ctx context.Context) (more bool) {
 		return false
 	}
 	w.reportStatus(s)
-	w.currentEnv(ctx) // so that Warnings are of now, although nothing is due
+	w.currentEnv(ctx) // keeps Warnings current even if nothing is due
 	var failed atomic.Bool
 	done := w.forEachPaced(ctx, len(s.Due), s.Scan.Domains, func(env *environment, i int) {
 		if !w.processDomain(ctx, env, s.Due[i].Key(), s) {
@@ -35,7 +35,7 @@ func (w *Watcher) followUp(ctx context.Context) (more bool) {
 	return done && !failed.Load() && len(s.Due) == followUpBatchSize
 }
 
-// reportStatus shows the operator what a survey has found.
+// reportStatus updates the metrics and the warning about held notices from a summary.
 func (w *Watcher) reportStatus(s *findings.Summary) {
 	for _, state := range []findings.State{findings.StateFaulty, findings.StateUnconfirmed, findings.StateUnknown} {
 		w.metrics.domains.WithLabelValues(string(state)).Set(float64(s.States[state]))
@@ -53,7 +53,8 @@ func (w *Watcher) reportStatus(s *findings.Summary) {
 	}
 }
 
-// processDomain looks at a domain, and writes down what is new. With a survey it writes the letter that is owed, too.
+// processDomain checks a domain and stores any change in its status. If s is not nil, it also sends a notice that
+// is due.
 func (w *Watcher) processDomain(ctx context.Context, env *environment, k findings.Key, s *findings.Summary) (ok bool) {
 	old, err := w.deps.Findings.Status(k)
 	var acct *directory.Account
@@ -69,7 +70,7 @@ func (w *Watcher) processDomain(ctx context.Context, env *environment, k finding
 	case owned && acct != nil && acct.Inactive == "":
 		err = w.processActive(ctx, env, old, acct, d, s)
 	case old.IsEmpty():
-	case d != nil || old.Removed == 0: // a closed account gets no mail, and a domain that is here again has another postmaster
+	case d != nil || old.Removed == 0: // no notice: the account is inactive, or the domain has a new owner
 		err = w.commitResult(ctx, findings.Update{Status: emptyRecord(old)}, findings.Notice{})
 	case s != nil:
 		err = w.processRemoved(ctx, env, old, s)
@@ -77,7 +78,7 @@ func (w *Watcher) processDomain(ctx context.Context, env *environment, k finding
 	return !w.logIfFailed(ctx, err, "cannot complete DNS check of domain; will retry", "account", k.Login, "domain", k.Domain)
 }
 
-// processRemoved is visit for a domain that was taken from an account.
+// processRemoved implements processDomain for a domain that was removed from its account.
 func (w *Watcher) processRemoved(ctx context.Context, env *environment, old findings.DomainStatus, s *findings.Summary) error {
 	mx := env.runChecks(ctx, []recordCheck{env.mxCheck(old.Domain)})[0]
 	s, err := w.deps.Findings.RefreshThrottle(*s)
@@ -94,18 +95,18 @@ func (w *Watcher) processRemoved(ctx context.Context, env *environment, old find
 	return nil
 }
 
-// emptyRecord takes the place of a row, and says nothing.
+// emptyRecord returns an empty status with the key and version of w. Committing it deletes the record.
 func emptyRecord(w findings.DomainStatus) findings.DomainStatus {
 	return findings.DomainStatus{Login: w.Login, Domain: w.Domain, Version: w.Version}
 }
 
-// processActive is visit for a domain that takes mail.
+// processActive implements processDomain for a domain of an active account.
 func (w *Watcher) processActive(ctx context.Context, env *environment, old findings.DomainStatus, acct *directory.Account, d *directory.Domain, s *findings.Summary) error {
 	next := old
-	if next.Removed != 0 { // and added again
+	if next.Removed != 0 { // the domain was added again
 		next = emptyRecord(next)
 	}
-	spfNotice, err := w.deps.Relay.SPFProblem(d.Login, d.Name) // the letter that comes while domains are not watched
+	spfNotice, err := w.deps.Relay.SPFProblem(d.Login, d.Name) // the standalone notice sent while monitoring is off
 	if err != nil {
 		return err
 	}
@@ -124,13 +125,13 @@ func (w *Watcher) processActive(ctx context.Context, env *environment, old findi
 	next = next.AfterCheck(results, now, w.Rules())
 	c, n := findings.Update{Status: next}, findings.Notice{Status: next}
 	if s != nil {
-		if s, err = w.deps.Findings.RefreshThrottle(*s); err != nil { // a survey's letters take minutes
+		if s, err = w.deps.Findings.RefreshThrottle(*s); err != nil { // an operator can act during the minutes that a batch takes
 			return err
 		}
 		n.Kind = s.DueNotice(&next)
 		c = findings.Update{Status: next.AfterNotice(n.Kind, now), Notice: n.Kind, CountsTowardLimit: n.Kind == findings.NoticeChange && s.Disposition(&next) == findings.Pending}
 	}
-	if c.Status.Equal(&old) && (!spfNotified || spf.Verdict.IsUnknown()) { // the command ends what that letter began, too
+	if c.Status.Equal(&old) && (!spfNotified || spf.Verdict.IsUnknown()) { // a commit also closes the standalone SPF problem
 		return nil
 	}
 	if err := w.commitResult(ctx, c, n); err != nil {
@@ -143,7 +144,7 @@ func (w *Watcher) processActive(ctx context.Context, env *environment, old findi
 	return nil
 }
 
-// resultLabel is a look in one word.
+// resultLabel returns the metric label for the results of a check.
 func resultLabel(results findings.Findings) string {
 	out := "right"
 	for _, f := range results {
@@ -156,7 +157,7 @@ func resultLabel(results findings.Findings) string {
 	return out
 }
 
-// commitResult proposes a row with its letter.
+// commitResult proposes a status update together with its notice, if any.
 func (w *Watcher) commitResult(ctx context.Context, c findings.Update, n findings.Notice) (err error) {
 	var envelope spool.Enqueue
 	var body []byte

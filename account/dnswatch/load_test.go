@@ -12,13 +12,13 @@ import (
 
 var domains = flag.Int("domains", 300, "how many domains TestADayOfManyDomains has")
 
-// Of a hundred domains twenty send by us, two are wrong, and for three nobody answers. The first day finds all
-// that, and the second is as any other.
+// Of every 100 domains, 20 send outbound mail, 2 are misconfigured and 3 do not respond. The first day detects
+// these, and the second day shows the steady state.
 func TestADayOfManyDomains(t *testing.T) {
 	tier.LongUnderRace(t)
 	runScenario(t, func(fx *fixture) {
 		fx.config.ScanInterval, fx.config.RemindAfter = day, 7*day
-		fx.config.MaxDailyNotices = *domains // the operator lets all letters go
+		fx.config.MaxDailyNotices = *domains // no notices are held
 		fx.watcher.SetConfig(fx.config, providerMXHosts)
 		fx.watcher.SetLeader(false)
 		for i, login := range fx.addManyCustomers(*domains) {
@@ -39,7 +39,7 @@ func TestADayOfManyDomains(t *testing.T) {
 			return int64(m.HeapAlloc)
 		}
 		queries := func() int64 { return fx.queries.Load() + fx.second.queries.Load() }
-		time.Sleep(time.Minute) // the database tidies up after the import
+		time.Sleep(time.Minute) // let the database compact after the import
 		t.Logf("before: a heap of %d KiB, with the database and the zones", heap()>>10)
 		fx.watcher.SetLeader(true)
 		for n, wanted := range []int{*domains / 50, 0} {

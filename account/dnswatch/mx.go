@@ -16,12 +16,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// Where a domain's mail goes: its MX records, and the hosts that spammers try without asking for these.
+// This file checks where a domain's mail is delivered: its MX records, and the host names that spammers try without
+// an MX lookup.
 
-// mxPreferenceStep is between the numbers that the provider's hosts are advised to have: 10, 20, …
+// mxPreferenceStep is the spacing of the recommended MX preferences: 10, 20, and so on.
 const mxPreferenceStep = 10
 
-// normalizeHost is a name as it is compared. That of a null MX stays ".".
+// normalizeHost returns name in lower case and without a trailing dot. The "." of a null MX is kept.
 func normalizeHost(name string) string {
 	return cmp.Or(strings.ToLower(strings.TrimSuffix(name, ".")), ".")
 }
@@ -61,7 +62,8 @@ func (env *environment) mxCheck(domain mail.Domain) recordCheck {
 	}}
 }
 
-// detectMXTypo names the fault of a record that is written wrongly, and so tells of no other provider; empty: it is not.
+// detectMXTypo returns the verdict for an MX record that was entered incorrectly, and so does not indicate another
+// provider. It returns "" for other records.
 func (env *environment) detectMXTypo(domain mail.Domain, mx net.MX) findings.Verdict {
 	name, inDomain := strings.CutSuffix(mx.Host, "."+string(domain))
 	if _, err := netip.ParseAddr(name); err == nil {
@@ -76,8 +78,9 @@ func (env *environment) isProviderMX(mx net.MX) bool {
 	return slices.Contains(env.settings.mxHosts, mx.Host)
 }
 
-// evaluateMX wants all of our hosts, with whatever numbers, and others only with higher ones: senders choose by
-// chance among equals (RFC 5321 section 5.1). The records are in order.
+// evaluateMX requires all of the provider's hosts, at any preference. Other hosts must have strictly higher
+// preference values, because senders choose randomly among equal ones (RFC 5321 section 5.1). records must be
+// sorted by preference.
 func (env *environment) evaluateMX(ctx context.Context, dns host.DNS, records []net.MX) findings.Verdict {
 	listed := map[string]bool{}
 	lastPref := records[len(records)-1].Pref
@@ -86,7 +89,7 @@ func (env *environment) evaluateMX(ctx context.Context, dns host.DNS, records []
 			listed[mx.Host], lastPref = true, mx.Pref
 		}
 	}
-	var aliasPrefs, foreignPrefs []uint16 // their numbers
+	var aliasPrefs, foreignPrefs []uint16 // preferences of other names for the provider's hosts, and of foreign hosts
 	for _, mx := range records {
 		if env.isProviderMX(mx) || mx.Pref > lastPref {
 			continue
@@ -94,7 +97,7 @@ func (env *environment) evaluateMX(ctx context.Context, dns host.DNS, records []
 		if len(aliasPrefs)+len(foreignPrefs) == maxFoundRecords {
 			break
 		}
-		addrs, _, _ := dns.Addrs(ctx, mx.Host) // wrong it is anyhow: this only chooses the words
+		addrs, _, _ := dns.Addrs(ctx, mx.Host) // a fault either way; the lookup only selects the verdict
 		if len(addrs) > 0 && len(env.foreignAddrs(addrs)) == 0 {
 			aliasPrefs = append(aliasPrefs, mx.Pref)
 		} else {
@@ -114,8 +117,9 @@ func (env *environment) evaluateMX(ctx context.Context, dns host.DNS, records []
 	return findings.OK
 }
 
-// recommendedMX has our hosts, and keeps those of others that may stand behind them. The servers of another
-// provider, to whom all has gone, are no such reserve.
+// recommendedMX returns the MX records that a domain should publish: the provider's hosts, followed by any existing
+// backup MX hosts. If the domain points entirely to another provider, that provider's hosts are not kept as
+// backups.
 func (env *environment) recommendedMX(domain mail.Domain, records []net.MX, verdict findings.Verdict) (out []string) {
 	for i, h := range env.settings.mxHosts {
 		out = append(out, formatMX(mxPreferenceStep*(i+1), h))
@@ -128,13 +132,13 @@ func (env *environment) recommendedMX(domain mail.Domain, records []net.MX, verd
 	return out
 }
 
-// foreignAddrs are the addresses that are not those of our MX hosts.
+// foreignAddrs returns addrs without the addresses of the provider's MX hosts.
 func (env *environment) foreignAddrs(addrs []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return slices.Contains(env.mxAddrs, a) })
 }
 
-// bypassCheck asks whether a name below a domain leads to the server that we push to. One that leads to
-// his web host, or to us, brings no spam past the filter.
+// bypassCheck returns a check of whether the host prefix+domain resolves to the customer's mail server, which would
+// let spam bypass the filter. A name that resolves to a web host or to the provider is harmless.
 func (env *environment) bypassCheck(prefix string, acct *directory.Account, d *directory.Domain) recordCheck {
 	name := prefix + string(d.Name)
 	return recordCheck{findings.Host, name, func(ctx context.Context, dns host.DNS) findings.Finding {
@@ -156,7 +160,8 @@ func (env *environment) bypassCheck(prefix string, acct *directory.Account, d *d
 	}}
 }
 
-// customerServerAddrs gives the addresses of the customer's server. With an error come those that need no DNS.
+// customerServerAddrs returns the addresses of the customer's mail server. If the lookup fails, it returns the
+// account's fixed addresses along with the error.
 func customerServerAddrs(ctx context.Context, dns host.DNS, acct *directory.Account, d *directory.Domain) ([]netip.Addr, error) {
 	route := directory.RouteOf(acct, d).Host
 	if a, err := netip.ParseAddr(route); err == nil {

@@ -8,10 +8,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// scanBatchSize is how many domains are looked at before the log is told how far the round has come.
+// scanBatchSize is the number of domains checked between commits of the scan progress.
 const scanBatchSize = 200
 
-// advanceScan does the next stretch of the way through all domains, if it is time; more: there is another one.
+// advanceScan starts a scan of all domains if one is due, or checks the next batch of a running scan. It reports
+// whether more batches remain.
 func (w *Watcher) advanceScan(ctx context.Context) (more bool) {
 	if !w.shouldRun(ctx) {
 		return false
@@ -32,7 +33,7 @@ func (w *Watcher) advanceScan(ctx context.Context) (more bool) {
 	default:
 		to, err = w.scanBatch(ctx, from)
 	}
-	if mail.KindOf(err) == mail.Broken { // the others are watched all the same; "spool verify" tells of that one
+	if mail.KindOf(err) == mail.Broken { // skip a corrupt domain record; "spool verify" reports it
 		err = nil
 	}
 	if err == nil && to != from {
@@ -47,7 +48,8 @@ func (w *Watcher) advanceScan(ctx context.Context) (more bool) {
 	return !to.Done
 }
 
-// scanBatch looks at a stretch, and says where the round is then. One that was broken off is walked again.
+// scanBatch checks the next batch of domains and returns the new progress. An interrupted batch makes no progress,
+// and so is repeated.
 func (w *Watcher) scanBatch(ctx context.Context, scan findings.ScanProgress) (_ findings.ScanProgress, err error) {
 	var keys []findings.Key
 	for d := range w.deps.Directory.Domains(scan.Cursor, &err) {

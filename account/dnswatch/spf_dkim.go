@@ -10,11 +10,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// What a domain publishes so that its mail is welcome elsewhere. account/dnsrecords judges it, as it does for
-// "bsmtpd spf check" and "bsmtpd dkim show".
+// This file checks a domain's SPF and DKIM records. It uses account/dnsrecords, as "bsmtpd spf check" and "bsmtpd
+// dkim show" do.
 
-// maxRecommendedSPFBytes bounds the SPF record that is advised, which is made of the live one. None that long fits in an
-// answer by UDP, and a part of one would do harm.
+// maxRecommendedSPFBytes limits a recommended SPF record that is derived from the published one. A record this long
+// does not fit in a UDP response. It is replaced rather than truncated, because a partial record would be harmful.
 const maxRecommendedSPFBytes = 2000
 
 func (env *environment) spfCheck(domain mail.Domain) recordCheck {
@@ -30,7 +30,7 @@ func (env *environment) spfCheck(domain mail.Domain) recordCheck {
 		case conclusive && len(missing) == 0:
 			f.Verdict = findings.OK
 			return f
-		case !conclusive || published.LookupError != "", env.includeVerdict != findings.OK: // what we would advise may mend nothing
+		case !conclusive || published.LookupError != "", env.includeVerdict != findings.OK: // the recommendation might not fix anything
 			return findings.Finding{Verdict: findings.NoAnswer}
 		case len(published.Records) == 0:
 			f.Verdict = findings.NoSPF
@@ -38,7 +38,7 @@ func (env *environment) spfCheck(domain mail.Domain) recordCheck {
 			f.Verdict, missing = findings.InvalidSPF, env.sources
 		}
 		recommended := published.Recommended(missing, string(env.include))
-		if slices.Equal(f.Found, []string{recommended}) { // he has done as he was told: it is the provider's record that lacks something
+		if slices.Equal(f.Found, []string{recommended}) { // already as recommended, so the provider's record is at fault
 			return findings.Finding{Verdict: findings.NoAnswer}
 		}
 		if len(recommended) > maxRecommendedSPFBytes {
@@ -49,7 +49,7 @@ func (env *environment) spfCheck(domain mail.Domain) recordCheck {
 	}}
 }
 
-// evaluateInclude says whether the record that customers are told to include allows all of our addresses.
+// evaluateInclude checks that the provider's SPF record, which customers include, authorizes all source IPs.
 func (env *environment) evaluateInclude(ctx context.Context) findings.Verdict {
 	if env.include == "" || len(env.sources) == 0 || env.problem != "" {
 		return findings.OK
@@ -67,11 +67,11 @@ func (env *environment) evaluateInclude(ctx context.Context) findings.Verdict {
 	}}})[0].Verdict
 }
 
-// dkimCheck is about a record of the key that signs the domain's mail.
+// dkimCheck returns a check of one record of the domain's active DKIM key.
 func dkimCheck(r dnsrecords.Record) recordCheck {
 	return recordCheck{findings.DKIM, r.Name, func(ctx context.Context, dns host.DNS) findings.Finding {
 		state, _ := r.Verify(ctx, dns)
-		found, _ := dns.TXT(ctx, r.Name) // it is remembered
+		found, _ := dns.TXT(ctx, r.Name) // answered from the cache
 		f := findings.Finding{Found: slices.Sorted(slices.Values(found))}
 		switch state {
 		case dnsrecords.Correct:

@@ -1,8 +1,9 @@
-// Package dnswatch notices when the DNS of a customer's domain is no longer what it should be, and has him told.
+// Package dnswatch monitors the DNS records of customer domains and notifies customers of problems. Its main type
+// is [Watcher].
 //
-// The leader does two things side by side. Rounds go through all domains and write down what is new
-// (scan.go). Whatever has a row gets its second try, and its letters, from followup.go: a letter is always
-// written from a look of that moment. What follows from a look is decided in account/dnswatch/findings.
+// The leader runs two loops concurrently. The scan checks all domains and stores changes (scan.go). The follow-up
+// loop rechecks the domains that have a status record and sends their notices (followup.go). A notice is always
+// based on a fresh check. Package account/dnswatch/findings decides what follows from a check.
 package dnswatch
 
 import (
@@ -43,51 +44,54 @@ func newMetrics(r *metric.Registry) metrics {
 	}
 }
 
-// Store takes the commands. mail.Conflict: somebody else was faster.
+// Store commits the Watcher's commands. It returns mail.Conflict if another writer changed the record first.
 type Store interface {
 	command.Proposer
-	// CheckDNSWatchSupport says why the cluster takes none of them yet.
+	// CheckDNSWatchSupport returns an error if the cluster does not support these commands yet.
 	CheckDNSWatchSupport() error
-	// RecordDNSCheck writes the row and queues the letter, both or neither.
+	// RecordDNSCheck atomically stores the status and queues the notice.
 	RecordDNSCheck(ctx context.Context, c findings.Update, envelope spool.Enqueue, body []byte) (spool.EnqueueResult, error)
 }
 
-// Deps are what a Watcher works with.
+// Deps holds the dependencies of a Watcher.
 type Deps struct {
 	Findings  findings.Reader
 	Directory directory.Reader
 	Relay     relay.Reader
 	Store     Store
-	DNS       host.DNS // whose servers are asked where Config names none
-	// SPF says whether SPF records matter, and names the provider's own.
+	DNS       host.DNS // supplies the resolvers if Config.Resolvers is empty
+	// SPF returns whether SPF records are checked, and the name of the provider's record that customers include.
 	SPF func() (enabled bool, include mail.Domain)
-	// Sources are the addresses from which mail leaves for the world; whole: every node has said its own.
+	// Sources returns the source IPs of outbound mail. complete is false if some node has not reported its
+	// addresses.
 	Sources func(context.Context) (addrs []netip.Addr, complete bool)
-	// ComposeNotice composes a letter; without Targets nobody can be told.
+	// ComposeNotice returns the envelope and body of a notice. The envelope has no Targets if there is no
+	// recipient.
 	ComposeNotice   func(findings.Notice) (spool.Enqueue, []byte, error)
 	Now             func() mail.Time
 	Log             *slog.Logger
 	Metrics         *metric.Registry
-	StartAsFollower bool // there are other nodes: nothing is watched before Lead(true)
+	StartAsFollower bool // set in a cluster; monitoring waits for SetLeader(true)
 }
 
-// Watcher watches the domains. Only the leader's does; every node's looks at one for whoever asks.
+// Watcher monitors the DNS records of customer domains. Background checks run only on the leader, but CheckDomain
+// works on every node.
 type Watcher struct {
 	deps        Deps
 	metrics     metrics
 	isLeader    atomic.Bool
 	settings    atomic.Pointer[settings]
-	env         atomic.Pointer[environment] // the last that was made
-	holdWarning atomic.Pointer[string]      // the warning about letters
+	env         atomic.Pointer[environment] // the most recently built environment
+	holdWarning atomic.Pointer[string]      // warning about held notices; nil if none are held
 }
 
-// settings are what a reload exchanges.
+// settings holds the values that a configuration reload replaces.
 type settings struct {
 	Config
-	mxHosts []string // that MX records must name, the best first
+	mxHosts []string // required MX hosts, most preferred first
 }
 
-// New makes one. mxHosts is api.mx_hosts.
+// New returns a Watcher. mxHosts is the api.mx_hosts setting.
 func New(c Config, mxHosts []string, d Deps) *Watcher {
 	w := &Watcher{deps: d, metrics: newMetrics(d.Metrics)}
 	w.isLeader.Store(!d.StartAsFollower)
@@ -95,7 +99,7 @@ func New(c Config, mxHosts []string, d Deps) *Watcher {
 	return w
 }
 
-// SetConfig takes other settings.
+// SetConfig applies a new configuration.
 func (w *Watcher) SetConfig(c Config, mxHosts []string) {
 	cfg := &settings{Config: c}
 	for _, h := range mxHosts {
@@ -106,16 +110,16 @@ func (w *Watcher) SetConfig(c Config, mxHosts []string) {
 	w.settings.Store(cfg)
 }
 
-// SetLeader says whether this node is the one that watches.
+// SetLeader sets whether this node is the leader, which runs the background checks.
 func (w *Watcher) SetLeader(isLeader bool) { w.isLeader.Store(isLeader) }
 
-// Rules are those in force on this node.
+// Rules returns this node's current recheck and notice settings.
 func (w *Watcher) Rules() findings.Settings {
 	cfg := w.settings.Load()
 	return findings.Settings{RecheckAfter: cfg.RecheckInterval, RemindAfter: cfg.RemindAfter, GracePeriod: cfg.Grace, DailyLimit: cfg.MaxDailyNotices}
 }
 
-// DisabledReason says why no domain is watched; empty: they are.
+// DisabledReason returns why monitoring is disabled, or "" if it is enabled.
 func (w *Watcher) DisabledReason() string {
 	switch cfg := w.settings.Load(); {
 	case !cfg.Enabled:
@@ -131,12 +135,12 @@ func (w *Watcher) DisabledReason() string {
 	return ""
 }
 
-// shouldRun reports whether this node is to go on watching.
+// shouldRun reports whether this node should continue its background checks.
 func (w *Watcher) shouldRun(ctx context.Context) bool {
 	return ctx.Err() == nil && w.isLeader.Load() && w.DisabledReason() == ""
 }
 
-// Warnings are what an operator has to look at.
+// Warnings returns the monitoring problems that need an operator's attention.
 func (w *Watcher) Warnings() (out []string) {
 	if !w.shouldRun(context.Background()) {
 		return nil
@@ -155,7 +159,7 @@ func (w *Watcher) Warnings() (out []string) {
 	return out
 }
 
-// Run watches until ctx ends.
+// Run runs the scan and follow-up loops until ctx is done.
 func (w *Watcher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, step := range []func(context.Context) (more bool){w.advanceScan, w.followUp} {
@@ -170,18 +174,19 @@ func (w *Watcher) Run(ctx context.Context) error {
 	return nil
 }
 
-// pollInterval is how often it is asked whether there is work, and how long a ground holds.
+// pollInterval returns how often the loops poll for work, which is also the lifetime of a cached environment.
 func (s *settings) pollInterval() time.Duration {
 	return min(time.Minute, s.RecheckInterval/2, s.ScanInterval/2)
 }
 
-// Bounds of the pace.
+// Pacing limits.
 const (
-	maxCheckGap         = time.Second // between the beginnings of two looks
-	maxConcurrentChecks = 64          // at one time: some name servers never answer
+	maxCheckGap         = time.Second // between the starts of two checks
+	maxConcurrentChecks = 64          // checks overlap because some name servers never respond
 )
 
-// forEachPaced looks at n things, at the pace of a round through so many domains. false: it was not to go on.
+// forEachPaced calls check concurrently for each i below n, at the rate needed to scan the given number of domains
+// in three quarters of ScanInterval. It returns false if it had to stop early.
 func (w *Watcher) forEachPaced(ctx context.Context, n, domains int, check func(env *environment, i int)) bool {
 	gap := min(maxCheckGap, w.settings.Load().ScanInterval/4*3/time.Duration(max(domains, 1)))
 	var wg sync.WaitGroup
@@ -205,7 +210,8 @@ func (w *Watcher) forEachPaced(ctx context.Context, n, domains int, check func(e
 	return ctx.Err() == nil
 }
 
-// logIfFailed logs an error, unless it is what a stop or a faster leader brings.
+// logIfFailed reports whether err is not nil. It logs err unless it was caused by shutdown or by a conflict with
+// another leader.
 func (w *Watcher) logIfFailed(ctx context.Context, err error, msg string, args ...any) bool {
 	if err != nil && ctx.Err() == nil && mail.KindOf(err) != mail.Conflict {
 		w.deps.Log.Warn(msg, append(args, "error", err)...)

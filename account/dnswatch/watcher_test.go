@@ -185,7 +185,7 @@ func TestNoNoticeDuringGraceOrForInactiveAccount(t *testing.T) {
 			fx.publish(login+".example MX", foreignMX)
 		}
 		fx.wantNotices(2 * scanInterval)
-		fx.fixMX("quick.example") // after the last look before his time is over
+		fx.fixMX("quick.example") // after the last check within the grace period
 		fx.mustApply(func(tx kv.Tx) error {
 			_, err := directory.PutAccounts{By: "op", Items: []directory.PutAccount{{Account: directory.Account{Login: "closed", Inactive: "has left"}, IfVersion: directory.AnyVersion}}}.Apply(tx, now())
 			return err
@@ -233,7 +233,7 @@ func TestNodeOutageDoesNotMarkSPFFixed(t *testing.T) {
 			fx.nodesDown.Store(down)
 			fx.wantNotices(scanInterval)
 			fx.watcher.SetLeader(false)
-			fx.watcher = fx.startWatcher() // who has never heard from that node
+			fx.watcher = fx.startWatcher() // a new leader that has never seen the down node's source IP
 			fx.recordSentMail("piet")
 			fx.wantNotices(scanInterval + time.Hour)
 			fx.wantState("jansen", findings.StateFaulty)
@@ -302,7 +302,7 @@ func TestSkipStopsReleasedNotices(t *testing.T) {
 			for len(fx.collectNotices(700*time.Millisecond)) == 0 {
 			}
 			fx.decide(findings.ActionSkip)
-			if got := fx.collectNotices(time.Hour); len(got) > 1 { // one may have been on its way
+			if got := fx.collectNotices(time.Hour); len(got) > 1 { // one notice may already have been in flight
 				t.Errorf("%d more have left", len(got))
 			}
 		})

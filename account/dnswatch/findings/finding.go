@@ -2,10 +2,10 @@ package findings
 
 import "slices"
 
-// RecordKind is a kind of record that is watched.
+// RecordKind is a kind of monitored DNS record.
 type RecordKind string
 
-// The topics.
+// The record kinds.
 const (
 	MX   RecordKind = "mx"
 	Host RecordKind = "host" // mail.DOMAIN and mx.DOMAIN, which spammers try
@@ -13,60 +13,62 @@ const (
 	DKIM RecordKind = "dkim"
 )
 
-// Verdict is what a record is worth. The words stand in rows, in the API, and in the names of sentences.
+// Verdict is the result of checking a DNS record. Its values appear in stored records, in the API and in message
+// catalog keys.
 type Verdict string
 
 // The verdicts. All but the first three are faults.
 const (
 	OK           Verdict = "right"
-	NoAnswer     Verdict = "unanswered" // fewer than two resolvers say what there is
-	Inconsistent Verdict = "disputed"   // they say different things
+	NoAnswer     Verdict = "unanswered" // fewer than two resolvers gave an answer
+	Inconsistent Verdict = "disputed"   // the resolvers disagree
 
-	NXDomain        Verdict = "gone"         // the domain is not in DNS
-	NoMX            Verdict = "mx-none"      // it has no MX record
-	NullMX          Verdict = "mx-null"      // it says that it takes no mail (RFC 7505)
-	MXElsewhere     Verdict = "mx-elsewhere" // none of its records leads here
-	MXMissingDot    Verdict = "mx-dot"       // one of our names has the domain behind it
-	MXIsAddress     Verdict = "mx-address"   // an address stands where a name must (RFC 5321 section 5.1)
-	MXCompeting     Verdict = "mx-rival"     // another's number is not higher than all of ours
-	MXAlias         Verdict = "mx-alias"     // they lead here, by other names than ours
-	MXIncomplete    Verdict = "mx-few"       // one of ours is missing
-	HostBypass      Verdict = "host-bypass"  // the name leads to the customer's own server
+	NXDomain        Verdict = "gone"         // the domain does not exist
+	NoMX            Verdict = "mx-none"      // the domain has no MX record
+	NullMX          Verdict = "mx-null"      // the domain declares that it accepts no mail (RFC 7505)
+	MXElsewhere     Verdict = "mx-elsewhere" // no MX record points to the provider
+	MXMissingDot    Verdict = "mx-dot"       // a provider host name has the domain appended
+	MXIsAddress     Verdict = "mx-address"   // an MX record holds an IP address instead of a name (RFC 5321 section 5.1)
+	MXCompeting     Verdict = "mx-rival"     // a foreign host is preferred to, or tied with, a provider host
+	MXAlias         Verdict = "mx-alias"     // an MX record points to the provider under another name
+	MXIncomplete    Verdict = "mx-few"       // one of the provider's hosts is missing
+	HostBypass      Verdict = "host-bypass"  // the name resolves to the customer's own server
 	NoSPF           Verdict = "spf-none"
-	InvalidSPF      Verdict = "spf-broken" // receivers cannot use it
-	SPFUnauthorized Verdict = "spf-closed" // it does not let us send
+	InvalidSPF      Verdict = "spf-broken" // receivers cannot evaluate the record
+	SPFUnauthorized Verdict = "spf-closed" // the record does not authorize all source IPs
 	NoDKIMKey       Verdict = "dkim-none"
 	WrongDKIMKey    Verdict = "dkim-other"
 )
 
-// IsUnknown reports that nobody can say whether the record is right.
+// IsUnknown reports whether the check was inconclusive.
 func (v Verdict) IsUnknown() bool { return v == NoAnswer || v == Inconsistent }
 
-// IsFault reports a fault.
+// IsFault reports whether the record is misconfigured.
 func (v Verdict) IsFault() bool { return v != OK && !v.IsUnknown() }
 
-// Finding is what stands in DNS at one name, about one topic.
+// Finding is the result of checking one kind of record at one DNS name.
 type Finding struct {
 	Kind     RecordKind `cbor:"1,keyasint"`
 	Name     string     `cbor:"2,keyasint"`
 	Verdict  Verdict    `cbor:"3,keyasint"`
-	Found    []string   `cbor:"4,keyasint,omitempty"` // in order; a stranger's text
-	Expected []string   `cbor:"5,keyasint,omitempty"` // of a fault; none: nothing should stand there
+	Found    []string   `cbor:"4,keyasint,omitempty"` // published values, sorted; untrusted
+	Expected []string   `cbor:"5,keyasint,omitempty"` // for a fault, what to publish; empty to remove the record
 }
 
 // SameRecord reports whether two findings are about the same record.
 func (f Finding) SameRecord(o Finding) bool { return f.Kind == o.Kind && f.Name == o.Name }
 
-// Equivalent reports whether who knows one finding learns nothing from the other. What should stand there is the
-// provider's word and no change of the customer's, and the address of a host may be another one every day.
+// Equivalent reports whether two findings describe the same situation. It ignores Expected, which depends on the
+// provider and not on a change by the customer. It also ignores the addresses of a Host finding, which may change
+// daily.
 func (f Finding) Equivalent(o Finding) bool {
 	return f.SameRecord(o) && f.Verdict == o.Verdict && (f.Kind == Host || slices.Equal(f.Found, o.Found))
 }
 
-// Findings have at most one for each record.
+// Findings is a list with at most one Finding for each DNS record.
 type Findings []Finding
 
-// Find finds the first about a topic.
+// Find returns the first finding of the given kind.
 func (fs Findings) Find(kind RecordKind) (Finding, bool) {
 	if i := slices.IndexFunc(fs, func(f Finding) bool { return f.Kind == kind }); i >= 0 {
 		return fs[i], true
@@ -74,13 +76,13 @@ func (fs Findings) Find(kind RecordKind) (Finding, bool) {
 	return Finding{}, false
 }
 
-// Has reports whether one is about a topic.
+// Has reports whether there is a finding of the given kind.
 func (fs Findings) Has(kind RecordKind) bool {
 	_, found := fs.Find(kind)
 	return found
 }
 
-// IsNXDomain reports that the domain is not in DNS: then there is nothing else to say.
+// IsNXDomain reports whether the domain does not exist, in which case there are no other findings.
 func (fs Findings) IsNXDomain() bool {
 	mx, _ := fs.Find(MX)
 	return mx.Verdict == NXDomain
@@ -92,7 +94,7 @@ func (fs Findings) equivalent(others Findings) bool {
 	return len(fs) == len(others) && len(fs.filter(func(f Finding) bool { return slices.ContainsFunc(others, f.Equivalent) })) == len(fs)
 }
 
-// filter makes a new list.
+// filter returns a new list of the findings that satisfy keep.
 func (fs Findings) filter(keep func(Finding) bool) (out Findings) {
 	for _, f := range fs {
 		if keep(f) {
@@ -102,7 +104,7 @@ func (fs Findings) filter(keep func(Finding) bool) (out Findings) {
 	return out
 }
 
-// with makes a new list, in which f is the one about its record.
+// with returns a new list in which f replaces any finding about the same record.
 func (fs Findings) with(f Finding) Findings {
 	return append(fs.filter(func(o Finding) bool { return !f.SameRecord(o) }), f)
 }

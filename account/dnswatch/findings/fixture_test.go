@@ -33,7 +33,7 @@ var (
 	timeout = mx(findings.NoAnswer)
 )
 
-// fixture is an in-memory store with a manual clock. It takes the part of the DNS watcher.
+// fixture is an in-memory store with a manual clock. It plays the role of the DNS watcher.
 type fixture struct {
 	t        *testing.T
 	store    *kv.Store
@@ -76,7 +76,7 @@ func (f *fixture) update(command func(kv.Tx) error) error {
 	return nil
 }
 
-// write applies a Note. owned is whether the account still owns the domain.
+// write applies an Update. owned is whether the account still owns the domain.
 func (f *fixture) write(update findings.Update, owned bool) error {
 	f.t.Helper()
 	return f.update(func(tx kv.Tx) error { return update.Apply(tx, f.now, owned) })

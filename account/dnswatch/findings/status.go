@@ -9,65 +9,65 @@ import (
 	"bsmtpd/mail"
 )
 
-// Settings are the provider's settings that rows are read by.
+// Settings controls when rechecks and notices are due.
 type Settings struct {
-	RecheckAfter time.Duration // between the two tries
-	RemindAfter  time.Duration // between a letter and its reminder; 0: there is none
-	GracePeriod  time.Duration // for which a new domain gets no letter
-	DailyLimit   int           // letters with news in a day; 0: by the number of domains
+	RecheckAfter time.Duration // time between a check and its confirmation
+	RemindAfter  time.Duration // time between a notice and its reminder; 0 disables reminders
+	GracePeriod  time.Duration // time during which a new domain gets no notices
+	DailyLimit   int           // change and removal notices per day; 0 scales with the number of domains
 }
 
-// DomainStatus is what is known of a domain about which there is something to say. Most have no row.
+// DomainStatus is the monitoring state of a domain with a problem or a pending notice. Most domains have no record.
 //
-// What a look finds is a doubt at first. When a later look finds the same it is what is so, and when that is
-// not what the customer was told, he is owed a letter. That holds for "all is right again" as well.
+// A changed result is unconfirmed until a later check finds the same. A notice is due when the confirmed faults
+// differ from those in the last notice. This also applies when all faults have been fixed.
 type DomainStatus struct {
 	Login   mail.Login  `cbor:"1,keyasint"`
 	Domain  mail.Domain `cbor:"2,keyasint"`
-	Version mail.Time   `cbor:"3,keyasint,omitempty"` // grows with each change: it is the row's version
-	Added   mail.Time   `cbor:"4,keyasint,omitempty"` // when the domain came here
+	Version mail.Time   `cbor:"3,keyasint,omitempty"` // increases with each write
+	Added   mail.Time   `cbor:"4,keyasint,omitempty"` // when the domain was added
 
-	Faults Findings  `cbor:"5,keyasint,omitempty"` // what two tries have found
-	Since  mail.Time `cbor:"6,keyasint,omitempty"` // the first of them
+	Faults Findings  `cbor:"5,keyasint,omitempty"` // faults confirmed by two checks
+	Since  mail.Time `cbor:"6,keyasint,omitempty"` // time of the first of those checks
 
-	Unconfirmed      Findings  `cbor:"7,keyasint,omitempty"` // what one try has found in its place; that may be nothing
-	UnconfirmedSince mail.Time `cbor:"8,keyasint,omitempty"` // when; 0: there is no doubt
+	Unconfirmed      Findings  `cbor:"7,keyasint,omitempty"` // replaces Faults if confirmed; may be empty
+	UnconfirmedSince mail.Time `cbor:"8,keyasint,omitempty"` // 0 if nothing awaits confirmation
 
-	Unknown      Findings  `cbor:"9,keyasint,omitempty"`  // of these the last look could say nothing
-	UnknownSince mail.Time `cbor:"10,keyasint,omitempty"` // since when there are such
-	Retried      bool      `cbor:"11,keyasint,omitempty"` // and they were asked for a second time
+	Unknown      Findings  `cbor:"9,keyasint,omitempty"`  // inconclusive results of the last check
+	UnknownSince mail.Time `cbor:"10,keyasint,omitempty"` // when Unknown became nonempty
+	Retried      bool      `cbor:"11,keyasint,omitempty"` // the inconclusive lookups have been retried
 
-	Notified   Findings  `cbor:"12,keyasint,omitempty"` // what the last letter called wrong
+	Notified   Findings  `cbor:"12,keyasint,omitempty"` // faults listed in the last notice
 	NotifiedAt mail.Time `cbor:"13,keyasint,omitempty"`
 	Reminded   bool      `cbor:"14,keyasint,omitempty"`
 
-	Removed mail.Time `cbor:"15,keyasint,omitempty"` // the domain is the account's no more; the row waits for the letter
-	Pushed  bool      `cbor:"16,keyasint,omitempty"` // its mail went by the account's route until then
+	Removed mail.Time `cbor:"15,keyasint,omitempty"` // when the domain was removed; set until the notice is sent
+	Pushed  bool      `cbor:"16,keyasint,omitempty"` // the removed domain used the account's route
 }
 
-// IsEmpty reports that there is nothing to keep.
+// IsEmpty reports whether the status holds nothing that needs to be stored.
 func (d *DomainStatus) IsEmpty() bool {
 	return len(d.Faults)+len(d.Unknown)+len(d.Notified) == 0 && d.UnconfirmedSince == 0 && d.Removed == 0
 }
 
-// Equal reports that writing one in the place of the other changes nothing.
+// Equal reports whether storing d instead of o would change nothing.
 func (d *DomainStatus) Equal(o *DomainStatus) bool {
 	return d.IsEmpty() && o.IsEmpty() || bytes.Equal(kv.Encode(d), kv.Encode(o))
 }
 
-// State is a domain in one word.
+// State summarizes a DomainStatus.
 type State string
 
 // The states.
 const (
 	StateOK          State = "right"
-	StateUnconfirmed State = "doubted" // one try has found a fault
+	StateUnconfirmed State = "doubted" // one check has found a fault
 	StateFaulty      State = "wrong"
 	StateUnknown     State = "unknown"
 	StateRemoved     State = "removed"
 )
 
-// State says it, and since when.
+// State returns the domain's state and the time at which it began.
 func (d *DomainStatus) State() (State, mail.Time) {
 	switch {
 	case d.Removed != 0:
@@ -82,8 +82,9 @@ func (d *DomainStatus) State() (State, mail.Time) {
 	return StateOK, d.Since
 }
 
-// AfterCheck is the row after a look, which has a finding for each record that is watched. Where it could say
-// nothing, what was known holds on. What is watched no more is forgotten, and nobody hears of that.
+// AfterCheck returns the status after a check. results must have a finding for each monitored record. An
+// inconclusive result keeps the record's previous fault. Faults of records that are no longer monitored are dropped
+// without a notice.
 func (d DomainStatus) AfterCheck(results Findings, now mail.Time, settings Settings) DomainStatus {
 	if !results.IsNXDomain() {
 		d.Faults, d.Notified = d.Faults.filter(results.hasRecord), d.Notified.filter(results.hasRecord)
@@ -115,8 +116,8 @@ func (d DomainStatus) AfterCheck(results Findings, now mail.Time, settings Setti
 	return d
 }
 
-// WithNotifiedFault is the row of a customer who has had a letter about a fault from elsewhere. That letter has said
-// that it comes once, so there is no reminder of it.
+// WithNotifiedFault returns the status with f added as a fault that another component has already reported to the
+// customer. That notice promised not to be repeated, so f causes no reminder.
 func (d DomainStatus) WithNotifiedFault(f Finding, at mail.Time) DomainStatus {
 	if len(d.Notified) == 0 {
 		d.NotifiedAt, d.Reminded = at, true
@@ -128,29 +129,31 @@ func (d DomainStatus) WithNotifiedFault(f Finding, at mail.Time) DomainStatus {
 	return d
 }
 
-// NoticeKind is a kind of letter.
+// NoticeKind is a kind of notice to the customer.
 type NoticeKind string
 
-// The letters. Only those with news can be many at once, for the others follow one of them.
+// The notice kinds. Only change and removal notices are throttled, because the others follow an earlier change
+// notice.
 const (
 	NoNotice       NoticeKind = ""
-	NoticeChange   NoticeKind = "change" // news: something is wrong, or wrong in another way
+	NoticeChange   NoticeKind = "change" // there are new or different faults
 	NoticeReminder NoticeKind = "reminder"
-	NoticeFixed    NoticeKind = "mended"  // all is right again
-	NoticeRemoval  NoticeKind = "removal" // news: the domain was taken from the account
+	NoticeFixed    NoticeKind = "mended"  // all faults are fixed
+	NoticeRemoval  NoticeKind = "removal" // the domain was removed from the account
 )
 
-// removalNoticeDelay is for who has removed the wrong domain, and adds it again at once.
+// removalNoticeDelay allows time to restore a domain that was removed by mistake.
 const removalNoticeDelay = 5 * time.Minute
 
-// pendingSince says from when on a letter with news is owed, or will be if the second try agrees; 0: none is.
+// pendingSince returns the time from which a change or removal notice is pending, or 0 if there is none. It
+// includes faults that still await confirmation.
 func (d *DomainStatus) pendingSince(settings Settings) mail.Time {
 	faults, since := d.Faults, d.Since
 	if d.UnconfirmedSince != 0 {
 		faults, since = d.Unconfirmed, d.UnconfirmedSince
 	}
 	switch {
-	case d.Removed != 0 && d.Removed < d.Added.Add(settings.GracePeriod): // a typing error, or an import that is undone
+	case d.Removed != 0 && d.Removed < d.Added.Add(settings.GracePeriod): // probably a typo or a reverted import
 		return 0
 	case d.Removed != 0:
 		return d.Removed
@@ -160,7 +163,7 @@ func (d *DomainStatus) pendingSince(settings Settings) mail.Time {
 	return max(since, d.Added.Add(settings.GracePeriod))
 }
 
-// dueNotice is the letter that is owed now, if nothing holds it.
+// dueNotice returns the notice that is due now, ignoring the throttle.
 func (d *DomainStatus) dueNotice(now mail.Time, settings Settings) NoticeKind {
 	switch since := d.pendingSince(settings); {
 	case d.Removed != 0 && now.Sub(d.Removed) >= min(settings.RecheckAfter, removalNoticeDelay):
@@ -168,7 +171,7 @@ func (d *DomainStatus) dueNotice(now mail.Time, settings Settings) NoticeKind {
 	case d.Removed != 0, d.UnconfirmedSince != 0:
 	case len(d.Faults) == 0 && len(d.Notified) > 0:
 		return NoticeFixed
-	case len(d.Faults.filter(d.Unknown.hasRecord)) == len(d.Faults): // nobody has seen just now that it is still so
+	case len(d.Faults.filter(d.Unknown.hasRecord)) == len(d.Faults): // the last check verified none of the faults
 	case since != 0 && since <= now:
 		return NoticeChange
 	case since == 0 && !d.Reminded && settings.RemindAfter > 0 && now.Sub(d.NotifiedAt) >= settings.RemindAfter:
@@ -177,12 +180,12 @@ func (d *DomainStatus) dueNotice(now mail.Time, settings Settings) NoticeKind {
 	return NoNotice
 }
 
-// isRecheckDue reports that it is time for the second try.
+// isRecheckDue reports whether it is time to recheck an unconfirmed or inconclusive result.
 func (d *DomainStatus) isRecheckDue(now mail.Time, settings Settings) bool {
 	return d.UnconfirmedSince != 0 && now.Sub(d.UnconfirmedSince) >= settings.RecheckAfter || d.UnknownSince != 0 && !d.Retried && now.Sub(d.UnknownSince) >= settings.RecheckAfter
 }
 
-// AfterNotice is the row after a letter.
+// AfterNotice returns the status after sending a notice of the given kind.
 func (d DomainStatus) AfterNotice(kind NoticeKind, now mail.Time) DomainStatus {
 	switch kind {
 	case NoticeReminder:
@@ -198,14 +201,14 @@ func (d DomainStatus) AfterNotice(kind NoticeKind, now mail.Time) DomainStatus {
 	return d
 }
 
-// Repaired is what the last letter called wrong, and is right now.
+// Repaired returns the faults in the last notice that have since been fixed.
 func (d *DomainStatus) Repaired() Findings {
 	return d.Notified.filter(func(f Finding) bool { return !d.Faults.IsNXDomain() && !d.Faults.hasRecord(f) })
 }
 
-// Notice is what a letter is written from.
+// Notice holds the data from which a notice is composed.
 type Notice struct {
 	Kind   NoticeKind
-	Status DomainStatus // before the letter
-	MX     Finding      // of a Removal: where the domain's mail goes now
+	Status DomainStatus // status before the notice
+	MX     Finding      // for NoticeRemoval, the domain's current MX records
 }

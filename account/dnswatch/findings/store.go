@@ -1,12 +1,12 @@
-// Package findings remembers what is wrong in the DNS of customers' domains, and decides who is told what.
+// Package findings stores the DNS problems of customer domains and decides which notices are due. A [Finding] is
+// the result of checking one record, a [DomainStatus] is the state of one domain, and a [Summary] applies the
+// [Throttle] to all domains. [Reader] reads the records:
 //
-// Its rows:
+//	dns/<login>\0<domain>  DomainStatus: belongs to the account
+//	dnsg                   Throttle: advisory
+//	dnsr                   ScanProgress: advisory
 //
-//	dns/<login>\0<domain>  Watch: the account's
-//	dnsg                   Gate: a hint
-//	dnsr                   Round: a hint
-//
-// One that does not decode is as good as none: the next look makes it anew.
+// An undecodable record is treated as absent, and the next check recreates it.
 package findings
 
 import (
@@ -25,10 +25,11 @@ const (
 	scanKey      = "dnsr"
 )
 
-// maxRecordBytes bounds a Watch, in bytes. Whoever looks cuts what he finds, so that none comes near it.
+// maxRecordBytes limits an encoded DomainStatus. Package dnswatch truncates its findings, so real records are much
+// smaller.
 const maxRecordBytes = 256 << 10
 
-// Key names a Watch.
+// Key identifies a DomainStatus.
 type Key struct {
 	Login  mail.Login
 	Domain mail.Domain
@@ -38,10 +39,10 @@ func (k Key) bytes() []byte {
 	return []byte(statusPrefix + string(k.Login) + "\x00" + string(k.Domain))
 }
 
-// Key is that of a row.
+// Key returns the key of d.
 func (d *DomainStatus) Key() Key { return Key{d.Login, d.Domain} }
 
-// Reader reads the rows.
+// Reader reads the monitoring records from the state store.
 type Reader struct{ R kv.Reader }
 
 // These tables treat a damaged record as absent.
@@ -51,14 +52,15 @@ var (
 	scanTable     = kv.Table[ScanProgress]{Prefix: scanKey}
 )
 
-// Status reads what is known of a domain; where that is nothing, it is Empty.
+// Status returns the status of a domain. If there is no record, the result satisfies IsEmpty.
 func (r Reader) Status(k Key) (DomainStatus, error) {
 	d, err := statusTable.GetOrZero(r.R, k.bytes())
 	d.Login, d.Domain = k.Login, k.Domain
 	return d, err
 }
 
-// Statuses gives the rows after a key, in order of login and domain; with a login, those of that account alone.
+// Statuses iterates over the records after a key, ordered by login and domain. If login is not empty, it yields
+// only that account's records.
 func (r Reader) Statuses(login mail.Login, after Key, err *error) iter.Seq[DomainStatus] {
 	return func(yield func(DomainStatus) bool) {
 		prefix := []byte(statusPrefix)
@@ -76,15 +78,16 @@ func (r Reader) Statuses(login mail.Login, after Key, err *error) iter.Seq[Domai
 	}
 }
 
-// Update writes what a look has made of a row, if that is still the one that was read: so of two leaders who
-// have found the same, one writes the letter.
+// Update stores a domain's new status, provided that the record has not changed since it was read. If two leaders
+// find the same fault, only one of them therefore sends the notice.
 type Update struct {
-	Status            DomainStatus `cbor:"1,keyasint"` // Written is as it was read
+	Status            DomainStatus `cbor:"1,keyasint"` // with Version as it was read
 	Notice            NoticeKind   `cbor:"2,keyasint,omitempty"`
-	CountsTowardLimit bool         `cbor:"3,keyasint,omitempty"` // the letter's Fate
+	CountsTowardLimit bool         `cbor:"3,keyasint,omitempty"` // the notice's Disposition was Pending
 }
 
-// Apply does it. his: the domain is the account's. mail.Conflict: the row or the domain has changed.
+// Apply stores the status, or deletes the record if the status is empty. owned indicates that the account still
+// owns the domain. Apply returns mail.Conflict if the record or the ownership has changed.
 func (c Update) Apply(tx kv.Tx, now mail.Time, owned bool) error {
 	d := c.Status
 	old, err := Reader{tx}.Status(d.Key())
@@ -110,7 +113,8 @@ func (c Update) Apply(tx kv.Tx, now mail.Time, owned bool) error {
 	return tx.Set(d.Key().bytes(), value)
 }
 
-// MarkRemoved notes that a domain was taken from an account, so that its owner is told. added and pushed are as in Watch.
+// MarkRemoved records that a domain was removed from an account, so that the customer is notified. added and pushed
+// are as in DomainStatus.
 func MarkRemoved(tx kv.Tx, now mail.Time, k Key, added mail.Time, pushed bool) error {
 	old, err := Reader{tx}.Status(k)
 	if err != nil {
@@ -119,30 +123,31 @@ func MarkRemoved(tx kv.Tx, now mail.Time, k Key, added mail.Time, pushed bool) e
 	return statusTable.Put(tx, k.bytes(), DomainStatus{Login: k.Login, Domain: k.Domain, Version: max(now, old.Version+1), Added: added, Removed: now, Pushed: pushed})
 }
 
-// DeleteDomain forgets a domain.
+// DeleteDomain deletes the status of a domain.
 func DeleteDomain(tx kv.Tx, k Key) error { return tx.Delete(k.bytes()) }
 
-// DeleteAccount removes the rows of an account. It has no domains by then, so they are those of removals.
+// DeleteAccount deletes an account's records. The account has no domains by then, so these are pending removal
+// notices.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	return kv.DeletePrefix(tx, Key{Login: login}.bytes())
 }
 
-// ScanProgress is how far the way through all domains has come. The next leader goes on from there.
+// ScanProgress is the position of the scan of all domains. A new leader resumes from it.
 type ScanProgress struct {
-	Started       mail.Time   `cbor:"1,keyasint,omitempty"` // 0: one is to begin
-	Domains       int         `cbor:"2,keyasint,omitempty"` // that there were then
+	Started       mail.Time   `cbor:"1,keyasint,omitempty"` // 0 if a new scan should start
+	Domains       int         `cbor:"2,keyasint,omitempty"` // number of domains at the start
 	Checked       int         `cbor:"3,keyasint,omitempty"`
-	Cursor        mail.Domain `cbor:"4,keyasint,omitempty"` // the last of these
+	Cursor        mail.Domain `cbor:"4,keyasint,omitempty"` // last domain checked
 	Done          bool        `cbor:"5,keyasint,omitempty"`
-	LastCompleted mail.Time   `cbor:"6,keyasint,omitempty"` // when the last one was done; 0: none has ever been
+	LastCompleted mail.Time   `cbor:"6,keyasint,omitempty"` // when a scan last completed; 0 if never
 }
 
-// ScanProgress reads it.
+// ScanProgress returns the stored position of the scan.
 func (r Reader) ScanProgress() (ScanProgress, error) {
 	return scanTable.GetOrZero(r.R, []byte(scanKey))
 }
 
-// AdvanceScan is a step of a round.
+// AdvanceScan is the command that updates the ScanProgress.
 type AdvanceScan struct {
 	From ScanProgress `cbor:"1,keyasint"`
 	To   ScanProgress `cbor:"2,keyasint"`
@@ -151,7 +156,7 @@ type AdvanceScan struct {
 // NoResult implements command.WithoutResult.
 func (AdvanceScan) NoResult() {}
 
-// Apply does it. mail.Conflict: the round is elsewhere by now.
+// Apply stores To. It returns mail.Conflict if the stored progress differs from From.
 func (c AdvanceScan) Apply(tx kv.Tx) error {
 	old, err := Reader{tx}.ScanProgress()
 	if err != nil {

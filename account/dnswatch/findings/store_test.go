@@ -114,7 +114,7 @@ func TestDeleteAllWorksInBatches(t *testing.T) {
 	f.addRecords()
 	f.must(f.decide(findings.ActionSend))
 	f.must(f.update(findings.AdvanceScan{To: findings.ScanProgress{Started: f.now}}.Apply))
-	for _, want := range []int{4, 2, 0} { // four domains, the gate and the scan position
+	for _, want := range []int{4, 2, 0} { // four domains, the throttle and the scan position
 		var got int
 		f.must(f.update(func(tx kv.Tx) (err error) { got, err = findings.DeleteAll(tx, 4); return err }))
 		if got != want {

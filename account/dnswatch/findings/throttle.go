@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Without Rules.Most a day has one letter with news for so many domains, and at least so many letters.
+// If Settings.DailyLimit is 0, the limit is one notice per domainsPerNotice domains, but at least minDailyLimit.
 const (
 	domainsPerNotice = 100
 	minDailyLimit    = 25
@@ -15,16 +15,16 @@ const (
 
 const day = 24 * time.Hour
 
-// Throttle keeps the provider's own mistakes from his customers. When more of them are to get news than a day
-// brings by itself, nobody gets any until it is fewer again, or an operator has decided.
+// Throttle keeps a mistake by the provider from causing mass notices. If more change and removal notices are
+// pending than the daily limit allows, all are held until the number falls or an operator releases or skips them.
 type Throttle struct {
-	WindowStart  mail.Time `cbor:"1,keyasint,omitempty"` // when the first of the letters in Sent left
+	WindowStart  mail.Time `cbor:"1,keyasint,omitempty"` // time of the first notice counted in Sent
 	Sent         int       `cbor:"2,keyasint,omitempty"`
-	ReleasedUpTo mail.Time `cbor:"3,keyasint,omitempty"` // news up to then leaves, however much it is
-	SkippedUpTo  mail.Time `cbor:"4,keyasint,omitempty"` // news up to then is told to nobody
+	ReleasedUpTo mail.Time `cbor:"3,keyasint,omitempty"` // notices pending by this time bypass the limit
+	SkippedUpTo  mail.Time `cbor:"4,keyasint,omitempty"` // notices pending by this time are not sent
 }
 
-// sentInWindow is how many letters count against those of now.
+// sentInWindow returns the number of notices sent in the current 24-hour window.
 func (t *Throttle) sentInWindow(now mail.Time) int {
 	if now.Sub(t.WindowStart) >= day {
 		return 0
@@ -32,19 +32,19 @@ func (t *Throttle) sentInWindow(now mail.Time) int {
 	return t.Sent
 }
 
-// Disposition is what becomes of a row's news.
+// Disposition is the throttle's treatment of a domain's change or removal notice.
 type Disposition string
 
-// The fates.
+// The dispositions.
 const (
 	NothingPending Disposition = ""
-	InGracePeriod  Disposition = "new-domain" // its owner may still be moving it here
-	Pending        Disposition = "waits"      // it leaves unless letters are held
+	InGracePeriod  Disposition = "new-domain" // the customer may still be migrating the domain
+	Pending        Disposition = "waits"      // sent unless notices are held
 	Released       Disposition = "released"
 	Skipped        Disposition = "skipped"
 )
 
-// Summary is all rows at one moment.
+// Summary aggregates all status records at one point in time.
 type Summary struct {
 	At       mail.Time
 	Settings Settings
@@ -52,17 +52,18 @@ type Summary struct {
 	Scan     ScanProgress
 
 	States     map[State]int
-	Pending    int            // news that is Counted, with that of doubts
-	Released   int            // news that is Released, and has not left
-	Sent       int            // letters with such news within a day
-	DailyLimit int            // of both together
-	Due        []DomainStatus // to be looked at now, for the second try or before a letter
+	Pending    int            // notices with disposition Pending, including unconfirmed ones
+	Released   int            // released notices that have not been sent yet
+	Sent       int            // notices counted in the current window
+	DailyLimit int            // limit on Pending plus Sent
+	Due        []DomainStatus // domains to check now, for confirmation or before a notice
 }
 
-// IsHeld reports that no news leaves but what was released.
+// IsHeld reports whether pending notices are held because they exceed the daily limit. Released notices are still
+// sent.
 func (s *Summary) IsHeld() bool { return s.Pending > 0 && s.Sent+s.Pending > s.DailyLimit }
 
-// Disposition says it of a row.
+// Disposition returns the disposition of d's change or removal notice.
 func (s *Summary) Disposition(d *DomainStatus) Disposition {
 	switch since := d.pendingSince(s.Settings); {
 	case since == 0:
@@ -77,7 +78,7 @@ func (s *Summary) Disposition(d *DomainStatus) Disposition {
 	return Pending
 }
 
-// DueNotice is the one that may leave for a row.
+// DueNotice returns the notice to send for d now, taking the throttle into account.
 func (s *Summary) DueNotice(d *DomainStatus) NoticeKind {
 	if disposition := s.Disposition(d); disposition == Skipped || disposition == Pending && s.IsHeld() {
 		return NoNotice
@@ -85,7 +86,7 @@ func (s *Summary) DueNotice(d *DomainStatus) NoticeKind {
 	return d.dueNotice(s.At, s.Settings)
 }
 
-// BaseSummary is a Survey without its counts: enough for the Fate of some rows.
+// BaseSummary returns a Summary without scanning the status records. It is sufficient for calling Disposition.
 func (r Reader) BaseSummary(now mail.Time, settings Settings) (s *Summary, err error) {
 	s = &Summary{At: now, Settings: settings, States: map[State]int{}, DailyLimit: settings.DailyLimit}
 	if s.Throttle, err = throttleTable.GetOrZero(r.R, []byte(throttleKey)); err != nil {
@@ -100,19 +101,20 @@ func (r Reader) BaseSummary(now mail.Time, settings Settings) (s *Summary, err e
 	return s, nil
 }
 
-// RefreshThrottle is a survey with what an operator has decided since.
+// RefreshThrottle returns a copy of s with the current Throttle, which reflects any operator decision since s was
+// read.
 func (r Reader) RefreshThrottle(s Summary) (_ *Summary, err error) {
 	s.Throttle, err = throttleTable.GetOrZero(r.R, []byte(throttleKey))
 	return &s, err
 }
 
-// Summary reads all rows, and keeps at most so many that are due.
+// Summary scans all status records and collects up to maxDue domains that are due.
 func (r Reader) Summary(now mail.Time, settings Settings, maxDue int) (*Summary, error) {
 	s, err := r.BaseSummary(now, settings)
 	if err != nil {
 		return nil, err
 	}
-	var pending []DomainStatus // whether letters are held is known at the end
+	var pending []DomainStatus // kept separate until it is known whether notices are held
 	for d := range r.Statuses("", Key{}, &err) {
 		state, _ := d.State()
 		s.States[state]++
@@ -126,7 +128,7 @@ func (r Reader) Summary(now mail.Time, settings Settings, maxDue int) (*Summary,
 		list := &s.Due
 		switch {
 		case d.isRecheckDue(now, settings):
-		case due == NoNotice, disposition == Skipped && due != NoticeRemoval: // the row of a removal has to go
+		case due == NoNotice, disposition == Skipped && due != NoticeRemoval: // a skipped removal is still due, to delete its record
 			continue
 		case disposition == Pending:
 			list = &pending
@@ -135,23 +137,23 @@ func (r Reader) Summary(now mail.Time, settings Settings, maxDue int) (*Summary,
 			*list = append(*list, d)
 		}
 	}
-	if !s.IsHeld() { // they come first: released news may take a day
+	if !s.IsHeld() { // pending notices go first, because a released backlog may take a day
 		s.Due = append(pending, s.Due[:min(len(s.Due), maxDue-len(pending))]...)
 	}
 	return s, err
 }
 
-// Action is what an operator wants.
+// Action is an operator's instruction to DNS monitoring.
 type Action string
 
-// The deeds.
+// The actions.
 const (
-	ActionSend   Action = "send"  // the news that waits leaves
-	ActionSkip   Action = "skip"  // it is told to nobody
-	ActionRescan Action = "round" // all domains are looked at, from the first on
+	ActionSend   Action = "send"  // release the pending notices
+	ActionSkip   Action = "skip"  // discard the pending notices
+	ActionRescan Action = "round" // restart the scan of all domains
 )
 
-// Decide is an operator's word.
+// Decide is the command that carries out an operator's Action.
 type Decide struct {
 	Action Action `cbor:"1,keyasint"`
 	By     string `cbor:"2,keyasint"`
@@ -161,7 +163,7 @@ type Decide struct {
 // NoResult implements command.WithoutResult.
 func (Decide) NoResult() {}
 
-// Apply does it.
+// Apply carries out the action. ActionSend and ActionSkip also reset the daily count.
 func (c Decide) Apply(tx kv.Tx, now mail.Time) error {
 	if c.Action == ActionRescan {
 		old, err := Reader{tx}.ScanProgress()
@@ -185,7 +187,7 @@ func (c Decide) Apply(tx kv.Tx, now mail.Time) error {
 	return throttleTable.Put(tx, []byte(throttleKey), t)
 }
 
-// countNotice notes a letter with news.
+// countNotice counts a notice toward the daily limit.
 func countNotice(tx kv.Tx, now mail.Time) error {
 	t, err := throttleTable.GetOrZero(tx, []byte(throttleKey))
 	if err != nil {
