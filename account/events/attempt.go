@@ -8,30 +8,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of what is kept of calls.
+// Limits of the stored delivery attempts.
 const (
-	MaxStoredAttempts = 50  // of a webhook
-	MaxResponseBytes  = 300 // bytes of an answer
+	MaxStoredAttempts = 50  // per webhook
+	MaxResponseBytes  = 300 // bytes kept of a response
 )
 
-// retryDelays lie between the tries of one event: 27 hours and a half in all.
+// retryDelays are the waits between the delivery attempts for one event, about 27.5 hours in total.
 var retryDelays = [...]time.Duration{5 * time.Second, 5 * time.Minute, 30 * time.Minute, 2 * time.Hour, 5 * time.Hour, 10 * time.Hour, 10 * time.Hour}
 
-// Attempt is one try to tell a webhook of an event.
+// Attempt is one attempt to deliver an event to a webhook.
 type Attempt struct {
 	At       mail.Time     `cbor:"1,keyasint"`
 	Event    Position      `cbor:"2,keyasint,omitzero"`
 	Kind     Kind          `cbor:"3,keyasint"`
-	Status   int           `cbor:"4,keyasint,omitempty"` // of HTTP; 0: there was no answer
-	Response string        `cbor:"5,keyasint,omitempty"` // how a refusal began, or why there was no answer
+	Status   int           `cbor:"4,keyasint,omitempty"` // HTTP status; 0 if there was no response
+	Response string        `cbor:"5,keyasint,omitempty"` // start of an error response, or why there was no response
 	Duration time.Duration `cbor:"6,keyasint,omitempty"`
-	By       string        `cbor:"7,keyasint,omitempty"` // who made it by hand
+	By       string        `cbor:"7,keyasint,omitempty"` // who requested a manual attempt; empty otherwise
 }
 
-// Succeeded reports whether the event has arrived.
+// Succeeded reports whether the endpoint returned a 2xx status.
 func (a *Attempt) Succeeded() bool { return a.Status/100 == 2 }
 
-// Attempts reads the latest of a webhook, the newest first.
+// Attempts returns a webhook's stored attempts, newest first.
 func (r Reader) Attempts(h *Hook) (attempts []Attempt, err error) {
 	for n := h.AttemptCount; n > 0 && h.AttemptCount-n < MaxStoredAttempts; n-- {
 		var a Attempt
@@ -59,16 +59,17 @@ func (h *Hook) recordAttempts(tx kv.Tx, attempts ...Attempt) error {
 	return nil
 }
 
-// RecordProgress says how far the leader has come with a webhook. It is made after the calls: who dies in between has them
-// made again. mail.Conflict: somebody else has reported or resumed since the webhook was read.
+// RecordProgress is the command that records the leader's deliveries to a webhook. It is proposed after the
+// requests, so a crash in between causes them to be repeated.
 type RecordProgress struct {
 	Hook     HookID    `cbor:"1,keyasint"`
-	Version  uint64    `cbor:"2,keyasint"`           // as it was read
-	Position Position  `cbor:"3,keyasint,omitzero"`  // all up to here have arrived, or are not wanted
-	Attempts []Attempt `cbor:"4,keyasint,omitempty"` // the latest; only the last one may have failed
+	Version  uint64    `cbor:"2,keyasint"`           // Hook.Version when the webhook was read
+	Position Position  `cbor:"3,keyasint,omitzero"`  // all events up to here were delivered or filtered out
+	Attempts []Attempt `cbor:"4,keyasint,omitempty"` // the latest attempts; only the last may have failed
 }
 
-// Apply does it.
+// Apply advances the webhook and, after a failure, schedules a retry or stops it. It returns mail.Conflict if the
+// webhook was advanced, stopped or resumed since it was read.
 func (c RecordProgress) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return c.Hook.update(tx, func(_ *Feed, h *Hook) error {
 		if c.Version != h.Version || h.StopReason != "" {
@@ -101,25 +102,25 @@ func (h *Hook) recordFailure(now mail.Time) {
 	}
 }
 
-// RecordManualAttempt notes a call that somebody has made by hand. It changes nothing of where the webhook stands.
+// RecordManualAttempt is the command that records a manually requested delivery. It does not change the webhook's
+// position or state.
 type RecordManualAttempt struct {
 	Hook    HookID  `cbor:"1,keyasint"`
 	Attempt Attempt `cbor:"2,keyasint"`
 }
 
-// Apply does it.
+// Apply implements Command.
 func (c RecordManualAttempt) Apply(tx kv.Tx, _ mail.Time) (Result, error) {
 	return c.Hook.update(tx, func(_ *Feed, h *Hook) error { return h.recordAttempts(tx, c.Attempt) })
 }
 
-// MarkNotified notes that the owner of a webhook has a letter about its end; the same command queues that.
-// mail.NotFound: he has had it, or has resumed the webhook.
+// MarkNotified records that the customer was notified of a stopped webhook. The same transaction queues the notice.
 type MarkNotified struct {
 	Hook    HookID `cbor:"1,keyasint"`
 	Version uint64 `cbor:"2,keyasint"`
 }
 
-// Apply does it.
+// Apply clears NoticePending. It returns mail.NotFound if the notice was already sent or the webhook was resumed.
 func (c MarkNotified) Apply(tx kv.Tx) error {
 	_, err := c.Hook.update(tx, func(_ *Feed, h *Hook) error {
 		if !h.NoticePending || h.Version != c.Version {

@@ -10,19 +10,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// Position is that of an event in its feed, or of the feed's beginning. Numbers are given again after a backup was
-// restored, but at other times: so a place tells by itself whether it is one of these rows.
+// Position identifies an event in a feed, or the start of the feed. Event numbers are reused after a backup is
+// restored, but with different times, so At reveals a position from before the restore.
 type Position struct {
 	Number uint64    `cbor:"1,keyasint,omitempty"`
 	At     mail.Time `cbor:"2,keyasint,omitempty"`
-	Gap    bool      `cbor:"3,keyasint,omitempty"` // of a gap behind that event, which needs an ID of its own
+	Gap    bool      `cbor:"3,keyasint,omitempty"` // identifies a gap after this event, which needs its own ID
 }
 
 const cursorPrefix = "ev_"
 
 func cursorEncoding() *base32.Encoding { return base32.HexEncoding.WithPadding(base32.NoPadding) }
 
-// Cursor is a place as clients keep it, and the ID of its event. Nothing in it is the cluster's own.
+// Cursor encodes p as the string that clients use as a cursor and event ID. It contains no cluster-internal data.
 func (p Position) Cursor(login mail.Login) string {
 	n := p.Number << 1
 	if p.Gap {
@@ -33,10 +33,11 @@ func (p Position) Cursor(login mail.Login) string {
 	return cursorPrefix + strings.ToLower(cursorEncoding().EncodeToString(b))
 }
 
-// ParseCursor reads what Cursor wrote for the same account.
+// ParseCursor decodes a string that Position.Cursor returned for the same account.
 func ParseCursor(login mail.Login, cursor string) (Position, error) {
 	cursor = strings.ToLower(strings.TrimSpace(cursor))
-	b, _ := cursorEncoding().DecodeString(strings.ToUpper(strings.TrimPrefix(cursor, cursorPrefix))) // what is wrong does not come out the same below
+	// invalid input fails the round-trip check below
+	b, _ := cursorEncoding().DecodeString(strings.ToUpper(strings.TrimPrefix(cursor, cursorPrefix)))
 	at, width := binary.Uvarint(b)
 	n, _ := binary.Uvarint(b[max(width, 0):])
 	p := Position{Number: n >> 1, At: mail.Time(at), Gap: n&1 == 1}

@@ -1,7 +1,8 @@
-// Package events keeps for an account, in order, what has happened to it, and how far each of its webhooks has come.
+// Package events stores an ordered [Feed] of [Event] records for each account, and the [Position] that each webhook
+// ([Hook]) has reached. [Reader] reads the records, and each [Command] changes them.
 //
-// An event is written by the command that makes the change, so there is neither without the other, and it has the
-// same number on all nodes. Package account/events/webhook makes the calls. See doc/design/api.md.
+// An event is written by the command that causes it, so the two are atomic and the event has the same number on all
+// nodes. Package account/events/webhook sends the HTTP requests. See doc/design/api.md.
 package events
 
 import (
@@ -14,33 +15,33 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Kind is what has happened. The words are stored, and programs go by them.
+// Kind is the type of an event. The values are stored, and API clients depend on them.
 type Kind string
 
-// The kinds that are not the history's own words for what becomes of a message.
+// Event kinds. The kinds for the later handling of a message are the names of history.EventKind.
 const (
 	Accepted    Kind = "accepted"
 	Quarantined Kind = "quarantined"
-	Refused     Kind = "refused"  // for good
-	Deferred    Kind = "deferred" // for now
+	Refused     Kind = "refused"  // rejected permanently
+	Deferred    Kind = "deferred" // rejected temporarily
 	Login       Kind = "login"
 	Logout      Kind = "logout"
 	Status      Kind = "status"
 
-	Gap  Kind = "gap"  // events are missing here; nobody can choose not to hear that
-	Test Kind = "test" // stands in no feed
+	Gap  Kind = "gap"  // events are missing here; cannot be filtered out
+	Test Kind = "test" // never stored in a feed
 )
 
-// Kinds are those that can be chosen.
+// Kinds returns the kinds that a KindFilter can select.
 func Kinds() []Kind {
 	return []Kind{Accepted, Refused, Deferred, Quarantined, "delivered", "collected", "forwarded", "returned",
 		"released", "expired", "removed", "restored", "purged", "deleted", Login, Logout, Status}
 }
 
-// KindFilter is some kinds; none: all, also those of later releases.
+// KindFilter selects event kinds. An empty filter selects all kinds, including any added in later releases.
 type KindFilter []Kind
 
-// ParseKindFilter reads kinds as people list them.
+// ParseKindFilter parses kind names. Each element may hold several names, separated by commas or spaces.
 func ParseKindFilter(names []string) (KindFilter, error) {
 	var f KindFilter
 	for name := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(strings.Join(names, " "), ",", " "))) {
@@ -53,7 +54,7 @@ func ParseKindFilter(names []string) (KindFilter, error) {
 	return slices.Compact(f), nil
 }
 
-// Strings are what ParseKindFilter reads.
+// Strings returns the kind names in the form that ParseKindFilter accepts.
 func (f KindFilter) Strings() []string {
 	names := make([]string, len(f))
 	for i, k := range f {
@@ -62,44 +63,45 @@ func (f KindFilter) Strings() []string {
 	return names
 }
 
-// Matches reports whether events of a kind are wanted.
+// Matches reports whether the filter selects events of kind k.
 func (f KindFilter) Matches(k Kind) bool { return len(f) == 0 || k == Gap || slices.Contains(f, k) }
 
-// Why events are missing: the State of a Gap.
+// Reasons for missing events, used as the State of a Gap event.
 const (
-	GapDropped  = "dropped"  // they were too old, or too many
-	GapRestored = "restored" // the rows are from a backup: some that were read never happened here
-	GapPaused   = "paused"   // none were written for a while
+	GapDropped  = "dropped"  // the events exceeded the age or count limit
+	GapRestored = "restored" // a backup was restored, undoing events that the client has read
+	GapPaused   = "paused"   // no events were recorded for a while
 )
 
-// Event is one thing that has happened. It holds nothing that the account's history or pages do not show.
+// Event is one entry in an account's feed. It contains only data that the account's history or the portal also
+// shows.
 type Event struct {
 	Position Position `cbor:"-"`
 
-	At          mail.Time `cbor:"1,keyasint"` // of the command; it never goes back
+	At          mail.Time `cbor:"1,keyasint"` // time of the command; never decreases
 	Kind        Kind      `cbor:"2,keyasint"`
-	DelayMicros int64     `cbor:"3,keyasint,omitempty"` // µs by which it happened earlier
+	DelayMicros int64     `cbor:"3,keyasint,omitempty"` // microseconds by which the occurrence preceded At
 
-	MessageID string         `cbor:"4,keyasint,omitempty"` // its ID in the history
-	Outbound  bool           `cbor:"5,keyasint,omitempty"` // by the account, to others
+	MessageID string         `cbor:"4,keyasint,omitempty"` // the message's ID in the history
+	Outbound  bool           `cbor:"5,keyasint,omitempty"` // the account sent the message
 	From      mail.Address   `cbor:"6,keyasint,omitempty"`
 	To        []mail.Address `cbor:"7,keyasint,omitempty"`
 	Size      int64          `cbor:"8,keyasint,omitempty"`
-	Client    string         `cbor:"9,keyasint,omitempty"` // an address, or with Times a network
+	Client    string         `cbor:"9,keyasint,omitempty"` // client IP address, or a network if Count is set
 	Verdict   string         `cbor:"10,keyasint,omitempty"`
 	Score     int64          `cbor:"11,keyasint,omitempty"` // in hundredths
 	Reason    string         `cbor:"12,keyasint,omitempty"`
 	Reply     string         `cbor:"13,keyasint,omitempty"`
 	By        string         `cbor:"14,keyasint,omitempty"`
-	Count     int64          `cbor:"15,keyasint,omitempty"` // it stands for so many
+	Count     int64          `cbor:"15,keyasint,omitempty"` // number of occurrences that this event summarizes
 
-	Object string    `cbor:"16,keyasint,omitempty"` // what has another State: account, queue, quota, server, port25 or case
-	Name   string    `cbor:"17,keyasint,omitempty"` // which of them
+	Object string    `cbor:"16,keyasint,omitempty"` // what changed its State: account, queue, quota, server, port25 or case
+	Name   string    `cbor:"17,keyasint,omitempty"` // name of that object
 	State  string    `cbor:"18,keyasint,omitempty"`
-	Until  mail.Time `cbor:"19,keyasint,omitempty"` // it ends by itself then
+	Until  mail.Time `cbor:"19,keyasint,omitempty"` // when State ends automatically
 }
 
-// FromAttempt is the event of a row of the history, which tells of a time so much before now.
+// FromAttempt returns the event for an SMTP transaction in the history that occurred delayMicros ago.
 func FromAttempt(p history.AttemptID, a *history.Attempt, delayMicros int64) Event {
 	e := Event{Kind: Accepted, DelayMicros: delayMicros, MessageID: p.String(), Outbound: a.Outbound, From: a.From, To: a.To, Size: a.Size,
 		Verdict: a.Verdict.String(), Score: a.Score, Reason: a.Reason, Reply: a.Reply, Count: a.Count}
@@ -119,10 +121,10 @@ func FromAttempt(p history.AttemptID, a *history.Attempt, delayMicros int64) Eve
 	return e
 }
 
-// FromHistoryEvent is the event of what became of a message.
+// FromHistoryEvent returns the event for a later step in a message's history, such as its delivery.
 func FromHistoryEvent(id mail.ID, e *history.Event) Event {
 	kind := e.Kind
-	if kind == history.Copied { // his own copy has events of its own
+	if kind == history.Copied { // the customer's own copy has separate events
 		kind = history.Forwarded
 	}
 	return Event{Kind: Kind(kind.String()), MessageID: id.String(), To: e.To, By: e.By, Reason: e.Text}

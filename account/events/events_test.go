@@ -13,7 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// fixture is rows with one account, anna. Each change takes a second.
+// fixture is a state store with one account, anna. Each change advances the clock by a second.
 type fixture struct {
 	Reader
 	t   *testing.T
@@ -33,7 +33,7 @@ func newFixture(t *testing.T) *fixture {
 	return fx
 }
 
-// clone is the rows as a backup has them now.
+// clone returns a fixture with a copy of the current records, as if restored from a backup.
 func (fx *fixture) clone() *fixture {
 	other := newFixture(fx.t)
 	var err error
@@ -72,7 +72,8 @@ func (fx *fixture) feed() *Feed {
 	return f
 }
 
-// wantEvents reads on, two at a time and by cursors, and says where it has come.
+// wantEvents reads the feed from pos in pages of two, passing positions as cursors. It compares the events with
+// want and returns the final position.
 func (fx *fixture) wantEvents(pos Position, want string) Position {
 	fx.t.Helper()
 	var got []string
@@ -123,7 +124,7 @@ func TestReadResumesAtCursorAndReportsGaps(t *testing.T) {
 	fx.now = fx.now.Add(50 * time.Hour)
 	fx.publish("h")
 	fx.expire(100)
-	fx.wantEvents(pos, "h") // he had read all that went
+	fx.wantEvents(pos, "h") // no gap: the client had read all dropped events
 	fx.wantEvents(Position{}, "(dropped 9) h")
 }
 
@@ -138,14 +139,14 @@ func TestEmptyFeedReportsPauseAsGap(t *testing.T) {
 		fx.wantEvents(Position{}, "(paused 0) a b")
 
 		fx.must(nil, directory.RemoveAccount{Login: "anna"}.Apply(fx.tx, fx.tick()))
-		fx.addAccount() // one that is younger than the pause has missed nothing
+		fx.addAccount() // an account created after the pause has missed nothing
 		fx.publish("c")
 		fx.wantEvents(fx.feed().Dropped, "c")
 	}
 }
 
 func TestACursorFromBeforeARestoreIsKnownAndLosesNothingNew(t *testing.T) {
-	for _, since := range []string{"", "x", "x y", "x y z w"} { // fewer than were lost, as many, more
+	for _, since := range []string{"", "x", "x y", "x y z w"} { // fewer new events than were lost, equally many, and more
 		fx := newFixture(t)
 		fx.apply(SetEnabled{Login: "anna", Enabled: true})
 		fx.publish("a", "b", "c")
@@ -161,7 +162,7 @@ func TestACursorFromBeforeARestoreIsKnownAndLosesNothingNew(t *testing.T) {
 }
 
 func TestTheNextAccountOfANameGetsNothingOfTheLast(t *testing.T) {
-	for _, deletesFeed := range []bool{true, false} { // an older release does not
+	for _, deletesFeed := range []bool{true, false} { // older protocol versions leave the feed behind
 		fx := newFixture(t)
 		fx.apply(AddHook{Login: "anna", URL: "https://a.example", Secret: make([]byte, SecretBytes)})
 		fx.publish("hers", "hers")

@@ -8,24 +8,26 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of one Expire.
+// Limits of one Expire command.
 const (
 	maxFeeds   = 200
-	maxExpired = 5000 // rows
+	maxExpired = 5000 // event records
 )
 
-// expirySlack is how long an event may outstay its life, so that a busy feed does not cost a command at each look.
+// expirySlack is how long an event may outlive its retention, so that a busy feed does not need a command at every
+// scan.
 const expirySlack = time.Hour
 
-// Expire drops the events of some accounts that are too old or too many, and the feeds of accounts that have left.
-// It does not wait for webhooks: one that is so far behind is told of the gap.
+// Expire is the command that deletes the listed accounts' events beyond the age or count limit, and the feeds of
+// removed accounts. It does not wait for webhooks: a webhook that is too far behind receives a Gap event.
 type Expire struct {
 	Logins    []mail.Login  `cbor:"1,keyasint"`
 	Retention time.Duration `cbor:"2,keyasint"`
-	MaxEvents uint64        `cbor:"3,keyasint"` // events of one account
+	MaxEvents uint64        `cbor:"3,keyasint"` // per account
 }
 
-// NextExpire gives c with the next accounts behind a login for which it has something to do; none: there are no more.
+// NextExpire returns c with Logins set to the next accounts after the given login that need expiry. Logins is empty
+// if there are no more.
 func (r Reader) NextExpire(c Expire, after mail.Login, now mail.Time) (_ Expire, err error) {
 	c.Logins = nil
 	for k, value := range r.R.Scan(append(feedKey(after), 0), kv.PrefixEnd([]byte(feedPrefix)), &err) {
@@ -34,7 +36,7 @@ func (r Reader) NextExpire(c Expire, after mail.Login, now mail.Time) (_ Expire,
 			continue
 		}
 		due := f.PrunedUpTo < f.Dropped.Number || f.Len() > c.MaxEvents || f.Len() > 0 && now.Sub(f.Oldest) > c.Retention+expirySlack
-		if !due && f.HookCount > 0 { // an older release may have removed the account
+		if !due && f.HookCount > 0 { // a node at an older protocol version may have removed the account
 			current, err := r.bindToAccount(&f, true)
 			due = mail.KindOf(err) == mail.NotFound || err == nil && current.stale
 		}
@@ -47,7 +49,7 @@ func (r Reader) NextExpire(c Expire, after mail.Login, now mail.Time) (_ Expire,
 	return c, err
 }
 
-// Apply does a part of it.
+// Apply deletes up to maxExpired events. Result.More reports that some may remain.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	if len(c.Logins) > maxFeeds || c.Retention <= 0 || c.MaxEvents == 0 {
 		return Result{}, mail.Fail(mail.Invalid, fmt.Sprintf("event expiry needs a retention time, a count, and at most %d accounts", maxFeeds))
@@ -73,7 +75,7 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return Result{}, nil
 }
 
-// pruneFeed deletes rows of one feed while there are some left to it.
+// pruneFeed deletes up to *budget expired events of one feed, and subtracts their number from *budget.
 func (c Expire) pruneFeed(tx kv.Tx, now mail.Time, f *Feed, budget *int) (err error) {
 	var numbers []uint64
 	for k, value := range tx.Scan(key(eventPrefix, f.Login, f.PrunedUpTo+1), kv.PrefixEnd(key(eventPrefix, f.Login)), &err) {

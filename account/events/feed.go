@@ -9,23 +9,24 @@ import (
 	"bsmtpd/mail"
 )
 
-// GlobalState is what holds for all accounts.
+// GlobalState holds the event settings that apply to all accounts.
 type GlobalState struct {
-	Enabled      bool      `cbor:"1,keyasint,omitempty"` // each has a feed
-	EnabledSince mail.Time `cbor:"2,keyasint,omitempty"` // of On
-	Resumed      mail.Time `cbor:"3,keyasint,omitempty"` // until then no events were written
+	Enabled      bool      `cbor:"1,keyasint,omitempty"` // feeds are enabled for all accounts
+	EnabledSince mail.Time `cbor:"2,keyasint,omitempty"` // when Enabled last changed
+	Resumed      mail.Time `cbor:"3,keyasint,omitempty"` // end of the latest period in which no events were recorded
 	Paused       bool      `cbor:"4,keyasint,omitempty"` // see Pause
 }
 
-// GlobalState reads that. used: some feed was switched on, once.
+// GlobalState returns the global settings. used reports whether any feed has ever been enabled.
 func (r Reader) GlobalState() (global GlobalState, used bool, err error) {
 	if used, err = r.get([]byte(globalKey), &global, ""); isUndecodable(err) {
-		return GlobalState{}, true, nil // the next Switch writes it anew
+		return GlobalState{}, true, nil // the next SetEnabled rewrites the record
 	}
 	return global, used, err
 }
 
-// RecordInterruption notes that there was a time without events. Each feed tells so in front of its next one.
+// RecordInterruption records that events were not written for some time before now. Each feed gets a Gap before its
+// next event.
 func RecordInterruption(tx kv.Tx, now mail.Time) error {
 	global, used, err := Reader{tx}.GlobalState()
 	if err != nil || !used {
@@ -35,14 +36,15 @@ func RecordInterruption(tx kv.Tx, now mail.Time) error {
 	return tx.Set([]byte(globalKey), kv.Encode(global))
 }
 
-// Pause has no events written and no webhooks called, or ends that. It is for the way back to a build that knows
-// none: a node that starts with it applies some commands before the others hear that it is older.
+// Pause is the command that stops or resumes the recording of events and their delivery to webhooks. It must
+// precede a downgrade to a build without events, because a downgraded node applies some commands before the other
+// nodes learn its protocol version.
 type Pause struct {
 	On bool   `cbor:"1,keyasint,omitempty"`
 	By string `cbor:"2,keyasint"`
 }
 
-// Apply does it.
+// Apply implements Command.
 func (c Pause) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	global, _, err := Reader{tx}.GlobalState()
 	if err != nil || global.Paused == c.On {
@@ -53,7 +55,7 @@ func (c Pause) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		return Result{}, errors.Join(tx.Set([]byte(globalKey), kv.Encode(global)), audit(tx, now, "", c.By, "events pause", ""))
 	}
 	lastKey, _, err := tx.Last([]byte(feedPrefix), kv.PrefixEnd([]byte(feedPrefix)))
-	if err == nil && lastKey == nil && !global.Enabled { // it is as if there had been none
+	if err == nil && lastKey == nil && !global.Enabled { // no feed exists, so return to the unused state
 		err = tx.Delete([]byte(globalKey))
 	} else if err == nil {
 		err = tx.Set([]byte(globalKey), kv.Encode(global))
@@ -61,27 +63,27 @@ func (c Pause) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return Result{}, errors.Join(err, audit(tx, now, "", c.By, "events resume", ""))
 }
 
-// Feed is an account's. It has the events behind Dropped, up to Last.
+// Feed describes an account's event feed. The feed holds the events after Dropped, up to and including Last.
 type Feed struct {
 	Login mail.Login `cbor:"-"`
 
-	AccountCreated mail.Time `cbor:"1,keyasint,omitempty"` // when the account was made: an older release removes accounts and leaves this
-	Enabled        bool      `cbor:"2,keyasint,omitempty"` // whatever All says
-	Started        mail.Time `cbor:"3,keyasint,omitempty"` // when it was first on
+	AccountCreated mail.Time `cbor:"1,keyasint,omitempty"` // detects a feed left behind when an older protocol version removed the account
+	Enabled        bool      `cbor:"2,keyasint,omitempty"` // enabled regardless of GlobalState.Enabled
+	Started        mail.Time `cbor:"3,keyasint,omitempty"` // when the feed was first enabled
 	Last           Position  `cbor:"4,keyasint,omitzero"`
 	Dropped        Position  `cbor:"5,keyasint,omitzero"`
-	PrunedUpTo     uint64    `cbor:"6,keyasint,omitempty"` // rows are deleted up to this number; it lags where an account has left
-	Oldest         mail.Time `cbor:"7,keyasint,omitempty"` // At of the first event that is kept
+	PrunedUpTo     uint64    `cbor:"6,keyasint,omitempty"` // last event deleted; lags behind Dropped after the account is removed
+	Oldest         mail.Time `cbor:"7,keyasint,omitempty"` // At of the oldest retained event
 	HookCount      int       `cbor:"8,keyasint,omitempty"`
-	LastHookNumber uint64    `cbor:"9,keyasint,omitempty"` // the number of the latest hook
+	LastHookNumber uint64    `cbor:"9,keyasint,omitempty"` // most recently assigned Hook.Number
 
-	stale bool // the row is of an earlier account of this name
+	stale bool // the stored record belongs to an earlier account with this login
 }
 
-// Len is how many events it has.
+// Len returns the number of retained events.
 func (f *Feed) Len() uint64 { return f.Last.Number - f.Dropped.Number }
 
-// tombstone is f when its account has left.
+// tombstone returns the feed that remains after the account is removed, with all events marked as dropped.
 func (f *Feed) tombstone() *Feed {
 	return &Feed{Login: f.Login, Last: f.Last, Dropped: f.Last, PrunedUpTo: f.PrunedUpTo}
 }
@@ -92,7 +94,8 @@ func (r Reader) loadFeed(login mail.Login) (f *Feed, found bool, err error) {
 	return f, found, err
 }
 
-// Feed reads an account's, which is empty if it was never on. mail.NotFound: there is no such account.
+// Feed returns an account's feed, which is empty if it was never enabled. It returns mail.NotFound if the account
+// does not exist.
 func (r Reader) Feed(login mail.Login) (*Feed, error) {
 	f, found, err := r.loadFeed(login)
 	if err != nil {
@@ -101,7 +104,7 @@ func (r Reader) Feed(login mail.Login) (*Feed, error) {
 	return r.bindToAccount(f, found)
 }
 
-// EnabledLogins are the logins whose feed is on by itself.
+// EnabledLogins returns the set of logins whose feed is enabled individually.
 func (r Reader) EnabledLogins() (enabled map[mail.Login]bool, err error) {
 	enabled = map[mail.Login]bool{}
 	for k, value := range r.R.Scan([]byte(feedPrefix), kv.PrefixEnd([]byte(feedPrefix)), &err) {
@@ -113,7 +116,8 @@ func (r Reader) EnabledLogins() (enabled map[mail.Login]bool, err error) {
 	return enabled, err
 }
 
-// bindToAccount gives a stored feed as the account of its name has it.
+// bindToAccount associates f with the account that now has its login. The feed of an earlier account is replaced
+// with its tombstone.
 func (r Reader) bindToAccount(f *Feed, found bool) (*Feed, error) {
 	a, err := directory.Reader{R: r.R}.Account(f.Login)
 	if err != nil {
@@ -130,7 +134,7 @@ func (r Reader) bindToAccount(f *Feed, found bool) (*Feed, error) {
 	return f, nil
 }
 
-// rebuildFeed stands for a feed whose row is damaged: its events count as dropped.
+// rebuildFeed returns a replacement for an undecodable feed record, with all existing events marked as dropped.
 func (r Reader) rebuildFeed(login mail.Login) (f *Feed, err error) {
 	f = &Feed{Login: login}
 	prefix := key(eventPrefix, login)
@@ -154,7 +158,8 @@ func (f *Feed) write(tx kv.Tx) error {
 	return tx.Set(feedKey(f.Login), kv.Encode(f))
 }
 
-// setStarted notes since when a feed is on that has had no row. With all others it may have been for long, and have missed events.
+// setStarted sets Started for a feed without a record. If feeds are enabled globally, Started is backdated, because
+// the feed may have been enabled long ago and have missed events since.
 func (f *Feed) setStarted(global GlobalState, now mail.Time) {
 	if f.Started = now; global.Enabled {
 		f.Started = max(global.EnabledSince, f.AccountCreated)
@@ -169,7 +174,8 @@ func (f *Feed) append(tx kv.Tx, now mail.Time, e *Event) error {
 	return tx.Set(key(eventPrefix, f.Login, f.Last.Number), kv.Encode(e))
 }
 
-// Publish adds an event to an account's feed, if that is on. A row that does not decode keeps no mail out: nothing is told then.
+// Publish appends an event to an account's feed, if the feed is enabled. An undecodable record must not block mail,
+// so the event is then discarded without an error.
 func Publish(tx kv.Tx, now mail.Time, global GlobalState, login mail.Login, e Event) (published bool, err error) {
 	r := Reader{tx}
 	f, found, err := r.loadFeed(login)
@@ -191,14 +197,15 @@ func Publish(tx kv.Tx, now mail.Time, global GlobalState, login mail.Login, e Ev
 	return true, errors.Join(err, f.append(tx, now, &e), f.write(tx))
 }
 
-// SetEnabled says whether an account has a feed, or, without a Login, whether all have. What was written stays until its time is over.
+// SetEnabled is the command that enables or disables an account's feed or, if Login is empty, the global setting.
+// Existing events stay until they expire.
 type SetEnabled struct {
 	Login   mail.Login `cbor:"1,keyasint,omitempty"`
 	Enabled bool       `cbor:"2,keyasint,omitempty"`
 	By      string     `cbor:"3,keyasint"`
 }
 
-// Apply does it.
+// Apply implements Command.
 func (c SetEnabled) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	action := "events off"
 	if c.Enabled {
@@ -252,8 +259,8 @@ func (f *Feed) enable(tx kv.Tx, now mail.Time) error {
 	return errors.Join(err, tx.Set([]byte(globalKey), kv.Encode(global)))
 }
 
-// DeleteAccount takes its feed and webhooks from an account that leaves. The events may be many: nobody finds them
-// from now on, and Expire deletes them.
+// DeleteAccount removes the feed and webhooks of a removed account. There may be many events, so it only marks them
+// as dropped, and Expire deletes them later.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	f, found, err := Reader{tx}.loadFeed(login)
 	if isUndecodable(err) {
@@ -268,7 +275,7 @@ func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	return f.tombstone().writeOrDelete(tx)
 }
 
-// writeOrDelete writes a feed, or deletes one that is nobody's and has no rows left.
+// writeOrDelete stores the feed, or deletes it if it is a tombstone with no event records left.
 func (f *Feed) writeOrDelete(tx kv.Tx) error {
 	if f.Started == 0 && f.PrunedUpTo == f.Last.Number {
 		return tx.Delete(feedKey(f.Login))

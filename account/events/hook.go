@@ -14,27 +14,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of webhooks.
+// Webhook limits.
 const (
-	MaxHooks    = 10 // of an account
+	MaxHooks    = 10 // per account
 	SecretBytes = 32
-	maxURLBytes = 1000 // bytes
+	maxURLBytes = 1000
 	maxOverlap  = 30 * 24 * time.Hour
 )
 
-// StopReason is why a webhook gets no calls. The words are stored.
+// StopReason is why deliveries to a webhook have stopped. The values are stored.
 type StopReason string
 
-// The reasons.
+// The stop reasons.
 const (
-	StopRetriesExhausted StopReason = "given-up" // all tries of one event have failed
-	StopGone             StopReason = "gone"     // it has answered 410
+	StopRetriesExhausted StopReason = "given-up" // all attempts for one event failed
+	StopGone             StopReason = "gone"     // the endpoint returned 410 Gone
 )
 
-// Hook is a webhook: a place that is told of an account's events, one by one and in their order.
+// Hook is a webhook: an HTTPS endpoint that receives an account's events one at a time, in order.
 type Hook struct {
 	Login  mail.Login `cbor:"-"`
-	Number uint64     `cbor:"-"` // within the account, from 1
+	Number uint64     `cbor:"-"` // unique within the account, starting at 1
 
 	URL   string     `cbor:"1,keyasint"`
 	Kinds KindFilter `cbor:"2,keyasint,omitempty"`
@@ -42,22 +42,22 @@ type Hook struct {
 	By    string     `cbor:"4,keyasint"`
 
 	Secret         []byte    `cbor:"5,keyasint"`
-	OldSecret      []byte    `cbor:"6,keyasint,omitempty"` // signs as well, until OldSecretUntil
+	OldSecret      []byte    `cbor:"6,keyasint,omitempty"` // also used for signing until OldSecretUntil
 	OldSecretUntil mail.Time `cbor:"7,keyasint,omitempty"`
 
-	Version       uint64     `cbor:"8,keyasint,omitempty"`  // grows with each change of what follows: see Report
-	Position      Position   `cbor:"9,keyasint,omitzero"`   // it has got all up to here
-	Failures      int        `cbor:"10,keyasint,omitempty"` // of the next event
-	FailingSince  mail.Time  `cbor:"11,keyasint,omitempty"` // since when
-	RetryAt       mail.Time  `cbor:"12,keyasint,omitempty"` // the next try, after a failure
+	Version       uint64     `cbor:"8,keyasint,omitempty"`  // increases with each RecordProgress and ResumeHook
+	Position      Position   `cbor:"9,keyasint,omitzero"`   // all events up to here have been handled
+	Failures      int        `cbor:"10,keyasint,omitempty"` // failed attempts for the next event
+	FailingSince  mail.Time  `cbor:"11,keyasint,omitempty"` // time of the first of those failures
+	RetryAt       mail.Time  `cbor:"12,keyasint,omitempty"` // time of the next attempt after a failure
 	StopReason    StopReason `cbor:"13,keyasint,omitempty"`
-	NoticePending bool       `cbor:"14,keyasint,omitempty"` // its owner has not been told of that
+	NoticePending bool       `cbor:"14,keyasint,omitempty"` // the customer has not yet been notified of the stop
 
-	AttemptCount uint64  `cbor:"15,keyasint,omitempty"` // so far
-	LastAttempt  Attempt `cbor:"16,keyasint,omitzero"`  // the latest that was not made by hand
+	AttemptCount uint64  `cbor:"15,keyasint,omitempty"` // total number of recorded attempts
+	LastAttempt  Attempt `cbor:"16,keyasint,omitzero"`  // latest automatic attempt
 }
 
-// State is how it is, in a word: active, failing, given-up or gone.
+// State returns "active", "failing", "given-up" or "gone".
 func (h *Hook) State() string {
 	switch {
 	case h.StopReason != "":
@@ -68,7 +68,7 @@ func (h *Hook) State() string {
 	return "active"
 }
 
-// Secrets are those that sign now, the new one first.
+// Secrets returns the secrets to sign with at now, newest first.
 func (h *Hook) Secrets(now mail.Time) [][]byte {
 	if now < h.OldSecretUntil {
 		return [][]byte{h.Secret, h.OldSecret}
@@ -76,7 +76,8 @@ func (h *Hook) Secrets(now mail.Time) [][]byte {
 	return [][]byte{h.Secret}
 }
 
-// Host is where it leads. The rest of its URL may hold a password, and stays out of letters, the log and the audit.
+// Host returns the host and port of the URL. The rest of the URL may contain a password, and must not appear in
+// notices, logs or the audit log.
 func (h *Hook) Host() string {
 	_, rest, _ := strings.Cut(h.URL, "://")
 	if i := strings.IndexAny(rest, "/?#"); i >= 0 {
@@ -85,8 +86,9 @@ func (h *Hook) Host() string {
 	return rest
 }
 
-// CheckURL reads where a webhook is to lead. Whether that may be called is seen at each call, for names change.
-// It is for who proposes: what package url takes may differ from build to build.
+// CheckURL parses and validates a webhook URL. The destination address is checked at each connection instead,
+// because DNS records can change. Only the proposer of a command may call CheckURL, because net/url may behave
+// differently between builds.
 func CheckURL(rawURL string) (*url.URL, error) {
 	invalid := func(format string, args ...any) (*url.URL, error) {
 		return nil, mail.Fail(mail.Invalid, "url: "+fmt.Sprintf(format, args...))
@@ -113,7 +115,7 @@ func errNoHook(login mail.Login, number uint64) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("account %s has no webhook %d", login, number))
 }
 
-// Hook reads one of a feed. mail.NotFound: there is none.
+// Hook returns one of a feed's webhooks, or mail.NotFound.
 func (r Reader) Hook(f *Feed, number uint64) (*Hook, error) {
 	h := &Hook{Login: f.Login, Number: number}
 	if f.HookCount == 0 {
@@ -126,7 +128,7 @@ func (r Reader) Hook(f *Feed, number uint64) (*Hook, error) {
 	return h, err
 }
 
-// Hooks reads those of a feed. Damaged ones are left out, and the error says so.
+// Hooks returns a feed's webhooks. It omits undecodable ones and reports them in the error.
 func (r Reader) Hooks(f *Feed) (hooks []*Hook, err error) {
 	if f.HookCount == 0 {
 		return nil, nil
@@ -142,7 +144,8 @@ func (r Reader) Hooks(f *Feed) (hooks []*Hook, err error) {
 	return hooks, err
 }
 
-// LoginsWithHooks gives at most so many of the accounts behind a login that have webhooks, or had until they left.
+// LoginsWithHooks returns up to limit logins after the given one with webhook records. It may include removed
+// accounts.
 func (r Reader) LoginsWithHooks(after mail.Login, limit int) (logins []mail.Login, err error) {
 	for k := range r.R.Scan(kv.PrefixEnd(key(hookPrefix, after)), kv.PrefixEnd([]byte(hookPrefix)), &err) {
 		login, _, _ := bytes.Cut(k[len(hookPrefix):], []byte{0})
@@ -160,7 +163,7 @@ func (r Reader) LoginsWithHooks(after mail.Login, limit int) (logins []mail.Logi
 func (h *Hook) write(tx kv.Tx) error { return tx.Set(key(hookPrefix, h.Login, h.Number), kv.Encode(h)) }
 
 func (h *Hook) audit(tx kv.Tx, now mail.Time, by, action string) error {
-	after, _ := json.Marshal(map[string]any{"webhook": h.Number, "host": h.Host()}) // a number and a text always can be
+	after, _ := json.Marshal(map[string]any{"webhook": h.Number, "host": h.Host()}) // cannot fail for a number and a string
 	return audit(tx, now, h.Login, by, "webhook "+action, string(after))
 }
 
@@ -168,16 +171,16 @@ func deleteHooks(tx kv.Tx, login mail.Login) error {
 	return errors.Join(kv.DeletePrefix(tx, key(hookPrefix, login)), kv.DeletePrefix(tx, key(attemptPrefix, login)))
 }
 
-// HookID names a webhook.
+// HookID identifies a webhook.
 type HookID struct {
 	Login  mail.Login `cbor:"1,keyasint"`
 	Number uint64     `cbor:"2,keyasint"`
 }
 
-// ID names it.
+// ID returns the webhook's identifier.
 func (h *Hook) ID() HookID { return HookID{h.Login, h.Number} }
 
-// FindHook reads a webhook with its feed. mail.NotFound: there is no such account, or no such webhook.
+// FindHook returns a webhook and its feed. It returns mail.NotFound if the account or the webhook does not exist.
 func (r Reader) FindHook(id HookID) (*Feed, *Hook, error) {
 	f, err := r.Feed(id.Login)
 	if err != nil {
@@ -187,7 +190,7 @@ func (r Reader) FindHook(id HookID) (*Feed, *Hook, error) {
 	return f, h, err
 }
 
-// update lets do change a webhook.
+// update reads the webhook, calls fn to modify it, and stores it.
 func (id HookID) update(tx kv.Tx, fn func(*Feed, *Hook) error) (Result, error) {
 	f, h, err := Reader{tx}.FindHook(id)
 	if err == nil {
@@ -199,16 +202,16 @@ func (id HookID) update(tx kv.Tx, fn func(*Feed, *Hook) error) (Result, error) {
 	return Result{Login: id.Login}, h.write(tx)
 }
 
-// AddHook gives an account a webhook for what happens from now on, and switches its feed on.
+// AddHook is the command that adds a webhook for an account's future events. It also enables the account's feed.
 type AddHook struct {
 	Login  mail.Login `cbor:"1,keyasint"`
-	URL    string     `cbor:"2,keyasint"` // as CheckURL gives it
+	URL    string     `cbor:"2,keyasint"` // as returned by CheckURL
 	Kinds  KindFilter `cbor:"3,keyasint,omitempty"`
 	Secret []byte     `cbor:"4,keyasint"`
 	By     string     `cbor:"5,keyasint"`
 }
 
-// Apply does it.
+// Apply implements Command.
 func (c AddHook) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	r := Reader{tx}
 	if len(c.Secret) != SecretBytes || c.URL == "" || len(c.URL) > maxURLBytes {
@@ -232,7 +235,7 @@ func (c AddHook) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return Result{Login: c.Login, Hook: h.Number}, errors.Join(h.write(tx), h.audit(tx, now, c.By, "add"))
 }
 
-// checkURLUnused refuses a URL that a webhook of the feed has.
+// checkURLUnused returns mail.Exists if one of the feed's webhooks already has the URL.
 func (r Reader) checkURLUnused(f *Feed, url string) error {
 	others, err := r.Hooks(f)
 	for _, h := range others {
@@ -246,13 +249,13 @@ func (r Reader) checkURLUnused(f *Feed, url string) error {
 	return err
 }
 
-// RemoveHook takes a webhook away. The feed stays on.
+// RemoveHook is the command that deletes a webhook. The feed stays enabled.
 type RemoveHook struct {
 	Hook HookID `cbor:"1,keyasint"`
 	By   string `cbor:"2,keyasint"`
 }
 
-// Apply does it.
+// Apply implements Command.
 func (c RemoveHook) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	f, h, err := Reader{tx}.FindHook(c.Hook)
 	if err != nil && (h == nil || !isUndecodable(err)) {
@@ -262,7 +265,8 @@ func (c RemoveHook) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return Result{Login: f.Login}, errors.Join(tx.Delete(key(hookPrefix, f.Login, h.Number)), kv.DeletePrefix(tx, key(attemptPrefix, f.Login, h.Number)), f.write(tx), h.audit(tx, now, c.By, "remove"))
 }
 
-// RotateSecret gives a webhook a new secret. The one before signs as well for a time, in which its owner exchanges it.
+// RotateSecret is the command that replaces a webhook's secret. For the duration of Overlap, requests are signed
+// with both secrets, so that the customer can update the endpoint.
 type RotateSecret struct {
 	Hook    HookID        `cbor:"1,keyasint"`
 	Secret  []byte        `cbor:"2,keyasint"`
@@ -270,7 +274,7 @@ type RotateSecret struct {
 	By      string        `cbor:"4,keyasint"`
 }
 
-// Apply does it.
+// Apply implements Command.
 func (c RotateSecret) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	if len(c.Secret) != SecretBytes || c.Overlap < 0 || c.Overlap > maxOverlap {
 		return Result{}, mail.Fail(mail.Invalid, "overlap: must be between 0 and 30 days")
@@ -284,15 +288,16 @@ func (c RotateSecret) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	})
 }
 
-// ResumeHook has a webhook called at once and with all tries anew, from where it was unless something else is said.
+// ResumeHook is the command that resets a webhook's failures and restarts delivery immediately. Delivery continues
+// from the webhook's position, or from After if that is set.
 type ResumeHook struct {
 	Hook  HookID    `cbor:"1,keyasint"`
-	URL   string    `cbor:"2,keyasint,omitempty"` // it has moved
+	URL   string    `cbor:"2,keyasint,omitempty"` // new URL; empty to keep the current one
 	After *Position `cbor:"3,keyasint,omitempty"`
 	By    string    `cbor:"4,keyasint"`
 }
 
-// Apply does it.
+// Apply implements Command.
 func (c ResumeHook) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return c.Hook.update(tx, func(f *Feed, h *Hook) error {
 		if c.URL != "" && c.URL != h.URL {

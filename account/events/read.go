@@ -8,32 +8,33 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of a Page.
+// Limits of a Page.
 const (
-	MaxPageEvents = 1000 // events that are looked at
+	MaxPageEvents = 1000 // events scanned, including filtered ones
 	maxPageBytes  = 1 << 20
 )
 
-// Page is a stretch of a feed.
+// Page is a batch of events read from a feed.
 type Page struct {
 	Events []Event
-	Next   Position // behind all that were looked at
+	Next   Position // position of the last event scanned
 	More   bool
-	Oldest mail.Time // of those that were looked at; 0: there were none
+	Oldest mail.Time // time of the first event scanned; 0 if there was none
 }
 
-// HasReached reports whether a place can be judged by f where f may be old: else it may be one that f has not come to yet.
+// HasReached reports whether f is recent enough to interpret p. If it is not, p may refer to an event that this
+// node has not applied yet.
 func (f *Feed) HasReached(p Position) bool { return p.Number <= f.Last.Number || p.At < f.Last.At }
 
-// Read gives at most so many of the events behind a place. If some are missing there, a Gap stands first.
-// f is to be as new as the place is: see Knows.
+// Read returns up to limit events after a position that match filter. If events are missing at that position, the
+// page starts with a Gap. f must be at least as recent as the position; see Feed.HasReached.
 func (r Reader) Read(f *Feed, after Position, filter KindFilter, limit int) (p Page, err error) {
 	if p.Next, p.Events, err = r.seek(f, after); err != nil {
 		return p, err
 	}
 	scanned, size := 0, 0
 	for k, value := range r.R.Scan(key(eventPrefix, f.Login, p.Next.Number+1), key(eventPrefix, f.Login, f.Last.Number+1), &err) {
-		// A row that is missing was dropped since f was read. The next page tells of it.
+		// A missing record was dropped after f was read. The next page reports the gap.
 		if len(p.Events) >= limit || scanned == MaxPageEvents || size >= maxPageBytes || keyNumber(k) != p.Next.Number+1 {
 			break
 		}
@@ -52,7 +53,7 @@ func (r Reader) Read(f *Feed, after Position, filter KindFilter, limit int) (p P
 	return p, err
 }
 
-// skipLost adds a Gap for the missing events behind p.Next, if they did not expire but were lost to disk damage.
+// skipLost adds a Gap for the missing events after p.Next, if they did not expire but were lost to disk damage.
 func (r Reader) skipLost(f *Feed, p *Page) (err error) {
 	last := f.Last.Number
 	for k := range r.R.Scan(key(eventPrefix, f.Login, p.Next.Number+1), key(eventPrefix, f.Login, last+1), &err) {
@@ -71,7 +72,7 @@ func (r Reader) skipLost(f *Feed, p *Page) (err error) {
 	return nil
 }
 
-// decodeEvent makes a gap of a row that is damaged: those behind it are to be read.
+// decodeEvent decodes an event record. It turns a corrupt record into a Gap, so that later events stay readable.
 func decodeEvent(value []byte, number uint64) (e Event) {
 	if kv.Decode(value, &e) != nil {
 		e = Event{Kind: Gap, State: GapDropped, Count: 1}
@@ -80,7 +81,7 @@ func decodeEvent(value []byte, number uint64) (e Event) {
 	return e
 }
 
-// eventByNumber reads the event of a number. mail.NotFound: it is not kept.
+// eventByNumber returns the event with the given number, or mail.NotFound if it is not retained.
 func (r Reader) eventByNumber(f *Feed, number uint64) (Event, error) {
 	value, err := r.R.Get(key(eventPrefix, f.Login, number))
 	if err == nil && (value == nil || number <= f.Dropped.Number) {
@@ -96,7 +97,7 @@ func errExpired(login mail.Login) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("that event of account %s has expired", login))
 }
 
-// Event reads one. mail.NotFound: it is not kept.
+// Event returns the event at p, or mail.NotFound if it is not retained.
 func (r Reader) Event(f *Feed, p Position) (Event, error) {
 	e, err := r.eventByNumber(f, p.Number)
 	if err == nil && e.Position != p {
@@ -105,7 +106,8 @@ func (r Reader) Event(f *Feed, p Position) (Event, error) {
 	return e, err
 }
 
-// seek says where in a feed somebody goes on who was at a place, and what he must know if that is elsewhere.
+// seek returns the position from which a client at p continues. If p is not in the feed, it also returns a Gap
+// event with the reason.
 func (r Reader) seek(f *Feed, p Position) (from Position, gap []Event, err error) {
 	gapAt := func(from Position, reason string, count uint64) (Position, []Event, error) {
 		from.Gap = true
@@ -118,21 +120,22 @@ func (r Reader) seek(f *Feed, p Position) (from Position, gap []Event, err error
 		return gapAt(f.Dropped, GapDropped, f.Dropped.Number-p.Number)
 	case p.Number > f.Dropped.Number && p.Number <= f.Last.Number:
 		e, err := r.eventByNumber(f, p.Number)
-		if mail.KindOf(err) == mail.NotFound { // dropped since f was read: so Read finds nothing, and the next one a newer feed
+		if mail.KindOf(err) == mail.NotFound { // dropped after f was read; the next Read reports the gap
 			return p, nil, nil
 		}
 		if err != nil || e.At == p.At || e.At == 0 {
 			return p, nil, err
 		}
 	}
-	// He has read what these rows never had. Of theirs he knows those that are not later than his place.
+	// The client has read events that a restore has undone. Continue after the last event that is not later than
+	// p.At, since the client has seen all of those.
 	from = f.Dropped
 	sort.Search(int(f.Len()), func(i int) bool {
 		e, aerr := r.eventByNumber(f, f.Dropped.Number+1+uint64(i))
 		if aerr != nil && mail.KindOf(aerr) != mail.NotFound {
 			err = aerr
 		}
-		later := aerr != nil || e.At == 0 || e.At > p.At // in doubt he gets it twice
+		later := aerr != nil || e.At == 0 || e.At > p.At // if in doubt, deliver the event again
 		if !later {
 			from = e.Position
 		}
@@ -144,7 +147,7 @@ func (r Reader) seek(f *Feed, p Position) (from Position, gap []Event, err error
 	return gapAt(from, GapRestored, 0)
 }
 
-// TailPosition is the place in front of so many of the latest events; 0: in front of all that are kept.
+// TailPosition returns the position before the latest n events, or before all retained events if n is 0.
 func (r Reader) TailPosition(f *Feed, n int) (Position, error) {
 	if n <= 0 || uint64(n) >= f.Len() {
 		return f.Dropped, nil

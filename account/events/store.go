@@ -9,13 +9,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package. Numbers have eight bytes.
+// Key layout. Numbers take eight bytes.
 //
-//	evtA/                          All; there once a feed was switched on
+//	evtA/                          GlobalState; present once any feed has been enabled
 //	evtF/<login>                   Feed
 //	evtE/<login>\0<number>         Event
 //	evtH/<login>\0<hook>           Hook
-//	evtC/<login>\0<hook><slot>     Call; the slots are used in turn
+//	evtC/<login>\0<hook><slot>     Attempt; the slots form a ring buffer
 const (
 	globalKey     = "evtA/"
 	feedPrefix    = "evtF/"
@@ -34,13 +34,14 @@ func key(prefix string, login mail.Login, numbers ...uint64) []byte {
 	return k
 }
 
-// keyNumber is the last number of a key.
+// keyNumber returns the number at the end of a key.
 func keyNumber(k []byte) uint64 { return binary.BigEndian.Uint64(k[len(k)-8:]) }
 
-// Reader reads the rows. Errors are those of the disk, or mail.Broken for a row that does not decode.
+// Reader reads feeds, events and webhooks from the state store. Its methods return disk errors, or mail.Broken for
+// a record that cannot be decoded.
 type Reader struct{ R kv.Reader }
 
-// get reads a row into v, if it is there.
+// get decodes the record at k into v, if it exists. advice is appended to a decoding error.
 func (r Reader) get(k []byte, v any, advice string) (found bool, err error) {
 	value, err := r.R.Get(k)
 	if err != nil || value == nil {
@@ -52,22 +53,23 @@ func (r Reader) get(k []byte, v any, advice string) (found bool, err error) {
 	return true, nil
 }
 
-// isUndecodable reports an error about a row that is as wrong on all replicas.
+// isUndecodable reports whether err is about a record that is corrupt on all replicas, rather than about local disk
+// damage.
 func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// Command is a change that all replicas make.
+// Command is a change to feeds or webhooks that every replica applies.
 type Command interface {
 	Apply(tx kv.Tx, now mail.Time) (Result, error)
 }
 
-// Result is what a command tells who has proposed it.
+// Result is returned to the proposer of a Command.
 type Result struct {
-	Login mail.Login `cbor:"1,keyasint,omitempty"` // whose webhooks may have something to do
-	Hook  uint64     `cbor:"2,keyasint,omitempty"` // the number that Add has given
-	More  bool       `cbor:"3,keyasint,omitempty"` // Expire has left some
+	Login mail.Login `cbor:"1,keyasint,omitempty"` // account whose webhooks may have new work
+	Hook  uint64     `cbor:"2,keyasint,omitempty"` // the number that AddHook assigned
+	More  bool       `cbor:"3,keyasint,omitempty"` // Expire reached its limit
 }
 
-// audit leaves a line in the account's trail.
+// audit writes an audit record about an account or, if login is empty, about the global settings.
 func audit(tx kv.Tx, now mail.Time, login mail.Login, by, action, after string) error {
 	object := "account/" + string(login)
 	if login == "" {

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config is what the provider offers.
+// Config holds the provider's limits and price for mirrors.
 type Config struct {
 	MaxRetention time.Duration `key:"max_keep" default:"30d" reload:"yes" doc:"Maximum retention period that a customer can choose for mirror copies. Existing longer periods are not affected."`
 	MaxBytes     mail.Size     `key:"max_bytes" default:"10GiB" reload:"yes" doc:"Storage limit for the copies of one domain, separate from the account's quota. When it is reached, mail is accepted without a copy and counted as missed."`
@@ -18,13 +18,13 @@ type Config struct {
 	WorkFactor   int           `key:"work_factor" default:"16" reload:"yes" doc:"Work factor (scrypt) for new mirror passwords. 16 uses 64 MiB and a few tenths of a second, and each increment doubles both. A node checks one password at a time."`
 }
 
-// Bounds of Config.WorkFactor.
+// Valid range of Config.WorkFactor.
 const (
 	minWorkFactor = 10
 	maxWorkFactor = 20
 )
 
-// Check implements the check of a section.
+// Check reports all invalid settings.
 func (c Config) Check() error {
 	var errs []error
 	if c.MaxRetention < catalog.FreeRetention || c.MaxRetention > catalog.MaxRetention {

@@ -13,14 +13,15 @@ import (
 	"bsmtpd/spool"
 )
 
-// copyTimeout is for all copies of a message, and at most half of what is left for it: one for hundreds of
-// mirrors is better taken without some of its copies than kept waiting.
+// copyTimeout limits the time for all copies of one message. They also get at most half of the caller's remaining
+// time. A message for hundreds of mirrors is accepted without some copies rather than delayed.
 const copyTimeout = time.Minute
 
-// StageCopies encrypts a message for those of its recipients' domains that have a mirror, and stages that. The
-// command that keeps the message keeps them. What goes to a quarantine is copied when it leaves there: see Release.
+// StageCopies encrypts a message for each recipient domain that has a mirror, and stages the copies. The command
+// that stores the message also commits them. Quarantined mail is copied on release instead; see StageForRelease.
 //
-// It never fails: a copy that cannot be made has no Body. text must be an io.ReaderAt, and is left as it is.
+// StageCopies never fails: a copy that cannot be made has no Body. data must implement io.ReaderAt, and its read
+// position does not change.
 func (s *Service) StageCopies(ctx context.Context, cmd spool.EnqueueFiltered, data io.Reader) []catalog.StagedCopy {
 	if !s.Cluster.HasMirrors() {
 		return nil
@@ -35,7 +36,8 @@ func (s *Service) StageCopies(ctx context.Context, cmd spool.EnqueueFiltered, da
 	})
 }
 
-// StageForRelease is Copies for a message that is about to leave a quarantine for some targets. own is as spool.EnqueueFiltered.Copies.
+// StageForRelease is like StageCopies, for a quarantined message that is about to be released to targets. headers
+// corresponds to spool.EnqueueFiltered.Copies.
 func (s *Service) StageForRelease(ctx context.Context, item spool.Item, targets []spool.Target, headers []spool.Copy) []catalog.StagedCopy {
 	if !s.Cluster.HasMirrors() {
 		return nil
@@ -48,9 +50,9 @@ func (s *Service) StageForRelease(ctx context.Context, item spool.Item, targets 
 	return s.stageAll(ctx, cmd, func() (io.ReadCloser, error) { return s.Cluster.Spool().OpenBody(msg.Body) })
 }
 
-// StageForLegacyRelease is Release for a cluster below protocol version 14, whose release commands carry no copies. Call
-// done after the release, with the ID that the message has now. It stores the copies if the message has left the
-// quarantine, and reports whether the cluster has answered.
+// StageForLegacyRelease is like StageForRelease, for a cluster below protocol version 14, whose release commands
+// carry no copies. Call done after the release, with the message's new ID. It stores the copies if the message has
+// left the quarantine, and reports whether that command succeeded.
 func (s *Service) StageForLegacyRelease(ctx context.Context, item spool.Item, targets []spool.Target, headers []spool.Copy) (done func(id mail.ID) bool) {
 	before, _, _ := s.Cluster.Spool().Message(item.Queue, item.ID)
 	staged := s.StageForRelease(ctx, item, targets, headers)
@@ -59,7 +61,7 @@ func (s *Service) StageForLegacyRelease(ctx context.Context, item spool.Item, ta
 			return true
 		}
 		if after, found, _ := s.Cluster.Spool().Message(item.Queue, item.ID); found && len(after.To) == len(before.To) {
-			id = 0 // it was refused
+			id = 0 // the release was rejected
 		}
 		err := command.Do(context.WithoutCancel(ctx), s.Cluster, catalog.StoreCopies{MessageID: id, Copies: staged})
 		if err != nil && id != 0 {
@@ -102,7 +104,7 @@ func (s *Service) stageAll(ctx context.Context, cmd spool.EnqueueFiltered, open 
 	return staged
 }
 
-// groupByDomain puts recipients of one domain together.
+// groupByDomain groups recipients by domain, in order of first appearance.
 func groupByDomain(recipients []mail.Recipient) (groups [][]mail.Recipient) {
 	for _, r := range recipients {
 		i := slices.IndexFunc(groups, func(g []mail.Recipient) bool { return g[0].Address.Domain() == r.Address.Domain() })
@@ -114,21 +116,21 @@ func groupByDomain(recipients []mail.Recipient) (groups [][]mail.Recipient) {
 	return groups
 }
 
-// stageOne makes one, and names the result as the metric does.
+// stageOne encrypts and stages one copy. It also returns the result label for the metric.
 func (s *Service) stageOne(ctx context.Context, m *catalog.Mirror, meta *catalog.Metadata, open func() (io.ReadCloser, error)) (catalog.StagedCopy, string) {
 	c := catalog.StagedCopy{Ref: m.Ref(), Domain: m.Domain, Retention: m.Retention, Expires: s.Cluster.Now().Add(m.Retention), MaxBytes: int64(s.cfg.Load().MaxBytes)}
 	secret, ok := s.secrets.get(m.Key.ID)
 	if !ok {
-		return c, "no-key" // Warnings tell of it
+		return c, "no-key" // reported by Warnings
 	}
 	if state, err := s.Catalog().State(c.Ref); err == nil && !state.HasCapacity(meta.Size, c.MaxBytes) {
 		return c, "no-room"
 	}
 	if ctx.Err() != nil {
-		return c, "failed" // the one before has told why
+		return c, "failed" // the previous copy has logged the cause
 	}
 	secret = secret.advanceTo(catalog.ExpiryHour(c.Expires))
-	c.Hour = secret.Hour // a later one, where a clock was ahead
+	c.Hour = secret.Hour // later than requested if a clock was ahead
 	data, err := open()
 	if err == nil {
 		defer data.Close()

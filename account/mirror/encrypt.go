@@ -18,21 +18,21 @@ import (
 	"bsmtpd/account/mirror/catalog"
 )
 
-// A copy is a file of age (https://age-encryption.org/v1) of
+// A mirror copy is an age file (https://age-encryption.org/v1) with this plaintext:
 //
-//	4 bytes  the length of a catalog.Metadata, big-endian
-//	         that head, the text, and zeros up to the next size class
+//	4 bytes  length of the encoded catalog.Metadata, big-endian
+//	rest     the metadata, the message data, and zeros up to the next size class
 //
-// Its one stanza is age's for the X25519 key of the mirror, with a body that is encrypted once more, by the
-// secret of the hour in which it ends.
+// Its only stanza is an age X25519 stanza for the mirror's public key. The stanza's body is encrypted a second
+// time, with the secret of the copy's expiry hour.
 
 const (
 	stanzaType       = "bsmtpd-hour"
-	maxMetadataBytes = 4 << 20 // bytes: no command of the log has a larger envelope
+	maxMetadataBytes = 4 << 20 // no Raft command has a larger envelope
 	minPaddedSize    = 2 << 10
 )
 
-// paddedSize is the size to which a copy is filled up: there are eight from one power of two to the next.
+// paddedSize rounds size up to its size class. There are eight classes between consecutive powers of two.
 func paddedSize(size int64) int64 {
 	step := int64(1) << max(0, bits.Len64(uint64(size))-4)
 	return max(minPaddedSize, (size+step-1)/step*step)
@@ -40,12 +40,12 @@ func paddedSize(size int64) int64 {
 
 var errWrongPassword = errors.New("wrong password")
 
-// saltedPassphrase is what wraps a private key.
+// saltedPassphrase returns the passphrase that encrypts a mirror's private key.
 func saltedPassphrase(password string, secret *keySecret) string {
 	return hex.EncodeToString(secret.Salt[:]) + password
 }
 
-// generateKey makes a pair of keys.
+// generateKey generates an X25519 key pair and encrypts the private key with the salted password.
 func generateKey(password string, secret *keySecret, workFactor int) (catalog.Key, error) {
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -64,7 +64,7 @@ func generateKey(password string, secret *keySecret, workFactor int) (catalog.Ke
 	return catalog.Key{ID: secret.ID, Public: identity.Recipient().String(), Wrapped: wrapped}, err
 }
 
-// unwrapKey gives the private half, or errWrongPassword.
+// unwrapKey decrypts the private key. It returns errWrongPassword if the password or salt is wrong.
 func unwrapKey(key *catalog.Key, password string, secret *keySecret) (*age.X25519Identity, error) {
 	scryptIdentity, err := age.NewScryptIdentity(saltedPassphrase(password, secret))
 	if err != nil {
@@ -85,14 +85,15 @@ func unwrapKey(key *catalog.Key, password string, secret *keySecret) (*age.X2551
 	return age.ParseX25519Identity(string(data))
 }
 
-// hourlyKey is a half of a mirror's key together with the secret of an hour.
+// hourlyKey is an age recipient or identity that combines a mirror's public or private key with one hour's secret.
 type hourlyKey struct {
 	public  *age.X25519Recipient
 	private *age.X25519Identity
 	secret  [32]byte
 }
 
-// newCipher is for one stanza. Its argument is a share that age has drawn for it, so the nonce can be zero.
+// newCipher returns the cipher and nonce for one stanza. The key is derived from the stanza's ephemeral share and
+// so is used only once, which makes a zero nonce safe.
 func (h *hourlyKey) newCipher(s *age.Stanza) (cipher.AEAD, []byte, error) {
 	if len(s.Args) != 1 {
 		return nil, nil, age.ErrIncorrectIdentity
@@ -134,7 +135,8 @@ func (h *hourlyKey) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	return h.private.Unwrap([]*age.Stanza{{Type: "X25519", Args: stanzas[0].Args, Body: inner}})
 }
 
-// seal gives a copy for the hour of p, and encrypts while that is read. text has head.Size bytes.
+// seal returns a reader that encrypts a copy for the hour secret.Hour as it is read. data must have meta.Size
+// bytes.
 func seal(public string, secret *keySecret, meta *catalog.Metadata, data io.Reader) (io.Reader, error) {
 	recipient, err := age.ParseX25519Recipient(public)
 	if err != nil {
@@ -147,8 +149,8 @@ func seal(public string, secret *keySecret, meta *catalog.Metadata, data io.Read
 	return age.EncryptReader(plaintext, &hourlyKey{public: recipient, secret: secret.Chain})
 }
 
-// unseal opens a copy of the hour of p. No byte of the text is given before it is known to be as it was
-// written, and one that is cut short ends with an error.
+// unseal decrypts a copy that was sealed for the hour secret.Hour. data yields only authenticated bytes, and ends
+// with an error if the message is truncated.
 func unseal(identity *age.X25519Identity, secret *keySecret, sealed io.Reader) (meta catalog.Metadata, data io.Reader, err error) {
 	r, err := age.Decrypt(sealed, &hourlyKey{private: identity, secret: secret.Chain})
 	if err != nil {
@@ -171,13 +173,13 @@ func unseal(identity *age.X25519Identity, secret *keySecret, sealed io.Reader) (
 	return meta, &exactReader{r, meta.Size}, nil
 }
 
-// exactReader reads so many bytes, and fails where there are less.
+// exactReader reads a fixed number of bytes from r. It returns errTruncated if r ends early.
 type exactReader struct {
 	r         io.Reader
 	remaining int64
 }
 
-// errTruncated is not io.ErrUnexpectedEOF, which age takes for the end.
+// errTruncated is distinct from io.ErrUnexpectedEOF, which age treats as the normal end of its input.
 var errTruncated = errors.New("message data is truncated")
 
 func (e *exactReader) Read(buf []byte) (int, error) {
@@ -191,6 +193,7 @@ func (e *exactReader) Read(buf []byte) (int, error) {
 	return n, err
 }
 
+// zeroReader yields an endless stream of zero bytes.
 type zeroReader struct{}
 
 func (zeroReader) Read(buf []byte) (int, error) {

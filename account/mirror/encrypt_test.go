@@ -70,7 +70,7 @@ func TestACopyIsItsMessageOrAnError(t *testing.T) {
 		} else {
 			b[offset] ^= 1
 		}
-		if _, got, err := unsealBytes(identity, &secret, b); err == nil && !bytes.Equal(got, data) { // the padding may be hit
+		if _, got, err := unsealBytes(identity, &secret, b); err == nil && !bytes.Equal(got, data) { // damage to the padding may go unnoticed
 			t.Fatalf("damage at %d gave %d bytes of %d as if they were all", offset, len(got), size)
 		}
 	})

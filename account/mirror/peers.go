@@ -14,26 +14,26 @@ import (
 	"bsmtpd/mail"
 )
 
-// Parts go from node to node by a call, for what goes by the log is in every backup.
+// Nodes exchange key secrets by RPC, because anything in the Raft log ends up in every backup.
 
-// RPCPattern is that call, as a pattern of http.ServeMux.
+// RPCPattern is the http.ServeMux pattern of the RPC that exchanges key secrets.
 const RPCPattern = http.MethodPost + " " + rpcPath
 
 const (
 	rpcPath       = "/v1/mirror/keys"
 	rpcTimeout    = 3 * time.Second
-	maxRPCSecrets = 10_000  // in one
-	maxRPCBytes   = 4 << 20 // of it, and of its answer
+	maxRPCSecrets = 10_000  // per request
+	maxRPCBytes   = 4 << 20 // per request and per response
 )
 
-// peerMessage is a call, and its answer.
+// peerMessage is the request and the response of the RPC.
 type peerMessage struct {
-	Secrets []byte          `json:"give,omitempty"` // parts
+	Secrets []byte          `json:"give,omitempty"` // key secrets, encoded by appendSecret
 	Want    []catalog.KeyID `json:"want,omitempty"`
-	Barrier bool            `json:"look,omitempty"` // answer when the rows are up to date
+	Barrier bool            `json:"look,omitempty"` // respond only once the local state is up to date
 }
 
-// ServeHTTP answers Call. Only members reach it.
+// ServeHTTP handles RPCPattern. Only cluster members can reach it.
 func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var in, out peerMessage
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxRPCBytes)).Decode(&in); err != nil {
@@ -63,7 +63,8 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(out)
 }
 
-// storeSecrets keeps parts that are new here, or have hours that a clock which was ahead has destroyed here.
+// storeSecrets stores the secrets that this node lacks. It also restores hours that this node destroyed too early
+// because its clock was ahead.
 func (s *Service) storeSecrets(received []keySecret) error {
 	if len(received) == 0 {
 		return nil
@@ -107,13 +108,14 @@ func (s *Service) callPeer(ctx context.Context, node string, in peerMessage) ([]
 	return received, nil
 }
 
-// peerResult is what another node has said.
+// peerResult is one peer's response to the RPC.
 type peerResult struct {
 	secrets []keySecret
 	err     error
 }
 
-// callPeers calls the other nodes at once, and gives their answers as they come.
+// callPeers sends a request to all other nodes concurrently. results receives one value per node, in order of
+// arrival.
 func (s *Service) callPeers(ctx context.Context, in peerMessage) (results <-chan peerResult, nodes int) {
 	if s.Cluster.Client() == nil {
 		return nil, 0
@@ -129,8 +131,8 @@ func (s *Service) callPeers(ctx context.Context, in peerMessage) (results <-chan
 	return ch, len(peers)
 }
 
-// replicateSecret gives a new part to all nodes that answer, which must be most of them. The others ask for it when
-// they meet its row.
+// replicateSecret sends a new secret to all other nodes. It fails unless a majority of the cluster then has it. The
+// remaining nodes fetch it when they see the mirror's record.
 func (s *Service) replicateSecret(ctx context.Context, secret keySecret) error {
 	results, peers := s.callPeers(ctx, peerMessage{Secrets: appendSecret(nil, &secret)})
 	var errs []error
@@ -146,8 +148,8 @@ func (s *Service) replicateSecret(ctx context.Context, secret keySecret) error {
 	return nil
 }
 
-// syncPeers waits a moment until the other nodes have a change in their rows: mail that is sent after it was
-// confirmed is to be copied wherever it arrives.
+// syncPeers waits up to rpcTimeout for the other nodes to apply the latest change. Mail sent after the change is
+// confirmed should be copied on whichever node it arrives.
 func (s *Service) syncPeers(ctx context.Context) {
 	results, peers := s.callPeers(ctx, peerMessage{Barrier: true})
 	for range peers {
@@ -155,7 +157,7 @@ func (s *Service) syncPeers(ctx context.Context) {
 	}
 }
 
-// fetchSecrets asks the other nodes for parts, until it has all or each has answered.
+// fetchSecrets requests secrets from the other nodes, until one returns all of them or every node has responded.
 func (s *Service) fetchSecrets(ctx context.Context, want []catalog.KeyID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -15,32 +15,34 @@ import (
 	"bsmtpd/mail"
 )
 
-// Each node brings its own parts into line with the rows and with its clock. It needs no leader for that:
-// nobody can keep an hour's key alive by keeping the cluster from deciding.
+// Each node reconciles its own key secrets with the replicated state and its clock. This needs no leader, so an
+// attacker cannot preserve an hourly key by denying the cluster a quorum.
 
 const (
 	reconcileInterval = time.Minute
-	startupTimeout    = 2 * time.Second // a start waits so long for parts of other nodes
+	startupTimeout    = 2 * time.Second // how long startup waits for secrets from other nodes
 
-	// orphanGracePeriod after a part that no row names was first seen, no command can name it any more.
+	// orphanGracePeriod is how long a secret that no record refers to is kept. After that, no command in flight can
+	// still refer to it.
 	orphanGracePeriod = time.Hour
 
-	// unconfirmedWarningDelay after a key was doomed, the operator hears of nodes that have not confirmed.
+	// unconfirmedWarningDelay is the time after a key's revocation before the operator is warned about nodes that
+	// have not confirmed its destruction.
 	unconfirmedWarningDelay = time.Minute
 )
 
-// reconcilerState is what one look leaves to the next.
+// reconcilerState is the state kept between reconciliation passes.
 type reconcilerState struct {
-	orphans map[catalog.KeyID]mail.Time // since when
-	pending bool                        // something is to be done again
+	orphans map[catalog.KeyID]mail.Time // when each unreferenced secret was first seen
+	pending bool                        // another pass is needed
 
-	// Nothing else can have changed while these are the same.
+	// The inputs of the last pass. While they are unchanged, there is no new work.
 	version uint64
 	hour    catalog.Hour
 	secrets *map[catalog.KeyID]keySecret
 }
 
-// Wake says that a mirror was changed. It does not block.
+// Wake signals that a mirror has changed. It does not block.
 func (s *Service) Wake() {
 	select {
 	case s.wake <- struct{}{}:
@@ -48,15 +50,16 @@ func (s *Service) Wake() {
 	}
 }
 
-// ReconcileAtStartup destroys what was doomed or has ended while the node was away. It is called before the node serves,
-// when its rows are up to date.
+// ReconcileAtStartup destroys the keys that were revoked or expired while the node was down. It is called once the
+// node's state is up to date, before the node starts serving.
 func (s *Service) ReconcileAtStartup(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, startupTimeout)
 	defer cancel()
 	s.reconcile(ctx)
 }
 
-// Run looks after the parts, and sends what was asked for, until ctx ends. begun is closed after Begin.
+// Run reconciles key secrets and runs resend jobs until ctx is done. The caller closes started after
+// ReconcileAtStartup.
 func (s *Service) Run(ctx context.Context, started <-chan struct{}) error {
 	if !s.awaitStartup(ctx, started) {
 		return nil
@@ -91,7 +94,8 @@ func (s *Service) Run(ctx context.Context, started <-chan struct{}) error {
 	}
 }
 
-// awaitStartup destroys the hours that are over while a node waits for a majority, which may never come.
+// awaitStartup waits until started is closed, and returns false if ctx is done first. Meanwhile it destroys expired
+// hourly keys, because the node may never reach a quorum.
 func (s *Service) awaitStartup(ctx context.Context, started <-chan struct{}) bool {
 	t := time.NewTicker(reconcileInterval)
 	defer t.Stop()
@@ -115,7 +119,7 @@ func (s *Service) awaitStartup(ctx context.Context, started <-chan struct{}) boo
 	}
 }
 
-// Warnings are what an operator has to know.
+// Warnings returns the mirror problems that need an operator's attention.
 func (s *Service) Warnings() (warnings []string) {
 	if w := s.warnings.Load(); w != nil {
 		warnings = slices.Clone(*w)
@@ -138,11 +142,11 @@ func (s *Service) reconcile(ctx context.Context) {
 	for m := range s.Catalog().RetainedMirrors(&readErr) {
 		live[m.Key.ID] = m.Domain
 	}
-	revoked := slices.Collect(s.Catalog().RevokedKeys("", &readErr)) // behind the living: one that ends between is in both
+	revoked := slices.Collect(s.Catalog().RevokedKeys("", &readErr)) // read last, so that a key revoked meanwhile is in both sets
 	for _, key := range revoked {
 		delete(live, key.Ref.Key)
 	}
-	if readErr != nil { // its key must not be taken for a stray
+	if readErr != nil { // an unreadable mirror's key must not be deleted as an orphan
 		appliedTime = 0
 	}
 	var warnings []string
@@ -163,8 +167,8 @@ func (s *Service) reconcile(ctx context.Context) {
 	state.pending = len(warnings)+len(revoked)+len(state.orphans) > 0
 }
 
-// destroySecrets drops the parts of doomed keys and strays, and the hours that are over. The rows are those of
-// a time.
+// destroySecrets deletes the secrets of revoked and orphaned keys, and advances the others past the expired hours.
+// live and revoked must reflect the state as of appliedTime or later.
 func (s *Service) destroySecrets(live map[catalog.KeyID]mail.Domain, revoked []catalog.RevokedKey, appliedTime mail.Time) error {
 	state, now := &s.reconciler, s.Cluster.Now()
 	orphans := map[catalog.KeyID]mail.Time{}
@@ -188,7 +192,8 @@ func (s *Service) destroySecrets(live map[catalog.KeyID]mail.Domain, revoked []c
 	})
 }
 
-// confirmDestroyed tells the others what is gone here. What they do not hear is told at the next look.
+// confirmDestroyed records in the cluster that this node has destroyed the revoked keys. After a failure, the next
+// pass retries.
 func (s *Service) confirmDestroyed(ctx context.Context, revoked []catalog.RevokedKey) {
 	var keys []catalog.KeyRef
 	for _, key := range revoked {
@@ -206,7 +211,8 @@ func (s *Service) confirmDestroyed(ctx context.Context, revoked []catalog.Revoke
 	}
 }
 
-// fetchMissing asks for the parts that this node lacks, and names the domains for which it has got none.
+// fetchMissing requests the secrets that this node lacks or has advanced too far. It returns the domains whose
+// secret is still missing.
 func (s *Service) fetchMissing(ctx context.Context, live map[catalog.KeyID]mail.Domain) (missing []mail.Domain, err error) {
 	var want []catalog.KeyID
 	for id := range live {
@@ -225,7 +231,7 @@ func (s *Service) fetchMissing(ctx context.Context, live map[catalog.KeyID]mail.
 	return missing, err
 }
 
-// unconfirmedWarnings tells of each node that has not confirmed for a while.
+// unconfirmedWarnings returns a warning for each other node that is late in confirming the destruction of a key.
 func (s *Service) unconfirmedWarnings(revoked []catalog.RevokedKey) (warnings []string) {
 	nodes, domainsByNode := s.Nodes(), map[string][]mail.Domain{}
 	for _, key := range revoked {
@@ -233,7 +239,7 @@ func (s *Service) unconfirmedWarnings(revoked []catalog.RevokedKey) (warnings []
 			continue
 		}
 		for _, node := range key.UnconfirmedNodes(nodes) {
-			if node != s.Node { // it has just tried to say so
+			if node != s.Node { // this node has just tried to confirm
 				domainsByNode[node] = append(domainsByNode[node], key.Domain)
 			}
 		}
@@ -244,7 +250,7 @@ func (s *Service) unconfirmedWarnings(revoked []catalog.RevokedKey) (warnings []
 	return warnings
 }
 
-// describeMirrors names some.
+// describeMirrors names the mirrors of up to three domains, and counts the rest, for a warning.
 func describeMirrors(domains []mail.Domain) string {
 	const maxNames = 3
 	slices.Sort(domains)
@@ -263,7 +269,7 @@ func describeMirrors(domains []mail.Domain) string {
 	}
 }
 
-// Expire removes copies whose time is over or whose key is doomed. Whoever keeps house calls it.
+// Expire deletes the copies that have expired or whose key is revoked. It is called during housekeeping.
 func (s *Service) Expire(ctx context.Context) error {
 	for s.Cluster.CheckMirrorSupport() == nil {
 		c, err := s.Catalog().NextExpire(s.Cluster.Now(), s.Nodes())

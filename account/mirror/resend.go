@@ -13,10 +13,10 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// maxJobs are at work on one node.
+// maxJobs limits the concurrent resend jobs on one node.
 const maxJobs = 32
 
-// PreviewResend says what Send would do. It needs no password, for it opens nothing.
+// PreviewResend returns the counts that Resend would return. It decrypts nothing, so it needs no password.
 func (s *Service) PreviewResend(ctx context.Context, m *catalog.Mirror, req catalog.ResendRequest) (catalog.DecisionCounts, error) {
 	if _, err := s.secretFor(m); err != nil {
 		return catalog.DecisionCounts{}, err
@@ -34,8 +34,9 @@ func (s *Service) secretFor(m *catalog.Mirror) (keySecret, error) {
 	return secret, nil
 }
 
-// Resend begins to queue the mail of a period again, and says how much that is. It goes on when the caller has
-// left; the mirror's catalog.State tells how far it is. A wrong password is an error of Kind Invalid.
+// Resend starts a background job that queues the mail of a period again, and returns the number of copies for each
+// decision. The job outlives ctx and reports its progress in the mirror's catalog.State. A wrong password is a
+// mail.Invalid error.
 func (s *Service) Resend(ctx context.Context, m *catalog.Mirror, req catalog.ResendRequest, password, by string) (counts catalog.DecisionCounts, err error) {
 	secret, err := s.secretFor(m)
 	if err != nil {
@@ -66,7 +67,7 @@ func (s *Service) Resend(ctx context.Context, m *catalog.Mirror, req catalog.Res
 	if err != nil {
 		return counts, err
 	}
-	// An earlier one ends here, so that the rows which are read next say all that it has sent.
+	// Supersede any earlier job first, so that plan sees everything that job has resent.
 	j.status = catalog.ResendStatus{JobID: s.randomID(), Since: req.Since, Until: req.Until}
 	if err := command.Do(ctx, s.Cluster, catalog.ReportResend{Ref: m.Ref(), Domain: m.Domain, Status: j.status, By: by}); err != nil {
 		return counts, err
@@ -78,11 +79,11 @@ func (s *Service) Resend(ctx context.Context, m *catalog.Mirror, req catalog.Res
 	if err := j.report(ctx); err != nil {
 		return counts, err
 	}
-	s.jobs <- j // there is room for all that are busy
+	s.jobs <- j // never blocks: jobs has capacity for every slot
 	return counts, nil
 }
 
-// plan chooses the copies, and finds what an earlier job has left in the queue.
+// plan selects the copies to resend, and finds the messages that earlier jobs have left in the queue.
 func (j *resendJob) plan(ctx context.Context) (counts catalog.DecisionCounts, err error) {
 	now := j.Cluster.Now()
 	for c := range j.Catalog().Copies(j.mirror.Ref(), &err) {
@@ -123,7 +124,7 @@ func (j *resendJob) messageHistory(c *catalog.Copy) (hist catalog.MessageHistory
 	return hist, err
 }
 
-// historyEvents are those of a message. Where the history is damaged, it knows none.
+// historyEvents returns the history of a message. It treats corrupt history records as absent.
 func (j *resendJob) historyEvents(id mail.ID) (events []history.Event, err error) {
 	entries, err := j.Cluster.History().Lookup(history.AttemptID{ID: id}, j.mirror.Login)
 	if err != nil && !isBroken(err) {
@@ -135,7 +136,7 @@ func (j *resendJob) historyEvents(id mail.ID) (events []history.Event, err error
 	return events, nil
 }
 
-// isQueued reports whether a message waits for the customer's server.
+// isQueued reports whether a message is in the account's push queue. It returns true after a read error.
 func (j *resendJob) isQueued(id mail.ID) bool {
 	_, found, err := j.Cluster.Spool().Message(spool.AccountQueue(j.mirror.Login), id)
 	return found || err != nil

@@ -17,21 +17,21 @@ import (
 	"bsmtpd/spool"
 )
 
-// A day's mail may be more than an account's quota, and a full account refuses new mail. So a job fills half
-// of the room that there is, and goes on as its messages leave.
+// A day's mail may exceed the account's quota, and a full account rejects new mail. A job therefore uses only half
+// of the free quota, and continues as its messages are delivered.
 
 const (
-	maxQueued          = 1000 // messages of a mirror that wait at a time
+	maxQueued          = 1000 // resent messages of one mirror in the queue at a time
 	quotaPollInterval  = 200 * time.Millisecond
 	heartbeatInterval  = catalog.HeartbeatTimeout / 3
-	triggerInterval    = 5 * time.Minute          // the queue is tried, while a job waits for it
-	stallTimeout       = time.Hour                // nothing has left: the private key does not stay in memory for that
-	retryInterval      = time.Second              // where the cluster has not answered,
-	retryTimeout       = catalog.HeartbeatTimeout // so long
-	finalReportTimeout = 2 * time.Second          // of a job whose node stops
+	triggerInterval    = 5 * time.Minute          // minimum time between delivery triggers
+	stallTimeout       = time.Hour                // give up without progress, so that the private key leaves memory
+	retryInterval      = time.Second              // between retries after a temporary cluster error
+	retryTimeout       = catalog.HeartbeatTimeout // total time for those retries
+	finalReportTimeout = 2 * time.Second          // for a job's last report, even during shutdown
 )
 
-// resendJob is one catalog.ResendStatus.
+// resendJob carries out one resend request. Its progress is stored as a catalog.ResendStatus.
 type resendJob struct {
 	*Service
 	mirror   *catalog.Mirror
@@ -41,17 +41,18 @@ type resendJob struct {
 
 	todo        []catalog.Copy
 	queued      queuedSet
-	seen        map[recipientKey]bool // a message that was released at the second try has two copies
+	seen        map[recipientKey]bool // already resent; a retried release can leave two copies of a message
 	lastReport  time.Time
 	lastTrigger time.Time
 }
 
+// recipientKey identifies one recipient of an original message.
 type recipientKey struct {
 	id mail.ID
 	to mail.Address
 }
 
-// queuedSet are messages from copies that have not left.
+// queuedSet tracks the resent messages that are still queued.
 type queuedSet struct {
 	sizes map[mail.ID]int64
 	bytes int64
@@ -64,7 +65,7 @@ func (q *queuedSet) add(id mail.ID, size int64) {
 	q.sizes[id], q.bytes = size, q.bytes+size
 }
 
-// prune drops those that are not there any more, and reports whether there were some.
+// prune removes the messages that have left the queue, and reports whether there were any.
 func (q *queuedSet) prune(isQueued func(mail.ID) bool) (pruned bool) {
 	for id, size := range q.sizes {
 		if !isQueued(id) {
@@ -80,7 +81,7 @@ var (
 	errTooLarge = errors.New("the message exceeds the account's quota")
 )
 
-// unreadableError is why a copy cannot be opened.
+// unreadableError marks a failure to read or decrypt a copy.
 type unreadableError struct{ error }
 
 func (j *resendJob) run(ctx context.Context) {
@@ -109,7 +110,7 @@ func (j *resendJob) run(ctx context.Context) {
 		reportCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalReportTimeout)
 		err := j.report(reportCtx)
 		if cancel(); !isTemporary(err) || time.Since(start) > retryTimeout || host.Sleep(ctx, retryInterval) != nil {
-			return // one that is not heard of counts as interrupted
+			return // a job without a final report counts as interrupted
 		}
 	}
 }
@@ -123,7 +124,7 @@ func (j *resendJob) report(ctx context.Context) error {
 	return command.Do(ctx, j.Cluster, catalog.ReportResend{Ref: j.mirror.Ref(), Domain: j.mirror.Domain, Status: j.status})
 }
 
-// heartbeat says now and then that the job goes on; an error: it is not to.
+// heartbeat reports once per heartbeatInterval that the job is alive. An error means that the job must stop.
 func (j *resendJob) heartbeat(ctx context.Context) error {
 	if s, err := j.Catalog().State(j.mirror.Ref()); err == nil && s.IsCurrentJob(j.status.JobID) && time.Since(j.lastReport) < heartbeatInterval {
 		return ctx.Err()
@@ -134,14 +135,14 @@ func (j *resendJob) heartbeat(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// resend queues one copy, or counts why not. An error ends the job.
+// resend queues one copy, or counts it as too large or unreadable. An error ends the job.
 func (j *resendJob) resend(ctx context.Context, c *catalog.Copy) error {
 	var failingSince time.Time
 	for {
 		err := j.tryResend(ctx, c)
 		unreadable := unreadableError{}
 		switch {
-		case err == nil, mail.KindOf(err) == mail.Exists: // by a try whose answer was lost
+		case err == nil, mail.KindOf(err) == mail.Exists: // Exists: an earlier attempt succeeded, but its reply was lost
 			j.triggerDelivery(ctx)
 			return nil
 		case errors.Is(err, errTooLarge), mail.KindOf(err) == mail.OverQuota:
@@ -200,7 +201,7 @@ func (j *resendJob) tryResend(ctx context.Context, c *catalog.Copy) error {
 	return nil
 }
 
-// errorTaggingReader tells a text that cannot be read from a cluster that does not take it.
+// errorTaggingReader wraps read errors in unreadableError, to distinguish them from cluster errors.
 type errorTaggingReader struct{ io.Reader }
 
 func (r errorTaggingReader) Read(buf []byte) (int, error) {
@@ -211,8 +212,9 @@ func (r errorTaggingReader) Read(buf []byte) (int, error) {
 	return n, err
 }
 
-// buildEnqueue is a copy as it is queued, where the domain's mail goes now. Its sender was answered long ago, and hears
-// nothing of it. It has no targets if all its recipients get it anyway.
+// buildEnqueue returns the command that queues a copy for the domain's current destination. It sets NOTIFY=NEVER,
+// because the sender has long had the outcome of the original. The command has no targets if the message is still
+// queued or already resent for every recipient.
 func (j *resendJob) buildEnqueue(c *catalog.Copy, meta *catalog.Metadata) (spool.EnqueueFiltered, error) {
 	login := j.mirror.Login
 	domain, err := j.Cluster.Directory().Domain(j.mirror.Domain)
@@ -224,7 +226,7 @@ func (j *resendJob) buildEnqueue(c *catalog.Copy, meta *catalog.Metadata) (spool
 	}
 	var waiting []spool.Recipient
 	for _, q := range []spool.QueueName{spool.AccountQueue(login), spool.MailboxQueue(login)} {
-		if m, found, _ := j.Cluster.Spool().Message(q, c.MessageID); found && !j.request.Force { // one that cannot be read waits for nobody
+		if m, found, _ := j.Cluster.Spool().Message(q, c.MessageID); found && !j.request.Force { // an unreadable message counts as not queued
 			waiting = append(waiting, m.To...)
 		}
 	}
@@ -244,8 +246,9 @@ func (j *resendJob) buildEnqueue(c *catalog.Copy, meta *catalog.Metadata) (spool
 	return spool.EnqueueFiltered{Enqueue: spool.Enqueue{Envelope: e, Targets: []spool.Target{target}, Size: meta.Size}, Copies: []spool.Copy{{PrependHeaders: meta.PrependHeaders, SkipBytes: meta.Skip}}}, nil
 }
 
-// waitForQuota returns when a message can be queued and leaves room for new mail. Only into an empty queue may it
-// take more than half: else a large one would never come.
+// waitForQuota waits until a message of the given size can be queued while leaving half of the available quota for
+// new mail. The message may take more only if the queue has no deliverable mail; otherwise a large message could
+// never be resent.
 func (j *resendJob) waitForQuota(ctx context.Context, q spool.QueueName, size int64) error {
 	for lastProgress := time.Now(); ; {
 		free, deliverable, err := j.quotaLeft()
@@ -273,13 +276,13 @@ func (j *resendJob) waitForQuota(ctx context.Context, q spool.QueueName, size in
 		if err := errors.Join(j.heartbeat(ctx), host.Sleep(ctx, min(quotaPollInterval+time.Since(lastProgress)/20, heartbeatInterval/4))); err != nil {
 			return err
 		}
-		if newFree, _, err := j.quotaLeft(); err == nil && newFree > free { // other mail has left
+		if newFree, _, err := j.quotaLeft(); err == nil && newFree > free { // other mail has left the account
 			lastProgress = time.Now()
 		}
 	}
 }
 
-// quotaLeft is what the account has free, and what its server may still take.
+// quotaLeft returns the account's free quota and the queued bytes that delivery may still free.
 func (j *resendJob) quotaLeft() (free, deliverable int64, err error) {
 	a, err := j.Cluster.Directory().Account(j.mirror.Login)
 	if err != nil {
@@ -299,7 +302,8 @@ func (j *resendJob) quotaLeft() (free, deliverable int64, err error) {
 	return j.Limits().QuotaOf(a) - used.Bytes, deliverable, err
 }
 
-// triggerDelivery has the queue tried: the server was away, so the next attempt may be 20 minutes off.
+// triggerDelivery makes the account's queue due. The customer's server has been down, so the next scheduled attempt
+// may be 20 minutes away.
 func (j *resendJob) triggerDelivery(ctx context.Context) {
 	if time.Since(j.lastTrigger) < triggerInterval {
 		return

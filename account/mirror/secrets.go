@@ -16,18 +16,19 @@ import (
 	"bsmtpd/host"
 )
 
-// keySecret is what belongs to a key outside the log.
+// keySecret is the part of a mirror's key material that is never written to the Raft log.
 //
-// Chain is the secret of Hour, and gives that of the next hour, but not that of the one before. So to step on
-// and forget is to destroy the keys of all hours that are over, and nodes need not agree on anything for it.
+// Chain is the secret for Hour. Hashing it gives the next hour's secret, but earlier ones cannot be derived.
+// Advancing the chain and erasing the old value therefore destroys the keys of all past hours, without any
+// coordination between nodes.
 type keySecret struct {
 	ID    catalog.KeyID
 	Hour  catalog.Hour
-	Salt  [32]byte // goes into the password: without it nobody can even guess
+	Salt  [32]byte // prepended to the password; guesses cannot be tested without it
 	Chain [32]byte
 }
 
-// advanceTo is p without the hours before one.
+// advanceTo returns k with its chain advanced to hour h. It returns k unchanged if k.Hour is not before h.
 func (k keySecret) advanceTo(h catalog.Hour) keySecret {
 	for ; k.Hour < h; k.Hour++ {
 		k.Chain = sha256.Sum256(k.Chain[:])
@@ -35,7 +36,7 @@ func (k keySecret) advanceTo(h catalog.Hour) keySecret {
 	return k
 }
 
-// A part on a disk, or between nodes: its fields, big-endian, and their CRC-32.
+// On disk and between nodes, a keySecret is encoded as its fields, big-endian, followed by their CRC-32.
 const (
 	secretBytes = 8 + 8 + 32 + 32 + 4
 	maxSecrets  = 1 << 20
@@ -48,7 +49,7 @@ func appendSecret(b []byte, secret *keySecret) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b[start:]))
 }
 
-// decodeSecrets gives those that are sound, and how many are not.
+// decodeSecrets returns the valid secrets in b and the number of corrupt ones.
 func decodeSecrets(b []byte) (valid []keySecret, damaged int) {
 	for record := range slices.Chunk(b, secretBytes) {
 		if len(record) < secretBytes || crc32.ChecksumIEEE(record[:secretBytes-4]) != binary.BigEndian.Uint32(record[secretBytes-4:]) {
@@ -60,19 +61,19 @@ func decodeSecrets(b []byte) (valid []keySecret, damaged int) {
 	return valid, damaged
 }
 
-// secretStore are those of this node, in one file that is replaced as a whole.
+// secretStore holds this node's key secrets in a single file, which is replaced on every change.
 type secretStore struct {
 	fs        host.FS
 	dir       string
-	byID      atomic.Pointer[map[catalog.KeyID]keySecret] // as on the disk; never changed
-	writeLock chan struct{}                               // 1 deep: holds a token while the file is written
+	byID      atomic.Pointer[map[catalog.KeyID]keySecret] // matches the file; each map is immutable
+	writeLock chan struct{}                               // capacity 1; holds a token during an update
 
-	loadErr error // why nobody knows what the file has; then it is left alone
+	loadErr error // why the file could not be read; if set, it is never overwritten
 }
 
 const (
 	secretsFile     = "keys"
-	secretsTempFile = secretsFile + ".tmp" // of host.WriteFile
+	secretsTempFile = secretsFile + ".tmp" // created by host.WriteFile
 )
 
 func openSecretStore(fsys host.FS, dir string) (s *secretStore, damaged int, err error) {
@@ -104,8 +105,8 @@ func (s *secretStore) get(id catalog.KeyID) (keySecret, bool) {
 	return secret, ok
 }
 
-// update lets somebody change the parts. When it returns without an error they are durable, and what was
-// there before is written over.
+// update calls fn to modify a copy of the secrets, and stores the result. If it returns nil, the new secrets are
+// durable and the old file has been overwritten with zeros.
 func (s *secretStore) update(fn func(secrets map[catalog.KeyID]keySecret)) error {
 	if s.loadErr != nil {
 		return s.loadErr
@@ -146,13 +147,13 @@ func (s *secretStore) write(b []byte) error {
 	switch {
 	case old == nil:
 		return err
-	case err != nil: // it may be the only one still
+	case err != nil: // do not wipe what may still be the only copy
 		return errors.Join(err, old.Close())
 	}
 	return wipe(old, size)
 }
 
-// openForWipe opens a file in order to wipe it; nil: it is not there.
+// openForWipe opens a file for overwriting and returns its size. The file is nil if it does not exist.
 func (s *secretStore) openForWipe(name string) (vfs.File, int64, error) {
 	info, err := s.fs.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -173,7 +174,7 @@ func wipe(f vfs.File, size int64) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// removeTempFile removes a file that never took the place of the other.
+// removeTempFile wipes and removes a temporary file left by an incomplete write.
 func (s *secretStore) removeTempFile() error {
 	name := s.fs.PathJoin(s.dir, secretsTempFile)
 	f, size, err := s.openForWipe(name)

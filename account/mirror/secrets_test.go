@@ -39,7 +39,7 @@ func TestDestroyedSecretsAreOverwritten(t *testing.T) {
 		t.Errorf("the old file has %x, %v", left, err)
 	}
 
-	// The process died before a new file had taken the place of this one.
+	// Simulate a crash before the temporary file was renamed.
 	must(t, os.WriteFile(filepath.Join(dir, secretsTempFile), appendSecret(nil, new(testSecret(3))), 0o600))
 	s = mustOpenStore(t, dir, 0)
 	if names, _ := os.ReadDir(dir); len(names) != 1 || len(*s.byID.Load()) != 1 || (*s.byID.Load())[2] != testSecret(2) {

@@ -1,9 +1,9 @@
-// Package mirror keeps an encrypted copy of the mail for domains that want it, and queues it again for who
-// has the password (MailMirror).
+// Package mirror implements MailMirror. It keeps encrypted copies of a domain's inbound mail and resends them when
+// given the mirror password. Its main type is [Service].
 //
-// Three things open a copy together: the password, the private key that stands wrapped in the rows
-// (account/mirror/catalog), and a part that is in no row, log or backup. Each node has that in a file (secrets.go), and
-// destroys it there (reconcile.go). See doc/design/mailbox.md.
+// Decrypting a copy requires the password, the wrapped private key in the replicated state
+// (account/mirror/catalog), and a key secret that is never in the state store, the Raft log or a backup. Each node
+// stores the key secrets in a file (secrets.go) and destroys them there (reconcile.go). See doc/design/mailbox.md.
 package mirror
 
 import (
@@ -33,32 +33,32 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Cluster is the replicated machine; cluster.Node is one.
+// Cluster is the Service's interface to the replicated state machine. cluster.Node implements it.
 type Cluster interface {
 	command.Proposer
 	Barrier(context.Context) error
-	CheckMirrorSupport() error // why not all nodes can
+	CheckMirrorSupport() error // fails unless all nodes support mirrors
 	StageMirrorCopy(ctx context.Context, data io.Reader, sizeHint int64) (spool.BodyID, error)
 	Resend(context.Context, catalog.MarkResent, spool.EnqueueFiltered, io.Reader) (spool.EnqueueResult, error)
 
 	Mirrors() catalog.Reader
-	HasMirrors() bool // it is asked for each message
+	HasMirrors() bool // called for every message
 	Spool() spool.Reader
 	History() history.Reader
 	Directory() directory.Reader
 	DirectoryVersion() uint64
 	Quota() quota.Reader
 	Now() mail.Time
-	AppliedTime() mail.Time // the time of the last entry that is in the rows
+	AppliedTime() mail.Time // time of the last applied log entry
 
-	PeerNames() []string  // nodes
-	Client() *http.Client // calls them; nil: this one is alone
+	PeerNames() []string  // names of the other nodes
+	Client() *http.Client // for RPCs to peers; nil on a standalone node
 }
 
-// Deps are what a Desk works with.
+// Deps holds the dependencies of a Service.
 type Deps struct {
 	Host    host.Host
-	Dir     string // of the parts
+	Dir     string // directory of the key secrets
 	Node    string
 	Cluster Cluster
 	Limits  func() directory.Limits
@@ -66,17 +66,17 @@ type Deps struct {
 	Metrics *metric.Registry
 }
 
-// Service does all of it on one node.
+// Service creates mirror copies, maintains their keys and resends mail. Each node has one.
 type Service struct {
 	Deps
 	cfg     atomic.Pointer[Config]
 	secrets *secretStore
 
-	rng        chan io.Reader  // 1 deep: whoever draws has it
-	hashSlot   chan struct{}   // 1 deep: a password is worked on
-	wake       chan struct{}   // 1 deep: the rows may ask for something
-	jobs       chan *resendJob // maxJobs deep
-	jobSlots   chan struct{}   // likewise: a job is there, waiting or at work
+	rng        chan io.Reader  // capacity 1; receiving the reader locks it
+	hashSlot   chan struct{}   // capacity 1; holds a token while a password is hashed
+	wake       chan struct{}   // capacity 1; requests a reconciliation pass
+	jobs       chan *resendJob // capacity maxJobs
+	jobSlots   chan struct{}   // capacity maxJobs; holds a token for each pending or running job
 	warnings   atomic.Pointer[[]string]
 	reconciler reconcilerState
 
@@ -84,7 +84,8 @@ type Service struct {
 	resent prometheus.Counter
 }
 
-// New reads the parts that this node has. If it cannot, Warnings say so: mail does not wait for its copies.
+// New returns a Service and loads this node's key secrets. A failure to load them is reported only through
+// Warnings, because mirrors must not block mail.
 func New(cfg Config, deps Deps) *Service {
 	s := &Service{Deps: deps, rng: make(chan io.Reader, 1), hashSlot: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 		jobs: make(chan *resendJob, maxJobs), jobSlots: make(chan struct{}, maxJobs),
@@ -103,43 +104,44 @@ func New(cfg Config, deps Deps) *Service {
 	return s
 }
 
-// SetConfig takes over new settings.
+// SetConfig applies a new configuration.
 func (s *Service) SetConfig(cfg Config) { s.cfg.Store(&cfg) }
 
-// Terms is the longest time that can be chosen, what a day of it costs, and the room of a domain.
+// Terms returns the maximum retention, the monthly price per day of retention, and the storage limit per domain.
 func (s *Service) Terms() (maxRetention time.Duration, pricePerDay relay.Money, maxBytes int64) {
 	c := s.cfg.Load()
 	return c.MaxRetention, c.PricePerDay, int64(c.MaxBytes)
 }
 
-// Catalog are those of all mirrors.
+// Catalog returns the reader for the replicated mirror records.
 func (s *Service) Catalog() catalog.Reader { return s.Cluster.Mirrors() }
 
-// HasSecret reports whether this node has its part of a key.
+// HasSecret reports whether this node has the secret of a key.
 func (s *Service) HasSecret(id catalog.KeyID) bool {
 	_, ok := s.secrets.get(id)
 	return ok
 }
 
-// Nodes names all that have to destroy a key.
+// Nodes returns the names of all nodes, each of which must destroy a revoked key.
 func (s *Service) Nodes() []string { return append(s.Cluster.PeerNames(), s.Node) }
 
 func (s *Service) readRandom(b []byte) {
 	r := <-s.rng
 	defer func() { s.rng <- r }()
-	r.Read(b) // it never fails
+	r.Read(b) // never fails
 }
 
-// Bounds of a password. There are no rules about signs: length is what counts.
+// Password length limits. There are no composition rules, because length matters most.
 const (
-	minPasswordChars = 12 // letters
+	minPasswordChars = 12
 	maxPasswordBytes = 1024
 )
 
-// normalizePassword is a password as it counts: keyboards differ in how they write é, and pasting adds spaces.
+// normalizePassword converts a password to NFC and trims it. Keyboards encode accents differently, and pasting can
+// add spaces.
 func normalizePassword(password string) string { return norm.NFC.String(strings.TrimSpace(password)) }
 
-// GeneratePassword makes up a password of 100 bits that can be read aloud.
+// GeneratePassword returns a random 100-bit password that is easy to read aloud.
 func (s *Service) GeneratePassword() string {
 	const alphabet = "abcdefghijkmnpqrstuvwxyz23456789"
 	var random [20]byte
@@ -154,8 +156,8 @@ func (s *Service) GeneratePassword() string {
 	return b.String()
 }
 
-// Configure does c, with a new key if there is a password. Where a key ends, this node's part is gone when it returns,
-// or Warnings say why not.
+// Configure proposes c, with a new key if password is not empty. If that revokes a key, this node destroys its
+// secret before Configure returns, or Warnings reports why it could not.
 func (s *Service) Configure(ctx context.Context, c catalog.Configure, password string) error {
 	if err := s.Cluster.CheckMirrorSupport(); err != nil {
 		return err
@@ -188,7 +190,8 @@ func (s *Service) Configure(ctx context.Context, c catalog.Configure, password s
 	return nil
 }
 
-// newKey makes one, and sees to it that its part is as safe as mail is before a row names it.
+// newKey generates a key. It stores the secret on a majority of nodes, as durably as mail, before any record refers
+// to it.
 func (s *Service) newKey(ctx context.Context, password string) (key catalog.Key, err error) {
 	if utf8.RuneCountInString(password) < minPasswordChars || len(password) > maxPasswordBytes {
 		return key, mail.Fail(mail.Invalid, fmt.Sprintf("password: must be at least %d characters and at most %d bytes long", minPasswordChars, maxPasswordBytes))
@@ -209,7 +212,7 @@ func (s *Service) newKey(ctx context.Context, password string) (key catalog.Key,
 	return key, s.replicateSecret(ctx, secret)
 }
 
-// randomID gives a number that is not 0.
+// randomID returns a random nonzero number.
 func (s *Service) randomID() (id uint64) {
 	var b [8]byte
 	s.readRandom(b[:])
@@ -219,10 +222,11 @@ func (s *Service) randomID() (id uint64) {
 	return id | 1
 }
 
-// hashSlotTimeout is how long a password waits for its turn.
+// hashSlotTimeout limits the wait in withHashSlot.
 const hashSlotTimeout = 20 * time.Second
 
-// withHashSlot lets one password be worked on at a time: each takes much memory.
+// withHashSlot runs fn while holding the node's only hash slot. Passwords are hashed one at a time because scrypt
+// needs much memory.
 func (s *Service) withHashSlot(ctx context.Context, fn func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, hashSlotTimeout)
 	defer cancel()

@@ -21,7 +21,7 @@ import (
 const (
 	maxHeaderBytes = 512 << 10
 	maxFromBytes   = 8 << 10 // all From headers together
-	maxAddresses   = 256     // each @ and each reading of an address counts
+	maxAddresses   = 256     // each @ and each interpretation of an address counts
 	maxDomainBytes = 512
 )
 
@@ -33,7 +33,7 @@ type Authors struct {
 	Primary mail.Address
 	// Addresses have lower-case domains in A-labels, without a trailing dot. They need not be valid.
 	Addresses []mail.Address
-	// Incomplete is set if the header exceeds a limit or cannot be read. The author could then be anybody.
+	// Incomplete is set if the header exceeds a limit or cannot be read. The author could then be any address.
 	Incomplete bool
 
 	wellFormed bool // every parser reads Primary as the only author; other addresses are in its display name

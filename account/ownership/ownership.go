@@ -1,10 +1,10 @@
-// Package ownership decides who owns a sender or author address, and which domains this server
-// may therefore authenticate a message with.
+// Package ownership decides who owns a sender or author address, and which domains this server may therefore
+// authenticate a message with. A [Resolver] returns the [Owner] of an address, and [Authors] holds the possible
+// authors of a message.
 //
-// A receiver attributes a message to its author if DKIM or SPF passes for any domain that is aligned
-// with the From header (RFC 7489 section 3.1). This server's keys and source addresses pass for the
-// provider and for all customers. So it must not use a domain that is aligned with an author
-// address that the submitter does not own.
+// A receiver attributes a message to its author if DKIM or SPF passes for any domain that is aligned with the From
+// header (RFC 7489 section 3.1). This server's keys and source IPs pass for the provider and for all customers. It
+// therefore must not use a domain that is aligned with an author address that the submitter does not own.
 package ownership
 
 import (
@@ -32,8 +32,8 @@ const (
 type Resolver struct {
 	Directory directory.Reader
 
-	// ProviderNames are the provider's domains and host names in addition to Directory.Provider.
-	// They only distinguish Provider from Foreign.
+	// ProviderNames are the provider's domains and host names in addition to Directory.ProviderDomains. They only
+	// distinguish Provider from Foreign.
 	ProviderNames []mail.Domain
 }
 
@@ -106,11 +106,11 @@ func (r Resolver) OwnedDomains(login mail.Login, authors Authors) ([]mail.Domain
 
 // Origin describes a message that needs a new envelope sender.
 type Origin struct {
-	From              mail.Address // the envelope sender with which it arrived
-	Login             mail.Login   // the account on whose behalf it leaves; empty for a relayed bounce
-	Submitter         mail.Login   // the account that submitted it; empty for an external sender
+	From              mail.Address // the original envelope sender
+	Login             mail.Login   // the account on whose behalf the message is sent; empty for a relayed bounce
+	Submitter         mail.Login   // the submitting account; empty for an external sender
 	SenderVerified    bool         // bounces may go to From; otherwise they go to the account
-	UnverifiedAuthors Authors      // the author addresses for which it is not authenticated
+	UnverifiedAuthors Authors      // author addresses for which the message is not authenticated
 }
 
 // Aligned reports whether two domains have the same organizational domain, which is relaxed

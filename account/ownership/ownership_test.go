@@ -154,8 +154,8 @@ func TestAReadErrorMakesAuthorsIncomplete(t *testing.T) {
 	}
 }
 
-// FuzzReadAuthors checks that no text hides an author: neither one that net/mail finds in it, nor one
-// that follows it.
+// FuzzReadAuthors checks that ReadAuthors finds every address that net/mail finds in the input, as well as an
+// address appended to the input.
 func FuzzReadAuthors(f *testing.F) {
 	for _, from := range slices.Concat(sloppy, ambiguous) {
 		if len(from) < 200 {

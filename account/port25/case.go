@@ -12,45 +12,46 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of cases.
+// Limits of abuse cases.
 const (
-	MaxComplaintBytes = 64 << 10 // bytes, with its headers
-	MaxCommentBytes   = 4000     // bytes
-	maxCases          = 20       // of an account that are kept; the oldest closed one makes room
-	maxNotes          = 50       // of a case: so many complaints, so many answers, and so many others
+	MaxComplaintBytes = 64 << 10 // including the complaint's headers
+	MaxCommentBytes   = 4000
+	maxCases          = 20 // kept per account; the oldest closed case is dropped
+	maxNotes          = 50 // per case, separately for complaints, customer replies and other notes
 
-	customerResponseDays = 5 // working days that he has to mend it, or to answer
-	providerResponseDays = 2 // and the provider, to answer him
+	customerResponseDays = 5 // business days for the customer to fix the problem or reply
+	providerResponseDays = 2 // business days for the provider to answer a reply
 )
 
-// Case is an open relay that was found, or abuse that somebody has complained of. While it is open something is
-// blocked: see Dossier.Blocks. Two things close it, and time is neither: an operator (Conclude), and, if there
-// was no abuse, a trial that the customer has asked for and that finds the server closed.
+// Case is an abuse case, opened by a detected open relay or by a complaint. An open case blocks the customer; see
+// Record.Blocks. It never expires. It is closed by an operator (CloseCase) or, if it has no complaint, by a
+// requested relay test that the server passes.
 type Case struct {
-	Number        int        `cbor:"1,keyasint"`           // within the account, from 1
-	Address       netip.Addr `cbor:"2,keyasint,omitempty"` // invalid: it is about the whole account
+	Number        int        `cbor:"1,keyasint"`           // unique within the account, starting at 1
+	Address       netip.Addr `cbor:"2,keyasint,omitempty"` // zero if the case covers the whole account
 	Opened        mail.Time  `cbor:"3,keyasint"`
-	HasComplaint  bool       `cbor:"4,keyasint,omitempty"` // there is a complaint
-	OpenRelayForm int        `cbor:"5,keyasint,omitempty"` // the form by which the server was found open; 0: it was not, or is closed since
-	HadException  bool       `cbor:"6,keyasint,omitempty"` // port 25 was open when the case began
+	HasComplaint  bool       `cbor:"4,keyasint,omitempty"`
+	OpenRelayForm int        `cbor:"5,keyasint,omitempty"` // address form that the server relayed; 0 if none, or if it has since passed a test
+	HadException  bool       `cbor:"6,keyasint,omitempty"` // the address had an exception when the case was opened
 	NoteCount     int        `cbor:"7,keyasint,omitempty"`
 
-	AwaitsProvider bool      `cbor:"8,keyasint,omitempty"` // it is the provider's turn, and not the customer's
-	Due            mail.Time `cbor:"9,keyasint,omitempty"` // of that turn
+	AwaitsProvider bool      `cbor:"8,keyasint,omitempty"` // the provider must act next, rather than the customer
+	Due            mail.Time `cbor:"9,keyasint,omitempty"` // deadline for that action
 	RemindAt       mail.Time `cbor:"10,keyasint,omitempty"`
 
 	Closed   mail.Time `cbor:"11,keyasint,omitempty"`
 	ClosedBy string    `cbor:"12,keyasint,omitempty"`
 	Reason   string    `cbor:"13,keyasint,omitempty"`
 
-	RelayedForms   []int `cbor:"14,keyasint,omitempty"` // all forms by which it was found open, the latest last
-	ComplaintCount int   `cbor:"15,keyasint,omitempty"` // among the Notes
-	ReplyCount     int   `cbor:"16,keyasint,omitempty"` // likewise
+	RelayedForms   []int `cbor:"14,keyasint,omitempty"` // all address forms that the server has relayed, most recent last
+	ComplaintCount int   `cbor:"15,keyasint,omitempty"` // included in NoteCount
+	ReplyCount     int   `cbor:"16,keyasint,omitempty"` // customer replies; included in NoteCount
 
-	OtherAccount bool `cbor:"-"` // of Denies: it is a case of the address's owner, and not of who sends
+	OtherAccount bool `cbor:"-"` // set by OutboundBlock if the case belongs to the address's owner, not the sender
 }
 
-// isFull reports that no more notes of a kind are taken. Complaints, which come by the hundred, take nobody's room.
+// isFull reports whether the case has reached the limit for notes of a kind. The limits are separate so that a
+// flood of complaints cannot crowd out other notes.
 func (c *Case) isFull(kind NoteKind) bool {
 	switch kind {
 	case NoteComplaint:
@@ -61,14 +62,14 @@ func (c *Case) isFull(kind NoteKind) bool {
 	return c.NoteCount-c.ComplaintCount-c.ReplyCount >= maxNotes
 }
 
-// IsOpen reports a case that is not closed.
+// IsOpen reports whether the case has not been closed.
 func (c *Case) IsOpen() bool { return c.Closed == 0 }
 
 func (c *Case) covers(a netip.Addr) bool {
 	return c.IsOpen() && (!c.Address.IsValid() || c.Address == a)
 }
 
-// assign says who has to do something next, and until when.
+// assign sets which party must act next, and the deadline.
 func (c *Case) assign(now mail.Time, toProvider bool) {
 	days := customerResponseDays
 	if toProvider {
@@ -78,36 +79,36 @@ func (c *Case) assign(now mail.Time, toProvider bool) {
 	c.RemindAt = c.Due
 }
 
-// NoteKind says what a note is.
+// NoteKind is the type of a Note.
 type NoteKind string
 
-// The kinds.
+// The note kinds.
 const (
 	NoteComplaint       NoteKind = "complaint"
-	NoteFinding         NoteKind = "finding" // a trial has found the server open
-	NoteCustomerReply   NoteKind = "answer"  // of the customer
-	NoteProviderComment NoteKind = "remark"  // of the provider; the customer reads it, too
+	NoteFinding         NoteKind = "finding" // a test found an open relay
+	NoteCustomerReply   NoteKind = "answer"
+	NoteProviderComment NoteKind = "remark" // visible to the customer
 )
 
-// Note is something that a case holds.
+// Note is a complaint, test finding or comment in a case.
 type Note struct {
 	Kind       NoteKind         `cbor:"1,keyasint"`
 	At         mail.Time        `cbor:"2,keyasint"`
 	By         string           `cbor:"3,keyasint"`
 	Text       string           `cbor:"4,keyasint,omitempty"`
-	Transcript []TranscriptLine `cbor:"5,keyasint,omitempty"` // of a Finding
-	Blocklists []string         `cbor:"6,keyasint,omitempty"` // likewise: block lists that had the address
+	Transcript []TranscriptLine `cbor:"5,keyasint,omitempty"` // for NoteFinding
+	Blocklists []string         `cbor:"6,keyasint,omitempty"` // for NoteFinding: the DNSBLs that listed the address
 }
 
-// Blocks are what a case closes. Mail that is stored for the customer is pushed whatever they say.
+// Blocks lists the restrictions that a case imposes. None of them stops pushes of the customer's queued mail.
 type Blocks struct {
-	Port   bool // the address is not exported, though it has an exception
-	Filter bool // sessions of the line get a filter
-	Relay  bool // mail to the world is put off
+	Port   bool // the address is left out of the export despite any exception
+	Filter bool // the line's sessions get a RADIUS filter
+	Relay  bool // outbound mail is deferred
 }
 
-// Blocks says what a case closes now (A6, A8). A fixed line whose port was closed anyway loses the relay: nothing
-// else would change anything there.
+// Blocks returns the restrictions that a case currently imposes (guarantees A6 and A8). A fixed line without an
+// exception always loses relay access, because the other restrictions would have no effect on it.
 func (rec *Record) Blocks(c *Case) Blocks {
 	if !c.IsOpen() {
 		return Blocks{}
@@ -115,23 +116,24 @@ func (rec *Record) Blocks(c *Case) Blocks {
 	return Blocks{Port: true, Filter: rec.Dialup, Relay: c.HasComplaint || !rec.Dialup && !c.HadException}
 }
 
-// Case is the one of a number; nil: there is none.
+// Case returns the case with the given number, or nil if there is none.
 func (rec *Record) Case(number int) *Case {
 	return find(rec.Cases, func(c *Case) bool { return c.Number == number })
 }
 
-// BlockingCase is an open case that keeps port 25 of an address closed; nil: there is none.
+// BlockingCase returns an open case that blocks port 25 of an address, or nil if there is none.
 func (rec *Record) BlockingCase(a netip.Addr) *Case {
 	return find(rec.Cases, func(c *Case) bool { return c.covers(a) })
 }
 
-// openCaseFor is the open case about just this address.
+// openCaseFor returns the open case whose Address is exactly a, or nil.
 func (rec *Record) openCaseFor(a netip.Addr) *Case {
 	return find(rec.Cases, func(c *Case) bool { return c.IsOpen() && c.Address == a })
 }
 
-// OutboundBlock gives the case for which an account may not send to the world from an address; nil: it may. It does not
-// help a server to log in, or to be registered for another account: the cases of the address's owner count, too.
+// OutboundBlock returns the case that keeps an account from sending outbound mail from an address, or nil if there
+// is none. Cases of the address's owner apply too, so a blocked server gains nothing by authenticating or by being
+// registered for another account.
 func (r Reader) OutboundBlock(login mail.Login, from netip.Addr) (*Case, error) {
 	from = from.Unmap().WithZone("")
 	if c, err := r.outboundBlock(login, from); c != nil || err != nil {
@@ -150,7 +152,7 @@ func (r Reader) OutboundBlock(login mail.Login, from netip.Addr) (*Case, error) 
 
 func (r Reader) outboundBlock(login mail.Login, from netip.Addr) (*Case, error) {
 	if active, err := r.R.Get(key(activePrefix, login)); err != nil || active == nil {
-		return nil, err // as for nearly all mail
+		return nil, err // fast path for nearly all mail
 	}
 	rec, err := r.Record(login)
 	if err != nil {
@@ -159,7 +161,7 @@ func (r Reader) outboundBlock(login mail.Login, from netip.Addr) (*Case, error) 
 	return find(rec.Cases, func(c *Case) bool { return c.covers(from) && rec.Blocks(c).Relay }), nil
 }
 
-// ensureCase gives the open case about an address, which begins now if there is none.
+// ensureCase returns the open case for an address, opening one if necessary.
 func (e *editor) ensureCase(a netip.Addr) *Case {
 	if c := e.openCaseFor(a); c != nil {
 		return c
@@ -173,10 +175,10 @@ func (e *editor) ensureCase(a netip.Addr) *Case {
 	return &e.Cases[len(e.Cases)-1]
 }
 
-// trimCases forgets the oldest closed case where there are too many. Pointers to cases are void after it.
+// trimCases deletes the oldest closed case if there are more than maxCases. It invalidates pointers into e.Cases.
 func (e *editor) trimCases() error {
 	i := slices.IndexFunc(e.Cases, func(c Case) bool { return !c.IsOpen() })
-	if len(e.Cases) <= maxCases || i < 0 || i == len(e.Cases)-1 { // the last one has the count
+	if len(e.Cases) <= maxCases || i < 0 || i == len(e.Cases)-1 { // keep the last case, which determines the next number
 		return nil
 	}
 	prefix := caseNotesPrefix(e.Login, e.Cases[i].Number)
@@ -184,7 +186,7 @@ func (e *editor) trimCases() error {
 	return kv.DeletePrefix(e.tx, prefix)
 }
 
-// addNote adds one, if there is room. A case that is full blocks all the same.
+// addNote appends a note to a case, or discards it if the case is full. The case's blocks apply either way.
 func (e *editor) addNote(c *Case, n Note) error {
 	switch {
 	case c.isFull(n.Kind):
@@ -216,7 +218,7 @@ func (e *editor) closeCase(c *Case, by, reason string) error {
 	return e.audit(by, "close", c.auditDetails(), reason)
 }
 
-// auditDetails is a case as the audit names it.
+// auditDetails returns the fields that identify the case in the audit log.
 func (c *Case) auditDetails() map[string]any {
 	if !c.Address.IsValid() {
 		return map[string]any{"case": c.Number}
@@ -224,10 +226,11 @@ func (c *Case) auditDetails() map[string]any {
 	return map[string]any{"case": c.Number, "address": c.Address}
 }
 
-// AddComplaint blocks for abuse, and only then has the server tested (A11). It joins the open case about its address.
+// AddComplaint is the command that adds an abuse complaint to the open case for its address, or opens a case. The
+// block takes effect immediately, before the server is tested (guarantee A11).
 type AddComplaint struct {
 	Login    mail.Login `cbor:"1,keyasint"`
-	Address  netip.Addr `cbor:"2,keyasint,omitempty"` // invalid: the whole account, as of a line whose address changes
+	Address  netip.Addr `cbor:"2,keyasint,omitempty"` // zero for the whole account, as for a line with a dynamic address
 	Text     string     `cbor:"3,keyasint"`
 	Testable bool       `cbor:"4,keyasint,omitempty"` // the address can be tested
 	By       string     `cbor:"5,keyasint"`
@@ -249,7 +252,7 @@ func (c AddComplaint) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 			return mail.Fail(mail.Limit, fmt.Sprintf("case %d of account %s has reached the limit of %d complaints; its blocks remain in place", cs.Number, c.Login, maxNotes))
 		}
 		e.result.Case = cs.Number
-		if !cs.HasComplaint { // a run of spam brings complaints for days: one letter and one trial will do
+		if !cs.HasComplaint { // one spam run causes complaints for days, so notify and test only once
 			cs.HasComplaint = true
 			cs.assign(now, false)
 			e.queueNotice(Notice{Kind: NoticeComplaint, Address: c.Address, Case: cs.Number})
@@ -263,12 +266,12 @@ func (c AddComplaint) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	})
 }
 
-// AddComment adds words to an open case, and makes it the other side's turn.
+// AddComment is the command that adds a comment to an open case and assigns the case to the other party.
 type AddComment struct {
 	Login      mail.Login `cbor:"1,keyasint"`
 	Case       int        `cbor:"2,keyasint"`
 	Text       string     `cbor:"3,keyasint"`
-	ByCustomer bool       `cbor:"4,keyasint,omitempty"` // they are his answer
+	ByCustomer bool       `cbor:"4,keyasint,omitempty"` // the comment is the customer's reply
 	By         string     `cbor:"5,keyasint"`
 }
 
@@ -289,7 +292,7 @@ func (c AddComment) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		if cs.isFull(kind) {
 			return mail.Fail(mail.Limit, fmt.Sprintf("case %d has reached the limit of %d comments; please continue by phone", c.Case, maxNotes))
 		}
-		if !c.ByCustomer || !cs.AwaitsProvider { // a second answer does not put the provider's deadline off
+		if !c.ByCustomer || !cs.AwaitsProvider { // further replies do not extend the provider's deadline
 			cs.assign(now, c.ByCustomer)
 			e.queueNotice(Notice{Kind: notice, Address: cs.Address, Case: cs.Number})
 		}
@@ -297,12 +300,12 @@ func (c AddComment) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	})
 }
 
-// CloseCase is an operator who ends an investigation. It lifts what the case has blocked.
+// CloseCase is the command with which an operator closes a case and lifts its blocks.
 type CloseCase struct {
 	Login  mail.Login `cbor:"1,keyasint"`
 	Case   int        `cbor:"2,keyasint"`
 	Reason string     `cbor:"3,keyasint"`
-	Force  bool       `cbor:"4,keyasint,omitempty"` // though the server was found open, or the dossier is damaged
+	Force  bool       `cbor:"4,keyasint,omitempty"` // close despite an open relay result, or reset a corrupt record
 	By     string     `cbor:"5,keyasint"`
 }
 
@@ -331,8 +334,9 @@ func (c CloseCase) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return result, err
 }
 
-// invalidateTests lets no message that has waited in a server's queue undo the end of its case. A dialogue that goes on
-// is about the server as it is now.
+// invalidateTests revokes the tokens of the tests that a closed case covered, so that a test message delayed in the
+// server's queue cannot block the customer again. A test whose SMTP session is still running stays valid, because
+// it reflects the server's current state.
 func (e *editor) invalidateTests(closed *Case) error {
 	for i := range e.Tests {
 		t := &e.Tests[i]
@@ -342,14 +346,15 @@ func (e *editor) invalidateTests(closed *Case) error {
 		if err := t.revokeToken(e.tx); err != nil {
 			return err
 		}
-		if t.Token = ""; t.Stage == StageWaiting { // that nothing arrives says nothing now
+		if t.Token = ""; t.Stage == StageWaiting { // without a token, the absence of a message proves nothing
 			t.Stage, t.Since, t.Inconclusive = StageInconclusive, e.now, Aborted
 		}
 	}
 	return nil
 }
 
-// resetRecord puts an empty dossier in the place of a damaged one. Sessions that may have the filter lose it.
+// resetRecord replaces a corrupt Record with an empty one. It schedules the removal of the filter from sessions
+// that may have it.
 func resetRecord(tx kv.Tx, now mail.Time, login mail.Login) error {
 	filtered, err := Reader{tx}.NeedsFilter(login)
 	if err = errors.Join(err, DeleteAccount(tx, login)); err != nil || !filtered {

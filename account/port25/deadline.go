@@ -5,12 +5,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// ProcessDeadlines does what time brings to a dossier: reminders, and the end of trials of which nothing more was heard.
+// ProcessDeadlines is the command that handles an account's expired deadlines: it queues reminders and times out
+// relay tests.
 type ProcessDeadlines struct {
 	Login mail.Login `cbor:"1,keyasint"`
 }
 
-// HasExpiredDeadline reports whether an Elapse would change something.
+// HasExpiredDeadline reports whether ProcessDeadlines would change the record.
 func (rec *Record) HasExpiredDeadline(now mail.Time) bool {
 	return rec.isFilterStale(now) ||
 		find(rec.Exceptions, func(x *Exception) bool { return isDue(x.RemindAt, now) }) != nil ||
@@ -53,7 +54,8 @@ func (e *editor) timeOutTest(t *RelayTest) error {
 	return e.endSession(t)
 }
 
-// remind tells the provider of each deadline that has passed, again and again, and the customer once of his.
+// remind queues the reminders for an overdue case. The provider is reminded repeatedly of either party's deadline,
+// and the customer once of their own.
 func (e *editor) remind(c *Case) {
 	if !c.AwaitsProvider && c.RemindAt == c.Due {
 		e.queueNotice(Notice{Kind: NoticeNoResponse, Address: c.Address, Case: c.Number})

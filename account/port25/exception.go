@@ -9,20 +9,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// Category is why port 25 of an address may be open.
+// Category is the basis for a port 25 exception.
 type Category string
 
-// The grounds (A5).
+// The exception categories (guarantee A5).
 const (
-	Partner    Category = "partner"     // a partner's own mail service, which he keeps well
-	Colocation Category = "colocation"  // a server on colocation
-	ThirdParty Category = "third-party" // a mail service that a third party keeps well
+	Partner    Category = "partner"     // a partner's own well-maintained mail service
+	Colocation Category = "colocation"  // a colocated server
+	ThirdParty Category = "third-party" // a mail service properly maintained by a third party
 )
 
-// ExceptionState is how far a request has come.
+// ExceptionState is the status of an exception request.
 type ExceptionState string
 
-// The states. Only Granted opens anything.
+// The exception states. Only Granted opens port 25.
 const (
 	Requested ExceptionState = "asked"
 	Granted   ExceptionState = "granted"
@@ -30,14 +30,14 @@ const (
 	Withdrawn ExceptionState = "withdrawn"
 )
 
-// Bounds of exceptions.
+// Exception limits.
 const (
-	MaxSelfManaged = 2  // addresses of an account on the grounds Partner and Colocation together
-	maxExceptions  = 32 // of an account; those that have ended make room
-	decisionDays   = 2  // working days until a decision is due
+	MaxSelfManaged = 2  // addresses per account in the categories Partner and Colocation combined
+	maxExceptions  = 32 // per account; refused and withdrawn ones are dropped as needed
+	decisionDays   = 2  // business days until a decision is due
 )
 
-// Exception is a request to open port 25 of an address, and what became of it.
+// Exception is a request to open port 25 for an address, together with the decision.
 type Exception struct {
 	Address       netip.Addr     `cbor:"1,keyasint"`
 	Category      Category       `cbor:"2,keyasint"`
@@ -45,30 +45,30 @@ type Exception struct {
 	RequestedAt   mail.Time      `cbor:"4,keyasint"`
 	RequestedBy   string         `cbor:"5,keyasint"`
 	State         ExceptionState `cbor:"6,keyasint"`
-	RemindAt      mail.Time      `cbor:"7,keyasint,omitempty"` // when the provider hears of it again
+	RemindAt      mail.Time      `cbor:"7,keyasint,omitempty"` // time of the next reminder to the provider
 
 	DecidedAt mail.Time `cbor:"8,keyasint,omitempty"`
 	DecidedBy string    `cbor:"9,keyasint,omitempty"`
 	Reason    string    `cbor:"10,keyasint,omitempty"`
 }
 
-// Due is when the decision is.
+// Due returns the deadline for the decision.
 func (x *Exception) Due() mail.Time { return addWorkingDays(x.RequestedAt, decisionDays) }
 
 func (x *Exception) isActive() bool { return x.State == Requested || x.State == Granted }
 
-// Exception is that of an address; nil: nobody has asked for one.
+// Exception returns the exception for an address, or nil if none was requested.
 func (rec *Record) Exception(a netip.Addr) *Exception {
 	return find(rec.Exceptions, func(x *Exception) bool { return x.Address == a })
 }
 
-// IsGranted reports whether an address has an exception, which a case may block.
+// IsGranted reports whether an address has a granted exception, even if a case currently blocks it.
 func (rec *Record) IsGranted(a netip.Addr) bool {
 	x := rec.Exception(a)
 	return x != nil && x.State == Granted
 }
 
-// RequestException asks for an exception. The same request again changes nothing.
+// RequestException is the command that requests an exception. Repeating a pending request has no effect.
 type RequestException struct {
 	Login         mail.Login `cbor:"1,keyasint"`
 	Address       netip.Addr `cbor:"2,keyasint"`
@@ -104,7 +104,8 @@ func (c RequestException) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	})
 }
 
-// reserveException refuses what the rules do not allow, and lets what has ended make room.
+// reserveException checks that the account may have another exception. It drops the address's previous exception
+// and, at maxExceptions, the oldest inactive one.
 func (e *editor) reserveException(a netip.Addr, category Category) error {
 	if e.HomeOffice {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("account %s has a home office line, which cannot have port 25 opened; it receives mail through the provider's servers", e.Login))
@@ -130,7 +131,7 @@ func (e *editor) reserveException(a netip.Addr, category Category) error {
 	return nil
 }
 
-// DecideException grants or refuses a request, or withdraws what was granted.
+// DecideException is the command that grants or refuses a request, or withdraws a granted exception.
 type DecideException struct {
 	Login   mail.Login     `cbor:"1,keyasint"`
 	Address netip.Addr     `cbor:"2,keyasint"`
@@ -139,7 +140,7 @@ type DecideException struct {
 	By      string         `cbor:"5,keyasint"`
 }
 
-// transitions are the steps that there are, by where they lead.
+// transitions lists the allowed state changes, keyed by the new state.
 var transitions = map[ExceptionState]struct {
 	from   ExceptionState
 	action string
@@ -180,14 +181,15 @@ func (c DecideException) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	})
 }
 
-// SetHomeOffice says whether a line is for somebody who works at home.
+// SetHomeOffice is the command that sets whether an account has a home office line, which cannot have exceptions.
 type SetHomeOffice struct {
 	Login      mail.Login `cbor:"1,keyasint"`
 	HomeOffice bool       `cbor:"2,keyasint,omitempty"`
 	By         string     `cbor:"3,keyasint"`
 }
 
-// Apply implements Command. It closes no port by the way: mail may be coming in there.
+// Apply implements Command. It fails rather than withdraw an exception as a side effect, because mail may be
+// arriving on that port.
 func (c SetHomeOffice) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return update(tx, now, c.Login, func(e *editor) error {
 		if e.HomeOffice == c.HomeOffice {

@@ -17,26 +17,26 @@ type ExportEntry struct {
 	Category Category
 }
 
-// Export is what firewalls are given (A1).
+// Export is the port 25 allowlist for the provider's firewalls (guarantee A1).
 type Export struct {
-	Open     []ExportEntry // in order of address
-	Blocked  int           // addresses that would be open but for a case
+	Open     []ExportEntry // sorted by address
+	Blocked  int           // granted addresses omitted because of a case
 	baseline baseline
 }
 
-// baseline is how many exceptions there were yesterday, with those that were granted since.
+// baseline is the expected number of exceptions: yesterday's count plus those granted since.
 type baseline struct {
 	Count      int       `cbor:"1,keyasint,omitempty"`
-	At         mail.Time `cbor:"2,keyasint,omitempty"` // when they were counted
-	AllowEmpty bool      `cbor:"3,keyasint,omitempty"` // an operator has said that none is right
-	Next       int       `cbor:"4,keyasint,omitempty"` // as counted At, with those granted since: Count falls to it a day later
+	At         mail.Time `cbor:"2,keyasint,omitempty"` // time of the last count
+	AllowEmpty bool      `cbor:"3,keyasint,omitempty"` // an operator has accepted an empty list
+	Next       int       `cbor:"4,keyasint,omitempty"` // the count at At plus grants since; Count drops to it a day later
 }
 
-// shrinkTolerance addresses are no reason to ask, however few there were.
+// shrinkTolerance is the number of addresses by which even a short list may shrink without confirmation.
 const shrinkTolerance = 2
 
-// Export gathers them. An exception counts while its address is the account's. One in a damaged dossier does not,
-// which Doubt notices if they are many.
+// Export builds the allowlist. An exception counts only while the account owns its address. Exceptions in
+// undecodable records are omitted, which WithholdReason detects if there are many.
 func (r Reader) Export() (out Export, err error) {
 	for rec := range r.Records("", &err) {
 		for _, x := range rec.Exceptions {
@@ -61,11 +61,11 @@ func (r Reader) Export() (out Export, err error) {
 	return out, err
 }
 
-// Count is how many exceptions are in force. Those that a case blocks are among them: a block must reach the
-// firewall without a question.
+// Count returns the number of exceptions in force. It includes blocked ones, so that a block reaches the firewall
+// without an operator's confirmation.
 func (x *Export) Count() int { return len(x.Open) + x.Blocked }
 
-// WithholdReason says why the list is not handed out until an operator has accepted it; empty: it is.
+// WithholdReason returns why the list must be withheld until an operator accepts it, or "" if it can be served.
 func (x *Export) WithholdReason() string {
 	switch missing := x.baseline.Count - x.Count(); {
 	case x.Count() == 0 && !x.baseline.AllowEmpty:
@@ -76,10 +76,12 @@ func (x *Export) WithholdReason() string {
 	return ""
 }
 
-// HasShrunk reports a list that was longer. One that never had an address is in doubt, and nobody misses it.
+// HasShrunk reports whether the list is shorter than the baseline. A list that has always been empty is withheld
+// but has not shrunk, and needs no warning.
 func (x *Export) HasShrunk() bool { return x.Count() < x.baseline.Count }
 
-// IsBaselineStale reports whether today's count is to be noted. One in doubt never is by itself.
+// IsBaselineStale reports whether the daily baseline update is due. The count of a withheld list never becomes the
+// baseline automatically.
 func (x *Export) IsBaselineStale(now mail.Time) bool {
 	return (x.Count() != x.baseline.Count || x.Count() != x.baseline.Next) && now.Sub(x.baseline.At) >= day && x.WithholdReason() == ""
 }
@@ -99,10 +101,10 @@ func incrementBaseline(tx kv.Tx) error {
 	return baselineTable.Put(tx, []byte(baselineKey), baseline{Count: b.Count + 1, At: b.At, Next: b.Next + 1})
 }
 
-// SetBaseline says how long the list rightly is.
+// SetBaseline is the command that sets the expected length of the export.
 type SetBaseline struct {
 	Count int    `cbor:"1,keyasint,omitempty"`
-	By    string `cbor:"2,keyasint,omitempty"` // empty: it is the count of the day, which was in no doubt
+	By    string `cbor:"2,keyasint,omitempty"` // the accepting operator; empty for the automatic daily update
 }
 
 // Apply implements Command.
@@ -112,7 +114,7 @@ func (c SetBaseline) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		return Result{}, err
 	}
 	b := baseline{Count: c.Count, At: now, AllowEmpty: c.Count == 0, Next: c.Count}
-	if c.By == "" { // a loss is the measure of the next one only when it is a day old
+	if c.By == "" { // a lower count becomes the baseline only after a day
 		b.Count = max(c.Count, old.Next)
 	}
 	if err := baselineTable.Put(tx, []byte(baselineKey), b); err != nil || c.By == "" {

@@ -11,37 +11,38 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of telling access servers.
+// Timing of CoA requests to access servers.
 const (
-	coaRetryInterval     = 5 * time.Minute  // after one has not done it
-	sessionStartGrace    = 10 * time.Second // between an Access-Accept and the news of its session
-	filterRemovalTimeout = 7 * day          // so long is it tried to take a filter off
+	coaRetryInterval     = 5 * time.Minute  // after a failed request
+	sessionStartGrace    = 10 * time.Second // allowed delay between an Access-Accept and its accounting Start
+	filterRemovalTimeout = 7 * day          // how long removing a filter is retried
 )
 
-// Filter is what the sessions of a dial-up line should have, and which have it (A8). New sessions get it with their
-// Access-Accept; CoA is for those that are there, and for those that dialled in while nobody could be asked.
+// Filter is the desired RADIUS filter state of a dial-up line, with the result for each session (guarantee A8). New
+// sessions get the filter in their Access-Accept. CoA covers existing sessions, and sessions that started while the
+// RADIUS server could not query this one.
 type Filter struct {
 	On      bool        `cbor:"1,keyasint,omitempty"`
-	Since   mail.Time   `cbor:"2,keyasint,omitempty"` // 0: no session needs to be told
-	Results []CoAResult `cbor:"3,keyasint,omitempty"` // since then
+	Since   mail.Time   `cbor:"2,keyasint,omitempty"` // when On last changed; 0 if no session needs a CoA request
+	Results []CoAResult `cbor:"3,keyasint,omitempty"` // results since that change
 }
 
-// CoAResult is what an access server has said about one session.
+// CoAResult is the outcome of a CoA or Disconnect request for one session.
 type CoAResult struct {
 	NAS     string    `cbor:"1,keyasint"`
 	Session string    `cbor:"2,keyasint"`
-	Started mail.Time `cbor:"3,keyasint"` // IDs are used again
+	Started mail.Time `cbor:"3,keyasint"` // distinguishes sessions that reuse an ID
 	At      mail.Time `cbor:"4,keyasint,omitempty"`
-	Failure string    `cbor:"5,keyasint,omitempty"` // why it is not done
+	Failure string    `cbor:"5,keyasint,omitempty"` // error text; empty on success
 }
 
-// NeedsFilter reports whether the sessions of the line should have the filter.
+// NeedsFilter reports whether the account's sessions should have the filter.
 func (rec *Record) NeedsFilter() bool {
 	return find(rec.Cases, func(c *Case) bool { return rec.Blocks(c).Filter }) != nil
 }
 
-// NeedsFilter is the same of an account. A damaged dossier in which something was waiting may have had a case, and
-// lifts nothing.
+// NeedsFilter is like Record.NeedsFilter, for a login. A corrupt record in the active index may have had an open
+// case, so a dial-up account then stays filtered.
 func (r Reader) NeedsFilter(login mail.Login) (bool, error) {
 	if active, err := r.R.Get(key(activePrefix, login)); err != nil || active == nil {
 		return false, err
@@ -68,12 +69,12 @@ func (e *editor) syncFilter() {
 	}
 }
 
-// ResultFor is what was said about a session; nil: nothing.
+// ResultFor returns the latest result for a session, or nil if there is none.
 func (f *Filter) ResultFor(s *directory.Session) *CoAResult {
 	return find(f.Results, func(r *CoAResult) bool { return r.NAS == s.NAS && r.Session == s.ID && r.Started == s.Started })
 }
 
-// NeedsCoA reports whether the access server of a session is to be told now.
+// NeedsCoA reports whether a request for the session should be sent to its access server now.
 func (f *Filter) NeedsCoA(s *directory.Session, now mail.Time) bool {
 	if f.Since == 0 || !s.IsOnline() || s.ID == "" || !f.On && s.Started > f.Since.Add(sessionStartGrace) {
 		return false
@@ -82,7 +83,8 @@ func (f *Filter) NeedsCoA(s *directory.Session, now mail.Time) bool {
 	return r == nil || r.Failure != "" && now.Sub(r.At) >= coaRetryInterval
 }
 
-// RecordCoA notes what an access server has said. mail.NotFound: the sessions should have something else by now.
+// RecordCoA is the command that stores a CoAResult. It fails with mail.NotFound if the desired filter state has
+// changed in the meantime.
 type RecordCoA struct {
 	Login mail.Login `cbor:"1,keyasint"`
 	On    bool       `cbor:"2,keyasint,omitempty"`
@@ -104,8 +106,8 @@ func (c RecordCoA) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	})
 }
 
-// AuditDisconnect writes down that somebody has an access server end a session. It comes before the deed: none is without
-// its line in the audit.
+// AuditDisconnect is the command that writes the audit record for a manual disconnect. It is committed before the
+// request is sent, so that no disconnect goes unaudited.
 type AuditDisconnect struct {
 	Login   mail.Login `cbor:"1,keyasint"`
 	NAS     string     `cbor:"2,keyasint"`

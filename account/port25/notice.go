@@ -9,39 +9,39 @@ import (
 	"bsmtpd/mail"
 )
 
-// NoticeKind is what a letter tells.
+// NoticeKind is the type of a Notice.
 type NoticeKind string
 
-// To the customer.
+// Notices to the customer.
 const (
 	NoticeGranted         NoticeKind = "granted"
 	NoticeRefused         NoticeKind = "refused"
 	NoticeWithdrawn       NoticeKind = "withdrawn"
 	NoticeOpenRelay       NoticeKind = "found"
 	NoticeComplaint       NoticeKind = "complained"
-	NoticeTestResult      NoticeKind = "tested" // and the block stays
+	NoticeTestResult      NoticeKind = "tested" // a test finished without lifting the block
 	NoticeProviderComment NoticeKind = "remarked"
 	NoticeUnblocked       NoticeKind = "lifted"
-	NoticeNoResponse      NoticeKind = "silent" // his deadline has passed
+	NoticeNoResponse      NoticeKind = "silent" // the customer's deadline has passed
 )
 
-// To the provider.
+// Notices to the provider.
 const (
 	NoticeRequested     NoticeKind = "requested"
 	NoticeUndecided     NoticeKind = "undecided"
 	NoticeCustomerReply NoticeKind = "answered"
-	NoticeOverdue       NoticeKind = "overdue" // anybody's deadline has passed
+	NoticeOverdue       NoticeKind = "overdue" // either party's deadline has passed
 )
 
-// IsForProvider reports who gets the letter.
+// IsForProvider reports whether the notice goes to the provider rather than to the customer.
 func (k NoticeKind) IsForProvider() bool {
 	return k == NoticeRequested || k == NoticeUndecided || k == NoticeCustomerReply || k == NoticeOverdue
 }
 
-// maxPendingNotices letters wait in a dossier; the oldest makes room.
+// maxPendingNotices limits Record.PendingNotices. The oldest notice is dropped first.
 const maxPendingNotices = 64
 
-// Notice is one that is owed. Its words are chosen when it is written, from the dossier as it is then.
+// Notice is a pending notice. Its text is composed when it is sent, from the Record at that time.
 type Notice struct {
 	Number  int        `cbor:"1,keyasint"`
 	Kind    NoticeKind `cbor:"2,keyasint"`
@@ -56,13 +56,13 @@ func (e *editor) queueNotice(n Notice) {
 	e.PendingNotices = append(e.PendingNotices[max(0, len(e.PendingNotices)-maxPendingNotices+1):], n)
 }
 
-// MarkNotified notes that a letter is written; the same command queues it. mail.NotFound: it was before.
+// MarkNotified removes a notice from the pending list. The same transaction queues the message.
 type MarkNotified struct {
 	Login  mail.Login `cbor:"1,keyasint"`
 	Number int        `cbor:"2,keyasint"`
 }
 
-// Apply does it.
+// Apply implements Command. It returns mail.NotFound if the notice is no longer pending.
 func (c MarkNotified) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	return update(tx, now, c.Login, func(e *editor) error {
 		i := slices.IndexFunc(e.PendingNotices, func(n Notice) bool { return n.Number == c.Number })

@@ -1,9 +1,10 @@
-// Package port25 decides who may be reached on port 25, and what is closed for a customer whose server relays for
-// strangers.
+// Package port25 decides which customer addresses may accept connections on port 25, and how a customer is blocked
+// after an open relay finding or a complaint. An account's [Record] holds each [Exception], abuse [Case] and
+// [RelayTest]. [Blocks] and the firewall [Export] are derived from the records and are not stored. [Reader] reads
+// the records, and each [Command] changes them.
 //
-// It is pure: rows and the time are given to it. All that is known of an account stands in its Dossier, and what is
-// blocked follows from that and is stored nowhere else. account/port25/enforcer does what a dossier asks for: tests, filters on
-// sessions, letters.
+// The package is deterministic: the caller supplies the state and the time. Package account/port25/enforcer runs
+// the tests, applies the session filters and sends the notices.
 package port25
 
 import (
@@ -19,46 +20,47 @@ import (
 	"bsmtpd/mail"
 )
 
-// Command is a change that all replicas make.
+// Command is a change to the port 25 records that every replica applies.
 type Command interface {
 	Apply(tx kv.Tx, now mail.Time) (Result, error)
 }
 
-// Result is what a command tells who has proposed it.
+// Result is returned to the proposer of a Command.
 type Result struct {
-	Case    int  `cbor:"1,keyasint,omitempty"` // that a complaint or a proof belongs to
-	Proceed bool `cbor:"2,keyasint,omitempty"` // of Begin: the address is the customer's, and may be connected to
+	Case    int  `cbor:"1,keyasint,omitempty"` // number of the case, for AddComplaint and ConfirmRelay
+	Proceed bool `cbor:"2,keyasint,omitempty"` // for StartTest: the account owns the address, so the test may connect
 
-	Login mail.Login `cbor:"3,keyasint,omitempty"` // whose dossier it was
+	Login mail.Login `cbor:"3,keyasint,omitempty"` // the account whose record changed
 }
 
-// SystemActor is who acts where no person does, in rows and the audit.
+// SystemActor is the actor recorded for automatic actions, in records and in the audit log.
 const SystemActor = "access"
 
-// Record is what is known of one account. It is read for each recipient to whom the account sends, so long texts
-// have rows of their own.
+// Record is the port 25 state of one account. It is read for each outbound recipient, so notes and transcripts are
+// stored separately.
 type Record struct {
 	Login  mail.Login `cbor:"-"`
-	Dialup bool       `cbor:"-"` // the line is dial-up or ISDN, as the account has it now
+	Dialup bool       `cbor:"-"` // the account currently has a dial-up or ISDN line
 
-	AccountCreated   mail.Time   `cbor:"1,keyasint"`           // when the account was made: an older release removes accounts and leaves this
-	HomeOffice       bool        `cbor:"2,keyasint,omitempty"` // the line is for somebody who works at home
-	Exceptions       []Exception `cbor:"3,keyasint,omitempty"` // one for each address
-	Cases            []Case      `cbor:"4,keyasint,omitempty"` // the oldest first
-	Tests            []RelayTest `cbor:"5,keyasint,omitempty"` // the latest of each address
+	// detects a record left behind when an older protocol version removed the account
+	AccountCreated   mail.Time   `cbor:"1,keyasint"`
+	HomeOffice       bool        `cbor:"2,keyasint,omitempty"` // a home office line, which cannot have exceptions
+	Exceptions       []Exception `cbor:"3,keyasint,omitempty"` // at most one per address
+	Cases            []Case      `cbor:"4,keyasint,omitempty"` // oldest first
+	Tests            []RelayTest `cbor:"5,keyasint,omitempty"` // the latest test of each address
 	Filter           Filter      `cbor:"6,keyasint,omitzero"`
 	PendingNotices   []Notice    `cbor:"7,keyasint,omitempty"`
-	LastNoticeNumber int         `cbor:"8,keyasint,omitempty"` // of letters
+	LastNoticeNumber int         `cbor:"8,keyasint,omitempty"` // most recently assigned Notice.Number
 }
 
-// Owns reports whether an address is an account's: one of its fixed addresses, or a registered server that is nobody
-// else's fixed address.
+// Owns reports whether an address is one of the account's fixed addresses, or one of its registered servers and not
+// another account's fixed address.
 func (r Reader) Owns(login mail.Login, a netip.Addr) (bool, error) {
 	owner, err := r.owner(a)
 	return owner != "" && owner == login, err
 }
 
-// owner is the account that owns an address; empty: none does.
+// owner returns the account that owns an address, or "" if there is none.
 func (r Reader) owner(a netip.Addr) (mail.Login, error) {
 	fixed, err := directory.Reader{R: r.R}.ByAddress(a)
 	if err != nil || fixed != "" {
@@ -68,7 +70,7 @@ func (r Reader) owner(a netip.Addr) (mail.Login, error) {
 	return server.Login, err
 }
 
-// editor is a dossier while a command changes it.
+// editor holds a Record while a command modifies it.
 type editor struct {
 	*Record
 	tx     kv.Tx
@@ -76,11 +78,12 @@ type editor struct {
 	result Result
 }
 
-// update reads a dossier, lets do change it, and writes it with what follows from that.
+// update reads an account's Record, calls fn to modify it, and stores it with the resulting filter state and index
+// entry.
 func update(tx kv.Tx, now mail.Time, login mail.Login, fn func(*editor) error) (Result, error) {
 	rec, stored, err := Reader{tx}.read(login)
 	if err == nil && !stored {
-		err = DeleteAccount(tx, login) // what an earlier account of this name may have left
+		err = DeleteAccount(tx, login) // leftovers of an earlier account with this login
 	}
 	if err != nil {
 		return Result{}, err
@@ -93,7 +96,7 @@ func update(tx kv.Tx, now mail.Time, login mail.Login, fn func(*editor) error) (
 	return e.result, e.write()
 }
 
-// checkOwned refuses an address that is not the account's.
+// checkOwned returns mail.Invalid unless the account owns the address.
 func (e *editor) checkOwned(a netip.Addr) error {
 	owns, err := Reader{e.tx}.Owns(e.Login, a)
 	if err == nil && !owns {
@@ -102,19 +105,19 @@ func (e *editor) checkOwned(a netip.Addr) error {
 	return err
 }
 
-// audit leaves a line in the account's trail.
+// audit writes an audit record about the account.
 func (e *editor) audit(by, action string, details map[string]any, reason string) error {
-	after, err := json.Marshal(details) // in order of keys
+	after, err := json.Marshal(details) // deterministic, because Marshal sorts the keys
 	if err != nil {
-		panic("access: " + err.Error()) // a field of ours that JSON cannot hold
+		panic("access: " + err.Error()) // programming error: a value cannot be encoded as JSON
 	}
 	return directory.AuditRecord{By: by, Action: "access " + action, Object: "account/" + string(e.Login), After: string(after), Reason: reason}.Apply(e.tx, e.now)
 }
 
-// MaxReasonBytes bounds, in bytes, why somebody asks or decides.
+// MaxReasonBytes limits the reason given for a request or decision.
 const MaxReasonBytes = 500
 
-// checkText refuses words that are missing, or too many.
+// checkText rejects text that is blank or longer than limit bytes.
 func checkText(name, text string, limit int) error {
 	switch {
 	case strings.TrimSpace(text) == "":
@@ -127,8 +130,8 @@ func checkText(name, text string, limit int) error {
 
 const day = 24 * time.Hour
 
-// addWorkingDays is the same time of day so many days later, of which Saturday and Sunday (UTC) are none. What
-// begins in a weekend begins with Monday.
+// addWorkingDays adds business days (Monday to Friday, UTC) to t, keeping the time of day. If t falls on a weekend,
+// counting starts at 00:00 on Monday.
 func addWorkingDays(t mail.Time, days int) mail.Time {
 	isWeekend := func(t mail.Time) bool {
 		weekday := t.Std().UTC().Weekday()
@@ -145,7 +148,7 @@ func addWorkingDays(t mail.Time, days int) mail.Time {
 	return t
 }
 
-// find points at the first of a list that is so; nil: none is.
+// find returns a pointer to the first matching item, or nil if there is none.
 func find[T any](items []T, match func(*T) bool) *T {
 	for i := range items {
 		if match(&items[i]) {

@@ -17,7 +17,7 @@ import (
 
 func testAddr(n int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}) }
 
-// fixture has the account jansen with the addresses 1 to 9, on a Friday at noon.
+// fixture has the account jansen, which owns test addresses 1 to 9. Its clock starts at noon on a Friday.
 type fixture struct {
 	*testing.T
 	Reader
@@ -57,7 +57,7 @@ func (f *fixture) putAccount(login mail.Login, access directory.Access, addresse
 	f.must(puts[0].Err())
 }
 
-// tryApply applies a command as the machine does: one that is refused leaves no trace.
+// tryApply applies a command as the state machine does: a rejected command changes nothing.
 func (f *fixture) tryApply(c Command) (Result, error) {
 	overlay := kv.NewOverlay(f.tx)
 	result, err := c.Apply(overlay, f.now)
@@ -88,7 +88,7 @@ func (f *fixture) record() *Record {
 	return rec
 }
 
-// advance lets time go by, as the guard sees it.
+// advance moves the clock forward and processes expired deadlines, as the enforcer would.
 func (f *fixture) advance(elapsed time.Duration) {
 	f.Helper()
 	if f.now = f.now.Add(elapsed); f.record().HasExpiredDeadline(f.now) {
@@ -99,7 +99,7 @@ func (f *fixture) advance(elapsed time.Duration) {
 	}
 }
 
-// wantNotices writes those that are owed, which must be these.
+// wantNotices checks the kinds of the pending notices and marks them as sent.
 func (f *fixture) wantNotices(want string) {
 	f.Helper()
 	var got []string
@@ -134,7 +134,7 @@ func (f *fixture) export() *Export {
 	return &x
 }
 
-// startTest begins one of the first address, and gives its token.
+// startTest requests and starts a test of address 1, and returns its token.
 func (f *fixture) startTest(queueEmptied bool) string {
 	f.Helper()
 	f.tokens++
@@ -146,7 +146,7 @@ func (f *fixture) startTest(queueEmptied bool) string {
 	return token
 }
 
-// detectOpenRelay is a test whose message arrives before its dialogue is reported.
+// detectOpenRelay runs a test whose message arrives before the SMTP session is reported.
 func (f *fixture) detectOpenRelay() (token string) {
 	f.Helper()
 	token = f.startTest(false)
@@ -160,7 +160,7 @@ func (f *fixture) isBlocked() bool { return f.record().BlockingCase(testAddr(1))
 func TestExceptionCategoriesAndLimits(t *testing.T) {
 	f := newFixture(t, directory.AccessADSL)
 	f.wantError(request(1, "friendship"), mail.Invalid)
-	f.wantError(request(77, Partner), mail.Invalid) // not his
+	f.wantError(request(77, Partner), mail.Invalid) // not the account's address
 	f.apply(request(1, Partner))
 	f.apply(request(1, Partner))
 	f.apply(request(2, Colocation))
@@ -257,7 +257,7 @@ func TestUnblockNeedsRejectionAndEmptiedQueue(t *testing.T) {
 		f.wantNotices("tested")
 	}
 	f.detectOpenRelay()
-	f.apply(ReportTest{Token: f.startTest(true), AcceptedForms: []int{4}}) // into a catch-all of its own, perhaps
+	f.apply(ReportTest{Token: f.startTest(true), AcceptedForms: []int{4}}) // perhaps accepted by a local catch-all
 	f.wantError(ConfirmRelay{old, 3}, mail.NotFound)
 	if f.advance(arrivalTimeout - time.Second); !f.isBlocked() {
 		t.Fatal("the message was not awaited")
@@ -298,7 +298,7 @@ func TestAfterAComplaintOnlyAnOperatorLiftsTheBlock(t *testing.T) {
 func TestAnAddressThatHasMovedIsNotConnectedTo(t *testing.T) {
 	f := newFixture(t, directory.AccessADSL)
 	f.apply(RequestTest{Login: "jansen", Address: testAddr(2)})
-	f.putAccount("bakker", directory.AccessADSL, testAddr(2)) // jansen's registration is left over
+	f.putAccount("bakker", directory.AccessADSL, testAddr(2)) // jansen's server registration remains
 	if f.apply(StartTest{Login: "jansen", Address: testAddr(2), Token: "x"}).Proceed || f.record().LatestTest(testAddr(2)).Inconclusive != NotOwned {
 		t.Fatal(f.record().Tests)
 	}
@@ -349,7 +349,7 @@ func TestRecordIsDeletedWithAccountAndResetIfDamaged(t *testing.T) {
 		t.Errorf("row %q is left", k)
 	}
 	f.grant(1)
-	f.must(directory.RemoveAccount{Login: "jansen"}.Apply(f.tx, f.now)) // as an older release does
+	f.must(directory.RemoveAccount{Login: "jansen"}.Apply(f.tx, f.now)) // leaves the record behind, as older protocol versions do
 	f.now++
 	if f.putAccount("jansen", "", testAddr(1)); len(f.export().Open) != 0 {
 		t.Error("another customer of that name has the exception")
@@ -395,7 +395,7 @@ func TestNoteLimitAppliesPerKind(t *testing.T) {
 
 func TestACaseDeniesItsAddressWhoeverSendsFromIt(t *testing.T) {
 	f := newFixture(t, directory.AccessADSL)
-	f.putAccount("bakker", directory.AccessADSL, testAddr(2)) // which is jansen's server, too
+	f.putAccount("bakker", directory.AccessADSL, testAddr(2)) // also registered as jansen's server
 	f.apply(AddComplaint{Login: "bakker", Text: "spam"})
 	denied, err := f.OutboundBlock("jansen", testAddr(2))
 	if other, _ := f.OutboundBlock("jansen", testAddr(3)); err != nil || denied == nil || other != nil {

@@ -12,20 +12,20 @@ import (
 	"bsmtpd/mail"
 )
 
-// Stage is how far a trial has come, or what it has found.
+// Stage is the progress or result of a relay test.
 type Stage string
 
 // The stages. The last three are results.
 const (
 	StageQueued       Stage = "wanted"
 	StageRunning      Stage = "running"
-	StageWaiting      Stage = "waiting" // the server has taken a message, which proves nothing until it arrives
+	StageWaiting      Stage = "waiting" // the server accepted a message, which proves nothing until it arrives
 	StageOpen         Stage = "open"
 	StageClosed       Stage = "closed"
-	StageInconclusive Stage = "unknown" // see Doubt
+	StageInconclusive Stage = "unknown" // see InconclusiveReason
 )
 
-// Cause is why a server is tested.
+// Cause is the reason for a relay test.
 type Cause string
 
 // The causes.
@@ -35,68 +35,69 @@ const (
 	CauseRoutine   Cause = "routine"
 )
 
-// InconclusiveReason is why a trial has no result.
+// InconclusiveReason explains why a relay test has no result.
 type InconclusiveReason string
 
-// The doubts.
+// The reasons for an inconclusive test.
 const (
-	Unreachable    InconclusiveReason = "unreached" // no server has greeted
-	AmbiguousReply InconclusiveReason = "unclear"   // it has neither taken nor refused
-	StillAccepts   InconclusiveReason = "takes"     // it takes a stranger's address, or what it has relayed before, though nothing arrived
-	NotOwned       InconclusiveReason = "not-his"   // the address is not the customer's any more
-	Aborted        InconclusiveReason = "broken"    // the trial did not begin, or its end was never told
+	Unreachable    InconclusiveReason = "unreached" // no SMTP session could be established
+	AmbiguousReply InconclusiveReason = "unclear"   // the server neither accepted nor clearly rejected the recipient
+	StillAccepts   InconclusiveReason = "takes"     // nothing arrived, but the server accepts the plain form or a previously relayed one
+	NotOwned       InconclusiveReason = "not-his"   // the account no longer owns the address
+	Aborted        InconclusiveReason = "broken"    // the test never started, was interrupted, or was never reported
 )
 
-// Bounds of trials.
+// Relay test limits.
 const (
-	MaxTestDuration    = 10 * time.Minute // of the dialogue
-	MaxTranscriptLines = 100              // of it that are kept
-	MaxLineBytes       = 300              // bytes
+	MaxTestDuration    = 10 * time.Minute // of the SMTP session
+	MaxTranscriptLines = 100              // lines stored per test
+	MaxLineBytes       = 300              // per transcript line
 	MaxForms           = 15
 	maxBlocklists      = 20
-	maxTests           = 128       // addresses of an account
-	maxDailyRequests   = 10        // by a customer, for an address, in a day
-	arrivalTimeout     = time.Hour // for a message that was taken to arrive
+	maxTests           = 128       // tested addresses stored per account
+	maxDailyRequests   = 10        // customer requests per address and day
+	arrivalTimeout     = time.Hour // wait for an accepted message to arrive
 )
 
-// plainForm is the one that names a stranger as he is. No closed server mistakes that for an address of its own.
+// plainForm is the number of the address form user@domain. A correctly configured server never mistakes it for a
+// local recipient.
 const plainForm = 1
 
-// RelayTest is a test of whether a server relays for strangers (A7). The only proof is a message that arrives with its
-// token: many servers say 250 and refuse later.
+// RelayTest is an open relay test of a customer's server (guarantee A7). Only the arrival of a message with the
+// test's token proves an open relay, because many servers reply 250 and reject the message later.
 type RelayTest struct {
 	Address    netip.Addr `cbor:"1,keyasint"`
 	Stage      Stage      `cbor:"2,keyasint"`
-	Since      mail.Time  `cbor:"3,keyasint"` // of that stage
+	Since      mail.Time  `cbor:"3,keyasint"` // when Stage was entered
 	Cause      Cause      `cbor:"4,keyasint"`
 	By         string     `cbor:"5,keyasint,omitempty"`
-	ClosesCase int        `cbor:"6,keyasint,omitempty"` // the case that ends if the server is closed
+	ClosesCase int        `cbor:"6,keyasint,omitempty"` // number of the case to close if the server passes
 
 	Token         string             `cbor:"7,keyasint,omitempty"`
-	InSession     bool               `cbor:"8,keyasint,omitempty"`  // the dialogue is not reported yet
-	AcceptedForms []int              `cbor:"9,keyasint,omitempty"`  // forms of address, from 1, for which the server took a message
-	RelayedForm   int                `cbor:"10,keyasint,omitempty"` // the one whose message has arrived
+	InSession     bool               `cbor:"8,keyasint,omitempty"`  // the SMTP session has started and is not yet reported
+	AcceptedForms []int              `cbor:"9,keyasint,omitempty"`  // address forms, numbered from 1, that the server accepted
+	RelayedForm   int                `cbor:"10,keyasint,omitempty"` // the form whose message arrived; 0 if none has
 	Inconclusive  InconclusiveReason `cbor:"11,keyasint,omitempty"`
-	Blocklists    []string           `cbor:"12,keyasint,omitempty"` // block lists that had the address
+	Blocklists    []string           `cbor:"12,keyasint,omitempty"` // DNSBLs that listed the address
 
-	Requests      int       `cbor:"13,keyasint,omitempty"` // of the customer, within a day from RequestsSince
+	Requests      int       `cbor:"13,keyasint,omitempty"` // customer requests in the day starting at RequestsSince
 	RequestsSince mail.Time `cbor:"14,keyasint,omitempty"`
 }
 
-// TranscriptLine is one of a dialogue.
+// TranscriptLine is one line of a relay test's SMTP transcript.
 type TranscriptLine struct {
 	Text         string `cbor:"1,keyasint"`
 	FromClient   bool   `cbor:"2,keyasint,omitempty"`
-	ReplyToForm  int    `cbor:"3,keyasint,omitempty"` // the form whose RCPT it answers
-	ShouldReject bool   `cbor:"4,keyasint,omitempty"` // here the server should have refused
+	ReplyToForm  int    `cbor:"3,keyasint,omitempty"` // for a reply to RCPT, the number of the address form
+	ShouldReject bool   `cbor:"4,keyasint,omitempty"` // the server should have rejected the recipient here
 }
 
-// IsActive reports a trial that has not come to its end.
+// IsActive reports whether the test is queued, running or waiting for a message.
 func (t *RelayTest) IsActive() bool {
 	return t.Stage == StageQueued || t.Stage == StageWaiting || t.InSession
 }
 
-// deadline is when an active trial is over if nothing more is heard.
+// deadline returns the time at which an active test times out.
 func (t *RelayTest) deadline() mail.Time {
 	switch t.Stage {
 	case StageQueued:
@@ -107,7 +108,7 @@ func (t *RelayTest) deadline() mail.Time {
 	return t.Since.Add(MaxTestDuration + time.Minute)
 }
 
-// revokeToken lets the token count no more.
+// revokeToken deletes the token's index entry, so that messages with the token are ignored.
 func (t *RelayTest) revokeToken(tx kv.Tx) error {
 	if t.Token == "" {
 		return nil
@@ -115,12 +116,13 @@ func (t *RelayTest) revokeToken(tx kv.Tx) error {
 	return tx.Delete(key(tokenPrefix, t.Token))
 }
 
-// LatestTest is the latest of an address; nil: there was none.
+// LatestTest returns the latest test of an address, or nil if there is none.
 func (rec *Record) LatestTest(a netip.Addr) *RelayTest {
 	return find(rec.Tests, func(t *RelayTest) bool { return t.Address == a })
 }
 
-// LastRelayedForm is the form by which the server at an address was last found open in its case; 0: it was not.
+// LastRelayedForm returns the address form that the server at a most recently relayed in its open case, or 0 if
+// there is none.
 func (rec *Record) LastRelayedForm(a netip.Addr) int {
 	if c := rec.openCaseFor(a); c != nil && len(c.RelayedForms) > 0 {
 		return c.RelayedForms[len(c.RelayedForms)-1]
@@ -128,8 +130,8 @@ func (rec *Record) LastRelayedForm(a netip.Addr) int {
 	return 0
 }
 
-// queueTest puts a new trial in the place of the last. Messages of that one prove nothing from now on: they may have
-// waited in the server's queue while it was mended.
+// queueTest replaces the latest test of an address with a new, queued one. It revokes the old token, because old
+// test messages may have waited in the server's queue while the server was being fixed.
 func (e *editor) queueTest(a netip.Addr, cause Cause, by string) (*RelayTest, error) {
 	t := e.LatestTest(a)
 	switch {
@@ -146,12 +148,13 @@ func (e *editor) queueTest(a netip.Addr, cause Cause, by string) (*RelayTest, er
 	return t, err
 }
 
-// RequestTest wants a server tested. While that is under way, asking again changes nothing.
+// RequestTest is the command that requests a relay test. Repeating the request while the test is active has no
+// effect.
 type RequestTest struct {
 	Login        mail.Login `cbor:"1,keyasint"`
 	Address      netip.Addr `cbor:"2,keyasint"`
-	QueueEmptied bool       `cbor:"3,keyasint,omitempty"` // the server's own queue was emptied: only then is a block lifted (A10)
-	ByCustomer   bool       `cbor:"4,keyasint,omitempty"` // he asks himself
+	QueueEmptied bool       `cbor:"3,keyasint,omitempty"` // the server's queue was emptied; required to lift a block (guarantee A10)
+	ByCustomer   bool       `cbor:"4,keyasint,omitempty"` // requested by the customer, and so rate limited
 	By           string     `cbor:"5,keyasint"`
 }
 
@@ -192,16 +195,17 @@ func (c RequestTest) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	})
 }
 
-// StartTest comes before the connection, so that a proof finds its token whatever becomes of the node. Nobody
-// connects unless Done.Go says so. mail.NotFound: another node was faster.
+// StartTest is the command that registers a test's token. It is committed before connecting, so that a relayed
+// message is recognized even if the testing node fails. The node may connect only if Result.Proceed is set. The
+// command fails with mail.NotFound if another node has already started the test.
 type StartTest struct {
 	Login           mail.Login    `cbor:"1,keyasint"`
 	Address         netip.Addr    `cbor:"2,keyasint"`
 	Token           string        `cbor:"3,keyasint"`
-	RoutineInterval time.Duration `cbor:"4,keyasint,omitempty"` // not 0: nobody has asked, and the last trial must be so old
+	RoutineInterval time.Duration `cbor:"4,keyasint,omitempty"` // for a routine test, the minimum age of the previous test; otherwise 0
 }
 
-// IsRoutineTestDue reports whether the server at an address is due for a trial that nobody has asked for.
+// IsRoutineTestDue reports whether the server at an address is due for a routine test.
 func (rec *Record) IsRoutineTestDue(a netip.Addr, now mail.Time, interval time.Duration) bool {
 	t := rec.LatestTest(a)
 	return rec.BlockingCase(a) == nil && (t == nil || !t.IsActive() && now.Sub(t.Since) >= interval)
@@ -234,7 +238,8 @@ func (c StartTest) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	})
 }
 
-// updateByToken changes the dossier whose trial has a token; mail.NotFound: none has.
+// updateByToken is like update, for the record whose test has the token. It returns mail.NotFound if there is no
+// such test.
 func updateByToken(tx kv.Tx, now mail.Time, token string, fn func(*editor, *RelayTest) error) (Result, error) {
 	notFound := mail.Fail(mail.NotFound, "no pending test has this token")
 	login, err := tx.Get(key(tokenPrefix, token))
@@ -250,12 +255,12 @@ func updateByToken(tx kv.Tx, now mail.Time, token string, fn func(*editor, *Rela
 	})
 }
 
-// ReportTest tells how a dialogue went.
+// ReportTest is the command that records the outcome of a test's SMTP session.
 type ReportTest struct {
 	Token         string             `cbor:"1,keyasint"`
 	Transcript    []TranscriptLine   `cbor:"2,keyasint,omitempty"`
 	AcceptedForms []int              `cbor:"3,keyasint,omitempty"`
-	Inconclusive  InconclusiveReason `cbor:"4,keyasint,omitempty"` // empty: all that was not taken was refused
+	Inconclusive  InconclusiveReason `cbor:"4,keyasint,omitempty"` // empty if every form was either accepted or rejected
 	Blocklists    []string           `cbor:"5,keyasint,omitempty"`
 }
 
@@ -276,7 +281,7 @@ func (c ReportTest) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 	})
 }
 
-// endSession goes on when the dialogue is over.
+// endSession moves a test to its next stage after the SMTP session.
 func (e *editor) endSession(t *RelayTest) error {
 	t.InSession = false
 	switch {
@@ -289,12 +294,13 @@ func (e *editor) endSession(t *RelayTest) error {
 	return e.finishTest(t)
 }
 
-// finishTest ends a trial of which nothing has arrived. Only a server that is known to refuse has its block lifted.
+// finishTest ends a test from which no message has arrived. It lifts a block only if the server is known to reject
+// relaying.
 func (e *editor) finishTest(t *RelayTest) error {
 	cs := e.openCaseFor(t.Address)
 	suggestsRelay := func(form int) bool { return form == plainForm || cs != nil && slices.Contains(cs.RelayedForms, form) }
 	if e.BlockingCase(t.Address) != nil && slices.ContainsFunc(t.AcceptedForms, suggestsRelay) {
-		t.Inconclusive = StillAccepts // the message may stand in its queue behind the spam, or our own relay has refused it
+		t.Inconclusive = StillAccepts // the message may be queued behind spam, or blocked by the provider's relay
 	}
 	t.Stage, t.Since = StageClosed, e.now
 	if t.Inconclusive != "" {
@@ -315,8 +321,8 @@ func (e *editor) finishTest(t *RelayTest) error {
 	return nil
 }
 
-// ConfirmRelay says that a message of a trial has arrived. It counts however late, until the next trial is wanted.
-// mail.NotFound: it is no news.
+// ConfirmRelay is the command that records the arrival of a test message. A late message still counts, until the
+// next test is requested. The command fails with mail.NotFound if the message does not change the result.
 type ConfirmRelay struct {
 	Token string `cbor:"1,keyasint"`
 	Form  int    `cbor:"2,keyasint"`
@@ -336,19 +342,19 @@ func (c ConfirmRelay) Apply(tx kv.Tx, now mail.Time) (Result, error) {
 		cs := e.ensureCase(t.Address)
 		cs.OpenRelayForm, e.result.Case = c.Form, cs.Number
 		cs.RelayedForms = append(slices.DeleteFunc(cs.RelayedForms, func(form int) bool { return form == c.Form }), c.Form)
-		if !t.InSession { // else the letter waits for the dialogue; the block does not
+		if !t.InSession { // otherwise the notice waits for the transcript; the block is immediate
 			err = e.recordFinding(t)
 		}
 		return errors.Join(err, e.audit(SystemActor, "found", cs.auditDetails(), ""), e.trimCases())
 	})
 }
 
-// recordFinding brings the dialogue into the case, and to the customer.
+// recordFinding adds the transcript of an open relay result to the case and queues a notice to the customer.
 func (e *editor) recordFinding(t *RelayTest) error {
 	t.Inconclusive = ""
 	cs := e.openCaseFor(t.Address)
 	if cs == nil {
-		return nil // an operator was faster
+		return nil // an operator has already closed the case
 	}
 	lines, err := Reader{e.tx}.Transcript(e.Login, t)
 	if err != nil {

@@ -12,14 +12,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package.
+// Key layout:
 //
-//	accD/<login>                    Dossier
-//	accN/<login>\0<case><number>    Note of a case; both numbers have four bytes
-//	accT/<login>\0<address>         the lines of the latest Trial
-//	accB/<login>                    1: the dossier is busy, an index
-//	accK/<token>                    login: whose Trial has the token, an index
-//	accX/                           usual: how long the export was, a hint
+//	accD/<login>                    Record
+//	accN/<login>\0<case><number>    Note of a case; both numbers take four bytes
+//	accT/<login>\0<address>         transcript of the latest RelayTest
+//	accB/<login>                    1: index of the records with pending work
+//	accK/<token>                    login: index of RelayTest tokens
+//	accX/                           baseline: expected length of the export; advisory
 const (
 	recordPrefix     = "accD/"
 	notePrefix       = "accN/"
@@ -41,10 +41,12 @@ func transcriptKey(login mail.Login, a netip.Addr) []byte {
 	return a.AppendTo(accountPrefix(transcriptPrefix, login))
 }
 
-// Reader reads the rows. Errors are those of the disk, or mail.Broken for a row that does not decode.
+// Reader reads port 25 records from the state store. Its methods return disk errors, or mail.Broken for a record
+// that cannot be decoded.
 type Reader struct{ R kv.Reader }
 
-// Record reads an account's, which is empty if nothing ever happened. mail.NotFound: there is no such account.
+// Record returns an account's record, which is empty if none is stored. It returns mail.NotFound if the account
+// does not exist.
 func (r Reader) Record(login mail.Login) (*Record, error) {
 	rec, _, err := r.read(login)
 	return rec, err
@@ -83,12 +85,14 @@ func isDialup(a *directory.Account) bool {
 
 var errDamaged = errors.New("damaged")
 
-// Records gives those that are stored, after a login. Damaged ones are left out, and *err says so at the end.
+// Records iterates over the stored records after the given login. It skips undecodable ones and sets *err at the
+// end.
 func (r Reader) Records(after mail.Login, err *error) iter.Seq[*Record] {
 	return r.scanRecords(recordPrefix, after, err)
 }
 
-// ActiveRecords is the same for those in which something waits: for a person, for its time, or to be done.
+// ActiveRecords is like Records, but yields only records with an undecided request, an open case, an active test, a
+// pending notice or a filter change.
 func (r Reader) ActiveRecords(after mail.Login, err *error) iter.Seq[*Record] {
 	return r.scanRecords(activePrefix, after, err)
 }
@@ -111,7 +115,7 @@ func (r Reader) scanRecords(prefix string, after mail.Login, errp *error) iter.S
 	}
 }
 
-// Notes reads what a case holds, the oldest first.
+// Notes returns the notes of a case, oldest first.
 func (r Reader) Notes(login mail.Login, number int) (notes []Note, err error) {
 	prefix := caseNotesPrefix(login, number)
 	for _, value := range r.R.Scan(prefix, kv.PrefixEnd(prefix), &err) {
@@ -124,7 +128,8 @@ func (r Reader) Notes(login mail.Login, number int) (notes []Note, err error) {
 	return notes, err
 }
 
-// Transcript reads what was said in the latest trial of an address; nothing, if that row is damaged.
+// Transcript returns the SMTP transcript of t, the latest test of its address. It returns nil if the transcript is
+// missing or corrupt.
 func (r Reader) Transcript(login mail.Login, t *RelayTest) ([]TranscriptLine, error) {
 	value, err := r.R.Get(transcriptKey(login, t.Address))
 	var lines []TranscriptLine
@@ -147,19 +152,19 @@ func (e *editor) write() error {
 	return e.tx.Delete(key(activePrefix, e.Login))
 }
 
-// HasOpenItems reports whether a request is not decided, or a case not closed.
+// HasOpenItems reports whether the record has an undecided request or an open case.
 func (rec *Record) HasOpenItems() bool {
 	return find(rec.Exceptions, func(x *Exception) bool { return x.State == Requested }) != nil || find(rec.Cases, (*Case).IsOpen) != nil
 }
 
-// DeleteAccount removes all that is kept of an account.
+// DeleteAccount deletes all port 25 data of an account.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	value, err := tx.Get(key(recordPrefix, login))
 	if err != nil || value == nil {
 		return err
 	}
 	var rec Record
-	if kv.Decode(value, &rec) == nil { // else the tokens stay, and lead nowhere
+	if kv.Decode(value, &rec) == nil { // otherwise harmless token entries remain
 		for i := range rec.Tests {
 			err = errors.Join(err, rec.Tests[i].revokeToken(tx))
 		}

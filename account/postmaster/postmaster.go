@@ -22,9 +22,9 @@ type Mailbox struct {
 	Proposer  command.Proposer
 }
 
-// EnsureAccount is whose mailbox has the mail for the postmaster while smtpd.postmaster is empty or nobody has that address. RFC 5321 section
-// 4.5.1 wants it taken by every server, so a new one makes the account with the first of it. What the operator
-// has made by that name, or with that alias, stays as it is.
+// EnsureAccount returns the account whose mailbox receives postmaster mail if smtpd.postmaster is empty or matches
+// no account. RFC 5321 section 4.5.1 requires every server to accept such mail, so the account is created when the
+// first message arrives. An existing account with the login or alias postmaster is used unchanged.
 func (m *Mailbox) EnsureAccount(ctx context.Context) (*directory.Account, error) {
 	dir := m.Directory
 	if a, err := dir.Postmaster(); a != nil || err != nil {
@@ -35,14 +35,15 @@ func (m *Mailbox) EnsureAccount(ctx context.Context) (*directory.Account, error)
 	if err != nil {
 		return nil, err
 	}
-	a, err := dir.Postmaster() // or it is another node's, which was faster
+	a, err := dir.Postmaster() // another node may have created it first
 	if a == nil && err == nil {
 		err = mail.Fail(mail.Unavailable, fmt.Sprint("cannot create the postmaster account: ", results[0].Reason))
 	}
 	return a, err
 }
 
-// Warnings tells the operator of mail that nobody gets.
+// Warnings returns warnings for the operator if smtpd.postmaster matches no account or if mail is waiting in the
+// fallback mailbox.
 func (m *Mailbox) Warnings() (out []string) {
 	dir := m.Directory
 	advice := "set smtpd.postmaster to deliver it elsewhere"
@@ -54,13 +55,13 @@ func (m *Mailbox) Warnings() (out []string) {
 			return nil
 		case d.Account == nil && d.Kind == directory.NoSuchMailbox:
 			addArgs := "office"
-			if !strings.EqualFold(to.Local(), addArgs) { // a login is no alias of its own
+			if !strings.EqualFold(to.Local(), addArgs) { // an alias must differ from the login
 				addArgs += " --alias " + to.Local()
 			}
 			out = append(out, fmt.Sprintf("smtpd.postmaster is %s, but no account has that address, so notifications about customer servers and orders are not sent; "+
 				"create one with \"bsmtpd account add %s\"", to, addArgs))
 		}
-		if d.Account == nil || d.Account.Login != directory.Postmaster { // the account was made before, and keeps the name
+		if d.Account == nil || d.Account.Login != directory.Postmaster { // an existing fallback account still holds the name postmaster
 			advice = fmt.Sprintf("then remove that account so that new mail is delivered to %s", to)
 		}
 	}

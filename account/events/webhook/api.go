@@ -9,21 +9,21 @@ import (
 	"bsmtpd/mail"
 )
 
-// What people and programs ask of any node.
+// This file contains the methods that the API calls, which work on any node.
 
-// Bounds of calls by hand.
+// Limits on manual deliveries.
 const (
-	maxManualAttempts  = 8  // at a time on this node, and one of an account
-	maxManualPerMinute = 10 // of a webhook
+	maxManualAttempts  = 8  // concurrent on this node; each account is limited to one
+	maxManualPerMinute = 10 // per webhook
 )
 
-// Reader reads feeds and webhooks.
+// Reader returns the reader for feeds and webhooks.
 func (s *Sender) Reader() events.Reader { return s.deps.Reader }
 
-// Ready says why no events are written and no webhooks called just now.
+// Ready returns an error if events are currently not recorded or delivered.
 func (s *Sender) Ready() error { return s.deps.Ready() }
 
-// Propose proposes a command; during a pause none but its end.
+// Propose proposes a command. While Ready fails, it accepts only events.Pause, so that a pause can be ended.
 func (s *Sender) Propose(ctx context.Context, c events.Command) (events.Result, error) {
 	if _, pause := c.(events.Pause); !pause {
 		if err := s.deps.Ready(); err != nil {
@@ -33,7 +33,7 @@ func (s *Sender) Propose(ctx context.Context, c events.Command) (events.Result, 
 	return s.deps.Propose(ctx, c)
 }
 
-// Warnings are what an operator must look at.
+// Warnings returns a warning for the operator if events are paused.
 func (s *Sender) Warnings() []string {
 	if global, _, _ := s.deps.Reader.GlobalState(); global.Paused {
 		return []string{"events and webhooks are paused; once all nodes are upgraded to this build, run: bsmtpd events --all --resume"}
@@ -41,7 +41,7 @@ func (s *Sender) Warnings() []string {
 	return nil
 }
 
-// DeliverNow calls a webhook now, in whatever state it is, and notes that among its calls.
+// DeliverNow sends an event to a webhook immediately, regardless of the webhook's state, and records the attempt.
 func (s *Sender) DeliverNow(ctx context.Context, h *events.Hook, e *events.Event, by string) (events.Attempt, error) {
 	if err := s.deps.Ready(); err != nil {
 		return events.Attempt{}, err
@@ -60,7 +60,7 @@ func (s *Sender) DeliverNow(ctx context.Context, h *events.Hook, e *events.Event
 		return events.Attempt{}, mail.Fail(mail.Limit, fmt.Sprintf("manual webhook deliveries are limited to one at a time and %d per minute; try again shortly", maxManualPerMinute))
 	}
 	defer s.releaseManualSlot(h.Login)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*requestTimeout) // who hangs up has his call counted, too
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*requestTimeout) // count the attempt even if the caller disconnects
 	defer cancel()
 	attempt, err := s.deliver(ctx, h, e)
 	if err == nil {
@@ -86,17 +86,17 @@ func (s *Sender) releaseManualSlot(login mail.Login) {
 	delete(s.manualActive, login)
 }
 
-// waiters wait for the next event of one account.
+// waiters represents the Await calls that are waiting for one account.
 type waiters struct {
-	changed chan struct{} // closed by it
+	changed chan struct{} // closed by Notify
 	n       int
 }
 
-// Await calls look until it has found something: now, and whenever an account has news. It ends with ctx, and
-// with this node.
+// Await calls poll immediately and after each change to the account's feed, until poll returns true, ctx is done or
+// the Sender stops.
 func (s *Sender) Await(ctx context.Context, login mail.Login, poll func() (found bool)) {
 	for waiting := true; waiting; {
-		w := s.addWaiter(login) // first: what comes during the look is not missed
+		w := s.addWaiter(login) // register first, so that an event during poll is not missed
 		if waiting = !poll(); waiting {
 			select {
 			case <-w.changed:

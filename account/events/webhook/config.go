@@ -8,7 +8,7 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Config are the settings under the key events.
+// Config holds the settings under the configuration key events.
 type Config struct {
 	Retention time.Duration `key:"life" default:"7d" reload:"yes" doc:"Event retention period. At least 2d, because webhook deliveries are retried for 28 hours."`
 	MaxEvents int64         `key:"keep" default:"100000" reload:"yes" doc:"Maximum number of events kept per account. The oldest are deleted first, and a client that missed them is informed of the gap."`
@@ -16,7 +16,7 @@ type Config struct {
 	CAFile    string        `key:"ca_file" path:"read" default:"" reload:"yes" doc:"PEM file of CA certificates trusted for webhooks, in addition to the system trust store."`
 }
 
-// Bounds of the settings.
+// Valid ranges of the settings.
 const (
 	minRetention  = 48 * time.Hour
 	maxRetention  = 365 * 24 * time.Hour
@@ -24,7 +24,7 @@ const (
 	maxEventLimit = 100_000_000
 )
 
-// Check reports every impossible value; each text begins with its key.
+// Check reports all invalid settings. Each message begins with the setting's key.
 func (c Config) Check() error {
 	var errs []error
 	if c.Retention < minRetention || c.Retention > maxRetention {

@@ -13,23 +13,25 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Whoever writes a URL, or the DNS record of its name, must not get at what only this server can reach. So the
-// address is judged when it is dialled, and the one that was judged is the one that is dialled.
+// This file prevents server-side request forgery (SSRF): control over a webhook's URL or DNS record must not give
+// access to hosts that only this server can reach. Each address is checked at dial time, and the connection goes to
+// exactly the address that was checked.
 
-// Bounds of dialling.
+// Dial limits.
 const (
-	maxAddresses     = 4               // of one name that are tried
-	shortDialTimeout = 3 * time.Second // for each of them but the last
+	maxAddresses     = 4               // addresses tried per host name
+	shortDialTimeout = 3 * time.Second // for each address except the last
 )
 
-// errBlockedAddr does not name the address: what our resolver knows of a name is ours, too.
+// errBlockedAddr omits the address, so that it does not leak the answers of the provider's resolver.
 var errBlockedAddr = errors.New("the endpoint's address is not public or belongs to the provider")
 
-// errClusterAddrsUnknown is no fault of a webhook.
+// errClusterAddrsUnknown is a local failure that does not count against the webhook.
 var errClusterAddrsUnknown = errors.New("cannot determine the cluster's own addresses")
 
 var (
-	globalUnicast  = netip.MustParsePrefix("2000::/3")                                                         // outside of it are NAT64 and all older ways to write an address of IPv4
+	// excludes NAT64 and the legacy forms that embed an IPv4 address
+	globalUnicast  = netip.MustParsePrefix("2000::/3")
 	tunnelPrefixes = [...]netip.Prefix{netip.MustParsePrefix("2002::/16"), netip.MustParsePrefix("2001::/32")} // 6to4, Teredo
 )
 
@@ -39,7 +41,8 @@ func inNetworks(a netip.Addr, nets []netip.Prefix) bool {
 
 func normalizeAddr(a netip.Addr) netip.Addr { return a.Unmap().WithZone("") }
 
-// isBlocked reports an address that must not be called. own are the cluster's, and open what the operator allows all the same.
+// isBlocked reports whether webhooks must not connect to a, because it is not public or is one of clusterAddrs.
+// allowed lists the operator's exceptions.
 func isBlocked(a netip.Addr, clusterAddrs []netip.Addr, allowed []netip.Prefix) bool {
 	switch a = normalizeAddr(a); {
 	case inNetworks(a, allowed):
@@ -50,7 +53,7 @@ func isBlocked(a netip.Addr, clusterAddrs []netip.Addr, allowed []netip.Prefix) 
 	return !smtpclient.IsAllowedAddr(a, nil) || slices.ContainsFunc(clusterAddrs, func(o netip.Addr) bool { return normalizeAddr(o) == a })
 }
 
-// restrictedDialer dials for webhooks.
+// restrictedDialer connects only to addresses that webhooks are allowed to reach.
 type restrictedDialer struct {
 	host         host.Host
 	clusterAddrs func(context.Context) ([]netip.Addr, error)
@@ -92,7 +95,7 @@ func (d *restrictedDialer) resolve(ctx context.Context, name string) ([]netip.Ad
 	switch {
 	case host.IsNotFound(err):
 		return nil, fmt.Errorf("no IP address found for %s", name)
-	case err != nil: // its words name our resolver
+	case err != nil: // the text of err could reveal the resolver
 		return nil, fmt.Errorf("DNS lookup for %s failed", name)
 	}
 	return addrs, nil
@@ -108,7 +111,7 @@ func (d *restrictedDialer) connect(ctx context.Context, a netip.Addr, port strin
 	if err != nil {
 		return nil, err
 	}
-	// An address of this machine that nobody has told of: both ends are the same.
+	// If both ends have the same address, a is a local address that clusterAddrs does not list.
 	if local, err := netip.ParseAddrPort(c.LocalAddr().String()); err == nil && normalizeAddr(local.Addr()) == a && !inNetworks(a, d.allowed) {
 		c.Close()
 		return nil, errBlockedAddr

@@ -23,17 +23,18 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Bounds of a call.
+// Limits of a webhook request.
 const (
-	requestTimeout   = 10 * time.Second // for all of it, from DNS to the answer
+	requestTimeout   = 10 * time.Second // from the DNS lookup to the end of the response
 	maxResponseBytes = 4 << 10
 	maxHeaderBytes   = 16 << 10
-	maxIdleConns     = 32 // connections that are kept for the next call
+	maxIdleConns     = 32 // connections kept for reuse
 	idleConnTimeout  = 30 * time.Second
 	maxCABytes       = 4 << 20
 )
 
-// newTransport makes the calls. Used without an http.Client it follows no redirection, and it knows no proxy.
+// newTransport returns the transport for webhook requests. It uses no proxy, and it follows no redirects because it
+// is used without an http.Client.
 func (s *Sender) newTransport(c Config) (*http.Transport, error) {
 	allowed, err := smtpclient.ParseNetworks(c.Networks)
 	if err != nil {
@@ -57,7 +58,7 @@ func (s *Sender) newTransport(c Config) (*http.Transport, error) {
 		MaxResponseHeaderBytes: maxHeaderBytes, MaxIdleConns: maxIdleConns, MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleConnTimeout}, nil
 }
 
-// sign is the field webhook-signature of the Standard Webhooks scheme.
+// sign returns the value of the Webhook-Signature header, as defined by Standard Webhooks.
 func sign(secrets [][]byte, id, timestamp string, body []byte) string {
 	signatures := make([]string, len(secrets))
 	for i, secret := range secrets {
@@ -69,7 +70,8 @@ func sign(secrets [][]byte, id, timestamp string, body []byte) string {
 	return strings.Join(signatures, " ")
 }
 
-// deliver tells a webhook of an event. An error is ours, and the call does not count.
+// deliver sends one event to a webhook. A failure of the endpoint is reported in the Attempt. An error is a local
+// failure, and the attempt does not count.
 func (s *Sender) deliver(ctx context.Context, h *events.Hook, e *events.Event) (events.Attempt, error) {
 	attempt, start := events.Attempt{At: s.deps.Now(), Event: e.Position, Kind: e.Kind}, time.Now()
 	reqCtx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -99,13 +101,13 @@ func (s *Sender) post(ctx context.Context, h *events.Hook, e *events.Event, now 
 	req.Header.Set("Webhook-Id", id)
 	req.Header.Set("Webhook-Timestamp", timestamp)
 	req.Header.Set("Webhook-Signature", sign(h.Secrets(now), id, timestamp, body))
-	req.Header["Idempotency-Key"] = nil // is not sent; net/http then tries again where a kept connection was closed
+	req.Header["Idempotency-Key"] = nil // not sent, but lets net/http retry if a reused connection was closed
 	resp, err := s.settings.Load().transport.RoundTrip(req)
 	if err != nil {
 		return 0, "", err
 	}
 	defer resp.Body.Close()
-	respBody, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes)) // the status has said it
+	respBody, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes)) // only the status decides the outcome
 	switch resp.StatusCode / 100 {
 	case 2:
 		return resp.StatusCode, "", nil
@@ -115,7 +117,7 @@ func (s *Sender) post(ctx context.Context, h *events.Hook, e *events.Event, now 
 	return resp.StatusCode, string(respBody), nil
 }
 
-// describeError says why there was no answer, without the addresses of this machine.
+// describeError explains why there was no response, without revealing local addresses.
 func describeError(err error) string {
 	var opErr *net.OpError
 	var netErr net.Error

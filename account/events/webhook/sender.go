@@ -1,6 +1,8 @@
-// Package webhook calls customers' webhooks with the events of their feeds, and wakes whoever waits for one.
+// Package webhook delivers events to customers' webhooks and wakes clients that are waiting for new events. Its
+// main type is [Sender].
 //
-// The leader calls. How far each webhook has come stands in rows, so what one leader leaves undone the next one does.
+// Only the leader delivers automatically. Each webhook's position is in the replicated state, so a new leader
+// continues where the previous one stopped.
 package webhook
 
 import (
@@ -23,72 +25,75 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of the work.
+// Intervals and limits of the Sender.
 const (
-	scanInterval         = time.Minute    // at all webhooks, without a hint
+	scanInterval         = time.Minute    // between scans of all webhooks, which need no Notify
 	scanBatchSize        = 500            // accounts
-	maxHealthyRequests   = 64             // calls at a time to webhooks that answer soon
-	maxUnhealthyRequests = 32             // and to those that have failed, or were slow
-	addrCacheTTL         = time.Minute    // the cluster's addresses are remembered
-	maxCachedAddrs       = 4096           // of them are kept from earlier answers
-	addrRetention        = 24 * time.Hour // since an answer had one
+	maxHealthyRequests   = 64             // concurrent requests to responsive webhooks
+	maxUnhealthyRequests = 32             // concurrent requests to failing or slow webhooks
+	addrCacheTTL         = time.Minute    // how long the cluster's addresses are cached
+	maxCachedAddrs       = 4096           // addresses carried over from earlier lookups
+	addrRetention        = 24 * time.Hour // how long an address is kept after it was last seen
 )
 
-// Deps are what a Sender works with.
+// Deps holds the dependencies of a Sender.
 type Deps struct {
 	Host   host.Host
 	Reader events.Reader
 
-	// Ready says why the commands cannot be proposed, and Do proposes one.
+	// Ready returns an error if event commands cannot be proposed. Propose proposes one.
 	Ready   func() error
 	Propose func(context.Context, events.Command) (events.Result, error)
-	// NotifyStopped writes the letter about a webhook that has ended, and notes that; mail.NotFound: it was written before.
+	// NotifyStopped queues the notice about a stopped webhook and marks it as sent. It returns mail.NotFound if the
+	// notice was already sent.
 	NotifyStopped func(context.Context, *events.Hook) error
-	// EncodeEvent is an event as the API tells it.
+	// EncodeEvent returns an event in the API's format.
 	EncodeEvent func(mail.Login, *events.Event) []byte
-	// ClusterAddrs are the addresses of the cluster.
+	// ClusterAddrs returns the cluster's own IP addresses.
 	ClusterAddrs func(context.Context) ([]netip.Addr, error)
 
 	Now       func() mail.Time
 	Log       *slog.Logger
 	Metrics   *metric.Registry
-	Clustered bool // there are other nodes: only the leader's sender works by itself
+	Clustered bool // there are other nodes, so delivery waits for SetLeader(true)
 }
 
-// Sender is a node's. Make it with New.
+// Sender delivers events to webhooks. Each node has one, created by New.
 type Sender struct {
 	deps      Deps
 	settings  atomic.Pointer[settings]
 	addrCache atomic.Pointer[addrCache]
 	isLeader  atomic.Bool
-	wake      chan struct{} // 1 deep
-	done      chan struct{} // closed when Run has
+	wake      chan struct{} // capacity 1
+	done      chan struct{} // closed when Run returns
 
-	healthySlots, unhealthySlots chan struct{} // a place is taken
+	healthySlots, unhealthySlots chan struct{} // semaphores for concurrent requests
 
 	attempts *prometheus.CounterVec
 	hooks    *prometheus.GaugeVec
 	lag      prometheus.Gauge
 
-	mu           sync.Mutex // guards what follows; nothing is waited for while it is held
+	mu           sync.Mutex // guards the fields below; never held while blocking
 	changed      map[mail.Login]bool
-	workers      map[events.HookID]chan struct{} // 1 deep: there is news
+	workers      map[events.HookID]chan struct{} // wake channel of each running worker; capacity 1
 	waiters      map[mail.Login]*waiters
 	manualActive map[mail.Login]bool
 }
 
+// settings is a Config and the transport built from it.
 type settings struct {
 	Config
 	transport *http.Transport
 }
 
+// addrCache is an immutable snapshot of the cluster's addresses.
 type addrCache struct {
 	addrs     []netip.Addr
-	lastSeen  map[netip.Addr]time.Time // when each was last told of
+	lastSeen  map[netip.Addr]time.Time // when Deps.ClusterAddrs last returned each address
 	fetchedAt time.Time
 }
 
-// New makes a sender.
+// New returns a Sender and registers its metrics.
 func New(c Config, d Deps) (*Sender, error) {
 	s := &Sender{deps: d, wake: make(chan struct{}, 1), done: make(chan struct{}), healthySlots: make(chan struct{}, maxHealthyRequests), unhealthySlots: make(chan struct{}, maxUnhealthyRequests),
 		changed: map[mail.Login]bool{}, workers: map[events.HookID]chan struct{}{}, waiters: map[mail.Login]*waiters{}, manualActive: map[mail.Login]bool{},
@@ -101,7 +106,7 @@ func New(c Config, d Deps) (*Sender, error) {
 	return s, s.SetConfig(c)
 }
 
-// SetConfig takes new settings, or keeps the old ones.
+// SetConfig applies a new configuration. After an error the old one stays in effect.
 func (s *Sender) SetConfig(c Config) error {
 	t, err := s.newTransport(c)
 	if err != nil {
@@ -113,7 +118,7 @@ func (s *Sender) SetConfig(c Config) error {
 	return nil
 }
 
-// SetLeader says whether this node is the one that calls.
+// SetLeader sets whether this node is the leader, which delivers to webhooks.
 func (s *Sender) SetLeader(isLeader bool) {
 	s.isLeader.Store(isLeader)
 	signal(s.wake)
@@ -126,7 +131,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// Notify says that an account has a new event, or that something is otherwise with its webhooks. It never waits.
+// Notify signals that an account has a new event or that its webhooks have changed. It does not block.
 func (s *Sender) Notify(login mail.Login) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -140,8 +145,8 @@ func (s *Sender) Notify(login mail.Login) {
 	}
 }
 
-// clusterAddrs gives the cluster's addresses. The answer serves all webhooks, so it does not depend on how much time this
-// one has left; and a node or a name that is silent just now keeps the addresses that it had.
+// clusterAddrs returns the cluster's addresses. The result is cached for all webhooks, so the lookup ignores the
+// caller's deadline. A node or host name that is not responding keeps its previous addresses for addrRetention.
 func (s *Sender) clusterAddrs(ctx context.Context) ([]netip.Addr, error) {
 	if cached := s.addrCache.Load(); cached != nil && time.Since(cached.fetchedAt) < addrCacheTTL {
 		return cached.addrs, nil
@@ -152,7 +157,7 @@ func (s *Sender) clusterAddrs(ctx context.Context) ([]netip.Addr, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.mu.Lock() // of two who ask at once, the later one adds to the first
+	s.mu.Lock() // concurrent lookups merge their results
 	defer s.mu.Unlock()
 	next := &addrCache{lastSeen: map[netip.Addr]time.Time{}, fetchedAt: time.Now()}
 	if cached := s.addrCache.Load(); cached != nil {
@@ -170,7 +175,7 @@ func (s *Sender) clusterAddrs(ctx context.Context) ([]netip.Addr, error) {
 	return next.addrs, nil
 }
 
-// Run works until ctx ends.
+// Run delivers events whenever this node is the leader, until ctx is done.
 func (s *Sender) Run(ctx context.Context) error {
 	defer func() {
 		close(s.done)
@@ -189,7 +194,7 @@ func (s *Sender) Run(ctx context.Context) error {
 	return nil
 }
 
-// runLeader works while this node leads.
+// runLeader starts workers for webhooks with pending work, until this node loses leadership or ctx is done.
 func (s *Sender) runLeader(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	var workers sync.WaitGroup
@@ -224,7 +229,7 @@ func (s *Sender) runLeader(ctx context.Context) {
 	}
 }
 
-// scanAll finds what no hint has told of, and counts.
+// scanAll scans all webhooks for work that Notify did not signal, and updates the gauges.
 func (s *Sender) scanAll(ctx context.Context, workers *sync.WaitGroup) (lastErr error) {
 	states, lag := map[string]int{}, time.Duration(0)
 	for after := mail.Login(""); ctx.Err() == nil; {
@@ -258,7 +263,8 @@ func (s *Sender) updateGauges(states map[string]int, lag time.Duration) {
 	s.lag.Set(lag.Seconds())
 }
 
-// scanAccount sees to it that each webhook of an account which has something to do has a worker who knows that.
+// scanAccount wakes the running workers of an account's webhooks, and starts one for each other webhook with
+// pending work.
 func (s *Sender) scanAccount(ctx context.Context, workers *sync.WaitGroup, login mail.Login) (*events.Feed, []*events.Hook, error) {
 	f, err := s.deps.Reader.Feed(login)
 	if err != nil {
@@ -279,7 +285,8 @@ func (s *Sender) scanAccount(ctx context.Context, workers *sync.WaitGroup, login
 	return f, hooks, err
 }
 
-// ignoreLostRace is an error unless it says that somebody else was faster.
+// ignoreLostRace returns nil for mail.NotFound and mail.Conflict, which indicate a concurrent change, and err
+// otherwise.
 func ignoreLostRace(err error) error {
 	if kind := mail.KindOf(err); kind == mail.NotFound || kind == mail.Conflict {
 		return nil
@@ -287,7 +294,7 @@ func ignoreLostRace(err error) error {
 	return err
 }
 
-// Expire drops the events that are too old or too many. It is for the leader's housekeeping.
+// Expire deletes the events that exceed the configured age or count. The leader calls it during housekeeping.
 func (s *Sender) Expire(ctx context.Context) error {
 	cfg := s.settings.Load()
 	for after := mail.Login(""); s.deps.Ready() == nil; {

@@ -33,7 +33,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// fixture is a sender on real rows, and a made-up network in which one web server has all addresses. No socket is opened.
+// fixture is a Sender with a real state store and a fake network in which one HTTPS server answers at every
+// address. It opens no sockets.
 type fixture struct {
 	host.Net
 	host.DNS
@@ -43,14 +44,14 @@ type fixture struct {
 	conns  chan net.Conn
 	closed chan struct{}
 
-	mu         sync.Mutex // guards what follows
-	address    string     // of all names
+	mu         sync.Mutex // guards the fields below
+	address    string     // space-separated addresses that every name resolves to
 	respond    func(*http.Request) int
 	requests   []receivedRequest
 	dialled    []string
 	commands   int
 	notices    []events.StopReason
-	proposeErr error // commands fail
+	proposeErr error // if set, all commands fail with it
 	readyErr   error
 }
 
@@ -148,7 +149,7 @@ func (f *fixture) Dial(_ context.Context, _ string, _ netip.Addr, address string
 	return client, nil
 }
 
-// ServeHTTP is silent where the answer is 0.
+// ServeHTTP records a request and replies with the status from f.respond. Status 0 means no response.
 func (f *fixture) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	var status int
@@ -168,7 +169,7 @@ func (f *fixture) respondWith(status int) {
 	f.withLock(func() { f.respond = func(*http.Request) int { return status } })
 }
 
-// update is a command of the log.
+// update runs fn in a transaction and notifies the Sender, as a committed command does.
 func (f *fixture) update(login mail.Login, fn func(kv.Tx) error) (err error) {
 	f.withLock(func() {
 		tx := f.store.Begin()
@@ -215,7 +216,7 @@ func (f *fixture) must(_ any, err error) {
 
 func secret(fill string) []byte { return []byte(strings.Repeat(fill, events.SecretBytes)) }
 
-// addHook makes an account whose webhook has its login for a path.
+// addHook creates an account with a webhook whose URL path is the login.
 func (f *fixture) addHook(login mail.Login, kinds ...events.Kind) events.HookID {
 	f.must(nil, f.update(login, func(tx kv.Tx) error {
 		_, err := directory.PutAccounts{Items: []directory.PutAccount{{Account: directory.Account{Login: login}}}}.Apply(tx, now())
@@ -232,7 +233,8 @@ func (f *fixture) publish(login mail.Login, kind events.Kind, message string) {
 	}))
 }
 
-// receivedAfter lets time pass, and takes what an account's webhook has got.
+// receivedAfter sleeps for d, returns the requests that an account's webhook has received, and clears all recorded
+// requests.
 func (f *fixture) receivedAfter(d time.Duration, login mail.Login) (got []receivedRequest, bodies string) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -350,7 +352,7 @@ func TestUnresponsiveWebhooksDoNotDelayOthers(t *testing.T) {
 		for i := range maxHealthyRequests + 1 {
 			f.publish(f.addHook(mail.Login(fmt.Sprint("dead", i))).Login, events.Login, "")
 		}
-		time.Sleep(2*requestTimeout + time.Second) // each has failed once, and is tried again now
+		time.Sleep(2*requestTimeout + time.Second) // each dead webhook has failed once and is being retried
 		f.publish("anna", events.Accepted, "1")
 		if _, bodies := f.receivedAfter(0, "anna"); bodies != "accepted1" {
 			t.Errorf("she has got %q", bodies)
@@ -361,11 +363,11 @@ func TestUnresponsiveWebhooksDoNotDelayOthers(t *testing.T) {
 	})
 }
 
-// An older build stops at a command that it does not know.
+// Nothing may be proposed during a pause, because an older build halts on an unknown command.
 func TestAfterAPauseNoCallBeginsAndNothingIsProposed(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.respondWith(0)
-		for i := range maxHealthyRequests + 1 { // the last one waits for a place
+		for i := range maxHealthyRequests + 1 { // the last one waits for a slot
 			f.publish(f.addHook(mail.Login(fmt.Sprint("dead", i))).Login, events.Login, "")
 		}
 		go f.sender.DeliverNow(context.Background(), f.readHook(events.HookID{Login: "dead0", Number: 1}), &events.Event{Kind: events.Test}, "anna")
@@ -385,7 +387,7 @@ func TestANodeThatIsSilentKeepsItsAddressForADay(t *testing.T) {
 		addrs := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
 		s := &Sender{deps: Deps{ClusterAddrs: func(ctx context.Context) ([]netip.Addr, error) { return addrs, ctx.Err() }}}
 		expired, cancel := context.WithCancel(t.Context())
-		cancel() // the dial has no time left
+		cancel() // simulates a dial whose deadline has passed
 		for _, step := range []struct {
 			after time.Duration
 			want  int

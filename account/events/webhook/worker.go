@@ -10,19 +10,21 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of a stretch: the calls to one webhook that share a command. Who dies has at most one stretch sent twice.
+// Worker limits. A batch is the deliveries to one webhook that a single command records. A crash repeats at most
+// one batch.
 const (
 	maxBatchEvents     = 200
-	maxBatchDuration   = 2 * time.Second  // no call is begun after it
-	batchDelay         = time.Second      // from one that has left nothing to the next, so that more come together
-	skipFilteredAfter  = time.Minute      // events that a webhook does not want are worth a command when they are so old
-	slowThreshold      = 2 * time.Second  // of a call
-	errorBackoff       = 5 * time.Second  // of ours
-	finalCommitTimeout = 2 * time.Second  // is waited for when the lead is lost
-	noWork             = time.Duration(0) // nothing is left to do
+	maxBatchDuration   = 2 * time.Second  // no further request starts after this
+	batchDelay         = time.Second      // pause after catching up, so that events accumulate
+	skipFilteredAfter  = time.Minute      // age at which skipping only filtered events justifies a command
+	slowThreshold      = 2 * time.Second  // request duration from which a webhook counts as slow
+	errorBackoff       = 5 * time.Second  // wait after a local error
+	finalCommitTimeout = 2 * time.Second  // for the commit after leadership is lost
+	noWork             = time.Duration(0) // returned by step if the worker can stop
 )
 
-// runWorker serves one webhook until it has got all, or has ended. Each has a worker of its own, so none waits for another.
+// runWorker delivers to one webhook until it has caught up or is stopped. Each webhook has its own worker, so that
+// they do not delay each other.
 func (s *Sender) runWorker(ctx context.Context, id events.HookID, wake chan struct{}) {
 	for ctx.Err() == nil {
 		wait, err := s.step(ctx, id)
@@ -41,7 +43,7 @@ func (s *Sender) runWorker(ctx context.Context, id events.HookID, wake chan stru
 		}
 		select {
 		case <-ctx.Done():
-		case <-wake: // it may have been resumed
+		case <-wake: // the webhook may have been resumed
 		case <-time.After(min(wait, scanInterval)):
 		}
 	}
@@ -49,7 +51,7 @@ func (s *Sender) runWorker(ctx context.Context, id events.HookID, wake chan stru
 	}
 }
 
-// tryStopWorker ends a worker, unless there is news.
+// tryStopWorker unregisters a worker and returns true, unless a wake signal is pending.
 func (s *Sender) tryStopWorker(id events.HookID, wake chan struct{}) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -62,14 +64,14 @@ func (s *Sender) tryStopWorker(id events.HookID, wake chan struct{}) bool {
 	}
 }
 
-// step does what a webhook's rows ask for now, and says when to look again.
+// step performs a webhook's next pending action. It returns the time to wait before the next step, or noWork.
 func (s *Sender) step(ctx context.Context, id events.HookID) (wait time.Duration, err error) {
 	const immediately = time.Nanosecond
 	_, h, err := s.deps.Reader.FindHook(id)
 	switch now := s.deps.Now(); {
 	case err != nil && mail.KindOf(err) != mail.NotFound && mail.KindOf(err) != mail.Broken:
 		return 0, err
-	case err != nil || s.deps.Ready() != nil: // nothing could be noted, and all would be sent again and again
+	case err != nil || s.deps.Ready() != nil: // without recorded progress, events would be resent forever
 		return noWork, nil
 	case h.NoticePending:
 		return noWork, ignoreLostRace(s.deps.NotifyStopped(ctx, h))
@@ -101,13 +103,14 @@ func (s *Sender) step(ctx context.Context, id events.HookID) (wait time.Duration
 	return immediately, nil
 }
 
-// deliverBatch makes the next calls, up to one that fails. No report: nothing is worth one.
+// deliverBatch delivers the next events, stopping at the first failure. progress is nil if there is nothing worth
+// committing.
 func (s *Sender) deliverBatch(ctx context.Context, id events.HookID) (progress *events.RecordProgress, more bool, err error) {
-	_, h, err := s.deps.Reader.FindHook(id) // anew, and so Ready: the wait for a place may have been long
+	_, h, err := s.deps.Reader.FindHook(id) // reread, and recheck Ready, after the wait for a slot
 	if err != nil || h.StopReason != "" || s.deps.Ready() != nil {
 		return nil, false, err
 	}
-	f, err := s.deps.Reader.Feed(id.Login) // after it, so that it knows its place
+	f, err := s.deps.Reader.Feed(id.Login) // read after the webhook, so that f covers h.Position
 	if err != nil {
 		return nil, false, err
 	}
@@ -137,7 +140,8 @@ func (s *Sender) deliverBatch(ctx context.Context, id events.HookID) (progress *
 	return progress, page.More, nil
 }
 
-// commitProgress notes a stretch, also for a moment after the lead is lost: the next leader need not send it again.
+// commitProgress records a batch. It tries briefly even after leadership is lost, so that the next leader need not
+// repeat the batch.
 func (s *Sender) commitProgress(ctx context.Context, progress *events.RecordProgress) error {
 	if ctx.Err() != nil {
 		var cancel context.CancelFunc

@@ -1,7 +1,8 @@
-// Package catalog has what all nodes know of MailMirror: which domains have one, their encrypted
-// copies and until when, and which keys are to be destroyed. Nothing in it opens a copy.
+// Package catalog is the replicated state of MailMirror: each domain's [Mirror], each encrypted [Copy] and its
+// expiry, and each [RevokedKey] that nodes must destroy. [Reader] reads the records, which are not sufficient to
+// decrypt a copy.
 //
-// It is pure, as package spool is.
+// Like package spool, it is deterministic.
 package catalog
 
 import (
@@ -15,15 +16,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows. Numbers are big-endian, so that keys sort as they do.
+// Key layout. Numbers are big-endian, so that keys sort numerically.
 //
 //	mirm/<login>\0<domain>            Mirror
-//	mirr/<login>\0<domain>            Mirror of a removed domain: see retained.go
+//	mirr/<login>\0<domain>            Mirror of a removed domain; see retained.go
 //	mirs/<login>\0<key>               State
-//	mirc/<login>\0<key><time><body>   Copy; its text is a body of package spool/body
-//	mird/<login>\0<key>               Doomed; it stays when its account leaves
-//	miru/<login>\0<month><domain>     Usage; likewise
-//	mirx/<time><key of a row>         nothing: copies and usage by their end
+//	mirc/<login>\0<key><time><body>   Copy; package spool/body stores the ciphertext
+//	mird/<login>\0<key>               RevokedKey; kept after the account is removed
+//	miru/<login>\0<month><domain>     Usage; kept after the account is removed
+//	mirx/<time><record key>           empty: index of copies and usage by expiry time
 const (
 	mirrorPrefix  = "mirm/"
 	statePrefix   = "mirs/"
@@ -33,61 +34,61 @@ const (
 	expiryPrefix  = "mirx/"
 )
 
-// Bounds of a mirror.
+// Mirror limits.
 const (
-	FreeRetention = 2 * time.Hour // is kept for nothing
+	FreeRetention = 2 * time.Hour // retention that is free of charge
 	MinRetention  = time.Hour
 	MaxRetention  = 366 * 24 * time.Hour
 	MaxCopies     = 500_000
 )
 
-// KeyID names the key of one mirror for the time of one password. It is drawn by chance, and never 0.
+// KeyID identifies a mirror's key, which changes with the password. It is random and never 0.
 type KeyID uint64
 
-// KeyRef names a key, and whose it is.
+// KeyRef identifies a key and its account.
 type KeyRef struct {
 	Login mail.Login `cbor:"1,keyasint"`
 	Key   KeyID      `cbor:"2,keyasint"`
 }
 
-// Key is what the log may know of one.
+// Key is the part of a mirror's key material that may be stored in the Raft log.
 type Key struct {
 	ID      KeyID  `cbor:"1,keyasint"`
 	Public  string `cbor:"2,keyasint"` // an age recipient
-	Wrapped []byte `cbor:"3,keyasint"` // the private half, behind the password and the part outside the log
+	Wrapped []byte `cbor:"3,keyasint"` // private key, encrypted with the password and a salt kept outside the log
 }
 
-// Mirror is that of a domain.
+// Mirror is the mirror configuration of one domain.
 type Mirror struct {
 	Login  mail.Login  `cbor:"-"`
 	Domain mail.Domain `cbor:"-"`
 
-	Retention time.Duration `cbor:"1,keyasint"` // new mail is kept so long
+	Retention time.Duration `cbor:"1,keyasint"` // how long new copies are kept
 	Key       Key           `cbor:"2,keyasint"`
-	Since     mail.Time     `cbor:"3,keyasint"` // it has this key
+	Since     mail.Time     `cbor:"3,keyasint"` // when Key was set
 }
 
-// Ref names its key.
+// Ref returns the reference to the mirror's current key.
 func (m *Mirror) Ref() KeyRef { return KeyRef{m.Login, m.Key.ID} }
 
-// State is what changes with a mirror's mail. It goes with the key.
+// State holds the counters and resend status of a mirror. It is deleted when the key is revoked.
 type State struct {
 	Copies int64 `cbor:"1,keyasint,omitempty"`
 	Bytes  int64 `cbor:"2,keyasint,omitempty"`
 
-	Missed     int64     `cbor:"3,keyasint,omitempty"` // messages that were taken without a copy
+	Missed     int64     `cbor:"3,keyasint,omitempty"` // messages accepted without a copy
 	LastMissed mail.Time `cbor:"4,keyasint,omitempty"`
 
-	PasswordAttempts int       `cbor:"5,keyasint,omitempty"` // of the password, none known to be right
+	PasswordAttempts int       `cbor:"5,keyasint,omitempty"` // attempts since AttemptsSince; a correct password resets it
 	AttemptsSince    mail.Time `cbor:"6,keyasint,omitempty"`
 
-	Resend *ResendStatus `cbor:"7,keyasint,omitempty"` // the last one
+	Resend *ResendStatus `cbor:"7,keyasint,omitempty"` // latest resend job
 }
 
-// Reader reads these rows. One that does not decode is an error of Kind Broken.
+// Reader reads mirror records from the state store. It returns mail.Broken for a record that cannot be decoded.
 type Reader struct{ R kv.Reader }
 
-// Mirror is that of an account's domain; nil: it has none.
+// Mirror returns the mirror of an account's domain, or nil if there is none.
 func (r Reader) Mirror(login mail.Login, domain mail.Domain) (*Mirror, error) {
 	key := mirrorKey(login, domain)
 	v, err := r.R.Get(key)
@@ -106,8 +107,8 @@ func decodeMirror(key, v []byte) (*Mirror, error) {
 	return m, nil
 }
 
-// Mirrors gives those of an account, or of all, behind one; nil: from the first on. One that does
-// not decode is passed over, and *err says so.
+// Mirrors iterates over the mirrors of an account, or of all accounts if login is empty. If after is not nil, it
+// starts at the following mirror. It skips an undecodable record and sets *err.
 func (r Reader) Mirrors(login mail.Login, after *Mirror, err *error) iter.Seq[Mirror] {
 	return func(yield func(Mirror) bool) {
 		prefix := scanPrefix(mirrorPrefix, login)
@@ -136,7 +137,8 @@ func (r Reader) HasMirrors() (found bool, err error) {
 // stateTable treats a damaged record as absent.
 var stateTable = kv.Table[State]{Prefix: statePrefix}
 
-// State is that of a key. One that does not decode counts from the beginning: no mail waits for that.
+// State returns the state for a key. An undecodable record counts as the zero State, so that it does not block
+// mail.
 func (r Reader) State(ref KeyRef) (s State, err error) {
 	return stateTable.GetOrZero(r.R, ref.recordKey(statePrefix))
 }
@@ -149,7 +151,7 @@ func accountPrefix(prefix string, login mail.Login) []byte {
 	return append(append([]byte(prefix), login...), 0)
 }
 
-// scanPrefix is accountPrefix, or all these rows where none is named.
+// scanPrefix is like accountPrefix, but covers all accounts if login is empty.
 func scanPrefix(prefix string, login mail.Login) []byte {
 	if login == "" {
 		return []byte(prefix)
@@ -165,7 +167,7 @@ func (r KeyRef) recordKey(prefix string) []byte {
 	return appendUint64(accountPrefix(prefix, r.Login), uint64(r.Key))
 }
 
-// cutRef takes a Ref off the front of a key's rest.
+// cutRef decodes a KeyRef from the start of b, a record key without its prefix.
 func cutRef(b []byte) (r KeyRef, rest []byte, ok bool) {
 	login, rest, ok := bytes.Cut(b, []byte{0})
 	if !ok || len(rest) < 8 {
@@ -180,7 +182,8 @@ func expiryKey(at mail.Time, recordKey []byte) []byte {
 
 func appendUint64(b []byte, n uint64) []byte { return binary.BigEndian.AppendUint64(b, n) }
 
-// firstKeys gives the first keys of a range, so that their rows can be changed.
+// firstKeys returns up to limit keys from the start of a range, so that the caller can modify the records after the
+// scan.
 func firstKeys(r kv.Reader, keys kv.Range, limit int) ([][]byte, error) {
 	if limit <= 0 {
 		return nil, nil
@@ -192,5 +195,6 @@ func errDamaged(what string, err error) error {
 	return &mail.Error{Op: "mirror", Kind: mail.Broken, Err: fmt.Errorf("%s is damaged: %w", what, err)}
 }
 
-// isUndecodable reports damage that is the same on all replicas.
+// isUndecodable reports whether err is about a record that is corrupt on all replicas, rather than about local disk
+// damage.
 func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }

@@ -8,15 +8,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// Configure switches a mirror on or off, or changes it.
+// Configure is the command that enables, changes or disables a mirror.
 type Configure struct {
 	Login     mail.Login    `cbor:"1,keyasint"`
 	Domain    mail.Domain   `cbor:"2,keyasint"`
-	Retention time.Duration `cbor:"3,keyasint,omitempty"` // 0: as it is, and Free at first
-	Key       *Key          `cbor:"4,keyasint,omitempty"` // of a new password; nil: as it is
+	Retention time.Duration `cbor:"3,keyasint,omitempty"` // 0 to leave unchanged; a new mirror defaults to FreeRetention
+	Key       *Key          `cbor:"4,keyasint,omitempty"` // key for a new password; nil to leave unchanged
 	Disable   bool          `cbor:"5,keyasint,omitempty"`
 
-	// Destroy: whoever asks knows that the copies go with the key.
+	// Destroy confirms that revoking the key may delete the existing copies.
 	Destroy bool   `cbor:"6,keyasint,omitempty"`
 	By      string `cbor:"7,keyasint"`
 }
@@ -24,15 +24,15 @@ type Configure struct {
 // NoResult implements command.WithoutResult.
 func (Configure) NoResult() {}
 
-// maxKeyBytes bounds each half of a key.
+// maxKeyBytes limits each of Key.Public and Key.Wrapped.
 const maxKeyBytes = 4 << 10
 
-// Check says why c cannot be done now. was is the mirror as it is; nil: there is none.
+// Check returns an error if c cannot be applied now. old is the current mirror, or nil if there is none.
 func (c *Configure) Check(r Reader) (old *Mirror, err error) {
 	old, err = r.Mirror(c.Login, c.Domain)
 	revokesKey := c.Disable || c.Key != nil
 	switch {
-	case isUndecodable(err) && revokesKey: // that is how it is mended
+	case isUndecodable(err) && revokesKey: // disabling or rekeying repairs a corrupt record
 		return nil, nil
 	case err != nil:
 		return nil, err
@@ -52,7 +52,7 @@ func (c *Configure) Check(r Reader) (old *Mirror, err error) {
 	return old, err
 }
 
-// Apply does it, and gives the mirror as it was and as it is; nil: none.
+// Apply changes the mirror and returns its old and new records. Each is nil if there is no mirror at that point.
 func (c Configure) Apply(tx kv.Tx, now mail.Time) (old, updated *Mirror, err error) {
 	if k := c.Key; k != nil && (c.Disable || k.ID == 0 || k.Public == "" || len(k.Wrapped) == 0 || len(k.Public) > maxKeyBytes || len(k.Wrapped) > maxKeyBytes) {
 		return nil, nil, mail.Fail(mail.Invalid, "invalid mirror key")
@@ -80,16 +80,16 @@ func (c Configure) Apply(tx kv.Tx, now mail.Time) (old, updated *Mirror, err err
 	return old, updated, tx.Set(mirrorKey(c.Login, c.Domain), kv.Encode(updated))
 }
 
-// NoMirrorError is the error for a domain without a mirror.
+// NoMirrorError returns the mail.NotFound error for a domain without a mirror.
 func NoMirrorError(domain mail.Domain) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("%s has no mirror", domain))
 }
 
-// DeleteMirror ends the mirror of a domain, if it had one: its key is doomed.
+// DeleteMirror deletes a domain's mirror, if it has one, and revokes its key.
 func DeleteMirror(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain) (existed bool, err error) {
 	m, err := Reader{tx}.Mirror(login, domain)
 	switch {
-	case isUndecodable(err): // nodes destroy a key that no row names, and copies have their ends
+	case isUndecodable(err): // nodes destroy the orphaned key, and the copies expire normally
 		return true, tx.Delete(mirrorKey(login, domain))
 	case err != nil || m == nil:
 		return false, err
@@ -103,7 +103,7 @@ func DeleteMirror(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain)
 	return true, tx.Delete(mirrorKey(login, domain))
 }
 
-// currentState is the state of a domain's mirror if that has this key; else an error of Kind NotFound.
+// currentState returns the state of a domain's mirror, or mail.NotFound if ref is not its current key.
 func currentState(r Reader, ref KeyRef, domain mail.Domain) (State, error) {
 	m, err := r.Mirror(ref.Login, domain)
 	if err != nil {

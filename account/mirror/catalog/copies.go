@@ -12,63 +12,64 @@ import (
 	"bsmtpd/spool"
 )
 
-// Hour counts the hours since 1970. Each has a key of its own, which is destroyed when it begins.
+// Hour is a number of hours since the Unix epoch. Each hour has its own key, which is destroyed when that hour
+// begins.
 type Hour int64
 
 const hour = mail.Time(time.Hour / time.Microsecond)
 
-// ExpiryHour is the hour whose key lasts until a time, and less than an hour longer.
+// ExpiryHour returns the hour whose key is destroyed at expires or less than an hour later.
 func ExpiryHour(expires mail.Time) Hour { return Hour((expires + hour - 1) / hour) }
 
-// FirstLiveHour is the first one whose key may still be there.
+// FirstLiveHour returns the earliest hour whose key may still exist at now.
 func FirstLiveHour(now mail.Time) Hour { return Hour(now/hour) + 1 }
 
-// Start is when its key goes.
+// Start returns the beginning of the hour, when its key is destroyed.
 func (h Hour) Start() mail.Time { return mail.Time(h) * hour }
 
-// CopyID names a copy among those of a key.
+// CopyID identifies a copy among those of one key.
 type CopyID struct {
-	At   mail.Time    `cbor:"1,keyasint"` // when it was made
+	At   mail.Time    `cbor:"1,keyasint"` // creation time
 	Body spool.BodyID `cbor:"2,keyasint"`
 }
 
-// Copy is all that is known of one without the password.
+// Copy holds the unencrypted information about a mirror copy.
 type Copy struct {
 	CopyID `cbor:"-"`
 
-	MessageID mail.ID   `cbor:"1,keyasint"` // the message
-	Size      int64     `cbor:"2,keyasint"` // of the body, which is encrypted and padded
+	MessageID mail.ID   `cbor:"1,keyasint"` // ID of the original message
+	Size      int64     `cbor:"2,keyasint"` // bytes of the encrypted and padded body
 	Expires   mail.Time `cbor:"3,keyasint"`
 	Hour      Hour      `cbor:"4,keyasint"`
 
-	ResendCount  int     `cbor:"5,keyasint,omitempty"` // so often again
-	LastResendID mail.ID `cbor:"6,keyasint,omitempty"` // the last time
+	ResendCount  int     `cbor:"5,keyasint,omitempty"` // number of times the copy was resent
+	LastResendID mail.ID `cbor:"6,keyasint,omitempty"` // ID of the most recently resent message
 }
 
-// Metadata stands before the text in a copy, and is encrypted with it.
+// Metadata precedes the message data in a copy and is encrypted with it.
 type Metadata struct {
-	Envelope       mail.Envelope `cbor:"1,keyasint"` // with the recipients of this domain
+	Envelope       mail.Envelope `cbor:"1,keyasint"` // only the recipients in the mirror's domain
 	PrependHeaders string        `cbor:"2,keyasint,omitempty"`
-	Skip           int64         `cbor:"3,keyasint,omitempty"` // both as in spool.Message
-	Size           int64         `cbor:"4,keyasint"`           // of the text; padding follows it
+	Skip           int64         `cbor:"3,keyasint,omitempty"` // PrependHeaders and Skip are as in spool.Message
+	Size           int64         `cbor:"4,keyasint"`           // bytes of message data, excluding the padding
 }
 
-// Encode gives its bytes.
+// Encode returns the CBOR encoding of m.
 func (m *Metadata) Encode() []byte { return kv.Encode(m) }
 
-// Decode reads them.
+// Decode decodes the output of Encode into m.
 func (m *Metadata) Decode(b []byte) error { return kv.Decode(b, m) }
 
-// StagedCopy is a copy whose text is staged.
+// StagedCopy is a copy whose encrypted body is staged but not yet committed.
 type StagedCopy struct {
 	Ref       KeyRef        `cbor:"1,keyasint"`
 	Domain    mail.Domain   `cbor:"2,keyasint"`
-	Target    int           `cbor:"3,keyasint,omitempty"` // of the message, for whom it is
-	Body      spool.BodyID  `cbor:"4,keyasint,omitempty"` // 0: it could not be made
+	Target    int           `cbor:"3,keyasint,omitempty"` // index into the message's targets
+	Body      spool.BodyID  `cbor:"4,keyasint,omitempty"` // 0 if the copy could not be made
 	Retention time.Duration `cbor:"5,keyasint"`
 	Expires   mail.Time     `cbor:"6,keyasint"`
 	Hour      Hour          `cbor:"7,keyasint"`
-	MaxBytes  int64         `cbor:"8,keyasint"` // bytes of all copies of the mirror
+	MaxBytes  int64         `cbor:"8,keyasint"` // limit on the total size of the mirror's copies
 }
 
 // WithMissing returns the copies of a message, plus one without a body for each recipient domain of each target that
@@ -90,7 +91,8 @@ func WithMissing(copies []StagedCopy, targets []spool.Target) []StagedCopy {
 	return copies
 }
 
-// StoreCopies keeps the copies of a message that is here already. It is proposed only below protocol version 14.
+// StoreCopies is the command that stores the copies of an already queued message. It is proposed only below
+// protocol version 14.
 type StoreCopies struct {
 	MessageID mail.ID      `cbor:"1,keyasint"`
 	Copies    []StagedCopy `cbor:"2,keyasint"`
@@ -99,7 +101,7 @@ type StoreCopies struct {
 // NoResult implements command.WithoutResult.
 func (StoreCopies) NoResult() {}
 
-// Apply does it.
+// Apply applies each of the staged copies.
 func (c StoreCopies) Apply(txn *spool.Txn) error {
 	for i := range c.Copies {
 		if err := c.Copies[i].Apply(txn, c.MessageID); err != nil {
@@ -109,8 +111,9 @@ func (c StoreCopies) Apply(txn *spool.Txn) error {
 	return nil
 }
 
-// Apply keeps it as a copy of a message; 0: that was not taken, and the text is dropped. What cannot be
-// kept is counted as missed. Only the disk makes it fail: no mail is refused for its copy.
+// Apply stores c as a copy of a message. If messageID is 0, the message was rejected and the staged body is
+// released. A copy that cannot be stored is counted as missed. Apply fails only on a disk error, so that mail is
+// never rejected because of its copy.
 func (c *StagedCopy) Apply(txn *spool.Txn, messageID mail.ID) error {
 	size, err := int64(0), error(nil)
 	if c.Body != 0 {
@@ -160,7 +163,7 @@ func (c *StagedCopy) store(txn *spool.Txn, messageID mail.ID, staged bool, size 
 	return true, putState(txn.Tx, c.Ref, &s)
 }
 
-// HasCapacity reports whether another copy fits into a mirror of so many bytes.
+// HasCapacity reports whether another copy of the given size fits within maxBytes and MaxCopies.
 func (s *State) HasCapacity(size, maxBytes int64) bool {
 	return s.Copies < MaxCopies && s.Bytes+size <= maxBytes
 }
@@ -187,8 +190,7 @@ func (r Reader) OriginalID(ref KeyRef, id CopyID) (mail.ID, error) {
 	return c.MessageID, err
 }
 
-// Copies gives those of a key, the oldest first. One that does not decode is passed over, and *err
-// says so.
+// Copies iterates over the copies of a key, oldest first. It skips an undecodable record and sets *err.
 func (r Reader) Copies(ref KeyRef, err *error) iter.Seq[Copy] {
 	return r.copies(ref.recordKey(copyPrefix), err)
 }
@@ -207,7 +209,7 @@ func (r Reader) copies(prefix []byte, err *error) iter.Seq[Copy] {
 	}
 }
 
-// VisitBodyRefs names the body of each copy, for spool.Reader.Verify.
+// VisitBodyRefs calls visit with the body of each copy, for spool.Reader.Verify.
 func (r Reader) VisitBodyRefs(visit func(id spool.BodyID, size int64, referrer string)) (err error) {
 	for c := range r.copies([]byte(copyPrefix), &err) {
 		visit(c.Body, c.Size, fmt.Sprintf("the encrypted copy of %s", c.MessageID))
@@ -215,7 +217,7 @@ func (r Reader) VisitBodyRefs(visit func(id spool.BodyID, size int64, referrer s
 	return err
 }
 
-// deleteCopy removes the copy with this row, if it is there.
+// deleteCopy deletes the copy with the given record key, if it exists, and releases its body.
 func deleteCopy(txn *spool.Txn, key []byte) error {
 	v, err := txn.Tx.Get(key)
 	if err != nil || v == nil {
@@ -232,13 +234,13 @@ func deleteCopy(txn *spool.Txn, key []byte) error {
 		return err
 	}
 	var c Copy
-	if kv.Decode(v, &c) == nil { // else its end finds nothing
+	if kv.Decode(v, &c) == nil { // otherwise a harmless index entry stays until it expires
 		if err := txn.Tx.Delete(expiryKey(c.Expires, key)); err != nil {
 			return err
 		}
 	}
 	s, err := Reader{txn.Tx}.State(ref)
-	if err != nil || s.Copies == 0 { // its key is doomed
+	if err != nil || s.Copies == 0 { // a revoked key has no State
 		return err
 	}
 	if s.Copies, s.Bytes = s.Copies-1, max(0, s.Bytes-c.Size); s.Copies == 0 {

@@ -8,7 +8,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// Downgrade ends so many mirrors and copies, for a release that would keep them for ever. It says how many.
+// Downgrade deletes up to limit mirrors and copies and returns their number. A build without mirror support would
+// keep them forever.
 func Downgrade(txn *spool.Txn, limit int) (int, error) {
 	mirrors, err := firstKeys(txn.Tx, kv.Prefix(mirrorPrefix), limit)
 	for _, key := range mirrors {

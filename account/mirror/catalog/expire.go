@@ -11,24 +11,24 @@ import (
 	"bsmtpd/spool"
 )
 
-// MaxBatch bounds the rows that one command names or removes.
+// MaxBatch limits the records that one command lists or deletes.
 const MaxBatch = 500
 
-// RevokedKey is a key that nobody may have any more. The row stays until its copies are gone, and all nodes
-// have said that they have destroyed their part.
+// RevokedKey is a key that must be destroyed. The record stays until the key's copies are deleted and all nodes
+// have confirmed that they destroyed its secret.
 type RevokedKey struct {
 	Ref         KeyRef      `cbor:"-"`
 	Domain      mail.Domain `cbor:"1,keyasint"`
 	At          mail.Time   `cbor:"2,keyasint"`
-	ConfirmedBy []string    `cbor:"3,keyasint,omitempty"` // nodes that have said so
+	ConfirmedBy []string    `cbor:"3,keyasint,omitempty"` // nodes that have destroyed the secret
 }
 
-// UnconfirmedNodes are those of some nodes that have not.
+// UnconfirmedNodes returns the elements of nodes that are not in ConfirmedBy.
 func (rk *RevokedKey) UnconfirmedNodes(nodes []string) []string {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return slices.Contains(rk.ConfirmedBy, n) })
 }
 
-// decodeRevokedKey: the key of the row says all that matters.
+// decodeRevokedKey decodes a revocation. It tolerates a corrupt value, because ref is enough to destroy the key.
 func decodeRevokedKey(ref KeyRef, v []byte) (rk RevokedKey) {
 	if kv.Decode(v, &rk) != nil {
 		rk = RevokedKey{}
@@ -37,7 +37,7 @@ func decodeRevokedKey(ref KeyRef, v []byte) (rk RevokedKey) {
 	return rk
 }
 
-// RevokedKeys gives those of an account, or of all.
+// RevokedKeys iterates over the revoked keys of an account, or of all accounts if login is empty.
 func (r Reader) RevokedKeys(login mail.Login, err *error) iter.Seq[RevokedKey] {
 	return func(yield func(RevokedKey) bool) {
 		prefix := scanPrefix(revokedPrefix, login)
@@ -49,7 +49,7 @@ func (r Reader) RevokedKeys(login mail.Login, err *error) iter.Seq[RevokedKey] {
 	}
 }
 
-// ConfirmDestroyed says that a node has destroyed its part of some keys.
+// ConfirmDestroyed is the command by which a node confirms that it has destroyed the secrets of revoked keys.
 type ConfirmDestroyed struct {
 	Node string   `cbor:"1,keyasint"`
 	Keys []KeyRef `cbor:"2,keyasint"`
@@ -58,7 +58,7 @@ type ConfirmDestroyed struct {
 // NoResult implements command.WithoutResult.
 func (ConfirmDestroyed) NoResult() {}
 
-// Apply notes it.
+// Apply adds the node to ConfirmedBy of each key.
 func (c ConfirmDestroyed) Apply(tx kv.Tx) error {
 	if len(c.Keys) > MaxBatch {
 		return errTooManyKeys(len(c.Keys))
@@ -82,7 +82,7 @@ func errTooManyKeys(n int) error {
 	return mail.Fail(mail.Invalid, fmt.Sprintf("%d keys in one command; at most %d", n, MaxBatch))
 }
 
-// Expire removes Most rows or less: what is past its time, and what belongs to some doomed keys.
+// Expire is the command that deletes up to MaxBatch records that have expired or belong to the listed revoked keys.
 type Expire struct {
 	Revoked []KeyRef `cbor:"1,keyasint,omitempty"`
 }
@@ -90,7 +90,8 @@ type Expire struct {
 // Result implements command.WithResult.
 func (Expire) Result() (_ int) { return }
 
-// NextExpire gives what is to be proposed; nil: nothing. members are the nodes of the cluster.
+// NextExpire returns the next command to propose, or nil if there is nothing to delete. members lists the cluster's
+// nodes.
 func (r Reader) NextExpire(now mail.Time, members []string) (*Expire, error) {
 	var c Expire
 	var err error
@@ -115,7 +116,8 @@ func (r Reader) NextExpire(now mail.Time, members []string) (*Expire, error) {
 	return &c, nil
 }
 
-// isDestroyed: a node that was never in a cluster is no member of one, and has to say it all the same.
+// isDestroyed reports whether all members have confirmed the destruction. It requires at least one confirmation,
+// because a standalone node is not listed as a member.
 func (rk *RevokedKey) isDestroyed(members []string) bool {
 	return len(rk.ConfirmedBy) > 0 && len(rk.UnconfirmedNodes(members)) == 0
 }
@@ -128,7 +130,7 @@ func expiredKeys(r kv.Reader, now mail.Time, limit int) ([][]byte, error) {
 	return firstKeys(r, kv.Range{From: []byte(expiryPrefix), To: expiryKey(now+1, nil)}, limit)
 }
 
-// Apply does it, and says how many went.
+// Apply deletes the records and returns their number.
 func (c Expire) Apply(txn *spool.Txn, members []string) (n int, err error) {
 	if len(c.Revoked) > MaxBatch {
 		return 0, errTooManyKeys(len(c.Revoked))
@@ -151,7 +153,7 @@ func (c Expire) Apply(txn *spool.Txn, members []string) (n int, err error) {
 	return n, err
 }
 
-// deleteExpired removes a row of ends, and what it is about.
+// deleteExpired deletes an entry of the expiry index and the record that it refers to.
 func deleteExpired(txn *spool.Txn, key []byte) error {
 	if err := txn.Tx.Delete(key); err != nil {
 		return err
@@ -165,7 +167,8 @@ func deleteExpired(txn *spool.Txn, key []byte) error {
 	return nil
 }
 
-// purgeRevoked removes copies of a key if it is doomed, and at last the row that says so.
+// purgeRevoked deletes up to limit copies of a key, if the key is revoked. Once none is left and all nodes have
+// confirmed, it also deletes the RevokedKey.
 func purgeRevoked(txn *spool.Txn, ref KeyRef, members []string, limit int) (int, error) {
 	v, err := txn.Tx.Get(ref.recordKey(revokedPrefix))
 	if err != nil || v == nil {

@@ -8,13 +8,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// Whoever guesses a password gets so far, over all nodes.
+// Cluster-wide rate limit on attempts at a mirror's password.
 const (
 	MaxPasswordAttempts   = 10
 	PasswordAttemptWindow = 15 * time.Minute
 )
 
-// CountPasswordAttempt counts a password before it is tried.
+// CountPasswordAttempt is the command that counts an attempt before the password is checked.
 type CountPasswordAttempt struct {
 	Ref    KeyRef      `cbor:"1,keyasint"`
 	Domain mail.Domain `cbor:"2,keyasint"`
@@ -23,7 +23,7 @@ type CountPasswordAttempt struct {
 // NoResult implements command.WithoutResult.
 func (CountPasswordAttempt) NoResult() {}
 
-// Apply does it; an error of Kind Limit: there were too many.
+// Apply counts the attempt. It returns mail.Limit if there have been too many.
 func (c CountPasswordAttempt) Apply(tx kv.Tx, now mail.Time) error {
 	s, err := currentState(Reader{tx}, c.Ref, c.Domain)
 	if err != nil {
@@ -40,7 +40,7 @@ func (c CountPasswordAttempt) Apply(tx kv.Tx, now mail.Time) error {
 	return putState(tx, c.Ref, &s)
 }
 
-// LockedUntil is when passwords are tried again; 0: they are.
+// LockedUntil returns when the password lockout ends, or 0 if there is none.
 func (s *State) LockedUntil(now mail.Time) mail.Time {
 	if until := s.AttemptsSince.Add(PasswordAttemptWindow); s.PasswordAttempts >= MaxPasswordAttempts && until > now {
 		return until
@@ -48,36 +48,37 @@ func (s *State) LockedUntil(now mail.Time) mail.Time {
 	return 0
 }
 
-// ResendOutcome says how a Sending has ended.
+// ResendOutcome is how a resend job ended.
 type ResendOutcome string
 
-// The ends.
+// The outcomes.
 const (
 	Finished    ResendOutcome = "finished"
-	Stalled     ResendOutcome = "stalled"     // the account had no room for more, and its mail did not leave
-	Interrupted ResendOutcome = "interrupted" // the node has stopped, or did not reach the others
+	Stalled     ResendOutcome = "stalled"     // no quota was available and the account's mail was not being delivered
+	Interrupted ResendOutcome = "interrupted" // the node stopped or could not reach the cluster
 )
 
-// ResendStatus is mail of a period on its way into the queue again. The node that was given the password does it.
+// ResendStatus is the progress of a job that queues the mail of a period again. The job runs on the node that
+// received the password.
 type ResendStatus struct {
-	JobID         uint64    `cbor:"1,keyasint"` // drawn by chance
+	JobID         uint64    `cbor:"1,keyasint"` // random
 	Since         mail.Time `cbor:"2,keyasint,omitempty"`
 	Until         mail.Time `cbor:"3,keyasint"`
 	Started       mail.Time `cbor:"4,keyasint,omitempty"`
-	LastHeartbeat mail.Time `cbor:"5,keyasint,omitempty"` // of that node, last
+	LastHeartbeat mail.Time `cbor:"5,keyasint,omitempty"` // latest report from the job
 
 	Total      int64 `cbor:"6,keyasint,omitempty"`
 	Done       int64 `cbor:"7,keyasint,omitempty"`
-	TooLarge   int64 `cbor:"8,keyasint,omitempty"` // passed over: the account had no room for it
-	Unreadable int64 `cbor:"9,keyasint,omitempty"` // passed over: its time was over meanwhile, or it is damaged
+	TooLarge   int64 `cbor:"8,keyasint,omitempty"` // copies skipped because they exceed the quota
+	Unreadable int64 `cbor:"9,keyasint,omitempty"` // copies skipped because they have since expired or are corrupt
 
-	Outcome ResendOutcome `cbor:"10,keyasint,omitempty"` // empty: it goes on
+	Outcome ResendOutcome `cbor:"10,keyasint,omitempty"` // empty while the job is running
 }
 
-// HeartbeatTimeout is how long a Sending that goes on is not heard of at most.
+// HeartbeatTimeout is the time without a report after which a resend job counts as interrupted.
 const HeartbeatTimeout = 3 * time.Minute
 
-// OutcomeAt is End, also of one whose node has died.
+// OutcomeAt returns Outcome, or Interrupted if the job's heartbeat has timed out at now.
 func (s *ResendStatus) OutcomeAt(now mail.Time) ResendOutcome {
 	if s.Outcome == "" && now.Sub(s.LastHeartbeat) > HeartbeatTimeout {
 		return Interrupted
@@ -85,18 +86,19 @@ func (s *ResendStatus) OutcomeAt(now mail.Time) ResendOutcome {
 	return s.Outcome
 }
 
-// ReportResend tells of a Sending. With By it begins one, which takes the place of the one before.
+// ReportResend is the command that updates the status of a resend job. If By is set, it starts a new job, which
+// supersedes the previous one.
 type ReportResend struct {
 	Ref    KeyRef       `cbor:"1,keyasint"`
 	Domain mail.Domain  `cbor:"2,keyasint"`
-	Status ResendStatus `cbor:"3,keyasint"` // Began, Heard and Done are counted here
+	Status ResendStatus `cbor:"3,keyasint"` // Apply sets Started, LastHeartbeat and Done
 	By     string       `cbor:"4,keyasint,omitempty"`
 }
 
 // NoResult implements command.WithoutResult.
 func (ReportResend) NoResult() {}
 
-// Apply notes it. An error of Kind NotFound: it is not to go on.
+// Apply stores the status. mail.NotFound means that the job must stop.
 func (c ReportResend) Apply(tx kv.Tx, now mail.Time) error {
 	s, err := currentState(Reader{tx}, c.Ref, c.Domain)
 	if err != nil {
@@ -108,31 +110,32 @@ func (c ReportResend) Apply(tx kv.Tx, now mail.Time) error {
 		status.Started, status.Done = s.Resend.Started, s.Resend.Done
 	case c.By == "":
 		return errSuperseded(c.Domain)
-	default: // the password was right
+	default: // a new job proves that the password was correct
 		status.Started, status.Done, s.PasswordAttempts, s.AttemptsSince = now, 0, 0, 0
 	}
 	status.LastHeartbeat, s.Resend = now, &status
 	return putState(tx, c.Ref, &s)
 }
 
-// IsCurrentJob reports whether a job is the last that was begun.
+// IsCurrentJob reports whether job is the most recently started resend job.
 func (s *State) IsCurrentJob(job uint64) bool { return s.Resend != nil && s.Resend.JobID == job }
 
 func errSuperseded(domain mail.Domain) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("a newer resend request for %s has replaced this one", domain))
 }
 
-// MarkResent names a copy that is queued again.
+// MarkResent identifies a copy that a resend job is queuing again.
 type MarkResent struct {
 	Ref         KeyRef      `cbor:"1,keyasint"`
 	Domain      mail.Domain `cbor:"2,keyasint"`
 	JobID       uint64      `cbor:"3,keyasint"`
 	Copy        CopyID      `cbor:"4,keyasint"`
-	ResendCount int         `cbor:"5,keyasint,omitempty"` // as it was read
+	ResendCount int         `cbor:"5,keyasint,omitempty"` // Copy.ResendCount when the copy was read
 }
 
-// Apply lets queue do that, and notes the message that it gives: once, whoever asks again. Errors by Kind:
-// NotFound, the Sending is not to go on; Exists, this was done; Conflict, the copy is gone.
+// Apply calls enqueue and records the new message ID in the copy. It does so only once, even if the command is
+// retried. It returns mail.NotFound if the job must stop, mail.Exists if the copy has already been resent, and
+// mail.Conflict if the copy has expired.
 func (c MarkResent) Apply(tx kv.Tx, now mail.Time, enqueue func() (mail.ID, error)) error {
 	s, err := currentState(Reader{tx}, c.Ref, c.Domain)
 	if err != nil {

@@ -7,39 +7,39 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// ResendRequest is the mail that a customer wants again.
+// ResendRequest selects the mail to resend.
 type ResendRequest struct {
 	Since, Until mail.Time
-	Force        bool // also what would be there twice, or was removed
+	Force        bool // include mail that would be a duplicate or was removed
 }
 
-// Decision is what becomes of a copy when somebody asks.
+// Decision is whether a ResendRequest resends a copy, or why it does not.
 type Decision uint8
 
-// The choices.
+// The decisions.
 const (
-	SkipOutsidePeriod Decision = iota // it is not of this period
-	Resend                            // it is queued again
-	SkipStillQueued                   // the message has not left this system yet
-	SkipAlreadyResent                 // an earlier Sending has had it
-	SkipRemoved                       // somebody took it out of the queue: perhaps for a good reason
+	SkipOutsidePeriod Decision = iota // outside the requested period
+	Resend                            // the copy is queued again
+	SkipStillQueued                   // the original is still queued
+	SkipAlreadyResent                 // an earlier job has resent the copy
+	SkipRemoved                       // the original was removed from the queue, perhaps deliberately
 )
 
-// DecisionCounts counts copies by their Choice.
+// DecisionCounts counts copies by Decision.
 type DecisionCounts [SkipRemoved + 1]int64
 
-// MessageHistory is what is known of the message of a copy.
+// MessageHistory describes what happened to the original message of a copy.
 type MessageHistory struct {
-	Queued       bool            // it is in a queue of the account
-	Events       []history.Event // of it
-	ResendEvents []history.Event // of the message as which it was sent again last
+	Queued       bool            // the original is in one of the account's queues
+	Events       []history.Event // history of the original
+	ResendEvents []history.Event // history of the most recently resent message
 }
 
-// Decide decides about a copy.
+// Decide returns whether to resend a copy.
 //
-// A period is about the customer's server: mail that came at midnight and was pushed at eight is not in the
-// backup of two o'clock, and what was pushed after the disk was lost is on the new one. Only where no delivery
-// is known does the arrival count.
+// The period refers to delivery to the customer's server. Mail that arrived at midnight but was pushed at 08:00 is
+// missing from a 02:00 backup, and mail pushed after the disk failed is on the new disk. The arrival time is used
+// only if no delivery is known.
 func (r ResendRequest) Decide(c *Copy, h MessageHistory) Decision {
 	delivered, inPeriod := r.wasDelivered(h.Events)
 	_, resentInPeriod := r.wasDelivered(h.ResendEvents)
@@ -50,7 +50,7 @@ func (r ResendRequest) Decide(c *Copy, h MessageHistory) Decision {
 		return SkipAlreadyResent
 	case delivered && !inPeriod, !delivered && !r.inPeriod(c.At):
 		return SkipOutsidePeriod
-	case c.ResendCount > 0 && !hasEvent(h.ResendEvents, history.Bounced): // a server that was just restored may not know its people yet
+	case c.ResendCount > 0 && !hasEvent(h.ResendEvents, history.Bounced): // a freshly restored server may bounce valid users
 		return SkipAlreadyResent
 	case delivered:
 		return Resend
@@ -59,12 +59,12 @@ func (r ResendRequest) Decide(c *Copy, h MessageHistory) Decision {
 	case hasEvent(h.Events, history.Removed, history.Purged, history.Expired):
 		return SkipRemoved
 	}
-	return Resend // it was returned or deleted, or the history has forgotten it
+	return Resend // bounced, deleted, or no longer in the history
 }
 
 func (r ResendRequest) inPeriod(t mail.Time) bool { return r.Since <= t && t <= r.Until }
 
-// wasDelivered reports whether the customer has got a message, and whether in the period.
+// wasDelivered reports whether the customer received a message, and whether that happened within the period.
 func (r ResendRequest) wasDelivered(events []history.Event) (delivered, inPeriod bool) {
 	for _, e := range events {
 		if e.Kind == history.Delivered || e.Kind == history.Collected {

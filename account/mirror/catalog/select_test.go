@@ -9,7 +9,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// The backup is of 02:00, and the disk was lost at 16:00.
+// The customer's backup is from 02:00, and their disk failed at 16:00.
 func TestAPeriodIsThatInWhichTheServerGotTheMail(t *testing.T) {
 	at := func(h mail.Time) mail.Time { return (100 + h) * hour }
 	event := func(kind history.EventKind, h mail.Time) history.Event { return history.Event{Kind: kind, At: at(h)} }

@@ -9,21 +9,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// Usage is what the mirror of a domain has done in a month.
+// Usage is the billable use of a domain's mirror in one month.
 type Usage struct {
 	Month  relay.Month `cbor:"-"`
 	Domain mail.Domain `cbor:"-"`
 
 	Copies       int64         `cbor:"1,keyasint"`
 	Bytes        int64         `cbor:"2,keyasint"`
-	MaxRetention time.Duration `cbor:"3,keyasint"` // for which one of them was to be kept
+	MaxRetention time.Duration `cbor:"3,keyasint"` // longest retention of any copy made in the month
 }
 
-// usageRetentionMonths after its beginning a month is forgotten: when the relay has forgotten it.
+// usageRetentionMonths is how long Usage is kept, from the start of its month. It matches the retention of relay
+// usage.
 const usageRetentionMonths = 25
 
-// Price is what a month costs in which mail was kept so long, where each day of that costs so much.
-// What is less than a hundredth is left out.
+// Price returns the monthly charge for a retention period. The time beyond FreeRetention is prorated by the hour,
+// and the result is rounded down to a hundredth of the currency unit.
 func Price(retention time.Duration, pricePerDay relay.Money) relay.Money {
 	return relay.Money(max(0, retention-FreeRetention)/time.Hour) * pricePerDay / 24
 }
@@ -46,7 +47,8 @@ func recordUsage(tx kv.Tx, now mail.Time, c *StagedCopy, size int64) error {
 	return tx.Set(key, kv.Encode(u))
 }
 
-// Usage gives what an account's mirrors did, by month and domain. A row that does not decode is not billed.
+// Usage iterates over an account's mirror usage, ordered by month and domain. Undecodable records are skipped, and
+// so are not billed.
 func (r Reader) Usage(login mail.Login, err *error) iter.Seq[Usage] {
 	return func(yield func(Usage) bool) {
 		const monthLen = len("2026-12")
@@ -63,7 +65,7 @@ func (r Reader) Usage(login mail.Login, err *error) iter.Seq[Usage] {
 	}
 }
 
-// DeleteUsage is for a login that is given to somebody else.
+// DeleteUsage deletes the usage records of a login that is being reused for a new account.
 func DeleteUsage(tx kv.Tx, login mail.Login) error {
 	return kv.DeletePrefix(tx, accountPrefix(usagePrefix, login))
 }

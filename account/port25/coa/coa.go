@@ -1,4 +1,5 @@
-// Package coa has an access server change or end a session (RFC 5176).
+// Package coa sends RADIUS Change-of-Authorization (CoA) and Disconnect requests (RFC 5176) to an access server,
+// represented by [Server].
 package coa
 
 import (
@@ -23,23 +24,24 @@ import (
 	"bsmtpd/mail"
 )
 
-// A request is sent so often, unchanged, so that the server knows it again (RFC 5176 section 2.3).
+// Retransmission settings. A request is resent unchanged, so that the server can detect duplicates (RFC 5176
+// section 2.3).
 const (
 	maxAttempts     = 3
 	responseTimeout = 2 * time.Second
 )
 
-// ErrNoSession says that the access server does not have the session.
+// ErrNoSession is returned if the access server reports that the session does not exist.
 var ErrNoSession = errors.New("session not found on the NAS")
 
-// Server is an access server.
+// Server is an access server (NAS) that accepts CoA and Disconnect requests.
 type Server struct {
 	Net     host.Net
 	Address netip.AddrPort
 	Secret  string
 }
 
-// SetFilter gives a session the filter of a name, which the server must have.
+// SetFilter applies the named filter to a session. The filter must be defined on the access server.
 func (s Server) SetFilter(ctx context.Context, login mail.Login, session *directory.Session, name string) error {
 	p, err := s.newRequest(radius.CodeCoARequest, login, session)
 	if err = errors.Join(err, rfc2865.FilterID_SetString(p, name)); err != nil {
@@ -57,9 +59,10 @@ func (s Server) Disconnect(ctx context.Context, login mail.Login, session *direc
 	return s.exchange(ctx, p, radius.CodeDisconnectACK)
 }
 
-// newRequest names a session as its accounting did. All that is named must fit (section 3), and the login may have
-// lost its realm. So User-Name is sent only for want of an address: the ID alone may be another customer's, after the
-// access server has lost power.
+// newRequest returns a request that identifies a session by its accounting attributes. All identifying attributes
+// must match (RFC 5176 section 3), and login may have had its realm removed, so User-Name is sent only if there is
+// no IPv4 address. The session ID alone is not enough, because after a power failure the access server may reuse it
+// for another customer.
 func (s Server) newRequest(code radius.Code, login mail.Login, session *directory.Session) (*radius.Packet, error) {
 	p := &radius.Packet{Code: code, Secret: []byte(s.Secret)}
 	p.Add(rfc2869.MessageAuthenticator_Type, make([]byte, md5.Size))
@@ -78,7 +81,8 @@ func (s Server) newRequest(code radius.Code, login mail.Login, session *director
 	return p, errors.Join(err, rfc2865.NASIdentifier_SetString(p, session.NAS))
 }
 
-// sign encodes a request. The Message-Authenticator is made while it and the authenticator are zero (section 3.4).
+// sign signs and encodes a request. The Message-Authenticator is computed with both itself and the Request
+// Authenticator set to zero (RFC 5176 section 3.4).
 func sign(p *radius.Packet) ([]byte, error) {
 	b, err := p.MarshalBinary()
 	if err != nil {
@@ -91,7 +95,7 @@ func sign(p *radius.Packet) ([]byte, error) {
 }
 
 func (s Server) exchange(ctx context.Context, p *radius.Packet, ackCode radius.Code) error {
-	// Each request has a socket of its own; the identifier only has to differ where the system gives a port twice.
+	// Each request has its own socket, so the identifier needs to differ only if the kernel reuses a source port.
 	p.Identifier = byte(time.Now().UnixMicro())
 	request, err := sign(p)
 	if err != nil {

@@ -11,13 +11,13 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Config are the settings under the key access.
+// Config holds the settings under the configuration key access.
 type Config struct {
 	Test   TestConfig   `key:"test" doc:"Open relay tests of customer servers. Use the same values on all nodes."`
 	Radius RadiusConfig `key:"radius" doc:"Filtering and disconnecting dial-up sessions through RADIUS (RFC 5176). Use the same values on all nodes."`
 }
 
-// TestConfig says which servers are tested, and how.
+// TestConfig holds the settings of open relay tests.
 type TestConfig struct {
 	Domain   string        `key:"domain" default:"" reload:"yes" doc:"Dedicated provider domain for the sender and recipient of test messages. Its MX records must point to this cluster. If empty, open relay tests are disabled."`
 	Networks []string      `key:"networks" default:"" reload:"yes" doc:"Networks of customer lines, such as 192.0.2.0/24. Addresses outside them are never tested, even if a customer has registered them."`
@@ -27,14 +27,14 @@ type TestConfig struct {
 	Interval time.Duration `key:"every" default:"90d" reload:"yes" doc:"Interval between routine tests of each server, at least 30d. One server is tested per minute. If 0, servers are tested only on request and after a complaint."`
 }
 
-// RadiusConfig says how access servers are told.
+// RadiusConfig holds the settings of CoA and Disconnect requests.
 type RadiusConfig struct {
 	Filter        string         `key:"filter" default:"mail-closed" reload:"yes" doc:"Filter-Id for a blocked line. Each NAS must define a filter with this name that allows only the provider's servers to reach port 25."`
 	UnblockFilter string         `key:"open" default:"" reload:"yes" doc:"Filter-Id applied to a session when its block is lifted. If empty, the session is disconnected, and the customer reconnects without a filter."`
 	Servers       []AccessServer `key:"servers" reload:"yes" doc:"Access servers (NAS) that accept CoA and Disconnect requests. Requests are sent only to these."`
 }
 
-// AccessServer is one of them.
+// AccessServer is a NAS that accepts CoA and Disconnect requests.
 type AccessServer struct {
 	Name       string `key:"name" default:"" doc:"Name of the NAS in RADIUS accounting, as shown by \"bsmtpd login list\": its NAS-Identifier, or else its address."`
 	Address    string `key:"address" default:"" doc:"Address and port for CoA and Disconnect requests, such as 192.0.2.1:3799."`
@@ -42,21 +42,21 @@ type AccessServer struct {
 	SecretFile string `key:"secret_file" path:"read" default:"" doc:"File that contains the shared secret, as an alternative to secret."`
 }
 
-// String leaves the secret out.
+// String implements fmt.Stringer. It omits the secret.
 func (s AccessServer) String() string { return "access server " + s.Name }
 
-// GoString leaves the secret out.
+// GoString implements fmt.GoStringer. It omits the secret.
 func (s AccessServer) GoString() string { return s.String() }
 
-// Bounds of the settings.
+// Limits of the settings.
 const (
 	maxPause        = 30 * time.Second
 	minTestInterval = 30 * 24 * time.Hour
 	maxServers      = 4096
-	maxFilterName   = 253 // bytes, as much as an attribute holds
+	maxFilterName   = 253 // bytes; the maximum size of a RADIUS attribute value
 )
 
-// Check reports every impossible value; each text begins with its key.
+// Check reports all invalid settings. Each message begins with the setting's key.
 func (c Config) Check() error {
 	var errs []error
 	failIf := func(invalid bool, key, format string, args ...any) {

@@ -1,5 +1,6 @@
-// Package enforcer does what the dossiers of package port25 ask for: it tests servers, tells access servers of
-// filters, and has letters written. All of that stands in rows, so what one leader leaves undone the next one does.
+// Package enforcer performs the work that the records of package port25 call for. An [Enforcer] runs relay tests,
+// sends filter changes to access servers and sends notices. All pending work is in the replicated state, so a new
+// leader continues where the previous one stopped.
 package enforcer
 
 import (
@@ -23,14 +24,14 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// How often the leader looks without a hint.
+// Intervals at which the leader scans without a call to Wake.
 const (
-	activeScanInterval = 10 * time.Second // a line with a filter may dial in
+	activeScanInterval = 10 * time.Second // while a filtered line may start a new session
 	idleScanInterval   = time.Minute
-	baselineInterval   = time.Hour // at the length of the export
+	baselineInterval   = time.Hour // between checks of the export's length
 )
 
-// Deps are what a Guard works with.
+// Deps holds the dependencies of an Enforcer.
 type Deps struct {
 	Host      host.Host
 	Self      *smtpclient.Identity
@@ -38,49 +39,51 @@ type Deps struct {
 	Directory directory.Reader
 	Relay     relay.Reader
 
-	// Ready reports whether all members know the commands, and Do proposes one.
+	// Ready reports whether all nodes support the port 25 commands. Propose proposes one.
 	Ready   func() bool
 	Propose func(context.Context, port25.Command) (port25.Result, error)
-	// SendNotice writes a letter that is owed, and notes that; mail.NotFound: it was written before.
+	// SendNotice queues a pending notice and marks it as sent. It returns mail.NotFound if the notice was already
+	// sent.
 	SendNotice func(context.Context, *port25.Record, port25.Notice) error
-	// Sessions are those of an account, and Login tells of the end of one.
+	// Sessions returns an account's network sessions. RecordLoginEvent is used to record the end of one.
 	Sessions         func(mail.Login) ([]directory.Session, error)
 	RecordLoginEvent func(context.Context, directory.Event) (directory.EventResult, error)
-	// Blocklists are the block lists that have an address.
+	// Blocklists returns the DNSBLs that list an address.
 	Blocklists func(context.Context, netip.Addr) (lists []string, certain bool)
 
 	Now       func() mail.Time
 	Log       *slog.Logger
 	Metrics   *metric.Registry
-	Clustered bool // there are other nodes: only the leader's guard works by itself
+	Clustered bool // there are other nodes, so background work waits for SetLeader(true)
 }
 
-// Enforcer is a node's. Make it with New.
+// Enforcer runs relay tests, applies session filters and sends notices. Each node has one, created by New, but only
+// the leader's does background work.
 type Enforcer struct {
 	deps     Deps
 	cfg      atomic.Pointer[Config]
 	isLeader atomic.Bool
-	wake     chan struct{} // 1 deep
+	wake     chan struct{} // capacity 1
 	stats    atomic.Pointer[scanStats]
 
 	tests, requests *prometheus.CounterVec
 
 	jobs jobPool
 
-	// Run's alone.
+	// Used only by the Run goroutine.
 	rng               *rand.Rand
 	routine           routineCursor
 	baselineCheckedAt time.Time
 	withholdReason    string
 }
 
-// scanStats are what the leader has seen at its last look.
+// scanStats holds the results of the leader's latest scan.
 type scanStats struct {
 	cases, overdue, filterFailures int
-	withholdReason                 string // why the export is held back
+	withholdReason                 string // why the export is withheld, if it is
 }
 
-// New makes a guard.
+// New returns an Enforcer and registers its metrics.
 func New(c Config, deps Deps) *Enforcer {
 	e := &Enforcer{deps: deps, wake: make(chan struct{}, 1), rng: deps.Host.Rand("access"), jobs: jobPool{running: map[jobKey]bool{}},
 		tests:    deps.Metrics.CounterVecWithValues("access_tests_total", "Open relay tests, by SMTP outcome: refused, taken (a test message was accepted, but not necessarily relayed) or unclear.", "outcome", "refused", "taken", "unclear"),
@@ -93,19 +96,19 @@ func New(c Config, deps Deps) *Enforcer {
 	return e
 }
 
-// SetConfig takes new settings. A test that runs keeps the old ones.
+// SetConfig applies a new configuration. Running tests keep the old one.
 func (e *Enforcer) SetConfig(c Config) {
 	e.cfg.Store(&c)
 	e.Wake()
 }
 
-// SetLeader says whether this node is the one that works by itself.
+// SetLeader sets whether this node is the leader, which does the background work.
 func (e *Enforcer) SetLeader(isLeader bool) {
 	e.isLeader.Store(isLeader)
 	e.Wake()
 }
 
-// Wake says that a dossier has changed. It never waits.
+// Wake signals that a port 25 record has changed. It does not block.
 func (e *Enforcer) Wake() {
 	select {
 	case e.wake <- struct{}{}:
@@ -113,7 +116,7 @@ func (e *Enforcer) Wake() {
 	}
 }
 
-// Reader reads the dossiers.
+// Reader returns the reader for port 25 records.
 func (e *Enforcer) Reader() port25.Reader { return e.deps.Reader }
 
 // Propose proposes a command.
@@ -121,7 +124,7 @@ func (e *Enforcer) Propose(ctx context.Context, c port25.Command) (port25.Result
 	return e.deps.Propose(ctx, c)
 }
 
-// Warnings are what an operator must look at.
+// Warnings returns the port 25 problems that need an operator's attention.
 func (e *Enforcer) Warnings() (out []string) {
 	stats := e.stats.Load()
 	if stats.withholdReason != "" {
@@ -134,7 +137,7 @@ func (e *Enforcer) Warnings() (out []string) {
 	return out
 }
 
-// Run works until ctx ends.
+// Run scans for work whenever this node is the leader, until ctx is done.
 func (e *Enforcer) Run(ctx context.Context) error {
 	defer e.jobs.wg.Wait()
 	for {
@@ -153,7 +156,8 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	}
 }
 
-// scan is one turn. It reports whether sessions are to be watched.
+// scan processes all active records once. It reports whether any account's sessions must be watched for filter
+// changes.
 func (e *Enforcer) scan(ctx context.Context) (watchSessions bool) {
 	var stats scanStats
 	var scanErr, lastErr error
@@ -165,7 +169,7 @@ func (e *Enforcer) scan(ctx context.Context) (watchSessions bool) {
 		stats.add(rec, now)
 		watchSessions = watchSessions || rec.Filter.Since != 0
 		if err := e.processRecord(ctx, rec, now, &stats); err != nil {
-			lastErr = err // one account keeps no other waiting
+			lastErr = err // one account's error must not delay the others
 		}
 	}
 	err := errors.Join(scanErr, lastErr, e.startRoutineTest(ctx), e.updateBaseline(ctx))
@@ -193,7 +197,8 @@ func (s *scanStats) add(rec *port25.Record, now mail.Time) {
 	}
 }
 
-// processRecord does what one dossier asks for. Each command wakes the guard, so what follows from it is done next.
+// processRecord performs the pending work of one record. Each command wakes the Enforcer, so the next scan handles
+// any resulting work.
 func (e *Enforcer) processRecord(ctx context.Context, rec *port25.Record, now mail.Time, stats *scanStats) error {
 	if rec.HasExpiredDeadline(now) {
 		_, err := e.deps.Propose(ctx, port25.ProcessDeadlines{Login: rec.Login})
@@ -207,14 +212,14 @@ func (e *Enforcer) processRecord(ctx context.Context, rec *port25.Record, now ma
 	}
 	for _, notice := range rec.PendingNotices {
 		if sendErr := e.deps.SendNotice(ctx, rec, notice); ignoreNotFound(sendErr) != nil {
-			return errors.Join(err, sendErr) // the order stays
+			return errors.Join(err, sendErr) // stop, to keep the notices in order
 		}
 	}
 	return err
 }
 
-// updateBaseline lets today's length of the export become yesterday's. While it is in doubt it is looked at each turn, so
-// that the warning ends with its reason.
+// updateBaseline performs the daily update of the export's baseline. While the export is withheld, it checks on
+// every scan, so that the warning clears as soon as the cause does.
 func (e *Enforcer) updateBaseline(ctx context.Context) error {
 	if e.withholdReason == "" && time.Since(e.baselineCheckedAt) < baselineInterval {
 		return nil
@@ -232,7 +237,7 @@ func (e *Enforcer) updateBaseline(ctx context.Context) error {
 	return err
 }
 
-// ignoreNotFound is an error unless it says that somebody else was faster.
+// ignoreNotFound returns nil for mail.NotFound, which indicates a concurrent change, and err otherwise.
 func ignoreNotFound(err error) error {
 	if mail.KindOf(err) == mail.NotFound {
 		return nil
@@ -240,23 +245,26 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// jobKey is something that waits for another machine: the test of an address, or, without one, the sessions of a line.
+// jobKey identifies a job that waits on the network: the relay test of an address or, if address is zero, a CoA
+// request for the account.
 type jobKey struct {
 	login   mail.Login
 	address netip.Addr
 }
 
-// maxJobs of each of the two kinds run at once.
+// maxJobs limits concurrent relay tests and, separately, concurrent CoA requests.
 const maxJobs = 4
 
-// jobPool run beside the turns, so that a server that is silent holds up no letter and no other line.
+// jobPool runs jobs concurrently with the scan, so that an unresponsive server does not delay notices or other
+// accounts.
 type jobPool struct {
 	wg      sync.WaitGroup
-	mu      sync.Mutex // guards at; nothing is waited for while it is held
+	mu      sync.Mutex // guards running; never held while blocking
 	running map[jobKey]bool
 }
 
-// tryStart runs one, unless it runs already or there is no room.
+// tryStart runs fn and then onDone in a new goroutine, unless the job is already running or its kind has reached
+// maxJobs.
 func (p *jobPool) tryStart(key jobKey, fn func(), onDone func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -279,7 +287,8 @@ func (p *jobPool) tryStart(key jobKey, fn func(), onDone func()) {
 	})
 }
 
-// startJob runs a job. One that went well makes room for the next at once; one that failed waits for the next turn.
+// startJob runs fn in the job pool. Success triggers a new scan immediately. After a failure, the retry waits for
+// the next scan.
 func (e *Enforcer) startJob(ctx context.Context, key jobKey, fn func() error) {
 	var err error
 	e.jobs.tryStart(key, func() { err = ignoreNotFound(fn()) }, func() {

@@ -30,17 +30,17 @@ import (
 
 const day = 24 * time.Hour
 
-// fixture is a guard on real rows, in a network in which nobody answers.
+// fixture is an Enforcer with a real state store and a fake network in which dials fail by default.
 type fixture struct {
 	host.Net
 	t        *testing.T
 	enforcer *Enforcer
 	store    *kv.Store
 
-	mu             sync.Mutex // guards what follows, and the writing of rows
+	mu             sync.Mutex // guards the fields below and writes to store
 	dialled        []string
-	hasOldNode     bool // a member knows no such commands
-	replyNoSession bool // an access server answers, and knows no session
+	hasOldNode     bool // a node does not support the port 25 commands
+	replyNoSession bool // the access server replies that the session does not exist
 }
 
 func (f *fixture) Dial(_ context.Context, network string, _ netip.Addr, address string) (net.Conn, error) {
@@ -91,7 +91,7 @@ func (f *fixture) must(_ any, err error) {
 	}
 }
 
-// wantDialsAfter lets time pass, in which just these must be dialled.
+// wantDialsAfter sleeps for elapsed and checks that exactly the given addresses were dialed.
 func (f *fixture) wantDialsAfter(elapsed time.Duration, want ...string) {
 	f.t.Helper()
 	time.Sleep(elapsed)
@@ -104,7 +104,8 @@ func (f *fixture) wantDialsAfter(elapsed time.Duration, want ...string) {
 	f.dialled = nil
 }
 
-// withFixture has jansen, who dials in at nas1 and at one that is not configured, and has a server of ours and one elsewhere.
+// withFixture runs test with the dial-up account jansen. The account has sessions at nas1 and at an unconfigured
+// NAS, and servers inside and outside the provider's network.
 func withFixture(t *testing.T, c Config, test func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
@@ -150,7 +151,7 @@ func TestOnlyRegisteredServersInOurNetworksAreTestedAndThenRest(t *testing.T) {
 	c := Config{Test: TestConfig{Networks: []string{"192.0.2.0/24"}, Port: 25, Interval: 2 * day}}
 	withFixture(t, c, func(f *fixture) {
 		f.must(f.propose(t.Context(), port25.RequestTest{Login: "jansen", Address: netip.MustParseAddr("198.51.100.10")}))
-		f.wantDialsAfter(time.Hour) // there is no domain
+		f.wantDialsAfter(time.Hour) // no test domain is configured
 		c.Test.Domain = "test.example"
 		f.mu.Lock()
 		f.hasOldNode = true

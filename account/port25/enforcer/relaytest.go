@@ -15,19 +15,20 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Bounds of the tests that nobody has asked for.
+// Limits of routine tests.
 const (
 	routineTestSpacing = time.Minute
-	routineScanLimit   = 200 // accounts that are looked at for one
+	routineScanLimit   = 200 // accounts examined per search for a due server
 )
 
-// CheckTestable says why an address is not tested, whoever's it is; nil: it is.
+// CheckTestable returns an error if the configuration does not allow testing an address. It does not check
+// ownership.
 func (e *Enforcer) CheckTestable(a netip.Addr) error {
 	c := &e.cfg.Load().Test
 	if c.Domain == "" {
 		return mail.Fail(mail.Conflict, "open relay tests are disabled until the provider sets access.test.domain")
 	}
-	networks, _ := smtpclient.ParseNetworks(c.Networks) // Check has refused what is none
+	networks, _ := smtpclient.ParseNetworks(c.Networks) // validated by Config.Check
 	if !slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(a) }) {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("cannot test %s: it is outside the provider's networks (access.test.networks)", a))
 	}
@@ -38,7 +39,7 @@ func (e *Enforcer) CheckTestable(a netip.Addr) error {
 	return nil
 }
 
-// startTest tests a server, if there is room. every is as in port25.StartTest.
+// startTest starts a relay test if a job slot is free. interval is used as port25.StartTest.RoutineInterval.
 func (e *Enforcer) startTest(ctx context.Context, login mail.Login, a netip.Addr, interval time.Duration) {
 	cmd := port25.StartTest{Login: login, Address: a, Token: fmt.Sprintf("%016x%016x", e.rng.Uint64(), e.rng.Uint64()), RoutineInterval: interval}
 	c := e.cfg.Load().Test
@@ -74,7 +75,8 @@ func (e *Enforcer) runTest(ctx context.Context, c *TestConfig, cmd port25.StartT
 	return err
 }
 
-// shouldContinue reports whether a test has more to ask. A node that is behind may not have the token yet.
+// shouldContinue reports whether a running test should try further address forms. It ignores a stored test with a
+// different token, because a lagging node may not have applied StartTest yet.
 func (e *Enforcer) shouldContinue(cmd port25.StartTest) bool {
 	rec, err := e.deps.Reader.Record(cmd.Login)
 	if err != nil {
@@ -87,16 +89,17 @@ func (e *Enforcer) shouldContinue(cmd port25.StartTest) bool {
 	return owns && err == nil && e.CheckTestable(cmd.Address) == nil
 }
 
-// routineCursor is the way through all accounts. Another leader begins anew, and passes over those who were tested.
+// routineCursor is the position of routine testing in the list of accounts. A new leader starts from the beginning
+// and skips recently tested servers.
 type routineCursor struct {
 	after   mail.Login
 	lastRun time.Time
 }
 
-// startRoutineTest tests the next server that has rested long enough.
+// startRoutineTest starts a test of the next server that is due, at most once per routineTestSpacing.
 func (e *Enforcer) startRoutineTest(ctx context.Context) (err error) {
 	c := &e.cfg.Load().Test
-	if e.routine.lastRun.IsZero() { // not at each start: a node that is restarted again and again tests nobody
+	if e.routine.lastRun.IsZero() { // wait first, so that a node in a restart loop runs no tests
 		e.routine.lastRun = time.Now()
 	}
 	if c.Domain == "" || c.Interval == 0 || time.Since(e.routine.lastRun) < routineTestSpacing {
@@ -119,7 +122,8 @@ func (e *Enforcer) startRoutineTest(ctx context.Context) (err error) {
 	return err
 }
 
-// nextDueServer is a server of an account that is due; invalid: none is.
+// nextDueServer returns one of the account's servers that is due for a routine test, or the zero Addr if there is
+// none.
 func (e *Enforcer) nextDueServer(acct *directory.Account, interval time.Duration) (netip.Addr, error) {
 	rec, err := e.deps.Reader.Record(acct.Login)
 	if err != nil || acct.Inactive != "" {
@@ -127,7 +131,7 @@ func (e *Enforcer) nextDueServer(acct *directory.Account, interval time.Duration
 	}
 	if rec.Dialup {
 		if sessions, err := e.deps.Sessions(acct.Login); err != nil || !slices.ContainsFunc(sessions, directory.Session.IsOnline) {
-			return netip.Addr{}, err // its turn comes when it is online
+			return netip.Addr{}, err // a dial-up line is tested only while it is online
 		}
 	}
 	servers, err := e.serverAddrs(acct, rec)
@@ -142,8 +146,8 @@ func (e *Enforcer) nextDueServer(acct *directory.Account, interval time.Duration
 	return netip.Addr{}, err
 }
 
-// serverAddrs are the addresses at which an account is known to have a mail server: one sends from there, mail is
-// pushed there, or port 25 is open.
+// serverAddrs returns the addresses of an account's known mail servers: its push destinations, port 25 exceptions
+// and registered sending servers.
 func (e *Enforcer) serverAddrs(acct *directory.Account, rec *port25.Record) (addrs []netip.Addr, err error) {
 	domains, err := e.deps.Directory.DomainsOf(acct.Login)
 	if err != nil {
@@ -165,7 +169,7 @@ func (e *Enforcer) serverAddrs(acct *directory.Account, rec *port25.Record) (add
 	return addrs, err
 }
 
-// MatchTestAddress says what an address is to the tests: the recipient of one, or their sender.
+// MatchTestAddress reports whether an address is the recipient or the sender of relay test messages.
 func (e *Enforcer) MatchTestAddress(to mail.Address) (recipient, sender bool) {
 	domain := e.cfg.Load().Test.Domain
 	if domain == "" || !strings.EqualFold(string(to.Domain()), domain) {
@@ -175,7 +179,8 @@ func (e *Enforcer) MatchTestAddress(to mail.Address) (recipient, sender bool) {
 	return recipient, strings.EqualFold(to.Local(), relaytest.SenderLocalPart)
 }
 
-// HandleTestMessage hears of a whole message for such an address. After an error its sender must come again.
+// HandleTestMessage records that a complete message for a test recipient has arrived. After an error the caller
+// must defer the message, so that it is retried.
 func (e *Enforcer) HandleTestMessage(ctx context.Context, to mail.Address) error {
 	cmd, ok := relaytest.ParseRecipient(to.Local())
 	if !ok || !e.deps.Ready() {

@@ -12,10 +12,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// FilterName is the Filter-Id of a line that is blocked.
+// FilterName returns the RADIUS Filter-Id for blocked lines.
 func (e *Enforcer) FilterName() string { return e.cfg.Load().Radius.Filter }
 
-// nasFor is the configured access server of a session. Nothing is sent to where accounting says that one is.
+// nasFor returns the configured access server of a session. Requests are never sent to an address taken from
+// accounting data.
 func (e *Enforcer) nasFor(s *directory.Session) (coa.Server, error) {
 	for _, nas := range e.cfg.Load().Radius.Servers {
 		if nas.Name == s.NAS {
@@ -26,7 +27,7 @@ func (e *Enforcer) nasFor(s *directory.Session) (coa.Server, error) {
 	return coa.Server{}, mail.Fail(mail.Conflict, fmt.Sprintf("NAS %q is not configured; add it to access.radius.servers", s.NAS))
 }
 
-// syncFilters sees to it that the sessions of a line have what they should.
+// syncFilters starts the CoA requests that bring an account's sessions to the desired filter state.
 func (e *Enforcer) syncFilters(ctx context.Context, rec *port25.Record, now mail.Time, stats *scanStats) error {
 	if rec.Filter.Since == 0 {
 		return nil
@@ -44,7 +45,8 @@ func (e *Enforcer) syncFilters(ctx context.Context, rec *port25.Record, now mail
 	return err
 }
 
-// sendCoA tells the access server of one session. It reads anew: the job before may have ended since the turn began.
+// sendCoA sends the request for one session and records the result. It rereads the record, because a previous job
+// may have finished since the scan read it.
 func (e *Enforcer) sendCoA(ctx context.Context, login mail.Login, s *directory.Session) error {
 	rec, err := e.deps.Reader.Record(login)
 	if err != nil || !rec.Filter.NeedsCoA(s, e.deps.Now()) {
@@ -62,7 +64,8 @@ func (e *Enforcer) sendCoA(ctx context.Context, login mail.Login, s *directory.S
 		err = e.countRequest(server.Disconnect(ctx, login, s))
 	}
 	cmd := port25.RecordCoA{Login: login, On: rec.Filter.On, Since: rec.Filter.Since, CoA: port25.CoAResult{NAS: s.NAS, Session: s.ID, Started: s.Started}}
-	// Some makes say "no such session" of one that is named otherwise than they want: it has what it had.
+	// ErrNoSession counts as a failure too. Some NAS models return it for a live session if they expect other
+	// identifying attributes, and the filter is then unchanged.
 	if err != nil {
 		cmd.CoA.Failure = err.Error()
 		e.deps.Log.Warn("cannot change session filter; will retry", "account", login, "nas", s.NAS, "session", s.ID, "error", err)
@@ -82,8 +85,9 @@ func (e *Enforcer) countRequest(err error) error {
 	return err
 }
 
-// Disconnect has an access server end a session, which is over here, too, from then on. was false: the access server
-// says that it has no such session. Some say so of one that goes on, and a Stop is for good: so it is left as it is.
+// Disconnect sends a Disconnect-Request for a session and records the session as ended. found is false if the
+// access server reports no such session. The session is then left online, because some servers report that for a
+// live session and a Stop cannot be undone.
 func (e *Enforcer) Disconnect(ctx context.Context, login mail.Login, s *directory.Session, reason, by string) (found bool, err error) {
 	server, err := e.nasFor(s)
 	if err != nil {

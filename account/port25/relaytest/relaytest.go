@@ -1,7 +1,9 @@
-// Package relaytest asks a customer's server to pass on a message from our test domain to our test domain.
+// Package relaytest is the SMTP client of an open relay test. A [Test] offers a customer's server messages whose
+// sender and recipient are both in the provider's test domain.
 //
-// It holds one connection, and tries a few forms of address with a pause between them. Whether the server relays
-// is not decided here: the proof is a message that arrives (Recipient), and package port25 judges.
+// It uses one connection and tries several address forms, with a pause between them. It does not decide whether the
+// server is an open relay. The proof is the arrival of a message (see [ParseRecipient]), which package port25
+// evaluates.
 package relaytest
 
 import (
@@ -19,25 +21,27 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// SenderLocalPart is the local part from which tests come; that of their recipients begins with it.
+// SenderLocalPart is the local part of the test sender, and the prefix of the local parts of test recipients.
 const SenderLocalPart = "relaytest"
 
-// TokenDigits is the length of a token, in lower-case hexadecimal.
+// TokenDigits is the length of a token, in lowercase hexadecimal digits.
 const TokenDigits = 32
 
 const (
 	connectTimeout     = 30 * time.Second
-	replyTimeout       = time.Minute // some servers let a stranger wait
-	visibleTokenDigits = 6           // of the token, in the dialogue: enough to find it in a log, and too few to forge a proof
+	replyTimeout       = time.Minute // some servers delay replies to unknown clients
+	visibleTokenDigits = 6           // shown in transcripts: enough to search a log, too few to forge a test message
 )
 
-// addressForm is a way to name the recipient. Numbers, from 1, are stored: new ones come last.
+// addressForm is one way to write the test recipient. Forms are stored by number, starting at 1, so new ones must
+// be appended.
 type addressForm struct {
-	nullSender bool   // it has no sender
-	to         string // with {to}, {domain} and {server}
+	nullSender bool   // use MAIL FROM:<>
+	to         string // template with {to}, {domain} and {server}
 }
 
-// forms: the plain one, and those by which a server takes a stranger's address for one of its own.
+// addressForms lists the plain form, followed by forms that can make a server mistake a remote recipient for a
+// local one.
 var addressForms = [...]addressForm{
 	{to: "{to}@{domain}"},
 	{to: "{to}@{domain}", nullSender: true},
@@ -48,7 +52,7 @@ var addressForms = [...]addressForm{
 	{to: `"{to}@{domain}"`},
 }
 
-// ParseRecipient reads the local part of a test's recipient.
+// ParseRecipient parses the local part of a test recipient into the command that records its arrival.
 func ParseRecipient(local string) (cmd port25.ConfirmRelay, ok bool) {
 	parts := strings.Split(strings.ToLower(local), "-")
 	if len(parts) != 3 || parts[0] != SenderLocalPart || len(parts[1]) != TokenDigits || strings.Trim(parts[1], "0123456789abcdef") != "" {
@@ -58,36 +62,37 @@ func ParseRecipient(local string) (cmd port25.ConfirmRelay, ok bool) {
 	return port25.ConfirmRelay{Token: parts[1], Form: n}, err == nil && n >= 1 && n <= len(addressForms)
 }
 
-// Test is one of a server.
+// Test is one open relay test of a server.
 type Test struct {
 	Host            host.Host
 	Self            *smtpclient.Identity
-	Sources         *smtpclient.Sources // nil: the system chooses
+	Sources         *smtpclient.Sources // nil to let the system choose the source IP
 	Server          netip.AddrPort
 	Domain          mail.Domain
 	Token           string
-	LastRelayedForm int  // the form by which it was open before; 0: none
-	Retest          bool // a case is open: only a refusal of the recipient counts
+	LastRelayedForm int  // form that the server relayed previously; 0 if none
+	Retest          bool // a case is open, so only a rejection of the recipient counts
 	Pause           time.Duration
 
-	// ShouldContinue is asked before each further form: no proof has come, and the address is still the customer's.
+	// ShouldContinue is called before each form after the first. It reports whether no test message has arrived yet
+	// and the customer still owns the address.
 	ShouldContinue func() bool
 
 	conn   *smtpclient.Conn
 	report port25.ReportTest
 }
 
-// outcome is what a server does with one form.
+// outcome is the server's response to one address form.
 type outcome int
 
 const (
 	rejected outcome = iota
 	accepted
-	inconclusive // it has put the message off, or said no before it knew for whom
+	inconclusive // deferred, or rejected for a reason other than the recipient
 	disconnected // the connection has ended
 )
 
-// Run holds the dialogue, for port25.MaxTestDuration at most.
+// Run conducts the SMTP session, for at most port25.MaxTestDuration, and returns its report.
 func (t *Test) Run(ctx context.Context) port25.ReportTest {
 	ctx, cancel := context.WithTimeout(ctx, port25.MaxTestDuration)
 	defer cancel()
@@ -102,7 +107,7 @@ func (t *Test) Run(ctx context.Context) port25.ReportTest {
 	defer t.conn.Close()
 	t.recordLine(port25.TranscriptLine{Text: "220 " + t.conn.Banner})
 	t.report.Inconclusive = t.tryAllForms(ctx)
-	t.conn.Command("QUIT") // all is known by now
+	t.conn.Command("QUIT") // the reply does not affect the result
 	return t.report
 }
 
@@ -130,14 +135,14 @@ func (t *Test) tryAllForms(ctx context.Context) (reason port25.InconclusiveReaso
 			if i < required || ctx.Err() != nil {
 				return port25.AmbiguousReply
 			}
-			return reason // servers hang up on a client whom they have refused some times
+			return reason // servers often disconnect after several rejections
 		}
 	}
 	return reason
 }
 
-// tryForm offers one message. Of a form that is needed the server must have heard the recipient: one that only refuses
-// our sender may relay for all others.
+// tryForm offers one message with address form n. For a required form, rejecting the sender is inconclusive,
+// because the server may still relay for other senders.
 func (t *Test) tryForm(n int, required bool) outcome {
 	from := SenderLocalPart + "@" + string(t.Domain)
 	if addressForms[n-1].nullSender {
@@ -151,7 +156,7 @@ func (t *Test) tryForm(n int, required bool) outcome {
 	to := strings.NewReplacer("{to}", local, "{domain}", string(t.Domain), "{server}", server).Replace(addressForms[n-1].to)
 
 	r, ok := t.sendCommand("MAIL FROM:<"+from+">", 0)
-	if ok && r.Permanent() && required && from != "" && r.Code != 530 { // RFC 4954 section 6: 530 wants everybody to log in
+	if ok && r.Permanent() && required && from != "" && r.Code != 530 { // 530 requires all clients to authenticate (RFC 4954 section 6)
 		return t.reset(inconclusive)
 	}
 	if ok && r.Positive() {
@@ -166,7 +171,7 @@ func (t *Test) tryForm(n int, required bool) outcome {
 			t.recordLine(port25.TranscriptLine{Text: "(test message)", FromClient: true})
 			a, err := t.conn.Command(t.message(n) + ".")
 			if r, ok = t.recordReply(a, err, 0); !ok || r.Positive() {
-				return accepted // also where the answer is lost: it may be on its way
+				return accepted // even without a reply, the message may be relayed
 			}
 		}
 		if ok && strict {
@@ -176,38 +181,41 @@ func (t *Test) tryForm(n int, required bool) outcome {
 	switch {
 	case !ok:
 		return disconnected
-	case r.Permanent(), r.Temporary() && strings.Contains(strings.ToLower(r.Text), "relay access denied"): // Postfix says that with 454
+	case r.Permanent(), r.Temporary() && strings.Contains(strings.ToLower(r.Text), "relay access denied"): // Postfix sends this with 454
 		return t.reset(rejected)
 	}
 	return t.reset(inconclusive)
 }
 
-// clientRejectionPatterns are words and status codes (RFC 3463, RFC 7372) of refusals that are about sender, client, greeting or the
-// want of TLS, or that come from a list of the server's and do not say of what. Postfix and Exim give all at RCPT.
+// clientRejectionPatterns lists reply texts and enhanced status codes (RFC 3463, RFC 7372) that indicate a
+// rejection of the sender, the client, its HELO or its lack of TLS, or a match in an unspecified access list.
+// Postfix and Exim report all of these at RCPT.
 var clientRejectionPatterns = [...]string{"sender", "client host", "helo", "ehlo", "tls", "encrypt", "spf", "blocked", "blacklist", "blocklist", "black list",
 	"access denied", "administrative prohibition", " 5.1.7 ", " 5.1.8 ", " 5.7.10 ", " 5.7.23 ", " 5.7.24 ", " 5.7.25 ", " 5.7.27 "}
 
-// isClientRejection reports a refusal that others may not hear.
+// isClientRejection reports whether a rejection may be specific to the test client, so that other clients could
+// still relay.
 func (t *Test) isClientRejection(r mail.Reply, local string) bool {
 	text := strings.NewReplacer(local, "", string(t.Domain), "", "relay access denied", "").Replace(strings.ToLower(r.String()) + " ")
 	if r.Code == 530 && !strings.Contains(text, "auth") && !strings.Contains(text, "log") {
-		return true // RFC 3207 section 4 has this code, too
+		return true // 530 also means that STARTTLS is required (RFC 3207 section 4)
 	}
 	return slices.ContainsFunc(clientRejectionPatterns[:], func(pattern string) bool { return strings.Contains(text, pattern) })
 }
 
-// markInconclusive says in the dialogue why the last answer does not count.
+// markInconclusive notes in the transcript why the last reply is inconclusive, and resets the transaction.
 func (t *Test) markInconclusive(reason string) outcome {
 	t.recordLine(port25.TranscriptLine{Text: "(inconclusive: " + reason + ")", FromClient: true})
 	return t.reset(inconclusive)
 }
 
 func (t *Test) reset(o outcome) outcome {
-	t.conn.Command("RSET") // if that fails, so does the next command
+	t.conn.Command("RSET") // on failure, the next command fails too
 	return o
 }
 
-// sendCommand says a command and notes both sides; not ok: the connection has ended.
+// sendCommand sends a command and records it and its reply in the transcript. ok is false if the connection has
+// ended.
 func (t *Test) sendCommand(command string, form int) (r mail.Reply, ok bool) {
 	t.recordLine(port25.TranscriptLine{Text: command, FromClient: true})
 	a, err := t.conn.Command(command)
@@ -230,8 +238,8 @@ func (t *Test) recordLine(l port25.TranscriptLine) {
 	}
 }
 
-// message says who we are, why, and whom to ask. Only its envelope has the token: a person behind a catch-all
-// may answer to all.
+// message returns the test message, which explains who sent it, why, and whom to contact. The full token is only in
+// the envelope. Otherwise a reply-all from the reader of a catch-all mailbox would look like a relayed message.
 func (t *Test) message(form int) string {
 	id := fmt.Sprintf("test.%s.%d.%d", t.Token[:visibleTokenDigits], form, time.Now().Unix())
 	return strings.ReplaceAll(fmt.Sprintf(`From: Relay test <%[1]s@%[2]s>

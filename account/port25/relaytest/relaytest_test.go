@@ -18,7 +18,8 @@ import (
 
 const token = "0123456789abcdef0123456789abcdef"
 
-// fakeServer answers as a test says; empty: as one that takes all. "bye" hangs up.
+// fakeServer is an SMTP server whose replies come from respond. An empty reply accepts the command, and "bye"
+// closes the connection.
 type fakeServer struct {
 	host.Net
 	respond func(line string) string
