@@ -12,8 +12,8 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// checkAttachments finds what recipients may not want, in attachments and in what lies in them: programs,
-// macros, and what nobody can look into (F9, F10).
+// checkAttachments adds findings for attachments, and files nested in them, that recipients may block: executables,
+// macros and files that cannot be inspected (guarantees F9, F10).
 func (sc *messageScan) checkAttachments(ctx context.Context) {
 	if !slices.ContainsFunc(sc.views, hasAttachments) {
 		return
@@ -24,7 +24,7 @@ func (sc *messageScan) checkAttachments(ctx context.Context) {
 		findings = nil
 		inspect := func(f worker.File) error {
 			err := submit(f)
-			if errors.Is(err, worker.ErrUnavailable) { // the names of the other files tell something still
+			if errors.Is(err, worker.ErrUnavailable) { // the remaining files can still be classified by name
 				unavailable = true
 				return nil
 			}
@@ -56,7 +56,7 @@ func (sc *messageScan) checkAttachments(ctx context.Context) {
 	if sc.dryRun != nil {
 		sc.dryRun.workerMemory = report.PeakMemory
 	}
-	if unavailable { // on this machine: the sender could come again for ever
+	if unavailable { // a lasting condition of this machine, so deferring would not help
 		sc.addFinding(policy.Finding{Stage: "files", Class: policy.Unscanned, Hides: policy.HiddenFiles, Note: "attachments cannot be inspected on this server"})
 	}
 	if err != nil {
@@ -67,7 +67,7 @@ func (sc *messageScan) checkAttachments(ctx context.Context) {
 	}
 }
 
-// hasAttachments reports whether a message has more than texts that people read.
+// hasAttachments reports whether a message may contain anything other than body text.
 func hasAttachments(v mimeparse.Summary) bool {
 	return len(v.Parts) == mimeparse.MaxSummaryParts || slices.ContainsFunc(v.Parts, func(p mimeparse.PartInfo) bool {
 		switch p.Kind {
@@ -80,8 +80,8 @@ func hasAttachments(v mimeparse.Summary) bool {
 	})
 }
 
-// walkAttachments finds what the names and beginnings of attachments tell, and has those opened of which
-// that is not all.
+// walkAttachments classifies each attachment by its name and first bytes, and calls inspect for those whose content
+// must also be examined.
 func (sc *messageScan) walkAttachments(mode mimeparse.Mode, inspect func(worker.File) error) (findings []attachment.Finding, err error) {
 	m, outlines := mimeparse.Open(sc.msg.Open(), mode), sc.views[mode].Parts
 	for n, p := 0, m.Next(); p != nil; n, p = n+1, m.Next() {
@@ -95,14 +95,14 @@ func (sc *messageScan) walkAttachments(mode mimeparse.Mode, inspect func(worker.
 		}
 		var size int64
 		if n < len(outlines) {
-			size = outlines[n].Size // in base64: somewhat more than it will be
+			size = outlines[n].Size // the encoded size, which is somewhat larger than the content
 		}
 		if err := inspect(worker.File{Attachment: a, Size: size, Content: p}); err != nil {
 			return findings, err
 		}
 	}
 	if err := m.Err(); err != nil {
-		sc.err = err // the message, not a cell
+		sc.err = err // a failure to read the message, not of a worker
 	}
 	return findings, nil
 }

@@ -14,10 +14,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// windowsExe is the least that Windows takes for one of its programs.
+// windowsExe is the minimal header of a Windows executable.
 var windowsExe = "MZ" + strings.Repeat("\x00", 0x3A) + "\x40\x00\x00\x00PE\x00\x00"
 
-// withAttachments makes a message with files: name, content, name, content.
+// withAttachments builds a message from alternating file names and contents.
 func withAttachments(files ...string) string {
 	var b strings.Builder
 	b.WriteString("From: Anna <anna@world.example>\r\nTo: info@jansen.example\r\nSubject: the files\r\nMIME-Version: 1.0\r\n" +
@@ -29,7 +29,7 @@ func withAttachments(files ...string) string {
 	return b.String() + "--next--\r\n"
 }
 
-// A class without a setting would be found, and let in.
+// Files of a class without a setting would be detected but always accepted.
 func TestEachClassOfFilesHasItsSetting(t *testing.T) {
 	var keys []attachment.Class
 	for _, s := range policy.AllSettings() {

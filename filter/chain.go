@@ -9,46 +9,47 @@ import (
 	"bsmtpd/mail"
 )
 
-// A message passes the filter in this order. Before the greeting there is Filter.Connect.
+// The tables below list the filter's checks in the order in which they run. Filter.Connect runs earlier, before the
+// SMTP greeting.
 
-// mailChecks are asked when the sender is named.
+// mailChecks run at MAIL.
 var mailChecks = []struct {
 	name string
 	run  func(*Transaction, context.Context) error
 }{
-	{"rate", (*Transaction).checkRate},            // too many messages from one address
-	{"outlawed", (*Transaction).checkGlobalBlock}, // blocked for everybody, whatever a customer says
+	{"rate", (*Transaction).checkRate},            // message rate per client IP
+	{"outlawed", (*Transaction).checkGlobalBlock}, // global blocks that customers cannot override
 }
 
-// rcptChecks are asked for each recipient. What is filtered is for those who have the filter, and a
-// server of their own.
+// rcptChecks run at each RCPT. Checks marked filteredOnly apply only to recipients in a customer's own domain with
+// filtering enabled.
 var rcptChecks = []struct {
 	name         string
 	filteredOnly bool
 	run          func(*Transaction, context.Context, *recipient) error
 }{
-	{"blocked", false, (*Transaction).checkBlocklists},    // by the provider or the customer, or by DNS block lists
-	{"recipient", true, (*Transaction).verifyRecipient},   // at the customer's server
-	{"greylist", true, (*Transaction).checkGreylist},      // servers that nobody knows come again
-	{"checked", false, (*Transaction).checkScannerHealth}, // while no engine is missing
+	{"blocked", false, (*Transaction).checkBlocklists},    // provider and customer blocklists, and DNSBLs
+	{"recipient", true, (*Transaction).verifyRecipient},   // recipient verification with the customer's server
+	{"greylist", true, (*Transaction).checkGreylist},      // defers unknown sending servers
+	{"checked", false, (*Transaction).checkScannerHealth}, // defers while a required scanner is down
 }
 
-// dataStages look at the whole message. What none of them may overrule stands before the lists.
+// dataStages examine the complete message. Checks that an allowlist must not override come before the lists stage.
 var dataStages = []struct {
 	name string
 	run  func(*messageScan, context.Context)
 }{
-	{"reading", (*messageScan).parse},            // what its recipients' programs would show
+	{"reading", (*messageScan).parse},            // MIME parsing, as a mail client would do it
 	{"proof", (*messageScan).checkAuth},          // SPF, DKIM, DMARC, ARC
-	{"engines", (*messageScan).runScanners},      // viruses, and what spam filters say
-	{"structure", (*messageScan).checkStructure}, // what cannot be read is not clean
-	{"files", (*messageScan).checkAttachments},   // programs, macros, and what nobody can look into
-	{"spoofing", (*messageScan).checkSpoofing},   // the recipient's own domain as author
-	{"words", (*messageScan).classify},           // the classifier, where no engine gives a score
-	{"lists", (*messageScan).checkLists},         // whom the customer allows
+	{"engines", (*messageScan).runScanners},      // external virus and spam scanners
+	{"structure", (*messageScan).checkStructure}, // a message that cannot be parsed is not clean
+	{"files", (*messageScan).checkAttachments},   // executables, macros and uninspectable files
+	{"spoofing", (*messageScan).checkSpoofing},   // the recipient's own domain in From
+	{"words", (*messageScan).classify},           // the built-in classifier, if no scanner gave a score
+	{"lists", (*messageScan).checkLists},         // allowlists and blocklists
 }
 
-// CheckSender may refuse the message for who sends it.
+// CheckSender runs the MAIL checks and returns an error if the sender is rejected or deferred.
 func (tx *Transaction) CheckSender(ctx context.Context) error {
 	for _, check := range mailChecks {
 		if err := tx.runCheck(check.name, func() error { return check.run(tx, ctx) }); err != nil {
@@ -58,8 +59,8 @@ func (tx *Transaction) CheckSender(ctx context.Context) error {
 	return nil
 }
 
-// CheckRecipient may refuse the message for whom it is; d is a customer. Who is let pass is one of
-// those for whom Message answers.
+// CheckRecipient runs the RCPT checks and returns an error if the recipient is rejected or deferred. d must belong
+// to a customer. Only accepted recipients may be passed to CheckMessage.
 func (tx *Transaction) CheckRecipient(ctx context.Context, to mail.Address, d directory.Destination) error {
 	rcpt := recipient{addr: to, domain: to.Domain(), account: d.Account, noPush: d.Forwarded || d.InMailbox(), listExempt: d.Configured, changedAt: d.Account.Changed}
 	if d.Domain != nil {
@@ -75,7 +76,8 @@ func (tx *Transaction) CheckRecipient(ctx context.Context, to mail.Address, d di
 		}
 	}
 	for _, check := range rcptChecks {
-		if check.filteredOnly && (rcpt.rules == nil || d.Kind != directory.Customer || to.IsOffice()) { // nobody who complains has to wait
+		// mail to postmaster and abuse is not delayed
+		if check.filteredOnly && (rcpt.rules == nil || d.Kind != directory.Customer || to.IsOffice()) {
 			continue
 		}
 		if err := tx.runCheck(check.name, func() error { return check.run(tx, ctx, &rcpt) }); err != nil {
@@ -91,8 +93,8 @@ func (tx *Transaction) CheckRecipient(ctx context.Context, to mail.Address, d di
 	return nil
 }
 
-// CheckMessage says what becomes of the message for each of its recipients, in their order. All of
-// them were let pass by Recipient; not all whom that let pass must be among them.
+// CheckMessage filters the message and returns an outcome for each recipient in to, in order. to must be a subset
+// of the recipients that CheckRecipient accepted.
 func (tx *Transaction) CheckMessage(ctx context.Context, to []mail.Address, msg policy.Message) ([]policy.Outcome, error) {
 	if err := tx.retainRecipients(to); err != nil {
 		return nil, err

@@ -35,7 +35,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// txtZone is DNS that knows texts alone.
+// txtZone is a host.DNS with only TXT records.
 type txtZone map[string]string
 
 func (z txtZone) TXT(_ context.Context, name string) ([]string, error) {
@@ -57,7 +57,7 @@ func (txtZone) PTR(_ context.Context, a netip.Addr) ([]string, error) {
 	return nil, host.NotFoundError(a.String(), host.ErrNoName)
 }
 
-// sampleHeader has 4 KiB.
+// sampleHeader is the header that messageOfSize uses.
 const sampleHeader = "Received: from mail.shop.example by mx.provider.example; Fri, 18 Dec 2026 12:00:00 +0000\r\n" +
 	"Date: Fri, 18 Dec 2026 12:00:00 +0000\r\nFrom: \"The shop\" <anna@shop.example>\r\nTo: info@jansen.example\r\nSubject: The second machine\r\n" +
 	"Message-ID: <20261218120000.4ABCDEF@shop.example>\r\nMIME-Version: 1.0\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n"
@@ -73,7 +73,8 @@ func (nopLogger) Infof(string, ...any)      {}
 func (nopLogger) Errorf(string, ...any)     {}
 func (nopLogger) Fatalf(f string, a ...any) { panic(fmt.Sprintf(f, a...)) }
 
-// newWarmFilter is a filter that knows a sender, his domain and the recipient.
+// newWarmFilter returns a Filter for which the sample sender has passed greylisting and the recipient is verified,
+// along with a DKIM-signed message.
 func newWarmFilter(tb testing.TB) (f *Filter, signed string) {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Logger: nopLogger{}})
 	if err != nil {
@@ -123,14 +124,14 @@ var (
 	jansen       = directory.Destination{Kind: directory.Customer, Account: &directory.Account{Login: "jansen", Filtered: true}, Domain: &directory.Domain{Name: "jansen.example", Login: "jansen"}}
 )
 
-// receivedMessage is a message behind the field that the edge has put in front.
+// receivedMessage wraps s as a message whose first header was added by the SMTP server.
 func receivedMessage(s string) policy.Message {
 	msg := messageOf(s)
 	msg.OwnHeaders = 1
 	return msg
 }
 
-// runChain brings a message through the whole chain.
+// runChain runs a message through all checks and returns its outcome.
 func runChain(tb testing.TB, f *Filter, msg policy.Message) policy.Outcome {
 	tx := f.Begin(sampleClient)
 	if err := errors.Join(tx.CheckSender(tb.Context()), tx.CheckRecipient(tb.Context(), "info@jansen.example", jansen)); err != nil {
@@ -153,8 +154,8 @@ func TestMessagePassesWholeChain(t *testing.T) {
 	}
 }
 
-// Else one message would take as much memory as 64 KB for each of its recipients, and some of them
-// would have no mark, for want of room in the command that stores it.
+// Without a total limit, the prepended headers could take 64 KB per recipient, and some copies would lose their
+// spam flag because the storing command would be full.
 func TestAMessageForAThousandCustomersIsMarkedForAll(t *testing.T) {
 	f, _ := newWarmFilter(t)
 	tx := f.Begin(sampleClient)
@@ -189,7 +190,7 @@ func TestMilterDefersOneRecipient(t *testing.T) {
 	}
 }
 
-// hookedReader are rows; something else happens while those of a domain are read.
+// hookedReader calls hook once, when the settings of jansen.example are read.
 type hookedReader struct {
 	kv.Reader
 	once *sync.Once
@@ -244,7 +245,7 @@ func TestMailComesWhileSettingsChange(t *testing.T) {
 	all.Wait()
 }
 
-// However often a server tries again, one of its tries must be in the right hour.
+// For any retry interval, some attempt must fall in the exempt hour.
 func TestEveryRetryIntervalHitsExemptHour(t *testing.T) {
 	for _, interval := range []time.Duration{15 * time.Minute, time.Hour, 4 * time.Hour, 6 * time.Hour} {
 		for i := range 100 {
@@ -272,7 +273,7 @@ func TestRulesCacheIsBounded(t *testing.T) {
 	}
 }
 
-// cpuTime is the processor time of this process so far: by the clock a busy machine says little.
+// cpuTime returns the CPU time used by this process. Wall-clock time is unreliable on a busy machine.
 func cpuTime(tb testing.TB) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -281,8 +282,7 @@ func cpuTime(tb testing.TB) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkChain is what a message of 4 KiB costs, as a whole and in each stage, when DNS has
-// answered before.
+// BenchmarkChain measures the cost of filtering a 4 KiB message with a warm DNS cache, in total and per stage.
 func BenchmarkChain(b *testing.B) {
 	f, signed := newWarmFilter(b)
 	plain, ctx := receivedMessage(messageOfSize(4<<10)), b.Context()
@@ -328,7 +328,7 @@ func BenchmarkChain(b *testing.B) {
 	run("outcomes", func() { sc.outcomes() })
 }
 
-// A customer with the filter has one domain that is only passed on.
+// A filtered account can turn filtering off for one of its domains.
 func TestADomainCanDoWithoutTheFilter(t *testing.T) {
 	f, signed := newWarmFilter(t)
 	err := f.deps.Proposer.(*fakeCluster).apply(func(tx kv.Tx) error {

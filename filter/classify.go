@@ -9,15 +9,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// The classifier says how sure it is, around 0. On the scale of settings 0 is 5, where mail
-// counts as unwanted unless somebody wants it otherwise, and 2, of which it is very sure, is 11.
+// These constants map the classifier's score, which is centered on 0, to the scale of the filter settings. 0 maps
+// to 5, the default spam threshold, and 2 (near certainty) maps to 11.
 const (
 	neutralScore = 5.0
 	spamScale    = 3.0
 	hamScale     = 5.0
 )
 
-// classify asks the classifier, which knows what the provider and each customer have taught.
+// classify scores the message with the built-in classifier, once per account, unless a scanner has already scored
+// it.
 func (sc *messageScan) classify(context.Context) {
 	if sc.hasScannerScore {
 		return
@@ -37,7 +38,7 @@ func (sc *messageScan) classify(context.Context) {
 	}
 }
 
-// classifyFor asks it for one customer.
+// classifyFor scores the message using the training data of the provider and of one account.
 func (sc *messageScan) classifyFor(login mail.Login) policy.Finding {
 	v := classifier.Classify(&sc.view, trainingData{sc.filter.recorder, login})
 	score := neutralScore + spamScale*v.Score
@@ -47,7 +48,7 @@ func (sc *messageScan) classifyFor(login mail.Login) policy.Finding {
 	return policy.Finding{Stage: "words", Score: score, Note: strings.Join(v.Reasons, ", ")}
 }
 
-// trainingData is what an account and the provider have taught, together.
+// trainingData combines the token counts trained by an account and by the provider.
 type trainingData struct {
 	recorder *Recorder
 	login    mail.Login
@@ -55,7 +56,8 @@ type trainingData struct {
 
 var _ classifier.TokenStore = trainingData{}
 
-// Counts implements classifier.TokenStore. What cannot be read counts as nothing: the base still judges.
+// Counts implements classifier.TokenStore. Unreadable counts are treated as zero, so the built-in model still
+// applies.
 func (t trainingData) Counts(features []uint64, counts []classifier.Count) {
 	for _, login := range []mail.Login{"", t.login} {
 		trained, err := t.recorder.TokenCounts(login, features)

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config are the settings of the filter, under the key filter.
+// Config holds the settings under the configuration key "filter".
 type Config struct {
 	Defaults        []string `key:"defaults" default:"" reload:"yes" doc:"Default filter settings for customer domains, as KEY=VALUE, for example spam=quarantine. See doc/reference/filter-settings.md for the keys."`
 	TrustedNetworks []string `key:"trusted" default:"127.0.0.0/8,::1/128,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7" reload:"yes" doc:"IP addresses and networks of your own servers and customers. They are exempt from DNSBL checks, rate limits and greylisting."`
@@ -31,7 +31,7 @@ type Config struct {
 	Probe probe.Config `key:"ask" doc:"External checks before a message is accepted: DNSBL lookups and recipient verification."`
 }
 
-// Check reports every impossible value; each text begins with its key.
+// Check reports all invalid values. Each error starts with the setting's key.
 func (c Config) Check() error {
 	var errs []error
 	invalid := func(key, format string, args ...any) { errs = append(errs, fmt.Errorf(key+": "+format, args...)) }
@@ -68,7 +68,7 @@ func (c Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// DigestTime is how long after midnight digests are written.
+// DigestTime returns the time of day for quarantine digests, as a duration since midnight.
 func (c Config) DigestTime() (time.Duration, error) {
 	t, err := time.Parse("15:04", c.DigestAt)
 	if err != nil {

@@ -8,24 +8,24 @@ import (
 	"bsmtpd/mail"
 )
 
-// deferredRecipients are recipients for whom a message was put off that others would have. SMTP has one reply
-// for all, so the others wait as well, and would for ever if that does not end. When it comes again,
-// these are therefore put off once when they are named: the others have it then, and it comes for
-// these alone.
+// deferredRecipients remembers the recipients for whom a message was deferred after DATA while its other recipients
+// were not. SMTP has a single reply after DATA, so the others are delayed too, possibly indefinitely. On the retry,
+// the remembered recipients are therefore deferred once at RCPT. The others then receive the message, and the
+// sender retries the rest separately.
 type deferredRecipients struct {
-	mu         sync.Mutex // guards who
+	mu         sync.Mutex // guards deferredAt
 	deferredAt map[deferralKey]time.Time
 }
 
 type deferralKey struct{ from, to mail.Address }
 
-// Limits of waiting. Who is forgotten holds up the others once more.
+// Limits of deferredRecipients. A lost entry only delays the other recipients by one more retry.
 const (
 	maxDeferred = 10_000
-	deferralTTL = 24 * time.Hour // more than the time between two attempts of any sender
+	deferralTTL = 24 * time.Hour // longer than any sender's retry interval
 )
 
-// record notes for whom a message is put off, if not for all.
+// record remembers the recipients with a Defer verdict, unless all recipients have it.
 func (d *deferredRecipients) record(from mail.Address, to []recipient, outcomes []policy.Outcome, now time.Time) {
 	var keys []deferralKey
 	for i := range outcomes {
@@ -46,7 +46,7 @@ func (d *deferredRecipients) record(from mail.Address, to []recipient, outcomes 
 	}
 }
 
-// take reports whether a recipient is one of them, and forgets him.
+// take reports whether the recipient is remembered for this sender, and removes the entry.
 func (d *deferredRecipients) take(from, to mail.Address, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -14,9 +14,9 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// DryRun says what the filter would make of a message if it came now. It goes the way of real mail,
-// and on where that would end. Engines and DNS are asked; customers' servers are not. Nothing is
-// remembered.
+// DryRun reports how the filter would treat a message if it arrived now. It runs the same checks as for real mail,
+// but continues after a rejection. It queries scanners and DNS, but makes no callouts to customers' servers and
+// stores nothing.
 func (f *Filter) DryRun(ctx context.Context, q policy.DryRunRequest, msg policy.Message) (policy.DryRunResult, error) {
 	view, err := mimeparse.Summarize(msg.Open(), mimeparse.Primary)
 	if err != nil {
@@ -42,7 +42,8 @@ func (f *Filter) DryRun(ctx context.Context, q policy.DryRunRequest, msg policy.
 	return out, err
 }
 
-// dryRunEnvelope is how the message would come, and to whom.
+// dryRunEnvelope determines the client, sender and recipient of a dry run. Values missing from q are inferred from
+// the header.
 func (f *Filter) dryRunEnvelope(q policy.DryRunRequest, h mimeparse.Header) (out policy.DryRunResult, d directory.Destination, err error) {
 	orig := f.parseOrigin(h)
 	infer := func(field string, ok bool) bool {
@@ -56,7 +57,7 @@ func (f *Filter) dryRunEnvelope(q policy.DryRunRequest, h mimeparse.Header) (out
 	if infer("client", !client.IsValid() && orig.client.IsValid()) {
 		client = orig.client
 	}
-	// What another client calls itself says nothing of this one.
+	// The header's HELO name does not apply if the request specifies a different client.
 	if infer("helo", q.Helo == "" && !q.Client.IsValid() && orig.helo != "") {
 		out.Client.Helo = orig.helo
 	}
@@ -87,7 +88,7 @@ func (f *Filter) dryRunEnvelope(q policy.DryRunRequest, h mimeparse.Header) (out
 		}
 	}
 	if q.Domain != "" {
-		out.To = mail.Address("postmaster@" + string(q.Domain)) // each domain has one
+		out.To = mail.Address("postmaster@" + string(q.Domain)) // exists in every domain
 		if d, err = f.lookupCustomer(out.To); mail.KindOf(err) == mail.NotFound {
 			err = mail.Fail(mail.NotFound, fmt.Sprintf("%s is not a customer domain", q.Domain))
 		}
@@ -97,7 +98,7 @@ func (f *Filter) dryRunEnvelope(q policy.DryRunRequest, h mimeparse.Header) (out
 	return out, d, mail.Fail(mail.Invalid, "no customer recipient found in the message headers; specify the recipient")
 }
 
-// lookupCustomer is whose an address is.
+// lookupCustomer returns the destination of an address. It fails with mail.NotFound if no account owns it.
 func (f *Filter) lookupCustomer(to mail.Address) (directory.Destination, error) {
 	d, err := f.deps.Directory.Lookup(to)
 	if err == nil && d.Account == nil {
@@ -113,15 +114,16 @@ func loginOf(d directory.Destination) mail.Login {
 	return d.Account.Login
 }
 
-// dryRun has what each stage says, and keeps them from leaving traces.
+// dryRun collects the result of each stage of a dry run. When Transaction.dryRun is set, the stages have no side
+// effects.
 type dryRun struct {
 	steps []policy.DryRunStep
-	note  string // of the stage that is being asked
+	note  string // set by the running check
 
-	workerMemory int64 // that the stage has used elsewhere
+	workerMemory int64 // memory that the running stage used in a worker process
 }
 
-// allocatedBytes is how many bytes this process has ever allocated.
+// allocatedBytes returns the cumulative heap allocation of this process.
 func allocatedBytes() int64 {
 	s := []runtime.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	runtime.Read(s)
@@ -131,7 +133,8 @@ func allocatedBytes() int64 {
 	return int64(s[0].Value.Uint64())
 }
 
-// runCheck lets a stage before the message speak. Only a fault is an error.
+// runCheck runs an envelope check and records it as a step. A rejection is only recorded; other errors are
+// returned.
 func (d *dryRun) runCheck(name string, stage func() error) error {
 	allocBefore, start := allocatedBytes(), time.Now()
 	err := stage()
@@ -144,7 +147,8 @@ func (d *dryRun) runCheck(name string, stage func() error) error {
 	return err
 }
 
-// wrapStage does the same with one that looks at the message. A trial has one recipient.
+// wrapStage returns a function that runs a data stage and records it as a step. A dry run has exactly one
+// recipient.
 func (d *dryRun) wrapStage(sc *messageScan, name string, stage func()) func() {
 	return func() {
 		d.workerMemory = 0

@@ -28,7 +28,7 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// emptyNetwork is a world without names and servers.
+// emptyNetwork is a DNS without records and a network without servers.
 type emptyNetwork struct{ t *testing.T }
 
 func (emptyNetwork) MX(_ context.Context, name string) ([]*net.MX, bool, error) {
@@ -54,7 +54,7 @@ func nxdomain(name string) error {
 	return &net.DNSError{Err: "no such host", Name: name, IsNotFound: true}
 }
 
-// newFilter is that of a cluster in which jansen has the filter, and bakker has not.
+// newFilter returns a Filter with the accounts jansen (filtered) and bakker (unfiltered).
 func (c *fakeCluster) newFilter(proposer command.Proposer) *Filter {
 	c.t.Helper()
 	err := c.apply(func(tx kv.Tx) error {
@@ -88,7 +88,7 @@ func (c *fakeCluster) newFilter(proposer command.Proposer) *Filter {
 	return f
 }
 
-// trainingSpy writes down what people say.
+// trainingSpy records the proposed training samples.
 type trainingSpy struct {
 	*fakeCluster
 	samples []learned.Sample
@@ -138,7 +138,7 @@ func TestDryRunRunsAllStagesWithoutSideEffects(t *testing.T) {
 		return got
 	}
 	var got policy.DryRunResult
-	for range 3 { // the third is as new as the first, though one message a minute is allowed
+	for range 3 { // dry runs do not count toward the limit of one message per minute
 		got = run(policy.DryRunRequest{}, savedMessage)
 	}
 	if got.Client.Addr.Addr() != netip.MustParseAddr("2001:db8::7") || got.Client.Helo != "pc" || got.Client.From != "bounces@shop.example" || got.To != "info@jansen.example" || len(got.FromHeader) != 4 {
@@ -162,7 +162,8 @@ func TestDryRunRunsAllStagesWithoutSideEffects(t *testing.T) {
 	if got := run(policy.DryRunRequest{From: &null, Client: netip.MustParseAddr("192.0.2.7"), To: "x@jansen.example"}, savedMessage); got.FirstRejection() != nil || !got.Client.From.IsNull() || got.Client.Helo != "" || len(got.FromHeader) != 0 {
 		t.Errorf("a notification: %v, %+v", got.FirstRejection(), got)
 	}
-	// Whom somebody allows must be proven, or it seems as if nobody had heard that.
+	// The result explains that an allow entry needs an authenticated sender, so that it does not appear to be
+	// overlooked.
 	steps := run(policy.DryRunRequest{}, savedMessage).Steps
 	if found := steps[len(steps)-1].Findings; len(found) != 1 || !strings.HasSuffix(found[0].Note, "ignored without an SPF or DKIM pass: allow entry for shop.example, added by piet") {
 		t.Errorf("lists say %+v", found)
@@ -256,7 +257,7 @@ func TestTrainingAffectsNextScore(t *testing.T) {
 	}
 }
 
-// Who complains may have been one of many recipients, or stand in no header at all.
+// The customer who asks about a message may be one of many recipients, or appear in no header.
 func TestDryRunForDomain(t *testing.T) {
 	c := newFakeCluster(t)
 	defer c.db.Close()
@@ -276,7 +277,7 @@ func TestDryRunForDomain(t *testing.T) {
 		t.Errorf("unknown domain: %v", err)
 	}
 
-	// What a stage needs is told, that of others for it included.
+	// A step's memory includes that used by worker processes.
 	dr := &dryRun{}
 	sc := &messageScan{rcptFindings: make([][]policy.Finding, 1)}
 	dr.wrapStage(sc, "files", func() { sc.view.Texts = nil; dr.workerMemory = 5 << 20 })()

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Words for whoever must come again.
+// Temporary failure replies.
 var (
 	replyRateLimited = mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: "too many messages from your address within a minute; try again later"}
 	replyVerifying   = mail.Reply{Code: 450, Status: mail.Status{4, 7, 1}, Text: "recipient verification in progress; try again in a few minutes"}
@@ -43,12 +43,12 @@ func (tx *Transaction) checkGlobalBlock(ctx context.Context) error {
 	return tx.reject("blocked", blockReply(a.Entry), describeEntry(a.Entry))
 }
 
-// checkBlocklists asks the lists of people, and then those of DNS: whom somebody here allows is in none
-// of them.
+// checkBlocklists checks the provider's and the customer's lists, and then the DNSBLs. An allowlisted sender is
+// exempt from the DNSBLs.
 func (tx *Transaction) checkBlocklists(ctx context.Context, rcpt *recipient) error {
 	a, err := tx.queryLists(ctx, rcpt.account.Login, tx.listQuery(rcpt.domain, nil))
 	reject := tx.reject
-	if err == nil && a.PendingAuth != nil { // it may be allowed, if it is from there
+	if err == nil && a.PendingAuth != nil { // an allow entry applies if the sender's domain is authenticated
 		verified, tempFailed := tx.spfDomains(ctx)
 		a, err = tx.queryLists(ctx, rcpt.account.Login, tx.listQuery(rcpt.domain, verified))
 		if len(tempFailed) > 0 {
@@ -58,7 +58,7 @@ func (tx *Transaction) checkBlocklists(ctx context.Context, rcpt *recipient) err
 	switch {
 	case err != nil:
 		return err
-	case a.PendingAuth != nil && rcpt.rules != nil: // a signature may still prove it
+	case a.PendingAuth != nil && rcpt.rules != nil: // DKIM may still authenticate it after DATA
 		rcpt.allowIfVerified = true
 		return nil
 	case a.Blocked():
@@ -73,12 +73,14 @@ func (tx *Transaction) checkBlocklists(ctx context.Context, rcpt *recipient) err
 	return nil
 }
 
-// deferForDNS is refuse where DNS does not say now whether the sender is one whom somebody allows.
+// deferForDNS is like reject, but always defers. It is used when a DNS failure leaves it unknown whether the sender
+// is allowlisted.
 func (tx *Transaction) deferForDNS(reason string, r mail.Reply, detail string) error {
 	return tx.reject(reason, replyTempFail, "temporary DNS failure while checking the allowlist: "+strings.TrimPrefix(detail+"; ", "; ")+r.Text)
 }
 
-// checkDNSBL reports whether DNS block lists have the client, and what it is told then.
+// checkDNSBL reports whether the client's DNSBL weight reaches the threshold, and if so returns the rejection
+// reply.
 func (tx *Transaction) checkDNSBL(ctx context.Context) (mail.Reply, bool) {
 	if tx.trusted {
 		return mail.Reply{}, false
@@ -91,8 +93,8 @@ func (tx *Transaction) checkDNSBL(ctx context.Context) (mail.Reply, bool) {
 		Text: fmt.Sprintf("IP address %s is on DNS blocklists: %s; contact the lists to request removal", tx.clientIP, strings.Join(s.Lists, ", "))}, true
 }
 
-// verifyRecipient finds out whether the recipient is known to the customer's server, as far as the
-// customer wants that (F1, F2, F3, F17).
+// verifyRecipient checks that the recipient exists on the customer's server, according to the customer's
+// verification mode (guarantees F1, F2, F3, F17).
 func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) error {
 	login, mode := rcpt.account.Login, rcpt.rules.Recipients
 	if mode == policy.Off || rcpt.noPush {
@@ -116,7 +118,7 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 	if err != nil {
 		return err
 	}
-	byNetwork = byNetwork && !tx.trusted // through a server of our own the whole world may come
+	byNetwork = byNetwork && !tx.trusted // a trusted server may relay for any number of senders
 	exempt := inExemptHour(rcpt.addr, tx.filter.deps.Now())
 	if status != learned.Unknown && !callout && (r.Domain.Server.Behavior == learned.CatchAll || exempt) {
 		return nil
@@ -134,19 +136,21 @@ func (tx *Transaction) verifyRecipient(ctx context.Context, rcpt *recipient) err
 	return tx.callOut(ctx, rcpt)
 }
 
-// inExemptHour reports whether it is the hour in which a name that nobody knows is looked at although a
-// network tries many: one in four. Else whoever has such a neighbour would never get through. Which
-// of four it is changes, for there are servers that try again every four hours.
+// inExemptHour reports whether this is the one hour in four in which an unverified address is checked despite an
+// ongoing directory harvest. Otherwise a legitimate sender in the attacker's network would never get through. The
+// hour varies between periods, because some servers retry exactly every four hours.
 func inExemptHour(to mail.Address, now mail.Time) bool {
 	hour, sum := now.Std().Unix()/3600, fnv.New32a()
 	fmt.Fprint(sum, hour/4, to)
 	return int64(sum.Sum32()>>30) == hour%4
 }
 
-// handleHarvest is the answer while somebody tries many names. He learns nothing from it: unknown
-// ones get the same as those that nobody has asked for. Others write to such a domain, too; so
-// for them the server is asked behind their back (ask), and they get through when they try again;
-// or at once, in their turn, where it says of no name whether it exists.
+// handleHarvest answers RCPT during a directory harvest attack. Nonexistent and unverified recipients get the same
+// deferral, so the attacker learns nothing.
+//
+// Legitimate senders also write to the domain. If callout is set, the recipient is verified in the background, so
+// that a retry succeeds. In the address's exempt hour, it can be accepted immediately if the customer's server does
+// not reveal which users exist.
 func (tx *Transaction) handleHarvest(ctx context.Context, rcpt *recipient, status learned.Status, callout bool) error {
 	if status == learned.Unknown {
 		tx.countRecipient(rcpt, false)
@@ -158,15 +162,15 @@ func (tx *Transaction) handleHarvest(ctx context.Context, rcpt *recipient, statu
 			cancel()
 		}
 		result := tx.filter.verifier.Verify(ctx, rcpt.account.Login, rcpt.addr)
-		if exempt && result.Outcome > probe.NoSuchUser && result.Reply.Code != 0 { // else it was not even asked
+		if exempt && result.Outcome > probe.NoSuchUser && result.Reply.Code != 0 { // code 0 means that the server was never queried
 			return tx.handleCallout(rcpt, result)
 		}
 	}
 	return tx.reject("harvest", replyVerifying, "too many attempts to reach unknown recipients")
 }
 
-// shouldCallOut reports whether the customer's server is to be asked now. Most customers are offline
-// for most of the day, and their mail must not wait for that.
+// shouldCallOut reports whether to verify a recipient with the customer's server now. Most customers are offline
+// most of the day, and that must not delay accepting their mail.
 func (tx *Transaction) shouldCallOut(r learned.Recipient, mode string, login mail.Login) bool {
 	if r.Domain.Server.Behavior == learned.CatchAll {
 		return false
@@ -189,8 +193,8 @@ func (tx *Transaction) callOut(ctx context.Context, rcpt *recipient) error {
 	return tx.handleCallout(rcpt, tx.filter.verifier.Verify(ctx, rcpt.account.Login, rcpt.addr))
 }
 
-// newServerGrace is how long a new server may know its postmaster alone, who comes with it: nobody is refused for that, and
-// the mail waits until somebody has added its users.
+// newServerGrace is how long a new customer server may accept only its built-in postmaster without other recipients
+// being rejected. Their mail is queued until the users have been created.
 const newServerGrace = 24 * time.Hour
 
 func (tx *Transaction) handleCallout(rcpt *recipient, result probe.Result) error {
@@ -215,14 +219,14 @@ func (tx *Transaction) handleCallout(rcpt *recipient, result probe.Result) error
 func (tx *Transaction) rejectUnknown(rcpt *recipient, replyText string) error {
 	tx.countRecipient(rcpt, false)
 	if replyText != "" {
-		replyText = ", which said: " + strings.ReplaceAll(replyText, "…", "...") // replies are in ASCII
+		replyText = ", which said: " + strings.ReplaceAll(replyText, "…", "...") // replies must be ASCII
 	}
 	return tx.reject("unknown_recipient", mail.Reply{Code: 550, Status: mail.Status{5, 1, 1},
 		Text: fmt.Sprintf("<%s>: user unknown on the recipient's server%s", rcpt.addr, replyText)}, "")
 }
 
-// checkGreylist lets servers come again that nobody here knows (F4). A notification is delayed
-// for nobody: who gets it has waited already.
+// checkGreylist defers mail from unknown sending servers (guarantee F4). DSNs are never greylisted, because their
+// recipient has already waited.
 func (tx *Transaction) checkGreylist(ctx context.Context, rcpt *recipient) error {
 	if !rcpt.rules.Greylist || tx.trusted || rcpt.allowlisted || tx.client.From.IsNull() {
 		return nil
@@ -232,7 +236,7 @@ func (tx *Transaction) checkGreylist(ctx context.Context, rcpt *recipient) error
 	if len(verified) > 0 {
 		spfDomain = verified[0]
 	}
-	if len(tempFailed) > 0 { // large senders would meet us as strangers with each of their networks
+	if len(tempFailed) > 0 { // otherwise a known large sender would be greylisted anew for each of its networks
 		if g, err := tx.filter.recorder.PeekGreylist(rcpt.account.Login, learned.SenderKeyOf(tempFailed[0], tx.clientIP)); err != nil || g.Pass {
 			return err
 		}
@@ -248,7 +252,7 @@ func (tx *Transaction) checkGreylist(ctx context.Context, rcpt *recipient) error
 	return tx.reject("greylist", replyGreylisted, fmt.Sprintf("greylisted: server first seen at %s; a later retry will be accepted", g.Entry.FirstSeen.Std().UTC().Format(time.RFC3339)))
 }
 
-// calloutRecorder remembers what customers' servers answer.
+// calloutRecorder stores the results of callouts to customers' servers.
 type calloutRecorder struct{ f *Filter }
 
 var _ probe.Recorder = calloutRecorder{}
@@ -264,7 +268,7 @@ func (c calloutRecorder) RecordRecipient(login mail.Login, to mail.Address, resu
 	c.logError(c.f.recorder.RecordRecipient(login, to, status, result.PublicText))
 }
 
-// routeChangedAt is when a customer's server was last set.
+// routeChangedAt returns when the account or domain, and thus possibly its route, was last changed.
 func (c calloutRecorder) routeChangedAt(login mail.Login, domain mail.Domain) (at mail.Time) {
 	if a, err := c.f.deps.Directory.Account(login); err == nil && a != nil {
 		at = a.Changed
@@ -275,7 +279,8 @@ func (c calloutRecorder) routeChangedAt(login mail.Login, domain mail.Domain) (a
 	return at
 }
 
-// isNewServer reports a server that was set a moment ago, and has known nobody since, as far as is remembered.
+// isNewServer reports whether a route changed within newServerGrace and its server has confirmed no recipient since
+// then, according to the cache.
 func (f *Filter) isNewServer(login mail.Login, domain mail.Domain, changedAt mail.Time) bool {
 	if f.deps.Now() >= changedAt.Add(newServerGrace) {
 		return false
@@ -284,7 +289,8 @@ func (f *Filter) isNewServer(login mail.Login, domain mail.Domain, changedAt mai
 	return err == nil && rcpt == ""
 }
 
-// lastKnownRecipient is the last of the users whom a customer's server has known since a time. Its postmaster says nothing of others.
+// lastKnownRecipient returns the recipient that the customer's server most recently confirmed at or after since, or
+// "". It ignores postmaster and abuse, which say nothing about other users.
 func (f *Filter) lastKnownRecipient(login mail.Login, domain mail.Domain, since mail.Time) (rcpt mail.Address, err error) {
 	after := ""
 	for range maxRecipientPages {
@@ -314,7 +320,7 @@ func (c calloutRecorder) KnownRecipient(login mail.Login, domain mail.Domain) ma
 	return rcpt
 }
 
-// They bound the addresses that are looked at for one that a server knows: spam for made-up names may be much.
+// Limits of the scan in lastKnownRecipient. Spam to invented addresses can fill the cache with unknown recipients.
 const (
 	recipientPageSize = 200
 	maxRecipientPages = 50

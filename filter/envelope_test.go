@@ -29,24 +29,25 @@ func TestGreylistingDelaysUnknownServer(t *testing.T) {
 		time.Sleep(4 * time.Minute)
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "452 4.7.1")
 		time.Sleep(time.Minute)
-		fx.sendExpect("203.0.113.99", anna, sampleMessage, jansen, "250") // of the same /24
+		fx.sendExpect("203.0.113.99", anna, sampleMessage, jansen, "250") // in the same /24
 
-		// Large senders try again from anywhere: SPF says that they are one.
+		// Large senders retry from other networks, so they are identified by their SPF domain.
 		fx.sendExpect("198.51.100.1", "a@pool.example", sampleMessage, jansen, "452 4.7.1")
 		time.Sleep(5 * time.Minute)
 		fx.sendExpect("203.0.113.200", "b@pool.example", sampleMessage, jansen, "250")
-		fx.sendExpect("198.51.100.3", "c@pool.example", sampleMessage, []string{"x@devries.example"}, "250") // a code that soon expires
+		// no delay for other accounts, which matters for short-lived login codes
+		fx.sendExpect("198.51.100.3", "c@pool.example", sampleMessage, []string{"x@devries.example"}, "250")
 
 		fx.dns.update(func() { fx.dns.hangOn = "pool.example" })
 		time.Sleep(time.Hour)
-		fx.sendExpect("198.51.100.4", "d@pool.example", sampleMessage, jansen, "250") // known, though DNS does not say now who it is
+		fx.sendExpect("198.51.100.4", "d@pool.example", sampleMessage, jansen, "250") // a known domain passes even if the SPF lookup fails
 		fx.dns.update(func() { fx.dns.hangOn = "" })
 
-		// Who waits for nobody: notifications, complaints, customers without the filter or the wish.
+		// Greylisting skips DSNs, postmaster and abuse, and accounts with filtering or greylisting off.
 		fx.sendExpect("192.0.2.77", "", sampleMessage, jansen, "250")
 		fx.sendExpect("192.0.2.77", anna, sampleMessage, []string{"Postmaster@jansen.example", "abuse@jansen.example"}, "250")
 		fx.sendExpect("192.0.2.77", anna, sampleMessage, []string{"x@smit.example"}, "250")
-		fx.sendExpect("10.1.2.3", anna, sampleMessage, jansen, "250") // one of our own
+		fx.sendExpect("10.1.2.3", anna, sampleMessage, jansen, "250") // trusted network
 		fx.sendExpect("192.0.2.77", anna, sampleMessage, jansen, "452 4.7.1")
 		fx.setPolicy("jansen", "greylist=off")
 		fx.sendExpect("192.0.2.77", anna, sampleMessage, jansen, "250")
@@ -59,12 +60,12 @@ func TestUnknownRecipientIsRecheckedAfterEightHours(t *testing.T) {
 		srv := &customerServer{users: map[string]bool{"info": true, "postmaster": true}, rejectReply: "550 5.1.1 User unknown at exch01.jansen.local"}
 		fx.net.handle("192.0.2.10:25", srv.serve)
 		piet := []string{"piet@jansen.example"}
-		fx.sendExpect(externalIP, anna, sampleMessage, piet, "250") // his server is offline: nobody asks it
+		fx.sendExpect(externalIP, anna, sampleMessage, piet, "250") // the customer is offline, so there is no callout
 		fx.setOnline("jansen")
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "550 5.1.1 <piet@jansen.example>: user unknown on the recipient's server, which said: User unknown at ...")
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{piet[0], jansen[0]}, "550 5.1.1", "250")
-		srv.update(func() { srv.users["piet"] = true }) // he has got his mailbox now
+		srv.update(func() { srv.users["piet"] = true }) // the mailbox has been created
 		rcptCount := srv.rcptCount
 		time.Sleep(7 * time.Hour)
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "550 5.1.1")
@@ -73,11 +74,11 @@ func TestUnknownRecipientIsRecheckedAfterEightHours(t *testing.T) {
 		}
 		time.Sleep(time.Hour + time.Second)
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "250")
-		fx.sendExpect(externalIP, anna, sampleMessage, []string{"abuse@jansen.example"}, "250") // whatever his server says
+		fx.sendExpect(externalIP, anna, sampleMessage, []string{"abuse@jansen.example"}, "250") // never verified
 	})
 }
 
-// People give each shop an address of its own, info+shop, and no list has these.
+// Users give each shop its own subaddress, such as info+shop, which is not on the recipient list.
 func TestAListedAddressHasItsTagsToo(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
 		fx.addCustomer("jansen", true, "recipients=listed")
@@ -89,7 +90,7 @@ func TestAListedAddressHasItsTagsToo(t *testing.T) {
 			fx.sendExpect(externalIP, anna, sampleMessage, []string{to + "@jansen.example"}, want)
 		}
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{"piet@jansen.example"}, "550 5.1.1 <piet@jansen.example>: user unknown: not on the recipient list for jansen.example")
-		// If his server delivers no such mail, the next sender hears of it.
+		// If the customer's server rejects the subaddress during a push, later mail for it is rejected.
 		fx.filter.RecordPush("jansen", "info+shop@jansen.example", mail.Reply{Code: 550, Text: "User unknown"})
 		time.Sleep(2 * time.Second)
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{"info+shop@jansen.example"}, "550 5.1.1 <info+shop@jansen.example>: user unknown on the recipient's server, which said: User unknown")
@@ -97,7 +98,7 @@ func TestAListedAddressHasItsTagsToo(t *testing.T) {
 	})
 }
 
-// "Our server has moved." The old one knew less people, and what it said must not keep their mail out for hours.
+// After a route change, cached rejections from the old server must not block the new server's users for hours.
 func TestWhatTheOldServerDidNotKnowIsAskedOfTheNewOne(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
@@ -120,7 +121,7 @@ func TestWhatTheOldServerDidNotKnowIsAskedOfTheNewOne(t *testing.T) {
 	})
 }
 
-// The new one knows its postmaster, as all do when they are installed, and none of his people yet.
+// A freshly installed server has a postmaster but no other users yet.
 func TestANewServerWithoutUsersHasNobodyRefused(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
@@ -131,7 +132,7 @@ func TestANewServerWithoutUsersHasNobodyRefused(t *testing.T) {
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "250")
 		time.Sleep(time.Hour)
-		fx.filter.RecordPush("jansen", "postmaster@jansen.example", mail.Reply{Code: 250}) // says nothing of the others
+		fx.filter.RecordPush("jansen", "postmaster@jansen.example", mail.Reply{Code: 250}) // proves nothing about other users
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{"postmaster@jansen.example"}, "250")
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
 		srv.update(func() { srv.users["info"] = true })
@@ -140,7 +141,7 @@ func TestANewServerWithoutUsersHasNobodyRefused(t *testing.T) {
 	})
 }
 
-// It stands where the old one stood, so nobody has set another route.
+// The server is reinstalled at the same address, so the route does not change.
 func TestANewServerAtTheOldAddressHasNobodyRefused(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
@@ -160,14 +161,14 @@ func TestANewServerAtTheOldAddressHasNobodyRefused(t *testing.T) {
 		srv.update(func() { srv.users["info"] = true })
 		time.Sleep(time.Hour)
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "550 5.1.1")
-		time.Sleep(48 * time.Hour) // and once more
+		time.Sleep(48 * time.Hour) // a second reinstallation
 		fx.setOnline("jansen")
 		srv.update(func() { delete(srv.users, "info") })
 		fx.sendExpect(externalIP, anna, sampleMessage, piet, "250")
 	})
 }
 
-// The node that asks has never heard of the old server's users itself.
+// The node that makes the callout has never verified any of the old server's users itself.
 func TestANewServerAtTheOldAddressIsKnownByWhatIsRemembered(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"} }, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
@@ -176,7 +177,7 @@ func TestANewServerAtTheOldAddressIsKnownByWhatIsRemembered(t *testing.T) {
 		fx.net.handle("192.0.2.10:25", srv.serve)
 		time.Sleep(48 * time.Hour)
 		fx.setOnline("jansen")
-		for i := range 210 { // spam for made-up names stands before him
+		for i := range 210 { // unknown recipients that sort before info
 			fx.filter.RecordPush("jansen", mail.Address(fmt.Sprintf("a%d@jansen.example", i)), mail.Reply{Code: 550, Status: mail.Status{5, 1, 1}, Text: "User unknown"})
 		}
 		fx.filter.RecordPush("jansen", "info@jansen.example", mail.Reply{Code: 250})
@@ -244,7 +245,8 @@ func TestHarvestDefenseStillAcceptsKnownRecipients(t *testing.T) {
 		}
 		fx.sendExpect("198.51.100.1", anna, sampleMessage, []string{"sales@jansen.example"}, "250") // another network
 
-		// Many networks try a few names each. Who writes to somebody new there waits, and gets through.
+		// Many networks try a few addresses each. Legitimate mail to an unverified recipient is deferred, then
+		// accepted.
 		for i := range 60 {
 			fx.send(fmt.Sprintf("198.18.%d.1", i), anna, sampleMessage, fmt.Sprintf("other%d@jansen.example", i))
 			time.Sleep(5 * time.Second)
@@ -279,7 +281,7 @@ func TestRateLimitsSkipTrustedClients(t *testing.T) {
 	})
 }
 
-// A network has many owners: whoever shares one with somebody who tries names still gets through.
+// A legitimate sender in the same network as a harvester eventually gets through.
 func TestTheNeighbourOfAHarvesterGetsThrough(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Defaults = []string{"greylist=off"}; c.SMTPD.MaxRejected = 1000 }, func(fx *fixture) {
 		for _, login := range []mail.Login{"jansen", "devries", "smit", "bakker"} {
@@ -295,9 +297,10 @@ func TestTheNeighbourOfAHarvesterGetsThrough(t *testing.T) {
 			}
 		}
 		harvest("10.0.0.1")
-		fx.sendExpect("10.0.0.2", anna, sampleMessage, []string{"piet@jansen.example"}, "250") // the world comes by our own relay
+		// a trusted network is never treated as a harvester
+		fx.sendExpect("10.0.0.2", anna, sampleMessage, []string{"piet@jansen.example"}, "250")
 
-		pending := map[string]bool{"piet@bakker.example": true, "piet@devries.example": true} // online, and offline
+		pending := map[string]bool{"piet@bakker.example": true, "piet@devries.example": true} // one customer online, one offline
 		for try := 0; try < 16 && len(pending) > 0; try++ {
 			harvest(externalIP)
 			for to := range pending {
@@ -311,7 +314,7 @@ func TestTheNeighbourOfAHarvesterGetsThrough(t *testing.T) {
 			t.Errorf("for eight hours nothing came through for %v", pending)
 		}
 
-		// Nor does it matter that a customer's server has no answer.
+		// That also holds if the customer's server gives no definite answer.
 		fx.addCustomer("kok", true)
 		fx.setOnline("kok")
 		srv.update(func() { srv.rejectReply, srv.users = "450 4.3.0 Try again later", nil })
@@ -323,7 +326,7 @@ func TestTheNeighbourOfAHarvesterGetsThrough(t *testing.T) {
 			time.Sleep(30 * time.Minute)
 		}
 
-		srv.update(func() { srv.rejectReply = "250 Ok" }) // where every name is taken nobody learns anything
+		srv.update(func() { srv.rejectReply = "250 Ok" }) // a catch-all server reveals nothing to a harvester
 		fx.setOnline("smit")
 		fx.sendExpect("198.51.100.1", anna, sampleMessage, []string{"x@smit.example"}, "250")
 		harvest(externalIP)

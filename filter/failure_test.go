@@ -94,7 +94,7 @@ func TestMisbehavingScanners(t *testing.T) {
 			fx.sendExpect(externalIP, anna, msg, jansen, "451 4.7.1")
 			fx.net.handle("clamd:3310", healthy)
 			fx.net.handle("rspamd:11333", handler)
-			time.Sleep(time.Minute) // it is tried until it works
+			time.Sleep(time.Minute) // let a health check succeed
 			fx.sendExpect(externalIP, anna, msg, jansen, "250")
 			if c := fx.takeOne(); c.part.Verdict != history.Tag || !strings.Contains(c.part.Reason, "not scanned by rspamd") {
 				t.Errorf("%s: %+v", name, c.part)
@@ -103,12 +103,12 @@ func TestMisbehavingScanners(t *testing.T) {
 	})
 }
 
-// Else it would come again until its sender gives up.
+// Such a message is eventually quarantined. Otherwise it would be deferred until it bounces.
 func TestAMessageThatTheScannerNeverSurvives(t *testing.T) {
 	runFixture(t, func(c *config.Config) { c.Filter.Clamd.Address = "clamd:3310" }, func(fx *fixture) {
 		fx.net.handle("clamd:3310", fakeClamd(func(msg string) string {
 			if strings.Contains(msg, "POISON") {
-				return "" // and hangs up
+				return "" // disconnect without a reply
 			}
 			return "stream: OK"
 		}))
@@ -117,7 +117,7 @@ func TestAMessageThatTheScannerNeverSurvives(t *testing.T) {
 		for range 2 {
 			fx.sendExpect(externalIP, anna, poison, jansen, "451 4.7.1")
 			time.Sleep(time.Minute)
-			fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250") // nobody else has to wait
+			fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250") // other mail is not delayed
 		}
 		fx.takeCopies()
 		fx.sendExpect(externalIP, anna, poison, jansen, "250")
@@ -127,7 +127,7 @@ func TestAMessageThatTheScannerNeverSurvives(t *testing.T) {
 	})
 }
 
-// discardingClamd is an engine that reads a message, however large, and is content with it.
+// discardingClamd returns a clamd handler that discards a message of any size and reports it as clean.
 func discardingClamd(read *int) func(net.Conn) {
 	return func(c net.Conn) {
 		buf := make([]byte, 64<<10)
@@ -149,7 +149,7 @@ func TestALargeMessageCostsLittleMemory(t *testing.T) {
 	const size = 50_000_000
 	var baseline, peak uint64
 	stop, stopped := make(chan struct{}), make(chan struct{})
-	go func() { // outside of the bubble, where time passes
+	go func() { // outside the synctest bubble, to sample in real time
 		defer close(stopped)
 		for {
 			var m runtime.MemStats
@@ -208,7 +208,7 @@ func TestALargeMessageCostsLittleMemory(t *testing.T) {
 	}
 }
 
-// Else its customers' mail would wait until its senders return it, for an engine that works.
+// Otherwise mail would be deferred until it bounces, although the scanner works.
 func TestScannerFailingOnlyHealthChecksDoesNotBlockMail(t *testing.T) {
 	for name, onHealthCheck := range map[string]func(net.Conn) string{
 		"it hangs up at them": func(net.Conn) string { return "" },
@@ -219,7 +219,8 @@ func TestScannerFailingOnlyHealthChecksDoesNotBlockMail(t *testing.T) {
 			fx.addCustomer("jansen", true)
 			fx.sendExpect(externalIP, anna, sampleMessage, jansen, "451 4.7.1")
 			time.Sleep(15 * time.Minute)
-			fx.sendExpect(externalIP, anna, sampleMessage, jansen, "451 4.7.1 the message") // one that is let through, too early
+			// let through to test the scanner, which is still down
+			fx.sendExpect(externalIP, anna, sampleMessage, jansen, "451 4.7.1 the message")
 			fx.net.handle("clamd:3310", func(c net.Conn) {
 				fakeClamd(func(msg string) string {
 					if strings.Contains(msg, "does the filter work?") {
@@ -241,7 +242,7 @@ func TestScannerFailingOnlyHealthChecksDoesNotBlockMail(t *testing.T) {
 	}
 }
 
-// The owner of a DNS record that a library cannot bear would never get rid of his mail.
+// Otherwise a sender whose DNS record crashes a library could never deliver mail.
 func TestEnvelopeCheckPanicDoesNotBlockMail(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))

@@ -15,14 +15,14 @@ import (
 	"bsmtpd/host"
 )
 
-// fakeDNS is DNS made of records. Whoever asks for something else hears that it is not there.
+// fakeDNS is an in-memory host.DNS. Names without records do not exist, and names that contain "panic" cause one.
 type fakeDNS struct {
 	mu      sync.Mutex
 	txt     map[string]string
 	a       map[string]netip.Addr
 	ptr     map[netip.Addr]string
 	hangs   bool
-	hangOn  string // names that have it are not answered for
+	hangOn  string // queries for names that contain this string hang
 	queries int
 }
 
@@ -85,7 +85,7 @@ func (d *fakeDNS) MX(ctx context.Context, name string) ([]*net.MX, bool, error) 
 	return nil, false, err
 }
 
-// fakeNet is one in memory: clients with made-up addresses, and servers that play a part.
+// fakeNet is an in-memory network with scripted servers and arbitrary client addresses.
 type fakeNet struct {
 	host.Net
 	clients chan net.Conn
@@ -134,7 +134,7 @@ func (n *fakeNet) connect(from string) net.Conn {
 	return clientEnd
 }
 
-// handle lets somebody answer at an address; nil: nobody does.
+// handle sets the server for an address. If f is nil, connections are refused.
 func (n *fakeNet) handle(address string, f func(net.Conn)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -166,7 +166,7 @@ func (n *fakeNet) close() {
 	n.wg.Wait()
 }
 
-// customerServer is a customer's server that has such users.
+// customerServer is a fake customer SMTP server that accepts only the given users.
 type customerServer struct {
 	mu          sync.Mutex
 	users       map[string]bool
@@ -203,7 +203,7 @@ func (s *customerServer) serve(c net.Conn) {
 	}
 }
 
-// fakeClamd answers each message with what verdict says of it.
+// fakeClamd returns a clamd handler that answers each message with the result of verdict.
 func fakeClamd(verdict func(msg string) string) func(net.Conn) {
 	return func(c net.Conn) {
 		r := bufio.NewReader(c)

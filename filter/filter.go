@@ -1,5 +1,6 @@
-// Package filter checks inbound mail before it is accepted: the client, the sender, the recipients
-// and the content. chain.go lists the stages in order.
+// Package filter checks inbound mail before it is accepted: the client, the sender, the recipients and the content.
+// Each node has one Filter, which starts a Transaction for each message. A Recorder replicates what the filter
+// learns. chain.go lists the stages in order.
 //
 // Code that decides whether a message may pass, in either direction, belongs in this folder:
 //
@@ -14,7 +15,7 @@
 //	outbound             checks and DKIM signing of outbound mail
 //	outbound/reputation  collects abuse signals and acts on reputation changes
 //	policy               customers' filter settings, and the verdict on a message
-//	probe                DNS blocklist queries and recipient call-outs
+//	probe                DNS blocklist queries and recipient callouts
 //	rulebook             operator rules that hold, suspend, reject or limit mail
 //	rulebook/enforce     applies those rules
 //	scanner              clients for Rspamd, clamd and milters
@@ -50,10 +51,10 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Deps is what a Filter works with.
+// Deps holds the dependencies of a Filter.
 type Deps struct {
 	Host     host.Host
-	Hostname string // of this server, as it stands in Authentication-Results
+	Hostname string // this server's name in Authentication-Results
 	Node     string
 
 	Directory directory.Reader
@@ -63,9 +64,9 @@ type Deps struct {
 	Learned   learned.Reader
 	Proposer  command.Proposer
 
-	// Version is greater after each change that Directory, Policy or Lists sees.
+	// Version returns a number that increases with each change to Directory, Policy or Lists.
 	Version func() uint64
-	Now     func() mail.Time // the spool's
+	Now     func() mail.Time // the spool's clock
 
 	// ReadBarrier waits until the state is up to date. It is nil if the state always is.
 	ReadBarrier func(context.Context) error
@@ -77,7 +78,7 @@ type Deps struct {
 	Metrics     *metric.Registry
 }
 
-// Filter is a node's. Make it with New, then Run it.
+// Filter checks inbound mail and scans outbound mail. Each node has one. Create it with New, then call Run.
 type Filter struct {
 	deps           Deps
 	config         atomic.Pointer[parsedConfig]
@@ -91,24 +92,24 @@ type Filter struct {
 	health         *scannerHealth
 	deferred       deferredRecipients
 	rulesCache     rulesCache
-	connLimiter    *RateLimiter // connections
-	messageLimiter *RateLimiter // messages
+	connLimiter    *RateLimiter
+	messageLimiter *RateLimiter
 	pushResults    chan pushResult
 }
 
-// maxWorkers look into files at a time.
+// maxWorkers is the maximum number of concurrent attachment inspection processes.
 const maxWorkers = 4
 
-// parsedConfig are a Config made ready for use.
+// parsedConfig is a Config together with the values derived from it.
 type parsedConfig struct {
 	Config
 	defaults policy.Settings
 	trusted  []netip.Prefix
 	auth     *msgauth.Verifier
-	dns      host.DNS // Probe.Resolver's, or else the machine's
+	dns      host.DNS // Probe.Resolver if set, or else the system resolver
 }
 
-// New makes a filter.
+// New returns a Filter with the given settings.
 func New(c Config, d Deps) (*Filter, error) {
 	f := &Filter{deps: d, metrics: newMetrics(d.Metrics), lists: cache.New(d.Lists, d.Version), health: newScannerHealth(), pushResults: make(chan pushResult, maxPushResults), connLimiter: NewRateLimiter(), messageLimiter: NewRateLimiter(),
 		recorder: NewRecorder(d.Learned, d.Proposer, d.Now, d.Log, d.Metrics), scanners: scanner.NewManager(d.Host.Net, d.Log, d.Metrics),
@@ -122,7 +123,7 @@ func New(c Config, d Deps) (*Filter, error) {
 	return f, f.SetConfig(c)
 }
 
-// SetConfig takes new settings. Messages that somebody is at keep the old ones.
+// SetConfig validates and applies new settings. Transactions in progress keep the old ones.
 func (f *Filter) SetConfig(c Config) error {
 	if err := c.Check(); err != nil {
 		return err
@@ -136,7 +137,7 @@ func (f *Filter) SetConfig(c Config) error {
 		return err
 	}
 	if old := f.config.Load(); old != nil && slices.Equal(old.TrustedSealers, c.TrustedSealers) && slices.Equal(old.Probe.Resolver, c.Probe.Resolver) {
-		cfg.auth = old.auth // it remembers answers of DNS
+		cfg.auth = old.auth // keep its DNS cache
 	} else {
 		cfg.auth = msgauth.New(cfg.dns, msgauth.Settings{AuthservID: f.deps.Hostname, TrustedSealers: sealers})
 	}
@@ -149,16 +150,16 @@ func (f *Filter) SetConfig(c Config) error {
 	return nil
 }
 
-// DNS is what answers about block lists and senders.
+// DNS returns the resolver used for DNSBL queries and sender authentication.
 func (f *Filter) DNS() host.DNS { return f.config.Load().dns }
 
-// LookupDNSBL gives the DNS block lists that have an address; certain: all have answered.
+// LookupDNSBL returns the DNSBLs that list an address. complete is true if every DNSBL answered.
 func (f *Filter) LookupDNSBL(ctx context.Context, a netip.Addr) (lists []string, complete bool) {
 	s := f.dnsbl.Lookup(ctx, a)
 	return s.Lists, s.Unanswered == 0
 }
 
-// Run does what goes on beside the mail, until ctx ends.
+// Run performs the filter's background work until ctx is done.
 func (f *Filter) Run(ctx context.Context) error {
 	defer f.scanners.Close()
 	defer f.workers.Close()
@@ -174,7 +175,8 @@ func (c *parsedConfig) isTrusted(a netip.Addr) bool {
 	return !a.IsValid() || slices.ContainsFunc(c.trusted, func(p netip.Prefix) bool { return p.Contains(a.Unmap()) })
 }
 
-// CheckConnection may refuse a client before it is greeted.
+// CheckConnection applies the connection rate limit before the SMTP greeting, and starts the client's DNSBL
+// lookups.
 func (f *Filter) CheckConnection(client netip.Addr) error {
 	cfg := f.config.Load()
 	if cfg.isTrusted(client) {
@@ -187,8 +189,8 @@ func (f *Filter) CheckConnection(client netip.Addr) error {
 	return nil
 }
 
-// IsForgedHeader reports whether a field of a stranger's message would be taken for this server's word:
-// a summary, which he can only have copied, or what it says of who has sent a message.
+// IsForgedHeader reports whether a header field of an incoming message could be mistaken for this server's own: any
+// filter summary header, or an Authentication-Results header in this server's name.
 func (f *Filter) IsForgedHeader(field []byte) bool {
 	name, _, _ := bytes.Cut(field, []byte{':'})
 	return strings.EqualFold(string(bytes.TrimSpace(name)), policy.SummaryHeader) || f.config.Load().auth.IsForged(field)
@@ -196,13 +198,13 @@ func (f *Filter) IsForgedHeader(field []byte) bool {
 
 func perMinute(n int) Rate { return Rate{Burst: n, Refill: n, Interval: time.Minute} }
 
-// logPanic tells of a bug in a stage.
+// logPanic logs and counts a panic in a stage.
 func (f *Filter) logPanic(stage string, p any) {
 	f.metrics.panics.Inc()
 	f.deps.Log.Error("panic while filtering a message; please report this bug", "stage", stage, "panic", p, "stack", string(debug.Stack()))
 }
 
-// reject counts a refusal under a word.
+// reject counts a rejection under the metric label reason and returns it as an error.
 func (f *Filter) reject(reason string, r mail.Reply, detail string) error {
 	f.metrics.rejected.WithLabelValues(reason).Inc()
 	return &policy.Rejection{Reply: r, Reason: reason, Detail: detail}

@@ -43,8 +43,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// fixture is a node's edge and filter with real rows, and the world around them: name servers,
-// customers' servers, engines, and clients that speak SMTP.
+// fixture runs an SMTP server and a Filter on a real state store, with simulated DNS, customer servers, scanners
+// and SMTP clients.
 type fixture struct {
 	t       *testing.T
 	cfg     *config.Config
@@ -53,16 +53,16 @@ type fixture struct {
 	reg     *metric.Registry
 	dns     *fakeDNS
 	net     *fakeNet
-	version atomic.Uint64 // their version
+	version atomic.Uint64 // incremented on each state change
 	log     syncBuffer
 
 	mu          sync.Mutex
 	copies      []storedCopy
 	rejected    []history.Attempt
-	keepBodies  bool    // the texts of messages, too
-	fs          host.FS // for large messages, in temp
+	keepBodies  bool    // record message data in copies
+	fs          host.FS // holds tempDir, to which large messages spill
 	tempDir     string
-	startWorker func() (io.ReadWriteCloser, error) // nil: files are looked into here
+	startWorker func() (io.ReadWriteCloser, error) // nil to inspect attachments in-process
 
 	relay       smtpd.OutboundChecker // nil if customers cannot submit mail
 	provider    []mail.Domain
@@ -96,10 +96,10 @@ func (s *syncBuffer) text() string {
 	return s.String()
 }
 
-// baseSettings are settings under which a story is about one thing only.
+// baseSettings turn off the checks that would interfere with unrelated tests.
 var baseSettings = []string{"greylist=off", "recipients=off"}
 
-// runFixture plays a story in a bubble, where days take no time. setUp may change the settings.
+// runFixture runs test in a synctest bubble. configure, if not nil, modifies the configuration first.
 func runFixture(t *testing.T, configure func(*config.Config), test func(*fixture)) {
 	runCustomFixture(t, func(*fixture) {}, configure, test)
 }
@@ -133,7 +133,7 @@ func newFixture(t *testing.T) *fixture {
 	return fx
 }
 
-// serve starts both; the caller stops them.
+// serve starts the Filter and the SMTP server, and returns a function that stops them.
 func (fx *fixture) serve() (stop func()) {
 	fx.t.Helper()
 	limits := func() directory.Limits {
@@ -202,7 +202,7 @@ func (fx *fixture) ProposeCommand(ctx context.Context, req command.Request) (any
 	return nil, req.Unsupported()
 }
 
-// Learn implements filter.Learner.
+// Learn applies a learned.Learn command.
 func (fx *fixture) Learn(_ context.Context, l learned.Learn) error {
 	fx.apply(func(tx kv.Tx) error {
 		return l.Apply(tx, fx.now(), func(mail.Login, mail.Domain) (bool, error) { return true, nil })
@@ -236,11 +236,11 @@ func (fx *fixture) StoreMessage(_ context.Context, msg intake.Message, body io.R
 	return spool.EnqueueResult{ID: mail.NewID(uint64(len(fx.copies)), 0), Targets: make([]spool.TargetResult, len(a.Enqueue.Targets))}, nil
 }
 
-// scoreReasons end with a score, and engines have words of their own: of these alone customers hear no other reason
-// than that it looks unwanted.
+// scoreReasons matches reasons that consist of a score or a scanner's own text. Only these may fall back on the
+// generic spam explanation for customers.
 var scoreReasons = regexp.MustCompile(`\(\d+\.\d\)|^(rspamd|clamd|sieve|milter\S*)\b`)
 
-// assertKnownCause fails a story in which something happens to mail for which customers' pages have no words.
+// assertKnownCause fails the test if the portal has no explanation for a verdict's reason.
 func (fx *fixture) assertKnownCause(v history.Verdict, reason, reply string) {
 	if v != history.Accept && policy.CauseOf(reason, reply) == policy.CauseOther && !scoreReasons.MatchString(reason) {
 		fx.t.Errorf("no customer explanation for %q (%s): add it to filter/policy/cause.go", reason, reply)
@@ -254,7 +254,7 @@ func (fx *fixture) recordRejection(a history.Attempt) {
 	fx.rejected = append(fx.rejected, a)
 }
 
-// takeCopies gives what was stored since it was last asked, and is gone then.
+// takeCopies returns the copies stored since the last call.
 func (fx *fixture) takeCopies() []storedCopy {
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
@@ -263,7 +263,7 @@ func (fx *fixture) takeCopies() []storedCopy {
 	return out
 }
 
-// takeOne is the only copy that was stored.
+// takeOne is like takeCopies, but requires exactly one copy.
 func (fx *fixture) takeOne() storedCopy {
 	fx.t.Helper()
 	all := fx.takeCopies()
@@ -273,7 +273,7 @@ func (fx *fixture) takeOne() storedCopy {
 	return all[0]
 }
 
-// addCustomer is jansen with jansen.example, and so on. His server is 192.0.2.10.
+// addCustomer creates an account with the domain LOGIN.example and a route to 192.0.2.10.
 func (fx *fixture) addCustomer(login mail.Login, filtered bool, settings ...string) {
 	fx.t.Helper()
 	fx.apply(func(tx kv.Tx) error {
@@ -314,7 +314,7 @@ func (fx *fixture) setOnline(login mail.Login) {
 	})
 }
 
-// counterValue adds up a metric over the labels that have this value.
+// counterValue sums the series of a counter that have the given label value, or all series if it is empty.
 func (fx *fixture) counterValue(name, label string) (sum float64) {
 	fx.t.Helper()
 	families, err := fx.reg.Gatherer().Gather()
@@ -333,7 +333,7 @@ func (fx *fixture) counterValue(name, label string) (sum float64) {
 	return sum
 }
 
-// Clients.
+// The default external client, sender and message.
 
 const (
 	externalIP    = "203.0.113.7"
@@ -348,7 +348,7 @@ type client struct {
 	r *bufio.Reader
 }
 
-// dial connects from an address; the greeting has not been read.
+// dial connects from the given IP address without reading the greeting.
 func (fx *fixture) dial(from string) *client {
 	c := fx.net.connect(from)
 	return &client{fx, c, bufio.NewReader(c)}
@@ -373,8 +373,8 @@ func (c *client) cmd(format string, args ...any) string {
 	return c.readReply()
 }
 
-// send hands a message over as a client does, and gives the replies that count: that to MAIL if
-// it is a refusal, then that of each refused recipient, then that to the message.
+// send sends a message over SMTP. It returns the greeting or MAIL reply if that is negative, and otherwise the
+// replies to rejected recipients followed by the reply to the message.
 func (fx *fixture) send(client string, from mail.Address, data string, to ...string) string {
 	fx.t.Helper()
 	c := fx.dial(client)
@@ -402,7 +402,7 @@ func (fx *fixture) send(client string, from mail.Address, data string, to ...str
 	return strings.Join(replies, "\n")
 }
 
-// sendExpect is send, and checks how each of the replies begins.
+// sendExpect calls send and checks the prefix of each reply.
 func (fx *fixture) sendExpect(client string, from mail.Address, data string, to []string, want ...string) {
 	fx.t.Helper()
 	got := strings.Split(fx.send(client, from, data, to...), "\n")
@@ -413,7 +413,7 @@ func (fx *fixture) sendExpect(client string, from mail.Address, data string, to 
 	}
 }
 
-// signDKIM is a message with a signature of its domain (RFC 6376, RFC 8463), whose key is in DNS then.
+// signDKIM signs a message for domain (RFC 6376, RFC 8463) and publishes the key in the fake DNS.
 func (fx *fixture) signDKIM(domain, data string) string {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	base := base64.StdEncoding.EncodeToString

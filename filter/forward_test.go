@@ -18,14 +18,14 @@ import (
 	"bsmtpd/mail/srs"
 )
 
-// newForwarder is that of a node without domains of the provider.
+// newForwarder returns a Forwarder with the SRS domain srs.provider.example.
 func (fx *fixture) newForwarder(dir directory.Reader) *forward.Forwarder {
 	return forward.New(forward.Config{SRSDomain: "srs.provider.example", MaxForwards: 10},
 		forward.Deps{Hostname: "mx.provider.example", Relay: relay.Reader{R: fx.db}, Directory: dir, Now: fx.now,
 			Sealer: func(context.Context, mail.Domain) (*policy.Sealer, error) { return fx.sealer.Load(), nil }})
 }
 
-// addForwards makes forwards, each as "from > to to keep", and the key that they need.
+// addForwards creates an SRS key and the given forwards, each written as "from > to to keep".
 func (fx *fixture) addForwards(all ...string) {
 	fx.t.Helper()
 	fx.apply(func(tx kv.Tx) error {
@@ -47,7 +47,7 @@ func (fx *fixture) addForwards(all ...string) {
 	})
 }
 
-// destinations tells where copies have gone: "out/else.example jan@else.example".
+// destinations formats the queue and recipients of each copy, as in "out/else.example jan@else.example".
 func destinations(copies []storedCopy) string {
 	var out []string
 	for _, c := range copies {
@@ -79,7 +79,7 @@ func TestForwardedMailUsesSRS(t *testing.T) {
 			t.Errorf("it leaves in the name of %s", c.copy.From)
 		}
 
-		// What the next server has to say goes back, and nothing else does.
+		// The SRS address accepts DSNs and routes them to the original sender. It rejects everything else.
 		srsAddr := []string{string(c.copy.From)}
 		fx.sendExpect("192.0.2.99", "", sampleMessage, []string{strings.ToLower(srsAddr[0])}, "250")
 		if got := destinations(fx.takeCopies()); got != "out/world.example anna@world.example" {
@@ -102,7 +102,7 @@ func TestForgedSenderGetsNoBackscatter(t *testing.T) {
 	runFixture(t, nil, func(fx *fixture) {
 		fx.addCustomer("jansen", true)
 		fx.addForwards("info@jansen.example > jan@else.example")
-		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250") // no record says that she sends from there
+		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250") // no SPF record authorizes this client
 		if c := fx.takeOne(); c.copy.From != "postmaster@srs.provider.example" || c.to[0].Notify != mail.NotifyNever {
 			t.Errorf("it leaves in the name of %s, notify %d", c.copy.From, c.to[0].Notify)
 		}
@@ -137,7 +137,7 @@ func TestTheFilterDecidesBeforeMailIsForwarded(t *testing.T) {
 		fx.addForwards("info@jansen.example > jan@else.example", "sales@jansen.example > jan@else.example keep")
 		both := []string{"info@jansen.example", "sales@jansen.example"}
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "452 4.7.1")
-		fx.setPolicy("jansen", "greylist=off", "recipients=required") // his server need not know the address, nor be there
+		fx.setPolicy("jansen", "greylist=off", "recipients=required") // a forwarded address is not verified with the customer's server
 		fx.sendExpect(externalIP, anna, sampleMessage, jansen, "250")
 		fx.setPolicy("jansen", "recipients=off")
 		fx.takeCopies()
@@ -169,7 +169,7 @@ func TestMailThatComesBackStaysWithItsCustomer(t *testing.T) {
 		if got := destinations(fx.takeCopies()); got != "out/else.example piet@else.example" {
 			t.Errorf("for another address it goes to %s", got)
 		}
-		// Each copy leaves on behalf of one customer.
+		// Each outbound copy is attributed to a single customer.
 		fx.sendExpect(externalIP, anna, sampleMessage, []string{"info@jansen.example", "info@piet.example", "x@piet.example"}, "452 4.5.3", "250")
 		if got := destinations(fx.takeCopies()); got != "account/piet x@piet.example; out/else.example jan@else.example" {
 			t.Errorf("for two customers who forward to one domain it goes to %s", got)

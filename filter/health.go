@@ -11,29 +11,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// While an engine is down without which mail must not pass, SMTP's one reply for all recipients
-// would keep the mail of customers without the filter out, too. So those with it are put off one
-// by one, when they are named, and the engine is tried with a message of our own until it works.
+// Health checks of required scanners. SMTP has one reply for all recipients after DATA, so deferring there during
+// an outage would also delay mail for unfiltered customers. Instead, filtered recipients are deferred at RCPT, and
+// the scanner is probed with a test message until it recovers.
 const (
 	healthCheckInterval = 10 * time.Second
-	healthCheckTimeout  = 10 * time.Second // without an answer, and it counts as down until there is one
-	halfOpenInterval    = 10 * time.Minute // a real message, for the engine may fail at ours alone
+	healthCheckTimeout  = 10 * time.Second // a scanner is considered down from then until it answers
+	halfOpenInterval    = 10 * time.Minute // how often real mail is let through, in case only the test message fails
 	healthCheckMessage  = "From: <postmaster>\r\nTo: <postmaster>\r\nSubject: does the filter work?\r\n\r\n"
 )
 
-// scannerHealth is whether such an engine is down.
+// scannerHealth is a circuit breaker that tracks whether a required scanner is down.
 type scannerHealth struct {
-	checkNeeded chan struct{} // 1 deep: one has failed at a message
+	checkNeeded chan struct{} // capacity 1; signaled when a scan fails
 
-	mu         sync.Mutex // guards the rest
-	down       string     // its name; empty: all work
-	generation int        // counts trials: what an older one says does not count
-	halfOpenAt time.Time  // when a real message goes to it all the same
+	mu         sync.Mutex // guards the fields below
+	down       string     // name of the scanner that is down; empty if all are up
+	generation int        // identifies the current health check; results of older ones are ignored
+	halfOpenAt time.Time  // when real mail is next let through despite the outage
 }
 
 func newScannerHealth() *scannerHealth { return &scannerHealth{checkNeeded: make(chan struct{}, 1)} }
 
-// requestCheck lets the engines be tried: it may be the message's fault.
+// requestCheck triggers a health check. A failed scan alone does not prove an outage, because the message may have
+// caused it.
 func (h *scannerHealth) requestCheck() {
 	select {
 	case h.checkNeeded <- struct{}{}:
@@ -41,7 +42,7 @@ func (h *scannerHealth) requestCheck() {
 	}
 }
 
-// beginCheck gives a trial its number.
+// beginCheck starts a health check and returns its generation.
 func (h *scannerHealth) beginCheck() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -49,7 +50,8 @@ func (h *scannerHealth) beginCheck() int {
 	return h.generation
 }
 
-// recordCheck takes what a trial says: the engine that is down, or none. ended: it says no more.
+// recordCheck records a health check's result: the name of the scanner that is down, or "". If final is set, later
+// results of the same check are ignored.
 func (h *scannerHealth) recordCheck(generation int, name string, final bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -64,7 +66,7 @@ func (h *scannerHealth) recordCheck(generation int, name string, final bool) {
 	}
 }
 
-// recordScan what has come of a real message.
+// recordScan updates the health state with the result of scanning a real message.
 func (h *scannerHealth) recordScan(r *scanner.Result) {
 	switch {
 	case isOutage(r):
@@ -74,7 +76,7 @@ func (h *scannerHealth) recordScan(r *scanner.Result) {
 	}
 }
 
-// markUp is said of an engine that has looked at a real message.
+// markUp records that the named scanner has successfully scanned a real message.
 func (h *scannerHealth) markUp(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -84,14 +86,14 @@ func (h *scannerHealth) markUp(name string) {
 	}
 }
 
-// downScanner names the engine that is down; empty: none.
+// downScanner returns the name of the scanner that is down, or "".
 func (h *scannerHealth) downScanner() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.down
 }
 
-// blockingScanner is the same, but now and then it lets somebody through.
+// blockingScanner is like downScanner, but returns "" once per halfOpenInterval to let a message through.
 func (h *scannerHealth) blockingScanner(now time.Time) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -102,7 +104,7 @@ func (h *scannerHealth) blockingScanner(now time.Time) string {
 	return h.down
 }
 
-// monitorScanners tries the engines when one is suspected, and as long as one is down.
+// monitorScanners runs a health check on request, and repeats it while a scanner is down.
 func (f *Filter) monitorScanners(ctx context.Context) error {
 	for {
 		var retry <-chan time.Time
@@ -114,7 +116,7 @@ func (f *Filter) monitorScanners(ctx context.Context) error {
 			return nil
 		case <-f.health.checkNeeded:
 		case <-retry:
-			if f.health.downScanner() == "" { // a real message has gone through
+			if f.health.downScanner() == "" { // a real message has been scanned in the meantime
 				continue
 			}
 		}
@@ -122,8 +124,8 @@ func (f *Filter) monitorScanners(ctx context.Context) error {
 	}
 }
 
-// probeScanners asks all engines about a message of ours. Each has as much time as for others: a slow one
-// works.
+// probeScanners sends the test message to each scanner. Each gets its normal timeout, so a slow scanner counts as
+// up once it answers.
 func (f *Filter) probeScanners(ctx context.Context) {
 	env := &scanner.Envelope{ID: "trial", Hostname: f.deps.Hostname, Helo: f.deps.Hostname, To: []mail.Address{mail.Address("postmaster@" + f.deps.Hostname)}}
 	m := scanner.Message{Size: int64(len(healthCheckMessage)), Open: func() io.Reader { return strings.NewReader(healthCheckMessage) }}
@@ -144,13 +146,13 @@ func (f *Filter) probeScanners(ctx context.Context) {
 	f.health.recordCheck(generation, "", true)
 }
 
-// isOutage reports whether an engine that has to look at all mail did not do so. One that has too
-// much to do works.
+// isOutage reports whether r is the failure of a required scanner. Overload does not count as an outage.
 func isOutage(r *scanner.Result) bool {
 	return r.Action == scanner.Defer && (r.Failure == scanner.Down || r.Failure == scanner.TimedOut || r.Failure == scanner.ProtocolError)
 }
 
-// checkScannerHealth puts a recipient off whose mail cannot be looked at now.
+// checkScannerHealth defers a filtered recipient while a required scanner is down, or if the recipient is in
+// Filter.deferred.
 func (tx *Transaction) checkScannerHealth(_ context.Context, rcpt *recipient) error {
 	if rcpt.rules == nil {
 		return nil

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// enableDNSBL lets the world have a DNS block list that works, and two clients in it.
+// enableDNSBL configures two DNSBLs of weight 1. publishDNSBL adds their records.
 func enableDNSBL(c *config.Config) {
 	c.Filter.Probe.DNSBL = []probe.DNSBLConfig{{Zone: "one.bl.example", Weight: 1}, {Zone: "two.bl.example", Weight: 1}}
 }
@@ -26,17 +26,17 @@ func (fx *fixture) publishDNSBL() {
 			fx.dns.a["7.113.0.203."+zone] = netip.MustParseAddr("127.0.0.2")
 		}
 		fx.dns.a["8.113.0.203.one.bl.example"] = netip.MustParseAddr("127.0.0.2")
-		fx.dns.a["9.113.0.203.one.bl.example"] = netip.MustParseAddr("127.255.255.254") // "you ask through a public resolver"
+		fx.dns.a["9.113.0.203.one.bl.example"] = netip.MustParseAddr("127.255.255.254") // error code for a query through a public resolver
 		fx.dns.a["9.113.0.203.two.bl.example"] = netip.MustParseAddr("127.255.255.254")
 	})
-	time.Sleep(2 * time.Hour) // the lists have been tested
+	time.Sleep(2 * time.Hour) // wait for the DNSBL self-test
 }
 
 func TestTwoBlockListsRefuseAndNeitherOneNorSilenceDoes(t *testing.T) {
 	runFixture(t, enableDNSBL, func(fx *fixture) {
 		fx.addCustomer("smit", false)
 		smit := []string{"x@smit.example"}
-		fx.sendExpect(externalIP, anna, sampleMessage, smit, "250") // the lists have not passed their test yet
+		fx.sendExpect(externalIP, anna, sampleMessage, smit, "250") // the DNSBLs have not passed their self-test yet
 		fx.publishDNSBL()
 		fx.sendExpect(externalIP, anna, sampleMessage, smit, "550 5.7.1 IP address 203.0.113.7 is on DNS blocklists: one.bl.example, two.bl.example")
 		fx.sendExpect("203.0.113.8", anna, sampleMessage, smit, "250")
@@ -44,7 +44,7 @@ func TestTwoBlockListsRefuseAndNeitherOneNorSilenceDoes(t *testing.T) {
 		if n := fx.counterValue("dnsbl_answers_total", "error"); n != 2 {
 			t.Errorf("%v answers are counted as errors", n)
 		}
-		time.Sleep(20 * time.Minute) // answers are remembered for a while
+		time.Sleep(20 * time.Minute) // let cached answers expire
 		fx.dns.update(func() { fx.dns.hangs = true })
 		start := time.Now()
 		fx.sendExpect(externalIP, anna, sampleMessage, smit, "250")
@@ -72,7 +72,7 @@ func TestBlocklistEntries(t *testing.T) {
 		fx.sendExpect(externalIP, "a@mail.spammer.example", sampleMessage, smit, "250")
 
 		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "203.0.113.0/24"})
-		fx.sendExpect(externalIP, anna, sampleMessage, []string{jansen[0], smit[0]}, "550 5.7.1", "250") // one customer's wish
+		fx.sendExpect(externalIP, anna, sampleMessage, []string{jansen[0], smit[0]}, "550 5.7.1", "250") // the entry applies to one account only
 		fx.addListEntry(lists.Entry{Pattern: "203.0.113.7", Final: true})
 		if r := fx.send(externalIP, anna, sampleMessage, smit...); !strings.HasPrefix(r, "550 5.7.1") {
 			t.Errorf("at MAIL: %s", r)
@@ -80,7 +80,7 @@ func TestBlocklistEntries(t *testing.T) {
 	})
 }
 
-// Anybody can write the address of a customer's friend.
+// Anyone can forge the address of an allowlisted sender.
 func TestAllowlistRequiresVerifiedSender(t *testing.T) {
 	runFixture(t, func(c *config.Config) { enableDNSBL(c); c.Filter.Clamd.Address = "clamd:3310" }, func(fx *fixture) {
 		fx.net.handle("clamd:3310", fakeClamd(func(text string) string {
@@ -97,7 +97,7 @@ func TestAllowlistRequiresVerifiedSender(t *testing.T) {
 		fx.dns.update(func() { fx.dns.txt["friend.example"] = "v=spf1 ip4:203.0.113.7 -all" })
 		spam := strings.Replace(sampleMessage, "the ten boxes", "V1AGRA!!! free casino money, click http://203.0.113.1/win now, the ten boxes", 1)
 
-		// From where his domain says, on block lists, unknown, and it looks like spam: all the same.
+		// With an SPF pass, the allow entry overrides DNSBLs, greylisting and the spam score.
 		fx.sendExpect(externalIP, "jan@friend.example", spam, jansen, "250")
 		if c := fx.takeOne(); c.queue != spool.AccountQueue("jansen") || strings.Contains(c.data, "X-Spam-Flag") {
 			t.Errorf("%s: %s", c.queue, c.data)
@@ -105,7 +105,7 @@ func TestAllowlistRequiresVerifiedSender(t *testing.T) {
 		fx.sendExpect(externalIP, "jan@friend.example", sampleMessage, []string{"x@smit.example"}, "250")
 		fx.sendExpect(externalIP, "jan@friend.example", "Subject: EVIL\r\n\r\n", jansen, "550 5.7.1 the message contains a virus: Test.Evil")
 
-		// By a forwarder, from elsewhere: his domain has signed it.
+		// Forwarded mail fails SPF, but DKIM authenticates it.
 		fx.dns.update(func() { fx.dns.txt["friend.example"] = "v=spf1 ip4:192.0.2.1 -all" })
 		time.Sleep(2 * time.Hour)
 		fx.setPolicy("jansen", "greylist=off")
@@ -115,7 +115,7 @@ func TestAllowlistRequiresVerifiedSender(t *testing.T) {
 			t.Errorf("%+v", c.part)
 		}
 
-		// Somebody else with his address: the block lists count again.
+		// For a forged sender, the DNSBLs apply again.
 		fx.setPolicy("jansen", "spam-score=100")
 		fx.sendExpect(externalIP, "jan@friend.example", sampleMessage, jansen, "550 5.7.1 IP address 203.0.113.7 is on DNS blocklists")
 		fx.sendExpect(externalIP, "jan@friend.example", sampleMessage, []string{"x@smit.example"}, "550 5.7.1 IP address 203.0.113.7 is on DNS blocklists")
@@ -125,7 +125,7 @@ func TestAllowlistRequiresVerifiedSender(t *testing.T) {
 	})
 }
 
-// Else the mail of whom a customer allows would be refused because a name server had a bad hour.
+// A temporary DNS outage must not cause mail from an allowlisted sender to be rejected.
 func TestDNSFailureDefersAllowlistedSender(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))
@@ -140,19 +140,19 @@ func TestDNSFailureDefersAllowlistedSender(t *testing.T) {
 		for _, to := range both {
 			fx.sendExpect(externalIP, "jan@friend.example", sampleMessage, []string{to}, "451 4.7.1 the message cannot be checked now")
 		}
-		fx.sendExpect(externalIP, anna, sampleMessage, both, "550 5.7.1", "550 5.7.1") // of him nobody wants anything
+		fx.sendExpect(externalIP, anna, sampleMessage, both, "550 5.7.1", "550 5.7.1") // this sender is not allowlisted
 		time.Sleep(time.Hour)
 		fx.dns.update(func() { fx.dns.hangOn = "" })
 		fx.sendExpect(externalIP, "jan@friend.example", sampleMessage, both, "250")
 
-		// Nor for his words, which would not matter.
+		// The same applies to a spam score that the allow entry would override.
 		fx.setPolicy("jansen", "spam=reject", "certain-spam=reject")
 		fx.dns.update(func() { fx.dns.txt["friend.example"], fx.dns.hangOn = "v=spf1 ip4:198.51.100.1 -all", "friend.example" })
 		time.Sleep(time.Hour)
 		fx.sendExpect("198.51.100.1", "jan@friend.example", messageWithScore("14"), jansen, "451 4.7.1 the message cannot be checked now")
 		fx.sendExpect("198.51.100.1", anna, messageWithScore("14"), jansen, "550 5.7.1")
 
-		// The others do not wait until DNS answers.
+		// Other recipients are not delayed until DNS recovers.
 		fx.addCustomer("bakker", false)
 		friends := []string{jansen[0], "x@bakker.example"}
 		fx.sendExpect("198.51.100.1", "jan@friend.example", messageWithScore("14"), friends, "451 4.7.1 the message cannot be checked now")
@@ -163,7 +163,7 @@ func TestDNSFailureDefersAllowlistedSender(t *testing.T) {
 		fx.sendExpect("198.51.100.1", "jan@friend.example", messageWithScore("14"), jansen, "250")
 		fx.setPolicy("jansen", "spoofing=strict")
 
-		// His own newsletter, which somebody else sends for him.
+		// The customer's own newsletter, sent by a third party.
 		own := fx.signDKIM("jansen.example", "From: info@jansen.example\r\nSubject: news\r\n\r\nx\r\n")
 		for dead, want := range map[string]string{"_domainkey": "451 4.7.1", "_dmarc": "250", "": "250"} {
 			time.Sleep(time.Hour)
@@ -173,7 +173,7 @@ func TestDNSFailureDefersAllowlistedSender(t *testing.T) {
 	})
 }
 
-// Shops have their newsletters sent by others, whose address nobody sees. People list whom they see.
+// Newsletters are sent by third parties whose envelope address is not displayed. Users list the address in From.
 func TestListsMatchFromHeader(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))
@@ -185,21 +185,21 @@ func TestListsMatchFromHeader(t *testing.T) {
 		const sender = "bounce-17@sender.example"
 		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "shop.example"})
 		fx.sendExpect(externalIP, sender, newsletter("0", ""), jansen, "550 5.7.1 mail is not accepted from shop.example")
-		fx.sendExpect(externalIP, "", newsletter("0", ""), jansen, "250") // it answers mail of his
+		fx.sendExpect(externalIP, "", newsletter("0", ""), jansen, "250") // a DSN responds to the customer's own mail
 		fx.takeCopies()
 
-		// What one of many writes on a mailing list must not cost him the list.
+		// A post by a blocked author must not get the recipient unsubscribed from a mailing list.
 		fx.sendExpect(externalIP, sender, newsletter("0", "List-Post: <mailto:friends@sender.example>\r\n"), jansen, "250")
 		if c := fx.takeOne(); c.part.Verdict != history.Tag || !strings.HasPrefix(c.part.Reason, "block entry for shop.example") {
 			t.Errorf("%+v", c.part)
 		}
 		fx.sendExpect(externalIP, sender, newsletter("0", "List-Post: NO\r\n"), jansen, "550 5.7.1 mail is not accepted from shop.example")
 
-		// The author is nearer than the sender, who sends for many.
+		// An entry for the author takes precedence over one for the envelope sender, which sends for many authors.
 		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "sender.example", Allow: true})
 		fx.sendExpect(externalIP, sender, newsletter("0", ""), jansen, "550 5.7.1 mail is not accepted from shop.example")
 
-		// Anybody can write his name: he is let in if his domain has signed.
+		// From can be forged, so the allow entry applies only if the author's domain has signed the message.
 		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "sender.example"})
 		fx.addListEntry(lists.Entry{Account: "jansen", Pattern: "shop.example", Allow: true})
 		const other = "bounce-17@other.example"
@@ -208,14 +208,14 @@ func TestListsMatchFromHeader(t *testing.T) {
 		if c := fx.takeOne(); c.part.Verdict != history.Accept {
 			t.Errorf("%+v", c.part)
 		}
-		time.Sleep(24 * time.Hour) // answers of DNS are remembered
+		time.Sleep(24 * time.Hour) // let cached DNS answers expire
 		fx.dns.update(func() { fx.dns.hangOn = "_domainkey" })
 		fx.sendExpect(externalIP, other, fx.signDKIM("shop.example", newsletter("14", "")), jansen, "451 4.7.1 the message cannot be checked now")
 	})
 }
 
-// Calendars answer invitations in the names of colleagues, and a web site sends what its visitors write as if its
-// owner had written it. Both look forged; they get through when he allows them, however strict he is.
+// Calendar services reply in the name of colleagues, and contact forms send as the site's owner. Both appear
+// spoofed, but an allow entry admits them even with spoofing=strict.
 func TestServicesThatWriteInColleaguesNamesCanBeAllowed(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))
@@ -242,7 +242,7 @@ func TestServicesThatWriteInColleaguesNamesCanBeAllowed(t *testing.T) {
 	})
 }
 
-// An SPF record with a mistake in it counts for nothing. His signature still tells that it is him.
+// An invalid SPF record authenticates nothing, but a DKIM signature still does.
 func TestAllowlistAcceptsDKIMDespiteBrokenSPF(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))

@@ -22,7 +22,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// fakeRspamd is an Rspamd that gives a message the score that its field X-Score has.
+// fakeRspamd returns an Rspamd handler that scores each message with the value of its X-Score header.
 func fakeRspamd(onRequest func(*http.Request)) func(net.Conn) {
 	return func(c net.Conn) {
 		req, err := http.ReadRequest(bufio.NewReader(c))
@@ -43,7 +43,7 @@ func fakeRspamd(onRequest func(*http.Request)) func(net.Conn) {
 	}
 }
 
-// oversizedHeaders is more fields than there is room for in front of a message.
+// oversizedHeaders returns Rspamd add_headers entries that exceed the limit on prepended headers.
 func oversizedHeaders() string {
 	var fields []string
 	for i := range 10 {
@@ -52,12 +52,12 @@ func oversizedHeaders() string {
 	return strings.Join(fields, ",")
 }
 
-// enableRspamd lets an engine decide, so that a test need not guess what the classifier thinks.
+// enableRspamd configures Rspamd, so that a test does not depend on the built-in classifier's score.
 func enableRspamd(c *config.Config) { c.Filter.Rspamd.Address = "rspamd:11333" }
 
 func messageWithScore(score string) string { return "X-Score: " + score + "\r\n" + sampleMessage }
 
-// One reply for all: nobody is told later, for a sender may be forged.
+// All recipients share one reply, and no bounce is sent later, because the sender may be forged.
 func TestMailForSeveralCustomersIsRefusedOnlyIfAllWouldRefuseIt(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))
@@ -85,7 +85,7 @@ func TestMailForSeveralCustomersIsRefusedOnlyIfAllWouldRefuseIt(t *testing.T) {
 	})
 }
 
-// Who complains about unwanted mail sends it along. Were that refused, nobody could tell a customer that his
+// Abuse reports include the offending message. If they were rejected, a customer could not be notified that their
 // server sends spam.
 func TestComplaintsAreNotRefusedForWhatTheyQuote(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
@@ -150,7 +150,7 @@ func TestAMarkedSubjectLeavesEachOtherOctetAlone(t *testing.T) {
 			"Subject:\r\n =?utf-8?q?=E2=82=AC?=\r\n x\r\n": "Subject: [spam]\r\n =?utf-8?q?=E2=82=AC?=\r\n x\r\n",
 			"Subject:\r\n":                                 "Subject: [spam]\r\n",
 			"":                                             "",
-			// A marked one that somebody has answered, or that a forwarder has marked alike.
+			// A subject that a forwarder has already tagged, and a reply to tagged mail.
 			"Subject: [spam] the order\r\n":           "Subject: [spam] the order\r\n",
 			"Subject: RE: Antw: [spam] the order\r\n": "Subject: RE: Antw: [spam] the order\r\n",
 		} {
@@ -212,7 +212,7 @@ func TestSpoofedAuthor(t *testing.T) {
 			if tt.spoofed {
 				want = "550 5.7.1"
 			}
-			if r := fx.send(tt.client, "", "", jansen...); r[:3] != "250" { // nothing else is in the way
+			if r := fx.send(tt.client, "", "", jansen...); r[:3] != "250" { // no other check rejects this client
 				t.Fatal(r)
 			}
 			if r := fx.send(tt.client, mail.Address(tt.from), tt.head+"\r\nSubject: x\r\n\r\npay this\r\n", jansen...); !strings.HasPrefix(r, want) {
@@ -235,7 +235,7 @@ func TestSpoofedAuthor(t *testing.T) {
 	})
 }
 
-// Forwarded mail fails the check, too: so nobody is refused for it.
+// Forwarded mail also fails DMARC, so a failure never causes a rejection.
 func TestDMARCPolicy(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		fx.net.handle("rspamd:11333", fakeRspamd(nil))
@@ -245,7 +245,7 @@ func TestDMARCPolicy(t *testing.T) {
 		}
 		expect := func(msg, result string, queue spool.QueueName, want history.Verdict) {
 			t.Helper()
-			time.Sleep(24 * time.Hour) // answers of DNS are remembered
+			time.Sleep(24 * time.Hour) // let cached DNS answers expire
 			fx.sendExpect(externalIP, "bounce@forwarder.example", msg, jansen, "250")
 			if c := fx.takeOne(); c.queue != queue || c.part.Verdict != want || !strings.Contains(c.data, "\r\n\tdmarc="+result) {
 				t.Errorf("%+v in %s:\n%s", c.part, c.queue, c.data)
@@ -290,9 +290,9 @@ func TestScannerOutage(t *testing.T) {
 		fx.addCustomer("jansen", true)
 		fx.addCustomer("smit", false)
 		both := []string{jansen[0], "x@smit.example"}
-		fx.sendExpect(externalIP, anna, sampleMessage, both, "451 4.7.1") // clamd is loading: mail waits for it
+		fx.sendExpect(externalIP, anna, sampleMessage, both, "451 4.7.1") // clamd is still starting, so the message is deferred
 		time.Sleep(time.Minute)
-		fx.sendExpect(externalIP, anna, sampleMessage, both, "451 4.7.1 mail for <info@jansen.example> cannot be checked now", "250") // who has no filter does not
+		fx.sendExpect(externalIP, anna, sampleMessage, both, "451 4.7.1 mail for <info@jansen.example> cannot be checked now", "250") // the unfiltered recipient is not delayed
 		if c := fx.takeOne(); c.queue != spool.AccountQueue("smit") {
 			t.Errorf("in %s", c.queue)
 		}
@@ -318,7 +318,7 @@ func TestScannerOutage(t *testing.T) {
 	})
 }
 
-// Whatever the one that is down would say, it would not be taken: so its sender hears why at once.
+// The unavailable scanner could not change the verdict, so the message is rejected immediately.
 func TestVirusIsRejectedWhileAnotherScannerIsDown(t *testing.T) {
 	runFixture(t, func(c *config.Config) {
 		c.Filter.Clamd.Address = "clamd:3310"
@@ -349,7 +349,7 @@ func TestAllTimeIsGoneAndTheMessageIsNotLost(t *testing.T) {
 	})
 }
 
-// A notification goes to one customer at a time; the other was asked about before he is told so.
+// A DSN is accepted for one customer at a time. The second recipient passes CheckRecipient before it is deferred.
 func TestANotificationForTwoCustomers(t *testing.T) {
 	runFixture(t, nil, func(fx *fixture) {
 		fx.addCustomer("jansen", true)

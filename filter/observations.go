@@ -7,17 +7,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// observations is what a node has observed and not all nodes know. What stands here counts here at once.
+// observations holds what this node has learned but not yet replicated. It takes effect on this node immediately.
 type observations struct {
 	greylist   map[greylistKey]learned.GreylistEntry
 	recipients map[addressKey]learned.Verification
 	servers    map[domainKey]learned.Server
-	counters   map[counterKey]learned.HarvestCounter // since it was last told
-	full       bool                                  // of those who have named unknown recipients, until some were told
+	counters   map[counterKey]learned.HarvestCounter // counts since the last replication
+	full       bool                                  // counters is full and nothing can be evicted until the next commit
 }
 
 type greylistKey struct {
-	login  mail.Login // empty: for all, see learned.GreylistUpdate.For
+	login  mail.Login // empty for an entry shared by all accounts; see learned.GreylistUpdate.Owner
 	sender learned.SenderKey
 }
 
@@ -32,8 +32,9 @@ type domainKey struct {
 	domain mail.Domain
 }
 
+// counterKey identifies the harvest counter of a client network or of an account's domain.
 type counterKey struct {
-	login mail.Login // empty: of is a network
+	login mail.Login // empty if scope is a network
 	scope string
 }
 
@@ -41,11 +42,11 @@ func newObservations() observations {
 	return observations{greylist: map[greylistKey]learned.GreylistEntry{}, recipients: map[addressKey]learned.Verification{}, servers: map[domainKey]learned.Server{}, counters: map[counterKey]learned.HarvestCounter{}}
 }
 
-// size is how much of it has to be told.
+// size returns the number of pending observations, excluding the counters.
 func (o *observations) size() int { return len(o.greylist) + len(o.recipients) + len(o.servers) }
 
-// count counts a recipient; true: there is something to tell. Most clients name only recipients
-// that exist, and are nobody's business: others hear of one when it names an unknown one.
+// count counts a recipient and reports whether the counter needs to be replicated. That is the case only once it
+// includes an unknown recipient, which for most clients never happens.
 func (o *observations) count(now mail.Time, key counterKey, known bool) bool {
 	if _, ok := o.counters[key]; !ok && len(o.counters) >= maxRcptCounters && !o.evictCounters() {
 		return false
@@ -60,17 +61,17 @@ func (o *observations) count(now mail.Time, key counterKey, known bool) bool {
 	return t.Unknown > 0
 }
 
-// busyServerThreshold is how many known recipients only a server of some size names. They speak for it when
-// it names unknown ones, so it is forgotten last.
+// busyServerThreshold is the count of known recipients that only a larger server exceeds. Such counters are evicted
+// last, because their known recipients offset later unknown ones.
 const busyServerThreshold = 8
 
-// evictCounters forgets who has named no unknown recipient; false: there are too many others.
+// evictCounters deletes counters without unknown recipients and reports whether that freed any capacity.
 func (o *observations) evictCounters() bool {
 	if o.full {
 		return false
 	}
 	for _, limit := range []uint32{busyServerThreshold, math.MaxUint32} {
-		for k, t := range o.counters { // order does not matter: all such go
+		for k, t := range o.counters { // order does not matter, because every match is deleted
 			if t.Unknown == 0 && t.Known <= limit {
 				delete(o.counters, k)
 			}
@@ -83,7 +84,7 @@ func (o *observations) evictCounters() bool {
 	return false
 }
 
-// recentCounts is what was counted of late and not told.
+// recentCounts returns the unreplicated counts for key, if they are within the harvest window.
 func (o *observations) recentCounts(now mail.Time, key counterKey) learned.HarvestCounter {
 	if t := o.counters[key]; now.Sub(t.WindowStart) < learned.HarvestWindow {
 		return t
@@ -103,7 +104,7 @@ func (o *observations) isDirty() bool {
 	return false
 }
 
-// buildCommand makes a command of what there is, or of as much as it may bring.
+// buildCommand returns a Learn command with up to learned.MaxObservations pending observations.
 func (o *observations) buildCommand() (c learned.Learn) {
 	full := func() bool { return c.NumObservations() == learned.MaxObservations }
 	for k, t := range o.counters {
@@ -129,7 +130,7 @@ func (o *observations) buildCommand() (c learned.Learn) {
 	return c
 }
 
-// removeCommitted takes off what all nodes know now, if nothing was observed since.
+// removeCommitted removes the observations that c has replicated, but keeps any changes made since c was built.
 func (o *observations) removeCommitted(c *learned.Learn) {
 	o.full = false
 	for _, t := range c.Harvest {

@@ -10,16 +10,16 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// origin is what a saved message says of how it came.
+// origin holds the client and envelope of a saved message, as inferred from its header.
 type origin struct {
 	client netip.Addr
 	helo   string
-	from   *mail.Address // nil: it does not say
+	from   *mail.Address // nil if the header names no sender
 	to     []mail.Address
 }
 
-// How servers write Received: "from HELO (NAME [ADDRESS]) by HOST", and Exim
-// "from [ADDRESS] (helo=HELO) by HOST".
+// Patterns for Received headers. The usual form is "from HELO (NAME [ADDRESS]) by HOST", and Exim writes "from
+// [ADDRESS] (helo=HELO) by HOST".
 var (
 	receivedFrom = regexp.MustCompile(`(?is)^from\s+(\S+)(.*?)\sby\s+([^\s;]+)`)
 	bracketedIP  = regexp.MustCompile(`(?i)[\[(](?:IPv6:)?([0-9a-f:.]+)[\])]`)
@@ -27,9 +27,9 @@ var (
 	receivedFor  = regexp.MustCompile(`(?i)\sfor\s+<([^<>\s]+)>`)
 )
 
-// parseOrigin reads the header of a message that somebody has saved. Its client is who brought it to
-// this system: that stands below the summary field or in the Received field of this server. Of a
-// message that did not come through here it is the topmost client that is not one of our own.
+// parseOrigin infers the origin of a saved message. The client is taken from this system's Received header, which
+// follows the summary header or names this server. If the message did not pass through this system, the topmost
+// untrusted client is used.
 func (f *Filter) parseOrigin(h mimeparse.Header) (out origin) {
 	cfg := f.config.Load()
 	belowSummary, isOwnHop := false, false
@@ -67,7 +67,7 @@ func (f *Filter) parseOrigin(h mimeparse.Header) (out origin) {
 	return out
 }
 
-// maxHeaderRecipients bounds how many recipients are looked up.
+// maxHeaderRecipients is the maximum number of candidate recipients taken from a header.
 const maxHeaderRecipients = 100
 
 func (o *origin) addRecipient(to string) {

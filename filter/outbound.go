@@ -11,8 +11,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// What customers send to the world passes these stages. Who has sent it is known, so nobody asks
-// for proofs; and which files somebody wants is for those to say who get them.
+// outboundStages are the stages for outbound mail. There is no sender authentication, because the sender is known,
+// and no attachment check, because acceptable file types are the recipient's choice.
 var outboundStages = []struct {
 	name string
 	run  func(*messageScan, context.Context)
@@ -23,10 +23,10 @@ var outboundStages = []struct {
 	{"words", (*messageScan).classify},
 }
 
-// UnavailableScanner names the engine that is down, while mail to the world has to wait for it; empty: none.
+// UnavailableScanner returns the name of a required scanner whose outage defers outbound mail, or "".
 func (f *Filter) UnavailableScanner() string { return f.health.blockingScanner(time.Now()) }
 
-// ScanOutbound looks at a message that a customer sends to the world.
+// ScanOutbound scans a customer's outbound message for viruses and spam.
 func (f *Filter) ScanOutbound(ctx context.Context, client policy.Client, login mail.Login, to []mail.Address, msg policy.Message) (policy.OutboundResult, error) {
 	tx := f.Begin(client)
 	tx.owner = login
@@ -47,8 +47,8 @@ func (f *Filter) ScanOutbound(ctx context.Context, client policy.Client, login m
 	return out, nil
 }
 
-// outboundVerdict judges it. It is refused for a virus, or where an engine would refuse it; what only the
-// classifier holds against it is a doubt.
+// outboundVerdict combines the findings for an outbound message. A virus or a scanner's verdict can reject it. The
+// built-in classifier alone yields at most Tag, which marks it as suspicious.
 func (sc *messageScan) outboundVerdict(rules *policy.Rules) (out policy.OutboundResult) {
 	var scannerScore, classifierScore float64
 	var notes []string

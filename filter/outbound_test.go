@@ -15,7 +15,7 @@ import (
 	"bsmtpd/node/config"
 )
 
-// scanOutbound is what the filter says of a message that jansen sends to the world.
+// scanOutbound returns the filter's result for an outbound message from jansen.
 func (fx *fixture) scanOutbound(msg string) policy.OutboundResult {
 	fx.t.Helper()
 	raw := "Received: from pc by us; now\r\n" + msg
@@ -43,7 +43,7 @@ func TestOutboundMailIsScanned(t *testing.T) {
 			virus   string
 		}{
 			{messageWithScore("0"), policy.Accept, ""},
-			{messageWithScore("14.9"), policy.Tag, ""}, // it leaves, though the engine doubts it
+			{messageWithScore("14.9"), policy.Tag, ""}, // suspicious, but still sent
 			{messageWithScore("15"), policy.Reject, ""},
 			{messageWithScore("15") + "evil\r\n", policy.Reject, "Test.Evil"},
 		} {
@@ -51,7 +51,8 @@ func TestOutboundMailIsScanned(t *testing.T) {
 				t.Errorf("%+v, and it should be %s %s, for\n%s", got, c.verdict, c.virus, c.msg)
 			}
 		}
-		// Mail waits for an engine that it may not pass without, and need not come before that works.
+		// Mail is deferred while a required scanner is down, and UnavailableScanner allows deferring it before
+		// DATA.
 		if name := fx.filter.UnavailableScanner(); name != "" {
 			t.Errorf("mail waits for %s", name)
 		}
@@ -66,7 +67,7 @@ func TestOutboundMailIsScanned(t *testing.T) {
 	})
 }
 
-// What speaks against a message to its recipient is often only that he does not know its sender.
+// The classifier is meant for inbound mail, where a high score often reflects only an unfamiliar sender.
 func TestClassifierAloneDoesNotRejectOutboundMail(t *testing.T) {
 	runFixture(t, nil, func(fx *fixture) {
 		spam := "Subject: VIAGRA CHEAP!!! WIN $$$ NOW\r\n\r\nBuy cheap viagra pills online now, click here http://pills.example, lottery winner casino bonus!!!\r\n"
@@ -76,8 +77,8 @@ func TestClassifierAloneDoesNotRejectOutboundMail(t *testing.T) {
 	})
 }
 
-// An engine that takes a customer for a stranger holds his address against him, which changes or is a
-// telephone's, and would refuse what he writes.
+// A scanner that treats a customer as unauthenticated penalizes their dynamic or mobile IP address, and would
+// reject their mail.
 func TestScannersReceiveAuthenticatedUser(t *testing.T) {
 	runFixture(t, enableRspamd, func(fx *fixture) {
 		var user []string

@@ -8,24 +8,24 @@ import (
 	"bsmtpd/mail"
 )
 
-// How much of the memory is looked at in one turn, and how many commands that may lead to. A
-// million rows are seen within half an hour, and none of them takes part in a decision when it
-// is past its life.
+// Limits of one Prune call: records scanned per command, and commands proposed. A million records are covered
+// within half an hour. The delay is harmless, because expired records never affect a decision.
 const (
 	maxPruneScan     = 20_000
 	maxPruneCommands = 20
 )
 
-// Pruner forgets what is past its life. Only the node that keeps house does so.
+// Pruner deletes the expired records of package learned. It runs only on the node that performs background
+// maintenance.
 type Pruner struct {
 	State    learned.Reader
 	Proposer command.Proposer
 	Now      func() mail.Time
 
-	cursor []byte // the row at which the last turn ended
+	cursor []byte // the key at which the previous scan ended
 }
 
-// Prune is one turn. Where nothing is due, nothing is proposed.
+// Prune scans the next batch of records and deletes the expired ones. It proposes nothing if none has expired.
 func (p *Pruner) Prune(ctx context.Context) error {
 	limit := maxPruneScan
 	for range maxPruneCommands {

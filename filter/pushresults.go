@@ -9,22 +9,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// Limits of what pushes teach.
+// Limits on learning recipients from pushes.
 const (
-	maxPushResults      = 1024             // answers that wait; what comes then is not heard, and the next push says it again
-	maxRecentRecipients = 20_000           // addresses of which is known that nothing is new
-	recentRecipientTTL  = 10 * time.Minute // for so long
+	maxPushResults      = 1024             // queued results; more are dropped, and a later push repeats them
+	maxRecentRecipients = 20_000           // size of the set of recently accepted recipients
+	recentRecipientTTL  = 10 * time.Minute // how often that set is cleared
 )
 
-// pushResult is what a customer's server said of a recipient when mail was pushed to it.
+// pushResult is the reply of a customer's server for one recipient of a push.
 type pushResult struct {
 	login mail.Login
 	to    mail.Address
 	reply mail.Reply
 }
 
-// RecordPush hears what a customer's server says of a recipient at a push (F5): it has taken mail for
-// him, or there is no such user. It waits for nothing.
+// RecordPush updates the recipient cache with a reply from a customer's server during a push (guarantee F5). The
+// reply must be a success or mean "no such user". RecordPush never blocks.
 func (f *Filter) RecordPush(login mail.Login, to mail.Address, reply mail.Reply) {
 	select {
 	case f.pushResults <- pushResult{login, to, reply}:
@@ -32,8 +32,8 @@ func (f *Filter) RecordPush(login mail.Login, to mail.Address, reply mail.Reply)
 	}
 }
 
-// processPushResults remembers what pushes teach. Most mail goes to the same recipients, of whom nothing is
-// new: the rows are not asked about them each time.
+// processPushResults applies queued push results until ctx is done. It skips recently accepted recipients without
+// reading the state store, because most mail goes to the same ones.
 func (f *Filter) processPushResults(ctx context.Context) error {
 	recent, resetAt := map[pushResult]bool{}, time.Now()
 	for {
@@ -61,8 +61,8 @@ func (f *Filter) processPushResults(ctx context.Context) error {
 	}
 }
 
-// learnFromPush notes what is new of a recipient. The yes of a server that takes mail for everybody says
-// nothing.
+// learnFromPush records a recipient as known or unknown. Acceptance by a catch-all server is ignored, because it
+// proves nothing.
 func (f *Filter) learnFromPush(p pushResult) error {
 	if !p.reply.Positive() {
 		return f.recorder.RecordRecipient(p.login, p.to, learned.Unknown, probe.RedactReply(p.reply, p.to))

@@ -27,7 +27,7 @@ func TestPushResultsUpdateRecipientCache(t *testing.T) {
 			}
 		}
 		accepted, unknown := mail.Reply{Code: 250, Text: "queued"}, mail.Reply{Code: 550, Text: "User unknown at mx.inside.example"}
-		for range 10_000 { // more than wait: nobody is held up
+		for range 10_000 { // overflows the queue, which must not block
 			f.RecordPush("jansen", "anna@jansen.example", accepted)
 		}
 		f.RecordPush("jansen", "piet@jansen.example", unknown)
@@ -37,7 +37,7 @@ func TestPushResultsUpdateRecipientCache(t *testing.T) {
 		if n := len(c.applied); n > 3 {
 			t.Errorf("%d commands for two recipients", n)
 		}
-		f.RecordPush("jansen", "anna@jansen.example", unknown) // she has left
+		f.RecordPush("jansen", "anna@jansen.example", unknown) // the user has been deleted
 		expectStatus("anna@jansen.example", learned.Unknown, "User unknown at …")
 		f.RecordPush("jansen", "anna@jansen.example", accepted)
 		expectStatus("anna@jansen.example", learned.Known, "")

@@ -7,34 +7,36 @@ import (
 	"time"
 )
 
-// MaxRateBuckets is how many addresses a Rates knows. Those that were not seen for longest leave first.
+// MaxRateBuckets is the maximum number of clients that a RateLimiter tracks. The least recently seen is evicted
+// first.
 const MaxRateBuckets = 50_000
 
-// Rate is how often something may happen: so many times at once, and Per again within each Every.
+// Rate describes a token bucket that holds up to Burst tokens and gains Refill tokens per Interval.
 type Rate struct {
 	Burst    int
 	Refill   int
 	Interval time.Duration
 }
 
-// RateLimiter bounds how often something may come from one client address, or one /64 of IPv6. Each
-// node has its own: they are for a node's safety, and an honest client does not notice.
+// RateLimiter limits the rate of events per client IPv4 address or IPv6 /64. It is local to one node: its purpose
+// is to protect that node, and legitimate clients do not reach the limits.
 type RateLimiter struct {
-	mu      sync.Mutex // guards the rest; nobody waits while it is held
+	mu      sync.Mutex // guards the fields below; never held while blocking
 	buckets map[netip.Prefix]*list.Element
-	lru     list.List // of *bucket; the one that was seen last stands in front
+	lru     list.List // of *bucket, most recently seen first
 }
 
+// bucket is the token bucket of one client.
 type bucket struct {
 	prefix  netip.Prefix
-	tokens  float64 // times
+	tokens  float64 // available at time updated
 	updated time.Time
 }
 
-// NewRateLimiter makes one that has seen nobody.
+// NewRateLimiter returns an empty RateLimiter.
 func NewRateLimiter() *RateLimiter { return &RateLimiter{buckets: map[netip.Prefix]*list.Element{}} }
 
-// Allow takes one time from a client's bucket; false: it is empty. r may change at any time.
+// Allow takes a token from the client's bucket and reports whether one was available. r may differ between calls.
 func (l *RateLimiter) Allow(now time.Time, client netip.Addr, r Rate) bool {
 	prefix := ratePrefix(client)
 	l.mu.Lock()
@@ -60,7 +62,7 @@ func (l *RateLimiter) Allow(now time.Time, client netip.Addr, r Rate) bool {
 	return true
 }
 
-// WouldAllow is what Allow would say. It takes nothing.
+// WouldAllow is like Allow, but does not take a token.
 func (l *RateLimiter) WouldAllow(now time.Time, client netip.Addr, r Rate) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,7 +74,7 @@ func (l *RateLimiter) WouldAllow(now time.Time, client netip.Addr, r Rate) bool 
 	return tokens >= 1
 }
 
-// tokensAt is what is in the bucket now, and since when.
+// tokensAt returns the bucket's token count and update time after refilling it up to now.
 func (b *bucket) tokensAt(now time.Time, r Rate) (tokens float64, updated time.Time) {
 	tokens, updated = b.tokens, b.updated
 	if elapsed := now.Sub(updated); elapsed > 0 && r.Interval > 0 {
@@ -82,7 +84,8 @@ func (b *bucket) tokensAt(now time.Time, r Rate) (tokens float64, updated time.T
 	return min(tokens, float64(r.Burst)), updated
 }
 
-// ratePrefix is whom a client's deeds are counted for: whoever has one address of a /64 has all.
+// ratePrefix returns the bucket key for a client. IPv6 uses the /64, because one client controls all of its
+// addresses.
 func ratePrefix(client netip.Addr) netip.Prefix {
 	client = client.Unmap().WithZone("")
 	bits := 64

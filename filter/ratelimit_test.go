@@ -31,7 +31,7 @@ func TestABucketFillsAgain(t *testing.T) {
 	if n := countAllowed(a); n != 2 {
 		t.Errorf("%d after two seconds", n)
 	}
-	at = at.Add(-time.Hour) // a clock that is set back gives nothing and takes nothing
+	at = at.Add(-time.Hour) // setting the clock back neither adds nor removes tokens
 	if n := countAllowed(a); n != 0 {
 		t.Errorf("%d an hour ago", n)
 	}

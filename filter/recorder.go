@@ -15,19 +15,18 @@ import (
 	"bsmtpd/mail"
 )
 
-// Limits of what a node keeps until all nodes know it.
+// Intervals and limits for replicating observations.
 const (
-	flushInterval   = time.Second      // between two proposals, at least
-	maxFlushBackoff = time.Minute      // and at most, while they fail
-	proposeTimeout  = 10 * time.Second // for one of them
+	flushInterval   = time.Second // minimum time between proposals
+	maxFlushBackoff = time.Minute // maximum time between failing proposals
+	proposeTimeout  = 10 * time.Second
 	maxPending      = 5 * learned.MaxObservations
 	maxRcptCounters = 10_000 // networks and domains whose recipients are counted
 )
 
-// Recorder is a node's way to what the filter remembers. It answers from the rows that all nodes
-// share, together with what this one has observed since; that it proposes once a second, and
-// nothing where nothing was observed. What is not proposed is lost with the process: a sender
-// comes again, and an address is asked for again.
+// Recorder gives a node access to the filter's learned state. Its answers combine the replicated state with this
+// node's pending observations, which it proposes at most once a second. Pending observations are lost if the
+// process exits, which only causes another greylist retry or callout.
 type Recorder struct {
 	state    learned.Reader
 	proposer command.Proposer
@@ -35,9 +34,9 @@ type Recorder struct {
 	log      *slog.Logger
 	metrics  recorderMetrics
 	tokens   tokenCache
-	dirty    chan struct{} // 1 deep: there is something to propose
+	dirty    chan struct{} // capacity 1; signaled when there is something to propose
 
-	mu      sync.Mutex // guards page; nobody waits or reads rows while it is held
+	mu      sync.Mutex // guards pending; never held while blocking or reading the state store
 	pending observations
 }
 
@@ -47,7 +46,7 @@ type recorderMetrics struct {
 	dropped    prometheus.Counter
 }
 
-// NewRecorder makes one. rows and now are those of the cluster.
+// NewRecorder returns a Recorder. state and now must be the cluster's state and clock.
 func NewRecorder(state learned.Reader, proposer command.Proposer, now func() mail.Time, log *slog.Logger, r *metric.Registry) *Recorder {
 	return &Recorder{state: state, proposer: proposer, now: now, log: log, dirty: make(chan struct{}, 1), pending: newObservations(),
 		metrics: recorderMetrics{
@@ -57,7 +56,7 @@ func NewRecorder(state learned.Reader, proposer command.Proposer, now func() mai
 		}}
 }
 
-// Run proposes what was observed until ctx ends.
+// Run replicates pending observations until ctx is done.
 func (rec *Recorder) Run(ctx context.Context) error {
 	t := time.NewTimer(0)
 	defer t.Stop()
@@ -82,7 +81,7 @@ func (rec *Recorder) Run(ctx context.Context) error {
 	}
 }
 
-// flush tells one command of what there is; false: it failed, and is told again.
+// flush proposes one batch of pending observations. It returns false if the proposal failed and will be retried.
 func (rec *Recorder) flush(ctx context.Context) bool {
 	rec.mu.Lock()
 	c := rec.pending.buildCommand()
@@ -93,7 +92,7 @@ func (rec *Recorder) flush(ctx context.Context) bool {
 	cctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	err := command.Do(cctx, rec.proposer, c)
-	if err != nil && mail.KindOf(err) != mail.Invalid { // which it would be every time
+	if err != nil && mail.KindOf(err) != mail.Invalid { // an invalid command would fail on every retry
 		rec.metrics.failed.Inc()
 		if ctx.Err() == nil {
 			rec.log.Warn("cannot replicate filter observations; will retry", "observations", c.NumObservations(), "error", err)
@@ -123,7 +122,7 @@ func (rec *Recorder) wake() {
 	}
 }
 
-// record writes something down; false: there is no room.
+// record calls write to add a pending observation. It returns false instead if maxPending has been reached.
 func (rec *Recorder) record(write func(*observations)) bool {
 	rec.mu.Lock()
 	fits := rec.pending.size() < maxPending
@@ -138,9 +137,9 @@ func (rec *Recorder) record(write func(*observations)) bool {
 	return fits
 }
 
-// Greylist decides about an attempt to send mail to an account, and remembers it. Whoever cannot
-// be remembered passes, for he would be delayed for ever. The provider's own networks, and
-// domains that want no greylisting, are the caller's to know.
+// Greylist decides whether a sender may deliver to an account, and records the attempt. A sender that cannot be
+// recorded passes, because it would otherwise be deferred forever. The caller must exempt trusted networks and
+// domains with greylisting disabled.
 func (rec *Recorder) Greylist(login mail.Login, sender learned.SenderKey) (learned.GreylistResult, error) {
 	g, err := rec.PeekGreylist(login, sender)
 	if err != nil || !g.Changed {
@@ -159,7 +158,7 @@ func (rec *Recorder) Greylist(login mail.Login, sender learned.SenderKey) (learn
 	return g, nil
 }
 
-// PeekGreylist is what Greylist would decide. It remembers nothing.
+// PeekGreylist is like Greylist, but records nothing.
 func (rec *Recorder) PeekGreylist(login mail.Login, sender learned.SenderKey) (learned.GreylistResult, error) {
 	now := rec.now()
 	entry, err := rec.state.GreylistEntry(login, sender, now)
@@ -172,7 +171,7 @@ func (rec *Recorder) PeekGreylist(login mail.Login, sender learned.SenderKey) (l
 	return learned.Greylist(now, entry), nil
 }
 
-// Recipient is all that is known of an address at an account's domain.
+// Recipient returns the verification and list status of an address in an account's domain.
 func (rec *Recorder) Recipient(login mail.Login, to mail.Address) (learned.Recipient, error) {
 	now := rec.now()
 	r, err := rec.state.Recipient(login, to, now)
@@ -193,8 +192,8 @@ func (rec *Recorder) Recipient(login mail.Login, to mail.Address) (learned.Recip
 	return r, nil
 }
 
-// RecordRecipient remembers what a customer's server said of an address, at a push or a call-out: that it
-// takes mail for it, or, with its own words, that there is no such user. Nothing else counts.
+// RecordRecipient records that a customer's server accepted an address, or rejected it as unknown with replyText,
+// during a push or callout. No other results should be recorded.
 func (rec *Recorder) RecordRecipient(login mail.Login, to mail.Address, s learned.Status, replyText string) error {
 	r, err := rec.Recipient(login, to)
 	if err != nil {
@@ -207,7 +206,7 @@ func (rec *Recorder) RecordRecipient(login mail.Login, to mail.Address, s learne
 	return nil
 }
 
-// RecordServer remembers how a customer's server answers questions about its recipients.
+// RecordServer records how a customer's server responds to recipient verification.
 func (rec *Recorder) RecordServer(login mail.Login, domain mail.Domain, behavior learned.Behavior, replyText string) error {
 	now := rec.now()
 	d, err := rec.state.Domain(login, domain, now)
@@ -226,7 +225,7 @@ func (rec *Recorder) RecordServer(login mail.Login, domain mail.Domain, behavior
 	return nil
 }
 
-// CountRecipient counts a recipient that a client has named, as known or as unknown.
+// CountRecipient counts a client's known or unknown recipient for harvest detection.
 func (rec *Recorder) CountRecipient(client netip.Addr, login mail.Login, domain mail.Domain, known bool) {
 	now, dirty := rec.now(), false
 	rec.mu.Lock()
@@ -239,8 +238,9 @@ func (rec *Recorder) CountRecipient(client netip.Addr, login mail.Login, domain 
 	}
 }
 
-// DetectHarvest reports whether a client's network (by), or all who write to a domain together (at),
-// try too many unknown recipients: then only known ones pass, and all others are told "later".
+// DetectHarvest reports whether too many unknown recipients are being tried by the client's network (byNetwork), or
+// by all clients of the domain together (atDomain). If so, only known recipients are accepted, and the rest are
+// deferred.
 func (rec *Recorder) DetectHarvest(client netip.Addr, login mail.Login, domain mail.Domain) (byNetwork, atDomain bool, err error) {
 	now := rec.now()
 	networkCounts, err := rec.state.NetworkHarvest(learned.Network(client))

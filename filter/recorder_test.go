@@ -20,18 +20,18 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeCluster is one of a single node: it applies at once what it is told.
+// fakeCluster is a single-node cluster that applies each command immediately.
 type fakeCluster struct {
 	t  *testing.T
 	db *kv.Store
 
-	mu           sync.Mutex // guards the rest
+	mu           sync.Mutex // guards the fields below
 	applied      []learned.Learn
 	attemptTimes []time.Time
 	err          error
 }
 
-// commandCount is how many were applied.
+// commandCount returns the number of applied Learn commands.
 func (c *fakeCluster) commandCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,7 +81,7 @@ func (c *fakeCluster) ProposeCommand(ctx context.Context, req command.Request) (
 	return nil, req.Unsupported()
 }
 
-// Learn implements Learner.
+// Learn applies a learned.Learn command, or fails with c.err.
 func (c *fakeCluster) Learn(_ context.Context, l learned.Learn) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -93,7 +93,7 @@ func (c *fakeCluster) Learn(_ context.Context, l learned.Learn) error {
 	return c.apply(func(tx kv.Tx) error { return l.Apply(tx, now(), alwaysOwned) })
 }
 
-// ExpireMemory implements Forgetter.
+// ExpireMemory applies a learned.Expire command.
 func (c *fakeCluster) ExpireMemory(_ context.Context, e learned.Expire) (count int, err error) {
 	err = c.apply(func(tx kv.Tx) error { count, err = e.Apply(tx, now()); return err })
 	return count, err
@@ -103,7 +103,7 @@ func (c *fakeCluster) newRecorder() *Recorder {
 	return NewRecorder(learned.Reader{R: c.db}, c, now, slog.New(slog.DiscardHandler), metric.New())
 }
 
-// withRecorder lets a test live with a node's notebook.
+// withRecorder runs test in a synctest bubble with a running Recorder.
 func withRecorder(t *testing.T, test func(*fakeCluster, *Recorder)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t)
@@ -205,7 +205,7 @@ func TestVerificationResultIsReplicatedOnce(t *testing.T) {
 			t.Errorf("not known here at once: %+v %v", r, err)
 		}
 		time.Sleep(time.Minute)
-		record(learned.Known) // somebody has made his mailbox
+		record(learned.Known) // the mailbox has been created
 		for range 200 {
 			time.Sleep(time.Minute)
 			record(learned.Known)
@@ -255,7 +255,7 @@ func TestKnownRecipientCountsAreNotReplicated(t *testing.T) {
 			t.Error("half are not too many")
 		}
 		time.Sleep(2 * time.Second)
-		other := c.newRecorder() // of another node
+		other := c.newRecorder() // as on another node
 		if detected, _, err := other.DetectHarvest(client, "jansen", "jansen.example"); err != nil || !detected {
 			t.Error("not replicated", err)
 		}
@@ -269,8 +269,7 @@ func TestKnownRecipientCountsAreNotReplicated(t *testing.T) {
 	})
 }
 
-// Of all who come once only so many are remembered, and a large server's good name is not forgotten
-// for them.
+// The number of counters is bounded, and one-time clients do not evict the counts of a busy legitimate server.
 func TestAFloodOfNetworksIsCountedInBoundedMemory(t *testing.T) {
 	p := newObservations()
 	key := func(i int) counterKey { return counterKey{scope: fmt.Sprint(i)} }

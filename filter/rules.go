@@ -9,14 +9,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// maxCachedRules bounds the rules that are kept: some 5 MB.
+// maxCachedRules limits the rules cache to about 5 MB.
 const maxCachedRules = 16384
 
-// rulesCache are the rules of customers whose mail came since the rows last changed, and the key
-// that signs summaries.
+// rulesCache caches customers' resolved filter rules and the summary signing key until Deps.Version changes.
 type rulesCache struct {
-	mu      sync.RWMutex // guards the rest; no rows are read under it
-	version uint64       // the version that they belong to
+	mu      sync.RWMutex // guards the fields below; never held while reading the state store
+	version uint64       // the Deps.Version of the cached values
 	rules   map[policy.Scope]*policy.Rules
 	key     *policy.Key
 }
@@ -27,13 +26,14 @@ func (c *rulesCache) invalidate() {
 	c.rules, c.key = nil, nil
 }
 
-// rulesFor are those by which mail for an address is judged.
+// rulesFor returns the filter rules for a destination, resolved from the domain's, the account's and the default
+// settings.
 func (f *Filter) rulesFor(d directory.Destination) (*policy.Rules, error) {
 	scope := policy.Scope{Login: d.Account.Login}
 	if d.Domain != nil {
 		scope.Domain = d.Domain.Name
 	}
-	version, cfg, c := f.deps.Version(), f.config.Load(), &f.rulesCache // before the rows: what is read after it is of this version or newer
+	version, cfg, c := f.deps.Version(), f.config.Load(), &f.rulesCache // read the version first, so that the settings are at least that new
 	c.mu.RLock()
 	r := c.rules[scope]
 	cached := r != nil && c.version == version
@@ -57,13 +57,13 @@ func (f *Filter) rulesFor(d directory.Destination) (*policy.Rules, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.resetIfStale(version)
-	if c.version == version && f.config.Load() == cfg { // else forget may have been there
+	if c.version == version && f.config.Load() == cfg { // otherwise the rules may already have been invalidated
 		c.rules[scope] = &rules
 	}
 	return &rules, nil
 }
 
-// DigestEnabled reports whether an account wants to hear of what is kept from it.
+// DigestEnabled reports whether an account receives the quarantine digest.
 func (f *Filter) DigestEnabled(login mail.Login) (bool, error) {
 	account, err := f.deps.Policy.Settings(policy.Scope{Login: login})
 	if err != nil && mail.KindOf(err) != mail.Broken {
@@ -74,7 +74,8 @@ func (f *Filter) DigestEnabled(login mail.Login) (bool, error) {
 	return v != policy.Off, err
 }
 
-// ReleaseRestriction says whether an account may release a message from its quarantine itself.
+// ReleaseRestriction returns the restriction, if any, that prevents the account from releasing a quarantined
+// message.
 func (f *Filter) ReleaseRestriction(m *spool.Message) (policy.Restriction, error) {
 	var to []mail.Address
 	for _, r := range m.To {
@@ -83,14 +84,14 @@ func (f *Filter) ReleaseRestriction(m *spool.Message) (policy.Restriction, error
 	return f.deps.Policy.ReleaseRestriction(m.Queue.Login(), to, m.PrependHeaders, f.Defaults())
 }
 
-// resetIfStale forgets what belongs to an older version.
+// resetIfStale clears the cache if it is older than version or full. c.mu must be held.
 func (c *rulesCache) resetIfStale(version uint64) {
 	if version > c.version || c.rules == nil || len(c.rules) >= maxCachedRules {
 		c.rules, c.key, c.version = map[policy.Scope]*policy.Rules{}, nil, max(c.version, version)
 	}
 }
 
-// signingKey signs summaries; nil: there is none yet.
+// signingKey returns the key that signs summary headers, or nil if there is none yet.
 func (f *Filter) signingKey() (*policy.Key, error) {
 	version, c := f.deps.Version(), &f.rulesCache
 	c.mu.RLock()
@@ -112,5 +113,5 @@ func (f *Filter) signingKey() (*policy.Key, error) {
 	return &keys[0], nil
 }
 
-// Defaults are the provider's wishes, for whoever says nothing else.
+// Defaults returns the provider's default filter settings.
 func (f *Filter) Defaults() policy.Settings { return f.config.Load().defaults }

@@ -15,24 +15,24 @@ import (
 	"bsmtpd/spool"
 )
 
-// messageScan is the whole message on its way through the stages. Each adds what it finds: for all
-// recipients, or for one.
+// messageScan holds the state of a message as it passes through the data stages. Each stage adds findings for all
+// recipients or for individual ones.
 type messageScan struct {
 	*Transaction
 	msg             policy.Message
-	view            mimeparse.Summary   // as most programs read it
-	views           []mimeparse.Summary // and as others do
-	findings        []policy.Finding    // for all
-	rcptFindings    [][]policy.Finding  // for each of Visit.to
+	view            mimeparse.Summary   // the Primary interpretation, views[0]
+	views           []mimeparse.Summary // indexed by mimeparse.Mode; includes Alternate if the message is ambiguous
+	findings        []policy.Finding    // apply to all recipients
+	rcptFindings    [][]policy.Finding  // indexed like Transaction.rcpts
 	auth            msgauth.Report
-	scannerHeaders  []string // that engines want in front
-	outbound        bool     // a customer sends the message
-	hasScannerScore bool     // an engine has given a score
-	err             error    // the message cannot be judged now
+	scannerHeaders  []string // headers that scanners asked to prepend
+	outbound        bool     // the message is a customer's outbound mail
+	hasScannerScore bool     // a scanner has returned a spam score
+	err             error    // set if no verdict is possible now
 }
 
-// runStage runs one and counts its time. Who sends what a stage cannot bear must not keep others'
-// mail out with it, nor get his own past the filter: it has not been looked at.
+// runStage runs a stage and records its duration. A panic marks the message as unscanned, so that a message that
+// triggers a bug neither blocks other mail nor bypasses the filter.
 func (sc *messageScan) runStage(name string, run func()) {
 	if sc.err != nil {
 		return
@@ -51,8 +51,7 @@ func (sc *messageScan) runStage(name string, run func()) {
 	run()
 }
 
-// parse looks at the message as its recipients' programs would show it, in both ways if they
-// differ.
+// parse parses the message as a mail client would, in both modes if it is ambiguous.
 func (sc *messageScan) parse(context.Context) {
 	for _, mode := range []mimeparse.Mode{mimeparse.Primary, mimeparse.Alternate} {
 		v, err := mimeparse.Summarize(sc.msg.Open(), mode)
@@ -69,7 +68,7 @@ func (sc *messageScan) parse(context.Context) {
 
 func (sc *messageScan) addFinding(f policy.Finding) { sc.findings = append(sc.findings, f) }
 
-// checkAuth asks who has really sent the message.
+// checkAuth authenticates the message and adds a finding if it fails an enforcing DMARC policy.
 func (sc *messageScan) checkAuth(ctx context.Context) {
 	if sc.auth, sc.err = sc.authenticate(ctx, sc.msg); sc.err != nil {
 		return
@@ -83,7 +82,7 @@ func (sc *messageScan) checkAuth(ctx context.Context) {
 	switch d.Policy {
 	case msgauth.PolicyQuarantine, msgauth.PolicyReject:
 		verdict = policy.Quarantine
-		if sc.view.Header.Get("List-Id") != "" { // a mailing list that changes what it passes on
+		if sc.view.Header.Get("List-Id") != "" { // probably a mailing list that modifies messages
 			verdict = policy.Tag
 		}
 	}
@@ -92,7 +91,7 @@ func (sc *messageScan) checkAuth(ctx context.Context) {
 	}
 }
 
-// checkStructure finds what cannot be read to its end, and is never clean.
+// checkStructure marks a message as unscanned if its MIME structure cannot be parsed completely.
 func (sc *messageScan) checkStructure(context.Context) {
 	var defects mimeparse.Anomalies
 	var hidden policy.Hidden
@@ -113,7 +112,8 @@ func (sc *messageScan) checkStructure(context.Context) {
 	}
 }
 
-// checkLists lets through whom the customer allows, as far as they are who they say.
+// checkLists applies the allowlists and blocklists for each recipient, now that the authors and the authenticated
+// domains are known.
 func (sc *messageScan) checkLists(ctx context.Context) {
 	verified, tempFailed := sc.spfDomains(ctx)
 	for _, s := range sc.auth.DKIM {
@@ -124,7 +124,7 @@ func (sc *messageScan) checkLists(ctx context.Context) {
 			tempFailed = append(tempFailed, s.Domain)
 		}
 	}
-	possible := append(slices.Clip(verified), tempFailed...) // if DNS had answered, and said so
+	possible := append(slices.Clip(verified), tempFailed...) // the best case, had the failed DNS lookups succeeded
 	authors, possibleAuthors := sc.listAuthors()
 	for i := range sc.rcpts {
 		rcpt := &sc.rcpts[i]
@@ -155,7 +155,7 @@ func (sc *messageScan) checkLists(ctx context.Context) {
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Allowed, Note: describeEntry(a.Entry)})
 		case a.Blocked():
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: sc.blockedVerdict(ctx, rcpt, verified), TempError: mayPass, Note: describeEntry(a.Entry), Reply: blockReply(a.Entry)})
-		case rcpt.allowIfVerified: // for nothing
+		case rcpt.allowIfVerified: // the allow entry did not apply, so run the DNSBL check skipped at RCPT
 			if reply, listed := sc.checkDNSBL(ctx); listed {
 				sc.rcptFindings[i] = append(sc.rcptFindings[i], policy.Finding{Stage: "lists", Class: policy.Forced, Action: policy.Reject, TempError: mayPass, Note: reply.Text, Reply: reply})
 			}
@@ -163,7 +163,7 @@ func (sc *messageScan) checkLists(ctx context.Context) {
 	}
 }
 
-// outcomes judges the message for each recipient by what he wants.
+// outcomes applies each recipient's rules to the findings.
 func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 	key, err := sc.filter.signingKey()
 	if err != nil {
@@ -192,7 +192,8 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 		if o.Verdict == policy.Quarantine && sc.msg.Size <= quota && onlyUninspected(rules, findings) {
 			o.QuarantineLimit += quota // the space that it would have had in the queue, even if spam fills the share
 		}
-		if i > 0 && sc.rcpts[i-1].domain == rcpt.domain && out[i-1].Decision == o.Decision { // as in most messages
+		// the common case: reuse the previous recipient's headers
+		if i > 0 && sc.rcpts[i-1].domain == rcpt.domain && out[i-1].Decision == o.Decision {
 			o.PrependHeaders, o.SkipBytes = out[i-1].PrependHeaders, out[i-1].SkipBytes
 			continue
 		}
@@ -204,7 +205,7 @@ func (sc *messageScan) outcomes() ([]policy.Outcome, error) {
 	return out, nil
 }
 
-// onlyUninspected reports whether the rules would deliver a message but for content that could not be inspected.
+// onlyUninspected reports whether the rules would deliver the message if it had no uninspectable content.
 func onlyUninspected(rules *policy.Rules, findings []policy.Finding) bool {
 	others := slices.DeleteFunc(slices.Clone(findings), func(f policy.Finding) bool {
 		return f.Hides != 0 || f.Class == policy.Unscanned || f.Setting == string(attachment.Unreadable)
@@ -212,10 +213,11 @@ func onlyUninspected(rules *policy.Rules, findings []policy.Finding) bool {
 	return rules.Decide(others).Verdict < policy.Quarantine
 }
 
-// maxPrependBytes bounds, in bytes, what stands in front of all copies together. It goes into one command.
+// maxPrependBytes limits the total size of the headers prepended to all copies of a message, because they are
+// stored by one command.
 const maxPrependBytes = 1 << 20
 
-// prependLimit is how much may stand in front of each copy.
+// prependLimit returns the maximum size of the headers prepended to each copy.
 func (sc *messageScan) prependLimit() int {
 	copies := 1
 	for i := 1; i < len(sc.rcpts); i++ {
@@ -226,7 +228,8 @@ func (sc *messageScan) prependLimit() int {
 	return min(spool.MaxPrependBytes, maxPrependBytes/copies)
 }
 
-// buildHeaders writes what goes in front of a copy. What engines want to add has the room that is left.
+// buildHeaders sets the headers to prepend to a recipient's copy. Headers requested by scanners are included only
+// if they still fit within limit.
 func (sc *messageScan) buildHeaders(o *policy.Outcome, rcpt *recipient, key *policy.Key, limit int) {
 	var b strings.Builder
 	if key != nil {

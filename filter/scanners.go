@@ -14,7 +14,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// runScanners asks all engines at once.
+// runScanners runs all external scanners concurrently and adds their findings.
 func (sc *messageScan) runScanners(ctx context.Context) {
 	scanners := sc.filter.scanners.Scanners()
 	if len(scanners) == 0 {
@@ -23,7 +23,7 @@ func (sc *messageScan) runScanners(ctx context.Context) {
 	env := &scanner.Envelope{ID: strconv.FormatInt(int64(sc.filter.deps.Now()), 36), Hostname: sc.filter.deps.Hostname, Client: sc.client.Addr, Helo: sc.client.Helo,
 		TLS: sc.client.TLS, Cipher: sc.client.Cipher, From: sc.client.From, ClientName: sc.reverseName(ctx), User: string(sc.owner), Outbound: sc.outbound}
 	for i := range sc.rcpts {
-		if sc.rcpts[i].rules != nil { // the others' mail is not an engine's business
+		if sc.rcpts[i].rules != nil { // unfiltered recipients are not disclosed to scanners
 			env.To = append(env.To, sc.rcpts[i].addr)
 		}
 	}
@@ -51,10 +51,10 @@ func (sc *messageScan) runScanners(ctx context.Context) {
 	}
 }
 
-// postScanReserve is what they leave of a message's time to the stages behind them.
+// postScanReserve is the part of a message's time limit that is reserved for the stages after the scanners.
 const postScanReserve = 5 * time.Second
 
-// runScanner asks one engine. What it cannot bear, or we not of it, it has not looked at.
+// runScanner runs one scanner. A panic is converted to a scanner failure, so the message counts as unscanned.
 func (f *Filter) runScanner(ctx context.Context, s *scanner.Scanner, env *scanner.Envelope, m scanner.Message) (r scanner.Result) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -68,8 +68,8 @@ func (f *Filter) runScanner(ctx context.Context, s *scanner.Scanner, env *scanne
 	return s.Scan(ctx, env, m)
 }
 
-// originalMessage is the message without the field that this server has put in front: an engine that is
-// asked again knows it again.
+// originalMessage returns the message without the headers that this server prepended, so that a scanner sees
+// identical content when the sender retries.
 func (sc *messageScan) originalMessage() (scanner.Message, error) {
 	addedBytes, err := headerPrefixLen(sc.msg.Open(), sc.msg.OwnHeaders)
 	if err != nil {
@@ -88,9 +88,9 @@ type errReader struct{ err error }
 
 func (r errReader) Read([]byte) (int, error) { return 0, r.err }
 
-// headerPrefixLen is how many bytes the first n fields of a header have.
+// headerPrefixLen returns the length in bytes of the first n header fields.
 func headerPrefixLen(r io.Reader, n int) (int64, error) {
-	buf := make([]byte, 4<<10) // our own field is much shorter
+	buf := make([]byte, 4<<10) // the locally added headers are much shorter
 	got, err := io.ReadFull(r, buf)
 	if err != nil && err != io.ErrUnexpectedEOF && err != io.EOF {
 		return 0, err
@@ -111,13 +111,13 @@ func headerPrefixLen(r io.Reader, n int) (int64, error) {
 	return int64(offset), nil
 }
 
-// virusPrefix stands before the name of a virus.
+// virusPrefix precedes the virus name in a finding's note.
 const virusPrefix = "virus "
 
-// rejectScore is the score on our scale at which an engine refuses.
+// rejectScore is the filter score that corresponds to a scanner's own reject threshold.
 const rejectScore = 12.5
 
-// addScanResult puts an engine's word into findings.
+// addScanResult converts a scanner's result to findings.
 func (sc *messageScan) addScanResult(r *scanner.Result) {
 	switch {
 	case r.Failure != "" && r.Action == scanner.Defer:
@@ -151,7 +151,7 @@ func (sc *messageScan) addScanResult(r *scanner.Result) {
 				continue
 			}
 			f := policy.Finding{Stage: r.Scanner, Class: policy.Forced, Action: policy.Reject, Reply: rejected.Reply, Note: "rejected by " + r.Scanner + " for this recipient"}
-			if rejected.Reply.Temporary() { // he would find it in quarantine otherwise
+			if rejected.Reply.Temporary() { // a Reject verdict could send the copy to quarantine
 				f.Action, f.Note = policy.Defer, "deferred by "+r.Scanner+" for this recipient"
 			}
 			sc.rcptFindings[i] = append(sc.rcptFindings[i], f)

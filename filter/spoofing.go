@@ -15,8 +15,8 @@ import (
 	"bsmtpd/mail/msgauth"
 )
 
-// checkSpoofing finds mail that names the recipient's own domain as its author and comes from
-// somewhere else (F11). What that domain has signed, or may send, is its own.
+// checkSpoofing detects external mail that claims the recipient's own domain as its author (guarantee F11). Mail
+// that the domain signed or authorized is not spoofed.
 func (sc *messageScan) checkSpoofing(ctx context.Context) {
 	authors := sc.authors()
 	for i := range sc.rcpts {
@@ -42,8 +42,8 @@ func (sc *messageScan) maxSpoofingVerdict() policy.Verdict {
 	return policy.Reject
 }
 
-// isFrom reports whether a domain is an author by DKIM or SPF, or else has sent the message: it
-// says so, and does not itself deny it. open: DNS did not answer, and may yet say so.
+// isFrom reports whether the message really comes from domain, either according to isSentBy or by an aligned DKIM
+// or SPF pass. tempFailed means that a failed DNS lookup might have authenticated it.
 func (sc *messageScan) isFrom(ctx context.Context, domain mail.Domain) (authentic, tempFailed bool) {
 	if sc.isSentBy(ctx, domain) {
 		return true, false
@@ -56,12 +56,13 @@ func (sc *messageScan) isFrom(ctx context.Context, domain mail.Domain) (authenti
 	return a.DKIM || a.SPF, a.Inconclusive
 }
 
-// authors are all whom a program may show as the author, in whichever way it reads the message.
+// authors returns every address that a mail client might show as the author, under any interpretation of the
+// message.
 func (sc *messageScan) authors() (all []mimeparse.Address) {
 	for i := range sc.views {
 		h := sc.views[i].Header
 		from := h.Addresses("From")
-		if len(from) == 0 { // then programs show who has sent it for them
+		if len(from) == 0 { // mail clients then show Sender
 			from = h.Addresses("Sender")
 		}
 		all = append(all, from...)
@@ -69,11 +70,11 @@ func (sc *messageScan) authors() (all []mimeparse.Address) {
 	return all
 }
 
-// maxAuthors is how many authors are looked for in lists. Who sees more reads none.
+// maxAuthors is the maximum number of authors matched against the lists. No reader would take in more.
 const maxAuthors = 20
 
-// listAuthors are the authors as lists know them. atBest is what they would be if DNS had answered, and said so. Of
-// a notification nobody lists the author: it answers mail of ours.
+// listAuthors returns the authors for a list query. possibleAuthors is the same list as if every failed DNS lookup
+// had authenticated its author. Both are empty for a DSN, which responds to the customer's own mail.
 func (sc *messageScan) listAuthors() (authors, possibleAuthors []lists.Author) {
 	if sc.client.From.IsNull() {
 		return nil, nil
@@ -97,8 +98,9 @@ func (sc *messageScan) listAuthors() (authors, possibleAuthors []lists.Author) {
 	return authors, possibleAuthors
 }
 
-// blockedVerdict is what becomes of mail from somebody who is blocked. A mailing list on which many write would
-// strike off who refuses what one of them has written; whoever is blocked as the sender says nothing by that.
+// blockedVerdict returns the verdict for a blocklisted message. A post to a discussion list is only tagged, because
+// the list would unsubscribe a recipient who rejects it. If the envelope itself is blocked, the message is rejected
+// regardless of its List-Post header.
 func (sc *messageScan) blockedVerdict(ctx context.Context, rcpt *recipient, verified []mail.Domain) policy.Verdict {
 	if post := sc.view.Header.Get("List-Post"); post == "" || strings.EqualFold(strings.TrimSpace(post), "NO") {
 		return policy.Reject
@@ -109,7 +111,7 @@ func (sc *messageScan) blockedVerdict(ctx context.Context, rcpt *recipient, veri
 	return policy.Tag
 }
 
-// claimsDomain reports whether a reader would take one of the authors for somebody at a domain.
+// claimsDomain reports whether any author appears to be in domain, by address or by display name.
 func claimsDomain(authors []mimeparse.Address, domain mail.Domain) bool {
 	display := string(domain)
 	if u, err := idna.Display.ToUnicode(display); err == nil {
@@ -120,8 +122,8 @@ func claimsDomain(authors []mimeparse.Address, domain mail.Domain) bool {
 	})
 }
 
-// hasAddressAt finds an address of a domain where a name should be: some programs show nothing
-// else.
+// hasAddressAt reports whether a display name contains an address in domain. Some mail clients show only the
+// display name.
 func hasAddressAt(name, domain string) bool {
 	name = strings.ToLower(name)
 	for {
@@ -129,7 +131,7 @@ func hasAddressAt(name, domain string) bool {
 		if !found {
 			return false
 		}
-		if end := strings.TrimLeft(rest, "."); end == "" || !isLabelByte(end[0]) { // else it is of another domain
+		if end := strings.TrimLeft(rest, "."); end == "" || !isLabelByte(end[0]) { // otherwise it is a longer, different domain
 			return true
 		}
 		name = rest

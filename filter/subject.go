@@ -7,10 +7,12 @@ import (
 	"strings"
 )
 
-// tagSubject is a message's header up to its subject, with words before that; skip is how many
-// bytes of the message it takes the place of. ok is false where that is longer than room. A second
-// subject would mark the message as well, but there are servers that refuse it then. Words that stand there
-// already, also behind Re:, are not put there again: people answer marked mail, and others mark it as we do.
+// tagSubject returns the message header up to the first Subject line, with tag inserted before the subject. head
+// replaces the first skip bytes of the message. Prepending a second Subject would be simpler, but some servers
+// reject such messages.
+//
+// ok is false if head would exceed limit, or if the subject already starts with the tag, possibly after "Re:". That
+// happens when users reply to tagged mail or another filter uses the same tag.
 func tagSubject(message io.Reader, tag string, limit int) (head string, skip int64, ok bool) {
 	r := bufio.NewReader(io.LimitReader(message, int64(max(0, limit-len("Subject: ")-len(tag)-1))))
 	var b strings.Builder
@@ -40,7 +42,7 @@ func tagSubject(message io.Reader, tag string, limit int) (head string, skip int
 	}
 }
 
-// replyPrefixes are what mail programs put before the subject of what they answer or pass on.
+// replyPrefixes matches the subject prefixes that mail clients add to replies and forwards.
 var replyPrefixes = regexp.MustCompile(`(?i)^((re|aw|antw|sv|fw|fwd|wg|tr|doorst)\s*:\s*)+`)
 
 func hasSubjectTag(subject, tag string) bool {

@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// What is written again must be what was there, but for the words; else a message would lose a
-// part of itself.
+// Apart from the tag, the rewritten header must equal the original, or part of the message would be lost.
 func FuzzTagSubject(f *testing.F) {
 	for _, s := range []string{"Subject: x\r\n\r\n", "A: b\r\n Subject: c\r\nsubject:x\r\n\r\ny", "\r\nSubject: x\r\n", "Subject", "Subject:\r\n\tx\r\n", "Subject     :\n", "A: b\r\n"} {
 		f.Add(s)
@@ -24,7 +23,7 @@ func FuzzTagSubject(f *testing.F) {
 			return
 		}
 		original := text[:skip]
-		begin := strings.LastIndexByte(original[:len(original)-1], '\n') + 1 // of the subject's line
+		begin := strings.LastIndexByte(original[:len(original)-1], '\n') + 1 // start of the Subject line
 		_, value, _ := strings.Cut(original[begin:], ":")
 		marked := original[:begin] + "Subject: " + tag
 		if !strings.HasPrefix(head, marked) || !strings.HasSuffix(head[len(marked):], value) {
@@ -33,7 +32,7 @@ func FuzzTagSubject(f *testing.F) {
 	})
 }
 
-// However many fields this server has put in front, the rest begins behind them.
+// For any number of fields, the prefix must end at a line boundary within the input.
 func FuzzHeaderPrefixLen(f *testing.F) {
 	f.Add("Received: x\r\n\ty\r\nA: b\r\n\r\n", 1)
 	f.Add("", 1)

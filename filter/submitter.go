@@ -49,8 +49,8 @@ func (sc *messageScan) isSentBy(ctx context.Context, domain mail.Domain) bool {
 	return owner == ownership.Own || slices.Contains(owned, domain)
 }
 
-// CheckForward applies a customer's spoofing check to a message that another customer's forward passes
-// to them. The outcome is zero if the message is not spoofed. Seen must have been called.
+// CheckForward applies a customer's spoofing check to a message that reaches them through another customer's
+// forward. The outcome is zero if the message is not spoofed. VerifyAndSeal must have been called.
 func (tx *Transaction) CheckForward(ctx context.Context, msg policy.Message, to mail.Address, d directory.Destination) (policy.Outcome, error) {
 	if !d.Account.Filtered {
 		return policy.Outcome{}, nil

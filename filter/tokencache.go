@@ -10,29 +10,30 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxTokenCacheBytes is the memory, in bytes, that copies of accounts' taught words may take together.
-// Those that are asked for go before those that were not for long. The provider's always stay.
+// maxTokenCacheBytes limits the total memory of the accounts' cached training tokens. The least recently used
+// accounts are evicted first. The provider's tokens are never evicted.
 const maxTokenCacheBytes = 64 << 20
 
-// tokenCache has copies of what accounts and the provider have taught the classifier.
+// tokenCache holds in-memory copies of the classifier training data of accounts and the provider.
 type tokenCache struct {
-	mu      sync.Mutex // guards books, order and of each book turn; nobody waits while it is held
+	mu      sync.Mutex // guards entries, clock, and each entry's bytes and lastUsed; never held while blocking
 	entries map[mail.Login]*tokenEntry
 	clock   uint64
 }
 
+// tokenEntry is the cached training data of one account or the provider.
 type tokenEntry struct {
-	mu       sync.RWMutex // guards words
+	mu       sync.RWMutex // guards tokens
 	tokens   learned.TokenCache
 	bytes    int
-	lastUsed uint64 // when it was last asked for
+	lastUsed uint64 // tokenCache.clock at the last use
 }
 
-// TokenCount is how many messages with a feature were taught as spam and as ham.
+// TokenCount is the number of spam and ham training messages that contained a feature.
 type TokenCount struct{ Spam, Ham uint32 }
 
-// TokenCounts says what an account (empty: the provider) has taught of some features, in their
-// order. nil: it has taught nothing.
+// TokenCounts returns an account's training counts for each feature, in order. An empty login selects the
+// provider's. The result is nil if there is no training data.
 func (rec *Recorder) TokenCounts(login mail.Login, features []uint64) ([]TokenCount, error) {
 	e, err := rec.loadTokens(login)
 	if e == nil || err != nil {
@@ -47,7 +48,8 @@ func (rec *Recorder) TokenCounts(login mail.Login, features []uint64) ([]TokenCo
 	return out, nil
 }
 
-// loadTokens is an account's, as new as the rows; nil: it has taught nothing.
+// loadTokens returns an account's cache entry, synchronized with the state store. It returns nil if there is no
+// training data.
 func (rec *Recorder) loadTokens(login mail.Login) (*tokenEntry, error) {
 	voc, err := rec.state.Vocabulary(login)
 	if err != nil || voc.Seq == 0 {
@@ -68,7 +70,7 @@ func (rec *Recorder) loadTokens(login mail.Login) (*tokenEntry, error) {
 	return e, err
 }
 
-// get gives the copy that is there, or an empty one.
+// get returns an account's entry, creating it if necessary, and marks it as recently used.
 func (c *tokenCache) get(login mail.Login) *tokenEntry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,8 +87,8 @@ func (c *tokenCache) get(login mail.Login) *tokenEntry {
 	return e
 }
 
-// resize makes room where there are too many copies. One that is still read stays whole for
-// whoever reads it.
+// resize records an entry's new size and evicts other entries if the cache is too large. An evicted entry remains
+// valid for its current readers.
 func (c *tokenCache) resize(login mail.Login, b *tokenEntry, bytes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,8 +114,8 @@ func (c *tokenCache) resize(login mail.Login, b *tokenEntry, bytes int) {
 	}
 }
 
-// Train lets all nodes know what somebody says of a message. They have learned it when it returns:
-// people do not say things twice.
+// Train replicates a training sample and waits until it is committed. Unlike other observations, a lost sample
+// would not be repeated.
 func (rec *Recorder) Train(ctx context.Context, sample learned.Sample) error {
 	return command.Do(ctx, rec.proposer, learned.Learn{Samples: []learned.Sample{sample}})
 }

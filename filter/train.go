@@ -11,13 +11,15 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// baseFeatureCount is how many marks every message has: those of its sender and subject, and one that
-// counts messages.
+// baseFeatureCount is the number of tokens that every message has: the sender token, the subject token and the
+// message counter.
 const baseFeatureCount = 3
 
-// Train lets the classifier of all nodes know what somebody says of a message. It counts once, as
-// what was said last. Whether there is such an account is its caller's to know. Invalid: there is
-// nothing to learn from it; NotFound: it was not taught what l takes back.
+// Train trains the classifier on all nodes with a message. Each message counts once, with its most recent label.
+// The caller must check that the account exists.
+//
+// Train fails with mail.Invalid if the message has no content to learn from, and with mail.NotFound if sample
+// undoes training that never took place.
 func (f *Filter) Train(ctx context.Context, sample policy.TrainRequest, msg policy.Message) error {
 	view, err := mimeparse.Summarize(msg.Open(), mimeparse.Primary)
 	if err != nil {

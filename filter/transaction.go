@@ -15,42 +15,42 @@ import (
 	"bsmtpd/mail/msgauth"
 )
 
-// Transaction is one message that somebody brings, from MAIL to its end.
+// Transaction holds the filter state of one SMTP transaction, from MAIL to the end of the data.
 type Transaction struct {
 	filter     *Filter
 	config     *parsedConfig
 	client     policy.Client
 	clientIP   netip.Addr
-	trusted    bool       // one of our own: see Config.Trusted
-	owner      mail.Login // the customer whose mail it is on its way to the world; empty: it comes from there
+	trusted    bool       // the client is in Config.TrustedNetworks
+	owner      mail.Login // the sending account for outbound mail; empty for inbound mail
 	spf        *msgauth.SPF
-	authResult *msgauth.Report // what was found in the message; nil: nobody has looked
+	authResult *msgauth.Report // nil until the message has been authenticated
 	rcpts      []recipient
-	dryRun     *dryRun // nil: this is real mail
+	dryRun     *dryRun // nil for real mail
 }
 
-// recipient is a recipient that may have the message.
+// recipient holds the filter state of one recipient of a Transaction.
 type recipient struct {
 	addr       mail.Address
 	domain     mail.Domain
 	account    *directory.Account
-	rules      *policy.Rules // nil: his account has no filter
-	changedAt  mail.Time     // his account or domain: since then his server may be another one
-	listExempt bool          // from the recipient list; see directory.Destination.Configured
-	noPush     bool          // his mail goes to no server of the customer: it is forwarded, or kept in the mailbox
+	rules      *policy.Rules // nil if filtering is disabled
+	changedAt  mail.Time     // last change of the account or domain, which may have changed the server
+	listExempt bool          // exempt from the recipient list; see directory.Destination.Configured
+	noPush     bool          // the mail is forwarded or kept in the mailbox, not pushed
 
-	allowlisted     bool // somebody wants mail from there, whoever else may block it
-	allowIfVerified bool // he would be allowed if it were proven that he is who he says; lists asks again
+	allowlisted     bool // an allowlist entry matches the sender
+	allowIfVerified bool // an allow entry applies if the sender is authenticated; checkLists decides
 }
 
-// Begin begins with a message.
+// Begin starts a transaction for a client's MAIL command.
 func (f *Filter) Begin(client policy.Client) *Transaction {
 	cfg, ip := f.config.Load(), client.Addr.Addr()
 	return &Transaction{filter: f, config: cfg, client: client, clientIP: ip, trusted: cfg.isTrusted(ip)}
 }
 
-// runCheck lets a stage speak. What it says ends real mail, and no trial. One that fails by a bug keeps
-// nobody out, for who comes again would meet the same.
+// runCheck runs an envelope check. In a dry run, a rejection is recorded instead of returned. A check that panics
+// counts as passed, because every retry would hit the same bug.
 func (tx *Transaction) runCheck(name string, check func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -64,7 +64,7 @@ func (tx *Transaction) runCheck(name string, check func() error) (err error) {
 	return check()
 }
 
-// reject counts a refusal under a word.
+// reject returns a rejection and, except in a dry run, counts it under the metric label reason.
 func (tx *Transaction) reject(reason string, r mail.Reply, detail string) error {
 	if tx.dryRun != nil {
 		return &policy.Rejection{Reply: r, Reason: reason, Detail: detail}
@@ -72,15 +72,15 @@ func (tx *Transaction) reject(reason string, r mail.Reply, detail string) error 
 	return tx.filter.reject(reason, r, detail)
 }
 
-// countRecipient counts a recipient that the client has named.
+// countRecipient counts a recipient for harvest detection, except in a dry run.
 func (tx *Transaction) countRecipient(rcpt *recipient, known bool) {
 	if tx.dryRun == nil {
 		tx.filter.recorder.CountRecipient(tx.clientIP, rcpt.account.Login, rcpt.domain, known)
 	}
 }
 
-// retainRecipients leaves out whom Recipient has let pass, and who does not get the message after all. The
-// others are in the order in which they were named.
+// retainRecipients drops the recipients that CheckRecipient accepted but that are not in to. to must be in RCPT
+// order.
 func (tx *Transaction) retainRecipients(to []mail.Address) error {
 	n := 0
 	for i := range tx.rcpts {
@@ -95,7 +95,7 @@ func (tx *Transaction) retainRecipients(to []mail.Address) error {
 	return nil
 }
 
-// NeedsScan reports whether somebody wants the message to be looked at.
+// NeedsScan reports whether any recipient has filtering enabled.
 func (tx *Transaction) NeedsScan() bool {
 	for i := range tx.rcpts {
 		if tx.rcpts[i].rules != nil {
@@ -105,12 +105,12 @@ func (tx *Transaction) NeedsScan() bool {
 	return false
 }
 
-// listQuery is what the lists are asked about the message.
+// listQuery returns the allowlist and blocklist query for the transaction's envelope.
 func (tx *Transaction) listQuery(domain mail.Domain, verified []mail.Domain) lists.Query {
 	return lists.Query{Client: tx.clientIP, Sender: tx.client.From, Domain: domain, AuthDomains: verified, Now: tx.filter.deps.Now()}
 }
 
-// queryLists asks the lists. Damaged rows are told of elsewhere; the others count.
+// queryLists runs a list query. It ignores damaged entries, which are reported elsewhere, and applies the rest.
 func (tx *Transaction) queryLists(ctx context.Context, login mail.Login, q lists.Query) (lists.Result, error) {
 	a, err := tx.filter.lists.Lookup(ctx, login, q)
 	if mail.KindOf(err) == mail.Broken {
@@ -119,7 +119,7 @@ func (tx *Transaction) queryLists(ctx context.Context, login mail.Login, q lists
 	return a, err
 }
 
-// checkSPF is what SPF says. It is asked once, by the first who wants to know.
+// checkSPF returns the SPF result, which it computes on first use.
 func (tx *Transaction) checkSPF(ctx context.Context) msgauth.SPF {
 	if tx.spf == nil {
 		spf := tx.config.auth.CheckSPF(ctx, tx.clientIP, tx.client.Helo, tx.client.From)
@@ -128,8 +128,8 @@ func (tx *Transaction) checkSPF(ctx context.Context) msgauth.SPF {
 	return *tx.spf
 }
 
-// spfDomains is the domain that has sent the message, as far as its envelope proves one. open is one
-// that it may yet prove: DNS has not answered.
+// spfDomains returns the envelope sender's domain in verified if SPF passed, or in tempFailed if a DNS lookup
+// failed.
 func (tx *Transaction) spfDomains(ctx context.Context) (verified, tempFailed []mail.Domain) {
 	switch spf := tx.checkSPF(ctx); {
 	case spf.FromHELO:
@@ -141,8 +141,8 @@ func (tx *Transaction) spfDomains(ctx context.Context) (verified, tempFailed []m
 	return nil, nil
 }
 
-// VerifyAndSeal says who has sent the message, and seals that. It is for those who pass it on, and looks only
-// if Message has not.
+// VerifyAndSeal returns the authentication result for a message that is being forwarded, with an ARC set if sealer
+// is not nil. It reuses the result from CheckMessage, if any.
 func (tx *Transaction) VerifyAndSeal(ctx context.Context, msg policy.Message, sealer *policy.Sealer) (policy.AuthResult, error) {
 	spf, m := tx.checkSPF(ctx), msgauth.Message{Open: msg.Open, PrependedHeaders: msg.OwnHeaders}
 	if tx.authResult == nil {
@@ -171,10 +171,10 @@ func (tx *Transaction) VerifyAndSeal(ctx context.Context, msg policy.Message, se
 	return out, nil
 }
 
-// reverseDNSTimeout is for the question what a client's address is called.
+// reverseDNSTimeout limits the lookups in reverseName.
 const reverseDNSTimeout = 3 * time.Second
 
-// reverseName is the client's reverse name, if that leads back to its address.
+// reverseName returns the client's forward-confirmed reverse DNS name, or "".
 func (tx *Transaction) reverseName(ctx context.Context) string {
 	if !tx.clientIP.IsValid() {
 		return ""
@@ -192,7 +192,7 @@ func (tx *Transaction) reverseName(ctx context.Context) string {
 	return strings.TrimSuffix(names[0], ".")
 }
 
-// blockReply refuses the message because somebody wants none from there.
+// blockReply returns the SMTP reply for mail that matches a blocklist entry.
 func blockReply(e *lists.Entry) mail.Reply {
 	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: fmt.Sprintf("mail is not accepted from %s", e.Pattern)}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// The machine's resolver may be slow, or far away, and engines wait for the name.
+// The system resolver may be slow or distant, and scanning waits for the lookup.
 func TestReverseNameUsesConfiguredResolver(t *testing.T) {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -31,7 +31,7 @@ func TestReverseNameUsesConfiguredResolver(t *testing.T) {
 	<-up
 	defer func() { s.Shutdown(); <-done }()
 
-	f, _ := newWarmFilter(t) // the machine's knows no names
+	f, _ := newWarmFilter(t) // its system resolver has no PTR records
 	cfg := f.config.Load().Config
 	cfg.Probe.Resolver = []string{c.LocalAddr().String()}
 	if err := f.SetConfig(cfg); err != nil {

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// nestedZIP returns a program inside as many archives as levels says.
+// nestedZIP returns an executable wrapped in the given number of ZIP archives.
 func nestedZIP(levels int) string {
 	name, content := "setup.exe", windowsExe
 	for range levels {

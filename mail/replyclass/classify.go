@@ -1,14 +1,14 @@
-// Package replyclass says what a refusal for good is about: one message, one recipient, or
-// everything that a server is sent.
+// Package replyclass classifies a permanent SMTP reply as concerning one message, one recipient, or all mail sent
+// to the server. Rejection.Classify returns that Class and a Decision to defer or bounce.
 //
-// Whoever sets up a mail server by halves answers 5xx to everything, and a provider who
-// believed that would return all that waits. So the words count as much as the code: see
-// patterns.go for what they tell, and testdata/replies.txt for what real servers say.
+// A half-configured mail server answers everything with 5xx, and trusting the code alone would bounce its whole
+// queue. The reply text therefore matters as much as the code. See patterns.go for the rules and
+// testdata/replies.txt for replies of real servers.
 package replyclass
 
 import "bsmtpd/mail"
 
-// Stage is how far a connection had come.
+// Stage is the point in an SMTP session at which a reply was received.
 type Stage uint8
 
 // The stages.
@@ -18,60 +18,61 @@ const (
 	StartTLS
 	Mail
 	Rcpt
-	Data      // before the text
-	EndOfData // after it
+	Data      // the DATA command
+	EndOfData // the end of the message data
 )
 
-// Class is what a refusal is about; numbers are stored, never change them.
+// Class is the cause of a rejection. The numeric values are stored and must not change.
 type Class uint8
 
-// What a refusal can be about. From Login on it is not the mail.
+// The rejection classes. AuthRequired and higher concern the server or the session, not a particular message.
 const (
 	Unknown   Class = 0
-	Message   Class = 1 // its size, content or sender
-	Recipient Class = 2 // there is none of that name, or his mailbox is full
+	Message   Class = 1 // the message's size, content or sender
+	Recipient Class = 2 // unknown user or full mailbox
 
-	AuthRequired Class = 10 // the server wants one from us
-	TLSRequired  Class = 11 // it wants TLS first
-	HeloName     Class = 12 // it does not like the name by which we greet
-	SourceIP     Class = 13 // it does not take mail from our address
-	RelayDenied  Class = 14 // it does not know the domain as one of its own
-	SenderAuth   Class = 15 // it holds us for a forger: SPF and DMARC know the sender's servers only
-	System       Class = 16 // it is out of order, full, or takes no mail at all
-	AllMail      Class = 17 // it takes nothing, and does not say why
+	AuthRequired Class = 10 // the server requires authentication
+	TLSRequired  Class = 11 // the server requires STARTTLS
+	HeloName     Class = 12 // the server rejects the HELO name
+	SourceIP     Class = 13 // the server rejects the source IP
+	RelayDenied  Class = 14 // the server does not consider the domain local
+	SenderAuth   Class = 15 // SPF or DMARC fails, because only the sender's own servers are authorized
+	System       Class = 16 // the server is broken, full, or accepts no mail at all
+	AllMail      Class = 17 // the server rejects everything without giving a reason
 )
 
 var classNames = map[Class]string{Unknown: "unclear", Message: "message", Recipient: "recipient", AuthRequired: "login", TLSRequired: "encryption", HeloName: "name",
 	SourceIP: "address", RelayDenied: "relay", SenderAuth: "forwarding", System: "system", AllMail: "everybody"}
 
-// String is the name in logs and JSON.
+// String returns the name used for the class in logs and JSON.
 func (c Class) String() string { return classNames[c] }
 
-// IsPerMessage reports a refusal of one message or recipient, which others may escape.
+// IsPerMessage reports whether the rejection concerns one message or recipient, so that other mail may still be
+// accepted.
 func (c Class) IsPerMessage() bool { return c == Message || c == Recipient }
 
-// Decision is what to do with the mail that was refused.
+// Decision is the action to take for rejected mail.
 type Decision uint8
 
 // The decisions.
 const (
-	Defer     Decision = iota // try again, like with a server that is down
-	Bounce                    // give it up and tell the sender
-	Undecided                 // in doubt: the server has taken nothing that speaks for it; the caller decides
+	Defer     Decision = iota // retry later, as if the server were down
+	Bounce                    // fail the mail and send a DSN
+	Undecided                 // the server has accepted nothing, so it may be misconfigured; the caller decides
 )
 
-// String is the decision's name in tables.
+// String returns the name used for the decision in test tables.
 func (d Decision) String() string { return [...]string{"keep", "return", "ask"}[d] }
 
-// Rejection is a permanent reply, with all that the verdict depends on.
+// Rejection is a permanent reply with the context needed to classify it.
 type Rejection struct {
 	Stage          Stage
 	Reply          mail.Reply
-	AcceptedOthers bool // the server has taken something of the same queue in this session
+	AcceptedOthers bool // the server has accepted other mail from the same queue in this session
 }
 
-// Classify says what a refusal is about, and what is to be done. Of a server that has taken
-// nothing even "no such user" is in doubt: the route may lead to a stranger.
+// Classify returns the cause of the rejection and the action to take. If the server has accepted nothing, even "no
+// such user" is Undecided, because the route may point to the wrong host.
 func (r Rejection) Classify() (Class, Decision) {
 	class := r.class()
 	switch {
@@ -90,7 +91,7 @@ func (r Rejection) Classify() (Class, Decision) {
 	return class, Defer
 }
 
-// class reads the words first, then the codes.
+// class returns the class of the first matching pattern, and falls back on the reply code.
 func (r Rejection) class() Class {
 	text := normalize(r.Reply)
 	for i := range patterns {

@@ -15,7 +15,7 @@ var replies string
 
 var stageNames = []string{"connect", "hello", "starttls", "mail", "rcpt", "data", "final"}
 
-// replyCase is one reply of the table.
+// replyCase is one line of testdata/replies.txt.
 type replyCase struct {
 	rejection Rejection
 	class     string
@@ -44,7 +44,7 @@ func loadCases(t testing.TB) (out []replyCase) {
 	return out
 }
 
-// parseReply reads one as delivery does: the enhanced code stands apart where it fits.
+// parseReply parses a reply as delivery does, splitting off the enhanced status code if mail.Status can hold it.
 func parseReply(t testing.TB, text string) mail.Reply {
 	code, err := strconv.Atoi(text[:3])
 	if err != nil {
@@ -62,8 +62,8 @@ func TestClassifyRealReplies(t *testing.T) {
 	}
 }
 
-// What is about us stays about us however much the server took before, and what it says of
-// a message is believed at last when it took another one a moment ago.
+// A server-wide rejection is deferred even after the server has accepted other mail. Any other rejection is then
+// trusted and bounces.
 func TestClassifyAfterAcceptedMail(t *testing.T) {
 	for _, tc := range loadCases(t) {
 		tc.rejection.AcceptedOthers = true
@@ -88,7 +88,7 @@ func FuzzReply(f *testing.F) {
 		if class.String() == "" || r.Stage < Mail && d != Defer {
 			t.Fatalf("%q at %s: %d, %s", text, stageNames[r.Stage], class, d)
 		}
-		// An address tells nothing.
+		// An address in the text must not affect the class.
 		r.Reply.Text += " <relay.spf@virus.example>:"
 		if a, _ := r.Classify(); a != class {
 			t.Fatalf("%q is about %s, with an address behind it about %s", text, class, a)

@@ -8,24 +8,25 @@ import (
 	"bsmtpd/mail"
 )
 
-// pattern tells what a reply is about when it has one of the codes or one of the words. To
-// add one, put the reply into testdata/replies.txt first and see what it is taken for.
+// pattern assigns a class to replies that have one of its codes or phrases. Before adding a pattern, add the reply
+// to testdata/replies.txt and check how it is currently classified.
 type pattern struct {
 	class  Class
-	stages []Stage // nil: any
+	stages []Stage // nil matches any stage
 	codes  []int
-	// phrases are small letters and digits with one space between them. Each is found where
-	// a word begins ("relay" in "relaying"), enhanced codes only as a whole.
+	// phrases are in the form that normalize produces: lower-case words separated by single spaces. A phrase
+	// matches at the start of a word ("relay" matches "relaying"), but an enhanced status code must match
+	// completely.
 	phrases []string
 }
 
-// recipientStages are the stages in which a recipient has been named.
+// recipientStages are the stages from RCPT on, in which a reply can concern a recipient.
 var recipientStages = []Stage{Rcpt, Data, EndOfData}
 
-// patterns are looked at in order: what is about one mailbox or message although it sounds
-// like us comes first, then what is about us, then the rest.
+// patterns are tried in order. First come replies that sound server-wide but concern one mailbox or message, then
+// server-wide rejections, then the rest.
 var patterns = []pattern{
-	// Postfix as a gateway; groups and mailboxes that take mail of their own people only.
+	// Postfix acting as a gateway, and groups or mailboxes that accept only internal senders.
 	{class: Recipient, stages: recipientStages, phrases: []string{"unknown in relay recipient table", "resolver.rst", "not listed in domino", "not listed in public", "5.7.124", "5.7.133", "5.7.134", "5.7.135", "5.7.136"}},
 
 	{class: TLSRequired, codes: []int{523, 538}, phrases: []string{"starttls", "session encryption", "encryption required", "encryption needed",
@@ -83,8 +84,8 @@ func (p *pattern) matches(stage Stage, code int, text string) bool {
 	return false
 }
 
-// normalize is a reply's enhanced code and its words in small letters, each between spaces.
-// Addresses are left out: what is called relay@ or spf.example tells nothing.
+// normalize returns a reply's enhanced status code and lower-cased words, each surrounded by spaces. Email
+// addresses are omitted, so that one such as relay@spf.example matches no pattern.
 func normalize(r mail.Reply) string {
 	var b strings.Builder
 	b.WriteByte(' ')
@@ -103,8 +104,8 @@ func normalize(r mail.Reply) string {
 	return b.String()
 }
 
-// writeNormalized writes letters and digits. A dot between two of them stays: it makes an
-// enhanced code, which mail.Status does not hold where a part is above 255.
+// writeNormalized writes each run of letters and digits in word, followed by a space. A dot within a run is kept.
+// This preserves enhanced status codes with a component above 255, which mail.Status cannot hold.
 func writeNormalized(b *strings.Builder, word string) {
 	runes := []rune(word)
 	inWord := false

@@ -7,16 +7,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// unknownUserPhrases is how servers say that there is nobody of a name, in the form of plain. A word that is
-// also said for other reasons, such as "mailbox unavailable" or "access denied", must not stand here.
+// unknownUserPhrases are the normalized phrases that mean "no such user". Do not add phrases that are also used for
+// other causes, such as "mailbox unavailable" or "access denied".
 var unknownUserPhrases = []string{"user unknown", "unknown user", "unknown recipient", "recipient unknown", "unknown mailbox", "unknown address", "address unknown", "unknown local part",
 	"no such user", "no such recipient", "no such mailbox", "no such address", "no such person", "no such account", "no mailbox here by that name",
 	"user not found", "recipient not found", "recipientnotfound", "mailbox not found", "address not found", "user doesn t exist", "user does not exist",
 	"mailbox does not exist", "mailbox doesn t exist", "recipient does not exist", "address does not exist", "account does not exist", "account that you tried to reach does not exist",
 	"not listed in domino directory", "not in my validrcptto list", "unrouteable address", "unroutable address", "user unbekannt", "onbekende gebruiker", "gebruiker onbekend"}
 
-// IsUnknownUser reports whether a reply to RCPT says that there is nobody of that name, and nothing
-// else: not that his mailbox is full, nor that he takes mail of some people only.
+// IsUnknownUser reports whether a reply to RCPT unambiguously means "no such user". It is false if the mailbox is
+// full or accepts only certain senders.
 func IsUnknownUser(r mail.Reply) bool {
 	if !r.Permanent() || IsMailboxError(r) {
 		return false
@@ -33,11 +33,11 @@ func IsUnknownUser(r mail.Reply) bool {
 	return slices.ContainsFunc(unknownUserPhrases, func(phrase string) bool { return strings.Contains(text, " "+phrase) })
 }
 
-// IsMailboxError reports what is said of somebody who is known: his mailbox is full, or closed.
+// IsMailboxError reports whether a reply means that an existing mailbox is full or disabled.
 func IsMailboxError(r mail.Reply) bool { return r.Code == 552 || r.Status[1] == 2 }
 
-// RefineClass is what there is to mend at a server that takes nothing. One that does not know anybody says so, though what
-// is kept of it has no name for that.
+// RefineClass returns the class that best describes what to fix on a server that rejects all mail. A server that
+// rejects every recipient as unknown is stored as AllMail, and is reported as Recipient.
 func RefineClass(class Class, r mail.Reply) Class {
 	if class == AllMail && IsUnknownUser(r) {
 		return Recipient
@@ -45,8 +45,8 @@ func RefineClass(class Class, r mail.Reply) Class {
 	return class
 }
 
-// IsPerRecipient reports whether a server that has the whole message refuses it for one of its recipients, so that
-// the others may get it without him. What it says of the sender or the content is the same for all.
+// IsPerRecipient reports whether an end-of-data rejection concerns one of the recipients, so that the others may
+// succeed separately. A rejection of the sender or the content applies to all recipients.
 func IsPerRecipient(r mail.Reply) bool {
 	if !r.Permanent() || r.Status[1] == 6 || r.Status[1] == 7 || (Rejection{Stage: EndOfData, Reply: r}).class() != Recipient {
 		return false
@@ -55,12 +55,12 @@ func IsPerRecipient(r mail.Reply) bool {
 	return !slices.ContainsFunc(messageWidePhrases, func(phrase string) bool { return strings.Contains(text, " "+phrase) })
 }
 
-// messageWidePhrases are words about a sender or a text. A server that has looked for the sender's mailbox says
-// that there is no such user, too.
+// messageWidePhrases mark a reply as concerning the sender or the content. They are needed because a failed sender
+// verification is also reported as "no such user".
 var messageWidePhrases = []string{"sender", "verif", "callout", "callback", "mail from", "from address", "from header", "return path", "reverse path", "envelope from", "reply to",
 	"content", "spam", "virus", "header", "message size", "too large", "too big", "5.1.7 ", "5.1.8 ", "5.2.3 ", "5.3.4 "}
 
-// Is8BitRejection reports a server that refuses a message for its 8-bit text alone.
+// Is8BitRejection reports whether a reply permanently rejects a message for its 8-bit content.
 func Is8BitRejection(r mail.Reply) bool {
 	text := normalize(r)
 	return r.Permanent() && slices.ContainsFunc([]string{"8bit", "8 bit", "eight bit", "7bit", "7 bit", "5.6.1 ", "5.6.3 "}, func(phrase string) bool { return strings.Contains(text, " "+phrase) })

@@ -9,7 +9,7 @@ import (
 //go:embed testdata/users.txt
 var userReplies string
 
-// The first column says whether the reply means "no such user", and nothing else.
+// The first column of testdata/users.txt says whether the reply unambiguously means "no such user".
 func TestIsUnknownUser(t *testing.T) {
 	seen := map[bool]int{}
 	for line := range strings.Lines(userReplies) {
@@ -28,7 +28,7 @@ func TestIsUnknownUser(t *testing.T) {
 	}
 }
 
-// What is about us or the message never marks an address.
+// A server-wide or message-wide rejection never marks an address as unknown.
 func TestUnknownUserImpliesRecipientClass(t *testing.T) {
 	for _, l := range loadCases(t) {
 		if class, _ := l.rejection.Classify(); IsUnknownUser(l.rejection.Reply) && class != Recipient && l.rejection.Stage == Rcpt {

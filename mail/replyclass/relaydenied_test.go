@@ -2,7 +2,7 @@ package replyclass
 
 import "testing"
 
-// Postfix refuses mail for other people's domains with 454 as it comes, which sounds like "come again".
+// By default, Postfix denies relaying with the temporary code 454.
 func TestRelayDeniedIsDetectedWithAnyCode(t *testing.T) {
 	for text, want := range map[string]bool{
 		"454 4.7.1 <info@jansen.example>: Relay access denied":                                               true,

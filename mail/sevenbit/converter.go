@@ -7,7 +7,7 @@ import (
 	"mime/quotedprintable"
 )
 
-// converter gives a message as its plan says.
+// converter is a reader that converts a message according to its Plan.
 type converter struct {
 	*walker
 	plan *Plan
@@ -16,10 +16,10 @@ type converter struct {
 
 	folder headerFolder
 
-	wroteEncoding bool    // the header has said how the part is encoded
-	enc           encoder // of the part; nil: none of its content has come
-	eol           []byte  // a line end that belongs to the next boundary, if one follows (RFC 2046 section 5.1.1)
-	eolBuf        [2]byte // what eol holds
+	wroteEncoding bool    // Content-Transfer-Encoding has been written for this part
+	enc           encoder // encoder for the current part; nil until its content starts
+	eol           []byte  // pending line ending, which belongs to the boundary if one follows (RFC 2046 section 5.1.1)
+	eolBuf        [2]byte // storage for eol
 }
 
 func (c *converter) Read(p []byte) (int, error) {
@@ -59,7 +59,7 @@ func (c *converter) step() error {
 	return nil
 }
 
-// partAction is what is done with the part that the last event belongs to.
+// partAction returns the planned action for the current part.
 func (c *converter) partAction() action {
 	if c.part < len(c.plan.parts) {
 		return c.plan.parts[c.part]
@@ -67,7 +67,7 @@ func (c *converter) partAction() action {
 	return unchanged
 }
 
-// transferEncoding is the Content-Transfer-Encoding that a part gets; "": it keeps its own.
+// transferEncoding returns the part's new Content-Transfer-Encoding, or "" if it is unchanged.
 func (a action) transferEncoding() string {
 	switch a & actionMask {
 	case relabel:
@@ -101,7 +101,7 @@ func (c *converter) writeField(e event) {
 	c.wroteEncoding = true
 }
 
-// finishHeader adds what the header lacks.
+// finishHeader adds the MIME headers that the converted part needs and lacks.
 func (c *converter) finishHeader() {
 	act := c.partAction()
 	if act&addMIMEVersion != 0 {
@@ -123,7 +123,7 @@ func (c *converter) flushEOL() {
 	}
 }
 
-// finishPart ends the content of a part; last: the message ends, and no boundary follows.
+// finishPart ends the content of a part. last is true at the end of the message, where no boundary follows.
 func (c *converter) finishPart(last bool) {
 	if last {
 		c.flushEOL()
@@ -150,7 +150,7 @@ func (c *converter) encoder() encoder {
 		return passthrough{&c.out, replace}
 	}
 	switch {
-	case c.kind != kindLeaf: // before the first and after the last part, where nobody looks
+	case c.kind != kindLeaf: // preamble or epilogue, which is not displayed
 		c.enc = &lineWrapper{passthrough: newPassthrough(func(byte) string { return "?" })}
 	case act == encodeQP:
 		c.enc = &qpEncoder{&c.out, quotedprintable.NewWriter(&c.out)}
@@ -170,15 +170,15 @@ const hexDigits = "0123456789ABCDEF"
 
 // encoder writes the content of one part.
 type encoder interface {
-	write(text []byte) // without line ends
+	write(text []byte) // text contains no line endings
 	newline(eol []byte)
 	finish()
 }
 
-// passthrough writes everything as it is, but for octets above 127.
+// passthrough is an encoder that copies content, optionally replacing octets above 127.
 type passthrough struct {
 	out         *bytes.Buffer
-	replace8Bit func(byte) string // nil: these, too
+	replace8Bit func(byte) string // nil to copy 8-bit octets unchanged
 }
 
 func (p *passthrough) write(text []byte) {
@@ -198,14 +198,14 @@ func (p *passthrough) write(text []byte) {
 func (p *passthrough) newline(eol []byte) { p.out.Write(eol) }
 func (p *passthrough) finish()            {}
 
-// qpEncoder writes quoted-printable, each line by itself.
+// qpEncoder writes quoted-printable, encoding each line separately.
 type qpEncoder struct {
 	out  *bytes.Buffer
 	line *quotedprintable.Writer
 }
 
 func (q *qpEncoder) write(text []byte) {
-	q.line.Binary = true // a single CR or LF is text, too
+	q.line.Binary = true // encode a bare CR or LF as content
 	q.line.Write(text)
 }
 
@@ -230,7 +230,7 @@ func newBase64Encoder(out *bytes.Buffer) *base64Encoder {
 	return b
 }
 
-// Write takes what is encoded.
+// Write receives the base64 output and breaks it into lines.
 func (b *base64Encoder) Write(p []byte) (int, error) {
 	n := len(p)
 	for len(p) > 0 {
@@ -250,5 +250,5 @@ func (b *base64Encoder) write(text []byte)  { b.encoder.Write(text) }
 func (b *base64Encoder) newline(eol []byte) { b.encoder.Write(eol) }
 func (b *base64Encoder) finish()            { b.encoder.Close() }
 
-// keepsSignedPart reports a part whose octets are signed, and stay.
+// keepsSignedPart reports whether the current part is signed and must keep its 8-bit octets.
 func (c *converter) keepsSignedPart() bool { return c.signed && !c.plan.convertSigned }

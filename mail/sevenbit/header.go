@@ -12,9 +12,9 @@ func hasFieldName(f []byte, name string) bool {
 	return i >= 0 && strings.EqualFold(string(bytes.TrimRight(f[:i], " \t")), name)
 }
 
-// encodeField is a field with encoded words (RFC 2047) for what is 8-bit in it. Where
-// there can be none, as in an address itself, it stays as it is: servers that offer no
-// 8BITMIME take such a header all the same.
+// encodeField returns a header field with its 8-bit text converted to encoded words (RFC 2047). Where encoded words
+// are not allowed, as in an address, the text is unchanged. Servers without 8BITMIME accept such headers in
+// practice.
 func encodeField(e event) []byte {
 	if e.partial || isASCII(e.data) {
 		return e.data
@@ -37,13 +37,13 @@ func encodeField(e event) []byte {
 	return []byte(name + ":" + out)
 }
 
-// fieldStyle tells where encoded words may stand in a field (RFC 2047 section 5).
+// fieldStyle specifies where a header field may contain encoded words (RFC 2047 section 5).
 type fieldStyle byte
 
 const (
 	styleText       fieldStyle = iota // anywhere
-	styleAddresses                    // for names and comments
-	styleParameters                   // in quotes: not allowed, and what Outlook and Gmail write and read
+	styleAddresses                    // in display names and comments
+	styleParameters                   // in quoted values: nonstandard, but Outlook and Gmail write and accept it
 	styleVerbatim                     // nowhere
 )
 
@@ -60,8 +60,8 @@ func styleOf(name string) fieldStyle {
 	return styleText
 }
 
-// encodeText encodes from the first to the last word that is 8-bit: white space between
-// two encoded words is not shown, so what stands between them is encoded with them.
+// encodeText encodes everything from the first to the last 8-bit word. The text between them is included because
+// decoders drop white space between encoded words.
 func encodeText(s string) string {
 	first := strings.IndexFunc(s, isNonASCII)
 	if first < 0 {
@@ -78,8 +78,8 @@ func encodeText(s string) string {
 
 func isNonASCII(r rune) bool { return r >= 0x80 }
 
-// encodePhrases encodes names: words and quoted strings that stand together. Comments
-// are encoded by themselves; what has an @ is an address.
+// encodePhrases encodes the display names in an address list, each a run of words and quoted strings. Comments are
+// encoded separately. A phrase with an @ is an address and is left unchanged.
 func encodePhrases(s string) string {
 	var b strings.Builder
 	for len(s) > 0 {
@@ -116,7 +116,7 @@ func encodePhrases(s string) string {
 	return b.String()
 }
 
-// indexUnquoted is where the first of stops stands in s that is not quoted.
+// indexUnquoted returns the index of the first unquoted character of delims in s, or len(s).
 func indexUnquoted(s, delims string) int {
 	quoted := false
 	for i := 0; i < len(s); i++ {
@@ -132,7 +132,7 @@ func indexUnquoted(s, delims string) int {
 	return len(s)
 }
 
-// encodeParameters encodes the values of parameters, each as a whole.
+// encodeParameters encodes each parameter value that contains 8-bit text as a whole.
 func encodeParameters(s string) string {
 	var b strings.Builder
 	for len(s) > 0 {
@@ -149,7 +149,7 @@ func encodeParameters(s string) string {
 	return b.String()
 }
 
-// unquote takes quotes and backslashes off a phrase.
+// unquote removes quotes and backslash escapes from a phrase.
 func unquote(s string) string {
 	if !strings.Contains(s, `"`) {
 		return s
@@ -168,12 +168,12 @@ func unquote(s string) string {
 
 func unfold(s string) string { return strings.NewReplacer("\r", "", "\n", "").Replace(s) }
 
-// maxWordOctets is how much of a text in one-octet characters fits into an encoded word of
-// 75 characters, all of them quoted.
+// maxWordOctets is the number of single-byte characters that fit in a 75-character encoded word even if all are
+// escaped.
 const maxWordOctets = 18
 
-// encodeWords are encoded words, one in a line. Text that is no UTF-8 is taken for what western
-// mail without a name for its characters has always been.
+// encodeWords converts s to encoded words, one per line. Text that is not UTF-8 is labeled windows-1252, the
+// traditional charset of unlabeled Western mail.
 func encodeWords(s string) string {
 	if utf8.ValidString(s) {
 		return strings.ReplaceAll(mime.QEncoding.Encode("utf-8", s), "?= =?", "?=\r\n =?")

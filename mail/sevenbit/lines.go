@@ -8,11 +8,11 @@ import (
 
 const (
 	maxLine = 998 // octets without the CRLF (RFC 5321 section 4.5.3.1.6)
-	foldAt  = 900 // where a line that is too long is broken, or at the next blank
-	breakAt = 980 // where it is broken, blank or not
+	foldAt  = 900 // a long line is broken at the first suitable place from this column
+	breakAt = 980 // a header line is broken here even without a suitable place
 )
 
-// HasLongLine reads a message through and reports a line that SMTP does not have.
+// HasLongLine reports whether the message in r has a line longer than SMTP allows.
 func HasLongLine(r io.Reader) (bool, error) {
 	var l lineChecker
 	_, err := io.Copy(&l, r)
@@ -32,7 +32,7 @@ func (l *lineChecker) Write(p []byte) (int, error) {
 	for {
 		i := bytes.IndexByte(p, '\n')
 		if i < 0 {
-			if l.column += len(p); l.column > maxLine+1 { // the last may be a CR
+			if l.column += len(p); l.column > maxLine+1 { // the last byte may be the CR of a CRLF
 				return 0, errLineTooLong
 			}
 			return n, nil
@@ -49,9 +49,8 @@ func hasLongLine(field []byte) bool {
 	return err != nil
 }
 
-// headerFolder writes a header with lines that are short enough. A field is broken before a
-// blank, which changes nothing (RFC 5322 section 2.2.3); where there is none, one comes in,
-// behind a comma or the like if possible.
+// headerFolder folds long header lines. It breaks before white space, which preserves the value (RFC 5322 section
+// 2.2.3). Where there is none, it inserts a space, preferably after a comma, semicolon or colon.
 type headerFolder struct {
 	out    *bytes.Buffer
 	column int
@@ -68,7 +67,7 @@ func (f *headerFolder) write(p []byte) {
 			f.out.WriteString("\r\n")
 			f.column = 0
 		case f.column >= foldAt && bytes.IndexByte([]byte(",;:"), f.last) >= 0,
-			f.column >= breakAt && b&0xc0 != 0x80: // not within a character
+			f.column >= breakAt && b&0xc0 != 0x80: // not inside a UTF-8 sequence
 			f.out.WriteString("\r\n ")
 			f.column = 1
 		}
@@ -78,13 +77,12 @@ func (f *headerFolder) write(p []byte) {
 	}
 }
 
-// lineWrapper writes content that is encoded already, and breaks lines where its encoding lets
-// one do so.
+// lineWrapper copies already encoded content and breaks long lines where the encoding allows it.
 type lineWrapper struct {
 	passthrough
-	softBreak  string // says that a line goes on: "=" in quoted-printable
+	softBreak  string // written before an inserted break: "=" in quoted-printable
 	column     int
-	escapeLeft int // octets of an escape that are still to come
+	escapeLeft int // remaining octets of the current =XX escape
 }
 
 func (w *lineWrapper) write(text []byte) {

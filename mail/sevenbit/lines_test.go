@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// What is encoded already, in lines that are too long, is broken where the encoding lets
-// one do so; a header is folded.
+// Long lines of already encoded content are broken where the encoding allows it, and long headers are folded.
 func TestLongLinesAreBrokenWhereItDoesNotHurt(t *testing.T) {
 	text := strings.Repeat("a café = b ", 400)
 	var qp strings.Builder

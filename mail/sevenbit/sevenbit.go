@@ -1,15 +1,13 @@
-// Package sevenbit writes a message again as 7-bit text, for a server that takes
-// nothing else (RFC 6152 section 3): 8-bit parts become quoted-printable or base64,
-// wherever they stand, and 8-bit header fields encoded words. Whoever decodes the
-// result reads the same octets. Parts with lines that are longer than SMTP has them are
-// encoded for every server, for what becomes of such lines is anybody's guess.
+// Package sevenbit converts a message to 7-bit for a server without 8BITMIME (RFC 6152 section 3). At any nesting
+// level, 8-bit parts become quoted-printable or base64, and 8-bit headers become encoded words. The decoded content
+// is unchanged. Parts with lines longer than SMTP allows are encoded for every server, because servers handle such
+// lines unpredictably.
 //
-// What is signed by S/MIME or PGP stays 8-bit text, or nobody could verify it. Only lines that are too long are
-// broken there, too: no server has to take them, and a reader is better off with the text than with the signature.
+// Parts signed with S/MIME or PGP stay 8-bit, so that the signature remains valid. Overlong lines are broken even
+// there: no server has to accept them, and delivery matters more than the signature.
 //
-// A message is read as a stream, line by line, several times: Look finds out what each
-// part needs, Reader writes it. Neither holds more than a line or a header field, and
-// a few octets for each part.
+// The message is streamed several times. NewPlan determines what each part needs and returns a Plan, and
+// Plan.Reader produces the output. Neither holds more than one line or header field, plus a few bytes per part.
 package sevenbit
 
 import (
@@ -19,55 +17,55 @@ import (
 	"slices"
 )
 
-// Limits of what is converted. Mail that people send stays far below them.
+// Conversion limits. Normal mail stays far below them.
 const (
 	maxParts       = 10_000
-	maxDepth       = 100 // multiparts and messages within each other
+	maxDepth       = 100 // nesting levels
 	maxField       = 64 << 10
-	lineBufferSize = 64 << 10 // longer lines come in pieces
+	lineBufferSize = 64 << 10 // longer lines are processed in pieces
 )
 
-// ErrTooManyParts is the answer for a message with more parts than are converted.
+// ErrTooManyParts is returned for a message with too many parts or nesting levels to convert.
 var ErrTooManyParts = fmt.Errorf("the message has more than %d MIME parts or more than %d nesting levels", maxParts, maxDepth)
 
-// action is what is done with a part.
+// action is the conversion applied to a part.
 type action byte
 
 const (
-	unchanged      action   = iota
-	relabel                 // it says 8bit or binary and is 7-bit, or holds what is converted
-	encodeQP                // to quoted-printable
-	encodeBase64            // to base64
-	repairQP                // it says quoted-printable, with 8-bit octets in it: these are quoted, too
-	repairBase64            // it says base64, with 8-bit octets in it: nobody decodes these
-	addCharset     = 1 << 6 // and is given a charset: it has no Content-Type and is UTF-8
-	addMIMEVersion = 1 << 7 // and is given a MIME-Version
+	unchanged action = iota
+	relabel          // labeled 8bit or binary, but 7-bit already or once its subparts are converted
+	encodeQP
+	encodeBase64
+	repairQP                // quoted-printable with raw 8-bit octets, which are escaped
+	repairBase64            // base64 with 8-bit octets, which decoders ignore and which are dropped
+	addCharset     = 1 << 6 // flag: add a Content-Type to UTF-8 text that has none
+	addMIMEVersion = 1 << 7 // flag: add MIME-Version
 	actionMask     = addCharset - 1
 )
 
-// Plan says how a message becomes 7-bit text, or one without long lines.
+// Plan describes how to convert one message to 7-bit, or only to remove its long lines.
 type Plan struct {
 	parts     []action
 	size      int64
-	allow8Bit bool // the server takes 8-bit text
-	fold      bool // a line of a header, or of what nobody reads, is too long
+	allow8Bit bool // the server accepts 8-bit data
+	fold      bool // a header, preamble or epilogue has an overlong line
 
-	convertSigned bool // signatures, too
+	convertSigned bool // convert signed parts too
 }
 
-// Size is the number of octets that Reader gives.
+// Size returns the size of the converted message in octets.
 func (p *Plan) Size() int64 { return p.size }
 
-// NewPlan reads a message through; open gives it from its beginning, each time the same.
-// A nil plan says that it is 7-bit text already, and has no long lines.
+// NewPlan analyzes a message for conversion to 7-bit. Each call of open must return the same message from its
+// start. The Plan is nil if the message is already 7-bit and has no long lines.
 func NewPlan(open func() (io.ReadCloser, error)) (*Plan, error) { return newPlan(open, Plan{}) }
 
-// NewForcedPlan is Look for a server that has refused 8-bit text: what is signed gets another form, too.
+// NewForcedPlan is like NewPlan, but also converts signed parts. It is for a server that has rejected 8-bit data.
 func NewForcedPlan(open func() (io.ReadCloser, error)) (*Plan, error) {
 	return newPlan(open, Plan{convertSigned: true})
 }
 
-// NewLongLinePlan is Look for a server that takes 8-bit text.
+// NewLongLinePlan is like NewPlan, but only removes long lines. It is for a server that accepts 8-bit data.
 func NewLongLinePlan(open func() (io.ReadCloser, error)) (*Plan, error) {
 	return newPlan(open, Plan{allow8Bit: true})
 }
@@ -90,12 +88,12 @@ func newPlan(open func() (io.ReadCloser, error), opts Plan) (*Plan, error) {
 	return p, err
 }
 
-// Reader gives the message r, which Look has read, as 7-bit text.
+// Reader returns the converted form of r, which must be the message from which p was made.
 func (p *Plan) Reader(r io.Reader) io.Reader {
 	return &converter{walker: newWalker(r), plan: p}
 }
 
-// analyze finds out what each part needs.
+// analyze chooses the action for each part. It returns nil if no conversion is needed.
 func analyze(r io.Reader, opts Plan) (*Plan, error) {
 	w := newWalker(r)
 	var parts []partStats
@@ -143,5 +141,5 @@ func analyze(r io.Reader, opts Plan) (*Plan, error) {
 	return p, nil
 }
 
-// IsTooManyParts reports that a message has too many parts to be converted.
+// IsTooManyParts reports whether err is or wraps ErrTooManyParts.
 func IsTooManyParts(err error) bool { return errors.Is(err, ErrTooManyParts) }

@@ -17,10 +17,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-// convert is a message as a 7-bit server gets it.
+// convert returns msg as converted for a 7-bit server.
 func convert(t interface{ Fatal(...any) }, msg string) string { return convertWith(t, msg, NewPlan) }
 
-// convertWith is a message as a server gets it for which look has looked at it.
+// convertWith returns msg as converted by the Plan that planner makes.
 func convertWith(t interface{ Fatal(...any) }, msg string, planner func(func() (io.ReadCloser, error)) (*Plan, error)) string {
 	p, err := planner(func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(msg)), nil })
 	if err != nil {
@@ -183,10 +183,10 @@ caf=C3=A9 =C3=A9
 	}
 }
 
-// part is a message or a part of one, made at random.
+// part is a randomly generated message or MIME part.
 type part struct {
 	header []string
-	body   string // of a leaf
+	body   string // leaf parts only
 	parts  []part
 }
 
@@ -227,7 +227,7 @@ func (p *part) write(b *strings.Builder, n *int) {
 	b.WriteString("--" + delimiter + "--\r\n")
 }
 
-// decodeLeaves are the decoded contents, as Go's own library finds them.
+// decodeLeaves returns the content of each leaf part, as decoded by the standard library.
 func decodeLeaves(t *rapid.T, contentType, encoding string, r io.Reader) (out []string) {
 	if kind, params, _ := mime.ParseMediaType(contentType); strings.HasPrefix(kind, "multipart/") {
 		m := multipart.NewReader(r, params["boundary"])
@@ -263,8 +263,7 @@ func decodeMessage(t *rapid.T, msg string) []string {
 	return decodeLeaves(t, m.Header.Get("Content-Type"), m.Header.Get("Content-Transfer-Encoding"), m.Body)
 }
 
-// Whoever decodes the converted message has the same parts, to the octet; all of it is
-// 7-bit text in lines that every server takes.
+// The converted message is 7-bit, has no long lines, and decodes to exactly the same parts.
 func TestEveryPartSaysTheSame(t *testing.T) {
 	tier.NoRace(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -298,14 +297,14 @@ func assertSameParts(t *rapid.T, in, out string) {
 		t.Fatalf("%d parts became %d:\n%q\n%q", len(before), len(after), in, out)
 	}
 	for i := range before {
-		// The end of the last line is added on the way if it lacks one.
+		// A missing final line ending is added in transit, so ignore that difference.
 		if a := after[i]; before[i] != a && before[i]+"\r\n" != a && before[i] != a+"\r\n" {
 			t.Fatalf("part %d was %q and is %q", i, before[i], a)
 		}
 	}
 }
 
-// Who has signed the 8-bit form must be believed by the reader, though a server on the way offers none.
+// A signature over 8-bit content must remain valid even if a server does not offer 8BITMIME.
 func TestWhatIsSignedStaysAsItIs(t *testing.T) {
 	signed := crlf(`
 Content-Type: multipart/signed; protocol="application/pkcs7-signature"; boundary=s
@@ -333,7 +332,7 @@ MIIB
 	if got := convert(t, head+signed); got != head+signed {
 		t.Errorf("it became\n%s", got)
 	}
-	// A mailing list has put its own words around it.
+	// A mailing list has wrapped the signed message and added a footer.
 	got := convert(t, head+crlf(`
 Content-Type: multipart/mixed; boundary=list
 
@@ -355,7 +354,7 @@ the café list
 	}
 }
 
-// A line end falls between two pieces of a line that is read in pieces.
+// The CRLF of a long line straddles the end of the read buffer.
 func TestALineEndIsNotTornApart(t *testing.T) {
 	text := "é" + strings.Repeat("x", lineBufferSize-3)
 	got := convert(t, "Subject: x\r\n\r\n"+text+"\r\nend\r\n")
@@ -376,7 +375,7 @@ func TestTooManyPartsAreNotConverted(t *testing.T) {
 	}
 }
 
-// Whatever comes, it ends, the size is right, and only headers stay 8-bit.
+// For any input, conversion terminates and produces exactly Plan.Size octets.
 func FuzzConvert(f *testing.F) {
 	f.Add([]byte("Subject: é\r\nContent-Type: multipart/mixed; boundary=\"a\"\r\n\r\n--a\r\n\r\né\r\n--a--"))
 	f.Add([]byte("--\r\n é:\r\r\n\nContent-Type: message/rfc822\n\n\xff"))

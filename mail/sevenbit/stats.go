@@ -2,17 +2,18 @@ package sevenbit
 
 import "unicode/utf8"
 
-// partStats is what is known of one part once the message was read through.
+// partStats holds the header information and content statistics of one part.
 type partStats struct {
 	entity
 	octets      int64
 	nonASCII    int64 // octets above 127
-	qpEscapes   int64 // what quoted-printable has to quote besides
+	qpEscapes   int64 // ASCII octets that quoted-printable must escape
 	validUTF8   bool  // the octets above 127 are UTF-8
 	hasLongLine bool  // a line is longer than maxLine
 }
 
-// maxQPOverhead is how many octets a text may be longer for a person who looks at its source.
+// maxQPOverhead is the number of octets by which quoted-printable may exceed base64 and still be preferred, because
+// it keeps the source readable.
 const maxQPOverhead = 1 << 10
 
 func (s *partStats) addLine(line []byte) {
@@ -32,9 +33,9 @@ func (s *partStats) addLine(line []byte) {
 	}
 }
 
-// chooseAction decides for a part; top: it is the message itself.
+// chooseAction returns the action for the part. topLevel is true if the part is the message itself.
 func (s *partStats) chooseAction(topLevel bool) action {
-	if s.signed && !s.hasLongLine { // another form would break the signature, and nearly every server takes this one
+	if s.signed && !s.hasLongLine { // conversion would break the signature, and nearly all servers accept 8-bit data
 		return unchanged
 	}
 	labelAction := unchanged
@@ -50,7 +51,7 @@ func (s *partStats) chooseAction(topLevel bool) action {
 		return repairQP
 	case "base64":
 		return repairBase64
-	default: // nobody knows what it means
+	default: // unknown encoding
 		return unchanged
 	}
 	act := encodeQP

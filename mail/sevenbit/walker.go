@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// partKind is what a part holds.
+// partKind is the structural type of a MIME part.
 type partKind byte
 
 const (
@@ -19,47 +19,47 @@ const (
 	kindMessage            // another message with its own header
 )
 
-// entity is what the header of a part says (RFC 2045).
+// entity holds the MIME properties declared in a part's header (RFC 2045).
 type entity struct {
 	kind           partKind
 	mediaType      string // "" without a Content-Type
 	encoding       string // in lower case, "" without a Content-Transfer-Encoding
 	hasMIMEVersion bool   // it has a MIME-Version
 	boundary       string
-	signed         bool // it stands in a multipart/signed, whose signature is about its octets (RFC 1847)
+	signed         bool // inside a multipart/signed, whose signature covers its exact octets (RFC 1847)
 }
 
-// eventKind tells what a walker has found.
+// eventKind is the type of a walker event.
 type eventKind byte
 
 const (
-	eventField     eventKind = iota // a header field with its line ends, or a piece of one that is too long
-	eventHeaderEnd                  // the empty line behind a header
-	eventContent                    // a line, or a piece of one, without its end
-	eventLineEnd                    // the end of that line
-	eventBoundary                   // a line between the parts of a multipart
+	eventField     eventKind = iota // a header field with its line endings, or a piece of an overlong field
+	eventHeaderEnd                  // the empty line after a header
+	eventContent                    // a body line or a piece of one, without the line ending
+	eventLineEnd                    // the line ending of a body line
+	eventBoundary                   // a multipart delimiter line
 )
 
-// event is one step through a message. data is good until the next.
+// event is one element of a message. data is valid until the next event.
 type event struct {
 	kind    eventKind
 	data    []byte
-	partial bool // a piece of a field that is too long to be looked at
+	partial bool // data is a piece of a field that is too long to parse
 }
 
-// walker reads a message and knows in which part it is. Broken mail is read as far as
-// its parts can be told apart; nothing is left out.
+// walker splits a message into events and tracks the current MIME part. It parses malformed mail as far as the
+// parts can be distinguished, and never drops input.
 type walker struct {
 	src    *bufio.Reader
-	part   int // number of the part that the last event belongs to, from 0
-	entity     // its header, as far as it was read
+	part   int // zero-based index of the part that contains the last event
+	entity     // that part's header, as far as it has been read
 
 	atPartStart bool     // the next line begins a new part
-	boundaries  []string // boundaries of the multiparts around, the outermost first
-	signedDepth int      // how many of them there are up to a signed one; 0: none is signed
+	boundaries  []string // of the enclosing multiparts, outermost first
+	signedDepth int      // depth of the outermost enclosing multipart/signed; 0 if none
 	inHeader    bool
-	midLine     bool // amid a line
-	inLongField bool // amid a field that is too long
+	midLine     bool // in the middle of a line
+	inLongField bool // in the middle of an overlong field
 	pendingEOL  []byte
 	buf         []byte
 }
@@ -68,7 +68,7 @@ func newWalker(r io.Reader) *walker {
 	return &walker{src: bufio.NewReaderSize(r, lineBufferSize), inHeader: true}
 }
 
-// next is the next step; io.EOF: there is none.
+// next returns the next event, or io.EOF at the end of the message.
 func (w *walker) next() (event, error) {
 	if w.pendingEOL != nil {
 		e := event{kind: eventLineEnd, data: w.pendingEOL}
@@ -103,7 +103,7 @@ func (w *walker) next() (event, error) {
 		return w.readField(line, atLineStart)
 	}
 	if !complete {
-		if n := len(line); n > 1 && line[n-1] == '\r' { // half of a line end
+		if n := len(line); n > 1 && line[n-1] == '\r' { // possibly the first half of a CRLF
 			w.src.UnreadByte()
 			line = line[:n-1]
 		}
@@ -114,8 +114,8 @@ func (w *walker) next() (event, error) {
 	return event{kind: eventContent, data: text}, nil
 }
 
-// atImplicitBody reports whether the next line is text, though no empty line has ended the
-// header: scripts forget it.
+// atImplicitBody reports whether the next line is body text although no empty line has ended the header. Scripts
+// often omit that line.
 func (w *walker) atImplicitBody() bool {
 	line, _ := w.src.Peek(1000)
 	if i := bytes.IndexByte(line, '\n'); i >= 0 {
@@ -134,7 +134,7 @@ func (w *walker) atImplicitBody() bool {
 
 // readField reads a whole field, or the end of the header.
 func (w *walker) readField(line []byte, atLineStart bool) (event, error) {
-	w.buf = append(w.buf[:0], line...) // looking ahead spoils line
+	w.buf = append(w.buf[:0], line...) // further reads invalidate line
 	if w.inLongField {
 		w.inLongField = w.midLine || w.hasContinuation()
 		return event{kind: eventField, data: w.buf, partial: true}, nil
@@ -167,7 +167,7 @@ func (w *walker) hasContinuation() bool {
 	return err == nil && (b[0] == ' ' || b[0] == '\t')
 }
 
-// parseField keeps what a field says about the part.
+// parseField records the MIME properties that a header field declares.
 func (w *walker) parseField(f []byte) {
 	name, value, ok := strings.Cut(string(f), ":")
 	if !ok {
@@ -189,11 +189,11 @@ func (w *walker) parseField(f []byte) {
 	}
 }
 
-// A search in the text in small letters would find another place: octets that are no UTF-8
-// get longer there.
+// boundaryParam finds the boundary parameter in any case. Searching a lower-cased copy would give wrong offsets,
+// because lowercasing expands invalid UTF-8.
 var boundaryParam = regexp.MustCompile(`(?i)boundary=`)
 
-// parseContentType reads type and boundary, as far as they can be read.
+// parseContentType extracts the media type and boundary, even from a malformed value.
 func parseContentType(value string) (mediaType, boundary string) {
 	t, params, err := mime.ParseMediaType(value)
 	if err == nil {
@@ -212,15 +212,15 @@ func parseContentType(value string) (mediaType, boundary string) {
 	}
 	t = strings.ToLower(strings.TrimSpace(t))
 	if t == "" {
-		t = "text/plain" // it is there, whatever it says
+		t = "text/plain" // non-empty, to record that the header is present
 	}
 	return t, boundary
 }
 
-// enterBody goes from a header to what stands behind it.
+// enterBody ends the current header and sets up the body according to its media type.
 func (w *walker) enterBody() error {
 	w.inHeader = false
-	encoded := w.encoding == "base64" || w.encoding == "quoted-printable" // which is not allowed, and seen
+	encoded := w.encoding == "base64" || w.encoding == "quoted-printable" // invalid for an attached message, but it occurs
 	switch {
 	case strings.HasPrefix(w.mediaType, "multipart/") && w.boundary != "":
 		w.kind = kindMultipart
@@ -237,7 +237,7 @@ func (w *walker) enterBody() error {
 	return nil
 }
 
-// matchBoundary finds the multipart whose boundary a line is; last: it ends there.
+// matchBoundary returns the index of the multipart that line delimits, or -1. last is true for a close delimiter.
 func (w *walker) matchBoundary(line []byte) (i int, last bool) {
 	if !bytes.HasPrefix(line, []byte("--")) {
 		return -1, false
@@ -254,7 +254,7 @@ func (w *walker) matchBoundary(line []byte) (i int, last bool) {
 	return -1, false
 }
 
-// crossBoundary goes over the boundary of the multipart i, which ends all that is open in it.
+// crossBoundary handles a delimiter of multipart i, which also ends all parts nested in it.
 func (w *walker) crossBoundary(line []byte, i int, last bool) (event, error) {
 	w.inLongField = false
 	if !last {
@@ -264,13 +264,13 @@ func (w *walker) crossBoundary(line []byte, i int, last bool) (event, error) {
 		w.signedDepth = 0
 	}
 	if last {
-		w.inHeader, w.entity = false, entity{kind: kindMultipart, signed: w.signedDepth > 0} // what follows is nobody's
+		w.inHeader, w.entity = false, entity{kind: kindMultipart, signed: w.signedDepth > 0} // the epilogue belongs to no part
 		return event{kind: eventBoundary, data: line}, nil
 	}
 	return event{kind: eventBoundary, data: line}, w.beginPart()
 }
 
-// beginPart lets a new part begin with the next line.
+// beginPart starts a new part at the next line.
 func (w *walker) beginPart() error {
 	if w.atPartStart = true; w.part+2 > maxParts {
 		return ErrTooManyParts

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// FetchBanner connects to a target as a push would, reads the first line of the banner, as it was
-// sent, and leaves. An error's words do not name the server, for the caller does.
+// FetchBanner connects to a target as a push would, returns the first line of its banner, and quits. The error text
+// omits the server's name, which the caller adds.
 func (c *Client) FetchBanner(ctx context.Context, t Target) (remote netip.AddrPort, banner string, err error) {
 	if c, err = c.withRouteGuard(ctx, t); err != nil {
 		return remote, "", err

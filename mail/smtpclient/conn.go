@@ -19,11 +19,11 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// maxWriteBytes is the largest single write: small enough that on the slowest line
-// each one ends within the command timeout.
+// maxWriteBytes is the size of the largest single write. It is small enough to complete within the command timeout
+// on the slowest link.
 const maxWriteBytes = 32 << 10
 
-// Extensions are what the server offered in answer to EHLO.
+// Extensions are the SMTP extensions that the server advertised in its EHLO reply.
 type Extensions struct {
 	ESMTP      bool
 	Pipelining bool // RFC 2920
@@ -64,58 +64,58 @@ func parseExtensions(lines []string) Extensions {
 	return e
 }
 
-// Conn is one connection to a mail server. Ask sends a command and reads its answer.
-// Who writes ahead of the answers writes to W, and reads with ReadResponse in another
-// goroutine.
+// Conn is a connection to an SMTP server. Command sends a command and reads the reply. To pipeline commands, write
+// to W and call ReadResponse from another goroutine.
 type Conn struct {
-	W          *bufio.Writer // the commands; Flush sends them
+	W          *bufio.Writer // buffered commands; Flush sends them
 	Watchdog   *Watchdog
-	Trace      *smtptrace.Session // that of the context under which it was made, or nil
-	WriteFence func() error       // an error: not one byte more may leave; nil: any may
+	Trace      *smtptrace.Session // taken from the context passed to Connect; may be nil
+	WriteFence func() error       // if set, called before each write; an error prevents the write
 
-	Host       string // the name it was looked up by
+	Host       string // the host name that was resolved
 	Remote     netip.AddrPort
-	Local      netip.Addr // from which it was made
+	Local      netip.Addr // source IP
 	Banner     string
-	ServerName string // by which it greets
+	ServerName string // the name in the server's EHLO or HELO reply
 	Ext        Extensions
-	PIX        bool // a firewall masks what it says (IsPIX)
+	PIX        bool // a firewall masks the banner; see IsPIX
 	Secure     bool
-	LastServer bool   // its target has no other server behind it
-	TLS        string // its version and cipher suite, or "none" and why
+	LastServer bool   // the target has no further server to try
+	TLS        string // TLS version and cipher suite, or "none" and the reason
 
-	heloName   string // by which name we greet
-	SkipPolicy bool   // nobody has asked how its domain wants mail to travel (Target.Lax)
+	heloName   string // the name sent in EHLO
+	SkipPolicy bool   // the domain's TLS policy was not consulted (Target.SkipPolicy)
 
-	Certificates []*x509.Certificate // that the server has shown, its own first
-	TLSFailure   *tlspolicy.Failure  // what is wrong with its TLS; mail may travel nevertheless
+	Certificates []*x509.Certificate // the chain that the server presented, leaf first
+	TLSFailure   *tlspolicy.Failure  // the server's TLS problem, which need not prevent delivery
 
 	policy     *tlspolicy.HostPolicy
-	raw        net.Conn // as dialled; closing it ends everything
-	net        net.Conn // raw, or TLS on it
+	raw        net.Conn // the underlying connection; closing it ends all I/O
+	net        net.Conn // raw, or a TLS connection over it
 	r          *bufio.Reader
-	stopAbort  func() bool // ends the tie to the life of the client
-	unregister func()      // takes the watch out of the client's
+	stopAbort  func() bool // cancels the abort on the end of Client.ConnContext
+	unregister func()      // removes the watchdog from Client.Watchdogs
 }
 
-// ConnectError is a server that cannot be reached, or would not talk to us.
+// ConnectError reports that a server is unreachable or that no usable SMTP session could be established.
 type ConnectError struct {
-	Host         string // as in Conn; empty: no connection stood
+	Host         string // as in Conn; empty if no connection was established
 	Remote       string
 	Local        netip.Addr // source IP of the connection; invalid if there was none
 	Banner       string
-	Reply        mail.Reply // its words; Code 0: Text is ours
-	Loop         bool       // it is this server itself
-	AppliesToAll bool       // Reply is ours, and holds for all mail to the target
-	PolicyFailed bool       // mail would go there, but not as its domain wants it
+	Reply        mail.Reply // the server's reply; if Code is 0, any Text is local
+	Loop         bool       // the destination is this server
+	AppliesToAll bool       // Reply was generated locally and applies to all mail for the target
+	PolicyFailed bool       // the server does not meet the domain's TLS policy
 	Err          error
 
-	Unreachable bool // no server of the target has answered
+	Unreachable bool // none of the target's servers answered
 
-	retryLegacyTLS bool // try again with the TLS of old servers
-	retryCleartext bool // try again without TLS
+	retryLegacyTLS bool // retry with TLS settings for old servers
+	retryCleartext bool // retry without TLS
 }
 
+// Error returns the reply, or the underlying error's text if there is no reply.
 func (e *ConnectError) Error() string {
 	if e.Reply.Code != 0 {
 		return e.Reply.String()
@@ -123,6 +123,7 @@ func (e *ConnectError) Error() string {
 	return e.Err.Error()
 }
 
+// Unwrap returns the underlying error.
 func (e *ConnectError) Unwrap() error { return e.Err }
 
 func newConn(ctx context.Context, nc net.Conn, greetingTimeout time.Duration) *Conn {
@@ -137,13 +138,13 @@ func newConn(ctx context.Context, nc net.Conn, greetingTimeout time.Duration) *C
 	return c
 }
 
-// resetBuffers makes new buffers, so that nothing read before TLS is believed after.
+// resetBuffers replaces the buffers, so that data read before the TLS handshake is not trusted after it.
 func (c *Conn) resetBuffers() {
 	c.r = bufio.NewReaderSize(c.net, maxReplyLine)
 	c.W = bufio.NewWriterSize(chunkWriter{c}, maxWriteBytes)
 }
 
-// Close ends the connection and its watch.
+// Close closes the connection and stops its watchdog.
 func (c *Conn) Close() {
 	if c.unregister != nil {
 		c.unregister()
@@ -153,17 +154,16 @@ func (c *Conn) Close() {
 	c.raw.Close()
 }
 
-// Abort breaks the connection, so that whoever reads or writes on it ends. What is under way
-// does not arrive any more. Close must still be called.
+// Abort resets the connection, which interrupts pending reads and writes and discards unsent data. Close must still
+// be called.
 func (c *Conn) Abort() { host.Abort(c.raw) }
 
-// Unbuffered writes past W: each write leaves at once.
+// Unbuffered returns a writer that bypasses W and sends each write immediately.
 func (c *Conn) Unbuffered() io.Writer { return chunkWriter{c} }
 
-// chunkWriter writes to the connection piece by piece and tells the watch. Who may not
-// write any more is stopped here, at the last place before the network: a writer may
-// have stood still for long, in this very function, while the process was stopped or
-// the other side took nothing.
+// chunkWriter writes to the connection in chunks and reports progress to the watchdog. It checks WriteFence before
+// each chunk, as close to the network as possible. A writer may stall for a long time inside Write, while the
+// process is stopped or the server is not reading.
 type chunkWriter struct{ c *Conn }
 
 func (w chunkWriter) Write(b []byte) (int, error) {
@@ -186,7 +186,7 @@ func (w chunkWriter) Write(b []byte) (int, error) {
 	}
 }
 
-// ReadResponse reads one reply; errors are in words for people.
+// ReadResponse reads one reply. Errors have been passed through DescribeError.
 func (c *Conn) ReadResponse() (Response, error) { return c.read(false) }
 
 // readBanner reads the greeting.
@@ -201,8 +201,8 @@ func (c *Conn) read(banner bool) (Response, error) {
 	return resp, nil
 }
 
-// HasUnexpectedData reports whether more has come than the reply just read: then that reply
-// may not be the answer that it is taken for. A 421 may come at any time.
+// HasUnexpectedData reports whether more input follows the reply just read, in which case that reply may not belong
+// to the expected command. A 421 reply is allowed at any time.
 func (c *Conn) HasUnexpectedData() bool {
 	n := min(c.r.Buffered(), 3)
 	if n == 0 {
@@ -212,14 +212,14 @@ func (c *Conn) HasUnexpectedData() bool {
 	return string(b) != "421"[:n]
 }
 
-// DescribeError says what a failure of the network means here.
+// DescribeError converts an I/O error on the connection to a human-readable one.
 func (c *Conn) DescribeError(err error) error {
 	var protoErr *ProtocolError
 	switch {
 	case errors.As(err, &protoErr):
 		return err
 	case c.Watchdog.Fired():
-		return errors.New("the connection timed out: the server stopped responding") // err only says that we closed it
+		return errors.New("the connection timed out: the server stopped responding") // err only says that the connection was closed locally
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.EPIPE):
 		return errClosed
 	}
@@ -238,8 +238,8 @@ func (c *Conn) WriteCommand(command string) {
 // Command sends one command and reads its reply.
 func (c *Conn) Command(command string) (Response, error) {
 	if c.r.Buffered() > 0 {
-		// Also guards STARTTLS: what was put into the stream before the
-		// handshake must not be taken for an answer after it.
+		// This also prevents STARTTLS injection: data sent before the handshake must not be treated as a reply
+		// after it.
 		return Response{}, &ProtocolError{"the server sent data with no command pending"}
 	}
 	c.WriteCommand(command)

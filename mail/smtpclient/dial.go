@@ -1,7 +1,7 @@
-// Package smtpclient is one client's side of SMTP, for pushes, probes and call-outs: it finds
-// a server (mx.go, dial.go), greets it (handshake.go, starttls.go), and speaks with it as long
-// as something moves (conn.go, reply.go, watchdog.go). What is said there about mail is the
-// caller's affair.
+// Package smtpclient implements the client side of SMTP for deliveries, probes and callouts. A Client finds a
+// server for a Target (mx.go, dial.go) and performs the greeting and STARTTLS (handshake.go, starttls.go). The
+// resulting Conn exchanges commands and replies, and its Watchdog aborts it if it stalls (conn.go, reply.go,
+// watchdog.go). Mail transactions are left to the caller.
 package smtpclient
 
 import (
@@ -21,68 +21,68 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// MaxAddrs is how many addresses are dialled before a target is given up.
+// MaxAddrs is the maximum number of addresses tried per target.
 const MaxAddrs = 12
 
-// Client makes connections for one purpose: a session, a question.
+// Client opens connections for one task, such as a delivery session or a callout.
 type Client struct {
 	Host        host.Host
 	Self        *Identity
-	Sources     *Sources    // addresses to leave from; nil: the system chooses
-	SourceIndex uint64      // which of them
+	Sources     *Sources    // source IPs; nil lets the system choose
+	SourceIndex uint64      // selects one of Sources
 	Rand        *LockedRand // spreads the load over servers of equal preference
 
-	// OwnNetworks are networks to which mail to the world may go though they are not public.
+	// OwnNetworks are the non-public networks to which outbound mail may be sent.
 	OwnNetworks []netip.Prefix
 
-	// RouteGuards restrict the targets that customers chose. If it is nil, the zero Fence applies.
+	// RouteGuards restricts the targets that customers chose. If it is nil, the zero RouteGuard applies.
 	RouteGuards RouteGuardFunc
 
-	// Policies says how mail travels to servers in the world; nil: encrypted where that works.
+	// Policies provides the TLS policies of remote domains. If it is nil, TLS is opportunistic.
 	Policies PolicyResolver
 
-	ConnectTimeout  time.Duration // for each look-up and each address
-	GreetingTimeout time.Duration // for the banner, and each answer until mail can be sent
+	ConnectTimeout  time.Duration // per DNS lookup and per address
+	GreetingTimeout time.Duration // for the banner and each reply before MAIL
 
-	// Congested ends when others need the room that a search takes: then each address and look-up
-	// gets no more than Hasty. Nil: nobody else does.
+	// Congested is canceled when other sessions need the slot that this connection attempt occupies. Each lookup
+	// and dial is then limited to MinConnectTimeout. It may be nil.
 	Congested context.Context
 
-	ConnContext context.Context // when it ends, the connections are closed
-	OnConnect   func()          // is told of every connection that stands; nil: nobody is
-	Watchdogs   *WatchdogSet    // gets those of the connections; nil: nobody hurries them
+	ConnContext context.Context // the connections are aborted when it is done
+	OnConnect   func()          // if set, called for each established connection
+	Watchdogs   *WatchdogSet    // if set, each connection's watchdog is added to it
 }
 
-// Target is where mail goes.
+// Target is a delivery destination: a list of hosts and the options for connecting to them.
 type Target struct {
-	Name       string   // for people
+	Name       string   // display name; the domain if Outbound is set
 	Hosts      []string // names or addresses in the order in which they are tried
 	Port       uint16
 	TLS        TLSPolicy
-	Outbound   bool // found by a domain, and not set by somebody
+	Outbound   bool // resolved from a recipient domain, not a configured route
 	FromMX     bool // Hosts come from MX records
-	MXSigned   bool // DNSSEC vouches for these, or for there being none
-	NoReport   bool // connections are not reported (RFC 8460 section 3)
-	SkipPolicy bool // the sender wants no policy to be asked (RFC 8689 section 5)
-	Truncated  bool // there are more servers than Hosts
+	MXSigned   bool // the MX records are DNSSEC-validated, or there are none
+	NoReport   bool // exclude the connections from TLS reports (RFC 8460 section 3)
+	SkipPolicy bool // the sender asked to ignore TLS policies (RFC 8689 section 5)
+	Truncated  bool // the domain has more MX hosts than Hosts lists
 
-	RequireTLS bool // skip servers that may not carry REQUIRETLS messages (RFC 8689); only with World
+	RequireTLS bool // skip servers that may not carry REQUIRETLS messages (RFC 8689); only with Outbound
 
-	ChosenBy mail.Login // the account whose Fence applies; empty unless a customer or partner chose the target
+	ChosenBy mail.Login // the account whose RouteGuard applies; empty unless a customer or partner chose the target
 
-	Exclude []netip.AddrPort // servers that are not to be asked, because they have been
+	Exclude []netip.AddrPort // servers to skip because they were already tried
 }
 
-// String is for logs.
+// String returns the target's name and port, for logs.
 func (t Target) String() string { return fmt.Sprintf("%s port %d", t.Name, t.Port) }
 
-// LockedRand is a stream of randomness for many goroutines.
+// LockedRand is a random number generator that is safe for concurrent use.
 type LockedRand struct {
 	mu  sync.Mutex // guards rng
 	rng *rand.Rand
 }
 
-// NewLockedRand makes one of a stream that nobody else draws from.
+// NewLockedRand wraps rng, which must not be used elsewhere.
 func NewLockedRand(rng *rand.Rand) *LockedRand { return &LockedRand{rng: rng} }
 
 func (r *LockedRand) shuffle(n int, swap func(i, j int)) {
@@ -91,7 +91,8 @@ func (r *LockedRand) shuffle(n int, swap func(i, j int)) {
 	r.rng.Shuffle(n, swap)
 }
 
-// Connect tries a target's hosts and their addresses in order until one greets.
+// Connect tries a target's hosts and their addresses in order, and returns the first connection that completes the
+// handshake.
 func (c *Client) Connect(ctx context.Context, t Target) (*Conn, *ConnectError) {
 	c, err := c.withRouteGuard(ctx, t)
 	if err != nil {
@@ -103,19 +104,19 @@ func (c *Client) Connect(ctx context.Context, t Target) (*Conn, *ConnectError) {
 	return c.tryHosts(ctx, t, func(h server, dest netip.AddrPort) (*Conn, *ConnectError) { return c.connectAddr(ctx, t, h, dest) })
 }
 
-// server is one host of a target.
+// server is a resolved host of a target.
 type server struct {
 	name    string
 	addrs   []netip.Addr
-	policy  *tlspolicy.HostPolicy // nil: nobody asks for one
+	policy  *tlspolicy.HostPolicy // nil if no TLS policy lookup applies
 	dnsInfo tlspolicy.Server
 }
 
-// tryHosts tries a target's places in order, until one is as it should be.
+// tryHosts calls try for each address of each of the target's hosts, in order, until one succeeds.
 func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest netip.AddrPort) (*Conn, *ConnectError)) (_ *Conn, cerr *ConnectError) {
 	var last *ConnectError
-	missing, tried := 0, 0 // hosts that do not exist, and addresses
-	reached := false       // one of them has answered
+	missing, tried := 0, 0 // nonexistent hosts; addresses tried
+	reached := false       // some server answered
 	defer func() {
 		if cerr != nil && reached {
 			cerr.Unreachable = false
@@ -150,9 +151,9 @@ func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest
 			case cerr.Loop && t.Outbound && last == nil:
 				return nil, mxLoopError(mail.Domain(t.Name))
 			case cerr.Loop && t.Outbound:
-				return nil, last // servers that are preferred to us were tried
+				return nil, last // all MX hosts that are preferred to this server have been tried
 			}
-			if k+1 < len(h.addrs) || i+1 < len(t.Hosts) { // of the last one the caller tells
+			if k+1 < len(h.addrs) || i+1 < len(t.Hosts) { // the caller traces the last failure
 				smtptrace.FromContext(ctx).Note(cerr.Error())
 			}
 			last, reached = moreSevere(last, cerr), reached || !cerr.Unreachable
@@ -169,8 +170,8 @@ func (c *Client) tryHosts(ctx context.Context, t Target, try func(h server, dest
 
 var errExcluded = errors.New("the server was already tried, and no other is available")
 
-// moreSevere is what is told of two servers in vain: that one of them is not safe is what somebody must
-// see to, and that another one was down is not.
+// moreSevere chooses which of two failures to report. A TLS policy failure takes precedence, because it needs
+// attention and a server that is down does not. Otherwise it returns next.
 func moreSevere(prev, next *ConnectError) *ConnectError {
 	if prev != nil && prev.PolicyFailed && !next.PolicyFailed {
 		return prev
@@ -178,7 +179,7 @@ func moreSevere(prev, next *ConnectError) *ConnectError {
 	return next
 }
 
-// resolveHost finds out where a host is, and how mail travels there.
+// resolveHost looks up a host's addresses and TLS policy.
 func (c *Client) resolveHost(ctx context.Context, t Target, name string) (server, error) {
 	h := server{name: name}
 	signed, err := false, error(nil)
@@ -201,7 +202,8 @@ func (c *Client) resolveHost(ctx context.Context, t Target, name string) (server
 	return h, nil
 }
 
-// lookupAddrs looks up a host, unless it is an address already. signed is as host.DNS has it.
+// lookupAddrs resolves name unless it is an IP address. signed reports whether the answer is DNSSEC-validated, as
+// in host.DNS.
 func (c *Client) lookupAddrs(ctx context.Context, t Target, name string) (addrs []netip.Addr, signed bool, err error) {
 	if a, err := netip.ParseAddr(name); err == nil {
 		addrs = []netip.Addr{a}
@@ -225,8 +227,8 @@ func (c *Client) lookupAddrs(ctx context.Context, t Target, name string) (addrs 
 	return addrs, signed, err
 }
 
-// connectAddr dials one address and greets. Where TLS is broken there, and the policy allows
-// that, it tries the TLS of old servers, and then none.
+// connectAddr dials one address and performs the handshake. If TLS fails and the policy allows it, it retries with
+// legacy TLS settings and then without TLS.
 func (c *Client) connectAddr(ctx context.Context, t Target, h server, dest netip.AddrPort) (*Conn, *ConnectError) {
 	attempt, trace := newTLSAttempt(t.TLS, h), smtptrace.FromContext(ctx)
 	for {

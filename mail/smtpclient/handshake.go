@@ -8,14 +8,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// handshake goes from the banner to the point where mail can be sent.
+// handshake reads the banner and performs EHLO and STARTTLS, leaving the connection ready for MAIL.
 func (c *Conn) handshake(ctx context.Context, self *Identity, attempt tlsAttempt) *ConnectError {
 	resp, err := c.readBanner()
 	if err != nil {
 		return c.connectError(mail.Reply{}, err)
 	}
 	c.Banner = resp.Text
-	if !resp.Positive() { // the first digit counts, here and below: others than 220 are seen (RFC 5321 section 4.2.1)
+	if !resp.Positive() { // only the first digit matters, here and below; codes other than 220 occur (RFC 5321 section 4.2.1)
 		return c.connectError(resp.Reply, errors.New("the server rejected the session in its banner"))
 	}
 	c.PIX = IsPIX(strings.Join(resp.lines, "\n"))
@@ -25,7 +25,7 @@ func (c *Conn) handshake(ctx context.Context, self *Identity, attempt tlsAttempt
 	return c.startTLS(ctx, self, attempt)
 }
 
-// hello says EHLO, or HELO to a server that does not know it.
+// hello sends EHLO, or HELO if the server does not support EHLO.
 func (c *Conn) hello(self *Identity, bannerName string) *ConnectError {
 	if self.isOwnName(bannerName) {
 		return c.loopError()
@@ -45,7 +45,7 @@ func (c *Conn) hello(self *Identity, bannerName string) *ConnectError {
 			return c.connectError(resp.Reply, errors.New("EHLO was refused"))
 		}
 	}
-	// RFC 5321 section 3.2: a server that does not know EHLO is asked with HELO.
+	// Fall back to HELO (RFC 5321 section 3.2).
 	c.Ext = Extensions{}
 	resp, err := c.Command("HELO " + c.heloName)
 	if err != nil {

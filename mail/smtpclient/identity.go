@@ -7,28 +7,26 @@ import (
 	"strings"
 )
 
-// Identity is who this server is, so that it can introduce itself and knows itself
-// when a route leads back to it.
+// Identity describes this server, for use in EHLO and to detect routes that loop back to it.
 type Identity struct {
 	Hostname string // for EHLO
 
-	// ListenAddrs gives the addresses on which this node takes mail; nil: none.
+	// ListenAddrs returns the addresses of this node's SMTP listeners. It may be nil.
 	ListenAddrs func() []netip.AddrPort
 
-	// Roots verify certificates for the policy "verify"; nil: the system's.
+	// Roots are the CAs for certificate verification, as with TLSVerify. If it is nil, the system roots are used.
 	Roots *x509.CertPool
 }
 
-// isOwnName reports whether a server that greets with a name is this one. Without a
-// name of our own ("localhost") nothing can be told by it.
+// isOwnName reports whether name is this server's host name. It is always false if that name is empty or
+// "localhost", which identifies no particular server.
 func (id *Identity) isOwnName(name string) bool {
 	hostname := strings.TrimSuffix(id.Hostname, ".")
 	return hostname != "" && !strings.EqualFold(hostname, "localhost") && strings.EqualFold(strings.TrimSuffix(name, "."), hostname)
 }
 
-// listensOn reports whether dest is one of our own listeners. local is our end
-// of the connection to it, or invalid before there is one: a listener on all
-// addresses is met when both ends have the same address.
+// listensOn reports whether dest is one of this node's listeners. local is the source IP of the connection to dest,
+// or the zero Addr before dialing. A wildcard listener is detected when both ends have the same address.
 func (id *Identity) listensOn(dest netip.AddrPort, local netip.Addr) bool {
 	if id.ListenAddrs == nil {
 		return false

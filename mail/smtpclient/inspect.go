@@ -9,29 +9,29 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// InspectResult is one server of a domain in the world, as mail would meet it now.
+// InspectResult describes what a delivery to one MX host of a remote domain would currently encounter.
 type InspectResult struct {
 	Host   string
-	Remote netip.AddrPort // invalid: nobody answered
+	Remote netip.AddrPort // invalid if no server answered
 
-	Policy       string   // by which it is judged: tlsa, sts or no-policy-found; "smarthost": by none
-	PolicyDomain string   // whose that is
-	PolicyText   []string // as it is published
-	Enforced     bool     // mail waits rather than break it
+	Policy       string   // policy type: tlsa, sts or no-policy-found; "smarthost" if no policy applies
+	PolicyDomain string   // the domain that published the policy
+	PolicyText   []string // the policy as published
+	Enforced     bool     // mail is deferred if the policy is not met
 
-	TLS      string // version and cipher suite, or "none" and why
+	TLS      string // version and cipher suite, or "none" and the reason
 	DNSNames []string
-	Issuer   string // of its certificate
+	Issuer   string // issuer of the server's certificate
 	NotAfter time.Time
 
-	Problem string // why it gets no mail; "": it does
-	Warning string // what is wrong although it does
+	Problem string // why mail cannot be delivered; empty if it can
+	Warning string // a problem that does not prevent delivery
 }
 
-// maxInspected is how many servers of a domain are looked at.
+// maxInspected is the maximum number of hosts that Inspect checks.
 const maxInspected = 10
 
-// Inspect connects to each server of a domain as mail would, and leaves.
+// Inspect connects to each of a target's hosts as a delivery would, and quits without sending mail.
 func (c *Client) Inspect(ctx context.Context, t Target) []InspectResult {
 	out := make([]InspectResult, min(len(t.Hosts), maxInspected))
 	var wg sync.WaitGroup
@@ -77,7 +77,8 @@ func (c *Client) inspect(ctx context.Context, t Target) InspectResult {
 	return res
 }
 
-// policyRecorder keeps what a guide says of one server, and tells it nothing: nobody has mail there.
+// policyRecorder wraps a PolicyResolver to capture the policy and session result for one server. It does not pass
+// the result on, because an inspection is not a delivery.
 type policyRecorder struct {
 	PolicyResolver
 	policy  *tlspolicy.HostPolicy
@@ -86,7 +87,7 @@ type policyRecorder struct {
 
 func (r *policyRecorder) Resolve(ctx context.Context, s tlspolicy.Server) (tlspolicy.HostPolicy, error) {
 	policy, err := r.PolicyResolver.Resolve(ctx, s)
-	policy.CleartextReason = "" // it may work again
+	policy.CleartextReason = "" // ignore a cached TLS failure, which may have been fixed
 	if err == nil {
 		r.policy = &policy
 	}

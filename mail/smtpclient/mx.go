@@ -13,16 +13,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxMX is how many hosts of a domain are looked at.
+// maxMX is the maximum number of MX hosts used per domain.
 const maxMX = 20
 
-// domainError makes the refusal of everything for a domain: no retry can help.
+// domainError returns an error with a locally generated reply that applies to all mail for the target.
 func domainError(code int, status mail.Status, format string, args ...any) *ConnectError {
 	text := fmt.Sprintf(format, args...)
 	return &ConnectError{AppliesToAll: true, Reply: mail.Reply{Code: code, Status: status, Text: text}, Err: errors.New(text)}
 }
 
-// ResolveMX finds the servers of a domain in the world (RFC 5321 section 5.1).
+// ResolveMX returns the Target for a remote domain, based on its MX records (RFC 5321 section 5.1).
 func (c *Client) ResolveMX(ctx context.Context, d mail.Domain, port uint16) (Target, *ConnectError) {
 	t := Target{Name: string(d), Port: port, Outbound: true}
 	if lit, ok := strings.CutPrefix(string(d), "["); ok {
@@ -38,7 +38,7 @@ func (c *Client) ResolveMX(ctx context.Context, d mail.Domain, port uint16) (Tar
 		return t, nil
 	}
 	mxs, signed, err := c.Host.DNS.MX(ctx, string(d))
-	t.MXSigned = signed || len(mxs) == 0 // without records it is the domain's own address that counts
+	t.MXSigned = signed || len(mxs) == 0 // without MX records, only the domain's address records need validation
 	switch {
 	case len(mxs) > 0:
 		return c.mxTarget(t, d, mxs)
@@ -55,17 +55,17 @@ func (c *Client) ResolveMX(ctx context.Context, d mail.Domain, port uint16) (Tar
 func (c *Client) mxTarget(t Target, d mail.Domain, mxs []*net.MX) (Target, *ConnectError) {
 	t.FromMX = true
 	mxs = slices.Clone(mxs)
-	// RFC 7505: a single MX record with an empty name says "no mail here".
+	// A null MX means that the domain accepts no mail (RFC 7505).
 	mxs = slices.DeleteFunc(mxs, func(m *net.MX) bool { return m.Host == "." || m.Host == "" })
 	if len(mxs) == 0 {
 		return t, domainError(556, mail.Status{5, 1, 10}, "domain %s accepts no mail (null MX)", d)
 	}
-	// "the sender-SMTP MUST randomize them to spread the load" (section 5.1)
+	// "the sender-SMTP MUST randomize them to spread the load" (RFC 5321 section 5.1)
 	c.Rand.shuffle(len(mxs), func(i, j int) { mxs[i], mxs[j] = mxs[j], mxs[i] })
 	slices.SortStableFunc(mxs, func(a, b *net.MX) int { return int(a.Pref) - int(b.Pref) })
 	for i, m := range mxs {
 		if c.Self.isOwnName(m.Host) {
-			// Mail must only go to servers that are preferred to ourselves.
+			// Use only the MX hosts that are preferred to this server.
 			mxs = slices.DeleteFunc(mxs[:i], func(o *net.MX) bool { return o.Pref == m.Pref })
 			break
 		}

@@ -6,16 +6,16 @@ import (
 	"slices"
 )
 
-// Mail to the world goes where anybody could bring it. Who forges a sender, or writes an
-// MX record, must not make this server speak to machines that only it can reach.
+// Outbound mail is restricted to public addresses. A forged sender or a malicious MX record must not make this
+// server connect to hosts that only it can reach.
 
-// internalNetworks are networks that no mail server of the world is in. IPv4 in IPv6 is unpacked
-// before they are asked.
+// internalNetworks are the networks that contain no public mail servers. IPv4 addresses embedded in IPv6 are
+// extracted before matching.
 var internalNetworks = mustParsePrefixes(
 	"0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16", "172.16.0.0/12",
 	"192.0.0.0/24", "192.168.0.0/16", "224.0.0.0/4", "240.0.0.0/4",
-	"::/96",          // unspecified, loopback, IPv4 as it was once written
-	"64:ff9b:1::/48", // a translator's own networks (RFC 8215)
+	"::/96",          // unspecified, loopback and deprecated IPv4-compatible addresses
+	"64:ff9b:1::/48", // local-use IPv4/IPv6 translation prefix (RFC 8215)
 	"fc00::/7", "fe80::/10", "fec0::/10", "ff00::/8")
 
 func mustParsePrefixes(list ...string) []netip.Prefix {
@@ -26,7 +26,7 @@ func mustParsePrefixes(list ...string) []netip.Prefix {
 	return out
 }
 
-// ParseNetworks reads a setting. Its errors begin with the key own_networks.
+// ParseNetworks parses the own_networks setting. Its errors start with that key.
 func ParseNetworks(list []string) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for _, text := range list {
@@ -43,7 +43,7 @@ func ParseNetworks(list []string) ([]netip.Prefix, error) {
 	return out, nil
 }
 
-// inOwnNetworks reports whether an address is in a network of one's own.
+// inOwnNetworks reports whether a is in c.OwnNetworks.
 func (c *Client) inOwnNetworks(a netip.Addr) bool {
 	return inNetworks(a.Unmap().WithZone(""), c.OwnNetworks)
 }
@@ -52,8 +52,8 @@ func inNetworks(a netip.Addr, list []netip.Prefix) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// IsAllowedAddr reports whether an address is one of the world's, or in a network of one's own. Nothing
-// else is dialled because a stranger says so.
+// IsAllowedAddr reports whether a is a public address or is in ownNetworks. No other address may be dialed on the
+// basis of untrusted input.
 func IsAllowedAddr(a netip.Addr, ownNetworks []netip.Prefix) bool {
 	a = a.Unmap().WithZone("")
 	if inNetworks(a, ownNetworks) {
@@ -65,7 +65,7 @@ func IsAllowedAddr(a netip.Addr, ownNetworks []netip.Prefix) bool {
 	return a.IsValid() && !inNetworks(a, internalNetworks)
 }
 
-// embeddedIPv4 is the IPv4 address that one of NAT64 (RFC 6052) or 6to4 (RFC 3056) leads to.
+// embeddedIPv4 returns the IPv4 address embedded in a NAT64 (RFC 6052) or 6to4 (RFC 3056) address.
 func embeddedIPv4(a netip.Addr) (netip.Addr, bool) {
 	b := a.As16()
 	switch {
@@ -83,8 +83,8 @@ var (
 	sixToFour = netip.MustParsePrefix("2002::/16")
 )
 
-// filterAllowed leaves out the addresses of a host in the world to which no mail may go. Where
-// none is left the mail waits: the operator may have forgotten a network of his own.
+// filterAllowed returns the addresses in list to which outbound mail may be sent. If there are none, its error only
+// defers the mail, because the operator may have omitted a network from own_networks.
 func (c *Client) filterAllowed(list []netip.Addr) ([]netip.Addr, error) {
 	allowed := slices.DeleteFunc(slices.Clone(list), func(a netip.Addr) bool { return !IsAllowedAddr(a, c.OwnNetworks) })
 	if len(allowed) == 0 {

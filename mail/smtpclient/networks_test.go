@@ -16,7 +16,7 @@ func TestOutboundMailGoesToPublicAddressesOnly(t *testing.T) {
 		"169.254.169.254": false, "100.64.0.1": false, "224.0.0.1": false, "255.255.255.255": false,
 		"::": false, "::1": false, "fe80::1%eth0": false, "fd00:2::1": false, "ff02::1": false,
 		"::ffff:127.0.0.1": false, "::127.0.0.1": false, "64:ff9b::127.0.0.1": false, "2002:7f00:1::": false, "64:ff9b::198.51.100.7": true,
-		"10.1.2.3": true, "::ffff:10.1.2.3": true, "192.168.7.25": true, "fd00:1::25": true, // our own
+		"10.1.2.3": true, "::ffff:10.1.2.3": true, "192.168.7.25": true, "fd00:1::25": true, // in own networks
 	} {
 		if got := IsAllowedAddr(netip.MustParseAddr(text), own); got != want {
 			t.Errorf("%s: %v", text, got)

@@ -10,7 +10,8 @@ import (
 	"bsmtpd/mail/smtptrace"
 )
 
-// ConnectODMR is Connect for a connection that the server has made itself (ATRN, RFC 2645).
+// ConnectODMR is like Connect, but uses a connection that the customer's server opened and reversed with ATRN (RFC
+// 2645).
 func (c *Client) ConnectODMR(ctx context.Context, nc net.Conn) (*Conn, *ConnectError) {
 	raw, tlsInfo := nc, "none: the customer's server connected without TLS"
 	t, secure := nc.(*tls.Conn)
@@ -42,12 +43,12 @@ func (c *Client) ConnectODMR(ctx context.Context, nc net.Conn) (*Conn, *ConnectE
 		return nil, cerr
 	}
 	conn.Host, conn.LastServer, conn.TLS = conn.ServerName, true, tlsInfo
-	conn.Ext.Chunking = false // fetchmail passes on whole lines, and the last octets may be none
+	conn.Ext.Chunking = false // fetchmail forwards only complete lines, and a BDAT chunk may end mid-line
 	return conn, nil
 }
 
-// linePerRecordConn writes each line as a TLS record of its own: of one that holds several, fetchmail passes on
-// the first, and waits.
+// linePerRecordConn writes each line as a separate TLS record. Given a record with several lines, fetchmail
+// forwards the first and then hangs.
 type linePerRecordConn struct{ *tls.Conn }
 
 func (c linePerRecordConn) Write(b []byte) (n int, err error) {

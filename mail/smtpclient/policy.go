@@ -7,15 +7,16 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// PolicyResolver knows how domains in the world want their mail to travel; resolver.Resolver does.
+// PolicyResolver provides the TLS policies of remote domains. It is implemented by resolver.Resolver.
 type PolicyResolver interface {
-	// Resolve says it for one server. After an error no mail goes there now.
+	// Resolve returns the policy for one server. After an error, the server must not be used in this attempt.
 	Resolve(context.Context, tlspolicy.Server) (tlspolicy.HostPolicy, error)
-	// RecordSession is told how each connection began. It must not wait.
+	// RecordSession receives the TLS result of each connection. It must not block.
 	RecordSession(tlspolicy.SessionResult)
 }
 
-// verifyCertificates looks at the certificates of a finished handshake. An error ends it.
+// verifyCertificates checks the server's certificates against policy and sets c.TLSFailure. If the policy is
+// enforced, it returns the failure, which aborts the handshake.
 func (c *Conn) verifyCertificates(self *Identity, policy *tlspolicy.HostPolicy) error {
 	if c.TLSFailure = policy.Verify(c.Certificates, self.Roots, time.Now()); c.TLSFailure != nil && policy.Enforce {
 		return c.TLSFailure
@@ -41,7 +42,7 @@ func (c *Conn) requireTLSProblem(self *Identity) string {
 	return ""
 }
 
-// recordSession tells the guide how the attempts at one address have ended.
+// recordSession reports the final TLS result for one address to c.Policies.
 func (c *Client) recordSession(t Target, h server, conn *Conn, cerr *ConnectError) {
 	retrying := cerr != nil && (cerr.retryCleartext || cerr.retryLegacyTLS)
 	if h.policy == nil || retrying || cerr != nil && !cerr.PolicyFailed {

@@ -12,30 +12,31 @@ import (
 	"bsmtpd/mail/smtptrace"
 )
 
-// Bounds of one reply. RFC 5321 section 4.5.3.1.5 has lines of 512 octets; a
-// server that sends more than these is not talked to.
+// Limits on one reply. RFC 5321 section 4.5.3.1.5 allows lines of 512 octets. Exceeding the line length or line
+// count below is a ProtocolError.
 const (
 	maxReplyLine  = 4096 // the size of the connection's read buffer
 	maxReplyLines = 128
 
-	MaxReplyText = 1024 // of its text that are kept
+	MaxReplyText = 1024 // bytes of reply text retained
 )
 
-// ProtocolError is what a mail server never says. The connection is dropped: whatever
-// comes next cannot be matched to a command.
+// ProtocolError reports that the server violated SMTP. The connection must be dropped, because later replies cannot
+// be matched to commands.
 type ProtocolError struct{ Text string }
 
+// Error returns e.Text.
 func (e *ProtocolError) Error() string { return e.Text }
 
-// Response is a reply with its lines as they came, for EHLO.
+// Response is a reply together with its raw lines, which are needed to parse an EHLO reply.
 type Response struct {
 	mail.Reply
 	lines []string // without the code, at most maxReplyLines
 }
 
-// readResponse reads one reply of one or more lines (RFC 5321 section 4.2). Memory
-// is bounded here, time by the connection's watch. mayTurn is for the greeting: some servers
-// begin it with 220 to see who speaks too early, and refuse with its last line.
+// readResponse reads a reply of one or more lines (RFC 5321 section 4.2). It bounds memory use; the connection's
+// watchdog bounds the time. If isBanner is set, the code may change from 2xx to an error: some servers start with
+// 220 to detect early talkers, and reject the client in the last line.
 func readResponse(r *bufio.Reader, isBanner bool, trace *smtptrace.Session) (Response, error) {
 	var resp Response
 	for len(resp.lines) < maxReplyLines {
@@ -64,7 +65,7 @@ func readResponse(r *bufio.Reader, isBanner bool, trace *smtptrace.Session) (Res
 	return resp, &ProtocolError{fmt.Sprintf("the server sent a reply of more than %d lines", maxReplyLines)}
 }
 
-// cutReplyLine reads "250-text", "250 text" or "250".
+// cutReplyLine parses "250-text", "250 text" or "250".
 func cutReplyLine(line []byte) (code int, more bool, text string, ok bool) {
 	for len(line) > 0 && (line[len(line)-1] == '\n' || line[len(line)-1] == '\r') {
 		line = line[:len(line)-1]
@@ -87,8 +88,8 @@ func cutReplyLine(line []byte) (code int, more bool, text string, ok bool) {
 	return code, line[3] == '-', string(line[4:]), true
 }
 
-// makeReply joins the lines of a reply. The enhanced code stands on every line
-// (RFC 2034 section 4); one that contradicts the code is left in the text.
+// makeReply joins the lines of a reply and extracts the enhanced status code, which is repeated on each line (RFC
+// 2034 section 4). A status that contradicts the reply code is left in the text.
 func makeReply(code int, lines []string) mail.Reply {
 	r := mail.Reply{Code: code}
 	var b strings.Builder
@@ -108,8 +109,8 @@ func makeReply(code int, lines []string) mail.Reply {
 	return r
 }
 
-// Printable makes text from outside fit for logs, rows and terminals: what cannot
-// be printed becomes '?', at most limit bytes stay. Line breaks stay too.
+// Printable sanitizes untrusted text for logs, stored records and terminals. It replaces unprintable characters
+// other than line breaks with '?' and truncates the result to limit bytes.
 func Printable(s string, limit int) string {
 	var b strings.Builder
 	for i, r := range s {

@@ -43,7 +43,7 @@ func TestMalformedRepliesAreRejected(t *testing.T) {
 	}
 }
 
-// Postfix's postscreen greets with 220, listens for a while, and then refuses whom a block list has.
+// Postfix's postscreen starts its banner with 220, waits, and then rejects blocklisted clients.
 func TestLastBannerLineDecides(t *testing.T) {
 	for in, want := range map[string]mail.Reply{
 		"220-mx ESMTP\r\n521 5.7.1 blocked using bl.example\r\n":     {Code: 521, Status: mail.Status{5, 7, 1}, Text: "blocked using bl.example"},

@@ -10,9 +10,9 @@ import (
 
 const requireTLSPrefix = "the message may only be sent over validated TLS (REQUIRETLS)"
 
-// CheckRequireTLS reports whether the connection may carry a REQUIRETLS message (RFC 8689
-// section 4.2.1). It returns nil if so. Otherwise the refusal's Reply is the result for the
-// message: 451 if a later connection to the same server may qualify, else 550.
+// CheckRequireTLS returns nil if the connection may carry a REQUIRETLS message (RFC 8689 section 4.2.1). Otherwise
+// the error's Reply is the result for the message: 451 if a later connection to the same server may qualify, else
+// 550.
 func (c *Conn) CheckRequireTLS(self *Identity) *ConnectError {
 	reason := c.requireTLSProblem(self)
 	switch {
@@ -82,7 +82,7 @@ type mxFailures struct {
 	tlsFailed bool // some host failed the requirements, or the domain's TLS policy
 }
 
-// addNoncompliant records a refusal returned by CheckRequireTLS.
+// addNoncompliant records an error returned by CheckRequireTLS.
 func (f *mxFailures) addNoncompliant(cerr *ConnectError) {
 	f.reached, f.tlsFailed = true, true
 	if cerr.Reply.Permanent() {
@@ -103,9 +103,9 @@ func (f *mxFailures) addUnusable(cerr *ConnectError) {
 	f.tlsFailed = f.tlsFailed || cerr.PolicyFailed
 }
 
-// result returns the refusal for the whole domain; complete is false if hosts were left untried.
-// It is permanent only if every host failed permanently. After a TLS failure it is Final even if
-// temporary, which defers the REQUIRETLS messages without delaying other mail to the domain.
+// result returns the error for the whole domain; complete is false if hosts were left untried. The error is
+// permanent only if every host failed permanently. After a TLS failure it has AppliesToAll set even if temporary,
+// which defers the REQUIRETLS messages without delaying other mail to the domain.
 func (f *mxFailures) result(complete bool) *ConnectError {
 	switch cerr := f.temporary; {
 	case cerr == nil && complete:

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// ErrInternalRoute is the reason why a connection that a Fence bars is not made.
+// ErrInternalRoute is returned when a RouteGuard blocks a connection.
 var ErrInternalRoute = errors.New("a route set by a customer cannot point to an internal address; correct the route or its DNS record, or ask the provider to set the route")
 
 // RouteGuard restricts the routes that a customer chooses to addresses that the customer could reach directly. Otherwise a route,
@@ -28,10 +28,10 @@ func (g *RouteGuard) Blocks(a netip.Addr) bool {
 	switch {
 	case !a.IsValid(), a.IsUnspecified(), a.IsLoopback(), a.IsPrivate(), a.IsLinkLocalUnicast(), a.IsMulticast(), slices.Contains(g.Cluster, a):
 		return true
-	case nat64.Contains(a), sixToFour.Contains(a): // they stand for other addresses, and no route needs them
+	case nat64.Contains(a), sixToFour.Contains(a): // these embed other addresses, and no route needs them
 		return true
 	}
-	return !IsAllowedAddr(a, nil) && !slices.Contains(g.Customer, a) // the customer's own line may be behind carrier-grade NAT
+	return !IsAllowedAddr(a, nil) && !slices.Contains(g.Customer, a) // the customer's own connection may be behind carrier-grade NAT
 }
 
 // BlocksPort reports whether a port is one at which no mail server is expected.
@@ -39,9 +39,10 @@ func (*RouteGuard) BlocksPort(port uint16) bool {
 	return port != 25 && port != 465 && port != 587 && port <= 1024
 }
 
-// Wrap returns a Net that dials only the IP addresses and ports that the fence allows, and no names.
+// Wrap returns a Net that dials only the IP addresses and ports that g allows, and no host names.
 func (g *RouteGuard) Wrap(n host.Net) host.Net { return guardedNet{n, g} }
 
+// guardedNet is a host.Net whose Dial is restricted by a RouteGuard.
 type guardedNet struct {
 	host.Net
 	guard *RouteGuard
@@ -56,7 +57,7 @@ func (n guardedNet) Dial(ctx context.Context, network string, local netip.Addr, 
 	if err != nil {
 		return nil, err
 	}
-	// If both ends have the same address, it is one of this machine that is not configured anywhere.
+	// If both ends have the same address, the destination is an unconfigured address of this machine.
 	if from, err := netip.ParseAddrPort(c.LocalAddr().String()); err == nil && from.Addr().Unmap() == to.Addr().Unmap() {
 		c.Close()
 		return nil, ErrInternalRoute
@@ -64,10 +65,11 @@ func (n guardedNet) Dial(ctx context.Context, network string, local netip.Addr, 
 	return c, nil
 }
 
-// RouteGuardFunc returns the current Fence of an account.
+// RouteGuardFunc returns the current RouteGuard of an account.
 type RouteGuardFunc func(context.Context, mail.Login) (*RouteGuard, error)
 
-// withRouteGuard returns the client for one search for t's server: c itself, or a copy that dials within the customer's Fence.
+// withRouteGuard returns the client to use for t: c itself or, if a customer chose t, a copy restricted by that
+// customer's RouteGuard.
 func (c *Client) withRouteGuard(ctx context.Context, t Target) (*Client, error) {
 	if t.ChosenBy == "" {
 		return c, nil

@@ -5,24 +5,23 @@ import (
 	"net/netip"
 )
 
-// Sources are the addresses that connections leave from (B13), one list per family.
-// Nil is like an empty one.
+// Sources holds the source IPs for outgoing connections, one list per address family (guarantee B13). A nil
+// *Sources behaves like an empty one.
 type Sources struct {
 	v4, v6    []netip.Addr
-	heloNames map[netip.Addr]string // for EHLO, of those that have one; others say Self.Hostname
+	heloNames map[netip.Addr]string // EHLO name per address; the default is Client.Self.Hostname
 }
 
-// SourceIP is from where one message leaves: an address of each family, as far as there is one.
+// SourceIP is the source from which a message is sent, with at most one address per family.
 type SourceIP struct{ V4, V6 Source }
 
-// Source is an address, and the name that belongs to it: receivers compare what EHLO says with the
-// PTR record of the address that they see.
+// Source is a source address and its EHLO name. Receivers compare that name with the PTR record of the address.
 type Source struct {
 	Addr netip.Addr
 	Name string
 }
 
-// Sources are those of an exit.
+// Sources returns a Sources with ip's addresses and EHLO names.
 func (ip SourceIP) Sources() *Sources {
 	s := &Sources{heloNames: map[netip.Addr]string{}}
 	for _, src := range []Source{ip.V4, ip.V6} {
@@ -34,7 +33,7 @@ func (ip SourceIP) Sources() *Sources {
 	return s
 }
 
-// heloName is the one of an address; empty: it has none.
+// heloName returns the EHLO name for a source address, or "" if it has none.
 func (s *Sources) heloName(a netip.Addr) string {
 	if s == nil {
 		return ""
@@ -42,7 +41,7 @@ func (s *Sources) heloName(a netip.Addr) string {
 	return s.heloNames[a]
 }
 
-// ParseSources reads a setting. Its errors begin with the key source_addresses.
+// ParseSources parses the source_addresses setting. Its errors start with that key.
 func ParseSources(list []string) (*Sources, error) {
 	s := &Sources{}
 	for _, text := range list {
@@ -55,7 +54,7 @@ func ParseSources(list []string) (*Sources, error) {
 	return s, nil
 }
 
-// NewSources makes Sources of addresses.
+// NewSources returns a Sources with the given addresses.
 func NewSources(list []netip.Addr) *Sources {
 	s := &Sources{}
 	for _, a := range list {
@@ -72,13 +71,12 @@ func (s *Sources) add(a netip.Addr) {
 	}
 }
 
-// All gives every address, for people and firewalls.
+// All returns all source addresses, for display and for firewall rules.
 func (s *Sources) All() []netip.Addr { return append(append([]netip.Addr(nil), s.v4...), s.v6...) }
 
-// pick gives the address from which the turn-th session goes to dest. Without any
-// configured address it is the zero Addr: the system chooses. ok false: only the
-// other family has addresses, so dest must not be tried, as the customer's
-// firewall would not know us.
+// pick returns the source address for dest, rotating by index. If none is configured, it returns the zero Addr,
+// which lets the system choose. ok is false if only the other address family has sources. In that case dest must be
+// skipped, because the customer's firewall would not recognize the source.
 func (s *Sources) pick(index uint64, dest netip.Addr) (src netip.Addr, ok bool) {
 	if s == nil {
 		return netip.Addr{}, true

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// TLSPolicy says what is done about TLS. The words are those of a route.
+// TLSPolicy is the TLS mode of a connection. Its values are the names used in routes.
 type TLSPolicy string
 
 // The policies. The zero value is TLSOpportunistic.
@@ -21,13 +21,13 @@ const (
 	TLSVerify        TLSPolicy = "verify"  // STARTTLS with a valid certificate for the host, or no mail
 )
 
-// tlsAttempt is a policy, and what came of it so far.
+// tlsAttempt holds the TLS requirements and the fallback state for connecting to one address.
 type tlsAttempt struct {
 	routePolicy  TLSPolicy
-	domainPolicy *tlspolicy.HostPolicy // to a server in the world; nil: policy alone counts
-	host         string                // whose certificate it must be, for TLSVerify
-	legacy       bool                  // a handshake failed before: offer what servers of 2008 know
-	fallbackErr  error                 // why it goes without; nil: it does not
+	domainPolicy *tlspolicy.HostPolicy // the remote domain's policy; nil if only routePolicy applies
+	host         string                // the name that the certificate must match under TLSVerify
+	legacy       bool                  // an earlier handshake failed, so offer what servers from 2008 support
+	fallbackErr  error                 // if set, the reason for falling back to cleartext
 }
 
 func newTLSAttempt(policy TLSPolicy, h server) tlsAttempt {
@@ -41,7 +41,7 @@ func newTLSAttempt(policy TLSPolicy, h server) tlsAttempt {
 	return t
 }
 
-// requiredBy gives who forbids clear text; "": nobody.
+// requiredBy describes the policy that forbids cleartext, or returns "" if cleartext is allowed.
 func (t *tlsAttempt) requiredBy() string {
 	switch {
 	case t.domainPolicy != nil && t.domainPolicy.RequiresTLS():
@@ -52,8 +52,8 @@ func (t *tlsAttempt) requiredBy() string {
 	return ""
 }
 
-// startTLS obeys the TLS policy (RFC 3207). Encryption without a known certificate, or an
-// old one, is better than none, so the opportunistic policy takes what there is.
+// startTLS negotiates TLS as the policy requires (RFC 3207). Opportunistic TLS accepts any certificate and old
+// protocol versions, because weak encryption is better than none.
 func (c *Conn) startTLS(ctx context.Context, self *Identity, t tlsAttempt) *ConnectError {
 	switch {
 	case t.routePolicy == TLSNone:
@@ -85,16 +85,17 @@ func (c *Conn) startTLS(ctx context.Context, self *Identity, t tlsAttempt) *Conn
 	c.Trace.Note(c.TLS)
 	c.resetBuffers()
 	c.Watchdog.kick()
-	cerr := c.hello(self, "") // RFC 3207 section 4.2: forget all, say EHLO again
+	cerr := c.hello(self, "") // RFC 3207 section 4.2: discard all state and repeat EHLO
 	if cerr != nil && cerr.Reply.Code == 0 && !cerr.Loop {
-		// In TLS 1.3 the client is done first: a server that does not like the handshake, for it wants
-		// a certificate of ours, says so only now.
+		// In TLS 1.3 the client finishes the handshake first. If the server rejects it, for example for lack of a
+		// client certificate, the error appears only now.
 		return c.handleTLSFailure(t, fmt.Errorf("TLS: %w", cerr.Err))
 	}
 	return cerr
 }
 
-// handleNoStartTLS is what becomes of a connection whose server does not know TLS.
+// handleNoStartTLS handles a server that does not offer or rejects STARTTLS. It fails if TLS is required, and
+// continues in cleartext otherwise.
 func (c *Conn) handleNoStartTLS(t tlsAttempt, reply mail.Reply, reason string) *ConnectError {
 	c.TLSFailure = &tlspolicy.Failure{Result: tlspolicy.NoStartTLS, Text: reason}
 	if requiredBy := t.requiredBy(); requiredBy != "" {
@@ -108,13 +109,14 @@ func (c *Conn) handleNoStartTLS(t tlsAttempt, reply mail.Reply, reason string) *
 	return c.useCleartext(reason)
 }
 
-// useCleartext goes on without TLS.
+// useCleartext records why the session continues without TLS.
 func (c *Conn) useCleartext(reason string) *ConnectError {
 	c.TLS = "none: " + reason
 	return nil
 }
 
-// handleTLSFailure asks for a new connection without TLS, where that is allowed.
+// handleTLSFailure records a failed TLS negotiation. The returned error requests a cleartext retry if the policy
+// allows it.
 func (c *Conn) handleTLSFailure(t tlsAttempt, err error) *ConnectError {
 	if c.TLSFailure == nil {
 		c.TLSFailure = &tlspolicy.Failure{Result: tlspolicy.ValidationFailure, Text: err.Error()}
@@ -129,8 +131,8 @@ func (c *Conn) handleTLSFailure(t tlsAttempt, err error) *ConnectError {
 	return cerr
 }
 
-// tlsConfig is that of the policy, or of a server in the world. Its certificate is looked at here in
-// any case, for the domain may want to hear what is wrong with it.
+// tlsConfig returns the TLS configuration for an attempt. If there is a domain policy, the certificate is checked
+// against it even when it is not enforced, so that failures appear in TLS reports.
 func (c *Conn) tlsConfig(self *Identity, t tlsAttempt) *tls.Config {
 	conf := tlsConfig(self, t)
 	if t.domainPolicy != nil {
@@ -151,7 +153,8 @@ func tlsConfig(self *Identity, t tlsAttempt) *tls.Config {
 		c.MinVersion = tls.VersionTLS12
 	case t.requiredBy() != "":
 	case t.legacy:
-		// A short hello, and no signatures: some know only those that nobody makes now.
+		// Send a short ClientHello and use RSA key exchange, which needs no signature. Some old servers support
+		// only obsolete signature algorithms.
 		c.MaxVersion = tls.VersionTLS12
 		c.CipherSuites = []uint16{tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384, tls.TLS_RSA_WITH_AES_128_CBC_SHA256,
 			tls.TLS_RSA_WITH_AES_256_CBC_SHA, tls.TLS_RSA_WITH_AES_128_CBC_SHA, tls.TLS_RSA_WITH_3DES_EDE_CBC_SHA, tls.TLS_RSA_WITH_RC4_128_SHA}

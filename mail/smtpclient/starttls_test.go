@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Exchange 2003 and 2007, and appliances of their time.
+// The cases model Exchange 2003 and 2007, and appliances of that era.
 func TestServersOf2008GetTheirMailEncrypted(t *testing.T) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// MinConnectTimeout is the least time for an answer to a connection: a system that hears nothing asks again
-// after one second, and once more after three.
+// MinConnectTimeout is the shortest connect timeout. It covers the SYN retransmissions after one and three seconds.
 const MinConnectTimeout = 3200 * time.Millisecond
 
-// withConnectTimeout bounds one look-up or one connection.
+// withConnectTimeout returns the context for one DNS lookup or dial. Its timeout shrinks to MinConnectTimeout once
+// c.Congested is done.
 func (c *Client) withConnectTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, c.ConnectTimeout)
 	if c.Congested == nil {

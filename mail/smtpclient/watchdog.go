@@ -9,17 +9,16 @@ import (
 	"bsmtpd/host"
 )
 
-// Watchdog closes a connection on which nothing moves (B24). Progress is a whole
-// reply or a piece of a body that the network took; a server that drips single
-// bytes makes none. A deadline on each read would not do: while a long body is
-// being written no reply is due, and a deadline cannot know how the writer fares.
+// Watchdog aborts a connection that makes no progress (guarantee B24). Progress is a complete reply or a chunk
+// written to the network, so a server that trickles single bytes still times out. A read deadline would not work:
+// no reply is due while a long body is being written, and the deadline would not reflect the writer's progress.
 type Watchdog struct {
 	timer   *time.Timer
 	timeout atomic.Int64 // nanoseconds
 	fired   atomic.Bool
 
-	critical atomic.Bool   // the other side may take its time
-	kicks    atomic.Uint64 // signs of progress
+	critical atomic.Bool   // see SetCritical
+	kicks    atomic.Uint64 // counts progress events
 	nc       net.Conn
 }
 
@@ -35,24 +34,25 @@ func (w *Watchdog) fire() {
 	host.Abort(w.nc)
 }
 
-// kick tells of progress.
+// kick records progress and restarts the timer.
 func (w *Watchdog) kick() {
 	w.kicks.Add(1)
 	w.timer.Reset(time.Duration(w.timeout.Load()))
 }
 
-// SetTimeout changes the limit from now on, and counts as progress.
+// SetTimeout changes the timeout and counts as progress.
 func (w *Watchdog) SetTimeout(timeout time.Duration) {
 	w.timeout.Store(int64(timeout))
 	w.kick()
 }
 
-// SetCritical says whether Hurry has to wait for the other side, as long as its system is there and
-// has all that was sent: whoever cuts the connection then does not know what became of it.
+// SetCritical marks a phase in which aborting would leave the delivery result unknown. While it is on,
+// WatchdogSet.AbortStalled spares the connection as long as the server's host is alive and has acknowledged all
+// data.
 func (w *Watchdog) SetCritical(on bool) { w.critical.Store(on) }
 
-// abortIfStalled closes the connection if nothing moves for a while from now. What was taken from us
-// and still arrives is progress, too: on a slow line our system has enough for minutes.
+// abortIfStalled aborts the connection if it makes no progress within timeout from now. Acknowledgment of already
+// written data also counts as progress, because on a slow link the kernel may have buffered minutes' worth.
 func (w *Watchdog) abortIfStalled(timeout time.Duration) {
 	if w.critical.Load() {
 		host.SetKeepAlive(w.nc, timeout)
@@ -70,21 +70,21 @@ func (w *Watchdog) abortIfStalled(timeout time.Duration) {
 	})
 }
 
-// Fired reports whether it has closed the connection.
+// Fired reports whether the watchdog has aborted the connection.
 func (w *Watchdog) Fired() bool { return w.fired.Load() }
 
 func (w *Watchdog) stop() { w.timer.Stop() }
 
-// WatchdogSet are those of one client's connections.
+// WatchdogSet holds the watchdogs of a client's open connections.
 type WatchdogSet struct {
-	mu      sync.Mutex // guards all
+	mu      sync.Mutex // guards members
 	members map[*Watchdog]bool
 }
 
-// NewWatchdogSet makes an empty list.
+// NewWatchdogSet returns an empty set.
 func NewWatchdogSet() *WatchdogSet { return &WatchdogSet{members: map[*Watchdog]bool{}} }
 
-// add takes a watch in, until leave is called.
+// add adds a watchdog and returns a function that removes it.
 func (w *WatchdogSet) add(watchdog *Watchdog) (remove func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -96,7 +96,7 @@ func (w *WatchdogSet) add(watchdog *Watchdog) (remove func()) {
 	}
 }
 
-// AbortStalled closes the connections on which nothing moves for a while from now.
+// AbortStalled aborts each connection that makes no progress within timeout from now. It does not block.
 func (w *WatchdogSet) AbortStalled(timeout time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -16,14 +16,14 @@ import (
 	"bsmtpd/host"
 )
 
-// Calls between nodes. None of them needs a leader.
+// Paths and limits of the RPCs between nodes. Neither RPC needs a leader.
 const (
 	pathTrace = "/v1/trace"
 	pathLive  = "/v1/live"
 
-	responseTimeout = 2 * time.Second // for a node to begin its answer
-	reconnectDelay  = 2 * time.Second // one whose sessions are not seen
-	maxLiveBytes    = 1 << 20         // bytes of an answer
+	responseTimeout = 2 * time.Second // for a node to start its response
+	reconnectDelay  = 2 * time.Second // before retrying a failed trace stream
+	maxLiveBytes    = 1 << 20         // maximum size of a pathLive response
 )
 
 var (
@@ -31,7 +31,7 @@ var (
 	errUnreachable = errors.New("the node is not responding")
 )
 
-// Handlers are what other nodes may ask this one.
+// Handlers returns the RPC handlers that this node serves to other nodes.
 func (reg *Registry) Handlers() map[string]http.Handler {
 	return map[string]http.Handler{
 		"GET " + pathTrace: http.HandlerFunc(reg.serveTrace),
@@ -58,11 +58,11 @@ func (reg *Registry) serveTrace(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Cluster are the boards of all nodes, as one of them reaches them.
+// Cluster gives one node access to the registries of all nodes.
 type Cluster struct {
 	Local  *Registry
-	Client *http.Client    // the host of a URL is a node's name; nil: there are no others
-	Peers  func() []string // the other members
+	Client *http.Client    // takes node names as URL hosts; nil if there are no other nodes
+	Peers  func() []string // returns the names of the other nodes
 }
 
 func (c Cluster) peers() []string {
@@ -72,7 +72,8 @@ func (c Cluster) peers() []string {
 	return c.Peers()
 }
 
-// get gives the answer of another node, which is good while ctx is. Errors are in words for operators.
+// get sends a request to another node and passes the response body to read. The body can be read until ctx is done.
+// Errors are worded for operators.
 func (c Cluster) get(ctx context.Context, node, path string, read func(io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -100,7 +101,7 @@ func (c Cluster) get(ctx context.Context, node, path string, read func(io.Reader
 	return errUnreachable
 }
 
-// Live asks all nodes what they do.
+// Live returns the open sessions and counters of all nodes.
 func (c Cluster) Live(ctx context.Context) wire.Live {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
@@ -120,8 +121,8 @@ func (c Cluster) Live(ctx context.Context) wire.Live {
 	return wire.Live{Node: c.Local.node, Nodes: nodes}
 }
 
-// Watch begins to show the sessions of all nodes, and returns when each has begun or is known not to. Close
-// the Viewer. mail.Limit: this node has too many.
+// Watch starts tracing the matching sessions on all nodes. It returns once each node has started tracing or has
+// failed to. The caller must close the Viewer. Watch fails with mail.Limit if this node has too many viewers.
 func (c Cluster) Watch(ctx context.Context, filter Filter) (*Viewer, error) {
 	v, err := c.Local.watch(filter)
 	if err != nil {
@@ -137,8 +138,8 @@ func (c Cluster) Watch(ctx context.Context, filter Filter) (*Viewer, error) {
 	return v, nil
 }
 
-// streamPeer passes on the lines of another node, also after that was away. It always reads, however slow the viewer is: the
-// connection is that of mail, too.
+// streamPeer forwards another node's trace lines to v and reconnects after failures. It keeps reading however slow
+// the viewer is, because the same connection also carries mail.
 func (c Cluster) streamPeer(ctx context.Context, v *Viewer, node string, ready func()) {
 	lastWarning := ""
 	for {

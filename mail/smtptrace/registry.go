@@ -1,7 +1,9 @@
-// Package smtptrace lets operators look on at SMTP sessions: which are open, and what is said in those that they ask for.
+// Package smtptrace lets operators list open SMTP sessions and trace their commands and replies. Each node has a
+// Registry of Sessions. A Viewer receives the lines of the sessions that match its Filter, and Cluster extends this
+// to all nodes.
 //
-// Whoever has a session tells its Session what happens. While nobody traces, that keeps no line. Nothing here
-// waits for a reader. What may be shown of a client's words is decided in redact.go, before anything is kept.
+// SMTP code reports its events to a Session, which stores no lines unless a trace is active. Reporting never blocks
+// on a viewer. Client input is redacted (redact.go) before it is stored.
 package smtptrace
 
 import (
@@ -19,31 +21,31 @@ import (
 )
 
 const (
-	maxViewers      = 16  // of one node, those who sit at other nodes included
-	maxLiveSessions = 200 // sessions of one node in Live
+	maxViewers      = 16  // per node, including viewers connected through other nodes
+	maxLiveSessions = 200 // sessions listed per node by Cluster.Live
 )
 
-// Registry has the sessions of one node. A nil one has none, and gives nil Sessions.
+// Registry tracks the SMTP sessions of one node. A nil Registry is empty and returns nil Sessions.
 type Registry struct {
 	node    string
 	started time.Time
 	counts  [numCounters]atomic.Int64
-	viewers atomic.Pointer[[]*Viewer] // nil: nobody traces. Changed under mu
+	viewers atomic.Pointer[[]*Viewer] // nil if there are no viewers; written under mu
 
-	mu       sync.Mutex // guards the rest, and is taken before that of a Session
+	mu       sync.Mutex // guards the fields below; acquired before Session.mu
 	lastID   uint64
 	sessions map[*Session]struct{}
 }
 
-// New makes that of a node.
+// New returns an empty Registry for the named node.
 func New(node string) *Registry {
 	return &Registry{node: node, started: time.Now(), sessions: map[*Session]struct{}{}}
 }
 
-// Counter is what is counted; see wire.LiveCounts.
+// Counter identifies one of the counters in wire.LiveCounts.
 type Counter int
 
-// The figures.
+// The counters.
 const (
 	In Counter = iota
 	Out
@@ -52,22 +54,23 @@ const (
 	numCounters
 )
 
-// Inc adds one.
+// Inc increments a counter.
 func (reg *Registry) Inc(c Counter) {
 	if reg != nil {
 		reg.counts[c].Add(1)
 	}
 }
 
-// IsTracing reports whether anybody traces anything.
+// IsTracing reports whether any viewer is attached.
 func (reg *Registry) IsTracing() bool { return reg != nil && reg.viewers.Load() != nil }
 
-// OpenInbound is for a client that has connected to a listener. Close it.
+// OpenInbound registers the session of a client that has connected to a listener. The caller must close it.
 func (reg *Registry) OpenInbound(listener string, client netip.Addr) *Session {
 	return reg.open(&Session{via: listener, peer: client, state: "connected"})
 }
 
-// OpenOutbound is for one connection after another over which a queue is sent; login is whose that is. Close it.
+// OpenOutbound registers a delivery session for a queue, which may use several connections in sequence. login is
+// the queue's account. The caller must close the session.
 func (reg *Registry) OpenOutbound(queue string, login mail.Login) *Session {
 	return reg.open(&Session{outbound: true, via: queue, account: login, state: "looking up server"})
 }
@@ -86,7 +89,7 @@ func (reg *Registry) open(s *Session) *Session {
 	return s
 }
 
-// attach lets a viewer see sessions, also those that are open.
+// attach adds a viewer and matches it against the sessions that are already open.
 func (reg *Registry) attach(v *Viewer) error {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
@@ -104,7 +107,7 @@ func (reg *Registry) attach(v *Viewer) error {
 	return nil
 }
 
-// detach forgets all that was kept when the last viewer goes.
+// detach removes a viewer. If it was the last one, all stored lines are discarded.
 func (reg *Registry) detach(v *Viewer) {
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
@@ -120,7 +123,7 @@ func (reg *Registry) detach(v *Viewer) {
 	}
 }
 
-// snapshot is what this node does now.
+// snapshot returns this node's counters and open sessions.
 func (reg *Registry) snapshot() wire.LiveNode {
 	reg.mu.Lock()
 	sessions := slices.Collect(maps.Keys(reg.sessions))

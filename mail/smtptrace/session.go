@@ -15,14 +15,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// What is kept of a session that somebody may ask for later: its first lines, and its last.
+// Limits of a session's backlog, which is replayed if the session matches a filter later. It holds the first
+// backlogHead lines and the most recent ones.
 const (
 	backlogHead  = 24
 	maxBacklog   = 64
 	maxLineBytes = 512
 )
 
-// Session is one SMTP session. Its methods may be called by any goroutine, and on nil.
+// Session records the state and trace of one SMTP session. Its methods are safe for concurrent use and may be
+// called on nil.
 type Session struct {
 	registry *Registry
 	id       uint64
@@ -30,37 +32,38 @@ type Session struct {
 	outbound bool
 	via      string
 
-	mu       sync.Mutex // guards the rest; nothing waits under it
+	mu       sync.Mutex // guards the fields below; never held while blocking
 	peer     netip.Addr
 	account  mail.Login
 	state    string
 	messages int
-	trace    *traceState // nil: nobody traces
+	trace    *traceState // nil if no trace is active
 }
 
-// traceState is what a session has while somebody traces any.
+// traceState is the state that each session keeps while the node has any viewer.
 type traceState struct {
-	afterData, dataRejected bool // the last command was DATA; it was refused, and text may follow all the same
+	afterData, dataRejected bool // the last command was DATA; DATA was rejected, but content may still follow
 
-	viewers   *[]*Viewer // whom views are of
+	viewers   *[]*Viewer // the viewer list from which matches was built
 	matches   []viewerMatch
 	backlog   []wire.TraceLine
-	skipped   int  // behind the first of those
-	fromStart bool // kept from its beginning
-	verbatim  bool // the last command was shown, so that a reply can give nothing away
+	skipped   int  // lines dropped from backlog after its head
+	fromStart bool // tracing was active when the session opened
+	verbatim  bool // the last command was shown in full, so its reply cannot leak a secret
 }
 
-// viewerMatch is what one viewer has found in a session.
+// viewerMatch tracks how far a session matches one viewer's filter.
 type viewerMatch struct {
 	*Viewer
-	client, account, address bool // what he asks for holds, or has
+	client, account, address bool // whether each criterion is unset or has matched at some point
 	streaming                bool
 }
 
-// IsTracing reports whether it is worth the while to tell more than what it is doing.
+// IsTracing reports whether any trace is active, so that callers can avoid building unneeded trace text.
 func (s *Session) IsTracing() bool { return s != nil && s.registry.IsTracing() }
 
-// withTrace does something while somebody traces, and shows the session to those whom it now concerns.
+// withTrace calls fn with s.mu held if a trace is active. It then starts streaming the session to any viewer whose
+// filter now matches.
 func (s *Session) withTrace(fn func(*traceState)) {
 	if !s.IsTracing() {
 		return
@@ -88,7 +91,7 @@ func (s *Session) withTrace(fn func(*traceState)) {
 	}
 }
 
-// syncViewers gives each viewer a view, and drops those of others.
+// syncViewers updates t.matches to have exactly one entry per current viewer.
 func (t *traceState) syncViewers(viewers *[]*Viewer) {
 	if t.viewers == viewers {
 		return
@@ -102,7 +105,7 @@ func (t *traceState) syncViewers(viewers *[]*Viewer) {
 	}
 }
 
-// replayBacklog shows what was said before the session was found to be one that is asked for.
+// replayBacklog sends v the lines recorded before the session matched its filter.
 func (s *Session) replayBacklog(v *Viewer) {
 	desc := fmt.Sprintf("from %s on %s", s.peerName(), s.via)
 	if s.outbound {
@@ -135,7 +138,7 @@ func (s *Session) newLine(kind, text string) wire.TraceLine {
 	return wire.TraceLine{At: time.Now(), Node: s.registry.node, Session: s.id, Kind: kind, Text: printable(text)}
 }
 
-// printable is text that can steer no terminal.
+// printable truncates text and replaces unprintable characters, so that it is safe to write to a terminal.
 func printable(text string) string {
 	if len(text) > maxLineBytes {
 		text = strings.ToValidUTF8(text[:maxLineBytes], "?") + "…"
@@ -148,7 +151,7 @@ func printable(text string) string {
 	}, text)
 }
 
-// emit shows a line, and keeps it.
+// emit sends a line to the streaming viewers and adds it to the backlog. s.mu must be held.
 func (s *Session) emit(kind, text string) {
 	t, l := s.trace, s.newLine(kind, text)
 	for _, v := range t.matches {
@@ -162,7 +165,8 @@ func (s *Session) emit(kind, text string) {
 	t.backlog = append(t.backlog, l)
 }
 
-// CommandReceived is a line of a client, without its end; nil: it was none that can be read. signsIn: it is a part of an AUTH exchange.
+// CommandReceived traces a line from the client, given without its line ending. line is nil if it was unreadable.
+// inAuth is true during an AUTH exchange.
 func (s *Session) CommandReceived(line []byte, inAuth bool) {
 	s.withTrace(func(t *traceState) {
 		var text string
@@ -173,7 +177,7 @@ func (s *Session) CommandReceived(line []byte, inAuth bool) {
 	})
 }
 
-// ReplySent is what a client is answered: whole lines.
+// ReplySent traces a reply to the client, which must consist of complete lines.
 func (s *Session) ReplySent(lines []byte) {
 	s.withTrace(func(t *traceState) {
 		if t.afterData {
@@ -185,22 +189,23 @@ func (s *Session) ReplySent(lines []byte) {
 	})
 }
 
-// CommandSent is a command of ours. We log in nowhere, so it has no secret.
+// CommandSent traces a command sent to another server. It needs no redaction, because the SMTP client never
+// authenticates.
 func (s *Session) CommandSent(command string) {
 	s.withTrace(func(*traceState) { s.emit(wire.TraceClient, command) })
 }
 
-// ReplyReceived is a line of another server's reply.
+// ReplyReceived traces a line of another server's reply.
 func (s *Session) ReplyReceived(line []byte) {
 	s.withTrace(func(*traceState) { s.emit(wire.TraceServer, strings.TrimRight(string(line), "\r\n")) })
 }
 
-// Note tells what else happens. Ask Traced first where making the text costs something.
+// Note traces any other event. Check IsTracing first if the text is costly to build.
 func (s *Session) Note(text string) {
 	s.withTrace(func(*traceState) { s.emit(wire.TraceNote, text) })
 }
 
-// MatchAddress says that a sender or a recipient has come up.
+// MatchAddress matches a sender or recipient of the session against the viewers' filters.
 func (s *Session) MatchAddress(a mail.Address) {
 	s.withTrace(func(t *traceState) {
 		for i := range t.matches {
@@ -209,7 +214,8 @@ func (s *Session) MatchAddress(a mail.Address) {
 	})
 }
 
-// SetAccount says that the session is about an account, beside those that it was about before; empty says nothing.
+// SetAccount associates the session with an account. Filters that matched an earlier account keep matching. An
+// empty login is ignored.
 func (s *Session) SetAccount(login mail.Login) {
 	if s != nil && login != "" {
 		s.update(func() { s.account = login })
@@ -217,27 +223,27 @@ func (s *Session) SetAccount(login mail.Login) {
 	}
 }
 
-// RecordDial says which server is tried now.
+// RecordDial records the server to which the session is connecting.
 func (s *Session) RecordDial(server netip.AddrPort) {
 	s.update(func() { s.peer, s.state = server.Addr().Unmap().WithZone(""), "connecting" })
 	s.withTrace(func(*traceState) { s.emit(wire.TraceNote, "connecting to "+server.String()) })
 }
 
-// RecordATRN is Dials for a server that has come by itself.
+// RecordATRN is like RecordDial, for a server that opened the connection and sent ATRN.
 func (s *Session) RecordATRN(server netip.Addr) {
 	s.update(func() { s.peer = server.Unmap().WithZone("") })
 	s.Note("using the customer's ATRN connection")
 }
 
-// SetState says what the session is at, in words of ours.
+// SetState sets the state shown in the session list. The text must not come from the peer.
 func (s *Session) SetState(state string) { s.update(func() { s.state = state }) }
 
-// CountMessage counts one, and says what follows.
+// CountMessage increments the session's message count and sets its state.
 func (s *Session) CountMessage(state string) {
 	s.update(func() { s.messages, s.state = s.messages+1, state })
 }
 
-// RecordData stands for the text of a message.
+// RecordData traces the size of a message in place of its content.
 func (s *Session) RecordData(octets int64) {
 	s.withTrace(func(*traceState) { s.emit(wire.TraceNote, fmt.Sprintf("message data: %d bytes", octets)) })
 }
@@ -250,7 +256,7 @@ func (s *Session) update(change func()) {
 	}
 }
 
-// Close ends the session. Only the first call counts.
+// Close ends the session. Further calls do nothing.
 func (s *Session) Close() {
 	if s == nil {
 		return
@@ -274,12 +280,12 @@ func (s *Session) snapshot() wire.LiveSession {
 
 type sessionKey struct{}
 
-// NewContext lets whoever makes a connection under ctx tell s of it.
+// NewContext returns a context that carries s, so that connections made with it are traced in s.
 func NewContext(ctx context.Context, s *Session) context.Context {
 	return context.WithValue(ctx, sessionKey{}, s)
 }
 
-// FromContext is the session of With, or nil.
+// FromContext returns the session stored by NewContext, or nil.
 func FromContext(ctx context.Context) *Session {
 	s, _ := ctx.Value(sessionKey{}).(*Session)
 	return s

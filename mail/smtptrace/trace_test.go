@@ -25,11 +25,11 @@ func startViewer(t testing.TB, reg *Registry, q wire.TraceQuery) *Viewer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	<-v.lines // the node is seen
+	<-v.lines // skip the node's status line
 	return v
 }
 
-// drain gives the lines that wait.
+// drain returns the viewer's buffered lines.
 func drain(v *Viewer) string {
 	var all []string
 	for len(v.lines) > 0 {
@@ -76,7 +76,7 @@ func TestASessionThatMatchesLateIsShownFromItsBeginning(t *testing.T) {
 func TestNeitherASecretNorItsEchoIsShown(t *testing.T) {
 	reg := New("n1")
 	s := reg.OpenInbound("relay", client)
-	s.CommandReceived([]byte("AUTH PLAIN s3cret"), false) // before anybody looks
+	s.CommandReceived([]byte("AUTH PLAIN s3cret"), false) // before the trace starts
 	v := startViewer(t, reg, wire.TraceQuery{Client: client.String()})
 	s.ReplySent([]byte("501 5.5.2 s3cret is wrong\r\n"))
 	for _, line := range []string{"AUTH PLAIN s3cret", "auth login s3cret", "AUTH s3cret", "AUTH\tPLAIN s3cret", "AUHT PLAIN s3cret", "AUTHPLAIN s3cret", " AUTH PLAIN s3cret",

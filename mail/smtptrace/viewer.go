@@ -14,17 +14,17 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// maxBufferedLines wait for one reader; more are dropped.
+// maxBufferedLines is the number of lines buffered per viewer. Further lines are dropped.
 const maxBufferedLines = 4096
 
-// Filter says which sessions are shown: those of which all holds that is set.
+// Filter selects the sessions to trace. A session must match every field that is set.
 type Filter struct {
 	Client  netip.Prefix
 	Account mail.Login
-	Address string // or a domain; in small letters
+	Address string // email address or domain, in lower case
 }
 
-// ParseFilter reads it as people write it. Errors are mail.Invalid.
+// ParseFilter parses a user's trace query. Errors are of kind mail.Invalid.
 func ParseFilter(q wire.TraceQuery) (f Filter, err error) {
 	invalid := func(format string, args ...any) (Filter, error) {
 		return Filter{}, mail.Fail(mail.Invalid, fmt.Sprintf(format, args...))
@@ -72,7 +72,7 @@ func (f Filter) query() wire.TraceQuery {
 	return q
 }
 
-// String is for the log and the audit.
+// String describes the filter for the log and the audit log.
 func (f Filter) String() string {
 	var parts []string
 	q := f.query()
@@ -89,26 +89,26 @@ func (f Filter) matchesAddress(a mail.Address) bool {
 	return text == f.Address || strings.HasSuffix(text, "@"+f.Address)
 }
 
-// Viewer is somebody who traces.
+// Viewer is an active trace. It receives the lines of the sessions that match its Filter.
 type Viewer struct {
 	registry *Registry
 	filter   Filter
 	lines    chan wire.TraceLine
 	dropped  atomic.Int64
-	done     bool // Next has no more
+	done     bool // Next has reached the end
 
-	cancel context.CancelFunc // of the calls to other nodes
+	cancel context.CancelFunc // cancels the streams from other nodes
 	peers  sync.WaitGroup
 }
 
-// watch begins to show this node's sessions.
+// watch starts a trace of this node's sessions.
 func (reg *Registry) watch(f Filter) (*Viewer, error) {
 	v := &Viewer{registry: reg, filter: f, lines: make(chan wire.TraceLine, maxBufferedLines), cancel: func() {}}
 	v.sendStatus(reg.node, "tracing sessions: "+f.String())
 	return v, reg.attach(v)
 }
 
-// send never waits.
+// send queues a line without blocking, or counts it as dropped if the buffer is full.
 func (v *Viewer) send(l wire.TraceLine) {
 	select {
 	case v.lines <- l:
@@ -121,12 +121,13 @@ func (v *Viewer) sendStatus(node, text string) {
 	v.send(wire.TraceLine{At: time.Now(), Node: node, Kind: wire.TraceNode, Text: printable(text)})
 }
 
-// Next gives the next line, or false when ctx has ended. idle is called before it waits. It is for one goroutine.
+// Next returns the next line, or false once ctx is done. It calls onIdle before it blocks. It must not be called
+// concurrently.
 func (v *Viewer) Next(ctx context.Context, onIdle func()) (wire.TraceLine, bool) {
 	if v.done {
 		return wire.TraceLine{}, false
 	}
-	if len(v.lines) <= maxBufferedLines/2 && v.dropped.Load() > 0 { // not after each line of a reader who stays slow
+	if len(v.lines) <= maxBufferedLines/2 && v.dropped.Load() > 0 { // avoids a drop notice after every line for a persistently slow reader
 		return v.droppedLine(0), true
 	}
 	if len(v.lines) == 0 {
@@ -144,7 +145,7 @@ func (v *Viewer) Next(ctx context.Context, onIdle func()) (wire.TraceLine, bool)
 	return last, last.Dropped > 0
 }
 
-// droppedLine tells of the lines that were dropped, and of so many more.
+// droppedLine returns a line that reports the number of dropped lines plus extra, and resets the count.
 func (v *Viewer) droppedLine(extra int) wire.TraceLine {
 	n := v.dropped.Swap(0) + int64(extra)
 	return wire.TraceLine{At: time.Now(), Node: v.registry.node, Kind: wire.TraceDropped, Dropped: n,

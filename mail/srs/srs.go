@@ -1,13 +1,13 @@
-// Package srs rewrites the senders of mail that is passed on (Sender Rewriting Scheme): the next
-// server finds a domain of ours in the envelope, for which we may send, and a notification that
-// comes to such an address tells by itself to whom it goes back.
+// Package srs implements the Sender Rewriting Scheme for forwarded mail. Keys.Forward rewrites the envelope sender
+// to an address in a domain for which this server may send. Keys.Reverse recovers the Origin from such an address,
+// so that bounces can be routed back.
 //
-//	alice@a.example                                        writes to a customer of b.example
-//	SRS0=HASH=TT=a.example=alice@b.example                 is who sends it on from there
-//	SRS1=HASH=b.example==HASH=TT=a.example=alice@c.example the next one, and all behind him
+//	alice@a.example                                        sends to a customer of b.example
+//	SRS0=HASH=TT=a.example=alice@b.example                 the sender after the first forward
+//	SRS1=HASH=b.example==HASH=TT=a.example=alice@c.example the sender after each later forward
 //
-// The hash proves that an address is one of ours. It has letters and digits alone and is compared
-// without case, for there are servers that change the one and refuse the other.
+// The hash authenticates the address. It is alphanumeric and case-insensitive, because some servers reject other
+// characters or change the case.
 package srs
 
 import (
@@ -22,50 +22,50 @@ import (
 )
 
 const (
-	// MaxLocal is what a local part may have (RFC 5321 section 4.5.3.1.1).
+	// MaxLocal is the maximum length of a local part (RFC 5321 section 4.5.3.1.1).
 	MaxLocal = 64
-	// MaxAddress is what a path may have without its brackets (RFC 5321 section 4.5.3.1.3).
+	// MaxAddress is the maximum length of a path without its angle brackets (RFC 5321 section 4.5.3.1.3).
 	MaxAddress = 254
-	// MaxAge is how long an address leads back. Some servers try for weeks before they give up.
+	// MaxAge is how long an SRS address remains valid. Some servers retry for weeks before they bounce.
 	MaxAge = 35 * 24 * time.Hour
 
 	hashChars   = 6  // 30 bits
-	tokenChars  = 16 // 80 bits: no two senders have the same
+	tokenChars  = 16 // 80 bits, so that senders do not collide
 	stampDays   = 1024
 	day         = 24 * time.Hour
-	tokenDomain = "-" // stands where the domain of a sender does that has only a name here; no domain is like it
+	tokenDomain = "-" // replaces the sender's domain in a token address; not a valid domain
 )
 
-// Why an address leads to nobody.
+// Errors returned by Keys.Reverse.
 var (
 	ErrNotSRS  = errors.New("not an SRS address")
 	ErrForged  = errors.New("invalid SRS address signature")
 	ErrExpired = errors.New("SRS address has expired")
 )
 
-// Keys are the secrets of those who pass mail on together. The first one makes addresses, and all
-// know them again.
+// Keys are the secrets shared by the forwarding nodes. The first signs new addresses, and all are used for
+// verification.
 type Keys [][]byte
 
-// Origin is to whom an address leads back.
+// Origin is the previous sender that an SRS address encodes.
 type Origin struct {
 	Address mail.Address
-	// Token stands for an address that was too long to be in this one; see Keys.Named. Day is when
-	// it was made.
+	// Token is set instead of Address if the sender was too long to embed; see Keys.ForwardToken. Day is the day on
+	// which the token address was created.
 	Token string
 	Day   int64
 }
 
-// Forward gives the sender of a message of from's that is passed on by domain. fits is false where
-// that has no room: then Named has an address, and somebody must remember what it stands for.
+// Forward returns the SRS address in domain for a message whose sender is from. If the result is too long, fits is
+// false, and the caller must use ForwardToken and store the original sender.
 func (k Keys) Forward(from mail.Address, domain mail.Domain, now mail.Time) (a mail.Address, fits bool) {
 	local, fromDomain := mail.UnquoteLocal(from.Local()), string(from.Domain())
 	prefix, _ := parsePrefix(local)
 	firstHop, rest, rewritten := fromDomain, "", false
 	switch {
 	case prefix == "SRS0" && !strings.HasPrefix(fromDomain, "["):
-		rest, rewritten = local[len(prefix):], true // another's: it goes back to him as it is
-	case prefix == "SRS1": // whoever stands between the first one and us is left out, so it grows no more
+		rest, rewritten = local[len(prefix):], true // another forwarder's address, preserved so that bounces return to it
+	case prefix == "SRS1": // omit intermediate forwarders, so that the address stops growing
 		_, firstHop, rest, rewritten = parseSRS1(local)
 	}
 	if rewritten {
@@ -76,8 +76,8 @@ func (k Keys) Forward(from mail.Address, domain mail.Domain, now mail.Time) (a m
 	return makeAddress("SRS0="+k.hash(0, payload)+"="+payload, domain)
 }
 
-// ForwardToken gives an address by a name, which Origin.Name is later. It is the same for all messages of
-// a sender on one day.
+// ForwardToken returns an SRS address that contains a token instead of the sender. Reverse returns the token as
+// Origin.Token. The address is the same for all of a sender's messages on one day.
 func (k Keys) ForwardToken(from mail.Address, domain mail.Domain, now mail.Time) (a mail.Address, token string) {
 	token = k.sum(0, "name="+string(from), tokenChars)
 	payload := encodeTimestamp(now) + "=" + tokenDomain + "=" + token
@@ -91,13 +91,14 @@ func makeAddress(local string, domain mail.Domain) (mail.Address, bool) {
 	return a, len(local) <= MaxLocal && len(a) <= MaxAddress
 }
 
-// IsAddress reports whether an address looks like one of a forwarded message, ours or another's.
+// IsAddress reports whether a has the form of an SRS address, regardless of who created it.
 func IsAddress(a mail.Address) bool {
 	_, isSRS := parsePrefix(mail.UnquoteLocal(a.Local()))
 	return isSRS
 }
 
-// parsePrefix reads how a local part begins. Others write + or - where we have =.
+// parsePrefix returns "SRS0" or "SRS1" if local starts with that prefix and a separator. Other implementations use
+// + or - instead of =.
 func parsePrefix(local string) (prefix string, isSRS bool) {
 	if len(local) < 5 || !strings.ContainsRune("=+-", rune(local[4])) {
 		return "", false
@@ -109,8 +110,8 @@ func parsePrefix(local string) (prefix string, isSRS bool) {
 	return prefix, true
 }
 
-// parseSRS1 reads what stands behind SRS1: a hash, the first one who has passed the message on, and
-// the rest of his address from the mark behind SRS0 on.
+// parseSRS1 splits an SRS1 local part into the hash, the first forwarder's domain, and that forwarder's local part
+// starting at the separator after "SRS0".
 func parseSRS1(local string) (hash, firstHop, rest string, ok bool) {
 	hash, rest, _ = strings.Cut(local[5:], "=")
 	firstHop, rest, _ = strings.Cut(rest, "=")
@@ -118,7 +119,7 @@ func parseSRS1(local string) (hash, firstHop, rest string, ok bool) {
 	return hash, firstHop, rest, err == nil && rest != "" && strings.ContainsRune("=+-", rune(rest[0]))
 }
 
-// Reverse tells to whom a notification for an address goes.
+// Reverse verifies an SRS address and returns the sender to which its bounces should go.
 func (k Keys) Reverse(a mail.Address, now mail.Time) (Origin, error) {
 	local := mail.UnquoteLocal(a.Local())
 	prefix, isSRS := parsePrefix(local)
@@ -151,12 +152,12 @@ func (k Keys) Reverse(a mail.Address, now mail.Time) (Origin, error) {
 func parseOrigin(local, domain string) (Origin, error) {
 	a, err := mail.ParseAddress(mail.QuoteLocal(local) + "@" + domain)
 	if err != nil {
-		return Origin{}, ErrForged // nobody with our keys makes such a one
+		return Origin{}, ErrForged // Forward never signs a malformed address
 	}
 	return Origin{Address: a}, nil
 }
 
-// verify reports whether a hash is that of a text, by any of the keys.
+// verify reports whether hash is valid for payload under any of the keys.
 func (k Keys) verify(hash, payload string) bool {
 	for i := range k {
 		if hmac.Equal([]byte(strings.ToUpper(hash)), []byte(k.hash(i, payload))) {
@@ -176,17 +177,17 @@ func (k Keys) sum(i int, payload string, chars int) string {
 
 const base32Digits = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 
-// encodeTimestamp is the day, in a circle of almost three years.
+// encodeTimestamp encodes the day as two characters, which wrap around after almost three years.
 func encodeTimestamp(now mail.Time) string {
 	n := Day(now) % stampDays
 	return string([]byte{base32Digits[n>>5], base32Digits[n&31]})
 }
 
-// Day is the number of a day since 1970.
+// Day returns the number of days from 1970 to t.
 func Day(t mail.Time) int64 { return t.Std().Unix() / int64(day/time.Second) }
 
-// decodeTimestamp is the day of a stamp, as far as it has not expired. One of tomorrow comes from a node
-// whose clock is ahead.
+// decodeTimestamp returns the day of a timestamp and whether it is still valid. It accepts tomorrow's date, which
+// comes from a node whose clock is ahead.
 func decodeTimestamp(stamp string, now mail.Time) (int64, bool) {
 	stamp = strings.ToUpper(stamp)
 	if len(stamp) != 2 {

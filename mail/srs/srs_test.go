@@ -72,7 +72,7 @@ func TestReverseChecksHashAndAge(t *testing.T) {
 	}
 }
 
-// genAddress are such as strangers have.
+// genAddress generates arbitrary external sender addresses.
 func genAddress() *rapid.Generator[mail.Address] {
 	return rapid.Custom(func(t *rapid.T) mail.Address {
 		local := rapid.OneOf(rapid.StringMatching(`[a-zA-Z0-9=+_-]{1,30}(\.[a-z0-9=+-]{1,8}){0,3}`), rapid.StringMatching(`SRS[01][=+-][A-Z]{4}=[a-z]{1,9}\.example=[=+-][A-Z]{4}=[a-z]{2}=x\.example=[a-z]{1,9}`),
@@ -106,7 +106,7 @@ func TestAnySenderRoundTrips(t *testing.T) {
 			}
 			return
 		}
-		// It goes to the sender, or past those between to the first who has forwarded it.
+		// The result is the sender or, for an SRS1 sender, the first forwarder.
 		want := mail.UnquoteLocal(from.Local()) + "@" + string(from.Domain())
 		if got := mail.UnquoteLocal(o.Address.Local()) + "@" + string(o.Address.Domain()); got != want && !strings.HasPrefix(strings.ToUpper(want), "SRS1") {
 			t.Fatalf("%s leads to %s, want %s", a, got, want)
@@ -118,7 +118,8 @@ func TestAnySenderRoundTrips(t *testing.T) {
 	})
 }
 
-// TestTheReferenceToolForwardsOurs and is forwarded by us: each leads back what it has made itself.
+// TestTheReferenceToolForwardsOurs checks interoperability with the srs tool: each side rewrites the other's
+// addresses and reverses its own.
 func TestTheReferenceToolForwardsOurs(t *testing.T) {
 	tier.Integration(t)
 	program, err := exec.LookPath("srs")

@@ -52,13 +52,13 @@ func (ca testCA) sign(c *x509.Certificate, validity time.Duration) (*x509.Certif
 	return cert, key
 }
 
-// issueChain is a certificate for some names, as it is shown: with the authority's behind it.
+// issueChain returns a chain of a new certificate for names, followed by the CA's certificate.
 func (ca testCA) issueChain(validity time.Duration, names ...string) []*x509.Certificate {
 	c, _ := ca.sign(&x509.Certificate{DNSNames: names}, validity)
 	return []*x509.Certificate{c, ca.cert}
 }
 
-// tlsaRecord is a TLSA record for a certificate.
+// tlsaRecord returns a TLSA record for a certificate.
 func tlsaRecord(usage, selector, matching uint8, c *x509.Certificate) host.TLSA {
 	data := c.Raw
 	if selector == selectorSPKI {

@@ -14,8 +14,8 @@ import (
 
 // Fields of a TLSA record (RFC 7218).
 const (
-	usageTA = 2 // an authority of the domain's own choice
-	usageEE = 3 // the server itself
+	usageTA = 2 // DANE-TA: a trust anchor chosen by the domain
+	usageEE = 3 // DANE-EE: the server's own certificate
 
 	selectorCert = 0
 	selectorSPKI = 1
@@ -25,12 +25,12 @@ const (
 	matchSHA512 = 2
 )
 
-// maxTLSARecords is how many records of a server are looked at.
+// maxTLSARecords is the maximum number of TLSA records considered per server.
 const maxTLSARecords = 64
 
-// usableRecords leaves out what cannot be obeyed. Usages 0 and 1 need authorities that both sides trust,
-// and for mail there is no list of these (RFC 7672 section 3.1.3). Of two digests of the same kind
-// the stronger one counts (RFC 7671 section 9).
+// usableRecords returns the TLSA records that can be applied. Usages 0 and 1 are unusable, because SMTP has no
+// agreed list of trusted CAs (RFC 7672 section 3.1.3). For each usage and selector, only the strongest digest is
+// kept (RFC 7671 section 9).
 func usableRecords(records []host.TLSA) []host.TLSA {
 	best := map[[2]uint8]uint8{}
 	var out []host.TLSA
@@ -67,9 +67,9 @@ func isUsable(rec host.TLSA) bool {
 	return false
 }
 
-// FromTLSA is the way to a server whose keys are in DNS, signed. base is the name that has them;
-// names are the others by which the server may be known: its own, and the recipient's domain.
-// Records of which none is usable still say that there is TLS (RFC 7672 section 2.2).
+// FromTLSA returns the policy for a server with DNSSEC-validated TLSA records. base is the TLSA base domain. names
+// are the other names that its certificate may match: the MX host and the recipient domain. TLS is required even if
+// no record is usable (RFC 7672 section 2.2).
 func FromTLSA(base string, records []host.TLSA, names []string) HostPolicy {
 	p := HostPolicy{Kind: KindDANE, Domain: base, ServerName: base, Enforce: true, MXValidated: true, TLSA: usableRecords(records), CertNames: []string{base}}
 	for _, n := range names {
@@ -83,7 +83,7 @@ func FromTLSA(base string, records []host.TLSA, names []string) HostPolicy {
 	return p
 }
 
-// verifyDANE looks for a record that the certificates fulfil.
+// verifyDANE returns nil if the certificate chain satisfies one of the TLSA records.
 func verifyDANE(records []host.TLSA, chain []*x509.Certificate, names []string, now time.Time) *Failure {
 	failure := &Failure{ValidationFailure, fmt.Sprintf("the certificate matches none of the %d TLSA records of %s; either the records were not updated after a renewal or this is the wrong server", len(records), names[0])}
 	anchors := x509.NewCertPool()
@@ -102,7 +102,7 @@ func verifyDANE(records []host.TLSA, chain []*x509.Certificate, names []string, 
 				found = true
 			}
 		}
-		if rec.Selector == selectorCert && rec.Matching == matchFull { // need not be shown
+		if rec.Selector == selectorCert && rec.Matching == matchFull { // the server need not present this anchor
 			if c, err := x509.ParseCertificate(rec.Data); err == nil {
 				anchors.AddCert(c)
 				found = true
@@ -113,7 +113,7 @@ func verifyDANE(records []host.TLSA, chain []*x509.Certificate, names []string, 
 		return failure
 	}
 	_, err := chain[0].Verify(x509.VerifyOptions{Roots: anchors, Intermediates: newCertPool(chain[1:]), CurrentTime: now})
-	if err == nil { // the names are only asked below an authority (RFC 7672 section 3.1.2)
+	if err == nil { // names are checked only for DANE-TA (RFC 7672 section 3.1.2)
 		for _, n := range names {
 			if err = chain[0].VerifyHostname(n); err == nil {
 				return nil
@@ -123,7 +123,7 @@ func verifyDANE(records []host.TLSA, chain []*x509.Certificate, names []string, 
 	return classifyCertError(err, chain[0])
 }
 
-// matchesCert reports whether a record is about a certificate.
+// matchesCert reports whether a TLSA record matches a certificate.
 func matchesCert(rec host.TLSA, c *x509.Certificate) bool {
 	data := c.Raw
 	if rec.Selector == selectorSPKI {

@@ -14,13 +14,13 @@ func TestWhatTLSARecordsAllow(t *testing.T) {
 	expired := ca.issueChain(-time.Hour, "mx.example.com")
 	misnamed := ca.issueChain(time.Hour, "www.example.org")
 	forDomain := ca.issueChain(time.Hour, "example.com")
-	leafOnly := good[:1] // without its authority
+	leafOnly := good[:1] // without the CA certificate
 	sha1 := host.TLSA{Usage: 3, Selector: 1, Matching: 1, Data: make([]byte, 20)}
 	for _, c := range []struct {
 		name  string
 		keys  []host.TLSA
 		chain []*x509.Certificate
-		want  string // result of the fault; "": none
+		want  string // Failure.Result; empty for success
 	}{
 		{"the server's key", []host.TLSA{tlsaRecord(3, 1, 1, good[0])}, good, ""},
 		{"its certificate, whole", []host.TLSA{tlsaRecord(3, 0, 0, good[0])}, good, ""},

@@ -9,33 +9,33 @@ import (
 	"time"
 )
 
-// Bounds of an MTA-STS policy.
+// Limits on an MTA-STS policy.
 const (
 	MaxPolicyBytes = 64 << 10   // RFC 8461 section 3.3
-	maxPolicyAge   = 31_557_600 // seconds, a year; section 3.2
-	maxPolicyHosts = 500        // more servers than any domain names
-	maxNameBytes   = 253        // of a host
+	maxPolicyAge   = 31_557_600 // one year in seconds (RFC 8461 section 3.2)
+	maxPolicyHosts = 500        // more than any real domain lists
+	maxNameBytes   = 253        // length of a host name
 )
 
-// Mode says what a policy wants done with a server that breaks it.
+// Mode is the mode of an MTA-STS policy, which determines how a noncompliant server is treated.
 type Mode string
 
 // The modes.
 const (
-	ModeEnforce Mode = "enforce" // it gets no mail
-	ModeTesting Mode = "testing" // it gets mail, and the domain is told
-	ModeNone    Mode = "none"    // there is no policy any more
+	ModeEnforce Mode = "enforce" // do not deliver to it
+	ModeTesting Mode = "testing" // deliver, and report the failure
+	ModeNone    Mode = "none"    // the policy has been withdrawn
 )
 
-// STSPolicy is what a domain says of its servers.
+// STSPolicy is a parsed MTA-STS policy.
 type STSPolicy struct {
 	Mode   Mode
-	MaxAge time.Duration // so long it holds after it was fetched
+	MaxAge time.Duration // validity period after fetching
 	MX     []string      // "mx.example.com" or "*.example.com"
 }
 
-// ParseSTSPolicy reads the text of a policy (RFC 8461 section 3.2). "If any non-repeated field ... is
-// duplicated, all entries except for the first SHALL be ignored", and so are fields that nobody knows.
+// ParseSTSPolicy parses an MTA-STS policy (RFC 8461 section 3.2). "If any non-repeated field ... is duplicated, all
+// entries except for the first SHALL be ignored". Unknown fields are ignored too.
 func ParseSTSPolicy(text string) (STSPolicy, error) {
 	var p STSPolicy
 	values := map[string]string{}
@@ -74,7 +74,7 @@ func ParseSTSPolicy(text string) (STSPolicy, error) {
 	return p, nil
 }
 
-// parsePattern reads a name, or one with "*." in front of it.
+// parsePattern parses an MX pattern: a host name with an optional "*." prefix.
 func parsePattern(s string) (string, error) {
 	name := strings.TrimPrefix(s, "*.")
 	invalid := func(r rune) bool {
@@ -86,7 +86,7 @@ func parsePattern(s string) (string, error) {
 	return strings.ToLower(strings.TrimSuffix(s, ".")), nil
 }
 
-// MatchesMX reports whether a policy names a server. A wildcard stands for one label (section 4.1).
+// MatchesMX reports whether the policy lists an MX host. A wildcard matches one label (RFC 8461 section 4.1).
 func (p *STSPolicy) MatchesMX(server string) bool {
 	server = strings.ToLower(strings.TrimSuffix(server, "."))
 	_, parent, _ := strings.Cut(server, ".")
@@ -96,7 +96,7 @@ func (p *STSPolicy) MatchesMX(server string) bool {
 	})
 }
 
-// Lines is the policy line by line, as reports have it.
+// Lines returns the policy as lines of text, as included in TLS reports.
 func (p *STSPolicy) Lines() []string {
 	out := []string{"version: STSv1", "mode: " + string(p.Mode)}
 	for _, h := range p.MX {
@@ -105,15 +105,15 @@ func (p *STSPolicy) Lines() []string {
 	return append(out, fmt.Sprintf("max_age: %d", p.MaxAge/time.Second))
 }
 
-// FromSTS is the way to a server of a domain that has a policy.
+// FromSTS returns the HostPolicy for an MX host of a domain that has the MTA-STS policy p.
 func FromSTS(domain, server string, p *STSPolicy) HostPolicy {
 	listed := p.MatchesMX(server)
 	return HostPolicy{Kind: KindSTS, Domain: domain, ServerName: server, Enforce: p.Mode == ModeEnforce, MXListed: listed, MXValidated: listed, Text: p.Lines(), MXPatterns: p.MX}
 }
 
-// ParsePolicyID reads the TXT records of _mta-sts.DOMAIN, and gives the id of its policy. "": the domain has
-// none. "If the number of resulting records is not one ... senders MUST assume the recipient domain
-// does not have an available MTA-STS Policy" (section 3.1).
+// ParsePolicyID returns the policy ID from the TXT records of _mta-sts.DOMAIN, or "" if there is no policy. "If the
+// number of resulting records is not one ... senders MUST assume the recipient domain does not have an available
+// MTA-STS Policy" (RFC 8461 section 3.1).
 func ParsePolicyID(records []string) string {
 	id := ""
 	for _, r := range records {
@@ -135,7 +135,7 @@ func isID(s string) bool {
 	return s != "" && len(s) <= 32 && !strings.ContainsFunc(s, invalid)
 }
 
-// parseTags reads a record "v=STSv1; id=1;".
+// parseTags splits a record such as "v=STSv1; id=1;" into key-value pairs.
 func parseTags(record string) (out [][2]string) {
 	for part := range strings.SplitSeq(record, ";") {
 		if key, value, ok := strings.Cut(part, "="); ok {

@@ -10,12 +10,12 @@ import (
 const samplePolicy = "version: STSv1\r\nmode: enforce\r\nmx: mx1.example.com\r\nmx: *.example.net\r\nmax_age: 604800\r\n"
 
 func TestPoliciesAsDomainsWriteThem(t *testing.T) {
-	for text, want := range map[string]string{ // "": it is one
+	for text, want := range map[string]string{ // "" means valid
 		samplePolicy: "",
 		strings.ReplaceAll(samplePolicy, "\r\n", "\n"):            "",
 		strings.TrimSuffix(samplePolicy, "\r\n"):                  "",
 		"mode: none\nversion:STSv1 \nmax_age:86400\n":             "",
-		samplePolicy + "mode: none\n":                             "", // the first one counts
+		samplePolicy + "mode: none\n":                             "", // the first mode is used
 		samplePolicy + "x-new: 1\n\n":                             "",
 		"version: STSv1\nmode: enforce\nmax_age: 1\n":             "lists no MX hosts",
 		strings.Replace(samplePolicy, "enforce", "strict", 1):     "mode",
@@ -84,7 +84,7 @@ func TestTheRecordOfAPolicy(t *testing.T) {
 	for _, c := range []struct{ want, records string }{
 		{"20160831085700Z", "v=STSv1; id=20160831085700Z;"},
 		{"1", "v=spf1 -all|v=STSv1;id=1"},
-		{"", "v=STSv1; id=1;|v=STSv1; id=2;"}, // "not one"
+		{"", "v=STSv1; id=1;|v=STSv1; id=2;"}, // multiple records count as none
 		{"", "v=STSv1;"},
 		{"", "v=STSv1; id=a-b;"},
 		{"", "id=1; v=STSv1"},

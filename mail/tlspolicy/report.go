@@ -7,7 +7,7 @@ import (
 	"unicode"
 )
 
-// Report is what a domain is told of a day (RFC 8460 section 4.4).
+// Report is the daily TLS report for one domain (RFC 8460 section 4.4).
 type Report struct {
 	Organization string         `json:"organization-name"`
 	Range        dateRange      `json:"date-range"`
@@ -21,6 +21,7 @@ type dateRange struct {
 	End   string `json:"end-datetime"`
 }
 
+// policyResult is the section of a Report for one policy.
 type policyResult struct {
 	Policy struct {
 		Kind   Kind     `json:"policy-type"`
@@ -45,7 +46,7 @@ type failureDetail struct {
 	Reason      string `json:"failure-reason-code,omitempty"`
 }
 
-// Report is the day's for a domain; r has who sends it.
+// Report returns the day's JSON report for a domain. r supplies the organization, contact and report ID.
 func (d *DailyStats) Report(domain string, r Report) ([]byte, error) {
 	r.Range = dateRange{d.Day + "T00:00:00Z", d.Day + "T23:59:59Z"}
 	for _, stats := range d.forDomain(domain) {
@@ -61,12 +62,11 @@ func (d *DailyStats) Report(domain string, r Report) ([]byte, error) {
 	return json.MarshalIndent(r, "", " ")
 }
 
-// maxReportURIs is how many places of a domain get its report.
+// maxReportURIs is the maximum number of destinations for one domain's report.
 const maxReportURIs = 4
 
-// ReportURIs reads the TXT records of _smtp._tls.DOMAIN, and gives where the domain wants its reports
-// (RFC 8460 section 3): URLs that begin with mailto: or https:. As with policies, one record counts or
-// none.
+// ReportURIs returns the mailto: and https: reporting URIs from the TXT records of _smtp._tls.DOMAIN (RFC 8460
+// section 3). As with MTA-STS, multiple records count as none.
 func ReportURIs(records []string) []string {
 	var uris []string
 	seen := false

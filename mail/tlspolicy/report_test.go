@@ -19,7 +19,7 @@ func TestReportSeparatesPolicyTypes(t *testing.T) {
 	record(FromSTS("example.com", "mx1.example.com", &p), "mx1.example.com", nil, 3)
 	record(FromSTS("example.com", "mx1.example.com", &p), "mx1.example.com", &Failure{CertExpired, "one"}, 2)
 	record(FromSTS("example.com", "mx1.example.com", &p), "mx1.example.com", &Failure{CertExpired, "the same in other words"}, 1)
-	record(FromTLSA("mx1.example.com", nil, nil), "mx1.example.com", nil, 5) // of whichever domain
+	record(FromTLSA("mx1.example.com", nil, nil), "mx1.example.com", nil, 5) // counted for the MX host, whatever the recipient domain
 	record(HostPolicy{Kind: KindNone, Domain: "example.com"}, "mx1.example.com", &Failure{NoStartTLS, ""}, 1)
 	if got := strings.Join(stats.Domains(), " "); got != "example.com mx1.example.com" {
 		t.Errorf("reports go to %s", got)

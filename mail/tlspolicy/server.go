@@ -6,30 +6,29 @@ import (
 	"strings"
 )
 
-// Server is one server of a domain, as DNS tells it.
+// Server describes an MX host of a domain, as resolved from DNS.
 type Server struct {
-	Domain string // the recipient's
+	Domain string // recipient domain
 	Host   string
 	Port   uint16
 
-	// What a resolver on this machine has checked the signatures of: that the domain has this server,
-	// and where it is.
+	// Whether a local resolver validated the MX records and the address records with DNSSEC.
 	MXSigned, AddrSigned bool
 }
 
-// SessionResult is how a connection to a server began.
+// SessionResult is the result of TLS negotiation on one connection.
 type SessionResult struct {
 	Policy    *HostPolicy
 	Server    Server
 	Remote    netip.AddrPort
 	Local     netip.Addr
-	Helo      string   // by which name
-	Failure   *Failure // nil: TLS is as it should be
-	Cleartext bool     // mail goes there without TLS
-	NoReport  bool     // nobody is told: the connection is for reports
+	Helo      string   // the name in the server's EHLO reply
+	Failure   *Failure // nil if TLS succeeded and met the policy
+	Cleartext bool     // the session continues without TLS
+	NoReport  bool     // omit from TLS reports, because the session itself delivers reports
 }
 
-// InDomains reports whether a host is one of some domains', or below them.
+// InDomains reports whether host is one of domains or a subdomain of one.
 func InDomains(host string, domains []string) bool {
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	return slices.ContainsFunc(domains, func(d string) bool {

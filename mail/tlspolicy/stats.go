@@ -6,38 +6,38 @@ import (
 	"slices"
 )
 
-// Bounds of what is counted in a day.
+// Limits on one day's statistics.
 const (
-	maxPolicies = 20_000 // domains, times kinds of policy
-	maxFailures = 100    // different faults of one of them
+	maxPolicies = 20_000 // combinations of domain and policy type
+	maxFailures = 100    // distinct failures per policy
 )
 
-// DailyStats counts how connections to servers in the world began on one day (UTC). What a domain gets told
-// is about its own policy: connections by keys in DNS count for the server that has these, all others
-// for the recipient's domain, and the kinds never mix.
+// DailyStats counts the TLS results of outbound connections on one UTC day. A domain's report covers only its own
+// policy, so DANE sessions count for the TLSA base domain and all others for the recipient domain. Each policy type
+// is counted separately.
 type DailyStats struct {
 	Day      string                  `json:"day"` // 2006-01-02
 	Policies map[string]*PolicyStats `json:"rows"`
 }
 
-// PolicyStats is one policy of one domain.
+// PolicyStats holds the session counts for one domain and policy type.
 type PolicyStats struct {
 	Kind       Kind           `json:"kind"`
 	Domain     string         `json:"domain"`
-	Text       []string       `json:"text,omitempty"`  // of the policy, as it was last
-	Hosts      []string       `json:"hosts,omitempty"` // that it allows
+	Text       []string       `json:"text,omitempty"`  // the most recently seen policy
+	Hosts      []string       `json:"hosts,omitempty"` // the policy's MX patterns
 	Successful int64          `json:"good"`
 	Failures   []FailureCount `json:"faults,omitempty"`
 }
 
-// FailureCount is how often a fault was met in one place.
+// FailureCount counts the failures with the same result type, source IP and receiving server.
 type FailureCount struct {
 	Result      string `json:"result"`
 	Reason      string `json:"text"`
-	SendingIP   string `json:"from,omitempty"` // address
+	SendingIP   string `json:"from,omitempty"`
 	Host        string `json:"host,omitempty"`
 	Helo        string `json:"greets,omitempty"`
-	ReceivingIP string `json:"to,omitempty"` // address
+	ReceivingIP string `json:"to,omitempty"`
 	N           int64  `json:"n"`
 }
 
@@ -72,7 +72,7 @@ func (d *DailyStats) Add(s *SessionResult) {
 	case len(p.Failures) < maxFailures:
 		c.N = 1
 		p.Failures = append(p.Failures, c)
-	default: // better in the wrong place than not at all
+	default: // misattributing the failure is better than losing it
 		p.Failures[maxFailures-1].N++
 	}
 }
@@ -84,7 +84,7 @@ func formatAddr(a netip.Addr) string {
 	return a.Unmap().WithZone("").String()
 }
 
-// Domains are those that can be told something, in order.
+// Domains returns the sorted domains for which there is something to report.
 func (d *DailyStats) Domains() []string {
 	var out []string
 	for _, p := range d.Policies { //deterministic: sorted below
@@ -94,7 +94,7 @@ func (d *DailyStats) Domains() []string {
 	return slices.Compact(out)
 }
 
-// forDomain are the rows of a domain.
+// forDomain returns a domain's statistics, sorted by policy type.
 func (d *DailyStats) forDomain(domain string) (out []*PolicyStats) {
 	for _, p := range d.Policies { //deterministic: sorted below
 		if p.Domain == domain {

@@ -1,7 +1,7 @@
-// Package tlspolicy decides how mail travels to the world: encrypted or not, and to whose
-// certificate. The recipient's domain says it, by DANE (dane.go, RFC 7672) or MTA-STS (mtasts.go,
-// RFC 8461); who asks for that is package resolver. What came of it is told to the domain
-// (report.go, RFC 8460).
+// Package tlspolicy decides whether outbound mail requires TLS and which certificates are acceptable. A HostPolicy
+// is derived from the recipient domain's DANE records (dane.go, RFC 7672) or its STSPolicy (mtasts.go, RFC 8461),
+// which package resolver fetches. DailyStats collects each SessionResult for the domain's TLS Report (report.go,
+// RFC 8460).
 package tlspolicy
 
 import (
@@ -14,41 +14,41 @@ import (
 	"bsmtpd/host"
 )
 
-// Kind is a sort of policy, in the words of reports (RFC 8460 section 4.4).
+// Kind is a policy type, as named in TLS reports (RFC 8460 section 4.4).
 type Kind string
 
-// The kinds.
+// The policy types.
 const (
 	KindNone Kind = "no-policy-found"
 	KindDANE Kind = "tlsa"
 	KindSTS  Kind = "sts"
 )
 
-// HostPolicy is how mail for one domain travels to one of its servers. It belongs to that domain: another
-// one with the same server may want it otherwise.
+// HostPolicy is the TLS policy for delivering one domain's mail to one of its MX hosts. Another domain may have a
+// different policy for the same host.
 type HostPolicy struct {
 	Kind       Kind
-	Domain     string // whose policy it is: the recipient's, or for KindDANE the one that has the keys
-	ServerName string // the name that is said in the handshake
+	Domain     string // the recipient domain, or the TLSA base domain for KindDANE
+	ServerName string // the name sent in SNI
 
-	Enforce     bool // TLS with the right certificate, or no mail; otherwise what is wrong is only reported
+	Enforce     bool // deliver only over verified TLS; otherwise failures are only reported
 	TLSA        []host.TLSA
-	CertNames   []string // whom a certificate may be for that an authority of Keys has signed
-	MXValidated bool     // DNSSEC or a policy says that the server is one of the domain's
-	Text        []string // the policy as it was found, for reports
-	MXPatterns  []string // that a policy allows
-	MXListed    bool     // the policy allows this one
+	CertNames   []string // acceptable names for a certificate issued by a DANE-TA anchor
+	MXValidated bool     // DNSSEC or MTA-STS confirms that the host is an MX of the domain
+	Text        []string // the published policy, for reports
+	MXPatterns  []string // MX patterns of the MTA-STS policy
+	MXListed    bool     // the host matches MXPatterns
 
-	FetchFailure *Failure // why there is no policy, though the domain says that it has one
+	FetchFailure *Failure // why an advertised MTA-STS policy could not be fetched
 
-	CleartextReason string // why TLS is not tried: it was broken a while ago; "": it is tried
-	AlwaysTLS       bool   // clear text is never right, though there is no policy
+	CleartextReason string // if set, a recent TLS failure because of which TLS is skipped
+	AlwaysTLS       bool   // require TLS even without a policy (delivery.always_tls)
 }
 
-// RequiresTLS reports whether mail waits rather than travel in clear text.
+// RequiresTLS reports whether mail must be deferred rather than sent in cleartext.
 func (p *HostPolicy) RequiresTLS() bool { return p.Enforce || p.AlwaysTLS }
 
-// CheckMX says why a server is not even talked to; nil: it is.
+// CheckMX returns a failure if the policy forbids even connecting to the host, and nil otherwise.
 func (p *HostPolicy) CheckMX() *Failure {
 	if p.Kind == KindSTS && p.Enforce && !p.MXListed {
 		return p.unlistedFailure()
@@ -60,7 +60,7 @@ func (p *HostPolicy) unlistedFailure() *Failure {
 	return &Failure{ValidationFailure, fmt.Sprintf("the MTA-STS policy of %s does not list MX host %s", p.Domain, p.ServerName)}
 }
 
-// RequiredBy says who demands TLS, and of what kind; it ends a sentence about what is wrong.
+// RequiredBy describes the policy that requires TLS, as the final clause of an error message.
 func (p *HostPolicy) RequiredBy() string {
 	switch {
 	case p.Kind == KindDANE:
@@ -71,15 +71,16 @@ func (p *HostPolicy) RequiredBy() string {
 	return "TLS is mandatory for this server (delivery.always_tls)"
 }
 
-// Failure is what is wrong with a server's TLS. Result is a word of RFC 8460 section 4.3.
+// Failure describes a TLS problem with a server. Result is a result type from RFC 8460 section 4.3.
 type Failure struct {
 	Result string
 	Text   string
 }
 
+// Error returns f.Text.
 func (f *Failure) Error() string { return f.Text }
 
-// The results of reports.
+// The values of Failure.Result.
 const (
 	NoStartTLS        = "starttls-not-supported"
 	HostMismatch      = "certificate-host-mismatch"
@@ -93,14 +94,14 @@ const (
 	WebPKIInvalid     = "sts-webpki-invalid"
 )
 
-// Verify looks at the certificates that a server has shown, its own first. roots are the authorities
-// that the world trusts; nil: the system's.
+// Verify checks a server's certificate chain, leaf first, against the policy. roots are the trusted CAs; nil means
+// the system roots.
 func (p *HostPolicy) Verify(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) *Failure {
 	switch {
 	case len(chain) == 0:
 		return &Failure{ValidationFailure, "the server presented no certificate"}
 	case p.Kind == KindDANE && len(p.TLSA) == 0:
-		return nil // encrypted is all that can be asked for (RFC 7672 section 2.2)
+		return nil // without usable records, only encryption is required (RFC 7672 section 2.2)
 	case p.Kind == KindDANE:
 		return verifyDANE(p.TLSA, chain, p.CertNames, now)
 	case p.Kind == KindSTS && !p.MXListed:
@@ -111,7 +112,7 @@ func (p *HostPolicy) Verify(chain []*x509.Certificate, roots *x509.CertPool, now
 	return nil
 }
 
-// VerifyPKIX checks a certificate as browsers do: who has signed it, for whom, and until when.
+// VerifyPKIX verifies a certificate as a web browser does: its chain of trust, host name and validity period.
 func VerifyPKIX(chain []*x509.Certificate, name string, roots *x509.CertPool, now time.Time) *Failure {
 	if len(chain) == 0 {
 		return &Failure{ValidationFailure, "the server presented no certificate"}
@@ -128,7 +129,7 @@ func newCertPool(list []*x509.Certificate) *x509.CertPool {
 	return p
 }
 
-// classifyCertError says what an error of Verify is about; nil: nothing.
+// classifyCertError converts an x509 verification error to a Failure. It returns nil if err is nil.
 func classifyCertError(err error, leaf *x509.Certificate) *Failure {
 	var hostErr x509.HostnameError
 	var invalid x509.CertificateInvalidError
@@ -144,7 +145,7 @@ func classifyCertError(err error, leaf *x509.Certificate) *Failure {
 	return &Failure{CertNotTrusted, "the certificate is not signed by a trusted CA: " + strings.TrimPrefix(err.Error(), "x509: ")}
 }
 
-// formatNames are those that a certificate is for, as far as people want to read them.
+// formatNames lists the first few DNS names of a certificate for an error message.
 func formatNames(c *x509.Certificate) string {
 	const maxNames = 3
 	list := c.DNSNames

@@ -1,5 +1,5 @@
-// Package providers says what the large receivers of the world mean by their replies. That
-// changes every year, so it is a table of data (builtin.txt), to which operators add.
+// Package providers interprets the SMTP replies of large mailbox providers. A Table maps a reply to an Action. The
+// replies change every year, so the rules are data (builtin.txt) that operators can extend.
 package providers
 
 import (
@@ -15,30 +15,32 @@ import (
 //go:embed builtin.txt
 var builtin string
 
-// AnyReceiver is the name of a receiver that is none of those in the table.
+// AnyReceiver is the receiver name of a rule that applies to every server.
 const AnyReceiver = "*"
 
-// Action is what a reply asks for. The zero Reaction is nothing beside what every such
-// reply asks for.
+// Action is the special handling that a reply calls for. The zero Action means only the normal handling for its
+// code.
 type Action struct {
-	Throttle      bool          // fewer connections
-	Pause         time.Duration // none for so long
-	RetryAfter    time.Duration // the recipient's mail waits so long
-	RetryIPv4     bool          // it may be taken over IPv4
-	SourceBlocked bool          // it is about the address that we send from
-	Blocklisted   bool          // a block list has that address
-	Spam          bool          // it is taken for spam
+	Throttle      bool          // use fewer connections
+	Pause         time.Duration // open no connections for this long
+	RetryAfter    time.Duration // defer the recipient's mail for this long
+	RetryIPv4     bool          // the mail may be accepted over IPv4
+	SourceBlocked bool          // the receiver blocks the source IP
+	Blocklisted   bool          // the source IP is on a blocklist
+	Spam          bool          // the message was classified as spam
 	Advice        string        // what the sender can do about it
 }
 
-// Table knows receivers and their replies. A nil Table knows nothing.
+// Table holds the known receivers and the rules for their replies. A nil Table is empty.
 type Table struct {
 	mxDomains []mxDomain
 	rules     []rule
 }
 
+// mxDomain assigns the MX hosts in a domain to a receiver.
 type mxDomain struct{ receiver, domain string }
 
+// rule is a table line that contributes to the Action for matching replies.
 type rule struct {
 	receiver string
 	code     string   // "421", "4xx", "*"
@@ -47,8 +49,7 @@ type rule struct {
 	apply    func(*Action)
 }
 
-// New makes a table of an operator's lines and of those that are built in. An error names the
-// line.
+// New builds a Table from the operator's lines, followed by the built-in ones. An error quotes the invalid line.
 func New(lines []string) (*Table, error) {
 	t := &Table{}
 	for _, line := range append(slices.Clone(lines), strings.Split(builtin, "\n")...) {
@@ -96,7 +97,7 @@ func (t *Table) add(line string) error {
 	return err
 }
 
-// phrase is text that a reply must contain, normalized by plain.
+// phrase is normalized text that a reply must contain.
 type phrase struct {
 	text     string
 	anchored bool // it must begin the reply, with or without the enhanced status code
@@ -116,7 +117,7 @@ func cutPhrases(s string) (phrases []phrase, rest string, ok bool) {
 	return phrases, s, len(phrases) > 0
 }
 
-// matches reports whether the phrase matches a reply that was normalized by plain.
+// matches reports whether the phrase matches a normalized reply.
 func (p phrase) matches(reply string) bool {
 	if !p.anchored {
 		return containsPhrase(reply, p.text)
@@ -180,7 +181,7 @@ func parseAction(s string) (apply func(*Action), stop bool, err error) {
 	return nil, false, fmt.Errorf("unknown action %q; use slow, pause, later, ipv4, source, listed, spam, advise or nothing", word)
 }
 
-// Receiver is the receiver that a mail server belongs to; empty: none in the table.
+// Receiver returns the name of the receiver that operates an MX host, or "" if it is not in the table.
 func (t *Table) Receiver(host string) string {
 	if t == nil {
 		return ""
@@ -194,7 +195,7 @@ func (t *Table) Receiver(host string) string {
 	return ""
 }
 
-// Match says what a refusal by a mail server asks for.
+// Match returns the combined Action of the rules that match a 4xx or 5xx reply from host.
 func (t *Table) Match(host string, reply mail.Reply) (out Action) {
 	if t == nil || reply.Code < 400 {
 		return out
@@ -218,14 +219,14 @@ func (t *Table) Match(host string, reply mail.Reply) (out Action) {
 	}
 	// A reply about the source IP often mentions spam, but says nothing about this message.
 	out.Spam = out.Spam && !out.SourceBlocked && !out.Blocklisted
-	out.Blocklisted = out.Blocklisted && !out.SourceBlocked // Source keeps the mail longer
+	out.Blocklisted = out.Blocklisted && !out.SourceBlocked // SourceBlocked keeps the mail queued for longer
 	return out
 }
 
-// normalize is a text in small letters, with one space between words.
+// normalize converts s to lower case with single spaces between words.
 func normalize(s string) string { return strings.Join(strings.Fields(strings.ToLower(s)), " ") }
 
-// containsPhrase reports whether words occur in a text. Numbers must not be a part of others.
+// containsPhrase reports whether text contains substr. A match may not start or end in the middle of a number.
 func containsPhrase(text, substr string) bool {
 	for from := 0; ; {
 		i := strings.Index(text[from:], substr)

@@ -8,10 +8,9 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// resolveDANE looks for the keys of a server (RFC 7672 section 2.2). They are only asked for where DNSSEC
-// vouches for the server and its address: anything else proves nothing, and many name servers of
-// unsigned domains fail at the question. One that fails here may be an attacker's, so the server
-// gets no mail now.
+// resolveDANE looks up a server's TLSA records (RFC 7672 section 2.2). It queries them only if the MX and address
+// records are DNSSEC-validated: otherwise they prove nothing, and many name servers of unsigned zones fail such
+// queries. A failed lookup may be an attack, so it returns an error and the server is not used in this attempt.
 func (r *Resolver) resolveDANE(ctx context.Context, s tlspolicy.Server) (policy tlspolicy.HostPolicy, found bool, err error) {
 	dns, ok := r.deps.Host.DNS.(host.DANEResolver)
 	if !ok || !s.MXSigned {
@@ -24,8 +23,8 @@ func (r *Resolver) resolveDANE(ctx context.Context, s tlspolicy.Server) (policy 
 	if err != nil {
 		return policy, false, lookupError("the CNAME records of "+s.Host, err)
 	}
-	// "the TLSA base domain": the end of a chain that is signed as a whole, or else the name itself,
-	// if that is signed (section 2.2.2).
+	// The TLSA base domain is the end of a fully signed CNAME chain, or else the original name if that is signed
+	// (RFC 7672 section 2.2.2).
 	var bases []string
 	if s.AddrSigned {
 		bases = append(bases, cname)

@@ -9,19 +9,19 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// A policy that a restart forgets is a chance for whoever waits for one: he takes away the domain's
-// record, and nobody asks for its policy. So each is a file, named by its domain. See
-// doc/design/delivery.md for why it is no row.
+// Each MTA-STS policy is cached in a file named after its domain. If a restart lost the policy, an attacker could
+// suppress the domain's TXT record and the policy would not be fetched again. See doc/design/delivery.md for why
+// the cache is not in the state store.
 
 const (
-	maxFileBytes = 4 * tlspolicy.MaxPolicyBytes // as JSON
-	maxFileName  = 200                          // longer domains are not kept
+	maxFileBytes = 4 * tlspolicy.MaxPolicyBytes // allows for JSON encoding
+	maxFileName  = 200                          // policies of longer domains are not saved
 )
 
-// cacheDir is the folder of the policies.
+// cacheDir returns the directory of the policy files.
 func (r *Resolver) cacheDir() string { return r.deps.Host.FS.PathJoin(r.deps.Dir, "policies") }
 
-// loadPolicies takes what stands in the folder.
+// loadPolicies fills the cache from disk and removes invalid or expired files.
 func (r *Resolver) loadPolicies() {
 	if r.deps.Dir == "" {
 		return
@@ -29,7 +29,7 @@ func (r *Resolver) loadPolicies() {
 	fs, dir := r.deps.Host.FS, r.cacheDir()
 	names, err := fs.List(dir)
 	if err != nil {
-		return // nobody has made it yet; put says what is wrong otherwise
+		return // not created yet; savePolicy logs any other problem
 	}
 	var stale []string
 	for _, name := range names {
@@ -50,7 +50,7 @@ func (r *Resolver) loadPolicies() {
 	r.removePolicyFiles(append(stale, r.evict()...))
 }
 
-// savePolicy writes a policy down.
+// savePolicy writes a policy to the disk cache.
 func (r *Resolver) savePolicy(e *cacheEntry) {
 	if r.deps.Dir == "" || len(e.Domain) > maxFileName || strings.HasPrefix(e.Domain, ".") {
 		return
@@ -68,7 +68,7 @@ func (r *Resolver) savePolicy(e *cacheEntry) {
 	}
 }
 
-// removePolicyFiles removes the files of policies that have ended.
+// removePolicyFiles deletes the cached policy files of the given domains.
 func (r *Resolver) removePolicyFiles(domains []string) {
 	if r.deps.Dir == "" {
 		return

@@ -6,23 +6,24 @@ import (
 )
 
 const (
-	fallbackTTL  = time.Hour // so long nobody tries a server's broken TLS again
+	fallbackTTL  = time.Hour // how long TLS is skipped after a failure
 	maxFallbacks = 10_000
 )
 
-// fallbackCache remembers servers whose TLS is broken, so that not each message pays for finding out. It is
-// about one domain's server: what it is for another one, that one's connection will tell.
+// fallbackCache remembers servers with broken TLS, so that not every delivery repeats the failed handshakes. It is
+// keyed by domain and server, so a failure for one domain does not affect another.
 type fallbackCache struct {
-	mu      sync.Mutex // guards list
+	mu      sync.Mutex // guards entries
 	entries map[[2]string]fallback
 }
 
+// fallback is a cached TLS failure.
 type fallback struct {
 	expires time.Time
 	reason  string
 }
 
-// reason gives what was wrong; "": nothing that is known.
+// reason returns the text of a server's cached TLS failure, or "" if there is none.
 func (c *fallbackCache) reason(domain, server string, now time.Time) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -35,7 +36,7 @@ func (c *fallbackCache) reason(domain, server string, now time.Time) string {
 func (c *fallbackCache) add(domain, server, reason string, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.entries == nil || len(c.entries) >= maxFallbacks { // forgetting costs a handshake
+	if c.entries == nil || len(c.entries) >= maxFallbacks { // a lost entry only costs another handshake
 		c.entries = map[[2]string]fallback{}
 	}
 	c.entries[[2]string{domain, server}] = fallback{now.Add(fallbackTTL), reason}

@@ -32,7 +32,7 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// fixture is a world with name servers, mail servers and web servers, and a Book that asks them.
+// fixture is a Resolver with simulated DNS, mail servers and web servers.
 type fixture struct {
 	t        *testing.T
 	roots    *x509.CertPool
@@ -42,22 +42,22 @@ type fixture struct {
 	resolver *Resolver
 	stop     func()
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	mx          map[string][]string
 	addrs       map[string]netip.Addr
 	cname       map[string]string
 	txt         map[string][]string
 	tlsa        map[string][]host.TLSA
-	signed      map[string]bool  // names whose answers DNSSEC vouches for
-	dnsErrors   map[string]error // what a question for a name brings instead
+	signed      map[string]bool  // names whose answers are DNSSEC-validated
+	dnsErrors   map[string]error // errors to return instead of answers, by name
 	servers     map[string]func(net.Conn)
 	dialled     []string
-	queries     []string // TLSA records and policies
-	reportMails []string // reports that have left as mail
-	posted      []byte   // the last one that a web server has got
+	queries     []string // log of TLSA queries and HTTP requests
+	reportMails []string // reports sent by email
+	posted      []byte   // the last report posted to a web server
 }
 
-// runFixture tells one with faked time.
+// runFixture runs test with a new fixture and a fake clock.
 func runFixture(t *testing.T, test func(t *testing.T, f *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -67,12 +67,12 @@ func runFixture(t *testing.T, test func(t *testing.T, f *fixture)) {
 		f.ca, f.key = ca.Leaf, ca.PrivateKey.(*ecdsa.PrivateKey)
 		f.roots.AddCert(f.ca)
 		f.start()
-		defer func() { f.stop(); time.Sleep(time.Minute) }() // connections end in their time
+		defer func() { f.stop(); time.Sleep(time.Minute) }() // let open connections time out
 		test(t, f)
 	})
 }
 
-// start opens the Book, as the start of the program does.
+// start creates and runs the Resolver, as at process startup.
 func (f *fixture) start() {
 	f.resolver = New(Config{AlwaysTLS: []string{"google.com"}, Contact: "tls@provider.example"}, Deps{Host: f.host(), Dir: "/tls", Send: f.enqueueReport, Roots: f.roots, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -108,13 +108,13 @@ func (f *fixture) certFor(name string) tls.Certificate {
 	return f.issueCert(&x509.Certificate{DNSNames: []string{name}}, 300*24*time.Hour)
 }
 
-// tlsa is a DANE-EE record for a certificate.
+// tlsa returns a DANE-EE record for a certificate.
 func tlsa(c tls.Certificate) []host.TLSA {
 	sum := sha256.Sum256(c.Leaf.RawSubjectPublicKeyInfo)
 	return []host.TLSA{{Usage: 3, Selector: 1, Matching: 1, Data: sum[:]}}
 }
 
-// addServer gives a domain a mail server; conf nil: it knows no TLS.
+// addServer adds an MX host to a domain. If conf is nil, it does not offer STARTTLS.
 func (f *fixture) addServer(domain, name string, conf *tls.Config) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -125,7 +125,7 @@ func (f *fixture) addServer(domain, name string, conf *tls.Config) {
 
 func serverTLS(c tls.Certificate) *tls.Config { return &tls.Config{Certificates: []tls.Certificate{c}} }
 
-// brokenTLS offers it, and cannot.
+// brokenTLS returns a server configuration with which every handshake fails.
 func brokenTLS() *tls.Config {
 	return &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("no") }}
 }
@@ -154,12 +154,12 @@ func serveMail(c net.Conn, name string, conf *tls.Config) {
 	}
 }
 
-// publishPolicy gives a domain an MTA-STS policy, with a record.
+// publishPolicy publishes a domain's MTA-STS policy and TXT record.
 func (f *fixture) publishPolicy(domain, id, text string) {
 	f.setHTTPResponse(domain, id, "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n"+text)
 }
 
-// setHTTPResponse lets its web server answer something else. "": nothing at all.
+// setHTTPResponse is like publishPolicy, but sets the raw HTTP response. If it is empty, the server hangs.
 func (f *fixture) setHTTPResponse(domain, id, response string) {
 	cert := f.certFor("mta-sts." + domain)
 	f.mu.Lock()
@@ -193,7 +193,7 @@ func (f *fixture) setHTTPResponse(domain, id, response string) {
 			f.mu.Unlock()
 		}
 		if response == "" {
-			r.ReadByte() // until the other side gives up
+			r.ReadByte() // wait for the client to disconnect
 			return
 		}
 		fmt.Fprint(tc, response)
@@ -201,7 +201,7 @@ func (f *fixture) setHTTPResponse(domain, id, response string) {
 	}
 }
 
-// enqueueReport is the queue of reports.
+// enqueueReport serves as Deps.Send and records the message.
 func (f *fixture) enqueueReport(_ context.Context, _, _ mail.Address, text []byte) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -209,7 +209,7 @@ func (f *fixture) enqueueReport(_ context.Context, _, _ mail.Address, text []byt
 	return nil
 }
 
-// fetchCount counts how often policies were asked for.
+// fetchCount returns the number of MTA-STS policy requests.
 func (f *fixture) fetchCount() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -222,8 +222,8 @@ func (f *fixture) fetchCount() int {
 	return n
 }
 
-// connect goes to a domain as mail does, and tells how it travels: the server's name and "encrypted" or
-// "clear", or what is wrong.
+// connect connects to a domain as a delivery would. It returns the host name followed by "encrypted" or "clear", or
+// the error text.
 func (f *fixture) connect(domain string) string {
 	f.t.Helper()
 	c := smtpclient.Client{Host: f.host(), Self: &smtpclient.Identity{Hostname: "relay.example", Roots: f.roots}, Policies: f.resolver, Rand: smtpclient.NewLockedRand(mrand.New(mrand.NewPCG(1, 2))),

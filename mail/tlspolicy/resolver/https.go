@@ -23,13 +23,13 @@ import (
 )
 
 const (
-	httpTimeout = time.Minute // for a policy as a whole (RFC 8461 section 3.3)
+	httpTimeout = time.Minute // for a whole request (RFC 8461 section 3.3)
 	dialTimeout = 10 * time.Second
-	maxDials    = 4 // addresses of a web server that are tried
+	maxDials    = 4 // addresses tried per web server
 )
 
-// httpsClient speaks HTTPS with servers that strangers name. None of them leads it to a machine that only this
-// one can reach, nor from one server to another.
+// httpsClient makes HTTPS requests to hosts named by untrusted domains. It does not follow redirects, and connects
+// only to public addresses and ownNetworks.
 type httpsClient struct {
 	host        host.Host
 	ownNetworks atomic.Pointer[[]netip.Prefix]
@@ -94,8 +94,8 @@ func (c *httpsClient) fetchPolicy(ctx context.Context, domain string) (string, e
 	if resp.StatusCode != http.StatusOK {
 		return "", fmt.Errorf("the policy host returned %s; expected 200 (redirects are not followed)", resp.Status)
 	}
-	// "senders SHOULD validate that the media type is text/plain to guard against cases where
-	// webservers allow untrusted users to host non-text content" (section 3.2)
+	// "senders SHOULD validate that the media type is text/plain to guard against cases where webservers allow
+	// untrusted users to host non-text content" (RFC 8461 section 3.2)
 	if mediaType, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type")); mediaType != "text/plain" {
 		return "", fmt.Errorf("the web server returned media type %.60q instead of text/plain", mediaType)
 	}
@@ -109,19 +109,19 @@ func (c *httpsClient) fetchPolicy(ctx context.Context, domain string) (string, e
 	return string(text), nil
 }
 
-// describeError leaves out the address, which everybody knows, and says the rest in words for people.
+// describeError makes an HTTP client error human-readable and removes the redundant URL.
 func describeError(err error) error {
 	var timeoutErr interface{ Timeout() bool }
 	if errors.As(err, &timeoutErr) && timeoutErr.Timeout() {
 		return errors.New("the web server did not respond in time")
 	}
 	if cause := errors.Unwrap(err); cause != nil {
-		err = cause // of *url.Error
+		err = cause // strip the *url.Error
 	}
 	return host.SimplifyError(err)
 }
 
-// postReport brings a report (RFC 8460 section 5.4).
+// postReport submits a TLS report over HTTPS (RFC 8460 section 5.4).
 func (c *httpsClient) postReport(ctx context.Context, address string, gzipped []byte) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(gzipped))
 	if err != nil {

@@ -7,44 +7,44 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// Bounds of what is remembered of other domains.
+// Limits and intervals of the MTA-STS cache.
 const (
-	maxCacheEntries  = 10_000              // policies; the one that was used least lately goes
-	maxCacheBytes    = 64 << 20            // of their texts together
-	minFetchInterval = 5 * time.Minute     // between two looks at a policy, whatever asks for them
-	refreshAge       = 24 * time.Hour      // then a policy is fetched again, though it may hold for months
-	maxIdleAge       = 60 * 24 * time.Hour // after its last mail a domain's policy is not fetched any more
+	maxCacheEntries  = 10_000              // the least recently used policy is evicted
+	maxCacheBytes    = 64 << 20            // total size of the policy texts
+	minFetchInterval = 5 * time.Minute     // between fetches of one policy, whatever triggers them
+	refreshAge       = 24 * time.Hour      // a policy is refetched at this age, even if it is valid for months
+	maxIdleAge       = 60 * 24 * time.Hour // a policy unused for this long is no longer refreshed
 	refreshInterval  = 10 * time.Minute
-	maxRefreshes     = 100 // policies that are fetched at one time because of their age
+	maxRefreshes     = 100 // background fetches started per refreshInterval
 )
 
-// cacheEntry is what is known of a domain's MTA-STS.
+// cacheEntry holds a domain's cached MTA-STS policy and its fetch state.
 type cacheEntry struct {
 	Domain    string    `json:"domain"`
-	ID        string    `json:"id"` // of DNS, when it was fetched
+	ID        string    `json:"id"` // the TXT record's policy ID at the time of the fetch
 	Text      string    `json:"text"`
-	FetchedAt time.Time `json:"fetched"` // zero: never
+	FetchedAt time.Time `json:"fetched"` // zero if no fetch has succeeded
 	LastUsed  time.Time `json:"used"`
 
 	policy      tlspolicy.STSPolicy
 	lastAttempt time.Time
-	lastFailure *tlspolicy.Failure // of the last try; nil: it brought the policy
-	fetchDone   chan struct{}      // closed when the fetching ends that is under way; nil: there is none
+	lastFailure *tlspolicy.Failure // result of the last fetch; nil if it succeeded
+	fetchDone   chan struct{}      // closed when the running fetch ends; nil if none is running
 }
 
-// isValid reports whether a policy must be obeyed. It does so until its end, whatever becomes of its
-// domain's records and web server: these an attacker may take away.
+// isValid reports whether the entry has an unexpired policy. A policy applies until it expires even if the domain's
+// TXT record or web server disappears, because an attacker could block them.
 func (e *cacheEntry) isValid(now time.Time) bool {
 	return !e.FetchedAt.IsZero() && now.Before(e.FetchedAt.Add(e.policy.MaxAge))
 }
 
-// needsRefresh reports whether it is time to look for a newer one.
+// needsRefresh reports whether the policy is old enough to be fetched again.
 func (e *cacheEntry) needsRefresh(now time.Time) bool {
 	return now.Sub(e.FetchedAt) > min(refreshAge, e.policy.MaxAge/2)
 }
 
-// STSPolicy gives the policy of a domain that a message is on its way to; nil: it has none. One that
-// does not know the server may be older than the server, and is looked at again (RFC 8461 section 5.1).
+// STSPolicy returns the MTA-STS policy of a recipient domain, or nil if there is none. A cached policy that does
+// not list server may be outdated, and is fetched again (RFC 8461 section 5.1).
 func (r *Resolver) STSPolicy(ctx context.Context, domain, server string) *tlspolicy.STSPolicy {
 	id := ""
 	if records, err := r.deps.Host.DNS.TXT(ctx, "_mta-sts."+domain); err == nil {
@@ -65,7 +65,8 @@ func (r *Resolver) STSPolicy(ctx context.Context, domain, server string) *tlspol
 	return nil
 }
 
-// fetchIfNeeded decides whether a policy is fetched, and gives what to wait for; nil: nothing.
+// fetchIfNeeded starts a fetch if the cached policy is missing or outdated. It returns a channel on which the
+// caller must wait, or nil if there is no need to wait.
 func (r *Resolver) fetchIfNeeded(domain, id, server string, now time.Time) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,7 +90,8 @@ func (r *Resolver) fetchIfNeeded(domain, id, server string, now time.Time) <-cha
 	return nil
 }
 
-// startFetch begins to fetch a policy, unless that is under way or was tried a moment ago. b.mu is locked.
+// startFetch fetches a policy in the background, unless a fetch is running or was started within minFetchInterval.
+// r.mu must be held.
 func (r *Resolver) startFetch(e *cacheEntry, id string, now time.Time) {
 	if e.fetchDone != nil || now.Sub(e.lastAttempt) < minFetchInterval || r.ctx.Err() != nil {
 		return
@@ -115,8 +117,8 @@ func (r *Resolver) startFetch(e *cacheEntry, id string, now time.Time) {
 	})
 }
 
-// finishFetch takes what fetching has brought. "If ... no valid policy can be retrieved ... senders
-// MUST continue to use the cached one" until its end (section 5.1).
+// finishFetch stores the result of a fetch. After a failure, a cached policy continues to apply until it expires
+// (RFC 8461 section 5.1).
 func (r *Resolver) finishFetch(e *cacheEntry, id, text string, policy tlspolicy.STSPolicy, failure *tlspolicy.Failure) {
 	r.metrics.countFetch(failure == nil)
 	r.mu.Lock()
@@ -135,7 +137,8 @@ func (r *Resolver) finishFetch(e *cacheEntry, id, text string, policy tlspolicy.
 	r.removePolicyFiles(evicted)
 }
 
-// evict forgets policies until the rest has room, and gives their domains. b.mu is locked.
+// evict removes the least recently used policies until the cache is within its limits, and returns their domains.
+// r.mu must be held.
 func (r *Resolver) evict() (evicted []string) {
 	for {
 		bytes := 0
@@ -154,8 +157,8 @@ func (r *Resolver) evict() (evicted []string) {
 	}
 }
 
-// refresh looks for newer policies of those domains that still get mail, and forgets what has ended.
-// A domain that gets mail once a month would otherwise lose its policy between two messages.
+// refresh refetches the aging policies of recently used domains and drops expired entries. Without it, a domain
+// that receives mail once a month would lose its policy between messages.
 func (r *Resolver) refresh(now time.Time) {
 	r.mu.Lock()
 	var evicted []string
@@ -175,7 +178,8 @@ func (r *Resolver) refresh(now time.Time) {
 	r.removePolicyFiles(evicted)
 }
 
-// CachedPolicy says what is remembered of a domain's policy, for people.
+// CachedPolicy returns a domain's cached policy text, when it was fetched, and the failure of the last fetch, if
+// any.
 func (r *Resolver) CachedPolicy(domain string) (text string, fetched time.Time, failure *tlspolicy.Failure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -40,7 +40,7 @@ func (f *fixture) Dial(_ context.Context, _ string, _ netip.Addr, address string
 
 var _ host.DANEResolver = (*fixture)(nil)
 
-// lookup gives the answer of a map; nothing is not found.
+// lookup answers a DNS query from a map. A missing entry is a nonexistent name.
 func lookup[T any](f *fixture, list map[string]T, name string) (T, bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -107,7 +107,7 @@ func (f *fixture) CNAME(_ context.Context, name string) (string, bool, error) {
 	return strings.ToLower(name), firstSigned, nil
 }
 
-// memFS is a disk in memory.
+// memFS is an in-memory host.FS.
 type memFS struct{ vfs.FS }
 
 func (memFS) InodesFree(string) (uint64, uint64, error)        { return 0, 0, nil }

@@ -11,13 +11,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// reportMail is a report as mail (RFC 8460 section 5.3).
+// reportMail is a TLS report to be sent by email (RFC 8460 section 5.3).
 type reportMail struct {
 	from    mail.Address
-	domain  string // that it is about
+	domain  string // the domain that the report covers
 	day     string
 	id      string
-	gzipped []byte // by gzip
+	gzipped []byte // the compressed JSON report
 }
 
 func compress(data []byte) ([]byte, error) {
@@ -30,8 +30,8 @@ func compress(data []byte) ([]byte, error) {
 	return buf.Bytes(), err
 }
 
-// render is the whole message. Its field TLS-Required lets it arrive though the domain's TLS is broken:
-// that is what it tells of.
+// render returns the complete message. Its "TLS-Required: No" header allows delivery even if the domain's TLS is
+// broken, which may be what it reports.
 func (m *reportMail) render(to mail.Address, now time.Time) []byte {
 	endTime := endOfDay(m.day).Unix() - 1
 	submitter := m.from.Domain()

@@ -15,29 +15,29 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// Times of reports (RFC 8460 section 4.1).
+// Timing (RFC 8460 section 4.1) and limits of TLS reports.
 const (
-	reportJitter     = 4 * time.Hour  // after the end of a day, they leave somewhere in here
-	reportRetryDelay = time.Hour      // after one could not be sent
-	maxReportAge     = 24 * time.Hour // after the end of a day, what has not been sent is forgotten
-	maxStatsBytes    = 256 << 20      // bytes of the file
+	reportJitter     = 4 * time.Hour  // maximum random delay after the end of the day
+	reportRetryDelay = time.Hour      // after a failure to send
+	maxReportAge     = 24 * time.Hour // unsent reports are dropped this long after the end of the day
+	maxStatsBytes    = 256 << 20      // maximum size of statsFile
 )
 
-// reportQueue counts, and tells each domain once a day. Every node tells what it has seen itself: see
-// doc/design/delivery.md.
+// reportQueue collects TLS statistics and schedules one report per domain and day. Each node reports its own
+// sessions; see doc/design/delivery.md.
 type reportQueue struct {
-	mu      sync.Mutex           // guards what follows
+	mu      sync.Mutex           // guards the fields below
 	Today   tlspolicy.DailyStats `json:"today"`
-	Pending []*pendingDay        `json:"past"` // the oldest first
-	dirty   bool                 // the file does not know it all
+	Pending []*pendingDay        `json:"past"` // oldest first
+	dirty   bool                 // changed since the last save
 
 	rng *rand.Rand
 }
 
-// pendingDay is a day that is over.
+// pendingDay is a completed day whose reports are still being sent.
 type pendingDay struct {
 	Stats tlspolicy.DailyStats `json:"tally"`
-	Due   map[string]time.Time `json:"due"` // by domain that has not been told yet
+	Due   map[string]time.Time `json:"due"` // send time for each domain whose report is unsent
 }
 
 func (q *reportQueue) add(s *tlspolicy.SessionResult, now time.Time) {
@@ -48,7 +48,8 @@ func (q *reportQueue) add(s *tlspolicy.SessionResult, now time.Time) {
 	q.dirty = true
 }
 
-// rollOver ends a day when its time has come, and draws the moments of its reports. r.mu is locked.
+// rollOver starts a new day if the date has changed, and schedules the previous day's reports at random times. q.mu
+// must be held.
 func (q *reportQueue) rollOver(now time.Time) {
 	day := now.UTC().Format(time.DateOnly)
 	if q.Today.Day == day {
@@ -64,20 +65,20 @@ func (q *reportQueue) rollOver(now time.Time) {
 	q.Today, q.dirty = tlspolicy.DailyStats{Day: day}, true
 }
 
-// newID makes a report another than all others.
+// newID returns a random number that makes a report ID unique.
 func (q *reportQueue) newID() uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.rng.Uint64()
 }
 
-// endOfDay is when a day is over.
+// endOfDay returns midnight UTC at the end of day.
 func endOfDay(day string) time.Time {
 	t, _ := time.Parse(time.DateOnly, day)
 	return t.Add(24 * time.Hour)
 }
 
-// takeDue takes out what is to be sent now.
+// takeDue removes and returns the domains whose reports are due, grouped by day.
 func (q *reportQueue) takeDue(now time.Time) map[*pendingDay][]string {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -100,7 +101,7 @@ func (q *reportQueue) takeDue(now time.Time) map[*pendingDay][]string {
 	return out
 }
 
-// reschedule puts a report off that could not be sent.
+// reschedule schedules a retry for a report that could not be sent.
 func (q *reportQueue) reschedule(p *pendingDay, domain string, now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -113,7 +114,7 @@ func (r *Resolver) sendDueReports(ctx context.Context, now time.Time) {
 	for p, domains := range r.reports.takeDue(now) {
 		for _, d := range domains {
 			if from == "" || ctx.Err() != nil {
-				continue // nobody wants to send any; or they go again after the start, if at all
+				continue // reporting is disabled, or the node is shutting down
 			}
 			if err := r.sendReport(ctx, from, p.Stats, d); err != nil {
 				r.deps.Log.Warn("cannot send TLS report; will retry", "domain", d, "day", p.Stats.Day, "error", err)
@@ -123,7 +124,7 @@ func (r *Resolver) sendDueReports(ctx context.Context, now time.Time) {
 	}
 }
 
-// sendReport sends the one of a day and a domain, if that wants any.
+// sendReport sends one day's report to a domain, if it publishes a TLS-RPT record.
 func (r *Resolver) sendReport(ctx context.Context, from mail.Address, stats tlspolicy.DailyStats, domain string) error {
 	records, err := r.deps.Host.DNS.TXT(ctx, "_smtp._tls."+domain)
 	if err != nil && !host.IsNotFound(err) {
@@ -142,7 +143,7 @@ func (r *Resolver) sendReport(ctx context.Context, from mail.Address, stats tlsp
 		return err
 	}
 	sent := 0
-	for _, uri := range uris { // one that does not answer must not keep it from the others, nor give them two
+	for _, uri := range uris { // one failing URI must neither block the others nor cause duplicates for them
 		if err = r.deliverReport(ctx, &m, uri); err == nil {
 			sent++
 		}
@@ -171,7 +172,7 @@ func (r *Resolver) deliverReport(ctx context.Context, m *reportMail, uri string)
 	return r.deps.Send(ctx, m.from, to, m.render(to, time.Now()))
 }
 
-// saveStats writes down what was counted, and read takes it back: a day has more than one process.
+// saveStats writes the report queue to disk, so that loadStats can restore it after a restart.
 func (r *Resolver) saveStats() {
 	q := &r.reports
 	q.mu.Lock()
@@ -205,7 +206,7 @@ func (r *Resolver) loadStats() {
 	fs := r.deps.Host.FS
 	data, err := host.ReadFile(fs, fs.PathJoin(r.deps.Dir, statsFile), maxStatsBytes)
 	if err != nil {
-		return // there is none
+		return // no saved statistics
 	}
 	if err := json.Unmarshal(data, &r.reports); err != nil {
 		r.deps.Log.Warn("cannot load TLS report data; starting with empty counters", "error", err)

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// takeReports gives the reports that have left as mail, and forgets them.
+// takeReports returns the decoded reports that were emailed since the last call.
 func (f *fixture) takeReports() []string {
 	f.t.Helper()
 	f.mu.Lock()

@@ -1,6 +1,6 @@
-// Package resolver asks how domains in the world want their mail to travel, and remembers it: keys in
-// DNS (dane.go), policies on the web (mtasts.go, https.go, diskcache.go), and servers whose TLS is broken
-// (fallback.go). What the answers mean is decided by package tlspolicy.
+// Package resolver fetches and caches the TLS policies of remote domains. A Resolver looks up DANE records
+// (dane.go) and MTA-STS policies (mtasts.go, https.go, diskcache.go), remembers servers with broken TLS
+// (fallback.go), and sends TLS reports (reports.go). Package tlspolicy interprets the policies.
 package resolver
 
 import (
@@ -19,24 +19,25 @@ import (
 	"bsmtpd/mail/tlspolicy"
 )
 
-// Config is what an operator says of it.
+// Config holds the operator's settings for a Resolver.
 type Config struct {
-	AlwaysTLS   []string       // domains of servers that never get clear text
-	Contact     mail.Address   // in whose name reports leave; "": there are none
-	OwnNetworks []netip.Prefix // networks that may be spoken to though they are not public
+	AlwaysTLS   []string       // MX hosts in these domains always require TLS
+	Contact     mail.Address   // sender of TLS reports; empty disables them
+	OwnNetworks []netip.Prefix // non-public networks that may be contacted
 }
 
-// Deps are what a Book works with.
+// Deps holds the dependencies of a Resolver.
 type Deps struct {
 	Host    host.Host
-	Dir     string                                                              // where what is known outlives the process; made if it is not there
-	Send    func(ctx context.Context, from, to mail.Address, text []byte) error // of reports
+	Dir     string                                                              // directory for persistent state; created if missing
+	Send    func(ctx context.Context, from, to mail.Address, text []byte) error // enqueues a report email
 	Roots   *x509.CertPool                                                      // as in smtpclient.Identity
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }
 
-// Resolver is a node's. Make it with New; Run keeps it fresh.
+// Resolver provides TLS policies for outbound mail and sends TLS reports. Each node has one. Create it with New and
+// call Run for its background work.
 type Resolver struct {
 	deps      Deps
 	https     *httpsClient
@@ -45,17 +46,17 @@ type Resolver struct {
 	fallbacks fallbackCache
 	reports   reportQueue
 
-	ctx    context.Context // of what is fetched
+	ctx    context.Context // context of the policy fetches
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu    sync.Mutex             // guards what follows; never held while anybody is asked
+	mu    sync.Mutex             // guards cache; never held during network I/O
 	cache map[string]*cacheEntry // by domain
 }
 
 var _ smtpclient.PolicyResolver = (*Resolver)(nil)
 
-// New makes a Book, and reads what an earlier process has left.
+// New returns a Resolver with the policies and statistics that were saved in d.Dir.
 func New(c Config, d Deps) *Resolver {
 	r := &Resolver{deps: d, https: newHTTPSClient(d.Host, d.Roots), metrics: newMetrics(d.Metrics), cache: map[string]*cacheEntry{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
@@ -66,13 +67,13 @@ func New(c Config, d Deps) *Resolver {
 	return r
 }
 
-// SetConfig takes new settings.
+// SetConfig replaces the settings.
 func (r *Resolver) SetConfig(c Config) {
 	r.config.Store(&c)
 	r.https.ownNetworks.Store(&c.OwnNetworks)
 }
 
-// Run refreshes policies until ctx ends.
+// Run periodically refreshes policies, sends due reports and saves the statistics, until ctx is done.
 func (r *Resolver) Run(ctx context.Context) error {
 	defer r.saveStats()
 	defer r.wg.Wait()
@@ -91,9 +92,9 @@ func (r *Resolver) Run(ctx context.Context) error {
 	}
 }
 
-// Resolve implements smtpclient.PolicyResolver. DANE goes first, and where there are keys no other policy is asked:
-// "senders who implement MTA-STS validation MUST NOT allow MTA-STS Policy validation to override a
-// failing DANE validation" (RFC 8461 section 2).
+// Resolve implements smtpclient.PolicyResolver. If the server has TLSA records, MTA-STS is not consulted: "senders
+// who implement MTA-STS validation MUST NOT allow MTA-STS Policy validation to override a failing DANE validation"
+// (RFC 8461 section 2).
 func (r *Resolver) Resolve(ctx context.Context, s tlspolicy.Server) (tlspolicy.HostPolicy, error) {
 	policy, found, err := r.resolveDANE(ctx, s)
 	if err != nil {

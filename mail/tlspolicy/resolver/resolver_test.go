@@ -9,7 +9,7 @@ import (
 	"bsmtpd/host"
 )
 
-// addDANEServer is a domain with a signed zone and one server, whose key is in DNS.
+// addDANEServer adds an MX host with a matching TLSA record in a signed zone.
 func (f *fixture) addDANEServer(domain, server string) {
 	f.t.Helper()
 	cert := f.certFor("anything.example")
@@ -30,7 +30,7 @@ func TestDANEVerifiesServer(t *testing.T) {
 		f.expectConnect("renewed.example", "the certificate matches none of the 1 TLSA records of mx.renewed.example")
 
 		f.addDANEServer("stripped.example", "mx.stripped.example")
-		f.addServer("stripped.example", "mx.stripped.example", nil) // somebody takes STARTTLS away
+		f.addServer("stripped.example", "mx.stripped.example", nil) // an attacker strips STARTTLS
 		f.expectConnect("stripped.example", "does not offer STARTTLS, and its TLSA records are enforced")
 
 		f.addDANEServer("unusable.example", "mx.unusable.example")
@@ -78,7 +78,7 @@ func TestTLSABaseDomainOfCNAME(t *testing.T) {
 		f.signed["some.example"], f.signed["mx.some.example"] = true, true
 		f.tlsa["_25._tcp.mx.some.example"] = tlsa(f.certFor("another"))
 		f.signed["_25._tcp.mx.some.example"] = true
-		f.expectConnect("some.example", "TLSA records of mx.some.example") // the host's zone is not signed, the alias is
+		f.expectConnect("some.example", "TLSA records of mx.some.example") // the alias is signed, but the target's zone is not
 
 		f.signed["mail.host.example"], f.signed["_25._tcp.mail.host.example"] = true, true
 		f.tlsa["_25._tcp.mail.host.example"] = tlsa(cert)
@@ -117,7 +117,7 @@ func TestAPolicyIsFetchedAgainBeforeItEnds(t *testing.T) {
 		f.addServer("some.example", "mx.some.example", serverTLS(f.certFor("mx.some.example")))
 		f.publishPolicy("some.example", "1", enforcePolicy)
 		f.expectConnect("some.example", "encrypted")
-		time.Sleep(30 * 24 * time.Hour) // nobody writes to it
+		time.Sleep(30 * 24 * time.Hour) // no mail is sent to the domain
 		delete(f.txt, "_mta-sts.some.example")
 		f.addServer("some.example", "mx.some.example", nil)
 		f.expectConnect("some.example", "does not offer STARTTLS")
@@ -144,7 +144,7 @@ func TestADomainThatMovesItsServerGetsItsMail(t *testing.T) {
 		if n := f.fetchCount(); n != 1 {
 			t.Errorf("the policy was fetched %d times in a moment", n)
 		}
-		f.publishPolicy("some.example", "1", strings.Replace(enforcePolicy, "mx.some", "mx.new", 1)) // its record was forgotten
+		f.publishPolicy("some.example", "1", strings.Replace(enforcePolicy, "mx.some", "mx.new", 1)) // the policy ID was not updated
 		time.Sleep(minFetchInterval)
 		f.expectConnect("some.example", "mx.new.example encrypted")
 	})
@@ -199,11 +199,11 @@ func TestPolicyFetchSkipsInternalAddresses(t *testing.T) {
 
 func TestDANEOverridesMTASTS(t *testing.T) {
 	runFixture(t, func(t *testing.T, f *fixture) {
-		f.addDANEServer("some.example", "mx.some.example") // its certificate is of no use for MTA-STS
+		f.addDANEServer("some.example", "mx.some.example") // this certificate would fail MTA-STS
 		f.publishPolicy("some.example", "1", enforcePolicy)
 		f.expectConnect("some.example", "mx.some.example encrypted")
 		f.tlsa["_25._tcp.mx.some.example"] = tlsa(f.certFor("another"))
-		f.addServer("some.example", "mx.some.example", serverTLS(f.certFor("mx.some.example"))) // and this one of none for DANE
+		f.addServer("some.example", "mx.some.example", serverTLS(f.certFor("mx.some.example"))) // this one passes MTA-STS but fails DANE
 		f.expectConnect("some.example", "matches none of the 1 TLSA records")
 	})
 }
@@ -254,7 +254,7 @@ func TestMostSevereErrorIsReported(t *testing.T) {
 		clear(f.servers)
 		f.addDANEServer("some.example", "mx1.some.example")
 		f.tlsa["_25._tcp.mx1.some.example"] = tlsa(f.certFor("another"))
-		f.mx["some.example"] = []string{"mx1.some.example", "mx2.some.example"} // nobody is at the second
+		f.mx["some.example"] = []string{"mx1.some.example", "mx2.some.example"} // the second host is down
 		f.expectConnect("some.example", "TLSA records of mx1.some.example")
 	})
 }
