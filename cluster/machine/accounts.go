@@ -23,9 +23,10 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// What other deciders keep for a customer begins empty, and leaves with him.
+// The handlers in this file keep the other state packages in step with the directory. A new account starts without
+// records in them, and its records are deleted when it is removed.
 
-// putPolicy changes what a customer wants of the filter.
+// putPolicy changes the filter settings of an account or of one of its domains, and audits the change.
 func putPolicy(tx *txn, c policy.Put) (policy.PutResult, error) {
 	dir := directory.Reader{R: tx.Tx}
 	account, err := dir.Account(c.Scope.Login)
@@ -113,7 +114,8 @@ func removeAccount(tx *txn, c directory.RemoveAccount) error {
 	return errors.Join(quota.SetWarning(tx.Tx, c.Login, quota.Warning{}), policy.DeleteSettings(tx.Tx, policy.Scope{Login: c.Login}), lists.DeleteAccount(tx.Tx, tx.Now, c.Login), deleteRelay(tx.Tx, c.Login), credentials.DeleteAccount(tx.Tx, c.Login))
 }
 
-// putAccounts begins accounts with nothing that was known of others of that name.
+// putAccounts creates or updates accounts. For each new account, it purges the records left by earlier accounts
+// with the same login.
 func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error) {
 	results, err := putAccountsAndPublish(tx, c)
 	if err == nil {
@@ -125,7 +127,7 @@ func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error
 			continue
 		}
 		var a directory.Account
-		if a, err = directory.CheckAccount(c.Items[i].Account); err == nil { // it was taken, so it is good
+		if a, err = directory.CheckAccount(c.Items[i].Account); err == nil { // cannot fail for an accepted item
 			err = errors.Join(learned.PurgeDeletedAccount(tx.Tx, tx.Now, a.Login), relay.PurgeAccount(tx.Tx, a.Login))
 			created = append(created, a.Login)
 		}
@@ -141,7 +143,8 @@ func putAccounts(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error
 	})
 }
 
-// putDomains lets the filter forget domains that go to another account.
+// putDomains creates or updates domains. A domain that moves to another account is detached from its former owner.
+// A domain that returns to a former owner gets its retained data back.
 func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) {
 	var moved []*directory.Domain
 	for _, it := range c.Items[:min(len(c.Items), directory.MaxBatch)] {
@@ -153,7 +156,7 @@ func putDomains(tx *txn, c directory.PutDomains) ([]directory.PutResult, error) 
 		if err != nil {
 			return nil, err
 		}
-		// A domain may be listed twice. Leaving twice would replace its retained data with nothing.
+		// A domain may be listed twice. Detaching it twice would discard its retained data.
 		if old != nil && old.Login != d.Login && !(tx.Since(14) && slices.ContainsFunc(moved, func(o *directory.Domain) bool { return o.Name == old.Name })) {
 			moved = append(moved, old)
 		}
@@ -188,7 +191,8 @@ func removeDomain(tx *txn, c directory.RemoveDomain) error {
 	return detachDomain(tx, old)
 }
 
-// detachDomain forgets what belongs to an account's domain, which is its no more.
+// detachDomain deletes the records that an account has for a domain it no longer owns. From protocol version 14 on,
+// it first saves the restorable ones with retainDomain.
 func detachDomain(tx *txn, d *directory.Domain) error {
 	if tx.Since(14) {
 		if err := retainDomain(tx, directory.AccountDomain{Login: d.Login, Name: d.Name}); err != nil {
@@ -201,7 +205,7 @@ func detachDomain(tx *txn, d *directory.Domain) error {
 		tx.ifAllSupport(12, func() error { return findings.DeleteDomain(tx.Tx, findings.Key{Login: d.Login, Domain: d.Name}) }))
 }
 
-// domain reads a domain; nil: there is none, or its row is damaged.
+// domain returns the named domain, or nil if it does not exist or its record does not decode.
 func (tx *txn) domain(name mail.Domain) (*directory.Domain, error) {
 	d, err := directory.Reader{R: tx.Tx}.Domain(name)
 	if err != nil && mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
@@ -210,7 +214,8 @@ func (tx *txn) domain(name mail.Domain) (*directory.Domain, error) {
 	return d, err
 }
 
-// ownerCheck tells the filter's memory who is there. Many observations are about few.
+// ownerCheck returns a function that reports whether an account owns a domain or, if the domain is empty, whether
+// the account exists. Results are cached, because one command carries many updates for few accounts.
 func (tx *txn) ownerCheck() learned.OwnershipFunc {
 	type pair struct {
 		login  mail.Login
@@ -239,7 +244,7 @@ func (tx *txn) ownerCheck() learned.OwnershipFunc {
 	}
 }
 
-// changeRecipients does what somebody wants for the recipients of a domain.
+// changeRecipients edits a domain's recipient list or resets its recipient cache, and audits the change.
 func changeRecipients(tx *txn, c learned.ChangeRecipients) (learned.ChangeResult, error) {
 	d, err := directory.Reader{R: tx.Tx}.Domain(c.Domain)
 	if err != nil {
@@ -260,7 +265,8 @@ func changeRecipients(tx *txn, c learned.ChangeRecipients) (learned.ChangeResult
 		"added": res.Added, "removed": res.Removed, "listed": res.Listed, "forgotten": res.Forgotten, "all forgotten": c.ForgetAll}), "")
 }
 
-// putLists writes entries of accounts that there are, for domains that are theirs.
+// putLists changes allowlist and blocklist entries. It rejects an entry whose account does not exist or does not
+// own the entry's domain.
 func putLists(tx *txn, c lists.Put) ([]lists.PutResult, error) {
 	res, err := c.Apply(tx.Tx, tx.Now, directory.Reader{R: tx.Tx}.CheckOwner)
 	if err != nil {

@@ -24,7 +24,7 @@ func handleWithBody[C, R any](apply func(*txn, C, []byte) (R, error)) handler {
 		apply: func(tx *txn, c *Command) (any, error) {
 			var payload C
 			if err := kv.Decode(c.payload, &payload); err != nil {
-				return nil, fmt.Errorf("command kind %d: %w", c.kind, err) // not an answer: the log is damaged, or newer
+				return nil, fmt.Errorf("command kind %d: %w", c.kind, err) // fatal: damaged or newer log
 			}
 			return apply(tx, payload, c.data)
 		},

@@ -5,10 +5,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// SendAnnouncement is a step of an announcement with the letter to its customer: both are done, or neither.
+// SendAnnouncement is the command that advances an announcement by one step and queues the notice to that step's
+// customer, atomically.
 type SendAnnouncement struct {
 	Advance directory.AdvanceAnnouncement `cbor:"1,keyasint"`
-	Notice  spool.Enqueue                 `cbor:"2,keyasint"` // without Targets: nobody gets one
+	Notice  spool.Enqueue                 `cbor:"2,keyasint"` // has no Targets if the step sends no notice
 }
 
 func sendAnnouncement(tx *txn, c SendAnnouncement, body []byte) (out spool.EnqueueResult, err error) {
@@ -19,7 +20,7 @@ func sendAnnouncement(tx *txn, c SendAnnouncement, body []byte) (out spool.Enque
 	if out, err = n.enqueue(tx, body); err != nil {
 		return out, err
 	}
-	if out.ID == 0 && len(c.Notice.Targets) > 0 { // an account of ours that has just gone
+	if out.ID == 0 && len(c.Notice.Targets) > 0 { // the local recipient's account was just removed
 		c.Advance.NoContact++
 	}
 	return out, c.Advance.Apply(tx.Tx, tx.Now, out.ID != 0)

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// Commands of people, and of nodes that come and go, leave a line in the audit. Those of the
-// directory write their own.
+// audit writes an audit record. Commands issued by users and changes of the cluster membership are audited. The
+// commands of package directory write their own audit records.
 
 func (tx *txn) audit(by, action, object, after, reason string) error {
 	return directory.AuditRecord{At: tx.Now, By: by, Action: action, Object: object, After: after, Reason: reason}.Apply(tx.Tx, tx.Now)
@@ -65,7 +65,8 @@ func releaseQuarantine(tx *txn, c spool.ReleaseQuarantine) (spool.ActResult, err
 	return out, tx.audit(c.By, "quarantine release", object, strings.Join(ids, "\n"), c.Reason)
 }
 
-// auditAction leaves a line in the audit.
+// auditAction audits a queue action if it succeeded for at least one message. res and err are the action's results,
+// and are passed through.
 func auditAction(tx *txn, c spool.Act, res spool.ActResult, err error) (spool.ActResult, error) {
 	if err != nil || res.Done == 0 {
 		return res, err
@@ -103,7 +104,8 @@ func holdQueue(tx *txn, c spool.HoldQueue) error {
 	return tx.audit(c.By, action, string(c.Queue), "", c.Reason)
 }
 
-// applyLearn leaves a line for each lesson of a person. What nodes observe is nobody's deed.
+// applyLearn updates the filter's learned state and audits each training sample that a user submitted. Automatic
+// updates from nodes are not audited.
 func applyLearn(tx *txn, c learned.Learn) error {
 	if err := c.Apply(tx.Tx, tx.Now, tx.ownerCheck()); err != nil {
 		return err
@@ -135,7 +137,8 @@ func applySuspend(tx *txn, c spool.Suspend) error {
 	return tx.audit(c.By, action, string(c.Scope), "", c.Reason)
 }
 
-// auditLists leaves one line for a command: an import would push all others out.
+// auditLists writes a single audit record for a lists.Put. With one record per entry, an import would displace all
+// other records from the audit log.
 func auditLists(tx *txn, c lists.Put, results []lists.PutResult) error {
 	var changed []string
 	rec := directory.AuditRecord{By: c.By}
@@ -182,11 +185,11 @@ func listEntryJSON(e *lists.Entry) string {
 
 func (tx *txn) writeAudit(rec directory.AuditRecord) error { return rec.Apply(tx.Tx, tx.Now) }
 
-// auditJSON is an object as the audit shows it.
+// auditJSON formats attrs as a JSON object for an audit record.
 func auditJSON(attrs map[string]any) string {
-	b, err := json.Marshal(attrs) // in order of keys
+	b, err := json.Marshal(attrs) // deterministic, because Marshal sorts the keys
 	if err != nil {
-		panic("cluster: " + err.Error()) // a field of ours that JSON cannot hold
+		panic("cluster: " + err.Error()) // a bug: the caller passed a value that JSON cannot encode
 	}
 	return string(b)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// BenchmarkApply applies messages of 4 KiB for one account, 20 in an entry: what each
-// node does for each message of the cluster.
+// BenchmarkApply measures the work that every node does for each message in the cluster. It applies 4 KiB messages
+// for one account, 20 per entry.
 func BenchmarkApply(b *testing.B) {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), Logger: quietLogger{}})
 	if err != nil {

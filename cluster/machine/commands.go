@@ -22,11 +22,11 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Kind numbers a command. A number is never used again for another meaning; a
-// node that meets an unknown one stops rather than diverge.
+// Kind is the number that identifies a type of command in the log. A number is never reused with another meaning. A
+// node that encounters an unknown kind stops rather than diverge.
 type Kind uint64
 
-// Kinds that are asked for by name.
+// Kinds that the code refers to by name.
 const (
 	kindEnqueue         Kind = 1
 	kindDowngrade       Kind = 26
@@ -35,11 +35,14 @@ const (
 	kindEnqueueRelayed  Kind = 70
 )
 
-// commands is all that can be done, by number. To add one see CONTRIBUTING.md. No command was
-// ever taken out: a number that is missing here is free.
+// commands is the table of all commands, by kind. See CONTRIBUTING.md for how to add one. No command has ever been
+// removed, so any number missing here is free.
 //
-// Version is the newest one of the fields that this build knows, and level that of
-// builds that know that version: see Speaks. The adapters in the last column are in adapters.go.
+// The columns are:
+//   - the newest version of the payload that this build supports;
+//   - the protocol version that the command requires (see ProtocolVersion), which a versionedPayload may raise;
+//   - the cache that the command invalidates;
+//   - the handler, built with an adapter (see adapters.go).
 var commands = map[Kind]commandSpec{
 	kindEnqueue: {1, 1, noCache, handleWithBody[spool.Enqueue]((*txn).Enqueue)},
 	2:           {1, 1, noCache, onSpoolWithBody(spool.Stage.Apply)},
@@ -68,7 +71,7 @@ var commands = map[Kind]commandSpec{
 	25: {1, 2, noCache, handle[directory.TimedEvent](applyTimedLogin)},
 
 	kindDowngrade: {2, 4, memberCache, handle[Downgrade](applyDowngrade)},
-	kindCompare:   {1, 2, noCache, handleNoReply(func(*txn, Compare) error { return nil })}, // Applied.Compare tells of it
+	kindCompare:   {1, 2, noCache, handleNoReply(func(*txn, Compare) error { return nil })}, // sets ApplyResult.Compare
 	30:            {2, 1, noCache, handleNoReply[Settings](putSettings)},
 
 	40: {1, 1, memberCache, handleNoReply[membership.InitCluster](initCluster)},
@@ -218,9 +221,9 @@ var commands = map[Kind]commandSpec{
 	230: {1, 14, noCache, handleScreened(requeue)},
 }
 
-// commandSpec is what a kind of command does. It returns the reply that the proposer gets. An
-// error that isCommandError is the proposer's, and leaves no trace in the rows; any other stops
-// the node.
+// commandSpec describes one kind of command. Its handler returns the reply for the proposer. An error that
+// satisfies isCommandError is returned to the proposer and leaves the state unchanged. Any other error stops the
+// node.
 type commandSpec struct {
 	version     uint64
 	protocol    int
@@ -228,17 +231,18 @@ type commandSpec struct {
 	handler
 }
 
-// cacheKind is what a command may change of what nodes keep in memory, beside the rows.
+// cacheKind identifies the in-memory cache of the state that a command may invalidate.
 type cacheKind uint8
 
 const (
-	noCache      cacheKind = iota // nothing of it
-	accountCache                  // a look-up may find another account or domain, other wishes or lists of theirs, other rules, or another key that signs
-	memberCache                   // there may be other members, tokens or revocations
-	feedCache                     // events may be written where none were
+	noCache      cacheKind = iota // no cache is affected
+	accountCache                  // accounts, domains, filter settings, lists, rules and signing keys
+	memberCache                   // members, join tokens and revocations
+	feedCache                     // whether events are published
 )
 
-// handler is what a command does, and whether it can be read at all.
+// handler holds the types of a command's payload and reply, and the functions that apply the command and check that
+// its payload decodes.
 type handler struct {
 	payloadType  reflect.Type
 	replyType    reflect.Type
@@ -246,7 +250,7 @@ type handler struct {
 	checkPayload func(payload []byte) error
 }
 
-// kindByType is commands by the type of their fields.
+// kindByType maps each payload type to its command kind.
 var kindByType = func() map[reflect.Type]Kind {
 	byType := map[reflect.Type]Kind{}
 	for kind, spec := range commands { //deterministic: a map is made of it
@@ -255,25 +259,26 @@ var kindByType = func() map[reflect.Type]Kind {
 	return byType
 }()
 
-// txn is the room in which one command is applied.
-// Its methods are the operations that commands share; a command's handler is a function that takes it.
+// txn is the transaction in which one command is applied. Its methods are the operations that commands share. A
+// command's handler is a function that takes a txn.
 type txn struct {
 	spool.Txn
 	settings   *Settings
 	history    history.Writer
-	feeds      *events.GlobalState // nil: no events are written
-	feedLogins map[mail.Login]bool // the machine's
+	feeds      *events.GlobalState // nil if no events are published
+	feedLogins map[mail.Login]bool // shared with Machine.feedLogins
 	replay     *replayRules        // nil except in a salvage
 }
 
 // None is the reply of a command that only succeeds or fails.
 type None struct{}
 
-// isCommandError reports whether an error of a rule is meant for whoever proposed the
-// command. The kinds are those that depend on rows alone, so every replica
-// answers alike. Broken is one of them: the bytes of a row that does not decode
-// came from the log, and are the same everywhere. Bytes that this disk alone lost
-// fail their checksum (kv.DamageError) and stop the node before this is asked.
+// isCommandError reports whether a handler's error is returned to the proposer instead of stopping the node. These
+// kinds of errors depend only on the state, so every replica returns the same one.
+//
+// They include mail.Broken, because the bytes of a record that does not decode came from the log and are the same
+// on all replicas. Damage on the local disk is different: it fails a checksum (kv.DamageError) and stops the node
+// before this function is called.
 func isCommandError(err error) bool {
 	switch mail.KindOf(err) {
 	case mail.Invalid, mail.NotFound, mail.Exists, mail.Conflict, mail.OverQuota, mail.Limit, mail.Denied, mail.Broken:
@@ -282,5 +287,5 @@ func isCommandError(err error) bool {
 	return false
 }
 
-// Compare is the command at whose entry nodes compare their rows. It changes nothing.
+// Compare is the command that marks the log entry at which nodes compare their states. It changes nothing.
 type Compare struct{}

@@ -14,8 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// A usage that does not decode is counted anew, whichever command meets it, and
-// on every replica alike.
+// An undecodable usage record is recounted by any command that reads it, with the same result on every replica.
 func TestDamagedUsageIsRecounted(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	var hashes []string
@@ -67,8 +66,8 @@ func TestDamagedUsageIsRecounted(t *testing.T) {
 	}
 }
 
-// Who is online is told anew by the access servers: a damaged row of it keeps no
-// login out, and somebody hears of it.
+// A damaged presence record does not block a login, because the access servers report presence again. The damage is
+// reported as an effect.
 func TestDamagedPresenceDoesNotBlockLogin(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r := newReplica(t, vfs.NewMem())
@@ -101,8 +100,8 @@ func TestDamagedPresenceDoesNotBlockLogin(t *testing.T) {
 	}
 }
 
-// A log of a build that knew no ageing is applied as that build applied it, until
-// the leader brings its own setting into the log.
+// A log written by a build without session expiry is applied as that build applied it, until the leader proposes
+// its own settings.
 func TestOldSettingsDoNotExpireSessions(t *testing.T) {
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 	r := newReplica(t, vfs.NewMem())
@@ -111,7 +110,7 @@ func TestOldSettingsDoNotExpireSessions(t *testing.T) {
 		t.Errorf("without a row: %s", lifetime)
 	}
 	old := DefaultSettings()
-	old.Limits.SessionLifetime = 0 // is left out of the bytes
+	old.Limits.SessionLifetime = 0 // omitted from the encoding
 	r.apply(1, entryOf(at, Command{kind: 30, version: 1, payload: kv.Encode(old)}))
 	if got := r.m.Settings(); got != old {
 		t.Errorf("%+v", got)

@@ -7,7 +7,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// putDKIM gives a customer's domain a key, or one of the provider's, which has no account.
+// putDKIM adds a DKIM key to a domain and returns its selector. c.Login must own the domain, or be empty for a
+// provider domain, which belongs to no account.
 func putDKIM(tx *txn, c relay.PutDKIM) (string, error) {
 	d, err := tx.domain(c.Domain)
 	if err != nil {

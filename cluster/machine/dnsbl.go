@@ -5,11 +5,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// RecordListings notes which block lists have a customer's server, and queues the letter to him if he is to
-// hear of it.
+// RecordListings is the command that records which DNSBLs list a customer's server, and queues a notice to the
+// customer if one is due.
 type RecordListings struct {
 	Update relay.RecordListings `cbor:"1,keyasint"`
-	Notice spool.Enqueue        `cbor:"2,keyasint"` // without Targets: nobody can be told
+	Notice spool.Enqueue        `cbor:"2,keyasint"` // has no Targets if there is no contact address
 }
 
 func (c RecordListings) notice() (notice, error) { return newNotice(c.Notice, "a DNSBL notification") }

@@ -8,11 +8,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// RecordDNSCheck notes what was found in the DNS of a customer's domain, and queues the letter to him: both are
-// done, or neither.
+// RecordDNSCheck is the command that records the result of a DNS check of a customer's domain and queues the notice
+// to the customer, atomically.
 type RecordDNSCheck struct {
 	Update findings.Update `cbor:"1,keyasint"`
-	Notice spool.Enqueue   `cbor:"2,keyasint"` // without Targets: nobody gets one
+	Notice spool.Enqueue   `cbor:"2,keyasint"` // has no Targets if no notice is sent
 }
 
 func (c RecordDNSCheck) notice() (notice, error) { return newNotice(c.Notice, "a DNS notification") }
@@ -30,8 +30,8 @@ func (c RecordDNSCheck) record(tx *txn) (send bool, err error) {
 	if err := c.Update.Apply(tx.Tx, tx.Now, owned); err != nil {
 		return false, err
 	}
-	// Where domains are not watched there is a letter about SPF alone (Unpublished). Its row is kept in step,
-	// so that nobody hears the same again when the watch ends, or the release before comes back.
+	// Without DNS monitoring, RecordSPFStatus sends a notice about SPF only. Keep its record up to date, so that
+	// the customer does not get the same notice again after monitoring is turned off or after a downgrade.
 	if notified := status.Notified.Has(findings.SPF); owned && (notified || !status.Unknown.Has(findings.SPF)) {
 		_, err := relay.RecordSPFStatus{Login: status.Login, Domain: status.Domain, Failing: notified}.Apply(tx.Tx, tx.Now)
 		if err != nil && mail.KindOf(err) != mail.NotFound {
@@ -41,7 +41,8 @@ func (c RecordDNSCheck) record(tx *txn) (send bool, err error) {
 	return true, nil
 }
 
-// RemoveWatchedDomain removes a domain, and notes that its owner is to hear of it.
+// RemoveWatchedDomain is the command that removes a domain under DNS monitoring and records that its owner must be
+// notified.
 type RemoveWatchedDomain struct {
 	Remove directory.RemoveDomain `cbor:"1,keyasint"`
 }

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/account/relay"
 )
 
-// The release before has a letter about SPF alone, and goes by a row of its own.
+// The older build sends a notice about SPF only, and tracks it in a separate record.
 func TestSPFNoticeIsNotRepeatedAfterDowngrade(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()

@@ -22,48 +22,50 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// The way back to the release before. It knows only commands of level DowngradeProtocol, and the
-// rows that they write. So first the cluster steps back: from one entry of the log on no
-// member says that it knows more, and what newer commands have written is put as the release
-// before has it. Whoever adds such a row, or a field of one, takes it back here (downgradeState);
-// test/upgrade walks the way with that program.
+// This file implements the downgrade of the replicated state. The target build supports only the commands of
+// protocol version DowngradeProtocol and the records that they write. The cluster therefore applies the Downgrade
+// command first. From that log entry on, no member advertises a higher version, and the records written by newer
+// commands are converted to the older format. When you add a record type or a field, add its conversion to
+// downgradeState. The tests in test/upgrade run the downgrade against the older build.
 //
-// A node of this build that starts says again what it knows. When all have, the step is
-// undone; while one is older, nothing newer is proposed anyhow.
+// A node running this build advertises its protocol version again when it starts. Once all nodes have done so, the
+// downgrade is undone. As long as one member is at the older version, no newer command is proposed.
 
-// DowngradeProtocol is the level of the build to which Downgrade leads back; test/upgrade walks there.
+// DowngradeProtocol is the protocol version of the build that Downgrade targets. The tests in test/upgrade
+// downgrade to that build.
 const DowngradeProtocol = 1
 
-// DowngradeBatch are changed by one Downgrade.
+// DowngradeBatch is the usual Downgrade.Limit: the number of records of each kind that one step changes.
 const DowngradeBatch = 1000
 
-// deleteBatchFactor of the filter's memory go for each of other rows. There may be millions, and they
-// are only deleted.
+// deleteBatchFactor multiplies Downgrade.Limit for the filter's learned state and the records of accepted
+// recipients. There may be millions of these, and they only need to be deleted.
 const deleteBatchFactor = 20
 
-// Downgrade is a part of the way: so many rows of each kind, those of presence after a login.
+// Downgrade is the command for one step of a downgrade. It converts up to Limit records of each kind. The scan of
+// presence records resumes after AfterLogin.
 type Downgrade struct {
-	By         string     `cbor:"1,keyasint,omitempty"` // of the first part, for the audit
+	By         string     `cbor:"1,keyasint,omitempty"` // for the audit log; set in the first step only
 	AfterLogin mail.Login `cbor:"2,keyasint,omitempty"`
 	Limit      int        `cbor:"3,keyasint"`
 
-	// AfterMessage is the message after which this part looks at messages.
+	// AfterMessage is the message after which the scan of messages resumes.
 	AfterMessage spool.Item `cbor:"4,keyasint,omitzero"`
 }
 
-// DowngradeResult says what a Downgrade did.
+// DowngradeResult is the result of one Downgrade step.
 type DowngradeResult struct {
-	Changed   int        // rows
-	LastLogin mail.Login `cbor:"Last"`   // the After of the next part
-	LastCopy  spool.Item `cbor:"Copies"` // and its Copies
-	More      bool       // there is a next part
+	Changed   int        // number of records changed
+	LastLogin mail.Login `cbor:"Last"`   // AfterLogin for the next step
+	LastCopy  spool.Item `cbor:"Copies"` // AfterMessage for the next step
+	More      bool       // another step is needed
 }
 
 func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
 	if c.Limit < 1 {
 		return DowngradeResult{}, mail.Fail(mail.Invalid, "a downgrade step needs a positive record limit")
 	}
-	if tx.feeds != nil { // a node that is alone is no member, and nothing else would tell of its time with the release before
+	if tx.feeds != nil { // A standalone node has no member record, so nothing else would mark the gap in the feeds while the older build runs.
 		if err := events.RecordInterruption(tx.Tx, tx.Now); err != nil {
 			return DowngradeResult{}, err
 		}
@@ -82,8 +84,10 @@ func applyDowngrade(tx *txn, c Downgrade) (DowngradeResult, error) {
 	return downgradeState(&tx.Txn, c)
 }
 
-// downgradeState puts rows as the release before has them. The settings and keys of filter/policy stay, and so do
-// folders, feeds, webhooks and the dossiers of package port25: that release passes over them, and customers find them again after the next upgrade.
+// downgradeState converts one batch of records to the format of DowngradeProtocol.
+//
+// It keeps the settings and keys of filter/policy, as well as folders, feeds, webhooks and the records of package
+// port25. The older build ignores them, and customers get them back after the next upgrade.
 func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error) {
 	run := func(limit int, step func(int) (int, error)) {
 		if err == nil {
@@ -116,7 +120,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 		return res, err
 	}
 	changed := 0
-	if c.AfterMessage == (spool.Item{}) { // logins first, and messages when these are through
+	if c.AfterMessage == (spool.Item{}) { // presence records are converted first, then messages
 		if changed, res.LastLogin, err = directory.DowngradePresence(tx.Tx, c.AfterLogin, c.Limit); err != nil {
 			return res, err
 		}
@@ -133,7 +137,7 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	run(c.Limit, stateStep(users.DeletePasskeys))
 	run(c.Limit, stateStep(directory.DeleteAnnouncements))
 	res.More = res.More || res.LastLogin != "" || res.LastCopy != (spool.Item{})
-	if !res.More { // at last, for all domains are looked at
+	if !res.More { // run these last, because they scan all domains
 		run(c.Limit, stateStep(directory.ClearRouteSetters))
 		run(c.Limit, stateStep(downgradeCredentials))
 		run(c.Limit, func(limit int) (int, error) { return directory.DowngradeDomains(tx.Tx, tx.Now, limit) })
@@ -141,8 +145,8 @@ func downgradeState(tx *spool.Txn, c Downgrade) (res DowngradeResult, err error)
 	return res, err
 }
 
-// NeedsDowngrade reports whether there are rows that the release before does not read. What it
-// tries out in tx is to be thrown away.
+// NeedsDowngrade reports whether the state has records that a build at DowngradeProtocol cannot read. It does a dry
+// run of the downgrade. The caller must discard tx.
 func (m *Machine) NeedsDowngrade(tx kv.Tx) (bool, error) {
 	if m.protocol != 0 {
 		return true, nil
@@ -168,7 +172,8 @@ func downgradeCredentials(tx kv.Tx, limit int) (int, error) {
 	return sessions + secrets, err
 }
 
-// ExceedsProtocol reports whether an entry holds a command that builds of a level do not know.
+// ExceedsProtocol reports whether a build at the given protocol version cannot apply a log entry. It also returns
+// true if the entry does not decode.
 func ExceedsProtocol(protocol int, entry []byte) bool {
 	h, cmds, err := decodeEntry(entry)
 	if h.Protocol > protocol {
@@ -182,7 +187,8 @@ func ExceedsProtocol(protocol int, entry []byte) bool {
 	return err != nil
 }
 
-// payloadProtocol is the level that the values of a command's fields need; 0: any will do.
+// payloadProtocol returns the protocol version that the field values of an encoded payload require, or 0 if any
+// will do.
 func payloadProtocol(spec commandSpec, payload []byte) int {
 	c := reflect.New(spec.payloadType)
 	if _, ok := c.Interface().(versionedPayload); !ok || kv.Decode(payload, c.Interface()) != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// filteredCmd is a message of the filter: to one recipient with a field, and for another into
-// the quarantine.
+// filteredCmd returns an EnqueueFiltered command that queues a message with an added header for one recipient and
+// quarantines it for another.
 func filteredCmd(login mail.Login) Command {
 	to := func(local mail.Address) []mail.Recipient { return []mail.Recipient{{Address: local + "@example.com"}} }
 	c := cmd(EnqueueFiltered{Message: spool.EnqueueFiltered{
@@ -90,8 +90,8 @@ func TestDowngradeRemovesFilterRecords(t *testing.T) {
 	}
 }
 
-// The step has many parts, and from the first one on operators remove mail as older builds do,
-// which cannot read a row with fields that they do not know.
+// A downgrade takes many steps. From the first step on, operators remove mail with the older command. The resulting
+// trash records must not have newer fields, which an older build cannot decode.
 func TestMailRemovedDuringDowngradeIsReadableByOlderBuild(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()

@@ -11,55 +11,55 @@ import (
 	"bsmtpd/mail"
 )
 
-// An entry of the Raft log carries many commands of one node:
+// A Raft log entry carries a batch of commands from one node:
 //
 //	1 byte   the protocol version, from FirstStampedProtocol on; before that, entryVersion
-//	8 bytes  the leader's time, microseconds, big-endian
-//	8 bytes  term: the entry counts in this term of raft only; 0: in any
-//	8 bytes  origin: the process that proposed the commands; 0: nobody waits
-//	8 bytes  number of the batch among those of its origin
+//	8 bytes  the leader's time in microseconds, big-endian
+//	8 bytes  term: the only Raft term in which the entry is valid; 0 for any term
+//	8 bytes  origin: the process that proposed the commands; 0 if none awaits the replies
+//	8 bytes  sequence number of the batch within its origin
 //	then for each command
 //	uvarint  kind
-//	uvarint  version of the command's fields
-//	uvarint  length of its CBOR, and the CBOR
-//	uvarint  length of the bytes beside it (a body or chunk), and those bytes
+//	uvarint  payload version
+//	uvarint  length of the CBOR payload, followed by the payload
+//	uvarint  length of the attached data (a body or chunk), followed by the data
 //
-// Version 1 had the time only; logs still hold such entries.
+// A version 1 header has only the version and the time. Logs may still contain such entries.
 const (
 	entryVersion  = 2
 	entryVersion1 = 1
 	headerBytesV1 = 1 + 8
 
-	// HeaderBytes is the length of what stands before the commands.
+	// HeaderBytes is the length of an entry's header.
 	HeaderBytes = headerBytesV1 + 3*8
 )
 
-// Bounds of an entry.
+// Size limits of a log entry.
 const (
-	// MaxEntryBytes bounds an entry of several commands, so that an AppendEntries
-	// call of MaxAppendEntries stays small. A chunk of spool.ChunkBytes with
-	// its envelope of spool.MaxRecipients fits.
+	// MaxEntryBytes limits an entry with several commands, so that an AppendEntries RPC with Raft's
+	// MaxAppendEntries entries stays small. It is large enough for a chunk of spool.ChunkBytes and an envelope with
+	// spool.MaxRecipients recipients.
 	MaxEntryBytes = 512 << 10
 
-	// MaxCommandBytes bounds one command, which then has an entry to itself; see
-	// check. raft-wal takes no entry above 64 MiB.
+	// MaxCommandBytes limits a single command; see Command.check. A command larger than MaxEntryBytes gets an entry
+	// of its own. raft-wal rejects entries larger than 64 MiB.
 	MaxCommandBytes = 4 << 20
 
-	// MaxCommands keeps the places of IDs within mail.MaxPlace: a command
-	// takes at most 16.
+	// MaxCommands limits the number of commands in an entry. A command allocates at most 16 IDs, so the position of
+	// an ID within its entry never exceeds mail.MaxPlace.
 	MaxCommands = 4096
 )
 
-// Command is one command as it stands in an entry. Its zero value is none.
+// Command is an encoded command of a log entry. The zero value is the empty command.
 type Command struct {
 	kind       Kind
 	version    uint64
 	payload    []byte // CBOR
 	data       []byte // a body or chunk, or nil
-	dataOffset int    // of a command that was read: where beside stands in the entry
+	dataOffset int    // offset of data in the entry; set by decodeEntry
 }
 
-// KindOf is the kind of a command with such fields.
+// KindOf returns the command kind for the type of payload. It panics if the type is not in the command table.
 func KindOf(payload any) Kind {
 	kind, ok := kindByType[reflect.TypeOf(payload)]
 	if !ok {
@@ -68,17 +68,17 @@ func KindOf(payload any) Kind {
 	return kind
 }
 
-// NewCommand makes a command of its fields and of the body or chunk that it brings. An error:
-// nobody could read it, or it is too large.
+// NewCommand encodes a command from its payload and its attached body or chunk. It returns an error if the command
+// is too large or cannot be decoded again.
 func NewCommand(payload any, data []byte) (Command, error) {
 	kind := KindOf(payload)
 	c := Command{kind: kind, version: payloadVersion(kind, payload), payload: kv.Encode(payload), data: data}
 	return c, c.check()
 }
 
-// check refuses a command of a known kind that could be written to the log but not be
-// read again: the log would bring it to all nodes, at every start, and stop them every
-// time. Whoever proposes asks, and the leader asks of what others propose.
+// check rejects a command that could be written to the log but not read back. Such a command would be replicated to
+// all nodes and stop them at every start. The proposer calls check, and so does the leader for forwarded commands.
+// c.kind must be in the command table.
 func (c *Command) check() error {
 	if c.Size() > MaxCommandBytes {
 		return mail.Fail(mail.Invalid, fmt.Sprintf("the change is too large: %d bytes (limit %d); split it", c.Size(), MaxCommandBytes))
@@ -89,14 +89,14 @@ func (c *Command) check() error {
 	return nil
 }
 
-// IsEmpty reports whether c is no command.
+// IsEmpty reports whether c is the empty command.
 func (c *Command) IsEmpty() bool { return c.kind == 0 }
 
-// Size is how many bytes it may take in an entry.
+// Size returns an upper bound on the number of bytes that c occupies in an entry.
 func (c *Command) Size() int { return len(c.payload) + len(c.data) + 4*binary.MaxVarintLen64 }
 
-// EncodeEntry makes an entry of commands, with room for its header, and lets go of their memory. ends are where each ends in
-// it; one that is none takes no room.
+// EncodeEntry encodes cmds as a log entry, and leaves the first HeaderBytes for the caller to fill in. It releases
+// each command's payload and data. ends[i] is the offset at which cmds[i] ends. An empty command occupies no bytes.
 func EncodeEntry(cmds []*Command) (entry []byte, ends []int) {
 	size := HeaderBytes
 	for _, c := range cmds {
@@ -112,10 +112,10 @@ func EncodeEntry(cmds []*Command) (entry []byte, ends []int) {
 		}
 		ends = append(ends, end)
 	}
-	return bytes.Join(parts, nil), ends // which, unlike make, does not clear the memory first
+	return bytes.Join(parts, nil), ends // unlike make, Join does not zero the memory first
 }
 
-// appendHead writes all but the bytes beside the command.
+// appendHead appends the encoded command to b, up to but not including the attached data.
 func (c *Command) appendHead(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(c.kind))
 	b = binary.AppendUvarint(b, c.version)
@@ -124,17 +124,17 @@ func (c *Command) appendHead(b []byte) []byte {
 	return binary.AppendUvarint(b, uint64(len(c.data)))
 }
 
-// Header is what an entry says of itself.
+// Header is the header of a log entry.
 type Header struct {
-	At     mail.Time // by the leader's clock
-	Term   uint64    // the entry counts in this one only; 0: in any
-	Origin uint64    // the process that proposed the commands; 0: nobody waits
-	Seq    uint64    // number of the batch among those of its origin
+	At     mail.Time // the leader's time
+	Term   uint64    // the only Raft term in which the entry is valid; 0 for any term
+	Origin uint64    // the process that proposed the commands; 0 if none awaits the replies
+	Seq    uint64    // sequence number of the batch within its origin
 
 	Protocol int // the protocol version of the commands; a value below FirstStampedProtocol is stored as 0
 }
 
-// AppendTo writes the header.
+// AppendTo appends the encoded header to b.
 func (h Header) AppendTo(b []byte) []byte {
 	version := byte(entryVersion)
 	if h.Protocol >= FirstStampedProtocol {
@@ -146,11 +146,12 @@ func (h Header) AppendTo(b []byte) []byte {
 	return binary.BigEndian.AppendUint64(b, h.Seq)
 }
 
-// SetEntryTime puts the leader's time into an entry that another node has made.
+// SetEntryTime sets the time in an encoded entry. The leader uses it to put its own time into a forwarded entry.
 func SetEntryTime(entry []byte, at mail.Time) { binary.BigEndian.PutUint64(entry[1:], uint64(at)) }
 
-// ValidateEntry refuses an entry of another node that would stop all nodes if it stood in the log.
-// leader is the name of this one. messages are those that the entry brings.
+// ValidateEntry checks an entry forwarded by another node, and rejects it if it would stop all nodes once it is in
+// the log. leader is the name of this node, for error messages. messages is the number of spool.Enqueue and
+// EnqueueFiltered commands in the entry.
 func ValidateEntry(entry []byte, leader string) (h Header, messages int64, err error) {
 	h, cmds, err := decodeEntry(entry)
 	switch {
@@ -199,7 +200,7 @@ func cutHeader(b []byte) (Header, []byte, error) {
 
 var errTruncated = errors.New("the entry is truncated")
 
-// decodeEntry splits an entry. The commands share its memory.
+// decodeEntry parses a log entry. The returned commands alias b.
 func decodeEntry(b []byte) (Header, []Command, error) {
 	total := len(b)
 	h, b, err := cutHeader(b)

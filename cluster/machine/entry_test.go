@@ -25,7 +25,7 @@ import (
 
 var update = flag.Bool("update", false, "write testdata anew")
 
-// samples is one command of each kind.
+// samples holds a pointer to a payload of each command kind.
 var samples = func() map[Kind]any {
 	all := map[Kind]any{}
 	for kind, r := range commands {
@@ -34,8 +34,8 @@ var samples = func() map[Kind]any {
 	return all
 }()
 
-// fillDistinct gives every field a value of its own, so that a field that is added, lost
-// or renumbered shows.
+// fillDistinct sets every field to a distinct value, so that adding, removing or renumbering a field changes the
+// encoding.
 func fillDistinct(v reflect.Value, n *int) {
 	*n++
 	switch v.Kind() {
@@ -80,10 +80,9 @@ func fillDistinct(v reflect.Value, n *int) {
 
 const goldenFile = "testdata/commands.golden"
 
-// The bytes of a command stand in logs on disks. Who changes them unawares makes
-// a node that stops at its own log. If this test fails: a field may be added with
-// a new number (raise the command's version, then run with -update); any other
-// change needs a new kind.
+// Encoded commands are stored in logs on disk, so an accidental change of the encoding makes a node stop at its own
+// log. If this test fails because you added a field with a new number, raise the command's payload version and run
+// with -update. Any other change needs a new command kind.
 func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(commands)) {
@@ -104,7 +103,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	if got.String() != string(want) {
 		t.Errorf("commands are written otherwise than before.\nbefore:\n%s\nnow:\n%s", want, got.String())
 	}
-	for line := range strings.Lines(string(want)) { // and what was written before is understood
+	for line := range strings.Lines(string(want)) { // the stored encodings must still decode
 		var kind Kind
 		var name, digits string
 		if _, err := fmt.Sscan(line, &kind, &name, &digits); err != nil {
@@ -126,7 +125,7 @@ func TestTheEncodingOfCommandsDoesNotChange(t *testing.T) {
 	}
 }
 
-// Logs hold entries of earlier builds, which said nothing but the time.
+// Logs may contain entries from older builds, whose header has only the time.
 func TestAnEntryOfTheFirstVersionCountsInAnyTerm(t *testing.T) {
 	at := mail.At(time.Now())
 	first := append(binary.BigEndian.AppendUint64([]byte{entryVersion1}, uint64(at)), entryOf(at, accountCmd("a", 1000))[HeaderBytes:]...)
@@ -138,8 +137,8 @@ func TestAnEntryOfTheFirstVersionCountsInAnyTerm(t *testing.T) {
 	}
 }
 
-// An entry that was on its way to a leader of an earlier term changes nothing but the
-// time, wherever it turns up: its proposer has sent it again by then.
+// An entry that was sent to the leader of another term changes only the machine time, wherever it appears in the
+// log. Its proposer has resent the commands by then.
 func TestEntryOfAnotherTermIsSkipped(t *testing.T) {
 	at := mail.At(time.Now())
 	e := Header{At: at, Term: 3, Origin: 7, Seq: 9}.AppendTo(nil)

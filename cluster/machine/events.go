@@ -14,12 +14,14 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// What accounts' feeds are told, by the command that makes the change.
+// This file publishes events to the feeds of accounts. An event is written by the same command that makes the
+// change.
 
 const eventsProtocol = 13
 
-// loadFeedState reads what holds for all feeds. nil: no events are written, for no feed was ever on, they are paused, or a member
-// is older and would not. The machine keeps the answer, so that mail costs no look at a row for it.
+// loadFeedState returns the state that all feeds share. It returns nil if no events are to be published: no feed
+// was ever enabled, events are paused, or a member is below eventsProtocol and would not write them. The Machine
+// caches the result, which saves a read for each message.
 func loadFeedState(r kv.Reader) (*events.GlobalState, error) {
 	global, used, err := events.Reader{R: r}.GlobalState()
 	if err != nil || !used || global.Paused {
@@ -35,7 +37,8 @@ func loadFeedState(r kv.Reader) (*events.GlobalState, error) {
 	return &global, nil
 }
 
-// reloadFeedState reads that anew, after a command about feeds or members.
+// reloadFeedState refreshes the cached feed state after a command that affects feeds or members. If a membership
+// change has resumed publishing, it records the interruption.
 func (m *Machine) reloadFeedState(tx *kv.Overlay, changed cacheKind) (err error) {
 	paused := m.feeds == nil && changed == memberCache
 	if m.feeds, err = loadFeedState(tx); err != nil || m.feeds == nil || !paused {
@@ -48,7 +51,7 @@ func (m *Machine) reloadFeedState(tx *kv.Overlay, changed cacheKind) (err error)
 	return tx.Apply()
 }
 
-// handleEvents is the deed of a command of package events, which writes its own lines in the audit.
+// handleEvents returns the handler for a command of package events. These commands write their own audit records.
 func handleEvents[C events.Command]() handler {
 	return handleWithBody(func(tx *txn, c C, _ []byte) (events.Result, error) {
 		res, err := c.Apply(tx.Tx, tx.Now)
@@ -60,12 +63,13 @@ func handleEvents[C events.Command]() handler {
 	})
 }
 
-// mayHaveFeed reports an account that may have a feed. For others no row is read.
+// mayHaveFeed reports whether an account may have an enabled feed. It uses only cached state, so that accounts
+// without a feed cost no read.
 func (tx *txn) mayHaveFeed(login mail.Login) bool {
 	return tx.feeds != nil && login != "" && (tx.feeds.Enabled || tx.feedLogins[login])
 }
 
-// publish adds one to an account's feed, if it has one.
+// publish appends e to the account's feed, if the feed is enabled.
 func (tx *txn) publish(login mail.Login, e events.Event) error {
 	if !tx.mayHaveFeed(login) {
 		return nil
@@ -77,7 +81,7 @@ func (tx *txn) publish(login mail.Login, e events.Event) error {
 	return err
 }
 
-// historyObserver makes events of what the history is told.
+// historyObserver publishes an event for each attempt and event that is recorded in the history.
 type historyObserver struct{ *txn }
 
 // OnAttempt implements history.Observer.
@@ -96,12 +100,12 @@ func (o historyObserver) OnEvent(login mail.Login, id mail.ID, e history.Event) 
 	return o.publish(login, events.FromHistoryEvent(id, &e))
 }
 
-// publishStatus tells that something of an account is in another state.
+// publishStatus publishes an event for a state change of one of the account's objects, such as a queue or a server.
 func (tx *txn) publishStatus(login mail.Login, object, name, state string) error {
 	return tx.publish(login, events.Event{Kind: events.Status, Object: object, Name: name, State: state})
 }
 
-// publishPresence tells of a session that has begun or ended.
+// publishPresence publishes a login or logout event when a customer comes online or goes offline.
 func publishPresence(tx *txn, e directory.Event, res directory.EventResult) error {
 	kind := events.Login
 	if e.Kind == directory.EventStop {
@@ -117,7 +121,7 @@ func publishPresence(tx *txn, e directory.Event, res directory.EventResult) erro
 	return tx.publish(res.Login, event)
 }
 
-// putAccountsAndPublish does c, and tells of those that it closes or opens.
+// putAccountsAndPublish applies c, and publishes a status event for each account that c disables or enables.
 func putAccountsAndPublish(tx *txn, c directory.PutAccounts) ([]directory.PutResult, error) {
 	if tx.feeds == nil {
 		return c.Apply(tx.Tx, tx.Now)
@@ -125,7 +129,7 @@ func putAccountsAndPublish(tx *txn, c directory.PutAccounts) ([]directory.PutRes
 	overlay := kv.NewOverlay(tx.Tx)
 	results, err := c.Apply(overlay, tx.Now)
 	var changed []*directory.Account
-	seen := map[mail.Login]bool{} // c may name one twice
+	seen := map[mail.Login]bool{} // c may list an account twice
 	for i, p := range results {
 		a, aerr := directory.CheckAccount(c.Items[i].Account)
 		if aerr != nil || p.Err() != nil || seen[a.Login] {
@@ -161,7 +165,8 @@ func ifElse(cond bool, yes, no string) string {
 	return no
 }
 
-// applyPort25 does c, and tells of the requests for port 25 and the cases that it brings into another state.
+// applyPort25 applies c, and publishes a status event for each port 25 exception and abuse case whose state
+// changes.
 func applyPort25(tx *txn, c port25.Command) (port25.Result, error) {
 	if tx.feeds == nil {
 		return c.Apply(tx.Tx, tx.Now)
@@ -194,7 +199,7 @@ func applyPort25(tx *txn, c port25.Command) (port25.Result, error) {
 	return res, err
 }
 
-// publishQueueHold tells that an account's queue is held, or released.
+// publishQueueHold publishes a status event when an account's queue is held or released.
 func publishQueueHold(tx *txn, c spool.HoldQueue) error {
 	e := events.Event{Kind: events.Status, Object: "queue", Name: string(c.Queue), State: "held", Until: c.Until}
 	if c.Release {
@@ -203,16 +208,16 @@ func publishQueueHold(tx *txn, c spool.HoldQueue) error {
 	return tx.publish(c.Queue.Login(), e)
 }
 
-// publishQuotaThreshold tells which mark of its quota an account's mail has reached.
+// publishQuotaThreshold publishes a status event with the quota threshold that an account has reached.
 func publishQuotaThreshold(tx *txn, c SendQuotaWarning) error {
 	return tx.publishStatus(c.Login, "quota", "", ifElse(c.Threshold == 0, "room", fmt.Sprintf("%d%%", c.Threshold)))
 }
 
-// SendWebhookNotice is the letter about a webhook that gets no calls any more, and the note that it was written: both are
-// done, or neither.
+// SendWebhookNotice is the command that queues the notice that deliveries to a webhook have stopped and marks the
+// notice as sent, atomically.
 type SendWebhookNotice struct {
 	Mark   events.MarkNotified `cbor:"1,keyasint"`
-	Notice spool.Enqueue       `cbor:"2,keyasint"` // without Targets: nobody can be told
+	Notice spool.Enqueue       `cbor:"2,keyasint"` // has no Targets if there is no contact address
 }
 
 func (c SendWebhookNotice) notice() (notice, error) {

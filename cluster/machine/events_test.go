@@ -17,7 +17,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// feedSummary is the kinds of an account's events, each with its state.
+// feedSummary returns the kind, object and state of each event in an account's feed.
 func (r *replica) feedSummary(t *testing.T, login mail.Login) string {
 	t.Helper()
 	reader := events.Reader{R: r.db}
@@ -54,7 +54,7 @@ func TestChangesAreEventsAndRefusedCommandsAreNone(t *testing.T) {
 	}
 }
 
-// An older member would write no events, and all must have the same rows.
+// A member at an older protocol version would write no events, and all replicas must have the same state.
 func TestNoEventsAreWrittenWhileAMemberIsOlder(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()

@@ -11,7 +11,7 @@ import (
 // Expendable is a kind of record that mail does not depend on. A node drops such records when
 // its disk has damaged them (doc/design/storage.md).
 type Expendable struct {
-	Name string // for operators
+	Name string // shown to operators
 	Keys kv.Range
 
 	// Isolated records never influence another replicated record, so a replica that drops them
@@ -19,14 +19,15 @@ type Expendable struct {
 	Isolated bool
 }
 
-// HistoryKeys are all records of package history.
+// HistoryKeys returns the key range of all records of package history.
 func HistoryKeys() kv.Range { return kv.Prefix("H") }
 
-// removedAccountKeys hides the history of removed accounts from later accounts of the same name.
+// removedAccountKeys returns the key range of the markers that hide the history of a removed account from later
+// accounts with the same login.
 func removedAccountKeys() kv.Range { return kv.Prefix("Hg/") }
 
-// SplitKeys are the keys at which the state store begins a new file. They keep the history, which is
-// most of the records, out of the blocks that mail depends on.
+// SplitKeys returns the keys at which the state store begins a new file. They keep the history, which makes up most
+// of the records, out of the blocks that mail depends on.
 func SplitKeys() [][]byte {
 	return [][]byte{HistoryKeys().From, removedAccountKeys().From, HistoryKeys().To}
 }
@@ -62,7 +63,7 @@ func ExpendableIn(damaged kv.Range) (Expendable, bool) {
 		if !e.Keys.Covers(damaged) {
 			continue
 		}
-		if !damaged.Overlaps(removedAccountKeys()) { // otherwise all history has to go
+		if !damaged.Overlaps(removedAccountKeys()) { // otherwise the whole history must be dropped
 			e.Keys = damaged
 		}
 		return e, true

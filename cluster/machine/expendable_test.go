@@ -9,10 +9,10 @@ import (
 func TestOnlyRangesWithinOneExpendableKindAreDropped(t *testing.T) {
 	for _, c := range []struct{ from, to, wantFrom, wantTo string }{
 		{"He/1", "He/2", "He/1", "He/2"},
-		{"He/1", "Hi/1", "H", "I"}, // it may have hidden the history of a removed account
+		{"He/1", "Hi/1", "H", "I"}, // may include the markers of removed accounts
 		{"evtC/a", "evtE/b", "evtC/a", "evtE/b"},
 		{"F/anna\x00g1", "F/anna\x00h2", "F/anna\x00g1", "F/anna\x00h2"},
-		{from: "F/anna\x00h1", to: "F/anna\x00w1"}, // the recipient list lies between
+		{from: "F/anna\x00h1", to: "F/anna\x00w1"}, // includes the recipient list
 		{from: "F/anna\x00w1", to: "F/bert\x00w1"},
 		{from: "F/anna\x00w1", to: "H/anna"},
 		{from: "Hs/1", to: "L/anna"},

@@ -16,7 +16,8 @@ func domainCmd(login, domain string) Command {
 		Domain: directory.Domain{Name: mail.Domain(domain), Login: mail.Login(login)}}}})
 }
 
-// trainingCmds lets the filter know piet@a.example, of account a.
+// trainingCmds returns commands that give account a a recipient list, a greylist entry, a training sample and a
+// cached result for piet@a.example.
 func trainingCmds(at mail.Time) []Command {
 	return []Command{
 		cmd(learned.ChangeRecipients{By: "op", Domain: "a.example", Replace: true, Add: []string{"listed"}}),
@@ -28,7 +29,7 @@ func trainingCmds(at mail.Time) []Command {
 	}
 }
 
-// learnedState says what is known of a.example and its account.
+// learnedState reports which of the records written by trainingCmds exist for an account.
 func (r *replica) learnedState(login mail.Login) (known struct {
 	listed, cached, greylisted, trained bool
 }) {
@@ -69,7 +70,7 @@ func TestMovedDomainLosesItsRecipientList(t *testing.T) {
 	r := newReplica(t, vfs.NewMem())
 	defer r.close()
 	r.apply(1, entryOf(at, append([]Command{accountCmd("a", 0), accountCmd("bb", 0), domainCmd("a", "a.example")}, trainingCmds(at)...)...))
-	r.apply(2, entryOf(at, domainCmd("A", "A.example"))) // says the same as before
+	r.apply(2, entryOf(at, domainCmd("A", "A.example"))) // same owner and domain after normalization
 	if k := r.learnedState("a"); !k.listed || !k.cached {
 		t.Errorf("%+v", k)
 	}
@@ -95,7 +96,7 @@ func TestLearnedStateSurvivesCrash(t *testing.T) {
 	}
 	r = r.crashAndRestart(1)
 	defer r.close()
-	r.apply(1, log...) // the log brings all of it again
+	r.apply(1, log...) // replay the whole log
 	if k := r.learnedState("a"); !k.listed || !k.cached || !k.greylisted || !k.trained || r.hash() != before {
 		t.Errorf("%+v", k)
 	}

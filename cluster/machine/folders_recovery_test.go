@@ -12,7 +12,7 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// records are those of a prefix, each as its key, "=" and its value.
+// records returns the records with a key prefix, each formatted as "key=value".
 func (c *customer) records(prefix string) (all []string) {
 	var err error
 	for k, v := range c.db.Scan([]byte(prefix), kv.PrefixEnd([]byte(prefix)), &err) {
@@ -24,7 +24,7 @@ func (c *customer) records(prefix string) (all []string) {
 	return all
 }
 
-// corrupt gives the rows of a prefix a value; nil: they go.
+// corrupt overwrites all records with a key prefix with value, or deletes them if value is nil.
 func (c *customer) corrupt(prefix string, value []byte) {
 	c.t.Helper()
 	tx := c.db.Begin()
@@ -52,7 +52,7 @@ func TestUIDsAdvanceOnEveryRestore(t *testing.T) {
 		c.at = c.at.Add(after)
 		c.mustApply(folders.SetCluster{Cluster: "other"})
 		updated := c.folder(folders.Inbox)
-		c.mustApply(folders.SetCluster{Cluster: "other"}) // the next node starts
+		c.mustApply(folders.SetCluster{Cluster: "other"}) // repeated when the next node starts
 		c.receive(testMailbox, 10, "y@a")
 		if _, ok, _ := c.Entry("a", folders.Inbox, updated.UIDNext); !ok || updated.UIDValidity != old.UIDValidity || updated.UIDNext < 1_000_000 {
 			t.Errorf("%+v follows %+v", updated, old)
@@ -92,7 +92,7 @@ func TestDamagedFolderRecordsNeitherBlockNorHideMail(t *testing.T) {
 			if m, _, _ := (spool.Reader{R: c.db}).Message(testQueue, id); len(m.To) != 1 {
 				t.Errorf("after the push it waits for %+v", m.To)
 			}
-			if prefix == "Ce/" || prefix == "Cp/" { // those of mail that nobody touches wait for the next catching up
+			if prefix == "Ce/" || prefix == "Cp/" { // records of untouched messages are repaired only by reindexing
 				c.mustApply(Downgrade{Limit: DowngradeBatch})
 			}
 			c.indexFolders("first")
@@ -104,7 +104,7 @@ func TestDamagedFolderRecordsNeitherBlockNorHideMail(t *testing.T) {
 	}
 }
 
-// allRecipients is for whom there is mail in any folder.
+// allRecipients returns the sorted recipients of the entries in all folders.
 func (c *customer) allRecipients() (to []mail.Address) {
 	all, err := c.Folders("a")
 	for _, f := range all {

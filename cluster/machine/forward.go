@@ -29,8 +29,8 @@ func forwardJSON(from mail.Address, f *relay.Forward) string {
 	return auditJSON(map[string]any{"from": from, "to": f.To, "keep": f.KeepCopy})
 }
 
-// addForwards puts the addresses whose mail an account forwards among the recipients of an attempt: they are
-// those that it and the sender know.
+// addForwards adds the account's forwarded addresses to the recipients of a, because these are the addresses that
+// the customer and the sender recognize. If the message was stored, it returns a history event for each forward.
 func addForwards(a *history.Attempt, forwards []history.Forward, stored bool) (events []history.Event) {
 	for _, fwd := range forwards {
 		if fwd.Login != a.Login {
@@ -38,7 +38,7 @@ func addForwards(a *history.Attempt, forwards []history.Forward, stored bool) (e
 		}
 		kind := history.Forwarded
 		if fwd.KeepCopy {
-			kind = history.Copied // he is among the recipients as it is
+			kind = history.Copied // the address is already among the recipients
 		} else {
 			a.To = append(a.To, fwd.From)
 		}
@@ -53,8 +53,8 @@ func addForwards(a *history.Attempt, forwards []history.Forward, stored bool) (e
 	return events
 }
 
-// recordForwardOnly writes down a message for accounts that get nothing of it themselves, for they forward it
-// to other customers.
+// recordForwardOnly records a message in the history of the accounts that forward it to other customers and receive
+// no copy themselves.
 func (tx *txn) recordForwardOnly(c *EnqueueFiltered, id mail.ID) error {
 	for i, fwd := range c.History.Forwards {
 		if c.hasEarlierTarget(len(c.Message.Enqueue.Targets), fwd.Login) || slices.ContainsFunc(c.History.Forwards[:i], func(o history.Forward) bool { return o.Login == fwd.Login }) {

@@ -6,14 +6,14 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// ForwardQuarantined releases mail from a quarantine to where it is forwarded.
+// ForwardQuarantined is the command that releases a quarantined message to its recipient's forwarding destinations.
 type ForwardQuarantined struct {
 	Release spool.ForwardQuarantined `cbor:"1,keyasint"`
 	History history.Arrival          `cbor:"2,keyasint"`
 }
 
-// forwardQuarantined does it as a whole or not at all: whoever has released the message is there to hear why not,
-// and its sender, who may be forged, need not.
+// forwardQuarantined applies c to all destinations or to none. If a destination rejects the message, the user who
+// released it gets an error. No bounce is sent, because the sender address may be forged.
 func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, error) {
 	msg, err := c.Release.Prepare(&tx.Txn)
 	if err != nil {
@@ -31,14 +31,15 @@ func (tx *txn) forwardQuarantined(c ForwardQuarantined) (spool.EnqueueResult, er
 			return out, mail.Fail(mail.Conflict, "the account of a forwarding destination no longer exists")
 		case sameAccount:
 			return out, mail.Fail(mail.OverQuota, "cannot keep the local copy: "+tx.overQuotaText(r))
-		default: // a customer reads this, and another one's use is not his business
+		default: // a customer sees this error, so do not reveal another account's usage
 			return out, mail.Fail(mail.OverQuota, "a forwarding destination is over its quota")
 		}
 	}
 	if err := c.Release.Complete(&tx.Txn, out.ID); err != nil {
 		return out, err
 	}
-	// What becomes of it now is told by the message that others have in its place: this one waits nowhere.
+	// The original message is no longer queued. Its history refers to the forwarded message, which records what
+	// happens next.
 	event := history.Event{Kind: history.Forwarded, To: append([]mail.Address{c.Release.Recipient}, c.Release.OtherRecipients...), Text: "as message " + out.ID.String()}
 	if err := tx.history.RecordEvent(c.Release.Item.Queue.Login(), c.Release.Item.ID, event); err != nil {
 		return out, err

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// A customer reads why his mail was not released. How much another one holds, and what his account is called, is not
-// his business. What did leave waits nowhere.
+// The error from a failed release is shown to the customer, so it must not reveal another account's usage or login.
+// After a successful release, the history shows the message as delivered.
 func TestReleaseErrorRevealsNothingAboutOtherAccounts(t *testing.T) {
 	f := newFixture(t)
 	quarantined := spool.Item{Queue: "quarantine/a", ID: f.enqueueTo("quarantine/a").ID}

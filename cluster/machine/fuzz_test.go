@@ -22,7 +22,7 @@ import (
 
 var seed = flag.Uint64("seed", 1, "of commands that another node proposes")
 
-// fuzzReplica is a replica with some life behind it, to which no harm must come.
+// fuzzReplica is a replica with a populated state, to which arbitrary commands are applied.
 type fuzzReplica struct {
 	*replica
 	next uint64
@@ -49,8 +49,8 @@ func newFuzzReplica(t *testing.T) *fuzzReplica {
 	return v
 }
 
-// applyForwarded gives the machine what another node proposes, as far as the leader lets it
-// through. It is undone, or kept.
+// applyForwarded applies c as if another node had forwarded it, and reports whether the leader's validation
+// accepted it. The changes are discarded unless commit is set.
 func (v *fuzzReplica) applyForwarded(t *testing.T, c Command, commit bool) (accepted bool) {
 	entry := Header{Term: 1, Origin: 1, Seq: 1}.AppendTo(nil)
 	entry = c.appendTo(entry)
@@ -78,8 +78,8 @@ func (v *fuzzReplica) applyForwarded(t *testing.T, c Command, commit bool) (acce
 	return true
 }
 
-// Whatever a broken or hostile member proposes: the leader refuses it, or all nodes can
-// apply it and go on.
+// Any command from a faulty or hostile member is either rejected by the leader or applied without stopping the
+// nodes.
 func FuzzCommandOfAnotherNode(f *testing.F) {
 	for _, e := range randomLog(7, 60) {
 		_, cs, err := decodeEntry(e)
@@ -114,8 +114,8 @@ func TestLeaderRejectsUndecodableCommands(t *testing.T) {
 	}
 }
 
-// The same with commands that can be read, and whose fields are anything at all; some of
-// them leave rows behind, which the next ones meet.
+// This test is like FuzzCommandOfAnotherNode, but uses well-formed commands with random field values. Some of them
+// are committed, so that later commands encounter their records.
 func TestNoCommandStopsAllNodes(t *testing.T) {
 	tier.NoRace(t)
 	v := newFuzzReplica(t)
@@ -133,7 +133,7 @@ func TestNoCommandStopsAllNodes(t *testing.T) {
 	}
 }
 
-// fillRandom gives a value what could be there, and what could not.
+// fillRandom fills v with a random mix of plausible and invalid values.
 func fillRandom(rnd *rand.Rand, v reflect.Value) {
 	if rnd.IntN(5) == 0 {
 		return
@@ -144,7 +144,7 @@ func fillRandom(rnd *rand.Rand, v reflect.Value) {
 		fillRandom(rnd, v.Elem())
 	case reflect.Slice:
 		n := rnd.IntN(4)
-		if v.Type().Elem().Kind() == reflect.Uint8 { // mostly a fingerprint
+		if v.Type().Elem().Kind() == reflect.Uint8 { // usually a fingerprint
 			v.SetBytes(make([]byte, []int{0, 1, 32, 32}[n]))
 			return
 		}

@@ -7,8 +7,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// Hash is a digest of all rows that replicas share: equal on two of them that have
-// applied the same entries.
+// Hash returns a digest of all replicated records. Two replicas that have applied the same entries have the same
+// digest.
 func Hash(r spool.Reader) ([sha256.Size]byte, error) {
 	h := sha256.New()
 	var n [8]byte

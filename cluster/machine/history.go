@@ -10,10 +10,10 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// What the history is told: of each message that arrives, in the same batch, and of what
-// becomes of it.
+// This file records the arrival of each message in the history, in the same transaction that stores it, and later
+// its disposition.
 
-// applyEnqueueFiltered keeps a message and writes it down.
+// applyEnqueueFiltered queues a message and records it in the history of each account involved.
 func (tx *txn) applyEnqueueFiltered(c EnqueueFiltered, body []byte) (spool.EnqueueResult, error) {
 	c.Message.Tracked = true
 	out, err := tx.EnqueueFiltered(c.Message, body)
@@ -21,7 +21,7 @@ func (tx *txn) applyEnqueueFiltered(c EnqueueFiltered, body []byte) (spool.Enque
 		return out, err
 	}
 	id := out.ID
-	if id == 0 { // nobody has room for it, and that is worth a row
+	if id == 0 { // the message was rejected, but its history record still needs an ID
 		tx.Flow.Rejected++
 		id = tx.NewID()
 	}
@@ -43,20 +43,21 @@ func (tx *txn) applyEnqueueFiltered(c EnqueueFiltered, body []byte) (spool.Enque
 	return out, tx.recordForwardOnly(&c, id)
 }
 
-// ownerExists reports whether an account is there to which mail in a queue belongs. Its own queues leave with
-// it; what it has sent goes on, and is nobody's then.
+// ownerExists reports whether the account that owns a message in q still exists. An account's own queues are
+// removed with it. Its outbound mail is still delivered, but then has no owner.
 func (tx *txn) ownerExists(login mail.Login, q spool.QueueName) (bool, error) {
 	if !q.IsOutbound() {
 		return true, nil
 	}
 	a, err := directory.Reader{R: tx.Tx}.Account(login)
-	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) { // a row that does not decode is one
+	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) { // an undecodable account still exists
 		return true, nil
 	}
 	return a != nil, err
 }
 
-// targetOwner is the account in whose history a target stands: his whose queue it is, or who sends it.
+// targetOwner returns the account in whose history target i is recorded: the owner of the queue, or else the
+// sending account. It returns "" if there is neither.
 func (c *EnqueueFiltered) targetOwner(i int) mail.Login {
 	login := c.Message.Enqueue.Targets[i].Queue.Login()
 	if login == "" && i < len(c.Message.Copies) && c.Message.Copies[i].Sender != nil {
@@ -65,7 +66,7 @@ func (c *EnqueueFiltered) targetOwner(i int) mail.Login {
 	return login
 }
 
-// hasEarlierTarget reports whether an account has a target in front of target i.
+// hasEarlierTarget reports whether the account owns a target with an index below i.
 func (c *EnqueueFiltered) hasEarlierTarget(i int, login mail.Login) bool {
 	for i--; i >= 0; i-- {
 		if c.targetOwner(i) == login {
@@ -75,13 +76,13 @@ func (c *EnqueueFiltered) hasEarlierTarget(i int, login mail.Login) bool {
 	return false
 }
 
-// recordArrival writes down what an account gets of a message, or sends to others: target first, and those
-// behind it. Its queue, mailbox and quarantine share a row. Whoever fares worse than the others there has an
-// event of his own.
+// recordArrival records a received or sent message in the history of the account that owns the target at index
+// first. One record covers that target and the account's later ones, whether in its queue, mailbox or quarantine.
+// Recipients that are bounced or quarantined while others are accepted get an additional event.
 func (tx *txn) recordArrival(c *EnqueueFiltered, out *spool.EnqueueResult, first int, id mail.ID) error {
 	e, targets := &c.Message.Enqueue, c.Message.Enqueue.Targets
 	login := c.targetOwner(first)
-	primary := first // the verdict is that of who gets it, if anybody does
+	primary := first // the verdict comes from the first target outside the quarantine, if any
 	for i := first; i < len(targets); i++ {
 		if c.targetOwner(i) == login && !targets[i].Queue.IsQuarantine() {
 			primary = i
@@ -132,23 +133,24 @@ func (tx *txn) overQuotaText(r spool.TargetResult) string {
 	return fmt.Sprintf(tx.Wording("over quota: %s of %s used", "there is no room: %s of %s are used"), mail.Size(r.Usage), mail.Size(r.Quota))
 }
 
-// dispositionEvents are the spool's words as the history has them.
+// dispositionEvents maps each spool disposition to its kind of history event.
 var dispositionEvents = [...]history.EventKind{
 	spool.DispositionDelivered: history.Delivered, spool.DispositionBounced: history.Bounced, spool.DispositionRemoved: history.Removed, spool.DispositionRequeued: history.Restored,
 	spool.DispositionReleased: history.Released, spool.DispositionExpired: history.Expired, spool.DispositionPurged: history.Purged,
 	spool.DispositionFetched: history.Collected, spool.DispositionDeleted: history.Deleted,
 }
 
-// recordDisposition is told by the spool what becomes of messages.
+// recordDisposition records the disposition of a message in its owner's history. It is the spool's OnDisposition
+// callback.
 func (tx *txn) recordDisposition(d spool.Disposition) error {
 	login := d.Owner
 	if login == "" {
-		return nil // a letter of our own to the world
+		return nil // an outbound notice generated by this server
 	}
 	if exists, err := tx.ownerExists(login, d.Item.Queue); err != nil || !exists {
 		return err
 	}
-	if tx.Since(15) && (d.Item.Queue.IsOutbound() || d.Kind == spool.DispositionPurged) { // such mail outlives its account
+	if tx.Since(15) && (d.Item.Queue.IsOutbound() || d.Kind == spool.DispositionPurged) { // may outlive its account
 		a, err := directory.Reader{R: tx.Tx}.Account(login)
 		if err = ignoreUndecodable(err); err != nil || a.CreatedAfter(d.Arrived) {
 			return err
@@ -158,12 +160,14 @@ func (tx *txn) recordDisposition(d spool.Disposition) error {
 	if err := tx.history.RecordEvent(login, d.Item.ID, e); err != nil || d.Kind != spool.DispositionRequeued || !d.Item.Queue.IsQuarantine() {
 		return err
 	}
-	return tx.history.RecordEvent(login, d.Item.ID, history.Event{Kind: history.Quarantined, To: d.To}) // it is back there
+	// The message was restored to the quarantine.
+	return tx.history.RecordEvent(login, d.Item.ID, history.Event{Kind: history.Quarantined, To: d.To})
 }
 
-// recordRefusals writes down refused attempts. What was for an account that has gone since is nobody's.
+// recordRefusals records refused attempts in the history. An attempt for an account that has since been removed is
+// recorded without an owner.
 func recordRefusals(tx *txn, c history.RecordRefusals) error {
-	cache := map[mail.Login]bool{"": true} // read by name only
+	cache := map[mail.Login]bool{"": true} // never iterated, so deterministic
 	for i := range c.Attempts {
 		tx.Flow.Rejected += max(1, c.Attempts[i].Count)
 		login := c.Attempts[i].Login
@@ -173,7 +177,7 @@ func recordRefusals(tx *txn, c history.RecordRefusals) error {
 			if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
 				return err
 			}
-			exists = a != nil || err != nil // a row that does not decode is one
+			exists = a != nil || err != nil // an undecodable account still exists
 			cache[login] = exists
 		}
 		if !exists {

@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fixture is a replica whose history somebody looks at.
+// fixture is a replica with the accounts a and bb, a clock, and helpers for checking the history.
 type fixture struct {
 	*replica
 	t    *testing.T
@@ -31,7 +31,7 @@ func newFixture(t *testing.T) *fixture {
 	return f
 }
 
-// do applies one command a second later.
+// do advances the clock by one second, applies a command that must succeed, and returns its result.
 func (f *fixture) do(c Command) any {
 	f.t.Helper()
 	f.at = f.at.Add(time.Second)
@@ -43,7 +43,7 @@ func (f *fixture) do(c Command) any {
 	return replies[0][0].Value
 }
 
-// enqueueTo brings a message for queues, each with one recipient who has its name.
+// enqueueTo stores one message in the given queues, each with one recipient named after the queue.
 func (f *fixture) enqueueTo(queues ...spool.QueueName) spool.EnqueueResult {
 	f.t.Helper()
 	body := "a message of 26 characters"
@@ -75,7 +75,7 @@ func (f *fixture) settle(q spool.QueueName, id mail.ID, status spool.DeliverySta
 	f.do(cmd(spool.Finish{Queue: q, Session: session, Outcome: spool.OutcomeDone, Began: f.at, Results: results, PrevAttempt: claim.PrevAttempt}))
 }
 
-// failAttempt lets an attempt find no server.
+// failAttempt records a delivery attempt that fails to reach the server.
 func (f *fixture) failAttempt(q spool.QueueName, text string) {
 	f.t.Helper()
 	claim := f.do(cmd(spool.Claim{Queue: q, Node: "n", Cause: spool.CauseTimer, TTL: time.Minute})).(spool.ClaimResult)
@@ -92,7 +92,7 @@ func (f *fixture) act(a spool.Action, q spool.QueueName, id mail.ID) {
 	}
 }
 
-// wantHistory compares what the history has of a message, newest first where id is 0.
+// wantHistory checks the history of a message. If id is 0, it checks the whole history, newest first.
 func (f *fixture) wantHistory(id mail.ID, want string) {
 	f.t.Helper()
 	r := history.Reader{R: f.db}
@@ -130,18 +130,18 @@ func TestHistoryRecordsMessageLifecycle(t *testing.T) {
 	f.settle(queue, id, spool.Sent, "thanks")
 	f.wantHistory(id, `a accept delivered, delivered [account@a.example] by "mx.a.example": 250 thanks, late: at 08:00:07 250 busy`)
 	id = f.enqueueTo(queue).ID
-	f.settle(queue, id, spool.Sent, "thanks") // what was busy before it came did not keep it
+	f.settle(queue, id, spool.Sent, "thanks") // a deferral before the message arrived did not delay it
 	f.wantHistory(id, `a accept delivered, delivered [account@a.example] by "mx.a.example": 250 thanks`)
 
 	late := f.enqueueTo(queue).ID
 	f.failAttempt(queue, "no route to host")
-	id = f.enqueueTo(queue).ID // the server is on again
+	id = f.enqueueTo(queue).ID // the server is reachable again
 	f.settle(queue, id, spool.Sent, "thanks")
 	f.wantHistory(id, `a accept delivered, delivered [account@a.example] by "mx.a.example": 250 thanks`)
 	f.wantHistory(late, "a accept waiting")
 
 	id = f.enqueueTo(queue).ID
-	f.settle(queue, id, spool.Deferred, "later") // stands in the queue
+	f.settle(queue, id, spool.Deferred, "later") // stays queued
 	f.wantHistory(id, "a accept waiting")
 	f.act(spool.ActRemove, queue, id)
 	f.act(spool.ActRequeue, queue, id)
@@ -163,7 +163,7 @@ func TestHistoryRecordsQuarantine(t *testing.T) {
 		Targets: []spool.Target{{Queue: "account/a", To: []mail.Recipient{{Address: recipientFor(quarantine)}}}}}}}))
 	f.wantHistory(id, `a quarantine waiting, released [quarantine@a.example] by "op": `)
 
-	mixed := f.enqueueTo(quarantine, "account/a").ID // one of two recipients
+	mixed := f.enqueueTo(quarantine, "account/a").ID // one of two recipients is quarantined
 	f.wantHistory(mixed, `a accept quarantined, quarantined [quarantine@a.example] by "": of quarantine/a`)
 	f.act(spool.ActRemove, quarantine, mixed)
 	f.act(spool.ActRequeue, quarantine, mixed)
@@ -179,7 +179,7 @@ func TestHistoryRecordsOverQuota(t *testing.T) {
 		t.Fatalf("%+v", out)
 	}
 	f.wantHistory(0, "bb reject refused")
-	if out := f.enqueueTo("quarantine/a", "account/bb"); out.ID != 0 { // and so nobody gets it
+	if out := f.enqueueTo("quarantine/a", "account/bb"); out.ID != 0 { // the whole message is rejected
 		t.Fatalf("%+v", out)
 	}
 	f.wantHistory(0, "a reject refused\nbb reject refused\nbb reject refused")
@@ -187,8 +187,8 @@ func TestHistoryRecordsOverQuota(t *testing.T) {
 	f.wantHistory(id, "a accept waiting\n"+`bb accept returned, returned [account@bb.example] by "": there is no room: 0B of 10B are used`)
 }
 
-// A cluster whose members do not all know the history goes on with the commands of before,
-// and those write what they always wrote.
+// While some member does not support the history, the cluster uses the older commands. These must write the same
+// records as on older builds.
 func TestOlderCommandsLeaveNoHistory(t *testing.T) {
 	f := newFixture(t)
 	out := f.do(mailCmd("a letter", "account/a")).(spool.EnqueueResult)
@@ -225,7 +225,7 @@ func TestAccountRemovalDeletesHistory(t *testing.T) {
 	id := f.enqueueTo("account/ccc").ID
 	f.settle("account/ccc", id, spool.Sent, "thanks")
 	f.do(cmd(directory.RemoveAccount{Login: "ccc", By: "op"}))
-	f.do(accountCmd("ccc", 1000)) // another customer
+	f.do(accountCmd("ccc", 1000)) // another customer with the same login
 	f.wantHistory(id, "")
 	f.wantHistory(0, "")
 }
@@ -236,7 +236,7 @@ func TestRefusalForRemovedAccountHasNoOwner(t *testing.T) {
 	f.wantHistory(0, " reject refused\na defer refused")
 }
 
-// A log entry may hold an account's removal, its successor, and mail for either.
+// One log entry may remove an account, create another with the same login, and store mail for both.
 func TestReusedLoginStartsWithEmptyHistory(t *testing.T) {
 	f := newFixture(t)
 	msg := func() Command {
@@ -249,8 +249,8 @@ func TestReusedLoginStartsWithEmptyHistory(t *testing.T) {
 	f.wantHistory(0, "bb accept waiting")
 }
 
-// While a member knows no quarantine, a message goes where it would go without a filter, and
-// whoever brings it hears of each of his targets.
+// While some member does not support the quarantine, a message is queued as if there were no filter. The caller
+// still gets a result for each original target.
 func TestWithoutAQuarantineACustomerGetsOneCopyForAll(t *testing.T) {
 	to := func(a ...mail.Address) (out []mail.Recipient) {
 		for _, addr := range a {
@@ -273,8 +273,8 @@ func TestWithoutAQuarantineACustomerGetsOneCopyForAll(t *testing.T) {
 	}
 }
 
-// A customer's mail that nobody took for five days has gone back: it does not wait for ever in the
-// eyes of who looks for it.
+// Outbound mail bounces if it is undeliverable for five days. The history must show the bounce instead of listing
+// the message as waiting forever.
 func TestHistoryRecordsOutboundBounce(t *testing.T) {
 	f := newFixture(t)
 	const outbound = spool.QueueName("out/x.example")

@@ -73,7 +73,7 @@ func (tx *txn) storeMessage(c intake.Message, applyRules bool, body []byte) (out
 	return out, ruling.RecordMatches(tx.Tx, tx.Now)
 }
 
-// evaluateRules adds the holds of the marked rules to a, and checks their rate limits.
+// evaluateRules adds the holds of the matching rules to msg, and checks their rate limits.
 func (tx *txn) evaluateRules(marks []rulebook.Match, msg *spool.EnqueueFiltered) (rulebook.Decision, error) {
 	ruling, err := rulebook.Evaluate(&tx.Txn, marks, msg)
 	for err == nil && ruling.ExceededLimit != nil && tx.replay.waiveLimit() { // the other rules still apply
@@ -115,7 +115,8 @@ func (tx *txn) recordTraffic(msg *spool.EnqueueFiltered, out *spool.EnqueueResul
 	return tx.countInbound(msg, out)
 }
 
-// holdOutboundCopies gives the copies of a message of which none leaves for the world.
+// holdOutboundCopies returns the copies of msg with a hold on each outbound copy. An existing hold is kept, unless
+// it is a suspension.
 func (tx *txn) holdOutboundCopies(msg *spool.EnqueueFiltered, reason string) []spool.Copy {
 	copies := make([]spool.Copy, len(msg.Enqueue.Targets))
 	copy(copies, msg.Copies)
@@ -127,7 +128,8 @@ func (tx *txn) holdOutboundCopies(msg *spool.EnqueueFiltered, reason string) []s
 	return copies
 }
 
-// countInbound counts a message for the domains of customers that it has come for.
+// countInbound counts a message in the usage of each customer domain that accepted it. Quarantined copies are not
+// counted.
 func (tx *txn) countInbound(msg *spool.EnqueueFiltered, out *spool.EnqueueResult) error {
 	for i, t := range msg.Enqueue.Targets {
 		login := t.Queue.Login()
@@ -147,31 +149,32 @@ func (tx *txn) countInbound(msg *spool.EnqueueFiltered, out *spool.EnqueueResult
 	return nil
 }
 
-// The commands below are the log formats of an intake.Message. They are nested because each protocol version wrapped
-// the format of an earlier one. The current format is Screened[Mirrored]. The two oldest, spool.Enqueue and Arrive,
-// consist of step 4 alone.
+// The commands below are the log formats of an intake.Message. They are nested because each protocol version
+// wrapped the format of an earlier one. The current format is Screened[EnqueueMirrored]. The two oldest,
+// spool.Enqueue and EnqueueFiltered, consist of step 4 of storeMessage alone.
 
-// EnqueueRelayed is Arrive for a message that also counts for what customers send.
+// EnqueueRelayed is like EnqueueFiltered, but also counts the message toward sending limits and usage.
 type EnqueueRelayed struct {
 	Message    spool.EnqueueFiltered `cbor:"1,keyasint"`
 	History    history.Arrival       `cbor:"2,keyasint"`
-	Submission *relay.Submission     `cbor:"3,keyasint,omitempty"` // a customer sends it to the world; nil: it comes from there, or stays here
+	Submission *relay.Submission     `cbor:"3,keyasint,omitempty"` // nil unless a customer sends outbound mail
 }
 
-// EnqueuePickup is Carry for mail that a local program has left in a file.
+// EnqueuePickup is like EnqueueRelayed, for a message that a local program has written to the maildrop.
 type EnqueuePickup struct {
 	Relayed EnqueueRelayed `cbor:"1,keyasint"`
 	Pickup  relay.Pickup   `cbor:"2,keyasint"`
 }
 
-// EnqueueMirrored is a message with encrypted copies, which are kept if it is.
+// EnqueueMirrored is like EnqueueRelayed, with encrypted mirror copies. The copies are stored only if the message
+// is.
 type EnqueueMirrored struct {
 	Relayed EnqueueRelayed       `cbor:"1,keyasint"`
-	Pickup  *relay.Pickup        `cbor:"2,keyasint,omitempty"` // as in Collect
+	Pickup  *relay.Pickup        `cbor:"2,keyasint,omitempty"` // as in EnqueuePickup; nil for other mail
 	Copies  []catalog.StagedCopy `cbor:"3,keyasint"`
 }
 
-// EnqueueWithRules is a message that operators' rules are about.
+// EnqueueWithRules is like EnqueueMirrored, with the operator rules that match the message.
 type EnqueueWithRules struct {
 	Message EnqueueMirrored  `cbor:"1,keyasint"`
 	Marks   []rulebook.Match `cbor:"2,keyasint"`

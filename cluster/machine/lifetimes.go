@@ -9,7 +9,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// The ages of a domain's mail. The spool does not know whose a domain is.
+// This file handles per-domain queue lifetimes and delay warnings. It supplies the owner of each domain, which the
+// spool cannot look up.
 
 func setLifetimes(tx *txn, c spool.SetLifetimes) error {
 	d, err := tx.domain(c.Domain)
@@ -43,12 +44,14 @@ func enforceLifetimes(tx *txn, c spool.EnforceLifetimes) (spool.EnforceResult, e
 	})
 }
 
-// extendGrace is for a queue with mail that may be tried again from now on, however old it is.
+// extendGrace keeps the mail in q from expiring for another day, regardless of its age. It is called when some of
+// that mail becomes deliverable again.
 func extendGrace(tx *spool.Txn, q spool.QueueName) error {
 	return (&txn{Txn: *tx}).ifAllSupport(13, func() error { return tx.ExtendGrace(q) })
 }
 
-// applyFinish ends a session. One that has learned nothing leaves its queue failing as it was, and is no failed attempt.
+// applyFinish ends a delivery session. An inconclusive session leaves a failing queue in that state, but does not
+// count as a failed attempt, so the queue's mail does not expire before the next attempt.
 func applyFinish(tx *txn, c spool.Finish) (spool.FinishResult, error) {
 	res, err := c.Apply(&tx.Txn)
 	if err != nil || res.Stale || res.Remaining == 0 || !c.Outcome.IsInconclusive() || !c.Queue.IsAccount() {
@@ -65,8 +68,9 @@ func removeMemberWithGrace(tx *txn, c membership.RemoveMember) (membership.Remov
 	return withUpgradeGrace(tx, func() (membership.RemoveResult, error) { return removeMember(tx, c) })
 }
 
-// withUpgradeGrace changes the members. While one was older, nothing that was released or brought back got its day: all
-// mail gets one when the last of them is new, or gone.
+// withUpgradeGrace applies a membership change. While any member is below protocol version 13, released and
+// requeued mail does not get its one-day grace period. If the change upgrades or removes the last such member, all
+// mail therefore gets that grace period.
 func withUpgradeGrace[R any](tx *txn, change func() (R, error)) (out R, err error) {
 	wasSupported := false
 	if err := tx.ifAllSupport(13, func() error { wasSupported = true; return nil }); err != nil {

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// lifetimeFixture is an account with one message, whose domain has a greatest age of a day.
+// lifetimeFixture is a replica with one queued message for a domain whose queue lifetime is one day.
 type lifetimeFixture struct {
 	*replica
 	now   mail.Time
@@ -43,7 +43,7 @@ func (f *lifetimeFixture) run(c Command) any {
 
 func (f *lifetimeFixture) do(payload any) any { f.t.Helper(); return f.run(cmd(payload)) }
 
-// attemptHourly makes an attempt in each hour, and reports whether the message has gone back.
+// attemptHourly makes one delivery attempt per hour with outcome o, and reports whether the message bounced.
 func (f *lifetimeFixture) attemptHourly(hours int, o spool.Outcome) (bounced bool) {
 	f.t.Helper()
 	for range hours {

@@ -1,8 +1,13 @@
-// Package machine is what every replica must do alike: the commands of the log, and the
-// rows that they make. The same entries give the same rows, to the byte, on every node.
+// Package machine implements the replicated state machine: the commands in the Raft log and their effect on the
+// state store. It is deterministic, so the same entries produce the same records, byte for byte, on every node.
 //
-// commands.go is all that can be done, and who does it: mostly a decider of its own (spool,
-// directory, cluster/membership). quota_login.go has the rules in which several of them have a part.
+// A log entry consists of a [Header] and a batch of [Command] values. A [Machine] applies an entry and returns an
+// [ApplyResult] with the replies and effects. [Settings] holds the replicated configuration. [Salvage] repairs a
+// damaged state offline.
+//
+// The table in commands.go lists every command and its handler. Most commands are implemented by a state package
+// such as spool, account/directory or cluster/membership. Logic that spans several state packages is in this
+// package, for example in quota_login.go and accounts.go.
 package machine
 
 import (
@@ -19,18 +24,17 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// The machine's own rows.
+// Keys of the state machine's own records.
 const (
-	appliedKey  = "0/applied"  // index, term-free; and machine time: 16 bytes
+	appliedKey  = "0/applied"  // 16 bytes: the last applied index (without its term) and the machine time
 	settingsKey = "0/settings" // Settings
 )
 
-// Machine applies entries. It is not safe for concurrent use; rows are read
-// beside it through a kv.Reader.
+// Machine applies log entries to the state store. It is not safe for concurrent use. Other goroutines read the
+// state through a kv.Reader.
 type Machine struct {
-	// BodiesInLog leaves chunks of bodies where they stand, in the entries that Apply is
-	// given: whoever reads them needs the log (spool.Reader.Log). Replicas with and
-	// without it may be mixed.
+	// BodiesInLog leaves body chunks in the log entries passed to Apply instead of copying them to the state store.
+	// Reading such a body requires the log (spool.Reader.Log). The setting may differ between replicas.
 	BodiesInLog bool
 
 	applied    uint64
@@ -38,19 +42,19 @@ type Machine struct {
 	settings   Settings
 	protocol   int                 // the active protocol version; see protocol.go
 	feeds      *events.GlobalState // see loadFeedState
-	feedLogins map[mail.Login]bool // has all whose feed is on by itself, and some of which that was so: it only saves looks at rows
+	feedLogins map[mail.Login]bool // superset of the accounts with an individually enabled feed; only saves reads
 	replay     *replayRules        // nil except in a salvage
 
-	directoryVersion, membersVersion uint64 // the commands of this process's life that may have changed them
+	directoryVersion, membersVersion uint64 // count the possible changes since this process started
 }
 
-// Reply is what one command led to.
+// Reply is the result of one command.
 type Reply struct {
 	Value any
 	Err   error
 }
 
-// Load reads a machine's state from its rows.
+// Load returns a Machine initialized from the state in r.
 func Load(r kv.Reader) (*Machine, error) {
 	m := &Machine{settings: initialSettings()}
 	v, err := r.Get([]byte(appliedKey))
@@ -82,7 +86,7 @@ func Load(r kv.Reader) (*Machine, error) {
 	return m, kv.Decode(v, &m.settings)
 }
 
-// Reload makes m the machine of other rows, which have taken the place of its own.
+// Reload reinitializes m from r after its state has been replaced. It advances DirectoryVersion and MembersVersion.
 func (m *Machine) Reload(r kv.Reader) error {
 	loaded, err := Load(r)
 	if err != nil {
@@ -93,41 +97,42 @@ func (m *Machine) Reload(r kv.Reader) error {
 	return nil
 }
 
-// Applied is the index of the last entry applied.
+// Applied returns the index of the last applied entry.
 func (m *Machine) Applied() uint64 { return m.applied }
 
-// Now is the machine's time: that of the last entry, and it never goes back.
+// Now returns the machine time, which is the latest time of any applied entry. It never decreases.
 func (m *Machine) Now() mail.Time { return m.now }
 
-// DirectoryVersion changes when a look-up may find another account or domain.
+// DirectoryVersion returns a counter that changes whenever the result of an account or domain lookup may have
+// changed.
 func (m *Machine) DirectoryVersion() uint64 { return m.directoryVersion }
 
-// MembersVersion changes when there may be other members, tokens or revocations.
+// MembersVersion returns a counter that changes whenever the members, join tokens or revocations may have changed.
 func (m *Machine) MembersVersion() uint64 { return m.membersVersion }
 
-// Settings are those in force.
+// Settings returns the current replicated settings.
 func (m *Machine) Settings() Settings { return m.settings }
 
-// Position is where an entry stands in the log.
+// Position is the index and term of an entry in the Raft log.
 type Position struct{ Index, Term uint64 }
 
-// ApplyResult is what an entry led to.
+// ApplyResult is the result of applying a log entry.
 type ApplyResult struct {
 	Replies []Reply        // one for each command
-	Effects []spool.Effect // what the rows now ask for
-	Flow    spool.Flow     // how much mail it has moved
+	Effects []spool.Effect // work that the commands have created
+	Flow    spool.Flow     // traffic counts of the entry
 
-	Origin, Seq uint64 // of the batch: see outbox in package cluster
-	Compare     bool   // nodes compare their rows as they are after this entry
-	Stale       bool   // the entry was meant for an earlier term, and nothing was done
+	Origin, Seq uint64 // identify the batch for its proposer; see Header
+	Compare     bool   // nodes must compare their states as of this entry
+	Stale       bool   // the entry was proposed for another term, so its commands were skipped
 }
 
-// Apply applies an entry to tx. An error means that this node must stop: the entry
-// cannot be understood, or the disk fails. The state in tx is then not to be used.
+// Apply applies a log entry to tx. An error means that the entry is undecodable or unsupported, or that the disk
+// has failed. The node must then stop, and tx must not be used.
 //
-// An entry at or below Applied was applied before: nothing is done. One that names
-// another term than its own is stale: its proposer has been told, or finds out by
-// the entries of the term, that it did not count, and may have proposed it again.
+// An entry with an index at or below Applied has already been applied and is ignored. An entry whose header names a
+// term other than p.Term is stale, and its commands are skipped. Its proposer has received an error or infers the
+// failure from the entries of the new term, and may have proposed the commands again.
 func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (ApplyResult, error) {
 	if p.Index <= m.applied {
 		return ApplyResult{}, nil
@@ -172,7 +177,7 @@ func (m *Machine) Apply(tx kv.Tx, p Position, entry []byte) (ApplyResult, error)
 	return res, m.setApplied(tx, p.Index)
 }
 
-// Skip notes an entry that carries no commands (Raft's own).
+// Skip advances the applied index past an entry without commands, such as one of Raft's internal entries.
 func (m *Machine) Skip(tx kv.Tx, index uint64) error {
 	if index <= m.applied {
 		return nil
@@ -186,10 +191,12 @@ func (m *Machine) setApplied(tx kv.Tx, index uint64) error {
 	return tx.Set([]byte(appliedKey), binary.BigEndian.AppendUint64(b, uint64(m.now)))
 }
 
-// ErrBuildTooOld says that the log holds what this build does not know.
+// ErrBuildTooOld indicates that the log or the state requires a command or protocol version that this build does
+// not support.
 var ErrBuildTooOld = errors.New("this build is older than the build that wrote the data; upgrade it")
 
-// applyCommand applies one command; with the room in which it was, unless it has changed nothing.
+// applyCommand applies one command and returns its reply and its transaction. If the command fails, its changes are
+// discarded and the transaction is nil. A non-nil error stops the node.
 func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist history.Writer, c *Command, newID func() mail.ID) (Reply, *txn, error) {
 	spec, ok := commands[c.kind]
 	if !ok || c.version > spec.version {
@@ -211,8 +218,8 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 	}
 	if err != nil {
 		tx.Discard()
-		// A file that cannot be read here may be sound elsewhere: an answer would
-		// make this replica another than the rest.
+		// A file that is unreadable here may be intact on other nodes. Treating the error as the command's reply
+		// would make this replica diverge.
 		if kv.IsDamage(err) || !isCommandError(err) {
 			return Reply{}, nil, err
 		}
@@ -237,7 +244,7 @@ func (m *Machine) applyCommand(tx *kv.Overlay, index uint64, protocol int, hist 
 	return Reply{Value: value}, mtx, err
 }
 
-// begin makes the room in which rows of tx are changed by one command.
+// begin returns the transaction in which one command modifies tx.
 func (m *Machine) begin(tx kv.Tx, protocol int, hist history.Writer, newID func() mail.ID) *txn {
 	settings := m.settings
 	mtx := &txn{settings: &settings, history: hist, feeds: m.feeds, feedLogins: m.feedLogins}

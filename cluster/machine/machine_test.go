@@ -18,7 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// replica is a machine on its own rows.
+// replica is a Machine with its own in-memory state store.
 type replica struct {
 	t    *testing.T
 	disk *vfs.MemFS
@@ -48,7 +48,7 @@ func newReplica(t *testing.T, disk *vfs.MemFS) *replica {
 	return r
 }
 
-// apply applies entries from index first on in one atomic change.
+// apply applies entries in one transaction, starting at index first.
 func (r *replica) apply(first uint64, entries ...[]byte) ([][]Reply, []spool.Effect) {
 	r.t.Helper()
 	tx := r.db.Begin()
@@ -76,8 +76,8 @@ func (r *replica) hash() string {
 	return fmt.Sprintf("%x", h)
 }
 
-// crashAndRestart ends the replica as a power cut would, keeping a random part of what was
-// not synced, and starts it again from what is there.
+// crashAndRestart simulates a power failure that keeps a random part of the unsynced data, and returns the
+// restarted replica.
 func (r *replica) crashAndRestart(seed uint64) *replica {
 	r.t.Helper()
 	after := r.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rand.New(rand.NewPCG(seed, 1))})
@@ -122,8 +122,8 @@ func mailCmd(body string, queues ...spool.QueueName) Command {
 	return c
 }
 
-// randomLog makes a log of all kinds of commands, many of which fail. Item IDs are
-// guessed, as entries are made before they are applied.
+// randomLog returns n entries with random commands, many of which fail. Message IDs are guessed, because the
+// entries are generated before they are applied.
 func randomLog(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 2))
 	at := mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
@@ -134,7 +134,7 @@ func randomLog(seed uint64, n int) [][]byte {
 	randomCmd := func() Command {
 		switch rng.IntN(20) {
 		case 0:
-			return cmd(spool.Stage{Body: randomID(), N: rng.IntN(2)}) // no chunk: fails
+			return cmd(spool.Stage{Body: randomID(), N: rng.IntN(2)}) // fails, because it has no chunk
 		case 1:
 			c := cmd(spool.Stage{})
 			c.data = []byte("chunk")
@@ -172,7 +172,7 @@ func randomLog(seed uint64, n int) [][]byte {
 				return cmd(directory.PutDomains{By: "op", Items: []directory.PutDomain{{Domain: directory.Domain{Name: "a.example", Login: "a"}}}})
 			}
 			s := DefaultSettings()
-			s.Spool.Retry = time.Duration(rng.IntN(3)) * time.Minute // 0 is refused
+			s.Spool.Retry = time.Duration(rng.IntN(3)) * time.Minute // 0 is rejected
 			return cmd(s)
 		case 17:
 			return accountCmd("bb", 1<<20)
@@ -180,7 +180,7 @@ func randomLog(seed uint64, n int) [][]byte {
 		return mailCmd(strings.Repeat("x", rng.IntN(2000)), queue(), "account/a"+spool.QueueName(strings.Repeat("a", rng.IntN(2))))
 	}
 	for len(entries) < n {
-		at = at.Add(time.Duration(rng.IntN(600)-100) * time.Second) // proposers' clocks are not one
+		at = at.Add(time.Duration(rng.IntN(600)-100) * time.Second) // the proposers' clocks differ
 		var cs []Command
 		for range rng.IntN(4) {
 			cs = append(cs, randomCmd())
@@ -211,7 +211,7 @@ func TestSameEntriesProduceSameState(t *testing.T) {
 		two := newReplica(t, vfs.NewMem())
 		rng := rand.New(rand.NewPCG(seed, 3))
 		for i := 0; i < len(entries); {
-			if start := rng.IntN(i + 1); rng.IntN(3) == 0 { // Raft brings old entries again after a restart
+			if start := rng.IntN(i + 1); rng.IntN(3) == 0 { // Raft replays old entries after a restart
 				before := two.hash()
 				replies, effects := two.apply(uint64(start+1), entries[start:i]...)
 				if slices.ContainsFunc(replies, func(r []Reply) bool { return r != nil }) || effects != nil || two.hash() != before {
@@ -264,7 +264,7 @@ func TestReplicaCatchesUpAfterCrashAtAnyEntry(t *testing.T) {
 			if got := r.m.Applied(); got > uint64(i) || got < flushed {
 				t.Fatalf("seed %d: after a cut at entry %d the rows say %d; flushed were %d", seed, i, got, flushed)
 			}
-			r.apply(1, entries[:i]...) // the log brings all again
+			r.apply(1, entries[:i]...) // replay the whole log
 			if got := r.m.Applied(); got != uint64(i) {
 				t.Fatalf("seed %d: applied %d after %d entries", seed, got, i)
 			}
@@ -314,8 +314,8 @@ func TestAnEntryThatIsNotUnderstoodStopsAndChangesNothing(t *testing.T) {
 
 func TestACommandThatFailsLeavesNoTraceAndItsNeighboursStay(t *testing.T) {
 	at := mail.At(time.Now())
-	// It has taken room and a place in the queue before it finds that the
-	// bounce it would settle is not owed.
+	// This command charges the quota and queues its message before it fails, because the DSN that it settles is not
+	// pending.
 	failing := spool.Enqueue{Size: 4, SettlesDSN: &spool.DSNKey{ID: 1, Queue: "account/a", Seq: 1},
 		Targets: []spool.Target{{Queue: "account/a", To: []mail.Recipient{{Address: "r@example.com"}}}}}
 	bad := cmd(failing)

@@ -8,9 +8,9 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// What joins the spool, the directory and the folders of customers who collect their mail.
+// This file connects the spool, the directory and the folders of customers who fetch their mail.
 
-// onMessageChange is told by the spool of each message that comes, changes or goes.
+// onMessageChange updates the folders. The spool calls it whenever a message is added, changed or removed.
 func (tx *txn) onMessageChange(it spool.Item, msg *spool.Message) error {
 	return folders.OnMessageChange(&tx.Txn, it, msg)
 }
@@ -30,12 +30,12 @@ func (x folderIndex) RestorePlacements(it spool.Item, saved []spool.Placement, d
 	return folders.RestorePlacements(&x.tx.Txn, it, created, saved, deleted)
 }
 
-// leasedUntil is asked by the spool before a push begins.
+// leasedUntil returns when the POP3 lease on q expires. The spool calls it before a push starts.
 func (tx *txn) leasedUntil(q spool.QueueName) (mail.Time, error) {
 	return folders.LeasedUntil(tx.Tx, q)
 }
 
-// requireAccount is when an account was; mail.NotFound: there is none.
+// requireAccount returns the creation time of an account, or a mail.NotFound error if the account does not exist.
 func (tx *txn) requireAccount(login mail.Login) (mail.Time, error) {
 	created, err := tx.accountCreated(login)
 	if err == nil && created == 0 {
@@ -59,7 +59,8 @@ func acquireLease(tx *txn, c folders.AcquireLease) (folders.LeaseResult, error) 
 	return c.Apply(&tx.Txn)
 }
 
-// applyTransfer lets who is full move mail all the same: that is how mail programs delete it.
+// applyTransfer copies or moves messages between folders. A move is allowed even if the account is over quota,
+// because mail clients delete messages by moving them.
 func applyTransfer(tx *txn, c folders.Transfer) (folders.EditResult, error) {
 	if c.Move {
 		tx.allowOverQuota()

@@ -15,11 +15,11 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// customer is account a, who has room for 1000 bytes, at a desk.
+// customer is a fixture for the folders of account a, whose quota is 1000 bytes.
 type customer struct {
 	*fixture
 	folders.Reader
-	effects []spool.Effect // of the last command
+	effects []spool.Effect // effects of the last command
 }
 
 const (
@@ -29,7 +29,8 @@ const (
 	drafts, sent, archive folders.FolderID = 3, 4, 5
 )
 
-// newCustomer has never looked into his folders. When the test ends, his rows must be sound.
+// newCustomer returns a customer whose folders have not been indexed yet. The spool and folder records are verified
+// when the test ends.
 func newCustomer(t *testing.T) *customer {
 	f := newFixture(t)
 	c := &customer{fixture: f, Reader: folders.Reader{R: f.db}}
@@ -50,14 +51,14 @@ func newIndexedCustomer(t *testing.T) *customer {
 	return c
 }
 
-// indexFolders sorts his mail in a cluster, one message at a time.
+// indexFolders indexes the customer's mail under the given cluster ID, one message per command.
 func (c *customer) indexFolders(cluster string) {
 	c.t.Helper()
 	for !c.mustApply(folders.Index{Login: "a", Cluster: cluster, Limit: 1}).(bool) {
 	}
 }
 
-// tryApply applies a command a second later.
+// tryApply advances the clock by one second and applies a command that may fail.
 func (c *customer) tryApply(payload any, data string) Reply {
 	command := cmd(payload)
 	command.data = []byte(data)
@@ -76,7 +77,7 @@ func (c *customer) mustApply(payload any) any {
 	return r.Value
 }
 
-// wantError wants an error of a kind.
+// wantError checks that a command fails with an error of the given kind.
 func (c *customer) wantError(kind mail.Kind, payload any) {
 	c.t.Helper()
 	if err := c.tryApply(payload, "").Err; err == nil || mail.KindOf(err) != kind {
@@ -84,7 +85,7 @@ func (c *customer) wantError(kind mail.Kind, payload any) {
 	}
 }
 
-// receive brings a message of so many bytes for some recipients.
+// receive queues a message of size bytes for the recipients and returns its ID.
 func (c *customer) receive(q spool.QueueName, size int, to ...mail.Address) mail.ID {
 	c.t.Helper()
 	target := spool.Target{Queue: q}
@@ -112,7 +113,7 @@ func (c *customer) folder(id folders.FolderID) folders.Folder {
 	return f
 }
 
-// wantEntries wants the entries of a folder: number, recipient, and marks if there are any.
+// wantEntries checks the UID, recipient and flags (if any) of each entry in a folder.
 func (c *customer) wantEntries(folder folders.FolderID, want string) {
 	c.t.Helper()
 	var all []string
@@ -129,7 +130,7 @@ func (c *customer) wantEntries(folder folders.FolderID, want string) {
 	}
 }
 
-// wantFolders wants the folders that he has made, and what of them is subscribed.
+// wantFolders checks the names of the folders that the customer has created, and which of them are subscribed.
 func (c *customer) wantFolders(want, subscribed string) {
 	c.t.Helper()
 	all, err := c.Folders("a")
@@ -173,7 +174,7 @@ func (c *customer) claim() spool.ClaimResult {
 	return c.mustApply(spool.Claim{Queue: testQueue, Node: "n", Cause: spool.CauseNew, TTL: 10 * time.Minute}).(spool.ClaimResult)
 }
 
-// finish ends a push that has brought a message to these recipients.
+// finish ends a push that has delivered message id to the given recipients.
 func (c *customer) finish(push spool.ClaimResult, id mail.ID, to ...mail.Address) {
 	r := spool.Result{ID: id}
 	for _, a := range to {
@@ -242,7 +243,7 @@ func TestAFolderIsRenamedWithAllBelowIt(t *testing.T) {
 	c.wantError(mail.Denied, manageCmd(folders.Rename, "inbox", "Play"))
 	c.wantFolders("Work Work/Jansen Workshop Old/Jansen", "Work/Jansen")
 	c.mustApply(manageCmd(folders.Rename, "Work", "Job"))
-	c.mustApply(manageCmd(folders.Rename, "Old", "Older")) // there is only what is below it
+	c.mustApply(manageCmd(folders.Rename, "Old", "Older")) // Old exists only as the parent of a subfolder
 	c.wantFolders("Job Job/Jansen Workshop Older/Jansen", "Job/Jansen")
 }
 
@@ -302,7 +303,7 @@ func TestCopiesUseQuotaAndAreAtomic(t *testing.T) {
 	c.wantUsage(600)
 	c.mustApply(folders.Transfer{Selection: selection(folders.Inbox, 2), To: archive})
 	c.wantUsage(900)
-	c.mustApply(folders.Delete{Selection: selection(folders.Inbox, 1, 2)}) // the text of the copy stays
+	c.mustApply(folders.Delete{Selection: selection(folders.Inbox, 1, 2)}) // the copy keeps its body
 	c.wantEntries(archive, "1:y@a{1 []}")
 	c.wantUsage(300)
 }
@@ -368,7 +369,7 @@ func TestAppendKeepsDateAndFlags(t *testing.T) {
 	staged := c.tryApply(spool.Stage{}, "in parts").Value.(spool.StageResult)
 	draft := folders.Append{Login: "a", Folder: drafts, Size: 8, Staged: staged.Body}
 	c.mustApply(draft)
-	c.wantError(mail.Invalid, draft) // its text is a message's now
+	c.wantError(mail.Invalid, draft) // the staged body now belongs to a message
 	c.wantError(mail.Denied, folders.Append{Login: "a", Folder: folders.Waiting})
 	if r := c.tryApply(folders.Append{Login: "a", Folder: sent, Size: 990}, strings.Repeat("x", 990)); mail.KindOf(r.Err) != mail.OverQuota {
 		t.Errorf("without room: %+v", r)

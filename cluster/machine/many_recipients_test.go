@@ -10,7 +10,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// manyRecipients is as many recipients as a stranger may name at a catch-all.
+// manyRecipients returns the maximum number of recipients that an external sender can address in a catch-all
+// domain.
 func manyRecipients() (all []mail.Address) {
 	for i := range spool.MaxRecipients {
 		all = append(all, mail.Address(fmt.Sprintf("user%04d@a.example", i)))

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// configureMirror is for a domain that is the account's.
+// configureMirror enables, changes or disables the mirror of a domain, which the account must own.
 func configureMirror(tx *txn, c catalog.Configure) error {
 	d, err := directory.Reader{R: tx.Tx}.Domain(c.Domain)
 	if err == nil && (d == nil || d.Login != c.Login) {
@@ -48,7 +48,8 @@ func mirrorJSON(mirror *catalog.Mirror) string {
 	return auditJSON(map[string]any{"keep_hours": int64(mirror.Retention / time.Hour)})
 }
 
-// deleteMirror: the next owner of a domain has nothing to do with the copies of the one before.
+// deleteMirror deletes a domain's mirror, so that the next owner of the domain does not inherit the previous
+// owner's copies.
 func deleteMirror(tx *txn, d *directory.Domain) error {
 	existed, err := catalog.DeleteMirror(tx.Tx, tx.Now, d.Login, d.Name)
 	if existed {
@@ -57,7 +58,7 @@ func deleteMirror(tx *txn, d *directory.Domain) error {
 	return err
 }
 
-// storeMirrorCopies keeps those whose target has got the message, and drops the others.
+// storeMirrorCopies stores the staged mirror copies whose target accepted the message, and drops the others.
 func (tx *txn) storeMirrorCopies(copies []catalog.StagedCopy, out *spool.EnqueueResult) (err error) {
 	for i := 0; i < len(copies) && err == nil; i++ {
 		staged, id := &copies[i], out.ID
@@ -80,13 +81,15 @@ func reportResend(tx *txn, c catalog.ReportResend) error {
 	return tx.audit(c.By, "mirror send", "domain/"+string(c.Domain), auditJSON(period), "")
 }
 
-// Resend queues what a copy holds, for one account. Without targets it only notes that nobody needs that.
+// Resend is the command that queues the message from a mirror copy for the copy's account. If Message has no
+// targets, it only records that the copy does not need to be resent.
 type Resend struct {
 	Mark    catalog.MarkResent    `cbor:"1,keyasint"`
 	Message spool.EnqueueFiltered `cbor:"2,keyasint"`
 }
 
-// resend does it as a whole or not at all. It does not count as mail that the account has got.
+// resend queues the message and marks the copy as resent, atomically. The message does not count toward the
+// account's inbound usage.
 func (tx *txn) resend(c Resend, body []byte) (out spool.EnqueueResult, err error) {
 	e := &c.Message.Enqueue
 	if len(e.Targets) > 1 || e.SettlesDSN != nil || len(e.Targets) == 1 && (e.Targets[0].Queue.Login() != c.Mark.Ref.Login || !e.Targets[0].Queue.IsFetchable()) {
@@ -108,7 +111,7 @@ func (tx *txn) resend(c Resend, body []byte) (out spool.EnqueueResult, err error
 
 func expireMirrorCopies(tx *txn, c catalog.Expire) (int, error) {
 	members, err := membership.Reader{R: tx.Tx}.Members()
-	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) { // copies go though a member's row does not decode
+	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) { // ignore undecodable members
 		return 0, err
 	}
 	var nodes []string

@@ -4,12 +4,11 @@ package machine
 
 import "bsmtpd/account/directory"
 
-// The build with the tag bsmtpd_next stands for the release after this one, in tests of
-// clusters whose nodes are not all of one build (test/upgrade): it knows one more kind
-// of command. Nobody runs it.
+// newer raises ProtocolVersion in a build with the tag bsmtpd_next. That build supports one more kind of command,
+// and simulates the next release in the mixed-version cluster tests of test/upgrade. It is not used in production.
 const newer = 1
 
-// Next leaves a line in the audit.
+// Next is a test command that only writes an audit record.
 type Next struct {
 	Text string `cbor:"1,keyasint"`
 }

@@ -2,5 +2,5 @@
 
 package machine
 
-// newer is how many levels this build is above that of the sources: see next.go.
+// newer is added to ProtocolVersion. It is nonzero only in test builds; see next.go.
 const newer = 0

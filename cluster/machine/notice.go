@@ -5,10 +5,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// noticeCommand records a fact and queues the notice about it in one transaction. Several nodes may propose the same
-// notice; the recorded fact ensures that it is sent once.
+// noticeCommand is a command that records a fact and queues the notice about it in one transaction. Several nodes
+// may propose the same notice; the recorded fact ensures that it is sent once.
 //
-// Inform and spool.Digest record whether their notice was accepted, so they queue it first.
+// SendAnnouncement and spool.Digest do not implement this interface. They record whether their notice was accepted,
+// so they queue it first.
 type noticeCommand interface {
 	// notice validates the command and returns its notice.
 	notice() (notice, error)

@@ -6,13 +6,13 @@ import (
 	"bsmtpd/spool"
 )
 
-// PlaceOrder is what a customer has chosen and pays for: his account is another one from then on, his trail has
-// the price that he has seen, and the provider gets a letter, all or nothing of it.
+// PlaceOrder is the command for a customer's purchase of an offer. It atomically updates the account, records the
+// price shown to the customer in the audit log, and queues a notice to the provider.
 type PlaceOrder struct {
-	Put    directory.PutAccounts `cbor:"1,keyasint"` // the account alone
+	Put    directory.PutAccounts `cbor:"1,keyasint"` // contains only the customer's account
 	Offer  string                `cbor:"2,keyasint"`
 	Price  string                `cbor:"3,keyasint,omitempty"`
-	Notice spool.Enqueue         `cbor:"4,keyasint"` // without targets: nobody gets one
+	Notice spool.Enqueue         `cbor:"4,keyasint"` // has no Targets if no notice is sent
 }
 
 func (c PlaceOrder) notice() (notice, error) {

@@ -5,7 +5,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// handlePort25 is the deed of a command of package port25, which writes its own lines in the audit.
+// handlePort25 returns the handler for a command of package port25. These commands write their own audit records.
 func handlePort25[C port25.Command]() handler {
 	return handleWithBody(func(tx *txn, c C, _ []byte) (port25.Result, error) {
 		tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectPort25})
@@ -13,10 +13,11 @@ func handlePort25[C port25.Command]() handler {
 	})
 }
 
-// SendPort25Notice is a letter about port 25 or a case, and the note that it was written: both are done, or neither.
+// SendPort25Notice is the command that queues a notice about a port 25 exception or an abuse case and marks the
+// notice as sent, atomically.
 type SendPort25Notice struct {
 	Mark   port25.MarkNotified `cbor:"1,keyasint"`
-	Notice spool.Enqueue       `cbor:"2,keyasint"` // without Targets: nobody can be told
+	Notice spool.Enqueue       `cbor:"2,keyasint"` // has no Targets if there is no contact address
 }
 
 func (c SendPort25Notice) notice() (notice, error) {

@@ -8,41 +8,43 @@ import (
 	"bsmtpd/mail"
 )
 
-// ProtocolVersion is the level of commands that this build knows. The first kind of command, or field
-// of one, that the last release does not know raises it by one, and those that follow before
-// the next release share it: a line below says what came with it. So a node never proposes
-// what another member would have to stop at.
+// ProtocolVersion is the newest protocol version that this build supports. A node never proposes a command that
+// requires a higher version than some member supports, because that member would have to stop.
 //
-// The commands by which nodes come and go stay at 1: whoever is a member knows them, and a
-// node that is too old must be one that can be removed.
+// Increment it for the first command kind or payload field that the last release does not support. Further
+// additions before the next release share the new version. Describe each version in the list below.
 //
-//	1  the first clusters
-//	2  streams with the rows of local parts; returned mail is kept for a while;
-//	   login events with their time (directory.TimedEvent)
-//	3  a node is known by its key when the authority is exchanged (membership.RotateCA)
-//	4  the filter: Arrive, the quarantine, and what the nodes remember together
-//	5  settings about files and macros (policy.Put)
-//	6  the relay for outgoing mail: Carry, and what customers may send
-//	7  senders are told that their mail is late, and customers that their SPF record is wrong; what
-//	   is held has no end; usage is kept for two years, also of accounts that were removed
-//	8  people who look at the pages, their sessions and passkeys; held mail that is released is tried for a
-//	   day at least (spool.Release), and mail in a queue that is held has no end (spool.ExpireWithGrace); the
-//	   last backup is remembered; customers are told of addresses from which they will get mail
-//	   (directory.Announce)
-//	9  mail that is released from a quarantine goes where it is forwarded (SendOn)
-//	10  the history tells why delivered mail was late (spool.Finish, spool.Settle)
-//	11  customers collect their mail (spool/folders), and domains may be boxes (directory.Domain)
-//	12  encrypted copies of mail (account/mirror/catalog), port 25 and its cases (account/port25),
-//	    domains without the filter (policy.Put), watched DNS (account/dnswatch/findings)
-//	13  operators' rules; events and webhooks; a domain's delay notice and greatest age
-//	14  entries carry their protocol version (protocol.go); deleted mail and removed domains are kept;
+// The commands that add and remove nodes stay at version 1, so that every member supports them and an outdated node
+// can always be removed.
+//
+//	1   initial cluster support
+//	2   state streams include the local part index; bounced mail is kept in the trash;
+//	    login events carry their time (directory.TimedEvent)
+//	3   nodes are identified by their key during CA rotation (membership.RotateCA)
+//	4   the filter: EnqueueFiltered, the quarantine and the replicated learned state
+//	5   filter settings for attachments and macros (policy.Put)
+//	6   the outbound relay: EnqueueRelayed and sending limits
+//	7   delay warnings to senders; SPF notices to customers; held mail does not expire;
+//	    usage is kept for two years, even for removed accounts
+//	8   portal users, their sessions and passkeys; released mail is retried for at least a day
+//	    (spool.Release); mail in a held queue does not expire (spool.ExpireWithGrace); the last backup
+//	    is recorded; new source IPs are announced to customers (directory.Announce)
+//	9   mail released from quarantine follows the recipient's forward (ForwardQuarantined)
+//	10  the history records why delivered mail was delayed (spool.Finish, spool.Settle)
+//	11  customers can fetch their mail (spool/folders); mailbox domains (directory.Domain)
+//	12  mirrors (account/mirror/catalog); port 25 exceptions and abuse cases (account/port25);
+//	    unfiltered domains (policy.Put); DNS monitoring (account/dnswatch/findings)
+//	13  operator rules; events and webhooks; per-domain delay warning and queue lifetime
+//	14  entries carry their protocol version (protocol.go); deleted mail and removed domains are retained;
 //	    rules apply on every path into a queue; accepted recipients and Raft terms are recorded
-//	15  a new account inherits nothing, and has its own audit log; sessions record their credential; secrets
-//	    end with the partner who set them; routes record who set them; recipient lists apply without the filter
+//	15  a new account inherits nothing, and has its own audit log; sessions record their credential;
+//	    secrets set by a partner are revoked when the partner loses the account; routes record who set
+//	    them; recipient lists apply without the filter
 //	16  stored reasons and replies are reworded (spool.Txn.Wording)
 const ProtocolVersion = 16 + newer
 
-// RequiredProtocol is that of builds that know a command as it is proposed now.
+// RequiredProtocol returns the lowest protocol version that supports a command with this payload, taking its field
+// values into account.
 func RequiredProtocol(payload any) int {
 	protocol := commands[KindOf(payload)].protocol
 	if f, ok := payload.(versionedPayload); ok {
@@ -51,8 +53,9 @@ func RequiredProtocol(payload any) int {
 	return protocol
 }
 
-// versionedPayload are fields of a kind that older builds know, but not with all values. With a value of later
-// they have the kind's newest version, at which an older build stops, and the one before otherwise.
+// versionedPayload is implemented by payloads that older builds support only with certain field values. A payload
+// that uses a newer value is encoded with its kind's newest payload version, at which an older build stops.
+// Otherwise it is encoded with the preceding version.
 type versionedPayload interface{ MinProtocol() int }
 
 func payloadVersion(kind Kind, payload any) uint64 {
@@ -63,8 +66,8 @@ func payloadVersion(kind Kind, payload any) uint64 {
 	return spec.version
 }
 
-// CheckProposal refuses a command that a member does not know. level and node are as
-// membership.Reader.Speaks gives them.
+// CheckProposal returns an error if some member does not support the command. protocol and node are the results of
+// membership.Reader.CommonProtocol.
 func CheckProposal(payload any, protocol int, node string) error {
 	if required := RequiredProtocol(payload); required > protocol {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("node %s runs an older build that does not support this change (command %d needs protocol version %d, and the node "+
@@ -74,8 +77,9 @@ func CheckProposal(payload any, protocol int, node string) error {
 	return nil
 }
 
-// ifAllSupport is for what an old command does to rows of a newer level. A member of an older build applies that command,
-// too, and leaves them: while there is one, all do.
+// ifAllSupport calls fn only if all members support the protocol version. It guards the changes that an older
+// command makes to records introduced in that version. A member at an older version applies the command without
+// these changes, so all replicas must skip them while such a member exists.
 func (tx *txn) ifAllSupport(protocol int, fn func() error) error {
 	common, _, err := membership.Reader{R: tx.Tx}.CommonProtocol(protocol)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {

@@ -30,8 +30,8 @@ func TestEveryKindHasAProtocolVersion(t *testing.T) {
 	}
 }
 
-// A setting of later is for builds that know it: an older one has no such row, and would go on
-// with others than the rest.
+// A newer filter setting requires all nodes to support it. An older build would not store the setting, and its
+// state would diverge.
 func TestNewerSettingWaitsForAllNodes(t *testing.T) {
 	spam, macros := policy.Put{Set: policy.Settings{"spam": "reject"}}, policy.Put{Set: policy.Settings{"spam": "reject", "old-macros": ""}}
 	for _, c := range []struct {
@@ -53,7 +53,7 @@ func TestNewerSettingWaitsForAllNodes(t *testing.T) {
 	}
 }
 
-// A type of fields is one command: New goes by it.
+// NewCommand derives the kind from the payload type, so no two commands may share a type.
 func TestEachCommandHasItsOwnPayloadType(t *testing.T) {
 	if len(kindByType) != len(commands) {
 		t.Errorf("%d kinds of commands have %d types of fields", len(commands), len(kindByType))
@@ -73,7 +73,7 @@ func TestWhatAnOlderNodeDoesNotKnowIsNotProposed(t *testing.T) {
 	}
 }
 
-// What is left in the log is read by the older build to which a directory goes back.
+// After a downgrade, the older build reads the entries that remain in the log.
 func TestAnOlderBuildStopsAtValuesThatItDoesNotKnow(t *testing.T) {
 	for _, c := range []struct {
 		payload any

@@ -14,22 +14,22 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// The rules in which several deciders have a part. None of them knows the others: what a
-// message costs its account, which queue a login is about, and what must be gone before an
-// account may go, is said here.
+// This file holds logic that spans several state packages, which are independent of each other. It charges messages
+// to the quota of their account, and turns a login event into a trigger for the account's queue.
 
-// EnqueueFiltered is a message that the filter has let in.
+// EnqueueFiltered is the command that queues a message accepted by the filter and records it in the history.
 type EnqueueFiltered struct {
 	Message spool.EnqueueFiltered `cbor:"1,keyasint"`
 	History history.Arrival       `cbor:"2,keyasint"`
 }
 
-// Unfiltered is the message as builds take it that know no filter: to the customer, and not into
-// his quarantine. answer makes of the reply to it one for the targets of c.
+// Unfiltered converts c to a plain spool.Enqueue for nodes at a protocol version without the filter. Quarantined
+// recipients go to the account's queue instead. mapResult converts the result of plain into a result for the
+// targets of c.
 func (c *EnqueueFiltered) Unfiltered() (plain spool.Enqueue, mapResult func(spool.EnqueueResult) spool.EnqueueResult) {
 	plain = c.Message.Enqueue
 	plain.Targets = nil
-	targetIndex := make([]int, len(c.Message.Enqueue.Targets)) // in m.Targets
+	targetIndex := make([]int, len(c.Message.Enqueue.Targets)) // index in plain.Targets for each target of c
 	for i, t := range c.Message.Enqueue.Targets {
 		if t.Queue.IsQuarantine() {
 			t.Queue = spool.AccountQueue(t.Queue.Login())
@@ -53,8 +53,8 @@ func (c *EnqueueFiltered) Unfiltered() (plain spool.Enqueue, mapResult func(spoo
 	}
 }
 
-// charge is the quota's answer for the spool: the limit is the account's at this
-// moment of the log. What the filter keeps from a customer does not fill his mailbox.
+// charge charges a message to the quota of the account that owns q. It is the spool's Charge callback. The limit is
+// the account's quota as of the current log position. Quarantined mail does not count toward the quota.
 func (tx *txn) charge(q spool.QueueName, size int64) (spool.TargetResult, error) {
 	login := q.Login()
 	a, err := directory.Reader{R: tx.Tx}.Account(login)
@@ -82,14 +82,14 @@ func (tx *txn) charge(q spool.QueueName, size int64) (spool.TargetResult, error)
 	return spool.TargetResult{Refusal: spool.OverQuota, Usage: u.Bytes, Quota: limit}, err
 }
 
-// notifyProblems queues a letter to people whose queues are stuck, and perhaps full: their room is
-// charged and not asked for.
+// notifyProblems queues a notice about stuck queues. The recipients' accounts may be full, so the notice is charged
+// to their quota without enforcing the limit.
 func notifyProblems(tx *txn, c spool.NotifyProblems, body []byte) (spool.EnqueueResult, error) {
 	tx.allowOverQuota()
 	return c.Apply(&tx.Txn, body)
 }
 
-// allowOverQuota lets what comes in full accounts, too.
+// allowOverQuota makes the rest of the transaction accept mail for full accounts. The mail is still charged.
 func (tx *txn) allowOverQuota() {
 	charge := tx.Charge
 	tx.Charge = func(q spool.QueueName, size int64) (spool.TargetResult, error) {
@@ -102,17 +102,17 @@ func (tx *txn) allowOverQuota() {
 	}
 }
 
-// SendQuotaWarning tells a customer that his mail has reached a mark of his quota (quota.Threshold), or notes that
-// there is room again: then there is no letter.
+// SendQuotaWarning is the command that notifies a customer that their usage has reached a quota threshold (see
+// quota.Threshold). If the usage has dropped, it records the lower threshold and sends no notice.
 type SendQuotaWarning struct {
 	Login     mail.Login    `cbor:"1,keyasint"`
 	Threshold int           `cbor:"2,keyasint,omitempty"`
-	Notice    spool.Enqueue `cbor:"3,keyasint"` // without Targets: nobody can be told
+	Notice    spool.Enqueue `cbor:"3,keyasint"` // has no Targets if there is no contact address
 }
 
 func (c SendQuotaWarning) notice() (notice, error) { return newNotice(c.Notice, "a quota warning") }
 
-// record stores the mark. It returns mail.NotFound if the mark is outdated or already recorded.
+// record stores the threshold. It returns mail.NotFound if the threshold is outdated or already recorded.
 func (c SendQuotaWarning) record(tx *txn) (send bool, err error) {
 	a, err := directory.Reader{R: tx.Tx}.Account(c.Login)
 	if err != nil {
@@ -138,8 +138,8 @@ func (c SendQuotaWarning) record(tx *txn) (send bool, err error) {
 	return c.Threshold >= last.Threshold, quota.SetWarning(tx.Tx, c.Login, quota.Warning{Threshold: c.Threshold, At: tx.Now})
 }
 
-// refund gives room back. What it is for has left the rows before, so a damaged
-// usage is made anew of what is there.
+// refund subtracts removed messages from the account's quota usage. The messages have already been deleted from the
+// state, so an undecodable usage record can simply be recounted from the remaining ones.
 func (tx *txn) refund(q spool.QueueName, bytes, messages int64) error {
 	if q.IsQuarantine() {
 		return nil
@@ -152,7 +152,7 @@ func (tx *txn) refund(q spool.QueueName, bytes, messages int64) error {
 	return tx.recountUsage(login, err)
 }
 
-// recountUsage makes the usage of an account anew from its messages.
+// recountUsage recomputes an account's quota usage from its messages, and reports the repair as an effect.
 func (tx *txn) recountUsage(login mail.Login, cause error) error {
 	bytes, messages, err := spool.Reader{R: tx.Tx}.Usage(login)
 	if err != nil {
@@ -171,8 +171,8 @@ func applyTimedLogin(tx *txn, c directory.TimedEvent) (directory.EventResult, er
 	return recordLogin(tx, c, c.Event)
 }
 
-// recordLogin brings a login event to the directory (presence) and then to the spool
-// (debounce, push).
+// recordLogin applies a login event first to the directory, which updates the account's presence, and then to the
+// spool, which triggers or debounces a push.
 func recordLogin(tx *txn, c interface {
 	Apply(kv.Tx, mail.Time, time.Duration) (directory.EventResult, error)
 }, event directory.Event) (directory.EventResult, error) {
@@ -193,8 +193,8 @@ func recordLogin(tx *txn, c interface {
 	return res, err
 }
 
-// applyDigest tells an account what is kept from it. Its room is charged and not asked for: who has
-// no room left needs to know all the same.
+// applyDigest queues a quarantine digest. The digest is charged to the quota without enforcing the limit, because a
+// customer with a full account needs it too.
 func applyDigest(tx *txn, c spool.Digest, body []byte) (spool.EnqueueResult, error) {
 	a, err := directory.Reader{R: tx.Tx}.Account(c.Queue.Login())
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// MirroredReassign is a Reassign that stores the new owner's mirror copies. Copies and rule marks index Reassign.IDs.
+// MirroredReassign is a spool.Reassign that also stores the new owner's mirror copies. The targets in Copies and in
+// the rule matches are indexes into Reassign.IDs.
 type MirroredReassign struct {
 	Reassign spool.Reassign       `cbor:"1,keyasint"`
 	Copies   []catalog.StagedCopy `cbor:"2,keyasint,omitempty"`
@@ -49,8 +50,8 @@ func screenedReassign(tx *txn, c MirroredReassign, rules *rulebook.Screening, _ 
 	return out, rules.ApplyHolds(&tx.Txn, queued)
 }
 
-// reassign moves queued mail for a domain to the domain's current owner. entered is parallel to c.IDs,
-// with the zero Item for each message that was not moved.
+// reassign moves queued mail for a domain to the domain's current owner. queued is parallel to c.IDs, with the zero
+// Item for each message that was not moved.
 func reassign(tx *txn, c spool.Reassign) (out spool.ReassignResult, queued []spool.Item, err error) {
 	if len(c.IDs) > spool.MaxReassign || !c.From.Valid() || !c.From.IsAccount() || c.From.Login() == c.To {
 		return out, nil, mail.Fail(mail.Invalid, fmt.Sprintf("one command moves at most %d messages, from the queue of another account", spool.MaxReassign))

@@ -11,7 +11,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// recordReputationChange tells of a server whose status is another now.
+// recordReputationChange emits an effect, a feed event and an audit record for a change in the reputation of a
+// customer's server.
 func (tx *txn) recordReputationChange(c relay.Client, status relay.Status, by, reason string) error {
 	tx.Effects = append(tx.Effects, spool.Effect{Kind: spool.EffectReputation, Login: c.Login, Text: c.Server})
 	if err := tx.publishStatus(c.Login, "server", c.String(), status.String()); err != nil {
@@ -20,12 +21,13 @@ func (tx *txn) recordReputationChange(c relay.Client, status relay.Status, by, r
 	return tx.audit(by, "relay server "+status.String(), "account/"+string(c.Login), auditJSON(map[string]any{"server": c.String()}), reason)
 }
 
-// recordAbuse takes what nodes have seen of customers' servers.
+// recordAbuse records the abuse signals that nodes have collected about customers' servers, and returns the
+// resulting reputation changes.
 func recordAbuse(tx *txn, c relay.RecordAbuse) ([]relay.StatusChange, error) {
 	changes, err := c.Apply(tx.Tx, tx.Now, func(login mail.Login) (bool, error) {
 		a, err := directory.Reader{R: tx.Tx}.Account(login)
 		if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
-			return true, nil // a row that does not decode is one
+			return true, nil // an undecodable account still exists
 		}
 		return a != nil, err
 	})
@@ -37,8 +39,8 @@ func recordAbuse(tx *txn, c relay.RecordAbuse) ([]relay.StatusChange, error) {
 	return changes, err
 }
 
-// SendAbuseNotice tells people that a customer's server is trusted less since then, or notes that nobody can
-// be told: then there are no Targets.
+// SendAbuseNotice is the command that queues a notice that the reputation of a customer's server was lowered at the
+// time Since. If there is no contact address, Notice has no Targets and the change is only marked as notified.
 type SendAbuseNotice struct {
 	Client relay.Client  `cbor:"1,keyasint"`
 	Since  mail.Time     `cbor:"2,keyasint"`
@@ -49,7 +51,7 @@ func (c SendAbuseNotice) notice() (notice, error) {
 	return newNotice(c.Notice, "an abuse notification")
 }
 
-// record succeeds once for each change of status.
+// record marks the reputation change as notified. It succeeds only once for each change.
 func (c SendAbuseNotice) record(tx *txn) (send bool, err error) {
 	return true, relay.MarkNotified(tx.Tx, c.Client, c.Since)
 }

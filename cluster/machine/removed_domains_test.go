@@ -189,7 +189,7 @@ func TestReassignMovesOnlyTheDomainsMail(t *testing.T) {
 		f.enqueue(false, "1@a.example", "1@other.example"), f.enqueue(false, "2@a.example"), f.enqueue(true, "postmaster@a.example"), f.enqueue(false, "3@other.example")}}
 	f.run(actCmd(spool.ActHold, "account/a", c.IDs[1]), assignDomain("bb"))
 
-	if got := f.run(c).(spool.ReassignResult); got.Moved != 1 || got.OverQuota != 1 { // the quota of bb has room for one
+	if got := f.run(c).(spool.ReassignResult); got.Moved != 1 || got.OverQuota != 1 { // only one fits in bb's quota
 		t.Errorf("%+v", got)
 	}
 	f.wantQueued("account/a", "1@other.example", "2@a.example held", "postmaster@a.example", "3@other.example")

@@ -43,7 +43,8 @@ func removeRule(tx *txn, c rulebook.Remove) (rulebook.Rule, error) {
 	return r, auditRule(tx, c.ID, directory.AuditRecord{By: c.By, Action: "rule remove", Before: ruleJSON(tx, &r), Reason: c.Reason})
 }
 
-// advanceRule leaves what a rule has done in the audit, when its rows go.
+// advanceRule moves a rule to its next stage. When the rule's records are deleted, it writes the rule's counters to
+// the audit log.
 func advanceRule(tx *txn, c rulebook.Advance) error {
 	r, t, err := c.Apply(tx.Tx, tx.Now)
 	if err != nil || c.To != rulebook.StageDeleted {
@@ -61,7 +62,7 @@ func advanceRule(tx *txn, c rulebook.Advance) error {
 	return auditRule(tx, c.ID, directory.AuditRecord{By: c.ID.String(), Action: "rule end", After: auditJSON(attrs)})
 }
 
-// removeAccountRules ends those about an account that has gone.
+// removeAccountRules ends the rules that refer to a removed account.
 func removeAccountRules(tx *txn, login mail.Login, by string) error {
 	ended, err := rulebook.EndAccountRules(tx.Tx, tx.Now, login)
 	for i := 0; i < len(ended) && err == nil; i++ {

@@ -18,9 +18,9 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Salvage makes a state consistent from which records were lost. It is no command: it runs offline,
-// on a copy that becomes the state of a new cluster. Call Prepare, then Replay for the rest of the
-// log, then Finish.
+// Salvage restores the consistency of a state that has lost records. It is not a command: it runs offline, on a
+// copy that becomes the state of a new cluster. Call Prepare, then Replay for each remaining log entry, then
+// Finish.
 type Salvage struct {
 	Machine *Machine
 	Tx      kv.Tx // writes through: see kv.Direct
@@ -43,12 +43,12 @@ type Salvage struct {
 
 	uncertainRoutes map[mail.Login]bool      // accounts whose route may be wrong
 	bodyRefs        map[uint64]map[int]bool  // see referencedBodies
-	skippedDeletes  map[spool.QueueName]bool // in which a replay has skipped an IMAP deletion
+	skippedDeletes  map[spool.QueueName]bool // queues in which the replay has skipped an IMAP deletion
 	failedRemovals  map[mail.Login]bool      // accounts whose removal has failed in a replay
 }
 
-// NewSalvage loads the machine of a damaged state. If the state has lost its position in the log,
-// it continues after the entry atLeast. Applying an entry twice can duplicate a message but not lose one.
+// NewSalvage loads the Machine of a damaged state. If the state has lost its applied index, the replay continues
+// after entry minIndex. Applying an entry twice can duplicate a message but not lose one.
 func NewSalvage(tx kv.Tx, gaps kv.Gaps, minIndex uint64, report func(spool.Finding)) (s *Salvage, err error) {
 	for _, record := range []struct {
 		key   string
@@ -78,7 +78,8 @@ func NewSalvage(tx kv.Tx, gaps kv.Gaps, minIndex uint64, report func(spool.Findi
 	return s, err
 }
 
-// Prepare repairs what commands depend on. now is used if the state has lost its time.
+// Prepare repairs the records that the replayed commands depend on. now is used if the state has lost its machine
+// time.
 func (s *Salvage) Prepare(now mail.Time) error {
 	if len(s.Gaps) == 0 {
 		return nil
@@ -89,7 +90,7 @@ func (s *Salvage) Prepare(now mail.Time) error {
 	return s.repair(now, spool.Salvage.Prepare)
 }
 
-// Replay applies a log entry, and reports the mail in it that the damage has kept out.
+// Replay applies a log entry, and reports any mail in it that may have been lost because of the damage.
 func (s *Salvage) Replay(p Position, entry []byte) (err error) {
 	_, cmds, _ := decodeEntry(entry) // Apply returns the error
 	var renumbered []spool.Item
@@ -185,7 +186,7 @@ func (s *Salvage) begin(now mail.Time) *txn {
 	if tx.Now == 0 {
 		tx.Now = now
 	}
-	tx.OnChange, tx.OnDisposition = nil, nil // folders.Salvage catches up
+	tx.OnChange, tx.OnDisposition = nil, nil // folders.Salvage updates the folders afterward
 	return tx
 }
 
@@ -225,7 +226,7 @@ func (s *Salvage) repair(now mail.Time, step func(spool.Salvage, spool.BodyRefs)
 func (s *Salvage) repairDirectory(now mail.Time) (err error) {
 	accounts := directory.Salvage{Tx: s.Tx, Now: now, Gaps: s.Gaps,
 		Created: func(login mail.Login) mail.Time {
-			mailbox, _ := folders.Reader{R: s.Tx}.Mailbox(login) // folders of another creation time are deleted
+			mailbox, _ := folders.Reader{R: s.Tx}.Mailbox(login) // a different creation time would discard the folders
 			return mailbox.AccountCreated
 		},
 		Recreated: func(login mail.Login, object string) {

@@ -33,7 +33,7 @@ func (s *Salvage) findInHistory(known func(spool.Item) bool) (items []spool.Item
 	return items
 }
 
-// guessQueues returns a message in each queue that its recipients lead to.
+// guessQueues returns an Item for each queue to which the recipients of a history entry would be routed.
 func (s *Salvage) guessQueues(e *history.Entry) (items []spool.Item) {
 	for _, to := range e.To {
 		it := spool.Item{Queue: spool.OutboundQueue(to.Domain()), ID: e.AttemptID.ID}
@@ -51,8 +51,8 @@ func (s *Salvage) guessQueues(e *history.Entry) (items []spool.Item) {
 	return items
 }
 
-// loggedQueues returns a message in the account's and the outbound queues that its log entry stored it in, or the
-// guesses if the log no longer has the entry.
+// loggedQueues returns an Item for each queue in which the message's log entry stored it, considering only the
+// account's queues and outbound queues. It returns guesses if the log no longer has the entry.
 func (s *Salvage) loggedQueues(e *history.Entry, guesses []spool.Item) (items []spool.Item) {
 	if r, ok := s.reapplyEntry(guesses[0]); ok {
 		queues, _ := r.QueuesContaining(e.AttemptID.ID)

@@ -41,8 +41,9 @@ func RecordKindsIn(keys kv.Range) (names []string) {
 	return names
 }
 
-// StaleRangesIn returns the parts of a gap in which a salvage keeps no older version: the history, which
-// may be that of a removed account, and portal sessions, which may have ended.
+// StaleRangesIn returns the key ranges in which a salvage must not fall back to older versions of records because
+// of a gap. These are the history, which may belong to a removed account, and portal sessions, which may have
+// ended.
 func StaleRangesIn(gap kv.Range) (stale []kv.Range) {
 	if gap.Overlaps(removedAccountKeys()) {
 		stale = append(stale, HistoryKeys())

@@ -43,8 +43,8 @@ func (s *Salvage) reapplyEntry(it spool.Item) (spool.Reader, bool) {
 	return spool.Reader{R: overlay}, err == nil && sameIDs(entry, res.Replies, it.ID)
 }
 
-// sameIDs reports whether every message before the one with an ID was stored when an entry was applied
-// again. A message that was stored only the first time shifts the IDs of all later messages in the entry.
+// sameIDs reports whether reapplying an entry stored every message that precedes the message id. A message that was
+// stored only the first time shifts the IDs of all later messages in the entry.
 func sameIDs(entry []byte, replies []Reply, id mail.ID) bool {
 	_, cmds, _ := decodeEntry(entry)
 	for i, reply := range replies {
@@ -59,7 +59,7 @@ func sameIDs(entry []byte, replies []Reply, id mail.ID) bool {
 	return true
 }
 
-// sameEnvelope reports whether msg may be a later version of first.
+// sameEnvelope reports whether msg may be a later version of original.
 func sameEnvelope(original, msg *spool.Message) bool {
 	return original.From == msg.From && original.BodySize() == msg.BodySize() && !slices.ContainsFunc(msg.To, func(to spool.Recipient) bool {
 		return !slices.ContainsFunc(original.To, func(r spool.Recipient) bool { return r.Address == to.Address })

@@ -12,23 +12,23 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// The commands of a log entry take consecutive IDs. If one has another result on a damaged state than
-// originally, the following IDs shift, and later entries name the wrong message or body. The log does not
-// record results, so a salvage gives each message that could be confused an ID that no later entry names.
+// The commands of a log entry allocate consecutive IDs. If a command's result on a damaged state differs from its
+// original result, the following IDs shift, and later entries refer to the wrong message or body. The log does not
+// record results, so a salvage gives each message that could be confused a spare ID that no later entry refers to.
 
-// spareSeqBase is the offset of those IDs within their entry.
+// spareSeqBase is the first sequence number within an entry that is used for spare IDs.
 const spareSeqBase = (mail.MaxPlace + 1) / 2
 
 // replayRules change how a salvage applies an entry to a damaged state.
 type replayRules struct {
-	seqMap         map[int]int              // the replacement for each place that an ID must not have
+	seqMap         map[int]int              // replacements for the sequence numbers that IDs must not use
 	idsUsed        int                      // number of IDs that the entry has taken
 	waived         bool                     // a message was stored that would have been rejected
 	skippedDeletes map[spool.QueueName]bool // see Salvage
 }
 
-// waiveLimit reports whether a message above a quota or limit is stored anyway, because the damaged state may have
-// an outdated one. r may be nil.
+// waiveLimit reports whether a message that exceeds a quota or limit is stored anyway, and records the waiver.
+// Limits are waived in a salvage, because the damaged state may have outdated ones. Outside a salvage, r is nil.
 func (r *replayRules) waiveLimit() bool {
 	if r != nil {
 		r.waived = true
@@ -55,7 +55,7 @@ func (r *replayRules) apply(tx *txn, c *Command) (any, error) {
 		if payload.Move && payload.Selection.Folder != folders.Waiting {
 			return folders.EditResult{}, nil
 		}
-		payload.Move = false // a copy takes the IDs that the move took
+		payload.Move = false // a copy allocates the same IDs as the move did
 		return payload.Apply(&tx.Txn)
 	case folders.StoreFlags:
 		if payload.Op != folders.FlagsClear {
@@ -71,7 +71,7 @@ func (r *replayRules) apply(tx *txn, c *Command) (any, error) {
 	return commands[c.kind].apply(tx, c)
 }
 
-// decodePayload returns the decoded fields of a command, or nil if they do not decode.
+// decodePayload returns the decoded payload of c, or nil if the kind is unknown or the payload does not decode.
 func (c *Command) decodePayload() any {
 	spec, ok := commands[c.kind]
 	if !ok {
@@ -84,7 +84,7 @@ func (c *Command) decodePayload() any {
 	return payload.Elem().Interface()
 }
 
-// mapSeq returns the place of an entry's next ID, given the regular one. r may be nil.
+// mapSeq returns the sequence number to use for an entry's next ID, given the regular one. r may be nil.
 func (r *replayRules) mapSeq(regular int) int {
 	if r == nil {
 		return regular
@@ -101,8 +101,8 @@ func seqOf(id mail.ID) int { return int(id % (mail.MaxPlace + 1)) }
 // mayDiffer reports whether a command may have another result than originally.
 func (s *Salvage) mayDiffer() bool { return s.EntriesLost || len(s.Gaps) > 0 }
 
-// planIDs applies an entry to a copy of the state. It returns the rules for applying it safely, and the
-// messages that get another ID by them.
+// planIDs applies an entry to a copy of the state. It returns the rules for applying the entry safely, and the
+// messages that those rules renumber.
 func (s *Salvage) planIDs(p Position, entry []byte, cmds []Command) (*replayRules, []spool.Item, error) {
 	rules := &replayRules{seqMap: map[int]int{}, skippedDeletes: s.skippedDeletes}
 	overlay, dryRun := kv.NewOverlay(s.Tx), *s.Machine
@@ -157,15 +157,15 @@ func (s *Salvage) planBodies(index uint64, cmds []Command, replies []Reply, rule
 		switch {
 		case len(referenced) == len(started):
 			rules.seqMap[seq] = referenced[i]
-		case shifted && seq < spareSeqBase: // it is unknown which of them later entries name
+		case shifted && seq < spareSeqBase: // it is unknown which of the bodies later entries refer to
 			rules.seqMap[seq] = spareSeqBase + seq
 		}
 	}
 	return shifted
 }
 
-// referencedBodies returns the original places of an entry's staged bodies that later entries name.
-// The first call reads the rest of the log.
+// referencedBodies returns the original sequence numbers of the bodies that were staged in entry index and that
+// later entries refer to. The first call reads the rest of the log.
 func (s *Salvage) referencedBodies(index uint64) map[int]bool {
 	if s.bodyRefs != nil {
 		return s.bodyRefs[index]
@@ -186,7 +186,8 @@ func (s *Salvage) referencedBodies(index uint64) map[int]bool {
 	return s.bodyRefs[index]
 }
 
-// eachStagedBody visits the staged bodies that a payload names. Many commands nest the few types that name one.
+// eachStagedBody calls visit for each staged body that a payload refers to. It uses reflection, because the few
+// types with such a reference are nested in many commands.
 func eachStagedBody(v reflect.Value, visit func(spool.BodyID)) {
 	switch v.Kind() {
 	case reflect.Slice:
@@ -220,7 +221,8 @@ func eachStagedBody(v reflect.Value, visit func(spool.BodyID)) {
 	}
 }
 
-// holdRenumbered holds the queued messages that have got another ID, because later holds miss them too.
+// holdRenumbered reports the renumbered messages and holds the ones awaiting delivery, because a hold in a later
+// entry uses the original ID and would miss them.
 func (s *Salvage) holdRenumbered(items []spool.Item) error {
 	tx := s.begin(s.Machine.Now())
 	for _, it := range items {

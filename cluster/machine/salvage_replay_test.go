@@ -98,8 +98,8 @@ func checkQueue(t *testing.T, r spool.Reader, queue spool.QueueName, want ...str
 // Entry 2 begins with a message whose result differs from the original one. Later entries use the original IDs.
 func TestSalvageDoesNotConfuseMessagesWhoseIDsShift(t *testing.T) {
 	for name, c := range map[string]struct {
-		account spool.QueueName // of the first message
-		taken   int             // IDs that it took originally
+		account spool.QueueName // queue of the first message
+		taken   int             // number of IDs that the first message originally allocated
 	}{"now rejected": {"account/lost", 1}, "now accepted": {"account/small", 0}} {
 		t.Run(name, func(t *testing.T) {
 			id := func(seq int) mail.ID { return mail.NewID(2, c.taken+seq) }

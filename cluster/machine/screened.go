@@ -27,14 +27,14 @@ func handleScreened[C, R any](apply func(*txn, C, *rulebook.Screening, []byte) (
 	})
 }
 
-// MirroredRelease releases messages from quarantines and stores their mirror copies. Copies and rule marks index the
-// targets of all items, counted in order.
+// MirroredRelease releases messages from quarantines and stores their mirror copies. The targets in Copies and in
+// the rule matches are indexes into the concatenated targets of all items.
 type MirroredRelease struct {
 	Release spool.ReleaseQuarantine `cbor:"1,keyasint"`
 	Copies  []catalog.StagedCopy    `cbor:"2,keyasint,omitempty"`
 }
 
-// MirroredForward is a SendOn that stores the mirror copies of the forwarded message.
+// MirroredForward is a ForwardQuarantined that also stores the mirror copies of the forwarded message.
 type MirroredForward struct {
 	Forward ForwardQuarantined   `cbor:"1,keyasint"`
 	Copies  []catalog.StagedCopy `cbor:"2,keyasint,omitempty"`
@@ -143,8 +143,8 @@ func (tx *txn) screenedRelease(c MirroredRelease, rules *rulebook.Screening, _ [
 	return out, rules.ApplyHolds(&tx.Txn, queued)
 }
 
-// trackQueued applies a change and returns those of items that it has queued or given more recipients. The others are
-// replaced by the zero Item.
+// trackQueued calls change and returns the items that it queued or added recipients to. queued is parallel to
+// items, with the zero Item for all others.
 func (tx *txn) trackQueued(items []spool.Item, change func() (spool.ActResult, error)) (out spool.ActResult, queued []spool.Item, err error) {
 	before := make([]int, len(items))
 	for i, it := range items {

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// putSecrets sets secrets of accounts that there are, and of their sending accounts.
+// putSecrets sets the secrets of existing accounts and of their sending accounts.
 func putSecrets(tx *txn, c credentials.Put) ([]credentials.PutResult, error) {
 	if err := checkIssuer(tx, c); err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func putSecrets(tx *txn, c credentials.Put) ([]credentials.PutResult, error) {
 		rec.Action, rec.Object = "password set", "account/"+string(it.Login)
 		rec.After = secretJSON(it.Server, it.ATRNSecret != "")
 	}
-	if len(names) > 1 { // one line for an import: more would push all others out
+	if len(names) > 1 { // audit an import as one record, so that it does not displace all others
 		rec.Action, rec.Object, rec.After = "password import", fmt.Sprintf("%d accounts", len(names)), strings.Join(names, "\n")
 	}
 	if len(names) == 0 {
@@ -40,7 +40,8 @@ func putSecrets(tx *txn, c credentials.Put) ([]credentials.PutResult, error) {
 	return results, tx.writeAudit(rec)
 }
 
-// clientAccountCreated says when a client's account was made.
+// clientAccountCreated returns the creation time of a client's account. It returns a mail.NotFound error if the
+// account or the named sending account does not exist.
 func (tx *txn) clientAccountCreated(c relay.Client) (mail.Time, error) {
 	a, err := directory.Reader{R: tx.Tx}.Account(c.Login)
 	if err == nil && a == nil {
@@ -75,8 +76,8 @@ func removeSecret(tx *txn, c credentials.Remove) error {
 	return tx.writeAudit(directory.AuditRecord{By: c.By, Action: "password remove", Object: "account/" + string(c.Login), Before: secretJSON(c.Server, c.ATRN)})
 }
 
-// secretJSON says which one it is, and nothing of it. Its form would not do either: builds that do
-// not know it would write another line.
+// secretJSON identifies a secret for the audit log without revealing any of it. It omits the hash format too,
+// because a build that does not recognize the format would write a different audit record.
 func secretJSON(server string, atrn bool) string {
 	switch {
 	case atrn:

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// Settings are the numbers that all replicas decide by. The leader proposes those
-// of its configuration when they differ.
+// Settings holds the replicated configuration that all replicas use to apply commands. It is also the command that
+// changes it: the leader proposes its own configured values when they differ from the stored ones.
 type Settings struct {
 	Spool  spool.Settings   `cbor:"1,keyasint"`
 	Limits directory.Limits `cbor:"2,keyasint"`
@@ -21,13 +21,13 @@ type Settings struct {
 // NoResult implements command.WithoutResult.
 func (Settings) NoResult() {}
 
-// DefaultSettings are the numbers that are promised (doc/reference/guarantees.md).
+// DefaultSettings returns the defaults documented in doc/reference/guarantees.md.
 func DefaultSettings() Settings {
 	return Settings{Spool: spool.DefaultSettings(), Limits: directory.Limits{Quota: 20 << 20, QuotaFiltered: 1 << 30, SessionLifetime: 48 * time.Hour}}
 }
 
-// initialSettings are in force until a log holds others. They never change, also
-// when the defaults do: an older build applied the same entries by them.
+// initialSettings returns the settings in effect until the log contains a Settings command. They must never change,
+// even if the defaults do, because older builds have applied the same entries with these values.
 func initialSettings() Settings {
 	return Settings{
 		Spool: spool.Settings{
@@ -39,7 +39,7 @@ func initialSettings() Settings {
 	}
 }
 
-// Check says what is impossible about s.
+// Check returns an error for the settings that are out of range.
 func (s Settings) Check() error {
 	var errs []error
 	for _, d := range []struct {

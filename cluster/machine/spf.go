@@ -8,11 +8,11 @@ import (
 	"bsmtpd/spool"
 )
 
-// RecordSPFStatus notes whether the record of a customer's domain lets this server send, and queues the
-// letter to him if he is to hear of it.
+// RecordSPFStatus is the command that records whether the SPF record of a customer's domain authorizes this server,
+// and queues a notice to the customer if one is due.
 type RecordSPFStatus struct {
 	Update relay.RecordSPFStatus `cbor:"1,keyasint"`
-	Notice spool.Enqueue         `cbor:"2,keyasint"` // without Targets: nobody can be told
+	Notice spool.Enqueue         `cbor:"2,keyasint"` // has no Targets if there is no contact address
 }
 
 func (c RecordSPFStatus) notice() (notice, error) { return newNotice(c.Notice, "an SPF notification") }

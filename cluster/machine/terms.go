@@ -13,8 +13,8 @@ import (
 // records outlive log compaction and travel in snapshots, so two states can be checked for a common
 // history without their logs.
 const (
-	termPrefix = "0/term/" // followed by the term, big-endian: Term
-	maxTerms   = 1000      // records; the oldest is deleted first
+	termPrefix = "0/term/" // followed by the term number, big-endian; the value is a Term
+	maxTerms   = 1000      // limit on term records; the oldest is deleted first
 )
 
 // Term describes the entries that a state has applied in one Raft term.

@@ -2,10 +2,10 @@ package machine
 
 import "bsmtpd/mail"
 
-// AuditTrace leaves a line in the audit for who looks on at SMTP sessions.
+// AuditTrace is the command that writes an audit record when a user traces SMTP sessions.
 type AuditTrace struct {
 	By          string     `cbor:"1,keyasint"`
-	Account     mail.Login `cbor:"2,keyasint,omitempty"` // whose; empty: not of one account
+	Account     mail.Login `cbor:"2,keyasint,omitempty"` // empty if the trace is not limited to one account
 	Description string     `cbor:"3,keyasint"`
 }
 

@@ -56,7 +56,8 @@ func removeUser(tx *txn, c users.Remove) error {
 	return tx.audit(c.By, "person remove", string(users.UserPrincipal(c.Name)), "", c.Reason)
 }
 
-// startSession begins a session. Those of people who see more than their own leave a line in the audit.
+// startSession starts a portal session. Sessions of named and OIDC users are audited, because these users can see
+// data other than their own.
 func startSession(tx *txn, c users.StartSession) error {
 	if login := c.Session.Principal.Account(); login != "" {
 		created, err := tx.accountCreated(login)
@@ -85,7 +86,7 @@ func startSession(tx *txn, c users.StartSession) error {
 	return tx.audit(by, "person enter", string(principal), auditJSON(attrs), "")
 }
 
-// SendLoginLink sends somebody a link by which he can log in.
+// SendLoginLink is the command that creates a login link and queues the notice that contains it.
 type SendLoginLink struct {
 	Start  users.StartSession `cbor:"1,keyasint"`
 	Notice spool.Enqueue      `cbor:"2,keyasint"`
@@ -105,7 +106,8 @@ func (c SendLoginLink) record(tx *txn) (send bool, err error) {
 	return true, c.Start.Apply(tx.Tx, tx.Now)
 }
 
-// endInactiveAccountSessions deletes the sessions and login links of closed accounts, so that reopening does not revive them.
+// endInactiveAccountSessions deletes the sessions and login links of disabled accounts, so that enabling an account
+// again does not revive them.
 func endInactiveAccountSessions(tx *txn, c directory.PutAccounts, results []directory.PutResult) error {
 	if !tx.Since(15) {
 		return nil
@@ -125,7 +127,8 @@ func endInactiveAccountSessions(tx *txn, c directory.PutAccounts, results []dire
 	return nil
 }
 
-// endSessions ends sessions. Those that somebody else has ended leave a line in the audit.
+// endSessions ends portal sessions and returns their number. It writes an audit record if they are ended by someone
+// other than their owner.
 func endSessions(tx *txn, c users.EndSessions) (int, error) {
 	principal := c.Principal
 	if principal == "" {
@@ -158,7 +161,7 @@ func viewAccount(tx *txn, c users.ViewAccount) error {
 	return tx.audit(c.By, "account view", string(users.AccountPrincipal(c.Login)), "", c.Reason)
 }
 
-// viewMessage leaves a line in the audit for who reads a customer's message.
+// viewMessage writes an audit record when a user reads a customer's message.
 func viewMessage(tx *txn, c users.ViewMessage) error {
 	if err := c.Check(); err != nil {
 		return err
@@ -223,7 +226,8 @@ func expireSessions(tx *txn, c users.Expire) (int, error) {
 	return c.Apply(tx.Tx, tx.Now, tx.accountCreated)
 }
 
-// accountCreated is when an account was made; 0: there is none. A row that does not decode is one of any time.
+// accountCreated returns the creation time of an account, or 0 if the account does not exist. It returns a
+// mail.Broken error if the account's record does not decode.
 func (tx *txn) accountCreated(login mail.Login) (mail.Time, error) {
 	a, err := directory.Reader{R: tx.Tx}.Account(login)
 	switch {

@@ -12,12 +12,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// Apply writes the authority and the first member; Exists where there is an authority
-// of the cluster.
+// Apply stores the CA and the first member. It returns mail.Exists if this cluster already has a CA.
 //
-// All that is there of another cluster goes. That is what one node is left with that
-// was rescued: its rows were cleared beside the log, and the log still tells a node that
-// joins later of the old members. From this command on both have the same rows.
+// It first deletes all membership records of any other cluster. This matters after a rescue: the rescued node
+// cleared those records outside the log, but a node that joins later recreates them by replaying the log. After
+// this command, both nodes have the same records.
 func (c InitCluster) Apply(tx kv.Tx, now mail.Time) error {
 	var old authority
 	exists, err := getRecord(tx, []byte(authorityKey), &old)
@@ -50,7 +49,7 @@ func (c InitCluster) Apply(tx kv.Tx, now mail.Time) error {
 	return tx.Set([]byte(authorityKey), kv.Encode(authority{Cluster: c.Cluster, PEM: c.Authority}))
 }
 
-// deleteAll drops all rows of this package.
+// deleteAll deletes all records of this package.
 func deleteAll(tx kv.Tx) error {
 	var err error
 	var keys [][]byte
@@ -65,7 +64,7 @@ func deleteAll(tx kv.Tx) error {
 	return err
 }
 
-// requireCA refuses what needs an authority where there is none.
+// requireCA returns an error if no CA is stored, which means that the node is standalone.
 func requireCA(tx kv.Tx) error {
 	v, err := tx.Get([]byte(authorityKey))
 	if err == nil && v == nil {
@@ -74,8 +73,7 @@ func requireCA(tx kv.Tx) error {
 	return err
 }
 
-// Apply remembers the token. Tokens that have expired make room. The same token may
-// come twice.
+// Apply prunes the expired tokens and stores the new one. Storing the same token again is not an error.
 func (c PutToken) Apply(tx kv.Tx, now mail.Time) error {
 	t := c.Token
 	if err := requireCA(tx); err != nil {
@@ -103,7 +101,7 @@ func (c PutToken) Apply(tx kv.Tx, now mail.Time) error {
 	return tokenTable.Put(tx, tokenKey(t.ID), t)
 }
 
-// pruneTokens drops tokens whose time is over, and gives the others.
+// pruneTokens deletes the expired tokens and returns the others by ID.
 func pruneTokens(tx kv.Tx, now mail.Time) (map[string]pki.TokenRecord, error) {
 	live := map[string]pki.TokenRecord{}
 	tokens, err := Reader{R: tx}.Tokens()
@@ -120,7 +118,7 @@ func pruneTokens(tx kv.Tx, now mail.Time) (map[string]pki.TokenRecord, error) {
 	return live, nil
 }
 
-// Apply withdraws the token; NotFound where there is none.
+// Apply deletes the token. It returns mail.NotFound if there is no such token.
 func (c RevokeToken) Apply(tx kv.Tx) error {
 	v, err := tx.Get(tokenKey(c.ID))
 	if err != nil {
@@ -132,10 +130,9 @@ func (c RevokeToken) Apply(tx kv.Tx) error {
 	return tx.Delete(tokenKey(c.ID))
 }
 
-// Apply lets the node in, if the token still does and the name is not another's. Both
-// were asked before, by the rows of that moment (pki.Authority.Admit): two nodes
-// that come at once with one token for one were both told yes, and the second of them
-// is told no here.
+// Apply adds the node as a member, provided that the token is still usable and no other node has the name.
+// pki.Authority.Admit has checked both, but against an earlier state. If two nodes race for a single-use token,
+// both pass that check, and the second is rejected here.
 func (c Admit) Apply(tx kv.Tx, now mail.Time) (AdmitResult, error) {
 	m := Member{Node: c.Node, Address: c.Address, Site: c.Site, Learner: c.Learner, Serial: c.Serial, Joined: now,
 		Version: c.Version, Protocol: c.Protocol, Key: c.Key, NotAfter: c.NotAfter}
@@ -169,7 +166,7 @@ func (c Admit) Apply(tx kv.Tx, now mail.Time) (AdmitResult, error) {
 	return AdmitResult{Member: m, AlreadyMember: isMember}, memberTable.Put(tx, memberKey(m.Node), m)
 }
 
-// redeemToken notes the use of the token, if it lets this node in.
+// redeemToken checks that the token admits this node, and records the use.
 func (c Admit) redeemToken(tx kv.Tx, now mail.Time) error {
 	usedByNode := func(u pki.TokenUse) bool { return u.Node == c.Node && bytes.Equal(u.Key, c.Key) }
 	i := slices.IndexFunc(c.Token.Used, usedByNode)
@@ -193,9 +190,11 @@ func (c Admit) redeemToken(tx kv.Tx, now mail.Time) error {
 	return tokenTable.Put(tx, tokenKey(t.ID), t)
 }
 
-// checkNewMember refuses a node for which there is no room, that says it is where another is,
-// as a copied configuration does, or whose build the others have
-// left behind: it would meet commands and rows that it cannot read.
+// checkNewMember rejects a joining node if:
+//   - the member list or the revocation list is full;
+//   - another member has the same address, as happens with a copied configuration;
+//   - its protocol version is lower than that of every member, so that it would receive commands and records that
+//     it cannot read.
 func checkNewMember(tx kv.Tx, m Member, now mail.Time) error {
 	members, err := Reader{R: tx}.Members()
 	if ignoreUndecodable(err) != nil {
@@ -217,8 +216,8 @@ func checkNewMember(tx kv.Tx, m Member, now mail.Time) error {
 	return checkRevocationCapacity(tx, members, now)
 }
 
-// checkRevocationCapacity keeps a place in the list of revocations for each certificate that could
-// come to stand there, so that a removal always finds room.
+// checkRevocationCapacity checks that the revocation list could hold all certificates of the members and of one
+// more node. This ensures that removing a member never exceeds MaxRevoked.
 func checkRevocationCapacity(tx kv.Tx, members []Member, now mail.Time) error {
 	revoked, err := pruneRevocations(tx, now)
 	if err != nil {
@@ -230,8 +229,8 @@ func checkRevocationCapacity(tx kv.Tx, members []Member, now mail.Time) error {
 	return nil
 }
 
-// pruneRevocations drops revocations of certificates that have expired for every clock, and
-// counts the others.
+// pruneRevocations deletes the revocations of certificates that have expired, allowing for clock skew. It returns
+// the number of revocations left.
 func pruneRevocations(tx kv.Tx, now mail.Time) (int, error) {
 	n := 0
 	var expiredSerials []string
@@ -254,14 +253,14 @@ func pruneRevocations(tx kv.Tx, now mail.Time) (int, error) {
 	return n, nil
 }
 
-// renew gives the member its next certificate.
+// renew makes c the member's current certificate, and moves the previous one to PreviousCerts.
 func (m *Member) renew(c Certificate, now mail.Time) error {
 	if c.Serial == m.Serial {
 		return nil
 	}
 	previous := slices.DeleteFunc(slices.Clone(m.PreviousCerts), func(e Certificate) bool { return expiryWithSkew(e.NotAfter) <= now })
 	if slices.ContainsFunc(previous, func(e Certificate) bool { return e.Serial == c.Serial }) {
-		return nil // said again, and a newer one came between
+		return nil // a repeated command for a certificate that has since been replaced
 	}
 	if len(previous) >= MaxPreviousCerts {
 		return mail.Fail(mail.Limit, fmt.Sprintf("node %s has been issued %d unexpired certificates; find out why it loses them, or remove it and join again", m.Node, len(previous)+1))
@@ -271,11 +270,12 @@ func (m *Member) renew(c Certificate, now mail.Time) error {
 	return nil
 }
 
-// expiryWithSkew is when no clock that is right enough believes a certificate any more.
+// expiryWithSkew returns the time at which a certificate has expired on every node whose clock skew is within
+// pki.Backdate.
 func expiryWithSkew(until mail.Time) mail.Time { return until.Add(pki.Backdate) }
 
-// Apply changes the member. Only the one with the same key does so: not a process of
-// an earlier node of that name. What changes nothing writes nothing.
+// Apply updates the member and returns its record. c.Key must match the member's key, which excludes a former node
+// with the same name. If nothing changes, nothing is written.
 func (c PutMember) Apply(tx kv.Tx, now mail.Time) (Member, error) {
 	old, ok, err := Reader{R: tx}.Member(c.Node)
 	if err != nil {
@@ -313,8 +313,8 @@ func (c PutMember) Apply(tx kv.Tx, now mail.Time) (Member, error) {
 	return m, tx.Set(memberKey(m.Node), after)
 }
 
-// checkVoters refuses a change after which nobody votes: node goes, or becomes a
-// learner.
+// checkVoters rejects a change that would leave the cluster without a voter. losesVote is true if node is being
+// removed or becomes a learner.
 func checkVoters(tx kv.Tx, node string, losesVote bool) error {
 	if !losesVote {
 		return nil
@@ -331,8 +331,8 @@ func checkVoters(tx kv.Tx, node string, losesVote bool) error {
 	return nil
 }
 
-// Apply removes the member: its name is free, and its certificates are revoked until
-// they have expired. NotFound where there is none.
+// Apply removes the member, which frees its name, and revokes its certificates until they expire. It returns
+// mail.NotFound if there is no such member.
 func (c RemoveMember) Apply(tx kv.Tx, now mail.Time) (RemoveResult, error) {
 	m, ok, err := Reader{R: tx}.Member(c.Node)
 	damaged := isUndecodable(err)
@@ -347,8 +347,8 @@ func (c RemoveMember) Apply(tx kv.Tx, now mail.Time) (RemoveResult, error) {
 	}
 	certificates := append(slices.Clone(m.PreviousCerts), Certificate{m.Serial, m.NotAfter})
 	if damaged {
-		// Which certificates it has nobody knows. No name is revoked while somebody
-		// has it, so this counts until the name is taken again.
+		// The serial numbers are unknown, so store a placeholder that revokes the node by name. The name of a
+		// current member is never revoked, so this is effective only until the name is reused.
 		certificates = []Certificate{{"of " + c.Node, now.Add(pki.NodeCertLifetime)}}
 		m = Member{Node: c.Node}
 		if err := kv.SetAside(tx, memberKey(c.Node), int64(now)); err != nil {
@@ -370,8 +370,8 @@ func (c RemoveMember) Apply(tx kv.Tx, now mail.Time) (RemoveResult, error) {
 	return RemoveResult{Member: m, Tokens: tokens}, tx.Delete(memberKey(c.Node))
 }
 
-// revokeTokens drops the tokens that let a node in: it could come again with them
-// (pki.TokenRecord.Redeem).
+// revokeTokens deletes the matching tokens and returns their IDs. A removed node could otherwise rejoin with the
+// token that admitted it (see pki.TokenRecord.Redeem).
 func revokeTokens(tx kv.Tx, match func(pki.TokenRecord) bool) (ids []string, err error) {
 	tokens, err := Reader{R: tx}.Tokens()
 	if ignoreUndecodable(err) != nil {

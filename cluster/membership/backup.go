@@ -5,15 +5,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// Backup is the last one that was made of the cluster, whole.
+// Backup describes the most recent complete backup of the cluster.
 type Backup struct {
 	At    mail.Time `cbor:"1,keyasint"`
-	Node  string    `cbor:"2,keyasint"` // that gave it
+	Node  string    `cbor:"2,keyasint"` // node that produced the backup
 	Bytes int64     `cbor:"3,keyasint"`
-	By    string    `cbor:"4,keyasint,omitempty"` // who has it
+	By    string    `cbor:"4,keyasint,omitempty"` // user who received the backup
 }
 
-// RecordBackup remembers a backup, so that people see when there was none for long.
+// RecordBackup is the command that records a backup, so that operators can see when the next one is overdue.
 type RecordBackup struct {
 	Node  string `cbor:"1,keyasint"`
 	Bytes int64  `cbor:"2,keyasint"`
@@ -23,12 +23,12 @@ type RecordBackup struct {
 // NoResult implements command.WithoutResult.
 func (RecordBackup) NoResult() {}
 
-// Apply remembers it.
+// Apply replaces the record of the last backup.
 func (c RecordBackup) Apply(tx kv.Tx, now mail.Time) error {
 	return tx.Set([]byte(backupKey), kv.Encode(Backup{At: now, Node: c.Node, Bytes: c.Bytes, By: c.By}))
 }
 
-// LastBackup is the last one; nil: none was made by a build that remembers them.
+// LastBackup returns the most recent backup, or nil if none is recorded. Older builds do not record backups.
 func (r Reader) LastBackup() (*Backup, error) {
 	var b Backup
 	if ok, err := getRecord(r.R, []byte(backupKey), &b); !ok || err != nil {

@@ -11,31 +11,31 @@ import (
 	"bsmtpd/mail"
 )
 
-// InitCluster makes a cluster of one node that had no other: its authority, and itself as
-// the first member.
+// InitCluster is the command that turns a standalone node into a cluster, with a new CA and that node as the first
+// member.
 type InitCluster struct {
 	Cluster     string `cbor:"1,keyasint"`
-	Authority   []byte `cbor:"2,keyasint"` // pki.Authority.MarshalPEM
-	FirstMember Member `cbor:"3,keyasint"` // but for Joined
+	Authority   []byte `cbor:"2,keyasint"` // output of pki.Authority.MarshalPEM
+	FirstMember Member `cbor:"3,keyasint"` // Joined is set by Apply
 }
 
-// Check says what is wrong with the authority. It is for whoever proposes: what a
-// certificate must look like may differ between builds, so Apply does not ask.
+// Check validates the CA. The proposer must call it. Apply does not, because certificate validation may differ
+// between builds.
 func (c InitCluster) Check() error {
 	_, err := pki.ParseAuthority(c.Authority, c.Cluster)
 	return err
 }
 
-// PutToken remembers a new token.
+// PutToken is the command that stores a new join token.
 type PutToken struct {
-	Token pki.TokenRecord `cbor:"1,keyasint"` // as pki.NewToken made it
+	Token pki.TokenRecord `cbor:"1,keyasint"` // as returned by pki.NewToken
 	By    string          `cbor:"2,keyasint,omitempty"`
 }
 
 // NoResult implements command.WithoutResult.
 func (PutToken) NoResult() {}
 
-// RevokeToken withdraws a token.
+// RevokeToken is the command that revokes a join token.
 type RevokeToken struct {
 	ID string `cbor:"1,keyasint"`
 	By string `cbor:"2,keyasint,omitempty"`
@@ -44,8 +44,8 @@ type RevokeToken struct {
 // NoResult implements command.WithoutResult.
 func (RevokeToken) NoResult() {}
 
-// Admit lets a node in: what pki.Authority.Admit has decided by the rows of its
-// moment. Apply decides again by those that there are.
+// Admit is the command that adds a node whose join request pki.Authority.Admit has granted. The state may have
+// changed since then, so Apply checks the token and the name again.
 type Admit struct {
 	Node     string `cbor:"1,keyasint"`
 	Address  string `cbor:"2,keyasint"`
@@ -55,36 +55,36 @@ type Admit struct {
 	Protocol int    `cbor:"6,keyasint,omitempty"`
 
 	Key      []byte    `cbor:"7,keyasint"` // fingerprint of the node's public key
-	Serial   string    `cbor:"8,keyasint"` // of the certificate that is given to it
-	NotAfter mail.Time `cbor:"9,keyasint"` // the end of that
+	Serial   string    `cbor:"8,keyasint"` // serial number of the node's new certificate
+	NotAfter mail.Time `cbor:"9,keyasint"` // expiry time of that certificate
 
-	Token pki.TokenRecord `cbor:"10,keyasint"` // as it is after this use
+	Token pki.TokenRecord `cbor:"10,keyasint"` // the token's record, including this use
 }
 
 // Result implements command.WithResult.
 func (Admit) Result() (_ AdmitResult) { return }
 
-// NewAdmit is the command for a request that pki.Authority.Admit has granted.
-// given is the certificate as pki.VerifyChain reads it.
+// NewAdmit returns the command for a request that pki.Authority.Admit has granted. peer is the result of
+// pki.VerifyChain for the issued certificate.
 func NewAdmit(r pki.JoinRequest, token pki.TokenRecord, peer pki.Peer) Admit {
 	return Admit{Node: r.Node, Address: r.Address, Site: r.Site, Learner: r.Learner, Version: r.Version, Protocol: r.Protocol,
 		Key: peer.Key[:], Serial: peer.Serial, NotAfter: mail.At(peer.NotAfter), Token: token}
 }
 
-// PutMember changes a member: what it says of itself, or its certificate, or both.
+// PutMember is the command that updates a member's attributes, its certificate, or both.
 type PutMember struct {
 	Node string `cbor:"1,keyasint"`
-	Key  []byte `cbor:"2,keyasint"` // fingerprint of its public key: whose word it is
+	Key  []byte `cbor:"2,keyasint"` // public key fingerprint; must match the member's
 
-	// Address empty: it says nothing new, and what follows up to Speaks is unchanged.
+	// If Address is empty, the fields from Address through Protocol are left unchanged.
 	Address  string `cbor:"3,keyasint,omitempty"`
 	Site     string `cbor:"4,keyasint,omitempty"`
 	Learner  bool   `cbor:"5,keyasint,omitempty"`
 	Version  string `cbor:"6,keyasint,omitempty"`
 	Protocol int    `cbor:"7,keyasint,omitempty"`
 
-	// Serial empty: it keeps its certificate. The earlier one is remembered until its
-	// end, and not revoked: the node may not have got the new one.
+	// Serial identifies a new certificate. If it is empty, the certificate is unchanged. The previous certificate
+	// stays on record until it expires. It is not revoked, because the node may not have received the new one.
 	Serial   string    `cbor:"8,keyasint,omitempty"`
 	NotAfter mail.Time `cbor:"9,keyasint,omitempty"`
 }
@@ -92,8 +92,7 @@ type PutMember struct {
 // Result implements command.WithResult.
 func (PutMember) Result() (_ Member) { return }
 
-// RemoveMember removes a node: its certificates are revoked, and the tokens that let
-// it in are withdrawn.
+// RemoveMember is the command that removes a node and revokes its certificates and the tokens that admitted it.
 type RemoveMember struct {
 	Node   string `cbor:"1,keyasint"`
 	By     string `cbor:"2,keyasint,omitempty"`
@@ -103,16 +102,16 @@ type RemoveMember struct {
 // Result implements command.WithResult.
 func (RemoveMember) Result() (_ RemoveResult) { return }
 
-// AdmitResult is the answer to Admit.
+// AdmitResult is the result of Admit.
 type AdmitResult struct {
 	Member        Member
-	AlreadyMember bool `cbor:"Again"` // it was a member before: its first answer may have been lost
+	AlreadyMember bool `cbor:"Again"` // the node repeated its request, perhaps after a lost reply
 }
 
-// RemoveResult is the answer to RemoveMember.
+// RemoveResult is the result of RemoveMember.
 type RemoveResult struct {
-	Member Member   // as it was; only Node where its row was damaged
-	Tokens []string // ids of those that were withdrawn
+	Member Member   // the removed member; only Node is set if its record was damaged
+	Tokens []string // IDs of the revoked tokens
 }
 
 func invalidError(format string, args ...any) error {
@@ -123,7 +122,7 @@ func noMemberError(node string) error {
 	return mail.Fail(mail.NotFound, fmt.Sprintf("there is no member %s; \"bsmtpd cluster status\" lists them", node))
 }
 
-// CheckSite says what is wrong with the name of a site.
+// CheckSite returns an error if s is not a valid site name.
 func CheckSite(s string) error { return checkText("site", s, MaxSiteBytes) }
 
 func checkText(field, s string, limit int) error {
@@ -133,7 +132,7 @@ func checkText(field, s string, limit int) error {
 	return nil
 }
 
-// check says what is impossible about a member.
+// check validates the fields of m.
 func (m Member) check() error {
 	if err := pki.CheckNode(m.Node); err != nil {
 		return err
@@ -160,5 +159,5 @@ func (c Certificate) check(node string) error {
 	return nil
 }
 
-// maxSerial bounds pki.Serial: 20 octets (RFC 5280, section 4.1.2.2) in hexadecimal.
+// maxSerial is the maximum length of a pki.Serial string: 20 octets (RFC 5280, section 4.1.2.2) in hexadecimal.
 const maxSerial = 40

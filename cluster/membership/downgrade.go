@@ -2,8 +2,8 @@ package membership
 
 import "bsmtpd/internal/kv"
 
-// Downgrade lets no member know commands above a level, until it says so again: see
-// cluster.StepBack.
+// Downgrade lowers the recorded protocol version of every member to at most protocol. The lower version applies
+// until the member advertises its own again. See cluster.Node.Downgrade.
 func Downgrade(tx kv.Tx, protocol int) error {
 	members, err := Reader{R: tx}.Members()
 	if ignoreUndecodable(err) != nil {

@@ -19,14 +19,14 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// fixture is a roster on real rows, with the verbs of operators and nodes.
+// fixture is an in-memory state store with helpers for the membership operations of operators and nodes.
 type fixture struct {
 	t      testing.TB
 	store  *kv.Store
 	now    mail.Time
 	random *rand.ChaCha8
 	ca     *pki.Authority
-	issued int // certificates
+	issued int // number of certificates issued
 }
 
 func newFixture(t testing.TB) *fixture {
@@ -43,7 +43,7 @@ func newFixture(t testing.TB) *fixture {
 	return f
 }
 
-// newClusterFixture is a club with the member n1.
+// newClusterFixture returns a fixture whose cluster has the single member n1.
 func newClusterFixture(t testing.TB) *fixture {
 	f := newFixture(t)
 	if err := f.initCluster("n1"); err != nil {
@@ -52,7 +52,7 @@ func newClusterFixture(t testing.TB) *fixture {
 	return f
 }
 
-// do applies one command; time goes on by a second.
+// do advances the clock by one second and applies one command.
 func (f *fixture) do(fn func(tx kv.Tx) error) error {
 	f.t.Helper()
 	f.now = f.now.Add(time.Second)
@@ -98,8 +98,7 @@ func (f *fixture) newToken(uses int, lifetime time.Duration) pki.TokenRecord {
 	return rec
 }
 
-// admitCmd is the command for a node that asks with a token, decided by the token's record
-// as it is given.
+// admitCmd returns the Admit command for a node. It is based on the given token record, which may be outdated.
 func (f *fixture) admitCmd(node, keyName string, token pki.TokenRecord) Admit {
 	token.Used = append(slices.Clone(token.Used), pki.TokenUse{Node: node, Key: key(keyName), At: f.now})
 	return Admit{Node: node, Address: node + ".example:26", Protocol: 2, Version: "1.0", Key: key(keyName), Serial: f.nextSerial(), NotAfter: f.now.Add(pki.NodeCertLifetime), Token: token}
@@ -143,7 +142,7 @@ func (f *fixture) names() string {
 	return strings.Join(out, " ")
 }
 
-// isTrusted asks about a certificate as cluster/link does.
+// isTrusted checks a certificate against the revocations in the same way as cluster/link.
 func (f *fixture) isTrusted(node, serial string) bool {
 	f.t.Helper()
 	names, serials, err := f.reader().Revoked()
@@ -180,8 +179,8 @@ func TestClusterIsInitializedOnce(t *testing.T) {
 	}
 }
 
-// A node was rescued: its rows were cleared beside the log. A node that joins it gets the
-// log from its beginning, with the old members in it, and must end with the same rows.
+// A rescued node has cleared its membership records outside the log. A node that joins it replays the whole log,
+// including the old members, and must end up with the same records.
 func TestInitAfterRescueGivesSameStateEverywhere(t *testing.T) {
 	rescued, later := newClusterFixture(t), newClusterFixture(t)
 	for _, f := range []*fixture{rescued, later} {
@@ -214,7 +213,7 @@ func TestInitAfterRescueGivesSameStateEverywhere(t *testing.T) {
 	}
 }
 
-// Two nodes come at once with a token for one: both were told yes by the same record.
+// Two nodes race for a single-use token. Both requests were granted based on the same token record.
 func TestSingleUseTokenAdmitsOneOfTwoRacingNodes(t *testing.T) {
 	f := newClusterFixture(t)
 	token := f.newToken(1, time.Hour)
@@ -231,7 +230,7 @@ func TestSingleUseTokenAdmitsOneOfTwoRacingNodes(t *testing.T) {
 	if got := f.names(); got != "a n1" {
 		t.Errorf("members %s", got)
 	}
-	// A token for two lets both in, though each was decided without the other.
+	// A token with two uses admits both nodes, although neither command includes the other's use.
 	token = f.newToken(2, time.Hour)
 	for _, n := range []string{"d", "e"} {
 		if _, err := f.admit(f.admitCmd(n, n, token)); err != nil {
@@ -258,8 +257,8 @@ func TestANameBelongsToOneKey(t *testing.T) {
 	f.wantError(f.put(PutMember{Node: "a", Key: key("key 2"), Address: "evil:1"}), mail.Conflict, "a different key")
 }
 
-// The answer was lost, and the node asks again: it gets another certificate, and the
-// first stays good until the node is removed.
+// A node that repeats its request after a lost reply gets a second certificate. The first stays valid until the
+// node is removed.
 func TestANodeThatAsksAgainIsTheSameMember(t *testing.T) {
 	f := newClusterFixture(t)
 	token := f.newToken(1, time.Hour)
@@ -292,7 +291,7 @@ func TestANodeThatAsksAgainIsTheSameMember(t *testing.T) {
 	f.wantError(err, mail.Denied, "was revoked")
 }
 
-// A removed node's name is used again: the new one is believed, the old one never.
+// When a removed node's name is reused, the new node is trusted and the old one stays revoked.
 func TestANameIsFreeAfterRemoval(t *testing.T) {
 	f := newClusterFixture(t)
 	old := f.join("a")
@@ -317,8 +316,7 @@ func TestANameIsFreeAfterRemoval(t *testing.T) {
 	}
 	f.wantError(f.put(PutMember{Node: "a", Key: key("a"), Serial: "s", NotAfter: 1}), mail.Conflict, "was removed")
 
-	// Not before the certificates have expired, for clocks that are behind too, are
-	// the revocations dropped.
+	// Revocations are pruned only after the certificates have expired even on nodes whose clock is behind.
 	f.now = renewed.NotAfter.Add(pki.Backdate - time.Minute)
 	f.join("b")
 	if f.isTrusted("a", renewed.Serial) {
@@ -342,7 +340,7 @@ func TestTheLastVoterStays(t *testing.T) {
 	f.wantError(err, mail.Conflict, "last voter")
 	demote := PutMember{Node: "n1", Key: key("n1"), Address: "n1:25", Learner: true}
 	f.wantError(f.put(demote), mail.Conflict, "last voter")
-	if err := f.put(PutMember{Node: "a", Key: key("a"), Address: "a:25"}); err != nil { // gets a vote
+	if err := f.put(PutMember{Node: "a", Key: key("a"), Address: "a:25"}); err != nil { // promote a to voter
 		t.Fatal(err)
 	}
 	if err := f.put(demote); err != nil {
@@ -366,7 +364,7 @@ func TestTokensAreBounded(t *testing.T) {
 		return f.do(func(tx kv.Tx) error { return PutToken{Token: r}.Apply(tx, f.now) })
 	}
 	f.wantError(put(more), mail.Limit, "100 active tokens")
-	if err := put(last); err != nil { // the answer was lost
+	if err := put(last); err != nil { // a retry after a lost reply
 		t.Error(err)
 	}
 	changed := last
@@ -401,12 +399,12 @@ func TestAClusterHasABound(t *testing.T) {
 	f.wantError(err, mail.Limit, "64 members")
 }
 
-// Nodes that come and go fill the list of revocations; a removal always finds room.
+// Repeated joins and removals fill the revocation list. Joins then fail, but removals never do.
 func TestRevocationsAreBounded(t *testing.T) {
 	tier.NoRace(t)
 	f := newClusterFixture(t)
 	err := f.do(func(tx kv.Tx) error {
-		for i := range MaxRevoked - 4*(MaxPreviousCerts+1) { // more came and went
+		for i := range MaxRevoked - 4*(MaxPreviousCerts+1) { // simulate many earlier removals
 			v := revocation{Node: fmt.Sprintf("x%d", i), Until: f.now.Add(pki.NodeCertLifetime)}
 			if err := tx.Set(revokedKey("x"+f.nextSerial()), kv.Encode(v)); err != nil {
 				return err
@@ -469,14 +467,13 @@ func TestInvalidMemberIsRejected(t *testing.T) {
 	}
 }
 
-// While one node is old, nothing is proposed that it does not know; and when none is,
-// no old one comes in.
+// The common protocol version is that of the oldest member. A node below that version cannot join.
 func TestTheOldestBuildCounts(t *testing.T) {
 	f := newFixture(t)
 	if protocol, node, err := f.reader().CommonProtocol(7); protocol != 7 || node != "" || err != nil {
 		t.Error(protocol, node, err)
 	}
-	if err := f.initCluster("n1"); err != nil { // says nothing of its level, as the first builds
+	if err := f.initCluster("n1"); err != nil { // advertises no protocol version, like the earliest builds
 		t.Fatal(err)
 	}
 	f.join("a")
@@ -495,7 +492,7 @@ func TestTheOldestBuildCounts(t *testing.T) {
 	f.wantError(err, mail.Denied, "older build")
 }
 
-// A row that does not decode stops nobody but itself.
+// An undecodable member record does not block operations on other members.
 func TestADamagedMemberCanBeRemoved(t *testing.T) {
 	f := newClusterFixture(t)
 	f.join("a")
@@ -538,7 +535,7 @@ func TestWhatChangesNothingWritesNothing(t *testing.T) {
 	}
 }
 
-// readOnlyTx is a change in which nothing may be written.
+// readOnlyTx is a transaction that fails the test if a record is written.
 type readOnlyTx struct {
 	kv.Tx
 	t *testing.T
@@ -546,7 +543,7 @@ type readOnlyTx struct {
 
 func (s readOnlyTx) Set(key, _ []byte) error { s.t.Errorf("row %q was written", key); return nil }
 
-// The command that a joiner proposes is what package pki has decided.
+// A join request granted by package pki converts to a valid Admit command.
 func TestARequestBecomesACommand(t *testing.T) {
 	f := newClusterFixture(t)
 	tok, rec, err := pki.NewToken(f.random, "c1", pki.FingerprintOf(f.ca.Cert), 1, f.now.Add(time.Hour).Std())
@@ -576,7 +573,7 @@ func TestARequestBecomesACommand(t *testing.T) {
 	if m.Serial != pki.Serial(cert) || m.Site != "east" || !m.Learner || m.Protocol != 2 || m.KeyFingerprint() != peer.Key || a.Member.NotAfter != mail.At(cert.NotAfter) {
 		t.Errorf("the member is %+v", m)
 	}
-	// The same node asks again; trust and the rows agree on who it is.
+	// The same node repeats its request. Both package pki and the member record recognize it.
 	stored, ok, _ = f.reader().Token(tok.ID)
 	next, cert, err = f.ca.Admit(f.random, req, stored, ok, m.KeyFingerprint(), f.now)
 	if err != nil {

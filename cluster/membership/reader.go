@@ -7,24 +7,24 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// Reader reads the rows.
+// Reader reads the membership records.
 type Reader struct{ R kv.Reader }
 
-// Authority is the cluster's authority with its private key, as
-// pki.Authority.MarshalPEM wrote it; ok is false before Found.
+// Authority returns the cluster CA and its private key, as encoded by pki.Authority.MarshalPEM. ok is false before
+// InitCluster has been applied.
 func (r Reader) Authority() (pem []byte, ok bool, err error) {
 	var a authority
 	ok, err = getRecord(r.R, []byte(authorityKey), &a)
 	return a.PEM, ok, err
 }
 
-// Members are the members by name. Rows that do not decode are left out and are the
-// error, of kind Broken; the others are good.
+// Members returns the members, sorted by name. If some records do not decode, it returns the other members together
+// with a mail.Broken error.
 func (r Reader) Members() (out []Member, err error) {
 	return memberTable.List(r.R)
 }
 
-// DamagedMembers names the members whose rows do not decode.
+// DamagedMembers returns the names of the members whose records do not decode.
 func (r Reader) DamagedMembers() (nodes []string, err error) {
 	for k, v := range r.R.Scan([]byte(memberPrefix), kv.PrefixEnd([]byte(memberPrefix)), &err) {
 		if decode(k, v, new(Member)) != nil {
@@ -34,28 +34,27 @@ func (r Reader) DamagedMembers() (nodes []string, err error) {
 	return nodes, err
 }
 
-// Member is one member.
+// Member returns the named member. ok is false if there is none.
 func (r Reader) Member(node string) (m Member, ok bool, err error) {
 	ok, err = getRecord(r.R, memberKey(node), &m)
 	return m, ok, err
 }
 
-// Token is the record of a token, for pki.Authority.Admit.
+// Token returns the record of a join token, for use with pki.Authority.Admit. ok is false if there is none.
 func (r Reader) Token(id string) (t pki.TokenRecord, ok bool, err error) {
 	ok, err = getRecord(r.R, tokenKey(id), &t)
 	return t, ok, err
 }
 
-// Tokens are those that were not withdrawn, by id; some of them may have expired.
-// About rows that do not decode see Members.
+// Tokens returns the unrevoked tokens, sorted by ID. Some may have expired. Undecodable records are handled as in
+// Members.
 func (r Reader) Tokens() (out []pki.TokenRecord, err error) {
 	return tokenTable.List(r.R)
 }
 
-// Revoked says which certificates are not believed any more, for pki.RevokedSet:
-// those with the serials, and any of a node that was removed and has not come back.
-// Both lists are in order and hold only what could still be valid. About rows that
-// do not decode see Members.
+// Revoked returns the arguments for pki.RevokedSet: the names of removed nodes that have not rejoined, and the
+// serial numbers of revoked certificates. Both lists are sorted. Revocations are pruned after their certificates
+// expire. Undecodable records are handled as in Members.
 func (r Reader) Revoked() (names, serials []string, err error) {
 	revocations, err := revocationTable.List(r.R)
 	for _, v := range revocations {
@@ -80,8 +79,8 @@ func (r Reader) Revoked() (names, serials []string, err error) {
 	return out, serials, err
 }
 
-// CommonProtocol is the newest level of commands that every member knows, and a member that
-// knows no newer one. own is this build's: it counts where there are no members.
+// CommonProtocol returns the newest protocol version that all members support, and a member that supports no newer
+// one. If there are no members, it returns fallback, which is typically this build's version.
 func (r Reader) CommonProtocol(fallback int) (protocol int, node string, err error) {
 	members, err := r.Members()
 	if len(members) == 0 {
@@ -95,5 +94,5 @@ func (r Reader) CommonProtocol(fallback int) (protocol int, node string, err err
 	return protocol, node, err
 }
 
-// effectiveProtocol is Speaks of a build that says it, and of those before.
+// effectiveProtocol returns m.Protocol, or 1 if the member's build is too old to advertise a version.
 func (m Member) effectiveProtocol() int { return max(m.Protocol, 1) }

@@ -1,10 +1,10 @@
-// Package membership knows who belongs to the cluster: the authority that makes nodes'
-// certificates, the members, the tokens that let new ones in, and the certificates
-// that are not believed any more.
+// Package membership stores the cluster's membership: the CA that issues node certificates, a [Member] record for
+// each node, the join tokens and the revoked certificates. [Reader] reads these records. Commands such as
+// [InitCluster], [Admit], [PutMember], [RemoveMember] and [RotateCA] change them.
 //
-// It is a decider: its rows change by commands of the log alone, and are the same on
-// every node. Nothing here signs or draws anything; whoever proposes has done so
-// (cluster/pki), and the rows decide whether it counts.
+// It is a state package: its records change only through commands in the Raft log, and are the same on every node.
+// It neither signs certificates nor generates random values. The proposer does that with cluster/pki, and the
+// command checks the result against the current state.
 package membership
 
 import (
@@ -15,7 +15,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package.
+// The keys and value types of this package's records:
 //
 //	n/a           authority
 //	n/b           Backup
@@ -23,8 +23,8 @@ import (
 //	n/r/<serial>  revocation
 //	n/t/<id>      pki.TokenRecord
 const (
-	// Prefix begins the keys of all rows here. They are the cluster's own: rows that
-	// come into another cluster, from a backup, come without them.
+	// Prefix is the key prefix of all records of this package. They are specific to one cluster, so they are
+	// omitted when a backup is restored into another.
 	Prefix = "n/"
 
 	authorityKey  = "n/a"
@@ -34,61 +34,63 @@ const (
 	tokenPrefix   = "n/t/"
 )
 
-// Bounds of what is kept.
+// Limits on the stored records.
 const (
 	MaxMembers      = pki.MaxMembers
-	MaxTokens       = 100 // that have not expired
-	MaxVersionBytes = 64  // bytes
-	MaxSiteBytes    = 64  // bytes
+	MaxTokens       = 100 // unexpired join tokens
+	MaxVersionBytes = 64  // length of Member.Version
+	MaxSiteBytes    = 64  // length of Member.Site
 
-	// MaxPreviousCerts is how many certificates of a member are remembered beside its newest
-	// one. One is usual, for a node renews at two thirds of a certificate's life; there
-	// are more only where answers are lost.
+	// MaxPreviousCerts limits the certificates recorded for a member in addition to its newest. There is usually
+	// one, because a node renews at two thirds of a certificate's lifetime. There are more only if replies are
+	// lost.
 	MaxPreviousCerts = 16
 
-	// MaxRevoked is how many certificates may be revoked that have not expired. A new
-	// node finds the list too long, never a removal: see checkRevocationCapacity.
+	// MaxRevoked limits the number of revoked certificates that have not expired. The limit can make a join fail,
+	// but never a removal; see checkRevocationCapacity.
 	MaxRevoked = 4096
 )
 
 // Member is a node of the cluster.
 type Member struct {
 	Node     string    `cbor:"1,keyasint"`
-	Address  string    `cbor:"2,keyasint"`           // where the other nodes reach it: host and port
+	Address  string    `cbor:"2,keyasint"`           // host:port at which other nodes connect to it
 	Site     string    `cbor:"3,keyasint,omitempty"` // free text
-	Learner  bool      `cbor:"4,keyasint,omitempty"` // wants no vote
-	Serial   string    `cbor:"5,keyasint"`           // of its newest certificate
+	Learner  bool      `cbor:"4,keyasint,omitempty"` // the node is configured not to vote
+	Serial   string    `cbor:"5,keyasint"`           // serial number of its newest certificate
 	Joined   mail.Time `cbor:"6,keyasint"`
-	Version  string    `cbor:"7,keyasint,omitempty"` // of its program, for people
-	Protocol int       `cbor:"8,keyasint,omitempty"` // the newest level of commands that its build knows
+	Version  string    `cbor:"7,keyasint,omitempty"` // build version, for display
+	Protocol int       `cbor:"8,keyasint,omitempty"` // newest protocol version that its build supports
 
 	Key           []byte        `cbor:"9,keyasint"`            // fingerprint of its public key
-	NotAfter      mail.Time     `cbor:"10,keyasint"`           // the end of its newest certificate
-	PreviousCerts []Certificate `cbor:"11,keyasint,omitempty"` // that have not expired
+	NotAfter      mail.Time     `cbor:"10,keyasint"`           // expiry time of its newest certificate
+	PreviousCerts []Certificate `cbor:"11,keyasint,omitempty"` // earlier certificates that may still be valid
 }
 
-// KeyFingerprint is the member's key as pki.Authority.Admit wants it.
+// KeyFingerprint returns m.Key as a pki.Fingerprint, for use with pki.Authority.Admit.
 func (m Member) KeyFingerprint() pki.Fingerprint {
 	var f pki.Fingerprint
 	copy(f[:], m.Key)
 	return f
 }
 
-// Certificate is what is remembered of one.
+// Certificate identifies a certificate that was issued to a member.
 type Certificate struct {
 	Serial   string    `cbor:"1,keyasint"`
-	NotAfter mail.Time `cbor:"2,keyasint"` // its end
+	NotAfter mail.Time `cbor:"2,keyasint"` // expiry time
 }
 
+// authority is the record of the cluster CA.
 type authority struct {
 	Cluster string `cbor:"1,keyasint"`
-	PEM     []byte `cbor:"2,keyasint"` // with its private key
+	PEM     []byte `cbor:"2,keyasint"` // certificate and private key
 }
 
+// revocation is the record of a revoked node certificate.
 type revocation struct {
 	Serial string    `cbor:"-"` // stored in the key
 	Node   string    `cbor:"1,keyasint"`
-	Until  mail.Time `cbor:"2,keyasint"` // when the certificate has expired for every clock
+	Until  mail.Time `cbor:"2,keyasint"` // the certificate's expiry time plus the allowed clock skew
 }
 
 func memberKey(node string) []byte    { return append([]byte(memberPrefix), node...) }
@@ -116,7 +118,7 @@ func decode(key, value []byte, v any) error {
 	return nil
 }
 
-// getRecord reads a row into v; false: there is none.
+// getRecord decodes the record at key into v, and reports whether the record exists.
 func getRecord(r kv.Reader, key []byte, v any) (bool, error) {
 	value, err := r.Get(key)
 	if err != nil || value == nil {
@@ -125,11 +127,11 @@ func getRecord(r kv.Reader, key []byte, v any) (bool, error) {
 	return true, decode(key, value, v)
 }
 
-// isUndecodable reports an error about a row that is there and says nothing.
+// isUndecodable reports whether err is about a record that exists but does not decode, as opposed to disk damage.
 func isUndecodable(err error) bool { return mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) }
 
-// ignoreUndecodable is err without what a scan reports of rows that do not decode: they must
-// stop nobody but themselves.
+// ignoreUndecodable returns nil if err only reports undecodable records, and err otherwise. An undecodable record
+// must not block operations on other records.
 func ignoreUndecodable(err error) error {
 	if isUndecodable(err) {
 		return nil

@@ -8,27 +8,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// RotateCA exchanges the authority: whoever has the key of the old one can make no node, and
-// pass for none, any more. Members are known by their own keys, and stay.
+// RotateCA is the command that replaces the cluster CA. Afterward, the old CA's key can no longer be used to admit
+// or impersonate a node. Existing members remain, because they are identified by their own keys.
 type RotateCA struct {
 	Cluster   string `cbor:"1,keyasint"`
-	Authority []byte `cbor:"2,keyasint"` // pki.Authority.MarshalPEM
+	Authority []byte `cbor:"2,keyasint"` // output of pki.Authority.MarshalPEM
 	By        string `cbor:"3,keyasint,omitempty"`
 	Reason    string `cbor:"4,keyasint,omitempty"`
 }
 
-// RotateResult is the answer to Rotate.
+// RotateResult is the result of RotateCA.
 type RotateResult struct {
-	Tokens []string // ids of those that were withdrawn: they name the old authority
+	Tokens []string // IDs of the tokens revoked because they pin the old CA
 }
 
-// Check says what is wrong with the authority: see Found.Check.
+// Check validates the new CA; see InitCluster.Check.
 func (c RotateCA) Check() error {
 	_, err := pki.ParseAuthority(c.Authority, c.Cluster)
 	return err
 }
 
-// Apply writes the new authority, and withdraws all tokens.
+// Apply stores the new CA and revokes all join tokens.
 func (c RotateCA) Apply(tx kv.Tx) (res RotateResult, err error) {
 	if err := requireCA(tx); err != nil {
 		return res, err

@@ -1,10 +1,10 @@
-// Package migrate converts a node's data directory between formats. This comment is also the index of all
-// migration and downgrade code.
+// Package migrate converts a node's data directory between formats. This comment is also the index of all migration
+// and downgrade code.
 //
 // # Upgrade
 //
-// [Modernize] runs at every start and migrates a directory of an older format. Changes to the replicated state
-// are tied to a protocol version instead; see cluster/machine/protocol.go.
+// [Upgrade] runs at every start and migrates a directory of an older format. Changes to the replicated state are
+// tied to a protocol version instead; see cluster/machine/protocol.go.
 //
 // # Downgrade
 //
@@ -12,7 +12,7 @@
 // the directory of each stopped node. Each layer keeps its part in a file named downgrade.go:
 //
 //	cluster          checks the preconditions and runs both steps
-//	cluster/machine  the StepBack command, which lists every rewrite of the replicated state in order
+//	cluster/machine  the Downgrade command, which lists every rewrite of the replicated state in order
 //	state packages   the rewrites of each package's own records, for example in spool and account/directory
 //	cluster/migrate  the node-local records and the directory's format number
 //

@@ -19,11 +19,12 @@ import (
 	"bsmtpd/spool"
 )
 
-// DowngradeFormat is the form of data directories that the release before makes and reads.
+// DowngradeFormat is the data directory format of the build that a downgrade targets (see
+// machine.DowngradeProtocol).
 const DowngradeFormat = 3
 
-// Downgrade brings a directory that no server uses to the form of before, if all that stands
-// in it can be read then, and says how many rows it has moved.
+// Downgrade converts a data directory to DowngradeFormat and returns the number of records moved. It fails if the
+// directory contains data that the older build cannot read. No server may be using the directory.
 func Downgrade(h host.Host, dir string, id datadir.Identity) (moved int, err error) {
 	db, err := datadir.OpenState(h.FS, dir, datadir.DiscardLogger{}, kv.Options{FS: h.FS, MustExist: true})
 	if err != nil {
@@ -39,8 +40,8 @@ func Downgrade(h host.Host, dir string, id datadir.Identity) (moved int, err err
 	return moved, datadir.WriteIdentity(h, dir, id)
 }
 
-// checkDowngradable refuses a directory in which something stands that the release before does not
-// read: rows, or commands that it would have to apply. Nothing in it is encrypted.
+// checkDowngradable returns an error if the directory has records or unapplied log entries that a build at
+// machine.DowngradeProtocol cannot read. The directory must not be encrypted.
 func checkDowngradable(h host.Host, dir string, db *kv.Store) error {
 	refuse := func(object string) error {
 		return mail.Fail(mail.Conflict, fmt.Sprintf("nothing was changed, because the older build cannot read %s; "+
@@ -55,7 +56,7 @@ func checkDowngradable(h host.Host, dir string, db *kv.Store) error {
 	if err != nil {
 		return err
 	}
-	tx := db.Begin() // nothing of it is written
+	tx := db.Begin() // never committed
 	defer tx.Discard()
 	if needed, err := m.NeedsDowngrade(tx); err != nil {
 		return err
@@ -82,9 +83,9 @@ func checkDowngradable(h host.Host, dir string, db *kv.Store) error {
 	return nil
 }
 
-// DowngradeLocalRecords puts the replica's own rows where they stood in that form. The first step takes
-// away the row that says that they have moved, so that a start of this build would go on
-// from wherever this ends.
+// DowngradeLocalRecords moves the node-local records to the keys that they have in DowngradeFormat. The first batch
+// deletes the record that marks the upgrade as complete. If the downgrade is interrupted at any point, the next
+// start of this build therefore migrates the records again.
 func DowngradeLocalRecords(db *kv.Store) (moved int, err error) {
 	for {
 		n, err := downgradeLocalBatch(db)

@@ -12,16 +12,16 @@ import (
 	"bsmtpd/spool"
 )
 
-// Until form 3 of the directory node-local records stood below l/, among the rows of local parts, which
-// were left out of streams and backups therefore. Opening such a directory moves them and
-// makes the local parts that are missing, in steps that a crash may end anywhere: each does
-// what is left to be done, and the last writes own/form.
+// Up to directory format 3, node-local records share the prefix l/ with the local part index, so state streams and
+// backups omitted that index. Upgrade moves the node-local records and rebuilds the missing index entries. It is
+// safe to crash at any point: each step does only the work that remains, and the last step writes the marker
+// own/form.
 
-const batchSize = 10_000 // in one step
+const batchSize = 10_000 // records per transaction
 
-// Upgrade brings the rows of a directory of an earlier form to that of now.
+// Upgrade migrates a data directory of an older format to the current one, and returns the updated identity.
 func Upgrade(h host.Host, dir string, id datadir.Identity, db *kv.Store, log *slog.Logger) (datadir.Identity, error) {
-	if id.Format < datadir.Format { // first, for the build that made it cannot read what follows
+	if id.Format < datadir.Format { // raise the format first, because the older build cannot read migrated records
 		id.Format = datadir.Format
 		if err := datadir.WriteIdentity(h, dir, id); err != nil {
 			return id, err
@@ -71,7 +71,7 @@ func repairLocalParts(db *kv.Store, log *slog.Logger) error {
 	return nil
 }
 
-// update is for a start, when nobody else writes rows.
+// update calls fn in a transaction and commits it. It is only for use at startup, when there are no other writers.
 func update(db *kv.Store, fn func(tx kv.Tx) error) error {
 	tx := db.Begin()
 	if err := fn(tx); err != nil {

@@ -14,15 +14,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Authority is a cluster's CA with its private key: whoever holds it decides who is
-// a node.
+// Authority is a cluster's CA certificate with its private key. Its holder can issue node certificates.
 type Authority struct {
 	Cluster string
 	Cert    *x509.Certificate
 	key     *ecdsa.PrivateKey
 }
 
-// NewAuthority makes the CA of a new cluster.
+// NewAuthority generates a self-signed CA for a cluster.
 func NewAuthority(random io.Reader, cluster string, now time.Time) (*Authority, error) {
 	if err := CheckCluster(cluster); err != nil {
 		return nil, err
@@ -51,7 +50,7 @@ func NewAuthority(random io.Reader, cluster string, now time.Time) (*Authority, 
 	return &Authority{Cluster: cluster, Cert: cert, key: key}, nil
 }
 
-// certTemplate is what all certificates have in common.
+// certTemplate returns a template with the fields common to CA and node certificates.
 func certTemplate(random io.Reader, now time.Time, lifetime time.Duration) (*x509.Certificate, error) {
 	serial, err := newSerial(random)
 	if err != nil {
@@ -66,7 +65,7 @@ func certTemplate(random io.Reader, now time.Time, lifetime time.Duration) (*x50
 	}, nil
 }
 
-// createCert signs without chance: see the package's comment.
+// createCert signs a certificate deterministically; see the package comment.
 func createCert(t, parent *x509.Certificate, pub *ecdsa.PublicKey, key *ecdsa.PrivateKey) (*x509.Certificate, error) {
 	der, err := x509.CreateCertificate(nil, t, parent, pub, key)
 	if err != nil {
@@ -75,7 +74,7 @@ func createCert(t, parent *x509.Certificate, pub *ecdsa.PublicKey, key *ecdsa.Pr
 	return x509.ParseCertificate(der)
 }
 
-// keyID names a key in the certificates that it signs (RFC 7093, section 2).
+// keyID returns the key identifier by which certificates refer to the key that signed them (RFC 7093, section 2).
 func keyID(pub *ecdsa.PublicKey) ([]byte, error) {
 	b, err := pub.Bytes()
 	if err != nil {
@@ -85,9 +84,8 @@ func keyID(pub *ecdsa.PublicKey) ([]byte, error) {
 	return sum[:20], nil
 }
 
-// Sign makes a node's certificate from its request. Of the request only the key is
-// taken; the name must be the one that the caller has agreed to. Who may have the
-// name is the caller's question: see Admit.
+// Sign issues a node certificate for a CSR. Only the public key is copied from the CSR, whose name must match node.
+// The caller must check that the requester is entitled to the name; see Admit.
 func (a *Authority) Sign(random io.Reader, csr []byte, node string, now time.Time) (*x509.Certificate, error) {
 	pub, err := checkCSR(csr, a.Cluster, node)
 	if err != nil {
@@ -107,11 +105,11 @@ func (a *Authority) Sign(random io.Reader, csr []byte, node string, now time.Tim
 	return createCert(t, a.Cert, pub, a.key)
 }
 
-// MarshalPEM is the authority with its private key, for a file or a row that only
-// nodes can read.
+// MarshalPEM encodes the CA certificate and its private key. The result must be stored where only nodes can read
+// it.
 func (a *Authority) MarshalPEM() ([]byte, error) { return marshalPEM(a.key, a.Cert) }
 
-// ParseAuthority reads what MarshalPEM wrote. cluster is the one that it must be of.
+// ParseAuthority parses the output of Authority.MarshalPEM and checks that the CA belongs to cluster.
 func ParseAuthority(data []byte, cluster string) (*Authority, error) {
 	key, certs, err := parsePEM(data)
 	switch {
@@ -132,8 +130,8 @@ func ParseAuthority(data []byte, cluster string) (*Authority, error) {
 	return &Authority{Cluster: cluster, Cert: certs[0], key: key}, nil
 }
 
-// ParseCA checks that a certificate is an authority as NewAuthority makes them, and
-// gives its cluster. Whether it is the right one a fingerprint must say.
+// ParseCA checks that c has the form of a certificate from NewAuthority, and returns its cluster ID. It does not
+// establish trust; that requires comparing the fingerprint.
 func ParseCA(c *x509.Certificate) (cluster string, err error) {
 	if !c.IsCA || len(c.URIs) != 1 || c.URIs[0].Scheme != scheme || c.URIs[0].Path != "" || CheckCluster(c.URIs[0].Host) != nil {
 		return "", authError(Malformed, "certificate %.80q is not a bsmtpd cluster CA", c.Subject.CommonName)
@@ -144,7 +142,7 @@ func ParseCA(c *x509.Certificate) (cluster string, err error) {
 	return c.URIs[0].Host, nil
 }
 
-// Serial is a certificate's number, as text for rows and lists.
+// Serial returns the serial number of c in hexadecimal, as used in member records and revocation lists.
 func Serial(c *x509.Certificate) string { return fmt.Sprintf("%032x", c.SerialNumber) }
 
 func asP256(pub any) (*ecdsa.PublicKey, bool) {

@@ -12,10 +12,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxCSRBytes bounds a certificate request; ours have about 330 bytes.
+// maxCSRBytes limits the size of a CSR. NewCSR produces about 330 bytes.
 const maxCSRBytes = 4 << 10
 
-// NewCSR asks for a certificate for a key, DER (PKCS #10).
+// NewCSR returns a DER-encoded certificate signing request (PKCS #10) for a node's key.
 func NewCSR(key *ecdsa.PrivateKey, cluster, node string) ([]byte, error) {
 	if err := CheckNode(node); err != nil {
 		return nil, err
@@ -51,9 +51,8 @@ func checkCSR(der []byte, cluster, node string) (*ecdsa.PublicKey, error) {
 	return pub, nil
 }
 
-// Identity is what a node shows of itself: its key, its certificate and the
-// authority by which it knows the others. It is never changed; a renewed one is
-// another Identity.
+// Identity holds a node's credentials: its private key, its certificate, and the CA with which it verifies other
+// nodes. It is immutable; a renewal creates a new Identity.
 type Identity struct {
 	Cluster, Node string
 	CA            *x509.Certificate
@@ -63,9 +62,8 @@ type Identity struct {
 	keyPair *tls.Certificate
 }
 
-// NewIdentity puts an identity together and checks that its parts belong together.
-// It does not look at the time: an identity whose time is over can be read, to be
-// renewed.
+// NewIdentity returns an Identity after checking that key, cert and ca match. It does not check the validity
+// period, so that an expired identity can be loaded and renewed.
 func NewIdentity(key *ecdsa.PrivateKey, cert, ca *x509.Certificate) (*Identity, error) {
 	cluster, err := ParseCA(ca)
 	if err != nil {
@@ -82,27 +80,26 @@ func NewIdentity(key *ecdsa.PrivateKey, cert, ca *x509.Certificate) (*Identity, 
 	return &Identity{Cluster: cluster, Node: peer.Node, CA: ca, key: key, cert: cert, keyPair: pair}, nil
 }
 
-// TLS is the certificate with the authority's behind it, so that a new node can
-// compare that one with its token.
+// TLS returns the node's certificate chain and key. The chain includes the CA certificate, so that a joining node
+// can compare it with the fingerprint in its token.
 func (id *Identity) TLS() *tls.Certificate { return id.keyPair }
 
-// Cert is the node's certificate.
+// Cert returns the node's certificate.
 func (id *Identity) Cert() *x509.Certificate { return id.cert }
 
-// Key is the node's private key.
+// Key returns the node's private key.
 func (id *Identity) Key() *ecdsa.PrivateKey { return id.key }
 
-// CSR asks for the next certificate, for the same key.
+// CSR returns a request to renew the certificate with the same key.
 func (id *Identity) CSR() ([]byte, error) { return NewCSR(id.key, id.Cluster, id.Node) }
 
-// RenewAt is when the next certificate should be asked for: at two thirds of this
-// one's life.
+// RenewAt returns the time at which the certificate should be renewed, which is at two thirds of its lifetime.
 func (id *Identity) RenewAt() time.Time {
 	issued := id.cert.NotBefore.Add(Backdate)
 	return issued.Add(id.cert.NotAfter.Sub(issued) * 2 / 3)
 }
 
-// WithCert is the identity with its next certificate, of an authority that may be another.
+// WithCert returns a copy of the identity with a renewed certificate. ca may differ from the current CA.
 func (id *Identity) WithCert(cert, ca *x509.Certificate) (*Identity, error) {
 	next, err := NewIdentity(id.key, cert, ca)
 	if err == nil && next.Node != id.Node {
@@ -111,10 +108,11 @@ func (id *Identity) WithCert(cert, ca *x509.Certificate) (*Identity, error) {
 	return next, err
 }
 
-// MarshalPEM is the identity in one file, so that it is replaced in one step.
+// MarshalPEM encodes the key and both certificates together, so that they can be stored in one file and replaced
+// atomically.
 func (id *Identity) MarshalPEM() ([]byte, error) { return marshalPEM(id.key, id.cert, id.CA) }
 
-// ParseIdentity reads what MarshalPEM wrote.
+// ParseIdentity parses the output of Identity.MarshalPEM.
 func ParseIdentity(data []byte) (*Identity, error) {
 	key, certs, err := parsePEM(data)
 	if err != nil {

@@ -14,47 +14,47 @@ import (
 )
 
 const (
-	// MaxJoinRequestBytes bounds a request to join, and MaxJoinReplyBytes its answer.
+	// MaxJoinRequestBytes and MaxJoinReplyBytes limit the encoded size of a join request and its reply.
 	MaxJoinRequestBytes = 16 << 10
 	MaxJoinReplyBytes   = 256 << 10
 
-	// MaxMembers is how many members an answer lists.
+	// MaxMembers limits the number of members in a JoinReply.
 	MaxMembers = 64
 
-	maxAddress = 300 // host and port
+	maxAddress = 300 // length of host:port
 	maxVersion = 64
 )
 
-// JoinRequest is what a new node says of itself.
+// JoinRequest is the request that a new node sends to join a cluster.
 type JoinRequest struct {
 	Token    string `json:"token"`
 	Node     string `json:"node"`
-	Address  string `json:"address"` // where the other nodes reach it: host and port
-	CSR      []byte `json:"request"` // for a certificate, DER
+	Address  string `json:"address"` // host:port at which other nodes connect to it
+	CSR      []byte `json:"request"` // certificate signing request, DER
 	Version  string `json:"version,omitempty"`
-	Learner  bool   `json:"learner,omitempty"` // it wants no vote
+	Learner  bool   `json:"learner,omitempty"` // join without a vote
 	Site     string `json:"site,omitempty"`    // free text
-	Protocol int    `json:"speaks,omitempty"`  // the newest level of commands that its build knows
+	Protocol int    `json:"speaks,omitempty"`  // newest protocol version that its build supports
 }
 
-// Member is a node of the cluster, for whoever joins.
+// Member describes a node of the cluster in a JoinReply.
 type Member struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
 	Voter   bool   `json:"voter"`
-	Key     []byte `json:"key,omitempty"` // fingerprint of its public key; builds that look at certificates alone do not say it
+	Key     []byte `json:"key,omitempty"` // public key fingerprint; omitted by builds that verify only certificates
 }
 
-// JoinReply lets a node in.
+// JoinReply is the reply to a granted JoinRequest.
 type JoinReply struct {
 	Certificate []byte   `json:"certificate"` // DER
 	CA          []byte   `json:"ca"`          // DER
 	Members     []Member `json:"members"`
-	Applied     uint64   `json:"applied,omitempty"` // the entry of the log up to which that is so; 0: not known
+	Applied     uint64   `json:"applied,omitempty"` // log index as of which Members is current; 0 if unknown
 }
 
-// NewJoinRequest makes a request. The key must be kept before the request is sent: when
-// the answer is lost, only the same key gets another one for the same token.
+// NewJoinRequest returns a validated join request. The caller must persist key before sending the request. If the
+// reply is lost, the request can be repeated with the same token only if it has the same key.
 func NewJoinRequest(t Token, key *ecdsa.PrivateKey, node, address string) (JoinRequest, error) {
 	csr, err := NewCSR(key, t.Cluster, node)
 	if err != nil {
@@ -65,8 +65,8 @@ func NewJoinRequest(t Token, key *ecdsa.PrivateKey, node, address string) (JoinR
 	return r, err
 }
 
-// ParseJoinRequest reads a request from anybody. Fields that it does not know it leaves
-// out: a newer node may say more.
+// ParseJoinRequest parses and validates a join request from an untrusted peer. It ignores unknown fields, which a
+// newer node may send.
 func ParseJoinRequest(b []byte) (JoinRequest, Token, error) {
 	var r JoinRequest
 	if len(b) > MaxJoinRequestBytes {
@@ -100,7 +100,7 @@ func (r JoinRequest) check() (Token, error) {
 	return t, err
 }
 
-// CheckAddress says what is wrong with the address at which a node is reached.
+// CheckAddress returns an error if a is not a valid host:port or is a wildcard address.
 func CheckAddress(a string) error {
 	host, port, err := net.SplitHostPort(a)
 	n, perr := strconv.ParseUint(port, 10, 16)
@@ -113,7 +113,7 @@ func CheckAddress(a string) error {
 	return nil
 }
 
-// KeyFingerprint is the fingerprint of the key that a request wants certified, for Redeem.
+// KeyFingerprint returns the fingerprint of the public key in the request's CSR, for use with TokenRecord.Redeem.
 func (r JoinRequest) KeyFingerprint() (Fingerprint, error) {
 	t, err := r.check()
 	if err != nil {
@@ -126,10 +126,9 @@ func (r JoinRequest) KeyFingerprint() (Fingerprint, error) {
 	return keyFingerprint(pub)
 }
 
-// Admit decides about a request: the token's record as it is afterwards, and the
-// certificate. record and ok are as in Redeem; holder is the key of the member that
-// has the name already, zero where nobody has it. When the record cannot be stored,
-// the certificate must not be given away.
+// Admit grants or rejects a join request. It returns the updated token record and the node's certificate. record
+// and found are as in TokenRecord.Redeem. memberKey is the key of the member that already has the requested name,
+// or zero if there is none. The caller must not send the certificate unless it has stored the updated record.
 func (a *Authority) Admit(random io.Reader, r JoinRequest, record TokenRecord, found bool, memberKey Fingerprint, now mail.Time) (TokenRecord, *x509.Certificate, error) {
 	t, err := r.check()
 	if err != nil {
@@ -153,9 +152,9 @@ func (a *Authority) Admit(random io.Reader, r JoinRequest, record TokenRecord, f
 	return next, cert, nil
 }
 
-// Accept checks the answer against the token and the node's own key, and makes the
-// identity. now is this node's clock: one that the certificate does not fit would
-// only fail later and less clearly.
+// Accept verifies the reply against the token and the node's own key, and returns the node's Identity. now is the
+// local time. A certificate that is not valid at now is rejected here, because it would otherwise fail later with a
+// less clear error.
 func (j JoinReply) Accept(t Token, key *ecdsa.PrivateKey, node string, now time.Time) (*Identity, error) {
 	ca, err := x509.ParseCertificate(j.CA)
 	if err != nil {
@@ -185,8 +184,7 @@ func (j JoinReply) Accept(t Token, key *ecdsa.PrivateKey, node string, now time.
 	return NewIdentity(key, cert, ca)
 }
 
-// CheckCA says whether a certificate is the authority that the token names: nobody
-// is trusted because he was met first.
+// CheckCA returns an error unless ca is the CA that the token pins. There is no trust on first use.
 func (t Token) CheckCA(ca *x509.Certificate) error {
 	if FingerprintOf(ca) != t.CA {
 		return authError(ForeignCA, "the peer does not belong to cluster %s: its CA is %s, but the token expects %s; "+

@@ -45,7 +45,7 @@ func TestANodeJoins(t *testing.T) {
 		t.Fatalf("%+v, %v", id, err)
 	}
 
-	// The name is b's now: the same machine may ask again, another may not.
+	// The name b is now taken. A request with the same key succeeds, and a request with another key fails.
 	key, _ := r.KeyFingerprint()
 	if _, _, err := a.Admit(seededRand(7), got, rec, true, key, now); err != nil {
 		t.Errorf("asked again: %v", err)
@@ -144,7 +144,7 @@ func FuzzJoin(f *testing.F) {
 		if CheckNode(r.Node) != nil || tok.Cluster == "" || len(r.Address) > maxAddress {
 			t.Errorf("taken: %+v", r)
 		}
-		// Only who knows the secret gets a certificate.
+		// Only the genuine token gets a certificate.
 		if _, cert, err := a.Admit(seededRand(7), r, rec, true, Fingerprint{}, mail.At(day0)); err == nil && (cert == nil || tok != genuine) {
 			t.Errorf("let in: %+v", r)
 		}

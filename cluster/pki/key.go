@@ -15,27 +15,27 @@ import (
 )
 
 const (
-	keyBytes    = 32 // a scalar of P-256
+	keyBytes    = 32 // size of a P-256 scalar
 	serialBytes = 16
 
-	// maxKeyAttempts is how often a scalar is drawn. One in 2^32 is out of range, so a
-	// source that gives none is broken.
+	// maxKeyAttempts limits how many random scalars NewKey tries. Only one in 2^32 is out of range, so a source
+	// that fails every attempt is broken.
 	maxKeyAttempts = 8
 
-	// MaxPEM bounds the files and rows that hold keys and certificates.
+	// MaxPEM limits the size in bytes of the files and records that hold keys and certificates.
 	MaxPEM = 32 << 10
 
 	pemKey  = "PRIVATE KEY"
 	pemCert = "CERTIFICATE"
 )
 
-// Fingerprint is the SHA-256 of a certificate or of a public key, DER.
+// Fingerprint is the SHA-256 hash of a DER-encoded certificate or public key.
 type Fingerprint [sha256.Size]byte
 
-// String is the fingerprint in hexadecimal.
+// String returns the fingerprint in hexadecimal.
 func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
 
-// FingerprintOf is the fingerprint of a certificate.
+// FingerprintOf returns the fingerprint of a certificate.
 func FingerprintOf(c *x509.Certificate) Fingerprint { return sha256.Sum256(c.Raw) }
 
 func keyFingerprint(pub *ecdsa.PublicKey) (Fingerprint, error) {
@@ -43,9 +43,8 @@ func keyFingerprint(pub *ecdsa.PublicKey) (Fingerprint, error) {
 	return sha256.Sum256(der), err
 }
 
-// NewKey makes a private key of 32 bytes from random, which must be secret and
-// strong. It draws again while the number is none of the curve's (FIPS 186-5,
-// A.2.2).
+// NewKey generates a P-256 private key from 32 bytes of random, which must be cryptographically secure. It retries
+// if the value is not a valid scalar (FIPS 186-5, A.2.2).
 func NewKey(random io.Reader) (*ecdsa.PrivateKey, error) {
 	var b [keyBytes]byte
 	for range maxKeyAttempts {
@@ -68,7 +67,7 @@ func newSerial(random io.Reader) (*big.Int, error) {
 	return new(big.Int).SetBytes(b[:]), nil
 }
 
-// MarshalKey is the key as PEM (PKCS #8).
+// MarshalKey encodes key as PEM (PKCS #8).
 func MarshalKey(key *ecdsa.PrivateKey) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
@@ -77,7 +76,7 @@ func MarshalKey(key *ecdsa.PrivateKey) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: pemKey, Bytes: der}), nil
 }
 
-// ParseKey reads what MarshalKey wrote.
+// ParseKey parses the output of MarshalKey.
 func ParseKey(data []byte) (*ecdsa.PrivateKey, error) {
 	key, certs, err := parsePEM(data)
 	if err != nil {
@@ -100,7 +99,8 @@ func marshalPEM(key *ecdsa.PrivateKey, certs ...*x509.Certificate) ([]byte, erro
 	return out, nil
 }
 
-// parsePEM reads at most one key and the certificates behind it, and nothing else.
+// parsePEM parses at most one private key and any number of certificates. Other blocks and trailing text are
+// errors.
 func parsePEM(data []byte) (key *ecdsa.PrivateKey, certs []*x509.Certificate, err error) {
 	if len(data) > MaxPEM {
 		return nil, nil, mail.Fail(mail.Broken, fmt.Sprintf("the PEM data is too large: %d bytes (limit %d)", len(data), MaxPEM))

@@ -1,11 +1,13 @@
-// Package pki is the cluster's built-in certificate authority: who is a node of
-// this cluster, and how a new one becomes it.
+// Package pki implements the cluster's built-in certificate authority (CA), which authenticates nodes and admits
+// new ones.
 //
-// Everything here is pure: the time and the source of chance are arguments. A
-// private key is drawn as 32 bytes of that source and not by ecdsa.GenerateKey,
-// which ignores its reader since Go 1.26; certificates and requests are signed as
-// RFC 6979 says, without chance. So the same source gives the same bytes, which a
-// simulation needs. What crypto/tls draws in a handshake is not repeatable.
+// An [Authority] issues node certificates. A new node presents a [Token] in a [JoinRequest], and builds its
+// [Identity] from the [JoinReply]. [Verify] checks another node's certificate and returns a [Peer].
+//
+// The package is deterministic: the time and the random source are arguments. A private key is read as 32 bytes
+// from that source, because ecdsa.GenerateKey ignores its reader since Go 1.26. Certificates and CSRs are signed
+// deterministically, as specified in RFC 6979. The same source therefore produces the same bytes, which simulations
+// require. The randomness that crypto/tls uses in a handshake is not reproducible.
 package pki
 
 import (
@@ -18,44 +20,43 @@ import (
 )
 
 const (
-	// CALifetime is the life of the authority: longer than anybody keeps a cluster,
-	// for with it every certificate of the cluster ends.
+	// CALifetime is the validity period of the CA. It exceeds the life of any cluster, because all node
+	// certificates expire with the CA.
 	CALifetime = 50 * 365 * 24 * time.Hour
 
-	// NodeCertLifetime is the life of a node's certificate. It is renewed at two thirds of
-	// it, so a node may be off for ten days and still come back by itself.
+	// NodeCertLifetime is the validity period of a node certificate. Certificates are renewed at two thirds of it,
+	// so a node can be down for ten days and still reconnect automatically.
 	NodeCertLifetime = 30 * 24 * time.Hour
 
-	// Backdate is how long before its issue a certificate is valid: clocks of two
-	// nodes may differ by that much.
+	// Backdate is how long before it is issued a certificate becomes valid. It is the tolerated clock skew between
+	// nodes.
 	Backdate = 2 * time.Hour
 
-	maxName = 63 // characters in the name of a cluster or node
+	maxName = 63 // maximum length of a cluster ID or node name
 
 	scheme = "bsmtpd"
 )
 
-// Reason says in one word why somebody is not let in; a metric's label.
+// Reason is a one-word code for why a peer was rejected. It is used as a metric label.
 type Reason string
 
-// The reasons.
+// Reasons for rejecting a peer.
 const (
-	ForeignCA       Reason = "foreign"   // not of this cluster's authority
-	Malformed       Reason = "malformed" // of this authority, and yet no node's certificate
-	CertNotYetValid Reason = "early"     // not valid yet, says this clock
-	CertExpired     Reason = "late"      // not valid any more
+	ForeignCA       Reason = "foreign"   // the certificate was not issued by this cluster's CA
+	Malformed       Reason = "malformed" // the certificate is not a well-formed node or CA certificate
+	CertNotYetValid Reason = "early"     // the certificate is not yet valid by the local clock
+	CertExpired     Reason = "late"      // the certificate has expired
 	Revoked         Reason = "revoked"   // the node was removed
-	UnknownKey      Reason = "stranger"  // the key is not that of the member with the name
-	NameMismatch    Reason = "misnamed"  // a node of this cluster, but not the one that was meant
+	UnknownKey      Reason = "stranger"  // the key is not the named member's key
+	NameMismatch    Reason = "misnamed"  // a node of this cluster, but not the expected one
 	DuplicateNode   Reason = "twin"      // a second process with the same name
-	BadToken        Reason = "token"     // not a token, cut off, of another cluster, or unknown here
-	TokenExpired    Reason = "expired"   // the token's time is over
-	TokenExhausted  Reason = "spent"     // the token was used as often as it may be
+	BadToken        Reason = "token"     // the token is malformed, truncated, unknown or for another cluster
+	TokenExpired    Reason = "expired"   // the token has expired
+	TokenExhausted  Reason = "spent"     // the token has no uses left
 	NameTaken       Reason = "taken"     // the name belongs to a member
 )
 
-// AuthError says why somebody is not let in, in words for an operator. Its mail.Kind
-// is Denied.
+// AuthError describes why a peer was rejected, with a text for operators. Its mail.Kind is Denied.
 type AuthError struct {
 	Reason Reason
 	Text   string
@@ -70,14 +71,14 @@ func authError(r Reason, format string, args ...any) *AuthError {
 // Error implements error.
 func (r *AuthError) Error() string { return r.Text }
 
-// Unwrap gives the kind to mail.KindOf.
+// Unwrap returns a mail.Denied error, so that mail.KindOf reports that kind.
 func (r *AuthError) Unwrap() error { return mail.Fail(mail.Denied, r.Text) }
 
-// CheckNode says what is wrong with a node's name. It stands in certificates,
-// addresses of calls and file names.
+// CheckNode returns an error if name is not a valid node name. Node names appear in certificates, RPC addresses and
+// file names.
 func CheckNode(name string) error { return checkName("node", name) }
 
-// CheckCluster says what is wrong with a cluster's id.
+// CheckCluster returns an error if id is not a valid cluster ID.
 func CheckCluster(id string) error { return checkName("cluster", id) }
 
 func checkName(kind, name string) error {
@@ -92,7 +93,7 @@ func checkName(kind, name string) error {
 	return nil
 }
 
-// nodeURI is the name in a node's certificate: bsmtpd://CLUSTER/NODE.
+// nodeURI returns the URI that names a node in its certificate: bsmtpd://CLUSTER/NODE.
 func nodeURI(cluster, node string) *url.URL {
 	return &url.URL{Scheme: scheme, Host: cluster, Path: "/" + node}
 }

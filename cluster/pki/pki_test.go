@@ -32,7 +32,7 @@ func newTestCA(t testing.TB, seed byte) *Authority {
 	return a
 }
 
-// newTestIdentity makes a node with a certificate of an authority.
+// newTestIdentity returns a node identity with a certificate issued by a.
 func newTestIdentity(t testing.TB, a *Authority, name string, seed byte, now time.Time) *Identity {
 	t.Helper()
 	key, err := NewKey(seededRand(seed))
@@ -70,7 +70,7 @@ func TestVerify(t *testing.T) {
 		cert     *x509.Certificate
 		now      time.Time
 		revoke   RevokedFunc
-		want     Reason // empty: believed
+		want     Reason // empty if the certificate is accepted
 		wantText string
 	}{
 		{"a node", b.Cert(), day0, nil, "", ""},
@@ -102,7 +102,7 @@ func TestVerify(t *testing.T) {
 	wantReason(t, err, NameMismatch, "node b answered at the address of node c")
 }
 
-// signedBy is a certificate that a node made with its own key.
+// signedBy returns a certificate signed with a node's key instead of the CA's.
 func signedBy(t *testing.T, id *Identity) *x509.Certificate {
 	t.Helper()
 	tm, err := certTemplate(seededRand(9), day0, NodeCertLifetime)
@@ -117,8 +117,8 @@ func signedBy(t *testing.T, id *Identity) *x509.Certificate {
 	return c
 }
 
-// The authority's key signs what a broken or later version might make of it: none
-// of it is a node.
+// The CA's key signs certificates that a faulty or future version might issue. None of them is accepted as a node
+// certificate.
 func TestWhatTheAuthoritySignedIsNotAlwaysANode(t *testing.T) {
 	a := newTestCA(t, 1)
 	key, _ := NewKey(seededRand(3))
@@ -219,8 +219,8 @@ func TestACertificateIsRenewedAtTwoThirds(t *testing.T) {
 	}
 }
 
-// Where the authority was exchanged, and one of two nodes has not heard of it, the key
-// decides. It does for nobody else.
+// After a CA rotation that only one of two nodes has applied, a member is recognized by its key. Other peers are
+// verified against the local CA.
 func TestAMemberIsKnownByItsKeyWhenTheAuthorityIsAnother(t *testing.T) {
 	old, now := newTestCA(t, 1), newTestCA(t, 2)
 	b := newTestIdentity(t, now, "b", 3, day0)
@@ -253,7 +253,7 @@ func TestAMemberIsKnownByItsKeyWhenTheAuthorityIsAnother(t *testing.T) {
 	}
 }
 
-// Near its end the authority gives no certificate that outlives it.
+// A certificate issued shortly before the CA expires does not outlive the CA.
 func TestNoCertificateOutlivesTheAuthority(t *testing.T) {
 	a := newTestCA(t, 1)
 	b := newTestIdentity(t, a, "b", 3, day0.Add(CALifetime-24*time.Hour))
@@ -321,7 +321,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// rawCSR is a certificate request as somebody else would make it.
+// rawCSR returns a CSR with arbitrary URIs, as another program might create it.
 func rawCSR(t *testing.T, key *ecdsa.PrivateKey, uris ...*url.URL) []byte {
 	t.Helper()
 	der, err := x509.CreateCertificateRequest(nil, &x509.CertificateRequest{URIs: uris}, key)

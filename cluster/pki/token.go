@@ -17,47 +17,46 @@ import (
 )
 
 const (
-	tokenPrefix   = "bsmtpd1_" // names the form: another one has another number
+	tokenPrefix   = "bsmtpd1_" // the digit is the version of the token format
 	tokenIDBytes  = 8
 	secretBytes   = 32
-	checksumBytes = 4 // tells a mistyped token from a wrong one
+	checksumBytes = 4 // distinguishes a mistyped token from an unknown one
 
-	tokenFixedBytes = 1 + tokenIDBytes + sha256.Size + secretBytes + 8 + checksumBytes // beside the cluster's id
+	tokenFixedBytes = 1 + tokenIDBytes + sha256.Size + secretBytes + 8 + checksumBytes // size without the cluster ID
 
-	// maxTokenLen bounds the text of a token.
+	// maxTokenLen limits the length of an encoded token.
 	maxTokenLen = len(tokenPrefix) + (tokenFixedBytes+maxName+2)*4/3
 
-	// MaxUses is how many nodes one token may let in.
+	// MaxUses limits the number of nodes that one token can admit.
 	MaxUses = 100
 )
 
-// Token is what an operator carries from a member to a new node. It is secret.
+// Token is a secret join token, which an operator creates on a member and copies to a new node.
 type Token struct {
 	Cluster string
-	ID      string // names its record; not secret
+	ID      string // identifies the TokenRecord; not secret
 	CA      Fingerprint
 	Secret  [secretBytes]byte
 	Expires mail.Time // whole seconds
 }
 
-// TokenRecord is what the cluster keeps of a token: enough to know it again, and
-// not enough to make it.
+// TokenRecord is the cluster's record of a token. It is sufficient to verify the token, but not to reconstruct it.
 type TokenRecord struct {
 	ID      string     `cbor:"1,keyasint"`
-	Hash    []byte     `cbor:"2,keyasint"` // SHA-256 over the token
-	MaxUses int        `cbor:"3,keyasint"` // how many nodes it lets in
+	Hash    []byte     `cbor:"2,keyasint"` // SHA-256 hash of the token
+	MaxUses int        `cbor:"3,keyasint"` // number of nodes that the token can admit
 	Expires mail.Time  `cbor:"4,keyasint"`
-	Used    []TokenUse `cbor:"5,keyasint,omitempty"` // by whom it was used, at most Uses
+	Used    []TokenUse `cbor:"5,keyasint,omitempty"` // nodes admitted so far, at most MaxUses
 }
 
-// TokenUse is a node that was let in.
+// TokenUse records a node that a token has admitted.
 type TokenUse struct {
 	Node string    `cbor:"1,keyasint"`
 	Key  []byte    `cbor:"2,keyasint"` // fingerprint of its public key
 	At   mail.Time `cbor:"3,keyasint"`
 }
 
-// NewToken makes a token that lets in so many nodes until it expires.
+// NewToken generates a token that admits up to uses nodes until it expires, and the record to store for it.
 func NewToken(random io.Reader, cluster string, ca Fingerprint, uses int, expires time.Time) (Token, TokenRecord, error) {
 	if uses < 1 || uses > MaxUses {
 		return Token{}, TokenRecord{}, mail.Fail(mail.Invalid, fmt.Sprintf("a token cannot have %d uses; specify 1 to %d", uses, MaxUses))
@@ -79,8 +78,8 @@ func NewToken(random io.Reader, cluster string, ca Fingerprint, uses int, expire
 	return t, TokenRecord{ID: t.ID, Hash: t.hash(), MaxUses: uses, Expires: t.Expires}, nil
 }
 
-// hash is over the whole token, so nothing of it can be changed. The secret is as
-// long as the hash and drawn by chance: it needs neither salt nor stretching.
+// hash returns a hash of the whole token, so that no field can be altered. The secret is random and as long as the
+// hash, so it needs neither a salt nor key stretching.
 func (t Token) hash() []byte {
 	sum := sha256.Sum256(append([]byte("bsmtpd join token\x00"), t.body()...))
 	return sum[:]
@@ -88,27 +87,27 @@ func (t Token) hash() []byte {
 
 func (t Token) body() []byte {
 	b := append([]byte{byte(len(t.Cluster))}, t.Cluster...)
-	id, _ := hex.DecodeString(t.ID) // NewToken and ParseToken made it
+	id, _ := hex.DecodeString(t.ID) // NewToken and ParseToken produce valid hex
 	b = append(b, id...)
 	b = append(b, t.CA[:]...)
 	b = append(b, t.Secret[:]...)
 	return binary.BigEndian.AppendUint64(b, uint64(t.Expires.Std().Unix()))
 }
 
-// Text is the token as the operator copies it.
+// Text returns the encoded token, including the secret, for the operator to copy.
 func (t Token) Text() string {
 	b := t.body()
 	sum := sha256.Sum256(b)
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(append(b, sum[:checksumBytes]...))
 }
 
-// String does not give the secret away, wherever it is printed.
+// String describes the token without its secret, so that it is safe to print.
 func (t Token) String() string { return fmt.Sprintf("token %s of cluster %s", t.ID, t.Cluster) }
 
-// GoString is for %#v.
+// GoString keeps the secret out of %#v output.
 func (t Token) GoString() string { return t.String() }
 
-// ParseToken reads Text, with space around it.
+// ParseToken parses the output of Token.Text, ignoring surrounding white space.
 func ParseToken(text string) (Token, error) {
 	text = strings.TrimSpace(text)
 	bad := func(problem string) (Token, error) {
@@ -126,7 +125,7 @@ func ParseToken(text string) (Token, error) {
 		return bad("does not begin with " + tokenPrefix)
 	}
 	b, err := base64.RawURLEncoding.Strict().DecodeString(rest)
-	if err != nil || strings.ContainsAny(rest, "\r\n") { // which base64 would pass over
+	if err != nil || strings.ContainsAny(rest, "\r\n") { // the base64 decoder ignores line breaks
 		return bad("is mistyped or truncated")
 	}
 	if len(b) < tokenFixedBytes || len(b) != tokenFixedBytes+int(b[0]) {
@@ -151,11 +150,11 @@ func ParseToken(text string) (Token, error) {
 	return t, nil
 }
 
-// maxUnixSeconds is the end of the year 9999: later times have no form that all can read.
+// maxUnixSeconds is the end of the year 9999. Later times have no portable representation.
 const maxUnixSeconds = 253402300799
 
-// Check says whether a token could still be of use, for a new node before it asks
-// anybody. The cluster asks its record.
+// Check returns an error if the token has expired. A new node calls it before contacting the cluster. The cluster
+// checks its TokenRecord instead.
 func (t Token) Check(now time.Time) error {
 	if at := mail.At(now); at >= t.Expires {
 		return expiredError(t.Expires, at)
@@ -168,13 +167,13 @@ func expiredError(expires, now mail.Time) error {
 		expires.Std().Format(time.RFC3339), now.Std().Format(time.RFC3339))
 }
 
-// Redeem lets a node in and gives the record as it is then. The record is the one
-// with the token's ID; ok: there is one. The same node with the same key may come
-// again with a token that it has used, until it expires: the first answer may have
-// been lost. So whoever removes a node withdraws the tokens that let it in (UsedBy),
-// or it lets itself in again.
+// Redeem checks that t admits the node, and returns the record with the use added. r is the record stored under
+// t.ID, and found reports whether there is one.
 //
-// Who does not know the secret is told nothing of the record.
+// A node may redeem a token again with the same key until the token expires, because the first reply may have been
+// lost. Removing a node must therefore revoke the tokens that admitted it (see UsedBy), or the node could rejoin.
+//
+// The error reveals nothing about the record unless t has the correct secret.
 func (r TokenRecord) Redeem(t Token, found bool, cluster, node string, key Fingerprint, now mail.Time) (TokenRecord, error) {
 	if t.Cluster != cluster {
 		return r, authError(BadToken, "the token is for cluster %s, but this is cluster %s; create one here with \"bsmtpd cluster token\", or join the other cluster", t.Cluster, cluster)
@@ -199,10 +198,10 @@ func (r TokenRecord) Redeem(t Token, found bool, cluster, node string, key Finge
 	return r, nil
 }
 
-// Matches reports whether this is the record of a token, by all that stands in it.
+// Matches reports whether r is the record of t. The comparison covers all fields of t.
 func (r TokenRecord) Matches(t Token) bool { return subtle.ConstantTimeCompare(r.Hash, t.hash()) == 1 }
 
-// UsedBy reports whether a node came in with this token.
+// UsedBy reports whether the token has admitted the node.
 func (r TokenRecord) UsedBy(node string) bool {
 	return slices.ContainsFunc(r.Used, func(u TokenUse) bool { return u.Node == node })
 }

@@ -108,7 +108,7 @@ func TestATokenForThree(t *testing.T) {
 	}
 }
 
-// Who changes a token, or makes one, learns only that it is not known.
+// For an altered or forged token, the error reveals only that the token is unknown.
 func TestOnlyTheGenuineTokenIsKnown(t *testing.T) {
 	tok, rec := newTestToken(t, newTestCA(t, 1), 1, time.Hour)
 	now := mail.At(day0)
@@ -129,7 +129,7 @@ func TestOnlyTheGenuineTokenIsKnown(t *testing.T) {
 			wantReason(t, err, BadToken, "does not recognize token")
 		}
 	}
-	// No record: nothing to compare with, and never let in.
+	// A token without a record is always rejected.
 	_, err := TokenRecord{}.Redeem(tok, false, cluster, "b", Fingerprint{1}, now)
 	wantReason(t, err, BadToken, "does not recognize token")
 	_, err = rec.Redeem(tok, true, "beef", "b", Fingerprint{1}, now)

@@ -7,24 +7,23 @@ import (
 	"time"
 )
 
-// Peer is a node as its certificate names it.
+// Peer describes a node as identified by its certificate.
 type Peer struct {
 	Cluster, Node string
-	Serial        string      // of the certificate: see Serial
-	Key           Fingerprint // of its public key
+	Serial        string      // serial number of the certificate; see Serial
+	Key           Fingerprint // fingerprint of the public key
 	NotAfter      time.Time
 }
 
-// Authorizer says why a node is not believed although its certificate is good; nil: it is. The
-// error is a *Refusal.
+// Authorizer decides whether a node with a valid certificate is trusted. It returns nil if so, and an *AuthError
+// otherwise.
 type Authorizer func(Peer) error
 
-// RevokedFunc reports whether a certificate is not believed any more. By serial
-// number it is gone for good and the name is free for a node that joins anew; by
-// name no certificate of that name is believed.
+// RevokedFunc reports whether a peer's certificate is revoked. Revocation by serial number is permanent and leaves
+// the name free for a new node. Revocation by name applies to all certificates with that name.
 type RevokedFunc func(Peer) bool
 
-// Authorize implements Judge.
+// Authorize is an Authorizer that rejects revoked peers. A nil f accepts all peers.
 func (f RevokedFunc) Authorize(p Peer) error {
 	if f == nil || !f(p) {
 		return nil
@@ -33,21 +32,21 @@ func (f RevokedFunc) Authorize(p Peer) error {
 		"to add it again, move its data directory aside and join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
 }
 
-// UnknownKeyError is the refusal of a node whose key is not that of the member with its name.
+// UnknownKeyError returns the error for a peer whose key is not the key of the member with that name.
 func UnknownKeyError(p Peer) *AuthError {
 	return authError(UnknownKey, "node %s has a certificate of cluster %s, but its key does not belong to a member; "+
 		"if it has just joined, it is accepted once the change has replicated; "+
 		"if it was removed, move its data directory aside and join with a new token (\"bsmtpd cluster token\" on a member)", p.Node, p.Cluster)
 }
 
-// RevokedSet is a RevokedFunc made of two lists.
+// RevokedSet returns a RevokedFunc that matches the given node names and serial numbers.
 func RevokedSet(names, serials []string) RevokedFunc {
 	return func(p Peer) bool { return slices.Contains(names, p.Node) || slices.Contains(serials, p.Serial) }
 }
 
-// Verify checks a certificate that somebody has shown, whose key he has: signed by
-// this cluster's authority for a node, valid now, and of one whom judge believes. That
-// may be nil. Errors are a *Refusal.
+// Verify checks that cert is a node certificate issued by ca, that it is valid at now, and that authorize accepts
+// the node. authorize may be nil. The peer must already have proved possession of the private key. Errors are of
+// type *AuthError.
 func Verify(cert, ca *x509.Certificate, now time.Time, authorize Authorizer) (Peer, error) {
 	cluster, err := ParseCA(ca)
 	if err != nil {
@@ -66,9 +65,9 @@ func Verify(cert, ca *x509.Certificate, now time.Time, authorize Authorizer) (Pe
 	return p, authorize(p)
 }
 
-// SelectCA gives the authority by which a node that has shown a chain is judged. That is this
-// node's own, unless the cluster has exchanged its authority and one of the two has not heard
-// of it: then it is the one in the chain, if known says that the key is a member's.
+// SelectCA returns the CA against which to verify a peer's certificate chain. This is normally localCA. After a CA
+// rotation that only one of the two nodes has applied, it is the CA in the chain, provided that isMember recognizes
+// the peer's key.
 func SelectCA(chain []*x509.Certificate, localCA *x509.Certificate, isMember func(Peer) bool) *x509.Certificate {
 	if len(chain) != 2 || isMember == nil || chain[1].Equal(localCA) {
 		return localCA
@@ -86,7 +85,7 @@ func SelectCA(chain []*x509.Certificate, localCA *x509.Certificate, isMember fun
 	return chain[1]
 }
 
-// VerifyNode is Verify for the certificate of the node that is meant.
+// VerifyNode is like Verify, but also checks that the certificate belongs to the named node.
 func VerifyNode(cert, ca *x509.Certificate, node string, now time.Time, authorize Authorizer) (Peer, error) {
 	p, err := Verify(cert, ca, now, authorize)
 	if err == nil && p.Node != node {
@@ -95,7 +94,7 @@ func VerifyNode(cert, ca *x509.Certificate, node string, now time.Time, authoriz
 	return p, err
 }
 
-// VerifyChain is the part of Verify that no clock and no list can change.
+// VerifyChain is like Verify, but checks neither the validity period nor authorization.
 func VerifyChain(cert, ca *x509.Certificate) (Peer, error) {
 	cluster, err := ParseCA(ca)
 	if err != nil {
@@ -138,7 +137,8 @@ func checkNodeCert(cert, ca *x509.Certificate, cluster string) (Peer, error) {
 	return Peer{Cluster: cluster, Node: node, Serial: Serial(cert), Key: fingerprint, NotAfter: cert.NotAfter}, nil
 }
 
-// displayName is what a certificate says of itself, for a message; it may be anybody's.
+// displayName returns the name in a certificate for use in an error message. The name is truncated, because the
+// certificate is untrusted.
 func displayName(c *x509.Certificate) string {
 	if len(c.URIs) > 0 {
 		s := c.URIs[0].String()
