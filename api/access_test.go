@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// fakePort25 applies the commands about port 25, and connects to nobody.
+// fakePort25 applies port 25 commands to the fixture's store, without making any connections.
 type fakePort25 struct{ *fixture }
 
 func (p fakePort25) Reader() port25.Reader          { return port25.Reader{R: p.store} }

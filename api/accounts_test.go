@@ -185,7 +185,7 @@ func TestHostileBodiesAreRefusedWithAReason(t *testing.T) {
 	}
 }
 
-// rawAdmin is raw on the admin door.
+// rawAdmin sends a request to the admin socket's handler, and returns the status and body.
 func (fx *fixture) rawAdmin(method, path, body string) (int, string) {
 	fx.t.Helper()
 	return serveRequest(fx.server.admin, method, path, body)

@@ -95,7 +95,7 @@ const (
 // request beyond the share is still served, but its connection can be evicted. The zero value is
 // ready for use.
 type slotShares struct {
-	mu    sync.Mutex // guards the rest
+	mu    sync.Mutex // guards the fields below
 	total int
 	held  map[principal]int // at most total entries
 }

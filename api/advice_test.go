@@ -71,7 +71,7 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 	if got := text(dutch); !strings.Contains(got, "In Exchange moet u hiervoor het ontvangersfilter inschakelen") || !strings.Contains(got, "X-Bsmtpd-Filter") || dutch.Server != "exchange" || dutch.Sections[0].Snippets[0].For != "exchange" {
 		t.Errorf("server %q, first %q\n%s", dutch.Server, dutch.Sections[0].Snippets[0].For, got)
 	}
-	// His people go on sending mail through his Postfix.
+	// The customer's users must still be able to send mail through Postfix.
 	if !strings.Contains(text(dutch), "smtpd_recipient_restrictions = permit_mynetworks, permit_sasl_authenticated, ") {
 		t.Errorf("internal sending is not allowed:\n%s", text(dutch))
 	}
@@ -80,7 +80,7 @@ func TestAdviceIsForTheCustomersOwnCase(t *testing.T) {
 	}
 }
 
-// Whoever does as the letter says while other servers still know his old MX records loses no mail.
+// Following the advice in order loses no mail while the old MX records are still cached.
 func TestAdviceShutsNobodyOutBeforeTheDomainHasMoved(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -109,7 +109,7 @@ func TestAdviceShutsNobodyOutBeforeTheDomainHasMoved(t *testing.T) {
 	}
 }
 
-// staticCluster is a cluster of which only the members are known.
+// staticCluster is a fake cluster with a fixed member list.
 type staticCluster struct {
 	nodes.Standalone
 	members []wire.ClusterMember
@@ -141,7 +141,7 @@ func TestAdviceHasTheAddressesOfAllNodesOrNamesWhoseAreMissing(t *testing.T) {
 	if !slices.Equal(adv.Missing, []string{"n3", "n4"}) {
 		t.Errorf("missing: %q", adv.Missing)
 	}
-	for _, s := range adv.Sections { // where his server and his firewall learn the addresses
+	for _, s := range adv.Sections { // the warning belongs in every section whose snippet lists the addresses
 		if learns := len(s.Snippets) > 0 && strings.Contains(s.Snippets[0].Text, "203.0.113.1"); strings.Contains(strings.Join(s.Text, "\n"), missing) != learns {
 			t.Errorf("%q does not say what is missing: %q", s.Title, s.Text)
 		}

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// A customer who puts today's snippet into his firewall need not touch it when the day has come.
+// A firewall snippet copied today needs no change when an announced address comes into use.
 func TestAddressesToComeAreInTheListBeforeTheirDay(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -61,7 +61,7 @@ func TestAddressesToComeAreInTheListBeforeTheirDay(t *testing.T) {
 	wantKind(t, fx.admin.Withdraw(fx.ctx(), "192.0.2.9", ""), mail.NotFound, "192.0.2.9 is not announced")
 }
 
-// A list with nothing but what is to come would shut out what comes now.
+// A list of only the announced addresses would block the current source IP.
 func TestWhereTheSystemChoosesTheAddressNothingIsShutOut(t *testing.T) {
 	fx := newFixture(t)
 	from := time.Now().UTC().AddDate(0, 0, 20).Format(time.DateOnly)

@@ -22,13 +22,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of the token file.
+// Limits of the token file, and the size of a generated token.
 const (
 	maxTokenFileBytes = 1 << 20
 	maxTokens         = 1000
 	tokenBytes        = 32
 )
 
+// token is an API token. Only the SHA-256 digest of its secret is kept.
 type token struct {
 	name      string
 	scope     endpoint.Scope
@@ -37,10 +38,11 @@ type token struct {
 	firstSeen mail.Time // see recordTokenAges
 }
 
+// tokenSet holds all tokens that the server accepts.
 type tokenSet struct{ tokens []token }
 
-// find looks at every token in the same time, whichever matches: what can be
-// measured from outside says nothing about the digests.
+// find returns the token for secret. It compares all digests in constant time, so that timing reveals nothing about
+// them.
 func (t *tokenSet) find(secret string) (token, bool) {
 	digest := sha256.Sum256([]byte(secret))
 	match := -1
@@ -53,9 +55,8 @@ func (t *tokenSet) find(secret string) (token, bool) {
 	return t.tokens[match], true
 }
 
-// parseTokens reads lines "name scope sha256hex [account]"; # begins a comment. The account
-// stands last so that builds which do not know it refuse the file, and do not take the token
-// for one of all accounts.
+// parseTokens parses lines of the form "name scope sha256hex [account]", in which # starts a comment. The account
+// is an extra field so that older builds reject the file instead of treating the token as unrestricted.
 func parseTokens(data []byte) ([]token, error) {
 	var out []token
 	lines := bufio.NewScanner(bytes.NewReader(data))
@@ -74,7 +75,7 @@ func parseTokens(data []byte) ([]token, error) {
 		default:
 			return nil, fmt.Errorf("line %d: unknown scope %q; use admin, read, login or metrics", n, fields[1])
 		}
-		// The words are not repeated in the error: a token may stand there by mistake.
+		// The error does not quote the field, which may be a token pasted by mistake.
 		if k, err := hex.Decode(t.digest[:], []byte(fields[2])); len(fields[2]) != 2*sha256.Size || err != nil || k != sha256.Size {
 			return nil, fmt.Errorf("line %d: the third field is not a SHA-256 digest of 64 hexadecimal digits", n)
 		}
@@ -125,8 +126,8 @@ func (s *Server) loadTokens(cfg Config) (*tokenSet, error) {
 	return set, nil
 }
 
-// ensureToken makes DATA/api-token at the first start. Nobody else may read it at
-// any time, so its mode is set while it is still empty.
+// ensureToken creates the api-token file in the data directory if it is missing. It restricts the file mode before
+// writing the secret, so that other users can never read it.
 func (s *Server) ensureToken() error {
 	files := s.deps.Host.FS
 	path := files.PathJoin(s.deps.DataDir, TokenName)
@@ -165,7 +166,8 @@ func (s *Server) ensureToken() error {
 	return nil
 }
 
-// requireToken lets callers in who show a token.
+// requireToken is middleware that authenticates the bearer token, applies the rate limit and stores the caller in
+// the context. Login requests need no token.
 func (s *Server) requireToken(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
@@ -206,8 +208,7 @@ func (s *Server) writeUnauthorized(w http.ResponseWriter, reason, text string) {
 	endpoint.WriteProblem(w, http.StatusUnauthorized, mail.Denied, text)
 }
 
-// withSocketCaller gives callers on the admin socket full rights: its file mode has
-// let them in.
+// withSocketCaller gives callers on the admin socket full rights. The socket's file mode controls access.
 func withSocketCaller(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := SocketName

@@ -22,9 +22,9 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// accountRequests are the calls that callers with an account may make, and what the test asks: queries
-// or bodies, in which {login}, {domain} and {id} stand for what is somebody's. A call that is
-// not here must be closed to such callers.
+// accountRequests lists the operations open to account-restricted callers, with the query strings or bodies to
+// test. {login}, {domain} and {id} are replaced with a resourceOwner's values. All other operations must be denied
+// to such callers.
 var accountRequests = map[string][]string{
 	"list-accounts":       {""},
 	"get-account":         {""},
@@ -123,19 +123,20 @@ var accountRequests = map[string][]string{
 	"set-domain-route":    {`{"route":"mail.nowhere.example","dry_run":true}`, `{"route":"10.0.0.1"}`},
 }
 
-// Of people who have logged in, some may make fewer calls than a token with the same account.
+// Some sessions may use fewer operations than a token for the same account.
 var (
 	readerOps        = []string{"list-quarantine", "get-quarantined", "act-on-quarantine"}
-	partnerOps       = []string{"list-accounts", "find-customers"}                                                              // without naming an account
-	partnerDeniedOps = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror"} // nor with one
-	webhookOps       = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}             // the same
-	viewerDeniedOps  = []string{"visit-account"}                                                                                // whoever looks as the customer
+	partnerOps       = []string{"list-accounts", "find-customers"}                                                              // allowed without selecting an account
+	partnerDeniedOps = []string{"set-password", "remove-password", "set-contact", "set-mirror", "remove-mirror", "send-mirror"} // denied even for the partner's customers
+	webhookOps       = []string{"add-webhook", "remove-webhook", "try-webhook", "rotate-webhook", "resume-webhook"}             // also denied to partners
+	// denied to staff who view the portal as a customer
+	viewerDeniedOps = []string{"visit-account"}
 
-	// Nobody but the customer himself.
+	// Denied to all sessions except the customer's own.
 	customerOnlyOps = []string{"get-mailbox", "add-folder", "act-on-letters", "list-letters", "get-letter", "get-letter-html", "get-letter-source", "get-letter-file", "get-draft", "send-letter"}
 )
 
-// A call that was renamed, or never registered, is not asked for nothing.
+// An entry in accountRequests for a renamed or unregistered operation would silently test nothing.
 func TestAllCallsThatAreAskedForAreThere(t *testing.T) {
 	tier.LongUnderRace(t)
 	registered := map[string]bool{}
@@ -149,10 +150,10 @@ func TestAllCallsThatAreAskedForAreThere(t *testing.T) {
 	}
 }
 
-// zebra is in all that the other account has, and in nothing else.
+// zebra is a marker that appears in all of the other account's data and nowhere else.
 const zebra = "zebra"
 
-// resourceOwner is whose things a request names.
+// resourceOwner holds the login, domain and message ID that a test request refers to.
 type resourceOwner struct{ login, domain, id string }
 
 func (o *resourceOwner) expand(text string) string {
@@ -160,7 +161,8 @@ func (o *resourceOwner) expand(text string) string {
 		"{case}", "1", "{webhook}", "1", "{folder}", "2", "{uid}", "1", "{part}", "1").Replace(text)
 }
 
-// newTwoAccountFixture is a town with mail of every sort for jansen and for zebra. One message is for both.
+// newTwoAccountFixture returns a fixture with every kind of data for the accounts jansen and zebra. One message is
+// addressed to both.
 func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwner) {
 	fx, _ = newClusterFixture(t)
 	fx.enableWebmail()
@@ -172,7 +174,7 @@ func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwne
 	route, contact, reason := "mail.jansen.example", mail.Address("boss@zebra-office.example"), "the zebra is ill"
 	fx.must(fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: &route}))
 	fx.must(fx.admin.SetAccount(fx.ctx(), zebra, wire.AccountPatch{Contact: &contact}))
-	// What is asked for stands in several queues, and in zebra's was removed from one.
+	// Each test message is in several queues, and is then removed from one of zebra's.
 	jansen = resourceOwner{"jansen", "jansen.example", fx.enqueueInQueues("To both", "account/jansen", "quarantine/jansen", "account/zebra", "mailbox/zebra", "quarantine/zebra")}
 	other = resourceOwner{zebra, "zebra.example", fx.enqueueInQueues("To zebra", "account/zebra", "mailbox/zebra", "quarantine/zebra")}
 	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{Queue: "account/zebra"}, Reason: "zebra asked"}, nil))
@@ -219,7 +221,7 @@ func newTwoAccountFixture(t *testing.T) (fx *fixture, jansen, other resourceOwne
 	return fx, jansen, other
 }
 
-// must is for calls whose answer does not matter.
+// must fails the test if err is not nil, and ignores the result.
 func (fx *fixture) must(_ any, err error) {
 	fx.t.Helper()
 	if err != nil {
@@ -227,7 +229,7 @@ func (fx *fixture) must(_ any, err error) {
 	}
 }
 
-// enqueueInQueues queues one message in several queues; the ID.
+// enqueueInQueues stores one message in several queues and returns its ID.
 func (fx *fixture) enqueueInQueues(text string, queues ...string) string {
 	fx.t.Helper()
 	text = "Subject: " + text + "\r\n\r\n"
@@ -253,7 +255,7 @@ func (fx *fixture) enqueueInQueues(text string, queues ...string) string {
 	return out.ID.String()
 }
 
-// recordsWith are all rows in which a word stands.
+// recordsWith returns all records whose key or value contains word.
 func (fx *fixture) recordsWith(word string) map[string]string {
 	out := map[string]string{}
 	var err error
@@ -268,7 +270,7 @@ func (fx *fixture) recordsWith(word string) map[string]string {
 	return out
 }
 
-// operation is a call as the OpenAPI document has it.
+// operation is an API operation from the OpenAPI document.
 type operation struct {
 	ID           string `json:"operationId"`
 	Security     []map[string][]endpoint.Scope
@@ -293,17 +295,17 @@ func (fx *fixture) operations() (out []operation) {
 	return out
 }
 
-// role is a token, whose text is its name, or a session.
+// role is a test caller with an API token or a session. Its name is also its token.
 type role struct {
 	name    string
 	scope   endpoint.Scope
 	account string
 
-	principal users.Principal // of a session
-	onBehalf  bool            // he says for which account
+	principal users.Principal // set for a session
+	onBehalf  bool            // send the account in wire.ForHeader
 }
 
-// canCall is what the table says of a call.
+// canCall reports whether the tables above allow the role to use op.
 func (r role) canCall(op operation) bool {
 	_, open := accountRequests[op.ID]
 	switch {
@@ -319,10 +321,10 @@ func (r role) canCall(op operation) bool {
 	return r.scope.Allows(op.Security[0]["bearer"][0]) && (r.account == "" || open && r.account != "gone")
 }
 
-// isRestricted is who must not hear of others.
+// isRestricted reports whether the role must not learn about other accounts.
 func (r role) isRestricted() bool { return r.account != "" || r.name == "session_partner" }
 
-// startSession begins a session with a token, as if a password had been right just now.
+// startSession creates a session with the given token, as after a successful login.
 func (fx *fixture) startSession(token string, owner users.Principal) users.Session {
 	fx.t.Helper()
 	s := users.Session{Principal: owner}
@@ -350,7 +352,7 @@ func (fx *fixture) startSession(token string, owner users.Principal) users.Sessi
 	return s
 }
 
-var roles = []role{ // those with an account first: the others change whose things there are
+var roles = []role{ // restricted roles first, because the others can change ownership
 	{name: "his-login", scope: endpoint.ScopeLogin, account: "jansen"}, {name: "his-read", scope: endpoint.ScopeRead, account: "jansen"}, {name: "his-admin", scope: endpoint.ScopeAdmin, account: "jansen"},
 	{name: "gone-login", scope: endpoint.ScopeLogin, account: "gone"}, {name: "gone-read", scope: endpoint.ScopeRead, account: "gone"}, {name: "gone-admin", scope: endpoint.ScopeAdmin, account: "gone"},
 	{name: "session_reader", scope: endpoint.ScopeQuarantine, account: "jansen", principal: "reader/x@jansen.example"},
@@ -372,7 +374,7 @@ func (fx *fixture) requestAs(r role, op operation, input string, owner resourceO
 		return fx.rawAdmin(op.method, path, body)
 	}
 	header := []string{"Authorization", "Bearer " + r.name}
-	if r.principal != "" { // anew each time: what was asked before may have ended it
+	if r.principal != "" { // a new session each time, because an earlier request may have ended it
 		s := fx.startSession(r.name, r.principal)
 		if r.name == "session_looks" {
 			fx.must(nil, fx.ViewAccount(fx.ctx(), users.ViewAccount{Digest: s.Digest, Login: "jansen"}))
@@ -384,9 +386,9 @@ func (fx *fixture) requestAs(r role, op operation, input string, owner resourceO
 	return fx.rawRequest(fx.tcp.URL, op.method, path, body, header...)
 }
 
-// Every call there is, with every role. Who has an account gets an answer where asked says so,
-// and in no answer, errors included, is anything of the other account. What is that one's is
-// told like what is nobody's, damaged rows too, and stays as it was.
+// Every operation is tested with every role. Account-restricted callers may use only those in accountRequests, and
+// no response or error may contain the other account's data. That account's resources, even corrupt ones, must be
+// indistinguishable from missing ones and remain unchanged.
 func TestNobodySeesWhatIsAnothers(t *testing.T) {
 	tier.LongUnderRace(t)
 	for _, op := range newFixture(t).operations() {
@@ -406,10 +408,10 @@ func TestNobodySeesWhatIsAnothers(t *testing.T) {
 	}
 }
 
-// checkAllRoles makes one call with all roles.
+// checkAllRoles tests one operation with every role.
 func (fx *fixture) checkAllRoles(op operation, jansen, other resourceOwner) {
 	if strings.HasPrefix(op.path, wire.Prefix+"/me") || op.method == "POST" && strings.HasPrefix(op.path, wire.Prefix+"/sessions") {
-		return // it is about the caller himself, whoever he is, or nobody is known yet
+		return // these operations concern only the caller, or precede authentication
 	}
 	var lines []string
 	for _, r := range roles {
@@ -426,7 +428,7 @@ func (fx *fixture) checkAllRoles(op operation, jansen, other resourceOwner) {
 		inputs = []string{""}
 	}
 	before := fx.recordsWith(zebra)
-	removed := map[string]bool{} // by the roles before
+	removed := map[string]bool{} // inputs whose resource an earlier role has deleted
 	for _, r := range roles {
 		allowed := r.canCall(op)
 		for _, input := range inputs {
@@ -445,8 +447,8 @@ func (fx *fixture) checkAllRoles(op operation, jansen, other resourceOwner) {
 	}
 }
 
-// checkNoLeak fails if a caller with an account hears of the other one: in mine, what he was told of
-// his own, or when he asks for the other's things.
+// checkNoLeak fails if a restricted caller learns about the other account, either from ownBody, the response about
+// its own resources, or by requesting the other account's.
 func (fx *fixture) checkNoLeak(r role, op operation, input string, other resourceOwner, ownBody string) {
 	unknown := resourceOwner{"nobody", "nobody.example", mail.NewID(1<<40, 0).String()}
 	code, otherBody := fx.requestAs(r, op, input, other)
@@ -462,7 +464,7 @@ func (fx *fixture) checkNoLeak(r role, op operation, input string, other resourc
 	}
 }
 
-// A page, a command and a program get the same answer, whoever of those who may asks.
+// An account token gets the same responses about its account as an unrestricted caller.
 func TestAnAccountTokenSeesAllOfItsAccount(t *testing.T) {
 	fx, jansen, _ := newTwoAccountFixture(t)
 	noError(t, fx.setTokens("his admin "+digest("his")+" Jansen"))
@@ -490,7 +492,7 @@ func TestAnAccountTokenSeesAllOfItsAccount(t *testing.T) {
 			t.Errorf("%s: the customer gets\n%s\nof\n%s", path, own, all)
 		}
 	}
-	// Mail to the world is nobody's.
+	// Outbound queues belong to no account.
 	for _, path := range []string{"/queues/out/zebras.example", "/queues/out/nowhere.example", "/messages?queue=out/zebras.example", "/queues/mailbox/zebra"} {
 		if own, _ := get(path); !strings.Contains(own, "not found in account jansen") {
 			t.Errorf("%s: the customer gets %s", path, own)

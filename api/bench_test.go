@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// BenchmarkSummary is "queue summary" over 10,000 accounts with 10 messages each.
+// BenchmarkSummary measures "queue summary" for 10,000 accounts with 10 messages each.
 func BenchmarkSummary(b *testing.B) {
 	fx := newFixture(b)
 	const accounts, each = 10_000, 10
@@ -61,7 +61,7 @@ func BenchmarkSummary(b *testing.B) {
 	})
 }
 
-// BenchmarkOverview is what a page of operators asks while 100,000 accounts have 10 messages each.
+// BenchmarkOverview measures the operator dashboard's requests for 100,000 accounts with 10 messages each.
 func BenchmarkOverview(b *testing.B) {
 	fx := newFixture(b)
 	const accounts, each, batch = 100_000, 10, 500

@@ -17,8 +17,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// isLoginRequest reports a call that nobody can have a token for yet. One that is sent along says nothing: it
-// may be of a session that has ended.
+// isLoginRequest reports whether r is part of logging in, and so needs no token. Any token sent with it is ignored,
+// because it may belong to an expired session.
 func isLoginRequest(r *http.Request) bool {
 	path, ok := strings.CutPrefix(r.URL.Path, wire.Prefix+"/sessions")
 	return ok && r.Method == http.MethodPost && (path == "" || path == "/links" || path == "/issuer" || path == "/passkeys")
@@ -34,7 +34,8 @@ func (s *Server) withClientAddr(next http.Handler) http.Handler {
 	})
 }
 
-// callerForToken is who has a token. An error without a caller says that nobody has it.
+// callerForToken returns the caller that an API token or session token identifies. An error with an unnamed Caller
+// means that the token is invalid.
 func (s *Server) callerForToken(ctx context.Context, secret string) (endpoint.Caller, error) {
 	if t, ok := s.tokens.Load().find(secret); ok {
 		c := endpoint.Caller{Name: "token:" + t.name, Role: "token", Scope: t.scope, Account: t.account, TokenFirstSeen: t.firstSeen}
@@ -53,7 +54,7 @@ func (s *Server) callerForToken(ctx context.Context, secret string) (endpoint.Ca
 	return c, err
 }
 
-// callerForSession is who has a session, and may do what the rows say just now.
+// callerForSession returns the caller for a portal session, with rights derived from the current state.
 func (s *Server) callerForSession(session *users.Session) (endpoint.Caller, error) {
 	now := s.deps.Node.Now()
 	if session == nil || session.Link || session.Expires <= now {
@@ -84,7 +85,8 @@ func (s *Server) callerForSession(session *users.Session) (endpoint.Caller, erro
 	return c, err
 }
 
-// authorizeUser looks at each call what a person may: a role that was taken is gone at once.
+// authorizeUser sets the rights of a staff or partner user. It runs for every request, so role changes take effect
+// immediately.
 func (s *Server) authorizeUser(c *endpoint.Caller, name string) error {
 	user, err := s.deps.Users.Users().User(name)
 	if err != nil {
@@ -106,8 +108,8 @@ func (s *Server) authorizeUser(c *endpoint.Caller, name string) error {
 	return err
 }
 
-// recheckSession asks once more who has a session, now that the rows are as new as the call needs them:
-// it may have ended, or he may have lost his role, on another node.
+// recheckSession is middleware that authorizes a session again after catchUp. The session may have been ended, or
+// its role changed, through another node.
 func (s *Server) recheckSession(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
 		c := endpoint.CallerOf(ctx.Context())
@@ -178,8 +180,8 @@ func (s *Server) authorizeReader(c *endpoint.Caller, address mail.Address) error
 	return nil
 }
 
-// actOnBehalf makes a caller one who has an account, if he asks for that: a partner for a customer that
-// he brought, the provider's people to see what the customer sees, and tokens of the provider.
+// actOnBehalf restricts the caller to the requested account, if any. Partners use this for their customers, and
+// staff for a read-only view of what a customer sees. Unrestricted tokens may name any account.
 func (s *Server) actOnBehalf(c endpoint.Caller, account string) (endpoint.Caller, error) {
 	if account == "" || c.NeedsTOTP {
 		return c, nil

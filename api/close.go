@@ -4,7 +4,7 @@ import (
 	"errors"
 )
 
-// Close gives up what Listen opened, for when Run is never called.
+// Close closes the sockets opened by Listen. It is needed only if Run is never called.
 func (s *Server) Close() error {
 	s.resources.overview.Close()
 	s.mu.Lock()

@@ -15,15 +15,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// nodes is a cluster of n1, which leads, and n2.
+// fakeCluster is a cluster of the leader n1 and the follower n2.
 type fakeCluster struct {
-	lastBackup  string   // of a backup
-	calls       []string // what was asked, in short
+	lastBackup  string   // the arguments of the last RecordBackup
+	calls       []string // summaries of the calls received
 	removed     bool     // n2 was removed
 	backup      string
-	backupSize  int64         // bytes that a backup says to have; 0: as many as it has
-	backupErr   error         // a backup ends with it
-	backupReady chan struct{} // a backup waits for it
+	backupSize  int64         // the size that Backup reports; 0 means the real size
+	backupErr   error         // returned at the end of the backup stream
+	backupReady chan struct{} // if not nil, Backup waits to receive from it
 	err         error
 }
 
@@ -107,7 +107,7 @@ func (r errReader) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// newClusterFixture is a town whose node has others.
+// newClusterFixture returns a fixture with a fakeCluster.
 func newClusterFixture(t *testing.T) (*fixture, *fakeCluster) {
 	fx, fc := newFixture(t), &fakeCluster{}
 	fx.setDeps(func(d *Deps) { d.Cluster = fc })
@@ -208,7 +208,7 @@ func TestABackupIsWholeOrAnError(t *testing.T) {
 	fc.backupSize = int64(len(fc.backup)) + 1
 	_, err = fx.admin.Backup(fx.ctx(), &got, nil)
 	wantKind(t, err, mail.Unavailable, "was interrupted after")
-	fc.backupErr = nil // it ends early, and does not say so
+	fc.backupErr = nil // the stream is truncated without an error
 	_, err = fx.admin.Backup(fx.ctx(), &got, nil)
 	wantKind(t, err, mail.Unavailable, "was interrupted after")
 	fc.backupSize = 0
@@ -216,14 +216,14 @@ func TestABackupIsWholeOrAnError(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "write the backup: no space") {
 		t.Error(err)
 	}
-	for len(fx.server.resources.cluster.BackupSlots) > 0 { // the server hears of it later
+	for len(fx.server.resources.cluster.BackupSlots) > 0 { // wait for the server to notice the disconnect
 		time.Sleep(time.Millisecond)
 	}
 	fc.err = mail.Fail(mail.LowSpace, "no room to keep the rows of this moment")
 	_, err = fx.admin.Backup(fx.ctx(), &got, nil)
 	wantKind(t, err, mail.LowSpace, "no room")
 	fc.err = nil
-	if _, err = fx.admin.Backup(fx.ctx(), &got, nil); err != nil { // none has kept its place
+	if _, err = fx.admin.Backup(fx.ctx(), &got, nil); err != nil { // no failed backup has leaked its slot
 		t.Error(err)
 	}
 }

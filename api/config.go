@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config is what an operator can set.
+// Config configures the HTTP API. It is the "api" section of the configuration.
 type Config struct {
 	Address        string        `key:"address" default:"127.0.0.1:8025" doc:"Listen address (host:port) for the HTTP API, metrics and health checks. If empty, they are served only on the admin socket in the data directory."`
 	TLSCert        string        `key:"tls_cert" path:"read" default:"" doc:"PEM certificate chain file for HTTPS on api.address. It is reloaded when it changes. If empty, the API uses plain HTTP and tokens are sent unencrypted."`
@@ -27,7 +27,7 @@ type Config struct {
 	RateLimit RateLimits `key:"rate_limit" doc:"Requests per minute that each node accepts from an authenticated client on api.address. Excess requests get 429. A full minute's allowance may be used in one burst, and a portal page counts as one request. 0 disables a limit."`
 }
 
-// Check reports what is not possible.
+// Check reports all invalid settings, each with its configuration key.
 func (c Config) Check() error {
 	var errs []error
 	if c.Address != "" {

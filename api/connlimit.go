@@ -18,6 +18,7 @@ func (s *Server) limitConnections(l net.Listener, name string) net.Listener {
 		onEvict:  func() { s.metrics.rejected.WithLabelValues("idle").Inc() }}
 }
 
+// limitListener is a net.Listener that acquires a slot for each connection.
 type limitListener struct {
 	net.Listener
 	slots             *host.ConnLimiter
@@ -38,11 +39,12 @@ func (l *limitListener) Accept() (net.Conn, error) {
 			return &limitedConn{c, slot}, nil
 		}
 		l.onReject()
-		io.WriteString(c, busyResponse) // into an empty buffer: it waits for nobody
+		io.WriteString(c, busyResponse) // cannot block, because the send buffer is empty
 		c.Close()
 	}
 }
 
+// limitedConn is a connection that releases its slot when closed.
 type limitedConn struct {
 	net.Conn
 	slot *host.ConnSlot
@@ -53,9 +55,10 @@ func (c *limitedConn) Close() error {
 	return c.Conn.Close()
 }
 
+// connKey is the context key for a request's connection.
 type connKey struct{}
 
-// connContext keeps the connection for connOf.
+// connContext stores the connection, without its TLS layer, in the context for connOf.
 func connContext(ctx context.Context, c net.Conn) context.Context {
 	if t, ok := c.(*tls.Conn); ok {
 		c = t.NetConn()
@@ -63,7 +66,7 @@ func connContext(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// connOf is the connection that a call came over; nil: it came over none of limit's.
+// connOf returns a request's connection, or nil if it was not accepted by a limitListener.
 func connOf(r *http.Request) *limitedConn {
 	c, _ := r.Context().Value(connKey{}).(*limitedConn)
 	return c

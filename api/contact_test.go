@@ -9,9 +9,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// Letters and links to log in go to the contact. One that can get none is refused to the customer who types it.
-// The provider's programs are told, for a new customer may be here before his domain is in DNS; and an old system's list
-// comes in whole.
+// Notifications and login links go to the contact address, so a customer cannot set an undeliverable one.
+// Provisioning requests and imports get only a warning: a new customer's domain may not be in DNS yet, and a
+// migration must import every account.
 func TestAnUndeliverableContactIsRejected(t *testing.T) {
 	fx := newFixture(t)
 	fx.net.nxDomain = "jansne.nl"
@@ -24,7 +24,7 @@ func TestAnUndeliverableContactIsRejected(t *testing.T) {
 			t.Errorf("%s is added with %s: %+v, %v", login, to, put, err)
 		}
 	}
-	noError(t, fx.admin.SetContact(fx.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("jan@new.example"))})) // no mail server yet
+	noError(t, fx.admin.SetContact(fx.ctx(), "jansen", wire.PutContact{Contact: ptr(mail.Address("jan@new.example"))})) // the domain has no mail server yet
 	update := importFunc((*client.Client).UpdateAccounts)
 	fx.checkImport(update, "login,contact\njansen,jan@jansen\npiet,piet@jansne.nl\n", false, "2 1 0 0", "f:2: account jansen was imported but cannot receive notifications", "f:3: account piet")
 	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Plan: ptr("paid")}))

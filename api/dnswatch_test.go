@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// fakeDNSWatch is a watch that sees what its rows say.
+// fakeDNSWatch is a DNS monitor whose checks return the stored findings.
 type fakeDNSWatch struct{ fx *fixture }
 
 func (fakeDNSWatch) DisabledReason() string                 { return "" }
@@ -35,7 +35,7 @@ func (dw fakeDNSWatch) RemoveDomain(ctx context.Context, c directory.RemoveDomai
 	return dw.fx.RemoveDomain(ctx, c)
 }
 
-// addDNSFinding lets the town have a watch, which has found something of a domain.
+// addDNSFinding enables fakeDNSWatch and records a confirmed finding for a domain.
 func (fx *fixture) addDNSFinding(login mail.Login, domain mail.Domain, v findings.Verdict) {
 	fx.setDeps(func(d *Deps) { d.DNSWatch = fakeDNSWatch{fx} })
 	found := findings.Findings{{Kind: findings.MX, Name: string(domain), Verdict: v, Found: []string{"10 old." + string(domain)}}}
@@ -88,7 +88,7 @@ func TestTheListOfWatchedDomainsGoesByAccountStateAndLastRow(t *testing.T) {
 	}
 }
 
-// What the customer reads on his first page must not be at odds with his letters.
+// The domain check on the customer's start page must agree with the DNS notifications.
 func TestABackupMXIsFineWhereDomainsAreWatched(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// newMailboxFixture is a town in which jansen has a box, and neither address nor route.
+// newMailboxFixture returns a fixture in which jansen has a mailbox domain, and no IP address or route.
 func newMailboxFixture(t *testing.T) *fixture {
 	fx := newHealthyFixture(t)
 	if _, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{RemoveAddresses: []string{"192.0.2.10"}}); err != nil {
@@ -63,7 +63,7 @@ func TestAnAccountWithMailboxDomainsNeedsNoServer(t *testing.T) {
 	if text := fmt.Sprint(advice); err != nil || !strings.Contains(text, "do not need your own mail server") || strings.Contains(text, "port 25") {
 		t.Errorf("%s, %v", text, err)
 	}
-	fx.enqueue("account/jansen", "anna@example.net", "early@jansen.example", 100, time.Minute) // from before it was a box
+	fx.enqueue("account/jansen", "anna@example.net", "early@jansen.example", 100, time.Minute) // queued before it became a mailbox domain
 	if c := findCheck(t, fx.explain(), "route"); c.Verdict != wire.Bad {
 		t.Errorf("%+v", c)
 	}

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// fakeEvents keeps the rows of feeds, and calls nobody. Package account/events/webhook has who does.
+// fakeEvents stores event feeds but sends no webhooks. Package account/events/webhook sends them.
 type fakeEvents struct{ fx *fixture }
 
 func (e fakeEvents) Reader() events.Reader { return events.Reader{R: e.fx.store} }
@@ -32,7 +32,7 @@ func (fakeEvents) DeliverNow(_ context.Context, _ *events.Hook, e *events.Event,
 	return events.Attempt{At: e.At, Event: e.Position, Kind: e.Kind, Status: 204, By: by}, nil
 }
 
-// publishLogin adds a login to a feed.
+// publishLogin adds a login event to an account's feed.
 func (fx *fixture) publishLogin(login mail.Login, by string) {
 	fx.t.Helper()
 	fx.must(nil, fx.apply(func(txn *spool.Txn) error {
@@ -46,7 +46,7 @@ func TestANodeThatIsBehindCallsNoCursorWrong(t *testing.T) {
 	fx.addAccount("jansen")
 	fx.must(fx.admin.SetFeed(fx.ctx(), "jansen", true))
 	fx.publishLogin("jansen", "radius")
-	ahead := events.Position{Number: 2, At: fx.Now() + 1}.Cursor("jansen") // as another node has given it
+	ahead := events.Position{Number: 2, At: fx.Now() + 1}.Cursor("jansen") // a cursor from a node that is further ahead
 
 	got, err := fx.admin.Events(fx.ctx(), "jansen", client.EventQuery{After: ahead})
 	if err != nil || len(got.Events) != 1 || got.Events[0].Data.State != events.GapRestored {

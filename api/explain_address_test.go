@@ -11,8 +11,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// "My colleague gets mail and I do not": his address was made after his server had said that there is no such user.
-// All is well with the account, and not with him.
+// An address was created after the customer's server had reported it unknown. The account is healthy, but mail for
+// that one recipient is still rejected.
 func TestExplainReportsARejectedRecipient(t *testing.T) {
 	fx := newHealthyFixture(t)
 	filtered := true

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// wantCustomerText fails unless the customer hears of a finding in his language, in whole sentences and without
-// a command of ours, and what he can do where it is bad.
+// wantCustomerText checks the customer-facing explanation in each language. It must have no placeholders or bsmtpd
+// commands. The named check needs its own text, and advice if its verdict is bad.
 func (fx *fixture) wantCustomerText(name string, verdict wire.Verdict) {
 	fx.t.Helper()
 	for _, locale := range []string{"en", "nl"} {
@@ -45,7 +45,8 @@ func (fx *fixture) wantCustomerText(name string, verdict wire.Verdict) {
 	}
 }
 
-// At the address of a dial-up customer who is gone, anybody may refuse: his line does not "work".
+// When a dial-up customer is offline, another host at the address may refuse connections. That does not prove that
+// the customer's connection works.
 func TestExplainDoesNotClaimAnOfflineConnectionWorks(t *testing.T) {
 	fx := newHealthyFixture(t)
 	delete(fx.net.banners, "192.0.2.10:25")
@@ -67,7 +68,7 @@ func TestExplainDoesNotClaimAnOfflineConnectionWorks(t *testing.T) {
 	}
 }
 
-// Mail for domains without MX records goes past nobody: it goes nowhere.
+// Mail for a domain without MX records does not bypass the provider; it is undeliverable.
 func TestDomainsWithoutRecordsAreNotSaidToBeElsewhere(t *testing.T) {
 	fx := newHealthyFixture(t)
 	for _, name := range []string{"one.example", "two.example"} {

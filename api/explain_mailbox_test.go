@@ -10,7 +10,7 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// explainCheck is one check of jansen's explanation, with the English for him.
+// explainCheck returns one check of jansen's explanation, with the customer text in English.
 func (fx *fixture) explainCheck(t *testing.T, name string) wire.Check {
 	t.Helper()
 	e, err := fx.admin.ExplainTo(fx.ctx(), "jansen", "en", false, false)

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// A server that takes eight minutes for a message looks dead to its owner. He is told how far it is.
+// A server that takes eight minutes per message seems to be down, so the explanation shows the progress.
 func TestExplainDistinguishesSlowFromDeadServers(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// A customer's senders get his mail back while his own server is well. Who asks for him must hear it; that spam was
-// refused is no news.
+// Mail can be rejected although the customer's server is healthy. The explanation must report that, except for
+// rejected spam.
 func TestExplainReportsRejectedMail(t *testing.T) {
 	fx := newHealthyFixture(t)
 	refuse := func(reason, reply string) {
@@ -34,7 +34,7 @@ func TestExplainReportsRejectedMail(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	fx.wantCustomerText("refused", wire.Warn)
-	// The command that stores a message refuses it, too, and then no reply stands in the row.
+	// A rejection by the enqueue command has no reply in its history record.
 	refuse("there is no room: 9MiB of 10MiB are used", "")
 	if c := findCheck(t, fx.explain(), "refused"); !strings.HasSuffix(c.Found, "from anna@shop.example: there is no room: 9MiB of 10MiB are used") {
 		t.Errorf("%+v", c)

@@ -14,12 +14,12 @@ import (
 
 var routeChanged = regexp.MustCompile(`^at [^,]+, \S+ changed the route `)
 
-// An operator mistypes a route. The customer's server runs, so nobody may tell him to start it: what counts is who
-// changed the route, where mail was taken before, and the command that puts it back.
+// An operator mistypes a route. The explanation must not advise the customer to start their server. It shows who
+// changed the route, where mail was last delivered, and the command that reverts the change.
 func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 	fx := newHealthyFixture(t)
 	fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
-	noError(t, fx.apply(func(txn *spool.Txn) error { // all that came before was taken
+	noError(t, fx.apply(func(txn *spool.Txn) error { // an earlier successful delivery
 		if _, err := (spool.Claim{Queue: "account/jansen", Node: "n1", Session: 7, Until: txn.Now.Add(time.Minute), Cause: spool.CauseTimer}).Apply(txn); err != nil {
 			return err
 		}
@@ -29,7 +29,7 @@ func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 	fx.commandOffset, fx.clockOffset = 0, time.Minute
 	patchAccount(wire.AccountPatch{Route: ptr("192.0.2.99")})(fx)
 	fx.clockOffset += time.Minute
-	patchAccount(wire.AccountPatch{Route: ptr("192.0.2.98")})(fx) // another guess
+	patchAccount(wire.AccountPatch{Route: ptr("192.0.2.98")})(fx) // a second wrong route
 	e := fx.explain()
 	c := findCheck(t, e, "route")
 	if c.Verdict != wire.Bad || !routeChanged.MatchString(e.Summary) || !strings.Contains(c.Found, " admin.sock changed the route from 192.0.2.10:25 to 192.0.2.98:25") ||
@@ -60,8 +60,8 @@ func TestAWrongNewRouteIsNotTheCustomersFault(t *testing.T) {
 	}
 }
 
-// A mistyped route leads to somebody's Postfix, which says "later" to mail for domains that it does not have. An attempt
-// at work hides nothing of that.
+// A mistyped route points to an unrelated Postfix server, which defers mail for unknown domains. A running attempt
+// must not hide that.
 func TestAServerThatDoesNotHaveTheDomainIsNamed(t *testing.T) {
 	fx := newHealthyFixture(t)
 	fx.clockOffset = time.Minute
@@ -93,7 +93,7 @@ func TestAServerThatDoesNotHaveTheDomainIsNamed(t *testing.T) {
 	}
 }
 
-// Who dials up is offline most of the day. That comes first, and his closed port is no fault.
+// A dial-up customer is offline most of the day. That is reported first, and the closed port is not an error.
 func TestBeingOfflineIsNormalWhereTheyDialUp(t *testing.T) {
 	fx := newHealthyFixture(t)
 	fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 100, 50*time.Hour)

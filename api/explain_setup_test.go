@@ -10,10 +10,9 @@ import (
 	"bsmtpd/spool"
 )
 
-// What may stand in the way of a customer's mail, as changes of a town where all is
-// well.
+// The helpers in this file introduce delivery problems into a healthy fixture.
 
-// setMX gives the customer's domain other MX records.
+// setMX replaces the MX records of jansen's domain.
 func setMX(hosts ...string) func(*fixture) {
 	return func(fx *fixture) {
 		var list []*net.MX
@@ -24,7 +23,7 @@ func setMX(hosts ...string) func(*fixture) {
 	}
 }
 
-// patchAccount changes the account.
+// patchAccount applies p to jansen's account.
 func patchAccount(p wire.AccountPatch) func(*fixture) {
 	return func(fx *fixture) {
 		if _, err := fx.admin.SetAccount(fx.ctx(), "jansen", p); err != nil {
@@ -33,12 +32,12 @@ func patchAccount(p wire.AccountPatch) func(*fixture) {
 	}
 }
 
-// setBanner is what the customer's server says first.
+// setBanner sets the SMTP greeting of the customer's server.
 func setBanner(s string) func(*fixture) {
 	return func(fx *fixture) { fx.net.banners["192.0.2.10:25"] = s }
 }
 
-// hangServer has the customer's server say nothing, which is waited for.
+// hangServer makes the customer's server send no greeting, and shortens the probe timeout.
 func hangServer(fx *fixture) {
 	setBanner("")(fx)
 	cfg := testConfig()
@@ -46,7 +45,7 @@ func hangServer(fx *fixture) {
 	fx.server.SetConfig(cfg)
 }
 
-// startLoginSession begins a session.
+// startLoginSession sends a login event for jansen.
 func startLoginSession(address, session string) func(*fixture) {
 	return func(fx *fixture) {
 		if _, err := fx.admin.SendLogin(fx.ctx(), wire.LoginEvent{Login: "jansen", Address: address, NAS: "nas1", Session: session}); err != nil {
@@ -55,12 +54,12 @@ func startLoginSession(address, session string) func(*fixture) {
 	}
 }
 
-// enqueueAged puts a message of that age into the queue.
+// enqueueAged queues a message of the given age for jansen.
 func enqueueAged(age time.Duration) func(*fixture) {
 	return func(fx *fixture) { fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 100, age) }
 }
 
-// holdMessages holds the first n messages by themselves.
+// holdMessages puts the first n messages on hold individually.
 func holdMessages(n int) func(*fixture) {
 	return func(fx *fixture) {
 		var ids []string
@@ -76,7 +75,7 @@ func holdMessages(n int) func(*fixture) {
 	}
 }
 
-// failAttempts are attempts that could not connect.
+// failAttempts records n delivery attempts that could not connect.
 func failAttempts(n int) func(*fixture) {
 	return func(fx *fixture) {
 		for i := range n {
@@ -85,7 +84,7 @@ func failAttempts(n int) func(*fixture) {
 	}
 }
 
-// claimOnOtherNode is a session of another node at work.
+// claimOnOtherNode simulates a running delivery session on node n2.
 func claimOnOtherNode(fx *fixture) {
 	fx.apply(func(txn *spool.Txn) error {
 		_, err := spool.Claim{Queue: "account/jansen", Node: "n2", Session: 1, Until: txn.Now.Add(time.Hour), Cause: spool.CauseTimer}.Apply(txn)
@@ -93,7 +92,7 @@ func claimOnOtherNode(fx *fixture) {
 	})
 }
 
-// attemptWithReply is an attempt whose server says the same to all that waits: later, or never.
+// attemptWithReply records a delivery attempt in which every queued message gets the same 4xx or 5xx reply.
 func attemptWithReply(reply mail.Reply) func(*fixture) {
 	return func(fx *fixture) {
 		fx.commandOffset = -10 * time.Minute

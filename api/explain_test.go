@@ -16,7 +16,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// newHealthyFixture is a town where nothing stands in the way of jansen's mail.
+// newHealthyFixture returns a fixture in which jansen's account has no delivery problems.
 func newHealthyFixture(t *testing.T) *fixture {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
@@ -156,7 +156,7 @@ func TestWhatStandsInTheWayIsExplained(t *testing.T) {
 
 var diskFull = mail.Reply{Code: 452, Status: mail.Status{4, 3, 1}, Text: "disk full"}
 
-// What went back to its sender is not kept, and nobody tries it again.
+// Bounced mail is no longer queued and will not be retried.
 func TestExplainDoesNotReportBouncedMailAsQueued(t *testing.T) {
 	for _, c := range []struct {
 		reply mail.Reply
@@ -220,7 +220,7 @@ func TestADomainIsChecked(t *testing.T) {
 	wantKind(t, err, mail.NotFound, "nowhere.example")
 }
 
-// denyRelay is a push whose server refused everything.
+// denyRelay records that the customer's server refuses all mail with "Relay access denied".
 func denyRelay(fx *fixture) {
 	if err := fx.apply(func(txn *spool.Txn) error {
 		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.RelayDenied), Remote: "192.0.2.10:25",
@@ -230,7 +230,7 @@ func denyRelay(fx *fixture) {
 	}
 }
 
-// rejectAllUsers is a push to a server that knows nobody.
+// rejectAllUsers records that the customer's server rejects every recipient as unknown.
 func rejectAllUsers(fx *fixture) {
 	if err := fx.apply(func(txn *spool.Txn) error {
 		return spool.SetProblem{Queue: "account/jansen", Rejection: &spool.Rejection{Category: uint8(replyclass.AllMail), Remote: "192.0.2.10:25",
@@ -240,7 +240,7 @@ func rejectAllUsers(fx *fixture) {
 	}
 }
 
-// rejectMessage is a push whose server does not know one of two recipients.
+// rejectMessage queues a message and records that the customer's server rejected its recipient.
 func rejectMessage(fx *fixture) { rejectMessageFrom(fx, "a@b.example") }
 
 func rejectNotice(fx *fixture) { rejectMessageFrom(fx, "") }

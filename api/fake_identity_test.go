@@ -18,7 +18,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// What a town knows of people who log in.
+// This file implements the fixture's user store and authenticator.
 
 var _ identity.UserStore = (*fixture)(nil)
 
@@ -85,13 +85,13 @@ func (fx *fixture) AssignPartner(_ context.Context, c users.AssignPartner) error
 func (fx *fixture) Ready() error           { return fx.loginErr }
 func (fx *fixture) CheckLoginLinks() error { return fx.noticeErr }
 
-// MailLoginLink keeps the link that a letter would have.
+// MailLoginLink records the link instead of mailing it.
 func (fx *fixture) MailLoginLink(ctx context.Context, e users.StartSession, _ mail.Login, to mail.Address, _, link string) error {
 	fx.links = append(fx.links, string(to)+" "+link)
 	return fx.StartSession(ctx, e)
 }
 
-// fakeAuthenticator knows the passwords of a town: everybody's is his name, twice. Codes are the second since 1970.
+// fakeAuthenticator accepts an account's login repeated twice as its password, and "right" as any TOTP code.
 type fakeAuthenticator struct{ fx *fixture }
 
 var _ identity.Authenticator = fakeAuthenticator{}
@@ -155,7 +155,7 @@ func (fakeAuthenticator) TOTPStep(_ credentials.Cleartext, code string, now time
 	return uint64(now.UnixMicro())
 }
 
-// secretCounter makes each secret another one.
+// secretCounter makes generated secrets unique.
 var secretCounter atomic.Int64
 
 func nextSecret() string { return fmt.Sprintf("abcdefghijkmnpqrst%08d", secretCounter.Add(1)) }

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// fakeMirror keeps the rows of mirrors, and no copies. Package simtest has those that do.
+// fakeMirror stores mirror settings but no copies. Package simtest has the tests with real copies.
 type fakeMirror struct{ fx *fixture }
 
 func (fm fakeMirror) Catalog() catalog.Reader { return catalog.Reader{R: fm.fx.store} }

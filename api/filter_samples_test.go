@@ -17,11 +17,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeFilter is a filter that likes no message with "pills" in it.
+// fakeFilter tags messages that contain "pills" and rejects messages that contain "setup.exe".
 type fakeFilter struct {
-	mu           sync.Mutex // guards lessons
+	mu           sync.Mutex // guards samples
 	samples      []string
-	failTraining bool // learns nothing from what it is told
+	failTraining bool // Train records the sample but returns an error
 }
 
 func (*fakeFilter) DryRun(_ context.Context, q policy.DryRunRequest, text policy.Message) (policy.DryRunResult, error) {
@@ -38,7 +38,7 @@ func (*fakeFilter) DryRun(_ context.Context, q policy.DryRunRequest, text policy
 	if strings.Contains(string(b), "pills") {
 		t.Verdict, t.Score, t.Reason, t.PrependHeaders = policy.Tag, 6.04, "its words", "X-Spam-Flag: YES\r\n"
 	}
-	if strings.Contains(string(b), "setup.exe") { // its fields are for copies of others
+	if strings.Contains(string(b), "setup.exe") { // the added headers apply only to other recipients' copies
 		t.Verdict, t.Reply, t.PrependHeaders = policy.Reject, mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "no"}, "X-Spam-Flag: YES\r\n"
 	}
 	return t, nil

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// His server tries one message with a typing error again and again. It is one message of those that he has sent, and
-// must not hide the offer that he asks for.
+// A customer's server keeps retrying a message with a mistyped recipient. The attempts count as one result, and
+// must not displace other messages.
 func TestAMessageThatComesAgainHidesNoOther(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -40,7 +40,7 @@ func TestAMessageThatComesAgainHidesNoOther(t *testing.T) {
 	}
 }
 
-// A complaint has an address alone. The sender of spam is forged: only the address tells whose server it was.
+// Spam has a forged sender, so only the IP address in a complaint identifies the customer.
 func TestAnAddressLeadsToWhoseServerItIs(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
@@ -52,7 +52,7 @@ func TestAnAddressLeadsToWhoseServerItIs(t *testing.T) {
 	}
 }
 
-// "Where is Friday's invoice?" The shop sends it by a service, and the history has the service's address.
+// A shop sends invoices through a mailing service, so the history has the service's address instead of the shop's.
 func TestFindHintsAtMailingServices(t *testing.T) {
 	fx := newFixture(t)
 	for _, query := range []string{"invoices@shop.example", "shop.example"} {

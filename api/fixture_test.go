@@ -40,35 +40,35 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// fixture is an API server on real rows, with a node that applies commands at once.
+// fixture is an API server with a real state store and a fake node that applies commands immediately.
 type fixture struct {
 	t      testing.TB
 	server *Server
-	admin  *client.Client // as on the admin socket
+	admin  *client.Client // a client of the admin socket's handler
 	tcp    *httptest.Server
 
-	mu            sync.Mutex // guards what follows
+	mu            sync.Mutex // guards the fields below
 	store         *kv.Store
 	lastID        uint64
-	commandOffset time.Duration // added to the time of day
-	clockOffset   time.Duration // of the spool's time, by which the API reads
-	commandErr    error         // every command fails with it
+	commandOffset time.Duration // added to the time of commands only
+	clockOffset   time.Duration // added to both Now and the time of commands
+	commandErr    error         // if set, every command fails with it
 	busy          map[mail.ID]bool
 	limits        directory.Limits
 	notReady      []string
-	admitErr      error // why no new mail is taken in
+	admitErr      error // returned by Deps.Admit
 	sources       []netip.Addr
 
-	links     []string // that letters would have had
-	loginErr  error    // why nobody can log in
-	noticeErr error    // and why no letter has a link
+	links     []string // login links that would have been mailed
+	loginErr  error    // returned by Ready; blocks all logins
+	noticeErr error    // returned by CheckLoginLinks
 
 	filter fakeFilter
 
 	net *fakeNetwork
 
-	forwarded  []history.Forward // released mail that went on
-	hasOldNode bool              // a node knows no such mail
+	forwarded  []history.Forward // forwards of mail released from quarantine
+	hasOldNode bool              // simulates a node at an older protocol version
 }
 
 var _ Node = (*fixture)(nil)
@@ -103,7 +103,7 @@ func newFixture(t testing.TB) *fixture {
 	return fx
 }
 
-// fastHasher keeps passwords in a form that costs nothing.
+// fastHasher hashes passwords with cheap parameters.
 type fastHasher struct{}
 
 func (fastHasher) GenerateSecret() string { return nextSecret() }
@@ -293,7 +293,7 @@ func (fx *fixture) RemoveDomain(_ context.Context, c directory.RemoveDomain) err
 	return fx.apply(func(txn *spool.Txn) error { return c.Apply(txn.Tx, txn.Now) })
 }
 
-// The tests in cluster/machine and the stories in cmd/bsmtpd cover these three.
+// CheckDomainRetention and the next two methods are stubs. The tests in cluster/machine and cmd/bsmtpd cover them.
 func (fx *fixture) CheckDomainRetention() error                              { return nil }
 func (fx *fixture) PurgeDomain(context.Context, directory.PurgeDomain) error { return nil }
 func (fx *fixture) Reassign(context.Context, spool.Reassign) (spool.ReassignResult, error) {
@@ -435,14 +435,14 @@ func (fx *fixture) Quota() quota.Reader { return quota.Reader{R: fx.store} }
 
 func (fx *fixture) History() history.Reader { return history.Reader{R: fx.store} }
 
-// Now is not moved by clock: that makes mail older, not the day later.
+// Now returns the fixture's time. It ignores commandOffset, which backdates records without moving the clock.
 func (fx *fixture) Now() mail.Time { return mail.At(time.Now()).Add(fx.clockOffset) }
 
 func (fx *fixture) Settings() (spool.Settings, directory.Limits) {
 	return spool.DefaultSettings(), fx.limits
 }
 
-// The verbs of tests.
+// Test helpers.
 
 // addAccount adds an account with a domain "<login>.example" and a fixed address.
 func (fx *fixture) addAccount(login string, address ...string) {
@@ -455,7 +455,7 @@ func (fx *fixture) addAccount(login string, address ...string) {
 	}
 }
 
-// enqueue queues a message, which arrived some time ago; the ID.
+// enqueue queues a message with the given size and age, and returns its ID.
 func (fx *fixture) enqueue(queue, from, to string, size int, age time.Duration) string {
 	fx.t.Helper()
 	fx.commandOffset = -age
@@ -463,7 +463,7 @@ func (fx *fixture) enqueue(queue, from, to string, size int, age time.Duration) 
 	return fx.enqueueMessage(queue, from, to, "Subject: test\r\n\r\n"+strings.Repeat("x", max(0, size-17)))
 }
 
-// enqueueBody queues a text from Anna; the ID.
+// enqueueBody queues text as a message from anna@example.net, and returns its ID.
 func (fx *fixture) enqueueBody(queue, text string) string {
 	fx.t.Helper()
 	return fx.enqueueMessage(queue, "anna@example.net", "x@y.example", text)
@@ -485,7 +485,7 @@ func (fx *fixture) enqueueMessage(queue, from, to, text string) string {
 	return out.ID.String()
 }
 
-// asFiltered is a message that the filter has let in: where it is kept from somebody, for a year.
+// asFiltered wraps m as a filtered message whose quarantined copies expire after a year.
 func asFiltered(m spool.Enqueue) spool.EnqueueFiltered {
 	a := spool.EnqueueFiltered{Enqueue: m}
 	for range m.Targets {
@@ -494,7 +494,7 @@ func asFiltered(m spool.Enqueue) spool.EnqueueFiltered {
 	return a
 }
 
-// failAttempt is a session that failed with words.
+// failAttempt records a delivery attempt that failed with reason, the given time ago.
 func (fx *fixture) failAttempt(queue, reason string, ago time.Duration) {
 	fx.t.Helper()
 	fx.commandOffset = -ago
@@ -511,7 +511,7 @@ func (fx *fixture) failAttempt(queue, reason string, ago time.Duration) {
 	}
 }
 
-// rows collects a list.
+// collect returns all values of seq, and fails the test on an error.
 func collect[T any](t testing.TB, seq func(func(T, error) bool)) []T {
 	t.Helper()
 	var out []T
@@ -531,7 +531,7 @@ func wantKind(t testing.TB, err error, kind mail.Kind, word string) {
 	}
 }
 
-// rawRequest makes a call without the client.
+// rawRequest sends an HTTP request without the API client, and returns the status and body.
 func (fx *fixture) rawRequest(url, method, path, body string, header ...string) (int, string) {
 	fx.t.Helper()
 	req, err := http.NewRequestWithContext(fx.ctx(), method, url+path, strings.NewReader(body))
@@ -553,17 +553,17 @@ func (fx *fixture) rawRequest(url, method, path, body string, header ...string) 
 	return resp.StatusCode, string(b)
 }
 
-// serveRequest is one request to a handler without a network.
+// serveRequest calls a handler directly, and returns the status and body.
 func serveRequest(h http.Handler, method, path, body string) (int, string) {
 	rec := httptest.NewRecorder()
 	h.ServeHTTP(rec, httptest.NewRequest(method, path, strings.NewReader(body)))
 	return rec.Code, rec.Body.String()
 }
 
-// fakeNetwork is the world that explanations ask: customers' servers and DNS.
+// fakeNetwork simulates DNS and customers' servers for diagnostics.
 type fakeNetwork struct {
 	mx       map[string][]*net.MX
-	nxDomain string // a domain that does not exist; of others DNS says only that they have no records
+	nxDomain string // returns NXDOMAIN; other unknown domains merely have no records
 	addrs    map[string][]netip.Addr
 	banners  map[string]string // address:port → banner; "" hangs
 	dialled  []string

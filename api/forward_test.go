@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Elsewhere *@DOMAIN is how all addresses of a domain are written. As one address it would never get mail.
+// Other systems write a catch-all as *@DOMAIN. As a literal address it would never receive mail.
 func TestAStarStandsForAllAddressesOfADomain(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -33,7 +33,7 @@ func TestAStarStandsForAllAddressesOfADomain(t *testing.T) {
 	if got := strings.Join(forwards(), " "); got != "@jansen.example>@else.example" {
 		t.Errorf("forwarded is %s", got)
 	}
-	// An older build has kept it as it was typed; that one goes first.
+	// An older build stored the address literally. That forward is removed first.
 	if err := fx.PutForward(fx.ctx(), relay.PutForward{Login: "jansen", From: "*@jansen.example", To: []mail.Address{"a@else.example"}, MaxForwards: 10}); err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,8 @@ func TestAStarStandsForAllAddressesOfADomain(t *testing.T) {
 	wantKind(t, err, mail.Invalid, "the wildcard *@jansen.example is not allowed")
 }
 
-// Mail for info@ goes on to an address that is not there any more. His own server is well, so only the other one's words tell.
+// A forward's target no longer exists. The customer's server is healthy, so only the remote server's reply shows
+// the problem.
 func TestADeadForwardIsNamed(t *testing.T) {
 	fx := newHealthyFixture(t)
 	noError(t, fx.admin.PutForward(fx.ctx(), "info@jansen.example", wire.PutForward{To: []mail.Address{"jan@gone.example"}}))
@@ -85,7 +86,7 @@ func TestADeadForwardIsNamed(t *testing.T) {
 	}
 }
 
-// All mail would come back, to whoever has sent it, and the customer would hear of it last.
+// All forwarded mail would bounce to its senders, and the customer would be the last to notice.
 func TestAForwardToADomainThatIsNotThereWarns(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

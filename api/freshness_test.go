@@ -16,7 +16,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// fakeReplica is a node that may be cut off from the others.
+// fakeReplica simulates a node that can be partitioned from the cluster.
 type fakeReplica struct {
 	catchUps    atomic.Int64
 	partitioned atomic.Bool
@@ -41,14 +41,14 @@ func (f *fakeReplica) AsOf() wire.AsOf {
 	return a
 }
 
-// newFollowerFixture is a town whose node follows others.
+// newFollowerFixture returns a fixture with a fakeReplica.
 func newFollowerFixture(t *testing.T) (*fixture, *fakeReplica) {
 	fx, f := newFixture(t), &fakeReplica{}
 	fx.setDeps(func(d *Deps) { d.Replica = f })
 	return fx, f
 }
 
-// get asks over the admin socket's door.
+// get sends a GET request to the admin socket's handler, and returns the status and headers.
 func (fx *fixture) get(path string) *http.Response {
 	fx.t.Helper()
 	resp := &headerRecorder{header: http.Header{}}
@@ -78,7 +78,7 @@ func TestWhatIsReadIsNotOlderThanTheCall(t *testing.T) {
 		if f.catchUps.Load() != before+1 {
 			t.Errorf("%s did not wait for the others", path)
 		}
-		// The header tells of what was there after that.
+		// The header describes the state after catching up.
 		if want := (wire.AsOf{Node: "n2", Index: uint64(101 + before), Time: time.Unix(1700000000, 0).UTC()}); !ok || asOf != want {
 			t.Errorf("%s: as of %+v, want %+v", path, asOf, want)
 		}

@@ -8,8 +8,7 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// FuzzBodies sends what it likes to every call that takes a body: the answer is
-// never a bug's, and always JSON lines.
+// FuzzBodies sends arbitrary request bodies. The response must be valid JSON Lines and never a 500.
 func FuzzBodies(f *testing.F) {
 	paths := []string{"POST /accounts", "PUT /accounts/jansen", "PATCH /accounts/jansen", "POST /domains", "PATCH /domains/jansen.example",
 		"POST /messages/actions", "POST /queues/retry", "POST /queues/account/jansen/hold", "POST /delivery/suspensions", "POST /logins",
@@ -37,7 +36,7 @@ func FuzzBodies(f *testing.F) {
 	})
 }
 
-// FuzzFilter reads filters from queries.
+// FuzzFilter sends arbitrary query strings as message filters.
 func FuzzFilter(f *testing.F) {
 	f.Add("sender=*a*&min_age=3d&state=hold")
 	f.Add("after=account/jansen:000000000000G&limit=1")
@@ -46,7 +45,7 @@ func FuzzFilter(f *testing.F) {
 	fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 100, 0)
 	f.Fuzz(func(t *testing.T, query string) {
 		if strings.ContainsFunc(query, func(r rune) bool { return r <= ' ' || r == 0x7f || r == '#' || r == '%' }) {
-			return // no request line
+			return // not valid in a request line
 		}
 		if code, text := serveRequest(fx.server.admin, "GET", wire.Prefix+"/messages?"+query, ""); code >= 500 {
 			t.Fatalf("%d %s", code, text)

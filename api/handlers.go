@@ -19,7 +19,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// buildHandlers builds what stands behind the two doors.
+// buildHandlers returns the root handlers for the admin socket and the TCP listener.
 func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 	apiMux := http.NewServeMux()
 	a := humago.New(apiMux, huma.Config{
@@ -51,7 +51,7 @@ func (s *Server) buildHandlers() (admin, tcp http.Handler) {
 	s.registerPublic(tcpMux, doc)
 	tcpMux.Handle("GET /metrics", s.guardMetrics(metrics()))
 	tcpMux.Handle(wire.Prefix+"/", s.local)
-	tcpMux.HandleFunc("/api/", unknownEndpoint) // a program that is led to a page takes that for its answer
+	tcpMux.HandleFunc("/api/", unknownEndpoint) // an API client would mistake a portal page for its response
 	tcpMux.HandleFunc("/api", unknownEndpoint)
 	tcpMux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if p := s.portal.Load(); p != nil {
@@ -77,9 +77,8 @@ func unknownEndpoint(w http.ResponseWriter, r *http.Request) {
 	endpoint.WriteProblem(w, http.StatusNotFound, mail.NotFound, fmt.Sprintf("unknown endpoint %s %s; see %s/openapi.json", r.Method, r.URL.Path, wire.Prefix))
 }
 
-// openAPIDocument is the OpenAPI document. It is made when it is first asked for: that
-// takes longer than the rest of a start. (huma's own page would make it without a
-// lock.)
+// openAPIDocument holds the encoded OpenAPI document. It is generated on first use, because that takes longer than
+// the rest of startup. huma's own endpoint is not used, because it generates the document without locking.
 type openAPIDocument struct{ json, yaml []byte }
 
 func newOpenAPIDocument(a huma.API) openAPIDocument {
@@ -95,7 +94,7 @@ func newOpenAPIDocument(a huma.API) openAPIDocument {
 	return openAPIDocument{js, yaml}
 }
 
-// registerPublic need no token.
+// registerPublic registers the endpoints that need no token.
 func (s *Server) registerPublic(mux *http.ServeMux, doc func() openAPIDocument) {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
@@ -116,7 +115,7 @@ func (s *Server) registerPublic(mux *http.ServeMux, doc func() openAPIDocument) 
 	})
 }
 
-// wrapHandler is the top of every call: deadlines, the counter, and the end of a panic.
+// wrapHandler is the outermost middleware. It sets deadlines, counts requests and recovers from panics.
 func (s *Server) wrapHandler(listenerName string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rw := &statusRecorder{ResponseWriter: w}
@@ -126,7 +125,7 @@ func (s *Server) wrapHandler(listenerName string, next http.Handler) http.Handle
 			rc.SetReadDeadline(time.Now().Add(cfg.ReadTimeout))
 			r.Body = deadlineBody{r.Body, rc}
 		}
-		if !strings.HasPrefix(r.URL.Path, "/debug/pprof/") { // a profile takes as long as it is asked to
+		if !strings.HasPrefix(r.URL.Path, "/debug/pprof/") { // a profile runs for as long as the client requests
 			rc.SetWriteDeadline(time.Now().Add(cfg.WriteTimeout))
 		}
 		defer func() {
@@ -139,7 +138,7 @@ func (s *Server) wrapHandler(listenerName string, next http.Handler) http.Handle
 				if rw.status == 0 {
 					endpoint.WriteProblem(rw, http.StatusInternalServerError, mail.Other, "internal error; see the server log for details")
 				} else {
-					panic(http.ErrAbortHandler) // so that the caller does not take the answer for whole
+					panic(http.ErrAbortHandler) // so that the client does not mistake the response for complete
 				}
 			}
 			s.metrics.requests.WithLabelValues(listenerName, fmt.Sprintf("%dxx", max(rw.status, 200)/100)).Inc()
@@ -148,8 +147,8 @@ func (s *Server) wrapHandler(listenerName string, next http.Handler) http.Handle
 	})
 }
 
-// deadlineBody ends the read deadline with the last byte of a request. net/http goes on reading, to hear when the caller
-// leaves, and takes a deadline that passes for that: it would end the call at work.
+// deadlineBody clears the read deadline at the end of the request body. net/http keeps reading to detect a
+// disconnect, and would treat an expired deadline as one and cancel the running request.
 type deadlineBody struct {
 	io.ReadCloser
 	rc *http.ResponseController
@@ -164,7 +163,7 @@ func (b deadlineBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// statusRecorder remembers the status.
+// statusRecorder records the response's status code.
 type statusRecorder struct {
 	http.ResponseWriter
 	status int

@@ -14,7 +14,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Strangers complain about spam, with its header. Is it ours, and if so whose?
+// The headers in a spam complaint show whether the message was sent through this server, and by which customer.
 func TestAComplaintLeadsToTheCustomerWhoHasSentIt(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
@@ -22,7 +22,7 @@ func TestAComplaintLeadsToTheCustomerWhoHasSentIt(t *testing.T) {
 	at := time.Date(2026, 12, 19, 23, 4, 5, 0, time.UTC)
 	var sent []string
 	noError(t, fx.apply(func(txn *spool.Txn) error {
-		for i := range 3 { // ten seconds after each other, to others
+		for i := range 3 { // ten seconds apart, to different recipients
 			id := txn.NewID()
 			sent = append(sent, id.String())
 			historyWriter := history.Writer{Tx: txn.Tx, Now: mail.At(at.Add(time.Duration(i)*10*time.Second + 2*time.Second)), CommandID: id}
@@ -61,7 +61,7 @@ func TestAComplaintLeadsToTheCustomerWhoHasSentIt(t *testing.T) {
 	}
 }
 
-// Whoever complains at night has an operator who types what the answer says: it must name what there is.
+// An operator who handles a complaint runs the suggested command verbatim, so it must name an existing server.
 func TestACustomersSpamIsStoppedWithOneCommand(t *testing.T) {
 	fx := newFixture(t)
 	for _, login := range []string{"jansen", "mulder", "smit"} {
@@ -85,7 +85,8 @@ func TestACustomersSpamIsStoppedWithOneCommand(t *testing.T) {
 	}
 }
 
-// The server of one customer spams another under made-up names. The filter's field and the history name the victim.
+// One customer's server spams another customer with forged senders. The filter header and the history name only the
+// recipient's account.
 func TestAComplaintOfACustomerLeadsToTheCustomerWhoseServerItWas(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
@@ -104,7 +105,8 @@ func TestAComplaintOfACustomerLeadsToTheCustomerWhoseServerItWas(t *testing.T) {
 	}
 }
 
-// Two customers send from one address, a second apart, and each to several: then the field names nobody for whom it was.
+// Two customers send from one IP address a second apart. Each message has several recipients, so the Received
+// header has no "for" clause.
 func TestTheMessageBeforeIsNotBlamed(t *testing.T) {
 	fx := newFixture(t)
 	at := time.Date(2026, 12, 19, 23, 4, 5, 0, time.UTC)

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// Somebody asks why spam came in: the header says whether it came by here at all.
+// When a customer receives spam, its headers show whether it passed through this server at all.
 func TestAHeaderSaysWhetherAMessageCameByHere(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

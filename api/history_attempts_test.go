@@ -11,8 +11,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// "Your message came nine hours late": the scanner was down, so its sender had to come again, and then the customer's
-// server was off. A way that only says "accepted" tells neither.
+// A message was first deferred because the scanner was down, and then delayed because the customer's server was
+// off. Its history must show both causes.
 func TestHistoryShowsWhyAMessageIsLate(t *testing.T) {
 	fx := newHealthyFixture(t)
 	for ago, from := range []mail.Address{"a@b.example", "a@b.example", "else@b.example", "a@b.example"} {

@@ -12,8 +12,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// Who asks why a message came so late has to see that somebody held it, and not what was done before it came or after it
-// had left.
+// A message's history shows the holds that delayed it, but not those from before it arrived or after it left.
 func TestHistoryShowsWhoHeldTheMessage(t *testing.T) {
 	fx := newHealthyFixture(t)
 	var ids []mail.ID

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// newHistoryFixture writes a day of the past: a message an hour for jansen and pietersen, every third
-// refused.
+// newHistoryFixture records one message per hour, alternating between jansen and pietersen. Every third is
+// rejected.
 func newHistoryFixture(t *testing.T, hours int) (fx *fixture, begin time.Time) {
 	fx = newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
@@ -64,7 +64,7 @@ func TestTheHistoryIsSearched(t *testing.T) {
 		{wire.HistoryFilter{Domain: "pietersen.example", Verdict: []string{"reject", "defer"}}, "9 3"},
 		{wire.HistoryFilter{Domain: "nobodys.example"}, ""},
 		{wire.HistoryFilter{From: "FROM7@shop.example"}, "7"},
-		{wire.HistoryFilter{Client: "192.0.2.8"}, "9 8 6 3 0"}, // many are told by their network
+		{wire.HistoryFilter{Client: "192.0.2.8"}, "9 8 6 3 0"}, // aggregated attempts match by network
 		{wire.HistoryFilter{Since: begin.Add(9 * time.Hour)}, "11 10 9"},
 		{wire.HistoryFilter{Since: begin.Add(3 * time.Hour), Until: begin.Add(5 * time.Hour)}, "5 4 3"},
 	} {
@@ -109,8 +109,8 @@ func TestInvalidHistoryQueriesAreRejected(t *testing.T) {
 	}
 }
 
-// A domain was removed by mistake, and is back. What its senders heard meanwhile stands with no account, and must be
-// found, for he asks what he has missed.
+// A domain was removed by mistake and added again. Rejections from the meantime belong to no account, but must be
+// found when the customer asks what was missed.
 func TestWhatWasRefusedWhileADomainWasAwayIsFound(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// checkDryRunAndImport checks that a dry run and the real run report the same figures and errors; see imports.
+// checkDryRunAndImport checks that a dry run and the real run report the same counts and errors; see checkImport.
 func (fx *fixture) checkDryRunAndImport(call importFunc, file, counts string, want ...string) {
 	fx.t.Helper()
 	withoutChanges := func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error) {

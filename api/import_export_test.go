@@ -48,7 +48,7 @@ func TestAFileOfAccountsIsImportedInBatches(t *testing.T) {
 		t.Fatal(info, err)
 	}
 
-	// What is exported is what was imported, and importing it again changes nothing.
+	// An export matches the import, so importing it changes nothing.
 	for _, format := range []string{"csv", "jsonl"} {
 		var out bytes.Buffer
 		if err := fx.admin.ExportAccounts(fx.ctx(), &out, format); err != nil {

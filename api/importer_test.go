@@ -14,8 +14,8 @@ import (
 
 type importFunc func(c *client.Client, ctx context.Context, file io.Reader, format, name string, dryRun bool, onProgress func(wire.Progress)) (wire.Progress, error)
 
-// checkImport sends a file, and wants these errors and changes, and figures: seen, created,
-// unchanged and failed.
+// checkImport imports a CSV file and checks the reported errors and changes against want. counts holds the expected
+// seen, created, unchanged and failed totals.
 func (fx *fixture) checkImport(call importFunc, file string, dryRun bool, counts string, want ...string) {
 	fx.t.Helper()
 	var reported []string
@@ -45,7 +45,7 @@ func TestAListOfAccountsChangesWhatItHasColumnsFor(t *testing.T) {
 	if a, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil || a.Quota != 5_000_000 || a.Route != "a.example" || len(a.Aliases) != 1 || a.Version != 2 {
 		t.Errorf("%+v, %v", a, err)
 	}
-	// Programs of the first release rely on this: what has no column is emptied.
+	// Existing API clients rely on this import clearing fields that have no column.
 	fx.checkImport((*client.Client).ImportAccounts, quotas, false, "3 0 0 1", `f:4: login "x y"`)
 	if a, err := fx.admin.Account(fx.ctx(), "jansen"); err != nil || a.Quota != 5_000_000 || a.Route != "" || len(a.Aliases) != 0 {
 		t.Errorf("%+v, %v", a, err)
@@ -97,7 +97,7 @@ func TestAListOfDomainsAddsAndMovesThem(t *testing.T) {
 	fx.checkImport(update, "domain\nstranger.example\n", false, "1 0 0 1", "domain stranger.example is new; specify its owner")
 }
 
-// A list of accounts that moves a customer's domain says so, though no account changes.
+// An account import reports moved domains even if no account changes.
 func TestAnAccountImportReportsMovedDomains(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -111,8 +111,8 @@ func TestAnAccountImportReportsMovedDomains(t *testing.T) {
 	}
 }
 
-// Two thousand customers come from an old system, and most of their lines are refused for what other
-// customers have: each is told, with its line, or nobody would mend it.
+// In a large migration, many lines may conflict with existing accounts. Each must be reported with its line number
+// so that it can be fixed.
 func TestEachRejectedLineIsReported(t *testing.T) {
 	fx := newFixture(t)
 	owners, accounts, domains := "login,addresses\n", "login,addresses\n", "domain,account\n"

@@ -11,8 +11,8 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 )
 
-// lenientJSONFormat reads JSON as other people's programs write it: PowerShell and Notepad put a mark before it, and PHP and
-// Python write whole numbers that they have multiplied as 52428800.0.
+// lenientJSONFormat returns a JSON format that tolerates common client quirks. PowerShell and Notepad add a byte
+// order mark, and PHP and Python write computed integers as 52428800.0.
 func lenientJSONFormat() huma.Format {
 	f := huma.DefaultJSONFormat
 	f.Unmarshal = unmarshalLenient
@@ -38,7 +38,7 @@ func unmarshalLenient(data []byte, v any) error {
 	return err
 }
 
-// normalizeIntegers writes the numbers in a value that are whole as such.
+// normalizeIntegers recursively rewrites whole numbers such as 5.0 or 5e7 in integer notation.
 func normalizeIntegers(v any) any {
 	switch v := v.(type) {
 	case map[string]any:

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// The list of everything, read in one walk, is what the lists of the queues are one
-// after the other, wherever it is begun, with mail held, suspended and under way.
+// Listing all messages in one scan equals the concatenated per-queue lists, from any cursor and in any message
+// state.
 func TestTheListOfEverythingIsTheListsOfTheQueues(t *testing.T) {
 	fx, ids := newQueuesFixture(t)
 	noError(t, fx.admin.HoldQueue(fx.ctx(), "account/pietersen", wire.QueueHold{Reason: "asked"}))
@@ -34,7 +34,7 @@ func TestTheListOfEverythingIsTheListsOfTheQueues(t *testing.T) {
 	}
 }
 
-// A queue whose row is damaged is passed over, and the list says so at its end.
+// A queue with a corrupt record is skipped, and the list ends with an error.
 func TestADamagedQueueDoesNotHideTheOthers(t *testing.T) {
 	fx, _ := newQueuesFixture(t)
 	noError(t, fx.apply(func(txn *spool.Txn) error { return txn.Tx.Set([]byte("q/account/jansen"), []byte{0xff}) }))

@@ -21,7 +21,7 @@ func (fx *fixture) listEntries(f client.ListFilter) string {
 	return strings.Join(out, ", ")
 }
 
-// One command against a spammer whose mail stands in three queues already.
+// One action holds a spammer's mail in three queues.
 func TestASpammerIsBlockedAndQueuedMailHeld(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -43,8 +43,8 @@ func TestASpammerIsBlockedAndQueuedMailHeld(t *testing.T) {
 	}
 }
 
-// He writes as somebody else each time, and comes from one network: what his client has brought is
-// found by the history, or by our own Received field, and not by one that he has written himself.
+// A spammer varies the sender but uses one network. The mail is found through the history or this server's Received
+// header, never through a forged one.
 func TestMailIsFoundByClientAddress(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -53,7 +53,7 @@ func TestMailIsFoundByClientAddress(t *testing.T) {
 	}
 	ids := []string{from("[192.0.2.1]", "Subject: x"), from("[192.0.2.77]", "Subject: x"), from("[IPv6:2001:db8::1]", "Subject: x")}
 	from("[198.51.100.1]", "Received: from evil ([192.0.2.1])\r\n\tby mx1")
-	fx.enqueue("account/jansen", "", "x@y.example", 100, time.Minute) // a notification has come from nobody
+	fx.enqueue("account/jansen", "", "x@y.example", 100, time.Minute) // a generated notification has no client
 	for pattern, want := range map[string][]string{"192.0.2.1": ids[:1], "192.0.2.0/24": ids[:2], "[IPv6:2001:db8::1]": ids[2:], "203.0.113.1": nil} {
 		var got []string
 		for _, m := range collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{Whom: pattern}, client.Page{})) {

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// What is said of a push is true: who has the queue already, and that none can begin.
+// The result reports an existing delivery session, or a hold that prevents one.
 func TestALoginAndARetrySayWhatStandsInTheWay(t *testing.T) {
 	for name, c := range map[string]struct {
 		before func(fx *fixture)
@@ -106,7 +106,7 @@ func TestALoginEventIsRecordedAndShown(t *testing.T) {
 	wantKind(t, err, mail.NotFound, "no login event")
 }
 
-// A program finds its mistake by the 422; FreeRADIUS would send the event for ever.
+// An invalid event normally gets 422, but FreeRADIUS gets 200 because it would retry forever.
 func TestAnImpossibleLoginIsRefusedAndFreeRADIUSGoesOn(t *testing.T) {
 	fx := newFixture(t)
 	post := func(section, body string) (int, string) {
@@ -214,7 +214,7 @@ func TestSourcesComeWithConfigurationForTheOtherSide(t *testing.T) {
 	want := map[string]string{"postfix": "192.0.2.1/32\tOK", "exchange": "New-ReceiveConnector", "microsoft365": "Set-HostedConnectionFilterPolicy",
 		"nftables": "ip6 saddr { 2001:db8::1 } tcp dport 25 accept", "cisco": "permit tcp host 192.0.2.1 any eq smtp", "spf": "trusted_networks 192.0.2.1 2001:db8::1"}
 	for _, sn := range s.Snippets {
-		if strings.HasSuffix(sn.For, ", later") { // shuts all others out
+		if strings.HasSuffix(sn.For, ", later") { // this snippet only blocks all other addresses
 			continue
 		}
 		if !strings.Contains(sn.Text, want[sn.For]) || !strings.Contains(sn.Text, "192.0.2.1") || !strings.Contains(sn.Text, "2001:db8::1") {

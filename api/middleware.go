@@ -15,7 +15,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// catchUp lets a call read what was committed before it, and tells how fresh that is.
+// catchUp is middleware that waits until this node has applied what was committed before the request, unless stale
+// reads are allowed. It reports the data's freshness in a response header.
 func (s *Server) catchUp(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
 		if s.deps.Replica == nil {
@@ -40,7 +41,7 @@ func (s *Server) catchUp(a huma.API) func(huma.Context, func(huma.Context)) {
 	}
 }
 
-// staleMessage says why a call is not answered, and what to do.
+// staleMessage returns the error text for a request that failed because this node could not catch up.
 func (s *Server) staleMessage(err error, method string) string {
 	if method == http.MethodGet {
 		return fmt.Sprintf("node %s cannot confirm that its data is current: %v; use --stale (?%s=true) to read its local copy", s.deps.Name, err, wire.StaleParam)
@@ -48,7 +49,8 @@ func (s *Server) staleMessage(err error, method string) string {
 	return fmt.Sprintf("node %s cannot accept changes at the moment: %v", s.deps.Name, err)
 }
 
-// checkScope refuses callers whose token is for something else, whatever they ask.
+// checkScope is middleware that rejects callers whose scope or role does not permit the operation, regardless of
+// its parameters.
 func (s *Server) checkScope(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
 		c := endpoint.CallerOf(ctx.Context())
@@ -65,7 +67,8 @@ func (s *Server) checkScope(a huma.API) func(huma.Context, func(huma.Context)) {
 	}
 }
 
-// hasLostAccess reports whether a token no longer gives the rights that it gave to was. A read error is not a loss.
+// hasLostAccess reports whether a token no longer grants the rights of original. A read error does not count as a
+// loss.
 func (s *Server) hasLostAccess(ctx context.Context, token string, original endpoint.Caller) bool {
 	current, err := s.callerForToken(ctx, token)
 	if err == nil {
@@ -77,8 +80,8 @@ func (s *Server) hasLostAccess(ctx context.Context, token string, original endpo
 	return current.Scope != original.Scope || current.Account != original.Account || current.Partner != original.Partner
 }
 
-// checkAccount lets a call run that is about what the caller may see. It reads whose that is
-// from rows as fresh as those that the call reads.
+// checkAccount is middleware that limits account-restricted callers to their own resources. It runs after catchUp,
+// so ownership is as fresh as the data that the request reads.
 func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context)) {
 	return func(ctx huma.Context, next func(huma.Context)) {
 		if c := endpoint.CallerOf(ctx.Context()); c.Account != "" {
@@ -95,8 +98,8 @@ func (s *Server) checkAccount(a huma.API) func(huma.Context, func(huma.Context))
 	}
 }
 
-// auditAccountView writes down that a partner looks at what is his customer's, once in a session. How the customer is, is what
-// the list of a partner's customers tells of all of them: that is no look at one.
+// auditAccountView records, once per session, that a partner viewed a customer's account. Operations that show only
+// the status, as the partner's customer list does, are not audited.
 func (s *Server) auditAccountView(ctx context.Context, c endpoint.Caller, op *huma.Operation) error {
 	if c.Partner == "" || c.Session == nil || slices.Contains(c.Session.ViewedAccounts, c.Account) || op.Metadata[endpoint.NoViewAuditMeta] != nil {
 		return nil
@@ -109,7 +112,7 @@ func (s *Server) auditAccountView(ctx context.Context, c endpoint.Caller, op *hu
 
 func (s *Server) checkOwner(c endpoint.Caller, ctx huma.Context) error {
 	acct, err := s.deps.Node.Directory().Account(c.Account)
-	if acct == nil && err == nil { // a row that does not decode is one
+	if acct == nil && err == nil { // an account with a corrupt record still exists
 		s.metrics.rejected.WithLabelValues("account").Inc()
 		return mail.Fail(mail.Denied, fmt.Sprintf("%s is restricted to account %s, which does not exist", c.Name, c.Account))
 	}

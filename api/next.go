@@ -10,8 +10,7 @@ import (
 	"bsmtpd/api/endpoint"
 )
 
-// registerNext adds the call of the build that stands for the release after this one:
-// see cluster/next.go.
+// registerNext registers the test endpoint of the build that simulates a future release; see cluster/next.go.
 func (s *Server) registerNext(a huma.API) {
 	node := s.deps.Node.(interface {
 		Next(ctx context.Context, text string) error

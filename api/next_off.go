@@ -6,5 +6,5 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 )
 
-// registerNext adds the calls of the release after this one: none. See next.go.
+// registerNext does nothing in regular builds; see next.go.
 func (s *Server) registerNext(huma.API) {}

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// Whoever makes a client from the document gets the fields of each answer, of lists as well.
+// Client generators need a schema for every response, including streamed lists.
 func TestOpenAPIDescribesEveryStreamedResponse(t *testing.T) {
 	tier.LongUnderRace(t)
 	fx := newFixture(t)

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeOrders sells one thing in a town, as long as somebody has less.
+// fakeOrders is an OrderService with a single offer, a quota upgrade.
 type fakeOrders struct{ fx *fixture }
 
 var _ accounts.OrderService = fakeOrders{}
@@ -31,7 +31,7 @@ func (s fakeOrders) Order(ctx context.Context, put directory.PutAccounts, offer,
 	return err
 }
 
-// A customer orders at the price that he has seen, and nothing else changes.
+// An order succeeds only at the price that the customer saw, and changes no other settings.
 func TestACustomerOrdersAtTheDisplayedPrice(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
@@ -47,13 +47,13 @@ func TestACustomerOrdersAtTheDisplayedPrice(t *testing.T) {
 	if err != nil || len(offers) != 1 || !offers[0].Has {
 		t.Errorf("%+v %v", offers, err)
 	}
-	noError(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"})) // pressed twice
+	noError(t, fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"})) // a double click
 	if got := strings.Join(fx.links, "; "); got != "More room 2,50" {
 		t.Error("sold:", got)
 	}
 }
 
-// slowOrders needs a while to sell something.
+// slowOrders delays each order.
 type slowOrders struct {
 	fakeOrders
 	delay time.Duration
@@ -66,7 +66,7 @@ func (s slowOrders) Order(ctx context.Context, put directory.PutAccounts, offer,
 	return s.fakeOrders.Order(ctx, put, offer, price)
 }
 
-// How long a caller may take to send a call says nothing of how long it may be at work.
+// The timeout for reading a request must not limit how long its handler runs.
 func TestACallThatTakesLongIsNotCutOff(t *testing.T) {
 	t.Parallel()
 	fx := newFixture(t)
@@ -74,7 +74,7 @@ func TestACallThatTakesLongIsNotCutOff(t *testing.T) {
 	c := testConfig()
 	c.ReadTimeout = 100 * time.Millisecond
 	fx.server.cfg.Store(&c)
-	fx.setDeps(func(d *Deps) { d.Orders = slowOrders{fakeOrders{fx}, 5500 * time.Millisecond} }) // huma gives a body five seconds
+	fx.setDeps(func(d *Deps) { d.Orders = slowOrders{fakeOrders{fx}, 5500 * time.Millisecond} }) // huma's body read timeout is five seconds
 	if err := fx.admin.Order(fx.ctx(), "jansen", wire.PutOrder{Name: "More room", Price: "2.50"}); err != nil {
 		t.Error(err)
 	}
@@ -84,7 +84,7 @@ func TestACallThatTakesLongIsNotCutOff(t *testing.T) {
 	}
 }
 
-// slowReplica hears of the other nodes after a while.
+// slowReplica takes one second to catch up.
 type slowReplica struct{ *fakeReplica }
 
 func (slowReplica) CatchUp(ctx context.Context) error { return host.Sleep(ctx, time.Second) }

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// overviewProblems are the findings that somebody must look at.
+// overviewProblems returns the findings whose verdict is not OK.
 func overviewProblems(o wire.Overview) (out []string) {
 	for _, f := range o.Checks {
 		if f.Verdict != wire.OK {
@@ -25,7 +25,7 @@ func overviewProblems(o wire.Overview) (out []string) {
 	return out
 }
 
-// recount lets a town count anew.
+// recount discards the overview's cached counts.
 func (fx *fixture) recount() {
 	fx.server.resources.overview.Close()
 	fx.server.resources.overview.Init()
@@ -70,7 +70,7 @@ func TestOverview(t *testing.T) {
 	}
 }
 
-// Whoever turns the pages sees each queue once, whatever came meanwhile.
+// Paging returns each queue exactly once, in every sort order.
 func TestWaitingMailIsPaginated(t *testing.T) {
 	fx := newFixture(t)
 	for i := range 7 {
@@ -110,7 +110,7 @@ func TestWaitingMailIsPaginated(t *testing.T) {
 	wantKind(t, err, mail.Invalid, "cursor")
 }
 
-// A session that tries a dead server hangs for minutes: until it ends the queue looked healthy.
+// An attempt to reach a dead server hangs for minutes. The queue must not appear healthy meanwhile.
 func TestAnAttemptAtWorkDoesNotHideThatTheServerIsDead(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -134,7 +134,7 @@ func TestAnAttemptAtWorkDoesNotHideThatTheServerIsDead(t *testing.T) {
 	}
 }
 
-// The disk fills at night. Whoever looks hears at once that mail is refused, and what frees the most.
+// When the disk fills, the overview first reports that mail is deferred, and how to free the most space.
 func TestAFullDiskSaysWhatFreesIt(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -169,7 +169,7 @@ func TestAFullDiskSaysWhatFreesIt(t *testing.T) {
 	}
 }
 
-// At night the overview is all that somebody looks at: it names who may be sending spam, and says commands that work.
+// On-call staff may read only the overview, so it names suspected spam sources and suggests working commands.
 func TestTheOverviewNamesSuspects(t *testing.T) {
 	fx := newFixture(t)
 	for login, status := range map[string]string{"jansen": "suspect", "smit": "unsafe", "visser": "safe"} {
@@ -192,7 +192,7 @@ func TestTheOverviewNamesSuspects(t *testing.T) {
 	}
 }
 
-// A server that says "later" to everything harms nobody at first. After a day it has a fault, and its customer gets nothing.
+// A server that defers all mail is harmless at first, but after a day it indicates a fault.
 func TestTheOverviewReportsAServerThatDefersAllMail(t *testing.T) {
 	for age, wantWarning := range map[time.Duration]bool{time.Hour: false, 26 * time.Hour: true} {
 		fx := newFixture(t)
@@ -210,8 +210,8 @@ func TestTheOverviewReportsAServerThatDefersAllMail(t *testing.T) {
 	}
 }
 
-// His server lacks one of his domains, and takes the mail for the other. Whoever has written there waits, and nobody else
-// would hear of it.
+// A customer's server accepts mail for one domain but defers it for another. Without a warning, that would go
+// unnoticed.
 func TestTheOverviewReportsAServerThatDefersSomeMail(t *testing.T) {
 	for _, c := range []struct {
 		age         time.Duration
@@ -236,7 +236,7 @@ func TestTheOverviewReportsAServerThatDefersSomeMail(t *testing.T) {
 	}
 }
 
-// A server that takes nothing is named, with the command that says what it wants.
+// The overview names a server that refuses all mail, and suggests the command that explains why.
 func TestTheOverviewNamesServersThatTakeNothing(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("visser")
@@ -254,7 +254,7 @@ func TestTheOverviewNamesServersThatTakeNothing(t *testing.T) {
 	}
 }
 
-// What an operator has just mended is well when he looks again, and what broke a moment ago is not.
+// The overview reflects new and fixed problems immediately.
 func TestTheOverviewIsCurrent(t *testing.T) {
 	fx := newFixture(t)
 	expect := func(want string) {

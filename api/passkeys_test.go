@@ -17,7 +17,7 @@ import (
 
 const portalURL = "https://mail.provider.example"
 
-// enablePasskeys says where the pages are, and gives the cluster a key.
+// enablePasskeys sets the portal URL and creates the cluster's signing key.
 func (fx *fixture) enablePasskeys() {
 	fx.t.Helper()
 	fx.setDeps(func(d *Deps) { d.PortalURL = func() string { return portalURL + "/" } })
@@ -27,13 +27,13 @@ func (fx *fixture) enablePasskeys() {
 	}))
 }
 
-// device is a passkey, and what it calls its owner.
+// device is a simulated passkey and the user handle stored with it.
 type device struct {
 	*harness.Passkey
 	user []byte
 }
 
-// addPasskey makes one for who is logged in.
+// addPasskey registers a new passkey for the user of c.
 func (fx *fixture) addPasskey(c *client.Client, name string) (device, error) {
 	fx.t.Helper()
 	q, err := c.NewPasskey(fx.ctx())
@@ -54,7 +54,7 @@ func (d device) assert(challenge []byte) wire.LogIn {
 	return wire.LogIn{Passkey: a}
 }
 
-// logInWithPasskey asks for a question and answers it.
+// logInWithPasskey requests a challenge and logs in with d's assertion.
 func (fx *fixture) logInWithPasskey(d device) (*client.Client, error) {
 	fx.t.Helper()
 	q, err := fx.clientWithToken("").AskPasskey(fx.ctx())
@@ -115,7 +115,7 @@ func TestAnAssertionIsValidOnceAndForItsChallenge(t *testing.T) {
 	_, err = fx.clientWithToken("").LogIn(fx.ctx(), other.assert(newChallenge()))
 	wantKind(t, err, mail.Denied, "")
 
-	// What one is asked about a new passkey is no question for another, nor for a log-in.
+	// A registration challenge is not valid for another user or for logging in.
 	q, err := marloes.NewPasskey(fx.ctx())
 	fx.must(nil, err)
 	if len(q.Have) != 1 || string(q.Have[0]) != string(d.ID) {

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// peerName names the user at the other end of a unix socket, "root" or "uid1000";
-// empty where it cannot be told.
+// peerName returns the user at the other end of a Unix socket, such as "root" or "uid1000". It returns "" if the
+// user is unknown.
 func peerName(c net.Conn) string {
 	u, ok := c.(*net.UnixConn)
 	if !ok {

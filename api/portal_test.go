@@ -20,15 +20,15 @@ import (
 	"bsmtpd/portal"
 )
 
-// browser is somebody who looks at the pages of a town.
+// browser simulates a web browser that uses the fixture's portal.
 type browser struct {
 	fx       *fixture
 	portal   *portal.Server
 	cookies  map[string]*http.Cookie
-	lastPath string // the last page
+	lastPath string // sent as the Referer
 }
 
-// newBrowser logs a person in.
+// newBrowser creates a user and returns a browser that is logged in as that user.
 func (fx *fixture) newBrowser(name, role string) *browser {
 	fx.t.Helper()
 	fx.addUser(name, role)
@@ -40,7 +40,7 @@ func (fx *fixture) newBrowser(name, role string) *browser {
 	return b
 }
 
-// get gives a page, and the one that it leads to.
+// get fetches a page, following redirects.
 func (b *browser) get(path string) (int, string) { return b.request("GET", path, nil) }
 
 // post sends a form.
@@ -81,7 +81,7 @@ var (
 	headline    = regexp.MustCompile(`<h1>([^<]*)`)
 )
 
-// hiddenFields are the fields that a form brings along.
+// hiddenFields returns the hidden fields of a page's confirmation form.
 func hiddenFields(page string) url.Values {
 	q := url.Values{}
 	for _, f := range hiddenField.FindAllStringSubmatch(page[strings.Index(page, `action="/confirm"`):], -1) {
@@ -97,12 +97,12 @@ func pageTitle(page string) string {
 	return page
 }
 
-// countFrom counts waiting mail of a sender.
+// countFrom returns the number of queued messages from sender.
 func (fx *fixture) countFrom(sender string) int {
 	return len(collect(fx.t, fx.admin.Messages(fx.ctx(), wire.Filter{Sender: sender}, client.Page{})))
 }
 
-// An operator removes a spammer's mail from all queues, finds out that it was none, and brings it back.
+// An operator removes a suspected spammer's mail from all queues, and then undoes the removal.
 func TestMailIsRemovedByAPageAndBroughtBack(t *testing.T) {
 	fx := newFixture(t)
 	for _, login := range []string{"jansen", "smit"} {
@@ -123,7 +123,7 @@ func TestMailIsRemovedByAPageAndBroughtBack(t *testing.T) {
 	}
 	form := hiddenFields(page)
 	time.Sleep(2 * time.Millisecond)
-	fx.enqueue("account/jansen", "win@bonus.example", "info@jansen.example", 100, 0) // it came since
+	fx.enqueue("account/jansen", "win@bonus.example", "info@jansen.example", 100, 0) // arrives after the confirmation page was shown
 	code, page := b.post("/confirm", form)
 	if code != 422 || !strings.Contains(page, "Enter a reason") || fx.countFrom("@bonus.example") != 7 {
 		t.Fatal(code, page)
@@ -135,7 +135,8 @@ func TestMailIsRemovedByAPageAndBroughtBack(t *testing.T) {
 	if code != 200 || note == nil || note[1] != "6 messages removed." || fx.countFrom("@bonus.example") != 1 || fx.countFrom("@dakwerk.example") != 2 {
 		t.Fatal(code, note, page)
 	}
-	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{Sender: "@dakwerk.example"}}, nil)) // somebody else's deed stays
+	// another operator's removal must not be undone
+	fx.must(fx.admin.Act(fx.ctx(), wire.Action{Action: "remove", Filter: &wire.Filter{Sender: "@dakwerk.example"}}, nil))
 	_, page = b.get(html.UnescapeString(note[2]))
 	if pageTitle(page) != "Restore 6 messages in 2 queues?" {
 		t.Fatal(pageTitle(page))
@@ -147,7 +148,7 @@ func TestMailIsRemovedByAPageAndBroughtBack(t *testing.T) {
 	}
 }
 
-// What is left out stays, whether messages were named one by one or by a filter.
+// An excluded message is unaffected, whether the selection is by ID or by filter.
 func TestOneMessageIsLeftOut(t *testing.T) {
 	for _, by := range []string{"filter", "ids"} {
 		fx := newFixture(t)
@@ -178,7 +179,7 @@ func TestOneMessageIsLeftOut(t *testing.T) {
 	}
 }
 
-// Who reads a customer's message is in the audit before he sees a word of it; help desk sees none.
+// Opening a customer's message is audited before any content is shown. Help desk users cannot open messages.
 func TestOpeningAMessageIsAudited(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -243,7 +244,7 @@ func TestWhereAMessageIsFound(t *testing.T) {
 		}
 	}
 	fx.sources = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
-	for ip, ours := range map[string]bool{"203.0.113.1": true, "203.0.113.2": false} { // complaints name it
+	for ip, ours := range map[string]bool{"203.0.113.1": true, "203.0.113.2": false} { // abuse complaints cite source IPs
 		if f, err := fx.admin.Find(fx.ctx(), ip); err != nil || f.Ours != ours || strings.Contains(strings.Join(f.Else, " "), "bsmtpd header check") != ours {
 			t.Errorf("%s: %+v, %v", ip, f, err)
 		}
@@ -257,7 +258,7 @@ func TestWhereAMessageIsFound(t *testing.T) {
 	}
 }
 
-// Every page of mail, with text that wants to be more than that, with none, and for help desk.
+// Every mail page is rendered with no data, with hostile text, and for a help desk user.
 func TestUntrustedTextIsEscapedOnMailPages(t *testing.T) {
 	fx := newFixture(t)
 	b := fx.newBrowser("marloes", "operator")
@@ -288,7 +289,7 @@ func TestUntrustedTextIsEscapedOnMailPages(t *testing.T) {
 	checkPages(fx.newBrowser("anna", "helpdesk"), pages...)
 }
 
-// The calls that pages make are the ones that decide: whoever may not act there, may not by a form.
+// The API makes the authorization decisions, so portal forms cannot bypass them.
 func TestSupportStaffCanOnlyRetry(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

@@ -19,18 +19,19 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// quarantineSpam brings a message that the filter keeps from an account; the ID.
+// quarantineSpam quarantines a spam message for an account and returns its ID.
 func (fx *fixture) quarantineSpam(login, reason string, to ...mail.Address) string {
 	fx.t.Helper()
 	return fx.quarantine(login, policy.Summary{Verdict: policy.Quarantine, Score: 7.5, Node: "n2", Reason: reason}, to...)
 }
 
-// quarantine does so with what the filter has found; nothing: its field is not there.
+// quarantine quarantines a message with the given filter summary and returns its ID. With an empty summary, the
+// server adds no summary header.
 func (fx *fixture) quarantine(login string, sum policy.Summary, to ...mail.Address) string {
 	fx.t.Helper()
 	text := "From: =?utf-8?q?Fl=C3=B3ra?= <flora@else.example>\r\nSubject: You have won\r\nMessage-ID: <1@else.example>\r\n" +
 		"Content-Type: text/html\r\n\r\n<style>x</style><p>Dear <b>winner</b>,</p>\r\n"
-	if sum.Node == "" { // a stranger has written one
+	if sum.Node == "" { // the sender has forged the header
 		text = policy.SummaryHeader + ": verdict=quarantine; score=1.0; apart=file;\r\n\tkey=1; sig=x\r\n" + text
 	}
 	if _, err := fx.Policy().Keys(); err != nil {
@@ -168,7 +169,7 @@ func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
 		}
 	}
 
-	// What is named for the queue is not meant for the quarantine, unless it is only there.
+	// A queue action by ID reaches a quarantined message only if it is in no other queue.
 	if p, err := fx.admin.Act(fx.ctx(), wire.Action{Action: "hold", IDs: []string{other}}, nil); err != nil || p.Failed != 1 {
 		t.Errorf("held: %+v, %v", p, err)
 	}
@@ -180,8 +181,8 @@ func TestReleasedMailGoesWhereItWouldHaveGone(t *testing.T) {
 	}
 }
 
-// Customers' servers put aside what is marked, as we advise: whoever had released a message would look
-// for it in vain once more.
+// Customers' servers are advised to file tagged mail as junk, so a released message with the tag would go missing
+// again.
 func TestReleasedMailIsNoLongerMarkedAsSpam(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -227,8 +228,8 @@ func TestTheFilterLearnsFromWhatIsReleasedAndRemoved(t *testing.T) {
 	wantKind(t, err, mail.Invalid, "only to quarantined mail")
 }
 
-// People look at what has come last, and know a message by its subject. Who may not read mail sees neither
-// that nor its first words.
+// Users want the newest messages first, and recognize them by subject. Callers that may not read mail get neither
+// the subject nor the preview.
 func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -250,7 +251,7 @@ func TestTheNewestMailInQuarantineComesFirstForOneAccount(t *testing.T) {
 	}
 }
 
-// fakeForwarding has mail for all addresses but x forwarded to another customer.
+// fakeForwarding forwards every address except x@jansen.example to another customer.
 type fakeForwarding struct{ sending.NopForwarder }
 
 func (fakeForwarding) ReleaseTargets(_ *spool.Message, r *spool.Recipient, _ directory.Destination, _ spool.Copy, _ policy.Message) ([]spool.Target, []spool.Copy, history.Forward, error) {
@@ -260,8 +261,8 @@ func (fakeForwarding) ReleaseTargets(_ *spool.Message, r *spool.Recipient, _ dir
 	return []spool.Target{{Queue: "account/piet", To: []mail.Recipient{{Address: "piet@piet.example"}}}}, []spool.Copy{{}}, history.Forward{Login: "jansen", From: r.Address}, nil
 }
 
-// Of two addresses one has his mail forwarded. What is released goes both ways, and counts once;
-// while a node is older it goes to his own server.
+// One of two recipients has a forward. The released message reaches both destinations and counts once. While a node
+// is at an older protocol version, it goes to the customer's own server.
 func TestReleasedMailIsForwardedForWhomThatIsSo(t *testing.T) {
 	fx := newFixture(t)
 	fx.setDeps(func(d *Deps) { d.Forwarding = fakeForwarding{} })
@@ -286,7 +287,7 @@ func TestReleasedMailIsForwardedForWhomThatIsSo(t *testing.T) {
 	if p := release(both); p.Done != 0 || p.Missing != 0 && p.Failed != 0 {
 		t.Errorf("once more: %+v", p)
 	}
-	// Two addresses lead to the same people, who get it once.
+	// Two addresses forward to the same target, which gets one copy.
 	if p := release(fx.quarantineSpam("jansen", "a prize", "info@jansen.example", "x@jansen.example", "sales@jansen.example")); p.Done != 1 || queued("account/jansen") != 2 || queued("account/piet") != 2 || queued("quarantine/jansen") != 0 {
 		t.Errorf("%+v; %d, %d and %d wait", p, queued("account/jansen"), queued("account/piet"), queued("quarantine/jansen"))
 	}

@@ -18,7 +18,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// newQueuesFixture is a town with mail of every sort; the IDs by a letter each.
+// newQueuesFixture returns a fixture with mail in account, mailbox and outbound queues, and the message IDs labeled
+// "a" to "f".
 func newQueuesFixture(t *testing.T) (*fixture, map[string]string) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
@@ -35,7 +36,7 @@ func newQueuesFixture(t *testing.T) (*fixture, map[string]string) {
 	return fx, ids
 }
 
-// labelsOf gives the messages of a list by their letters.
+// labelsOf returns the sorted, concatenated labels of the messages in rows.
 func labelsOf(ids map[string]string, rows []wire.QueueRow) string {
 	var out []string
 	for _, r := range rows {
@@ -104,7 +105,7 @@ func noError(t *testing.T, err error) {
 	}
 }
 
-// To who has mistyped a login an empty answer says that the customer has no mail.
+// For a mistyped login, an empty result would suggest that the customer has no mail.
 func TestAFilterForAnAccountThatDoesNotExistIsRefused(t *testing.T) {
 	fx := newFixture(t)
 	for _, f := range []wire.Filter{{Account: "jansne"}, {Queue: "account/jansne"}} {
@@ -125,7 +126,7 @@ func TestAMessageRowHasTheNamesOfPostqueue(t *testing.T) {
 	a, c := rows[0], rows[2]
 	if a.QueueName != "deferred" || a.MessageSize != 1000 || a.Sender != "alice@news.example" || a.Account != "jansen" ||
 		a.Recipients[0] != (wire.Recipient{Address: "x@jansen.example", DelayReason: "connection refused"}) ||
-		time.Since(time.Unix(a.ArrivalTime, 0)).Round(time.Minute) != 3*time.Hour || a.NextAttempt == 0 || a.Failures != 1 || c.Failures != 0 { // c came after the attempt
+		time.Since(time.Unix(a.ArrivalTime, 0)).Round(time.Minute) != 3*time.Hour || a.NextAttempt == 0 || a.Failures != 1 || c.Failures != 0 { // c arrived after the attempt
 		t.Fatalf("%+v, %+v", a, c)
 	}
 	if c.Sender != wire.NullSender {
@@ -254,7 +255,7 @@ func TestActionsByIDAndTheirUndoing(t *testing.T) {
 	}
 }
 
-// skewedNode is a node whose clock is ahead of the leader's, by which rows are written.
+// skewedNode is a node whose clock differs from the leader's, which timestamps the records.
 type skewedNode struct {
 	*fixture
 	skew time.Duration
@@ -264,13 +265,13 @@ func (n skewedNode) Now() mail.Time { return n.fixture.Now().Add(n.skew) }
 
 func (n skewedNode) Act(_ context.Context, c spool.Act) (out spool.ActResult, err error) {
 	return out, n.apply(func(txn *spool.Txn) error {
-		txn.TrashBounced = true // as all nodes do by now
+		txn.TrashBounced = true // as at the current protocol version
 		out, err = c.Apply(txn)
 		return err
 	})
 }
 
-// Whatever takes mail out of a queue, and whichever node was asked: what it tells of itself finds it again.
+// The Undo value of a hold, remove or bounce selects the same messages, whichever node handled the action.
 func TestAnActionCanBeUndoneDespiteClockSkew(t *testing.T) {
 	for _, skew := range []time.Duration{0, time.Second, -time.Second} {
 		for action, undo := range map[string]string{"hold": "release", "remove": "requeue", "bounce": "requeue"} {
@@ -437,7 +438,7 @@ func TestWholeQueuesAreHeldReleasedAndTried(t *testing.T) {
 	_, err = fx.admin.RetryQueue(fx.ctx(), "mailbox/jansen")
 	wantKind(t, err, mail.Invalid, "not a delivery queue")
 	wantKind(t, fx.admin.HoldQueue(fx.ctx(), "account/nobody", wire.QueueHold{}), mail.NotFound, "nobody")
-	// A held queue can be ended even where nothing was ever queued.
+	// A queue can be held even if it has never contained mail.
 	fx.addAccount("new")
 	noError(t, fx.admin.HoldQueue(fx.ctx(), "account/new", wire.QueueHold{}))
 
@@ -477,8 +478,8 @@ func TestDeliveryIsSuspendedAndResumed(t *testing.T) {
 	wantKind(t, fx.admin.Suspend(fx.ctx(), wire.Suspension{Scope: "mailbox/jansen"}), mail.Invalid, "fetched rather than pushed")
 }
 
-// After the server's clock was wrong the spool's time is ahead. An hour of the
-// operator's clock is an hour all the same.
+// After a clock error, the spool's time may be ahead. A suspension for one hour by the operator's clock must still
+// last one hour.
 func TestASuspensionForAnHourWhileTheSpoolIsADayAhead(t *testing.T) {
 	fx, _ := newQueuesFixture(t)
 	fx.clockOffset = 24 * time.Hour
@@ -511,8 +512,8 @@ func TestMailThatComesAfterAnActionBeganIsNotActedOn(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.enqueue("account/jansen", "a@b.example", "x@jansen.example", 50, time.Minute)
-	fx.enqueue("account/jansen", "", "x@jansen.example", 50, -time.Hour) // such as the notification of a bounce
-	// The log's clock may be ahead of this one's: such mail is there all the same.
+	fx.enqueue("account/jansen", "", "x@jansen.example", 50, -time.Hour) // for example, a DSN caused by the action itself
+	// The Raft log's clock may be ahead of this node's, so mail from the future is still listed.
 	if rows := collect(t, fx.admin.Messages(fx.ctx(), wire.Filter{}, client.Page{})); len(rows) != 2 {
 		t.Fatal(rows)
 	}
@@ -522,7 +523,7 @@ func TestMailThatComesAfterAnActionBeganIsNotActedOn(t *testing.T) {
 	}
 }
 
-// After a server was mended its returned mail comes back, and not the spam that was removed.
+// After a server is fixed, its bounced mail can be requeued without the spam that was removed.
 func TestOnlyBouncedMailIsRequeued(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

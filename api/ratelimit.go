@@ -63,10 +63,11 @@ func (l RateLimits) check() error {
 type principal struct {
 	class   callerClass
 	name    string
-	readers bool // the account's readers, who must not be able to lock out the customer
+	readers bool // per-address quarantine users, who must not use up the customer's limit
 }
 
-// principalOf needs the caller as authenticated, before actOnBehalf has set another account.
+// principalOf returns the principal for a caller. It must be called before actOnBehalf changes the caller's
+// account.
 func principalOf(c endpoint.Caller) principal {
 	switch {
 	case c.Partner != "":
@@ -82,7 +83,7 @@ func principalOf(c endpoint.Caller) principal {
 // rateLimiter keeps a token bucket for each principal. A bucket holds one minute's requests.
 // The zero value is ready for use.
 type rateLimiter struct {
-	mu       sync.Mutex // guards the rest
+	mu       sync.Mutex // guards the fields below
 	buckets  map[principal]*rate.Limiter
 	prunedAt time.Time
 }

@@ -77,7 +77,7 @@ func TestAnOpenIDLoginIsRecentByItsAuthTime(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	for name, c := range map[string]struct {
-		age, later time.Duration // no age: no auth_time
+		age, later time.Duration // an age of 0 omits auth_time
 		recent     bool
 	}{
 		"just now":       {age: time.Second, recent: true},

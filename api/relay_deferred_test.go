@@ -14,8 +14,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// A customer's server that is put off comes again by itself. He has nothing to do, and hears of it only while it
-// goes on, in his own language; the reply is all that stands there in English.
+// A customer's server retries deferred mail automatically, so no action is needed. The warning appears only while
+// the deferrals last, and everything except the SMTP reply is translated.
 func TestADeferredSenderNeedsNoAction(t *testing.T) {
 	fx := newHealthyFixture(t)
 	rejection := relay.Rejection{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", To: "anna@world.example", Count: 3,
@@ -69,7 +69,7 @@ func TestADeferredSenderNeedsNoAction(t *testing.T) {
 	if c := rejectionCheck(); c.Verdict != wire.Bad || !strings.Contains(c.Says, "onjuist wachtwoord") || !strings.Contains(c.Found, "jansen/exchange received this reply 3 times") || !strings.Contains(c.Advice, "relay server password jansen exchange") {
 		t.Errorf("the customer's server has a wrong password, and the customer sees: %+v", c)
 	}
-	rejection.Client.Server = "" // a telephone, while others send
+	rejection.Client.Server = "" // a phone with the account's login, while other devices can send
 	for _, c := range []struct {
 		reply mail.Reply
 		want  string
@@ -90,12 +90,12 @@ func TestADeferredSenderNeedsNoAction(t *testing.T) {
 	}
 }
 
-// suspectLimitRelay is a relay at which suspect servers may write to ten new people.
+// suspectLimitRelay limits suspect servers to ten messages to new recipients.
 type suspectLimitRelay struct{ sending.NopRelay }
 
 func (suspectLimitRelay) Plan(*directory.Account) relay.Plan { return relay.Plan{SuspectMessages: 10} }
 
-// A suspect server has written to as many new people as it may. No line may say that it can go on.
+// When a suspect server has reached its limit for new recipients, no check may claim that it can still send.
 func TestASuspectServersLimitIsNotDenied(t *testing.T) {
 	fx := newHealthyFixture(t)
 	fx.setDeps(func(d *Deps) { d.Relay = suspectLimitRelay{} })

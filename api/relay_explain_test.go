@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// A customer reads the Message-ID from his mail program to the help desk; ours stands in our lists alone.
+// Customers quote the Message-ID from their mail client. The queue ID appears only in this server's listings.
 func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -28,7 +28,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 			return err
 		}))
 	}
-	sent("<4710@jansen.example>") // a domain of his
+	sent("<4710@jansen.example>") // at the customer's own domain
 	sent("<4711@mail.jansen.example>")
 	for _, query := range []string{out.ID.String(), "<4710@jansen.example>", "<4711@mail.jansen.example>", "4711@mail.jansen.example"} {
 		e, err := fx.admin.ExplainRelay(fx.ctx(), query)
@@ -36,7 +36,8 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 			t.Errorf("%s: %+v, %v", query, e, err)
 		}
 	}
-	// Nobody answers there, so its turn never came; and what others heard is no news of it.
+	// The destination is unreachable, so the message was never tried. Rejections of other messages must not be
+	// attributed to it.
 	noError(t, fx.apply(func(txn *spool.Txn) error {
 		_, err := relay.RecordAbuse{Rejections: []relay.Rejection{{Client: relay.Client{Login: "jansen", Server: "exchange"}, From: "piet@jansen.example", Count: 1,
 			Reply: mail.Reply{Code: 554, Status: mail.Status{5, 7, 1}, Text: "this is spam"}}}}.Apply(txn.Tx, txn.Now, func(mail.Login) (bool, error) { return true, nil })
@@ -54,7 +55,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	if e, err = fx.admin.ExplainRelay(fx.ctx(), "jansen"); err != nil || !strings.Contains(e.Summary, "this is spam") {
 		t.Errorf("of the account: %+v, %v", e, err)
 	}
-	// That we have stopped it ourselves is no fault of the other server.
+	// A suspension by an operator must not be blamed on the remote server.
 	noError(t, fx.apply(func(txn *spool.Txn) error {
 		return spool.Suspend{Scope: "out/else.example", By: "op", Reason: "a loop"}.Apply(txn)
 	}))
@@ -69,7 +70,7 @@ func TestAMessageIsExplainedByEitherID(t *testing.T) {
 	}
 }
 
-// A customer's server is registered, and sets port 25 of the MX as its smarthost.
+// A customer's registered server uses the MX listener on port 25 as its smarthost.
 func TestExplainReportsAServerThatRelaysViaTheMX(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10", "192.0.2.11")
@@ -87,7 +88,7 @@ func TestExplainReportsAServerThatRelaysViaTheMX(t *testing.T) {
 		t.Errorf("of the customer's line, where no server is registered: %s", got)
 	}
 	noError(t, fx.admin.PutRelayServer(fx.ctx(), "jansen", "192.0.2.10", ""))
-	if got := refused("198.51.100.7"); strings.Contains(got, "relay access denied") { // somebody forges his name
+	if got := refused("198.51.100.7"); strings.Contains(got, "relay access denied") { // an external sender forges the customer's address
 		t.Errorf("of an external sender: %s", got)
 	}
 	if e, err := fx.admin.ExplainRelay(fx.ctx(), "192.0.2.11"); err != nil || e.Account != "jansen" {

@@ -14,8 +14,8 @@ import (
 	"bsmtpd/spool/history"
 )
 
-// sendOutbound lets a customer's server send messages to two recipients each, some time ago. Others refuse
-// the first of them, as far as returned says.
+// sendOutbound records n outbound messages with two recipients each, the given time ago. In the first bounced
+// messages, one recipient bounces.
 func (fx *fixture) sendOutbound(c relay.Client, from string, n, bounced int, ago time.Duration) {
 	fx.t.Helper()
 	err := fx.apply(func(txn *spool.Txn) error {
@@ -44,8 +44,7 @@ func (fx *fixture) sendOutbound(c relay.Client, from string, n, bounced int, ago
 	}
 }
 
-// On Saturday night the customer whose server has been taken over stands first, though another always
-// sends more than he did.
+// A compromised server ranks first, although another customer usually sends more.
 func TestWhoSendsTooMuchNow(t *testing.T) {
 	fx := newFixture(t)
 	for _, login := range []string{"jansen", "pietersen", "smit"} {
@@ -60,7 +59,7 @@ func TestWhoSendsTooMuchNow(t *testing.T) {
 	fx.sendOutbound(jansen, "192.0.2.10", 40, 30, 5*time.Minute)
 	fx.sendOutbound(pietersen, "192.0.2.11", 8, 0, 4*time.Minute)
 	fx.sendOutbound(relay.Client{Login: "smit", Server: "scanner"}, "198.51.100.1", 1, 0, 3*time.Minute)
-	noError(t, fx.apply(func(txn *spool.Txn) error { // what was over the limit is told of a network
+	noError(t, fx.apply(func(txn *spool.Txn) error { // attempts over the limit are aggregated by network
 		historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: txn.NewID()}
 		return historyWriter.RecordRefusals(txn.NewID(), history.RecordRefusals{Attempts: []history.Attempt{
 			{Login: "jansen", Outbound: true, Client: netip.MustParseAddr("192.0.2.0"), PrefixBits: 24, Count: 500, Verdict: history.Defer, Reason: "too many"}}})
@@ -80,14 +79,14 @@ func TestWhoSendsTooMuchNow(t *testing.T) {
 	}
 }
 
-// Spam to other customers here never leaves for the world, and is spam all the same.
+// Spam to other customers is not outbound mail, but must still be counted.
 func TestWhoWritesToOtherCustomersIsCounted(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.addAccount("smit")
 	noError(t, fx.admin.PutRelayServer(fx.ctx(), "jansen", "192.0.2.10", ""))
 	fx.sendOutbound(relay.Client{Login: "jansen", Server: "192.0.2.10"}, "192.0.2.10", 2, 0, time.Minute)
-	for i, client := range []string{"192.0.2.10", "192.0.2.10", "198.51.100.9"} { // the last one is of the world
+	for i, client := range []string{"192.0.2.10", "192.0.2.10", "198.51.100.9"} { // the last is an external sender
 		noError(t, fx.apply(func(txn *spool.Txn) error {
 			id := txn.NewID()
 			historyWriter := history.Writer{Tx: txn.Tx, Now: txn.Now, CommandID: id}
@@ -100,8 +99,8 @@ func TestWhoWritesToOtherCustomersIsCounted(t *testing.T) {
 	}
 }
 
-// A program that tries a mistyped domain all night harms nobody, and who was stopped long ago is no news:
-// neither hides the spammer.
+// Neither a client that keeps retrying a mistyped domain nor an already blocked server may outrank an active
+// spammer.
 func TestRejectionsDoNotRaiseASendersRank(t *testing.T) {
 	fx := newFixture(t)
 	at := map[string]string{"mulder": "192.0.2.10", "jansen": "192.0.2.11", "smit": "192.0.2.12", "visser": "192.0.2.13"}
@@ -138,7 +137,7 @@ func TestRejectionsDoNotRaiseASendersRank(t *testing.T) {
 	}
 }
 
-// Of a server that was stopped all is refused: it stays in the list, and is not called safe.
+// A blocked server has only rejections. It stays in the list, with the status unsafe.
 func TestAServerThatWasStoppedIsNotSafe(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

@@ -13,7 +13,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// customerClient is a client with the token of an account.
+// customerClient returns a client whose token is restricted to an account.
 func (fx *fixture) customerClient(login string) *client.Client {
 	fx.t.Helper()
 	fx.must(nil, fx.setTokens(login+" admin "+digest(login)+" "+login))
@@ -27,19 +27,20 @@ func quarantineSummary(reason policy.Category) policy.Summary {
 	return policy.Summary{Verdict: policy.Quarantine, Node: "n1", Category: reason, Reason: "setup.exe is a Windows program [windows-programs]"}
 }
 
-// A customer lets through what he is kept from, but for two things; his provider anything.
+// A customer may release quarantined mail, unless it has a virus or release is disabled. The provider may release
+// anything.
 func TestACustomerReleasesMailButNoVirusAndNotWhereItIsOff(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
 	fx.must(fx.admin.AddDomain(fx.ctx(), wire.Domain{Name: "strict.example", Login: "jansen"}))
 	fx.must(fx.admin.SetDomainFilter(fx.ctx(), "strict.example", wire.Filters{"release": "nee"}))
 	jansen := fx.customerClient("jansen")
-	forged := policy.Summary{} // of which only the text has a field
+	forged := policy.Summary{} // the only summary header is the sender's forgery
 	for _, c := range []struct {
 		name     string
 		sum      policy.Summary
 		to       []mail.Address
-		wantText string // empty: he may
+		wantText string // empty if the customer may release the message
 	}{
 		{"a file", quarantineSummary(policy.CategoryFile), []mail.Address{"x@jansen.example"}, ""},
 		{"spam", quarantineSummary(policy.CategorySpam), []mail.Address{"x@jansen.example"}, ""},
@@ -68,7 +69,7 @@ func TestACustomerReleasesMailButNoVirusAndNotWhereItIsOff(t *testing.T) {
 		t.Errorf("%d lessons were taught from 3 messages that the client has released", n)
 	}
 
-	// By a filter the others go; a dry run counts alike.
+	// A bulk release skips the barred messages, and a dry run reports the same counts.
 	fx.quarantine("jansen", quarantineSummary(policy.CategoryFile), "x@jansen.example")
 	for _, dry := range []bool{true, false} {
 		p, err := jansen.ActOnQuarantine(fx.ctx(), wire.Action{Action: "release", All: true, DryRun: dry}, nil)
@@ -84,7 +85,8 @@ func TestACustomerReleasesMailButNoVirusAndNotWhereItIsOff(t *testing.T) {
 	}
 }
 
-// Programs send back all that they were told; what is the provider's to choose stays as it is.
+// API clients send back all settings that they read. That must work, but must not change settings reserved for the
+// provider.
 func TestACustomerCannotEnableRelease(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -105,7 +107,7 @@ func TestACustomerCannotEnableRelease(t *testing.T) {
 	}
 }
 
-// The text of a message is all that a release would give him.
+// Downloading a message would be equivalent to releasing it.
 func TestACustomerCannotDownloadUnreleasableMail(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -122,7 +124,7 @@ func TestACustomerCannotDownloadUnreleasableMail(t *testing.T) {
 	}
 }
 
-// Held by himself, or removed and brought back, it would be his to release.
+// If the customer could hold the message, or remove and requeue it, they could then release it.
 func TestACustomerEndsNoHoldOfARule(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

@@ -26,7 +26,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// radiusAuthenticator rechecks passwords against one that a test can change.
+// radiusAuthenticator simulates RADIUS rechecks against a password that the test can change.
 type radiusAuthenticator struct {
 	fakeAuthenticator
 	password *atomic.Value

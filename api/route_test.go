@@ -15,10 +15,10 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// smtpNetwork is a network with mail servers that take mail for some domains.
+// smtpNetwork adds fake SMTP servers that accept mail for certain domains.
 type smtpNetwork struct {
 	*fakeNetwork
-	accepts map[string]string // by address:port: domains, or how it refuses everybody
+	accepts map[string]string // by address:port: the accepted domains, or the reply to every RCPT
 }
 
 func (n smtpNetwork) Dial(ctx context.Context, network string, local netip.Addr, address string) (net.Conn, error) {
@@ -47,7 +47,7 @@ func (n smtpNetwork) Dial(ctx context.Context, network string, local netip.Addr,
 	return clientConn, nil
 }
 
-// newRouteFixture has jansen, whose login is a token's name, and servers.
+// newRouteFixture returns a fixture with the account jansen, a token for it, and several fake SMTP servers.
 func newRouteFixture(t *testing.T) *fixture {
 	fx := newFixture(t)
 	fx.addAccount("jansen", "192.0.2.10")
@@ -66,12 +66,12 @@ func TestANewRouteIsTriedBeforeItIsTaken(t *testing.T) {
 		order   wire.RouteOrder
 		taken   bool
 		verdict wire.Verdict
-		last    string // check, with what to do
+		last    string // the last check, with its advice
 	}{
 		{wire.RouteOrder{Route: "mail.jansen.example"}, true, wire.OK, "domain ok The server accepts mail for jansen.example"},
 		{wire.RouteOrder{Route: "mail.jansen.example", DryRun: true}, false, wire.OK, "domain ok The server accepts mail"},
 		{wire.RouteOrder{Route: "198.51.100.8"}, false, wire.Bad, "domain bad The server does not accept mail for jansen.example: 554 5.7.1 Relay access denied → Add jansen.example"},
-		{wire.RouteOrder{Route: "198.51.100.6"}, false, wire.Bad, "domain bad The server does not accept mail for jansen.example: 454 4.7.1 Relay access denied → Add jansen.example"}, // Postfix, as it comes
+		{wire.RouteOrder{Route: "198.51.100.6"}, false, wire.Bad, "domain bad The server does not accept mail for jansen.example: 454 4.7.1 Relay access denied → Add jansen.example"}, // Postfix's default reply
 		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true}, true, wire.Bad, "domain bad The server does not accept mail"},
 		{wire.RouteOrder{Route: "198.51.100.8", Anyway: true, DryRun: true}, false, wire.Bad, "domain bad The server does not accept mail"},
 		{wire.RouteOrder{Route: "198.51.100.8", Locale: "nl"}, false, wire.Bad, "domain bad De server accepteert geen e-mail voor jansen.example: 554 5.7.1 Relay access denied → Voeg jansen.example"},
@@ -81,7 +81,7 @@ func TestANewRouteIsTriedBeforeItIsTaken(t *testing.T) {
 		{wire.RouteOrder{Route: "nowhere.example"}, false, wire.Bad, "address bad DNS lookup for nowhere.example failed: the name or record does not exist"},
 	} {
 		fx := newRouteFixture(t)
-		for _, kind := range []string{"account", "domain"} { // in this order: a domain with a route of its own is not the account's any more
+		for _, kind := range []string{"account", "domain"} { // order matters: a domain with its own route no longer uses the account's
 			set := func() (wire.RouteTrial, error) { return fx.admin.SetAccountRoute(fx.ctx(), "jansen", c.order) }
 			if kind == "domain" {
 				set = func() (wire.RouteTrial, error) { return fx.admin.SetDomainRoute(fx.ctx(), "jansen.example", c.order) }
@@ -109,7 +109,7 @@ func TestANewRouteIsTriedBeforeItIsTaken(t *testing.T) {
 	}
 }
 
-// A customer gets another address, and a route that somebody wrote once still leads to the old one.
+// A customer's IP address changes while an explicit route still points to the old one.
 func TestAnAddressThatGoesLeavesNoRouteBehind(t *testing.T) {
 	for route, warned := range map[string]bool{"": false, "192.0.2.10:2525": true, "198.51.100.7": false} {
 		fx := newRouteFixture(t)
@@ -122,14 +122,15 @@ func TestAnAddressThatGoesLeavesNoRouteBehind(t *testing.T) {
 	}
 }
 
-// "We have a new line, and since then nothing leaves": the relay still knows the old address, which is a stranger's soon.
+// After an IP address change, the relay still has the old address registered. The customer cannot send, and the
+// address will soon be reassigned.
 func TestAnAddressThatGoesLeavesNoServerBehind(t *testing.T) {
 	fx := newRouteFixture(t)
 	noError(t, fx.admin.PutRelayServer(fx.ctx(), "jansen", "192.0.2.10", ""))
 	for _, c := range []struct {
 		to     string
 		warned bool
-	}{{"192.0.2.11", true}, {"192.0.2.12", false}} { // that of the second change was never registered
+	}{{"192.0.2.11", true}, {"192.0.2.12", false}} { // the address that the second change removes was never registered
 		put, err := fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Addresses: &[]string{c.to}})
 		noError(t, err)
 		if got := strings.HasSuffix(put.Warning, "bsmtpd relay server remove jansen 192.0.2.10"); got != c.warned {
@@ -138,7 +139,7 @@ func TestAnAddressThatGoesLeavesNoServerBehind(t *testing.T) {
 	}
 }
 
-// Who writes a route, or a record of DNS, must not learn what only this server can reach.
+// A customer who controls a route or DNS record must not be able to probe hosts that only this server can reach.
 func TestACustomerCannotProbeInternalAddresses(t *testing.T) {
 	fx := newRouteFixture(t)
 	fx.net.addrs["mx1.provider.example"] = []netip.Addr{netip.MustParseAddr("203.0.113.5")}
@@ -172,7 +173,7 @@ func TestACustomerCannotProbeInternalAddresses(t *testing.T) {
 	}
 }
 
-// A name that leads elsewhere by the time of the connection is looked at then.
+// The address is checked when connecting, because DNS may have changed since the route was validated.
 func TestRouteGuardChecksAtDialTime(t *testing.T) {
 	o := &fakeNetwork{banners: map[string]string{"198.51.100.7:25": "220 x", "10.0.0.5:25": "220 x", "100.64.0.9:25": "220 x"}}
 	f := (&smtpclient.RouteGuard{Customer: []netip.Addr{netip.MustParseAddr("100.64.0.9"), netip.MustParseAddr("10.0.0.5")}}).Wrap(o)

@@ -66,7 +66,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// Node is what the API needs of the replicated machine. Errors are *mail.Error.
+// Node is the API's interface to the replicated state. Its errors are *mail.Error.
 type Node interface {
 	access.Node
 	accounts.Node
@@ -83,90 +83,94 @@ type Node interface {
 	webmail.Node
 }
 
-// Deps is what a Server works with.
+// Deps holds the dependencies of a Server.
 type Deps struct {
 	Node       Node
 	Filter     filtering.Filter
-	Relay      sending.Relay           // nil: there is none
-	Forwarding sending.Forwarder       // nil: there is none
-	Hasher     identity.PasswordHasher // sets passwords
-	Users      identity.UserStore      // who may look at the pages
-	Auth       identity.Authenticator  // asked when somebody does
-	Port25     access.Enforcer         // port 25 and open relays
-	OIDC       identity.OIDCProvider   // knows some of them; nil: nobody does
-	Require2FA func() bool             // the provider's people must have a second factor; nil: they need none
-	Orders     accounts.OrderService   // nil: customers can order nothing
-	PortalURL  func() string           // where people reach the pages; nil, or empty: nobody has said it
-	Mailbox    *mailbox.Service        // customers' folders; nil: there is no webmail
-	Mirror     mirrors.Service         // encrypted copies of their mail
-	Submit     webmail.SubmitFunc      // sends what they write there
-	Tracer     nodes.Tracer            // nil: nobody looks on
-	DNSWatch   domaindns.Monitor       // nil: no domain is watched
-	Rules      filtering.RuleStore     // of operators; nil: there are none
-	Events     tracking.EventService   // accounts' feeds and webhooks
+	Relay      sending.Relay           // nil if there is no relay
+	Forwarding sending.Forwarder       // nil if there is no forwarding
+	Hasher     identity.PasswordHasher // hashes new passwords
+	Users      identity.UserStore      // portal users and sessions
+	Auth       identity.Authenticator  // verifies portal logins
+	Port25     access.Enforcer         // port 25 access and open relay cases
+	OIDC       identity.OIDCProvider   // nil disables single sign-on
+	Require2FA func() bool             // reports whether staff must use 2FA; nil means no
+	Orders     accounts.OrderService   // nil disables customer orders
+	PortalURL  func() string           // the portal's public URL; nil or empty if not configured
+	Mailbox    *mailbox.Service        // customers' folders; nil disables webmail
+	Mirror     mirrors.Service         // encrypted copies of customers' mail
+	Submit     webmail.SubmitFunc      // sends messages from webmail
+	Tracer     nodes.Tracer            // nil disables SMTP tracing
+	DNSWatch   domaindns.Monitor       // nil disables DNS monitoring
+	Rules      filtering.RuleStore     // operator rules; nil if there are none
+	Events     tracking.EventService   // event feeds and webhooks
 	Host       host.Host
 	Log        *slog.Logger
-	MailLog    *metric.MailLog // nil: none
+	MailLog    *metric.MailLog // may be nil
 	Metrics    *metric.Registry
 
 	DataDir  string // holds admin.sock and api-token; its mode must be 0700
-	Name     string // of this node
+	Name     string // this node's name
 	Version  string
-	Hostname string // this server's name in the mail world
+	Hostname string // this server's SMTP hostname
 
-	ClusterID string // in which the IDs of messages count
+	ClusterID string // identifies the cluster within which message IDs are unique
 
-	// PushSourceIPs are the addresses from which this node pushes mail (B13); nil: the system
-	// chooses. A customer's server sees those of all nodes, for any may push: see AllSources.
+	// PushSourceIPs returns this node's source IPs for pushes (guarantee B13). If it is nil, the operating system
+	// chooses. Any node may push, so customers need the addresses of all nodes; see topology.Addresses.PushSources.
 	PushSourceIPs func() []netip.Addr
-	// SourceIPPool are those from which its mail to the world leaves; nil, or none: as pushes do.
+	// SourceIPPool returns this node's source IPs for outbound mail. If it is nil or returns none, those for pushes
+	// are used.
 	SourceIPPool func() []ippool.Status
-	// InspectRemote looks at the servers of a domain in the world as mail for it would; nil: there is no
-	// way to the world.
+	// InspectRemote probes a remote domain's mail servers as a delivery would. It is nil if there is no outbound
+	// delivery.
 	InspectRemote func(context.Context, mail.Domain) ([]smtpclient.InspectResult, error)
-	// DryRunRule is the dry run of a rule.
+	// DryRunRule reports what an operator rule would match, without applying it.
 	DryRunRule func(context.Context, rulebook.Spec) (rulebook.DryRunResult, error)
-	// WouldHold gives the rule that would hold a message, were it not in quarantine. It may be nil.
+	// WouldHold returns the rule that would hold a message if it were not quarantined. It may be nil.
 	WouldHold func(spool.Message) (rulebook.ID, error)
-	// MaxMessageSize is the largest message that is taken for customers, in bytes; nil: not told.
+	// MaxMessageSize returns the size limit for inbound mail, in bytes. It may be nil.
 	MaxMessageSize func() int64
-	// ServiceAddrs is where customers find the relay; nil: nowhere.
+	// ServiceAddrs returns the addresses at which customers reach services such as the relay. It may be nil.
 	ServiceAddrs func() diagnose.ServiceAddrs
 	// Proxies returns the trusted reverse proxies other than loopback. It may be nil.
 	Proxies func() []netip.Prefix
-	// NotReady gives the reasons why the node should get no traffic; nil: none.
+	// NotReady returns the reasons why the node should receive no traffic. It may be nil.
 	NotReady func() []string
-	// Warnings are what an operator must look at although the node serves; nil: none.
+	// Warnings returns problems that need an operator's attention but do not stop the node from serving. It may be
+	// nil.
 	Warnings func() []string
-	// Sandbox tells what the process has given up; nil: nobody knows.
+	// Sandbox returns the restrictions that apply to the process. It may be nil.
 	Sandbox func() *wire.Confinement
-	// Admit says why no new mail is taken in just now, whoever it is for; nil: it always is.
+	// Admit returns an error if the node cannot accept any new mail now. If it is nil, mail is always admitted.
 	Admit func() error
-	// Encryption tells of that at rest, and RotateKey exchanges its key; nil: there is none.
+	// Encryption returns the status of encryption at rest, and RotateKey rotates its key. They are nil if there is
+	// no encryption.
 	Encryption func() *wire.Encryption
 	RotateKey  func() (wire.Encryption, error)
 
-	// Disk tells of the file system that the data directory is on; nil: nobody knows.
+	// Disk returns the usage of the data directory's file system. It may be nil.
 	Disk func() (diagnose.Disk, error)
-	// Leader names the node that leads; nil: not told.
+	// Leader returns the name of the cluster's leader. It may be nil.
 	Leader func() string
-	// Flow tells how much mail came and went here, minute by minute up to now; nil: nobody counts.
+	// Flow returns the mail traffic for each minute up to now, and the time of the first minute. It may be nil.
 	Flow func(now mail.Time) (from mail.Time, minutes []spool.Flow)
-	// Replica says how up to date this node's rows are; nil: they always are.
+	// Replica reports how current this node's state is, and waits for it to catch up. If it is nil, the state is
+	// always current.
 	Replica endpoint.Replica
-	// FilterDefaults are the provider's settings of the filter; nil: those of the program.
+	// FilterDefaults returns the provider's filter settings. If it is nil, the built-in defaults apply.
 	FilterDefaults func() policy.Settings
-	// Cluster is the nodes together; nil: there are no others, and its calls say so.
+	// Cluster administers the cluster. If it is nil, the cluster endpoints report that the node is standalone.
 	Cluster nodes.Cluster
 }
 
-// Names in the data directory.
+// File names in the data directory.
 const (
 	SocketName = "admin.sock"
 	TokenName  = "api-token"
 )
 
-// Bounds that nobody needs to set.
+// Limits that are not configurable.
 const (
 	maxHeaderBytes    = 32 << 10
 	readHeaderTimeout = 10 * time.Second
@@ -175,11 +179,11 @@ const (
 	maxSocketPath     = 107 // bytes in sockaddr_un, less the terminating NUL
 )
 
-// Server is the HTTP API.
+// Server serves the HTTP API on the admin socket and on TCP.
 type Server struct {
 	tokenAges tokenAges
 
-	stopping chan struct{} // closed when calls that would last are to end
+	stopping chan struct{} // closed at shutdown, to end long-running requests
 
 	deps    Deps
 	cfg     atomic.Pointer[Config]
@@ -189,9 +193,9 @@ type Server struct {
 	started time.Time
 
 	admin, tcp http.Handler
-	local      http.Handler // the calls alone
+	local      http.Handler // only the API endpoints; see LocalHandler
 	portal     atomic.Pointer[http.Handler]
-	certs      atomic.Pointer[host.CertReloader] // of the TCP address; nil: plain HTTP
+	certs      atomic.Pointer[host.CertReloader] // the TCP listener's certificate; nil for plain HTTP
 
 	resources resources
 
@@ -202,7 +206,7 @@ type Server struct {
 	listeners []listener
 }
 
-// listener is one listener and the handler behind it.
+// listener is a listening socket and its root handler.
 type listener struct {
 	socket  net.Listener
 	handler http.Handler
@@ -218,7 +222,7 @@ type metrics struct {
 	rateLimited *prometheus.CounterVec
 }
 
-// New makes a server. Call Listen, then Run.
+// New returns a Server. Call Listen and then Run to start it.
 func New(cfg Config, deps Deps) *Server {
 	if deps.SourceIPPool == nil {
 		deps.SourceIPPool = func() []ippool.Status { return []ippool.Status{} }
@@ -277,7 +281,7 @@ func New(cfg Config, deps Deps) *Server {
 	return s
 }
 
-// SetConfig takes what can change while running: the tokens are read anew.
+// SetConfig applies the reloadable settings and rereads the token files.
 func (s *Server) SetConfig(cfg Config) error {
 	tokens, err := s.loadTokens(cfg)
 	if err != nil {
@@ -289,15 +293,15 @@ func (s *Server) SetConfig(cfg Config) error {
 	return nil
 }
 
-// LocalHandler are the calls for callers with a token, for whoever in this process makes them for others.
+// LocalHandler returns the token-authenticated API handler, for in-process clients such as the portal.
 func (s *Server) LocalHandler() http.Handler { return s.local }
 
-// SetPortal lets pages answer, on TCP, what is no call.
+// SetPortal sets the handler for TCP requests outside the API's paths.
 func (s *Server) SetPortal(h http.Handler) { s.portal.Store(&h) }
 
 func (s *Server) config() *Config { return s.cfg.Load() }
 
-// Listen makes or reads the tokens and binds the admin socket and the TCP address.
+// Listen creates the admin token if necessary, loads the tokens, and opens the admin socket and the TCP listener.
 func (s *Server) Listen() error {
 	cfg := s.config()
 	if err := s.ensureToken(); err != nil {
@@ -337,7 +341,7 @@ func (s *Server) Listen() error {
 	return nil
 }
 
-// CertificateWarnings are what an operator has to do about them.
+// CertificateWarnings returns warnings for the operator about the API's TLS certificate.
 func (s *Server) CertificateWarnings() []string {
 	if w := s.certs.Load().Warning(); w != "" {
 		return []string{"api.tls_cert: " + w}
@@ -350,8 +354,7 @@ func isLoopback(a net.Addr) bool {
 	return err == nil && ap.Addr().IsLoopback()
 }
 
-// listenSocket binds the admin socket, taking the place of one that a node which
-// is gone has left.
+// listenSocket opens the admin socket, replacing a stale one left by an earlier run.
 func (s *Server) listenSocket() (net.Listener, error) {
 	path := s.deps.Host.FS.PathJoin(s.deps.DataDir, SocketName)
 	if len(path) > maxSocketPath {
@@ -370,7 +373,7 @@ func (s *Server) listenSocket() (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on the admin socket: %w", err)
 	}
-	// A made-up network has sockets that are no files.
+	// Sockets on a simulated network have no file.
 	if err := s.deps.Host.FS.Chmod(path, 0o600); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		l.Close()
 		return nil, fmt.Errorf("admin socket: %w", err)
@@ -378,7 +381,7 @@ func (s *Server) listenSocket() (net.Listener, error) {
 	return l, nil
 }
 
-// Addrs tells what was bound: the admin socket, then the TCP address.
+// Addrs returns the listening addresses: the admin socket first, then the TCP address if there is one.
 func (s *Server) Addrs() []net.Addr {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -389,8 +392,8 @@ func (s *Server) Addrs() []net.Addr {
 	return out
 }
 
-// Run serves until ctx ends, lets calls at work finish for a moment, and returns
-// when nothing is left of it.
+// Run serves until ctx is canceled. It gives running requests shutdownTimeout to finish, and returns when all
+// listeners have stopped.
 func (s *Server) Run(ctx context.Context) error {
 	s.mu.Lock()
 	listeners := s.listeners
@@ -401,7 +404,7 @@ func (s *Server) Run(ctx context.Context) error {
 	g, gctx := errgroup.WithContext(ctx)
 	context.AfterFunc(gctx, func() { close(s.stopping) })
 	for _, ln := range listeners {
-		// Calls see ctx end only after the time that they are given to finish.
+		// Request contexts are canceled only after the shutdown grace period.
 		base, cancelRequests := context.WithCancel(context.WithoutCancel(ctx))
 		srv := &http.Server{
 			Handler:           ln.handler,

@@ -35,7 +35,7 @@ func digest(secret string) string {
 	return hex.EncodeToString(d[:])
 }
 
-// setTokens gives the town's server a token file.
+// setTokens writes a token file and reloads the server with it.
 func (fx *fixture) setTokens(lines ...string) error {
 	fx.t.Helper()
 	path := filepath.Join(fx.t.TempDir(), "tokens")
@@ -86,7 +86,7 @@ func TestOverTCPATokenIsNeededAndItsScopeHolds(t *testing.T) {
 			t.Errorf("token %q %s %s: %d %s, want %d", c.token, c.method, c.path, code, text, c.code)
 		}
 	}
-	// The audit names the token, and never its secret.
+	// The audit log names the token, never its secret.
 	for r, err := range fx.admin.Audit(fx.ctx(), client.AuditFilter{Object: "account/pietersen"}, client.Page{}) {
 		if err != nil || r.By != "token:portal" {
 			t.Fatal(r, err)
@@ -193,7 +193,8 @@ func TestAPanicEndsOneCall(t *testing.T) {
 	}
 }
 
-// startServer is a server on real sockets in a directory of its own.
+// startServer runs a server on real sockets with dir as its data directory. It also returns a function that stops
+// it.
 func startServer(t *testing.T, dir string, change func(*Config)) (*Server, func()) {
 	t.Helper()
 	fx := newFixture(t)
@@ -274,7 +275,7 @@ func TestSocketAndTCPListeners(t *testing.T) {
 	stop()
 	_, err = admin.Status(t.Context())
 	wantKind(t, err, mail.Unavailable, "cannot reach a node at")
-	// A socket that a crash left behind is replaced, the token stays.
+	// A socket left by a crash is replaced, and the token is kept.
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
@@ -316,8 +317,8 @@ func TestALongDataDirectoryGivesAClearError(t *testing.T) {
 	}
 }
 
-// Strangers hold every connection and say nothing, or ask for the node's health and stay.
-// A login hook gets in all the same, from another address or from theirs.
+// Unauthenticated clients occupy every connection, either silently or after a health check. A login hook can still
+// connect, even from the same address.
 func TestIdleCallersKeepNoHookOut(t *testing.T) {
 	const maxConns = 8
 	dir := t.TempDir()
@@ -330,7 +331,7 @@ func TestIdleCallersKeepNoHookOut(t *testing.T) {
 		}
 		defer c.Close()
 		switch i % 3 {
-		case 0: // and never a word
+		case 0: // sends nothing
 		case 1:
 			io.WriteString(c, "GET /healthz HTTP/1.1\r\nHo")
 		case 2:
@@ -345,7 +346,7 @@ func TestIdleCallersKeepNoHookOut(t *testing.T) {
 	}
 }
 
-// readAdminToken is the token that a server has made in its data directory.
+// readAdminToken returns the token that the server generated in its data directory.
 func readAdminToken(t *testing.T, dir string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(dir, TokenName))
@@ -355,7 +356,7 @@ func readAdminToken(t *testing.T, dir string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// getStatus makes a call with a connection of its own, as curl does.
+// getStatus requests /status on a new connection, as curl does, and returns the HTTP status code.
 func getStatus(t *testing.T, addr, token string) int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), "GET", "http://"+addr+wire.Prefix+"/status", nil)
@@ -371,8 +372,7 @@ func getStatus(t *testing.T, addr, token string) int {
 	return resp.StatusCode
 }
 
-// Who is at work for a caller with a token is not cut off: the next one hears 503, until
-// there is a place.
+// A running authenticated request is not evicted. New connections get 503 until a slot is free.
 func TestConnectionsBeyondTheLimitGet503(t *testing.T) {
 	dir := t.TempDir()
 	s, _ := startServer(t, dir, func(c *Config) { c.MaxConnections = 1 })
@@ -381,14 +381,13 @@ func TestConnectionsBeyondTheLimitGet503(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The body does not come, so the call is at work. It has begun when it asks for more.
+	// Withholding the body keeps the request running. 100 Continue shows that it has started.
 	fmt.Fprintf(first, "POST %s/logins HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nExpect: 100-continue\r\nContent-Length: 100\r\n\r\n", wire.Prefix, readAdminToken(t, dir))
 	buf := make([]byte, 12)
 	if _, err := first.Read(buf); err != nil || string(buf) != "HTTP/1.1 100" {
 		t.Fatal(string(buf), err)
 	}
-	// No http.Get: the answer may come before the request, which Go's client can
-	// call an error.
+	// Avoid http.Get: the response may arrive before the request is sent, which Go's client can treat as an error.
 	second, err := net.Dial("tcp", addr)
 	if err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// clientWithToken is a client with a token.
+// clientWithToken returns a TCP client that uses token.
 func (fx *fixture) clientWithToken(token string) *client.Client {
 	fx.t.Helper()
 	c, err := client.URL(host.System().Net, fx.tcp.URL, token)
@@ -24,7 +24,7 @@ func (fx *fixture) clientWithToken(token string) *client.Client {
 	return c
 }
 
-// addUser adds somebody whose password is "a long password".
+// addUser adds a portal user whose password is longPassword.
 func (fx *fixture) addUser(name, role string) {
 	fx.t.Helper()
 	fx.must(fx.admin.PutPerson(fx.ctx(), name, wire.PutPerson{Role: role, Password: longPassword}))
@@ -32,7 +32,7 @@ func (fx *fixture) addUser(name, role string) {
 
 const longPassword = "a long password"
 
-// logIn begins a session by name and password.
+// logIn logs in with a name and password, and returns a client for the session.
 func (fx *fixture) logIn(name, password string) *client.Client {
 	fx.t.Helper()
 	in, err := fx.clientWithToken("").LogIn(fx.ctx(), wire.LogIn{Name: name, Password: password})
@@ -109,7 +109,7 @@ func TestATokenThatIsNoneLetsNobodyIn(t *testing.T) {
 	if fx.isLoggedIn(s) {
 		t.Error("who has logged out is still there")
 	}
-	// A browser that sends the old one along with the form logs in all the same.
+	// Logging in works even if the browser still sends the old token.
 	if _, err := s.LogIn(fx.ctx(), wire.LogIn{Name: "marloes", Password: longPassword}); err != nil {
 		t.Error(err)
 	}
@@ -212,7 +212,7 @@ func TestViewingAsACustomerIsReadOnly(t *testing.T) {
 	wantKind(t, err, mail.Denied, "scope")
 }
 
-// What others get, too, is theirs: a reader does not hear of them, and frees his copy alone.
+// A per-address quarantine user cannot see a message's other recipients, and can release only their own copy.
 func TestAReaderAccessesOnlyTheirOwnCopy(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -295,7 +295,7 @@ func TestASecondFactor(t *testing.T) {
 	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: half(), Code: spare.Codes[0]})
 	wantKind(t, err, mail.Denied, "code")
 
-	// A password that was changed in between.
+	// The password changes between the two login steps.
 	link = half()
 	fx.must(fx.admin.PutPerson(fx.ctx(), "marloes", wire.PutPerson{Password: longPassword + "!"}))
 	_, err = open.LogIn(fx.ctx(), wire.LogIn{Link: link, Code: "right"})
@@ -345,7 +345,8 @@ func TestGrantingAccessNeedsARecentLogin(t *testing.T) {
 	fx.must(fx.logIn("marloes", longPassword).PutPerson(fx.ctx(), "anna", wire.PutPerson{Role: "operator"}))
 }
 
-// Links to log in go to the contact, and mostly by the customer's own server: whoever could change these would get one.
+// Login links go to the contact address, usually over the customer's route. Anyone who could change either could
+// obtain a link.
 func TestOnlyTheCustomerChangesWhereLoginLinksGo(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -370,7 +371,7 @@ func TestOnlyTheCustomerChangesWhereLoginLinksGo(t *testing.T) {
 	}
 }
 
-// Who cannot log in with his password, for the account is closed, cannot with a letter.
+// A disabled account cannot log in with a link either.
 func TestAClosedAccountGetsNoLink(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -425,7 +426,8 @@ func TestAPasswordChangeNeedsTheOldPassword(t *testing.T) {
 		wantKind(t, err, mail.Invalid, wire.WrongOld)
 	}
 	fx.must(s.SetPassword(fx.ctx(), "jansen", "", wire.SetPassword{Password: "another long one", Old: "jansenjansen"}))
-	// Who has forgotten it comes by a letter to his contact, and has half an hour.
+	// A customer who has forgotten the password can log in with an emailed link, and then has half an hour to
+	// change it.
 	contact := mail.Address("piet@else.example")
 	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Contact: &contact}))
 	logInByLink := func() *client.Client {

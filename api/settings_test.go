@@ -41,13 +41,13 @@ func TestADomainSaysWhatItsAccountDoesNot(t *testing.T) {
 		t.Errorf("%+v", f)
 	}
 
-	// Older programs send none, and change none.
+	// Older API clients omit the filter settings, which leaves them unchanged.
 	fx.must(fx.admin.PutDomain(fx.ctx(), wire.Domain{Name: "jansen.example", Login: "jansen", Route: "mail.jansen.example"}))
 	fx.must(fx.admin.PutAccount(fx.ctx(), wire.Account{Login: "jansen", Filtered: true}))
 	if d, err := fx.admin.Domain(fx.ctx(), "jansen.example"); err != nil || d.Filter["spam"] != "quarantine" || len(d.Filter) != 1 {
 		t.Errorf("%+v, %v", d, err)
 	}
-	// A patch changes what it names.
+	// A patch changes only the settings that it names.
 	fx.must(fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Filter: wire.Filters{"spam": "", "dmarc": "off"}}))
 	fx.must(fx.admin.SetAccount(fx.ctx(), "jansen", wire.AccountPatch{Filter: wire.Filters{"subject": "[spam]"}}))
 	f, err = fx.admin.DomainFilter(fx.ctx(), "jansen.example")
@@ -58,7 +58,7 @@ func TestADomainSaysWhatItsAccountDoesNot(t *testing.T) {
 	_, err = fx.admin.SetDomainFilter(fx.ctx(), "jansen.example", wire.Filters{"digest": "off"})
 	wantKind(t, err, mail.Invalid, "bsmtpd account set jansen --digest off")
 
-	// A mistake changes nothing, the route neither.
+	// An invalid setting changes nothing, not even the route.
 	before, _ := fx.admin.Domain(fx.ctx(), "jansen.example")
 	route := "other.example"
 	_, err = fx.admin.SetDomain(fx.ctx(), "jansen.example", wire.DomainPatch{Route: &route, Filter: wire.Filters{"spam": "delete"}})
@@ -68,7 +68,7 @@ func TestADomainSaysWhatItsAccountDoesNot(t *testing.T) {
 	}
 }
 
-// What "domain list -o json" and "account export jsonl" write makes it again what it was.
+// Importing the output of "domain list -o json" or "account export jsonl" restores the settings.
 func TestSettingsGoOutAndComeBackInFiles(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -126,7 +126,7 @@ func TestSettingsGoOutAndComeBackInFiles(t *testing.T) {
 	}
 }
 
-// An export makes each account again what it was, also where it wanted nothing of its own then.
+// Importing an export also clears settings that were unset at the time of the export.
 func TestAnExportTakesBackWhatWasChosenSince(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -149,13 +149,13 @@ func TestAnExportTakesBackWhatWasChosenSince(t *testing.T) {
 		}
 		a, err := fx.admin.Account(fx.ctx(), "jansen")
 		noError(t, err)
-		// A table has no place for what the domains want, and leaves it.
+		// CSV has no columns for per-domain settings, and leaves them unchanged.
 		if len(a.Filter) != 1 || a.Filter["spam"] != "reject" || len(a.Domains[0].Filter) > 0 != (format == "csv") {
 			t.Errorf("%s\ngave %v and %v", &export, a.Filter, a.Domains[0].Filter)
 		}
 		fx.must(fx.admin.SetDomainFilter(fx.ctx(), "jansen.example", wire.Filters{"virus": ""}))
 	}
-	// A list with some columns changes these.
+	// A file with only some columns changes only those.
 	load("csv", "login,greylist\njansen,off\n")
 	load("jsonl", `{"login":"jansen","filter":{"dmarc":"off"}}`)
 	if a, _ := fx.admin.Account(fx.ctx(), "jansen"); len(a.Filter) != 3 {
@@ -168,7 +168,7 @@ func TestAnExportTakesBackWhatWasChosenSince(t *testing.T) {
 	}
 }
 
-// An export of a build that knows no settings of the filter says nothing of them.
+// An export from a build without filter settings leaves them unchanged.
 func TestAnOlderExportChangesNothing(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")
@@ -190,7 +190,7 @@ func TestAnOlderExportChangesNothing(t *testing.T) {
 	}
 }
 
-// Only listed addresses are to get mail, and there is no list: then all do, and whoever has said so has to hear it.
+// With recipients=listed but no list, all addresses receive mail. The response must report that.
 func TestAMissingRecipientListIsReported(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

@@ -15,8 +15,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// With a certificate the TCP door speaks HTTPS and nothing else; a client that does
-// not know who signed it sends no token.
+// With a certificate, the TCP listener serves only HTTPS. A client that does not trust the certificate sends no
+// token.
 func TestTheAPISpeaksTLS(t *testing.T) {
 	fx := newFixture(t)
 	certServer := httptest.NewTLSServer(http.NotFoundHandler()) // for its certificate

@@ -29,7 +29,7 @@ const tokenAgesName = "api-token-ages"
 // so that restoring an old token file does not make them new.
 const maxTokenAges = 10 * maxTokens
 
-// tokenAges holds what a node knows about the age of account tokens.
+// tokenAges records when this node first read each account token.
 type tokenAges struct {
 	mu            sync.Mutex
 	firstSeen     map[string]mail.Time     // by token.id
@@ -41,7 +41,7 @@ func (t *token) id() string {
 	return fmt.Sprintf("%x", sha256.Sum256(append(t.digest[:], t.account...)))
 }
 
-// recordTokenAges sets token.seen for the account tokens in set, and records the new ones. File errors are
+// recordTokenAges sets token.firstSeen for the account tokens in set, and records the new ones. File errors are
 // only logged, because they must not keep the node from starting.
 func (s *Server) recordTokenAges(set *tokenSet) {
 	ages := &s.tokenAges
@@ -107,8 +107,8 @@ func (s *Server) readTokenAges() map[string]mail.Time {
 	return firstSeen
 }
 
-// isFormerToken reports whether a token that was first read at seen may have been issued to a former
-// account with the login of a. seen is 0 for callers without an account token.
+// isFormerToken reports whether a token that was first read at firstSeen may have been issued to a former account
+// with the login of a. firstSeen is 0 for callers without an account token.
 func (s *Server) isFormerToken(firstSeen mail.Time, a *directory.Account) (bool, error) {
 	if firstSeen == 0 || !a.CreatedAfter(firstSeen) {
 		return false, nil

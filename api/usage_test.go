@@ -15,14 +15,14 @@ import (
 	"bsmtpd/spool"
 )
 
-// pricedRelay are the plans of a provider.
+// pricedRelay is a relay with prices for the paid plan.
 type pricedRelay struct{ sending.NopRelay }
 
 func (pricedRelay) Prices() relay.Prices {
 	return relay.Prices{Paid: relay.Price{Monthly: 10_00, Included: 1e9, PerGB: 10_00}, Currency: "EUR"}
 }
 
-// setDate moves the town to a day.
+// setDate sets the fixture's clock to noon UTC on the given day.
 func (fx *fixture) setDate(day string) {
 	fx.t.Helper()
 	at, err := time.Parse(time.DateOnly, day)
@@ -32,7 +32,7 @@ func (fx *fixture) setDate(day string) {
 	fx.clockOffset = time.Until(at.Add(12 * time.Hour))
 }
 
-// chargeOutbound counts mail that an account sends in the name of a domain.
+// chargeOutbound records an outbound message that an account sends from a domain.
 func (fx *fixture) chargeOutbound(login mail.Login, domain mail.Domain, size int64) {
 	fx.t.Helper()
 	fx.must(nil, fx.apply(func(txn *spool.Txn) error {
@@ -47,7 +47,7 @@ func (fx *fixture) setPlan(login, plan string) {
 	fx.must(fx.admin.SetAccount(fx.ctx(), mail.Login(login), wire.AccountPatch{Plan: &plan}))
 }
 
-// bills is what the API says of a filter, a line for each account and month.
+// bills formats the usage report for a filter, with one line per account and month.
 func (fx *fixture) bills(f wire.UsageFilter) (string, error) {
 	var lines []string
 	for u, err := range fx.admin.Usage(fx.ctx(), f) {
@@ -63,7 +63,7 @@ func (fx *fixture) bills(f wire.UsageFilter) (string, error) {
 	return strings.Join(lines, "\n"), nil
 }
 
-// Somebody writes the bills for November in December, when much has changed.
+// November is billed in December, after accounts and plans have changed.
 func TestBillsAreForTheMonthThatIsOver(t *testing.T) {
 	fx := newFixture(t)
 	fx.setDeps(func(d *Deps) { d.Relay = pricedRelay{} })
@@ -126,7 +126,7 @@ zwart 2026-11 free 0.00 EUR, 0 out, "zwart.example" 1/0`
 	}
 }
 
-// Whatever an account did, one line of JSON tells it.
+// An account's usage for a month is a single line of JSON.
 func TestUsageIsOneLineOfJSON(t *testing.T) {
 	fx := newFixture(t)
 	fx.setDate("2026-11-10")

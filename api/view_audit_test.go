@@ -8,8 +8,8 @@ import (
 	"bsmtpd/filter/policy"
 )
 
-// A customer reads in his trail that his partner has looked, once in a log-in, and which message he has opened. That
-// the partner has read the list of all his customers is no look at one.
+// The customer's audit log shows a partner's access once per session, and each message opened. Viewing the status
+// for the partner's customer list is not recorded.
 func TestPartnerViewsAppearInTheCustomersAuditLog(t *testing.T) {
 	fx := newFixture(t)
 	fx.addAccount("jansen")

@@ -23,17 +23,18 @@ import (
 	"bsmtpd/spool/folders"
 )
 
-// fakeWebmailBackend keeps a town's folders, and is its relay. Nobody borrows mail there.
+// fakeWebmailBackend implements the folder commands and submission for webmail. It does not support leases.
 type fakeWebmailBackend struct {
 	mailbox.Store
 	fx *fixture
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	sent      []string
 	submitErr error
 }
 
-// enableWebmail gives a town webmail. Mail that comes after an account's first call is not in its folders.
+// enableWebmail adds webmail to the fixture. Mail queued after an account's first webmail request is not added to
+// its folders.
 func (fx *fixture) enableWebmail() *fakeWebmailBackend {
 	b := &fakeWebmailBackend{fx: fx}
 	fx.server.deps.Submit = b.submit
@@ -134,7 +135,7 @@ func TestNobodyReadsSoMuchAtOnceThatOthersCannot(t *testing.T) {
 		fx.addAccount(login)
 		fx.enqueueBody("mailbox/"+login, "Subject: x\r\n\r\nx\r\n")
 	}
-	for range 2 * webmail.MaxReadersPerAccount { // a page gives its place back
+	for range 2 * webmail.MaxReadersPerAccount { // each request releases its read slot
 		page, err := fx.admin.LetterPage(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1}, false)
 		noError(t, err)
 		fx.must(io.ReadAll(page))
@@ -145,7 +146,7 @@ func TestNobodyReadsSoMuchAtOnceThatOthersCannot(t *testing.T) {
 	}
 	_, err := fx.admin.Letter(fx.ctx(), client.Place{Login: "jansen", Folder: 1, UID: 1})
 	wantKind(t, err, mail.Limit, "too many concurrent")
-	for i := range webmail.MaxReaders { // as many others as could take all places, if each got all of his
+	for i := range webmail.MaxReaders { // enough other accounts to fill all slots if each got its maximum
 		fx.server.resources.webmail.State.AcquireReadSlot(mail.Login(rune('a' + i/webmail.MaxReadersPerAccount)))
 	}
 	fx.must(fx.admin.Letter(fx.ctx(), client.Place{Login: "bakker", Folder: 1, UID: 1}))
@@ -175,12 +176,12 @@ func TestAMessageIsSentOnce(t *testing.T) {
 		})
 	}
 	presses.Wait()
-	fx.resetHandlers() // as on another node
+	fx.resetHandlers() // simulates another node
 	if got, err := send(); err != nil || !got.Again || len(b.sent) != 1 {
 		t.Fatal(got, err, b.sent)
 	}
 
-	// He goes back to the form and writes something else, and now there is no room for a copy.
+	// The user resubmits the form with different text, and the copy for Sent now exceeds the quota.
 	d.Text, fx.limits.Quota = "Hello again", 10
 	for _, again := range []bool{false, true} {
 		got, err := send()

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// ATRNHandler has the connection after ATRN (RFC 2645): the client is the server now. It returns when it
-// needs the connection no more. When stop is closed it is to end soon, but in order.
+// ATRNHandler takes over the connection after ATRN has reversed the client and server roles (RFC 2645). It returns
+// when it has finished with the connection. When stop is closed, it should end the session promptly but cleanly.
 type ATRNHandler func(c net.Conn, stop <-chan struct{})
 
-// atrnSession is a connection that somebody else has.
+// atrnSession holds the stop signal of a running ATRNHandler.
 type atrnSession struct {
 	stop chan struct{}
 	once sync.Once
@@ -18,8 +18,8 @@ type atrnSession struct {
 
 func (s *atrnSession) requestStop() { s.once.Do(func() { close(s.stop) }) }
 
-// runATRN gives the connection away, once the client has the reply. If that cannot be sent, it is given
-// all the same: whoever waits for it will see that it is broken.
+// runATRN flushes the reply and passes the connection to handler. The handler runs even if the flush fails, because
+// it is waiting for the connection and will detect the failure.
 func (c *Conn) runATRN(handler ATRNHandler) {
 	s := &atrnSession{stop: make(chan struct{})}
 	c.atrn.Store(s)

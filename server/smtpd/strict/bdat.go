@@ -7,23 +7,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// firstChunk begins a message with BDAT (RFC 3030). go-smtp gets it as a DATA:
+// firstChunk handles the first BDAT command of a message (RFC 3030). It presents the message to go-smtp as DATA:
 //
 //	client            Conn              go-smtp       backend
 //	BDAT 3      ─►    DATA        ─►
-//	                              ◄─    354           (not passed on)
+//	                              ◄─    354           (not forwarded)
 //	abc         ─►    abc                       ─►    Body
 //	            ◄─    250 3 octets
 //	BDAT 2 LAST ─►
-//	xy          ─►    xy, the end               ─►    Body
+//	xy          ─►    xy, EOF                   ─►    Body
 //	                  "."         ─►            ◄─    queued
 //	            ◄─                ◄─    250
 //
-// Thus it has one command and one reply for one message, on one goroutine. Were
-// it given BDAT, it would pass the chunks to a goroutine of its own; RSET does
-// not wait for that goroutine, which then sends its result to whichever message
-// waits for one (conn.go of go-smtp 0.25.1: handleBdat reads c.dataResult when
-// the backend has returned, and the next message has replaced it by then).
+// go-smtp thus handles one command and one final reply per message, on one goroutine. Its own BDAT passes the
+// chunks to a second goroutine. RSET does not wait for that goroutine, which then delivers its result to a later
+// message. (In conn.go of go-smtp 0.25.1, handleBdat reads c.dataResult after the backend returns, when the next
+// message may have replaced it.)
 func (c *Conn) firstChunk(arg []byte) error {
 	prev := c.msg
 	c.beginMessage(true)
@@ -46,9 +45,8 @@ func (c *Conn) firstChunk(arg []byte) error {
 	return nil
 }
 
-// saveChunkRejection remembers what was said to a chunk that was refused. A client that does not wait for
-// answers has sent the others already: they are thrown away, each hears the same, and all are one
-// mistake (RFC 3030 section 2).
+// saveChunkRejection saves the reply to a rejected chunk. A pipelining client has already sent the remaining
+// chunks. They are discarded, get the same reply, and together count as one error (RFC 3030 section 2).
 func (c *Conn) saveChunkRejection(reply []byte) {
 	c.chunkRejection = c.chunkRejection[:0]
 	if c.msg.chunked && !c.msg.lastChunk {
@@ -56,15 +54,13 @@ func (c *Conn) saveChunkRejection(reply []byte) {
 	}
 }
 
-// parseChunk reads "size [LAST]". Where the size cannot be read, the octets of the
-// chunk cannot be told from commands; where it is absurd, they cannot be passed
-// over. Both end the session.
+// parseChunk parses the BDAT argument "size [LAST]". Any fault ends the session: without a valid size, chunk data
+// cannot be distinguished from commands, and a huge chunk cannot be skipped.
 func (c *Conn) parseChunk(arg []byte) *Fault {
 	m := &c.msg
 	size, rest, _ := bytes.Cut(arg, []byte{' '})
 	last := len(rest) == 4 && bytes.EqualFold(rest, []byte("LAST"))
-	// RFC 3030 2: chunk-size ::= 1*DIGIT, so a size beyond all integers is large
-	// rather than wrong.
+	// chunk-size is 1*DIGIT (RFC 3030 section 2), so a size that overflows is too large, not a syntax error.
 	n, err := strconv.ParseUint(string(size), 10, 62)
 	if !isNumber(size) || len(rest) > 0 && !last {
 		return newFault(CauseSyntax, 501, status554, "expected BDAT size [LAST]").withHangUp()
@@ -76,8 +72,8 @@ func (c *Conn) parseChunk(arg []byte) *Fault {
 	return nil
 }
 
-// isNumber reports 1*DIGIT. strconv does not: it stops where a number becomes too
-// large, and does not see the letters behind.
+// isNumber reports whether b matches 1*DIGIT. strconv cannot check this, because it stops at an overflow and
+// ignores the remaining characters.
 func isNumber(b []byte) bool {
 	for _, ch := range b {
 		if ch < '0' || ch > '9' {
@@ -87,7 +83,8 @@ func isNumber(b []byte) bool {
 	return len(b) > 0
 }
 
-// chunkDone follows the last octet of a chunk.
+// chunkDone is called after the last octet of a chunk. It ends the message, acknowledges the chunk or, if that is
+// done, reads the next command.
 func (c *Conn) chunkDone() error {
 	m := &c.msg
 	switch {
@@ -102,7 +99,7 @@ func (c *Conn) chunkDone() error {
 	return nil
 }
 
-// lastChunkDone ends the message.
+// lastChunkDone completes the message after the LAST chunk.
 func (c *Conn) lastChunkDone() {
 	m := &c.msg
 	m.scanner.finish()
@@ -114,10 +111,10 @@ func (c *Conn) lastChunkDone() {
 	m.done = true
 }
 
-// nextChunk reads the command between two chunks. go-smtp is in the middle of a
-// DATA, waiting for the backend, and does not see it.
+// nextChunk reads and handles a command between two chunks. go-smtp does not receive it, because it is still
+// waiting for the backend's Data to return.
 func (c *Conn) nextChunk() error {
-	line, n, err := c.readLine(c.bodyDeadline()) // or tiny chunks could come for hours
+	line, n, err := c.readLine(c.bodyDeadline()) // enforce MinRate, or tiny chunks could continue for hours
 	if err != nil {
 		return c.handleLineError(err)
 	}
@@ -129,8 +126,7 @@ func (c *Conn) nextChunk() error {
 	}
 	switch verb {
 	case "RSET", "EHLO", "HELO", "QUIT":
-		// First go-smtp's DATA ends, in an error whose reply nobody hears. Then
-		// the command is read again.
+		// Abort go-smtp's DATA and suppress its reply. The command stays in the buffer and is then read again.
 		c.failMessage(ErrReset, nil)
 		c.reread = true
 		return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/emersion/go-smtp"
 )
 
-// Sessions over loopback whose messages are thrown away: what a Conn costs.
+// BenchmarkSessions measures the overhead of a Conn with loopback sessions whose messages are discarded.
 func BenchmarkSessions(b *testing.B) {
 	for _, tt := range []struct {
 		name  string

@@ -10,17 +10,16 @@ import (
 	"bsmtpd/mail"
 )
 
-const maxSkip = 64 << 10 // octets of an over-long line that are skipped before hanging up
+const maxSkip = 64 << 10 // octets of an overlong command line to skip before disconnecting
 
-// nextCommand reads a command line and gives it to go-smtp, or answers it. An
-// error ends the session.
+// nextCommand reads a command line and either answers it or forwards it to go-smtp. An error ends the session.
 func (c *Conn) nextCommand() error {
 	if c.finishing.Load() {
 		return c.stopFault()
 	}
 	c.verb, c.path = "", c.path[:0]
 	deadline := c.idleDeadline(time.Now())
-	if len(c.chunkRejection) > 0 { // chunks that count as nothing could come for hours
+	if len(c.chunkRejection) > 0 { // discarded chunks count toward no command limit, so enforce MinRate
 		deadline = c.bodyDeadline()
 	}
 	line, n, err := c.readLine(deadline)
@@ -59,7 +58,7 @@ func (c *Conn) nextCommand() error {
 	}
 	if f := c.intercept(verb, arg); f != nil {
 		if verb == "MAIL" || verb == "RCPT" {
-			c.substitutePath(verb, arg) // for Path: who was refused?
+			c.substitutePath(verb, arg) // set Path, so that the rejected address can be logged
 		}
 		c.sendIntercepted(f)
 		if f.atrn != nil {
@@ -74,7 +73,7 @@ func (c *Conn) nextCommand() error {
 		}
 		c.forwardCommand(verb, arg)
 	case "EHLO", "HELO":
-		c.forwardCommand(verb, []byte("client")) // the Watcher has heard the name, which may be none
+		c.forwardCommand(verb, []byte("client")) // Hooks.Command has received the real name, which may be invalid or missing
 	case "DATA", "RSET", "NOOP", "VRFY", "QUIT", "AUTH", "HELP", "EXPN":
 		c.forwardCommand(verb, arg)
 	default:
@@ -83,22 +82,22 @@ func (c *Conn) nextCommand() error {
 	return nil
 }
 
-// proxyV2Signature begins the PROXY header of version 2.
+// proxyV2Signature is the start of a version 2 PROXY protocol header.
 var proxyV2Signature = []byte("\r\n\r\n\x00\r\nQUIT\n")
 
-// untrustedProxy sends away what comes through a load balancer that nobody has named. Were its header answered as a command,
-// each reply would be taken for that to the next one, and mail would go back to its sender.
+// untrustedProxy rejects a connection from a load balancer that is not configured. If its PROXY header were
+// answered as a command, the client would match each reply with the wrong command and bounce its mail.
 func untrustedProxy() *Fault {
 	return newFault(CauseProxy, 421, mail.Status{4, 3, 5}, "this load balancer is not configured in smtpd.proxies").withHangUp()
 }
 
-// cutCommand takes a line apart. Blanks and tabs at its end mean nothing (RFC 5321 section 4.1.1).
+// cutCommand splits a line into verb and argument. Trailing white space is ignored (RFC 5321 section 4.1.1).
 func cutCommand(line []byte) (verb string, arg []byte) {
 	word, arg, _ := bytes.Cut(bytes.TrimRight(line, " \t"), []byte{' '})
 	return parseVerb(word), bytes.TrimLeft(arg, " ")
 }
 
-// checkNoArgument refuses words behind a command that has none.
+// checkNoArgument rejects RSET and QUIT if they have an argument.
 func checkNoArgument(verb string, arg []byte) *Fault {
 	if len(arg) > 0 && (verb == "RSET" || verb == "QUIT") {
 		return newFault(CauseSyntax, 501, status554, verb+" takes no argument")
@@ -106,7 +105,7 @@ func checkNoArgument(verb string, arg []byte) *Fault {
 	return nil
 }
 
-// handleLineError answers what was wrong with a line, after which the session goes on.
+// handleLineError sends the reply for a nonfatal Fault and returns nil. It returns other errors unchanged.
 func (c *Conn) handleLineError(err error) error {
 	var f *Fault
 	if errors.As(err, &f) && !f.HangUp {
@@ -116,8 +115,8 @@ func (c *Conn) handleLineError(err error) error {
 	return err
 }
 
-// checkJunkLimit counts the commands that bring no mail forward, and ends the
-// session when there are too many.
+// checkJunkLimit counts commands that do not advance a mail transaction. If there are too many, it ends the session
+// and returns false.
 func (c *Conn) checkJunkLimit(verb string) bool {
 	switch verb {
 	case "MAIL", "RCPT", "DATA", "BDAT", "QUIT", "AUTH":
@@ -131,16 +130,16 @@ func (c *Conn) checkJunkLimit(verb string) bool {
 	return false
 }
 
-// intercept is what is said to a command in go-smtp's place; nil: nothing.
+// intercept returns the reply to send instead of forwarding a command to go-smtp, or nil to forward it.
 func (c *Conn) intercept(verb string, arg []byte) *Fault {
 	switch verb {
 	case "MAIL", "RCPT", "DATA", "BDAT", "AUTH":
-		// After STARTTLS go-smtp does not know that it has to forget the greeting.
+		// go-smtp never receives STARTTLS, so it cannot require a new EHLO afterward.
 		if !c.greeted {
 			return badSequence("send EHLO first")
 		}
 	case "ATRN":
-		if len(c.pending()) > 0 { // what follows would be taken for the server's greeting
+		if len(c.pending()) > 0 { // pipelined data would be mistaken for the greeting of the reversed session
 			return badSequence("improper command pipelining after ATRN")
 		}
 	}
@@ -150,7 +149,7 @@ func (c *Conn) intercept(verb string, arg []byte) *Fault {
 	return nil
 }
 
-// sendIntercepted is answer for replies that may be positive.
+// sendIntercepted queues a reply from intercept, which may be positive.
 func (c *Conn) sendIntercepted(f *Fault) {
 	if f.Positive() {
 		c.out = appendReply(c.out, f.Reply)
@@ -159,7 +158,7 @@ func (c *Conn) sendIntercepted(f *Fault) {
 	c.rejectCommand(f)
 }
 
-// forwardCommand gives go-smtp a command.
+// forwardCommand queues a command for go-smtp's next Read.
 func (c *Conn) forwardCommand(verb string, arg []byte) {
 	b := append(c.inputBuf[:0], verb...)
 	if len(arg) > 0 {
@@ -171,8 +170,7 @@ func (c *Conn) forwardCommand(verb string, arg []byte) {
 	c.verb, c.mode = verb, modeAwaitReply
 }
 
-// parseVerb is a verb in capitals, without an allocation where it is a usual one;
-// empty for what cannot be a verb.
+// parseVerb returns word in upper case, or "" if it cannot be a verb. It does not allocate for common verbs.
 func parseVerb(word []byte) string {
 	var upper [10]byte
 	if len(word) > len(upper) {
@@ -199,9 +197,9 @@ func (c *Conn) maxCommand() int {
 	return min(orDefault(c.cfg.MaxCommand, 2000), lineBufferSize/2)
 }
 
-// readLine reads a command line. It returns it without its CRLF, and the octets
-// to use with it; it is good until the next fill. A line that is not acceptable
-// is used already and gives a *Fault. The whole of it must have come by a time.
+// readLine reads a command line, which must be complete by deadline. It returns the line without its ending, valid
+// until the next fill, and the number of octets that the caller must consume. An invalid line is consumed and
+// reported as a *Fault.
 func (c *Conn) readLine(deadline time.Time) (line []byte, n int, err error) {
 	scanned := 0
 	for {
@@ -237,12 +235,12 @@ func (c *Conn) traceLine(line []byte) {
 	c.reread = false
 }
 
-// isTLSHandshake reports whether octets begin a TLS handshake (RFC 8446 section 5.1), and no command.
+// isTLSHandshake reports whether p starts with a TLS handshake record (RFC 8446 section 5.1).
 func isTLSHandshake(p []byte) bool { return len(p) >= 2 && p[0] == 22 && p[1] == 3 }
 
-// checkLine gives a line without its end. That is CRLF (RFC 5321 section 2.3.8); a
-// single LF is taken for one where stray ones are mended, for here nobody else reads the
-// line, and go-smtp gets it with CRLF.
+// checkLine validates a command line and strips its CRLF (RFC 5321 section 2.3.8). A bare LF is accepted unless
+// RejectBareLineEndings is set. That is safe because only Conn parses the raw line, and go-smtp receives it with
+// CRLF.
 func (c *Conn) checkLine(p []byte) ([]byte, *Fault) {
 	line, crlf := bytes.CutSuffix(p, []byte("\r\n"))
 	if !c.cfg.RejectBareLineEndings {
@@ -265,7 +263,7 @@ func (c *Conn) lineTooLong() *Fault {
 	return newFault(CauseSyntax, 500, status552, "command is longer than "+strconv.Itoa(c.maxCommand())+" octets")
 }
 
-// skipLine passes over the rest of a line that is too long.
+// skipLine discards the rest of an overlong line and returns the Fault for it.
 func (c *Conn) skipLine(deadline time.Time) error {
 	for skipped := 0; skipped < maxSkip; {
 		p := c.pending()
@@ -282,8 +280,8 @@ func (c *Conn) skipLine(deadline time.Time) error {
 	return c.lineTooLong().withHangUp()
 }
 
-// Unread puts octets in front of what the client sends, a PROXY header's reader
-// having read too far. It is used before all else, with at most 4 KiB.
+// Unread prepends b to the client's input. It is for data that was read past a PROXY header. It must be called
+// before any read, with at most 4 KiB.
 func (c *Conn) Unread(b []byte) {
 	if c.w != 0 || len(b) > len(c.buf)/2 {
 		panic("strict: Unread called too late or with too much data")
@@ -291,10 +289,9 @@ func (c *Conn) Unread(b []byte) {
 	c.w = copy(c.buf, b)
 }
 
-// CheckEarlyTalker waits a while before go-smtp may greet, and refuses a client who speaks
-// first: RFC 5321 section 3.1 makes it wait for the greeting; a program that
-// only pours out mail does not. The error says why the session has ended; Close
-// it then.
+// CheckEarlyTalker waits before the greeting and rejects a client that sends data meanwhile. RFC 5321 section 3.1
+// requires clients to wait for the greeting, which spambots often do not. After an error the session has ended, and
+// the caller must call Close.
 func (c *Conn) CheckEarlyTalker(wait time.Duration) error {
 	err := error(nil)
 	if len(c.pending()) == 0 {
@@ -316,9 +313,8 @@ func (c *Conn) CheckEarlyTalker(wait time.Duration) error {
 	return f
 }
 
-// Reject says why a connection is not taken, before go-smtp may greet. Close it
-// then.
+// Reject queues r in place of the greeting and ends the session. The caller must then call Close, which sends it.
 func (c *Conn) Reject(r mail.Reply) {
 	c.hangUp(&Fault{Reply: r, Cause: CauseHook})
-	c.linger = false // it has said nothing
+	c.linger = false // there is no client input to drain
 }

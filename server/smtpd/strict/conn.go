@@ -1,29 +1,26 @@
-// Package strict stands between the network and go-smtp's server, and lets only
-// such octets through as the two of them cannot understand differently.
+// Package strict validates SMTP input before it reaches go-smtp's server, and passes on only data that has one
+// possible interpretation. [Conn] wraps a client connection, [Config] sets its limits, [Hooks] receives its events,
+// and [Fault] describes a rejection.
 //
-// go-smtp speaks the protocol. What it reads comes from a Conn, one command line
-// at a time, so that Conn knows at each octet what go-smtp takes it for:
+// go-smtp runs the protocol, but reads from a Conn one command line at a time. The Conn can therefore track how
+// go-smtp interprets each octet:
 //
-//   - a command: a whole line of UTF-8 without NUL, CR and LF. Any other is answered
-//     here and never seen by go-smtp. Addresses go to the backend (path.go).
-//   - the content of a message, after go-smtp itself has said 354. That goes to
-//     the backend directly (Conn.Body), and go-smtp only gets the end of data. It
-//     has been looked through (scanner.go), and has CRLF for each line end
-//     (normalizer.go). At the first fault the reading fails, so that no backend can take
-//     the message; the rest of it is thrown away up to where RFC 5321 says that it
-//     ends, and the client is told why.
+//   - A command is a complete line of UTF-8 without NUL, CR or LF. The Conn rejects other lines itself. Addresses
+//     bypass go-smtp and go to the backend (path.go).
+//   - Message data follows go-smtp's 354 reply. It goes directly to the backend ([Conn.Body]), and go-smtp receives
+//     only the end-of-data marker. The data is validated (scanner.go), and all its lines end in CRLF
+//     (normalizer.go). Reading fails at the first fault, so that no backend can accept the message. The rest is
+//     discarded up to the end of data as RFC 5321 defines it, and the client then gets the reason.
 //
-// BDAT and STARTTLS are spoken here, because go-smtp 0.25.1 cannot be helped with
-// them from outside. Its BDAT hands the content to a goroutine that outlives
-// RSET and may then answer for a later message (bdat.go turns the chunks into
-// the DATA that go-smtp knows); its STARTTLS would hide the plaintext (tls.go).
+// This package implements BDAT and STARTTLS itself, because a wrapper cannot make them safe in go-smtp 0.25.1. Its
+// BDAT uses a goroutine that outlives RSET and may then answer for a later message, so bdat.go converts chunks to
+// DATA. Its STARTTLS would hide the plaintext from the Conn (tls.go).
 //
-// The server's TLSConfig, timeouts, MaxLineLength and MaxMessageBytes are to be
-// zero: all that is Config's.
+// The go-smtp server's TLSConfig, timeouts, MaxLineLength and MaxMessageBytes must be zero, because Config replaces
+// them.
 //
-// Smuggling needs octets that are content for one reader and commands for
-// another. Here there is one reader of content, and it passes on only what all
-// readers agree on.
+// SMTP smuggling needs octets that one parser treats as data and another as commands. Here there is one parser for
+// message data, and it outputs only what all parsers interpret alike.
 package strict
 
 import (
@@ -38,63 +35,61 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config is how strict a Conn is and how long it waits. Conns only read it.
+// Config holds the limits, timeouts and extensions of a Conn. Conns never modify it, so it can be shared.
 type Config struct {
-	Hostname string      // this server, in the replies to EHLO
-	TLS      *tls.Config // nil: STARTTLS is not offered
+	Hostname string      // this server's name in EHLO replies
+	TLS      *tls.Config // nil disables STARTTLS
 
-	MaxCommand int   // octets of a command line with its CRLF; 0: 2000
-	MaxLine    int   // octets of a line of a message without its CRLF; 0: no limit
-	MaxMessage int64 // octets of a message; 0: 64 MiB
+	MaxCommand int   // command line length including CRLF; 0 means 2000
+	MaxLine    int   // message line length excluding CRLF; 0 means no limit
+	MaxMessage int64 // message size in octets; 0 means 64 MiB
 
-	// RejectBareLineEndings refuses single CRs and LFs, and NUL, which are mended otherwise.
+	// RejectBareLineEndings rejects bare CR, bare LF and NUL instead of normalizing them.
 	RejectBareLineEndings bool
 
-	Extensions      []string // extensions that EHLO names, beside go-smtp's
-	HiddenExtension string   // one of go-smtp's that it does not name; empty: it names all
+	Extensions      []string // EHLO extensions in addition to go-smtp's
+	HiddenExtension string   // a go-smtp extension to omit from EHLO, if any
 
-	RequireTLS bool // EHLO offers REQUIRETLS under TLS (RFC 8689 section 2)
+	RequireTLS bool // advertise REQUIRETLS on TLS connections (RFC 8689 section 2)
 
-	MaxErrors       int // wrong commands since the last accepted message; 0: no limit
-	MaxJunkCommands int // commands since then that bring no mail forward; 0: no limit
+	MaxErrors       int // invalid commands since the last accepted message; 0 means no limit
+	MaxJunkCommands int // commands such as NOOP since the last accepted message; 0 means no limit
 
-	IdleTimeout    time.Duration // silence, or one command line; 0: 5 minutes
-	SessionTimeout time.Duration // from New on; 0: 2 hours
-	DataGrace      time.Duration // of a message, before MinRate counts; 0: 5 minutes
-	MinRate        int64         // octets per second; 0: 500
-	WriteTimeout   time.Duration // for the client to take replies; 0: 1 minute
+	IdleTimeout    time.Duration // for inactivity, and for a whole command line; 0 means 5 minutes
+	SessionTimeout time.Duration // measured from New; 0 means 2 hours
+	DataGrace      time.Duration // time per message before MinRate applies; 0 means 5 minutes
+	MinRate        int64         // octets per second; 0 means 500
+	WriteTimeout   time.Duration // for sending replies; 0 means 1 minute
 
-	// ReplyOverrides says which replies of go-smtp are said in other words. Keys are
-	// negative reply lines without CRLF, or verbs, which stand for the positive
-	// reply to them (not DATA and BDAT). Values are reply lines.
+	// ReplyOverrides replaces some of go-smtp's replies. A key is either a negative reply line without CRLF, or a
+	// verb other than DATA and BDAT, which matches that verb's positive reply. The value is the replacement line.
 	ReplyOverrides map[string]string
 }
 
-// Hooks hears what happens on a Conn. Its methods are called on the goroutine
-// that reads and must not call Read, Write or Close.
+// Hooks receives the events of a Conn. Its methods run on the reading goroutine and must not call Read, Write or
+// Close.
 type Hooks interface {
-	// Command may answer a command in go-smtp's place. verb is in capitals, arg
-	// without blanks around it and good during the call. It is not asked about
-	// what Conn answers itself: STARTTLS, and commands amid BDAT.
+	// Command may answer a command instead of go-smtp, by returning true. verb is in upper case. arg is trimmed,
+	// and valid only during the call. Command is not called for STARTTLS or for commands that the Conn answers
+	// between BDAT chunks.
 	Command(verb string, arg []byte) (Response, bool)
-	// Rejected hears of each negative reply once; of those to the chunks of one message only of
-	// the first.
+	// Rejected is called once for each negative reply. For the chunks of one message, only the first rejection is
+	// reported.
 	Rejected(*Fault)
-	// Handshake hears of each TLS handshake; nil: it was done.
+	// Handshake is called with the result of each TLS handshake, which is nil on success.
 	Handshake(error)
-	// Panicked hears of a panic in this package or in a Watcher. The connection
-	// ends, and nothing else.
+	// Panicked is called after a panic in this package or in a hook. The panic ends only this connection.
 	Panicked(value any, stack []byte)
 }
 
-// Response is what a Watcher says in go-smtp's place.
+// Response is the reply that Hooks.Command sends instead of go-smtp.
 type Response struct {
 	mail.Reply
 	HangUp bool
-	ATRN   ATRNHandler // gets the connection after the reply; nil: the session goes on
+	ATRN   ATRNHandler // if not nil, takes over the connection after the reply
 }
 
-// NopHooks is a Watcher that wants nothing; embed it to want a little.
+// NopHooks implements Hooks with methods that do nothing. Embed it to implement only some of them.
 type NopHooks struct{}
 
 var _ Hooks = NopHooks{}
@@ -104,51 +99,51 @@ func (NopHooks) Rejected(*Fault)                         {}
 func (NopHooks) Handshake(error)                         {}
 func (NopHooks) Panicked(any, []byte)                    {}
 
-// mode is what the next octets from the client are, and what go-smtp does.
+// mode is the state of a Conn. It determines how the client's next octets and go-smtp's next reply are interpreted.
 type mode uint8
 
 const (
-	modeGreeting     mode = iota // go-smtp has not greeted yet
-	modeCommand                  // a command
-	modeAwaitReply               // go-smtp has a command and owes the reply
-	modeSASL                     // the client's part of a SASL exchange
-	modeData                     // the content of a message, which the backend reads
-	modeDataDone                 // it has read all of it, and go-smtp owes the reply
-	modeDataFailed               // reading it fails: the client hears of that, not go-smtp's reply
-	modeDataRejected             // the backend has not read all of it: go-smtp owes a refusal
-	modeDiscard                  // the rest of a message that was refused
+	modeGreeting     mode = iota // waiting for go-smtp's greeting
+	modeCommand                  // expecting a command
+	modeAwaitReply               // waiting for go-smtp's reply to a command
+	modeSASL                     // expecting a SASL response
+	modeData                     // the backend is reading message data
+	modeDataDone                 // the backend has read the whole message; waiting for go-smtp's reply
+	modeDataFailed               // reading the message failed; go-smtp's reply will be suppressed
+	modeDataRejected             // the backend stopped reading early; waiting for go-smtp's rejection
+	modeDiscard                  // discarding the rest of a rejected message
 	modeClosed                   // the session has ended
 )
 
-// Conn is one client, as go-smtp's server gets it from a net.Listener. Read,
-// Write and Close are go-smtp's; Stop, Finish and Abort may be called by anyone.
+// Conn is the validating net.Conn through which go-smtp serves one client. Read, Write and Close are for go-smtp.
+// Stop, Finish and Abort may be called from any goroutine.
 type Conn struct {
 	cfg   *Config
 	hooks Hooks
 	transport
-	inUse atomic.Bool // somebody is in Read, Write or Close
+	inUse atomic.Bool // a Read, Write or Close is in progress
 
 	mode           mode
 	verb           string // the last command
-	path           []byte // of the last MAIL or RCPT
-	orcptType      string // of its ORCPT, where go-smtp was told otherwise
-	input          []byte // what go-smtp is to read before all else
-	inputBuf       []byte // the memory of hand
-	partialReply   []byte // a reply that go-smtp has not finished
-	readErr        error  // what Read returns in failed and refused, and at first in over
-	delayedFault   *Fault // what the client is told after swallow; nil: late
-	delayedReply   []byte // a reply of go-smtp's
-	chunkRejection []byte // what a refused chunk has heard, for those behind it; empty: none was refused
+	path           []byte // address of the last MAIL or RCPT
+	orcptType      string // the real ORCPT address type, if it was replaced for go-smtp
+	input          []byte // data queued for go-smtp's next Read
+	inputBuf       []byte // backing buffer of input
+	partialReply   []byte // an incomplete reply written by go-smtp
+	readErr        error  // what Read returns in modeDataFailed, modeDataRejected and, initially, modeClosed
+	delayedFault   *Fault // sent after modeDiscard; if nil, delayedReply is sent
+	delayedReply   []byte // go-smtp's reply, held until the end of the message
+	chunkRejection []byte // reply to a rejected chunk, repeated for later chunks; empty if none
 	extensions     []string
-	reread         bool // the next line was read before
-	sawCommand     bool // the client has said something
-	greeted        bool // EHLO or HELO was accepted, since TLS if there is TLS
+	reread         bool // the next line has already been traced
+	sawCommand     bool // the client has sent a command
+	greeted        bool // EHLO or HELO was accepted; reset by STARTTLS
 	tlsState       *tls.ConnectionState
 
 	msg message
 
-	errorCount int // of MaxErrors
-	junkCount  int // of MaxJunkCommands
+	errorCount int // counts toward MaxErrors
+	junkCount  int // counts toward MaxJunkCommands
 }
 
 var _ net.Conn = (*Conn)(nil)
@@ -168,7 +163,7 @@ func orDefault[T comparable](v, fallback T) T {
 	return v
 }
 
-// Read gives go-smtp at most one command line, or checked content of a message.
+// Read returns at most one line for go-smtp: a command, a SASL response or the end-of-data marker.
 func (c *Conn) Read(p []byte) (n int, err error) {
 	if !c.tryAcquire() {
 		return 0, net.ErrClosed
@@ -207,7 +202,7 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 	}
 }
 
-// endWithError ends the session for a fault of the network or of time.
+// endWithError ends the session after a network error or a fatal Fault, such as a timeout.
 func (c *Conn) endWithError(err error) {
 	var f *Fault
 	if errors.As(err, &f) {
@@ -220,19 +215,19 @@ func (c *Conn) endWithError(err error) {
 	}
 }
 
-// hangUp says a last reply and ends the session.
+// hangUp queues a final reply and ends the session.
 func (c *Conn) hangUp(f *Fault) {
 	f.HangUp = true
 	c.sendFault(f)
-	c.linger = f.Cause != CauseTimeout && f.Cause != CauseStopping && f.Cause != CauseEvicted // those wait for silent clients
+	c.linger = f.Cause != CauseTimeout && f.Cause != CauseStopping && f.Cause != CauseEvicted // in these cases the client is idle
 	c.mode, c.readErr = modeClosed, nil
 	if c.msg.open {
 		c.readErr = f
 	}
 }
 
-// Close sends what is left to be said and closes the connection. While another
-// goroutine is reading or writing it only does the latter.
+// Close flushes pending replies and closes the connection. If another goroutine is reading or writing, it only
+// closes the connection.
 func (c *Conn) Close() (err error) {
 	if !c.tryAcquire() {
 		return c.raw.Close()
@@ -244,14 +239,14 @@ func (c *Conn) Close() (err error) {
 	return nil
 }
 
-// tryAcquire makes sure that one goroutine uses c, for go-smtp's server may close it
-// from outside.
+// tryAcquire claims c for the calling goroutine and reports whether it succeeded. It is needed because go-smtp's
+// server may call Close from another goroutine.
 func (c *Conn) tryAcquire() bool { return c.inUse.CompareAndSwap(false, true) }
 
 func (c *Conn) release() { c.inUse.Store(false) }
 
-// recoverPanic ends the connection after a panic, and says then. go-smtp only catches
-// those in its own commands; one in Read would end the process.
+// recoverPanic, when deferred, ends the session with 421 after a panic and sets *err to panicErr. go-smtp recovers
+// only in its command handlers, so a panic in Read would crash the process.
 func (c *Conn) recoverPanic(err *error, panicErr error) {
 	v := recover()
 	if v == nil {
@@ -263,7 +258,7 @@ func (c *Conn) recoverPanic(err *error, panicErr error) {
 	*err = panicErr
 }
 
-// TLS says how the connection is secured; false: it is not.
+// TLS returns the TLS connection state, and false if the connection is not encrypted.
 func (c *Conn) TLS() (tls.ConnectionState, bool) {
 	if c.tlsState == nil {
 		return tls.ConnectionState{}, false
@@ -271,12 +266,11 @@ func (c *Conn) TLS() (tls.ConnectionState, bool) {
 	return *c.tlsState, true
 }
 
-// Verb is the command that came last, in capitals; empty: there was none yet, or what came
-// was no command.
+// Verb returns the last command in upper case. It returns "" before the first command and after an invalid line.
 func (c *Conn) Verb() string { return c.verb }
 
-// SetExtensions sets what the next answer to EHLO names for this client, beside what Config does. It is for
-// Watcher.Command.
+// SetExtensions sets this client's EHLO extensions, in addition to those in Config. It is meant to be called from
+// Hooks.Command.
 func (c *Conn) SetExtensions(extensions ...string) { c.extensions = extensions }
 
 // LocalAddr implements net.Conn.
@@ -285,8 +279,7 @@ func (c *Conn) LocalAddr() net.Addr { return c.raw.LocalAddr() }
 // RemoteAddr implements net.Conn.
 func (c *Conn) RemoteAddr() net.Addr { return c.raw.RemoteAddr() }
 
-// SetDeadline does nothing: Config says how long Conn waits. Leave the timeouts
-// of go-smtp's server at 0.
+// SetDeadline does nothing, because Config sets the timeouts. Leave those of go-smtp's server at 0.
 func (c *Conn) SetDeadline(time.Time) error { return nil }
 
 // SetReadDeadline does nothing.

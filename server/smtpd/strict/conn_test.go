@@ -13,8 +13,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// expectReplies gives a server one dialogue and compares replies, without the greeting,
-// line by line. A wanted line may be the beginning of what is heard.
+// expectReplies sends input and checks that each reply line after the greeting starts with the corresponding
+// element of want.
 func (fx *fixture) expectReplies(t *testing.T, input string, want ...string) {
 	t.Helper()
 	replies := strings.Split(strings.TrimSuffix(fx.play(input), "\r\n"), "\r\n")[1:]
@@ -91,7 +91,7 @@ func TestTheLargestMessageFitsAndOneOctetMoreDoesNot(t *testing.T) {
 	line := strings.Repeat("x", 62) + "\r\n"
 	largest := strings.Repeat(line, 1024)
 	oversized := strings.Repeat(line, 1023) + "x" + line
-	dots := strings.Repeat("."+strings.Repeat(".x", 31)+"\r\n", 1024) // 65 on the wire, 64 in the message
+	dots := strings.Repeat("."+strings.Repeat(".x", 31)+"\r\n", 1024) // 65 octets per line on the wire, 64 in the message
 	fx := newFixture(t)
 	for _, tt := range []struct{ input, want string }{
 		{"DATA\r\n" + largest + ".\r\n", "250"},
@@ -115,7 +115,7 @@ func TestTheLargestMessageFitsAndOneOctetMoreDoesNot(t *testing.T) {
 	fx.expectReplies(t, hello+envelope+"BDAT 65530\r\n"+largest[:65530]+"BDAT 7 LAST\r\nabcdefgNOOP\r\n",
 		concat(helloReply, "250", "250", "250 2.0.0 65530 octets received", "552", "250")...)
 	fx.expectReplies(t, hello+envelope+"BDAT 4000000000000000000\r\n", concat(helloReply, "250", "250", "552")...)
-	fx.cfg.MaxMessage = 640 // a hundred times of which is too much to pass over
+	fx.cfg.MaxMessage = 640 // maxDiscard, 100 times this, is now smaller than the message
 	fx.expectReplies(t, "HELO pc\r\n"+envelope+"DATA\r\n"+largest, "250", "250", "250", "354", "552")
 	fx.expectReplies(t, "HELO pc\r\n"+envelope+"BDAT 64001 LAST\r\n"+largest, "250", "250", "250", "552")
 }
@@ -162,7 +162,7 @@ func TestARefusedMessageEndsWhereItEnds(t *testing.T) {
 	}
 }
 
-// There is one way to read a message. Nothing that came another way is taken.
+// A message is accepted only if the backend has read it from Conn.Body.
 func TestABackendMustReadTheBody(t *testing.T) {
 	fx := newFixture(t)
 	fx.expectReplies(t, hello+"MAIL FROM:<>\r\nRCPT TO:<wrong@e.example>\r\nDATA\r\nx\r\n.\r\nNOOP\r\n", concat(helloReply, "250", "250", "354", "554 5.0.0", "250")...)
@@ -184,7 +184,7 @@ func TestReplyOverrides(t *testing.T) {
 		concat(helloReply, "250 2.1.0 sender ok", "501 5.5.4 no", "252 2.5.0 perhaps", "458 4.3.0 not ???now", "554 5.5.1 a mail server")...)
 }
 
-// What a backend says goes into the text of replies, and into nothing else.
+// Text from the backend cannot inject replies or control characters.
 func TestRepliesArePrintable(t *testing.T) {
 	newFixture(t).expectReplies(t, hello+"MAIL FROM:<>\r\nRCPT TO:<odd\u00e9@e.example>\r\nQUIT\r\n",
 		concat(helloReply, "250", "451-?? ??250 no", "451 4.3.0 odd??@e.example", "221")...)
@@ -229,7 +229,7 @@ type panicOnCommand struct{ *fixture }
 
 func (panicOnCommand) Command(string, []byte) (Response, bool) { panic("a bug in the watcher") }
 
-// A panic while a message is read is not the end of the message.
+// A panic while reading a message must not be mistaken for the end of the message.
 func TestAPanicAmidAMessageKeepsNothingOfIt(t *testing.T) {
 	fx := newFixture(t)
 	raw := newScriptedConn(hello + envelope + "BDAT 3\r\nabcBDAT x\r\n")
@@ -247,7 +247,7 @@ type panicOnReject struct{ *fixture }
 
 func (panicOnReject) Rejected(*Fault) { panic("a bug in the watcher") }
 
-// authBackend is a backend that asks for a word.
+// authBackend is a backend with a SASL mechanism that prompts for one word.
 type authBackend struct{ session }
 
 func (a *authBackend) NewSession(*smtp.Conn) (smtp.Session, error) { return a, nil }
@@ -274,8 +274,8 @@ func TestAnswersOfAuthenticationAreNoCommands(t *testing.T) {
 		"250", "334 d29yZD8=", "535", "334", "235", "503", "221")
 }
 
-// What is pipelined is answered at once, in one write; but what became of a
-// message is said before the next is stored.
+// Replies to pipelined commands are sent in one write, except that a message's reply is flushed before the next
+// message is stored.
 func TestPipelinedRepliesShareOneWrite(t *testing.T) {
 	fx := newFixture(t)
 	raw := &writeCountingConn{scriptedConn: newScriptedConn(hello, envelope+"DATA\r\n", "x\r\n.\r\n"+envelope+"BDAT 1 LAST\r\nx"+"QUIT\r\n")}
@@ -296,11 +296,11 @@ func (c *writeCountingConn) Write(p []byte) (int, error) {
 	return c.scriptedConn.Write(p)
 }
 
-// The server closes a connection from outside when go-smtp has just read a DATA. That the message before it was
-// whole does not make an empty one of this.
+// The connection is closed just after go-smtp has read a DATA command. State from the previous, complete message
+// must not make this one appear complete and empty.
 func TestAMessageThatNeverBeganIsNotAnEmptyOne(t *testing.T) {
 	c := New(newScriptedConn("EHLO a\r\nDATA\r\nfirst\r\n.\r\nDATA\r\n"), &Config{}, &BufferPool{}, NopHooks{})
-	read := func() { // a line, as go-smtp does
+	read := func() { // reads one line, as go-smtp does
 		_, err := c.Read(make([]byte, 100))
 		check(t, err)
 	}

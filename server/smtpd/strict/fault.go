@@ -8,12 +8,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// Cause is why something was refused. The values may be a metric's label.
+// Cause classifies a rejection. The values are suitable as metric labels.
 type Cause string
 
 const (
-	CauseBackend     Cause = "engine"  // go-smtp or its backend: see the code
-	CauseHook        Cause = "watched" // the Watcher: see there
+	CauseBackend     Cause = "engine"  // rejected by go-smtp or its backend; see the reply code
+	CauseHook        Cause = "watched" // rejected by Hooks.Command or Conn.Reject
 	CauseSyntax      Cause = "syntax"
 	CauseSequence    Cause = "sequence"
 	CauseLineEnding  Cause = "line_ending"
@@ -23,31 +23,30 @@ const (
 	CauseErrors      Cause = "errors"
 	CauseTimeout     Cause = "timeout"
 	CauseStopping    Cause = "stopping"
-	CauseEvicted     Cause = "crowded" // it made room for another
+	CauseEvicted     Cause = "crowded" // closed to free a slot for a new connection
 	CauseHandshake   Cause = "tls"
 	CauseEarlyTalker Cause = "early"
-	CauseProxy       Cause = "proxy" // a load balancer speaks, and is not known
+	CauseProxy       Cause = "proxy" // a PROXY header from an unconfigured load balancer
 )
 
-// Fault is a negative reply. Where Conn gives it to the reader of a message, the
-// message will not become one, and the client hears from Conn, not from the
-// backend.
+// Fault is a negative reply. If the reader from Conn.Body returns one, the message is rejected, and the client gets
+// this reply instead of the backend's.
 type Fault struct {
 	mail.Reply
 	Cause  Cause
-	HangUp bool // the session ends with it
+	HangUp bool // end the session after the reply
 	atrn   ATRNHandler
 }
 
 var _ error = (*Fault)(nil)
 
+// Error returns the reply line.
 func (f *Fault) Error() string { return f.String() }
 
-// ErrReset is what the reader of a message returns when the client gives it up
-// between two BDATs.
+// ErrReset is returned by the reader from Conn.Body if the client aborts the message between BDAT chunks.
 var ErrReset = errors.New("the client aborted the message")
 
-// ErrDisconnected is what it returns when the client has left.
+// ErrDisconnected means that the client closed the connection.
 var ErrDisconnected = errors.New("the client closed the connection")
 
 func newFault(cause Cause, code int, status mail.Status, text string) *Fault {
@@ -75,7 +74,7 @@ func tooLarge(limit int64) *Fault {
 	return newFault(CauseSize, 552, mail.Status{5, 3, 4}, fmt.Sprintf("message exceeds the size limit of %d octets", limit))
 }
 
-// sendFault queues a negative reply and tells of it.
+// sendFault queues a negative reply and calls Hooks.Rejected.
 func (c *Conn) sendFault(f *Fault) {
 	if c.mode == modeClosed {
 		return
@@ -84,7 +83,7 @@ func (c *Conn) sendFault(f *Fault) {
 	c.hooks.Rejected(f)
 }
 
-// rejectCommand refuses what was wrong with one command, and counts it.
+// rejectCommand queues the negative reply to a command, and either counts the error or ends the session.
 func (c *Conn) rejectCommand(f *Fault) {
 	if f.HangUp {
 		c.hangUp(f)
@@ -94,7 +93,7 @@ func (c *Conn) rejectCommand(f *Fault) {
 	c.countError(f.Cause, f.Code)
 }
 
-// countError ends the session at the MaxErrors-th wrong command.
+// countError counts syntax, sequence and line ending errors, and ends the session when they reach MaxErrors.
 func (c *Conn) countError(cause Cause, code int) {
 	switch code {
 	case 500, 501, 502, 503, 504, 555:
@@ -109,11 +108,10 @@ func (c *Conn) countError(cause Cause, code int) {
 	}
 }
 
-const maxReplyText = 480 // of the 512 octets of a reply line (RFC 5321 section 4.5.3.1.5)
+const maxReplyText = 480 // a reply line is limited to 512 octets (RFC 5321 section 4.5.3.1.5)
 
-// appendReply writes a reply as the wire carries it. Lines of the text are
-// separated by "\n"; whatever is not printable ASCII becomes a question mark,
-// for the text may quote the client.
+// appendReply appends r to b in wire format. A "\n" in the text starts a new reply line. Other characters outside
+// printable ASCII become question marks, because the text may quote client input.
 func appendReply(b []byte, r mail.Reply) []byte {
 	text := r.Text
 	for {

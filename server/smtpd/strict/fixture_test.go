@@ -26,11 +26,10 @@ func check(t testing.TB, err error) {
 	}
 }
 
-// storedMessage is a message that the backend took.
+// storedMessage is a message that the backend accepted.
 type storedMessage struct{ from, to, body string }
 
-// fixture is a go-smtp server with a backend that keeps what it is given, behind
-// Conns or, when bare, as it comes.
+// fixture is a go-smtp server whose backend records messages. Connections are wrapped in a Conn unless bare is set.
 type fixture struct {
 	NopHooks
 	cfg      Config
@@ -39,7 +38,7 @@ type fixture struct {
 	srv      *smtp.Server
 	listener *chanListener
 
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields below
 	messages   []storedMessage
 	rejections []mail.Reply
 	causes     []Cause
@@ -75,7 +74,7 @@ func newServer(b smtp.Backend) *smtp.Server {
 	return s
 }
 
-// chanListener is a net.Listener whose connections are made elsewhere.
+// chanListener is a net.Listener that accepts connections from a channel.
 type chanListener struct {
 	queue chan net.Conn
 	done  chan struct{}
@@ -98,7 +97,7 @@ func (l *chanListener) Close() error {
 
 func (l *chanListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// serve lets the server have a connection.
+// serve passes a connection to the server.
 func (fx *fixture) serve(raw net.Conn) *Conn {
 	if fx.bare {
 		fx.listener.queue <- raw
@@ -112,7 +111,7 @@ func (fx *fixture) serve(raw net.Conn) *Conn {
 // session is the backend of one connection.
 type session struct {
 	fx       *fixture
-	conn     *Conn // nil: none
+	conn     *Conn // nil if the fixture is bare
 	from, to string
 }
 
@@ -199,7 +198,7 @@ func (fx *fixture) Panicked(v any, _ []byte) {
 	fx.panics = append(fx.panics, v)
 }
 
-// bodies are the messages that were taken.
+// bodies returns the data of the accepted messages.
 func (fx *fixture) bodies() []string {
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
@@ -210,8 +209,7 @@ func (fx *fixture) bodies() []string {
 	return out
 }
 
-// scriptedConn is a client that has said all it will say, in the given pieces, and then
-// only listens.
+// scriptedConn is a client connection that supplies the given pieces followed by EOF, and records the replies.
 type scriptedConn struct {
 	pieces []string
 	output strings.Builder
@@ -248,19 +246,19 @@ func (c *scriptedConn) SetDeadline(time.Time) error      { return nil }
 func (c *scriptedConn) SetReadDeadline(time.Time) error  { return nil }
 func (c *scriptedConn) SetWriteDeadline(time.Time) error { return nil }
 
-// play lets a client say something and returns what it heard.
+// play runs a session with the given input and returns the server's output.
 func (fx *fixture) play(pieces ...string) string {
 	c := newScriptedConn(pieces...)
 	fx.serve(c)
 	select {
 	case <-c.done:
-	case <-time.After(time.Minute): // much, for a busy machine
+	case <-time.After(time.Minute): // generous, for a busy machine
 		panic(fmt.Sprintf("the session does not end after %q", pieces))
 	}
 	return c.output.String()
 }
 
-// replyCodes are the first four characters of each reply, the greeting excepted.
+// replyCodes returns the code of each reply after the greeting.
 func replyCodes(replies string) []string {
 	var out []string
 	for line := range strings.SplitSeq(strings.TrimSuffix(replies, "\r\n"), "\r\n") {

@@ -13,9 +13,8 @@ import (
 	"github.com/emersion/go-smtp"
 )
 
-// What go-smtp 0.25.1 does with its own reading of the wire, and what it does
-// behind a Conn. Where the bare part of one of these fails, a newer version has
-// mended it.
+// Each defect of go-smtp 0.25.1 is tested with and without a Conn. If a bare case fails, a newer version has fixed
+// the defect.
 func TestDefectsOfGoSMTPDoNotReachThrough(t *testing.T) {
 	begin := hello + envelope
 	for _, tt := range []struct {
@@ -63,8 +62,8 @@ func TestDefectsOfGoSMTPDoNotReachThrough(t *testing.T) {
 	}
 }
 
-// go-smtp passes a local part on without its quotes, after which two addresses
-// of different domains look the same. Behind a Conn the backend sees the path itself.
+// go-smtp strips the quotes from a local part, which makes two different addresses identical. With a Conn, the
+// backend gets the original path.
 func TestQuotedLocalPartsStayDistinct(t *testing.T) {
 	for _, bare := range []bool{true, false} {
 		seen := map[string]bool{}
@@ -86,9 +85,8 @@ func TestQuotedLocalPartsStayDistinct(t *testing.T) {
 	}
 }
 
-// slowBackend is a backend with three messages: the first is given up, the second is
-// stored slowly, the third is refused. Each result is there when the next message
-// has begun, or after a while.
+// slowBackend handles three messages: the first is aborted, the second is stored slowly, and the third is rejected.
+// Each Data call returns when the next message starts, or after a delay.
 type slowBackend struct {
 	session
 	started [4]chan struct{}
@@ -116,15 +114,14 @@ func (s *slowBackend) Data(r io.Reader) error {
 	return err
 }
 
-// go-smtp's RSET does not wait for the goroutine that takes a message by BDAT.
-// So the first message's failure answers the second message, and the second's
-// 250 answers the third, which was not stored: it is lost.
+// go-smtp's RSET does not wait for its BDAT goroutine. The first message's failure is therefore sent as the reply
+// to the second, and the second's 250 as the reply to the third, which was not stored and is lost.
 func TestResultsOfOneMessageAnswerForNoOther(t *testing.T) {
 	const one = "MAIL FROM:<a@b.example>\r\nRCPT TO:<%d@e.example>\r\nBDAT 3%s\r\n%d\r\n"
 	input := hello + fmt.Sprintf(one, 1, "", 1) + "RSET\r\n" + fmt.Sprintf(one, 2, " LAST", 2) + fmt.Sprintf(one, 3, " LAST", 3) + "QUIT\r\n"
 	for _, bare := range []bool{true, false} {
 		if bare && tier.Race {
-			continue // it finds go-smtp's race, and rightly so
+			continue // the race detector would report go-smtp's real race
 		}
 		fx := newFixture(t)
 		fx.bare = bare

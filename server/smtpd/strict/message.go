@@ -7,28 +7,28 @@ import (
 	"time"
 )
 
-const growThreshold = lineBufferSize // octets of a message after which the read buffer grows
+const growThreshold = lineBufferSize // message octets after which the read buffer grows
 
-// message is the content of one message on its way through a Conn.
+// message is the state of the message that a Conn is receiving.
 type message struct {
-	open          bool // go-smtp has called the backend for it
+	open          bool // go-smtp has passed the message to the backend
 	scanner       dataScanner
 	start         time.Time
-	received      int64 // octets of it that came over the wire, faulty ones included
-	ready         int   // octets of the wire's buffer that were checked and not given
-	terminatorLen int   // octets behind them that nobody gets: the end of data
-	sawEnd        bool  // DATA: its end was seen
-	done          bool  // the backend has got all of it, but for what text still has
+	received      int64 // octets received, including invalid and discarded ones
+	ready         int   // buffered octets that are validated but not yet returned to the backend
+	terminatorLen int   // octets of the end-of-data marker that follow the ready ones
+	sawEnd        bool  // the end-of-data marker was seen (DATA only)
+	done          bool  // the backend has read everything except the normalizer's pending output
 	normalizer    normalizer
 
 	chunked       bool
-	lastChunk     bool  // the chunk is the last one
-	chunkSize     int64 // octets of the chunk
-	chunkLeft     int64 // of them, those that are still to come
-	betweenChunks bool  // a chunk was acknowledged, and none has followed
+	lastChunk     bool  // the current chunk is marked LAST
+	chunkSize     int64 // size of the current chunk
+	chunkLeft     int64 // octets of the current chunk still to be received
+	betweenChunks bool  // a chunk was acknowledged, and the next has not started
 }
 
-// beginMessage makes c ready for a message.
+// beginMessage resets c.msg for a new message.
 func (c *Conn) beginMessage(chunked bool) {
 	c.msg = message{
 		scanner: dataScanner{dotStuffed: !chunked, lenient: !c.cfg.RejectBareLineEndings, maxLine: c.cfg.MaxLine, maxSize: c.maxMessage(), atLineStart: true},
@@ -38,20 +38,20 @@ func (c *Conn) beginMessage(chunked bool) {
 
 func (c *Conn) maxMessage() int64 { return orDefault(c.cfg.MaxMessage, 64<<20) }
 
-// maxDiscard bounds what a client may send of a message that is refused. Most clients only listen
-// when they have sent all of it: one that is cut off before does not hear why, and comes again.
+// maxDiscard returns how much of a rejected message is read before disconnecting. Most clients read replies only
+// after sending the whole message. If disconnected earlier, they miss the rejection and retry.
 func (c *Conn) maxDiscard() int64 { return 100 * c.maxMessage() }
 
-// Body is the message that a backend's Data was called for, as the client meant
-// it: without the dots of DATA, the chunks of BDAT joined. It is good during
-// Data. Its errors are *Fault, ErrReset, ErrDisconnected or the network's; after any of
-// them the client hears what there is to hear from Conn, whatever Data returns.
+// Body returns a reader for the current message, with dot-stuffing removed or BDAT chunks joined. It is valid
+// during the backend's Data call. Its errors are *Fault, ErrReset, ErrDisconnected or network errors. After any of
+// them, the Conn sends the reply, if any, and ignores the result of Data.
 //
-// The reader that go-smtp gives to Data is not to be used: it fails. go-smtp
-// would look at the content again, octet by octet, which costs more than all
-// else on the way, and would be a second opinion on where it ends.
+// The backend must not use the reader that go-smtp passes to Data, which fails. go-smtp would scan the data again
+// octet by octet. That costs more than all other processing, and adds a second parser that could disagree about
+// where the message ends.
 func (c *Conn) Body() io.Reader { return bodyReader{c} }
 
+// bodyReader is the reader that Conn.Body returns.
 type bodyReader struct{ c *Conn }
 
 func (b bodyReader) Read(p []byte) (n int, err error) {
@@ -59,7 +59,7 @@ func (b bodyReader) Read(p []byte) (n int, err error) {
 		return 0, net.ErrClosed
 	}
 	defer b.c.release()
-	defer b.c.recoverPanic(&err, errInternal) // io.EOF would be the end of a whole message
+	defer b.c.recoverPanic(&err, errInternal) // io.EOF would signal a complete message
 	return b.c.readBody(p)
 }
 
@@ -80,8 +80,8 @@ func (c *Conn) readBody(p []byte) (int, error) {
 			c.endWithError(err)
 		}
 	}
-	// A client that sends on without waiting (RFC 3030 section 4.2) hears what
-	// became of one message before the next, whose storing may take long or fail.
+	// Send a pipelining client (RFC 3030 section 4.2) the previous message's reply before this one is stored, which
+	// may be slow or fail.
 	if m.done && c.hasDataReply && c.mode == modeData {
 		if err := c.flush(); err != nil {
 			c.endWithError(err)
@@ -93,11 +93,10 @@ func (c *Conn) readBody(p []byte) (int, error) {
 	case m.done:
 		return 0, io.EOF
 	}
-	return 0, io.ErrUnexpectedEOF // the message is over, and so is its Body
+	return 0, io.ErrUnexpectedEOF // Body was read outside a message
 }
 
-// copyReady copies checked octets, less the dots that RFC 5321 section 4.5.2 has put
-// into DATA.
+// copyReady copies validated octets to p, normalizing them and removing dot-stuffing (RFC 5321 section 4.5.2).
 func (m *message) copyReady(p []byte, t *transport) (n int) {
 	src := t.buf[t.r : t.r+m.ready]
 	used := 0
@@ -111,8 +110,7 @@ func (m *message) copyReady(p []byte, t *transport) (n int) {
 	return n
 }
 
-// readMore reads and checks more of a message of which the backend has got all
-// that was ready.
+// readMore reads and validates more of the message, after the backend has consumed all ready octets.
 func (c *Conn) readMore() error {
 	m := &c.msg
 	switch {
@@ -139,14 +137,14 @@ func (c *Conn) readMore() error {
 	if m.sawEnd {
 		m.terminatorLen = min(n, len(".\r\n"))
 		if n == 1 {
-			m.normalizer.pendingCRs = 0 // the CR that came before belongs to the end of data
+			m.normalizer.pendingCRs = 0 // the withheld CR belongs to the end-of-data marker
 		}
 	}
 	m.ready = n - m.terminatorLen
 	return nil
 }
 
-// scan checks octets of the message and returns how many of p they are.
+// scan validates p and returns how many of its octets belong to the message or the current chunk.
 func (c *Conn) scan(p []byte) (n int) {
 	m := &c.msg
 	if m.chunked && int64(len(p)) > m.chunkLeft {
@@ -160,8 +158,8 @@ func (c *Conn) scan(p []byte) (n int) {
 	return n
 }
 
-// failMessage makes the reading of the message fail. The client hears held when
-// the rest of it has come; nil: it hears nothing.
+// failMessage makes the message reader return err. If delayed is not nil, it is sent once the rest of the message
+// has been discarded. Otherwise no reply is sent.
 func (c *Conn) failMessage(err error, delayed *Fault) {
 	c.mode, c.readErr, c.delayedFault = modeDataFailed, err, delayed
 }
@@ -170,8 +168,8 @@ var errInternal = errors.New("strict: connection closed after an internal error"
 
 var errUnread = errors.New("strict: message data must be read from Conn.Body")
 
-// finishData is called when go-smtp reads the content, which it does when the
-// backend has returned: it throws away what the backend has not read.
+// finishData handles go-smtp's attempt to drain the message after the backend has returned. It supplies the
+// end-of-data marker if the backend read everything, and an error otherwise.
 func (c *Conn) finishData() {
 	if c.msg.done {
 		c.inputBuf = append(c.inputBuf[:0], ".\r\n"...)
@@ -181,7 +179,7 @@ func (c *Conn) finishData() {
 	c.mode, c.readErr = modeDataRejected, errUnread
 }
 
-// fillBody reads more of a message.
+// fillBody reads more message data into the buffer.
 func (c *Conn) fillBody() error {
 	if c.msg.received >= growThreshold {
 		c.growBuffer()
@@ -189,9 +187,8 @@ func (c *Conn) fillBody() error {
 	return c.fill(c.bodyDeadline(), true)
 }
 
-// bodyDeadline bounds one read of a message: the client may not be silent for
-// long, and must bring the whole at a least rate. A client that sends an octet
-// now and then meets the second.
+// bodyDeadline returns the deadline for the next read of message data. It enforces both the idle timeout and
+// MinRate, which stops a client that trickles data.
 func (c *Conn) bodyDeadline() time.Time {
 	now := time.Now()
 	deadline := c.idleDeadline(now)
@@ -203,8 +200,8 @@ func (c *Conn) bodyDeadline() time.Time {
 	return deadline
 }
 
-// discardMore throws away what is left of a refused message, and then says why
-// it was refused.
+// discardMore discards more of a rejected message, and sends the delayed reply when it reaches the end or
+// maxDiscard.
 func (c *Conn) discardMore() error {
 	m := &c.msg
 	c.consume(m.ready + m.terminatorLen)
@@ -225,8 +222,8 @@ func (c *Conn) discardMore() error {
 	return nil
 }
 
-// sendDelayedReply says what was held back until the end of a message: Conn's words or,
-// where it had none, go-smtp's.
+// sendDelayedReply queues the rejection that was held until the end of a message or chunk: the Conn's own if there
+// is one, or else go-smtp's.
 func (c *Conn) sendDelayedReply(hangUp bool) {
 	c.mode = modeCommand
 	c.shrinkBuffer()

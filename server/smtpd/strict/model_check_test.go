@@ -11,8 +11,8 @@ import (
 
 type fataler interface{ Fatalf(string, ...any) }
 
-// compareWithModel lets a client say something, cut at some places, and wants from the
-// server what the model says.
+// compareWithModel sends input, split at the offsets in cuts, and compares the replies and stored messages with the
+// model's.
 func compareWithModel(t fataler, fx *fixture, input string, cuts []int) {
 	fx.mu.Lock()
 	fx.messages = nil
@@ -52,7 +52,7 @@ func genText(from *rapid.Generator[string]) *rapid.Generator[string] {
 	return rapid.Custom(func(t *rapid.T) string { return strings.Join(rapid.SliceOfN(from, 0, 8).Draw(t, "text"), "") })
 }
 
-// genChunk is a BDAT whose size is mostly right.
+// genChunk generates a BDAT command and its data. The size is occasionally wrong.
 var genChunk = rapid.Custom(func(t *rapid.T) string {
 	body := genText(rapid.OneOf(genClean, genClean, genOctets)).Draw(t, "chunk")
 	n := len(body) + rapid.SampledFrom([]int{0, 0, 0, 0, 0, 0, 1, -1, 3}).Draw(t, "off")
@@ -73,7 +73,7 @@ var genDialogue = rapid.Custom(func(t *rapid.T) string {
 	return hello + strings.Join(rapid.SliceOfN(step, 0, 10).Draw(t, "steps"), "")
 })
 
-// Replies and messages are those of the model, however TCP cuts the octets.
+// Replies and stored messages match the model regardless of TCP segmentation.
 func TestConnAgreesWithTheModel(t *testing.T) {
 	fx := newFixture(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -84,7 +84,7 @@ func TestConnAgreesWithTheModel(t *testing.T) {
 	})
 }
 
-// A clean message arrives as it was sent, by DATA and in chunks.
+// A well-formed message arrives unchanged with both DATA and BDAT.
 func TestCleanMessagesArriveUnchanged(t *testing.T) {
 	fx := newFixture(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -118,8 +118,7 @@ func TestCleanMessagesArriveUnchanged(t *testing.T) {
 	})
 }
 
-// What is passed on has no CR, LF or NUL of its own in it, whatever came in, and all
-// else of it is there.
+// For any input, the stored message has no bare CR, bare LF or NUL, and keeps all other content.
 func TestNormalizedMessagesAreClean(t *testing.T) {
 	fx := newFixture(t)
 	fx.cfg.RejectBareLineEndings, fx.cfg.MaxLine = false, 0
@@ -138,8 +137,8 @@ func TestNormalizedMessagesAreClean(t *testing.T) {
 	})
 }
 
-// A client that does not wait has sent the other chunks when it hears that one was refused. They are
-// no commands, and no further mistakes (RFC 3030 section 2).
+// A pipelining client has sent further chunks by the time one is rejected. They must not be parsed as commands or
+// counted as errors (RFC 3030 section 2).
 func TestChunksBehindARefusedOneAreThrownAway(t *testing.T) {
 	fx := newFixture(t)
 	fx.cfg.MaxErrors = 2
@@ -163,7 +162,7 @@ func TestChunksBehindARefusedOneAreThrownAway(t *testing.T) {
 	}
 }
 
-// A message with one fault in it is taken by neither way.
+// A message with a single fault is rejected with both DATA and BDAT.
 func TestFaultyMessagesAreNeverTaken(t *testing.T) {
 	fx := newFixture(t)
 	rapid.Check(t, func(t *rapid.T) {
@@ -207,8 +206,8 @@ func FuzzConn(f *testing.F) {
 	})
 }
 
-// isModeled reports what the model knows: it leaves out the syntax of addresses and
-// parameters, which is go-smtp's, and who begins with TLS or as a load balancer.
+// isModeled reports whether the model covers input. It omits the syntax of addresses and parameters, some commands,
+// TLS handshakes and PROXY headers.
 func isModeled(input string) bool {
 	up := strings.ToUpper(input)
 	if strings.Contains(input, "\x16\x03") || strings.HasPrefix(up, "PROXY") || strings.Contains(input, string(proxyV2Signature[2:])) {

@@ -7,31 +7,30 @@ import (
 	"unicode/utf8"
 )
 
-// model is what a client that says everything at once should hear and have
-// stored. It is written from RFC 5321 and 3030 over the whole of what is said,
-// with no regard to how the octets come, and shares no code with Conn.
+// model predicts the replies and stored messages for a client's complete input. It is derived from RFC 5321 and RFC
+// 3030, ignores how the input is segmented, and shares no code with Conn.
 type model struct {
 	cfg     *Config
 	in      string
-	replies []string // codes
-	stored  []string // bodies
+	replies []string // reply codes
+	stored  []string // message data
 
 	hello, mail bool
 	rcpts       int
 
-	rejectCode int // what a chunk has heard, and those behind it hear; 0: none was refused
-	discarded  int // octets of them
+	rejectCode int // reply to a rejected chunk and those after it; 0 if none was rejected
+	discarded  int // octets in rejected chunks
 }
 
 func (m *model) reply(code int) { m.replies = append(m.replies, strconv.Itoa(code)) }
 
-// run is false where the model stops: the connection is closed there.
+// run processes commands until the input ends or the server would disconnect.
 func (m *model) run() {
 	for m.command() {
 	}
 }
 
-// readLine cuts off the next command line; "": it is not acceptable.
+// readLine consumes the next command line. fault reports an invalid line, and end that no complete line remains.
 func (m *model) readLine() (line string, fault, end bool) {
 	i := strings.IndexByte(m.in, '\n')
 	if i < 0 {
@@ -96,14 +95,13 @@ func (m *model) command() bool {
 	return true
 }
 
-// splitCommand are a verb in capitals and what stands behind it.
+// splitCommand returns the verb in upper case and its argument.
 func splitCommand(line string) (verb, arg string) {
 	verb, arg, _ = strings.Cut(strings.TrimRight(line, " \t"), " ")
 	return upperASCII(verb), strings.TrimLeft(arg, " ")
 }
 
-// upperASCII knows the letters of ASCII only: to Unicode, the long s of "r\u017fet"
-// is an S.
+// upperASCII converts only ASCII characters. Unicode case mapping would turn the long s in "r\u017fet" into an S.
 func upperASCII(s string) string {
 	return strings.Map(func(r rune) rune {
 		if 'a' <= r && r <= 'z' {
@@ -131,7 +129,7 @@ func (m *model) data() bool {
 	m.in = rest
 	lines := strings.Split(text, "\r\n")[1:]
 	for i, line := range lines {
-		// The dot before a line is the client's; so is one of two behind a single LF.
+		// Remove dot-stuffing: a leading dot, and one of two dots after a bare LF.
 		lines[i] = strings.ReplaceAll(strings.TrimPrefix(line, "."), "\n..", "\n.") + "\r\n"
 	}
 	m.endMessage(strings.Join(lines, ""))
@@ -151,7 +149,7 @@ func (m *model) endMessage(text string) {
 
 var lineEnd = regexp.MustCompile("\r*\n")
 
-// normalizeText is a text in which CR and LF only stand together, and NUL not at all.
+// normalizeText converts line endings to CRLF, and bare CR and NUL to spaces.
 func normalizeText(text string) string {
 	lines := lineEnd.Split(text, -1)
 	for i, line := range lines {
@@ -160,7 +158,7 @@ func normalizeText(text string) string {
 	return strings.Join(lines, "\r\n")
 }
 
-// isFaulty is what a message may not have.
+// isFaulty reports whether a message must be rejected under cfg.
 func isFaulty(text string, cfg *Config) bool {
 	if cfg.RejectBareLineEndings && strings.ContainsAny(strings.ReplaceAll(text, "\r\n", ""), "\r\n\x00") {
 		return true
@@ -173,7 +171,7 @@ func isFaulty(text string, cfg *Config) bool {
 	return false
 }
 
-// chunks takes BDATs up to the last one.
+// chunks processes BDAT commands until the message ends or is rejected.
 func (m *model) chunks(arg string) bool {
 	text := ""
 	for {
@@ -182,7 +180,7 @@ func (m *model) chunks(arg string) bool {
 			return false
 		}
 		if len(m.in) < size {
-			return false // the reply comes after the octets
+			return false // the reply is sent only after the whole chunk
 		}
 		octets := m.in[:size]
 		m.in = m.in[size:]
@@ -209,7 +207,7 @@ func (m *model) chunks(arg string) bool {
 	}
 }
 
-// discardChunk counts a chunk that was refused; the last one ends the message.
+// discardChunk counts the octets of a rejected chunk. The LAST chunk ends the rejected message.
 func (m *model) discardChunk(octets int, last bool) {
 	m.discarded += octets
 	if last {
@@ -232,9 +230,8 @@ func (m *model) parseSize(arg string, got int) (n int, last, ok bool) {
 	return n, last, true
 }
 
-// betweenChunks takes the commands between two chunks, up to a BDAT, whose argument it
-// returns. ok is false where the message was given up; then the text is not
-// empty where the session goes on.
+// betweenChunks processes commands up to the next BDAT and returns its argument. ok is false if the message was
+// aborted, and a nonempty arg then means that the session continues.
 func (m *model) betweenChunks() (arg string, ok bool) {
 	for {
 		before := m.in

@@ -2,41 +2,39 @@ package strict
 
 import "bytes"
 
-// lineState says what stands before the next octet of a message.
+// lineState describes what precedes the next octet of a message.
 type lineState uint8
 
 const (
-	midLine   lineState = iota // others of the same line
-	afterCRLF                  // or nothing: the message begins
-	afterLF                    // a single LF
-	afterDot                   // a single LF and a dot
+	midLine   lineState = iota // other octets of the same line
+	afterCRLF                  // CRLF, or the start of the message
+	afterLF                    // a bare LF
+	afterDot                   // a bare LF and a dot
 )
 
-// normalizer gives the text of a message as all servers understand it: each line ends in
-// CRLF, and no CR, LF or NUL stands anywhere else. What comes in is
+// normalizer rewrites message data so that all servers parse it alike. Every line ending in its output is CRLF, and
+// there is no other CR, LF or NUL.
 //
-//   - an LF, with any number of CRs before it: the end of a line;
-//   - another CR, or a NUL: a blank, as one program takes it for a line end and another
-//     does not.
+//   - An LF preceded by any number of CRs becomes CRLF.
+//   - Any other CR, and NUL, become a space, because programs disagree about whether they end a line.
 //
-// In DATA it also takes off the dots that RFC 5321 section 4.5.2 has put before lines that
-// begin with one. After a single LF a client may or may not have done so: of two dots one
-// is taken off, one alone is text.
+// For DATA it also removes dot-stuffing (RFC 5321 section 4.5.2). A client may or may not stuff a dot that follows
+// a bare LF, so there two dots become one and a single dot is kept.
 type normalizer struct {
-	chunked       bool // there are no dots to take off
+	chunked       bool // BDAT, which has no dot-stuffing
 	state         lineState
-	pendingCRs    int  // CRs that came last
-	pendingSpaces int  // of them, those that are to be given as blanks
-	pendingLF     bool // half of a CRLF was given
+	pendingCRs    int  // trailing CRs, withheld until the next octet is known
+	pendingSpaces int  // bare CRs that have yet to be output as spaces
+	pendingLF     bool // the CR of a CRLF was output, but not the LF
 }
 
-// hasPending reports that the next octets must go through mend, clean as they may be.
+// hasPending reports whether the next octets must go through normalize even if they are clean.
 func (z *normalizer) hasPending() bool {
 	return z.pendingCRs > 0 || z.pendingLF || z.pendingSpaces > 0 || z.state == afterLF || z.state == afterDot
 }
 
-// normalize gives octets of src, in which there is something to mend (stray), or of which the
-// first belong to such. It returns how many it has put into p, and how many of src are used.
+// normalize is the slow path, which converts src to p octet by octet. If irregular is false, src is clean, and it
+// stops once the pending state is resolved. It returns the number of octets written to p and consumed from src.
 func (z *normalizer) normalize(p, src []byte, irregular bool) (n, used int) {
 	for n < len(p) {
 		switch {
@@ -86,7 +84,7 @@ func (z *normalizer) normalize(p, src []byte, irregular bool) (n, used int) {
 	return n, used
 }
 
-// consumeDot takes a dot and reports that it is not part of the text.
+// consumeDot updates the state for a dot and reports whether the dot must be dropped.
 func (z *normalizer) consumeDot() bool {
 	prev := z.state
 	z.state = midLine
@@ -96,8 +94,8 @@ func (z *normalizer) consumeDot() bool {
 	return !z.chunked && (prev == afterCRLF || prev == afterDot)
 }
 
-// copyClean gives octets of src, in which there is nothing to mend. A CR at its end is kept
-// back, for the next octet may be no LF.
+// copyClean is the fast path for data that needs only dot-stuffing removed. It withholds a trailing CR, because the
+// next octet may not be LF.
 func (z *normalizer) copyClean(p, src []byte) (n, used int) {
 	for n < len(p) && used < len(src) {
 		if z.state == afterCRLF && !z.chunked && src[used] == '.' {
@@ -123,9 +121,9 @@ func (z *normalizer) copyClean(p, src []byte) (n, used int) {
 	return n, used
 }
 
-// beforeDotLine is text up to the next line that begins with a dot.
+// beforeDotLine returns the prefix of data that precedes the next line that starts with a dot.
 func beforeDotLine(data []byte) []byte {
-	dot := bytes.IndexByte(data, '.') // base64 has none, and that is found out ten times as fast
+	dot := bytes.IndexByte(data, '.') // ten times faster than bytes.Index, and base64 has no dots
 	if dot < 0 {
 		return data
 	}
@@ -136,5 +134,5 @@ func beforeDotLine(data []byte) []byte {
 	return data
 }
 
-// finish is called when the whole text was given to the mender: CRs that are left are text.
+// finish converts any withheld CRs to pending spaces at the end of the message.
 func (z *normalizer) finish() { z.pendingSpaces, z.pendingCRs = z.pendingCRs, 0 }

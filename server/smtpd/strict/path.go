@@ -7,10 +7,9 @@ import (
 	"strings"
 )
 
-// substitutePath reads the argument of MAIL or RCPT. The path in it is for the backend alone
-// (Conn.Path); go-smtp gets another in its place, for it refuses paths that real mail has,
-// and takes the quotes off others, after which "a@b"@c and a@b@c are the same. It still
-// reads the parameters.
+// substitutePath parses the argument of MAIL or RCPT, saves the address for Conn.Path, and returns the argument
+// with a dummy address. go-smtp rejects some addresses that occur in real mail, and strips quotes, which makes
+// "a@b"@c and a@b@c indistinguishable. It still parses the parameters.
 func (c *Conn) substitutePath(verb string, arg []byte) ([]byte, error) {
 	prefix := "FROM:"
 	if verb == "RCPT" {
@@ -23,7 +22,7 @@ func (c *Conn) substitutePath(verb string, arg []byte) ([]byte, error) {
 	c.path = append(c.path, path...)
 	if !ok || verb == "RCPT" && len(path) == 0 {
 		if !ok {
-			c.path = append(c.path[:0], arg[len(prefix):]...) // as far as it can be told
+			c.path = append(c.path[:0], arg[len(prefix):]...) // keep the unparsable argument for logging
 		}
 		return nil, newFault(CauseSyntax, 501, status552, "expected "+verb+" "+prefix+"<address>")
 	}
@@ -34,14 +33,13 @@ func (c *Conn) substitutePath(verb string, arg []byte) ([]byte, error) {
 	return c.appendParams(b, params)
 }
 
-// Path is the address of the MAIL or RCPT that came last, as the client sent it, without
-// brackets and source route; it is good until the next command.
+// Path returns the address of the last MAIL or RCPT command as the client sent it, without angle brackets or source
+// route. It is valid until the next command.
 func (c *Conn) Path() []byte { return c.path }
 
-// cutPath reads a path (RFC 5321 section 4.1.2) and gives it without its brackets and
-// without a source route (which MUST be accepted and ignored, appendix C), and the
-// parameters behind it. Clients also send it without brackets, with blanks in them, or with
-// brackets in brackets, of which the innermost count.
+// cutPath splits s into a path (RFC 5321 section 4.1.2) and the parameters after it. It removes the angle brackets
+// and any source route, which must be accepted and ignored (appendix C). It tolerates missing brackets, white space
+// inside them, and nested brackets, of which the innermost pair is used.
 func cutPath(s []byte) (path, params []byte, ok bool) {
 	s = bytes.Trim(s, " \t")
 	if len(s) == 0 || s[0] != '<' {
@@ -65,8 +63,8 @@ func cutPath(s []byte) (path, params []byte, ok bool) {
 	return path, s[after:], true
 }
 
-// findBrackets finds the innermost of the brackets that s begins with, quoted ones aside, and
-// the place behind the outermost; -1: they are not closed.
+// findBrackets parses the angle brackets that s starts with, ignoring quoted ones. s[start:end] is the content of
+// the innermost pair, and after is the index past the outermost. after is -1 if they are malformed.
 func findBrackets(s []byte) (start, end, after int) {
 	quoted, depth := false, 0
 	for i := 0; i < len(s); i++ {
@@ -93,11 +91,11 @@ func findBrackets(s []byte) (start, end, after int) {
 	return 0, 0, -1
 }
 
-// uniqueParams are the parameters that may not come twice (RFC 3461 sections 4.1 to 4.4): go-smtp would
-// take the last, and the sender be told of what he did not ask for.
+// uniqueParams lists the parameters that must not be repeated (RFC 3461 sections 4.1 to 4.4). go-smtp would use the
+// last, and the sender could get unwanted notifications.
 var uniqueParams = [...]string{"RET", "ENVID", "NOTIFY", "ORCPT"}
 
-// checkParam is what go-smtp does not mind in a parameter. seen are those of once that came before.
+// checkParam rejects parameter errors that go-smtp ignores. seen records which of uniqueParams have occurred.
 func checkParam(name []byte, hasValue bool, seen *[len(uniqueParams)]bool) error {
 	if hasValue && (isKeyword(name, "SMTPUTF8") || isKeyword(name, "REQUIRETLS")) {
 		return newFault(CauseSyntax, 501, status554, strings.ToUpper(string(name))+" takes no value")
@@ -114,10 +112,9 @@ func checkParam(name []byte, hasValue bool, seen *[len(uniqueParams)]bool) error
 	return nil
 }
 
-// appendParams adds the parameters of MAIL or RCPT to b, as go-smtp can read them: without
-// AUTH, which has no meaning here, with only one equals sign in each, with a SIZE of 32 bits,
-// and with an address in ORCPT called one of the type rfc822 where go-smtp does not know its
-// type; RFC 3461 section 4.2 has any, and none is a reason to refuse mail.
+// appendParams appends the MAIL or RCPT parameters to b, rewritten so that go-smtp accepts them. It drops AUTH,
+// which is unused, encodes "=" in values, and clamps SIZE to 32 bits. It replaces an ORCPT address type that
+// go-smtp does not support with rfc822, because RFC 3461 section 4.2 allows any type.
 func (c *Conn) appendParams(b, params []byte) ([]byte, error) {
 	c.orcptType = ""
 	var seen [len(uniqueParams)]bool
@@ -130,13 +127,13 @@ func (c *Conn) appendParams(b, params []byte) ([]byte, error) {
 			return nil, err
 		}
 		b = append(b, ' ')
-		if bytes.IndexByte(value, '=') >= 0 { // it should be xtext
+		if bytes.IndexByte(value, '=') >= 0 { // the client should have xtext-encoded it
 			value = bytes.ReplaceAll(value, []byte{'='}, []byte("+3D"))
 			param = append(append(append([]byte(nil), name...), '='), value...)
 		}
 		switch {
 		case isKeyword(name, "SIZE") && exceedsUint32(value):
-			param = []byte("SIZE=4294967295") // the backend takes less, and says so
+			param = []byte("SIZE=4294967295") // still above the backend's limit, so it is rejected as too large
 		case isKeyword(name, "ORCPT"):
 			kind, addr, ok := bytes.Cut(value, []byte{';'})
 			if ok && isUnknownAddrType(string(kind)) {
@@ -149,7 +146,7 @@ func (c *Conn) appendParams(b, params []byte) ([]byte, error) {
 	return b, nil
 }
 
-// exceedsUint32 reports a number of at most 20 digits (RFC 1870 section 4) and more than 32 bits.
+// exceedsUint32 reports whether value is a number of at most 20 digits (RFC 1870 section 4) that overflows 32 bits.
 func exceedsUint32(value []byte) bool {
 	_, err := strconv.ParseUint(string(value), 10, 32)
 	return errors.Is(err, strconv.ErrRange) && isNumber(value) && len(value) <= 20
@@ -157,8 +154,7 @@ func exceedsUint32(value []byte) bool {
 
 func isKeyword(name []byte, keyword string) bool { return strings.EqualFold(string(name), keyword) }
 
-// isUnknownAddrType reports an atom of letters, digits and hyphens that is no type of
-// go-smtp's.
+// isUnknownAddrType reports whether s is a well-formed ORCPT address type that go-smtp does not support.
 func isUnknownAddrType(s string) bool {
 	for _, ch := range []byte(s) {
 		if !('a' <= ch && ch <= 'z' || 'A' <= ch && ch <= 'Z' || '0' <= ch && ch <= '9' || ch == '-') {
@@ -168,6 +164,6 @@ func isUnknownAddrType(s string) bool {
 	return s != "" && !strings.EqualFold(s, "rfc822") && !strings.EqualFold(s, "utf-8")
 }
 
-// ORCPTType is the type of the address in ORCPT, of the RCPT that go-smtp was
-// last given, in small letters; empty: as go-smtp says.
+// ORCPTType returns the lowercase ORCPT address type of the last RCPT command if it was replaced for go-smtp. It
+// returns "" if the type that go-smtp reports is correct.
 func (c *Conn) ORCPTType() string { return c.orcptType }

@@ -33,7 +33,7 @@ func TestPathsAreReadAsClientsWriteThem(t *testing.T) {
 	}
 }
 
-// Parameters that go-smtp cannot read, and that others take, reach the backend.
+// Parameters that go-smtp rejects but other servers accept reach the backend.
 func TestParametersAreReadAsClientsWriteThem(t *testing.T) {
 	fx := newFixture(t)
 	fx.expectReplies(t, hello+"MAIL FROM:<a..b@c> SIZE=5 AUTH=anna ENVID=a=b\r\nRCPT TO:<d@e> ORCPT=rfc822;d=f@e\r\nRCPT TO:<d@e> FOO=1\r\nRCPT TO:<>\r\nMAIL <a@b>\r\nQUIT\r\n",

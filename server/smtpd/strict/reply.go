@@ -9,8 +9,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Write takes go-smtp's replies. It owes exactly one for each command and for
-// each message, and each is given the place where the client expects it.
+// Write receives go-smtp's replies, of which there must be exactly one per command and one per message. It queues,
+// rewrites or delays each so that the client gets it at the right point.
 func (c *Conn) Write(p []byte) (n int, err error) {
 	if !c.tryAcquire() {
 		return 0, net.ErrClosed
@@ -18,7 +18,7 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 	defer c.release()
 	defer c.recoverPanic(&err, io.EOF)
 	if c.mode == modeClosed {
-		c.readErr = nil // go-smtp is back from the message; what it says of it is late
+		c.readErr = nil // go-smtp has finished with the message; its reply is discarded
 		return len(p), nil
 	}
 	c.partialReply = append(c.partialReply, p...)
@@ -46,7 +46,7 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 	return len(p), nil
 }
 
-// handleReply takes one whole reply.
+// handleReply processes one complete reply from go-smtp.
 func (c *Conn) handleReply(b []byte) {
 	code := replyCode(b)
 	if len(c.input) > 0 {
@@ -80,7 +80,7 @@ func (c *Conn) handleReply(b []byte) {
 		c.endMessage()
 		c.delayReply(b)
 	case modeData:
-		if code != 421 { // that is go-smtp's word for a panic in the backend
+		if code != 421 { // go-smtp replies 421 after a panic in the backend
 			panic("strict: unexpected go-smtp behavior: reply before the end of the message")
 		}
 		c.forwardReply(code, b)
@@ -94,7 +94,7 @@ func (c *Conn) endMessage() {
 	c.shrinkBuffer()
 }
 
-// delayReply keeps a reply until the rest of the message has come.
+// delayReply holds a reply until the rest of the message has been discarded.
 func (c *Conn) delayReply(b []byte) {
 	c.mode, c.delayedFault, c.delayedReply = modeDiscard, nil, append(c.delayedReply[:0], b...)
 }
@@ -111,7 +111,7 @@ func (c *Conn) handleCommandReply(code int, b []byte) {
 	case code == 334 && c.verb == "AUTH":
 		c.mode = modeSASL
 	case c.verb == "BDAT":
-		// The octets of a refused chunk come all the same.
+		// The data of a rejected chunk still has to be read.
 		c.delayReply(b)
 		return
 	case code == 250 && (c.verb == "EHLO" || c.verb == "HELO"):
@@ -127,7 +127,8 @@ func (c *Conn) handleCommandReply(code int, b []byte) {
 	c.forwardReply(code, b)
 }
 
-// forwardReply sends a reply of go-smtp's, or the words that Config has for it.
+// forwardReply queues a reply from go-smtp. A negative reply is subject to Config.ReplyOverrides, and is reported
+// and counted.
 func (c *Conn) forwardReply(code int, b []byte) {
 	if code < 400 {
 		c.out = append(c.out, b...)
@@ -138,7 +139,7 @@ func (c *Conn) forwardReply(code int, b []byte) {
 	c.out = append(c.out, b...)
 	makePrintable(c.out[start:])
 	f := &Fault{Reply: parseReply(b), Cause: CauseBackend}
-	f.HangUp = f.Code == 421 // RFC 5321 section 3.8: the connection is closed after it
+	f.HangUp = f.Code == 421 // 421 closes the connection (RFC 5321 section 3.8)
 	c.hooks.Rejected(f)
 	if f.HangUp {
 		c.mode, c.readErr, c.linger = modeClosed, nil, true
@@ -147,7 +148,7 @@ func (c *Conn) forwardReply(code int, b []byte) {
 	c.countError(CauseBackend, f.Code)
 }
 
-// makePrintable makes whole reply lines ASCII: their text may quote the client.
+// makePrintable replaces characters outside printable ASCII in complete reply lines, which may quote client input.
 func makePrintable(b []byte) {
 	for line := range bytes.Lines(b) {
 		for i, ch := range bytes.TrimSuffix(line, []byte("\r\n")) {
@@ -158,7 +159,7 @@ func makePrintable(b []byte) {
 	}
 }
 
-// overrideReply is a negative reply with what Config.Texts makes of it.
+// overrideReply returns the replacement for a negative reply from Config.ReplyOverrides, or b if there is none.
 func (c *Conn) overrideReply(b []byte) []byte {
 	if text, ok := c.cfg.ReplyOverrides[string(bytes.TrimRight(b, "\r\n"))]; ok {
 		return append([]byte(text), '\r', '\n')
@@ -166,12 +167,11 @@ func (c *Conn) overrideReply(b []byte) []byte {
 	return b
 }
 
-// sendHelloReply mends the reply to EHLO and HELO: it begins with the name of the server
-// (RFC 5321 section 4.1.1.1), where go-smtp has the word "Hello", and offers the
-// STARTTLS and the SIZE that are Conn's business.
+// sendHelloReply rewrites go-smtp's reply to EHLO or HELO. It starts with the server's name (RFC 5321 section
+// 4.1.1.1) instead of "Hello", and adds the extensions that the Conn controls, such as SIZE and STARTTLS.
 func (c *Conn) sendHelloReply(b []byte) {
 	c.out = append(c.out, "250"...)
-	separator := len(c.out) // where the last line's "-" or " " stands
+	separator := len(c.out) // index of the "-" or " " after the last line's code
 	c.out = append(append(c.out, ' '), c.cfg.Hostname...)
 	c.out = append(c.out, '\r', '\n')
 	if c.verb == "HELO" {
@@ -189,7 +189,7 @@ func (c *Conn) sendHelloReply(b []byte) {
 		add("STARTTLS")
 	}
 	if c.cfg.RequireTLS && c.tlsState != nil {
-		add("REQUIRETLS") // go-smtp knows the parameter of MAIL, but not of TLS
+		add("REQUIRETLS") // go-smtp parses the parameter, but cannot detect TLS here
 	}
 	for line := range bytes.Lines(b[min(len(b), bytes.IndexByte(b, '\n')+1):]) {
 		if ext := bytes.TrimRight(line[min(4, len(line)):], "\r\n"); !bytes.HasPrefix(ext, []byte("SIZE")) && string(ext) != c.cfg.HiddenExtension {
@@ -212,7 +212,7 @@ func replyCode(b []byte) int {
 	return n
 }
 
-// parseReply reads a reply of one line; of several, the last.
+// parseReply parses the last line of a reply.
 func parseReply(b []byte) mail.Reply {
 	b = bytes.TrimRight(b, "\r\n")
 	b = b[bytes.LastIndexByte(b, '\n')+1:]

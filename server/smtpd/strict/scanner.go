@@ -7,33 +7,32 @@ import (
 	"bsmtpd/mail"
 )
 
-// dataScanner looks through the octets of one message, in pieces of any size. It
-// never looks at single octets: a line costs one call of bytes.IndexByte at most, or three near an odd one.
+// dataScanner validates the data of one message, which may arrive in pieces of any size. It never loops over single
+// octets: a line costs at most one call of bytes.IndexByte, or three near an irregular line.
 //
-// The end of data is CRLF "." CRLF and nothing else (RFC 5321 section 4.1.1.4).
-// After the first fault content only looks for the end, so that the client, who
-// is still sending, is answered at the right place.
+// Only CRLF "." CRLF ends the data (RFC 5321 section 4.1.1.4). After the first fault the scanner only searches for
+// the end, so that the reply is sent when the client expects it.
 type dataScanner struct {
-	dotStuffed bool  // DATA: there are stuffed dots and an end of data
-	lenient    bool  // single CRs and LFs and NULs are no faults: mender makes good what they are
-	maxLine    int   // octets, CRLF not counted; 0: any number
-	maxSize    int64 // octets, stuffed dots and the end of data not counted
+	dotStuffed bool  // DATA, which has dot-stuffing and an end-of-data marker
+	lenient    bool  // leave bare CR, bare LF and NUL to the normalizer instead of rejecting them
+	maxLine    int   // octets, excluding CRLF; 0 means no limit
+	maxSize    int64 // octets, excluding stuffed dots and the end-of-data marker
 
-	fault            *Fault // the first
-	needsNormalizing bool   // what was last looked through has something to mend
+	fault            *Fault // the first fault found
+	needsNormalizing bool   // the last scanned piece contains irregular octets
 	size             int64  // octets so far, counted as for maxSize
-	lines            int    // that have ended
+	lines            int    // number of complete lines
 	col              int    // octets of the current line
-	atLineStart      bool   // the last octets were CRLF, or there were none
+	atLineStart      bool   // after CRLF, or at the start of the message
 	afterCR          bool   // the last octet was a CR
-	loneDot          bool   // the current line is a dot, or a dot and a CR: perhaps the end
+	loneDot          bool   // the line so far is "." or ".\r", and may be the end-of-data marker
 }
 
-// scan looks at b and returns how much of it belongs to the message: all, or up
-// to the end of data, which is part of n.
+// scan validates b and returns how many of its octets belong to the message. That is len(b), unless end reports
+// that the first n octets finish with the end-of-data marker.
 func (s *dataScanner) scan(b []byte) (n int, end bool) {
 	s.needsNormalizing = false
-	for slowUntil := 0; n < len(b); { // up to odd the lines are looked at one by one
+	for slowUntil := 0; n < len(b); { // lines before slowUntil are checked individually
 		if s.atLineStart && n >= slowUntil {
 			length, plain := s.scanPlainLines(b[n:])
 			if slowUntil = n + length; plain {
@@ -54,13 +53,15 @@ func (s *dataScanner) scan(b []byte) (n int, end bool) {
 	return n, false
 }
 
-// scanPlainLines takes the lines at the beginning of b that end in CRLF, have no dot to take off and are within all
-// limits, and says how long they are. If there is another CR or LF in them, or a NUL, it takes none.
+// scanPlainLines is the fast path. It returns the length of the leading lines of b that end in CRLF, are not
+// dot-stuffed and are within all limits. If they contain a bare CR, bare LF or NUL, plain is false and none is
+// consumed.
 func (s *dataScanner) scanPlainLines(b []byte) (n int, plain bool) {
 	b = b[:max(0, min(int64(len(b)), s.maxSize-s.size))]
 	lines, length, sameLength := 0, 0, 0
 	for n < len(b) && (b[n] != '.' || !s.dotStuffed) {
-		// The lines of an attachment are all of one length. Whether none was passed over is counted below.
+		// Lines of an attachment have equal length, so predict the next line ending. The counts below detect any
+		// that were skipped.
 		if end := n + length; sameLength < 3 || end > len(b) || b[end-1] != '\n' || b[end-2] != '\r' {
 			i := bytes.IndexByte(b[n:], '\n')
 			if i < 1 || b[n+i-1] != '\r' || s.maxLine > 0 && i-1 > s.maxLine {
@@ -81,7 +82,7 @@ func (s *dataScanner) scanPlainLines(b []byte) (n int, plain bool) {
 	return n, true
 }
 
-// scanText takes octets of a line, among them no LF.
+// scanText validates part of a line. t contains no LF.
 func (s *dataScanner) scanText(t []byte) {
 	if len(t) == 0 {
 		return
@@ -125,16 +126,16 @@ func (s *dataScanner) scanText(t []byte) {
 	s.checkSize()
 }
 
-// scanNewline takes an LF and reports whether it ended the data.
+// scanNewline processes an LF and reports whether it ends the data.
 func (s *dataScanner) scanNewline() bool {
 	crlf := s.afterCR
 	s.afterCR = false
 	switch {
 	case !crlf:
-		s.size++ // for the CR that it gets
+		s.size++ // for the CR that the normalizer adds
 		s.noteIrregular(CauseLineEnding, status552, "a bare LF; lines must end in CRLF")
 	case s.loneDot:
-		s.size-- // the CR of the end of data
+		s.size-- // exclude the CR of the end-of-data marker
 		return true
 	}
 	s.size++
@@ -144,7 +145,7 @@ func (s *dataScanner) scanNewline() bool {
 	return false
 }
 
-// finish takes the end of a message whose length is known.
+// finish checks for a trailing bare CR at the end of a BDAT message.
 func (s *dataScanner) finish() {
 	if s.afterCR {
 		s.bareCR()
@@ -155,7 +156,8 @@ func (s *dataScanner) bareCR() {
 	s.noteIrregular(CauseLineEnding, status552, "a bare CR; lines must end in CRLF")
 }
 
-// noteIrregular is a fault only where nothing is mended.
+// noteIrregular handles a bare CR, bare LF or NUL. It requests normalization in lenient mode, and records a fault
+// otherwise.
 func (s *dataScanner) noteIrregular(cause Cause, status mail.Status, problem string) {
 	if s.lenient {
 		s.needsNormalizing = true

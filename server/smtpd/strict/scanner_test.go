@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// Octet by octet no line is ever whole, so none is taken as one of a run.
+// checkMatchesBytewiseScan compares scanning in pieces of pieceSize with scanning single octets. The latter never
+// has a whole line, so it never uses the fast path.
 func checkMatchesBytewiseScan(t *testing.T, text []byte, s dataScanner, pieceSize int) {
 	t.Helper()
 	type result struct {
@@ -22,7 +23,7 @@ func checkMatchesBytewiseScan(t *testing.T, text []byte, s dataScanner, pieceSiz
 			r.n, r.end, r.irregular = r.n+n, end, r.irregular || s.needsNormalizing
 		}
 		r.lines, r.size, r.fault = s.lines, s.size, s.fault
-		if r.fault != nil { // of two in one line either may be first, and nobody is given the text
+		if r.fault != nil { // two faults in one line may be found in either order, and the data is discarded
 			r.fault, r.irregular = &Fault{}, false
 		}
 		return r
@@ -32,7 +33,8 @@ func checkMatchesBytewiseScan(t *testing.T, text []byte, s dataScanner, pieceSiz
 	}
 }
 
-// What hides among lines of one length: short lines that are as long together, the end of data, odd octets.
+// Predicting the line length must not skip short lines of the same total length, the end-of-data marker or
+// irregular octets.
 func TestNothingHidesAmongLinesOfOneLength(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	odd := []string{"a\r\n.\r\n", "\r\n..\r\n", "ab\nc\r\n", "a\rbc\r\n", "a\x00bc\r\n", ".abc\r\n", "abcde\n", "\r\n", "abcdefghijkl\r\n", ".\r\n", "a\n.\r\r\n"}

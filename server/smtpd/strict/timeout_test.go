@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// withFakeClock runs a world on a made-up clock.
+// withFakeClock runs test with a new fixture in a synctest bubble.
 func withFakeClock(t *testing.T, test func(t *testing.T, fx *fixture)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newFixture(t)) })
 }
@@ -53,14 +53,13 @@ func TestSlowClientsAreHungUpOn(t *testing.T) {
 				if !strings.HasSuffix(string(replies), "421 4.4.2 timeout; closing the connection\r\n") {
 					t.Errorf("heard %q", replies)
 				}
-				time.Sleep(time.Minute) // for the client to notice
+				time.Sleep(time.Minute) // let the client goroutine exit
 			})
 		})
 	}
 }
 
-// The wait counts from the client's last word, however soon that came after the
-// one before.
+// The idle timeout starts at the last command, however closely that followed the previous one.
 func TestAClientMayBeSilentForTheWholeWait(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, fx *fixture) {
 		c := fx.dial(t)
@@ -230,7 +229,7 @@ func TestAbortEndsEvenAMessage(t *testing.T) {
 	})
 }
 
-// go-smtp's server closes its connections from outside.
+// go-smtp's server closes connections from another goroutine.
 func TestCloseFromOutside(t *testing.T) {
 	withFakeClock(t, func(t *testing.T, fx *fixture) {
 		clientConn, serverConn := net.Pipe()

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// startTLS secures the connection. Nothing that was said before counts after it
-// (RFC 3207 section 4.2): go-smtp forgets it at the EHLO that must follow.
+// startTLS handles STARTTLS. All earlier state must be discarded (RFC 3207 section 4.2), which go-smtp does at the
+// mandatory new EHLO.
 func (c *Conn) startTLS(arg []byte) error {
 	switch {
 	case c.cfg.TLS == nil:
@@ -24,8 +24,7 @@ func (c *Conn) startTLS(arg []byte) error {
 		c.rejectCommand(badSequence("TLS already active"))
 		return nil
 	case len(c.pending()) > 0:
-		// Octets that came before the handshake are not protected by it: who
-		// sat in between may have put them there.
+		// Data received before the handshake is unprotected, and may have been injected by an attacker.
 		return newFault(CauseHandshake, 554, status551, "improper command pipelining after STARTTLS").withHangUp()
 	}
 	c.out = appendReply(c.out, mail.Reply{Code: 220, Status: status200, Text: "ready to start TLS"})
@@ -55,26 +54,26 @@ func (c *Conn) handshake() error {
 	return nil
 }
 
-// StartImplicitTLS begins the connection with TLS, before go-smtp may greet (RFC 8314 section 3.3). After an
-// error, Close it.
+// StartImplicitTLS performs the TLS handshake before the greeting (RFC 8314 section 3.3). After an error, the
+// caller must call Close.
 func (c *Conn) StartImplicitTLS() error {
 	if c.cfg.TLS == nil {
 		return errors.New("no certificate configured")
 	}
-	if n := len(c.pending()); n > 0 { // a PROXY header was read too far
+	if n := len(c.pending()); n > 0 { // data that was read past a PROXY header
 		c.raw = &prefixedConn{Conn: c.raw, prefix: append([]byte(nil), c.pending()...)}
 		c.consume(n)
 	}
 	return c.handshake()
 }
 
-// prefixedConn is a connection of which the first octets were read before.
+// prefixedConn is a net.Conn that returns prefix before reading from the connection.
 type prefixedConn struct {
 	net.Conn
 	prefix []byte
 }
 
-// CloseWrite lets the other side read to the end; see wire.close.
+// CloseWrite half-closes the underlying connection; see transport.close.
 func (p *prefixedConn) CloseWrite() error {
 	if cw, ok := p.Conn.(interface{ CloseWrite() error }); ok {
 		return cw.CloseWrite()

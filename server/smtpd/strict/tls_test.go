@@ -41,7 +41,7 @@ func (fx *fixture) dial(t testing.TB) *testClient {
 	return c
 }
 
-// expect reads one reply; "": the connection must be closed.
+// expect reads one reply and checks its prefix. An empty prefix expects a closed connection.
 func (c *testClient) expect(prefix string) string {
 	c.t.Helper()
 	var all strings.Builder
@@ -94,8 +94,7 @@ func TestStartTLSResetsTheSession(t *testing.T) {
 	}
 }
 
-// What stands behind STARTTLS in the same packet was not said by the client
-// whom TLS proves.
+// Plaintext pipelined after STARTTLS may not come from the TLS peer.
 func TestNothingMayFollowStartTLS(t *testing.T) {
 	fx := newFixture(t)
 	fx.cfg.TLS = newTLSConfig(t)
@@ -105,7 +104,7 @@ func TestNothingMayFollowStartTLS(t *testing.T) {
 	c.expect("")
 }
 
-// People choose SSL/TLS in their program and leave the port at 587. The log is to say so, at once.
+// Users select SSL/TLS in their mail client but keep port 587. The mistake must be reported immediately.
 func TestTLSAtAPortThatBeginsWithoutItIsNamed(t *testing.T) {
 	fx := newFixture(t)
 	fx.cfg.TLS = newTLSConfig(t)

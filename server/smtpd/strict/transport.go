@@ -15,15 +15,14 @@ import (
 )
 
 const (
-	lineBufferSize = 8 << 10  // read buffer of a connection
-	dataBufferSize = 64 << 10 // and while a large message comes in
-	flushThreshold = 4 << 10  // replies are sent when they are this long, at the latest
+	lineBufferSize = 8 << 10  // default size of the read buffer
+	dataBufferSize = 64 << 10 // its size while receiving a large message
+	flushThreshold = 4 << 10  // buffered replies are flushed at this size
 	lingerTime     = time.Second
 	lingerBytes    = 256 << 10
 )
 
-// BufferPool keeps read buffers from one connection for the next. The zero value is
-// ready for use.
+// BufferPool reuses read buffers across connections. The zero value is ready for use.
 type BufferPool struct{ line, data sync.Pool }
 
 func (p *BufferPool) get(pool *sync.Pool, size int) []byte {
@@ -42,31 +41,30 @@ func (p *BufferPool) put(b []byte) {
 	}
 }
 
-// transport is a connection: octets in, replies out, deadlines. Replies are kept back
-// until the client's next octets are needed, so that the answers to pipelined
-// commands leave together (RFC 2920 section 3.2). It belongs to one goroutine,
-// but for Stop, Yield, Finish and Abort.
+// transport manages a connection's buffers and deadlines. Replies are buffered until more input is needed, so that
+// replies to pipelined commands are sent together (RFC 2920 section 3.2). Only one goroutine may use it, except for
+// Stop, Evict, Revoke, Finish and Abort.
 type transport struct {
 	raw          net.Conn // the socket
 	conn         net.Conn // raw, or TLS over it
 	pool         *BufferPool
 	buf          []byte
-	r, w         int // buf[r:w] was read and not used
+	r, w         int // buf[r:w] is unconsumed input
 	out          []byte
-	hasDataReply bool // out has what became of a message
+	hasDataReply bool // out contains the final reply to a message
 
-	trace       *smtptrace.Session // nil: nobody looks on
-	traceOffset int                // out[:tapped] was told to it
+	trace       *smtptrace.Session // nil disables tracing
+	traceOffset int                // out[:traceOffset] has been traced
 
 	idleTimeout, writeTimeout   time.Duration
-	sessionDeadline             time.Time // the end of the session
-	readDeadline, writeDeadline time.Time // the deadlines that are set
+	sessionDeadline             time.Time // when SessionTimeout expires
+	readDeadline, writeDeadline time.Time // the deadlines currently set on the connection
 	stopped                     atomic.Bool
 	finishing                   atomic.Bool
 	evicted                     atomic.Bool
 	revoked                     atomic.Bool
-	atrn                        atomic.Pointer[atrnSession] // see Conn.turn; nil: nobody else has the connection
-	linger                      bool                        // the client is likely to be still sending
+	atrn                        atomic.Pointer[atrnSession] // non-nil once an ATRNHandler has the connection; see Conn.runATRN
+	linger                      bool                        // drain input on close, because the client is probably still sending
 	closed                      bool
 }
 
@@ -78,12 +76,12 @@ func (t *transport) init(raw net.Conn, pool *BufferPool, cfg *Config) {
 	t.sessionDeadline = time.Now().Add(orDefault(cfg.SessionTimeout, 2*time.Hour))
 }
 
-// pending is what was read and not used; it is good until the next fill.
+// pending returns the unconsumed input, which is valid until the next fill.
 func (t *transport) pending() []byte { return t.buf[t.r:t.w] }
 
 func (t *transport) consume(n int) { t.r += n }
 
-// idleDeadline is when the session gives up on a client that says nothing.
+// idleDeadline returns the read deadline for an idle client, capped at the session deadline.
 func (t *transport) idleDeadline(now time.Time) time.Time {
 	if idle := now.Add(t.idleTimeout); idle.Before(t.sessionDeadline) {
 		return idle
@@ -91,9 +89,8 @@ func (t *transport) idleDeadline(now time.Time) time.Time {
 	return t.sessionDeadline
 }
 
-// fill sends the replies and reads more. patient says that Stop is to wait, for
-// a message is coming in. Errors: ErrDisconnected, a *Fault for a deadline that has
-// passed or a server that stops, or the network's.
+// fill flushes the replies and reads more input. If inMessage is set, Stop does not interrupt it. It returns
+// ErrDisconnected, a *Fault for a timeout or a stopped session, or a network error.
 func (t *transport) fill(deadline time.Time, inMessage bool) error {
 	if err := t.flush(); err != nil {
 		return err
@@ -108,8 +105,7 @@ func (t *transport) fill(deadline time.Time, inMessage bool) error {
 		panic("strict: fill called with a full buffer")
 	}
 	for {
-		// Setting a deadline costs time: one that is a little too early is put
-		// off when it is reached.
+		// Setting a deadline is expensive, so a slightly early one is kept and extended only when it expires.
 		if d := deadline.Sub(t.readDeadline); d < 0 || d > time.Until(deadline)/8 {
 			t.conn.SetReadDeadline(deadline)
 			t.readDeadline = deadline
@@ -126,7 +122,7 @@ func (t *transport) fill(deadline time.Time, inMessage bool) error {
 			if !time.Now().Before(deadline) {
 				return newFault(CauseTimeout, 421, mail.Status{4, 4, 2}, "timeout; closing the connection").withHangUp()
 			}
-			t.readDeadline = time.Time{} // it was an earlier deadline, or Stop
+			t.readDeadline = time.Time{} // an early deadline expired, or Stop interrupted the read
 		case errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed):
 			return ErrDisconnected
 		default:
@@ -145,14 +141,14 @@ func (t *transport) stopFault() *Fault {
 	return newFault(CauseStopping, 421, mail.Status{4, 3, 2}, "this server is shutting down; try again soon").withHangUp()
 }
 
-// growBuffer gives the reader of a long message a larger buffer.
+// growBuffer switches to the large read buffer.
 func (t *transport) growBuffer() {
 	if len(t.buf) < dataBufferSize {
 		t.swapBuffer(t.pool.get(&t.pool.data, dataBufferSize))
 	}
 }
 
-// shrinkBuffer gives it back, if what is pending allows.
+// shrinkBuffer switches back to the small read buffer, unless too much input is pending.
 func (t *transport) shrinkBuffer() {
 	if len(t.buf) > lineBufferSize && t.w-t.r <= lineBufferSize/2 {
 		t.swapBuffer(t.pool.get(&t.pool.line, lineBufferSize))
@@ -165,7 +161,7 @@ func (t *transport) swapBuffer(b []byte) {
 	t.buf, t.r, t.w = b, 0, n
 }
 
-// flush sends the replies.
+// flush sends the buffered replies.
 func (t *transport) flush() error {
 	if len(t.out) == 0 {
 		return nil
@@ -180,10 +176,12 @@ func (t *transport) flush() error {
 	return err
 }
 
-// SetTrace says who is told of commands and replies, before the first. The content of messages never comes there.
+// SetTrace sets the trace that receives commands and replies, but never message data. Call it before the first read
+// or write.
 func (t *transport) SetTrace(trace *smtptrace.Session) { t.trace = trace }
 
-// traceReplies comes before the next command is told, too: a reply must not be taken for that one's.
+// traceReplies passes untraced replies to the trace. It also runs before each command is traced, so that a buffered
+// reply is not attributed to a later command.
 func (t *transport) traceReplies() {
 	t.trace.ReplySent(t.out[t.traceOffset:])
 	t.traceOffset = len(t.out)
@@ -200,26 +198,24 @@ func (t *transport) Stop() {
 	t.raw.SetReadDeadline(time.Unix(1, 0))
 }
 
-// Evict is Stop for a session that makes room for another.
+// Evict is like Stop, for a session that is closed to free a connection slot.
 func (t *transport) Evict() {
 	t.evicted.Store(true)
 	t.Stop()
 }
 
-// Finish ends the session with the reply to what the backend is at now: nothing
-// more is read for it, be it a command that was sent ahead or a message. It may
-// be called from any goroutine.
+// Finish ends the session after the reply to the backend's current operation. No further pipelined commands or
+// message data are read. It may be called from any goroutine.
 func (t *transport) Finish() {
 	t.finishing.Store(true)
 	t.Stop()
 }
 
-// Abort closes the connection without a word. It may be called from any
-// goroutine.
+// Abort closes the connection without a reply. It may be called from any goroutine.
 func (t *transport) Abort() { t.raw.Close() }
 
-// close sends what is left. A client that is still sending may not get the last
-// reply unless its octets are read: TCP answers unread octets with a reset.
+// close flushes the replies and closes the connection. If linger is set, it first drains the input. Closing with
+// unread data causes a TCP reset, which can make the client lose the last reply.
 func (t *transport) close() {
 	if t.closed {
 		return
