@@ -16,7 +16,7 @@ import (
 // snapshotInstalled is logged by a node that has replaced its state with the leader's snapshot.
 const snapshotInstalled = "installed a snapshot from another node"
 
-// slowSync is a sync time of the log that exceeds the timeout of a Raft request.
+// slowSync is a Raft log sync delay that exceeds the timeout of a Raft request.
 const slowSync = 40 * time.Second
 
 // A node with a slow disk joins a cluster whose log is short. It answers status requests long before
@@ -126,7 +126,7 @@ func TestAFollowerWhoseLogEndsAtTheSnapshotWithAnotherTermCatchesUp(t *testing.T
 	})
 }
 
-// snapshotsOnRequest keeps the nodes from taking snapshots by themselves, which would end a stall.
+// snapshotsOnRequest prevents automatic snapshots, which would end the stall that a test tries to provoke.
 func snapshotsOnRequest(c *config.Config) { c.Node.Raft.SnapshotBytes = 4 << 20 }
 
 func (n *Node) status() cluster.SelfStatus { return n.proc.node.Cluster().SelfStatus() }

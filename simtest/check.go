@@ -12,7 +12,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// This file is the promises of doc/reference/guarantees.md, each a function that fails the test.
+// This file checks the simulation invariants of doc/reference/guarantees.md. A violation fails the test.
 
 // checker verifies the guarantees. It compares what the senders and peers saw with the state of the nodes.
 type checker struct {
@@ -24,11 +24,11 @@ type checker struct {
 
 	monitor     livenessMonitor
 	mu          sync.Mutex                      // guards removed
-	removed     map[mail.ID]time.Time           // when; the zero time: it was brought back
-	seenInTrash map[spool.Item]spool.TrashEntry // what was seen in the trash, also after its time there
+	removed     map[mail.ID]time.Time           // time of removal by the operator; zero if requeued
+	seenInTrash map[spool.Item]spool.TrashEntry // entries seen in the trash, including expired ones
 }
 
-// Check checks all promises. Every story ends with it.
+// Check restarts any nodes that are down and verifies the invariants. It runs at the end of every scenario.
 func (ck *checker) Check() {
 	ck.t.Helper()
 	synctest.Wait()
@@ -59,8 +59,8 @@ func (ck *checker) Check() {
 	}
 }
 
-// checkNothingIsLost: every recipient of every 250 is delivered, waits, was told
-// of to the sender, or was removed by the operator.
+// checkNothingIsLost verifies that every accepted message was, for each recipient, delivered, bounced or removed by
+// the operator, or is still queued.
 func (ck *checker) checkNothingIsLost(s *inventory) {
 	ck.t.Helper()
 	for _, msg := range ck.ledger.all() {
@@ -83,12 +83,11 @@ func (ck *checker) checkNothingIsLost(s *inventory) {
 	}
 }
 
-// commitWindow is how long after a delivery the node may have lost its power before
-// it had recorded it.
+// commitWindow is how long a node may take to record a delivery. A crash within this time can cause a duplicate.
 const commitWindow = 5 * time.Second
 
-// checkDuplicates: a copy too many has its reason in a connection or a node that
-// was lost before the delivery was recorded.
+// checkDuplicates verifies that every duplicate is explained by a connection or node that failed before the outcome
+// was recorded.
 func (ck *checker) checkDuplicates(s *inventory) {
 	ck.t.Helper()
 	for key, deliveries := range s.delivered {
@@ -114,13 +113,13 @@ func (ck *checker) checkDuplicates(s *inventory) {
 	}
 }
 
-// checkBouncedOnce: a sender is told once of each recipient that failed.
+// checkBouncedOnce verifies that a sender receives no unexplained duplicate bounce for a failed recipient.
 func (ck *checker) checkBouncedOnce(s *inventory) {
 	ck.t.Helper()
 	for key, bounces := range s.bounced {
 		msg := ck.message(key.message)
 		if msg == nil {
-			continue // of an account of ours
+			continue // sent from a customer's address
 		}
 		limit := msg.numUnknownOutcomes() + s.unrecordedBounces[key]
 		for _, c := range msg.Acceptances() {
@@ -140,14 +139,14 @@ func (ck *checker) message(n int) *Message {
 	return ck.ledger.messages[n]
 }
 
-// isPossiblyUnrecorded reports whether the node may not know of a delivery.
+// isPossiblyUnrecorded reports whether the delivering node may have failed to record d.
 func (ck *checker) isPossiblyUnrecorded(d Delivery) bool {
 	if d.unacknowledged || !d.conn.wasClean() {
 		return true
 	}
 	n := ck.cluster.byAddr(d.conn.from)
 	if n == nil {
-		return false // of another message
+		return false // not delivered by one of the nodes
 	}
 	for _, proc := range n.pastProcs {
 		if proc.crashed.Load() && !proc.endedAt.Before(d.At) && d.At.After(proc.unrecordedSince()) {
@@ -164,8 +163,8 @@ func (ck *checker) wasRemoved(id mail.ID) bool {
 	return ok
 }
 
-// checkRemovedStaysRemoved: what an operator removed is not delivered after he was
-// told so. A letter of which there may be other copies is left out.
+// checkRemovedStaysRemoved verifies that no message is delivered after its removal was acknowledged to the
+// operator. It skips messages that may have been accepted more than once.
 func (ck *checker) checkRemovedStaysRemoved(s *inventory) {
 	ck.t.Helper()
 	for _, msg := range ck.ledger.all() {
@@ -186,10 +185,10 @@ func (ck *checker) checkRemovedStaysRemoved(s *inventory) {
 	}
 }
 
-// addedHeaders may stand in front of what the filter has let in, and of what a customer sends.
+// addedHeaders lists the header fields that the server may prepend to filtered and outbound mail, in order.
 var addedHeaders = []string{"X-Bsmtpd-Filter: ", "X-Spam-Flag: ", "Authentication-Results: ", "DKIM-Signature: ", "Date: ", "Message-ID: "}
 
-// stripAddedHeaders is a header without them.
+// stripAddedHeaders removes addedHeaders, with their continuation lines, from the start of header.
 func stripAddedHeaders(header []byte) []byte {
 	for _, name := range addedHeaders {
 		if !bytes.HasPrefix(header, []byte(name)) {
@@ -202,7 +201,7 @@ func stripAddedHeaders(header []byte) []byte {
 	return header
 }
 
-// checkContent: what is delivered is what was written, below one Received field.
+// checkContent verifies that messages are delivered unchanged, apart from addedHeaders and one Received field.
 func (ck *checker) checkContent(s *inventory) {
 	ck.t.Helper()
 	for key, deliveries := range s.delivered {
@@ -227,8 +226,8 @@ func (ck *checker) checkContent(s *inventory) {
 	}
 }
 
-// checkUsage: what an account is charged is the sum of its messages, and not above
-// its quota but for our own letters to the customer; each queue's row counts its messages.
+// checkUsage verifies that each account's usage is the sum of its messages, and that only the server's own
+// notifications exceed the quota. It also verifies the totals in each queue record.
 func (ck *checker) checkUsage() {
 	ck.t.Helper()
 	n := ck.cluster.Instance().Cluster()
@@ -261,7 +260,8 @@ func (ck *checker) checkUsage() {
 	ck.must("read the queues", err)
 }
 
-// queueTotals counts what a queue holds. notices have no sender: our own letters are among them.
+// queueTotals returns the total size and the number of a queue's messages. notices is the size in bytes of the
+// messages with a null sender, which include the server's own notifications.
 func (ck *checker) queueTotals(name spool.QueueName) (bytes, messages, notices int64) {
 	var err error
 	for m := range ck.cluster.spoolState().Messages(name, 0, &err) {
@@ -275,13 +275,13 @@ func (ck *checker) queueTotals(name spool.QueueName) (bytes, messages, notices i
 	return bytes, messages, notices
 }
 
-// checkOrder: within an account, letters are first tried in the order in which
-// they were taken. Letters of which there may be two copies are left out, and those
-// that an operator took out and perhaps brought back.
+// checkOrder verifies that each account's messages get their first delivery attempt in order of acceptance. It
+// skips messages that may have been accepted more than once, and messages that the operator removed and perhaps
+// requeued.
 func (ck *checker) checkOrder() {
 	ck.t.Helper()
 	if ck.config.Delivery.ConnectionsPerAccount > 1 {
-		return // then messages may pass each other
+		return // parallel connections may reorder messages
 	}
 	for login, c := range ck.peers.customers {
 		tried := map[int]bool{}
@@ -307,9 +307,9 @@ func (ck *checker) checkOrder() {
 	}
 }
 
-// checkLoginAttempts: at most one attempt for a login per account and window (B6).
-// An attempt may come later than its login, so each is given a login of its own,
-// and these must lie a window apart.
+// checkLoginAttempts verifies that logins trigger at most one attempt per account in each login window (guarantee
+// B6). An attempt may start some time after its login, so each attempt is matched to a separate login, and those
+// logins must be a window apart.
 func (ck *checker) checkLoginAttempts() {
 	ck.t.Helper()
 	attempts := ck.journal.allAttempts()
@@ -332,7 +332,7 @@ func (ck *checker) checkLoginAttempts() {
 	}
 }
 
-// checkNextEvents: every queue that holds mail has a next event (B24).
+// checkNextEvents verifies that every queue with mail has its next event scheduled (guarantee B24).
 func (ck *checker) checkNextEvents() {
 	ck.t.Helper()
 	n, err := ck.cluster.spoolState().CountUnscheduled()
@@ -342,13 +342,12 @@ func (ck *checker) checkNextEvents() {
 	}
 }
 
-// maxIdleAttempts is how many attempts of a queue may bring nothing forward within an hour. Three
-// are the timer's; new mail, logins and operators start others, and a node that stops or
-// dies ends some.
+// maxIdleAttempts is the number of attempts per queue and hour that may deliver nothing. The retry timer accounts
+// for three. New mail, logins and operators trigger others, and a node that stops or crashes aborts some.
 const maxIdleAttempts = 60
 
-// checkIdleAttempts: no queue is tried again and again for nothing. Each attempt costs all
-// nodes two commands in the log.
+// checkIdleAttempts verifies that no queue is retried in a loop without progress. Each attempt adds two commands to
+// the Raft log of every node.
 func (ck *checker) checkIdleAttempts() {
 	ck.t.Helper()
 	idle := map[string][]attempt{}
@@ -369,29 +368,29 @@ func (ck *checker) checkIdleAttempts() {
 	}
 }
 
-// livenessMonitor notices queues that nobody looks after.
+// livenessMonitor holds the state with which checker.tick detects queues that are no longer retried.
 type livenessMonitor struct {
 	disabled bool
 	ticks    int
 	activity map[string]queueActivity
 }
 
-// queueActivity is when a queue was last known to be looked after, in the world's time,
-// and its last attempt then, in the node's: the two need not be the same.
+// queueActivity records when a queue was last seen to be active, in simulation time, and its LastAttempt at that
+// moment, by the node's clock. The two clocks may differ.
 type queueActivity struct {
 	at          time.Time
 	lastAttempt mail.Time
 }
 
-// attemptSlack is what an attempt may be late: the end of another session, or of the
-// claim of one that has died, comes before it.
+// attemptSlack is how late an attempt may be. It may have to wait for another session to end, or for the claim of a
+// dead session to expire.
 const attemptSlack = 2 * time.Minute
 
-// replicaCheckTicks is how many times it is looked, until replicas are compared again.
+// replicaCheckTicks is the number of ticks between comparisons of the replicas.
 const replicaCheckTicks = 15
 
-// tick checks, every minute of a story, that no queue that holds mail goes 20
-// minutes without an attempt (B3).
+// tick runs the periodic checks, once per simulated minute. In particular, it verifies that no account queue with
+// mail goes longer than the retry interval (20 minutes) without an attempt (guarantee B3).
 func (ck *checker) tick() {
 	ck.t.Helper()
 	if ck.monitor.ticks++; len(ck.cluster.nodes) > 1 && ck.monitor.ticks%replicaCheckTicks == 0 {
@@ -425,5 +424,5 @@ func (ck *checker) tick() {
 	ck.must("read the queues", err)
 }
 
-// retryAllowance is the time between two attempts, and that of a slow one.
+// retryAllowance is the retry interval plus the duration of a slow attempt.
 const retryAllowance = 25 * time.Minute

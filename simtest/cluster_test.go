@@ -8,7 +8,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// Any node takes mail, and it arrives.
+// Mail sent to any node is delivered.
 func TestAClusterTakesAndDeliversMail(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()
@@ -21,7 +21,8 @@ func TestAClusterTakesAndDeliversMail(t *testing.T) {
 	})
 }
 
-// Clocks may differ by a minute, and claims be short: the followers' sessions hold theirs.
+// Clocks may differ by up to a minute, which is longer than a short claim lasts. Sessions on followers must still
+// keep their claims.
 func TestNodesWhoseClocksAreAheadPushMail(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()

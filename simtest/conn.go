@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// conn is one end of a connection.
+// conn is one end of a simulated TCP or Unix connection.
 type conn struct {
 	machine               *Machine
 	in, out               *stream
 	local, remote         netip.AddrPort // zero for unix sockets
 	localAddr, remoteAddr net.Addr
-	perPacket             bool        // Read gives one packet at most
-	resetOnClose          atomic.Bool // Close is to be a reset, which nothing that is under way outlives
+	perPacket             bool        // Read returns at most one packet
+	resetOnClose          atomic.Bool // Close sends a reset and discards unsent data
 }
 
 var _ net.Conn = (*conn)(nil)
@@ -33,24 +33,22 @@ func (c *conn) Read(p []byte) (int, error) {
 	return c.wrapError("read", n, err)
 }
 
-// Write implements net.Conn. As TCP does, it returns when the bytes are on their
-// way, whether they arrive or not.
+// Write implements net.Conn. As with TCP, it returns once the data is buffered, whether or not it will arrive.
 func (c *conn) Write(p []byte) (int, error) {
 	n, err := c.out.write(p)
 	return c.wrapError("write", n, err)
 }
 
-// Unacked is what host.Unacked finds.
+// Unacked returns the number of unacknowledged bytes, for host.Unacked.
 func (c *conn) Unacked() int { return c.out.bytesInFlight() }
 
-// SetLinger is what host.Abort calls.
+// SetLinger makes Close reset the connection, for host.Abort.
 func (c *conn) SetLinger(int) error {
 	c.resetOnClose.Store(true)
 	return nil
 }
 
-// Close implements net.Conn. Bytes that came and were not read make it a reset,
-// as with TCP.
+// Close implements net.Conn. As with TCP, it sends a reset if there is unread data.
 func (c *conn) Close() error {
 	closed := false
 	unread := false
@@ -79,7 +77,7 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// abort closes with a reset.
+// abort closes the connection with a reset.
 func (c *conn) abort() {
 	c.in.update(func() { c.in.readClosed, c.in.readerGone, c.in.queue = true, true, nil })
 	c.out.update(func() { c.out.writeClosed = true })
@@ -87,8 +85,7 @@ func (c *conn) abort() {
 	c.machine.net.removeConn(c)
 }
 
-// sendReset sends a reset to the other end. One that is lost on the way is not
-// sent again.
+// sendReset sends a reset to the peer. A reset that is lost on a blocked link is not retransmitted.
 func (c *conn) sendReset() {
 	at := time.Now().Add(c.out.link.Latency)
 	lost := false
@@ -102,7 +99,7 @@ func (c *conn) sendReset() {
 	}
 }
 
-// fail is the end of the machine on this end.
+// fail closes this end because its machine has failed. Unless silent is set, the peer receives a reset.
 func (c *conn) fail(silent bool) {
 	c.in.update(func() {
 		c.in.readClosed, c.in.readerGone, c.in.queue = true, true, nil
@@ -114,21 +111,21 @@ func (c *conn) fail(silent bool) {
 	}
 }
 
-// onPeerReboot tells the writer into a stream whose reader's machine was without power
-// that nobody knows of the connection any more.
+// onPeerReboot is called when the reader's machine returns after a power failure. That machine has no record of the
+// connection, so the writer receives a reset for any data it sends.
 func (s *stream) onPeerReboot(now time.Time) {
 	s.update(func() {
 		if !s.peerDown {
 			return
 		}
 		s.peerDown = false
-		if s.size > 0 { // it was sent again and again, and now it is answered
+		if s.size > 0 { // the next retransmission is answered with a reset
 			s.reset(now.Add(s.link.Latency))
 		}
 	})
 }
 
-// CloseWrite ends the stream to the other end.
+// CloseWrite shuts down the writing side of the connection.
 func (c *conn) CloseWrite() error {
 	c.out.update(func() {
 		c.out.writeClosed = true

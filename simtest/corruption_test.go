@@ -41,8 +41,8 @@ func TestDamagedHistoryDoesNotStopASingleNode(t *testing.T) {
 	})
 }
 
-// A member finds damage when it starts, or when it leads and delivers the damaged mail. It copies its
-// peers' state, and nothing bounces (doc/design/storage.md).
+// A member detects damage at startup, or as the leader when it delivers the damaged mail. It copies its peers'
+// state, and nothing bounces (doc/design/storage.md).
 func TestADamagedMemberRepairsItselfFromItsPeers(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)

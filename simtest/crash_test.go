@@ -10,9 +10,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// B23: the power fails at any moment of the node's work, and of what was not
-// synced a part is lost. Every 250 is delivered or queued all the same; a second
-// copy has its reason. The power fails again and again, also while the node starts.
+// The power fails repeatedly at random points, including during startup, and some unsynced data is lost. Every
+// accepted message is still delivered or queued, and every duplicate is explained (guarantee B23).
 func TestAPowerFailureLosesNoMail(t *testing.T) {
 	for _, seed := range seeds(1, powerFailureSeeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -41,7 +40,7 @@ func TestAPowerFailureLosesNoMail(t *testing.T) {
 					}
 					w.Sleep(time.Duration(rng.IntN(5000)) * time.Millisecond)
 					w.Restart()
-					if rng.IntN(3) == 0 { // the power comes back, and fails again at once
+					if rng.IntN(3) == 0 { // crash again during startup
 						w.cluster.nodes[0].Crash()
 						w.CrashAfter(1 + rng.IntN(30))
 						w.Start()
@@ -61,8 +60,8 @@ func TestAPowerFailureLosesNoMail(t *testing.T) {
 	}
 }
 
-// A large message is cut into pieces before it is agreed on. When the power fails
-// in the middle, the sender has no 250, and what came of it is dropped in time.
+// A large message is split into chunks before it is committed. If the power fails partway, the sender gets no 250
+// reply and the stored chunks are eventually deleted.
 func TestAPowerFailureAmidALargeMessage(t *testing.T) {
 	tier.LongUnderRace(t)
 	for _, seed := range seeds(1, 4) {
@@ -94,7 +93,7 @@ func TestAPowerFailureAmidALargeMessage(t *testing.T) {
 	}
 }
 
-// countBodyRecords counts the rows of bodies and their pieces.
+// countBodyRecords returns the number of records for message bodies and their chunks.
 func (w *World) countBodyRecords() int {
 	w.t.Helper()
 	n := 0
@@ -108,8 +107,7 @@ func (w *World) countBodyRecords() int {
 	return n
 }
 
-// SIGTERM in the middle of a push loses nothing and delivers nothing twice: the
-// message on the wire may end.
+// SIGTERM during a push causes neither loss nor duplicates, because the message in transit is allowed to finish.
 func TestAStopAmidAPushLosesNothing(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -140,7 +138,7 @@ func TestAStopAmidAPushLosesNothing(t *testing.T) {
 	})
 }
 
-// A sender that vanishes in the middle of a message leaves nothing behind.
+// A sender that vanishes during DATA leaves no records or open connections behind.
 func TestASenderThatVanishesLeavesNothing(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// The connection breaks after the end of a message and before the reply. The
-// message was kept; it is sent again, and counted as one that may be there twice.
+// The connection breaks after the server has stored a message but before it replies. The node resends the message
+// and counts a possible duplicate.
 func TestAPossibleDuplicateIsCounted(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -31,7 +31,7 @@ func TestAPossibleDuplicateIsCounted(t *testing.T) {
 	})
 }
 
-// A server that greylists gets its mail when the timer comes round.
+// A server that greylists receives its mail at the next scheduled retry.
 func TestAServerThatGreylistsGetsItsMail(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -44,8 +44,7 @@ func TestAServerThatGreylistsGetsItsMail(t *testing.T) {
 	})
 }
 
-// One message that its server cannot swallow does not keep the others from
-// arriving.
+// A message that makes the server drop the connection does not block the rest of the queue.
 func TestOnePoisonedMessageDoesNotBlockTheOthers(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -68,7 +67,7 @@ func TestOnePoisonedMessageDoesNotBlockTheOthers(t *testing.T) {
 	})
 }
 
-// A large message over a modem takes an hour, and no watchdog ends it.
+// A large message takes most of an hour over a modem link, and no timeout aborts it.
 func TestALargeMessagePassesASlowLine(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -91,8 +90,8 @@ func TestALargeMessagePassesASlowLine(t *testing.T) {
 	}
 }
 
-// B21: over one connection, a queue is drained as fast as the line can carry it,
-// however long the way: here 1 Mbit/s and a round trip of 200 ms.
+// One connection drains a queue at line speed regardless of latency (guarantee B21). The link has 1 Mbit/s and a
+// round-trip time of 200 ms.
 func TestDrainRateIsLimitedByBandwidthNotLatency(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -100,7 +99,7 @@ func TestDrainRateIsLimitedByBandwidthNotLatency(t *testing.T) {
 		s := w.AddAccount("jansen")
 		const rate = 125_000
 		w.Net.SetLink(s.addr, Link{Latency: 100 * time.Millisecond, Rate: rate})
-		first := w.NewMessage(4096, "jansen") // the first of all goes alone, and waits for its answers
+		first := w.NewMessage(4096, "jansen") // the very first message is sent alone and waits for its replies
 		w.must("post", w.Send(first))
 		w.Sleep(time.Minute)
 		w.WantDelivered("jansen", first)
@@ -126,8 +125,8 @@ func TestDrainRateIsLimitedByBandwidthNotLatency(t *testing.T) {
 	})
 }
 
-// A node that loses its power amid a push goes on with it when it is back, and does
-// not wait until the session that has died is given up.
+// A node that crashes during a push resumes it after the restart, without waiting for the dead session's claim to
+// expire.
 func TestAPushResumesAfterAPowerFailure(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -153,8 +152,7 @@ func TestAPushResumesAfterAPowerFailure(t *testing.T) {
 	})
 }
 
-// Two domains of one account with routes of their own: each server gets its mail,
-// also while the other one is away.
+// Two domains of one account have separate routes. Each server receives its mail, even while the other is offline.
 func TestTwoRoutesOfOneAccount(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -178,8 +176,8 @@ func TestTwoRoutesOfOneAccount(t *testing.T) {
 	})
 }
 
-// B22: after an outage many customers come online within a few seconds. All get
-// their mail soon, and there are never more sessions than allowed.
+// After an outage, many customers log in within seconds. All receive their mail promptly, and the session limit is
+// never exceeded (guarantee B22).
 func TestALoginStormIsServed(t *testing.T) {
 	t.Parallel()
 	const customers, sessions = 120, 10
@@ -218,7 +216,7 @@ func TestALoginStormIsServed(t *testing.T) {
 	})
 }
 
-// A held queue keeps its mail until the hold's end, which comes by itself.
+// A held queue keeps its mail until the hold expires, and is then delivered automatically.
 func TestAHoldEndsByItself(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -237,7 +235,7 @@ func TestAHoldEndsByItself(t *testing.T) {
 	})
 }
 
-// Delivery of everything is suspended over a night; in the morning it goes on.
+// A global suspension lasts overnight and across a restart. Delivery continues once the operator resumes it.
 func TestASuspensionIsResumed(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -260,9 +258,8 @@ func TestASuspensionIsResumed(t *testing.T) {
 	})
 }
 
-// A limit for sessions that is shorter than connecting takes does not make a server
-// that is away be tried without end; and with one that is there, every session
-// brings something.
+// A session time limit shorter than the time to connect does not cause endless retries to an offline server. Once
+// the server is online, every session makes progress.
 func TestAShortSessionLimit(t *testing.T) {
 	t.Parallel()
 	RunWith(t, 1, func(c *config.Config) { c.Delivery.SessionLimit = time.Second }, func(w *World) {
@@ -281,8 +278,8 @@ func TestAShortSessionLimit(t *testing.T) {
 	})
 }
 
-// What an operator took out can be brought back, also after a power failure, and
-// goes out at once: here a session has just begun, and may have passed its place.
+// A removed message can be requeued, even after a power failure. It is delivered immediately, although a session
+// has just started and may already have passed its position in the queue.
 func TestRemovedMailCanBeRequeued(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -304,8 +301,8 @@ func TestRemovedMailCanBeRequeued(t *testing.T) {
 	})
 }
 
-// A removal waits for a message that is on its way, also where that takes longer than
-// a claim lasts; where it takes too long the operator is told that it was not done.
+// A removal waits for a message in transit, even if the transfer outlasts the claim TTL. If the wait is too long,
+// the operator gets an error.
 func TestARemovalWaitsForALargeMessageOnASlowLine(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -313,7 +310,7 @@ func TestARemovalWaitsForALargeMessageOnASlowLine(t *testing.T) {
 		s := w.AddAccount("jansen")
 		w.Net.SetLink(s.addr, Link{Latency: 300 * time.Millisecond, Rate: 4000})
 		w.SetOffline("jansen")
-		msg := w.NewMessage(400_000, "jansen") // 100 s
+		msg := w.NewMessage(400_000, "jansen") // takes 100 seconds to send
 		w.must("post", w.Send(msg))
 		w.Sleep(time.Minute)
 		w.SetOnline("jansen")
@@ -321,7 +318,7 @@ func TestARemovalWaitsForALargeMessageOnASlowLine(t *testing.T) {
 		for range 4 {
 			w.Sleep(5 * time.Second)
 			if err := w.TryRemove(msg.Acceptances()[0].ID); err == nil {
-				break // Check knows when, and that nothing may come after it
+				break // Check verifies that it is not delivered after this point
 			}
 		}
 		w.Sleep(3 * time.Minute)

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// quarantine puts a message of a stranger into a customer's quarantine.
+// quarantine stores a message directly in a customer's quarantine.
 func (w *World) quarantine(login mail.Login, subject string) {
 	w.t.Helper()
 	data := "Subject: " + subject + "\r\n\r\nBuy now.\r\n"
@@ -29,7 +29,7 @@ func (w *World) quarantine(login mail.Login, subject string) {
 	}
 }
 
-// digests are the letters in a queue that tell of a quarantine.
+// digests returns the quarantine digest messages in a queue.
 func (w *World) digests(q spool.QueueName) (out []string) {
 	w.t.Helper()
 	var err error
@@ -48,14 +48,14 @@ func (w *World) digests(q spool.QueueName) (out []string) {
 	return out
 }
 
-// sleepUntilClock lets time pass to a time of the first day.
+// sleepUntilClock sleeps until the given time (HH:MM) on the current simulated day.
 func (w *World) sleepUntilClock(clock string) {
 	at, _ := time.ParseInLocation("2006-01-02 15:04", time.Now().Format("2006-01-02 ")+clock, time.Local)
 	w.Sleep(time.Until(at))
 }
 
-// The power fails between any two steps of writing digests. Each customer gets one letter that
-// tells of all his mail.
+// The power fails at each step of sending digests. Each customer still gets one digest that lists all their
+// quarantined mail.
 func TestAPowerFailureWhileQuarantineDigestsAreSent(t *testing.T) {
 	tier.Integration(t)
 	tier.LongUnderRace(t)
@@ -94,7 +94,7 @@ func TestAPowerFailureWhileQuarantineDigestsAreSent(t *testing.T) {
 	}
 }
 
-// The leader goes when the letters are due, and comes back when another has written them.
+// The leader crashes when the digests are due, and restarts after another node has sent them.
 func TestANewLeaderSendsNoDuplicateDigest(t *testing.T) {
 	tier.Long(t)
 	tier.NoRace(t)

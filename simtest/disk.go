@@ -15,51 +15,50 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// disk is the file system of a node's machine until its power fails. It counts
-// what changes it, so that the power can fail at any such moment, and not only
-// when everything is at rest.
+// disk is a node's simulated file system, used until the next power failure. It counts write operations, so that
+// the power can fail at any of them and not only when the node is idle.
 //
-// The folder of the log is kept by logDisk, everything else by pebble's crashable
-// file system.
+// The Raft log directory is stored in a logDisk, and everything else in Pebble's crashable file system.
 type disk struct {
 	host.FS
 	mem *vfs.MemFS
 	log *logDisk
 
 	ops      atomic.Int64
-	failAtOp atomic.Int64 // the change at which the power fails; 0: none
-	onFail   func()       // called then, before the change is made, by whoever makes it
+	failAtOp atomic.Int64 // value of ops at which onFail is called; 0 for never
+	onFail   func()       // called by the writing goroutine, before the write
 
-	syncDelay atomic.Int64          // how long it takes to sync what was written to the log, in nanoseconds
-	writeErr  atomic.Pointer[error] // what changes end with, but for those of breakable
-	failedAt  atomic.Int64          // when it broke, in nanoseconds since 1970
+	syncDelay atomic.Int64          // duration of a Raft log sync, in nanoseconds
+	writeErr  atomic.Pointer[error] // if set, writes fail with this error; see canInjectError
+	failedAt  atomic.Int64          // when writes began to fail, in Unix nanoseconds
 }
 
-// newDisk makes an empty disk.
+// newDisk returns an empty disk.
 func newDisk() *disk { return newDiskFrom(vfs.NewCrashableMem(), newLogDisk()) }
 
 func newDiskFrom(mem *vfs.MemFS, log *logDisk) *disk {
 	return &disk{FS: host.MemFS(mem), mem: mem, log: log}
 }
 
-// isLogFile reports whether a file is one of the log's.
+// isLogFile reports whether name is in the Raft log directory.
 func isLogFile(name string) bool { return path.Dir(name) == logDirName }
 
 const logDirName = dataDir + "/log"
 
-// afterCrash is the disk as it is found after the power failed now: what was
-// synced, and of the rest every block and name with a probability in percent.
+// afterCrash returns the disk as it would be after a power failure now. Synced data survives. Each unsynced block
+// and directory entry survives with a probability of percent in 100.
 func (d *disk) afterCrash(percent int, rng *rand.Rand) *disk {
 	return newDiskFrom(d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}), d.log.afterCrash(percent, rng))
 }
 
-// failAfter lets the power fail at the n-th change from now.
+// failAfter arranges for onFail to be called at the nth write operation from now.
 func (d *disk) failAfter(n int64, onFail func()) {
 	d.onFail = onFail
 	d.failAtOp.Store(d.ops.Load() + n)
 }
 
-// beginWrite counts a change of a file, which goes wrong if the disk is broken.
+// beginWrite counts a write operation on the named file, triggers a fault that is due, and returns the injected
+// error, if any.
 func (d *disk) beginWrite(name string) error {
 	if d.ops.Add(1) == d.failAtOp.Load() {
 		d.onFail()
@@ -70,12 +69,12 @@ func (d *disk) beginWrite(name string) error {
 	return nil
 }
 
-// canInjectError reports whether a file's failure can be simulated. pebble holds its
-// locks for ever when it gives up, and in a bubble nothing may wait for a lock; so
-// the state database is left to the tests of cluster.
+// canInjectError reports whether write errors can be simulated for a file. Pebble never releases its locks after a
+// fatal error, and waiting for a lock hangs a synctest bubble. Errors in the state store are therefore left to the
+// tests of package cluster.
 func canInjectError(name string) bool { return !strings.HasPrefix(name, dataDir+"/state") }
 
-// setFree sets the free and total bytes that the system tells.
+// setFree sets the free space that the disk reports, in bytes.
 func (d *disk) setFree(free uint64) {
 	d.mem.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: free, TotalBytes: diskBytes, UsedBytes: diskBytes - free})
 }
@@ -148,7 +147,7 @@ func (d *disk) ReuseForWrite(from, to string, c vfs.DiskWriteCategory) (vfs.File
 	return d.wrap(to, newOpenResult(d.FS.ReuseForWrite(from, to, c)))
 }
 
-// openResult is what opening a file gives.
+// openResult holds the results of opening a file, so that they can be passed to wrap as one argument.
 type openResult struct {
 	f   vfs.File
 	err error
@@ -177,7 +176,8 @@ func (d *disk) Rename(from, to string) error {
 	return d.FS.Rename(from, to)
 }
 
-// moveLog renames the log's folder in one durable step. Its files leave the logDisk.
+// moveLog renames the Raft log directory in one durable step. Its files move from the logDisk to the main file
+// system.
 func (d *disk) moveLog(to string) error {
 	if err := d.FS.Rename(logDirName, to); err != nil {
 		return err
@@ -212,6 +212,7 @@ func (d *disk) MkdirAll(dir string, perm os.FileMode) error {
 	return d.FS.MkdirAll(dir, perm)
 }
 
+// diskFile is an open file whose writes and syncs are counted by its disk and subject to injected faults.
 type diskFile struct {
 	vfs.File
 	disk *disk
@@ -239,8 +240,8 @@ func (f diskFile) Sync() error {
 	return f.File.Sync()
 }
 
-// SyncData implements vfs.File. Only the log's entries are synced slowly: elsewhere
-// pebble and raft-wal hold locks meanwhile, and who waits for a lock stops the bubble.
+// SyncData implements vfs.File. The sync delay applies only to Raft log segments. Pebble and raft-wal hold locks
+// while they sync other files, and waiting for a lock stops simulated time.
 func (f diskFile) SyncData() error {
 	if err := f.disk.beginWrite(f.name); err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// C13: below the soft mark new mail is refused with 452 and the reason, and what
-// is queued still goes out; with space again, mail is taken again.
+// Below the soft limit for free space, new mail gets a 452 reply with the reason, and queued mail is still
+// delivered. Once space is freed, mail is accepted again (guarantee C13).
 func TestADiskThatIsAlmostFullRefusesNewMailAndDrains(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -35,8 +35,8 @@ func TestADiskThatIsAlmostFullRefusesNewMailAndDrains(t *testing.T) {
 	})
 }
 
-// C13: below the hard mark the node refuses mail with 421, is not ready and begins
-// no push; then it goes on where it was.
+// Below the hard limit for free space, the node replies 421, reports that it is not ready and starts no pushes. It
+// resumes once space is freed (guarantee C13).
 func TestADiskThatIsFullStopsTheWork(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()

@@ -79,7 +79,7 @@ func (m *Message) allowDuplicate() {
 	m.unknownOutcomes++
 }
 
-// compactLogs fills the logs of nodes with mail for another account, and lets them drop the older entries.
+// compactLogs fills the Raft log with mail for another account, and makes the given nodes drop their older entries.
 func (w *World) compactLogs(nodes ...*Node) {
 	w.AddAccount("filler")
 	for range 40 {

@@ -11,9 +11,9 @@ import (
 	"bsmtpd/host"
 )
 
-// DNS is a made-up name service. What nobody has put into it does not exist.
+// DNS is a simulated resolver. Only the records that a test has added exist.
 type DNS struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	mx    map[string][]*net.MX
 	addrs map[string][]netip.Addr
 	tlsa  map[string][]host.TLSA // nil until SetTLSA is called; then all answers are signed
@@ -25,17 +25,16 @@ var (
 	_ host.DANEResolver = (*DNS)(nil)
 )
 
-// dnsLatency is how long an answer takes; dnsTimeout how long one that does not
-// come is waited for.
+// dnsLatency is the duration of a query. dnsTimeout is how long a query takes to fail while DNS is down.
 const (
 	dnsLatency = 5 * time.Millisecond
 	dnsTimeout = 10 * time.Second
 )
 
-// NewDNS makes an empty one.
+// NewDNS returns a resolver with no records.
 func NewDNS() *DNS { return &DNS{mx: map[string][]*net.MX{}, addrs: map[string][]netip.Addr{}} }
 
-// SetMX gives a domain its MX records; host "." is the null MX of RFC 7505.
+// SetMX sets a domain's MX hosts, in order of preference. The host "." is the null MX of RFC 7505.
 func (d *DNS) SetMX(domain string, hosts ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -45,14 +44,14 @@ func (d *DNS) SetMX(domain string, hosts ...string) {
 	}
 }
 
-// SetAddrs gives a host its addresses.
+// SetAddrs sets a host's IP addresses.
 func (d *DNS) SetAddrs(name string, addrs ...netip.Addr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.addrs[name] = addrs
 }
 
-// SetDown lets no question be answered.
+// SetDown sets whether all queries time out.
 func (d *DNS) SetDown(on bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -65,7 +64,7 @@ func (d *DNS) isDown() bool {
 	return d.down
 }
 
-// simulateQuery waits as a question does.
+// simulateQuery sleeps for the duration of a query, and returns a timeout error if DNS is down.
 func (d *DNS) simulateQuery(ctx context.Context, name string) error {
 	if !d.isDown() {
 		return host.Sleep(ctx, dnsLatency)
@@ -106,7 +105,7 @@ func (d *DNS) Addrs(ctx context.Context, name string) ([]netip.Addr, bool, error
 	return nil, false, notFound(name)
 }
 
-// TXT implements host.DNS; nobody has put any into it.
+// TXT implements host.DNS. There are no TXT records.
 func (d *DNS) TXT(ctx context.Context, name string) ([]string, error) {
 	if err := d.simulateQuery(ctx, name); err != nil {
 		return nil, err
@@ -114,7 +113,7 @@ func (d *DNS) TXT(ctx context.Context, name string) ([]string, error) {
 	return nil, notFound(name)
 }
 
-// PTR implements host.DNS; there are none.
+// PTR implements host.DNS. There are no PTR records.
 func (d *DNS) PTR(ctx context.Context, a netip.Addr) ([]string, error) {
 	if err := d.simulateQuery(ctx, a.String()); err != nil {
 		return nil, err

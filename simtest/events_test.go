@@ -20,7 +20,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// startWebhookEndpoint is a customer's web server at hook.example, which takes its time. All nodes are restarted to trust it.
+// startWebhookEndpoint starts a customer's slow HTTPS server at hook.example, and restarts all nodes so that they
+// trust its certificate.
 func (w *World) startWebhookEndpoint(onEvent func(wire.Event)) io.Closer {
 	cert := selfSigned("hook.example")
 	w.Config.Events.CAFile = "/hook.pem"
@@ -47,8 +48,8 @@ func (w *World) startWebhookEndpoint(onEvent func(wire.Event)) io.Closer {
 	return server
 }
 
-// The leader dies while it calls. The webhook gets each event, and who reads the feed, each time at another node, gets
-// each one once and in the same order.
+// The leader crashes during a webhook delivery. The webhook still receives every event. A client that reads each
+// page of the event feed from a different node gets every event once, in the same order.
 func TestEventsOutliveTheLeader(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
@@ -85,7 +86,7 @@ func TestEventsOutliveTheLeader(t *testing.T) {
 		readAt(first)
 		w.Sleep(time.Second)
 		first.Crash()
-		for w.cluster.leader() == nil { // an election may take several tries
+		for w.cluster.leader() == nil { // an election may take several rounds
 			w.Sleep(time.Second)
 		}
 		w.Sleep(5 * time.Second)

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// faultCounts counts the faults that a world has had.
+// faultCounts counts the injected faults by description.
 type faultCounts struct {
-	mu     sync.Mutex // guards n
+	mu     sync.Mutex // guards counts
 	counts map[string]int
 }
 
-// countFault counts one. Any goroutine may call it.
+// countFault counts one occurrence of the described fault. It is safe for concurrent use.
 func (w *World) countFault(format string, args ...any) {
 	w.faults.mu.Lock()
 	defer w.faults.mu.Unlock()
@@ -25,8 +25,7 @@ func (w *World) countFault(format string, args ...any) {
 	w.faults.counts[fmt.Sprintf(format, args...)]++
 }
 
-// Coverage is the faults with their numbers, in one line that test/scripts/sim.sh adds
-// up over many worlds.
+// Coverage returns the fault counts as one line, which test/scripts/sim.sh sums over many runs.
 func (w *World) Coverage() string {
 	w.faults.mu.Lock()
 	defer w.faults.mu.Unlock()
@@ -37,14 +36,14 @@ func (w *World) Coverage() string {
 	return "coverage: " + strings.Join(out, "; ")
 }
 
-// hadClockJump reports whether a node's time may have leapt between two moments: its
-// clock was set, or had been and was believed later.
+// hadClockJump reports whether a node's time may have jumped in the given interval. Either its wall clock was
+// changed then, or it was changed earlier and the node adopted the new time only later.
 func (ns *nodeSet) hadClockJump(from, to time.Time) bool {
 	return slices.ContainsFunc(ns.clockJumps, func(at time.Time) bool {
 		return at.Before(to) && at.Add(clockJumpWindow).After(from)
 	})
 }
 
-// clockJumpWindow is longer than a node doubts a wall clock that has leapt; a start
-// believes it at once.
+// clockJumpWindow exceeds the time for which a running node distrusts a wall clock that has jumped. A node that
+// starts adopts the wall clock immediately.
 const clockJumpWindow = 30 * time.Hour

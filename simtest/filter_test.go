@@ -11,8 +11,8 @@ import (
 
 func enableFilter(a *wire.Account) { a.Filtered = true }
 
-// sendUntilAccepted sends letters again and again, as a mail server does with what it must keep, and gives
-// how often it had to.
+// sendUntilAccepted retries messages until all are accepted, as a mail server would, and returns the number of
+// attempts. It fails the test after maxTries.
 func (w *World) sendUntilAccepted(interval time.Duration, maxTries int, messages ...*Message) (tries int) {
 	w.t.Helper()
 	for {
@@ -36,7 +36,8 @@ func (w *World) sendUntilAccepted(interval time.Duration, maxTries int, messages
 	}
 }
 
-// A server that nobody knows comes again, and is known from then on, though the node dies.
+// An unknown client passes greylisting when it retries and is not greylisted again, although the node crashes after
+// each step.
 func TestAGreylistedServerIsKnownAfterACrash(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -59,7 +60,8 @@ func TestAGreylistedServerIsKnownAfterACrash(t *testing.T) {
 	})
 }
 
-// What a node has not told yet is lost with it: that costs another wait, and no mail.
+// A crash loses the greylist entries that the node has not committed yet. That costs the sender another delay, but
+// loses no mail.
 func TestGreylistingForgetsASecondAtMost(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -75,8 +77,7 @@ func TestGreylistingForgetsASecondAtMost(t *testing.T) {
 	})
 }
 
-// Over a change of the leader nobody waits longer, and an address that the customer's server
-// does not know stays unknown on every node.
+// A leader change does not prolong greylisting, and a client that has passed is not greylisted again.
 func TestGreylistSurvivesALeaderChange(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// Whoever holds mail to the world, or suspends its delivery, has not decided that it goes back: not while that lasts, and
-// not before the other side had a day to take it afterwards (doc/design/queue.md).
+// Holding or suspending outbound mail must not make it bounce. It expires neither during the hold nor in the day
+// after, which gives the remote server time to accept it (doc/design/queue.md).
 func TestOutboundMailDoesNotExpireWhileHeld(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)

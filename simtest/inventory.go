@@ -12,19 +12,19 @@ import (
 	"bsmtpd/spool"
 )
 
-// recipientKey is a letter's way to one recipient.
+// recipientKey identifies one recipient of one message.
 type recipientKey struct {
 	message int
 	to      string
 }
 
-// inventory is where everything is.
+// inventory records what has become of each recipient of each message.
 type inventory struct {
 	delivered         map[recipientKey][]Delivery
 	queued            map[recipientKey]int // in queues and mailboxes
-	bounced           map[recipientKey]int // notifications of failure: owed, queued and delivered
-	unrecordedBounces map[recipientKey]int // those delivered whose record may have been lost
-	trashed           map[recipientKey]int // in the trash, or for its whole time there
+	bounced           map[recipientKey]int // failure DSNs, whether pending, queued or delivered
+	unrecordedBounces map[recipientKey]int // failure DSNs whose delivery may not have been recorded
+	trashed           map[recipientKey]int // in the trash, or expired from it
 }
 
 func (ck *checker) takeInventory() *inventory {
@@ -63,7 +63,7 @@ func (ck *checker) takeInventory() *inventory {
 	}
 	for _, r := range ck.removedMessages() {
 		for _, to := range r.Message.To {
-			if slices.Contains(r.Bounced, to.Address) { // its sender was told
+			if slices.Contains(r.Bounced, to.Address) { // counted as bounced instead
 				continue
 			}
 			inv.trashed[recipientKey{numberFromSender(string(r.Message.From)), string(to.Address)}]++
@@ -72,8 +72,8 @@ func (ck *checker) takeInventory() *inventory {
 	return inv
 }
 
-// removedMessages is what was removed: it is in the trash, or was seen there and its time
-// there has passed. What left the trash sooner is not discarded.
+// removedMessages returns the entries that are in the trash, or that were seen there and have since expired. An
+// entry that left the trash before its expiry does not count as removed.
 func (ck *checker) removedMessages() []spool.TrashEntry {
 	ck.t.Helper()
 	inTrash := ck.scanTrash()
@@ -87,7 +87,7 @@ func (ck *checker) removedMessages() []spool.TrashEntry {
 	return out
 }
 
-// scanTrash notes what is in the trash, and says what is there now.
+// scanTrash adds the contents of the trash to seenInTrash and returns the items that are in it now.
 func (ck *checker) scanTrash() map[spool.Item]bool {
 	ck.t.Helper()
 	var err error
@@ -100,12 +100,12 @@ func (ck *checker) scanTrash() map[spool.Item]bool {
 	return inTrash
 }
 
-// forgetTrashed forgets that a message was in the trash.
+// forgetTrashed deletes a message from seenInTrash.
 func (ck *checker) forgetTrashed(id mail.ID) {
 	maps.DeleteFunc(ck.seenInTrash, func(i spool.Item, _ spool.TrashEntry) bool { return i.ID == id })
 }
 
-// Summary is what happened, in one line.
+// Summary returns one line of statistics about the run.
 func (w *World) Summary() string {
 	accepted, unknown, delivered, duplicates, starts, crashes := 0, 0, 0, 0, len(w.cluster.nodes), 0
 	for _, l := range w.ledger.all() {
@@ -127,7 +127,7 @@ func (w *World) Summary() string {
 
 func (ns *nodeSet) spoolState() spool.Reader { return ns.Instance().Cluster().Spool() }
 
-// messages gives every message in every queue.
+// messages returns an iterator over all messages in all queues.
 func (ns *nodeSet) messages() func(yield func(spool.Message) bool) {
 	return func(yield func(spool.Message) bool) {
 		var err, qerr error
@@ -154,7 +154,7 @@ func (ns *nodeSet) body(id spool.BodyID) []byte {
 
 var dsnRecipientPattern = regexp.MustCompile(`(?s)Final-Recipient: rfc822; ?(\S+)\r\n(.*?)\r\n\r\n`)
 
-// countBounces notes what a notification (RFC 3464) tells.
+// countBounces increments counts for each recipient that a DSN (RFC 3464) reports as failed.
 func (inv *inventory) countBounces(dsn []byte, counts map[recipientKey]int) {
 	n := numberFromData(dsn)
 	for _, m := range dsnRecipientPattern.FindAllSubmatch(dsn, -1) {

@@ -10,23 +10,23 @@ import (
 	"time"
 )
 
-// maxJournalLines is how much of a journal is kept.
+// maxJournalLines is the number of recent lines that a journal keeps when it is trimmed.
 const maxJournalLines = 4000
 
-// journal is what happened in a world: the node's log and the story's steps.
+// journal records the nodes' log output and the steps of the scenario.
 type journal struct {
-	mu            sync.Mutex // guards what follows
-	lines         []string   // the newest, at most maxJournalLines and a few
+	mu            sync.Mutex // guards the fields below
+	lines         []string   // the most recent lines, up to twice maxJournalLines
 	attempts      []attempt
-	errorLines    []string // lines at level error
-	allowedErrors []string // what a fault may contain
+	errorLines    []string // lines logged at error level
+	allowedErrors []string // substrings of expected error lines
 	counts        map[string]int
 }
 
-// attempt is a push session as the node tells of it.
+// attempt is a delivery session, as logged by a node.
 type attempt struct {
 	queue, cause, outcome string
-	sent                  int // recipients
+	sent                  int // number of recipients delivered
 	start, end            time.Time
 }
 
@@ -47,14 +47,14 @@ func (j *journal) tail(n int) string {
 	return strings.Join(j.lines[max(0, len(j.lines)-n):], "\n")
 }
 
-// allowError lets lines at level error pass that contain some words.
+// allowError keeps error-level log lines that contain substr from failing the test.
 func (j *journal) allowError(substr string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.allowedErrors = append(j.allowedErrors, substr)
 }
 
-// unexpectedErrors are the lines at level error that nobody expected.
+// unexpectedErrors returns the error-level log lines that allowError has not allowed.
 func (j *journal) unexpectedErrors() []string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -77,15 +77,15 @@ func (j *journal) allAttempts() []attempt {
 	return append([]attempt(nil), j.attempts...)
 }
 
-// count is how often the node has logged a message.
+// count returns how many times the nodes have logged message.
 func (j *journal) count(message string) int {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.counts[message]
 }
 
-// journalHandler is the slog handler of one life of the node. What a node says whose power
-// has failed is not written down: it has not happened.
+// journalHandler is the slog.Handler of one process. It discards anything logged after a simulated power failure,
+// because a real process would be dead by then.
 type journalHandler struct {
 	j       *journal
 	source  string
@@ -98,7 +98,7 @@ var _ slog.Handler = (*journalHandler)(nil)
 // Enabled implements slog.Handler.
 func (h *journalHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelInfo }
 
-// WithGroup implements slog.Handler; groups are not told apart.
+// WithGroup implements slog.Handler. Groups are ignored.
 func (h *journalHandler) WithGroup(string) slog.Handler { return h }
 
 // WithAttrs implements slog.Handler.

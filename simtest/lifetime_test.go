@@ -11,7 +11,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// B25: the sender hears once that his mail is late and once that it is back, whoever leads.
+// The sender gets exactly one delay warning and one bounce, despite leader changes (guarantee B25).
 func TestDelayWarningAndExpirySurviveALeaderChange(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
@@ -50,7 +50,7 @@ func TestDelayWarningAndExpirySurviveALeaderChange(t *testing.T) {
 		expectAfter(55*time.Minute, 1)
 		crashLeader()
 		expectAfter(40*time.Minute, 1, "Action: delayed")
-		for _, n := range w.cluster.nodes { // days with three nodes are dear
+		for _, n := range w.cluster.nodes { // simulating days with three running nodes is slow
 			n.Crash()
 		}
 		w.Sleep(48 * time.Hour)

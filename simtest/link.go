@@ -5,30 +5,29 @@ import (
 	"time"
 )
 
-// Link is how an address is reached.
+// Link describes the speed of a simulated network link.
 type Link struct {
-	Latency time.Duration // one way
-	Rate    int           // bytes per second each way; 0: no limit
+	Latency time.Duration // one-way delay
+	Rate    int           // bytes per second in each direction; 0 for unlimited
 
-	// Window is how much may be on the way and not read; then the writer waits.
-	// 0: windowBytes. Between nodes it must be larger than what HTTP/2 lets be on the
-	// way (1 MiB): net/http's client writes under a mutex, and in a bubble nobody may
-	// wait under one.
+	// Window is the number of unread bytes at which the writer blocks. Zero means windowBytes. Between nodes it
+	// must exceed the HTTP/2 flow control window (1 MiB), because the net/http client holds a mutex while it
+	// writes, and blocking with a mutex held can hang a synctest bubble.
 	Window int
 }
 
-// defaultLink is a line that nobody has described.
+// defaultLink applies to addresses for which SetLink was not called.
 var defaultLink = Link{Latency: 2 * time.Millisecond}
 
-// SetLink describes the line of an address.
+// SetLink sets the link of an address. Existing connections are not affected.
 func (n *Net) SetLink(a netip.Addr, l Link) { n.update(func() { n.links[a] = l }) }
 
-// SetLinkBetween describes the line between two addresses.
+// SetLinkBetween sets the link between two addresses, overriding their individual links.
 func (n *Net) SetLinkBetween(a, b netip.Addr, l Link) {
 	n.update(func() { n.pairLinks[direction{a, b}], n.pairLinks[direction{b, a}] = l, l })
 }
 
-// linkBetween is the line between two addresses: their own, or the slower of their two.
+// linkBetween returns the link set for the pair a and b, or else the slower combination of their individual links.
 func (n *Net) linkBetween(a, b netip.Addr) Link {
 	if l, ok := n.pairLinks[direction{a, b}]; ok {
 		return l
@@ -47,25 +46,25 @@ func (n *Net) linkBetween(a, b netip.Addr) Link {
 	return l
 }
 
-// direction is one direction between two addresses.
+// direction identifies the traffic from one address to another.
 type direction struct{ from, to netip.Addr }
 
 func (n *Net) isBlocked(from, to netip.Addr) bool {
 	return n.blackholed[from] || n.blackholed[to] || n.blocked[direction{from, to}] || n.partitioned[direction{from, to}]
 }
 
-// SetBlackhole lets nothing pass to or from an address: a line that is down.
+// SetBlackhole sets whether all traffic to and from an address is dropped, as if its link were down.
 func (n *Net) SetBlackhole(a netip.Addr, on bool) { n.update(func() { n.blackholed[a] = on }) }
 
-// SetRefusing lets an address refuse new connections, whoever listens there.
+// SetRefusing sets whether an address refuses new connections, even if it has a listener.
 func (n *Net) SetRefusing(a netip.Addr, on bool) { n.update(func() { n.refusing[a] = on }) }
 
-// SetBlocked lets nothing pass in one direction.
+// SetBlocked sets whether traffic in one direction is dropped.
 func (n *Net) SetBlocked(from, to netip.Addr, on bool) {
 	n.update(func() { n.blocked[direction{from, to}] = on })
 }
 
-// Partition lets nothing pass on some ways, and ends the parting before it.
+// Partition drops traffic in the given directions. It replaces the previous partition.
 func (n *Net) Partition(blocked ...direction) {
 	n.update(func() {
 		clear(n.partitioned)
@@ -75,8 +74,8 @@ func (n *Net) Partition(blocked ...direction) {
 	})
 }
 
-// BlackholeConns lets nothing pass any more on the connections that an address has, and nobody says
-// so, as when a router behind a dial-up line has started anew.
+// BlackholeConns silently and permanently drops all traffic on an address's existing connections, as when a dial-up
+// customer's router has rebooted.
 func (n *Net) BlackholeConns(a netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -89,12 +88,12 @@ func (n *Net) BlackholeConns(a netip.Addr) {
 	}
 }
 
-// Reset breaks all connections of an address.
+// Reset resets all connections of an address.
 func (n *Net) Reset(a netip.Addr) {
 	n.reset(func(c *conn) bool { return c.local.Addr() == a || c.remote.Addr() == a })
 }
 
-// ResetBetween breaks the connections between two addresses.
+// ResetBetween resets all connections between two addresses.
 func (n *Net) ResetBetween(a, b netip.Addr) {
 	n.reset(func(c *conn) bool {
 		return c.local.Addr() == a && c.remote.Addr() == b || c.local.Addr() == b && c.remote.Addr() == a
@@ -113,7 +112,7 @@ func (n *Net) reset(match func(*conn) bool) {
 	}
 }
 
-// Heal ends all faults.
+// Heal undoes SetBlackhole, SetRefusing, SetBlocked and Partition for all addresses.
 func (n *Net) Heal() {
 	n.update(func() {
 		clear(n.blackholed)

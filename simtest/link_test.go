@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// startEchoServers makes machines with the addresses 10.0.0.1 and so on, each of which says
-// back whatever line it is told, until the test ends.
+// startEchoServers adds k machines, with addresses from 10.0.0.1 up. Each runs a server that echoes lines until its
+// machine fails.
 func startEchoServers(t *testing.T, net *Net, k int) []*Machine {
 	t.Helper()
 	var machines []*Machine
@@ -45,7 +45,7 @@ func startEchoServers(t *testing.T, net *Net, k int) []*Machine {
 	return machines
 }
 
-// dialEcho opens a connection between two of them.
+// dialEcho connects one machine to the echo server of another.
 func dialEcho(t *testing.T, from, to *Machine) *echoClient {
 	t.Helper()
 	c, err := from.Dial(context.Background(), "tcp", netip.Addr{}, to.addrs[0].String()+":7")
@@ -61,8 +61,8 @@ type echoClient struct {
 	n int
 }
 
-// roundTrip tells how long a line is on its way there and back; at most a minute. What
-// was said in vain before may come first.
+// roundTrip sends a line and returns how long its echo took, with a timeout of one minute. It skips late echoes of
+// earlier lines.
 func (e *echoClient) roundTrip() (time.Duration, error) {
 	start := time.Now()
 	e.n++
@@ -76,8 +76,8 @@ func (e *echoClient) roundTrip() (time.Duration, error) {
 	}
 }
 
-// A network in two parts: within a part all is well, between them nothing passes,
-// also in one direction only, and a new parting ends the one before it.
+// A partition blocks only the traffic between its sides, even if it is one-way. A new partition replaces the
+// previous one.
 func TestNetworkPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := NewNet()
@@ -109,7 +109,7 @@ func TestNetworkPartition(t *testing.T) {
 	})
 }
 
-// Two addresses may have a line of their own, whatever the lines of each are.
+// A link set for a pair of addresses overrides their individual links.
 func TestLinkBetweenTwoAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := NewNet()

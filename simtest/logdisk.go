@@ -14,32 +14,31 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// logDisk is one directory without folders, for the files of the log. pebble's
-// crashable file system copies a whole file at every sync, which is too slow for a
-// file that grows by a line and is synced after each: here a sync costs what was
-// written since the last.
+// logDisk simulates a flat directory for the Raft log files. Pebble's crashable file system copies the whole file
+// at every sync, which is too slow for a file that is synced after each small append. A logDisk copies only the
+// data written since the previous sync.
 type logDisk struct {
-	mu         sync.Mutex // guards what follows, and the files
+	mu         sync.Mutex // guards the fields below and the file contents
 	files      map[string]*logFile
-	synced     map[string]*logFile // what names was at the last sync of the directory
-	ignoreSync bool                // a sync says that it is done, and does nothing; a crash takes all that came since lie
+	synced     map[string]*logFile // the files map as of the last directory sync
+	ignoreSync bool                // syncs succeed but do nothing; a crash loses all writes since disableSync
 }
 
-// logFile is a file's content.
+// logFile holds the current and the synced contents of a file.
 type logFile struct {
 	data, synced         []byte
-	dirtyStart, dirtyEnd int // data[lo:hi] may differ from synced
+	dirtyStart, dirtyEnd int // the range of data that may differ from synced
 	modTime              time.Time
 }
 
-// logBlockSize is what a crash keeps or loses as one.
+// logBlockSize is the unit in which a crash keeps or loses unsynced data.
 const logBlockSize = 4096
 
 func newLogDisk() *logDisk {
 	return &logDisk{files: map[string]*logFile{}, synced: map[string]*logFile{}}
 }
 
-// afterCrash is the directory as it is found after the power failed now.
+// afterCrash returns the directory as it would be after a power failure now; see disk.afterCrash.
 func (d *logDisk) afterCrash(percent int, rng *rand.Rand) *logDisk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -51,7 +50,7 @@ func (d *logDisk) afterCrash(percent int, rng *rand.Rand) *logDisk {
 			all[name] = f
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(all)) { // in order, for the stream of chance
+	for _, name := range slices.Sorted(maps.Keys(all)) { // sorted, so that rng is used reproducibly
 		f := d.synced[name]
 		if current := d.files[name]; current != f && survives() {
 			f = current
@@ -87,7 +86,8 @@ func (d *logDisk) find(name string) (*logFile, error) {
 	return f, nil
 }
 
-// open opens a file; create makes it if it is not there, empty makes it anew.
+// open opens a file. If create is set, a missing file is created. If truncate is set, the file is replaced by an
+// empty one.
 func (d *logDisk) open(name string, create, truncate bool) (vfs.File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -137,7 +137,7 @@ func (d *logDisk) stat(name string) (vfs.FileInfo, error) {
 	return logFileInfo{name, int64(len(f.data)), f.modTime}, nil
 }
 
-// logHandle is an open file.
+// logHandle is an open file on a logDisk.
 type logHandle struct {
 	disk   *logDisk
 	f      *logFile
@@ -196,8 +196,7 @@ func (h *logHandle) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// disableSync makes the disk say that it has synced, from now on. What was written before is
-// durable.
+// disableSync makes all earlier writes durable, and makes later syncs report success without doing anything.
 func (d *logDisk) disableSync() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -229,13 +228,13 @@ func (f *logFile) sync() {
 // Sync implements vfs.File.
 func (h *logHandle) Sync() error { return h.SyncData() }
 
-// SyncTo implements vfs.File; it promises nothing.
+// SyncTo implements vfs.File. It makes nothing durable.
 func (h *logHandle) SyncTo(int64) (bool, error) { return false, nil }
 
 // Stat implements vfs.File.
 func (h *logHandle) Stat() (vfs.FileInfo, error) { return h.disk.stat(h.name) }
 
-// Preallocate implements vfs.File; memory is not short.
+// Preallocate implements vfs.File. It does nothing, because the file is in memory.
 func (h *logHandle) Preallocate(_, _ int64) error { return nil }
 
 // Prefetch implements vfs.File.
@@ -247,13 +246,13 @@ func (h *logHandle) Fd() uintptr { return vfs.InvalidFd }
 // Close implements vfs.File.
 func (h *logHandle) Close() error { return nil }
 
-// logDirHandle is the directory opened for its sync.
+// logDirHandle is the Raft log directory, opened so that it can be synced.
 type logDirHandle struct {
-	vfs.File // nil: nothing else is done with it
+	vfs.File // always nil; only Sync and Close are called
 	disk     *logDisk
 }
 
-// Sync implements vfs.File: names are durable.
+// Sync implements vfs.File. It makes the directory entries durable.
 func (f logDirHandle) Sync() error {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
@@ -266,6 +265,7 @@ func (f logDirHandle) Sync() error {
 // Close implements vfs.File.
 func (f logDirHandle) Close() error { return nil }
 
+// logFileInfo implements vfs.FileInfo for a logFile.
 type logFileInfo struct {
 	name    string
 	size    int64

@@ -15,26 +15,25 @@ import (
 	"bsmtpd/node/config"
 )
 
-// This file is how nodes become a cluster: as a user does it, with the first node's
-// port, a token of it, and the others that join with that.
+// This file forms clusters as an operator would: the other nodes join through the first node's cluster port, with a
+// token that it issues.
 
-// clusterPort is the port between nodes.
+// clusterPort is the port for traffic between nodes.
 const clusterPort = ":2600"
 
-// electionTimeout is long, for what nodes say to each other all the time is most of what a
-// simulated day of several costs.
+// electionTimeout is long because the periodic traffic between nodes is the main cost of simulating a cluster.
 const electionTimeout = 10 * time.Second
 
-// joinTokenTTL is how long a token lets nodes in; some come late.
+// joinTokenTTL is the lifetime of a join token. It is long because some nodes join late.
 const joinTokenTTL = 24 * time.Hour
 
-// RunCluster is RunWith with several nodes.
+// RunCluster is like RunWith, but runs a cluster with the given number of nodes.
 func RunCluster(t *testing.T, nodes int, seed uint64, configure func(*config.Config), scenario func(w *World)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed, nodes)
 		defer w.close()
-		w.journal.allowError("raft: ") // tells of each line that is down
+		w.journal.allowError("raft: ") // Raft logs an error for every link that is down
 		if configure != nil {
 			configure(w.Config)
 		}
@@ -44,7 +43,7 @@ func RunCluster(t *testing.T, nodes int, seed uint64, configure func(*config.Con
 	})
 }
 
-// FormCluster starts the nodes: the first makes a cluster, and lets the others in.
+// FormCluster starts the first node, joins the others to it, and waits until all are voters.
 func (w *World) FormCluster() {
 	w.t.Helper()
 	w.cluster.nodes[0].Start()
@@ -55,7 +54,7 @@ func (w *World) FormCluster() {
 	w.SleepUntil(5*time.Minute, "all nodes have a vote", func() bool { return w.cluster.countVoters() == len(w.cluster.nodes) })
 }
 
-// countVoters is how many nodes have a vote, by what the leader says.
+// countVoters returns the number of voters according to the leader, or 0 if there is no leader.
 func (ns *nodeSet) countVoters() (k int) {
 	leader := ns.leader()
 	if leader == nil {
@@ -75,13 +74,13 @@ func (ns *nodeSet) countVoters() (k int) {
 	return k
 }
 
-// Join lets the computer's node, which is new, join the cluster through a member.
+// Join joins the new node n to the cluster through member. An error fails the test.
 func (n *Node) Join(member *Node) {
 	n.w.t.Helper()
 	n.w.must("join", n.TryJoin(member))
 }
 
-// TryJoin is Enter where the member may not be able to let it in.
+// TryJoin is like Join, but returns the error.
 func (n *Node) TryJoin(member *Node) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -99,7 +98,7 @@ func (n *Node) TryJoin(member *Node) error {
 	return err
 }
 
-// newJoinToken asks the node for a token.
+// newJoinToken creates a join token on the node, retrying while the cluster is unavailable.
 func (n *Node) newJoinToken(ctx context.Context) (string, error) {
 	for {
 		t, err := n.proc.node.Cluster().NewToken(ctx, 1, joinTokenTTL, "a story")
@@ -112,8 +111,8 @@ func (n *Node) newJoinToken(ctx context.Context) (string, error) {
 	}
 }
 
-// RemoveFromCluster removes the computer's node from the cluster, by word of another, and takes the
-// computer away: what comes back is a new one with an empty disk.
+// RemoveFromCluster removes n from the cluster by a command proposed on member. The node can rejoin only after
+// Replace has given it an empty disk.
 func (n *Node) RemoveFromCluster(member *Node) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -125,8 +124,7 @@ func (n *Node) RemoveFromCluster(member *Node) error {
 	return nil
 }
 
-// Replace puts a new computer in the place of one whose node was removed. Its node may
-// have the old one's name or another.
+// Replace turns a removed node into a new machine with an empty disk. The name may be the old one or a new one.
 func (n *Node) Replace(name string) {
 	if n.proc != nil {
 		n.Crash()

@@ -58,8 +58,8 @@ func (w *World) mustResend(since time.Time, want wire.MirrorCount) {
 	}
 }
 
-// restoreBackup puts a backup of a time on the server's new disk. The promises of the story's end then say that all
-// mail is there, and nothing twice.
+// restoreBackup simulates restoring the server from a backup taken at the given time, by discarding all later
+// deliveries. The final checks then verify that each lost message was resent exactly once.
 func (s *Server) restoreBackup(backup time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,22 +81,22 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 	RunWith(t, 1, cheapPasswords, func(w *World) {
 		s := w.AddAccountWith("jansen", func(a *wire.Account) { a.Quota = 700_000 })
 		w.setMirror(wire.SetMirror{Keep: "1d", Password: mirrorPassword})
-		w.SendMail(2) // these are in the backup
+		w.SendMail(2) // included in the customer's backup
 		w.sleepUntilClock("01:00")
 		w.SetOffline("jansen")
-		w.SendMail(3) // these came before it, and are not
+		w.SendMail(3) // accepted before the backup, but delivered after it
 		w.sleepUntilClock("02:00")
 		backup := time.Now()
 		w.sleepUntilClock("08:00")
 		w.SetOnline("jansen")
-		for range 7 { // more than his quota
+		for range 7 { // more than the quota in total
 			w.Sleep(time.Hour)
 			w.must("post", w.Send(w.NewMessage(300_000, "jansen"), w.NewMessage(20_000, "jansen")))
 		}
 		w.sleepUntilClock("16:00")
 		before := s.Deliveries()
 		w.SetOffline("jansen")
-		w.SendMail(1) // this one waits
+		w.SendMail(1) // stays queued
 		w.Sleep(10 * time.Minute)
 		s.restoreBackup(backup)
 
@@ -108,7 +108,7 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 		if m := w.getMirror(); m.Sending.State != wire.SendingRuns || m.Sending.Done < 4 || m.Sending.Done > 5 {
 			w.Errorf("while the customer's server is away: %+v", m.Sending)
 		}
-		w.must("post", w.Send(w.NewMessage(300_000, "jansen"))) // there is room for new mail
+		w.must("post", w.Send(w.NewMessage(300_000, "jansen"))) // quota is left for new mail
 		w.SetOnline("jansen")
 		w.nas.Login("jansen")
 		w.Sleep(time.Minute)
@@ -129,7 +129,7 @@ func TestADiskIsLostAtFourAndTheDaysMailIsBackAMinuteLater(t *testing.T) {
 	})
 }
 
-// The power fails between any two steps of making copies, and of sending them.
+// The power fails at each step of storing mirror copies and of resending them.
 func TestAPowerFailureLosesNoCopyAndDoublesNone(t *testing.T) {
 	tier.Integration(t)
 	tier.LongUnderRace(t)
@@ -185,7 +185,7 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 		w.SendMail(1)
 		w.setMirror(wire.SetMirror{Keep: "6h"})
 		w.SendMail(1)
-		w.setMirror(wire.SetMirror{Keep: "1h"}) // that is for new mail
+		w.setMirror(wire.SetMirror{Keep: "1h"}) // applies only to new mail
 		w.Sleep(time.Minute)
 		stolen, disk := w.stealBackup(), w.cluster.nodes[0]
 		if bytes.Contains(stolen.backup, []byte("of letter")) || bytes.Contains(stolen.backup, []byte("Subject")) || stolen.decryptableMessages(disk, "the operator guesses") != nil {
@@ -213,7 +213,8 @@ func TestNoCopyIsReadWithoutItsPasswordOrAnHourAfterItsTime(t *testing.T) {
 	})
 }
 
-// The log is so large that nothing would cut it. One letter waits for longer than the log is kept.
+// The Raft log limits are so large that size never triggers compaction. One message stays queued for longer than
+// the log's retention time.
 func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()
@@ -259,7 +260,7 @@ func TestDeliveredMailLeavesTheDiskInTime(t *testing.T) {
 	})
 }
 
-// The power fails between any two steps of ending a file of the log for its age, and of cutting it.
+// The power fails at each step of sealing a Raft log segment because of its age, and of compacting it.
 func TestAPowerFailureDuringAgeBasedLogCompaction(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
@@ -317,7 +318,7 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 			w.reportViolation(11, "the old password opens %v and %v", a, b)
 		}
 		w.SendMail(2)
-		w.Sleep(9 * time.Minute) // the log that it has missed is gone
+		w.Sleep(9 * time.Minute) // the entries that the node missed have been compacted
 		if m := w.getMirror(); !slices.Equal(m.Unconfirmed, []string{"node3"}) || m.Copies != 2 || !w.hasWarning("node node3 has not confirmed") {
 			w.Errorf("while it is away: %+v", m)
 		}
@@ -334,7 +335,7 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 			w.Errorf("a downgrade: %v", err)
 		}
 
-		// Neither key nor copies depend on the node that made them.
+		// Neither the key nor the copies depend on the node that created them.
 		w.cluster.nodes[0].Crash()
 		w.Sleep(time.Minute)
 		s.restoreBackup(start)
@@ -349,7 +350,7 @@ func TestANodeThatWasAwayDestroysTheOldKeyAndGetsTheNew(t *testing.T) {
 	})
 }
 
-// As after a restore: the rows are there, and the part outside them is not.
+// As after a restore, the mirror's records exist but the key part kept outside the state store is missing.
 func TestMailIsTakenThoughNoCopyCanBeMade(t *testing.T) {
 	RunWith(t, 1, func(c *config.Config) {
 		cheapPasswords(c)
@@ -405,7 +406,7 @@ func TestPasswordsOfAMirrorCannotBeGuessed(t *testing.T) {
 	})
 }
 
-// What the filter keeps from him does not come by way of the mirror; what he has released does.
+// Quarantined mail cannot reach the customer through the mirror. It is mirrored only when it is released.
 func TestOnlyReleasedMailIsMirrored(t *testing.T) {
 	RunWith(t, 1, cheapPasswords, func(w *World) {
 		w.AddAccount("jansen")
@@ -439,7 +440,7 @@ func TestOnlyReleasedMailIsMirrored(t *testing.T) {
 	})
 }
 
-// His server was away for long, so ordinary mail has most of his room when he asks.
+// The customer's server has been offline, so queued mail uses most of the quota when the resend is requested.
 func TestResendWaitsForQuotaAndLeavesSomeForNewMail(t *testing.T) {
 	RunWith(t, 1, cheapPasswords, func(w *World) {
 		s, start := w.AddAccountWith("jansen", func(a *wire.Account) { a.Quota = 100_000 }), time.Now()

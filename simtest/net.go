@@ -13,37 +13,35 @@ import (
 	"bsmtpd/host"
 )
 
-// Net is a made-up network: TCP, UDP and unix sockets between machines, with
-// lines that are slow, silent, cut in one direction, or refuse. It has no
-// goroutine of its own and works in a synctest bubble.
+// Net is a simulated network with TCP, UDP and Unix sockets. Its links can be slow, drop traffic in one or both
+// directions, or refuse connections. It starts no goroutines and works in a synctest bubble.
 //
-// An address that no machine has is like one that is not routed: nothing comes
-// back from it.
+// An address that belongs to no machine behaves as if it were unrouted: it never responds.
 type Net struct {
-	mu          sync.Mutex // guards what follows, and is never held while waiting
+	mu          sync.Mutex // guards the fields below; never held while blocking
 	changed     chan struct{}
 	owners      map[netip.Addr]*Machine
 	listeners   map[string]*listener // by network and address
 	sockets     map[netip.AddrPort]*packetConn
-	conns       map[*conn]struct{} // ends that are open
+	conns       map[*conn]struct{} // open connection ends
 	links       map[netip.Addr]Link
-	pairLinks   map[direction]Link // of two addresses, in both orders
+	pairLinks   map[direction]Link // set by SetLinkBetween, for both directions
 	blackholed  map[netip.Addr]bool
 	refusing    map[netip.Addr]bool
 	blocked     map[direction]bool
 	partitioned map[direction]bool
-	lastPort    uint16 // the last one that was given out
+	lastPort    uint16 // most recently allocated ephemeral port
 }
 
-// NewNet makes an empty network.
+// NewNet returns an empty network.
 func NewNet() *Net {
 	return &Net{changed: make(chan struct{}), owners: map[netip.Addr]*Machine{}, listeners: map[string]*listener{},
 		sockets: map[netip.AddrPort]*packetConn{}, conns: map[*conn]struct{}{}, links: map[netip.Addr]Link{}, pairLinks: map[direction]Link{},
 		blackholed: map[netip.Addr]bool{}, refusing: map[netip.Addr]bool{}, blocked: map[direction]bool{}, partitioned: map[direction]bool{}, lastPort: 32768}
 }
 
-// Machine is one computer on the network, from when it is switched on until its
-// power fails. The next time it is another Machine with the same addresses.
+// Machine is a host on a Net, from power-on until Fail. After a reboot, the host is a new Machine with the same
+// addresses.
 type Machine struct {
 	net   *Net
 	addrs []netip.Addr
@@ -52,7 +50,7 @@ type Machine struct {
 
 var _ host.Net = (*Machine)(nil)
 
-// AddMachine connects a computer. Its first address is the one that it dials from.
+// AddMachine adds a host to the network. Its first address is the default source address for Dial.
 func (n *Net) AddMachine(addrs ...netip.Addr) *Machine {
 	m := &Machine{net: n, addrs: addrs}
 	n.update(func() {
@@ -63,7 +61,7 @@ func (n *Net) AddMachine(addrs ...netip.Addr) *Machine {
 			n.owners[a] = m
 		}
 		now := time.Now()
-		for c := range n.conns { // those who still talk to what it was before learn that it is gone
+		for c := range n.conns { // reset connections to the previous machine at these addresses
 			if n.owners[c.remote.Addr()] == m {
 				c.out.onPeerReboot(now)
 			}
@@ -72,7 +70,8 @@ func (n *Net) AddMachine(addrs ...netip.Addr) *Machine {
 	return m
 }
 
-// update changes the network's state, and wakes and cuts whoever that concerns.
+// update calls f with n.mu held. It then wakes waiting dialers and blocks or unblocks connections to match the new
+// state.
 func (n *Net) update(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -89,9 +88,9 @@ func (n *Net) update(f func()) {
 	}
 }
 
-// Fail takes the machine off the network at once: its listeners are gone, and
-// whatever it still says is heard by nobody. silent: its peers are not told, as
-// when the power fails; otherwise they get a reset, as when a process dies.
+// Fail immediately removes the machine from the network. Its listeners close, and nothing it sends afterward
+// arrives. If silent is set, its peers get no notice, as in a power failure. Otherwise they receive a reset, as
+// when a process dies.
 func (m *Machine) Fail(silent bool) {
 	m.net.update(func() {
 		if m.off {
@@ -122,7 +121,7 @@ func (m *Machine) Fail(silent bool) {
 	})
 }
 
-// OpenConns is how many connections the machine has.
+// OpenConns returns the number of connections that the machine has open.
 func (m *Machine) OpenConns() int {
 	m.net.mu.Lock()
 	defer m.net.mu.Unlock()
@@ -139,12 +138,13 @@ func opError(op, network, address string, err error) error {
 	return &net.OpError{Op: op, Net: network, Addr: stringAddr{network, address}, Err: err}
 }
 
+// stringAddr is a net.Addr for error messages.
 type stringAddr struct{ network, text string }
 
 func (a stringAddr) Network() string { return a.network }
 func (a stringAddr) String() string  { return a.text }
 
-// bind finds the address that a machine listens on; port 0 is a free one.
+// bind parses a listen address and checks that it is available on the machine. Port 0 selects a free port.
 func (m *Machine) bind(address string, inUse func(netip.AddrPort) bool) (netip.AddrPort, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -205,9 +205,10 @@ func tcpKey(a netip.AddrPort) string { return "tcp " + a.String() }
 
 func unixKey(m *Machine, path string) string { return fmt.Sprintf("unix %p %s", m, path) }
 
-// backlog is how many connections wait for Accept; further ones wait for room.
+// backlog is the number of connections that can wait for Accept. Further dialers retry until a slot is free.
 const backlog = 128
 
+// listener is a simulated TCP or Unix listener.
 type listener struct {
 	machine   *Machine
 	key       string
@@ -215,7 +216,7 @@ type listener struct {
 	conns     chan *conn
 	once      sync.Once
 	closed    chan struct{}
-	perPacket bool // its connections read one packet at a time
+	perPacket bool // accepted connections read one packet at a time
 }
 
 func (l *listener) stop() { l.once.Do(func() { close(l.closed) }) }
@@ -235,7 +236,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. Who was not accepted yet gets a reset.
+// Close implements net.Listener. It resets the connections that have not been accepted yet.
 func (l *listener) Close() error {
 	l.stop()
 	l.machine.net.update(func() {
@@ -301,7 +302,7 @@ func (m *Machine) dial(ctx context.Context, network string, local netip.Addr, ad
 		from := netip.AddrPortFrom(local, m.freePort())
 		c, err := m.connect(tcpKey(to), from, to, net.TCPAddrFromAddrPort(to))
 		if errors.Is(err, syscall.EAGAIN) {
-			if err := host.Sleep(ctx, time.Second); err != nil { // the caller's system asks again
+			if err := host.Sleep(ctx, time.Second); err != nil { // a kernel would retransmit the SYN
 				return nil, err
 			}
 			continue
@@ -316,11 +317,11 @@ func (m *Machine) freePort() uint16 {
 	return m.net.nextPort()
 }
 
-// What a packet to an address meets.
+// States returned by routeState.
 const (
 	routeOpen     = iota
-	routeNoSource // the caller does not have the address it wants to call from
-	routeBlocked  // nothing comes back
+	routeNoSource // the machine is off or does not own the source address
+	routeBlocked  // the destination does not respond
 )
 
 func (m *Machine) routeState(from netip.Addr, to netip.AddrPort) (state int, latency time.Duration, changed <-chan struct{}) {
@@ -336,7 +337,8 @@ func (m *Machine) routeState(from netip.Addr, to netip.AddrPort) (state int, lat
 	return routeOpen, n.linkBetween(from, to.Addr()).Latency, nil
 }
 
-// connect makes the two ends of a connection. EAGAIN: the listener has no room.
+// connect creates both ends of a connection and returns the client's. It returns EAGAIN if the listener's backlog
+// is full.
 func (m *Machine) connect(key string, from, to netip.AddrPort, remote net.Addr) (net.Conn, error) {
 	n := m.net
 	n.mu.Lock()

@@ -7,10 +7,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// newServerReply is the reply text of a server with Manner.NoUsers.
+// newServerReply is the reply text of a server with Behavior.NoUsers.
 const newServerReply = "user unknown on this new installation"
 
-// isUserMissing reports whether the server is a new one that does not have a recipient yet.
+// isUserMissing reports whether the server simulates a new installation on which the recipient does not exist yet.
 func (s *Server) isUserMissing(to string) bool {
 	b := s.currentBehavior()
 	return b.NoUsers && to != b.KnownUser && !strings.HasPrefix(to, "postmaster@")

@@ -13,35 +13,35 @@ import (
 	"bsmtpd/node/config"
 )
 
-// Node is where one of the provider's nodes runs. Its name, address, disk and
-// wall clock stay, while the node's lives come and go.
+// Node is the simulated host of one bsmtpd node. Its name, address, disk and wall clock persist across the
+// processes that run on it.
 //
-// Its methods are called by the story's goroutine, where nothing else is said.
+// Unless noted otherwise, only the scenario's goroutine may call its methods.
 type Node struct {
 	w      *World
-	number int // from 1
+	number int // starts at 1
 	addr   netip.Addr
-	name   string // as the nodes call each other
+	name   string // node name within the cluster
 
 	disk      *disk
-	proc      *process   // the node that runs; nil: none does
-	pastProcs []*process // those before it
+	proc      *process   // current process; nil if there is none
+	pastProcs []*process // earlier processes
 
-	crashAfterOps int64        // change of the disk at which the next life's power fails; 0: none
-	clockSkew     atomic.Int64 // by how much the wall clock is
-	removed       bool         // its node was removed from the cluster
-	unjoined      bool         // it is a new computer, and has not joined
+	crashAfterOps int64        // disk operation at which the next process crashes; 0 for never
+	clockSkew     atomic.Int64 // offset of the wall clock, in nanoseconds
+	removed       bool         // removed from the cluster
+	unjoined      bool         // a replacement that has not joined yet
 	restored      bool         // its disk was replaced with an old image
-	learner       bool         // its node wants no vote
-	encryptionOff bool         // its node is started with node.encryption.off
-	joinAttempts  int          // how often it has asked to be let in
-	endPause      func()       // ends the trouble of a pause; nil: there is none
+	learner       bool         // configured as a non-voting member
+	encryptionOff bool         // started with node.encryption.off
+	joinAttempts  int          // number of join requests so far
+	endPause      func()       // ends the disruption begun by Pause; nil if not paused
 }
 
-// nodeAddr is the address of a node.
+// nodeAddr returns the IP address of the node with the given number.
 func nodeAddr(number int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(number)}) }
 
-// hostname is what a node calls itself.
+// hostname returns the SMTP hostname of the node with the given number.
 func hostname(number int) string {
 	if number == 1 {
 		return "mx." + providerDomain
@@ -49,10 +49,10 @@ func hostname(number int) string {
 	return fmt.Sprintf("mx%d.%s", number, providerDomain)
 }
 
-// nodeName is how the nodes call each other at first.
+// nodeName returns a node's initial name within the cluster.
 func nodeName(number int) string { return fmt.Sprintf("node%d", number) }
 
-// addNode adds a computer, with an empty disk.
+// addNode adds a stopped node with an empty disk.
 func (w *World) addNode() *Node {
 	number := len(w.cluster.nodes) + 1
 	n := &Node{w: w, number: number, addr: nodeAddr(number), name: nodeName(number), disk: newDisk()}
@@ -62,7 +62,7 @@ func (w *World) addNode() *Node {
 	return n
 }
 
-// config is what the node is started with.
+// config returns World.Config adapted to this node.
 func (n *Node) config() *config.Config {
 	c := *n.w.Config
 	if n.number > 1 {
@@ -87,7 +87,7 @@ func (n *Node) host(proc *process) host.Host {
 	return host.Host{Net: proc.machine, DNS: n.w.DNS, FS: proc.disk, Name: func() string { return hostname(n.number) }, Rand: proc.rand}
 }
 
-// rng is a stream of chance that is the computer's own.
+// rng returns a named random stream that is specific to this node.
 func (n *Node) rng(format string, args ...any) *rand.Rand {
 	name := fmt.Sprintf(format, args...)
 	if n.number > 1 {
@@ -96,7 +96,7 @@ func (n *Node) rng(format string, args ...any) *rand.Rand {
 	return n.w.random.stream(name)
 }
 
-// logName is how the journal names the computer, or a life of it.
+// logName returns the journal's label for one of the node's processes.
 func (n *Node) logName(generation int) string {
 	if len(n.w.cluster.nodes) == 1 {
 		return fmt.Sprintf("node%d", generation)
@@ -104,7 +104,7 @@ func (n *Node) logName(generation int) string {
 	return fmt.Sprintf("%d.%d", n.number, generation)
 }
 
-// logEvent writes into the journal what befalls the computer. text continues "the node".
+// logEvent adds a line about the node to the journal. The text continues a sentence whose subject is the node.
 func (n *Node) logEvent(format string, args ...any) {
 	subject := "the node"
 	if len(n.w.cluster.nodes) > 1 {
@@ -113,10 +113,10 @@ func (n *Node) logEvent(format string, args ...any) {
 	n.w.Logf("%s %s", subject, fmt.Sprintf(format, args...))
 }
 
-// wallClock is the wall clock.
+// wallClock returns the time on the node's wall clock, including its skew.
 func (n *Node) wallClock() time.Time { return time.Now().Add(time.Duration(n.clockSkew.Load())) }
 
-// SetClockSkew lets the wall clock be ahead of the world's time, or behind.
+// SetClockSkew sets the offset of the node's wall clock from simulation time.
 func (n *Node) SetClockSkew(skew time.Duration) {
 	n.logEvent("has a clock that is wrong by %s", skew)
 	n.clockSkew.Store(int64(skew))
@@ -137,8 +137,8 @@ func (n *Node) SetDiskFree(bytes uint64) {
 	n.disk.setFree(bytes)
 }
 
-// Start starts the node on its disk and waits until it takes mail. If the node cannot reach
-// a quorum, Start waits only until the node reports why it is not ready.
+// Start starts the node and waits until it accepts mail. If the node cannot reach a quorum, Start waits only until
+// the node reports why it is not ready.
 func (n *Node) Start() {
 	n.w.t.Helper()
 	n.StartAsync()
@@ -152,8 +152,8 @@ func (n *Node) isStarting() bool {
 	return slices.ContainsFunc(n.proc.node.NotReady(), func(reason string) bool { return strings.HasPrefix(reason, "starting") })
 }
 
-// canReachQuorum reports whether the node is a member, no partition exists, and most voters
-// are running. Computers that have never started do not count.
+// canReachQuorum reports whether the node is a member, no partition exists, and a majority of the voters is
+// running. Nodes that have never started do not count.
 func (n *Node) canReachQuorum() bool {
 	voters, running := 0, 0
 	for _, c := range n.w.cluster.nodes {
@@ -168,7 +168,7 @@ func (n *Node) canReachQuorum() bool {
 	return !n.removed && n.endPause == nil && n.w.cluster.onHeal == nil && 2*running > voters
 }
 
-// StartAsync is Start that does not wait.
+// StartAsync is like Start, but does not wait until the node is ready.
 func (n *Node) StartAsync() {
 	n.w.t.Helper()
 	if n.proc != nil {
@@ -183,8 +183,7 @@ func (n *Node) isReady() bool {
 	return !slices.Contains(n.proc.node.NotReady(), "starting or stopping")
 }
 
-// isDown reports whether there is no node at work: none was started, its power
-// failed, or it has ended by itself.
+// isDown reports whether the node is not running: it was not started, has crashed or has exited.
 func (n *Node) isDown() bool {
 	if n.proc == nil || n.hasCrashed() {
 		return true
@@ -197,7 +196,7 @@ func (n *Node) isDown() bool {
 	}
 }
 
-// hasCrashed reports whether the node's power has failed.
+// hasCrashed reports whether the current process has had a power failure.
 func (n *Node) hasCrashed() bool {
 	if n.proc == nil {
 		return false
@@ -210,7 +209,7 @@ func (n *Node) hasCrashed() bool {
 	}
 }
 
-// Stop stops the node as SIGTERM does, and waits until it has ended.
+// Stop shuts the node down as SIGTERM would, and waits until it has exited.
 func (n *Node) Stop() {
 	n.w.t.Helper()
 	n.logEvent("is told to stop")
@@ -220,7 +219,7 @@ func (n *Node) Stop() {
 	if proc.err != nil {
 		n.w.Errorf("%s ended with: %v", n.name, proc.err)
 	}
-	time.Sleep(time.Nanosecond) // whoever is just closing a connection has done so then
+	time.Sleep(time.Nanosecond) // let goroutines finish closing their connections
 	if k := proc.machine.OpenConns(); k > 0 {
 		n.w.Errorf("%d connections are open after %s has ended", k, n.name)
 	}
@@ -230,16 +229,14 @@ func (n *Node) Stop() {
 	n.proc = nil
 }
 
-// Crash lets the node's power fail now. Of what was not synced to disk, a share
-// in percent that is drawn by chance survives.
+// Crash simulates an immediate power failure. A random percentage of the unsynced data survives.
 func (n *Node) Crash() {
 	n.cutPower()
 	n.reap()
 }
 
-// CrashAfter lets the power fail at the k-th change of the disk from now, at
-// whatever point of its work the node is then; of the next node, if none runs.
-// Restart follows.
+// CrashAfter schedules a power failure for the kth disk write operation from now, whatever the node is doing then.
+// If the node is stopped, it applies to the next process. Call Restart afterward.
 func (n *Node) CrashAfter(k int) {
 	if n.proc == nil {
 		n.crashAfterOps = int64(k)
@@ -249,9 +246,8 @@ func (n *Node) CrashAfter(k int) {
 	proc.disk.failAfter(int64(k), func() { proc.crash(percent) })
 }
 
-// FailDiskAfter lets the k-th change of the disk from now fail, and all after it,
-// with an error such as EIO. What the node does then is its own affair, until its
-// power is cut.
+// FailDiskAfter makes the kth disk write operation from now, and all later ones, fail with an error such as EIO.
+// The node may stop or keep running. The fault lasts until the next power failure.
 func (n *Node) FailDiskAfter(k int, err error) {
 	d := n.proc.disk
 	d.failAfter(int64(k), func() {
@@ -260,7 +256,7 @@ func (n *Node) FailDiskAfter(k int, err error) {
 	})
 }
 
-// Restart starts the node again after its power failed, or fails it first.
+// Restart starts the node after a power failure. If the node is still running, Restart crashes it first.
 func (n *Node) Restart() {
 	n.w.t.Helper()
 	if n.proc != nil {
@@ -269,20 +265,20 @@ func (n *Node) Restart() {
 	n.Start()
 }
 
-// cutPower lets the power of the life that runs fail, if it has not.
+// cutPower crashes the current process, unless it has already crashed.
 func (n *Node) cutPower() {
 	if !n.hasCrashed() {
 		n.proc.crash(n.survivalPercent())
 	}
 }
 
-// survivalPercent draws how much survives: nothing, everything, or a part.
+// survivalPercent randomly chooses how much unsynced data survives a crash: none, all or some.
 func (n *Node) survivalPercent() int {
 	rng := n.rng("share %d", len(n.pastProcs))
 	return []int{0, 100, rng.IntN(100)}[rng.IntN(3)]
 }
 
-// reap puts the dead node away; its disk is what the next one finds.
+// reap moves the crashed process to pastProcs, and installs its post-crash disk for the next process.
 func (n *Node) reap() {
 	proc := n.proc
 	<-proc.crashDone

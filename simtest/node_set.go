@@ -10,10 +10,10 @@ import (
 	"bsmtpd/node"
 )
 
-// This file is all of the provider's nodes together. A story of one node says Start,
-// Crash and so on to the world, and means that node.
+// This file handles the nodes as a group. In a single-node scenario, World methods such as Start and Crash act on
+// the only node.
 
-// Start starts the nodes and waits until they take mail.
+// Start starts all nodes and waits until they accept mail.
 func (w *World) Start() {
 	w.t.Helper()
 	for _, n := range w.cluster.nodes {
@@ -21,22 +21,22 @@ func (w *World) Start() {
 	}
 }
 
-// Stop, Crash, CrashAfter, Restart, DiskFree and ClockIsWrong are the first node's.
+// Stop calls Node.Stop on the first node.
 func (w *World) Stop() { w.t.Helper(); w.cluster.nodes[0].Stop() }
 
-// Crash is Computer.Crash.
+// Crash calls Node.Crash on the first node.
 func (w *World) Crash() { w.cluster.nodes[0].Crash() }
 
-// CrashAfter is Computer.CrashAfter.
+// CrashAfter calls Node.CrashAfter on the first node.
 func (w *World) CrashAfter(n int) { w.cluster.nodes[0].CrashAfter(n) }
 
-// Restart is Computer.Restart.
+// Restart calls Node.Restart on the first node.
 func (w *World) Restart() { w.t.Helper(); w.cluster.nodes[0].Restart() }
 
-// SetDiskFree is Computer.DiskFree.
+// SetDiskFree calls Node.SetDiskFree on the first node.
 func (w *World) SetDiskFree(bytes uint64) { w.cluster.nodes[0].SetDiskFree(bytes) }
 
-// SetClockSkew is Computer.ClockIsWrong.
+// SetClockSkew calls Node.SetClockSkew on the first node.
 func (w *World) SetClockSkew(skew time.Duration) { w.cluster.nodes[0].SetClockSkew(skew) }
 
 // nodeSet is the provider's nodes. It finds the leader, reads the replicated state and simulates partitions.
@@ -45,17 +45,18 @@ type nodeSet struct {
 	net *Net
 
 	nodes       []*Node
-	clockJumps  []time.Time // when a wall clock was changed
+	clockJumps  []time.Time // times at which a wall clock was changed
 	disruptions []*disruption
-	onHeal      []func()   // what ends with the partition; nil: there is none
-	picker      nodePicker // of a node, where several do
+	onHeal      []func() // called when the partition heals; nil if there is no partition
+	picker      nodePicker
 }
 
-// Instance is the node whose rows are read; there must be one at work, see down.
+// Instance returns the server instance from which tests read the replicated state. At least one node must be
+// running; see isDown.
 func (ns *nodeSet) Instance() *node.Node { return ns.readNode().proc.node }
 
-// readNode is the computer whose node's rows are read: the leader, or where there is
-// none any that runs. nil: none does.
+// readNode returns the node from which tests read the replicated state: the leader, or else any running node. It
+// returns nil if all nodes are down.
 func (ns *nodeSet) readNode() *Node {
 	if len(ns.nodes) == 1 {
 		if ns.nodes[0].isDown() {
@@ -74,8 +75,8 @@ func (ns *nodeSet) readNode() *Node {
 	return nil
 }
 
-// leader is the computer whose node leads. Who was cut off may still think that he
-// does: of two it is the one who is further. nil: nobody leads.
+// leader returns the leader, or nil if there is none. A partitioned node may still consider itself the leader, so
+// of two leaders it returns the one with the higher applied index.
 func (ns *nodeSet) leader() (leader *Node) {
 	maxApplied := uint64(0)
 	for _, r := range ns.replicas() {
@@ -86,10 +87,10 @@ func (ns *nodeSet) leader() (leader *Node) {
 	return leader
 }
 
-// isDown reports whether there is no node at work.
+// isDown reports whether all nodes are down.
 func (ns *nodeSet) isDown() bool { return ns.readNode() == nil }
 
-// byAddr finds the computer with an address; nil: it is not the provider's.
+// byAddr returns the node with address a, or nil if there is none.
 func (ns *nodeSet) byAddr(a netip.Addr) *Node {
 	for _, n := range ns.nodes {
 		if n.addr == a {
@@ -99,7 +100,7 @@ func (ns *nodeSet) byAddr(a netip.Addr) *Node {
 	return nil
 }
 
-// pastProcs gives all lives that have ended, of all nodes.
+// pastProcs returns an iterator over the ended processes of all nodes.
 func (ns *nodeSet) pastProcs() iter.Seq[*process] {
 	return func(yield func(*process) bool) {
 		for _, n := range ns.nodes {
@@ -112,15 +113,14 @@ func (ns *nodeSet) pastProcs() iter.Seq[*process] {
 	}
 }
 
-// nodePicker is the world's choice of a node. Any goroutine may choose.
+// nodePicker is the random source for nodeSet.shuffled, which any goroutine may call.
 type nodePicker struct {
 	mu  sync.Mutex // guards rng
 	rng *rand.Rand
 }
 
-// shuffled are the nodes in the order in which somebody tries them: whoever wants
-// something from the provider begins with any, and goes on to the next when he is
-// not answered, as with MX hosts of one preference.
+// shuffled returns the nodes in random order. A client tries them in that order until one responds, as with MX
+// hosts of equal preference.
 func (ns *nodeSet) shuffled() []*Node {
 	if len(ns.nodes) == 1 {
 		return ns.nodes

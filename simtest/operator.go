@@ -17,13 +17,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file is the operator: everything goes through the API on the admin socket,
-// as the commands do.
+// This file simulates the operator, who uses the API on the admin socket as the bsmtpd commands do.
 
-// apiCall is one call of the API.
+// apiCall is a function that makes an API request.
 type apiCall func(ctx context.Context, c *client.Client) error
 
-// callAPI makes a call of the API, on the first node that takes it.
+// callAPI runs call against the nodes in random order, until one is available.
 func (ns *nodeSet) callAPI(call apiCall) error {
 	err := errors.New("no node runs")
 	for _, n := range ns.shuffled() {
@@ -37,7 +36,7 @@ func (ns *nodeSet) callAPI(call apiCall) error {
 	return err
 }
 
-// callAPI makes a call of the API on the node.
+// callAPI runs call against the node's admin socket.
 func (n *Node) callAPI(call apiCall) error {
 	c := client.Socket(n.proc.machine, dataDir+"/admin.sock")
 	defer c.Close()
@@ -46,7 +45,7 @@ func (n *Node) callAPI(call apiCall) error {
 	return call(ctx, c)
 }
 
-// mustCallAPI is operate that has to succeed.
+// mustCallAPI logs the description and runs call against any available node. An error fails the test.
 func (w *World) mustCallAPI(description string, call apiCall) {
 	w.t.Helper()
 	w.Logf("operator: %s", description)
@@ -55,14 +54,14 @@ func (w *World) mustCallAPI(description string, call apiCall) {
 	}
 }
 
-// AddAccount makes an account LOGIN with the domain LOGIN.example, and starts its
-// mail server, which is online.
+// AddAccount creates an account with the login NAME and the domain NAME.example. It starts and returns the
+// customer's mail server, which is online.
 func (w *World) AddAccount(name string) *Server {
 	w.t.Helper()
 	return w.AddAccountWith(name, func(*wire.Account) {})
 }
 
-// AddAccountWith is Account with something about the account changed.
+// AddAccountWith is like AddAccount, but applies modify to the account before creating it.
 func (w *World) AddAccountWith(name string, modify func(*wire.Account)) *Server {
 	w.t.Helper()
 	addr := netip.AddrFrom4([4]byte{203, 0, 113, byte(10 + len(w.peers.customers))})
@@ -84,7 +83,7 @@ func (w *World) AddAccountWith(name string, modify func(*wire.Account)) *Server 
 	return s
 }
 
-// AddRemoteMX makes a mail server of somebody in the world: the MX of a domain.
+// AddRemoteMX starts a mail server for a remote domain and publishes it as the domain's MX host.
 func (w *World) AddRemoteMX(domain string) *Server {
 	addr := netip.AddrFrom4([4]byte{198, 51, 100, byte(100 + len(w.peers.servers))})
 	s := w.newServer("mx-"+domain, domain, addr)
@@ -93,7 +92,7 @@ func (w *World) AddRemoteMX(domain string) *Server {
 	return s
 }
 
-// Remove takes messages out of the queues.
+// Remove removes messages from their queues. An error fails the test.
 func (w *World) Remove(ids ...mail.ID) {
 	w.t.Helper()
 	if err := w.TryRemove(ids...); err != nil {
@@ -101,8 +100,8 @@ func (w *World) Remove(ids ...mail.ID) {
 	}
 }
 
-// TryRemove is Remove where the node may say no. What it said yes to is checked:
-// nothing of it may be delivered afterwards.
+// TryRemove is like Remove, but returns the error. After a successful removal, the checker verifies that the
+// messages are not delivered.
 func (w *World) TryRemove(ids ...mail.ID) error {
 	a := wire.Action{Action: "remove", Reason: "a story wants it"}
 	for _, id := range ids {
@@ -128,7 +127,7 @@ func (w *World) TryRemove(ids ...mail.ID) error {
 	return nil
 }
 
-// Requeue brings removed messages back.
+// Requeue restores removed messages to their queues.
 func (w *World) Requeue(ids ...mail.ID) {
 	w.t.Helper()
 	a := wire.Action{Action: "requeue"}
@@ -147,8 +146,8 @@ func (w *World) Requeue(ids ...mail.ID) {
 	}
 }
 
-// Retry tries a queue now, if there is one, and says it again while no node can do it: a leader
-// that was away until now may have to be replaced first.
+// Retry triggers delivery of a queue, if it exists. It repeats the request while the cluster is unavailable,
+// because a leader that was unreachable until now may have to be replaced first.
 func (w *World) Retry(queue string) {
 	w.t.Helper()
 	w.Logf("operator: queue retry %s", queue)
@@ -165,13 +164,13 @@ func (w *World) Retry(queue string) {
 	}
 }
 
-// SetOffline takes a customer's line down: nothing comes back from its address.
+// SetOffline takes a customer's link down, so that their address does not respond.
 func (w *World) SetOffline(name string) {
 	w.Logf("%s is offline", name)
 	w.Net.SetBlackhole(w.peers.account(name).server.addr, true)
 }
 
-// SetOnline brings it up again; nobody tells the node.
+// SetOnline brings a customer's link back up, without reporting a login to the nodes.
 func (w *World) SetOnline(name string) {
 	w.Logf("%s is online", name)
 	w.Net.SetBlackhole(w.peers.account(name).server.addr, false)
@@ -183,17 +182,16 @@ func (w *World) isOffline(name string) bool {
 	return w.Net.blackholed[w.peers.account(name).server.addr]
 }
 
-// SetRefusing lets a customer's server refuse connections, or no longer.
+// SetRefusing sets whether a customer's server refuses connections.
 func (w *World) SetRefusing(name string, on bool) {
 	w.Logf("%s refuses connections: %v", name, on)
 	w.Net.SetRefusing(w.peers.account(name).server.addr, on)
 }
 
-// Server is a customer's.
+// Server returns a customer's mail server.
 func (w *World) Server(name string) *Server { return w.peers.account(name).server }
 
-// Metric reads a metric of the nodes that run, the sum over all its labels that
-// contain some words.
+// Metric returns the sum of a metric over all running nodes and all series that have the given label values.
 func (ns *nodeSet) Metric(name string, labelValues ...string) float64 {
 	ns.t.Helper()
 	sum := 0.0
@@ -249,10 +247,10 @@ type peerSet struct {
 
 	servers        []*Server
 	customers      map[mail.Login]*customer
-	defaultAccount mail.Login // the account that is meant where none is named
+	defaultAccount mail.Login // the first account, used when a test names none
 }
 
-// account finds a customer.
+// account returns the named customer, or fails the test.
 func (p *peerSet) account(name string) *customer {
 	p.t.Helper()
 	c := p.customers[mail.Login(name)]

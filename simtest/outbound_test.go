@@ -15,11 +15,12 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// causeBounce lets one notification be owed to the sender of a new letter: jansen's
-// server knows nobody of that name.
+// causeBounce sends and returns a message that will bounce, because jansen's server rejects its recipient as
+// unknown.
 func (w *World) causeBounce() *Message {
 	w.t.Helper()
-	w.must("post", w.Send(w.NewMessage(smallMessageSize, "info@jansen.example"))) // who knows somebody is believed
+	// a server's rejections are trusted once it has accepted a recipient
+	w.must("post", w.Send(w.NewMessage(smallMessageSize, "info@jansen.example")))
 	w.Sleep(time.Second)
 	msg := w.NewMessage(smallMessageSize, "nobody@jansen.example")
 	w.must("post", w.Send(msg))
@@ -29,7 +30,7 @@ func (w *World) causeBounce() *Message {
 	return msg
 }
 
-// A notification goes out to the sender's own mail server, found in DNS.
+// A bounce is delivered to the MX host of the sender's domain.
 func TestANotificationReachesItsSender(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -49,8 +50,7 @@ func TestANotificationReachesItsSender(t *testing.T) {
 	})
 }
 
-// MX hosts are tried in their order of preference, the next one when the first
-// does not answer.
+// MX hosts are tried in order of preference. If the first does not respond, the next is used.
 func TestTheNextMXIsTried(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -67,8 +67,8 @@ func TestTheNextMXIsTried(t *testing.T) {
 	})
 }
 
-// A domain that says by a null MX that it takes no mail is believed at once
-// (RFC 7505): the notification, which may not bounce, is gone.
+// Mail to a domain with a null MX (RFC 7505) fails immediately. Here that mail is a bounce, which cannot bounce
+// again and is dropped.
 func TestANullMXTakesNoMail(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -85,7 +85,7 @@ func TestANullMXTakesNoMail(t *testing.T) {
 	})
 }
 
-// While DNS does not answer nothing is given up.
+// A DNS outage is a temporary failure.
 func TestOutboundMailStaysQueuedWithoutDNS(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -106,8 +106,8 @@ func TestOutboundMailStaysQueuedWithoutDNS(t *testing.T) {
 	})
 }
 
-// Mail to the world is tried less and less often, and given up after five days.
-// A notification then is gone without another one.
+// Outbound mail is retried at increasing intervals until its queue lifetime (five days by default) ends. An expired
+// bounce is dropped without a further notification.
 func TestOutboundMailBacksOffAndExpires(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -146,7 +146,7 @@ func TestOutboundMailBacksOffAndExpires(t *testing.T) {
 	})
 }
 
-// A notification to a customer of ours goes into his queue, not to the world.
+// A bounce addressed to a customer goes to their account queue, not to an outbound queue.
 func TestBounceToACustomerUsesTheAccountQueue(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -162,11 +162,11 @@ func TestBounceToACustomerUsesTheAccountQueue(t *testing.T) {
 		if len(got) != 1 || got[0].From != "" || got[0].To != msg.From {
 			t.Errorf("pietersen got %+v", got)
 		}
-		msg.AllowLoss() // the ledger knows letters by their sender
+		msg.AllowLoss() // the ledger identifies messages by the sender, which was changed
 	})
 }
 
-// An account whose route leads back to this server does not make mail go round.
+// A route that points back to this server does not cause a mail loop.
 func TestARouteLoopIsDetected(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()

@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// This file is what goes wrong between the provider's nodes.
+// This file simulates network faults between the nodes.
 
-// nodeLink is the line between two nodes: see Line.Window.
+// nodeLink is the default link between two nodes. See Link.Window for the window size.
 var nodeLink = Link{Latency: 500 * time.Microsecond, Window: 4 << 20}
 
-// setPeerLinks lays the lines from a new computer to the others.
+// setPeerLinks sets the links between n and all other nodes.
 func (n *Node) setPeerLinks(l Link) {
 	for _, other := range n.w.cluster.nodes {
 		if other != n {
@@ -20,18 +20,18 @@ func (n *Node) setPeerLinks(l Link) {
 	}
 }
 
-// Partition cuts some nodes off from the others, which they may still reach by no
-// other way; both parts reach the rest of the world. It ends the partition before it.
+// Partition cuts the given nodes off from the other nodes. Both sides can still reach all other hosts. It replaces
+// the previous partition.
 func (ns *nodeSet) Partition(nodes ...*Node) {
 	ns.partition("cut off from the other nodes", nodes, true, true)
 }
 
-// BlockInbound lets nothing that the other nodes say reach some nodes.
+// BlockInbound drops the traffic from the other nodes to the given nodes.
 func (ns *nodeSet) BlockInbound(nodes ...*Node) {
 	ns.partition("deaf to the other nodes", nodes, false, true)
 }
 
-// BlockOutbound lets nothing that some nodes say reach the others.
+// BlockOutbound drops the traffic from the given nodes to the other nodes.
 func (ns *nodeSet) BlockOutbound(nodes ...*Node) {
 	ns.partition("not heard by the other nodes", nodes, true, false)
 }
@@ -60,8 +60,8 @@ func (ns *nodeSet) partition(description string, nodes []*Node, blockOut, blockI
 		}
 	}
 	ns.net.Partition(blocked...)
-	// Who is in the smaller part is cut off for as long as it lasts, and where a node has
-	// no vote, perhaps everybody.
+	// The minority side cannot commit while the partition lasts. If there is a learner, both sides may lack a
+	// quorum.
 	hasLearner := slices.ContainsFunc(ns.nodes, func(n *Node) bool { return n.learner })
 	for _, n := range ns.nodes {
 		if hasLearner || isolated[n] == (2*len(isolated) < len(ns.nodes)) {
@@ -71,7 +71,7 @@ func (ns *nodeSet) partition(description string, nodes []*Node, blockOut, blockI
 	ns.markDisruption()
 }
 
-// HealPartition ends a partition.
+// HealPartition ends the current partition, if any.
 func (ns *nodeSet) HealPartition() {
 	if ns.onHeal == nil {
 		return
@@ -85,8 +85,8 @@ func (ns *nodeSet) HealPartition() {
 	ns.markDisruption()
 }
 
-// Pause lets nothing pass to or from the node, as if its process were stopped. Unlike
-// then, its clocks go on: in a bubble no single goroutine can be kept from running.
+// Pause drops all traffic to and from the node, as if its process were stopped. Unlike with SIGSTOP, its timers
+// keep running, because a synctest bubble cannot suspend individual goroutines.
 func (n *Node) Pause() {
 	n.logEvent("is paused")
 	n.w.Net.SetBlackhole(n.addr, true)
@@ -94,7 +94,7 @@ func (n *Node) Pause() {
 	n.w.cluster.markDisruption()
 }
 
-// Resume ends a pause.
+// Resume undoes Pause.
 func (n *Node) Resume() {
 	if n.endPause == nil {
 		return
@@ -106,28 +106,28 @@ func (n *Node) Resume() {
 	n.w.cluster.markDisruption()
 }
 
-// disruption is a time in which a node may not be able to record what it has done.
+// disruption is a period during which a node may be unable to record its deliveries.
 type disruption struct {
-	node     *Node     // nil: all
-	from, to time.Time // to is zero: it goes on
+	node     *Node     // nil for all nodes
+	from, to time.Time // to is zero until the disruption ends
 }
 
-// recoveryTime is how long the nodes may take to find together again.
+// recoveryTime is how long the cluster may take to recover from a disruption.
 const recoveryTime = time.Minute
 
-// beginDisruption begins a trouble of a node.
+// beginDisruption records the start of a disruption of n, and returns a function that records its end.
 func (ns *nodeSet) beginDisruption(n *Node) (end func()) {
 	d := &disruption{node: n, from: time.Now()}
 	ns.disruptions = append(ns.disruptions, d)
 	return func() { d.to = time.Now() }
 }
 
-// markDisruption is a moment after which the nodes have to find together again.
+// markDisruption records a momentary disruption, from which all nodes need time to recover.
 func (ns *nodeSet) markDisruption() {
 	ns.disruptions = append(ns.disruptions, &disruption{from: time.Now(), to: time.Now()})
 }
 
-// wasDisrupted reports whether a node may not have recorded what it did at a time.
+// wasDisrupted reports whether n may have been unable to record a delivery made at the given time.
 func (ns *nodeSet) wasDisrupted(n *Node, at time.Time) bool {
 	for _, d := range ns.disruptions {
 		if (d.node == nil || d.node == n) && at.After(d.from.Add(-commitWindow)) && (d.to.IsZero() || at.Before(d.to.Add(recoveryTime))) {
@@ -136,7 +136,7 @@ func (ns *nodeSet) wasDisrupted(n *Node, at time.Time) bool {
 	}
 	for proc := range ns.pastProcs() {
 		if proc.owner != n && at.After(proc.unrecordedSince()) && at.Before(proc.endedAt.Add(recoveryTime)) {
-			return true // perhaps it led
+			return true // that process may have been the leader
 		}
 	}
 	return false

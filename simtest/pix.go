@@ -7,13 +7,13 @@ import (
 	"sync"
 )
 
-// pixFixup is the PIX: it looks for the end of a message packet by packet, and
-// loses it when it is spread over two.
+// pixFixup simulates the SMTP "fixup" of a Cisco PIX firewall. It searches each packet separately for the
+// end-of-data marker, and loses a marker that spans two packets.
 type pixFixup struct {
 	r      io.Reader
 	inData bool
-	mu     sync.Mutex // guards on
-	// The last bytes of the message so far, by the reader alone.
+	mu     sync.Mutex // guards inData
+	// tail holds the last bytes of the message so far. Only the reading goroutine uses it.
 	tail []byte
 }
 
@@ -42,7 +42,7 @@ func (f *pixFixup) Read(p []byte) (int, error) {
 			if err != nil {
 				return 0, err
 			}
-			continue // lost for ever
+			continue // drop the packet
 		}
 		f.tail = joined[max(0, len(joined)-len(endOfData)+1):]
 		return n, err

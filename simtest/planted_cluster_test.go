@@ -12,7 +12,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// Bugs of several nodes are planted as those of one are: see planted_test.go.
+// plantedClusterBugs lists the injected bugs that need a cluster; see plantedBug.
 var plantedClusterBugs = []plantedBug{
 	{"acknowledge on the leader only", 1, func(sim *simulation) {
 		sim.repeat(time.Minute, func() {
@@ -22,14 +22,14 @@ var plantedClusterBugs = []plantedBug{
 		})
 		sim.repeat(20*time.Minute, func() {
 			sim.isolateLeader()
-			for range 4 { // each at the first node that answers
+			for range 4 { // each message goes to a random node that responds
 				sim.w.TrySendMail(1, sim.randomAccount()+"@"+providerDomain)
 			}
 		})
 	}},
 	{"apply without fsync", 1, (*simulation).loseSyncedWrites},
 	{"a claim that is not fenced", 2, func(sim *simulation) {
-		for _, s := range sim.w.peers.servers { // sessions are to last
+		for _, s := range sim.w.peers.servers { // make the sessions last long
 			sim.w.Net.SetLink(s.addr, Link{Latency: time.Second, Rate: 500})
 		}
 		sim.repeat(2*time.Minute, func() {
@@ -50,10 +50,10 @@ var plantedClusterBugs = []plantedBug{
 	}},
 }
 
-// plantedClusterSeeds is within how many worlds a bug of several nodes must be found.
+// plantedClusterSeeds is the number of runs within which an injected cluster bug must be detected.
 const plantedClusterSeeds = 500
 
-// TestPlantedBugsAreFound with several nodes.
+// This is the cluster version of TestPlantedBugsAreFound.
 func TestPlantedBugsAreFoundInAcluster(t *testing.T) {
 	tier.Long(t)
 	tier.NoRace(t)
@@ -72,7 +72,7 @@ func TestPlantedBugsAreFoundInAcluster(t *testing.T) {
 	}
 }
 
-// repeat does something now and then, when all is at rest, until the town is healed.
+// repeat calls fn at random intervals, each time with all goroutines idle, until heal is called.
 func (sim *simulation) repeat(maxInterval time.Duration, fn func()) {
 	sim.after(sim.randomDuration(maxInterval/10, maxInterval), func() {
 		if sim.healing {
@@ -84,7 +84,7 @@ func (sim *simulation) repeat(maxInterval time.Duration, fn func()) {
 	})
 }
 
-// mutateState changes the rows of a node that runs, behind its back.
+// mutateState modifies a running node's state store directly, bypassing Raft.
 func (sim *simulation) mutateState(n *Node, mutate func(tx *kv.Batch, r spool.Reader)) {
 	if n.isDown() || n.proc.node.Cluster().Failed() != nil {
 		return
@@ -94,8 +94,8 @@ func (sim *simulation) mutateState(n *Node, mutate func(tx *kv.Batch, r spool.Re
 	sim.w.must("sabotage", tx.Commit())
 }
 
-// dropClaims takes the queues from the sessions that work on them, which do not learn
-// of it. The nodes must be equally far, or they would differ, too.
+// dropClaims deletes all claims without notifying the sessions that hold them. It does nothing unless all nodes
+// have the same applied index, because it would otherwise make the replicas diverge as well.
 func (sim *simulation) dropClaims() {
 	replicas := sim.w.cluster.replicas()
 	if len(replicas) < len(sim.w.cluster.nodes) || slices.ContainsFunc(replicas, func(r replica) bool { return r.applied != replicas[0].applied }) {
@@ -122,7 +122,7 @@ func dropMessage(tx *kv.Batch, r spool.Reader) {
 	}
 }
 
-// skewLastAttempt lets a queue's row differ by what a node's clock says.
+// skewLastAttempt shifts a queue's LastAttempt, as if the node had read its own clock while applying a command.
 func skewLastAttempt(tx *kv.Batch, r spool.Reader, name string, micros int) {
 	q, ok, err := r.Queue(spool.AccountQueue(mail.Login(name)))
 	if ok && err == nil {

@@ -9,15 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// falseAckTransport is the transport of a leader that takes silence for a yes: what nobody else has
-// counts as committed.
+// falseAckTransport is a Raft transport that treats a missing response as success, so that the leader commits
+// entries that no follower has.
 type falseAckTransport struct {
 	raft.Transport
 	raft.WithPreVote
 	raft.WithClose
 }
 
-// falseAckTimeout is how long it waits for an answer.
+// falseAckTimeout is how long falseAckTransport waits for a real response.
 const falseAckTimeout = time.Second
 
 // AppendEntries implements raft.Transport.
@@ -38,8 +38,8 @@ func (t falseAckTransport) AppendEntries(id raft.ServerID, target raft.ServerAdd
 	return nil
 }
 
-// installFalseAcks gives the node's raft the transport of a falseAckTransport. No production code hands
-// its own out, so it is taken from raft by force, while all goroutines rest.
+// installFalseAcks wraps the node's Raft transport in a falseAckTransport. Production code does not expose the
+// transport, so it is replaced through reflection while all goroutines are idle.
 func (n *Node) installFalseAcks() {
 	if n.isDown() {
 		return

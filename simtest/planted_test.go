@@ -13,10 +13,10 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// Bugs are planted at seams that a world has anyway, so no production code knows of
-// them: a disk that says that it has synced, a server that is believed to have what
-// it never got, and a hand in the node's rows. The machine level plants the same
-// bugs in the machine's own transactions.
+// plantedBug is a deliberately injected bug and the number of the invariant that it violates. The bugs use the
+// simulation's existing interfaces, so production code needs no hooks: a disk that ignores syncs, a server that
+// acknowledges mail without storing it, and direct writes to the state store. Package simtest/machine injects the
+// same bugs into the state machine's transactions.
 type plantedBug struct {
 	name      string
 	guarantee int
@@ -49,8 +49,7 @@ var plantedBugs = []plantedBug{
 	}},
 }
 
-// loseSyncedWrites lets disks say that they have synced what is still in their memory, and mail
-// come in that moment, and the power fail.
+// loseSyncedWrites periodically makes all disks ignore syncs, sends mail, and then cuts the power.
 func (sim *simulation) loseSyncedWrites() {
 	sim.repeat(20*time.Minute, func() {
 		for _, n := range sim.w.cluster.nodes {
@@ -73,7 +72,8 @@ func be64(n uint64) []byte {
 	return b
 }
 
-// corruptPeriodically changes the rows of some account every few minutes, when all is at rest.
+// corruptPeriodically applies mutate to a random account's records every few minutes, while all goroutines are
+// idle.
 func (sim *simulation) corruptPeriodically(mutate func(tx *kv.Batch, name string)) {
 	var step func()
 	step = func() {
@@ -88,10 +88,10 @@ func (sim *simulation) corruptPeriodically(mutate func(tx *kv.Batch, name string
 	sim.after(sim.randomDuration(time.Minute, 10*time.Minute), step)
 }
 
-// plantedSeeds is within how many worlds a planted bug must be found.
+// plantedSeeds is the number of runs within which an injected bug must be detected.
 const plantedSeeds = 200
 
-// The promises' checks bite: each bug is found, by the promise that it breaks.
+// Each injected bug is detected by the check for the invariant that it violates.
 func TestPlantedBugsAreFound(t *testing.T) {
 	tier.LongUnderRace(t)
 	for _, bug := range plantedBugs {
@@ -107,7 +107,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	}
 }
 
-// mustDetect lets worlds live until one has found the bug.
+// mustDetect runs the scenario with successive seeds until the bug is detected, and fails the test if it never is.
 func (b plantedBug) mustDetect(t *testing.T, seeds uint64, scenario func(w *World), nodes int) {
 	for s := uint64(1); s <= seeds; s++ {
 		detector := &violationDetector{TB: t, want: fmt.Sprintf("promise %d:", b.guarantee)}
@@ -129,7 +129,7 @@ func (b plantedBug) mustDetect(t *testing.T, seeds uint64, scenario func(w *Worl
 	t.Fatalf("not found in %d worlds", seeds)
 }
 
-// violationDetector is a test whose story ends when it fails as is sought.
+// violationDetector is a testing.TB that aborts the scenario with a panic when the expected violation is reported.
 type violationDetector struct {
 	testing.TB
 	want, found string
@@ -149,5 +149,5 @@ func (d *violationDetector) Fatalf(format string, args ...any) {
 	panic(d)
 }
 
-// Failed implements testing.TB: nothing is to be told.
+// Failed implements testing.TB. It returns false so that World.close does not print the journal.
 func (d *violationDetector) Failed() bool { return false }

@@ -12,9 +12,8 @@ import (
 	"bsmtpd/node"
 )
 
-// process is one run of a node: from its start until it was stopped or its power
-// failed. Goroutines cannot be killed, so after a power failure the old node
-// goes on for a while, but on a disk and a network that are nobody's any more.
+// process is one run of a node, from its start until a shutdown or power failure. Goroutines cannot be killed, so a
+// crashed process keeps running for a while, but its disk and network are detached from the simulation.
 type process struct {
 	owner      *Node
 	generation int
@@ -24,20 +23,20 @@ type process struct {
 	startedAt  time.Time
 	cancel     context.CancelFunc
 
-	mu        sync.Mutex     // guards asked
-	randCalls map[string]int // for which streams of chance, and how often
+	mu        sync.Mutex     // guards randCalls
+	randCalls map[string]int // number of calls to rand, by stream name
 
 	done chan struct{} // closed when Run has returned
-	err  error         // of Run; read it after ended
+	err  error         // result of Run; valid once done is closed
 
 	crashed        atomic.Bool
 	once           sync.Once
-	crashDone      chan struct{} // closed when the power has failed
-	endedAt        time.Time     // when, or when it was stopped; read it after died
-	diskAfterCrash *disk         // what is found then
+	crashDone      chan struct{} // closed when crash has completed
+	endedAt        time.Time     // time of the crash or stop; after a crash, wait for crashDone
+	diskAfterCrash *disk         // the disk contents that survived the crash
 }
 
-// rand is host.Host's. Who asks again is given another stream.
+// rand implements host.Host.Rand. Repeated calls with the same name return different streams.
 func (p *process) rand(name string) *rand.Rand {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -50,7 +49,7 @@ func (p *process) rand(name string) *rand.Rand {
 	return p.owner.rng("node %d %s", p.generation, name)
 }
 
-// startProcess begins a life.
+// startProcess starts a new process on the node's disk.
 func (n *Node) startProcess() error {
 	w := n.w
 	p := &process{owner: n, generation: len(n.pastProcs) + 1, machine: w.Net.AddMachine(n.addr), disk: n.disk, startedAt: time.Now(),
@@ -72,7 +71,7 @@ func (n *Node) startProcess() error {
 		if !p.crashed.Load() {
 			return err
 		}
-		n.proc = p // its power failed while it started
+		n.proc = p // the process crashed during startup
 		close(p.done)
 		return nil
 	}
@@ -85,13 +84,13 @@ func (n *Node) startProcess() error {
 	return nil
 }
 
-// crash is a power failure, now. Any goroutine may call it, even one that is
-// writing to the disk: the network goes first, so that nothing is promised any
-// more that the disk does not hold.
+// crash simulates an immediate power failure. Any goroutine may call it, even in the middle of a disk write. It
+// disconnects the network first, so that the node cannot acknowledge anything that is missing from the surviving
+// disk.
 func (p *process) crash(percent int) {
 	p.once.Do(func() {
 		rng := p.owner.rng("crash %d", p.generation)
-		p.crashed.Store(true) // it does not tell of the failure itself
+		p.crashed.Store(true) // suppress log lines about the failure itself
 		p.machine.Fail(rng.IntN(2) == 0)
 		p.endedAt = time.Now()
 		p.diskAfterCrash = p.disk.afterCrash(percent, rng)
@@ -101,8 +100,8 @@ func (p *process) crash(percent int) {
 	})
 }
 
-// unrecordedSince is since when what a life did may not be recorded, seen from the moment at
-// which its power failed.
+// unrecordedSince returns the time after which a crashed process may not have recorded its work. That is
+// commitWindow before the crash, or before its disk failed if that came first.
 func (p *process) unrecordedSince() time.Time {
 	since := p.endedAt.Add(-commitWindow)
 	if at := p.disk.failedAt.Load(); at != 0 && time.Unix(0, at).Add(-commitWindow).Before(since) {

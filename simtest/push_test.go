@@ -16,7 +16,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// B1: mail is pushed at once to a server that answers.
+// Mail is pushed immediately to a reachable server (guarantee B1).
 func TestMailIsPushedAtOnce(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -30,8 +30,7 @@ func TestMailIsPushedAtOnce(t *testing.T) {
 	})
 }
 
-// B2: what a server that does not answer is to get is kept, for as long as it
-// takes, and arrives in the order in which it came.
+// Mail for an unreachable server stays queued indefinitely, and is delivered in order of arrival (guarantee B2).
 func TestMailIsKeptInOrder(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -52,7 +51,7 @@ func TestMailIsKeptInOrder(t *testing.T) {
 	})
 }
 
-// B3: nobody logs in; the timer tries every 20 minutes.
+// Without a login, the queue is retried every 20 minutes (guarantee B3).
 func TestTheTimerTriesEveryTwentyMinutes(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -79,7 +78,7 @@ func TestTheTimerTriesEveryTwentyMinutes(t *testing.T) {
 	})
 }
 
-// unschedule takes a queue off the schedule behind the node's back.
+// unschedule deletes the schedule record of an account's queue directly from the state store.
 func (w *World) unschedule(name string) {
 	w.t.Helper()
 	q := w.Queue(name)
@@ -105,8 +104,8 @@ func encodeScheduleTime(at mail.Time) []byte {
 
 const repairLogMessage = "queues that had mail but no scheduled attempt"
 
-// B24: a schedule row that is lost is found by the watchdog, which looks every
-// five minutes between two sweeps, and is counted.
+// The watchdog, which runs every five minutes between sweeps, repairs and counts a lost schedule record (guarantee
+// B24).
 func TestTheWatchdogFindsALostTimer(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -129,8 +128,8 @@ func TestTheWatchdogFindsALostTimer(t *testing.T) {
 	})
 }
 
-// B4: the sweep finds it as well, by itself: here the row goes after the watchdog
-// has looked for the last time before the sweep.
+// The sweep also repairs a lost schedule record (guarantee B4). The record is deleted after the last watchdog run
+// before the sweep.
 func TestTheSweepFindsALostTimer(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -154,8 +153,8 @@ func TestTheSweepFindsALostTimer(t *testing.T) {
 	})
 }
 
-// B4: a timer that is set to next week, by a clock that was wrong, is no lost row;
-// the sweep tries the queue all the same.
+// A wrong clock has scheduled the next attempt for next week. No schedule record is missing, but the sweep still
+// retries the queue (guarantee B4).
 func TestTheSweepOverridesAFarFutureTimer(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -179,7 +178,7 @@ func TestTheSweepOverridesAFarFutureTimer(t *testing.T) {
 	})
 }
 
-// B5: a login is followed by the first byte on the wire within milliseconds.
+// Delivery starts within milliseconds of a login (guarantee B5).
 func TestALoginIsFollowedByThePush(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -202,8 +201,8 @@ func TestALoginIsFollowedByThePush(t *testing.T) {
 	})
 }
 
-// B6: a second login within 20 minutes starts nothing and is told as debounced;
-// the timer still tries.
+// A second login within 20 minutes triggers nothing and is reported as debounced (guarantee B6). Scheduled retries
+// continue.
 func TestASecondLoginIsDebounced(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -211,7 +210,7 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 		w.SetOffline("jansen")
 		messages := w.SendMail(1)
 		w.Sleep(3 * time.Minute)
-		w.nas.Login("jansen") // too early: the line is not up
+		w.nas.Login("jansen") // too early: the link is still down
 		w.Sleep(time.Minute)
 		w.nas.Logout("jansen")
 		w.SetOnline("jansen")
@@ -231,7 +230,7 @@ func TestASecondLoginIsDebounced(t *testing.T) {
 		w.Sleep(time.Minute)
 		w.nas.Logout("jansen")
 		w.SetOnline("jansen")
-		w.nas.Login("jansen") // 20 minutes later it counts again
+		w.nas.Login("jansen") // after 20 minutes, a login triggers delivery again
 		w.Sleep(time.Second)
 		w.WantDelivered("jansen", append(messages, more...)...)
 	})
@@ -245,8 +244,8 @@ func (w *World) presence(name string) directory.Presence {
 	return p
 }
 
-// B16: a second session, and a login with another address, are noticed. A line that
-// comes back before its old session has ended is none, until both stay.
+// A second session and a login from an unexpected address are detected (guarantee B16). A reconnect before the old
+// session has ended counts as a duplicate login only if both sessions continue.
 func TestADoubleLoginIsNoticed(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -272,7 +271,7 @@ func TestADoubleLoginIsNoticed(t *testing.T) {
 	})
 }
 
-// B17: Stop and Accounting-On mark a customer offline.
+// RADIUS Stop and Accounting-On mark customers offline (guarantee B17).
 func TestStopAndAccountingOnMarkCustomersOffline(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -306,15 +305,15 @@ func TestStopAndAccountingOnMarkCustomersOffline(t *testing.T) {
 	})
 }
 
-// B18: a PIX loses messages whose end is spread over two packets, so that no
-// server ever gets them; it is recognised, and its customers get all.
+// A PIX firewall loses messages whose end-of-data marker spans two packets. The node recognizes the PIX, and all
+// mail arrives (guarantee B18).
 func TestMailPassesAPIX(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	Run(t, func(w *World) {
 		w.AddAccount("jansen").SetBehavior(Behavior{PIX: true})
 		var messages []*Message
-		for size := range 300 { // the end comes to lie at all places between two packets
+		for size := range 300 { // cover every position of the marker across a packet boundary
 			messages = append(messages, w.NewMessage(1460-300+size, "jansen"))
 		}
 		w.must("post", w.Send(messages...))
@@ -326,15 +325,15 @@ func TestMailPassesAPIX(t *testing.T) {
 	})
 }
 
-// A session hangs in a connection that nobody tells to be dead. The customer comes
-// back and logs in: his mail does not wait for the hanging session's patience.
+// A session hangs on a connection that has died silently. When the customer logs in again, delivery does not wait
+// for that session to time out.
 func TestALoginWhileASessionHangsInADeadConnection(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
 	for _, stage := range []string{stageGreeting, stageHello, stageMail, stageData, stageBody, stageEndOfData} {
 		for _, slow := range []bool{false, true} {
 			if stage == stageData && !slow {
-				continue // BDAT is said instead
+				continue // the client uses BDAT instead of DATA
 			}
 			t.Run(fmt.Sprintf("%s slow=%v", stage, slow), func(t *testing.T) {
 				t.Parallel()
@@ -346,7 +345,7 @@ func TestALoginWhileASessionHangsInADeadConnection(t *testing.T) {
 					w.WantDelivered("jansen")
 					s.SetBehavior(Behavior{NoPipelining: slow})
 					w.SetOffline("jansen")
-					w.Net.BlackholeConns(s.addr) // what was said is gone with the line
+					w.Net.BlackholeConns(s.addr) // existing connections do not survive the outage
 					w.Sleep(10 * time.Second)
 					w.SetOnline("jansen")
 					w.nas.Login("jansen")
@@ -358,7 +357,7 @@ func TestALoginWhileASessionHangsInADeadConnection(t *testing.T) {
 	}
 }
 
-// The same login does not break a push that is slow and goes on.
+// A login does not abort a push that is slow but making progress.
 func TestALoginDoesNotBreakASlowPush(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -382,8 +381,7 @@ func TestALoginDoesNotBreakASlowPush(t *testing.T) {
 	})
 }
 
-// An operator removes mail while it is being pushed: what he was told is removed
-// is not delivered afterwards.
+// The operator removes mail during its push. No message is delivered after its removal has been acknowledged.
 func TestRemovingMailDuringItsPush(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -418,7 +416,7 @@ func TestRemovingMailDuringItsPush(t *testing.T) {
 	})
 }
 
-// postpone sets a queue's timer anew behind the node's back.
+// postpone delays a queue's next attempt by writing directly to the state store.
 func (w *World) postpone(name string, delay time.Duration) {
 	w.t.Helper()
 	q := w.Queue(name)

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// Queue is an account's row.
+// Queue returns the record of an account's queue.
 func (w *World) Queue(name string) spool.Queue {
 	w.t.Helper()
 	q, _, err := w.cluster.spoolState().Queue(spool.AccountQueue(mail.Login(name)))
@@ -18,7 +18,7 @@ func (w *World) Queue(name string) spool.Queue {
 	return q
 }
 
-// QueueLen is how many messages wait in a queue.
+// QueueLen returns the number of messages in the named queue.
 func (w *World) QueueLen(queue string) int64 {
 	w.t.Helper()
 	q, _, err := w.cluster.spoolState().Queue(spool.QueueName(queue))
@@ -26,8 +26,7 @@ func (w *World) QueueLen(queue string) int64 {
 	return q.Messages
 }
 
-// WantDelivered expects that exactly these letters, in this order, have come to an
-// account's server.
+// WantDelivered checks that an account's server has received exactly the given messages, in that order.
 func (w *World) WantDelivered(name string, messages ...*Message) {
 	w.t.Helper()
 	var want []int
@@ -39,9 +38,9 @@ func (w *World) WantDelivered(name string, messages ...*Message) {
 	}
 }
 
-// WaitDrained waits until every queue is empty that leads to a server, and fails if
-// that takes too long. Mail that was refused for good, and kept for the server was
-// in doubt, has the time of one more attempt (doc/design/delivery.md).
+// WaitDrained waits until all queues that are delivered by SMTP are empty or held, and fails the test after
+// timeout. It allows time for one more attempt if all remaining mail got a permanent rejection but was kept because
+// the server's replies were in doubt (doc/design/delivery.md).
 func (w *World) WaitDrained(timeout time.Duration) {
 	w.t.Helper()
 	for deadline := time.Now().Add(timeout); ; {
@@ -57,7 +56,8 @@ func (w *World) WaitDrained(timeout time.Duration) {
 	}
 }
 
-// hasOnlyPermanentFailures reports that the last word to each recipient who waits was a refusal for good.
+// hasOnlyPermanentFailures reports whether the last reply for every recipient awaiting delivery was a permanent
+// failure.
 func (ck *checker) hasOnlyPermanentFailures() bool {
 	var err error
 	for q := range ck.cluster.spoolState().Queues("", &err) {

@@ -17,8 +17,8 @@ func withQuota(bytes int64) func(*wire.Account) {
 	return func(a *wire.Account) { a.Quota = bytes }
 }
 
-// B11: the quota is exact, however many senders come at once: what was taken fits,
-// and what was refused would not have fitted beside it.
+// The quota is exact under concurrent senders (guarantee B11). The accepted messages fit, and no rejected message
+// would have fit in addition.
 func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -61,7 +61,7 @@ func TestTheQuotaIsExactWhenManySendAtOnce(t *testing.T) {
 	})
 }
 
-// B11: who has no byte left is refused at RCPT, who has too few at the end of data.
+// Mail is rejected at RCPT if no quota is left, and at the end of data if too little is left (guarantee B11).
 func TestAFullAccountIsRejectedDuringSMTP(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -85,8 +85,8 @@ func TestAFullAccountIsRejectedDuringSMTP(t *testing.T) {
 	})
 }
 
-// B11: where a message has room with one customer and not with another, it is
-// taken, and its sender gets a notification about the other, in his own queue.
+// A message that fits the quota of one recipient but not of another is accepted. A bounce for the latter goes to
+// the outbound queue of the sender's domain (guarantee B11).
 func TestAnOverQuotaRecipientBounces(t *testing.T) {
 	t.Parallel()
 	Run(t, func(w *World) {
@@ -113,7 +113,7 @@ func TestAnOverQuotaRecipientBounces(t *testing.T) {
 	})
 }
 
-// B9, B11: mailbox and queue share one quota.
+// The mailbox and the queue share one quota (guarantees B9 and B11).
 func TestMailboxAndQueueShareTheQuota(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()

@@ -12,15 +12,14 @@ import (
 	"bsmtpd/server/loginevents"
 )
 
-// This file is the access server: it tells by RADIUS accounting (RFC 2866) who
-// has come online. It makes its packets itself, so that a mistake of the library
-// that the node uses does not go unseen.
+// This file simulates the network access server (NAS), which reports logins by RADIUS accounting (RFC 2866). It
+// encodes its own packets, so that a bug in the node's RADIUS library does not go unnoticed.
 
 func radiusClient() loginevents.Client {
 	return loginevents.Client{Network: nasAddr.String(), Secret: radiusSecret}
 }
 
-// RADIUS attributes and values.
+// RADIUS packet codes, attribute types and Acct-Status-Type values.
 const (
 	accountingRequest  = 4
 	accountingResponse = 5
@@ -37,7 +36,7 @@ const (
 	statusOn      = 7
 )
 
-// How an access server asks again.
+// Retransmission parameters of the access server.
 const (
 	maxRADIUSAttempts = 5
 	radiusTimeout     = 3 * time.Second
@@ -50,19 +49,17 @@ type accessServer struct {
 	peers   *peerSet
 
 	machine    *Machine
-	sessionSeq int          // RADIUS sessions so far
-	restarts   atomic.Int64 // of the access server
+	sessionSeq int          // counter for session IDs and packet identifiers
+	restarts   atomic.Int64 // number of access server restarts
 }
 
-// Login lets a customer's line come up: RADIUS says that he is online, with his
-// own address.
+// Login reports by RADIUS that a customer has come online with their own address. An error fails the test.
 func (a *accessServer) Login(name string) {
 	a.t.Helper()
 	a.LoginFrom(name, a.peers.account(name).server.addr)
 }
 
-// LoginFrom is Login with another address than perhaps his own. Another session
-// of the login stays.
+// LoginFrom is like Login, but reports the given address. Any earlier session of the customer stays open.
 func (a *accessServer) LoginFrom(name string, framedIP netip.Addr) {
 	a.t.Helper()
 	if err := a.TryLogin(name, framedIP); err != nil {
@@ -70,7 +67,7 @@ func (a *accessServer) LoginFrom(name string, framedIP netip.Addr) {
 	}
 }
 
-// TryLogin is LoginFrom where the node may not answer.
+// TryLogin is like LoginFrom, but returns an error if no node responds.
 func (a *accessServer) TryLogin(name string, framedIP netip.Addr) error {
 	c := a.peers.account(name)
 	c.session = a.newSession()
@@ -84,8 +81,8 @@ func (a *accessServer) newSession() string {
 	return fmt.Sprintf("s%06d", a.sessionSeq)
 }
 
-// Retransmit sends a packet again and again, and waits for no answer. The story need
-// not wait either.
+// Retransmit sends the same accounting packet in the background after each of the delays, without waiting for
+// responses.
 func (a *accessServer) Retransmit(status uint32, name, session string, framedIP netip.Addr, delays ...time.Duration) {
 	a.sessionSeq++
 	packet := accountingPacket(byte(a.sessionSeq), status, name, session, framedIP)
@@ -98,14 +95,14 @@ func (a *accessServer) Retransmit(status uint32, name, session string, framedIP 
 			}
 			defer s.Close()
 			to := a.cluster.shuffled()[0].addr
-			if a.SleepUnlessDone(d) && a.restarts.Load() == restarts { // after a restart the session would be news
+			if a.SleepUnlessDone(d) && a.restarts.Load() == restarts { // after a restart, the session would count as new
 				s.WriteTo(packet, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 1813)))
 			}
 		})
 	}
 }
 
-// Logout says that a customer's last session has ended.
+// Logout reports that a customer's most recent session has ended.
 func (a *accessServer) Logout(name string) {
 	a.t.Helper()
 	if err := a.tryLogout(name); err != nil {
@@ -123,7 +120,7 @@ func (a *accessServer) tryLogout(name string) error {
 	return a.sendAccounting(statusStop, name, session, c.server.addr)
 }
 
-// Restart says that the access server has lost all its sessions.
+// Restart sends Accounting-On, which reports that the access server has lost all its sessions.
 func (a *accessServer) Restart() {
 	a.t.Helper()
 	if err := a.tryRestart(); err != nil {
@@ -139,7 +136,7 @@ func (a *accessServer) tryRestart() error {
 	return a.sendAccounting(statusOn, "", "on"+a.newSession(), netip.Addr{})
 }
 
-// sendAccounting sends a request until it is answered, to one node after the other.
+// sendAccounting sends an accounting request, retransmitting it to one node after another until it gets a response.
 func (a *accessServer) sendAccounting(status uint32, name, session string, framedIP netip.Addr) error {
 	s, err := a.machine.ListenPacket("udp", nasAddr.String()+":0")
 	if err != nil {

@@ -5,11 +5,11 @@ import (
 	"math/rand/v2"
 )
 
-// randSource gives every named part of the world its own stream, so that one part
-// that draws more does not change what another gets.
+// randSource is a seed from which each named part of the simulation derives its own random stream. One part can
+// then draw more numbers without affecting the others.
 type randSource uint64
 
-// stream is the stream of a name.
+// stream returns the random stream for name, starting from its beginning.
 func (s randSource) stream(name string) *rand.Rand {
 	h := fnv.New64a()
 	h.Write([]byte(name))

@@ -9,19 +9,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// This file is customers who send mail to the world, and strangers who would like to.
+// This file simulates customers' outbound mail and relay attempts by unauthorized clients.
 
-// AllowRelay registers the server of an account, so that it may send to the world.
+// AllowRelay registers an account's server as allowed to send outbound mail.
 func (w *World) AllowRelay(name string) {
 	w.t.Helper()
-	w.DNS.SetMX(senderDomain, "mx."+senderDomain+".") // else letters leave in his name, for nobody could answer their senders
+	w.DNS.SetMX(senderDomain, "mx."+senderDomain+".") // otherwise the relay would rewrite the sender, which could not receive replies
 	addr := w.peers.account(name).server.addr.String()
 	w.mustCallAPI("relay server add "+name, func(ctx context.Context, c *client.Client) error {
 		return c.PutRelayServer(ctx, mail.Login(name), addr, "")
 	})
 }
 
-// Submit hands letters over as an account's own server does.
+// Submit is like Send, but sends the messages from the account's own server.
 func (w *World) Submit(name string, messages ...*Message) error {
 	w.t.Helper()
 	for _, m := range messages {
@@ -32,15 +32,15 @@ func (w *World) Submit(name string, messages ...*Message) error {
 	return w.sendFrom(w.peers.account(name).server.machine, messages...)
 }
 
-// submittingAccount is the account whose server has handed a letter over; empty: a stranger has.
+// submittingAccount returns the account whose server submitted the message, or "" for an external sender.
 func (m *Message) submittingAccount() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.submitter
 }
 
-// openRelayProbes are envelopes by which strangers have made servers send mail for them. who stands for
-// somebody elsewhere.
+// openRelayProbes lists envelopes that are known to have tricked mail servers into relaying. Each tries to reach
+// the remote address who@elsewhere.example.
 var openRelayProbes = []struct{ from, to string }{
 	{"m1@world.example", "who@elsewhere.example"},
 	{"", "who@elsewhere.example"},
@@ -65,8 +65,8 @@ var openRelayProbes = []struct{ from, to string }{
 	{"", "SRS0=AAAA=BB=elsewhere.example=who@provider.example"},
 }
 
-// ProbeOpenRelay lets a stranger try them all, each after an honest recipient, too. Whatever arrives is
-// found at the end of the story.
+// ProbeOpenRelay sends each of openRelayProbes from an unauthorized client, both alone and after a valid recipient.
+// checkNoOpenRelay detects any relayed message at the end of the scenario.
 func (w *World) ProbeOpenRelay() {
 	w.t.Helper()
 	for _, probe := range openRelayProbes {
@@ -82,7 +82,7 @@ func (w *World) ProbeOpenRelay() {
 				m := w.NewMessage(smallMessageSize, "info@jansen.example")
 				m.mu.Lock()
 				m.From = probe.from
-				m.unknownOutcomes++ // the honest recipient may have it
+				m.unknownOutcomes++ // the valid recipient may receive it
 				m.mu.Unlock()
 				c.command(strings.TrimSuffix(string(dotStuff(m.Data)), "\r\n"))
 			}
@@ -92,8 +92,8 @@ func (w *World) ProbeOpenRelay() {
 	}
 }
 
-// checkNoOpenRelay: what arrives at servers in the world was sent by a customer, or is a notification
-// of ours.
+// checkNoOpenRelay verifies that all mail delivered to remote domains was submitted by a customer or is a
+// notification.
 func (ck *checker) checkNoOpenRelay() {
 	ck.t.Helper()
 	customerServers := map[*Server]bool{}
@@ -116,7 +116,8 @@ func (ck *checker) checkNoOpenRelay() {
 	}
 }
 
-// isCustomerAddress reports whether an address is of a customer, whose mail may go anywhere by his routes.
+// isCustomerAddress reports whether an address is in a customer's domain. The customer's routes may send such mail
+// to any server.
 func (ck *checker) isCustomerAddress(to string) bool {
 	ck.t.Helper()
 	d, err := ck.cluster.Instance().Cluster().Directory().Domain(mail.Address(to).Domain())

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// A customer's server sends to the world, over a node that dies meanwhile.
+// A customer's outbound mail is delivered although the node crashes after accepting it.
 func TestACustomerSendsOutboundMail(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()
@@ -35,8 +35,8 @@ func TestACustomerSendsOutboundMail(t *testing.T) {
 	})
 }
 
-// A customer whose mail does not get through hears of that after four hours, and has it back after
-// five days.
+// If outbound mail cannot be delivered, the customer gets a delay warning after four hours and a bounce after five
+// days.
 func TestOutboundMailGetsADelayWarningThenABounce(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
@@ -49,7 +49,7 @@ func TestOutboundMailGetsADelayWarningThenABounce(t *testing.T) {
 		msg := w.NewMessage(smallMessageSize, "who@elsewhere.example")
 		msg.From = "anna@jansen.example"
 		w.must("send", w.Submit("jansen", msg))
-		msg.AllowLoss() // the ledger knows letters by their sender
+		msg.AllowLoss() // the ledger identifies messages by the sender, which was changed
 		wantDSNs := func(n int) string {
 			t.Helper()
 			w.Sleep(time.Minute)
@@ -80,7 +80,7 @@ func TestOutboundMailGetsADelayWarningThenABounce(t *testing.T) {
 	})
 }
 
-// Strangers know how other servers were made to send their mail.
+// None of the well-known open relay tricks works.
 func TestTheServerIsNotAnOpenRelay(t *testing.T) {
 	tier.LongUnderRace(t)
 	t.Parallel()

@@ -10,25 +10,26 @@ import (
 	"bsmtpd/cluster/machine"
 )
 
-// This file is promise 7: replicas that have applied the same entries hold the same.
+// This file checks invariant 7: nodes that have applied the same Raft log entries have identical state.
 
-// replica is how far a node is.
+// replica is a node and its applied index.
 type replica struct {
 	node    *Node
 	applied uint64
 }
 
-// replicas are those of the nodes at work.
+// replicas returns the applied index of each running node. It fails the test if a node reports a replica mismatch
+// or an unexpected log rollback.
 func (ns *nodeSet) replicas() (out []replica) {
 	ns.t.Helper()
 	for _, n := range ns.nodes {
 		if n.isDown() || n.proc.node.Cluster().Failed() != nil {
 			continue
 		}
-		if rollback, _ := n.proc.node.Cluster().RollbackWarning(); rollback != "" && !n.restored { // no disk of ours forgets what was synced
+		if rollback, _ := n.proc.node.Cluster().RollbackWarning(); rollback != "" && !n.restored { // simulated disks never lose synced data
 			ns.Errorf("%s wrongly reports lost log entries: %s", n.name, rollback)
 		}
-		for _, warning := range n.proc.node.Cluster().Warnings() { // they compare themselves, too
+		for _, warning := range n.proc.node.Cluster().Warnings() { // the nodes also compare their own replicas
 			if strings.Contains(warning, "replica") {
 				ns.reportViolation(7, "%s says: %s", n.name, warning)
 			}
@@ -40,7 +41,7 @@ func (ns *nodeSet) replicas() (out []replica) {
 	return out
 }
 
-// checkReplicas compares all that have applied the same. Everything must be at rest.
+// checkReplicas compares the state of all nodes that have the same applied index. The simulation must be idle.
 func (ns *nodeSet) checkReplicas() {
 	ns.t.Helper()
 	replicas := ns.replicas()
@@ -57,7 +58,7 @@ func (ns *nodeSet) checkReplicas() {
 	}
 }
 
-// diffState says in what two replicas differ; empty: in nothing.
+// diffState describes how the replicated state of two nodes differs, or returns "" if it is identical.
 func (ns *nodeSet) diffState(a, b *Node) string {
 	stateA, stateB := a.proc.node.Cluster().Spool(), b.proc.node.Cluster().Spool()
 	x, err := machine.Hash(stateA)
@@ -96,8 +97,8 @@ func (ns *nodeSet) diffState(a, b *Node) string {
 	return fmt.Sprintf("%d rows differ: %s", len(diff), strings.Join(diff[:min(len(diff), 5)], "; "))
 }
 
-// WaitConverged waits until all nodes run and have applied the same, and fails if that takes
-// too long.
+// WaitConverged waits until all nodes are running and have the same applied index, and fails the test after
+// timeout.
 func (ns *nodeSet) WaitConverged(timeout time.Duration) {
 	ns.t.Helper()
 	var replicas []replica

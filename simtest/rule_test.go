@@ -44,7 +44,7 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 		w.addRule(wire.RuleTerms{Action: "limit", Account: "devries", Rate: "4/1h"}, "1h")
 		accepted := 0
 		send := func() {
-			for range 3 { // each on a connection of its own, to any node
+			for range 3 { // each on a new connection to a random node
 				w.SendMail(1, "jansen", "pietersen")
 				if msg := w.TrySendMail(1, "devries")[0]; msg.IsAccepted() {
 					accepted++
@@ -84,7 +84,7 @@ func TestRulesOutliveTheLeaderThatHasMadeThem(t *testing.T) {
 	})
 }
 
-// A notification comes by no door at which a rule could be asked.
+// A rule also suspends bounces, although they do not arrive through a listener, where rules are normally evaluated.
 func TestASuspendedBounceDoesNotExpire(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()

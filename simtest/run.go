@@ -11,14 +11,14 @@ import (
 type testRun struct {
 	t          testing.TB
 	journal    *journal
-	background sync.WaitGroup // what Go has begun
-	done       chan struct{}  // closed when the story has ended
+	background sync.WaitGroup // goroutines started by the Go method
+	done       chan struct{}  // closed when the scenario has ended
 }
 
-// Go does something beside the story. Where it sleeps it is by Pause.
+// Go runs f in a background goroutine. To sleep, f must use SleepUnlessDone.
 func (r *testRun) Go(f func()) { r.background.Go(f) }
 
-// SleepUnlessDone waits for a time; false: the story has ended meanwhile.
+// SleepUnlessDone sleeps for d and returns true, or returns false as soon as the scenario ends.
 func (r *testRun) SleepUnlessDone(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -30,19 +30,19 @@ func (r *testRun) SleepUnlessDone(d time.Duration) bool {
 	}
 }
 
-// Errorf fails the test and goes on. It says when in the world it was.
+// Errorf is like testing.TB.Errorf, but prefixes the simulated time.
 func (r *testRun) Errorf(format string, args ...any) {
 	r.t.Helper()
 	r.t.Errorf("%s: %s", r.Now(), fmt.Sprintf(format, args...))
 }
 
-// Fatalf fails the test and ends the story.
+// Fatalf is like testing.TB.Fatalf, but prefixes the simulated time.
 func (r *testRun) Fatalf(format string, args ...any) {
 	r.t.Helper()
 	r.t.Fatalf("%s: %s", r.Now(), fmt.Sprintf(format, args...))
 }
 
-// Now is the day and time in the world, which begins at day 0.
+// Now returns the simulated day and time. A simulation starts on day 0.
 func (r *testRun) Now() string { return formatSimTime(time.Now()) }
 
 func formatSimTime(t time.Time) string {
@@ -50,7 +50,7 @@ func formatSimTime(t time.Time) string {
 	return fmt.Sprintf("day %d %s", d/(24*time.Hour), simEpoch.Add(d).UTC().Format("15:04:05.000"))
 }
 
-// Logf writes into the journal what the story does.
+// Logf records a step of the scenario in the journal.
 func (r *testRun) Logf(format string, args ...any) {
 	r.journal.add("story", fmt.Sprintf(format, args...))
 }
@@ -62,7 +62,7 @@ func (r *testRun) must(action string, err error) {
 	}
 }
 
-// reportViolation fails the story for a promise of doc/reference/guarantees.md.
+// reportViolation fails the test for violating the numbered simulation invariant of doc/reference/guarantees.md.
 func (r *testRun) reportViolation(guarantee int, format string, args ...any) {
 	r.t.Helper()
 	r.Errorf("promise %d: %s", guarantee, fmt.Sprintf(format, args...))

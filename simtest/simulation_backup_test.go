@@ -18,8 +18,8 @@ import (
 	"bsmtpd/spool"
 )
 
-// checkBackup takes a backup of some node while mail comes in, and looks whether all that was
-// taken before is in it.
+// checkBackup takes a backup of a random node while mail is arriving. It verifies that the backup contains all
+// mailbox messages accepted before it began.
 func (sim *simulation) checkBackup() {
 	sim.w.TrySendMail(1, sim.randomAccount()+"@"+providerDomain)
 	want := sim.mailboxMessages()
@@ -47,7 +47,7 @@ func (sim *simulation) checkBackup() {
 	}
 }
 
-// mailboxMessages are letters that lie in mailboxes, where they stay until somebody removes them.
+// mailboxMessages returns the accepted messages for mailboxes. They stay in the spool until they are removed.
 func (sim *simulation) mailboxMessages() map[mail.ID]*Message {
 	out := map[mail.ID]*Message{}
 	for _, msg := range sim.w.ledger.all() {
@@ -60,7 +60,7 @@ func (sim *simulation) mailboxMessages() map[mail.ID]*Message {
 	return out
 }
 
-// restoreMessages is the mail of a cluster that is made of a backup.
+// restoreMessages restores a backup to a new disk and returns the data of every message in it.
 func (w *World) restoreMessages(backup io.Reader) map[mail.ID][]byte {
 	w.t.Helper()
 	d, out := newDisk(), map[mail.ID][]byte{}
@@ -90,14 +90,14 @@ func (w *World) restoreMessages(backup io.Reader) map[mail.ID][]byte {
 	return out
 }
 
-// fatalOnlyLogger is a log of a state database of which only the worst is told.
+// fatalOnlyLogger is a state store logger that fails the test on a fatal error and discards everything else.
 type fatalOnlyLogger struct{ w *World }
 
 func (fatalOnlyLogger) Infof(string, ...any)                {}
 func (fatalOnlyLogger) Errorf(string, ...any)               {}
 func (l fatalOnlyLogger) Fatalf(format string, args ...any) { l.w.Fatalf(format, args...) }
 
-// isPushing reports whether a session is at work.
+// isPushing reports whether any delivery session holds an unexpired claim.
 func (w *World) isPushing() bool {
 	if w.cluster.isDown() {
 		return false

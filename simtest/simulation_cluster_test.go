@@ -9,9 +9,9 @@ import (
 	"bsmtpd/api/client"
 )
 
-// This file is what befalls a town's nodes where there are several.
+// This file has the random events that occur only in cluster simulations.
 
-// weightedEvent is something that may happen, and how often beside the others.
+// weightedEvent is a random event and its relative frequency.
 type weightedEvent struct {
 	weight int
 	run    func()
@@ -27,7 +27,7 @@ func (sim *simulation) clusterEvents() []weightedEvent {
 	}
 }
 
-// randomMinority draws fewer than half of the nodes.
+// randomMinority returns a random nonempty set of fewer than half of the nodes.
 func (sim *simulation) randomMinority() []*Node {
 	n := 1 + sim.rng.IntN((len(sim.w.cluster.nodes)-1)/2)
 	var out []*Node
@@ -37,7 +37,8 @@ func (sim *simulation) randomMinority() []*Node {
 	return out
 }
 
-// startPartition makes a partition for a time, if there is none.
+// startPartition calls apply to create a partition, and heals it after a random time. It does nothing if a
+// partition already exists.
 func (sim *simulation) startPartition(fault string, apply func()) {
 	if sim.w.cluster.onHeal != nil {
 		return
@@ -58,7 +59,7 @@ func (sim *simulation) isolateLeader() {
 	}
 }
 
-// partitionOneWay is a node between which and the others messages pass in one direction.
+// partitionOneWay blocks one direction of the traffic between one node and the others.
 func (sim *simulation) partitionOneWay() {
 	n := sim.randomNode()
 	if leader := sim.w.cluster.leader(); leader != nil && sim.rng.IntN(2) == 0 {
@@ -81,7 +82,7 @@ func (sim *simulation) pauseNode() {
 	sim.after(sim.randomDuration(time.Second, 20*time.Minute), n.Resume)
 }
 
-// resetNodeConns breaks all connections between two nodes.
+// resetNodeConns resets all connections between two random nodes.
 func (sim *simulation) resetNodeConns() {
 	order := sim.rng.Perm(len(sim.w.cluster.nodes))
 	a, b := sim.w.cluster.nodes[order[0]], sim.w.cluster.nodes[order[1]]
@@ -90,7 +91,7 @@ func (sim *simulation) resetNodeConns() {
 	sim.w.Net.ResetBetween(a.addr, b.addr)
 }
 
-// slowNodeLinks is a node that stands far away for a time.
+// slowNodeLinks temporarily slows the links between a random node and the others.
 func (sim *simulation) slowNodeLinks() {
 	n := sim.randomNode()
 	l := nodeLink
@@ -104,7 +105,7 @@ func (sim *simulation) slowNodeLinks() {
 	sim.after(sim.randomDuration(time.Minute, 30*time.Minute), func() { n.setPeerLinks(nodeLink) })
 }
 
-// crashAllNodes lets the power of all nodes fail within a few seconds.
+// crashAllNodes makes every node crash within its next few disk operations.
 func (sim *simulation) crashAllNodes() {
 	sim.w.countFault("the power of all nodes fails")
 	for _, n := range sim.w.cluster.nodes {
@@ -114,7 +115,7 @@ func (sim *simulation) crashAllNodes() {
 	}
 }
 
-// transferLeadership gives the lead to some node, or to the best.
+// transferLeadership transfers leadership to a random node or to the most up-to-date one.
 func (sim *simulation) transferLeadership() {
 	leader, to := sim.w.cluster.leader(), sim.randomNode()
 	if leader == nil || to.removed || leader == to {
@@ -131,8 +132,8 @@ func (sim *simulation) transferLeadership() {
 	sim.w.Logf("the lead is given to %q: %v", name, err)
 }
 
-// compactLog lets some node cut its log to what must be kept, mostly while mail goes out: who was
-// away then gets the rows.
+// compactLog makes a random node compact its Raft log as far as possible, usually during delivery. A node that has
+// missed the dropped entries then needs a snapshot.
 func (sim *simulation) compactLog() {
 	sim.sendRandomMail()
 	sim.w.Sleep(sim.randomDuration(0, 2*time.Second))
@@ -152,8 +153,8 @@ func (sim *simulation) compactLog() {
 	sim.w.countFault("the log is cut")
 }
 
-// toggleLearner is a node that gives its vote away with its next start, or wants it back. There
-// is one at most, so that two of three are left to agree.
+// toggleLearner restarts a voter as a learner, or the learner as a voter. There is at most one learner, so that two
+// of three nodes remain voters.
 func (sim *simulation) toggleLearner() {
 	n := sim.randomNode()
 	for _, other := range sim.w.cluster.nodes {
@@ -178,8 +179,8 @@ func (sim *simulation) toggleLearner() {
 	sim.startLater(n, time.Minute)
 }
 
-// replaceNode removes a node and lets a new one join in its place, when all others are
-// there.
+// replaceNode removes a random node and later joins a new one in its place. It does nothing unless all other nodes
+// are available.
 func (sim *simulation) replaceNode() {
 	n := sim.randomNode()
 	if sim.w.cluster.onHeal != nil {
@@ -206,7 +207,8 @@ func (sim *simulation) replaceNode() {
 	sim.after(sim.randomDuration(0, 10*time.Minute), func() { sim.joinReplacement(n, name) })
 }
 
-// joinReplacement lets a new node join, as soon as somebody can let it in.
+// joinReplacement replaces the removed node n and joins it to the cluster, retrying every minute until a member
+// admits it.
 func (sim *simulation) joinReplacement(n *Node, name string) {
 	if !n.unjoined {
 		n.Replace(name)
@@ -229,7 +231,8 @@ func (sim *simulation) joinReplacement(n *Node, name string) {
 	n.StartAsync()
 }
 
-// restartCrashedLater brings a node of several back; the others go on meanwhile.
+// restartCrashedLater schedules the restart of a cluster node if it has crashed. The simulation continues
+// meanwhile.
 func (sim *simulation) restartCrashedLater(n *Node) {
 	switch {
 	case n.removed:
@@ -249,7 +252,7 @@ func (sim *simulation) startLater(n *Node, maxDelay time.Duration) {
 	})
 }
 
-// healCluster ends what is wrong between the nodes, and waits until all take part.
+// healCluster ends all faults between the nodes, starts stopped nodes, and waits until all are ready.
 func (sim *simulation) healCluster() {
 	w := sim.w
 	w.cluster.HealPartition()

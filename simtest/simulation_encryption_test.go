@@ -8,21 +8,22 @@ import (
 	"bsmtpd/host"
 )
 
-// isEncrypted picks the worlds with encryption at rest.
+// isEncrypted reports whether the run with this seed uses encryption at rest.
 func isEncrypted(seed uint64) bool { return seed%3 == 2 }
 
 func (sim *simulation) keyEvents() []weightedEvent {
 	if sim.w.Config.Node.Encryption.KeyFile == "" {
 		return nil
 	}
-	sim.w.journal.allowError("cannot rewrite files for encryption at rest") // on a disk that is full or broken
+	sim.w.journal.allowError("cannot rewrite files for encryption at rest") // if the disk is full or failing
 	sim.w.journal.allowError("encryption disabled")
 	sim.w.journal.allowError("the at-rest encryption key needs attention")
 	sim.w.journal.allowError("copy of the data keys")
 	return []weightedEvent{{6, sim.rotateKey}, {2, sim.toggleEncryption}}
 }
 
-// rotateKey puts a new key before the others, and takes those away if the node says that it is done.
+// rotateKey prepends a new key to a random node's key file and requests a rotation. If the node reports success, it
+// removes the old keys.
 func (sim *simulation) rotateKey() {
 	w, n := sim.w, sim.randomNode()
 	if n.isDown() || !n.hasKey() {
@@ -46,7 +47,7 @@ func (sim *simulation) rotateKey() {
 	}
 }
 
-// toggleEncryption switches it off, or on again, at a node's next start.
+// toggleEncryption turns a random node's encryption off or back on, effective at its next start.
 func (sim *simulation) toggleEncryption() {
 	if n := sim.randomNode(); n.hasKey() {
 		sim.w.countFault("encryption is switched on or off")
@@ -54,7 +55,7 @@ func (sim *simulation) toggleEncryption() {
 	}
 }
 
-// waitForReencryption says at the end that no exchange is stuck.
+// waitForReencryption verifies at the end of a run that no node's re-encryption is stuck.
 func (sim *simulation) waitForReencryption() {
 	for _, n := range sim.w.cluster.nodes {
 		if n.hasKey() && !n.removed && !n.isDown() {

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// hasClockSkew picks the worlds with a wrong clock: it makes the check of login
-// windows weaker.
+// hasClockSkew reports whether the run with this seed has clock jumps. Only some runs do, because jumps weaken
+// checkLoginAttempts.
 func hasClockSkew(seed uint64) bool { return seed%4 == 1 }
 
-// abortSender is a sender who hangs up, or is not heard of again, in the middle.
+// abortSender simulates a sender that disconnects or goes silent at a random stage.
 func (sim *simulation) abortSender() {
 	msg := sim.w.NewMessage(300+sim.rng.IntN(5000), sim.randomAccount())
 	stage := senderStages[sim.rng.IntN(len(senderStages))]
@@ -25,8 +25,7 @@ func (sim *simulation) abortSender() {
 	})
 }
 
-// disturbRADIUS is an access server that repeats itself, and whose packets overtake each
-// other: nothing of it may start a push of its own.
+// disturbRADIUS duplicates or reorders RADIUS packets. Such packets must not trigger an extra push.
 func (sim *simulation) disturbRADIUS() {
 	name := sim.randomAccount()
 	addr := sim.w.Server(name).addr
@@ -40,11 +39,11 @@ func (sim *simulation) disturbRADIUS() {
 		sim.w.nas.Retransmit(statusStart, name, sim.w.peers.account(name).session, addr, delays...)
 		return
 	}
-	// The line was up for a moment: its Stop overtakes its Start.
+	// Simulate a very short session whose Stop arrives before its Start.
 	sim.w.countFault("RADIUS packets overtake each other")
 	session := sim.w.nas.newSession()
 	if sim.w.nas.sendAccounting(statusStop, name, session, addr) != nil {
-		return // nobody has heard it: the Start would be news
+		return // no node received the Stop, so the Start would count as a new login
 	}
 	sim.w.nas.Retransmit(statusStart, name, session, addr, delays...)
 }
@@ -54,8 +53,8 @@ func (sim *simulation) restartNAS() {
 	sim.w.nas.tryRestart()
 }
 
-// failDisk lets the log's disk fail. The node stops by itself or goes on; in the
-// end somebody cuts its power, and the disk is well again.
+// failDisk injects write errors into a random node's Raft log disk. The node may stop or keep running. Its power is
+// cut later, which clears the fault.
 func (sim *simulation) failDisk() {
 	w, n := sim.w, sim.randomNode()
 	if n.isDown() {
@@ -81,7 +80,7 @@ func (sim *simulation) failDisk() {
 	})
 }
 
-// slowDisk lets each sync of the log take its time.
+// slowDisk temporarily delays every Raft log sync on a random node.
 func (sim *simulation) slowDisk() {
 	d := sim.randomNode().disk
 	delay := sim.randomDuration(5*time.Millisecond, 500*time.Millisecond)
@@ -91,7 +90,7 @@ func (sim *simulation) slowDisk() {
 	sim.after(sim.randomDuration(time.Minute, 30*time.Minute), func() { d.syncDelay.Store(0) })
 }
 
-// skewClock is a wall clock that leaps, and is put right later.
+// skewClock makes a random node's wall clock jump, and corrects it later.
 func (sim *simulation) skewClock() {
 	if !hasClockSkew(sim.w.Seed) {
 		return
@@ -113,10 +112,11 @@ func (sim *simulation) skewClock() {
 	})
 }
 
-// clearDiskFault ends what is wrong with the disk, as a start on it would fail.
+// clearDiskFault cancels a pending disk failure, or crashes the node to clear one in progress. A node cannot start
+// on a failing disk.
 func (sim *simulation) clearDiskFault(n *Node) {
 	d := n.proc.disk
-	if sim.failingDisk == d { // or the next node would find it broken, and not start
+	if sim.failingDisk == d { // the failure could otherwise hit the next startup
 		d.failAtOp.Store(0)
 	}
 	if d.writeErr.Load() != nil {

@@ -14,23 +14,23 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// This file is a cluster in two data centres with two nodes each, and a fifth node
-// elsewhere that has the casting vote (F16).
+// This file tests a cluster with two nodes in each of two data centers, and a fifth node elsewhere as the
+// tiebreaker (guarantee F16).
 
 const (
-	interSiteLatency = 10 * time.Millisecond  // between two sites, one way
-	siteSyncDelay    = 200 * time.Microsecond // of the log
+	interSiteLatency = 10 * time.Millisecond  // one-way delay
+	siteSyncDelay    = 200 * time.Microsecond // duration of a Raft log sync
 	siteMessageSize  = 4 << 10
 )
 
-// site is some nodes, with somebody beside them who sends mail to no others.
+// site is a group of nodes, with a local sender that connects only to them.
 type site struct {
 	w       *World
 	nodes   []*Node
 	senders *Machine
 }
 
-// splitIntoSites lets nodes stand in sites; so many in each.
+// splitIntoSites divides the nodes into sites of the given sizes, and sets the link latencies accordingly.
 func (w *World) splitIntoSites(sizes ...int) (out []*site) {
 	rest := w.cluster.nodes
 	for i, size := range sizes {
@@ -53,7 +53,7 @@ func (w *World) splitIntoSites(sizes ...int) (out []*site) {
 				w.Net.SetLinkBetween(a.senders.addrs[0], n.addr, link)
 				for _, m := range a.nodes {
 					w.Net.SetLinkBetween(m.addr, n.addr, link)
-					w.Net.ResetBetween(m.addr, n.addr) // who is connected keeps his old line
+					w.Net.ResetBetween(m.addr, n.addr) // existing connections would keep the old link
 				}
 			}
 		}
@@ -61,7 +61,7 @@ func (w *World) splitIntoSites(sizes ...int) (out []*site) {
 	return out
 }
 
-// crash lets the power of all its nodes fail.
+// crash cuts the power of all the site's nodes at once.
 func (s *site) crash() {
 	for _, n := range s.nodes {
 		n.cutPower()
@@ -71,15 +71,16 @@ func (s *site) crash() {
 	}
 }
 
-// sendStats is what senders have seen.
+// sendStats holds the measurements of sendLoad.
 type sendStats struct {
-	mu              sync.Mutex      // guards waits and again
-	latencies       []time.Duration // of each letter, from its end to the 250
-	unknownOutcomes int             // tries whose outcome was unknown
+	mu              sync.Mutex      // guards latencies and unknownOutcomes
+	latencies       []time.Duration // per message, from the end of data to the 250 reply
+	unknownOutcomes int             // attempts with an unknown outcome
 	elapsed         time.Duration
 }
 
-// sendLoad sends letters one after the other over some connections, each until it is taken.
+// sendLoad sends perConn messages over each of several parallel connections, retrying each message until it is
+// accepted.
 func (s *site) sendLoad(connections, perConn int) *sendStats {
 	out, start := &sendStats{}, time.Now()
 	var wg sync.WaitGroup
@@ -108,7 +109,7 @@ func (s *site) sendLoad(connections, perConn int) *sendStats {
 	return out
 }
 
-// greetingDelay is how long the edge lets a new client wait, to see whether it can.
+// greetingDelay is how long the MX listener delays its greeting, to detect clients that send too early.
 const greetingDelay = 500 * time.Millisecond
 
 func (s *sendStats) record(msg *Message) {
@@ -120,7 +121,7 @@ func (s *sendStats) record(msg *Message) {
 	}
 }
 
-// String is p50, p99 and the longest wait, and the rate.
+// String returns the median, 99th percentile and maximum latency, and the message rate.
 func (s *sendStats) String() string {
 	slices.Sort(s.latencies)
 	percentile := func(fraction float64) time.Duration {
@@ -129,9 +130,9 @@ func (s *sendStats) String() string {
 	return fmt.Sprintf("p50 %s, p99 %s, longest %s, %.0f/s", percentile(0.5), percentile(0.99), percentile(1), float64(len(s.latencies))/s.elapsed.Seconds())
 }
 
-// The site where the leader stands is lost, and no mail: the other takes it again as soon
-// as there is a leader. With -v the test says how long senders wait before, meanwhile and
-// afterwards. In simulated time no processor is ever busy, so only lines and disks count.
+// Losing the leader's site loses no mail, and the other site accepts mail again as soon as a leader is elected.
+// With -v, the test logs the senders' latency before, during and after the outage. Computation takes no simulated
+// time, so the figures reflect only network and disk delays.
 func TestASiteIsLost(t *testing.T) {
 	tier.Integration(t)
 	tier.NoRace(t)
@@ -177,7 +178,7 @@ func TestASiteIsLost(t *testing.T) {
 	})
 }
 
-// makeLeader gives the lead to a node.
+// makeLeader transfers leadership to n, retrying until n is the leader.
 func (w *World) makeLeader(n *Node) {
 	w.t.Helper()
 	w.SleepUntil(time.Minute, n.name+" leads", func() bool {

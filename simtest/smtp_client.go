@@ -17,26 +17,27 @@ import (
 	"bsmtpd/mail"
 )
 
-// Message is a message in the ledger. Its number stands in its sender and in its
-// text, so that it is known again wherever it turns up.
+// Message is a test message in the ledger. Its number appears in its sender address and in its data, so that it can
+// be identified wherever it ends up.
 type Message struct {
 	Number int
 	From   string
 	To     []string
-	Data   []byte // as it was written: with CRLF, without dot stuffing
+	Data   []byte // with CRLF line endings, without dot-stuffing
 
 	Params    string // parameters of MAIL, each with a leading space
-	Converted []byte // the 7-bit form that must arrive instead of Text; nil if Text must arrive
+	Converted []byte // the 7-bit form that must arrive instead of Data; nil if Data must arrive
 
-	mu              sync.Mutex // guards what follows
+	mu              sync.Mutex // guards the fields below
 	acceptances     []Acceptance
-	unknownOutcomes int // tries whose outcome is not known: it may have been taken
+	unknownOutcomes int // number of attempts in which the message may or may not have been accepted
 	lastReply       string
 	lossAllowed     bool
-	submitter       string // see sender
+	submitter       string // see submittingAccount
 }
 
-// AllowLoss says that the letter's end, a notification that nobody took, is meant.
+// AllowLoss exempts the message from checkNothingIsLost, for example because its bounce is expected to be
+// undeliverable.
 func (m *Message) AllowLoss() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -49,25 +50,25 @@ func (m *Message) isLossAllowed() bool {
 	return m.lossAllowed
 }
 
-// Acceptance is a letter as it was taken: with a 250.
+// Acceptance records that a node accepted a message with a 250 reply.
 type Acceptance struct {
 	ID      mail.ID
-	To      []string // those who were accepted
+	To      []string // accepted recipients
 	At      time.Time
-	Latency time.Duration // from the letter's end to the 250
+	Latency time.Duration // from the end of data to the 250 reply
 }
 
-// Acceptances are the 250s.
+// Acceptances returns one entry for each time the message was accepted.
 func (m *Message) Acceptances() []Acceptance {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.acceptances)
 }
 
-// IsAccepted reports whether it was taken at least once.
+// IsAccepted reports whether the message was accepted at least once.
 func (m *Message) IsAccepted() bool { return len(m.Acceptances()) > 0 }
 
-// LastReply is the last reply of the last try.
+// LastReply returns the last reply or error of the most recent attempt to send the message.
 func (m *Message) LastReply() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,9 +81,9 @@ func (m *Message) numUnknownOutcomes() int {
 	return m.unknownOutcomes
 }
 
-// ledger is what the senders know.
+// ledger records all test messages and the outcomes that their senders observed.
 type ledger struct {
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields below
 	messages   map[int]*Message
 	lastNumber int
 }
@@ -102,12 +103,13 @@ var (
 	headerNumberPattern = regexp.MustCompile(`(?m)^X-Letter: (\d+)\r?$`)
 )
 
-// numberFromSender reads a letter's number from its sender; 0: it has none.
+// numberFromSender returns the message number in a sender address, or 0 if there is none.
 func numberFromSender(from string) int {
 	return firstNumber(senderNumberPattern.FindStringSubmatch(from))
 }
 
-// numberFromData reads it from its text, or from what a notification returns of it.
+// numberFromData returns the message number in a message's header, or in the header that a DSN quotes. It returns 0
+// if there is none.
 func numberFromData(data []byte) int {
 	return firstNumber(headerNumberPattern.FindStringSubmatch(string(data)))
 }
@@ -120,11 +122,11 @@ func firstNumber(match []string) int {
 	return n
 }
 
-// maxLineLen bounds what Write writes at a time.
+// maxLineLen bounds the length of the body lines that NewMessage generates.
 const maxLineLen = 70
 
-// NewMessage makes a letter of size bytes, or a few more than a header has, to some
-// addresses, or where an address is an account's name to somebody in its domain.
+// NewMessage creates a message and adds it to the ledger. The message has size bytes, but at least a header and one
+// line. A recipient without "@" is an account name, and is replaced by an address in that account's domain.
 func (w *World) NewMessage(size int, to ...string) *Message {
 	l := &w.ledger
 	l.mu.Lock()
@@ -148,11 +150,11 @@ func (w *World) NewMessage(size int, to ...string) *Message {
 	return m
 }
 
-// smallMessageSize is the size of letters where it does not matter.
+// smallMessageSize is the message size for tests in which size does not matter.
 const smallMessageSize = 600
 
-// SendMail sends n letters one after the other to accounts, or to the first account,
-// over one connection. All must be taken.
+// SendMail sends n new messages over one connection to the given recipients, or by default to the first account. It
+// fails the test unless all are accepted.
 func (w *World) SendMail(n int, to ...string) []*Message {
 	w.t.Helper()
 	out := w.TrySendMail(n, to...)
@@ -164,7 +166,7 @@ func (w *World) SendMail(n int, to ...string) []*Message {
 	return out
 }
 
-// TrySendMail is Mail where the node may refuse.
+// TrySendMail is like SendMail, but the messages need not be accepted.
 func (w *World) TrySendMail(n int, to ...string) []*Message {
 	if len(to) == 0 {
 		to = []string{string(w.peers.defaultAccount)}
@@ -177,9 +179,8 @@ func (w *World) TrySendMail(n int, to ...string) []*Message {
 	return out
 }
 
-// Send hands letters over in one connection, as a mail server does; any goroutine
-// may call it. A letter that is taken or refused is so noted in the ledger. When
-// the connection is lost, the letters behind are not tried.
+// Send sends messages over one connection, as an external mail server would, and records each outcome in the
+// ledger. If the connection is lost, the remaining messages are not attempted. Send is safe for concurrent use.
 func (w *World) Send(messages ...*Message) error { return w.sendFrom(w.senders, messages...) }
 
 func (w *World) sendFrom(machine *Machine, messages ...*Message) error {
@@ -207,21 +208,21 @@ func (m *Message) setLastReply(reply string) {
 	m.lastReply = reply
 }
 
-// smtpClient is a connection of a sender to the node.
+// smtpClient is a sender's SMTP connection to a node.
 type smtpClient struct {
 	w    *World
 	conn net.Conn
 	r    *bufio.Reader
 }
 
-// Patience of senders (RFC 5321 section 4.5.3.2).
+// SMTP client timeouts (RFC 5321 section 4.5.3.2).
 const (
 	dialTimeout  = 30 * time.Second
 	replyTimeout = 5 * time.Minute
 	dataTimeout  = 10 * time.Minute
 )
 
-// dial reaches a node: the first that answers.
+// dial opens an SMTP session from the external senders' machine to the first node that responds.
 func (w *World) dial() (c *smtpClient, err error) { return w.dialAnyNode(w.senders) }
 
 func (w *World) dialAnyNode(machine *Machine) (c *smtpClient, err error) {
@@ -252,7 +253,7 @@ func (w *World) dialNode(machine *Machine, n *Node, timeout time.Duration) (*smt
 	return c, nil
 }
 
-// smtpReply is a reply of the node.
+// smtpReply holds the code and the last line of a node's reply.
 type smtpReply struct {
 	code int
 	text string
@@ -292,7 +293,7 @@ func (c *smtpClient) command(line string) (smtpReply, error) {
 	return c.readReply(replyTimeout)
 }
 
-// replyError is a reply that ends a letter or a connection.
+// replyError is a negative reply that ends a transaction or a connection.
 type replyError struct{ smtpReply }
 
 func (r replyError) Error() string { return r.text }
@@ -304,7 +305,7 @@ func (c *smtpClient) expectOK(r smtpReply, err error) error {
 	return err
 }
 
-// send hands one letter over. An error: the connection is of no more use.
+// send sends one message and records the outcome in m. An error means that the connection is no longer usable.
 func (c *smtpClient) send(m *Message) error {
 	accepted, err := c.sendEnvelope(m)
 	if err != nil || len(accepted) == 0 {
@@ -320,7 +321,7 @@ func (c *smtpClient) send(m *Message) error {
 	}
 	c.conn.SetWriteDeadline(time.Now().Add(dataTimeout))
 	if _, err := c.conn.Write(dotStuff(m.Data)); err != nil {
-		return err // its end has not gone out, so it cannot have been taken
+		return err // the end of data was not sent, so the message cannot have been accepted
 	}
 	sentAt := time.Now()
 	r, err = c.readReply(dataTimeout)
@@ -337,13 +338,13 @@ func (c *smtpClient) send(m *Message) error {
 		}
 		m.acceptances = append(m.acceptances, Acceptance{ID: id, To: accepted, At: time.Now(), Latency: time.Since(sentAt)})
 	case r.code == 451 || r.code == 421:
-		m.unknownOutcomes++ // where the node does not know the outcome it says 451
+		m.unknownOutcomes++ // a node replies 451 if the outcome of the commit is unknown
 	}
 	m.lastReply = r.text
 	return c.errIfClosing(r)
 }
 
-// errIfClosing is an error where a reply ends the connection.
+// errIfClosing returns an error if r announces that the server is closing the connection.
 func (c *smtpClient) errIfClosing(r smtpReply) error {
 	if r.code == 421 {
 		return replyError{r}
@@ -351,7 +352,8 @@ func (c *smtpClient) errIfClosing(r smtpReply) error {
 	return nil
 }
 
-// sendEnvelope says MAIL and RCPT; nobody: the letter has been refused.
+// sendEnvelope sends MAIL and RCPT and returns the accepted recipients. If there are none, the message was
+// rejected.
 func (c *smtpClient) sendEnvelope(m *Message) (accepted []string, err error) {
 	r, err := c.command("MAIL FROM:<" + m.From + ">" + m.Params)
 	if err != nil {
@@ -378,7 +380,7 @@ func (c *smtpClient) sendEnvelope(m *Message) (accepted []string, err error) {
 	return accepted, err
 }
 
-// dotStuff is a text as DATA carries it, with its end.
+// dotStuff returns data encoded for the DATA command, including the end-of-data marker.
 func dotStuff(data []byte) []byte {
 	b := bytes.ReplaceAll(data, []byte("\r\n."), []byte("\r\n.."))
 	if bytes.HasPrefix(b, []byte(".")) {
@@ -387,9 +389,8 @@ func dotStuff(data []byte) []byte {
 	return append(b[:len(b):len(b)], ".\r\n"...)
 }
 
-// SendAndAbort hands a letter over and hangs up at a stage; silent: only after so long, in
-// which nothing more is heard of the sender. After the last dot it may have been
-// taken all the same.
+// SendAndAbort sends a message up to the given stage, stays silent for the idle time, and disconnects. If the final
+// dot was sent, the message may still have been accepted.
 func (w *World) SendAndAbort(m *Message, stage string, idle time.Duration) {
 	c, err := w.dialUntil(stage)
 	if err != nil {
@@ -402,7 +403,7 @@ func (w *World) SendAndAbort(m *Message, stage string, idle time.Duration) {
 	}
 }
 
-// sendUntil goes as far as a stage.
+// sendUntil runs a mail transaction up to the given stage.
 func (c *smtpClient) sendUntil(m *Message, stage string) {
 	for _, step := range []struct{ stage, line string }{{stageMail, "MAIL FROM:<" + m.From + ">"}, {stageRcpt, "RCPT TO:<" + m.To[0] + ">"}, {stageData, "DATA"}} {
 		if stage == stageConnect || stage == stageHello {
@@ -420,7 +421,7 @@ func (c *smtpClient) sendUntil(m *Message, stage string) {
 	switch stage {
 	case stageBody:
 		data = data[:len(data)/2]
-	case stageEndOfData: // all but its end
+	case stageEndOfData: // omit only the final dot
 		data = data[:len(data)-len(".\r\n")]
 	default:
 		m.mu.Lock()
@@ -431,7 +432,7 @@ func (c *smtpClient) sendUntil(m *Message, stage string) {
 	c.conn.Write(data)
 }
 
-// dialUntil is dial that may end before the greetings.
+// dialUntil is like dial, but for stageConnect it skips the greeting and EHLO.
 func (w *World) dialUntil(stage string) (*smtpClient, error) {
 	if stage != stageConnect {
 		return w.dial()

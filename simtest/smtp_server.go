@@ -15,36 +15,36 @@ import (
 	"time"
 )
 
-// Delivery is a message that a server has taken.
+// Delivery is a message that a Server has stored for one recipient.
 type Delivery struct {
-	Number         int    // its number, read from its text
-	From           string // envelope
+	Number         int    // message number, parsed from Data
+	From           string // envelope sender
 	To             string
 	At             time.Time
 	Data           []byte
-	unacknowledged bool // it was kept, and something else was said
+	unacknowledged bool // stored, but the client did not get the normal 250 reply
 	conn           *connRecord
 }
 
-// connRecord is one connection to a server.
+// connRecord describes one connection to a Server.
 type connRecord struct {
 	server   *Server
 	from     netip.Addr
 	start    time.Time
 	end      time.Time
-	clean    bool // it ended with QUIT, after all replies were given
+	clean    bool // ended with QUIT, after all replies were sent
 	open     bool
-	messages []int // in the order in which MAIL named them
+	messages []int // message numbers, in the order of the MAIL commands
 }
 
-// wasClean reports whether the node has got all replies.
+// wasClean reports whether the connection ended with QUIT, so that the node has received all replies.
 func (c *connRecord) wasClean() bool {
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
 	return c.clean
 }
 
-// Server is a mail server, of a customer or of somebody in the world.
+// Server is a simulated SMTP server of a customer or a remote domain.
 type Server struct {
 	w       *World
 	name    string
@@ -52,13 +52,13 @@ type Server struct {
 	addr    netip.Addr
 	machine *Machine
 
-	mu            sync.Mutex // guards what follows
+	mu            sync.Mutex // guards the fields below
 	rng           *rand.Rand
 	behavior      Behavior
 	deliveries    []Delivery
 	conns         []*connRecord
-	greylist      map[string]time.Time // greylist: sender and recipient, first try
-	poisonMessage int                  // a letter at which it breaks off; 0: none
+	greylist      map[string]time.Time // time of the first attempt, by sender and recipient
+	poisonMessage int                  // see setPoisonMessage
 }
 
 // newServer starts a server for a domain.
@@ -87,14 +87,15 @@ func (s *Server) listen() {
 	}()
 }
 
-// SetBehavior changes the server's manner, for commands from now on.
+// SetBehavior changes how the server handles subsequent commands.
 func (s *Server) SetBehavior(behavior Behavior) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.behavior = behavior
 }
 
-// setPoisonMessage lets the server break off in the middle of a letter; 0: of none.
+// setPoisonMessage makes the server drop the connection instead of accepting the message with the given number.
+// Zero clears the fault.
 func (s *Server) setPoisonMessage(number int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,14 +108,14 @@ func (s *Server) isPoisonSender(from string) bool {
 	return s.poisonMessage != 0 && s.poisonMessage == numberFromSender(strings.Trim(from, "<>"))
 }
 
-// Deliveries are the messages taken so far, in order.
+// Deliveries returns the deliveries so far, in order.
 func (s *Server) Deliveries() []Delivery {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]Delivery(nil), s.deliveries...)
 }
 
-// MessageNumbers are the numbers of the messages taken so far, in order.
+// MessageNumbers returns the message numbers of the deliveries so far, in order.
 func (s *Server) MessageNumbers() []int {
 	var out []int
 	for _, delivery := range s.Deliveries() {
@@ -123,7 +124,7 @@ func (s *Server) MessageNumbers() []int {
 	return out
 }
 
-// Connections is how many connections have come so far.
+// Connections returns a record of each connection so far.
 func (s *Server) Connections() []connRecord {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -140,14 +141,14 @@ func (s *Server) currentBehavior() Behavior {
 	return s.behavior
 }
 
-// shouldFault reports whether a manner's fault happens now.
+// shouldFault decides at random, by behavior.Probability, whether a fault occurs now.
 func (s *Server) shouldFault(behavior *Behavior) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return behavior.Probability == 0 || s.rng.Float64() < behavior.Probability
 }
 
-// injectFault is strikes for a fault at a stage, which is counted.
+// injectFault is like shouldFault, but also counts the fault for World.Coverage.
 func (sess *serverSession) injectFault(behavior *Behavior, fault, stage string) bool {
 	hit := sess.server.shouldFault(behavior)
 	if hit {
@@ -156,7 +157,7 @@ func (sess *serverSession) injectFault(behavior *Behavior, fault, stage string) 
 	return hit
 }
 
-// serverSession is one connection's.
+// serverSession is the state of one SMTP connection to a Server.
 type serverSession struct {
 	server *Server
 	conn   net.Conn
@@ -166,13 +167,13 @@ type serverSession struct {
 
 	from     string
 	to       []string
-	body     bytes.Buffer // of BDAT
+	body     bytes.Buffer // BDAT chunks received so far
 	accepted int
 
-	repliedEarly bool // something was said in the middle of the message, and taken for its answer
+	repliedEarly bool // a reply was sent during the message data; the client treats it as the final one
 }
 
-// disconnectError ends a dialogue.
+// disconnectError makes the server drop the connection.
 type disconnectError struct{ error }
 
 func (s *Server) serve(c net.Conn) {
@@ -195,7 +196,8 @@ func (s *Server) serve(c net.Conn) {
 	sess.record.clean, sess.record.open, sess.record.end = clean, false, time.Now()
 }
 
-// applyFaults does what the manner says for a stage; done: the reply is given already.
+// applyFaults injects the delay and faults that the server's Behavior sets for a stage. It reports whether it sent
+// a reply in place of the normal one.
 func (sess *serverSession) applyFaults(stage string) (replied bool, err error) {
 	behavior := sess.server.currentBehavior()
 	if behavior.Delay > 0 {
@@ -203,7 +205,7 @@ func (sess *serverSession) applyFaults(stage string) (replied bool, err error) {
 	}
 	switch {
 	case behavior.HangAt == stage && sess.injectFault(&behavior, "hangs", stage):
-		io.Copy(io.Discard, sess.conn) // until the other side has had enough
+		io.Copy(io.Discard, sess.conn) // until the client disconnects
 		return false, disconnectError{io.EOF}
 	case behavior.DropAt == stage && sess.injectFault(&behavior, "drops the connection", stage):
 		return false, disconnectError{io.EOF}
@@ -218,7 +220,8 @@ func (sess *serverSession) writeReply(text string) error {
 	return err
 }
 
-// reply is stage, and the usual reply where the manner has none.
+// reply applies the faults for a stage and, if none occurs, sends text. It reports whether it sent that normal
+// reply.
 func (sess *serverSession) reply(stage, text string) (normal bool, err error) {
 	replied, err := sess.applyFaults(stage)
 	if err != nil || replied {
@@ -227,14 +230,14 @@ func (sess *serverSession) reply(stage, text string) (normal bool, err error) {
 	return true, sess.writeReply(text)
 }
 
-// run speaks SMTP until QUIT, then nil, or until the connection is lost.
+// run serves the SMTP session. It returns nil after QUIT, or an error if the connection is lost.
 func (sess *serverSession) run() error {
 	if _, err := sess.applyFaults(stageConnect); err != nil {
 		return err
 	}
 	banner := "220 " + sess.server.name + ".example ESMTP"
 	if sess.fixup != nil {
-		banner = "220 " + strings.Repeat("*", 30) + "2" + strings.Repeat("*", 12) + "0*" // what is left of it
+		banner = "220 " + strings.Repeat("*", 30) + "2" + strings.Repeat("*", 12) + "0*" // as masked by a PIX
 	}
 	if _, err := sess.reply(stageGreeting, banner); err != nil {
 		return err
@@ -345,7 +348,7 @@ func (sess *serverSession) rcpt(arg string) error {
 	return err
 }
 
-// isGreylisted reports whether the greylist keeps a recipient off.
+// isGreylisted reports whether greylisting defers the recipient, and records a first attempt.
 func (sess *serverSession) isGreylisted(to string) bool {
 	s := sess.server
 	s.mu.Lock()
@@ -410,15 +413,15 @@ func (sess *serverSession) bdat(arg string) error {
 	return sess.acceptMessage(sess.body.Bytes())
 }
 
-// applyBodyFaults is the stage in the middle of a message. What is said there is an answer too
-// many: the message is kept, and the other side has reason to think that it was not.
+// applyBodyFaults injects the faults for stageBody. A reply at this stage is an extra one: the message is still
+// stored, but the client has reason to assume that it was not.
 func (sess *serverSession) applyBodyFaults() error {
 	replied, err := sess.applyFaults(stageBody)
 	sess.repliedEarly = sess.repliedEarly || replied
 	return err
 }
 
-// acceptMessage takes a message and says so.
+// acceptMessage stores and acknowledges a message, unless a fault intervenes.
 func (sess *serverSession) acceptMessage(data []byte) error {
 	early := sess.repliedEarly
 	if sess.server.isPoisonSender(sess.from) {

@@ -24,10 +24,10 @@ import (
 	"bsmtpd/spool"
 )
 
-// Somebody has an old backup and a node's disk. He does not ask the product, which would say no: he has read
-// doc/design/mailbox.md, and knows no more than stands there.
+// This file simulates an attacker who has an old backup and a node's disk. The attacker bypasses the server's
+// checks and decrypts mirror copies directly, using only the format described in doc/design/mailbox.md.
 
-// stolenBackup is what a backup has of mirrors.
+// stolenBackup is a backup and the encrypted mirror copies extracted from it.
 type stolenBackup struct {
 	backup []byte
 	copies []stolenCopy
@@ -68,7 +68,7 @@ func (w *World) stealBackup() (s stolenBackup) {
 	return s
 }
 
-// readAllFiles are those below a folder of a computer, by name.
+// readAllFiles returns the contents of all files under dir on the node's disk, by path.
 func (n *Node) readAllFiles(dir string) map[string][]byte {
 	files := map[string][]byte{}
 	names, _ := n.disk.List(dir)
@@ -85,7 +85,8 @@ func (n *Node) readAllFiles(dir string) map[string][]byte {
 	return files
 }
 
-// decryptableMessages gives the numbers of the letters that open with a password and what is on a disk now.
+// decryptableMessages returns the numbers of the messages that can be decrypted with the password and the key parts
+// now on n's disk.
 func (s *stolenBackup) decryptableMessages(n *Node, password string) (messages []int) {
 	for _, file := range n.readAllFiles(path.Join(dataDir, "mirror")) {
 		for keyPart := range slices.Chunk(file, 84) {

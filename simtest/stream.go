@@ -10,35 +10,36 @@ import (
 )
 
 const (
-	segmentBytes = 1460     // what one packet carries
-	windowBytes  = 64 << 10 // of a line that says nothing else: see Line.Window
+	segmentBytes = 1460     // maximum payload of one packet
+	windowBytes  = 64 << 10 // default for Link.Window
 )
 
-// stream is one direction of a connection: packets that arrive in order, each at
-// its time. Whoever waits does so on a channel or timer, never with the mutex.
+// stream is one direction of a connection. Its packets arrive in order, each at its scheduled time. Readers and
+// writers block on a channel or timer, and never while holding the mutex.
 type stream struct {
 	link Link
 
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields below
 	changed    chan struct{}
 	queue      []segment
 	size       int       // bytes in queue
-	busyUntil  time.Time // when the line has sent what it was given
-	readErr    error     // io.EOF or a reset: what the reader sees after the queue
+	busyUntil  time.Time // when the link will have transmitted all queued data
+	readErr    error     // io.EOF or ECONNRESET, returned once queue is drained
 	readErrAt  time.Time
-	readerGone bool  // the reader has closed, or is gone: what arrives is lost
-	peerDown   bool  // and nobody answers either: the machine has no power
-	writeErr   error // what the writer sees
+	readerGone bool  // the reader has closed or failed, so data is discarded
+	peerDown   bool  // the reader's machine has no power, so it sends no reset
+	writeErr   error // returned to the writer from writeErrAt on
 	writeErrAt time.Time
 
-	blocked    bool // nothing passes
+	blocked    bool // the link drops all traffic
 	blockedAt  time.Time
-	blackholed bool // for ever: see Net.Forget
+	blackholed bool // blocked permanently; see Net.BlackholeConns
 
 	readDeadline, writeDeadline time.Time
-	readClosed, writeClosed     bool // closed at this end
+	readClosed, writeClosed     bool // the reader or writer has closed its own end
 }
 
+// segment is a TCP packet that has not been read yet.
 type segment struct {
 	data    []byte
 	arrival time.Time
@@ -51,7 +52,7 @@ func newStream(l Link) *stream {
 	return &stream{link: l, changed: make(chan struct{})}
 }
 
-// update changes something and wakes whoever waits.
+// update calls f with s.mu held and wakes blocked readers and writers.
 func (s *stream) update(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,12 +65,13 @@ func (s *stream) notify() {
 	s.changed = make(chan struct{})
 }
 
-// hasArrived reports whether something sent so as to arrive at a time is there.
+// hasArrived reports whether a packet with the arrival time at has reached the reader by now.
 func (s *stream) hasArrived(at, now time.Time) bool {
 	return !at.After(now) && (!s.blocked || !at.After(s.blockedAt))
 }
 
-// bytesInFlight counts the bytes that have not arrived, and one for a probe that would not.
+// bytesInFlight returns the number of bytes that have not arrived. If the peer is unreachable, it adds one for a
+// probe that would go unacknowledged.
 func (s *stream) bytesInFlight() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,7 +87,7 @@ func (s *stream) bytesInFlight() (n int) {
 	return n
 }
 
-// read gives what has arrived; one packet at most where whole is set.
+// read blocks until data has arrived and copies it to p. If perPacket is set, it reads at most one packet.
 func (s *stream) read(p []byte, perPacket bool) (int, error) {
 	for {
 		n, wakeAt, changed, err := s.tryRead(p, perPacket)
@@ -96,7 +98,7 @@ func (s *stream) read(p []byte, perPacket bool) (int, error) {
 	}
 }
 
-// waitForChange returns at a time, the zero time being never, or when changed is closed.
+// waitForChange blocks until changed is closed or the time at is reached. A zero time means no deadline.
 func waitForChange(changed <-chan struct{}, at time.Time) {
 	if at.IsZero() {
 		<-changed
@@ -130,7 +132,7 @@ func (s *stream) tryRead(p []byte, perPacket bool) (n int, wakeAt time.Time, cha
 	}
 	if n > 0 {
 		s.size -= n
-		s.notify() // the writer has room
+		s.notify() // wake a writer that is blocked on the window
 		return n, wakeAt, nil, nil
 	}
 	if len(s.queue) == 0 && s.readErr != nil && s.hasArrived(s.readErrAt, now) {
@@ -196,7 +198,7 @@ func (s *stream) tryWrite(p []byte) (n int, wakeAt time.Time, changed <-chan str
 	return n, wakeAt, nil, nil
 }
 
-// scheduleArrival is when n bytes that are sent now are there.
+// scheduleArrival reserves the link for n bytes sent now, and returns their arrival time.
 func (s *stream) scheduleArrival(now time.Time, n int) time.Time {
 	if s.busyUntil.Before(now) {
 		s.busyUntil = now
@@ -207,11 +209,11 @@ func (s *stream) scheduleArrival(now time.Time, n int) time.Time {
 	return s.busyUntil.Add(s.link.Latency)
 }
 
-// discard is what becomes of bytes that nobody takes: a machine that is there
-// answers them with a reset, one without power does not answer.
+// discard handles n bytes written after the reader has gone. A running machine responds with a reset, and a machine
+// without power does not respond.
 func (s *stream) discard(now time.Time, n int) {
 	if s.peerDown {
-		s.size += n // never acknowledged: one day the window is full
+		s.size += n // never acknowledged, so the window eventually fills
 		return
 	}
 	if s.writeErr == nil && !s.blocked {
@@ -220,7 +222,7 @@ func (s *stream) discard(now time.Time, n int) {
 	}
 }
 
-// sendEOF ends the stream behind what was written.
+// sendEOF makes the reader get io.EOF after the data already written.
 func (s *stream) sendEOF(now time.Time) {
 	if s.readErr == nil {
 		s.readErr, s.readErrAt = io.EOF, s.scheduleArrival(now, 0)
@@ -228,7 +230,7 @@ func (s *stream) sendEOF(now time.Time) {
 	}
 }
 
-// reset ends both uses of the stream: the reader's and the writer's.
+// reset makes both reads and writes fail with ECONNRESET from the given time on.
 func (s *stream) reset(at time.Time) {
 	if s.readErr == nil || s.readErr == io.EOF && s.readErrAt.After(at) {
 		s.readErr, s.readErrAt = syscall.ECONNRESET, at
@@ -239,7 +241,7 @@ func (s *stream) reset(at time.Time) {
 	s.notify()
 }
 
-// dropUnsent forgets what has not left, or would have to be sent again.
+// dropUnsent discards the packets that have not been transmitted yet or would need retransmission.
 func (s *stream) dropUnsent(now time.Time) {
 	for i, seg := range s.queue {
 		if seg.arrival.After(now.Add(s.link.Latency)) || s.blocked && !s.hasArrived(seg.arrival, now) {
@@ -252,8 +254,7 @@ func (s *stream) dropUnsent(now time.Time) {
 	}
 }
 
-// block lets nothing pass any more; mend lets it pass again. TCP sends anew what
-// was lost in between.
+// block stops all traffic until unblock, which retransmits the packets lost in between, as TCP would.
 func (s *stream) block(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,7 +11,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// C12: whichever nodes take a message and push it, one trace has both sessions whole, and nothing of its text.
+// Whichever nodes accept and push a message, a trace on any node shows both sessions in full, but no message
+// content (guarantee C12).
 func TestATraceShowsAnAccountsSessionsOnAllNodes(t *testing.T) {
 	tier.NoRace(t)
 	t.Parallel()

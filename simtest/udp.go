@@ -9,21 +9,22 @@ import (
 	"time"
 )
 
-// maxPackets wait to be read at one socket; more are lost, as with UDP.
+// maxPackets is the capacity of a UDP socket's receive queue. Further packets are dropped.
 const maxPackets = 1024
 
-// packetConn is a UDP socket.
+// packetConn is a simulated UDP socket.
 type packetConn struct {
 	machine *Machine
 	addr    netip.AddrPort
 
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex // guards the fields below
 	changed      chan struct{}
 	queue        []packet
 	readDeadline time.Time
 	closed       bool
 }
 
+// packet is a UDP datagram that has not been read yet.
 type packet struct {
 	from    netip.AddrPort
 	data    []byte
@@ -100,7 +101,7 @@ func (c *packetConn) tryRead(p []byte) (n int, from net.Addr, wakeAt time.Time, 
 	return copy(p, first.data), net.UDPAddrFromAddrPort(first.from), wakeAt, nil, nil
 }
 
-// WriteTo implements net.PacketConn. Whether the packet arrives is not known.
+// WriteTo implements net.PacketConn. It succeeds whether or not the packet arrives.
 func (c *packetConn) WriteTo(p []byte, to net.Addr) (int, error) {
 	dest, err := netip.ParseAddrPort(to.String())
 	if err != nil {
@@ -149,5 +150,5 @@ func (c *packetConn) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-// SetWriteDeadline implements net.PacketConn; a packet is sent at once.
+// SetWriteDeadline implements net.PacketConn. It does nothing, because writes never block.
 func (c *packetConn) SetWriteDeadline(time.Time) error { return nil }

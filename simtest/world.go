@@ -1,24 +1,23 @@
-// Package simtest runs the whole server in a simulated environment and checks its guarantees. Tests
-// that need several components together with simulated time or injected faults belong here; tests
-// of the built program belong in test/.
+// Package simtest runs the whole server in a simulated environment and checks its guarantees. Tests that need
+// several components together with simulated time or injected faults belong here; tests of the built program belong
+// in test/.
 //
 // Sub-package:
 //
 //	machine  deterministic simulation of the state machine and the delivery scheduler
 //
-// A World has a network, a name service and a disk that exist in memory only, a
-// real node.Node on them, customers' mail servers that can be offline, slow, rude
-// or mad, senders who keep a ledger of every 250 they were given, and an access
-// server that speaks RADIUS. It lives in a testing/synctest bubble, so a day
-// passes in about a second, and what a story tells in simulated time is exact.
+// A World is one simulation. It has an in-memory network (Net) and resolver (DNS), and one or more Nodes, each of
+// which runs a real node.Node on an in-memory disk. A Server is a customer's or remote mail server, which can be
+// offline, slow or faulty (see Behavior). Senders record every 250 reply to a Message in a ledger, and an access
+// server reports logins by RADIUS. A World runs in a testing/synctest bubble, so a simulated day takes about a
+// second and simulated timings are exact.
 //
-// World's methods are the words of stories: w.Offline("jansen"), w.Mail(3),
-// w.nas.Login("jansen"), w.Crash(). At its end every story is checked against the
-// promises of doc/reference/guarantees.md, see check.go.
+// A test passes a scenario to Run, RunWith or RunCluster. The scenario calls methods such as
+// w.SetOffline("jansen"), w.SendMail(3), w.nas.Login("jansen") and w.Crash(). Every scenario ends with a check of
+// the invariants in doc/reference/guarantees.md; see check.go.
 //
-// What is drawn by chance comes from the seed. Goroutines are scheduled by the
-// runtime, so two runs of one seed have the same faults and the same work, but
-// not every step in the same order.
+// All randomness derives from the seed. The runtime schedules the goroutines, so two runs with the same seed have
+// the same faults and workload, but not always the same order of steps.
 package simtest
 
 import (
@@ -32,7 +31,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// The provider's side of the world; see also node.go.
+// Addresses of the access server and the external senders. For the nodes, see nodeAddr.
 var (
 	nasAddr    = netip.MustParseAddr("192.0.2.200")
 	senderAddr = netip.MustParseAddr("198.51.100.10")
@@ -40,14 +39,14 @@ var (
 
 const (
 	providerDomain = "provider.example"
-	senderDomain   = "world.example" // where letters come from
+	senderDomain   = "world.example" // domain of the external senders
 	dataDir        = "/data"
 	radiusSecret   = "a secret of this world"
 )
 
-// World is everything there is. Its methods are called by one goroutine, the
-// story's, where nothing else is said. Its fields cluster, peers, nas, keyring and checker each simulate or
-// verify one part.
+// World is one simulation, with its nodes and their whole environment. Unless noted otherwise, only the scenario's
+// goroutine may call its methods. The fields cluster, peers, nas, keyring and checker each simulate or verify one
+// part.
 type World struct {
 	*testRun
 
@@ -55,8 +54,8 @@ type World struct {
 	Net  *Net
 	DNS  *DNS
 
-	// Config is what a node is started with. Names and addresses in it are the first
-	// node's; another gets its own in their place.
+	// Config is the configuration with which nodes start. It has the first node's names and addresses, which
+	// Node.config replaces for the other nodes.
 	Config *config.Config
 
 	random  randSource
@@ -72,18 +71,18 @@ type World struct {
 	checker *checker
 }
 
-// customer is an account with its server.
+// customer is an account's mail server and login state.
 type customer struct {
 	server     *Server
 	domain     mail.Domain
-	session    string      // of RADIUS; empty: not online
-	loginTimes []time.Time // logins
+	session    string // RADIUS session ID; empty if logged out
+	loginTimes []time.Time
 }
 
-// Run tells a story in a new world with a node that runs, and checks it.
+// Run runs a scenario in a new World with one running node, and then checks the invariants.
 func Run(t *testing.T, scenario func(w *World)) { RunWith(t, 1, nil, scenario) }
 
-// RunWith is Story with a seed, and with settings that differ from the standard.
+// RunWith is like Run, but takes a seed and an optional function that modifies the configuration.
 func RunWith(t *testing.T, seed uint64, configure func(*config.Config), scenario func(w *World)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -98,7 +97,7 @@ func RunWith(t *testing.T, seed uint64, configure func(*config.Config), scenario
 	})
 }
 
-// newWorld makes a world with some computers that are switched off.
+// newWorld returns a World with the given number of stopped nodes.
 func newWorld(t testing.TB, seed uint64, nodes int) *World {
 	run := &testRun{t: t, journal: newJournal(), done: make(chan struct{})}
 	w := &World{testRun: run, Seed: seed, Net: NewNet(), DNS: NewDNS(), Config: baseConfig(), random: randSource(seed)}
@@ -119,7 +118,8 @@ func newWorld(t testing.TB, seed uint64, nodes int) *World {
 	return w
 }
 
-// close takes the world down, so that no goroutine is left in the bubble.
+// close shuts the simulation down, so that no goroutine remains in the synctest bubble. If the test failed, it logs
+// the seed and the end of the journal.
 func (w *World) close() {
 	close(w.done)
 	for _, n := range w.cluster.nodes {
@@ -142,11 +142,11 @@ func (w *World) close() {
 	}
 }
 
-// simEpoch is where synctest lets time begin.
+// simEpoch is the initial time in a synctest bubble.
 var simEpoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Sleep lets time pass, and then whatever is under way come to rest. On the way
-// it looks every minute whether any queue is forgotten.
+// Sleep advances simulated time by d and waits until all goroutines are idle. Every simulated minute it checks that
+// no queue has been forgotten.
 func (w *World) Sleep(d time.Duration) {
 	synctest.Wait()
 	for deadline := time.Now().Add(d); time.Now().Before(deadline); {
@@ -156,7 +156,7 @@ func (w *World) Sleep(d time.Duration) {
 	}
 }
 
-// SleepUntil lets time pass until something is so, or fails the story.
+// SleepUntil advances simulated time until cond returns true, and fails the test after timeout.
 func (w *World) SleepUntil(timeout time.Duration, description string, cond func() bool) {
 	w.t.Helper()
 	synctest.Wait()
@@ -174,19 +174,18 @@ func baseConfig() *config.Config {
 	c.Node.DataDir = dataDir
 	c.Node.Hostname = hostname(1)
 	c.Node.ProviderDomains = []mail.Domain{providerDomain}
-	// What a node does all the time though nobody asks it is what a simulated day
-	// costs. Here it does it less often.
+	// Periodic background work is the main cost of simulated time, so run it less often.
 	c.Node.Raft.Heartbeat = 10 * time.Second
 	c.Node.Cluster.ElectionTimeout = electionTimeout
 	c.Node.LowSpace.CheckInterval = 20 * time.Second
 	c.Login.Files.RescanInterval = 10 * time.Minute
-	// So small that a power failure also meets snapshots, flushes and compactions.
+	// These sizes are small so that power failures also hit snapshots, flushes and compactions.
 	c.Node.Raft.SnapshotBytes = 128 << 10
 	c.Node.Raft.RetainBytes = 512 << 10
 	c.Node.Store.MemtableSize = 256 << 10
 	c.Node.Store.CacheSize = 1 << 20
 	c.SMTPD.Listen = []string{nodeAddr(1).String() + ":25"}
-	c.Relay.Listen = c.SMTPD.Listen // one address for strangers and customers
+	c.Relay.Listen = c.SMTPD.Listen // inbound and outbound mail share one listener
 	c.API.Address = nodeAddr(1).String() + ":8025"
 	c.Login.Radius.Listen = nodeAddr(1).String() + ":1813"
 	c.Login.Radius.Clients = append(c.Login.Radius.Clients, radiusClient())

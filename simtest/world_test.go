@@ -16,12 +16,10 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// TestWorld lets worlds live for some time with everything that can happen, by
-// chance.
-// The promises are checked all the time; then everything is healed, and all that
-// waits must arrive.
+// TestWorld runs single-node simulations with random events and faults, and checks the invariants throughout. It
+// then clears all faults, after which all queued mail must be delivered.
 //
-// A world that failed says its seed; -seed N lets it live again.
+// A failed run prints its seed. Use -seed N to repeat it.
 func TestWorld(t *testing.T) {
 	for _, s := range worldSeeds(orUnderRace(tier.Pick[uint64](3, 5, 20), tier.Pick[uint64](1, 1, 12))) {
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
@@ -43,7 +41,7 @@ func TestWorld(t *testing.T) {
 	}
 }
 
-// TestClusterWorld is TestWorld with three nodes, or five.
+// TestClusterWorld is like TestWorld, but with three or five nodes.
 func TestClusterWorld(t *testing.T) {
 	tier.NoRace(t)
 	for _, s := range worldSeeds(tier.Pick[uint64](2, 5, 5)) {
@@ -66,7 +64,7 @@ func TestClusterWorld(t *testing.T) {
 	}
 }
 
-// clusterSize is how many nodes a world has.
+// clusterSize returns the number of nodes in the run with this seed.
 func clusterSize(seed uint64) int {
 	if seed%5 == 0 {
 		return 5
@@ -74,8 +72,8 @@ func clusterSize(seed uint64) int {
 	return 3
 }
 
-// randomDeliveryConfig draws settings that change how pushes go. Every third world has the
-// standard ones.
+// randomDeliveryConfig returns a function that randomizes the delivery settings. Every third seed keeps the
+// defaults.
 func randomDeliveryConfig(seed uint64) func(*config.Config) {
 	return func(conf *config.Config) {
 		if seed%3 == 0 {
@@ -94,7 +92,8 @@ func randomDeliveryConfig(seed uint64) func(*config.Config) {
 	}
 }
 
-// simulationConfig is randomDeliveryConfig with a log that a mirror cuts many times in a life.
+// simulationConfig extends randomDeliveryConfig with a short Raft log retention, so that a mirror causes many
+// compactions in one run. For some seeds it also enables encryption at rest.
 func simulationConfig(seed uint64) func(*config.Config) {
 	return func(conf *config.Config) {
 		randomDeliveryConfig(seed)(conf)
@@ -106,7 +105,8 @@ func simulationConfig(seed uint64) func(*config.Config) {
 	}
 }
 
-// setUpMirror gives a customer of every fourth world one. kept says at the end that its key has lived through all faults.
+// setUpMirror enables a customer's mirror for every fourth seed. The returned function verifies that the mirror's
+// key has survived all faults.
 func (sim *simulation) setUpMirror() (checkMirror func()) {
 	if sim.w.Seed%4 != 1 {
 		return func() {}
@@ -119,19 +119,19 @@ func (sim *simulation) setUpMirror() (checkMirror func()) {
 	}
 }
 
-// simulation is a random world's people.
+// simulation drives a World with a random workload and random faults.
 type simulation struct {
 	w              *World
 	rng            *rand.Rand
-	senderMX       *Server // of those who write
+	senderMX       *Server // MX host of the external senders
 	accounts       []string
 	senders        sync.WaitGroup
-	timerFuncs     []func() // of faults, in the order in which they are to end
+	timerFuncs     []func() // pending functions of after, parallel to timerDeadlines
 	timerDeadlines []time.Time
 	held           map[string]bool
 
-	failingDisk *disk // that is to fail
-	healing     bool  // nothing new goes wrong
+	failingDisk *disk // the disk last chosen by failDisk
+	healing     bool  // set by heal; no new faults are injected
 }
 
 func newSimulation(w *World) *simulation {
@@ -144,7 +144,7 @@ func newSimulation(w *World) *simulation {
 			if name == "mulder" {
 				a.Quota = 20_000
 			}
-			a.Filtered = name == "pietersen" || name == "bakker" // their mail is greylisted, and their servers are asked who exists
+			a.Filtered = name == "pietersen" || name == "bakker" // enables greylisting and recipient callouts
 		})
 		sim.accounts = append(sim.accounts, name)
 	}
@@ -158,12 +158,12 @@ func (sim *simulation) randomAccount() string { return sim.accounts[sim.rng.IntN
 
 func (sim *simulation) randomServer() *Server { return sim.w.Server(sim.randomAccount()) }
 
-// randomDuration draws a time.
+// randomDuration returns a random duration in [lo, hi).
 func (sim *simulation) randomDuration(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(sim.rng.Int64N(int64(hi-lo)))
 }
 
-// run lets things happen for a time.
+// run generates random events for the duration d.
 func (sim *simulation) run(d time.Duration) {
 	events := []weightedEvent{
 		{40, sim.sendRandomMail}, {20, sim.toggleCustomerLink}, {8, sim.misbehaveServer}, {6, sim.resetServerConns}, {4, sim.blockOneWay}, {8, sim.refuseConns}, {8, sim.repeatLogin},
@@ -188,8 +188,7 @@ func (sim *simulation) run(d time.Duration) {
 	}
 }
 
-// advance lets time pass, ends faults when their time has come, and brings a node
-// back whose power failed.
+// advance sleeps for d. Meanwhile it runs the timer functions that become due and restarts crashed nodes.
 func (sim *simulation) advance(d time.Duration) {
 	for end := time.Now().Add(d); ; {
 		next := end
@@ -217,7 +216,7 @@ func (sim *simulation) advance(d time.Duration) {
 	}
 }
 
-// restartCrashed brings a node back whose power failed.
+// restartCrashed restarts n after a random delay if it has crashed. It fails the test if n has exited unexpectedly.
 func (sim *simulation) restartCrashed(n *Node) {
 	switch {
 	case len(sim.w.cluster.nodes) > 1:
@@ -231,7 +230,6 @@ func (sim *simulation) restartCrashed(n *Node) {
 	}
 }
 
-// randomNode is any of the nodes.
 func (sim *simulation) randomNode() *Node {
 	if len(sim.w.cluster.nodes) == 1 {
 		return sim.w.cluster.nodes[0]
@@ -239,13 +237,12 @@ func (sim *simulation) randomNode() *Node {
 	return sim.w.cluster.nodes[sim.rng.IntN(len(sim.w.cluster.nodes))]
 }
 
-// after ends a fault after a time.
+// after schedules fn to be called by advance after d, typically to end a fault.
 func (sim *simulation) after(d time.Duration, fn func()) {
 	sim.timerDeadlines, sim.timerFuncs = append(sim.timerDeadlines, time.Now().Add(d)), append(sim.timerFuncs, fn)
 }
 
-// sendRandomMail are written and posted, again and again until they are taken or refused
-// for good.
+// sendRandomMail creates a few random messages and sends them in the background, retrying after temporary failures.
 func (sim *simulation) sendRandomMail() {
 	var messages []*Message
 	for range 1 + sim.rng.IntN(6) {
@@ -269,7 +266,8 @@ func (sim *simulation) sendRandomMail() {
 	sim.sendWithRetries(messages, sim.randomDuration(time.Minute, 10*time.Minute), sim.randomDuration(5*time.Minute, 30*time.Minute), sim.randomDuration(10*time.Minute, time.Hour))
 }
 
-// sendWithRetries hands letters over, and comes again after each of the waits with those that were put off.
+// sendWithRetries sends messages in the background. It makes at most one attempt per element of delays, and waits
+// for that delay before it retries the deferred messages.
 func (sim *simulation) sendWithRetries(messages []*Message, delays ...time.Duration) {
 	sim.senders.Add(1)
 	sim.w.Go(func() {
@@ -300,7 +298,7 @@ func unique(in []string) (out []string) {
 	return out
 }
 
-// toggleCustomerLink is a customer's line that goes down or comes up, mostly with RADIUS telling.
+// toggleCustomerLink takes a random customer offline or online, and usually reports that by RADIUS.
 func (sim *simulation) toggleCustomerLink() {
 	name := sim.randomAccount()
 	if sim.w.isOffline(name) {
@@ -322,7 +320,7 @@ func (sim *simulation) repeatLogin() {
 	sim.w.nas.TryLogin(name, sim.w.Server(name).addr)
 }
 
-// misbehaveServer lets a server behave strangely for a while.
+// misbehaveServer temporarily gives a random customer's server an unusual or faulty Behavior.
 func (sim *simulation) misbehaveServer() {
 	stages := []string{stageConnect, stageGreeting, stageHello, stageMail, stageRcpt, stageData, stageBody, stageEndOfData, stageStored, stageQuit}
 	stage := stages[sim.rng.IntN(len(stages))]
@@ -379,10 +377,11 @@ func (sim *simulation) failDNS() {
 	sim.after(sim.randomDuration(time.Minute, time.Hour), func() { sim.w.DNS.SetDown(false) })
 }
 
-// crashNode lets the power fail some changes of the disk from now; see pass.
+// crashNode schedules a power failure of a random node within its next few disk operations. advance restarts the
+// node.
 func (sim *simulation) crashNode() {
 	n := sim.randomNode()
-	if n.proc == nil || n.proc.disk.writeErr.Load() == nil { // one fault of the disk at a time
+	if n.proc == nil || n.proc.disk.writeErr.Load() == nil { // only one disk fault at a time
 		n.CrashAfter(1 + sim.rng.IntN(60))
 	}
 }
@@ -393,7 +392,7 @@ func (sim *simulation) restartNode() {
 		return
 	}
 	if sim.clearDiskFault(n); n.isDown() {
-		return // pass starts it
+		return // advance restarts it
 	}
 	sim.w.countFault("the node is stopped and started")
 	n.Stop()
@@ -421,7 +420,7 @@ func (sim *simulation) fillDisk() {
 	})
 }
 
-// removeMessages takes some of what waits out of the queues.
+// removeMessages removes up to five random messages from the queues.
 func (sim *simulation) removeMessages() {
 	if sim.w.cluster.isDown() {
 		return
@@ -452,7 +451,7 @@ func (sim *simulation) holdQueue() {
 	sim.after(sim.randomDuration(time.Minute, 2*time.Hour), func() { sim.releaseQueue(name) })
 }
 
-// releaseQueue tries until it succeeds: a hold has no end of its own.
+// releaseQueue releases a queue. It retries until it succeeds, because the hold does not expire.
 func (sim *simulation) releaseQueue(name string) {
 	err := sim.w.cluster.callAPI(func(ctx context.Context, a *client.Client) error { return a.ReleaseQueue(ctx, "account/"+name) })
 	sim.w.Logf("release %s: %v", name, err)
@@ -472,7 +471,7 @@ func (sim *simulation) retryQueue() {
 	sim.w.Logf("retry %s: %v", name, err)
 }
 
-// blockSender is about somebody who never writes; the entry ends by itself.
+// blockSender adds an expiring blocklist entry for an address that never sends mail.
 func (sim *simulation) blockSender() {
 	e := wire.ListEntry{Whom: "spammer@nowhere.example", Account: mail.Login(sim.randomAccount()), Reason: "by chance", Until: time.Now().Add(sim.randomDuration(time.Minute, 2*time.Hour))}
 	err := sim.w.cluster.callAPI(func(ctx context.Context, a *client.Client) error {
@@ -482,7 +481,7 @@ func (sim *simulation) blockSender() {
 	sim.w.Logf("block %s for %s: %v", e.Whom, e.Account, err)
 }
 
-// heal ends everything that is wrong, and expects that all arrives.
+// heal clears all faults and verifies that the queues drain.
 func (sim *simulation) heal() {
 	w := sim.w
 	w.Logf("everything is healed")
@@ -510,11 +509,13 @@ func (sim *simulation) heal() {
 	for _, s := range w.peers.servers {
 		s.SetBehavior(Behavior{})
 	}
-	for _, name := range sim.accounts { // a server that has taken nothing yet may have no users, and mail for nobody waits there
+	// until a server has accepted a message, it may be a new one without users, so mail for unknown users stays
+	// queued
+	for _, name := range sim.accounts {
 		sim.sendWithRetries([]*Message{w.NewMessage(300, name)}, 10*time.Minute, 10*time.Minute)
 	}
 	sim.senders.Wait()
-	// Mail to the world may wait for four hours after so many failures.
+	// After many failures, the next attempt for outbound mail may be four hours away.
 	w.Retry("out/" + senderDomain)
 	w.WaitDrained(30 * time.Minute)
 }

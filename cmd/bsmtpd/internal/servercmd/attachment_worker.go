@@ -11,11 +11,12 @@ import (
 	"bsmtpd/host/sandbox"
 )
 
-// IsAttachmentWorker reports whether a server has started this process to look into files.
+// IsAttachmentWorker reports whether a server started this process as an attachment inspection worker.
 func IsAttachmentWorker(args []string) bool { return len(args) == 2 && args[1] == host.WorkerFlag }
 
-// RunAttachmentWorker does it until the server closes the input or ends. A service manager sends its
-// signals to all processes of a service, also while messages are looked at: they do not count here.
+// RunAttachmentWorker inspects attachments until the server closes standard input or exits, and returns the exit
+// code. It ignores SIGTERM, SIGINT and SIGHUP, because a service manager signals all processes of a service, even
+// while messages are still being inspected.
 func RunAttachmentWorker() (code int) {
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	parentPID := os.Getppid()

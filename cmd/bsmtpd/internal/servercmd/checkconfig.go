@@ -14,7 +14,7 @@ import (
 	"bsmtpd/node/config"
 )
 
-// CheckConfigCommand returns "bsmtpd check-config".
+// CheckConfigCommand returns the "bsmtpd check-config" command.
 func CheckConfigCommand(a *cli.App) *cobra.Command {
 	var file string
 	var overrides []string
@@ -67,8 +67,8 @@ invalid.`,
 	return c
 }
 
-// checkCertificates reads those that a server would read: with a key that does not fit it would not start.
-// What is given says which of them end.
+// checkCertificates loads the configured TLS certificates, because a server would not start with a mismatched key.
+// It returns a warning for each certificate that is about to expire.
 func checkCertificates(a *cli.App, c *config.Config) (certWarnings []string, err error) {
 	for _, pair := range []struct{ section, cert, key string }{
 		{"smtpd", c.SMTPD.TLSCert, c.SMTPD.TLSKey}, {"relay", c.Relay.TLSCert, c.Relay.TLSKey}, {"api", c.API.TLSCert, c.API.TLSKey},

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// ClusterCommand returns "bsmtpd cluster".
+// ClusterCommand returns the "bsmtpd cluster" command.
 func ClusterCommand(a *cli.App) *cobra.Command {
 	c := cli.Group("cluster", "Manage cluster nodes and backups",
 		`In a cluster, every node accepts and delivers mail. Accepted mail survives the loss of any
@@ -82,7 +82,7 @@ an incorrect clock.`,
 	}
 }
 
-// checkClusterHealth is what is wrong with a cluster; nil: nothing.
+// checkClusterHealth returns an error that lists the cluster's problems, or nil if it is healthy.
 func checkClusterHealth(s wire.Cluster) error {
 	var problems []string
 	if s.Leader == "" {
@@ -107,14 +107,14 @@ func checkClusterHealth(s wire.Cluster) error {
 	return errors.New("the cluster is unhealthy: " + strings.Join(problems, "; "))
 }
 
-// maxClockSkew is how far a node's clock may be from the others'.
+// maxClockSkew is how far a node's clock may differ from the other nodes' before the cluster counts as unhealthy.
 const maxClockSkew = 10 * time.Second
 
 func clockSkew(m wire.ClusterMember) time.Duration {
 	return (time.Duration(m.ClockOffMS) * time.Millisecond).Round(time.Second)
 }
 
-// showClusterStatus writes the members for people.
+// showClusterStatus prints the cluster's members as a table.
 func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 	leader := s.Leader
 	if leader == "" {
@@ -140,7 +140,7 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 		t.Row(m.Node, m.Role, m.Address, m.Site, contact, applied, lag, clock, disk, m.Version,
 			a.Until(now, m.CertificateUntil), ready)
 		for _, r := range m.Reasons {
-			if r != wire.NoAnswer { // the column says so
+			if r != wire.NoAnswer { // the READY column already shows "no answer"
 				t.Note(a.Label("reason", "because"), r)
 			}
 		}
@@ -160,7 +160,7 @@ func showClusterStatus(a *cli.App, s wire.Cluster, now time.Time) error {
 	return nil
 }
 
-// showNodeSandboxes writes a line for all nodes that are confined alike.
+// showNodeSandboxes prints one line for each distinct sandbox status, with the nodes that have it.
 func showNodeSandboxes(a *cli.App, members []wire.ClusterMember) {
 	var kinds []string
 	nodes := map[string][]string{}

@@ -59,7 +59,8 @@ is 0.`,
 	return c
 }
 
-// printBackupKey says which key a backup will need, and warns where that may be gone already.
+// printBackupKey prints which encryption key is needed to restore the backup, or a warning if that key may already
+// be lost.
 func printBackupKey(ctx context.Context, a *cli.App, cl *client.Client) {
 	s, err := cl.Status(ctx)
 	if err != nil || s.Encryption == nil || !s.Encryption.On {
@@ -76,8 +77,8 @@ func printBackupKey(ctx context.Context, a *cli.App, cl *client.Client) {
 	}
 }
 
-// backupToFile makes the file under another name, so that one that is not whole is never
-// taken for a backup.
+// backupToFile downloads a backup to a temporary file, verifies it and then renames it, so that an incomplete file
+// is never mistaken for a backup.
 func backupToFile(ctx context.Context, a *cli.App, cl *client.Client, name string, force bool) error {
 	fsys := a.Host.FS
 	if _, err := fsys.Stat(name); err == nil && !force {
@@ -115,7 +116,7 @@ func backupToFile(ctx context.Context, a *cli.App, cl *client.Client, name strin
 	return lostChunksError(info)
 }
 
-// backupResult is a backup in JSON.
+// backupResult is the JSON output of "bsmtpd cluster backup".
 type backupResult struct {
 	File string    `json:"file"`
 	At   time.Time `json:"at"`
@@ -123,7 +124,7 @@ type backupResult struct {
 	Encrypted bool `json:"encrypted,omitempty"`
 }
 
-// lostChunksError is the error of a backup that lacks what its node could not read itself.
+// lostChunksError returns an error if the backup lacks message data that its source node could not read.
 func lostChunksError(b node.BackupInfo) error {
 	if b.LostChunks == 0 {
 		return nil
@@ -148,7 +149,8 @@ func downloadBackup(ctx context.Context, a *cli.App, cl *client.Client, name str
 	return fetched, errors.Join(err, f.Close())
 }
 
-// checkBackup reads a backup as a restore would. With an encrypted one its node has done that.
+// checkBackup verifies a backup file by reading it as a restore would. For an encrypted backup the node has already
+// done that, so only the checksum is compared.
 func checkBackup(a *cli.App, name string, fetched client.Fetched) (node.BackupInfo, error) {
 	f, err := a.Host.FS.Open(name)
 	if err != nil {
@@ -182,7 +184,7 @@ func checkEncrypted(f io.Reader, fetched client.Fetched) (info node.BackupInfo, 
 	return info, nil
 }
 
-// copyProgress tells a person at a terminal how far a copy is; nil: there is none.
+// copyProgress returns a function that displays the progress of a copy, or nil if standard error is not a terminal.
 func copyProgress(a *cli.App, label string) func(done, total int64) {
 	if !output.IsTerminal(a.Err) {
 		return nil
@@ -286,8 +288,8 @@ nodes of the old cluster with their existing data.`,
 	return c
 }
 
-// offlineFlags are the flags of commands that work on the data directory of a stopped
-// server: they go by its configuration.
+// offlineFlags holds the flags of commands that operate on a stopped server's data directory. The flags select that
+// server's configuration.
 type offlineFlags struct {
 	file      string
 	overrides []string
@@ -298,8 +300,8 @@ func (o *offlineFlags) addTo(c *cobra.Command, a *cli.App) {
 	c.Flags().StringArrayVar(&o.overrides, "set", nil, "override a setting as key=value; takes precedence over the file and environment")
 }
 
-// serveCommandLine is the command line that serves from the same directory. It says what was said
-// as flags, and not what stands in the environment.
+// serveCommandLine returns the "bsmtpd serve" command line that uses the same data directory. It repeats the
+// settings given as flags, but not those from the environment.
 func (o *offlineFlags) serveCommandLine(a *cli.App) string {
 	args := []string{"bsmtpd", "serve"}
 	if o.file != "" && o.file != a.Getenv("BSMTPD_CONFIG") {

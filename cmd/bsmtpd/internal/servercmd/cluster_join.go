@@ -94,8 +94,8 @@ directory that already belongs to the cluster is left unchanged.`,
 	return c
 }
 
-// joinTokenFlags says by which token a node joins. As a flag everybody on the machine can
-// see it while the command runs; it is taken, because it lives for an hour.
+// joinTokenFlags holds the flags that supply a join token. The value of --token is visible to all local users while
+// the command runs. That is tolerated because a token expires after an hour by default.
 type joinTokenFlags struct{ value, file string }
 
 func (t *joinTokenFlags) addTo(c *cobra.Command) {
@@ -120,11 +120,12 @@ func (t *joinTokenFlags) read(a *cli.App) (string, error) {
 	return "", cli.Usagef("a join token is required: use --token-file FILE or set $%s; create one with \"bsmtpd cluster token\" on a member", cli.EnvToken)
 }
 
-// joinIfNeeded makes the data directory of a node that is to join before it serves.
+// joinIfNeeded implements "serve --join". It joins the cluster and creates the data directory, unless the node is
+// already a member.
 func joinIfNeeded(ctx context.Context, a *cli.App, conf *config.Config, member string, token joinTokenFlags) error {
 	secret, err := token.read(a)
 	if err != nil {
-		// A service goes on saying --join when its token has long been thrown away.
+		// A member needs no token: a service unit keeps passing --join long after the token has been deleted.
 		if member, merr := node.IsMember(a.Host, conf.Node); member || merr != nil {
 			return merr
 		}

@@ -8,7 +8,7 @@ import (
 	"bsmtpd/node"
 )
 
-// downgradeLosses is what a downgrade destroys.
+// downgradeLosses lists the data that a downgrade destroys, for the confirmation prompt.
 const downgradeLosses = "the history, lists, classifier training, operator rules, passkeys, per-domain queue lifetimes, " +
 	"mail that customers have deleted, and the DKIM keys and mirror copies kept for removed domains"
 

@@ -8,35 +8,36 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 )
 
-// minHeadroom may lie in memory before it is collected, however little is in use. A node
-// with 64 senders has 8 MiB in use: by percent alone it collected 40 times a second, for a
-// fifth of its processor time.
+// minHeadroom is the number of bytes of garbage allowed between collections, however small the live heap is. A node
+// with 64 senders has a live heap of 8 MiB. With a fixed percentage it would collect 40 times a second, using a
+// fifth of its CPU time.
 const minHeadroom = 16 << 20
 
-// Large messages leave that much in a few hundredths of a second. So what comes in targetGCInterval may lie, too, up to
-// maxHeadroom: a collection costs the same however much of it there is.
+// Large messages use up minHeadroom in a few hundredths of a second. The headroom therefore grows to the amount
+// allocated in targetGCInterval, up to maxHeadroom. A collection costs the same however much garbage there is.
 const (
 	targetGCInterval = time.Second / 6
 	maxHeadroom      = 96 << 20
 )
 
-// startGCTuner says how much garbage may lie in memory, unless the environment does: a
-// percentage of what is in use, and minHeadroom at least. set is debug.SetGCPercent,
-// which is of the process, and a node is not one: tests have several in one process.
+// startGCTuner starts tuning the garbage collector, unless GOGC is set. The heap may then grow between collections
+// by the given percentage of the live heap, and by at least minHeadroom. Outside tests, setPercent is
+// debug.SetGCPercent. That setting is process-wide, so it does not belong in package node: tests run several nodes
+// in one process.
 func startGCTuner(a *cli.App, percent int, setPercent func(percent int) int) {
 	if a.Getenv("GOGC") == "" {
 		(&gcTuner{minPercent: percent, setPercent: setPercent}).adjust()
 	}
 }
 
-// gcTuner changes the runtime's percentage after each collection. Doing so now and then
-// would let a node whose load has just begun take several times its memory.
+// gcTuner adjusts the runtime's GC percentage after every collection. With only periodic adjustments, a node that
+// has just come under load could use several times its normal memory.
 type gcTuner struct {
 	minPercent, percent int
 	setPercent          func(percent int) int
 
-	lastGC    time.Time // of the collection before
-	allocated uint64    // bytes that were allocated until then
+	lastGC    time.Time // time of the previous collection
+	allocated uint64    // total bytes allocated as of lastGC
 }
 
 func (t *gcTuner) adjust() {
@@ -49,18 +50,18 @@ func (t *gcTuner) adjust() {
 		t.setPercent(percent)
 		t.percent = percent
 	}
-	// The next collection finds that nobody has this.
+	// The new object is unreachable, so its cleanup calls adjust again after the next collection.
 	runtime.AddCleanup(new(gcTuner), (*gcTuner).adjust, t)
 }
 
-// headroomFor is how much may lie where so much came in a time, in steps of minHeadroom.
+// headroomFor returns the bytes of garbage to allow at the given allocation rate, as a multiple of minHeadroom.
 func headroomFor(allocated uint64, elapsed time.Duration) uint64 {
 	expected := min(maxHeadroom, float64(allocated)*targetGCInterval.Seconds()/max(elapsed, time.Millisecond).Seconds())
 	return max(1, uint64(expected/minHeadroom)) * minHeadroom
 }
 
-// gcPercent is least, or what garbage is of the memory in use, in steps of 10:
-// each change stops the process for a moment.
+// gcPercent returns headroom as a percentage of the live heap, but at least minPercent. It rounds down to a
+// multiple of 10, because every change of the setting briefly pauses the process.
 func gcPercent(minPercent int, headroom, inUse uint64) int {
 	return max(minPercent, int(headroom*10/max(inUse, minHeadroom/4))*10)
 }

@@ -8,7 +8,6 @@ import (
 	"bsmtpd/cmd/bsmtpd/internal/cli"
 )
 
-// What the operator puts into the environment wins over the setting.
 func TestGOGCOverridesTheSetting(t *testing.T) {
 	for _, c := range []struct {
 		environ []string
@@ -51,7 +50,7 @@ func TestHeadroomGrowsWithAllocationRate(t *testing.T) {
 }
 
 func TestThePercentageFollowsTheMemoryInUse(t *testing.T) {
-	runtime.GC() // forgets what other tests had in use
+	runtime.GC() // reset the live heap size left by other tests
 	const minPercent = 20
 	percents := make(chan int, 100)
 	startGCTuner(cli.NewApp(nil, nil, nil, nil), minPercent, func(percent int) int {

@@ -19,7 +19,7 @@ import (
 	"bsmtpd/node"
 )
 
-// KeyCommand returns "bsmtpd key".
+// KeyCommand returns the "bsmtpd key" command.
 func KeyCommand(a *cli.App) *cobra.Command {
 	generate, rotate := keyNew(a), keyRotate(a)
 	a.AddDataFlag(rotate)
@@ -56,7 +56,8 @@ and backups cannot be read without it.`,
 	}
 }
 
-// writeKey never writes over a file: that may be the only copy of a key.
+// writeKey durably writes a key to a new file. It never overwrites a file, which might be the only copy of another
+// key.
 func writeKey(a *cli.App, name, line string) error {
 	fsys := a.Host.FS
 	if _, err := fsys.Stat(name); err == nil {
@@ -118,7 +119,7 @@ and then discards the old data keys.`,
 	return c
 }
 
-// reencryptPollInterval is how often a node is asked whether it is done.
+// reencryptPollInterval is how often "key rotate --wait" polls the node's re-encryption progress.
 const reencryptPollInterval = time.Second
 
 func waitForReencryption(ctx context.Context, a *cli.App, cl *client.Client) (wire.Encryption, error) {

@@ -10,7 +10,8 @@ import (
 	"bsmtpd/host"
 )
 
-// startKeyProcess lets a server run the command that gives its key, and no other, also when it is confined.
+// startKeyProcess starts the helper process that runs the key command, if one is configured. Through the helper,
+// the sandboxed server can run that command and no other.
 func startKeyProcess(a *cli.App, command string) (stop func(), err error) {
 	var p *host.KeyProcess
 	stop = func() {}
@@ -24,11 +25,12 @@ func startKeyProcess(a *cli.App, command string) (stop func(), err error) {
 	return stop, nil
 }
 
-// IsKeyProcess reports whether a server has started this process for that.
+// IsKeyProcess reports whether a server started this process as the helper that runs its key command.
 func IsKeyProcess(args []string) bool { return len(args) == 3 && args[1] == host.KeyHelperFlag }
 
-// RunKeyProcess does it until the server ends. Signals to all processes of a service do not count here; they are
-// taken and not ignored, which the command would inherit.
+// RunKeyProcess runs the key command on request until the server exits. It discards the signals that a service
+// manager sends to all processes of a service. It catches them instead of ignoring them, because the key command
+// would inherit ignored signals.
 func RunKeyProcess(command string) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	host.ServeKeyCommand(command, os.Stdin, os.Stdout)

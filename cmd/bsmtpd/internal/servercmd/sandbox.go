@@ -8,8 +8,8 @@ import (
 	"bsmtpd/node/config"
 )
 
-// switchUser does what is to be done first, and then gives up root for node.user. A data directory that
-// may be new is made for that user before; made says so.
+// switchUser calls prepare and then switches from root to node.user, if that is set. If it will switch and
+// canCreateDir is true, it first creates a missing data directory for that user, and reports whether it did.
 func switchUser(source config.Options, conf *config.Config, canCreateDir bool, prepare func() error) (created bool, err error) {
 	var user *sandbox.User
 	if conf.Node.User != "" {
@@ -33,14 +33,14 @@ func switchUser(source config.Options, conf *config.Config, canCreateDir bool, p
 	if err != nil {
 		return created, err
 	}
-	// Better now than at the first reload.
+	// Fail now, not at the first reload, if the new user cannot read the configuration.
 	if _, err := config.Load(source); err != nil {
 		return created, fmt.Errorf("node.user: %s must be able to read the configuration and the files it references: %w", user.Name, err)
 	}
 	return created, nil
 }
 
-// sandboxFunc gives what confines this process when its node has been built.
+// sandboxFunc returns the function that sandboxes this process once its node has been constructed.
 func sandboxFunc(source config.Options, conf *config.Config, inherited *host.InheritedSockets) func() (host.SandboxStatus, error) {
 	settings := conf.Node.Sandbox
 	policy := sandbox.Policy{Privileges: sandbox.Mode(settings.Privileges), Landlock: sandbox.Mode(settings.Landlock), Seccomp: sandbox.Mode(settings.Seccomp)}

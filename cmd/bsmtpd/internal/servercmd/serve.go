@@ -21,7 +21,7 @@ import (
 	"bsmtpd/node/config"
 )
 
-// ServeCommand returns "bsmtpd serve".
+// ServeCommand returns the "bsmtpd serve" command.
 func ServeCommand(a *cli.App) *cobra.Command {
 	var file string
 	var overrides []string
@@ -83,7 +83,7 @@ sockets are used for the configured addresses.`,
 	return c
 }
 
-// configSource says where the settings come from: file, environment and flags.
+// configSource returns the options for loading the configuration from the file, the environment and the flags.
 func configSource(a *cli.App, file string, overrides []string) (config.Options, error) {
 	o := config.Options{FS: a.Host.FS, File: file, Environ: a.Environ, Flags: map[string]string{}}
 	for _, s := range overrides {
@@ -96,18 +96,20 @@ func configSource(a *cli.App, file string, overrides []string) (config.Options, 
 	if a.DataDir != "" {
 		o.Flags["node.data_dir"] = a.DataDir
 	}
-	// It says where the commands find the server. A file that names another directory
-	// is about another server, and must not be taken for this one.
+	// The environment variable is how commands locate the server, so it only supplies a default. A file that names
+	// a different directory describes another server, which must not be confused with that one.
 	o.DataDir = a.Getenv(cli.EnvData)
-	// The installed server works in its own folder, and whoever asks about it by its file is elsewhere.
+	// An installed server runs in its own working directory. A command that is given its configuration file runs
+	// elsewhere, so the relative default would be wrong.
 	if o.DataDir == "" && filepath.Dir(file) == "/etc/bsmtpd" {
 		o.DataDir = a.DefaultDataDir()
 	}
 	return o, nil
 }
 
-// configWarnings are those of the settings, and of what the system says in their place. Who tries a server
-// without a configuration is not to be bothered.
+// configWarnings returns the warnings about the configuration, and about the system hostname if node.hostname is
+// not set. It omits the hostname warning if there is no configuration file, since the user is then only trying out
+// the server.
 func configWarnings(a *cli.App, conf *config.Config, file string) []string {
 	out := conf.Warnings()
 	if conf.Node.Hostname != "" || file == "" || a.Host.Name == nil {
@@ -119,8 +121,8 @@ func configWarnings(a *cli.App, conf *config.Config, file string) []string {
 	return out
 }
 
-// serve runs the server. first is done before the data directory is opened. The process is
-// confined for good, so a test runs it as a program.
+// serve runs the server. It calls prepare before the data directory is opened. The sandbox cannot be undone, so
+// tests must run serve in a separate process.
 func serve(ctx context.Context, a *cli.App, source config.Options, joining bool, prepare func(*config.Config) error, init bool) (err error) {
 	conf, err := config.Load(source)
 	if err != nil {
@@ -132,7 +134,7 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joining bool,
 	}
 	a.Host.Net = inherited
 	created, err := switchUser(source, conf, joining || conf.Node.Cluster.Listen == "", func() error { return prepare(conf) })
-	defer func() { // an empty one would be taken for a disk that is not mounted
+	defer func() { // an empty data directory would be mistaken for an unmounted disk
 		if names, _ := a.Host.FS.List(conf.Node.DataDir); created && err != nil && len(names) == 0 && a.Host.FS.Remove(conf.Node.DataDir) != nil {
 			err = fmt.Errorf("%w; %s was created, so use --init at the next start", err, conf.Node.DataDir)
 		}
@@ -148,8 +150,9 @@ func serve(ctx context.Context, a *cli.App, source config.Options, joining bool,
 	startGCTuner(a, conf.Node.GCPercent, debug.SetGCPercent)
 	log, level, logWriter := node.NewLog(a.Err, conf.Node.Log)
 	defer logWriter.Close()
-	// Whoever reads the log may go: journald that is restarted, a pipe that ends. Unasked, Go ends the program with the
-	// next line, and systemd takes that for a wish to stop. That holds to the last line, which may say why the server ends.
+	// Catch SIGPIPE, because the log reader may disappear when journald restarts or a pipe closes. By default Go
+	// would exit at the next log line, and systemd would treat that as an intentional stop. The handler is never
+	// removed, because the same applies to the last line, which may explain why the server exits.
 	pipe := make(chan os.Signal, 1)
 	signal.Notify(pipe, syscall.SIGPIPE)
 	for _, w := range configWarnings(a, conf, source.File) {

@@ -12,13 +12,14 @@ import (
 	"bsmtpd/node/config"
 )
 
-// SpoolCommand returns "bsmtpd spool".
+// SpoolCommand returns the "bsmtpd spool" command.
 func SpoolCommand(a *cli.App) *cobra.Command {
 	return cli.Group("spool", "Verify, salvage or downgrade a stopped server's data directory",
 		`Verify, salvage or downgrade the data directory of a stopped server.`, spoolVerifyCommand(a), spoolSalvageCommand(a), spoolDowngradeCommand(a))
 }
 
-// clearDefaultNodeName: where nothing names the node, it is whoever the directory says.
+// clearDefaultNodeName clears the default node name if there is no configuration file, so that the name is read
+// from the data directory.
 func clearDefaultNodeName(file string, conf *config.Config) {
 	if file == "" && conf.Node.Name == config.Default().Node.Name {
 		conf.Node.Name = ""
@@ -70,7 +71,8 @@ run; 2 the server will refuse to start.`,
 	return c
 }
 
-// checkProgress tells a person at a terminal how far a long look is; nil: there is none.
+// checkProgress returns a function that displays the progress of a long check, or nil if standard error is not a
+// terminal.
 func checkProgress(a *cli.App) func(string, int64) {
 	if !output.IsTerminal(a.Err) {
 		return nil
@@ -88,14 +90,14 @@ func checkProgress(a *cli.App) func(string, int64) {
 	}
 }
 
-// clearProgress removes the line of progress.
+// clearProgress erases the progress line.
 func clearProgress(a *cli.App) {
 	if output.IsTerminal(a.Err) {
 		fmt.Fprint(a.Err, "\r\x1b[K")
 	}
 }
 
-// showVerifyReport writes a report, and gives the error that its exit code says.
+// showVerifyReport prints the report and returns the error that determines the exit code.
 func showVerifyReport(a *cli.App, r *node.Report) error {
 	if a.JSON() {
 		if err := a.PrintJSON(r); err != nil {

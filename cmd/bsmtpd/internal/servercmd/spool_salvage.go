@@ -41,7 +41,7 @@ on standard error).`,
 			if err != nil {
 				return err
 			}
-			if !slices.Contains(o.overrides, "node.name="+conf.Node.Name) { // the name may have to replace a lost identity
+			if !slices.Contains(o.overrides, "node.name="+conf.Node.Name) { // an explicit name may have to replace a lost identity
 				clearDefaultNodeName(o.file, conf)
 			}
 			result, err := node.Salvage(a.Host, conf.Node, args[0], checkProgress(a))
