@@ -16,8 +16,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// newLargeFixture is a memory on disk, in which a provider's customers list a million recipients, their
-// servers were heard about a million, and a million senders are known.
+// newLargeFixture builds an on-disk store with a million each of listed recipients, verification results and
+// greylist entries.
 func newLargeFixture(b *testing.B) (fx *fixture, times map[string][]time.Duration) {
 	db, err := kv.Open(b.TempDir(), kv.Options{FS: vfs.Default})
 	must(b, err)
@@ -48,22 +48,22 @@ func newLargeFixture(b *testing.B) (fx *fixture, times map[string][]time.Duratio
 		timed("learn as much as one command may bring", func(tx kv.Tx) error { return l.Apply(tx, fx.now, ownsAll) })
 	}
 	must(b, db.Flush())
-	must(b, db.Compact(b.Context(), []byte(Prefix), kv.PrefixEnd([]byte(Prefix)))) // as it is after a while
+	must(b, db.Compact(b.Context(), []byte(Prefix), kv.PrefixEnd([]byte(Prefix)))) // reach the steady state
 	return fx, times
 }
 
 func loginOf(c int) mail.Login   { return mail.Login(fmt.Sprint("customer", c)) }
 func domainOf(c int) mail.Domain { return mail.Domain(fmt.Sprint("customer", c, ".example")) }
 
-// threadCPUTime is the processor time of this thread: a busy machine says little by the clock, and what
-// the database does beside is done by others.
+// threadCPUTime returns this thread's CPU time. It excludes other load on the machine and the database's background
+// threads.
 func threadCPUTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	must(b, syscall.Getrusage(1, &u)) // RUSAGE_THREAD
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// measureCPU tells the processor time of each turn.
+// measureCPU starts measuring and returns a function that reports the CPU time per iteration.
 func measureCPU(b *testing.B) func() {
 	runtime.LockOSThread()
 	before := threadCPUTime(b)
@@ -80,7 +80,7 @@ func logTimings(b *testing.B, times map[string][]time.Duration) {
 	}
 }
 
-// BenchmarkMillion is slow to begin, so it runs only where it is asked for.
+// BenchmarkMillion has a slow setup, so it runs only if BSMTPD_BENCH is set.
 func BenchmarkMillion(b *testing.B) {
 	if os.Getenv("BSMTPD_BENCH") == "" {
 		b.Skip("set BSMTPD_BENCH=1: it writes some hundred megabytes first")
@@ -170,7 +170,7 @@ func BenchmarkTokenCache(b *testing.B) {
 		from := rand.IntN(len(features) - 400)
 		for i, f := range features[from : from+400] {
 			if i%2 == 0 {
-				f++ // nobody knows it
+				f++ // an unknown token
 			}
 			if spam, _ := c.Count(f); spam != uint32(i%2) {
 				b.Fatal(f, spam)

@@ -9,36 +9,35 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxChanges is how many recipients one Change may name that does not replace the list.
+// MaxChanges is the maximum number of recipients in one ChangeRecipients command, not counting a replacement list.
 const MaxChanges = 1000
 
-// ChangeRecipients is what people want for the recipients of one domain: another list, or that what the
-// filter has learned is forgotten. Local parts are in the form of Local. All of it is done, or
-// nothing.
+// ChangeRecipients is the command that edits a domain's recipient list or clears its cached verification results.
+// Local parts must be normalized with LocalPart. The change is atomic.
 type ChangeRecipients struct {
 	By     string      `cbor:"1,keyasint"`
 	Domain mail.Domain `cbor:"2,keyasint"`
 
-	Replace bool     `cbor:"3,keyasint,omitempty"` // the list is Add from now on; empty: he keeps none
+	Replace bool     `cbor:"3,keyasint,omitempty"` // replace the list with Add; an empty Add deletes the list
 	Add     []string `cbor:"4,keyasint,omitempty"`
 	Remove  []string `cbor:"5,keyasint,omitempty"`
 
-	Forget    []string `cbor:"6,keyasint,omitempty"` // what his server said of these
-	ForgetAll bool     `cbor:"7,keyasint,omitempty"` // and of all addresses, and how it answers
+	Forget    []string `cbor:"6,keyasint,omitempty"` // local parts whose verification results are cleared
+	ForgetAll bool     `cbor:"7,keyasint,omitempty"` // clear all verification results and the server's behavior
 }
 
 // Result implements command.WithResult.
 func (ChangeRecipients) Result() (_ ChangeResult) { return }
 
-// ChangeResult says what a Change has done.
+// ChangeResult is the result of ChangeRecipients.
 type ChangeResult struct {
 	Added     int
 	Removed   int
-	Forgotten int // addresses of Forget of which something was known
-	Listed    int // addresses that the list has now
+	Forgotten int // addresses in Forget that had a cached result
+	Listed    int // new size of the list
 }
 
-// Apply does it. login is whose domain it is.
+// Apply performs the change. login is the account that owns the domain.
 func (c ChangeRecipients) Apply(tx kv.Tx, now mail.Time, login mail.Login) (res ChangeResult, err error) {
 	if err := c.validate(); err != nil {
 		return res, err
@@ -114,7 +113,7 @@ func (w *writer) changeList(login mail.Login, c *ChangeRecipients, oldCount int)
 		locals := slices.Clone(c.Add)
 		slices.Sort(locals)
 		locals = slices.Compact(locals)
-		if len(locals) > MaxListSize { // refused by the caller
+		if len(locals) > MaxListSize { // the caller rejects this count
 			return ChangeResult{Listed: len(locals)}, nil
 		}
 		if _, err := w.deletePrefix(listKey(login, c.Domain, ""), 0); err != nil {

@@ -5,10 +5,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// An account may leave a hundred thousand rows behind. They go by and by, as what is past its
-// life does (Expire); a row says so, and whoever takes the login before is rid of them at once.
+// A deleted account may leave a hundred thousand records. A tombstone marks them, and Expire deletes them
+// gradually. If the login is reused before then, the remaining records are deleted immediately.
 
-// DeleteAccount is said of an account that is removed, and has no domains.
+// DeleteAccount marks the records of a removed account for deletion. The account's domains must already have been
+// deleted.
 func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	if hasRecords, err := (Reader{tx}).hasRecords(login); err != nil || !hasRecords {
 		return err
@@ -16,7 +17,8 @@ func DeleteAccount(tx kv.Tx, login mail.Login) error {
 	return tx.Set(recordKey(sharedLogin, kindTombstone, string(login)), nil)
 }
 
-// PurgeDeletedAccount is said of an account that is put: nothing is left of one before it.
+// PurgeDeletedAccount deletes all records left by a deleted account with the same login. It is called whenever an
+// account is stored.
 func PurgeDeletedAccount(tx kv.Tx, now mail.Time, login mail.Login) error {
 	tombstone := recordKey(sharedLogin, kindTombstone, string(login))
 	if v, err := tx.Get(tombstone); err != nil || v == nil {
@@ -35,8 +37,8 @@ func PurgeDeletedAccount(tx kv.Tx, now mail.Time, login mail.Login) error {
 	return w.flush()
 }
 
-// DeleteDomain is said of a domain that is an account's no more. Whoever has it next must not
-// see who had an address there.
+// DeleteDomain deletes the recipient list of a domain that has left an account, and invalidates its verification
+// results. The next owner must not see which addresses existed.
 func DeleteDomain(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain) error {
 	w, err := newWriter(tx, now)
 	if err != nil {
@@ -71,7 +73,7 @@ func DeleteDomain(tx kv.Tx, now mail.Time, login mail.Login, domain mail.Domain)
 	return w.flush()
 }
 
-// deletePrefix deletes the rows of a prefix, at most so many (0: all).
+// deletePrefix deletes up to limit records with a prefix, or all if limit is 0, and returns their number.
 func (w *writer) deletePrefix(prefix []byte, limit int) (int, error) {
 	keys, err := kv.Keys(w.tx, kv.Prefix(prefix), limit)
 	if err != nil {
@@ -86,7 +88,7 @@ func (w *writer) deletePrefix(prefix []byte, limit int) (int, error) {
 	return len(keys), nil
 }
 
-// hasRecords reports whether there are rows of an account.
+// hasRecords reports whether an account has any records in this package.
 func (r Reader) hasRecords(login mail.Login) (bool, error) {
 	return kv.Any(r.R, kv.Prefix(accountPrefix(login)))
 }

@@ -2,7 +2,8 @@ package learned
 
 import "bsmtpd/internal/kv"
 
-// DeleteAll forgets everything, at most so many rows of it. The release before does not know them.
+// DeleteAll deletes up to limit of this package's records, for a downgrade to a protocol version that does not
+// support them.
 func DeleteAll(tx kv.Tx, limit int) (int, error) {
 	w, err := newWriter(tx, 0)
 	if err != nil {

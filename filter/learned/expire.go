@@ -10,14 +10,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Rows past their life are looked for by whoever keeps house, a stretch at a time, and named in
-// a command that deletes them. An index by time would be a second row for each, to be written
-// again whenever something is seen once more.
+// Background maintenance scans for expired records in batches and lists them in an Expire command, which deletes
+// them. There is no expiry index, because it would double the number of records and need rewriting on every
+// refresh.
 
-// MaxExpire is how many rows one Expire may name.
+// MaxExpire is the maximum number of keys in one Expire command.
 const MaxExpire = 1000
 
-// Expire deletes rows, of those that it names, that are past their life or whose account has left.
+// Expire is the command that deletes the listed records if they have expired or their account was deleted.
 type Expire struct {
 	Keys [][]byte `cbor:"1,keyasint"`
 }
@@ -25,8 +25,8 @@ type Expire struct {
 // Result implements command.WithResult.
 func (Expire) Result() (_ int) { return }
 
-// ExpiredKeys looks at the next rows after a key (nil: from the first on), and gives those that an
-// Expire may name, at most MaxExpire. last is where to go on; nil: these were the last.
+// ExpiredKeys scans up to scanLimit records that follow the key after (from the start if it is nil), and returns at
+// most MaxExpire expired keys. last is the cursor for the next call, or nil if the scan is complete.
 func (r Reader) ExpiredKeys(after []byte, now mail.Time, scanLimit int) (keys [][]byte, last []byte, err error) {
 	from := []byte(Prefix)
 	if after != nil {
@@ -48,7 +48,8 @@ func (r Reader) ExpiredKeys(after []byte, now mail.Time, scanLimit int) (keys []
 	return keys, nil, err
 }
 
-// deletedChecker tells of accounts whose rows are leaving, with one read for many rows of one.
+// deletedChecker returns a function that reports whether an account has a tombstone. It caches the last answer,
+// because an account's records are consecutive.
 func (r Reader) deletedChecker() func(mail.Login) (bool, error) {
 	var last mail.Login
 	var deleted bool
@@ -65,7 +66,7 @@ func (r Reader) deletedChecker() func(mail.Login) (bool, error) {
 	}
 }
 
-// isExpired reports whether nothing depends on a row any more.
+// isExpired reports whether a record is no longer needed.
 func (r Reader) isExpired(key, value []byte, now mail.Time, isDeleted func(mail.Login) (bool, error)) (bool, error) {
 	login, kind, rest, ok := parseKey(key)
 	if !ok {
@@ -96,7 +97,7 @@ func (r Reader) isExpired(key, value []byte, now mail.Time, isDeleted func(mail.
 	return false, nil
 }
 
-// Apply deletes them, and says how many.
+// Apply deletes the expired records and returns their number.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	if len(c.Keys) > MaxExpire {
 		return 0, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d records at once (limit %d)", len(c.Keys), MaxExpire))
@@ -138,7 +139,7 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (int, error) {
 	return n, w.flush()
 }
 
-// logExpiredTokens tells copies of words that are no more.
+// logExpiredTokens adds deleted tokens to each account's change log, so that every TokenCache drops them.
 func (w *writer) logExpiredTokens(tokens map[mail.Login][]Token, isDeleted func(mail.Login) (bool, error)) error {
 	logins := make([]mail.Login, 0, len(tokens))
 	for login := range tokens { //deterministic: sorted below

@@ -6,7 +6,7 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// A damaged row says nothing, and stops nobody.
+// A damaged record is ignored and makes no operation fail.
 func FuzzRecords(f *testing.F) {
 	f.Add([]byte("jansen\x00gbank.example"), kv.Encode(GreylistEntry{1, 2, 3}))
 	f.Add([]byte("jansen\x00djansen.example"), kv.Encode(Domain{List: ListInfo{Addresses: 3}}))

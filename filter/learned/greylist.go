@@ -9,25 +9,24 @@ import (
 	"bsmtpd/mail"
 )
 
-// The greylist delays the first mail of a server that nobody here knows: most programs that
-// send unwanted mail do not try again.
+// Greylisting defers the first message from an unknown server, because most spam software does not retry.
 const (
 	GreylistDelay = 5 * time.Minute
 
-	// GreylistRetryWindow is how long somebody may take to try again; a later attempt is a first one.
-	// A report that is sent once a day, and not again, passes on the second day.
+	// GreylistRetryWindow is the time within which a sender must retry; a later attempt starts over. It exceeds a
+	// day, so that a daily report that is never retried passes on the second day.
 	GreylistRetryWindow = 25 * time.Hour
 
-	GreylistTTL = 60 * 24 * time.Hour // without mail, for who has passed
+	GreylistTTL = 60 * 24 * time.Hour // idle time after which a passed sender expires
 
-	greylistRefreshInterval = 24 * time.Hour // Met.Last may be that old: each mail would be a row otherwise
+	greylistRefreshInterval = 24 * time.Hour // resolution of GreylistEntry.LastSeen, to avoid a write per message
 )
 
-// SenderKey sends: the domain that SPF authorises, for large senders try again from another address
-// or else the client's network, as 192.0.2.0/24.
+// SenderKey identifies a sender for greylisting. It is the SPF-authenticated domain if there is one, because large
+// senders retry from other addresses. Otherwise it is the client's network, such as "192.0.2.0/24".
 type SenderKey string
 
-// SenderKeyOf names a client. authorised is the sender's domain where SPF passes, and else empty.
+// SenderKeyOf returns the key for a client. spfDomain is the sender's domain if SPF passed, and empty otherwise.
 func SenderKeyOf(spfDomain mail.Domain, client netip.Addr) SenderKey {
 	if spfDomain != "" {
 		return SenderKey(spfDomain)
@@ -37,25 +36,25 @@ func SenderKeyOf(spfDomain mail.Domain, client netip.Addr) SenderKey {
 
 func (k SenderKey) isDomain() bool { return !strings.Contains(string(k), "/") }
 
-// Network is the /24 or /64 that a client belongs to.
+// Network returns the client's IPv4 /24 or IPv6 /64.
 func Network(client netip.Addr) netip.Prefix {
 	client = client.Unmap().WithZone("")
 	bits := 64
 	if client.Is4() {
 		bits = 24
 	}
-	p, _ := client.Prefix(bits) // of no address: none
+	p, _ := client.Prefix(bits) // the zero Addr yields the zero Prefix
 	return p
 }
 
-// GreylistEntry is what is remembered of a sender.
+// GreylistEntry is the greylisting state of one sender.
 type GreylistEntry struct {
-	FirstSeen mail.Time `cbor:"1,keyasint,omitempty"` // his first attempt; 0: nobody has met him
-	LastSeen  mail.Time `cbor:"2,keyasint,omitempty"` // exact to a day
-	PassedAt  mail.Time `cbor:"3,keyasint,omitempty"` // 0: not yet
+	FirstSeen mail.Time `cbor:"1,keyasint,omitempty"` // first attempt; 0 if the sender is unknown
+	LastSeen  mail.Time `cbor:"2,keyasint,omitempty"` // accurate to one day
+	PassedAt  mail.Time `cbor:"3,keyasint,omitempty"` // 0 if the sender has not passed yet
 }
 
-// Expiry is when he is forgotten.
+// Expiry returns the time at which the entry expires.
 func (e GreylistEntry) Expiry() mail.Time {
 	if e.PassedAt != 0 {
 		return max(e.LastSeen, e.PassedAt).Add(GreylistTTL)
@@ -63,7 +62,7 @@ func (e GreylistEntry) Expiry() mail.Time {
 	return e.FirstSeen.Add(GreylistRetryWindow)
 }
 
-// Merge joins what two nodes know of one sender, in whichever order.
+// Merge combines two nodes' entries for the same sender. The order does not matter.
 func (e GreylistEntry) Merge(o GreylistEntry) GreylistEntry {
 	switch {
 	case e.FirstSeen == 0 || o.FirstSeen >= e.Expiry():
@@ -74,20 +73,20 @@ func (e GreylistEntry) Merge(o GreylistEntry) GreylistEntry {
 	return GreylistEntry{FirstSeen: min(e.FirstSeen, o.FirstSeen), LastSeen: max(e.LastSeen, o.LastSeen), PassedAt: max(e.PassedAt, o.PassedAt)}
 }
 
-// GreylistResult is what a sender is told.
+// GreylistResult is the greylisting decision for one attempt.
 type GreylistResult struct {
 	Pass    bool
-	RetryAt mail.Time     // if not: from when on he passes
-	Entry   GreylistEntry // since this attempt
-	Changed bool          // Met is worth remembering
+	RetryAt mail.Time     // if Pass is false, the earliest time at which a retry passes
+	Entry   GreylistEntry // the entry after this attempt
+	Changed bool          // Entry should be stored
 }
 
-// Greylist decides about an attempt of a sender.
+// Greylist decides whether an attempt by the sender with entry e passes.
 func Greylist(now mail.Time, e GreylistEntry) GreylistResult {
 	if e.FirstSeen == 0 || now >= e.Expiry() {
 		return GreylistResult{RetryAt: now.Add(GreylistDelay), Entry: GreylistEntry{FirstSeen: now, LastSeen: now}, Changed: true}
 	}
-	e.FirstSeen = min(e.FirstSeen, now) // by a clock that was ahead
+	e.FirstSeen = min(e.FirstSeen, now) // it may have been set by a clock that was ahead
 	res := GreylistResult{RetryAt: e.FirstSeen.Add(GreylistDelay)}
 	res.Changed = now.Sub(e.LastSeen) >= greylistRefreshInterval
 	e.LastSeen = max(e.LastSeen, now)
@@ -100,8 +99,8 @@ func Greylist(now mail.Time, e GreylistEntry) GreylistResult {
 	return res
 }
 
-// GreylistEntry is what is known of a sender of mail for an account. A domain that has passed on any of
-// our domains is known to all: the first mail of the day may bring a code that soon expires.
+// GreylistEntry returns a sender's entry for an account. A sender domain that has passed for any account passes for
+// all, because even its first message to an account may carry a short-lived login code.
 func (r Reader) GreylistEntry(login mail.Login, sender SenderKey, now mail.Time) (GreylistEntry, error) {
 	if sender.isDomain() {
 		e, _, err := getLenient[GreylistEntry](r.R, recordKey(sharedLogin, kindGreylist, string(sender)))
@@ -113,14 +112,15 @@ func (r Reader) GreylistEntry(login mail.Login, sender SenderKey, now mail.Time)
 	return e, err
 }
 
-// GreylistUpdate is a sender's, and what is known of him since.
+// GreylistUpdate carries a sender's updated greylist entry.
 type GreylistUpdate struct {
-	Login  mail.Login    `cbor:"1,keyasint"` // whose mail it is
+	Login  mail.Login    `cbor:"1,keyasint"` // the recipient's account
 	Sender SenderKey     `cbor:"2,keyasint"`
 	Entry  GreylistEntry `cbor:"3,keyasint"`
 }
 
-// Owner is whose knowledge it is: everybody's, which is the empty login, of a domain that has passed.
+// Owner returns the login under which the entry is stored. It is empty, meaning all accounts, for a sender domain
+// that has passed.
 func (u GreylistUpdate) Owner() mail.Login {
 	if u.Entry.PassedAt != 0 && u.Sender.isDomain() {
 		return sharedLogin

@@ -8,17 +8,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// Who tries names until some exist is stopped by the share of those that do not. In the
-// meantime recipients that are known pass, and all others, unknown and never asked for alike,
-// are told "later": a difference would say what he wants to know.
+// A directory harvest attack is detected by the share of unknown recipients. During an attack, known recipients are
+// accepted. Nonexistent and unverified ones are deferred alike, because any difference would reveal which exist.
 const (
 	HarvestWindow           = time.Hour
-	HarvestNetworkThreshold = 10 // unknown recipients within the window, tried by one network: too many from there on,
-	HarvestDomainThreshold  = 50 // or tried at one domain by anybody,
-	HarvestKnownRatio       = 2  // if there is more than one unknown for so many known ones
+	HarvestNetworkThreshold = 10 // minimum unknown recipients per window from one network
+	HarvestDomainThreshold  = 50 // minimum unknown recipients per window at one domain, from all clients
+	HarvestKnownRatio       = 2  // in addition, there must be more than one unknown per this many known
 )
 
-// HarvestCounter counts recipients that were tried, in a window and the one before it.
+// HarvestCounter counts known and unknown recipients in the current and the previous window.
 type HarvestCounter struct {
 	WindowStart mail.Time `cbor:"1,keyasint"`
 	Known       uint32    `cbor:"2,keyasint,omitempty"`
@@ -27,7 +26,7 @@ type HarvestCounter struct {
 	PrevUnknown uint32    `cbor:"5,keyasint,omitempty"`
 }
 
-// advance is t in the window of a moment.
+// advance returns c shifted to the window that contains now.
 func (c HarvestCounter) advance(now mail.Time) HarvestCounter {
 	switch age := now.Sub(c.WindowStart); {
 	case c.WindowStart == 0 || age >= 2*HarvestWindow:
@@ -38,14 +37,14 @@ func (c HarvestCounter) advance(now mail.Time) HarvestCounter {
 	return c
 }
 
-// Add adds what was tried at a moment.
+// Add returns c with the given recipients counted at now.
 func (c HarvestCounter) Add(now mail.Time, known, unknown uint32) HarvestCounter {
 	c = c.advance(now)
 	c.Known, c.Unknown = saturatingAdd(c.Known, known), saturatingAdd(c.Unknown, unknown)
 	return c
 }
 
-// saturatingAdd stays at the greatest number.
+// saturatingAdd returns a+b, or the maximum value on overflow.
 func saturatingAdd(a, b uint32) uint32 {
 	if a+b < a {
 		return ^uint32(0)
@@ -53,9 +52,8 @@ func saturatingAdd(a, b uint32) uint32 {
 	return a + b
 }
 
-// Exceeds reports whether a network (least is HarvestNetworkThreshold) or all who write to a domain
-// (HarvestDomainThreshold) try too many unknown recipients. Of the window before counts the part that
-// is less than HarvestWindow ago.
+// Exceeds reports whether the counts indicate a harvest attack. threshold is HarvestNetworkThreshold or
+// HarvestDomainThreshold. The previous window is prorated by its overlap with the last HarvestWindow.
 func (c HarvestCounter) Exceeds(now mail.Time, threshold int64) bool {
 	c = c.advance(now)
 	overlap := min(max(0, int64(HarvestWindow-now.Sub(c.WindowStart))), int64(HarvestWindow)) / int64(time.Second)
@@ -66,21 +64,21 @@ func (c HarvestCounter) Exceeds(now mail.Time, threshold int64) bool {
 
 func (c HarvestCounter) expiry() mail.Time { return c.WindowStart.Add(2 * HarvestWindow) }
 
-// NetworkHarvest is what a client's network has tried.
+// NetworkHarvest returns the harvest counter of a client network.
 func (r Reader) NetworkHarvest(network netip.Prefix) (HarvestCounter, error) {
 	c, _, err := getLenient[HarvestCounter](r.R, recordKey(sharedLogin, kindHarvest, network.String()))
 	return c, err
 }
 
-// DomainHarvest is what was tried at a domain.
+// DomainHarvest returns the harvest counter of an account's domain.
 func (r Reader) DomainHarvest(login mail.Login, domain mail.Domain) (HarvestCounter, error) {
 	c, _, err := getLenient[HarvestCounter](r.R, recordKey(login, kindHarvest, string(domain)))
 	return c, err
 }
 
-// HarvestUpdate is how many recipients were tried, by a network or at a domain of an account.
+// HarvestUpdate adds recipient counts to the counter of a client network or of an account's domain.
 type HarvestUpdate struct {
-	Login   mail.Login `cbor:"1,keyasint,omitempty"` // empty: Of is a network
+	Login   mail.Login `cbor:"1,keyasint,omitempty"` // empty if Key is a network rather than a domain
 	Key     string     `cbor:"2,keyasint"`
 	Known   uint32     `cbor:"3,keyasint,omitempty"`
 	Unknown uint32     `cbor:"4,keyasint,omitempty"`

@@ -7,10 +7,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// MaxObservations is how much one Learn may bring beside words.
+// MaxObservations is the maximum number of updates in one Learn command, excluding training samples.
 const MaxObservations = 2000
 
-// Learn is what a node has observed in the last second.
+// Learn is the command that replicates a node's observations of about the last second, and training samples.
 type Learn struct {
 	Greylist   []GreylistUpdate  `cbor:"1,keyasint,omitempty"`
 	Recipients []RecipientUpdate `cbor:"2,keyasint,omitempty"`
@@ -22,18 +22,18 @@ type Learn struct {
 // NoResult implements command.WithoutResult.
 func (Learn) NoResult() {}
 
-// NumObservations is how much it brings beside words.
+// NumObservations returns the number of updates in c, excluding training samples.
 func (c *Learn) NumObservations() int {
 	return len(c.Greylist) + len(c.Recipients) + len(c.Servers) + len(c.Harvest)
 }
 
-// OwnershipFunc says whether a domain is an account's, or whether there is the account, where domain
-// is empty. What is about another is left out: it has been removed since it was observed.
+// OwnershipFunc reports whether an account owns a domain or, if domain is empty, whether the account exists.
+// Updates for which it is false are skipped, because the account or domain was removed after the observation.
 type OwnershipFunc func(login mail.Login, domain mail.Domain) (bool, error)
 
-// Apply adds it to what is remembered. The order in which nodes tell of one thing hardly
-// matters: times decide, and counts add up. Only of what people say of a message the last counts.
-// NotFound: one of them takes back what was not taught, and nothing was done.
+// Apply merges the updates into the state. Their order across nodes hardly matters, because timestamps decide and
+// counts add up. The exception is training, where a message's last label wins. If a sample undoes training that
+// never took place, the whole command fails with mail.NotFound.
 func (c *Learn) Apply(tx kv.Tx, now mail.Time, owns OwnershipFunc) error {
 	tokens := 0
 	for _, t := range c.Samples {
@@ -69,7 +69,7 @@ func (c *Learn) Apply(tx kv.Tx, now mail.Time, owns OwnershipFunc) error {
 	return w.flush()
 }
 
-// applyOwned learns what is about somebody who is there.
+// applyOwned applies the items that are shared, or whose account and domain still exist.
 func applyOwned[T any](items []T, owns OwnershipFunc, owner func(*T) (mail.Login, mail.Domain), apply func(T) error) error {
 	for i := range items {
 		login, domain := owner(&items[i])

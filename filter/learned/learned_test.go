@@ -14,10 +14,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// monday is when the stories begin.
+// monday is the start time of the tests.
 var monday = mail.At(time.Date(2026, 1, 5, 8, 0, 0, 0, time.UTC))
 
-// fixture is a memory in which time passes.
+// fixture is an in-memory state store with a manual clock.
 type fixture struct {
 	t   testing.TB
 	db  *kv.Store
@@ -45,7 +45,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// update applies one command, all of it or nothing.
+// update applies one command atomically.
 func (fx *fixture) update(apply func(kv.Tx) error) error {
 	fx.t.Helper()
 	tx := fx.db.Begin()
@@ -74,7 +74,7 @@ func (fx *fixture) changeRecipients(c ChangeRecipients) (res ChangeResult, err e
 	return res, err
 }
 
-// prune expires all that is due, in stretches, and says how many rows that were.
+// prune deletes all expired records in batches and returns their number.
 func (fx *fixture) prune(scanLimit int) (n int) {
 	fx.t.Helper()
 	for after := []byte(nil); ; {
@@ -93,7 +93,7 @@ func (fx *fixture) prune(scanLimit int) (n int) {
 	}
 }
 
-// countRecords counts all rows of the memory.
+// countRecords returns the number of this package's records.
 func (fx *fixture) countRecords() (n int) {
 	var err error
 	for range fx.db.Scan([]byte(Prefix), kv.PrefixEnd([]byte(Prefix)), &err) {
@@ -103,7 +103,7 @@ func (fx *fixture) countRecords() (n int) {
 	return n
 }
 
-// greylist is one to send to an account, as a node answers and tells of it.
+// greylist decides and records one delivery attempt, as a node would.
 func (fx *fixture) greylist(login mail.Login, sender SenderKey) GreylistResult {
 	fx.t.Helper()
 	m, err := fx.reader().GreylistEntry(login, sender, fx.now)
@@ -129,7 +129,7 @@ func TestNewSenderPassesAfterDelayAndStaysKnown(t *testing.T) {
 	if res := fx.greylist("jansen", SenderKeyOf("", netip.MustParseAddr("192.0.2.99"))); !res.Pass || res.Entry.FirstSeen != monday {
 		t.Fatalf("the sender's neighbour, after five minutes: %+v", res)
 	}
-	for range 4 { // each mail makes it longer
+	for range 4 { // each message extends the lifetime
 		fx.advance(59 * 24 * time.Hour)
 		if fx.prune(1); !fx.greylist("jansen", net).Pass {
 			t.Fatalf("forgotten after %v", fx.now.Sub(monday))
@@ -167,7 +167,7 @@ func TestLateRetryRestartsGreylisting(t *testing.T) {
 	}
 }
 
-// Two nodes tell of one sender in any order.
+// Two nodes' entries for a sender merge to the same result in either order.
 func TestTheOrderOfNodesDoesNotMatter(t *testing.T) {
 	a, b := GreylistEntry{FirstSeen: 100, LastSeen: 500, PassedAt: 500}, GreylistEntry{FirstSeen: 90, LastSeen: 90}
 	if a.Merge(b) != b.Merge(a) || a.Merge(b) != (GreylistEntry{90, 500, 500}) {
@@ -287,7 +287,7 @@ func TestAListOutweighsTheServer(t *testing.T) {
 	}
 }
 
-// Whatever is added and removed one by one, the list is what a set would be.
+// Under random additions and removals, the list behaves like a set.
 func TestAListIsASet(t *testing.T) {
 	tier.NoRace(t)
 	fx := newFixture(t)
@@ -364,7 +364,7 @@ func TestExpiredRecordsArePrunedInBatches(t *testing.T) {
 		t.Errorf("%d rows left before their time", n)
 	}
 	fx.advance(GreylistRetryWindow)
-	if n := fx.prune(3); n != 4 { // piet, the network as a sender and as one who tries, the bank before it passed
+	if n := fx.prune(3); n != 4 { // piet, the network's greylist entry and harvest counter, and the bank's per-account entry
 		t.Errorf("%d rows left after a day; expected 4", n)
 	}
 	if s, _ := fx.reader().Sizes(); s != (Sizes{Greylist: 1, Verifications: 1, Tokens: 2 + 2}) {
@@ -391,14 +391,15 @@ func TestDeleteAccountRemovesAllRecords(t *testing.T) {
 		return DeleteAccount(tx, "jansen")
 	}
 	fx.must(fx.update(remove))
-	if n := fx.prune(2); n < 6 || fx.countRecords() != 5+1 { // jansen2's word, lesson, vocabulary, change, the sizes; and the mark, that leaves in the next round
+	// jansen2's token, marker, vocabulary and change; Sizes; and the tombstone until the next pass
+	if n := fx.prune(2); n < 6 || fx.countRecords() != 5+1 {
 		t.Errorf("%d rows left, and %d are there", n, fx.countRecords())
 	}
 	if fx.prune(100); fx.countRecords() != 5 {
 		t.Errorf("%d rows are there", fx.countRecords())
 	}
 
-	// Another of that name comes before all rows have gone.
+	// The login is reused before all of its records have expired.
 	fx.recordStatus("klaas", Known, "")
 	fx.must(fx.update(remove))
 	fx.must(fx.update(func(tx kv.Tx) error { return PurgeDeletedAccount(tx, fx.now, "jansen") }))
@@ -407,7 +408,7 @@ func TestDeleteAccountRemovesAllRecords(t *testing.T) {
 	}
 }
 
-// train tells what jansen says of a message.
+// train applies a training sample for the account jansen.
 func (fx *fixture) train(tokens []uint64, spam, undo bool) error {
 	fx.t.Helper()
 	return fx.update(func(tx kv.Tx) error {
@@ -449,7 +450,7 @@ func TestSampleCountsOnceWithLatestLabel(t *testing.T) {
 	wantNotFound(fx.train(order, false, true))
 	wantCounts("taken back", Token{1, 0, 1}, Token{10, 0, 1}, Token{20, 0, 0}, Token{30, 0, 1})
 
-	// Who says it again after weeks is remembered for as long from then on.
+	// Training the same message again restarts its lifetime.
 	fx.must(fx.train(order, true, false))
 	fx.advance((singletonTTLDays - 1) * day)
 	fx.must(fx.train(order, true, false))
@@ -459,7 +460,7 @@ func TestSampleCountsOnceWithLatestLabel(t *testing.T) {
 	fx.must(fx.train(order, true, true))
 	wantCounts("taken back in time", Token{1, 0, 1}, Token{10, 0, 1}, Token{20, 0, 0})
 
-	// When it is forgotten it is new, whether its rows have been deleted or not.
+	// An expired sample counts as new, whether or not its records have been deleted.
 	fx.must(fx.train(order, true, false))
 	fx.advance(singletonTTLDays * day)
 	wantNotFound(fx.train(order, true, true))
@@ -484,7 +485,7 @@ func TestSamplesCountOnceWhenVocabularyIsFull(t *testing.T) {
 		t.Errorf("%d words; a tenth of %d must be left", v.Tokens, MaxAccountTokens)
 	}
 	for range 2 {
-		fx.must(fx.train([]uint64{1, 1 << 60}, true, false)) // knows one of its words
+		fx.must(fx.train([]uint64{1, 1 << 60}, true, false)) // only the first token is in the vocabulary
 	}
 	var c TokenCache
 	fx.must(c.Sync(fx.reader(), "jansen"))
@@ -498,10 +499,10 @@ func TestSamplesCountOnceWhenVocabularyIsFull(t *testing.T) {
 	if err := fx.train([]uint64{3}, true, false); mail.KindOf(err) != mail.Limit {
 		t.Errorf("one more than can be remembered: %v", err)
 	}
-	fx.must(fx.train([]uint64{1, 1 << 60}, false, false)) // is remembered, and may change
+	fx.must(fx.train([]uint64{1, 1 << 60}, false, false)) // an existing sample can still be relabeled
 }
 
-// Whatever is taught, taught again, and taken back: words have the sums of what stands.
+// After any sequence of training, relabeling and undoing, the token counts are the sums over the current labels.
 func TestTokenCacheStaysInSync(t *testing.T) {
 	fx := newFixture(t)
 	rng, model := newRand(t), map[uint64]Token{}
@@ -517,7 +518,7 @@ func TestTokenCacheStaysInSync(t *testing.T) {
 	}
 	messages, labels := make([][]uint64, 60), make([]string, 60)
 	for i := range messages {
-		messages[i] = []uint64{uint64(3000 + i)} // no two are the same
+		messages[i] = []uint64{uint64(3000 + i)} // makes each message unique
 		for range rng.IntN(100) {
 			messages[i] = append(messages[i], rng.Uint64N(3000))
 		}

@@ -33,7 +33,7 @@ func TestTooMuchIsRefusedAndNothingIsDone(t *testing.T) {
 	}
 }
 
-// What strangers can make us remember has an end; who is there already stays known.
+// External senders cannot grow the greylist beyond its limit, but existing entries are still updated.
 func TestFullGreylistKeepsOnlyExistingSenders(t *testing.T) {
 	fx := newFixture(t)
 	record := func(sender SenderKey, m GreylistEntry) {

@@ -9,25 +9,25 @@ import (
 	"bsmtpd/mail"
 )
 
-// A customer's list of recipients stands in blocks: rows of a kilobyte with local parts in
-// order, each on a line of its own. A row for each address would make a list of 100,000 a
-// command that all nodes stop at for a third of a second; so it takes a thousand rows.
+// A recipient list is stored in blocks: records of about a kilobyte with sorted local parts, one per line. With one
+// record per address, replacing a list of 100,000 would stall every node for a third of a second. With blocks it
+// takes about a thousand records.
 //
-// A block has the local parts from the one in its key up to the next block; the first has an
-// empty one there.
+// A block covers the local parts from the one in its key up to the next block's. The first block's key has an empty
+// local part.
 
-// MaxListSize is how many addresses a customer may list for one domain.
+// MaxListSize is the maximum number of addresses in one domain's recipient list.
 const MaxListSize = 100_000
 
-// maxBlockBytes is the size at which a block is cut in two. Larger values are kept apart from
-// their rows (package kv), and cost another read.
+// maxBlockBytes is the size at which a block is split. Package kv stores larger values separately from their keys,
+// which costs another read.
 const maxBlockBytes = 1000
 
 func listKey(login mail.Login, domain mail.Domain, first string) []byte {
 	return recordKey(login, kindList, string(domain)+"\x00"+first)
 }
 
-// findBlock finds where a local part stands, or would; nil: there is no such block.
+// findBlock returns the block whose range covers local, or nil if there is none.
 func findBlock(r kv.Reader, login mail.Login, domain mail.Domain, local string) (key, value []byte, err error) {
 	return r.Last(listKey(login, domain, ""), append(listKey(login, domain, local), 0))
 }
@@ -37,7 +37,7 @@ func (r Reader) isListed(login mail.Login, domain mail.Domain, local string) (bo
 	return bytes.Contains(v, []byte("\n"+local+"\n")), err
 }
 
-// encodeBlock makes a block: a line feed stands on both sides of each local part.
+// encodeBlock encodes a block, with a line feed before and after each local part.
 func encodeBlock(locals []string) []byte { return []byte("\n" + strings.Join(locals, "\n") + "\n") }
 
 func decodeBlock(block []byte) []string {
@@ -47,7 +47,7 @@ func decodeBlock(block []byte) []string {
 	return strings.Split(string(block[1:len(block)-1]), "\n")
 }
 
-// writeBlocks writes local parts in order, from a block's key on.
+// writeBlocks writes sorted local parts as consecutive blocks. first is the local part in the first block's key.
 func (w *writer) writeBlocks(login mail.Login, domain mail.Domain, first string, locals []string) error {
 	for len(locals) > 0 {
 		n, size := 0, 1
@@ -65,7 +65,7 @@ func (w *writer) writeBlocks(login mail.Login, domain mail.Domain, first string,
 	return nil
 }
 
-// setListed adds a local part to the list, or takes it out; false: it was so already.
+// setListed adds a local part to the list or removes it, and reports whether the list changed.
 func (w *writer) setListed(login mail.Login, domain mail.Domain, local string, listed bool) (bool, error) {
 	key, v, err := findBlock(w.tx, login, domain, local)
 	if err != nil {
@@ -89,7 +89,7 @@ func (w *writer) setListed(login mail.Login, domain mail.Domain, local string, l
 	locals = slices.Insert(locals, i, local)
 	half := len(locals)
 	if len(v)+len(local) >= maxBlockBytes && half > 1 {
-		half /= 2 // both have room then, and lists that grow do not end as rows of one address
+		half /= 2 // split evenly, so that a growing list does not degrade into one-address blocks
 		if err := w.tx.Set(listKey(login, domain, locals[half]), encodeBlock(locals[half:])); err != nil {
 			return false, err
 		}

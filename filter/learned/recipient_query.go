@@ -9,15 +9,15 @@ import (
 	"bsmtpd/mail"
 )
 
-// RecipientEntry is a recipient of whom something is known.
+// RecipientEntry is a recipient that is listed or has a verification result.
 type RecipientEntry struct {
-	Local        string // in the form of Local
+	Local        string // normalized with LocalPart
 	Listed       bool
-	Verification Verification // Unasked: only the list has it
+	Verification Verification // Unverified if the recipient is only listed
 }
 
-// Recipients gives what is known of the recipients at an account's domain, in order, after a
-// local part and at most so many.
+// Recipients returns up to limit listed or verified recipients of an account's domain, sorted by local part and
+// starting with the one following after.
 func (r Reader) Recipients(login mail.Login, domain mail.Domain, after string, limit int, now mail.Time) ([]RecipientEntry, error) {
 	d, err := r.Domain(login, domain, now)
 	if err != nil {
@@ -45,7 +45,7 @@ func (r Reader) Recipients(login mail.Login, domain mail.Domain, after string, l
 	out := entries[:0]
 	for _, e := range entries {
 		if last := len(out) - 1; last >= 0 && out[last].Local == e.Local {
-			out[last].Verification = e.Verification // the list's stands first
+			out[last].Verification = e.Verification // the list entry sorts first
 			continue
 		}
 		out = append(out, e)

@@ -8,41 +8,42 @@ import (
 	"bsmtpd/mail"
 )
 
-// How long what a customer's server said is believed.
+// Cache lifetimes and limits for recipient verification.
 const (
 	KnownTTL       = 30 * 24 * time.Hour
-	UnknownTTL     = 8 * time.Hour // then the address is looked at again
+	UnknownTTL     = 8 * time.Hour // then the address is verified again
 	CatchAllTTL    = 8 * time.Hour
-	UnavailableTTL = 5 * time.Hour // longer than senders wait between two tries: one of them must find it known
+	UnavailableTTL = 5 * time.Hour // longer than senders' retry intervals, so that a retry finds it cached
 
-	knownRefreshInterval  = 7 * 24 * time.Hour // Heard.Last of a known address may be that old
-	serverRefreshInterval = 10 * time.Minute   // and Server.Last
-	maxReplyLen           = 300                // bytes of a server's own words
+	knownRefreshInterval  = 7 * 24 * time.Hour // resolution of Verification.Last for a known address
+	serverRefreshInterval = 10 * time.Minute   // resolution of Server.Last
+	maxReplyLen           = 300                // bytes of stored reply text
 )
 
-// Status is what is known of an address at a customer's domain.
+// Status is the verification status of an address in a customer's domain.
 type Status uint8
 
-// What there is to know.
+// The verification statuses.
 const (
 	Unverified Status = iota
-	Known             // his server took mail for it, or it stands in his list
-	Unknown           // his server says "no such user"
+	Known             // the customer's server accepted it, or it is on the recipient list
+	Unknown           // the customer's server replied "no such user"
 )
 
 var statusNames = [...]string{"unasked", "known", "unknown"}
 
+// String returns the external name of the status.
 func (s Status) String() string { return statusNames[min(int(s), len(statusNames)-1)] }
 
-// Verification is what a customer's server said of an address.
+// Verification is the cached reply of a customer's server for an address.
 type Verification struct {
 	Status    Status    `cbor:"1,keyasint"`
-	Since     mail.Time `cbor:"2,keyasint"` // it says so
-	Last      mail.Time `cbor:"3,keyasint"` // that it said so; of Known exact to a week
+	Since     mail.Time `cbor:"2,keyasint"` // when this status was first seen
+	Last      mail.Time `cbor:"3,keyasint"` // when it was last confirmed; accurate to a week for Known
 	ReplyText string    `cbor:"4,keyasint,omitempty"`
 }
 
-// Expiry is when it is asked again.
+// Expiry returns the time after which the address must be verified again.
 func (v Verification) Expiry() mail.Time {
 	switch v.Status {
 	case Known:
@@ -53,8 +54,7 @@ func (v Verification) Expiry() mail.Time {
 	return 0
 }
 
-// Merge is what is known after the server was heard once more, and whether that is worth
-// remembering.
+// Merge combines v with a new result o, and reports whether the change is significant enough to store.
 func (v Verification) Merge(o Verification) (Verification, bool) {
 	if o.Last < v.Last {
 		return v, false
@@ -67,7 +67,7 @@ func (v Verification) Merge(o Verification) (Verification, bool) {
 	return o, changed
 }
 
-// TruncateReply shortens a server's own words to what is remembered of them.
+// TruncateReply shortens a reply text to the length that is stored.
 func TruncateReply(text string) string {
 	if len(text) > maxReplyLen {
 		text = text[:maxReplyLen]
@@ -75,29 +75,30 @@ func TruncateReply(text string) string {
 	return strings.ToValidUTF8(text, "")
 }
 
-// Behavior is how a customer's server answers to questions about its recipients.
+// Behavior is how a customer's server responds to recipient verification.
 type Behavior uint8
 
-// The habits.
+// The server behaviors.
 const (
-	Verifies    Behavior = iota // or nobody knows better
-	CatchAll                    // made-up names, too: its yes says nothing
-	Unavailable                 // it refuses us, or everybody, or does not answer: its no says nothing
+	Verifies    Behavior = iota // rejects unknown users; also the default
+	CatchAll                    // accepts even invented addresses, so acceptance proves nothing
+	Unavailable                 // rejects this server or all mail, or does not answer, so rejection proves nothing
 )
 
 var behaviorNames = [...]string{"answers", "takes-all", "silent"}
 
+// String returns the external name of the behavior.
 func (b Behavior) String() string { return behaviorNames[min(int(b), len(behaviorNames)-1)] }
 
-// Server is what is known of a domain's server.
+// Server is the cached verification behavior of a domain's server.
 type Server struct {
 	Behavior  Behavior  `cbor:"1,keyasint,omitempty"`
 	Since     mail.Time `cbor:"2,keyasint,omitempty"`
-	Last      mail.Time `cbor:"3,keyasint,omitempty"` // exact to ten minutes
+	Last      mail.Time `cbor:"3,keyasint,omitempty"` // accurate to ten minutes
 	ReplyText string    `cbor:"4,keyasint,omitempty"`
 }
 
-// Expiry is when it is asked again.
+// Expiry returns the time after which the server's behavior must be tested again.
 func (s Server) Expiry() mail.Time {
 	switch s.Behavior {
 	case CatchAll:
@@ -108,8 +109,7 @@ func (s Server) Expiry() mail.Time {
 	return 0
 }
 
-// Merge is what is known after the server has shown a habit, and whether that is worth
-// remembering.
+// Merge combines s with a new observation o, and reports whether the change is significant enough to store.
 func (s Server) Merge(o Server) (Server, bool) {
 	if o.Last < s.Last {
 		return s, false
@@ -121,23 +121,23 @@ func (s Server) Merge(o Server) (Server, bool) {
 	return o, o.Behavior != Verifies && o.Last.Sub(s.Last) >= serverRefreshInterval
 }
 
-// Domain is what is remembered of a customer's domain.
+// Domain is the recipient verification state of a customer's domain.
 type Domain struct {
 	Server  Server    `cbor:"1,keyasint"`
 	List    ListInfo  `cbor:"2,keyasint"`
-	ResetAt mail.Time `cbor:"3,keyasint,omitempty"` // what was heard of an address until then does not count
+	ResetAt mail.Time `cbor:"3,keyasint,omitempty"` // verification results up to this time are ignored
 }
 
-// ListInfo is the customer's own list of the recipients that he has.
+// ListInfo summarizes the recipient list that a customer maintains for a domain.
 type ListInfo struct {
-	Addresses int       `cbor:"1,keyasint,omitempty"` // 0: he keeps none
+	Addresses int       `cbor:"1,keyasint,omitempty"` // 0 if there is no list
 	Changed   mail.Time `cbor:"2,keyasint,omitempty"`
 	By        string    `cbor:"3,keyasint,omitempty"`
 }
 
 func (d Domain) isValid() bool { return inRange(int64(d.List.Addresses), MaxListSize) }
 
-// withoutExpired is d without what is past its life.
+// withoutExpired returns d with its expired fields cleared.
 func (d Domain) withoutExpired(now mail.Time) Domain {
 	if d.Server.Behavior != Verifies && now >= d.Server.Expiry() {
 		d.Server = Server{}
@@ -148,7 +148,7 @@ func (d Domain) withoutExpired(now mail.Time) Domain {
 	return d
 }
 
-// Effective is what is left of a hint.
+// Effective returns v, or the zero Verification if v has expired or predates d.ResetAt.
 func (d Domain) Effective(now mail.Time, v Verification) Verification {
 	if v.Last <= d.ResetAt || now >= v.Expiry() {
 		return Verification{}
@@ -156,24 +156,24 @@ func (d Domain) Effective(now mail.Time, v Verification) Verification {
 	return v
 }
 
-// LocalPart is an address's local part as it is compared here: without case and quotes. What
-// stands behind a plus sign is the customer's server's business.
+// LocalPart returns the normalized local part of a: unquoted and in lower case. A "+tag" suffix is kept, because
+// only the customer's server can interpret it.
 func LocalPart(a mail.Address) string { return strings.ToLower(mail.UnquoteLocal(a.Local())) }
 
-// AddressOf is the address of a local part in the form of Local.
+// AddressOf builds an address from a local part as returned by LocalPart.
 func AddressOf(local string, domain mail.Domain) mail.Address {
 	return mail.Address(mail.QuoteLocal(local) + "@" + string(domain))
 }
 
-// Recipient is all that is known of an address.
+// Recipient holds the list and verification state of an address.
 type Recipient struct {
-	Listed       bool         // it stands in the customer's list
-	BaseListed   bool         // not it, but info of info+shop: whether his server delivers that, it says itself
-	Verification Verification // what his server said; Unasked: nothing, or too long ago
-	Domain       Domain       // and of its domain
+	Listed       bool         // on the customer's recipient list
+	BaseListed   bool         // only its base is listed, such as info for info+shop; the customer's server decides
+	Verification Verification // Unverified if there is no current result
+	Domain       Domain       // state of the address's domain
 }
 
-// Status is what to go by: the customer's list is right, whatever his server said.
+// Status returns the effective status. The recipient list overrides the verification result.
 func (r Recipient) Status() Status {
 	if r.Listed {
 		return Known
@@ -181,8 +181,8 @@ func (r Recipient) Status() Status {
 	return r.Verification.Status
 }
 
-// DiscardBefore leaves out what a server said of whom it does not know before its customer's account or domain was last
-// changed: he may have another one now. A name that is known has proved itself, and stays so.
+// DiscardBefore drops an Unknown result and the server behavior if they predate changed, the last change of the
+// account or domain. The route may point to another server since then. A Known result is kept.
 func (r Recipient) DiscardBefore(changed mail.Time) Recipient {
 	if r.Verification.Status == Unknown && r.Verification.Last < changed {
 		r.Verification = Verification{}
@@ -191,7 +191,7 @@ func (r Recipient) DiscardBefore(changed mail.Time) Recipient {
 	return r
 }
 
-// DiscardBefore does so for the habits of a server.
+// DiscardBefore drops the server behavior if it predates changed.
 func (d Domain) DiscardBefore(changed mail.Time) Domain {
 	if d.Server.Last < changed {
 		d.Server = Server{}
@@ -199,7 +199,7 @@ func (d Domain) DiscardBefore(changed mail.Time) Domain {
 	return d
 }
 
-// Domain is what is known of an account's domain.
+// Domain returns the verification state of an account's domain.
 func (r Reader) Domain(login mail.Login, domain mail.Domain, now mail.Time) (Domain, error) {
 	d, _, err := getLenient[Domain](r.R, recordKey(login, kindDomain, string(domain)))
 	return d.withoutExpired(now), err
@@ -209,10 +209,10 @@ func verificationKey(login mail.Login, domain mail.Domain, local string) []byte 
 	return recordKey(login, kindVerification, string(domain)+"\x00"+local)
 }
 
-// maxTags bounds the look-ups that one address with many plus signs can cost.
+// maxTags limits the list lookups for an address with many plus signs.
 const maxTags = 4
 
-// Recipient is what is known of an address at an account's domain.
+// Recipient returns the state of an address in an account's domain.
 func (r Reader) Recipient(login mail.Login, to mail.Address, now mail.Time) (out Recipient, err error) {
 	domain, local := to.Domain(), LocalPart(to)
 	if out.Domain, err = r.Domain(login, domain, now); err != nil {
@@ -236,11 +236,11 @@ func (r Reader) Recipient(login mail.Login, to mail.Address, now mail.Time) (out
 	return out, err
 }
 
-// RecipientUpdate is what a customer's server said of one address.
+// RecipientUpdate carries the verification result for one address.
 type RecipientUpdate struct {
 	Login        mail.Login   `cbor:"1,keyasint"`
 	Domain       mail.Domain  `cbor:"2,keyasint"`
-	Local        string       `cbor:"3,keyasint"` // in the form of Local
+	Local        string       `cbor:"3,keyasint"` // normalized with LocalPart
 	Verification Verification `cbor:"4,keyasint"`
 }
 
@@ -254,7 +254,7 @@ func (w *writer) updateRecipient(u RecipientUpdate) error {
 	return w.put(key, kindVerification, exists, kv.Encode(v))
 }
 
-// ServerUpdate is a habit that a domain's server has shown.
+// ServerUpdate carries the observed behavior of a domain's server.
 type ServerUpdate struct {
 	Login  mail.Login  `cbor:"1,keyasint"`
 	Domain mail.Domain `cbor:"2,keyasint"`
@@ -269,7 +269,7 @@ func (w *writer) updateServer(u ServerUpdate) error {
 	})
 }
 
-// updateDomain changes the row of a domain, which is there while it says anything.
+// updateDomain applies change to a domain's record, and deletes the record if it becomes empty.
 func (w *writer) updateDomain(login mail.Login, domain mail.Domain, change func(*Domain)) error {
 	key := recordKey(login, kindDomain, string(domain))
 	d, _, err := getLenient[Domain](w.tx, key)

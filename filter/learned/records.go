@@ -1,10 +1,10 @@
-// Package learned holds what the filter remembers: senders that it met, recipients that exist or
-// do not, who tries too many addresses, and the words that people have taught it.
+// Package learned holds the filter's replicated state: the greylist (GreylistEntry), recipient lists and
+// verification results (Recipient), directory harvest counters (HarvestCounter) and classifier training data
+// (Token, TokenCache). Reader reads it.
 //
-// All nodes have it alike, for it is made by commands of the log: Learn brings what a node has
-// observed in the last second, Change what a customer wants, and Expire takes away what is past
-// its life. Nothing that a look-up says depends on whether that has happened already. What is
-// observed is a hint: losing a second of it costs a delay, not mail.
+// Three commands change it. Learn adds a node's recent observations, ChangeRecipients applies a customer's edits,
+// and Expire deletes expired records. Lookups do not depend on whether Expire has run. Observations are only hints:
+// losing a second of them can delay mail, but never loses it.
 package learned
 
 import (
@@ -15,21 +15,22 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package. An account's begin with its login, and leave with it; those that
-// all share have an empty one.
+// Prefix is the key prefix of this package's records. An account's keys start with its login and are deleted with
+// the account. Shared records have an empty login.
 //
-//	F/<login>\0g<who>                 Met: a sender of mail for the account; shared: one that passed somewhere
-//	F/<login>\0h<domain>              Tried: recipients that were tried; shared: h<network>
-//	F/<login>\0d<domain>              Domain: its server, its list, and since when hints count
-//	F/<login>\0a<domain>\0<local>     Heard: what the customer's server said of an address
-//	F/<login>\0r<domain>\0<local>     a block of the customer's own list, from this local part on
-//	F/<login>\0w<feature, 8 bytes>    a word: spam, ham and the day when it was last taught, as uvarints
-//	F/<login>\0v                      Vocabulary: how many words, and the number of their last change
-//	F/<login>\0c<number % changes>    the words of such a change, as they are since
-//	F/\0n                             Sizes: how many rows there are of each kind
-//	F/\0x<login>                      empty: an account that has left, and whose rows are leaving
+//	F/<login>\0g<sender>              GreylistEntry; shared: a domain that passed for any account
+//	F/<login>\0h<domain>              HarvestCounter; shared: h<network>
+//	F/<login>\0d<domain>              Domain: server behavior, list summary and reset time
+//	F/<login>\0a<domain>\0<local>     Verification
+//	F/<login>\0r<domain>\0<local>     a block of the recipient list, starting at this local part
+//	F/<login>\0w<feature, 8 bytes>    a token: spam count, ham count and day last trained, as uvarints
+//	F/<login>\0v                      Vocabulary: token count and sequence number of the last change
+//	F/<login>\0c<seq % changeLogSize> the tokens of that change, with their new counts
+//	F/\0n                             Sizes: number of records of each kind
+//	F/\0x<login>                      empty: tombstone of a deleted account that still has records
 const Prefix = "F/"
 
+// recordKind is the key byte that identifies a record's type.
 type recordKind byte
 
 const (
@@ -45,7 +46,7 @@ const (
 	kindTombstone    recordKind = 'x'
 )
 
-// sharedLogin is the login of rows that belong to no account.
+// sharedLogin is the login of records that belong to no account.
 const sharedLogin mail.Login = ""
 
 func recordKey(login mail.Login, kind recordKind, rest string) []byte {
@@ -54,10 +55,10 @@ func recordKey(login mail.Login, kind recordKind, rest string) []byte {
 	return append(append(k, 0, byte(kind)), rest...)
 }
 
-// accountPrefix begins all rows of an account.
+// accountPrefix returns the key prefix of an account's records.
 func accountPrefix(login mail.Login) []byte { return append(append([]byte(Prefix), login...), 0) }
 
-// parseKey splits a key; false: it is none of this package.
+// parseKey splits a key into its components. ok is false if it is not a key of this package.
 func parseKey(key []byte) (login mail.Login, kind recordKind, rest []byte, ok bool) {
 	k, ok := bytes.CutPrefix(key, []byte(Prefix))
 	i := bytes.IndexByte(k, 0)
@@ -67,17 +68,18 @@ func parseKey(key []byte) (login mail.Login, kind recordKind, rest []byte, ok bo
 	return mail.Login(k[:i]), recordKind(k[i+1]), k[i+2:], true
 }
 
-// Sizes counts rows, and what is listed. They bound what hostile senders can make us remember.
+// Sizes counts the records of each kind and the listed addresses. The counts are used to limit how much state
+// hostile senders can create.
 type Sizes struct {
 	Greylist      int64 `cbor:"1,keyasint,omitempty"`
 	Verifications int64 `cbor:"2,keyasint,omitempty"`
 	Harvest       int64 `cbor:"3,keyasint,omitempty"`
 	Tokens        int64 `cbor:"4,keyasint,omitempty"`
-	Listed        int64 `cbor:"5,keyasint,omitempty"` // addresses in customers' lists
+	Listed        int64 `cbor:"5,keyasint,omitempty"` // addresses in all recipient lists
 }
 
-// What there may be of each. Where something is full, nothing is added until some of it has
-// expired, and nobody is the worse for it: a sender that cannot be remembered is not delayed.
+// Limits on the counts in Sizes. At a limit, nothing is added until records expire. That does not harm mail: a
+// sender that cannot be recorded is not greylisted.
 const (
 	MaxGreylistEntries = 2_000_000
 	MaxVerifications   = 2_000_000
@@ -92,7 +94,7 @@ func (s Sizes) isValid() bool {
 
 func inRange(n, limit int64) bool { return 0 <= n && n <= limit }
 
-// counter is the number that counts rows of a kind; nil: none does.
+// counter returns the count and limit for a kind of record. n is nil if that kind is not counted.
 func (s *Sizes) counter(kind recordKind) (n *int64, limit int64) {
 	switch kind {
 	case kindGreylist:
@@ -107,7 +109,7 @@ func (s *Sizes) counter(kind recordKind) (n *int64, limit int64) {
 	return nil, 0
 }
 
-// decode reads a row's value; nil bytes leave the zero value.
+// decode decodes a record. A nil value yields the zero T.
 func decode[T any](key, value []byte) (out T, err error) {
 	if value == nil {
 		return out, nil
@@ -118,11 +120,11 @@ func decode[T any](key, value []byte) (out T, err error) {
 	return out, nil
 }
 
-// validator is a row that can tell when its numbers are none that we wrote.
+// validator is implemented by records that can detect out-of-range values.
 type validator interface{ isValid() bool }
 
-// getLenient reads a row, and says whether there is one. One that does not decode, or is not sound,
-// is as if nothing were known: it is written anew with the next that is learned.
+// getLenient reads a record and reports whether it exists. An undecodable or invalid record yields the zero value,
+// and the next update overwrites it.
 func getLenient[T any](r kv.Reader, key []byte) (v T, exists bool, err error) {
 	data, err := r.Get(key)
 	if err != nil || data == nil {
@@ -136,7 +138,7 @@ func getLenient[T any](r kv.Reader, key []byte) (v T, exists bool, err error) {
 	return v, true, nil
 }
 
-// writer is the rows while a command changes them.
+// writer modifies records within one command and keeps Sizes up to date.
 type writer struct {
 	tx              kv.Tx
 	now             mail.Time
@@ -155,7 +157,7 @@ func (w *writer) flush() error {
 	return w.tx.Set(recordKey(sharedLogin, kindSizes, ""), kv.Encode(w.sizes))
 }
 
-// put writes a row. One more than there may be is left out.
+// put writes a record. A new record is silently dropped if its kind is at its limit.
 func (w *writer) put(key []byte, kind recordKind, exists bool, value []byte) error {
 	if n, limit := w.sizes.counter(kind); n != nil && !exists {
 		if *n >= limit {
@@ -166,7 +168,7 @@ func (w *writer) put(key []byte, kind recordKind, exists bool, value []byte) err
 	return w.tx.Set(key, value)
 }
 
-// delete deletes a row that is there.
+// delete deletes a record, which must exist, and updates its count.
 func (w *writer) delete(key []byte, kind recordKind) error {
 	if n, _ := w.sizes.counter(kind); n != nil && *n > 0 {
 		*n--
@@ -174,11 +176,10 @@ func (w *writer) delete(key []byte, kind recordKind) error {
 	return w.tx.Delete(key)
 }
 
-// Reader answers from the rows. Errors are those of the disk: a hint that does not decode is
-// forgotten.
+// Reader reads this package's records. It returns only storage errors, and treats an undecodable record as absent.
 type Reader struct{ R kv.Reader }
 
-// Sizes says how much is remembered.
+// Sizes returns the record counts.
 func (r Reader) Sizes() (Sizes, error) {
 	s, _, err := getLenient[Sizes](r.R, recordKey(sharedLogin, kindSizes, ""))
 	return s, err

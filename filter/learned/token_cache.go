@@ -8,19 +8,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// TokenCache is a copy of what an account, or the provider, has taught, for quick look-ups. It is
-// not safe for concurrent use with Follow. The zero value is of an account that taught nothing.
+// TokenCache is an in-memory hash table of the training tokens of an account or the provider. Sync must not run
+// concurrently with any other method. The zero value is an empty cache.
 type TokenCache struct {
 	seq   uint64
-	size  int     // slots that are taken
-	slots []Token // a power of two, at most three quarters taken; of no use: a Feature and two zeros
+	size  int     // occupied slots
+	slots []Token // length is a power of two, at most 3/4 full; a deleted token has zero counts
 	used  []uint64
 }
 
-// Seq is the Vocabulary.Seq that w has come to.
+// Seq returns the Vocabulary.Seq to which c is synchronized.
 func (c *TokenCache) Seq() uint64 { return c.seq }
 
-// Sync brings w to what the rows say. It reads one row if nothing has changed.
+// Sync updates c from the state store. It reads only one record if nothing has changed.
 func (c *TokenCache) Sync(r Reader, login mail.Login) error {
 	voc, err := r.Vocabulary(login)
 	if err != nil || voc.Seq == c.seq {
@@ -38,7 +38,7 @@ func (c *TokenCache) Sync(r Reader, login mail.Login) error {
 			return c.load(r, login)
 		}
 	}
-	// The rows may have changed in the meantime, and so much that others stood in these.
+	// The change log may have wrapped around while it was being read.
 	if latest, err := r.Vocabulary(login); err != nil || latest.Seq-c.seq > changeLogSize {
 		return c.load(r, login)
 	}
@@ -46,7 +46,7 @@ func (c *TokenCache) Sync(r Reader, login mail.Login) error {
 	return nil
 }
 
-// load makes the copy anew.
+// load rebuilds the cache from the token records.
 func (c *TokenCache) load(r Reader, login mail.Login) error {
 	voc, err := r.Vocabulary(login)
 	if err != nil {
@@ -67,10 +67,10 @@ func (c *TokenCache) load(r Reader, login mail.Login) error {
 	return err
 }
 
-// Bytes is the memory that the copy takes.
+// Bytes returns the memory used by the cache.
 func (c *TokenCache) Bytes() int { return len(c.slots)*16 + len(c.used)*8 }
 
-// Count gives what was taught of a word.
+// Count returns the training counts of a feature.
 func (c *TokenCache) Count(feature uint64) (spam, ham uint32) {
 	if len(c.slots) == 0 {
 		return 0, 0
@@ -79,10 +79,10 @@ func (c *TokenCache) Count(feature uint64) (spam, ham uint32) {
 	return s.Spam, s.Ham
 }
 
-// findSlot is where a word stands, or would.
+// findSlot returns the index of the feature's slot, or of the free slot where it belongs.
 func (c *TokenCache) findSlot(feature uint64) uint64 {
 	mask := uint64(len(c.slots) - 1)
-	// Features may be hashes whose lower half is empty.
+	// Mix the bits, because the lower half of a feature may be zero.
 	i := (feature * 0x9e3779b97f4a7c15) >> (64 - bits.Len64(mask)) & mask
 	for c.isUsed(i) && c.slots[i].Feature != feature {
 		i = (i + 1) & mask
@@ -92,7 +92,7 @@ func (c *TokenCache) findSlot(feature uint64) uint64 {
 
 func (c *TokenCache) isUsed(i uint64) bool { return c.used[i/64]&(1<<(i%64)) != 0 }
 
-// set puts a word as it is now; a forgotten one stands there with two zeros.
+// set inserts or updates a token. A deleted token keeps its slot, with zero counts.
 func (c *TokenCache) set(tok Token) {
 	if (c.size+1)*4 > len(c.slots)*3 {
 		c.grow(c.size + 1)
@@ -105,7 +105,7 @@ func (c *TokenCache) set(tok Token) {
 	c.slots[i] = tok
 }
 
-// grow makes room for so many words, and some more.
+// grow rehashes the table with spare capacity beyond size tokens, dropping deleted ones.
 func (c *TokenCache) grow(size int) {
 	old, used := c.slots, c.used
 	n := max(64, 1<<bits.Len(uint(size*3/2)))

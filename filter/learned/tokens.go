@@ -11,49 +11,49 @@ import (
 	"bsmtpd/mail"
 )
 
-// The classifier's words are known by a hash of theirs. The provider's are for all accounts,
-// and each account may have some of its own.
+// Classifier tokens are identified by a hash. The provider's tokens apply to all accounts, and each account can
+// have its own.
 //
-// A look-up asks for hundreds of them, which as rows would take longer than all the rest of a
-// message. So it goes by a copy in memory (Words). That finds out with one read whether
-// something has changed, and takes over the last changes from rows that hold them again.
+// Classifying a message looks up hundreds of tokens, which from the state store would take longer than all other
+// processing. Lookups therefore use a TokenCache. It detects changes with one read, and catches up from a change
+// log of recent updates.
 //
-// A lesson is a word, too: the hash of all marks of its message, with one spam or one ham. So a
-// message counts once, however often it is taught and on whichever node, and only what was taught
-// is taken back. It is forgotten with the words that no other message had: until then each of
-// them has its count.
+// Each training sample is also stored as a marker token: the hash of all of the message's tokens, with a count of
+// one spam or one ham. A message thus counts once, however often and on whichever node it is trained, and only
+// actual training can be undone. The marker expires together with the tokens unique to its message, so all of the
+// message's counts exist as long as the marker does.
 
-// Limits of what is taught.
+// Limits on training data.
 const (
-	MaxTokenBatch    = 10_000    // words in one Learn
-	MaxSharedTokens  = 1_000_000 // different words of the provider, lessons among them
-	MaxAccountTokens = 50_000    // and of an account
-	changeLogSize    = 32        // that a copy may be behind without being made anew
-	tokenTTLDays     = 400       // days since it was last taught
-	singletonTTLDays = 60        // and of a word that was taught once
+	MaxTokenBatch    = 10_000    // tokens per Learn command
+	MaxSharedTokens  = 1_000_000 // distinct tokens of the provider, including markers
+	MaxAccountTokens = 50_000    // the same per account
+	changeLogSize    = 32        // a TokenCache this many changes behind is reloaded
+	tokenTTLDays     = 400       // days since the token was last trained
+	singletonTTLDays = 60        // the same for a token trained only once
 	day              = 24 * time.Hour
 	maxTokenCount    = 1 << 30
 )
 
-// Token is a feature of messages, with how many of them were spam and ham.
+// Token is a message feature with the number of spam and ham samples that contained it.
 type Token struct {
 	Feature   uint64
 	Spam, Ham uint32
 }
 
-// Sample is what an account, or the provider (an empty Login), says of a message.
+// Sample is a message labeled as spam or ham by an account or, if Login is empty, by the provider.
 type Sample struct {
 	Login  mail.Login `cbor:"1,keyasint,omitempty"`
-	Tokens []uint64   `cbor:"2,keyasint"`           // all features of the message, in an order that stays
-	Spam   bool       `cbor:"3,keyasint,omitempty"` // else it was wanted
-	Undo   bool       `cbor:"4,keyasint,omitempty"` // that was taught, and is taken back
+	Tokens []uint64   `cbor:"2,keyasint"`           // all features of the message, in a deterministic order
+	Spam   bool       `cbor:"3,keyasint,omitempty"` // false for ham
+	Undo   bool       `cbor:"4,keyasint,omitempty"` // reverses earlier training with this label
 
-	// For the audit: who has said what of which message. Empty: nobody asks.
+	// For the audit log: who trained which message, and as what. They are empty if no audit record is needed.
 	By          string `cbor:"5,keyasint,omitempty"`
 	Description string `cbor:"6,keyasint,omitempty"`
 }
 
-// id is the word that stands for the message.
+// id returns the feature of the sample's marker token.
 func (s *Sample) id() uint64 {
 	h := fnv.New64a()
 	for _, feature := range s.Tokens {
@@ -62,7 +62,7 @@ func (s *Sample) id() uint64 {
 	return h.Sum64()
 }
 
-// nextMarker is what the lesson's word is from now on, if it was another.
+// nextMarker returns the marker token after applying s to the current marker old.
 func (s *Sample) nextMarker(old Token) (Token, error) {
 	next, label, oldCount := Token{Feature: old.Feature, Ham: 1}, "ham", old.Ham
 	if s.Spam {
@@ -81,10 +81,10 @@ func (s *Sample) nextMarker(old Token) (Token, error) {
 	return Token{Feature: old.Feature}, nil
 }
 
-// Vocabulary is what there is of an account's words.
+// Vocabulary summarizes an account's training tokens.
 type Vocabulary struct {
 	Tokens int    `cbor:"1,keyasint"`
-	Seq    uint64 `cbor:"2,keyasint"` // of the last change
+	Seq    uint64 `cbor:"2,keyasint"` // sequence number of the last change
 }
 
 func tokenKey(login mail.Login, feature uint64) []byte {
@@ -95,13 +95,13 @@ func changeKey(login mail.Login, seq uint64) []byte {
 	return append(recordKey(login, kindTokenChange, ""), byte(seq%changeLogSize))
 }
 
-// encodeToken makes a row of what was taught of a word, and on which day it was last.
+// encodeToken encodes a token's counts and the day on which it was last trained.
 func encodeToken(tok Token, today uint64) []byte {
 	b := binary.AppendUvarint(nil, uint64(tok.Spam))
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(tok.Ham)), today)
 }
 
-// decodeToken reads it; the zero word: it is none.
+// decodeToken decodes a token record. A malformed record yields zero counts.
 func decodeToken(feature uint64, b []byte) (tok Token, trainedDay uint64) {
 	spam, n := binary.Uvarint(b)
 	ham, m := binary.Uvarint(b[max(0, n):])
@@ -114,7 +114,7 @@ func decodeToken(feature uint64, b []byte) (tok Token, trainedDay uint64) {
 
 func dayOf(at mail.Time) uint64 { return uint64(max(0, at)) / uint64(day/time.Microsecond) }
 
-// isTokenExpired reports whether a word was not taught for long.
+// isTokenExpired reports whether a token has not been trained within its lifetime.
 func isTokenExpired(v []byte, now mail.Time) bool {
 	tok, trainedDay := decodeToken(0, v)
 	ttl := uint64(tokenTTLDays)
@@ -124,7 +124,7 @@ func isTokenExpired(v []byte, now mail.Time) bool {
 	return dayOf(now) >= trainedDay+ttl
 }
 
-// getToken is a word's row as of now; one that is past its life counts no more, deleted or not.
+// getToken reads a token. An expired token has zero counts, even if its record still exists.
 func (w *writer) getToken(key []byte, feature uint64) (tok Token, trainedDay uint64, exists bool, err error) {
 	v, err := w.tx.Get(key)
 	if err != nil || v == nil || isTokenExpired(v, w.now) {
@@ -134,7 +134,7 @@ func (w *writer) getToken(key []byte, feature uint64) (tok Token, trainedDay uin
 	return tok, trainedDay, true, nil
 }
 
-// isFull reports whether there is no room for another word. A tenth of it is for lessons alone.
+// isFull reports whether a token limit has been reached. A tenth of each limit is reserved for markers.
 func (w *writer) isFull(login mail.Login, voc *Vocabulary, isMarker bool) bool {
 	ownLimit, totalLimit := MaxAccountTokens, int64(MaxTokens)
 	if login == sharedLogin {
@@ -146,7 +146,7 @@ func (w *writer) isFull(login mail.Login, voc *Vocabulary, isMarker bool) bool {
 	return voc.Tokens >= ownLimit || w.sizes.Tokens >= totalLimit
 }
 
-// train counts a message as what somebody says, and no more as what was said before.
+// train applies a sample, replacing any earlier label of the same message.
 func (w *writer) train(s Sample) error {
 	if len(s.Tokens) == 0 {
 		return nil
@@ -181,7 +181,7 @@ func (w *writer) train(s Sample) error {
 	return w.logTokenChanges(s.Login, voc, changed)
 }
 
-// addCounts adds to what was taught of a word, today; false: there is no row to speak of.
+// addCounts adjusts a token's counts and marks it as trained today. written is false if no record was changed.
 func (w *writer) addCounts(login mail.Login, voc *Vocabulary, feature uint64, spam, ham int64, isMarker bool) (tok Token, written bool, err error) {
 	key := tokenKey(login, feature)
 	old, _, exists, err := w.getToken(key, feature)
@@ -201,12 +201,12 @@ func (w *writer) addCounts(login mail.Login, voc *Vocabulary, feature uint64, sp
 	return tok, true, w.put(key, kindToken, exists, encodeToken(tok, dayOf(w.now)))
 }
 
-// addClamped adds within what a count may be.
+// addClamped returns n+delta, clamped to the range 0 to maxTokenCount.
 func addClamped(n uint32, delta int64) uint32 {
 	return uint32(min(max(0, int64(n)+min(max(delta, -maxTokenCount), maxTokenCount)), maxTokenCount))
 }
 
-// logTokenChanges tells copies of words that are others now.
+// logTokenChanges appends changed tokens to the change log for TokenCache, and stores the updated voc.
 func (w *writer) logTokenChanges(login mail.Login, voc Vocabulary, tokens []Token) error {
 	for chunk := range slices.Chunk(tokens, MaxTokenBatch) {
 		voc.Seq++
@@ -222,7 +222,7 @@ func (w *writer) logTokenChanges(login mail.Login, voc Vocabulary, tokens []Toke
 	return w.tx.Set(recordKey(login, kindVocabulary, ""), kv.Encode(voc))
 }
 
-// decodeTokenChange gives the words of a change.
+// decodeTokenChange calls fn for each token in a change log record.
 func decodeTokenChange(b []byte, fn func(Token)) error {
 	for len(b) > 0 {
 		if len(b) < 8 {
@@ -241,7 +241,7 @@ func decodeTokenChange(b []byte, fn func(Token)) error {
 	return nil
 }
 
-// Vocabulary says how much an account, or the provider, has taught.
+// Vocabulary returns the token summary of an account or, if login is empty, of the provider.
 func (r Reader) Vocabulary(login mail.Login) (Vocabulary, error) {
 	v, _, err := getLenient[Vocabulary](r.R, recordKey(login, kindVocabulary, ""))
 	return v, err

@@ -6,7 +6,8 @@ import (
 	"bsmtpd/internal/kv"
 )
 
-// DeleteAll removes rows of this package, at most so many, for a release that does not know it.
+// DeleteAll deletes up to limit of this package's records, for a downgrade to a protocol version that does not
+// support them.
 func DeleteAll(tx kv.Tx, limit int) (removed int, err error) {
 	var keys [][]byte
 	for k := range tx.Scan([]byte(keyPrefix), kv.PrefixEnd([]byte(keyPrefix)), &err) {

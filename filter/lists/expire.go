@@ -8,21 +8,21 @@ import (
 	"bsmtpd/mail"
 )
 
-// Expire removes entries that have ended. They do not count before that either.
+// Expire is the command that deletes expired entries. Lookups ignore them even before they are deleted.
 type Expire struct {
-	Limit int `cbor:"1,keyasint"` // at most so many
+	Limit int `cbor:"1,keyasint"` // maximum number of entries to delete
 }
 
 // Result implements command.WithResult.
 func (Expire) Result() (_ ExpireResult) { return }
 
-// ExpireResult says what an Expire did.
+// ExpireResult is the result of Expire.
 type ExpireResult struct {
 	Entries int
-	More    bool // there may be others
+	More    bool // more expired entries may remain
 }
 
-// Apply removes them.
+// Apply deletes up to c.Limit expired entries.
 func (c Expire) Apply(tx kv.Tx, now mail.Time) (out ExpireResult, err error) {
 	if c.Limit < 1 || c.Limit > MaxBatch {
 		return out, mail.Fail(mail.Invalid, fmt.Sprintf("cannot expire %d entries at once; use 1 to %d", c.Limit, MaxBatch))
@@ -51,14 +51,15 @@ func (c Expire) Apply(tx kv.Tx, now mail.Time) (out ExpireResult, err error) {
 	return out, nil
 }
 
-// expireEntry removes the entry whose end a row tells of, and the row, whatever has become of either.
+// expireEntry deletes an expiry index record and the entry to which it refers. It tolerates a malformed index key
+// and a missing, changed or damaged entry.
 func expireEntry(tx kv.Tx, now mail.Time, indexKey []byte) error {
 	if err := tx.Delete(indexKey); err != nil {
 		return err
 	}
 	until, key, err := parseExpiryKey(indexKey)
 	if err != nil {
-		return nil // no entry has such a key
+		return nil // a malformed index key refers to no entry
 	}
 	e, err := entryTable.Get(tx, key)
 	if err != nil && (mail.KindOf(err) != mail.Broken || kv.IsDamage(err)) {
@@ -70,7 +71,7 @@ func expireEntry(tx kv.Tx, now mail.Time, indexKey []byte) error {
 	return deleteEntry(tx, now, e)
 }
 
-// DeleteAccount removes the list of an account that leaves: few enough entries for one command.
+// DeleteAccount deletes the list of a removed account. MaxAccountEntries keeps that small enough for one command.
 func DeleteAccount(tx kv.Tx, now mail.Time, login mail.Login) error {
 	prefix := listPrefix(login)
 	var keys [][]byte
@@ -79,7 +80,7 @@ func DeleteAccount(tx kv.Tx, now mail.Time, login mail.Login) error {
 	for k, v := range tx.Scan(prefix, kv.PrefixEnd(prefix), &err) {
 		keys = append(keys, bytes.Clone(k))
 		var e Entry
-		if derr := kv.Decode(v, &e); derr == nil && e.Until != 0 { // else Expire finds that there is none
+		if derr := kv.Decode(v, &e); derr == nil && e.Until != 0 { // Expire cleans up the index record of a damaged entry
 			indexKeys = append(indexKeys, expiryKey(e.Until, k))
 		}
 	}

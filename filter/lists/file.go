@@ -16,15 +16,15 @@ import (
 	"bsmtpd/mail/idn"
 )
 
-// MaxLineBytes bounds a line of a file.
+// MaxLineBytes is the maximum length of a line in an imported file.
 const MaxLineBytes = 1 << 20
 
-// Columns are the names in a table, and of the fields in JSON. The first must be there.
+// Columns returns the names of the table columns and JSON fields. Only the first is required.
 func Columns() []string {
 	return []string{"whom", "list", "account", "domain", "final", "reason", "until"}
 }
 
-// Cells are an entry as a table has it.
+// Cells returns the entry as a table row, in the order of Columns.
 func (e *Entry) Cells() []string {
 	final, until := "", ""
 	if e.Final {
@@ -36,20 +36,20 @@ func (e *Entry) Cells() []string {
 	return []string{string(e.Pattern), e.Action(), string(e.Account), string(e.Domain), final, e.Reason, until}
 }
 
-// Line is an entry of a file with its line number.
+// Line is an imported entry with its line number.
 type Line struct {
 	Number int
 	Entry
 }
 
-// ReadFile reads entries as people and other programs have saved them. An error is a
-// *textfile.Error, and is about its line alone unless it is Fatal. The formats are:
+// ReadFile iterates over the entries in a file. Values that a line does not specify, including its action, are
+// taken from defaults. Each error is a *textfile.Error, and affects only its line unless it is Fatal. The formats
+// are:
 //
-//   - a table whose first line names Columns
-//   - objects with these names, one on a line
-//   - plain lines: whom, then perhaps what the line does, then perhaps why. That is how access
-//     maps of Postfix and Sendmail, SpamAssassin's whitelist_from and blacklist_from, and lists of
-//     networks on the web look. Where a line does not say what it does, it is what otherwise says.
+//   - a table whose header row names Columns
+//   - JSON objects with those field names, one per line
+//   - plain lines with a pattern, an optional action and an optional reason, which covers Postfix and Sendmail
+//     access maps, SpamAssassin's whitelist_from and blacklist_from, and published network lists
 func ReadFile(file io.Reader, defaults Entry, warn textfile.WarnFunc) iter.Seq2[Line, error] {
 	in := bufio.NewReaderSize(textfile.NewDecoder(file), 64<<10)
 	head, _ := in.Peek(4 << 10)
@@ -63,7 +63,7 @@ func ReadFile(file io.Reader, defaults Entry, warn textfile.WarnFunc) iter.Seq2[
 	return readPlain(in, defaults)
 }
 
-// headerMatcher tells the first line of a table.
+// headerMatcher returns the matcher that recognizes a table's header row.
 func headerMatcher() textfile.HeaderMatcher { return textfile.MatchColumns(Columns()[:1]) }
 
 // parseLines returns the entries that parse finds in each line.
@@ -157,7 +157,7 @@ func readTable(in io.Reader, defaults Entry, warn textfile.WarnFunc) iter.Seq2[L
 	}
 }
 
-// setRow reads a table row. at maps its cells to Columns.
+// setRow fills e from a table row. indexes maps the row's cells to Columns.
 func (e *Entry) setRow(header []string, indexes []int, cells []string) error {
 	columns := Columns()
 	list := slices.Index(indexes, slices.Index(columns, "list"))
@@ -184,7 +184,7 @@ func (e *Entry) setRow(header []string, indexes []int, cells []string) error {
 	return nil
 }
 
-// setColumn reads one cell that is not empty.
+// setColumn sets one field of e from a non-empty cell.
 func (e *Entry) setColumn(column, s string) (err error) {
 	switch column {
 	case "whom":
@@ -219,7 +219,7 @@ func (e *Entry) setColumn(column, s string) (err error) {
 	return err
 }
 
-// parseVerb knows the words that other programs have for blocking and allowing.
+// parseVerb recognizes the keywords that other programs use for blocking and allowing.
 func parseVerb(s string) (allow, known bool) {
 	s = strings.ToLower(s)
 	switch {
@@ -228,5 +228,5 @@ func parseVerb(s string) (allow, known bool) {
 	case slices.Contains([]string{"block", "blocked", "reject", "deny", "discard", "drop", "blacklist", "blocklist"}, s):
 		return false, true
 	}
-	return false, len(s) == 3 && s[0] == '5' && strings.Trim(s, "0123456789") == "" // a reply's code
+	return false, len(s) == 3 && s[0] == '5' && strings.Trim(s, "0123456789") == "" // a 5xx reply code
 }

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// wantLines compares the beginnings of a file's entries and errors with want. An entry ends in a semicolon.
+// wantLines checks that a file's entries and errors start with the strings in want. Entries are formatted with a
+// final semicolon.
 func wantLines(t *testing.T, file string, want ...string) {
 	t.Helper()
 	var got []string

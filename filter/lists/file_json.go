@@ -74,8 +74,8 @@ func confirmsActive(name, value string) bool {
 	return false
 }
 
-// ignoredFields returns the unknown fields of an object whose entry allows or blocks as allow says.
-// It returns an error if ignoring one could change whose mail is rejected, or for how long.
+// ignoredFields returns the unknown fields of a JSON object. allow is the action of the entry parsed from it. It
+// returns an error if ignoring a field could change whose mail is rejected, or for how long.
 func ignoredFields(line string, allow bool, schema textfile.Schema) (ignored []string, err error) {
 	var fields map[string]any
 	if err := json.Unmarshal([]byte(line), &fields); err != nil {

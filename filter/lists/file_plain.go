@@ -17,7 +17,7 @@ import (
 
 // readPlain reads plain lists, access maps and SpamAssassin rules.
 func readPlain(in io.Reader, defaults Entry) iter.Seq2[Line, error] {
-	depth := 0 // of if ... endif blocks; see cidr_table(5)
+	depth := 0 // nesting of if ... endif blocks; see cidr_table(5)
 	hasEntries := false
 	return parseLines(logicalLines(in), func(line textfile.Line) ([]Entry, error) {
 		switch strings.ToLower(firstWord(line.Text)) {
@@ -68,7 +68,7 @@ func logicalLines(in io.Reader) iter.Seq2[textfile.Line, error] {
 			text.Reset()
 			return first.Text == "" || yield(first, nil)
 		}
-		var keyOnly, hasAction bool // the form of text
+		var keyOnly, hasAction bool // describe the line accumulated in text
 		for line, err := range textfile.Lines(in, MaxLineBytes) {
 			if err != nil {
 				yield(line, err) // the pending entry is dropped, because its action may be in the unread line
@@ -79,7 +79,7 @@ func logicalLines(in io.Reader) iter.Seq2[textfile.Line, error] {
 			}
 			switch {
 			case line.Indented && (keyOnly || hasAction) && !looksLikeEntry(line.Text):
-				if text.Len() <= MaxLineBytes { // longer text is rejected anyway, as a reason
+				if text.Len() <= MaxLineBytes { // longer text is rejected anyway as an overlong reason
 					text.WriteString(" " + line.Text)
 				}
 				keyOnly, hasAction = false, true

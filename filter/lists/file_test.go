@@ -64,7 +64,7 @@ func TestWhatWasExportedIsImported(t *testing.T) {
 	}
 }
 
-// Whatever a file holds, reading it ends, and what it gives can be kept.
+// For any input, reading terminates and yields only canonical patterns.
 func FuzzFile(f *testing.F) {
 	f.Add("whom;list;until\na@b;allow;2026-12-31\n")
 	f.Add("192.0.2.0/24 REJECT no\nwhitelist_from a@b *@c.example\n")

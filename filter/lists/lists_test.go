@@ -14,7 +14,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// fixture is the rows of a provider with the customers jansen and piet.
+// fixture is a state store for the lists of a provider with the accounts jansen and piet.
 type fixture struct {
 	t   *testing.T
 	db  *kv.Store
@@ -94,7 +94,7 @@ func TestEntryPrecedence(t *testing.T) {
 		name    string
 		entries []Entry
 		q       Query
-		want    string // verb and whom; "?": what proof would bring
+		want    string // action and pattern; "?" precedes the pattern of PendingAuth
 	}{
 		{"no entries", nil, message, ""},
 		{"others are blocked", []Entry{block("anna@example.net"), block("192.0.3.0/24"), block("le.net"), block("x.mail.example.net")}, message, ""},
@@ -142,7 +142,7 @@ func TestAuthDomainMustBeSenderDomainOrParent(t *testing.T) {
 			t.Errorf("%s has passed: %+v", authDomain, a)
 		}
 	}
-	// A forwarder's own domain proves nothing about whom he forwards.
+	// Authenticating the forwarder's domain proves nothing about the original sender.
 	q := Query{Sender: "SRS0=h=t=example.net=anna@fwd.example", AuthDomains: []mail.Domain{"fwd.example"}}
 	if a := Lookup(l, nil, q); a.Allowed() {
 		t.Errorf("%+v", a)
@@ -184,7 +184,7 @@ func TestEntryExpires(t *testing.T) {
 		}
 		return err
 	})
-	if n := fx.countRecords(); n != 1 { // the head of all
+	if n := fx.countRecords(); n != 1 { // the total Meta record
 		t.Errorf("%d rows are left", n)
 	}
 }
@@ -234,7 +234,7 @@ func TestAListIsFull(t *testing.T) {
 	}
 }
 
-// Commands by chance keep the rows as a map has them, and the version tells of each change.
+// After random commands, the records match a map model, and the version changes with the list.
 func TestRecordsMatchModel(t *testing.T) {
 	for seed := range uint64(20) {
 		fx, rng := newFixture(t), rand.New(rand.NewPCG(seed, 1))

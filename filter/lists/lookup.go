@@ -8,49 +8,50 @@ import (
 	"bsmtpd/mail"
 )
 
-// Query is what is known of one message, or of a connection that may bring one.
+// Query describes the message or connection to match against the lists.
 type Query struct {
 	Client netip.Addr
-	Sender mail.Address // empty: not known yet, or a notification's: no entry about senders is meant
+	Sender mail.Address // empty if unknown or null, in which case no sender entry matches
 
-	// AuthDomains are the domains for which SPF or DKIM has passed. Anybody can write an allowed
-	// sender's address; so without proof no entry that allows it counts.
+	// AuthDomains are the domains for which SPF or DKIM has passed. An allow entry for a sender applies only if its
+	// domain is authenticated, because anyone can forge the address.
 	AuthDomains []mail.Domain
 
-	// Authors are known when the whole message is there.
+	// Authors are available only after the message data has been received.
 	Authors []Author
 
-	Domain mail.Domain // the recipient's
+	Domain mail.Domain // recipient domain
 	Now    mail.Time
 }
 
-// Author is whom people see as one who has written a message. They know nothing of its sender, who is
-// another one where somebody sends for him: so they list the author.
+// Author is an address that mail clients display as the message's author. Users list authors because they never see
+// the envelope sender, which differs when a third party sends the mail.
 type Author struct {
 	Address       mail.Address
-	Authenticated bool // SPF or DKIM stands for his domain
+	Authenticated bool // SPF or DKIM passed for the author's domain
 }
 
-// Result is what the lists say.
+// Result is the result of Lookup.
 type Result struct {
-	Entry *Entry // the one that decides; nil: nobody says anything
+	Entry *Entry // the deciding entry; nil if none matches
 
-	// PendingAuth would decide if SPF or DKIM passed for the sender's domain: while they may still
-	// pass, it is too early to refuse.
+	// PendingAuth is an allow entry that would decide if SPF or DKIM passed for the sender's domain. The message
+	// should not be rejected while that is still possible.
 	PendingAuth *Entry
 }
 
-// Blocked reports whether the message is not wanted.
+// Blocked reports whether a block entry decided.
 func (r Result) Blocked() bool { return r.Entry != nil && !r.Entry.Allow }
 
-// Allowed reports whether the message is wanted.
+// Allowed reports whether an allow entry decided.
 func (r Result) Allowed() bool { return r.Entry != nil && r.Entry.Allow }
 
-// Lookup looks through the provider's list and that of the recipient's account; either may be nil.
-// What comes first decides: what the provider has made final, the list of the recipient's domain,
-// that of his account, the provider's. In each of them it is the entry that is nearest: about the
-// sender's address, the client's, the sender's domain, the client's network. The author is nearer than the
-// sender. See doc/design/filter.md.
+// Lookup matches q against the provider's list and the recipient account's list, either of which may be nil. The
+// first layer with a match decides: the provider's final entries, the recipient domain's entries, the account's
+// entries, then the provider's other entries.
+//
+// Within a layer, the most specific entry wins: sender address, client IP address, sender domain, then client
+// network. An author takes precedence over the envelope sender. See doc/design/filter.md.
 func Lookup(provider, account *List, q Query) Result {
 	var out Result
 	for _, layer := range []struct {
@@ -73,35 +74,34 @@ func Lookup(provider, account *List, q Query) Result {
 	return out
 }
 
-// rank is how near an entry is to a message; what is longer is nearer within a rank.
+// rank is the specificity of a match. Higher values win.
 type rank int
 
 const (
-	rankNetwork rank = 1 + 1000*iota // and its bits
-	rankDomain                       // and its length
+	rankNetwork rank = 1 + 1000*iota // plus the prefix length
+	rankDomain                       // plus the domain's length
 	rankClient
 	rankSender
 
-	rankAuthorBonus = 500 // more for authors
+	rankAuthorBonus = 500 // added for a match on an author
 )
 
-// List is the entries of one account, or the provider's, for looking up. It does not change, so
-// any number of goroutines may ask it.
+// List is the lookup index of one account's or the provider's entries. It is immutable and safe for concurrent use.
 type List struct {
-	Version  uint64 // as Reader.Version gave it
-	Size     int    // entries
+	Version  uint64 // as returned by Reader.Version
+	Size     int    // number of entries
 	byDomain map[mail.Domain]*index
 }
 
-// index is the entries for the mail of one domain, or for all.
+// index holds the entries for one recipient domain, or those for all domains.
 type index struct {
 	senders map[Pattern]*Entry
 	clients map[netip.Prefix]*Entry
-	bits4   []int // the lengths of networks that there are
+	bits4   []int // distinct prefix lengths in clients
 	bits6   []int
 }
 
-// NewList makes a list of entries that are one's.
+// NewList builds a List from the entries of a single owner.
 func NewList(version uint64, entries []Entry) *List {
 	l := &List{Version: version, Size: len(entries), byDomain: map[mail.Domain]*index{}}
 	for i := range entries {
@@ -128,7 +128,8 @@ func NewList(version uint64, entries []Entry) *List {
 	return l
 }
 
-// lookup gives the nearest entry that counts, and a nearer one that would with proof.
+// lookup returns the most specific entry that applies. pending is a higher-ranked allow entry that would apply if
+// the sender were authenticated, or nil.
 func (idx *index) lookup(q *Query, final bool) (match, pending *Entry) {
 	if idx == nil {
 		return nil, nil
@@ -177,7 +178,7 @@ func (idx *index) lookup(q *Query, final bool) (match, pending *Entry) {
 	return match, pending
 }
 
-// isSameOrParent reports whether a domain that has passed is the sender's, or one above it.
+// isSameOrParent reports whether authDomain is domain, or a parent of it other than a top-level domain.
 func isSameOrParent(authDomain, domain mail.Domain) bool {
 	return authDomain == domain || strings.Contains(string(authDomain), ".") && strings.HasSuffix(string(domain), "."+string(authDomain))
 }

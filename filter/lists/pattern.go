@@ -9,17 +9,17 @@ import (
 	"bsmtpd/mail"
 )
 
-// Pattern is what an entry is about, in the one form in which it is kept and compared:
+// Pattern is what an entry matches, in the canonical form used for storage and comparison:
 //
 //	spammer@example.net  a sender
-//	example.net          senders of a domain and its subdomains
+//	example.net          senders in a domain and its subdomains
 //	192.0.2.1            a client
-//	192.0.2.0/24         the clients of a network
+//	192.0.2.0/24         the clients in a network
 type Pattern string
 
-// ParsePattern reads what people write: an address, with angle brackets or without; a domain, also
-// as @example.net, .example.net or *.example.net; a client's address, with square brackets or
-// without; a network.
+// ParsePattern converts user input to a Pattern. It accepts an email address with or without angle brackets; a
+// domain, also as @example.net, .example.net or *.example.net; an IP address with or without square brackets; or a
+// CIDR network.
 func ParsePattern(s string) (Pattern, error) {
 	s = strings.TrimSpace(s)
 	if strings.HasPrefix(s, "<") && strings.HasSuffix(s, ">") {
@@ -74,7 +74,7 @@ func checkASCII(d mail.Domain) error {
 	return nil
 }
 
-// parseClient reads an address, also as a literal of RFC 5321 section 4.1.3.
+// parseClient parses an IP address or an address literal (RFC 5321 section 4.1.3).
 func parseClient(s string) (netip.Addr, bool) {
 	if strings.HasPrefix(s, "[") && strings.HasSuffix(s, "]") {
 		s = s[1 : len(s)-1]
@@ -103,7 +103,7 @@ func parseNetwork(s string) (Pattern, error) {
 	return Pattern(prefix.Masked().String()), nil
 }
 
-// Network is the client or network that w is about; false: it is about senders.
+// Network returns the client address or network that p matches, or false if p matches senders.
 func (p Pattern) Network() (netip.Prefix, bool) {
 	if strings.Contains(string(p), "@") {
 		return netip.Prefix{}, false
@@ -115,7 +115,7 @@ func (p Pattern) Network() (netip.Prefix, bool) {
 	return prefix, err == nil
 }
 
-// BreadthWarning says why w is about more than somebody may have meant; empty: it is not.
+// BreadthWarning returns a warning if p matches more than the user probably intended, and "" otherwise.
 func (p Pattern) BreadthWarning() string {
 	prefix, isNetwork := p.Network()
 	switch {
@@ -127,7 +127,7 @@ func (p Pattern) BreadthWarning() string {
 	return ""
 }
 
-// Covers reports whether an entry about w is also about all that one about other would be.
+// Covers reports whether p matches everything that other matches.
 func (p Pattern) Covers(other Pattern) bool {
 	prefix, isNetwork := p.Network()
 	otherPrefix, otherIsNetwork := other.Network()
@@ -142,7 +142,7 @@ func (p Pattern) Covers(other Pattern) bool {
 	return p == other || strings.HasSuffix(string(other), "."+string(p))
 }
 
-// Matches reports whether an entry about w is about a sender's address.
+// Matches reports whether p matches a sender address.
 func (p Pattern) Matches(sender mail.Address) bool {
 	for _, a := range senderVariants(sender) {
 		for name := range candidatePatterns(a) {

@@ -96,7 +96,7 @@ func TestBATVAndSRSAreDecoded(t *testing.T) {
 	}
 }
 
-// Whatever a stranger calls himself, reading it ends well and gives at least one name.
+// For any sender address, decoding terminates and yields at least one candidate pattern.
 func FuzzSenderVariants(f *testing.F) {
 	f.Add("SRS1=GGG=fwd.example==HHH=TT=example.net=anna@second.example")
 	f.Add("prvs=3478b2ae0=anna@example.net")
@@ -118,7 +118,7 @@ func FuzzSenderVariants(f *testing.F) {
 	})
 }
 
-// What is kept is read as itself: a list that was exported can be imported.
+// A canonical pattern parses to itself, so an exported list can be imported.
 func FuzzParsePattern(f *testing.F) {
 	for _, s := range []string{"192.0.2.0/24", "[IPv6:2001:db8::1]", "@example.net", "prvs=1=prvs=2=a@b", "*.x"} {
 		f.Add(s)

@@ -8,32 +8,31 @@ import (
 	"bsmtpd/mail"
 )
 
-// Put adds, changes and removes entries. The items are independent: one that fails leaves the
-// others.
+// Put is the command that adds, changes and removes entries. A failed item does not affect the others.
 type Put struct {
 	Items []Item `cbor:"1,keyasint"`
-	By    string `cbor:"2,keyasint"` // who, for the entries and the audit
+	By    string `cbor:"2,keyasint"` // recorded in the entries and the audit log
 }
 
 // Result implements command.WithResult.
 func (Put) Result() (_ []PutResult) { return }
 
-// Item is one entry to write, or to remove.
+// Item is one entry to write or remove.
 type Item struct {
 	Entry  Entry `cbor:"1,keyasint"`
-	Remove bool  `cbor:"2,keyasint,omitempty"` // whatever it says; the entry's reason is why
+	Remove bool  `cbor:"2,keyasint,omitempty"` // remove the entry with this key, whatever its action; Entry.Reason says why
 }
 
-// PutResult says what became of an item.
+// PutResult is the result of one Item.
 type PutResult struct {
-	Entry     Entry  // as it is now, or was before it was removed
-	Previous  Entry  `cbor:"Was"`  // before; zero: there was none
-	Unchanged bool   `cbor:"Same"` // it was so before, and nothing was written
-	ErrorKind uint8  `cbor:"Kind"` // a mail.Kind when it failed
-	ErrorText string `cbor:"Text"` // why; empty: done
+	Entry     Entry  // the stored or removed entry
+	Previous  Entry  `cbor:"Was"`  // zero if there was none
+	Unchanged bool   `cbor:"Same"` // an equivalent entry existed, so nothing was written
+	ErrorKind uint8  `cbor:"Kind"` // the mail.Kind of the failure
+	ErrorText string `cbor:"Text"` // empty on success
 }
 
-// Err is the failure as an error, or nil.
+// Err returns the item's failure, or nil.
 func (r *PutResult) Err() error {
 	if r.ErrorText == "" {
 		return nil
@@ -45,8 +44,8 @@ func failure(kind mail.Kind, format string, args ...any) PutResult {
 	return PutResult{ErrorKind: uint8(kind), ErrorText: fmt.Sprintf(format, args...)}
 }
 
-// Apply writes the entries. may says whether there is such an account, with such a domain; it is
-// asked once for each item that is not the provider's.
+// Apply applies the items and returns one result for each. It calls checkOwner once for each customer entry to be
+// written, to verify that the account exists and owns the domain.
 func (c Put) Apply(tx kv.Tx, now mail.Time, checkOwner func(mail.Login, mail.Domain) error) ([]PutResult, error) {
 	out := make([]PutResult, len(c.Items))
 	for i, it := range c.Items {
@@ -109,7 +108,8 @@ func putEntry(tx kv.Tx, now mail.Time, e Entry, checkOwner func(mail.Login, mail
 	return res, entryTable.Put(tx, key, e)
 }
 
-// getPrevious reads the entry that another takes the place of. One that does not decode is replaced.
+// getPrevious returns the entry that is about to be replaced or removed. An undecodable entry yields a placeholder,
+// so that it can be overwritten.
 func getPrevious(tx kv.Tx, k Key) (*Entry, error) {
 	old, err := entryTable.Get(tx, entryKey(k))
 	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
@@ -142,7 +142,7 @@ func entryLimit(login mail.Login) int {
 	return MaxAccountEntries
 }
 
-// updateExpiryIndex brings the row of an entry's end from old to e; either may be nil.
+// updateExpiryIndex replaces the expiry index record of old with that of e. Either may be nil.
 func updateExpiryIndex(tx kv.Tx, key []byte, old, e *Entry) error {
 	if old != nil && old.Until != 0 {
 		if err := tx.Delete(expiryKey(old.Until, key)); err != nil {
@@ -155,7 +155,7 @@ func updateExpiryIndex(tx kv.Tx, key []byte, old, e *Entry) error {
 	return tx.Set(expiryKey(e.Until, key), nil)
 }
 
-// loadMeta reads a Head. One that does not decode is made anew of what there is.
+// loadMeta reads a Meta record. If it cannot be decoded, it is rebuilt by counting the entries.
 func loadMeta(tx kv.Tx, key []byte) (Meta, error) {
 	meta, err := metaTable.Get(tx, key)
 	switch {
@@ -180,8 +180,9 @@ func loadMeta(tx kv.Tx, key []byte) (Meta, error) {
 	return rebuilt, err
 }
 
-// updateMeta changes the heads by so many entries, before their rows change. The version is the time, or one more than the last:
-// also where all rows were taken back once, none stands for two lists.
+// updateMeta adds delta to the list's count and the total count, and advances their version. It must be called
+// before the entries change. The version is at least the current time, so it is never reused, even after all
+// records have been deleted.
 func updateMeta(tx kv.Tx, now mail.Time, login mail.Login, delta int) error {
 	total, err := loadMeta(tx, []byte(totalKey))
 	if err != nil {

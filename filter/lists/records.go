@@ -11,38 +11,38 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package. The provider's login is empty. A login is ASCII, so what is all
-// accounts' together stands behind them.
+// The keys of this package. The provider's login is empty. Logins are ASCII, so the global records sort after all
+// lists.
 //
-//	L/<login>                         Head of an account's list; no row for an empty list
-//	L/<login> 0 <domain> 0 <whom>     Entry
-//	L/ 0xfe                           Head of all together
-//	L/ 0xff <until, 8 bytes> <rest>   empty: the entry L/<rest> ends then
+//	L/<login>                         Meta of an account's list; absent if the list is empty
+//	L/<login> 0 <domain> 0 <pattern>  Entry
+//	L/ 0xfe                           Meta of all lists together
+//	L/ 0xff <until, 8 bytes> <rest>   empty: expiry index for the entry L/<rest>
 const (
 	keyPrefix    = "L/"
 	totalKey     = keyPrefix + "\xfe"
 	expiryPrefix = keyPrefix + "\xff"
 )
 
-// Meta says how many entries there are, and changes with each of them.
+// Meta holds a list's entry count and a version that changes with every modification.
 type Meta struct {
-	Version uint64 `cbor:"1,keyasint"` // grows; the same one never stands for two lists
+	Version uint64 `cbor:"1,keyasint"` // increases and is never reused
 	Count   int    `cbor:"2,keyasint"`
 }
 
 func metaKey(login mail.Login) []byte { return []byte(keyPrefix + string(login)) }
 
-// listPrefix begins the entries of an account.
+// listPrefix returns the key prefix of an account's entries.
 func listPrefix(login mail.Login) []byte { return append(metaKey(login), 0) }
 
 func entryKey(k Key) []byte {
 	return append(append(append(listPrefix(k.Account), k.Domain...), 0), k.Pattern...)
 }
 
-// isEntryKey tells an entry's key from that of a head; rows of ends stand elsewhere.
+// isEntryKey distinguishes an entry's key from a Meta key. It must not be given expiry index keys.
 func isEntryKey(key []byte) bool { return bytes.IndexByte(key, 0) >= 0 }
 
-// expiryKey is the row by which an entry's end is found.
+// expiryKey returns the expiry index key for an entry's key.
 func expiryKey(until mail.Time, entry []byte) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte(expiryPrefix), uint64(until)), entry[len(keyPrefix):]...)
 }
@@ -59,18 +59,18 @@ func decodeError(key []byte, err error) error {
 	return &mail.Error{Op: "lists", Kind: mail.Broken, Err: fmt.Errorf("record %q: %w", key, err)}
 }
 
-// Entries and list heads share one prefix; isEntryKey tells their keys apart.
+// Entries and Meta records share one prefix; isEntryKey distinguishes their keys.
 var (
 	entryTable = kv.Table[Entry]{Prefix: keyPrefix, DecodeError: decodeError}
 	metaTable  = kv.Table[Meta]{Prefix: keyPrefix, DecodeError: decodeError}
 )
 
-// Reader reads the lists. Errors are those of the disk, or mail.Broken for a row that does not
-// decode; a sequence passes over such a row and sets the error at its end.
+// Reader reads the lists. It returns storage errors, or mail.Broken for an undecodable record. Iterators skip such
+// records and set the error at the end.
 type Reader struct{ R kv.Reader }
 
-// Version changes with each change of an account's list, or the provider's; 0: it is empty. It
-// costs one small row.
+// Version returns the version of an account's or the provider's list, or 0 if the list is empty. It reads one small
+// record.
 func (r Reader) Version(login mail.Login) (uint64, error) {
 	meta, err := metaTable.Get(r.R, metaKey(login))
 	if err != nil || meta == nil {
@@ -79,10 +79,10 @@ func (r Reader) Version(login mail.Login) (uint64, error) {
 	return meta.Version, nil
 }
 
-// List reads the whole list of an account, or the provider's. Rows that do not decode are left
-// out: the others still count, and the error tells of them.
+// List loads an account's or the provider's whole list. If some entries are undecodable, it returns the others
+// together with a mail.Broken error.
 func (r Reader) List(login mail.Login) (*List, error) {
-	// Before the entries: those that are read after it are of this version or newer.
+	// Read the version first, so that the entries are at least that new.
 	version, err := r.Version(login)
 	if err != nil && mail.KindOf(err) != mail.Broken {
 		return nil, err
@@ -97,11 +97,11 @@ func (r Reader) List(login mail.Login) (*List, error) {
 	return NewList(version, entries), err
 }
 
-// Entry reads one entry; nil: there is none.
+// Entry returns the entry with key k, or nil if there is none.
 func (r Reader) Entry(k Key) (*Entry, error) { return entryTable.Get(r.R, entryKey(k)) }
 
-// Entries gives the entries of one account, or the provider's, after a key: those for all mail
-// first, then domain by domain, in order of whom they are about. The zero Key is before them.
+// Entries iterates over an account's or the provider's entries that follow after, or all of them if after is the
+// zero Key. They are ordered by domain, with account-wide entries first, and then by pattern.
 func (r Reader) Entries(login mail.Login, after Key, errp *error) iter.Seq[Entry] {
 	prefix := listPrefix(login)
 	lower := prefix
@@ -111,7 +111,7 @@ func (r Reader) Entries(login mail.Login, after Key, errp *error) iter.Seq[Entry
 	return r.scan(lower, kv.PrefixEnd(prefix), errp)
 }
 
-// All gives the entries of the provider, then those of all accounts, after a key.
+// All is like Entries, but iterates over the provider's entries and then those of all accounts.
 func (r Reader) All(after Key, errp *error) iter.Seq[Entry] {
 	lower := []byte(keyPrefix)
 	if after.Pattern != "" {
@@ -129,7 +129,7 @@ func (r Reader) scan(lower, upper []byte, errp *error) iter.Seq[Entry] {
 	})
 }
 
-// HasExpired reports whether an entry has ended that still has its row.
+// HasExpired reports whether any expired entry is still stored.
 func (r Reader) HasExpired(now mail.Time) (bool, error) {
 	var err error
 	for k := range r.R.Scan([]byte(expiryPrefix), kv.PrefixEnd([]byte(expiryPrefix)), &err) {
@@ -139,7 +139,7 @@ func (r Reader) HasExpired(now mail.Time) (bool, error) {
 	return false, err
 }
 
-// String is how the audit and errors name an entry: "spammer@example.net for account jansen".
+// String describes the key for the audit log and errors, as in "spammer@example.net for account jansen".
 func (k Key) String() string {
 	var b strings.Builder
 	b.WriteString(string(k.Pattern))

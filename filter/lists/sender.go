@@ -7,11 +7,12 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxLabels bounds the parents of a domain that are looked for.
+// maxLabels limits how many parent domains of a sender are looked up.
 const maxLabels = 20
 
-// senderVariants are the addresses that a sender may be listed by, in lower case: the one behind the
-// tags of BATV and SRS, and after SRS also the forwarder's, as it came.
+// senderVariants returns the lower-case addresses under which a sender may be listed. The first is the original
+// address, with BATV and SRS encodings removed. For an SRS sender, the second is the forwarder's address as
+// received.
 func senderVariants(a mail.Address) []mail.Address {
 	a = mail.Address(strings.ToLower(string(a)))
 	local, domain := stripBATV(a.Local()), string(a.Domain())
@@ -19,16 +20,15 @@ func senderVariants(a mail.Address) []mail.Address {
 	if !ok {
 		return []mail.Address{mail.Address(local + "@" + domain)}
 	}
-	for ok { // each is shorter than the one around it
+	for ok { // terminates, because each inner address is shorter
 		local, domain = stripBATV(inner), innerDomain
 		inner, innerDomain, ok = decodeSRS(local)
 	}
 	return []mail.Address{mail.Address(local + "@" + domain), a}
 }
 
-// stripBATV is a local part, in lower case, without the tag by which its owner knows his own
-// notifications again: prvs=TAG=anna (draft-levine-smtp-batv-01, section 5), and what others
-// have made of that.
+// stripBATV removes bounce address tags from a lower-case local part. It handles prvs=TAG=anna
+// (draft-levine-smtp-batv-01, section 5) and vendor variants.
 func stripBATV(local string) string {
 	for {
 		inner := local
@@ -42,13 +42,12 @@ func stripBATV(local string) string {
 		if inner == local {
 			return local
 		}
-		local = inner // tags may stand before tags
+		local = inner // tags may be nested
 	}
 }
 
-// decodeSRS reads what a forwarder has made of a sender's address by the sender rewriting
-// scheme: SRS0=HASH=TIME=example.net=anna, or by a second one SRS1=HASH=FIRST==HASH=TIME=example.net=anna.
-// The sign behind SRS0 may be another.
+// decodeSRS extracts the original sender from a lower-cased SRS local part: SRS0=HASH=TIME=example.net=anna or,
+// after a second forward, SRS1=HASH=FIRST==HASH=TIME=example.net=anna. The first separator may also be + or -.
 func decodeSRS(local string) (inner, domain string, ok bool) {
 	if len(local) < 5 || !strings.HasPrefix(local, "srs") || !strings.ContainsAny(local[4:5], "=+-") {
 		return "", "", false
@@ -57,7 +56,7 @@ func decodeSRS(local string) (inner, domain string, ok bool) {
 	switch local[3] {
 	case '0':
 	case '1':
-		parts := strings.SplitN(rest, "=", 3) // hash, first forwarder, and what stood behind its SRS0
+		parts := strings.SplitN(rest, "=", 3) // hash, first forwarder, and the rest of its SRS0 local part
 		if len(parts) < 3 || len(parts[2]) < 2 {
 			return "", "", false
 		}
@@ -73,8 +72,8 @@ func decodeSRS(local string) (inner, domain string, ok bool) {
 	return parts[3], string(d), err == nil
 }
 
-// candidatePatterns gives what an address in lower case may be listed as, and how near that is to it: the
-// address itself, its domain, and the domains above.
+// candidatePatterns iterates over the patterns that match a lower-case address, with their ranks: the address, its
+// domain and the parent domains.
 func candidatePatterns(a mail.Address) iter.Seq2[Pattern, rank] {
 	return func(yield func(Pattern, rank) bool) {
 		if a.Local() != "" && !yield(Pattern(a), rankSender) {

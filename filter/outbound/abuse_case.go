@@ -7,9 +7,10 @@ import (
 	"bsmtpd/mail"
 )
 
-// checkAbuseCase puts off what a server sends while a case denies it the relay (A6). The customer's own mail waits in his
-// queue among the spam, so none is refused for good. It is asked for recipients elsewhere alone: he can write to the
-// provider, and the messages of a relay test arrive.
+// checkAbuseCase defers mail from a server that an open abuse case bars from relaying (guarantee A6). It never
+// rejects permanently, because the customer's legitimate mail is in that server's queue along with the spam. It
+// applies only to remote recipients, so the customer can still write to the provider, and relay test messages still
+// arrive.
 func (tx *transaction) checkAbuseCase(context.Context, mail.Address) error {
 	if tx.checker.deps.OutboundBlock == nil {
 		return nil

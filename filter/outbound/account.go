@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// checkAccount refuses the mail of accounts that are closed.
+// checkAccount rejects mail from disabled or deleted accounts.
 func (tx *transaction) checkAccount(context.Context) error {
 	a, err := tx.checker.deps.Directory.Account(tx.env.Client.Login)
 	switch {

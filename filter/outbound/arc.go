@@ -7,8 +7,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// Sealer is who seals forwarded mail (RFC 8617): a domain of the provider, with the key by which it
-// signs. nil: it has none whose record is in DNS.
+// Sealer returns the ARC sealer (RFC 8617) for a provider domain, which uses that domain's DKIM key. It returns nil
+// if there is no usable published key.
 func (c *Checker) Sealer(ctx context.Context, domain mail.Domain) (*policy.Sealer, error) {
 	keys, err := c.deps.Relay.DKIM("", domain)
 	if keys == nil || err != nil {

@@ -11,44 +11,44 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// A customer's message passes the desk in this order. Each step may refuse it.
+// The tables below list the outbound checks in the order in which they run. Any step may reject the message.
 
-// mailSteps are asked when the sender is named.
+// mailSteps run at MAIL.
 var mailSteps = []struct {
 	name string
 	run  func(*transaction, context.Context) error
 }{
-	{"account", (*transaction).checkAccount},   // a closed account sends nothing
-	{"limits", (*transaction).checkMailLimits}, // nor does an unsafe server
-	{"spf", (*transaction).checkSPF},           // does his domain say that we send its mail?
+	{"account", (*transaction).checkAccount},   // rejects disabled accounts
+	{"limits", (*transaction).checkMailLimits}, // rejects unsafe servers
+	{"spf", (*transaction).checkSPF},           // the sender's domain must authorize the source IPs
 }
 
-// rcptSteps are asked for each recipient elsewhere.
+// rcptSteps run at RCPT for each remote recipient.
 var rcptSteps = []struct {
 	name string
 	run  func(*transaction, context.Context, mail.Address) error
 }{
-	{"case", (*transaction).checkAbuseCase},        // not while his server is an open relay, or abused
-	{"domain", (*transaction).checkRcptDomain},     // is there a server?
-	{"checked", (*transaction).checkScannerHealth}, // while no engine is missing
-	{"limits", (*transaction).checkRcptLimits},     // how much and how many, and whom a suspect server knows
+	{"case", (*transaction).checkAbuseCase},        // defers while an abuse case is open
+	{"domain", (*transaction).checkRcptDomain},     // the recipient domain must have a mail server
+	{"checked", (*transaction).checkScannerHealth}, // defers while a required scanner is down
+	{"limits", (*transaction).checkRcptLimits},     // rate and recipient limits, including those for suspect servers
 }
 
-// dataSteps look at the whole message. What they add to it stands before the step that signs it.
+// dataSteps process the complete message. Steps that add headers must precede the signing step.
 var dataSteps = []struct {
 	name string
 	run  func(*transaction, context.Context) error
 }{
-	{"author", (*transaction).readAuthors},        // whose name it bears
+	{"author", (*transaction).readAuthors},        // author addresses and their ownership
 	{"scanned", (*transaction).scan},              // viruses and spam
-	{"limits", (*transaction).checkDataLimits},    // for how much it counts
-	{"missing", (*transaction).addMissingHeaders}, // what mail programs forget, and large receivers want
-	{"signed", (*transaction).addSignature},       // DKIM: all that will leave
-	{"tls", (*transaction).readTLSRequired},       // whether its sender wants it to arrive at any price
-	{"answers", (*transaction).checkSenderDomain}, // who hears when it fails
+	{"limits", (*transaction).checkDataLimits},    // all sending limits
+	{"missing", (*transaction).addMissingHeaders}, // headers that large receivers require
+	{"signed", (*transaction).addSignature},       // DKIM, over the final message
+	{"tls", (*transaction).readTLSRequired},       // the TLS-Required header
+	{"answers", (*transaction).checkSenderDomain}, // whether bounces can reach the sender
 }
 
-// transaction is one message on its way through the desk.
+// transaction holds the state of one message during one phase of the outbound checks.
 type transaction struct {
 	checker *Checker
 	config  *Config
@@ -57,16 +57,17 @@ type transaction struct {
 
 	msg              policy.Message
 	header           mimeparse.Header
-	prepend          strings.Builder // that go in front of it
+	prepend          strings.Builder // headers to prepend
 	submission       relay.Submission
 	tls              mail.TLS
-	unroutableSender bool // no answer reaches its sender
+	unroutableSender bool // bounces cannot reach the envelope sender
 
 	authors ownership.Authors
 	unowned ownership.Authors // no signature may be aligned with these
 }
 
-// CheckMessage looks at the whole message, and says what goes out.
+// CheckMessage runs the data steps. It returns the headers to prepend and the data needed to enqueue and charge the
+// message.
 func (c *Checker) CheckMessage(ctx context.Context, env relay.Envelope, msg policy.Message) (relay.OutboundResult, error) {
 	tx := &transaction{checker: c, config: c.config.Load(), env: env, size: msg.Size, msg: msg}
 	tx.header = mimeparse.Open(msg.Open(), mimeparse.Primary).Header
@@ -82,7 +83,7 @@ func (c *Checker) CheckMessage(ctx context.Context, env relay.Envelope, msg poli
 	return relay.OutboundResult{PrependHeaders: tx.prepend.String(), TLS: tx.tls, Submission: tx.submission, UnroutableSender: tx.unroutableSender}, nil
 }
 
-// reject makes a refusal; reason is a word for metrics, why for the log alone.
+// reject returns a policy.Rejection. reason is a metric label, and detail is only logged.
 func reject(reason string, code int, status mail.Status, text, detail string) error {
 	return &policy.Rejection{Reply: mail.Reply{Code: code, Status: status, Text: text}, Reason: reason, Detail: detail}
 }

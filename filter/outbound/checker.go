@@ -1,6 +1,5 @@
-// Package outbound looks at what customers send to the world, before it is taken: chain.go has the
-// order. What they may is decided by package relay; here is who asks, and what a message needs to
-// be welcome elsewhere.
+// Package outbound checks customers' outbound mail before it is accepted. A Checker applies the sending limits of
+// package relay, scans the message, adds missing headers and signs it with DKIM. chain.go lists the steps in order.
 package outbound
 
 import (
@@ -18,34 +17,34 @@ import (
 	"bsmtpd/mail"
 )
 
-// Deps are what a Desk works with.
+// Deps holds the dependencies of a Checker.
 type Deps struct {
 	Host     host.Host
-	Hostname string // of this server, for the identifiers of messages
+	Hostname string // this server's name, used in generated Message-IDs
 
 	Relay     relay.Reader
 	Directory directory.Reader
-	Now       func() mail.Time // the spool's
+	Now       func() mail.Time // the spool's clock
 
-	// ReportAbuse hears what speaks against a customer's server. It must not wait.
+	// ReportAbuse receives evidence against a customer's server. It must not block.
 	ReportAbuse func(relay.Evidence)
 
-	// OutboundBlock gives the case for which a client may not send; nil: nobody has any.
+	// OutboundBlock returns the abuse case that bars a client from sending, if any. It may be nil.
 	OutboundBlock func(mail.Login, netip.Addr) (*port25.Case, error)
 
-	Filter Filter // nil: nobody looks for viruses and spam
+	Filter Filter // nil disables virus and spam scanning
 
-	// ActivateDKIM notes that the record of a key is in DNS, so that it signs from now on.
+	// ActivateDKIM activates a pending key once its DNS record has been published.
 	ActivateDKIM func(context.Context, relay.ChangeDKIM) error
 
-	// SourceIPs are the addresses from which mail leaves; nil or none: the system chooses.
+	// SourceIPs returns the source IPs of outbound mail. If it is nil or returns none, the system chooses.
 	SourceIPs func() []netip.Addr
 
 	Log     *slog.Logger
 	Metrics *metric.Registry
 }
 
-// Config are the settings of the desk, under the key relay.
+// Config holds the Checker's settings, under the configuration key "relay".
 type Config struct {
 	MaxServers int `key:"max_servers" default:"10" reload:"yes" doc:"Maximum number of servers and sending accounts per customer."`
 
@@ -55,7 +54,7 @@ type Config struct {
 	SPF        SPFConfig        `key:"spf" doc:"SPF checks for customer domains."`
 }
 
-// Check reports every impossible value; each text begins with its key.
+// Check reports all invalid values. Each error starts with the setting's key.
 func (c Config) Check() error {
 	var errs []error
 	if c.MaxServers < 1 || c.MaxServers > relay.MaxServers {
@@ -64,7 +63,8 @@ func (c Config) Check() error {
 	return errors.Join(append(errs, c.Sign.check(), c.SPF.check(), runChecks(c.Plans.check, c.Reputation.check))...)
 }
 
-// Checker is a node's. Make it with New.
+// Checker applies sending limits, scanning and DKIM signing to outbound mail. Each node has one. Create it with
+// New.
 type Checker struct {
 	deps   Deps
 	config atomic.Pointer[Config]
@@ -74,7 +74,7 @@ type Checker struct {
 	maskedSenders senderSet
 }
 
-// New makes a desk.
+// New returns a Checker with the given settings.
 func New(cfg Config, deps Deps) *Checker {
 	if deps.ReportAbuse == nil {
 		deps.ReportAbuse = func(relay.Evidence) {}
@@ -90,28 +90,29 @@ func New(cfg Config, deps Deps) *Checker {
 	return checker
 }
 
-// Run ends what goes on beside the mail when ctx ends.
+// Run waits until ctx is done and then stops the background DNS lookups.
 func (c *Checker) Run(ctx context.Context) error {
 	<-ctx.Done()
 	c.dns.close()
 	return nil
 }
 
-// SetConfig takes new settings. Messages that are on their way in keep the old ones.
+// SetConfig replaces the settings. Checks in progress keep the old ones.
 func (c *Checker) SetConfig(cfg Config) { c.config.Store(&cfg) }
 
-// MaxServers is how many servers a customer may have.
+// MaxServers returns the configured maximum number of servers per account.
 func (c *Checker) MaxServers() int { return c.config.Load().MaxServers }
 
-// ReportAbuse hears what speaks against a customer's server from those who see it elsewhere.
+// ReportAbuse passes on evidence that other components have observed against a customer's server.
 func (c *Checker) ReportAbuse(e relay.Evidence) { c.deps.ReportAbuse(e) }
 
-// LookupClient says whose registered server has an address.
+// LookupClient returns the client registered with an IP address, and whether there is one.
 func (c *Checker) LookupClient(a netip.Addr) (relay.Client, bool, error) {
 	return c.deps.Relay.ByAddress(a)
 }
 
-// CheckSender may refuse a message for who sends it. size is what he says of it; 0: nothing.
+// CheckSender runs the MAIL steps and returns an error if the sender is rejected. size is the declared message
+// size, or 0.
 func (c *Checker) CheckSender(ctx context.Context, env relay.Envelope, size int64) error {
 	tx := &transaction{checker: c, config: c.config.Load(), env: env, size: size}
 	for _, step := range mailSteps {
@@ -122,7 +123,7 @@ func (c *Checker) CheckSender(ctx context.Context, env relay.Envelope, size int6
 	return nil
 }
 
-// CheckRecipient may refuse it for whom it is. l.To are those elsewhere who were named before.
+// CheckRecipient runs the RCPT steps for a remote recipient. env.To holds the remote recipients accepted so far.
 func (c *Checker) CheckRecipient(ctx context.Context, env relay.Envelope, to mail.Address) error {
 	tx := &transaction{checker: c, config: c.config.Load(), env: env}
 	for _, step := range rcptSteps {

@@ -18,7 +18,7 @@ import (
 	"bsmtpd/mail/sevenbit"
 )
 
-// SignConfig is how customers' mail is signed (DKIM).
+// SignConfig holds the DKIM signing settings.
 type SignConfig struct {
 	Domain mail.Domain `key:"domain" default:"" reload:"yes" doc:"Fallback signing domain, owned by the provider. It signs mail whose From domain has no DKIM key, so that receivers can identify the provider. It does not sign mail whose From address is in the same organizational domain, unless the customer owns that address. Create its key with \"bsmtpd dkim add DOMAIN\". Empty: no fallback signature."`
 }
@@ -30,16 +30,17 @@ func (c SignConfig) check() error {
 	return nil
 }
 
-// oversignedHeaders are signed, and named twice: so nobody adds another one in front, which some programs
-// would show instead (RFC 6376 section 8.15). Received is never signed, for each server adds one.
+// oversignedHeaders are listed twice in the signature. That prevents an attacker from prepending another instance,
+// which some mail clients would display instead (RFC 6376 section 8.15). Received is never signed, because each
+// server adds one.
 var oversignedHeaders = []string{"From", "To", "Subject", "Date"}
 
-// optionalHeaders are signed if they are there. Mailing lists add some of them.
+// optionalHeaders are signed only if present, because mailing lists add some of them.
 var optionalHeaders = []string{"Sender", "Reply-To", "Cc", "Message-ID", "In-Reply-To", "References", "MIME-Version", "Content-Type",
 	"Content-Transfer-Encoding", "Content-Disposition", "List-Id", "List-Unsubscribe", "List-Unsubscribe-Post", "Auto-Submitted"}
 
-// addSignature puts the signature of the author's domain in front. An existing signature does not prevent
-// that: it may be invalid, for example because it covered a Bcc header.
+// addSignature prepends a DKIM signature for the author's domain. It does so even if the message is already signed,
+// because that signature may be invalid, for example if it covered a Bcc header.
 func (tx *transaction) addSignature(ctx context.Context) error {
 	if tx.submission.Author == "" {
 		return nil
@@ -60,11 +61,11 @@ func (tx *transaction) addSignature(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if err != nil { // it would fail again and again
+	if err != nil { // deferring would not help, because every retry would fail too
 		tx.checker.deps.Log.Error("DKIM signing failed; sending the message unsigned", "domain", keys.Domain, "selector", k.Selector, "error", err)
 		return nil
 	}
-	// What was added before is signed, too, and stands behind the signature.
+	// The headers added earlier are signed too, so the signature goes above them.
 	rest := tx.prepend.String()
 	tx.prepend.Reset()
 	tx.prepend.WriteString(signature)
@@ -72,7 +73,7 @@ func (tx *transaction) addSignature(ctx context.Context) error {
 	return nil
 }
 
-// maxParentDomains is how many domains above the author's are looked at for a key.
+// maxParentDomains is the number of domain levels searched for a key, starting with the author's.
 const maxParentDomains = 5
 
 // signingKeys returns the account's keys for an author's domain, or else the provider's; nil if there are
@@ -99,8 +100,8 @@ func (tx *transaction) signingKeys() (*relay.DKIM, error) {
 	return nil, nil
 }
 
-// accountKeys returns the account's keys for a domain, or for one above it, which counts for
-// receivers as well (RFC 7489 section 3.1.1); nil if there are none.
+// accountKeys returns the account's keys for d or for a parent domain, which also aligns under DMARC (RFC 7489
+// section 3.1.1). It returns nil if there are none.
 func (tx *transaction) accountKeys(d mail.Domain) (*relay.DKIM, error) {
 	for range maxParentDomains {
 		keys, err := tx.checker.deps.Relay.DKIM(tx.env.Client.Login, d)
@@ -115,7 +116,8 @@ func (tx *transaction) accountKeys(d mail.Domain) (*relay.DKIM, error) {
 	return nil, nil
 }
 
-// ignoreBroken lets mail go unsigned whose key is damaged: it would wait for ever.
+// ignoreBroken discards the error for a damaged key record, so that mail is sent unsigned instead of being deferred
+// indefinitely.
 func ignoreBroken(err error) error {
 	if mail.KindOf(err) == mail.Broken {
 		return nil
@@ -123,26 +125,27 @@ func ignoreBroken(err error) error {
 	return err
 }
 
-// maxHeaderRepeats is how often a field is signed that is there more than once. The signature names each.
+// maxHeaderRepeats is the maximum number of instances of one header that are signed. Each needs an entry in the h=
+// tag.
 const maxHeaderRepeats = 10
 
-// signedHeaders are the fields of this message that are signed.
+// signedHeaders returns the header names for the signature's h= tag.
 func (tx *transaction) signedHeaders() []string {
 	out := slices.Concat(oversignedHeaders, oversignedHeaders)
 	for _, name := range optionalHeaders {
 		for range min(len(tx.header.All(name)), maxHeaderRepeats) {
 			out = append(out, name)
 		}
-		if strings.Contains(tx.prepend.String(), name+": ") { // missing has added it
+		if strings.Contains(tx.prepend.String(), name+": ") { // added by addMissingHeaders
 			out = append(out, name)
 		}
 	}
 	return out
 }
 
-// wireMessage is the message as it will arrive, but for the signature: delivery breaks lines that SMTP does
-// not have. The line behind it counts for nothing at the end of a text (RFC 6376 section 3.4.4), and
-// ends the header where there is none.
+// wireMessage returns the message as it will be delivered, apart from the signature: with the prepended headers,
+// and with overlong lines broken as delivery does. It appends a CRLF, which ends the header of a message without a
+// body, and is otherwise ignored (RFC 6376 section 3.4.4).
 func (tx *transaction) wireMessage() (io.Reader, error) {
 	headers := tx.prepend.String()
 	open := func() (io.ReadCloser, error) {
@@ -150,7 +153,7 @@ func (tx *transaction) wireMessage() (io.Reader, error) {
 	}
 	msg, _ := open()
 	plan, err := sevenbit.NewLongLinePlan(open)
-	if err != nil && !sevenbit.IsTooManyParts(err) { // that one leaves as it is
+	if err != nil && !sevenbit.IsTooManyParts(err) { // a message with too many parts is delivered unchanged
 		return nil, err
 	}
 	if plan != nil {
@@ -159,7 +162,7 @@ func (tx *transaction) wireMessage() (io.Reader, error) {
 	return io.MultiReader(msg, strings.NewReader("\r\n")), nil
 }
 
-// selectKey is the key that signs: the newest whose record is live.
+// selectKey returns the newest key whose DNS record is published, or nil.
 func (c *Checker) selectKey(ctx context.Context, keys *relay.DKIM) *relay.DKIMKey {
 	if k := keys.PendingKey(); k != nil && c.activateIfPublished(ctx, keys, k) {
 		return k
@@ -167,7 +170,7 @@ func (c *Checker) selectKey(ctx context.Context, keys *relay.DKIM) *relay.DKIMKe
 	return keys.ActiveKey()
 }
 
-// activateIfPublished asks whether the record of a key that is new has come into DNS, and notes it.
+// activateIfPublished reports whether the DNS records of the pending key k are published, and if so activates it.
 func (c *Checker) activateIfPublished(ctx context.Context, keys *relay.DKIM, k *relay.DKIMKey) bool {
 	name := dnsrecords.DKIMRecordName(k.Selector, string(keys.Domain))
 	result, known := c.dns.lookup(ctx, "key "+name+" "+string(k.RSAPrefix()), func(ctx context.Context) (string, time.Duration) {
@@ -182,7 +185,8 @@ func (c *Checker) activateIfPublished(ctx context.Context, keys *relay.DKIM, k *
 	return true
 }
 
-// verifyKeyRecords compares the records of a key and its twin with what they must be.
+// verifyKeyRecords checks the DNS records of a key's RSA and Ed25519 selectors. It returns the result and its TTL
+// for dnsCache.
 func (c *Checker) verifyKeyRecords(ctx context.Context, domain mail.Domain, k *relay.DKIMKey) (string, time.Duration) {
 	records, err := dnsrecords.DKIMRecords(domain, k)
 	if err != nil {
@@ -200,12 +204,12 @@ func (c *Checker) verifyKeyRecords(ctx context.Context, domain mail.Domain, k *r
 	return string(dnsrecords.Correct), positiveTTL
 }
 
-// sign makes the fields of a message's signatures.
+// sign returns the DKIM-Signature headers for a message, one for each algorithm of k.
 func (c *Checker) sign(domain mail.Domain, k *relay.DKIMKey, headers []string, msg io.Reader) (string, error) {
 	var signers []*dkim.Signer
 	defer func() {
 		for _, s := range signers {
-			s.Close() // each has a goroutine, which ends with it
+			s.Close() // stops the signer's goroutine
 		}
 	}()
 	var writers []io.Writer
@@ -234,13 +238,13 @@ func (c *Checker) sign(domain mail.Domain, k *relay.DKIMKey, headers []string, m
 	return out.String(), nil
 }
 
-// signerCache are keys made ready for use, by their secrets. To read one takes longer than to sign.
+// signerCache caches parsed private keys by their encoded form. Parsing a key takes longer than signing.
 type signerCache struct {
-	mu       sync.Mutex // guards ready
+	mu       sync.Mutex // guards bySecret
 	bySecret map[string]crypto.Signer
 }
 
-const maxSigners = 5000 // some 10 KB each
+const maxSigners = 5000 // about 10 KB each
 
 func (s *signerCache) get(secret []byte) (crypto.Signer, error) {
 	s.mu.Lock()

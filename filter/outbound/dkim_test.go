@@ -14,7 +14,7 @@ import (
 
 const testMessage = "From: Jan <info@jansen.example>\r\nTo: anna@else.example\r\nSubject: offer\r\nCc: bob@else.example\r\n\r\nHello  Anna, \r\n\r\n\r\n"
 
-// verifyDKIM is what a receiver finds, by the filter's own check.
+// verifyDKIM verifies a message with package msgauth and returns the results by "domain selector".
 func verifyDKIM(fx *fixture, text string) map[string]msgauth.Result {
 	p := msgauth.New(fx.dns, msgauth.Settings{AuthservID: "else.example"}).Verify(fx.t.Context(), msgauth.Message{Open: func() io.Reader { return strings.NewReader(text) }})
 	out := map[string]msgauth.Result{}
@@ -37,7 +37,7 @@ func TestMailIsSignedWhenTheRecordIsLive(t *testing.T) {
 		if got := verifyDKIM(fx, out); got["jansen.example bsmtp1"] != msgauth.Pass || got["jansen.example bsmtp1e"] != msgauth.Pass {
 			t.Errorf("a receiver finds %v in\n%s", got, out)
 		}
-		// It signs from now on, whatever DNS says.
+		// Once activated, the key keeps signing regardless of DNS.
 		fx.dns.update(func() { fx.dns.down = true })
 		time.Sleep(time.Hour)
 		if out := fx.mustSend(testMessage); !strings.HasPrefix(out, "DKIM-Signature") {
@@ -85,7 +85,7 @@ func TestNobodySignsInTheNameOfAnother(t *testing.T) {
 	for _, c := range []struct{ text, without, with string }{
 		{from("info@jansen.example"), "jansen.example", "jansen.example"},
 		{from("a@shop.jansen.example"), "jansen.example", "jansen.example"},
-		{from("a@bakker.example"), "", "provider.example"}, // whose key is another customer's
+		{from("a@bakker.example"), "", "provider.example"}, // that key belongs to another customer
 		{from("jansen@free.example"), "", "provider.example"},
 		{strings.Replace(testMessage, "Jan <info@jansen.example>", "a scanner", 1), "", ""},
 	} {
@@ -121,7 +121,7 @@ func TestTheOldKeySignsUntilTheNewOneIsLive(t *testing.T) {
 		fx.publish(next)
 		time.Sleep(5 * time.Minute)
 		wantSelector("bsmtp2")
-		time.Sleep(8 * 24 * time.Hour) // the first one's mail has arrived
+		time.Sleep(8 * 24 * time.Hour) // the first key's retention has ended
 		fx.publish(fx.addKey("jansen", "jansen.example", false))
 		wantSelector("bsmtp1")
 	})
@@ -138,8 +138,8 @@ func TestMessageWithoutBodyIsSigned(t *testing.T) {
 	}
 }
 
-// Scanners and scripts name their sender to the server alone. Large receivers refuse a message without
-// From, and our own limits would take it for one in a stranger's name.
+// Document scanners and scripts give their sender only in the envelope. Large receivers reject a message without
+// From, and the sending limits would count it as from an unknown sender.
 func TestAMessageWithoutAnAuthorIsItsSenders(t *testing.T) {
 	fx := newFixture(t)
 	fx.publish(fx.addKey("jansen", "jansen.example", false))
@@ -148,7 +148,7 @@ func TestAMessageWithoutAnAuthorIsItsSenders(t *testing.T) {
 		"Subject: a scan\r\n\r\nhello\r\n":                           1,
 		"hello\r\n":                                                  1,
 		"from: Anna <a@jansen.example>\r\n\r\nhello\r\n":             0,
-		"DKIM-Signature: v=1; d=other.example\r\nTo: x\r\n\r\nhello": 0, // it is signed that there is none
+		"DKIM-Signature: v=1; d=other.example\r\nTo: x\r\n\r\nhello": 0, // the signature may cover the absence of From
 	} {
 		out := fx.mustSend(text)
 		if strings.Count(out, field) != want || want == 1 && verifyDKIM(fx, out)["jansen.example bsmtp1"] != msgauth.Pass {
@@ -170,7 +170,7 @@ func BenchmarkSign(b *testing.B) {
 	}
 }
 
-// What stands in front of a message has a bound in the spool, and one that is past it would never leave.
+// The spool limits the size of prepended headers, and a message over that limit could never be sent.
 func TestTheSignatureOfAnOddMessageFitsInFrontOfIt(t *testing.T) {
 	fx := newFixture(t)
 	fx.publish(fx.addKey("jansen", "jansen.example", true))
@@ -181,8 +181,8 @@ func TestTheSignatureOfAnOddMessageFitsInFrontOfIt(t *testing.T) {
 	}
 }
 
-// Scripts write whole pages in one line. Delivery breaks it, for SMTP has no such lines, and the
-// signature must be that of what arrives.
+// Scripts put whole HTML documents on one line. Delivery breaks such lines, so the signature must cover the
+// converted message.
 func TestTheSignatureOfAMessageWithLongLinesHoldsWhereItArrives(t *testing.T) {
 	fx := newFixture(t)
 	fx.publish(fx.addKey("jansen", "jansen.example", true))

@@ -6,36 +6,36 @@ import (
 	"time"
 )
 
-// Questions to DNS while a client waits. One that has no answer in time goes on, so that who asks
-// again may find it.
+// Limits for DNS lookups made while an SMTP client waits. A slow lookup continues in the background, so that a
+// later request may find its result.
 const (
-	lookupWait     = 3 * time.Second        // a client waits so long for one answer,
-	slowLookupWait = 250 * time.Millisecond // and so long while DNS is slow:
-	slowPeriod     = time.Minute            // since an answer was last late
+	lookupWait     = 3 * time.Second        // how long a client waits for a lookup
+	slowLookupWait = 250 * time.Millisecond // the same while DNS is slow
+	slowPeriod     = time.Minute            // how long DNS is considered slow after a wait times out
 	lookupTimeout  = 20 * time.Second
 
-	maxLookups       = 200    // at a time
-	maxCachedLookups = 20_000 // that are remembered, some 4 MB
+	maxLookups       = 200    // concurrent lookups
+	maxCachedLookups = 20_000 // about 4 MB
 )
 
-// How long an answer is believed.
+// Cache lifetimes.
 const (
 	positiveTTL = 10 * time.Minute
-	negativeTTL = time.Minute // its owner may have mended it
+	negativeTTL = time.Minute // short, because the owner may fix the record
 	failureTTL  = 30 * time.Second
 )
 
-// dnsCache asks DNS, and remembers what it makes of the answers. When half of its room is full, the
-// other half is forgotten.
+// dnsCache runs DNS-based checks and caches their results in two generations. When current reaches half of
+// maxCachedLookups it replaces previous, whose entries are dropped.
 type dnsCache struct {
-	ctx    context.Context // of all questions
+	ctx    context.Context // parent context of all lookups
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // questions
+	wg     sync.WaitGroup // running lookups
 
-	mu                sync.Mutex // guards the rest; nobody waits for DNS while he holds it
+	mu                sync.Mutex // guards the fields below; never held during a DNS query
 	current, previous map[string]*dnsEntry
 	inFlight          int
-	lastTimeout       time.Time // an answer was, last
+	lastTimeout       time.Time // when a wait last timed out
 }
 
 func newDNSCache() *dnsCache {
@@ -44,7 +44,7 @@ func newDNSCache() *dnsCache {
 	return c
 }
 
-// close ends all questions; there are none afterwards.
+// close cancels and waits for the running lookups, and prevents new ones.
 func (c *dnsCache) close() {
 	c.mu.Lock()
 	c.cancel()
@@ -52,15 +52,15 @@ func (c *dnsCache) close() {
 	c.wg.Wait()
 }
 
-// dnsEntry is one, or the wait for it: its fields are written before done is closed.
+// dnsEntry is a pending or completed lookup. Its other fields are written before done is closed.
 type dnsEntry struct {
 	done    chan struct{}
-	result  string // in words of whoever asks
+	result  string // as returned by the query function
 	known   bool
 	expires time.Time
 }
 
-// isFresh reports whether there is no need to ask again.
+// isFresh reports whether the lookup is still running or its result is unexpired.
 func (e *dnsEntry) isFresh(now time.Time) bool {
 	select {
 	case <-e.done:
@@ -70,9 +70,8 @@ func (e *dnsEntry) isFresh(now time.Time) bool {
 	}
 }
 
-// lookup gives what question makes of DNS, or what it has made of it before under this name. Not
-// known: there was no answer in time. question says for how long its answer is good, and 0 if there
-// is none.
+// lookup returns the cached result for key, running query if there is none. known is false if the query failed or
+// did not finish in time. query returns its result and a TTL, which is 0 on failure.
 func (c *dnsCache) lookup(ctx context.Context, key string, query func(context.Context) (string, time.Duration)) (result string, known bool) {
 	e, wait := c.start(key, query)
 	if e == nil {
@@ -92,8 +91,8 @@ func (c *dnsCache) lookup(ctx context.Context, key string, query func(context.Co
 	return "", false
 }
 
-// start finds an answer or asks; nil: there are too many questions already, or none any more. wait is how long the
-// client may be held up.
+// start returns the entry for key, starting a lookup if necessary, and how long the caller may wait for it. The
+// entry is nil if too many lookups are running or the cache is closed.
 func (c *dnsCache) start(key string, query func(context.Context) (string, time.Duration)) (e *dnsEntry, wait time.Duration) {
 	now := time.Now()
 	c.mu.Lock()
@@ -133,7 +132,7 @@ func (c *dnsCache) resolve(e *dnsEntry, query func(context.Context) (string, tim
 	c.inFlight--
 }
 
-// store remembers an answer; a.mu is held.
+// store adds an entry to the current generation. c.mu must be held.
 func (c *dnsCache) store(key string, e *dnsEntry) {
 	if len(c.current) >= maxCachedLookups/2 || c.current == nil {
 		c.current, c.previous = map[string]*dnsEntry{}, c.current

@@ -12,17 +12,16 @@ import (
 	"bsmtpd/mail"
 )
 
-// What DNS says of a domain to which a customer writes.
+// The results of lookupDomainStatus.
 const (
 	domainOK       = ""
 	domainNotFound = "does not exist"
 	domainNoServer = "has no mail server"
-	domainNullMX   = "takes no mail" // by its own word
+	domainNullMX   = "takes no mail" // null MX
 )
 
-// checkRcptDomain refuses recipients to whom no mail can go: otherwise their sender would hear of a
-// mistyped domain days later. That a domain is not there may be a fault of DNS, so its sender may
-// come again.
+// checkRcptDomain refuses recipients whose domain cannot receive mail, so that the sender learns of a typo
+// immediately rather than days later. A nonexistent domain is only deferred, because that may be a DNS fault.
 func (tx *transaction) checkRcptDomain(ctx context.Context, to mail.Address) error {
 	domain := to.Domain()
 	if strings.HasPrefix(string(domain), "[") {
@@ -38,8 +37,8 @@ func (tx *transaction) checkRcptDomain(ctx context.Context, to mail.Address) err
 	return reject("no_domain", 450, mail.Status{4, 1, 2}, fmt.Sprintf("<%s>: domain %s %s according to DNS; check the spelling", to, domain, status), "")
 }
 
-// checkSenderDomain finds out whether the sender can be answered. Web servers and scanners give names that only
-// their own network knows: receivers refuse these, and nobody would hear of it.
+// checkSenderDomain sets tx.unroutableSender if the sender's domain does not exist. Web servers and document
+// scanners often use internal host names. Receivers reject such senders, and the bounce could not be delivered.
 func (tx *transaction) checkSenderDomain(ctx context.Context) error {
 	from := tx.env.From
 	domain := from.Domain()
@@ -53,19 +52,20 @@ func (tx *transaction) checkSenderDomain(ctx context.Context) error {
 	if !strings.HasPrefix(string(domain), "[") {
 		status, known = tx.checker.domainStatus(ctx, domain)
 	}
-	// A domain that only sends has said so, and its SPF record stands for it.
+	// A send-only domain without a mail server is deliberate, and its SPF record authenticates it.
 	tx.unroutableSender = known && status == domainNotFound
 	return nil
 }
 
-// domainStatus tells what DNS says of a domain. Not known: it says nothing now.
+// domainStatus is a cached lookupDomainStatus. known is false if DNS gave no answer in time.
 func (c *Checker) domainStatus(ctx context.Context, domain mail.Domain) (status string, known bool) {
 	return c.dns.lookup(ctx, "mx "+string(domain), func(ctx context.Context) (string, time.Duration) {
 		return lookupDomainStatus(ctx, c.deps.Host.DNS, string(domain))
 	})
 }
 
-// lookupDomainStatus asks whether a domain has a server for mail (RFC 5321 section 5.1).
+// lookupDomainStatus checks whether a domain has a mail server (RFC 5321 section 5.1). It returns the result and
+// its TTL for dnsCache.
 func lookupDomainStatus(ctx context.Context, dns host.DNS, domain string) (string, time.Duration) {
 	records, _, err := dns.MX(ctx, domain)
 	switch {

@@ -17,7 +17,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// rcptReply is the answer to a recipient, as a code with its text; empty: he is taken.
+// rcptReply returns the rejection reply for a recipient, or "" if it is accepted.
 func (fx *fixture) rcptReply(to mail.Address) string {
 	fx.t.Helper()
 	err := fx.checker.CheckRecipient(fx.t.Context(), relay.Envelope{Client: relay.Client{Login: "jansen"}}, to)
@@ -61,7 +61,7 @@ func TestMailToNonexistentDomainIsDeferred(t *testing.T) {
 	})
 }
 
-// Web servers and scanners write as somebody whom only their own network knows.
+// Web servers and document scanners use sender domains that exist only on their own network.
 func TestUnroutableSenderIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t)
@@ -85,9 +85,9 @@ func TestUnroutableSenderIsDetected(t *testing.T) {
 		for from, want := range map[mail.Address]bool{
 			"www-data@web01.internal":     true,
 			"scanner@[192.168.1.20]":      true,
-			"news@silent.example":         false, // it only sends, and says so
+			"news@silent.example":         false, // a send-only domain with a null MX
 			"a@good.example":              false,
-			"a@jansen.example":            false, // DNS does not have it yet, and we do
+			"a@jansen.example":            false, // a customer domain that is not yet in DNS
 			"root@relay.provider.example": false,
 			mail.Null:                     false,
 		} {

@@ -27,14 +27,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// fakeDNS is a DNS that a test writes. A name that is nowhere does not exist.
+// fakeDNS is an in-memory host.DNS. A name without any records does not exist.
 type fakeDNS struct {
 	mu      sync.Mutex
 	mx      map[string][]string
 	a       map[string][]string
 	txt     map[string][]string
 	down    bool
-	hangs   bool // it gives no answer at all
+	hangs   bool // queries never return an answer
 	queries int
 }
 
@@ -89,7 +89,7 @@ func (d *fakeDNS) update(do func()) {
 	do()
 }
 
-// fixture is a desk with rows of its own, and the names that it sees.
+// fixture is a Checker with its own state store and fake DNS.
 type fixture struct {
 	t        testing.TB
 	dns      *fakeDNS
@@ -144,7 +144,7 @@ func (fx *fixture) apply(do func(kv.Tx) error) {
 	}
 }
 
-// addKey gives a domain a new key, and gives its records.
+// addKey adds a DKIM key to a domain and returns its DNS records.
 func (fx *fixture) addKey(login mail.Login, domain mail.Domain, ed25519 bool) []dnsrecords.Record {
 	fx.t.Helper()
 	rng := host.RandReader(rand.New(rand.NewPCG(uint64(len(domain)), uint64(fx.now()))))
@@ -191,7 +191,7 @@ func (fx *fixture) publish(records []dnsrecords.Record) {
 
 const receivedHeader = "Received: from pc ([192.0.2.10])\r\n\tby relay.provider.example with ESMTP;\r\n\tMon, 21 Dec 2026 11:00:00 +0000\r\n"
 
-// send brings a message of jansen's to the desk, and gives it as it leaves.
+// send passes a message from jansen through CheckMessage and returns it with the prepended headers.
 func (fx *fixture) send(text string) (string, error) {
 	data := receivedHeader + text
 	env := relay.Envelope{Client: relay.Client{Login: "jansen"}, From: "info@jansen.example", To: []mail.Address{"anna@else.example"}, Addr: netip.MustParseAddr("192.0.2.10"), Helo: "pc"}

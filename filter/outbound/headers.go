@@ -9,7 +9,7 @@ import (
 	"bsmtpd/account/ownership"
 )
 
-// readAuthors finds the domain in whose name the message speaks.
+// readAuthors reads the message's author addresses and determines which of them the account does not own.
 func (tx *transaction) readAuthors(context.Context) (err error) {
 	tx.authors = ownership.ReadAuthors(tx.msg.Open())
 	if tx.needsFrom() {
@@ -26,14 +26,15 @@ func (tx *transaction) readAuthors(context.Context) (err error) {
 
 func (c *Checker) owners() ownership.Resolver { return ownership.Resolver{Directory: c.deps.Directory} }
 
-// needsFrom reports whether nobody stands in the header as its author, though the envelope names one.
+// needsFrom reports whether a From header should be added: the message has none, is unsigned, and has a non-null
+// envelope sender.
 func (tx *transaction) needsFrom() bool {
 	return len(tx.header.All("From")) == 0 && !tx.env.From.IsNull() && tx.header.Get("DKIM-Signature") == ""
 }
 
-// addMissingHeaders adds the fields that scanners, printers and scripts leave out, and without which large
-// receivers refuse a message (RFC 5322 section 3.6). One that its sender has signed stays as it is:
-// the signature may say that there is no such field.
+// addMissingHeaders adds From, Date and Message-ID (RFC 5322 section 3.6). Document scanners, printers and scripts
+// omit them, and large receivers reject such mail. A DKIM-signed message is left unchanged, because its signature
+// may cover the absence of a header.
 func (tx *transaction) addMissingHeaders(context.Context) error {
 	if tx.header.Get("DKIM-Signature") != "" {
 		return nil

@@ -10,11 +10,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// The command that stores a message counts it, and has the last word. What it would refuse for
-// certain is refused here, by the rows as this node has them: a client that comes again and again
-// costs no command, and no message is read in vain.
+// The command that stores a message charges it against the limits and makes the final decision. The checks here use
+// this node's local state to reject early what that command would certainly reject. A client that keeps retrying
+// then causes no commands and no needless message transfers.
 
-// checkMailLimits refuses who may send nothing.
+// checkMailLimits rejects servers that are blocked from sending.
 func (tx *transaction) checkMailLimits(context.Context) error {
 	s, err := tx.newSubmission(tx.env.From, len(tx.env.To))
 	if err != nil {
@@ -23,8 +23,8 @@ func (tx *transaction) checkMailLimits(context.Context) error {
 	return limitError(s.CheckMail(tx.checker.deps.Relay.R, tx.checker.deps.Now()))
 }
 
-// checkRcptLimits refuses recipients who are too many, or whom a suspect server does not know, and those of
-// accounts that have sent enough.
+// checkRcptLimits defers a recipient if the message has too many, if the account has reached its rate limit, or if
+// a suspect server has reached its limit for new recipients.
 func (tx *transaction) checkRcptLimits(_ context.Context, to mail.Address) error {
 	s, err := tx.newSubmission(tx.env.From, len(tx.env.To)+1)
 	if err != nil {
@@ -43,7 +43,7 @@ func (tx *transaction) checkRcptLimits(_ context.Context, to mail.Address) error
 	return limitError(s.CheckRcpt(tx.checker.deps.Relay.R, now))
 }
 
-// checkDataLimits makes ready what the command counts by.
+// checkDataLimits builds the Submission that the storing command will charge, and checks it against the limits.
 func (tx *transaction) checkDataLimits(context.Context) error {
 	author := tx.env.From
 	if tx.header.Get("From") != "" {
@@ -65,7 +65,7 @@ func (tx *transaction) checkDataLimits(context.Context) error {
 	return limitError(s.CheckLimits(tx.checker.deps.Relay.R, now, tx.size))
 }
 
-// newSubmission is a message to so many as far as it is known.
+// newSubmission returns a Submission for the given author and number of recipients, with the account's plan.
 func (tx *transaction) newSubmission(author mail.Address, numRcpts int) (relay.Submission, error) {
 	login := tx.env.Client.Login
 	a, err := tx.checker.deps.Directory.Account(login)
@@ -77,7 +77,7 @@ func (tx *transaction) newSubmission(author mail.Address, numRcpts int) (relay.S
 		BurstPolicy: relay.BurstPolicy{MinRecipients: tx.config.Reputation.BurstMinRecipients, Multiplier: tx.config.Reputation.BurstMultiplier}, HoldUnsafe: tx.config.Reputation.HoldUnsafe}, err
 }
 
-// limitError is a refusal, if there is one.
+// limitError converts the result of a limit check to an error, which is nil if the check passed.
 func limitError(r *mail.Reply, err error) error {
 	if err != nil || r == nil {
 		return err
@@ -85,10 +85,10 @@ func limitError(r *mail.Reply, err error) error {
 	return &policy.Rejection{Reply: *r, Reason: "relay_limit"}
 }
 
-// senderSet are senders of the envelope behind whom somebody else spoke: an unknown sender. He may
-// write to fewer at a time, which is known too late, when the message is there; so when it comes
-// again its recipients are counted as his, and it gets through in parts. Others who use the same
-// sender meanwhile change nothing about that: at worst their mail comes in parts as well.
+// senderSet remembers envelope senders whose message turned out to have an author outside the account. Such mail
+// has a lower recipient limit, but the author is known only after DATA. On the retry, the lower limit is therefore
+// applied at RCPT, so that the message goes through in batches. Other mail from the same envelope sender does not
+// clear the entry; at worst it is split into batches too.
 type senderSet struct {
 	mu    sync.Mutex
 	added map[senderKey]time.Time
@@ -100,8 +100,8 @@ type senderKey struct {
 }
 
 const (
-	maxMaskedSenders = 10_000        // then they are learned anew
-	maskedSenderTTL  = 6 * time.Hour // servers wait for less between two tries
+	maxMaskedSenders = 10_000        // the set is cleared when full
+	maskedSenderTTL  = 6 * time.Hour // longer than servers' retry intervals
 )
 
 func (s *senderSet) add(env relay.Envelope) {

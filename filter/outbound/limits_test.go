@@ -23,7 +23,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// limitsDNS is a world in which every domain has a mail server, and nobody is really asked.
+// limitsDNS is a fake DNS in which every domain has a mail server.
 type limitsDNS struct{}
 
 func (limitsDNS) MX(context.Context, string) ([]*net.MX, bool, error) {
@@ -40,7 +40,7 @@ func (limitsDNS) PTR(context.Context, netip.Addr) ([]string, error) { return nil
 
 const limitsNow = mail.Time(1_766_966_400_000_000)
 
-// newLimitsChecker is a desk for account jansen, with the domain jansen.example, and its rows.
+// newLimitsChecker returns a Checker and its state store, with the account jansen and the domain jansen.example.
 func newLimitsChecker(t *testing.T) (*Checker, *kv.Store) {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})
 	if err != nil {
@@ -58,7 +58,7 @@ func newLimitsChecker(t *testing.T) (*Checker, *kv.Store) {
 		Now: func() mail.Time { return limitsNow }, Log: slog.New(slog.DiscardHandler), Metrics: metric.New()}), db
 }
 
-// submit brings a message to the desk as smtpd does, and gives the first refusal, or "taken".
+// submit checks and charges a message as smtpd would. It returns the first rejection, or "taken".
 func submit(t *testing.T, checker *Checker, db *kv.Store, envelope, author mail.Address, to int) string {
 	t.Helper()
 	env := relay.Envelope{Client: relay.Client{Login: "jansen", Server: "192.0.2.10"}, From: envelope}
@@ -100,7 +100,7 @@ func TestWhatIsOverALimitIsRefusedBeforeItIsRead(t *testing.T) {
 		name             string
 		envelope, author mail.Address
 		to               int
-		want             []string // of one message after another
+		want             []string // results of consecutive messages
 	}{
 		{"an account's own mail", "info@jansen.example", "info@jansen.example", 1, []string{"taken", "taken", "taken", "450 4.7.1 rate limit reached: account jansen has sent 3 messages"}},
 		{"a machine within its domain", "root@printer.jansen.example", "root@printer.jansen.example", 4, []string{"taken", "taken"}},
@@ -121,7 +121,7 @@ func TestWhatIsOverALimitIsRefusedBeforeItIsRead(t *testing.T) {
 	}
 }
 
-// Who has sent enough to the world can still write to other customers: then nobody elsewhere is named.
+// An account at its limit can still write to other customers, because limits apply only to remote recipients.
 func TestLimitsDoNotTouchMailBetweenCustomers(t *testing.T) {
 	checker, db := newLimitsChecker(t)
 	for range 3 {
@@ -138,8 +138,8 @@ func TestLimitsDoNotTouchMailBetweenCustomers(t *testing.T) {
 	}
 }
 
-// A web server has one sender for all its mail. A message in a visitor's name has too many recipients,
-// and comes again while others leave.
+// A web server uses one envelope sender for all mail. A message with an external author has too many recipients,
+// and is retried while other mail is being sent.
 func TestAMessageGetsThroughInPartsWhateverElseIsSent(t *testing.T) {
 	checker, db := newLimitsChecker(t)
 	const sender = "www-data@jansen.example"
@@ -159,7 +159,7 @@ func TestAMessageGetsThroughInPartsWhateverElseIsSent(t *testing.T) {
 	}
 }
 
-// stubFilter is a filter that says the same of all mail.
+// stubFilter returns the same result for every message.
 type stubFilter struct {
 	nopFilter
 	result policy.OutboundResult
@@ -169,7 +169,7 @@ func (f stubFilter) ScanOutbound(context.Context, policy.Client, mail.Login, []m
 	return f.result, nil
 }
 
-// Spammers write to names that a customer does not have, and his server returns their mail as it came.
+// Spammers write to nonexistent users, and the customer's server bounces their mail with its content.
 func TestBouncesAreNotAbuseEvidence(t *testing.T) {
 	for _, res := range []policy.OutboundResult{{Verdict: policy.Reject, Virus: "Eicar"}, {Verdict: policy.Reject, Reason: "spam"}} {
 		checker, db := newLimitsChecker(t)
@@ -177,10 +177,10 @@ func TestBouncesAreNotAbuseEvidence(t *testing.T) {
 		checker.deps.Filter, checker.deps.ReportAbuse = stubFilter{result: res}, func(relay.Evidence) { reports++ }
 		for i, c := range []struct {
 			from   mail.Address
-			author string // and the fields behind
+			author string // may inject further headers
 		}{
 			{mail.Null, "mailer-daemon@jansen.example>\r\nContent-Type: multipart/report; report-type=delivery-status\r\nX: <"},
-			{mail.Null, "spammer@jansen.example"}, // who knows that notifications have no limits
+			{mail.Null, "spammer@jansen.example"}, // abuses the null sender, which is exempt from limits
 			{"info@jansen.example", "info@jansen.example"},
 		} {
 			if got := submit(t, checker, db, c.from, mail.Address(c.author), 1); got[:2] != "55" || reports != i {

@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Plans is how much customers may send, and what they pay. 0 is no limit.
+// Plans holds the sending limits and prices of each plan. A limit of 0 means unlimited.
 type Plans struct {
 	Currency string `key:"currency" reload:"yes" doc:"Currency of the prices, such as EUR. It appears in exports."`
 
@@ -17,7 +17,7 @@ type Plans struct {
 	Paid PaidPlan `key:"paid" doc:"The paid plan."`
 }
 
-// FreePlan and PaidPlan differ in their defaults alone.
+// FreePlan holds the settings of the free plan. It differs from PaidPlan only in its defaults.
 type FreePlan struct {
 	Volume            mail.Size `key:"volume" default:"1GB" reload:"yes" doc:"Outbound volume per domain per month (UTC), in addition to the allowance set by inbound. 0: unlimited."`
 	Inbound           int       `key:"inbound" default:"2" reload:"yes" doc:"Additional outbound allowance, as a multiple of the domain's inbound volume in the same month."`
@@ -32,7 +32,7 @@ type FreePlan struct {
 	PricePerGB relay.Money `key:"price_per_gb" default:"0" reload:"yes" doc:"Price of each additional GB (10^9 bytes), prorated."`
 }
 
-// PaidPlan is how much who pays may send.
+// PaidPlan holds the settings of the paid plan.
 type PaidPlan struct {
 	Volume            mail.Size `key:"volume" default:"0" reload:"yes" doc:"Outbound volume per domain per month (UTC), in addition to the allowance set by inbound. 0: unlimited."`
 	Inbound           int       `key:"inbound" default:"2" reload:"yes" doc:"Additional outbound allowance, as a multiple of the domain's inbound volume in the same month."`
@@ -47,7 +47,7 @@ type PaidPlan struct {
 	PricePerGB relay.Money `key:"price_per_gb" default:"10" reload:"yes" doc:"Price of each additional GB (10^9 bytes), prorated."`
 }
 
-// ReputationConfig is when servers are doubted, and what becomes of the mail of unsafe ones.
+// ReputationConfig holds the burst thresholds and the handling of mail from unsafe servers.
 type ReputationConfig struct {
 	BurstMinRecipients int  `key:"burst_least" default:"250" reload:"yes" doc:"Recipients per hour that never count as a burst from one server. 0: disable burst detection."`
 	BurstMultiplier    int  `key:"burst_times" default:"5" reload:"yes" doc:"Burst threshold, as a multiple of the recipients in the server's busiest hour of recent weeks. A server that exceeds both this and burst_least becomes suspect, and a notification is sent immediately."`
@@ -56,7 +56,7 @@ type ReputationConfig struct {
 
 const maxCurrencyLen = 8 // bytes
 
-const maxPlanLimit = 50_000 // messages in 5 minutes that can be told apart
+const maxPlanLimit = 50_000 // the rate counters cannot count much higher
 
 func (p Plans) check(errorf func(format string, args ...any)) {
 	for name, plan := range map[string]FreePlan{"free": p.Free, "paid": FreePlan(p.Paid)} {
@@ -86,7 +86,7 @@ func (c ReputationConfig) check(errorf func(format string, args ...any)) {
 	}
 }
 
-// planFor is how much an account may send.
+// planFor returns an account's sending limits.
 func (c *Config) planFor(a *directory.Account) relay.Plan {
 	p := c.Plans.Free
 	if a != nil && a.Plan == directory.PlanPaid {
@@ -96,10 +96,10 @@ func (c *Config) planFor(a *directory.Account) relay.Plan {
 		MaxRecipients: p.Recipients, MaxUnknownSenderRecipients: p.RecipientsUnknown}
 }
 
-// Plan is how much an account may send.
+// Plan returns an account's sending limits.
 func (c *Checker) Plan(a *directory.Account) relay.Plan { return c.config.Load().planFor(a) }
 
-// Prices are what the plans cost.
+// Prices returns the configured prices of the plans.
 func (c *Checker) Prices() relay.Prices {
 	p := c.config.Load().Plans
 	return relay.Prices{Free: p.Free.price(), Paid: FreePlan(p.Paid).price(), Currency: p.Currency}

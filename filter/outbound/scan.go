@@ -11,14 +11,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Filter looks for viruses and spam in what customers send; filter.Filter does.
+// Filter scans outbound mail for viruses and spam. It is implemented by filter.Filter.
 type Filter interface {
-	// UnavailableScanner names the engine that is down, while mail to the world has to wait for it; empty: none.
+	// UnavailableScanner returns the name of a required scanner whose outage defers outbound mail, or "".
 	UnavailableScanner() string
 	ScanOutbound(ctx context.Context, client policy.Client, from mail.Login, to []mail.Address, msg policy.Message) (policy.OutboundResult, error)
 }
 
-// nopFilter is that of a desk without one.
+// nopFilter accepts everything. It is used if Deps.Filter is nil.
 type nopFilter struct{}
 
 func (nopFilter) UnavailableScanner() string { return "" }
@@ -27,7 +27,7 @@ func (nopFilter) ScanOutbound(context.Context, policy.Client, mail.Login, []mail
 	return policy.OutboundResult{}, nil
 }
 
-// checkScannerHealth puts a recipient off while nobody can look at the message: its text need not come.
+// checkScannerHealth defers a recipient while a required scanner is down, which avoids transferring the message.
 func (tx *transaction) checkScannerHealth(_ context.Context, to mail.Address) error {
 	if scanner := tx.checker.deps.Filter.UnavailableScanner(); scanner != "" {
 		return reject("engine_down", 451, mail.Status{4, 7, 1}, fmt.Sprintf("mail for <%s> cannot be checked now; try again later", to), "scanner unavailable: "+scanner)
@@ -35,7 +35,7 @@ func (tx *transaction) checkScannerHealth(_ context.Context, to mail.Address) er
 	return nil
 }
 
-// scan keeps viruses and spam from the world, and says so to whoever counts them.
+// scan rejects viruses and spam, and reports them as evidence against the sending server.
 func (tx *transaction) scan(ctx context.Context) error {
 	env := &tx.env
 	client := policy.Client{Helo: env.Helo, From: env.From}
@@ -62,16 +62,17 @@ func (tx *transaction) scan(ctx context.Context) error {
 	return nil
 }
 
-// reportAbuse tells what speaks against the server. A notification returns what somebody else has written:
-// whoever sends viruses to names that a customer does not have must not get him blocked.
+// reportAbuse reports evidence against the sending server, unless the message is an automatic notification. A DSN
+// quotes another sender's content, and an attacker must not get a customer blocked by sending viruses to
+// nonexistent users.
 func (tx *transaction) reportAbuse(kind relay.AbuseKind, detail string) {
 	if !tx.isAutoNotification() {
 		tx.checker.deps.ReportAbuse(relay.Evidence{Client: tx.env.Client, Kind: kind, Detail: detail})
 	}
 }
 
-// isAutoNotification reports whether a program has written the message about another one (RFC 3462, RFC 3834).
-// That it has no sender does not do: spam can have none, too.
+// isAutoNotification reports whether the message is a DSN or an automatic reply (RFC 3462, RFC 3834). A null sender
+// alone is not enough, because spam can use one too.
 func (tx *transaction) isAutoNotification() bool {
 	headerHasPrefix := func(field, prefix string) bool {
 		return strings.HasPrefix(strings.ToLower(strings.TrimSpace(tx.header.Get(field))), prefix)

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// Signature gives the field that signs a letter of this server itself, by the provider's key for its
-// author's domain; "": there is none.
+// Signature returns the DKIM-Signature headers for a notice that this server generates, using the provider's key
+// for the author's domain. It returns "" if there is no key.
 func (c *Checker) Signature(ctx context.Context, author mail.Domain, msg []byte) (string, error) {
 	open := func() io.Reader { return bytes.NewReader(msg) }
 	tx := &transaction{checker: c, config: c.config.Load(), msg: policy.Message{Open: open, Size: int64(len(msg))}}

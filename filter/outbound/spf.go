@@ -11,14 +11,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// What is done about customers' domains whose SPF record does not let this server send.
+// The values of SPFConfig.Policy, for customer domains whose SPF record does not authorize this server.
 const (
 	spfOff    = "off"
 	spfWarn   = "warn"
 	spfRefuse = "refuse"
 )
 
-// SPFConfig is about the SPF records of customers' domains.
+// SPFConfig holds the settings for checking the SPF records of customers' domains.
 type SPFConfig struct {
 	Policy  string      `key:"policy" default:"warn" reload:"yes" doc:"Action when a customer domain has no SPF record that authorizes this server: off, warn (shown by \"bsmtpd account explain\") or refuse (reject its mail with 550 5.7.23 and the record to publish). A DNS failure never causes a rejection."`
 	Include mail.Domain `key:"include" default:"" reload:"yes" doc:"Name of the provider's SPF record that lists the source IPs, such as _spf.provider.example. Customers are advised to include it, so their records need no change when you add an address. Empty: customers are advised to list the addresses."`
@@ -34,18 +34,18 @@ func (c SPFConfig) check() error {
 	return nil
 }
 
-// SPF is the policy, and the name of the provider's record.
+// SPF returns whether SPF checks are enabled, and the name of the provider's SPF record for customers to include.
 func (c *Checker) SPF() (enabled bool, include mail.Domain) {
 	cfg := c.config.Load().SPF
 	return cfg.Policy != spfOff, cfg.Include
 }
 
-// maxSPFSources is how many of our addresses are asked about for a message. A record that has these
-// and not the others is told of by "bsmtpd spf check".
+// maxSPFSources is the number of source IPs checked per message. "bsmtpd spf check" reports a record that
+// authorizes these but not the rest.
 const maxSPFSources = 4
 
-// checkSPF refuses the mail of a customer's domain that does not say that we may send it, if the
-// provider wants that.
+// checkSPF rejects mail from a customer's domain whose SPF record does not authorize this server, if the policy is
+// "refuse".
 func (tx *transaction) checkSPF(ctx context.Context) error {
 	domain, sources := tx.env.From.Domain(), tx.checker.deps.SourceIPs()
 	if tx.config.SPF.Policy != spfRefuse || tx.env.From.IsNull() || len(sources) == 0 {
@@ -55,7 +55,7 @@ func (tx *transaction) checkSPF(ctx context.Context) error {
 	if mail.KindOf(err) == mail.Broken {
 		return nil
 	}
-	if err != nil || d == nil || d.Login != tx.env.Client.Login { // whose record it is, he cannot change
+	if err != nil || d == nil || d.Login != tx.env.Client.Login { // the customer cannot change another owner's record
 		return err
 	}
 	sources = sources[:min(len(sources), maxSPFSources)]
@@ -68,10 +68,11 @@ func (tx *transaction) checkSPF(ctx context.Context) error {
 	return reject("spf", 550, mail.Status{5, 7, 23}, advice, "")
 }
 
-// maxAdvisedRecordLen is how long a record may be that stands in a reply.
+// maxAdvisedRecordLen is the maximum length of a suggested SPF record in a reply.
 const maxAdvisedRecordLen = 300
 
-// spfAdvice is what the owner of a domain has to do so that we may send its mail; empty: nothing.
+// spfAdvice returns instructions for authorizing the source IPs in a domain's SPF record, or "" if they are
+// authorized. The second result is the TTL for dnsCache.
 func (c *Checker) spfAdvice(ctx context.Context, domain mail.Domain, sources []netip.Addr) (string, time.Duration) {
 	missing, conclusive := dnsrecords.Unauthorized(dnsrecords.EvaluateSPF(ctx, c.deps.Host.DNS, domain, sources))
 	switch {

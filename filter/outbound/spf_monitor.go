@@ -13,49 +13,49 @@ import (
 )
 
 const (
-	spfInitialDelay = 10 * time.Minute // after the start
+	spfInitialDelay = 10 * time.Minute // after startup
 	spfScanInterval = 24 * time.Hour
-	spfDomainPause  = time.Second // between two domains: name servers are asked some questions for each
+	spfDomainPause  = time.Second // between domains, each of which needs several DNS queries
 )
 
-// SPFMonitorDeps are what Records work with.
+// SPFMonitorDeps holds the dependencies of an SPFMonitor.
 type SPFMonitorDeps struct {
 	Relay     relay.Reader
 	Directory directory.Reader
-	// RecordStatus notes what is wrong with a domain's record, and tells the customer; empty: nothing is.
-	// mail.NotFound: it is known.
+	// RecordStatus stores a domain's SPF status and notifies the customer. advice is empty if the record is
+	// correct. It fails with mail.NotFound if the status is unchanged.
 	RecordStatus func(ctx context.Context, login mail.Login, domain mail.Domain, advice string) error
-	// DNSWatchEnabled says that dnswatch looks at these records among all others, and writes the letters; nil: it never does.
+	// DNSWatchEnabled reports whether dnswatch checks the SPF records and sends the notices instead. It may be nil.
 	DNSWatchEnabled func() bool
 	Now             func() mail.Time
 	Log             *slog.Logger
-	Clustered       bool // there are other nodes: nobody is asked before Lead(true)
+	Clustered       bool // if set, the monitor is idle until SetLeader(true)
 }
 
-// SPFMonitor finds customers whose mail leaves here, and whose domains do not say in DNS that it may.
-// Only the leader's works.
+// SPFMonitor finds customer domains that send mail through this server but whose SPF records do not authorize it.
+// It is active only on the leader.
 type SPFMonitor struct {
 	deps     SPFMonitorDeps
 	checker  *Checker
 	isLeader atomic.Bool
 }
 
-// NewSPFMonitor makes them.
+// NewSPFMonitor returns an SPFMonitor that uses c's settings and source IPs.
 func (c *Checker) NewSPFMonitor(deps SPFMonitorDeps) *SPFMonitor {
 	m := &SPFMonitor{deps: deps, checker: c}
 	m.isLeader.Store(!deps.Clustered)
 	return m
 }
 
-// SetLeader says whether this node is the one that asks.
+// SetLeader sets whether this node is the leader and therefore runs the checks.
 func (m *SPFMonitor) SetLeader(on bool) { m.isLeader.Store(on) }
 
-// isActive reports whether it is this node's turn to ask.
+// isActive reports whether this node should run the checks now.
 func (m *SPFMonitor) isActive() bool {
 	return m.isLeader.Load() && (m.deps.DNSWatchEnabled == nil || !m.deps.DNSWatchEnabled())
 }
 
-// Run asks about all domains once a day, until ctx ends.
+// Run checks all sending domains once a day until ctx is done.
 func (m *SPFMonitor) Run(ctx context.Context) error {
 	wait := spfInitialDelay
 	for host.Sleep(ctx, wait) == nil {
@@ -68,7 +68,7 @@ func (m *SPFMonitor) Run(ctx context.Context) error {
 	return nil
 }
 
-// scan asks about the domains in whose names somebody has sent in this month.
+// scan checks the domains from which mail was sent this month.
 func (m *SPFMonitor) scan(ctx context.Context) {
 	type accountDomain struct {
 		login  mail.Login

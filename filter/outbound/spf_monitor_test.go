@@ -15,7 +15,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Only whose mail has left in this month is looked at: others may send theirs by another way.
+// Only domains that have sent mail this month are checked, because the others may send through another server.
 func TestSendingCustomerIsNotifiedOfBadSPF(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t)

@@ -5,39 +5,39 @@ import (
 	"strings"
 )
 
-// Cause is in a word why a message was marked, kept, refused or put off. Rows and fields hold English
-// sentences for operators; whoever tells customers needs to know what they mean.
+// Cause is a keyword for why a message was tagged, quarantined, rejected or deferred. Records and headers store the
+// reason as English text for operators. Customer-facing code uses the Cause to choose an explanation.
 type Cause string
 
-// The causes. The sentence of each stands in internal/i18n/causes_en.txt and its like.
+// The causes. Their explanations are in internal/i18n/causes_en.txt and its translations.
 const (
-	CauseOther       Cause = ""            // by its words as a whole, or by what an engine alone knows
-	CauseSpoofed     Cause = "own-domain"  // see Spoofed
-	CauseForged      Cause = "forged"      // see Forged
-	CauseVirus       Cause = "virus"       //
-	CauseUnscanned   Cause = "unscanned"   // nobody could look into it
-	CauseFile        Cause = "file"        // FileSettings says which kinds
-	CauseBlocked     Cause = "blocked"     // somebody here has blocked its sender
-	CauseDNSBL       Cause = "block-list"  // DNS block lists have the client
-	CauseHarvesting  Cause = "guessing"    // many unknown addresses are tried from there
-	CauseUnknownUser Cause = "no-address"  // there is no such recipient
-	CauseVerifying   Cause = "asking"      // the customer's server has not said yet whether there is one
-	CauseGreylisted  Cause = "new-server"  // greylisted
-	CauseRateLimited Cause = "too-fast"    // the client sends too much
-	CauseDNSFailure  Cause = "no-answer"   // DNS did not say who has sent it
-	CauseOverQuota   Cause = "no-room"     // the account is full
-	CauseTooLarge    Cause = "too-large"   //
-	CauseDisabled    Cause = "closed"      // the account is
-	CauseLoop        Cause = "loop"        //
-	CauseTempFailure Cause = "not-now"     // this system could not take or check it
-	CauseSendLimit   Cause = "sent-much"   // the account has sent as much as it may
-	CauseSentSpam    Cause = "sent-spam"   // the account's server is blocked or suspect, or the message looks like spam
-	CauseNoDomain    Cause = "no-domain"   // it is for a domain that DNS does not know, or that takes no mail
-	CauseNotAllowed  Cause = "not-allowed" // the client may not send this here
+	CauseOther       Cause = ""           // the spam score, or a scanner-specific reason
+	CauseSpoofed     Cause = "own-domain" // see Spoofed
+	CauseForged      Cause = "forged"     // see Forged
+	CauseVirus       Cause = "virus"
+	CauseUnscanned   Cause = "unscanned"  // the message could not be inspected
+	CauseFile        Cause = "file"       // a blocked file type; FileSettings returns which
+	CauseBlocked     Cause = "blocked"    // a local blocklist entry
+	CauseDNSBL       Cause = "block-list" // the client is on DNSBLs
+	CauseHarvesting  Cause = "guessing"   // a directory harvest attack is in progress
+	CauseUnknownUser Cause = "no-address"
+	CauseVerifying   Cause = "asking" // recipient verification has no result yet
+	CauseGreylisted  Cause = "new-server"
+	CauseRateLimited Cause = "too-fast"  // the client exceeded a rate limit
+	CauseDNSFailure  Cause = "no-answer" // a DNS failure prevented sender authentication
+	CauseOverQuota   Cause = "no-room"
+	CauseTooLarge    Cause = "too-large"
+	CauseDisabled    Cause = "closed" // the account is disabled
+	CauseLoop        Cause = "loop"
+	CauseTempFailure Cause = "not-now"     // this system temporarily could not accept or check it
+	CauseSendLimit   Cause = "sent-much"   // the account reached a sending limit
+	CauseSentSpam    Cause = "sent-spam"   // the account's server is blocked or suspect, or the message is spam
+	CauseNoDomain    Cause = "no-domain"   // the recipient domain does not exist or accepts no mail
+	CauseNotAllowed  Cause = "not-allowed" // the client is not authorized to send it
 )
 
-// reasonPattern matches a reason that starts with begin and contains in. Neither may contain
-// parentheses, because the summary header replaces them.
+// reasonPattern matches a reason by its prefix and by a substring, contains. Neither may include parentheses,
+// because the summary header replaces them.
 type reasonPattern struct {
 	prefix, contains string
 	cause            Cause
@@ -79,16 +79,16 @@ var reasonPatterns = append([]reasonPattern{
 	{"not scanned by ", "", CauseUnscanned},
 }, legacyPatterns...)
 
-// causeByStatus are the causes of refusals of which the enhanced status says enough.
+// causeByStatus maps the enhanced status codes that suffice to identify a cause.
 var causeByStatus = map[string]Cause{
 	"5.1.1": CauseUnknownUser, "5.1.10": CauseNoDomain, "4.1.2": CauseNoDomain, "5.2.1": CauseDisabled, "5.2.2": CauseOverQuota, "5.2.3": CauseTooLarge, "5.3.4": CauseTooLarge,
 	"5.4.6": CauseLoop, "4.3.0": CauseTempFailure, "4.3.1": CauseTempFailure, "4.3.2": CauseTempFailure, "5.7.1": CauseNotAllowed, "5.7.23": CauseNotAllowed,
 }
 
-// CauseOf reads it from the words for people (Ruling.Why, or those of a history), and from the reply that the
-// sender's server got, if there was one.
+// CauseOf derives the Cause from a reason text (Decision.Reason, or a reason in the history) and the SMTP reply, if
+// any.
 func CauseOf(reason, reply string) Cause {
-	if len(FileSettings(reason)) > 0 { // strangers have named these files
+	if len(FileSettings(reason)) > 0 { // checked first, because sender-chosen file names could match a pattern
 		return CauseFile
 	}
 	for _, p := range reasonPatterns {
@@ -105,7 +105,7 @@ func CauseOf(reason, reply string) Cause {
 	return CauseOther
 }
 
-// Causes are all that CauseOf can give but CauseOther.
+// Causes returns every value that CauseOf can return, except CauseOther.
 func Causes() (causes []Cause) {
 	for _, p := range reasonPatterns {
 		causes = append(causes, p.cause)

@@ -1,6 +1,6 @@
 package policy
 
-// legacyRejection begins the default rejection reply of earlier releases.
+// legacyRejection is the start of the default rejection reply in earlier releases.
 const legacyRejection = "the recipient's filter takes this for unwanted mail: "
 
 // legacyPatterns match the reasons that earlier releases wrote. Those remain in the history and in

@@ -6,8 +6,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// What a customer reads must not depend on whether he looks before or after the words went through a header field,
-// nor on how a stranger calls his file.
+// The cause shown to a customer must survive a round trip through the summary header, and must not depend on
+// sender-chosen file names.
 func TestTheCauseOutlivesTheHeader(t *testing.T) {
 	for reason, want := range map[string]Cause{
 		"spoofed sender: claims to be from jansen.example but was not sent by that domain": CauseSpoofed,

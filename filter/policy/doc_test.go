@@ -11,7 +11,7 @@ import (
 
 var update = flag.Bool("update", false, "write the settings into doc/reference/filter-settings.md")
 
-// TestSettingsAreDocumented keeps the table in doc/reference/filter-settings.md equal to All.
+// TestSettingsAreDocumented checks that the table in doc/reference/filter-settings.md matches AllSettings.
 func TestSettingsAreDocumented(t *testing.T) {
 	const file, startMarker, endMarker = "../../doc/reference/filter-settings.md", "-update\" -->\n", "<!-- end of settings -->"
 	text, err := os.ReadFile(file)

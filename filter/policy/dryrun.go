@@ -7,38 +7,38 @@ import (
 	"bsmtpd/mail"
 )
 
-// DryRunRequest says how a message would come of which somebody wants to know what the filter would
-// make of it. What is not said is taken from its header.
+// DryRunRequest specifies the client and envelope for a filter dry run. Unset values are inferred from the message
+// header.
 type DryRunRequest struct {
 	Client netip.Addr
 	Helo   string
 	From   *mail.Address
 	To     mail.Address
-	Domain mail.Domain // for a recipient there, whom the header names if it does
+	Domain mail.Domain // if To is empty, use a recipient in this domain, preferably from the header
 }
 
-// DryRunResult is what the filter would make of a message now.
+// DryRunResult describes how the filter would currently treat a message.
 type DryRunResult struct {
 	Client     Client
 	To         mail.Address
 	Login      mail.Login
-	FromHeader []string // what of By and To was taken from the header: client, helo, from, to
-	Filtered   bool     // the account has a filter that looks at messages
+	FromHeader []string // the values inferred from the header: client, helo, from, to
+	Filtered   bool     // content filtering is enabled for the recipient
 	Steps      []DryRunStep
 	Outcome
 }
 
-// DryRunStep is one stage of a trial. The others went on whatever it said.
+// DryRunStep is the result of one stage of a dry run. Later stages run even if it rejects.
 type DryRunStep struct {
 	Name      string
 	Duration  time.Duration
-	Memory    int64      // bytes that were allocated meanwhile, by whomever, and that others used for it
-	Rejection *Rejection // the client would hear it, and come no further
+	Memory    int64      // bytes allocated by the whole process meanwhile, plus worker memory
+	Rejection *Rejection // the reply that would have stopped real mail here
 	Findings  []Finding
-	Note      string // what the stage would have done, and has not
+	Note      string // an action that the dry run skipped
 }
 
-// FirstRejection is what the client would hear before it may send the message; nil: it may.
+// FirstRejection returns the first rejection that the client would get before DATA, or nil.
 func (d *DryRunResult) FirstRejection() *Rejection {
 	for i := range d.Steps {
 		if r := d.Steps[i].Rejection; r != nil {
@@ -48,16 +48,16 @@ func (d *DryRunResult) FirstRejection() *Rejection {
 	return nil
 }
 
-// TrainRequest is what somebody says of a message, so that the classifier learns it.
+// TrainRequest labels a message for training the classifier.
 type TrainRequest struct {
-	Login   mail.Login // for whose mail it counts; empty: for everybody's
-	Spam    bool       // else it was wanted
-	Undo    bool       // it was said before, and is taken back
+	Login   mail.Login // the account to train for; empty for all accounts
+	Spam    bool       // false for ham
+	Undo    bool       // reverses earlier training with this label
 	By      string
-	Message string // which message, for the audit
+	Message string // identifies the message in the audit log
 }
 
-// String is the lesson as the audit has it.
+// String describes the request for the audit log.
 func (r TrainRequest) String() string {
 	label := "ham"
 	if r.Spam {

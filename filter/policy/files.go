@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// newFileSettings are the settings about files that customers may not want. Their keys are the classes of
+// newFileSettings returns the settings for file types that customers can block. Their keys are the classes of
 // filter/attachment.
 func newFileSettings() []Setting {
 	out := []Setting{
@@ -37,24 +37,24 @@ func newFileSettings() []Setting {
 	return out
 }
 
-// Bounds of what is said of files, in bytes.
+// Limits on the description of blocked files, in bytes.
 const (
-	maxFileReasonLen = 300 // of a message: a row of the history keeps no more
-	maxFilePathLen   = 110 // of the names of one file and of those that it lies in
-	maxFileDescLen   = 130 // of what it is
+	maxFileReasonLen = 300 // per message; the most that a history record stores
+	maxFilePathLen   = 110 // a file's name, including its enclosing archives
+	maxFileDescLen   = 130 // the description of its type
 )
 
-// PathSeparator stands between a file and what lies in it.
+// PathSeparator separates the name of a container from that of a file inside it.
 const PathSeparator = " › "
 
-// fileGroup are files of one kind for which a verdict is given.
+// fileGroup is a set of files with the same description and setting.
 type fileGroup struct {
 	desc, setting string
 	files         []string
 }
 
-// describeFiles names the files for which a verdict is given, each with its setting: of every kind one,
-// and of the others as many as there is room for.
+// describeFiles lists the files that cause verdict v, with their settings. It names one file per group first, and
+// then as many more as fit in maxFileReasonLen.
 func (r *Rules) describeFiles(findings []Finding, v Verdict) string {
 	var groups []fileGroup
 	total := 0
@@ -94,7 +94,7 @@ func (r *Rules) describeFiles(findings []Finding, v Verdict) string {
 	return text
 }
 
-// formatFileGroups tells so many files of each kind, and how many there are beside them.
+// formatFileGroups formats the first shown[i] files of each group, followed by the number of omitted files.
 func formatFileGroups(groups []fileGroup, shown []int, total int) string {
 	var out []string
 	for i, g := range groups {
@@ -113,7 +113,8 @@ func formatFileGroups(groups []fileGroup, shown []int, total int) string {
 	return strings.Join(out, "; ")
 }
 
-// pathAndDesc is where a file lies, and what it is. A stranger's name must not look like a setting.
+// pathAndDesc returns a file's shortened path and description. It escapes anything in the sender-chosen name that
+// would be parsed as a setting.
 func (f *Finding) pathAndDesc() (file, desc string) {
 	file, desc = f.File, strings.TrimPrefix(f.Note, f.File+" ")
 	if file == "" {
@@ -131,8 +132,7 @@ func (f *Finding) pathAndDesc() (file, desc string) {
 	return truncateMiddle(file, maxFilePathLen), truncateMiddle(desc, maxFileDescLen)
 }
 
-// truncateMiddle takes the middle out of a text that is longer than so many bytes: a name ends with what
-// it is one of.
+// truncateMiddle shortens s to limit bytes by removing its middle, which preserves a file name's extension.
 func truncateMiddle(s string, limit int) string {
 	if len(s) <= limit {
 		return s
@@ -147,8 +147,7 @@ func truncateMiddle(s string, limit int) string {
 	return s[:head] + "…" + s[tail:]
 }
 
-// FileSettings are the keys of the settings for which a message was kept or refused, as the words
-// for that (Ruling.Why) name them.
+// FileSettings returns the keys of the file settings that a reason text (Decision.Reason) names.
 func FileSettings(reason string) (keys []string) {
 	for _, s := range fileSettings {
 		if strings.Contains(reason, "["+s.Key+"]") {
@@ -158,12 +157,12 @@ func FileSettings(reason string) (keys []string) {
 	return keys
 }
 
-// fileRejection tells a sender which files the recipient does not take. Replies are ASCII.
+// fileRejection returns the reply that names the files the recipient does not accept. Replies must be ASCII.
 func fileRejection(reason string) mail.Reply {
 	return mail.Reply{Code: 550, Status: mail.Status{5, 7, 1}, Text: "the recipient does not accept this file type: " + toASCII(reason)}
 }
 
-// toASCII is a text with a ? for each letter that not everybody can show.
+// toASCII replaces the characters that are not printable ASCII, mostly with '?'.
 func toASCII(s string) string {
 	s = strings.NewReplacer("›", ">", "…", "...").Replace(s)
 	return strings.Map(func(r rune) rune {

@@ -12,7 +12,7 @@ func fileFinding(file, desc, setting string) Finding {
 	return Finding{Class: HasFile, Setting: setting, File: file, Note: file + " " + desc}
 }
 
-// Whoever reads it must know which file it was, what is wrong with it, and what can be changed.
+// The reason must name the file, its problem, and the setting that can be changed.
 func TestEachBadFileIsNamedWithItsSetting(t *testing.T) {
 	rules := Resolve(Settings{"encrypted-files": "strict", "old-macros": "off"})
 	setup := fileFinding("invoice.zip › setup.exe", "is a Windows program", "windows-programs")
@@ -42,7 +42,7 @@ func TestEachBadFileIsNamedWithItsSetting(t *testing.T) {
 	}
 }
 
-// A message may have a hundred of them, with names as long as strangers like.
+// A message may have a hundred blocked files with arbitrarily long names.
 func TestManyBadFilesFitIntoOneReplyAndOneRow(t *testing.T) {
 	rules := Resolve(Settings{"windows-programs": "strict", "html-applications": "strict"})
 	long := strings.Repeat("é", 40)
@@ -82,7 +82,7 @@ func TestNamesWithAccentsSurviveInTheSummary(t *testing.T) {
 			t.Errorf("%s is %s", line, status)
 		}
 	}
-	// What builds before this one have written.
+	// A header as written by older builds.
 	old := SummaryHeader + ": verdict=quarantine; score=7.5; node=a; time=1;\r\n\t(its words [7.5], a =?koi9?q?x?= and caf?)\r\n\tkey=1; sig=x\r\n"
 	if s, _, _, _ := CutSummary(old); s.Reason != "its words [7.5], a =?koi9?q?x?= and caf?" {
 		t.Errorf("an old one says %q", s.Reason)

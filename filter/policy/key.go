@@ -6,25 +6,26 @@ import (
 	"bsmtpd/mail"
 )
 
-// MinSecretBytes is how many bytes the secret of a key has at least.
+// MinSecretBytes is the minimum length of a key's secret.
 const MinSecretBytes = keyring.MinSecretBytes
 
-// Key signs the summary header of messages from its time on.
+// Key is a key that signs summary headers.
 type Key = keyring.Key
 
-// keyRing stay as long as there is room: a message is checked long after it came.
+// keyRing holds the summary signing keys. They are retained until the ring is full, because a message may be
+// verified long after it arrived.
 var keyRing = keyring.Ring{Prefix: signingKeyPrefix}
 
-// PutKey adds a key, with which messages are signed from now on.
+// PutKey is the command that adds a key, which becomes the signing key.
 type PutKey keyring.Put
 
 // Result implements command.WithResult.
 func (PutKey) Result() (_ uint32) { return }
 
-// Apply keeps the key and gives it its number.
+// Apply stores the key and returns the number assigned to it.
 func (c PutKey) Apply(tx kv.Tx, now mail.Time) (uint32, error) {
 	return keyRing.Put(tx, now, keyring.Put(c))
 }
 
-// Keys gives all of them, the newest first. One that does not decode has no Secret.
+// Keys returns all signing keys, newest first. A key that cannot be decoded has no Secret.
 func (r Reader) Keys() ([]Key, error) { return keyRing.Keys(r.R) }

@@ -8,8 +8,9 @@ import (
 	"bsmtpd/mail"
 )
 
-// recipients=listed applies without the spam filter only if it was set at protocol version 15 or later.
-// An older setting is dormant, because its list had no effect and may be stale. See doc/howto/upgrade.md.
+// enforcedPrefix is the key prefix of the activation records for recipients=listed. That setting applies without
+// the spam filter only if it was set at protocol version 15 or later. An older setting is dormant, because its list
+// had no effect and may be stale. See doc/howto/upgrade.md.
 //
 //	fl/<login>[/<domain>]  empty: the recipients=listed of this account or domain applies without the filter
 const enforcedPrefix = "fl/"
@@ -17,7 +18,7 @@ const enforcedPrefix = "fl/"
 // KeyRecipients is the key of the recipient verification setting.
 const KeyRecipients = "recipients"
 
-// EnforcedKey is the key of the record that makes w's recipients=listed apply without the filter.
+// EnforcedKey returns the key of the record that makes the scope's recipients=listed apply without the filter.
 func (s Scope) EnforcedKey() []byte {
 	return append([]byte(enforcedPrefix), s.key()[len(settingsPrefix):]...)
 }
@@ -36,9 +37,9 @@ func (c Put) MarkEnforced(tx kv.Tx, res PutResult) (activated bool, err error) {
 	return true, tx.Set(key, nil)
 }
 
-// ListEnforced reports whether recipients=listed applies to w without the filter. A domain that has no
-// recipients setting of its own follows its account. The activation record alone is not enough, because
-// an interrupted downgrade or a salvage can leave it without its setting.
+// ListEnforced reports whether recipients=listed applies to scope without the filter. A domain that has no
+// recipients setting of its own follows its account. The activation record alone is not enough, because an
+// interrupted downgrade or a salvage can leave it without its setting.
 func (r Reader) ListEnforced(scope Scope) (bool, error) {
 	mark, err := r.R.Get(scope.EnforcedKey())
 	if err != nil || mark == nil && scope.Domain == "" {

@@ -9,11 +9,11 @@ import (
 	"bsmtpd/mail"
 )
 
-// The rows of this package.
+// The keys of this package.
 //
 //	f/<login>           Settings of an account
 //	f/<login>/<domain>  Settings of one of its domains
-//	fk/<number>         Key of the summary header (key.go)
+//	fk/<number>         Key for the summary header (key.go)
 //	fl/…                see recipient_list.go
 const (
 	settingsPrefix   = "f/"
@@ -28,8 +28,8 @@ func (s Scope) key() []byte {
 	return append(append(key, '/'), s.Domain...) // a login has no slash
 }
 
-// Put changes the settings of an account or domain: those that it names, and no others. An
-// empty value takes a setting back.
+// Put is the command that changes the filter settings of an account or domain. It affects only the keys in Set. An
+// empty value removes a setting.
 type Put struct {
 	Scope Scope    `cbor:"1,keyasint"`
 	Set   Settings `cbor:"2,keyasint"`
@@ -39,7 +39,7 @@ type Put struct {
 // Result implements command.WithResult.
 func (Put) Result() (_ PutResult) { return }
 
-// MinProtocol is the level of the builds that know all that it names.
+// MinProtocol returns the lowest protocol version that supports all settings in c.
 func (c Put) MinProtocol() (version int) {
 	for key := range c.Set { //deterministic: the greatest of them
 		setting, _ := LookupSetting(key)
@@ -48,13 +48,13 @@ func (c Put) MinProtocol() (version int) {
 	return version
 }
 
-// PutResult says what the settings were, and what they are.
+// PutResult holds the settings before and after a Put.
 type PutResult struct {
 	Before Settings `cbor:"1,keyasint,omitempty"`
 	After  Settings `cbor:"2,keyasint,omitempty"`
 }
 
-// Apply makes the change. Whether there is such an account or domain is its caller's to know.
+// Apply changes the settings. The caller must check that the account or domain exists.
 func (c Put) Apply(tx kv.Tx) (PutResult, error) {
 	set, err := c.Set.Canonical()
 	if err != nil {
@@ -62,7 +62,7 @@ func (c Put) Apply(tx kv.Tx) (PutResult, error) {
 	}
 	before, err := Reader{R: tx}.Settings(c.Scope)
 	if mail.KindOf(err) == mail.Broken && !kv.IsDamage(err) {
-		before, err = nil, nil // made anew
+		before, err = nil, nil // overwrite the undecodable record
 	}
 	if err != nil {
 		return PutResult{}, err
@@ -83,20 +83,21 @@ func putSettings(tx kv.Tx, scope Scope, s Settings) error {
 	return tx.Set(scope.key(), kv.Encode(s))
 }
 
-// DeleteSettings removes the settings of a domain, or of an account with all its domains.
+// DeleteSettings deletes the settings of a domain, or of an account and all its domains.
 func DeleteSettings(tx kv.Tx, scope Scope) error {
 	if scope.Domain == "" {
 		if err := kv.DeletePrefix(tx, append(scope.key(), '/')); err != nil {
 			return err
 		}
 	}
-	return kv.DeleteKeys(tx, [][]byte{scope.key(), scope.EnforcedKey()}) // an account's domains have left before it
+	// domains' activation records were deleted with the domains, before the account
+	return kv.DeleteKeys(tx, [][]byte{scope.key(), scope.EnforcedKey()})
 }
 
-// Reader reads settings.
+// Reader reads filter settings and signing keys from the state store.
 type Reader struct{ R kv.Reader }
 
-// Settings are the wishes of an account or domain; nil: it has none.
+// Settings returns the settings stored for an account or domain, or nil if there are none.
 func (r Reader) Settings(scope Scope) (Settings, error) {
 	v, err := r.R.Get(scope.key())
 	if err != nil || v == nil {
@@ -109,7 +110,7 @@ func (r Reader) Settings(scope Scope) (Settings, error) {
 	return s, nil
 }
 
-// String names whose settings they are.
+// String returns "domain NAME" or "account LOGIN".
 func (s Scope) String() string {
 	if s.Domain != "" {
 		return "domain " + string(s.Domain)
@@ -117,7 +118,7 @@ func (s Scope) String() string {
 	return "account " + string(s.Login)
 }
 
-// String is the settings as a person types them.
+// String formats the settings as space-separated KEY=VALUE pairs.
 func (s Settings) String() string {
 	var out []string
 	for _, setting := range AllSettings() {

@@ -2,29 +2,29 @@ package policy
 
 import "bsmtpd/mail"
 
-// Restriction is what keeps a customer from releasing a message from quarantine himself. His provider
-// may release all.
+// Restriction is a reason why a customer may not release a quarantined message. The provider may release any
+// message.
 type Restriction string
 
-// The reasons.
+// The restrictions.
 const (
 	Unrestricted         Restriction = ""
-	RestrictedVirus      Restriction = "virus"    // a scanner has found one
-	RestrictedUnknown    Restriction = "unknown"  // nothing says any more whether it has one
-	RestrictedToProvider Restriction = "provider" // of a domain whose mail only the provider releases
+	RestrictedVirus      Restriction = "virus"    // a scanner found a virus
+	RestrictedUnknown    Restriction = "unknown"  // there is no record of whether it contains a virus
+	RestrictedToProvider Restriction = "provider" // the recipient domain has release=off
 )
 
-// ReleaseRestriction says it of a message that is kept from an account. fields are those that this system has
-// put in front of it; what stands in its text anybody may have written. Of several recipients the
-// strictest domain counts.
+// ReleaseRestriction returns the restriction on a message in an account's quarantine. headers must be the headers
+// that this system prepended, because those in the message itself can be forged. With several recipients, the
+// strictest domain applies.
 func (r Reader) ReleaseRestriction(login mail.Login, to []mail.Address, headers string, defaults Settings) (Restriction, error) {
 	switch s, _, _, found := CutSummary(headers); {
 	case !found || s.Verdict < Quarantine:
-		return RestrictedUnknown, nil // there was no room for it, or it is damaged
+		return RestrictedUnknown, nil // the summary header did not fit, or is damaged
 	case s.Category == CategoryVirus:
 		return RestrictedVirus, nil
 	case s.Category != CategorySpam && s.Category != CategoryRule && s.Category != CategoryUnscanned && s.Category != CategoryFile:
-		return RestrictedUnknown, nil // a newer build has written it
+		return RestrictedUnknown, nil // a category from a newer build
 	}
 	setting, err := LookupSetting("release")
 	if err != nil {
@@ -52,7 +52,8 @@ func (r Reader) ReleaseRestriction(login mail.Login, to []mail.Address, headers 
 	return Unrestricted, nil
 }
 
-// restrictionForError is for settings that cannot be read: damaged ones may have said off.
+// restrictionForError returns the restriction for unreadable settings. Damaged settings are assumed to have had
+// release=off.
 func restrictionForError(err error) (Restriction, error) {
 	if mail.KindOf(err) == mail.Broken {
 		return RestrictedToProvider, nil

@@ -1,7 +1,7 @@
-// Package policy says what a customer wants of the filter, and makes of what its stages have
-// found the one thing that becomes of a message.
+// Package policy holds customers' filter Settings, resolves them into Rules, and combines each stage's Findings
+// into a Decision with a Verdict. A Summary records that decision in a signed header.
 //
-// It is pure: see CONTRIBUTING.md.
+// The package is deterministic; see CONTRIBUTING.md.
 package policy
 
 import (
@@ -14,27 +14,26 @@ import (
 	"bsmtpd/mail"
 )
 
-// Settings are the wishes of an account or of one of its domains, by key. What a domain does
-// not say is as its account wants it, and what that does not say as the provider's
-// configuration (filter.defaults) or this program has it.
+// Settings holds the filter settings of an account or domain, by key. An unset key falls back from the domain to
+// its account, then to the provider's filter.defaults, then to the built-in default.
 type Settings map[string]string
 
-// Setting is one thing that can be chosen.
+// Setting describes one filter setting.
 type Setting struct {
 	Key         string
 	Group       Group
-	Values      []string // in order of strictness; empty: a text that check takes
+	Values      []string // in order of strictness; empty for free text, which parse validates
 	Default     string
-	Description string // told wherever the setting is shown
-	MinVersion  int    // level of the builds that know it (machine.ProtocolVersion); 0: all that know the filter
+	Description string // help text
+	MinVersion  int    // first machine.ProtocolVersion that supports it; 0 if as old as the filter
 
-	// ProviderOnly keeps a customer from changing it for himself.
+	// ProviderOnly prevents customers from changing the setting.
 	ProviderOnly bool
 
 	parse func(string) (canonical string, err error)
 }
 
-// Words of the settings.
+// Values of the settings.
 const (
 	Off        = "off"
 	On         = "on"
@@ -45,10 +44,10 @@ const (
 	Daily      = "daily"
 )
 
-// Group is the heading under which people see settings.
+// Group is the heading under which a setting is displayed.
 type Group string
 
-// The groups, in their order.
+// The groups, in display order.
 const (
 	GroupSpam       Group = "Spam and viruses"
 	GroupSenders    Group = "Senders and recipients"
@@ -57,10 +56,10 @@ const (
 	GroupQuarantine Group = "Quarantine"
 )
 
-// AllSettings are the settings in the order in which people see them.
+// AllSettings returns all settings in display order.
 func AllSettings() []Setting { return slices.Clone(settings) }
 
-// They are looked up for each message.
+// These tables are built once, because they are used for every message.
 var (
 	fileSettings  = newFileSettings()
 	settings      = slices.Concat(mailSettings(), fileSettings, quarantineSettings())
@@ -115,7 +114,7 @@ func quarantineSettings() []Setting {
 	}
 }
 
-// LookupSetting gives a setting by its key.
+// LookupSetting returns the setting with the given key.
 func LookupSetting(key string) (Setting, error) {
 	if s, ok := settingsByKey[key]; ok {
 		return *s, nil
@@ -127,7 +126,7 @@ func LookupSetting(key string) (Setting, error) {
 	return Setting{}, fmt.Errorf("unknown filter setting %q; valid settings are %s", key, strings.Join(keys, ", "))
 }
 
-// ParseValue says whether a value is possible, and gives it as it is kept.
+// ParseValue validates a value and returns its canonical form.
 func (s Setting) ParseValue(value string) (string, error) {
 	value = strings.TrimSpace(value)
 	if s.parse != nil {
@@ -138,7 +137,7 @@ func (s Setting) ParseValue(value string) (string, error) {
 		return canonical, nil
 	}
 	word := strings.ToLower(value)
-	switch { // as people and their spreadsheets write it
+	switch { // also accept the English and Dutch booleans that spreadsheets use
 	case slices.Contains(s.Values, word):
 		return word, nil
 	case slices.Contains(s.Values, On) && slices.Contains([]string{"yes", "true", "1", "ja", "aan", "waar"}, word):
@@ -158,7 +157,7 @@ func orList(words []string) string {
 
 const maxScore = 1000
 
-// parseScore takes 4,5 as well, as half of Europe writes it; 1,000 may be one or a thousand.
+// parseScore validates a score. It accepts a decimal comma, as in "4,5", but not the ambiguous "1,000".
 func parseScore(s string) (string, error) {
 	number := s
 	if i := strings.IndexByte(s, ','); i >= 0 && len(s)-i <= len(",25") {
@@ -180,7 +179,7 @@ func parseSubjectPrefix(s string) (string, error) {
 	return s, nil
 }
 
-// Parse reads settings as "key=value"; an empty value goes back to what is above.
+// Parse parses "key=value" pairs. An empty value reverts to the inherited setting.
 func Parse(pairs []string) (Settings, error) {
 	out := Settings{}
 	for _, pair := range pairs {
@@ -193,8 +192,7 @@ func Parse(pairs []string) (Settings, error) {
 	return out.Canonical()
 }
 
-// Canonical checks settings, and gives them as they are kept. An empty value stays, and means
-// that nothing is said here.
+// Canonical validates the settings and returns them in canonical form. An empty value is kept, and means unset.
 func (s Settings) Canonical() (Settings, error) {
 	out := make(Settings, len(s))
 	for _, key := range slices.Sorted(maps.Keys(s)) {
@@ -212,8 +210,8 @@ func (s Settings) Canonical() (Settings, error) {
 	return out, nil
 }
 
-// Effective is the value that counts, and which of the layers it is from; their number: from none
-// of them, it is the program's own.
+// Effective returns the value from the first layer that validly sets s, and that layer's index. If none does, it
+// returns the built-in default and len(layers).
 func (s Setting) Effective(layers ...Settings) (value string, layer int) {
 	for i, l := range layers {
 		if v, err := s.ParseValue(l[s.Key]); l[s.Key] != "" && err == nil {
@@ -223,9 +221,9 @@ func (s Setting) Effective(layers ...Settings) (value string, layer int) {
 	return s.Default, len(layers)
 }
 
-// Rules are settings ready for use.
+// Rules are the resolved and parsed settings for a recipient.
 type Rules struct {
-	Off                     bool // the mail is not filtered, though its account has the filter
+	Off                     bool // filtering=off, although the account has the filter enabled
 	Spam, Certain           Verdict
 	SpamScore, CertainScore float64
 	SubjectPrefix           string
@@ -233,11 +231,11 @@ type Rules struct {
 	Spoofing                string
 	DMARC, Greylist         bool
 	Recipients              string
-	Files                   map[string]Verdict // what becomes of mail with a file, by the key of its setting
+	Files                   map[string]Verdict // the verdict for each file class, by setting key
 }
 
-// Resolve gives the rules by which mail is judged: layers are the wishes, those that count
-// most first. What a newer build has written, and this one does not know, is passed over.
+// Resolve computes Rules from layers of settings, given in order of decreasing precedence. It ignores unknown keys
+// and values, which a newer build may have written.
 func Resolve(layers ...Settings) Rules {
 	value := func(key string) string {
 		setting, _ := LookupSetting(key)
@@ -272,17 +270,19 @@ func parseVerdict(s string) Verdict {
 	return Accept
 }
 
-// Scope are the settings of: an account, or one of its domains.
+// Scope identifies the owner of settings: an account, or one of its domains.
 type Scope struct {
 	Login  mail.Login  `cbor:"1,keyasint"`
-	Domain mail.Domain `cbor:"2,keyasint,omitempty"` // empty: all that the account gets
+	Domain mail.Domain `cbor:"2,keyasint,omitempty"` // empty for the whole account
 }
 
-// fixedColumnsVersion is the level of the last builds that put new settings among the older ones in exports.
+// fixedColumnsVersion is the last protocol version whose new settings were inserted among the existing export
+// columns.
 const fixedColumnsVersion = 11
 
-// Columns are the keys in the order of exports, which programs read by position. Those of later builds follow all
-// columns that were there before, by their level.
+// Columns returns the setting keys in export order, which must be stable because programs read exports by position.
+// later holds the settings added after fixedColumnsVersion, in version order. They go after all previously existing
+// columns.
 func Columns() (first, later []string) {
 	all := slices.Clone(AllSettings())
 	slices.SortStableFunc(all, func(a, b Setting) int {

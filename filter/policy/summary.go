@@ -13,41 +13,40 @@ import (
 	"bsmtpd/mail"
 )
 
-// SummaryHeader is the name of the header field that says what the filter thinks of a message.
-// Its signature shows whether the message has really passed this system (F12): one that came
-// straight to the customer's server has none, or one of another message.
+// SummaryHeader is the name of the header that records the filter's decision. Its signature proves that the message
+// passed through this system (guarantee F12). Mail sent directly to the customer's server has no such header, or
+// one copied from another message.
 const SummaryHeader = "X-Bsmtpd-Filter"
 
-// SpamFlag is the field by which other mail programs and servers know unwanted mail: they are told to
-// put it aside.
+// SpamFlag is the conventional header by which mail clients and servers sort a message into the spam folder.
 const SpamFlag = "X-Spam-Flag: YES\r\n"
 
-// StripSpamFlag are fields without that one.
+// StripSpamFlag returns headers without SpamFlag.
 func StripSpamFlag(headers string) string {
 	return strings.TrimPrefix(strings.ReplaceAll("\n"+headers, "\n"+SpamFlag, "\n"), "\n")
 }
 
-// Summary is what the field tells.
+// Summary is the content of a summary header.
 type Summary struct {
 	Verdict  Verdict
 	Score    float64
 	Node     string
 	At       mail.Time
 	Reason   string
-	Domain   mail.Domain // whose copy it is; empty: of several
+	Domain   mail.Domain // recipient domain of this copy; empty if there are several
 	Category Category
 }
 
-// Identity is by what a message is known again after mail programs have rewritten it: those
-// fields of its header that they leave alone, as they stand in it.
+// Identity binds a summary to a message. It holds the raw values of headers that mail clients leave unchanged when
+// they rewrite a message.
 type Identity struct{ MessageID, Date, From string }
 
-// IdentityOf is that of a message, of whose header field gives the first field of a name.
+// IdentityOf returns a message's Identity. getHeader must return the value of the first header with the given name.
 func IdentityOf(getHeader func(name string) string) Identity {
 	return Identity{MessageID: getHeader("Message-ID"), Date: getHeader("Date"), From: getHeader("From")}
 }
 
-// Header is the whole field, folded, with its CRLF.
+// Header returns the complete signed header, folded and with its final CRLF.
 func (s Summary) Header(key Key, id Identity) string {
 	pairs := []string{
 		"verdict=" + s.Verdict.String(), "score=" + strconv.FormatFloat(s.Score, 'f', 1, 64), "node=" + sanitizeToken(s.Node),
@@ -67,7 +66,7 @@ func (s Summary) Header(key Key, id Identity) string {
 	return out + "key=" + strconv.FormatUint(uint64(key.Number), 10) + "; sig=" + sign(key.Secret, params, id) + "\r\n"
 }
 
-// sign covers what is said and of which message. What stands in brackets is for people.
+// sign returns the HMAC of the parameters and the message identity. The human-readable comment is not signed.
 func sign(secret []byte, params string, id Identity) string {
 	h := hmac.New(sha256.New, secret)
 	for _, part := range []string{params, id.MessageID, id.Date, id.From} {
@@ -77,7 +76,7 @@ func sign(secret []byte, params string, id Identity) string {
 	return base64.RawURLEncoding.EncodeToString(h.Sum(nil)[:18])
 }
 
-// sanitizeToken keeps a word from ending its part of the field.
+// sanitizeToken replaces the characters that could end a parameter value with underscores.
 func sanitizeToken(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r <= ' ' || r > '~' || strings.ContainsRune(";()=\\\"", r) {
@@ -87,14 +86,14 @@ func sanitizeToken(s string) string {
 	}, s)
 }
 
-// Bounds of the words for people.
+// Limits on the header's comment.
 const (
-	maxComment = 500 // bytes, before letters are encoded
-	maxLineLen = 76  // characters, where a word ends so early
+	maxComment = 500 // bytes before encoding
+	maxLineLen = 76  // lines are folded at this length if a word boundary allows it
 )
 
-// formatComment is a text of strangers as it can stand in brackets, on several lines if it is long. What
-// is not ASCII is encoded as it may be in comments (RFC 2047 section 5), so that programs show it.
+// formatComment converts untrusted text to the content of a header comment, folded if necessary. Non-ASCII text
+// becomes encoded words (RFC 2047 section 5), so that mail clients can display it.
 func formatComment(s string) string {
 	s = strings.NewReplacer("›", ">", "(", "[", ")", "]", "\\", "/").Replace(truncateMiddle(strings.ToValidUTF8(s, "?"), maxComment))
 	var b strings.Builder
@@ -118,7 +117,7 @@ func formatComment(s string) string {
 			write(words[i])
 			continue
 		}
-		from := i // the spaces between two encoded words would be lost, so these are encoded as one
+		from := i // encode adjacent words together, because spaces between encoded words are dropped
 		for i+1 < len(words) && !isPlain(words[i+1]) {
 			i++
 		}
@@ -129,12 +128,13 @@ func formatComment(s string) string {
 	return b.String()
 }
 
-// isPlain reports whether a word needs no encoding, and does not look encoded.
+// isPlain reports whether a word is ASCII and does not resemble an encoded word.
 func isPlain(word string) bool {
 	return !strings.Contains(word, "=?") && !strings.ContainsFunc(word, func(r rune) bool { return r > '~' })
 }
 
-// encodeWords takes the shorter way of two. What looks encoded already is left as it is.
+// encodeWords returns the shorter of the Q and B encodings of s. ASCII text that already resembles an encoded word
+// is not encoded again.
 func encodeWords(s string) string {
 	q := strings.ReplaceAll(mime.QEncoding.Encode("utf-8", s), `"`, "=22")
 	if b := mime.BEncoding.Encode("utf-8", s); len(b) < len(q) {
@@ -143,7 +143,7 @@ func encodeWords(s string) string {
 	return q
 }
 
-// decodeWords is what comment has encoded.
+// decodeWords decodes the encoded words that formatComment produced.
 func decodeWords(s string) string {
 	if !strings.Contains(s, "=?") {
 		return s
@@ -155,18 +155,19 @@ func decodeWords(s string) string {
 	return printable(text)
 }
 
-// SummaryStatus is what a summary field turns out to be.
+// SummaryStatus is the result of verifying a summary header.
 type SummaryStatus string
 
-// The results of Check.
+// The results of VerifySummary.
 const (
-	Genuine SummaryStatus = "genuine" // this system has let that message in
-	Altered SummaryStatus = "altered" // the field is of another message, or was changed
-	Absent  SummaryStatus = "absent"  // the message has none: it did not come through this system
-	Expired SummaryStatus = "expired" // the key is not kept any more
+	Genuine SummaryStatus = "genuine" // this system accepted this message
+	Altered SummaryStatus = "altered" // the header was modified or copied from another message
+	Absent  SummaryStatus = "absent"  // no header: the message did not pass through this system
+	Expired SummaryStatus = "expired" // the signing key is no longer stored
 )
 
-// VerifySummary says whether the value of a summary field is of this system and this message.
+// VerifySummary parses a summary header value and checks that this system signed it for the message with the given
+// identity.
 func VerifySummary(value string, keys []Key, id Identity) (Summary, SummaryStatus) {
 	params, _, number, sig := splitSummary(value)
 	if params == "" {
@@ -192,8 +193,7 @@ func VerifySummary(value string, keys []Key, id Identity) (Summary, SummaryStatu
 	return s, Altered
 }
 
-// splitSummary gives what the value of a field says, the words for people, and who has signed what
-// is said.
+// splitSummary splits a header value into the signed parameters, the comment, the key number and the signature.
 func splitSummary(value string) (params, reason, number, sig string) {
 	value = strings.Join(strings.Fields(value), " ")
 	params, rest, commented := strings.Cut(value, "; (")
@@ -206,8 +206,8 @@ func splitSummary(value string) (params, reason, number, sig string) {
 	return params, reason, number, sig
 }
 
-// CutSummary finds the summary among header fields that each have their CRLF, and gives those
-// before it and behind it. Only for fields of ours: no signature is looked at.
+// CutSummary finds and parses the summary header in a block of CRLF-terminated headers, and returns the headers
+// before and after it. It does not verify the signature, so use it only on headers that this system generated.
 func CutSummary(headers string) (s Summary, before, after string, found bool) {
 	start := 0
 	for line := range strings.Lines(headers) {

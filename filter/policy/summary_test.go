@@ -7,7 +7,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// Whoever releases a message puts another summary where the first one stood.
+// Releasing a message replaces its summary header in place.
 func TestASummaryIsFoundAmongTheFieldsThatWereAdded(t *testing.T) {
 	key := Key{Number: 1, Secret: bytes.Repeat([]byte("k"), MinSecretBytes)}
 	line := Summary{Verdict: Quarantine, Score: 7.5, Node: "n1", At: mail.Time(1e18), Reason: "a.zip › a.exe; key=9"}.Header(key, Identity{})
@@ -22,8 +22,7 @@ func TestASummaryIsFoundAmongTheFieldsThatWereAdded(t *testing.T) {
 	}
 }
 
-// Mail with a virus is told of apart from other mail that was kept, also where more speaks
-// against it.
+// Mail with a virus gets its own category, even if it has other findings too.
 func TestSummaryRecordsCategory(t *testing.T) {
 	rules := Resolve(Settings{"virus": "quarantine", "unscanned": "quarantine", "certain-spam": "quarantine"})
 	spam, virus, unscanned := Finding{Score: 20, Note: "its words"}, Finding{Class: Virus}, Finding{Class: Unscanned}
@@ -50,7 +49,7 @@ func TestSummaryRecordsCategory(t *testing.T) {
 	}
 }
 
-// Whatever strangers write, only what was signed for a message is genuine for it.
+// For any input, only the summary that was signed for a message verifies as genuine.
 func FuzzSummary(f *testing.F) {
 	keys := []Key{{Number: 2, Secret: bytes.Repeat([]byte("k"), MinSecretBytes)}}
 	id := Identity{MessageID: "<1@else.example>"}

@@ -8,72 +8,72 @@ import (
 	"bsmtpd/mail"
 )
 
-// Client is who brings a message, as far as it is known when its sender is named.
+// Client describes the SMTP client and sender of a message, as known at MAIL.
 type Client struct {
-	Addr   netip.AddrPort // invalid: the network does not say
-	Helo   string         // what the client calls itself
-	TLS    string         // version, such as TLS 1.3; empty: none
+	Addr   netip.AddrPort // invalid if unknown
+	Helo   string         // HELO or EHLO name
+	TLS    string         // version, such as "TLS 1.3"; empty without TLS
 	Cipher string
 	From   mail.Address
 
 	Submitter mail.Login // the customer who submits it at the relay; empty for an external sender
 }
 
-// Sealer is who seals what he passes on (RFC 8617).
+// Sealer holds the identity and key for ARC sealing (RFC 8617).
 type Sealer struct {
 	Domain   mail.Domain
 	Selector string
-	Key      crypto.Signer // of RSA
+	Key      crypto.Signer // must be RSA
 }
 
-// AuthResult is what was found out about who has sent a message.
+// AuthResult is the result of authenticating a message that is being forwarded.
 type AuthResult struct {
-	Seal string // the fields by which the next server can believe it, each with its CRLF; empty: there are none
+	Seal string // ARC headers to prepend, each ending in CRLF; may be empty
 
-	// Proven: it is from the sender that the envelope names, so that whoever notifies him
-	// troubles nobody else.
+	// SenderVerified is set if the envelope sender is authenticated, so that a DSN would not be backscatter.
 	SenderVerified bool
 
 	Authors   []mail.Domain // the domains in From for which it is authenticated
 	TempError bool          // a DNS failure left another domain in From undecided
 }
 
-// Rejection keeps a message, or one of its recipients, out.
+// Rejection is the error with which a check rejects or defers a message or recipient.
 type Rejection struct {
 	mail.Reply
-	Reason string // a word for metrics
-	Detail string // for the log and the history: what is no stranger's business
+	Reason string // metric label
+	Detail string // for the log and the history; not disclosed to the client
 }
 
 var _ error = (*Rejection)(nil)
 
+// Error returns the SMTP reply on one line.
 func (r *Rejection) Error() string { return r.String() }
 
-// Message is a whole message. It can be read again, by several at once, while somebody looks.
+// Message gives access to a complete message. While the message is being checked, Open may be called repeatedly and
+// concurrently.
 type Message struct {
 	Open       func() io.Reader
 	Size       int64
-	OwnHeaders int // fields that this server has put in front, its Received field among them
+	OwnHeaders int // number of header fields that this server prepended, including Received
 }
 
-// Outcome is what becomes of a message for one recipient.
+// Outcome is the filter's result for one recipient.
 type Outcome struct {
 	Decision
-	PrependHeaders string // header fields, each with its CRLF, that go in front of his copy
-	SkipBytes      int64  // bytes of the message that Fields has otherwise
+	PrependHeaders string // headers to prepend to the recipient's copy, each ending in CRLF
+	SkipBytes      int64  // leading bytes of the message that PrependHeaders replaces
 
-	// Of a message that goes to his quarantine: until when it stays, and how many bytes there
-	// may be in it.
+	// For a quarantined message: when it expires, and the size limit of the recipient's quarantine in bytes.
 	QuarantineUntil mail.Time
 	QuarantineLimit int64
 }
 
-// OutboundResult is what the filter says of a message that a customer sends to the world. There is no
-// quarantine for it: Verdict is Accept, Tag for what is in doubt, Reject or Defer.
+// OutboundResult is the filter's result for an outbound message. Outbound mail has no quarantine, so Verdict is
+// Accept, Tag (suspicious but sent), Reject or Defer.
 type OutboundResult struct {
 	Verdict   Verdict
-	Virus     string // its name
-	Unscanned bool   // of Reject: a scanner cannot inspect the message, and may not be skipped
+	Virus     string // name of the virus, if one was found
+	Unscanned bool   // rejected because a required scanner cannot inspect the message
 	Score     float64
 	Reason    string
 }

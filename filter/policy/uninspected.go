@@ -1,9 +1,9 @@
 package policy
 
-// Hidden is the set of things that content which was not inspected may hide.
+// Hidden is the set of threats that uninspected content may conceal.
 type Hidden uint8
 
-// What may be hidden.
+// The members of Hidden.
 const (
 	HiddenFiles    Hidden = 1 << iota // any kind of file or macro
 	HiddenAuthor                      // a spoofed or forged author
@@ -11,8 +11,9 @@ const (
 	HiddenAnything = HiddenFiles | HiddenAuthor | HiddenVirus
 )
 
-// strictest returns the strictest verdict that anything in h could have caused, so that reaching a limit is no way past
-// a setting. It is at most Quarantine, because nothing was found and the message may be legitimate.
+// strictest returns the strictest verdict that anything in h could have caused, so that exceeding an inspection
+// limit does not bypass a setting. It is at most Quarantine, because nothing was found and the message may be
+// legitimate.
 func (r *Rules) strictest(h Hidden, allowed bool) Verdict {
 	v := Accept
 	if h&HiddenFiles != 0 {

@@ -11,21 +11,21 @@ import (
 	"bsmtpd/mail"
 )
 
-// Verdict is what becomes of a message; numbers are stored.
+// Verdict is the action taken on a message. The numeric values are stored and must not change.
 type Verdict uint8
 
 // The verdicts, from the mildest to the strictest.
 const (
 	Accept     Verdict = 0
-	Tag        Verdict = 1 // let in, and marked
+	Tag        Verdict = 1 // deliver, marked as spam
 	Quarantine Verdict = 2
 	Reject     Verdict = 3
-	Defer      Verdict = 4 // nobody can say now: the sender comes again
+	Defer      Verdict = 4 // no decision is possible now; the sender must retry
 )
 
 var verdictNames = [...]string{"accept", "tag", "quarantine", "reject", "defer"}
 
-// String is the verdict's name in commands, headers and JSON.
+// String returns the name used for the verdict in commands, headers and JSON.
 func (v Verdict) String() string {
 	if int(v) < len(verdictNames) {
 		return verdictNames[v]
@@ -33,60 +33,62 @@ func (v Verdict) String() string {
 	return "unknown"
 }
 
-// Class is what kind of thing a stage has found.
+// Class is the type of a Finding.
 type Class uint8
 
 // The classes.
 const (
-	Scored      Class = iota // speaks for or against the message, with a score
-	Virus                    // a scanner knows it
+	Scored      Class = iota // contributes to the spam score
+	Virus                    // a scanner found a virus
 	Unscanned                // it could not be scanned
-	Spoofed                  // it names the recipient's own domain as its author, and is not from there
-	Forged                   // the author's domain says that such mail is not its own
+	Spoofed                  // it falsely claims the recipient's own domain as its author
+	Forged                   // it fails the author domain's DMARC policy
 	Allowed                  // its authenticated sender is on an allowlist
 	Forced                   // the action is fixed, whatever the settings are
-	HasFile                  // it has a file that its recipient may not want: Setting says which kind
-	Uninspected              // a limit or a failure kept content from inspection: Hides says what it may contain
+	HasFile                  // it contains a file of the class named by Setting
+	Uninspected              // a limit or failure prevented inspection; Hides says what it may contain
 )
 
-// Finding is what a stage of the filter has to say about a message.
+// Finding is one result of a filter stage.
 type Finding struct {
-	Stage     string
-	Class     Class
-	Score     float64 // of an Opinion: above 0 against the message, below for it
-	Action    Verdict // of Forged: what the author's domain wants done; of Decided: what must be; of Spoofed: the strictest verdict, if set
-	TempError bool    // DNS did not answer, and may yet decide whether it is so: nobody is refused for it, and none whom it may yet allow
-	Note      string  // a few words for the history and the header
+	Stage string
+	Class Class
+	Score float64 // for Scored: positive indicates spam, negative ham
+	// for Forged, the action that DMARC calls for; for Forced, the verdict; for Spoofed, the strictest allowed
+	// verdict, if set
+	Action    Verdict
+	TempError bool   // a DNS failure left this uncertain, so a rejection that depends on it becomes a deferral
+	Note      string // short description for the history and the summary header
 
-	Hides   Hidden     // of Uninspected and Unscanned; of Decided, if a scanner could not inspect the message
-	Setting string     // of HasFile: the key of the setting that decides
-	File    string     // of HasFile: its name, behind those of the files that it lies in; Note begins with it
-	Reply   mail.Reply // for the sender, if the message is refused or put off for this; Code 0: the usual words
+	Hides   Hidden     // for Uninspected and Unscanned, and for Forced if a scanner could not inspect the message
+	Setting string     // for HasFile: the key of the setting that applies
+	File    string     // for HasFile: the file's path within its containers; Note starts with it
+	Reply   mail.Reply // the reply if this finding rejects or defers the message; Code 0 selects the default
 }
 
-// Decision is what becomes of a message for one recipient, and why.
+// Decision is the verdict on a message for one recipient, with its reason.
 type Decision struct {
 	Verdict  Verdict
 	Score    float64
-	Reason   string     // what decided it
-	Reply    mail.Reply // of Reject and Defer
-	Category Category   // of mail that is kept or refused
+	Reason   string     // describes the deciding findings
+	Reply    mail.Reply // for Reject and Defer
+	Category Category   // for quarantined and rejected mail
 }
 
-// Category is why a message is kept that is no plain spam. Whoever releases it has to look twice, so
-// it is told of apart from others.
+// Category distinguishes quarantined mail that is not ordinary spam. Such mail is listed separately, because
+// releasing it needs extra care.
 type Category string
 
-// What stands apart.
+// The categories.
 const (
 	CategoryVirus     Category = "virus"
 	CategoryUnscanned Category = "unscanned"
-	CategoryRule      Category = "rule" // an engine keeps it, whatever its words are
-	CategoryFile      Category = "file" // it has a file that is not wanted
+	CategoryRule      Category = "rule" // a scanner demanded quarantine, regardless of the score
+	CategoryFile      Category = "file" // it contains a blocked file type
 	CategorySpam      Category = ""
 )
 
-// category is what a finding makes of a message that is kept for it.
+// category returns the Category of a message that is quarantined because of f.
 func (f *Finding) category() Category {
 	switch {
 	case f.Class == Virus:
@@ -101,17 +103,18 @@ func (f *Finding) category() Category {
 	return CategorySpam
 }
 
-// outranks reports whether a tells more than b.
+// outranks reports whether c is more serious than other.
 func (c Category) outranks(other Category) bool {
 	order := []Category{CategorySpam, CategoryRule, CategoryUnscanned, CategoryFile, CategoryVirus}
 	return slices.Index(order, c) > slices.Index(order, other)
 }
 
-// Decide makes of all findings what becomes of the message. The strictest wins; what somebody
-// has allowed is no spam, and a virus all the same. To come again helps nobody whose message has
-// a virus, or is refused for another finding: so a refusal wins over Defer. One for the score alone
-// does not, for what could not be asked may speak for the message. Nor is anybody refused for what
-// would not count if DNS answered, and proved that he is allowed.
+// Decide combines the findings into a Decision. The strictest verdict wins. An allowlisted sender is exempt from
+// the spam checks, but not from the virus and file checks.
+//
+// A Reject for a virus or another finding overrides Defer, because a retry would not help. A Reject for the score
+// alone does not, because the unavailable check might favor the message. A Reject becomes Defer if a failed DNS
+// lookup might have shown the sender to be allowlisted and thus exempt.
 func (r *Rules) Decide(findings []Finding) Decision {
 	var out Decision
 	allowed := slices.ContainsFunc(findings, func(f Finding) bool { return f.Class == Allowed && !f.TempError })
@@ -162,8 +165,8 @@ func (r *Rules) Decide(findings []Finding) Decision {
 	return out
 }
 
-// ForComplaints are the rules for an address at which people complain about unwanted mail. They quote it, with
-// its files: so what would be refused for that is kept, where its customer hears of it.
+// ForComplaints returns the rules for the postmaster and abuse addresses. Complaints quote spam and its
+// attachments, so such mail is quarantined, where the customer sees it, instead of rejected.
 func (r *Rules) ForComplaints() *Rules {
 	c := *r
 	c.Spam, c.Certain = min(r.Spam, Quarantine), min(r.Certain, Quarantine)
@@ -174,7 +177,7 @@ func (r *Rules) ForComplaints() *Rules {
 	return &c
 }
 
-// printable keeps from terminals what strangers may have written to change what they show.
+// printable replaces unprintable characters, so that untrusted text cannot control a terminal.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
@@ -184,7 +187,7 @@ func printable(s string) string {
 	}, s)
 }
 
-// isStricter compares what two findings make of a message.
+// isStricter reports whether verdict a overrides b. Reject overrides Defer, despite their numeric order.
 func isStricter(a, b Verdict) bool {
 	if a == Reject && b == Defer || a == Defer && b == Reject {
 		return a == Reject
@@ -192,7 +195,7 @@ func isStricter(a, b Verdict) bool {
 	return a > b
 }
 
-// verdictFor is what a finding alone would make of the message.
+// verdictFor returns the verdict for a single finding.
 func (r *Rules) verdictFor(f *Finding, allowed bool) Verdict {
 	switch f.Class {
 	case Virus:
@@ -220,15 +223,15 @@ func (r *Rules) verdictFor(f *Finding, allowed bool) Verdict {
 		}
 	case Forged:
 		if r.DMARC {
-			// Forwarded mail looks forged, too. So it is kept where its author's domain would
-			// have it refused, for then nobody would be told.
+			// Forwarded mail also fails DMARC. It is quarantined even under p=reject, because a rejection would go
+			// unnoticed.
 			return min(f.Action, Quarantine)
 		}
 	}
 	return Accept
 }
 
-// defaultReply are the words for a sender of whose message no stage has said more.
+// defaultReply returns the SMTP reply for a verdict whose finding did not supply one.
 func defaultReply(v Verdict, reason string) mail.Reply {
 	switch v {
 	case Reject:
@@ -244,7 +247,7 @@ const (
 	maxReasonText = 200
 )
 
-// topReasons are the strongest of what speaks against a message.
+// topReasons describes the findings with the highest spam scores.
 func topReasons(findings []Finding) string {
 	scored := slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool { return f.Class != Scored || f.Score <= 0 || f.Note == "" })
 	slices.SortStableFunc(scored, func(a, b Finding) int { return cmp.Compare(b.Score, a.Score) })

@@ -17,44 +17,44 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// Bounds of call-outs.
+// Limits and timeouts of callouts.
 const (
-	maxServers         = 5_000            // that are remembered
-	maxQueued          = 100              // questions to one server
-	maxActiveServers   = 50               // servers that are asked at the same time
-	calloutTimeout     = 30 * time.Second // for each step of a connection, and each answer
-	idleTimeout        = 5 * time.Second  // a connection waits for another question
-	maxCalloutsPerConn = 20               // questions on one connection
-	randomProbeTTL     = time.Hour        // then a made-up name is asked for again
-	catchAllTTL        = 8 * time.Hour    // the same where it was taken
-	acceptedTTL        = 5 * time.Minute  // then somebody whom it knows is asked for before it is believed that there is no such user
-	newServerGrace     = 24 * time.Hour   // and a server that has forgotten somebody may have been put up anew, without its users
-	unreachableBackoff = time.Minute      // a server that is not reached is left alone
-	lateResultTTL      = 5 * time.Hour    // an answer for which nobody has waited; longer than between two tries of a sender
-	maxLateResults     = 10_000           // of those
+	maxServers         = 5_000            // servers whose state is cached
+	maxQueued          = 100              // queued callouts per server
+	maxActiveServers   = 50               // servers queried concurrently
+	calloutTimeout     = 30 * time.Second // per connection step and per reply
+	idleTimeout        = 5 * time.Second  // how long an idle connection is kept open
+	maxCalloutsPerConn = 20
+	randomProbeTTL     = time.Hour       // how long the reply to a random address is cached
+	catchAllTTL        = 8 * time.Hour   // the same if the address was accepted
+	acceptedTTL        = 5 * time.Minute // after this, "no such user" is trusted only if a known recipient is accepted again
+	newServerGrace     = 24 * time.Hour  // how long a server that has lost a known user is presumed to be freshly reinstalled
+	unreachableBackoff = time.Minute     // pause after a connection failure
+	lateResultTTL      = 5 * time.Hour   // how long a result that came too late is kept; longer than senders' retry intervals
+	maxLateResults     = 10_000
 )
 
-// Result is the answer to whether a recipient exists.
+// Result is the result of verifying a recipient.
 type Result struct {
 	Outcome          Outcome
-	Reply            mail.Reply // the server's own words, for the history
-	PublicText       string     // what a sender may hear of them
-	PostmasterOnly   bool       // of NoSuchUser: nobody but the postmaster speaks for the server, which may be new and without users
-	MaybeReinstalled bool       // of Bare: it did know somebody, and knows him no more, so it may have been put up anew
+	Reply            mail.Reply // the server's full reply, for the history
+	PublicText       string     // redacted reply text that may be shown to the sender
+	PostmasterOnly   bool       // with NoSuchUser: only postmaster was accepted, so the server may be new and have no users
+	MaybeReinstalled bool       // with PostmasterOnly: a previously known user has recently disappeared
 }
 
-// Recorder remembers what is found, for all nodes. It must not block.
+// Recorder stores callout results for all nodes. Its methods must not block.
 type Recorder interface {
-	// RecordRecipient is told of a recipient: Exists or NoSuchUser.
+	// RecordRecipient stores a recipient's result, which is Exists or NoSuchUser.
 	RecordRecipient(login mail.Login, to mail.Address, res Result)
-	// RecordServer is told how a domain's server behaves: CatchAll or Refuses, and Exists once it
-	// does neither any more.
+	// RecordServer stores the behavior of a domain's server. It is called when the server becomes CatchAll or
+	// Blocked, when it recovers, and after a late indefinite result.
 	RecordServer(login mail.Login, domain mail.Domain, res Result)
-	// KnownRecipient is one whom the domain's server has known; empty: nobody is remembered.
+	// KnownRecipient returns a recipient that the domain's server has accepted before, or "".
 	KnownRecipient(login mail.Login, domain mail.Domain) mail.Address
 }
 
-// Directory says where a customer's mail goes.
+// Directory provides the accounts and domains from which routes are derived.
 type Directory interface {
 	Account(login mail.Login) (*directory.Account, error)
 	Domain(name mail.Domain) (*directory.Domain, error)
@@ -62,11 +62,11 @@ type Directory interface {
 
 var _ Directory = directory.Reader{}
 
-// VerifierDeps is what Recipients work with.
+// VerifierDeps holds the dependencies of a Verifier.
 type VerifierDeps struct {
 	Host        host.Host
 	Self        *smtpclient.Identity
-	Sources     func() *smtpclient.Sources // addresses that pushes come from: customers' firewalls know those; nil: the system chooses
+	Sources     func() *smtpclient.Sources // the source IPs of pushes, which customers' firewalls allow; nil lets the system choose
 	RouteGuards smtpclient.RouteGuardFunc  // restrict the routes that customers set
 	Directory   Directory
 	Recorder    Recorder
@@ -74,9 +74,9 @@ type VerifierDeps struct {
 	Metrics     *metric.Registry
 }
 
-// Verifier asks customers' servers whether recipients exist. It asks whoever the customer's mail
-// goes to, and never a sender's server. Whether to ask at all, for he may be offline, and what is
-// remembered already, is the caller's business.
+// Verifier verifies recipients with SMTP callouts. It contacts only the server in the customer's route, never a
+// sender's server. The caller is responsible for consulting cached results and for deciding whether to call out,
+// since the customer may be offline.
 type Verifier struct {
 	deps     VerifierDeps
 	cfg      atomic.Pointer[CalloutConfig]
@@ -85,10 +85,10 @@ type Verifier struct {
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 
-	mu       sync.Mutex // guards the rest, and what its comment says of a server; nobody is asked under it
+	mu       sync.Mutex // guards the fields below and the marked fields of server; never held during network I/O
 	rng      *rand.Rand
 	servers  map[serverKey]*server
-	callouts map[mail.Address]*callout // under way, or late
+	callouts map[mail.Address]*callout // running callouts and late results
 	active   int
 }
 
@@ -99,44 +99,44 @@ type serverKey struct {
 	chosenBy mail.Login // as in smtpclient.Target
 }
 
-// server is one that is asked, by one goroutine at a time.
+// server is the callout state of one customer server. At most one goroutine serves it at a time.
 type server struct {
 	target        smtpclient.Target
-	wake          chan struct{} // 1 deep: something waits
-	queue         []*callout    // guarded by Recipients.mu, and so is what follows
-	active        bool          // a goroutine is there
-	windowStart   time.Time     // when the one began in which
-	windowCount   int           // so many questions were asked
-	backoffUntil  time.Time     // until then it is left alone,
-	backoffResult Result        // and this is the answer
+	wake          chan struct{} // capacity 1; signaled when a callout is queued
+	queue         []*callout    // this and the following fields are guarded by Verifier.mu
+	active        bool          // a goroutine is serving the queue
+	windowStart   time.Time     // start of the one-minute rate limit window
+	windowCount   int           // callouts in that window
+	backoffUntil  time.Time     // no callouts are made before this time
+	backoffResult Result        // returned during the backoff
 	domains       map[mail.Domain]*domainState
 }
 
-// domainState is how a server answers for one domain. Only the goroutine at work changes it, under
-// Recipients.mu.
+// domainState records how a server responds for one domain. Only the serving goroutine modifies it, with
+// Verifier.mu held.
 type domainState struct {
-	randomAddr       mail.Address // that nobody has; the same until there is an answer, for a greylist wants to see it again
-	randomReply      mail.Reply   // to that name; Code 0: not asked
-	randomExpiry     time.Time    // and then again
-	lastAccepted     time.Time    // when it last took mail for somebody
-	knownRcpt        mail.Address // the last one for whom it did so; empty: nobody
-	postmasterOnly   bool         // that was the postmaster, and no one else
-	usersLostAt      time.Time    // when it was first found to know him, and no more the one before; zero: it was not
-	controlsRejected bool         // since then it has refused him and the postmaster
-	reported         Outcome      // what the learner was told
+	randomAddr       mail.Address // nonexistent probe address; reused until the reply is definite, to get past greylisting
+	randomReply      mail.Reply   // the reply for randomAddr; Code 0 if not probed yet
+	randomExpiry     time.Time    // when the probe must be repeated
+	lastAccepted     time.Time    // when the server last accepted a recipient
+	knownRcpt        mail.Address // the last accepted user; empty if none
+	postmasterOnly   bool         // only postmaster has been accepted recently
+	usersLostAt      time.Time    // when it first accepted postmaster but rejected knownRcpt; zero if never
+	controlsRejected bool         // it rejected both knownRcpt and postmaster, so they are not probed again
+	reported         Outcome      // the behavior last reported to the Recorder
 }
 
-// callout is a question about one recipient.
+// callout is the verification of one recipient.
 type callout struct {
 	login     mail.Login
 	to        mail.Address
 	start     time.Time
-	keepUntil time.Time     // the answer came when nobody waited any more, and is kept until then; guarded by Recipients.mu
-	done      chan struct{} // closed when found is there
+	keepUntil time.Time     // expiry of a late result, zero otherwise; guarded by Verifier.mu
+	done      chan struct{} // closed when result is set
 	result    Result
 }
 
-// NewVerifier makes them; Run lets them ask.
+// NewVerifier returns a Verifier. Call Run to manage its lifetime.
 func NewVerifier(cfg CalloutConfig, deps VerifierDeps) *Verifier {
 	v := &Verifier{deps: deps, rng: deps.Host.Rand("callouts"), servers: map[serverKey]*server{}, callouts: map[mail.Address]*callout{},
 		outcomes: deps.Metrics.CounterVec("callouts_total", "Recipient verification callouts to customer servers, by outcome: exists, no-such-user, takes-all, refuses, unclear or silent.", "outcome")}
@@ -145,21 +145,21 @@ func NewVerifier(cfg CalloutConfig, deps VerifierDeps) *Verifier {
 	return v
 }
 
-// SetConfig takes what can change while running.
+// SetConfig replaces the settings.
 func (v *Verifier) SetConfig(cfg CalloutConfig) { v.cfg.Store(&cfg) }
 
-// Run ends all connections when ctx ends, and returns when nobody is at work any more.
+// Run waits until ctx is done, then closes all connections and waits for the serving goroutines.
 func (v *Verifier) Run(ctx context.Context) error {
 	<-ctx.Done()
-	v.mu.Lock() // nobody begins after this
+	v.mu.Lock() // no callout can start after this
 	v.cancel()
 	v.mu.Unlock()
 	v.wg.Wait()
 	return nil
 }
 
-// Verify asks whether a recipient exists at the server of the account whose domain it is. It waits as
-// long as a sender may; after that the question goes on, and the learner hears the answer.
+// Verify checks whether a recipient exists on the account's server. It waits for at most CalloutConfig.Wait and
+// then returns Pending. The callout continues in the background and reports to the Recorder.
 func (v *Verifier) Verify(ctx context.Context, login mail.Login, to mail.Address) Result {
 	c := v.startCallout(login, to)
 	t := time.NewTimer(v.cfg.Load().Wait)
@@ -173,14 +173,14 @@ func (v *Verifier) Verify(ctx context.Context, login mail.Login, to mail.Address
 	return Result{Outcome: Pending}
 }
 
-// completedCallout is a visit that needs no question.
+// completedCallout returns a callout that already has the result res.
 func completedCallout(res Result) *callout {
 	c := &callout{done: make(chan struct{}), result: res}
 	close(c.done)
 	return c
 }
 
-// startCallout finds the question about a recipient that is under way, or asks it.
+// startCallout returns the running or cached callout for a recipient, or starts a new one.
 func (v *Verifier) startCallout(login mail.Login, to mail.Address) *callout {
 	route, err := v.route(login, to.Domain())
 	if err != nil || route.Host == "" {
@@ -202,7 +202,8 @@ func (v *Verifier) startCallout(login mail.Login, to mail.Address) *callout {
 	if now.Before(s.backoffUntil) {
 		return completedCallout(s.backoffResult)
 	}
-	// Who is in doubt takes the mail: a queue of questions would hold up mail for hours.
+	// When overloaded, return Unavailable, which normally accepts the mail. A longer queue could delay it for
+	// hours.
 	if s.windowCount >= v.cfg.Load().PerMinute || len(s.queue) >= maxQueued || !s.active && v.active >= maxActiveServers || v.ctx.Err() != nil {
 		return completedCallout(Result{Outcome: Unavailable, Reply: mail.Reply{Text: "callout limit reached for the customer's server"}})
 	}
@@ -238,7 +239,7 @@ func (v *Verifier) route(login mail.Login, domain mail.Domain) (serverKey, error
 	return key, nil
 }
 
-// serverFor finds one, or makes room for it; r.mu is held.
+// serverFor returns the state for a route, creating it and evicting idle servers if necessary. v.mu must be held.
 func (v *Verifier) serverFor(route serverKey) *server {
 	s := v.servers[route]
 	if s != nil {

@@ -10,36 +10,35 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// This file judges what a customer's server says of a recipient. It asks nobody.
+// This file interprets the replies to callouts. It performs no I/O.
 
-// Outcome is what became of the question whether a recipient exists. Only NoSuchUser is a reason
-// to refuse him.
+// Outcome classifies the result of a callout. Only NoSuchUser justifies rejecting the recipient.
 type Outcome uint8
 
 // The outcomes.
 const (
-	Pending      Outcome = iota // the answer takes longer than a sender may wait; it is on its way
-	Exists                      // the server takes mail for him
-	NoSuchUser                  // it says that there is no such user, and takes mail for others
-	CatchAll                    // it takes mail for made-up names, too: its yes says nothing
-	Blocked                     // it refuses us: its no says nothing
-	Inconclusive                // it refuses him, and not for being unknown; or it has never taken mail for anybody
-	Unavailable                 // it is not reached, is busy, or says "later"
+	Pending      Outcome = iota // the callout is still running after the wait limit
+	Exists                      // the server accepts the recipient
+	NoSuchUser                  // the server reports an unknown user, and accepts others
+	CatchAll                    // the server accepts random addresses too, so acceptance proves nothing
+	Blocked                     // the server rejects all callouts, so rejection proves nothing
+	Inconclusive                // rejected for another reason, or the server has accepted no other recipient
+	Unavailable                 // unreachable, overloaded, or a 4xx reply
 )
 
 var outcomeNames = [...]string{"not-yet", "exists", "no-such-user", "takes-all", "refuses", "unclear", "silent"}
 
-// String is the name in logs and metrics.
+// String returns the name used for the outcome in logs and metrics.
 func (o Outcome) String() string { return outcomeNames[o] }
 
-// classifyReply says what a reply to RCPT means, beside that to a made-up name. taken: the server has taken
-// mail for somebody at the domain lately. Where it has not, it may refuse everybody.
+// classifyReply interprets a RCPT reply, given the reply for a random address. recentlyAccepted is true if the
+// server has recently accepted a recipient in the domain. Otherwise it may be rejecting everyone.
 func classifyReply(reply, randomReply mail.Reply, recentlyAccepted bool) Outcome {
 	switch {
 	case randomReply.Positive():
 		return CatchAll
 	case !randomReply.Permanent():
-		return Unavailable // a greylist, perhaps: nothing can be told from what it says of others
+		return Unavailable // perhaps greylisting, which makes the other replies meaningless
 	case reply.Positive():
 		return Exists
 	case !reply.Permanent():
@@ -52,11 +51,11 @@ func classifyReply(reply, randomReply mail.Reply, recentlyAccepted bool) Outcome
 	return Inconclusive
 }
 
-// maxPublicTextLen bounds the words that are passed on to strangers.
+// maxPublicTextLen limits the reply text that is passed on to external senders.
 const maxPublicTextLen = 200
 
-// RedactReply is what a stranger may hear of a server's words about a recipient: without names and
-// addresses of machines. names are what the server calls itself.
+// RedactReply returns a customer server's reply text without host names, IP addresses, URLs and other users'
+// addresses, for showing to an external sender. names are the server's own host names.
 func RedactReply(r mail.Reply, to mail.Address, names ...string) string {
 	var out []string
 	for _, word := range strings.Fields(r.Text) {
@@ -72,7 +71,7 @@ func RedactReply(r mail.Reply, to mail.Address, names ...string) string {
 	return smtpclient.Printable(strings.Join(out, " "), maxPublicTextLen)
 }
 
-// isSensitive reports a word that names a machine, or somebody else's mailbox.
+// isSensitive reports whether a word identifies a host, or a mailbox other than to.
 func isSensitive(word string, to mail.Address, names []string) bool {
 	for _, n := range names {
 		first, _, _ := strings.Cut(n, ".")

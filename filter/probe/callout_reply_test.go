@@ -28,7 +28,7 @@ func TestClassifyReply(t *testing.T) {
 		{"250 2.1.5 Ok", "250 2.1.5 Ok", true, CatchAll},
 		{"250 2.1.5 Ok", "450 4.2.0 Greylisted", true, Unavailable},
 		{unknown, unknown, true, NoSuchUser},
-		{unknown, unknown, false, Inconclusive}, // everybody, as far as one can tell
+		{unknown, unknown, false, Inconclusive}, // the server may be rejecting everyone
 		{unknown, denied, true, NoSuchUser},
 		{denied, denied, false, Blocked},
 		{denied, denied, true, Inconclusive},
@@ -43,7 +43,7 @@ func TestClassifyReply(t *testing.T) {
 	}
 }
 
-// A stranger hears what is wrong with the address, and nothing of the network behind.
+// An external sender learns what is wrong with the address, but nothing about the customer's network.
 func TestInternalNamesAreRedacted(t *testing.T) {
 	for text, want := range map[string]string{
 		"<piet@jansen.example>: Recipient address rejected: User unknown in local recipient table": "<piet@jansen.example>: Recipient address rejected: User unknown in local recipient table",
@@ -64,7 +64,7 @@ func TestInternalNamesAreRedacted(t *testing.T) {
 	}
 }
 
-// Whatever a server says, no address of its network is passed on.
+// For any reply, internal addresses and host names are redacted.
 func FuzzRedactReply(f *testing.F) {
 	f.Add("host mx.inside.example[10.1.2.3] said: no", "a@b")
 	f.Fuzz(func(t *testing.T, text, to string) {

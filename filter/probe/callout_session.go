@@ -9,7 +9,7 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// serve asks a server all that waits for it, and goes when nothing has come for a while.
+// serve runs a server's queued callouts and returns when it has been idle for idleTimeout.
 func (v *Verifier) serve(s *server) {
 	sess := &session{verifier: v, server: s}
 	defer sess.quit()
@@ -35,7 +35,8 @@ func (v *Verifier) serve(s *server) {
 	}
 }
 
-// dequeue takes the next question. Where there is none the goroutine goes, if it may.
+// dequeue returns the next queued callout. If there is none and canExit is set, it marks the server inactive, and
+// the goroutine must exit.
 func (v *Verifier) dequeue(s *server, canExit bool) (c *callout, exit bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -50,11 +51,11 @@ func (v *Verifier) dequeue(s *server, canExit bool) (c *callout, exit bool) {
 	return nil, canExit
 }
 
-// complete tells all who want to know.
+// complete publishes a callout's result to its waiters, the Recorder and the log.
 func (v *Verifier) complete(s *server, c *callout, res Result) {
 	v.outcomes.WithLabelValues(res.Outcome.String()).Inc()
-	// Who has waited in vain was told to come again. If nothing were remembered he would be told so
-	// each time, until his server returns the mail.
+	// A sender whose wait timed out was deferred. Unless the result is remembered, every retry would be deferred
+	// too, until the mail bounces.
 	late := res.Outcome != Exists && res.Outcome != NoSuchUser && time.Since(c.start) >= v.cfg.Load().Wait
 	v.mu.Lock()
 	if late && res.Outcome != Unavailable {
@@ -99,11 +100,11 @@ func (v *Verifier) complete(s *server, c *callout, res Result) {
 	}
 }
 
-// keepLateResult lets who comes again have a late answer; r.mu is held.
+// keepLateResult keeps a completed callout for the sender's retry. v.mu must be held.
 func (v *Verifier) keepLateResult(c *callout) {
 	now := time.Now()
 	if len(v.callouts) >= maxLateResults {
-		for to, old := range v.callouts { // order does not matter: all go
+		for to, old := range v.callouts { // order does not matter, because all late results are deleted
 			if !old.keepUntil.IsZero() {
 				delete(v.callouts, to)
 			}
@@ -112,12 +113,12 @@ func (v *Verifier) keepLateResult(c *callout) {
 	c.keepUntil, v.callouts[c.to] = now.Add(lateResultTTL), c
 }
 
-// session is the connection to a server.
+// session is the SMTP connection used for one server's callouts.
 type session struct {
 	verifier  *Verifier
 	server    *server
-	conn      *smtpclient.Conn // nil: none
-	rcptCount int              // on it
+	conn      *smtpclient.Conn // nil if not connected
+	rcptCount int              // RCPT commands sent on conn
 }
 
 func (sess *session) quit() {
@@ -130,9 +131,9 @@ func (sess *session) quit() {
 	sess.conn = nil
 }
 
-// verify finds out whether a recipient exists: what the server says of a name that nobody has, then
-// what it says of him, and, where it has not taken anybody of late, whether it still does: one whose
-// directory is broken knows nobody.
+// verify runs one callout. It probes a random address and then the recipient. If the recipient is rejected and the
+// server has accepted no one recently, it also probes addresses that should exist, because a server with a broken
+// user directory rejects everyone.
 func (sess *session) verify(c *callout) Result {
 	domain := c.to.Domain()
 	ds, randomReply, backoff := sess.domainState(domain)
@@ -163,7 +164,8 @@ func (sess *session) verify(c *callout) Result {
 		sess.withLock(func() { ds.recordAccepted(c.to) })
 	}
 	if reply.Permanent() && !ds.recentlyAccepted() && !ds.controlsRejected {
-		if knownRcpt := sess.verifier.deps.Recorder.KnownRecipient(c.login, domain); knownRcpt != "" { // who was known an hour ago may have left
+		// prefer the latest; the user accepted here earlier may have been deleted
+		if knownRcpt := sess.verifier.deps.Recorder.KnownRecipient(c.login, domain); knownRcpt != "" {
 			sess.withLock(func() { ds.knownRcpt = knownRcpt })
 		}
 		if err := sess.probeControls(ds, domain); err != nil {
@@ -176,7 +178,8 @@ func (sess *session) verify(c *callout) Result {
 	return res
 }
 
-// recordAccepted notes somebody whose mail the server takes. Its postmaster comes with it, and says nothing of others.
+// recordAccepted records that the server accepted a recipient. Postmaster and abuse exist by default and prove
+// nothing about other users.
 func (ds *domainState) recordAccepted(to mail.Address) {
 	if to.IsOffice() {
 		ds.postmasterOnly = ds.postmasterOnly || !ds.recentlyAccepted()
@@ -186,11 +189,12 @@ func (ds *domainState) recordAccepted(to mail.Address) {
 	ds.lastAccepted, ds.controlsRejected = time.Now(), false
 }
 
-// recentlyAccepted reports whether the server has just taken mail for somebody: so it knows its users.
+// recentlyAccepted reports whether the server accepted a recipient within acceptedTTL, which shows that its user
+// directory works.
 func (ds *domainState) recentlyAccepted() bool { return time.Since(ds.lastAccepted) < acceptedTTL }
 
-// probeControls asks about somebody for whom the server has taken mail before, and its postmaster: every
-// domain has one (RFC 5321 section 4.5.1).
+// probeControls probes a previously accepted recipient and then postmaster, which every domain must have (RFC 5321
+// section 4.5.1).
 func (sess *session) probeControls(ds *domainState, domain mail.Domain) error {
 	conclusive, userLost := true, false
 	postmaster := mail.Address("postmaster@" + string(domain))
@@ -220,7 +224,7 @@ func (sess *session) probeControls(ds *domainState, domain mail.Domain) error {
 	return nil
 }
 
-// errorResult is the answer of a server that did not come to the question.
+// errorResult returns the Result of a callout that failed before a RCPT reply.
 func errorResult(err error) Result {
 	var connErr *smtpclient.ConnectError
 	if errors.As(err, &connErr) && connErr.Reply.Permanent() {
@@ -237,8 +241,8 @@ func (sess *session) newResult(c *callout, reply mail.Reply, o Outcome) Result {
 	return res
 }
 
-// domainState gives a domain's, and what was said of a made-up name if that still counts. away: the
-// server is to be left alone, and this is the answer.
+// domainState returns a domain's state and the cached reply for its random address, if that is still valid. If the
+// server is in backoff, backoff is the result to return.
 func (sess *session) domainState(domain mail.Domain) (ds *domainState, randomReply mail.Reply, backoff *Result) {
 	sess.verifier.mu.Lock()
 	defer sess.verifier.mu.Unlock()
@@ -263,14 +267,14 @@ func (sess *session) domainState(domain mail.Domain) (ds *domainState, randomRep
 	return ds, ds.randomReply, backoff
 }
 
-// withLock changes a habit.
+// withLock calls change with Verifier.mu held.
 func (sess *session) withLock(change func()) {
 	sess.verifier.mu.Lock()
 	defer sess.verifier.mu.Unlock()
 	change()
 }
 
-// randomLocalPart is a local part that nobody has; r.mu is held.
+// randomLocalPart returns a local part that almost certainly does not exist. Verifier.mu must be held.
 func (sess *session) randomLocalPart() string {
 	const alphabet = "bcdfghjklmnpqrstvwxz"
 	b := make([]byte, 14)
@@ -280,11 +284,11 @@ func (sess *session) randomLocalPart() string {
 	return string(b)
 }
 
-// rcpt names one recipient in a transaction of its own, which never comes to DATA. An error is a
-// server that was not reached, or will not hear the question.
+// rcpt sends RCPT for one address in a separate transaction that never reaches DATA. An error means that the server
+// is unreachable or rejected an earlier command.
 func (sess *session) rcpt(to mail.Address) (mail.Reply, error) {
 	reply, err := sess.tryRcpt(to)
-	if err != nil && sess.rcptCount > 0 && sess.verifier.ctx.Err() == nil { // it may have grown tired of this connection
+	if err != nil && sess.rcptCount > 0 && sess.verifier.ctx.Err() == nil { // the server may have closed the reused connection
 		sess.abort()
 		reply, err = sess.tryRcpt(to)
 	}
@@ -323,7 +327,7 @@ func (sess *session) tryRcpt(to mail.Address) (mail.Reply, error) {
 	if err != nil {
 		return mail.Reply{}, err
 	}
-	if !resp.Positive() { // it takes no notifications: nothing can be learned
+	if !resp.Positive() { // the server rejects the null sender, so nothing can be verified
 		return mail.Reply{}, &smtpclient.ConnectError{Reply: resp.Reply, Err: errors.New("the server rejects the null sender")}
 	}
 	if resp, err = sess.conn.Command("RCPT TO:<" + to.Wire() + ">"); err != nil {

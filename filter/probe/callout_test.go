@@ -23,14 +23,14 @@ import (
 	"bsmtpd/mail/smtpclient"
 )
 
-// fakeServer is a customer's server, and the network to it.
+// fakeServer is a fake customer SMTP server and the host.Net that reaches it.
 type fakeServer struct {
 	mu        sync.Mutex
 	banner    string
-	mailReply string                    // its answer to MAIL; empty: 250
-	rcpt      func(local string) string // its answer to RCPT
-	delay     time.Duration             // before each answer to RCPT
-	maxRcpts  int                       // questions after which it hangs up; 0: none
+	mailReply string                    // reply to MAIL; empty for 250
+	rcpt      func(local string) string // returns the reply to RCPT
+	delay     time.Duration             // before each reply to RCPT
+	maxRcpts  int                       // RCPT commands after which it disconnects; 0 for no limit
 	down      bool
 	received  []string // all commands
 	conns     int
@@ -104,7 +104,7 @@ func (srv *fakeServer) connCount() int {
 	return srv.conns
 }
 
-// acceptOnly makes answers of a server with such users.
+// acceptOnly returns a RCPT handler that accepts only the given users.
 func acceptOnly(rejection string, users ...string) func(string) string {
 	return func(local string) string {
 		if slices.Contains(users, local) {
@@ -114,7 +114,7 @@ func acceptOnly(rejection string, users ...string) func(string) string {
 	}
 }
 
-// fakeStore is the directory, and what was learned.
+// fakeStore implements Directory and Recorder.
 type fakeStore struct {
 	mu       sync.Mutex
 	recorded []string
@@ -158,7 +158,7 @@ type fixture struct {
 	log   *logBuffer
 }
 
-// withFixture plays a story in a bubble with a server.
+// withFixture runs test in a synctest bubble with a Verifier connected to srv.
 func withFixture(t *testing.T, srv *fakeServer, test func(fx *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		if srv.banner == "" {
@@ -196,11 +196,12 @@ func TestCalloutDetectsUnknownUsers(t *testing.T) {
 		}
 		fx.wantOutcome("anna", Exists)
 		fx.wantOutcome("klaas", NoSuchUser)
-		synctest.Wait() // it is told behind the answer
+		synctest.Wait() // results are recorded after Verify returns
 		if want := []string{"piet no-such-user", "anna exists", "klaas no-such-user"}; !slices.Equal(fx.store.records(), want) || fx.srv.connCount() != 1 {
 			t.Errorf("%q on %d connections", fx.store.records(), fx.srv.connCount())
 		}
-		if n := strings.Count(strings.Join(fx.srv.commands(), "\n"), "MAIL FROM:<>"); n != 5 { // a made-up name, the postmaster, and three
+		// a random address, postmaster and three recipients
+		if n := strings.Count(strings.Join(fx.srv.commands(), "\n"), "MAIL FROM:<>"); n != 5 {
 			t.Errorf("%d transactions: %q", n, fx.srv.commands())
 		}
 		time.Sleep(2 * idleTimeout)
@@ -238,7 +239,7 @@ func TestInconclusiveServers(t *testing.T) {
 				if c.want == CatchAll && len(fx.srv.commands()) != count {
 					t.Error("it was asked again")
 				}
-				synctest.Wait() // it is told behind the answer
+				synctest.Wait() // results are logged after Verify returns
 				if text := fx.log.drain(); c.wantLog == "" && text != "" || !strings.Contains(text, c.wantLog) || strings.Count(text, "\n") > 1 {
 					t.Errorf("the log says %q", text)
 				}
@@ -257,7 +258,7 @@ func TestSlowCalloutContinuesInBackground(t *testing.T) {
 		if waited := time.Since(start); waited != 5*time.Second {
 			t.Errorf("the sender waited %s", waited)
 		}
-		fx.wantOutcome("piet", Pending) // joins the question that is under way
+		fx.wantOutcome("piet", Pending) // joins the running callout
 		time.Sleep(10 * time.Second)
 		if !slices.Equal(fx.store.records(), []string{"piet no-such-user"}) {
 			t.Errorf("%q", fx.store.records())
@@ -265,8 +266,8 @@ func TestSlowCalloutContinuesInBackground(t *testing.T) {
 	})
 }
 
-// He comes again, and must not be put off for ever: whoever knows that the server is silent takes
-// his mail.
+// A retrying sender must not be deferred forever. Once the server is recorded as unavailable, the filter accepts
+// the mail.
 func TestAServerThatIsAlwaysLateIsKnownForIt(t *testing.T) {
 	withFixture(t, &fakeServer{rcpt: acceptOnly("450 4.2.0 Greylisted"), delay: 8 * time.Second}, func(fx *fixture) {
 		for n := range 2 {
@@ -315,7 +316,7 @@ func TestCalloutQueueIsBounded(t *testing.T) {
 	})
 }
 
-// A server that was down is left alone for a minute, and believed again after that.
+// After a connection failure, callouts pause for a minute and then resume.
 func TestAServerComesBack(t *testing.T) {
 	withFixture(t, &fakeServer{rcpt: acceptOnly(unknownUser, "postmaster"), down: true}, func(fx *fixture) {
 		fx.wantOutcome("piet", Unavailable)
@@ -331,7 +332,7 @@ func TestAServerComesBack(t *testing.T) {
 	})
 }
 
-// withGreylist is a server that lets each name come again after five minutes.
+// withGreylist wraps a RCPT handler so that each new address is deferred for five minutes.
 func withGreylist(next func(string) string) func(string) string {
 	seen := map[string]time.Time{}
 	return func(local string) string {
@@ -344,7 +345,7 @@ func withGreylist(next func(string) string) func(string) string {
 	}
 }
 
-// Where mail waits until its recipient's server has answered, it would wait for ever otherwise.
+// Otherwise mail would be deferred forever with recipients=required.
 func TestAServerWithAGreylistAnswersInTheEnd(t *testing.T) {
 	withFixture(t, &fakeServer{rcpt: withGreylist(acceptOnly(unknownUser, "anna", "postmaster"))}, func(fx *fixture) {
 		fx.wantOutcome("anna", Unavailable)
@@ -356,7 +357,7 @@ func TestAServerWithAGreylistAnswersInTheEnd(t *testing.T) {
 }
 
 func TestAServerWhoseDirectoryIsBrokenLosesNobodysMail(t *testing.T) {
-	srv := &fakeServer{rcpt: acceptOnly(unknownUser, "anna")} // and no postmaster
+	srv := &fakeServer{rcpt: acceptOnly(unknownUser, "anna")} // not even postmaster
 	withFixture(t, srv, func(fx *fixture) {
 		fx.wantOutcome("anna", Exists)
 		fx.wantOutcome("piet", NoSuchUser)
@@ -375,7 +376,7 @@ func TestAServerWhoseDirectoryIsBrokenLosesNobodysMail(t *testing.T) {
 	})
 }
 
-// Nobody waits for its answer, which is no yes and no no: so whoever comes again has it.
+// An indefinite result that arrives after the sender has stopped waiting is kept for the retry.
 func TestLateResultIsKeptForRetry(t *testing.T) {
 	withFixture(t, &fakeServer{rcpt: acceptOnly("554 5.7.1 Client host rejected: Access denied"), delay: 4 * time.Second}, func(fx *fixture) {
 		fx.wantOutcome("piet", Pending)
@@ -387,7 +388,7 @@ func TestLateResultIsKeptForRetry(t *testing.T) {
 	})
 }
 
-// It is refused for the same reason as the one before it, and must not seem to be another's fault.
+// Callouts queued behind a rejected one get the same outcome, not a generic failure.
 func TestQueuedCalloutsShareRejection(t *testing.T) {
 	withFixture(t, &fakeServer{banner: "554 5.7.1 You are on a block list", delay: time.Second}, func(fx *fixture) {
 		var wg sync.WaitGroup

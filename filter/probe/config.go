@@ -1,6 +1,6 @@
-// Package probe asks others about a message before it is taken: DNS block lists about the client
-// that brings it (dnsbl.go), and the customer's own server about its recipients
-// (callout.go). Nobody's silence refuses mail.
+// Package probe queries external systems before a message is accepted. DNSBL looks up the client in DNS blocklists
+// (dnsbl.go), and Verifier verifies recipients with the customer's own server (callout.go). A missing answer never
+// causes mail to be rejected.
 package probe
 
 import (
@@ -15,14 +15,14 @@ import (
 	"bsmtpd/mail"
 )
 
-// Config is what is asked, and of whom.
+// Config holds the DNSBL, resolver and callout settings.
 type Config struct {
 	DNSBL    []DNSBLConfig `key:"dnsbl" reload:"yes" doc:"DNS blocklists (DNSBL, RBL) to query for each client. The filter acts on the total weight of the lists that match; see filter.refuse_at. Empty: none."`
 	Resolver []string      `key:"resolver" default:"" reload:"yes" doc:"DNS resolvers for DNSBL and sender lookups, as IP addresses with an optional port. Many DNSBLs block large public resolvers, so run your own. Empty: use delivery.resolver, or else the system resolvers."`
 	Callouts CalloutConfig `key:"callouts" doc:"Recipient verification callouts to customer servers."`
 }
 
-// DNSBLConfig is one DNS block list.
+// DNSBLConfig configures one DNS blocklist.
 type DNSBLConfig struct {
 	Zone     string   `key:"zone" secret:"yes" default:"" doc:"DNS zone of the list, for example zen.spamhaus.org. The zone of a paid list contains the access key."`
 	ZoneFile string   `key:"zone_file" path:"read" default:"" doc:"File containing the zone. Alternative to zone."`
@@ -31,13 +31,13 @@ type DNSBLConfig struct {
 	Answers  []string `key:"answers" default:"" doc:"Return codes that count as a listing, as addresses or networks within 127.0.0.0/8, for example 127.0.0.2 or 127.0.0.0/28. See the list's documentation. Empty: all except 127.0.0.1 and 127.255.255.0/24, which are always treated as errors."`
 }
 
-// CalloutConfig is how customers' servers are asked.
+// CalloutConfig holds the settings for recipient verification callouts.
 type CalloutConfig struct {
 	Wait      time.Duration `key:"wait" default:"5s" reload:"yes" doc:"How long the sender waits for a callout. After that the recipient is deferred, and the callout continues in the background."`
 	PerMinute int           `key:"per_minute" default:"30" reload:"yes" doc:"Maximum callouts per minute to one server, 1 to 6000."`
 }
 
-// Check reports every impossible value; each text begins with its key.
+// Check reports all invalid values. Each error starts with the setting's key.
 func (c Config) Check() error {
 	var errs []error
 	seen := map[string]bool{}
@@ -78,7 +78,7 @@ func (c *DNSBLConfig) check() error {
 	return err
 }
 
-// returnCodes are the networks that count; none: all that are no error.
+// returnCodes parses Answers. An empty result means that any non-error answer counts as a listing.
 func (c *DNSBLConfig) returnCodes() (out []netip.Prefix, err error) {
 	for _, text := range c.Answers {
 		p, err := netip.ParsePrefix(text)
@@ -93,7 +93,7 @@ func (c *DNSBLConfig) returnCodes() (out []netip.Prefix, err error) {
 	return out, nil
 }
 
-// DNS returns the resolver for DNS lists and sender checks: Resolver, or else the node's.
+// DNS returns the resolver for DNSBL and sender checks: c.Resolver if set, or else fallback.
 func (c *Config) DNS(fallback host.DNS) (host.DNS, error) {
 	servers, err := c.resolverAddrs()
 	if len(servers) == 0 || err != nil {
@@ -102,7 +102,7 @@ func (c *Config) DNS(fallback host.DNS) (host.DNS, error) {
 	return host.NewDNS(servers), nil
 }
 
-// resolverAddrs are those of Resolver.
+// resolverAddrs parses c.Resolver. The default port is 53.
 func (c *Config) resolverAddrs() (out []netip.AddrPort, err error) {
 	for _, text := range c.Resolver {
 		ap, err := netip.ParseAddrPort(text)

@@ -14,65 +14,64 @@ import (
 	"bsmtpd/internal/metric"
 )
 
-// Bounds of questions to block lists.
+// Limits and intervals of DNSBL queries.
 const (
-	dnsblTimeout        = 3 * time.Second // with one list
-	dnsblCacheTTL       = 5 * time.Minute // an answer, and up to twice as long
-	maxCachedClients    = 50_000          // clients, in each half of the memory
-	maxLookups          = 500             // clients that are asked about at the same time
+	dnsblTimeout        = 3 * time.Second // per list
+	dnsblCacheTTL       = 5 * time.Minute // a result is cached for up to twice this long
+	maxCachedClients    = 50_000          // per cache generation
+	maxLookups          = 500             // clients looked up concurrently
 	healthCheckInterval = time.Hour
-	healthCheckRetry    = time.Minute // a test that brought no answer
+	healthCheckRetry    = time.Minute // after a health check got no answer
 )
 
-// Score is what the lists say of a client.
+// Score is the combined DNSBL result for a client.
 type Score struct {
 	Sum        float64
-	Lists      []string // the display names of the lists that have it
-	Unanswered int      // lists that should have been asked, and gave no answer that counts
+	Lists      []string // display names of the matching lists
+	Unanswered int      // number of enabled lists that gave no valid answer
 }
 
-// DNSBL asks DNS block lists about clients. A list is asked once it has passed its test, and
-// as long as it does.
+// DNSBL looks up clients in the configured DNS blocklists. A list is used only while it passes its health check.
 type DNSBL struct {
-	dns      host.DNS // the machine's
+	dns      host.DNS // the default resolver
 	log      *slog.Logger
 	answers  *prometheus.CounterVec
 	disabled *prometheus.GaugeVec
-	changed  chan struct{} // 1 deep: there are other lists to be tested
+	changed  chan struct{} // capacity 1; signaled when new lists need a health check
 
-	mu                sync.Mutex // guards the rest; nobody is asked under it
+	mu                sync.Mutex // guards the fields below; never held during a DNS query
 	lists             []*blockList
 	inFlight          int
-	current, previous map[netip.Addr]*dnsblQuery // of all that was asked since turned, and in the time before
+	current, previous map[netip.Addr]*dnsblQuery // cache generations: queries since and before rotatedAt
 	rotatedAt         time.Time
 }
 
-// blockList is one list, and how it is.
+// blockList is one configured DNSBL and its health.
 type blockList struct {
 	DNSBLConfig
 	dns         host.DNS
 	codes       []netip.Prefix
 	health      [2]listHealth // for IPv4 and IPv6
-	errorLogged bool          // the log has been told; guarded by BlockLists.mu
+	errorLogged bool          // the current error has been logged; guarded by DNSBL.mu
 }
 
-// listHealth is what the test points have shown.
+// listHealth is the result of querying a list's test points.
 type listHealth uint8
 
 const (
 	listUntested listHealth = iota
 	listHealthy
-	listBroken      // it lists everything or nothing
-	listUnsupported // it has no addresses of this family
+	listBroken      // it lists everything or nothing, or returns errors
+	listUnsupported // it does not cover this address family
 )
 
-// dnsblQuery is a question about a client, or its answer.
+// dnsblQuery is a running or completed lookup of one client.
 type dnsblQuery struct {
-	done  chan struct{} // closed when score is there
+	done  chan struct{} // closed when score is set
 	score Score
 }
 
-// NewDNSBL makes them. dns is asked where cfg names no server.
+// NewDNSBL returns a DNSBL. It uses dns unless cfg specifies a resolver.
 func NewDNSBL(cfg Config, dns host.DNS, log *slog.Logger, m *metric.Registry) (*DNSBL, error) {
 	d := &DNSBL{dns: dns, log: log, changed: make(chan struct{}, 1),
 		answers:  m.CounterVec("dnsbl_answers_total", "DNSBL lookups of clients, by list and outcome: listed, clean, error (invalid response; see the log) or silent (timeout).", "list", "outcome"),
@@ -80,7 +79,7 @@ func NewDNSBL(cfg Config, dns host.DNS, log *slog.Logger, m *metric.Registry) (*
 	return d, d.SetConfig(cfg)
 }
 
-// SetConfig takes other lists. What was heard of the old ones is forgotten.
+// SetConfig replaces the lists and clears the cache.
 func (d *DNSBL) SetConfig(cfg Config) error {
 	dns, err := cfg.DNS(d.dns)
 	if err != nil {
@@ -106,16 +105,15 @@ func (d *DNSBL) SetConfig(cfg Config) error {
 	return nil
 }
 
-// clearCache drops all answers; b.mu is held.
+// clearCache drops all cached results. d.mu must be held.
 func (d *DNSBL) clearCache() {
 	d.current, d.previous, d.rotatedAt = map[netip.Addr]*dnsblQuery{}, nil, time.Now()
 }
 
-// Prefetch asks about a client behind the caller's back, so that Ask has the answer when it is wanted.
+// Prefetch starts looking up a client in the background, so that the result is ready for Lookup.
 func (d *DNSBL) Prefetch(client netip.Addr) { d.startQuery(client) }
 
-// Lookup says what the lists have on a client, at the latest when ctx ends. What is not answered by
-// then counts as nothing.
+// Lookup returns a client's DNSBL score. If ctx is done first, the client counts as not listed.
 func (d *DNSBL) Lookup(ctx context.Context, client netip.Addr) Score {
 	q := d.startQuery(client)
 	if q == nil {
@@ -129,10 +127,11 @@ func (d *DNSBL) Lookup(ctx context.Context, client netip.Addr) Score {
 	}
 }
 
-// startQuery finds the question about a client, or asks it; nil: nobody is asked.
+// startQuery returns the cached or running query for a client, or starts one. It returns nil if there is nothing to
+// query.
 func (d *DNSBL) startQuery(client netip.Addr) *dnsblQuery {
 	client = client.Unmap().WithZone("")
-	if !client.IsGlobalUnicast() || client.IsPrivate() { // no list has those
+	if !client.IsGlobalUnicast() || client.IsPrivate() { // DNSBLs cover only public addresses
 		return nil
 	}
 	d.mu.Lock()
@@ -176,7 +175,7 @@ func familyIndex(a netip.Addr) int {
 	return 1
 }
 
-// queryAll asks all lists at once.
+// queryAll queries the lists concurrently and completes q.
 func (d *DNSBL) queryAll(client netip.Addr, lists []*blockList, q *dnsblQuery) {
 	ctx, cancel := context.WithTimeout(context.Background(), dnsblTimeout)
 	defer cancel()
@@ -202,10 +201,11 @@ func (d *DNSBL) queryAll(client netip.Addr, lists []*blockList, q *dnsblQuery) {
 	d.inFlight--
 }
 
-// queryList gives the outcome, and tells the log of a list that begins or ceases to answer nonsense.
+// queryList queries one list and returns the outcome's metric label. It logs the first of a series of invalid
+// responses.
 func (d *DNSBL) queryList(ctx context.Context, l *blockList, client netip.Addr) string {
 	listed, err := l.isListed(ctx, client)
-	if listed && err == nil { // since its last test it may have closed down; name servers remember the answer to this
+	if listed && err == nil { // the list may have shut down since its health check; resolvers cache this extra query
 		var listsAll bool
 		if listsAll, err = l.withAllCodes().isListed(ctx, testPoints[client.Is6()][1]); listsAll {
 			err = errListsEverything
@@ -230,19 +230,19 @@ func (d *DNSBL) queryList(ctx context.Context, l *blockList, client netip.Addr) 
 	return "clean"
 }
 
-// withAllCodes is the list whatever its answers mean.
+// withAllCodes returns a copy of l for which every return code counts as a listing.
 func (l *blockList) withAllCodes() *blockList {
 	return &blockList{DNSBLConfig: l.DNSBLConfig, dns: l.dns}
 }
 
-// noResponseError is the error of a list that could not be asked.
+// noResponseError reports that a DNSBL query got no answer.
 type noResponseError struct{ error }
 
 var errNoResponse = errors.New("no DNS response")
 
 func isNoResponse(err error) bool { _, ok := err.(noResponseError); return ok }
 
-// isListed asks the list about an address.
+// isListed reports whether the list contains an address.
 func (l *blockList) isListed(ctx context.Context, a netip.Addr) (bool, error) {
 	var answers []netip.Addr
 	var err error

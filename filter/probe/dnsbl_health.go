@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Run tests the lists now and each hour, until ctx ends. A list that has closed down may say of
-// everybody that it has him, and all mail would be refused (RFC 5782 section 5).
+// Run checks the health of the lists at startup and then hourly, until ctx is done. A list that has shut down may
+// match every address, which would reject all mail (RFC 5782 section 5).
 func (d *DNSBL) Run(ctx context.Context) error {
 	t := time.NewTimer(0)
 	defer t.Stop()
@@ -28,7 +28,7 @@ func (d *DNSBL) Run(ctx context.Context) error {
 	}
 }
 
-// checkHealth tests all lists; false: one has not answered, and is to be tried again soon.
+// checkHealth checks all lists. It returns false if any did not answer, in which case it should be retried soon.
 func (d *DNSBL) checkHealth(ctx context.Context) (allAnswered bool) {
 	d.mu.Lock()
 	lists := slices.Clone(d.lists)
@@ -40,7 +40,7 @@ func (d *DNSBL) checkHealth(ctx context.Context) (allAnswered bool) {
 			health, err := l.checkHealth(ctx, family)
 			cancel()
 			if isNoResponse(err) {
-				allAnswered = false // and it stays as it was
+				allAnswered = false // keep the previous health
 				continue
 			}
 			d.setHealth(l, family, health, err)
@@ -51,7 +51,7 @@ func (d *DNSBL) checkHealth(ctx context.Context) (allAnswered bool) {
 
 var errListsEverything = errors.New("the list matches every address and may have shut down; if this persists, remove it from filter.ask.dnsbl")
 
-// checkHealth says how a list is for one family; a broken one has an error that says why.
+// checkHealth queries the list's test points for one address family. For listBroken, the error gives the reason.
 func (l *blockList) checkHealth(ctx context.Context, family int) (listHealth, error) {
 	points := testPoints[family == 1]
 	unfiltered := l.withAllCodes()
@@ -78,10 +78,10 @@ func (l *blockList) checkHealth(ctx context.Context, family int) (listHealth, er
 	return listBroken, fmt.Errorf("the standard test address %s is not listed; check the zone name in filter.ask.dnsbl, and that the list accepts queries from your resolver", points[0])
 }
 
-// setHealth notes how a list is, and tells when that is new.
+// setHealth records a list's health and logs when it is disabled or recovers.
 func (d *DNSBL) setHealth(l *blockList, family int, health listHealth, err error) {
 	d.mu.Lock()
-	if !slices.Contains(d.lists, l) { // the settings have changed
+	if !slices.Contains(d.lists, l) { // SetConfig has replaced the list
 		d.mu.Unlock()
 		return
 	}
@@ -92,7 +92,7 @@ func (d *DNSBL) setHealth(l *blockList, family int, health listHealth, err error
 		disabled = 1
 	}
 	if old != health {
-		d.clearCache() // what it said when it was broken, too
+		d.clearCache() // also discards results from while it was broken
 	}
 	d.mu.Unlock()
 	d.disabled.WithLabelValues(l.Name).Set(disabled)

@@ -6,21 +6,21 @@ import (
 	"strings"
 )
 
-// This file knows how block lists speak (RFC 5782). It asks nobody.
+// This file implements the DNSBL query and response formats (RFC 5782). It performs no I/O.
 
 var (
 	loopback    = netip.MustParsePrefix("127.0.0.0/8")
-	errorCodes  = netip.MustParsePrefix("127.255.255.0/24") // "you may not ask", "your resolver is too large"
-	neverListed = netip.MustParseAddr("127.0.0.1")          // of lists that say so of everybody who is not in them
+	errorCodes  = netip.MustParsePrefix("127.255.255.0/24") // access denied, for example to a large public resolver
+	neverListed = netip.MustParseAddr("127.0.0.1")          // some lists return this for every unlisted address
 
-	// Every list has the first of each pair and never the second (RFC 5782 section 5).
+	// Every list must contain the first address of each pair and not the second (RFC 5782 section 5).
 	testPoints = map[bool][2]netip.Addr{
 		false: {netip.MustParseAddr("127.0.0.2"), neverListed},
 		true:  {netip.MustParseAddr("::ffff:7f00:2"), netip.MustParseAddr("::ffff:7f00:1")},
 	}
 )
 
-// queryName is the name by which a list is asked about an address (RFC 5782 sections 2.1 and 2.4).
+// queryName returns the DNS name to query for an address (RFC 5782 sections 2.1 and 2.4).
 func queryName(a netip.Addr, zone string) string {
 	var b strings.Builder
 	if a.Is4() {
@@ -39,8 +39,8 @@ func queryName(a netip.Addr, zone string) string {
 	return b.String() + zone
 }
 
-// parseResponse says whether an answer counts. An error is a list that does not do its work: whatever else
-// stands in its answer means nothing.
+// parseResponse reports whether the answers amount to a listing. An error means that the list is malfunctioning,
+// and invalidates the whole response.
 func parseResponse(answers []netip.Addr, codes []netip.Prefix) (listed bool, err error) {
 	for _, a := range answers {
 		a = a.Unmap()

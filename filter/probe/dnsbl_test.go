@@ -64,10 +64,10 @@ func TestParseResponse(t *testing.T) {
 	}
 }
 
-// fakeZones is a DNS with block lists that behave in every way.
+// fakeZones is a fake DNS that serves scripted DNSBL zones.
 type fakeZones struct {
 	mu      sync.Mutex
-	records map[string]string // zone and address → answers; "*": whatever is asked
+	records map[string]string // answers by query name; "*.ZONE" is a wildcard
 	hanging map[string]bool   // zones that do not answer
 	queried []string
 }
@@ -108,14 +108,14 @@ func (z *fakeZones) PTR(context.Context, netip.Addr) ([]string, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// set sets the answers to a question.
+// set sets the answers for a query name.
 func (z *fakeZones) set(name, answers string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	z.records[name] = answers
 }
 
-// swap puts others in the place of all answers, and gives those of before.
+// swap replaces all records and returns the previous ones.
 func (z *fakeZones) swap(records map[string]string) (before map[string]string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
@@ -123,7 +123,7 @@ func (z *fakeZones) swap(records map[string]string) (before map[string]string) {
 	return before
 }
 
-// hang lets a zone answer no more.
+// hang makes a zone stop answering.
 func (z *fakeZones) hang(zone string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
@@ -136,7 +136,7 @@ func (z *fakeZones) queries() []string {
 	return slices.Clone(z.queried)
 }
 
-// addList adds a sound list with clients in it.
+// addList adds a healthy list that contains the given clients.
 func (z *fakeZones) addList(zone string, clients ...string) {
 	for _, c := range append(clients, "127.0.0.2") {
 		z.set(queryName(netip.MustParseAddr(c), zone), "127.0.0.2")
@@ -154,7 +154,7 @@ func (l *logBuffer) Write(b []byte) (int, error) {
 	return l.Buffer.Write(b)
 }
 
-// drain gives what was logged since.
+// drain returns the log output since the last call.
 func (l *logBuffer) drain() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -199,7 +199,7 @@ func TestSeveralListsAreAskedAtOnceAndAddedUp(t *testing.T) {
 		}
 		time.Sleep(3 * dnsblCacheTTL)
 		b.Lookup(t.Context(), netip.MustParseAddr("192.0.2.1"))
-		if len(z.queries()) != queries+4 { // about him, and about nobody
+		if len(z.queries()) != queries+4 { // the client and the never-listed test point, in both lists
 			t.Error("an answer is believed for ever")
 		}
 	})
@@ -246,7 +246,7 @@ func TestAListIsSwitchedOffAndComesBack(t *testing.T) {
 				}
 				time.Sleep(healthCheckInterval)
 			}
-			if text := log.drain(); strings.Count(text, "DNSBL disabled") != 2 || !strings.Contains(text, c.wantLog) { // once for each family
+			if text := log.drain(); strings.Count(text, "DNSBL disabled") != 2 || !strings.Contains(text, c.wantLog) { // once per address family
 				t.Errorf("%s: the log says\n%s", name, text)
 			}
 			z.swap(healthy)
@@ -269,7 +269,7 @@ func TestAListWithoutItsTestPointIsNotAsked(t *testing.T) {
 	})
 }
 
-// Between two tests a list may begin to refuse us: nothing counts, and the log hears of it once.
+// If a list starts refusing queries between health checks, its answers are ignored and one error is logged.
 func TestInvalidResponseIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		z := newFakeZones()
@@ -287,7 +287,7 @@ func TestInvalidResponseIsLoggedOnce(t *testing.T) {
 	})
 }
 
-// All mail would be refused until the next test.
+// Otherwise all mail would be rejected until the next health check.
 func TestAListThatHasJustClosedDownRefusesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		z := newFakeZones()
@@ -362,7 +362,7 @@ func TestInvalidConfig(t *testing.T) {
 	}
 }
 
-// A name server of our own, on loopback.
+// The test runs its own name server on loopback.
 func TestOwnNameServersAreAsked(t *testing.T) {
 	pc, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {

@@ -17,19 +17,19 @@ import (
 	"bsmtpd/mail/mimeparse"
 )
 
-// message is one that people have judged.
+// message is a labeled training message.
 type message struct {
 	name, folder  string
-	origin        string            // a mailing list, or the domain of the sender
-	summary       mimeparse.Summary // without what only tells whose collection it is
-	trainFeatures []uint64          // the features of view
-	features      []uint64          // those of the message as it is
-	nonEnglish    bool              // not in English
+	origin        string            // its mailing list, or else the sender's domain
+	summary       mimeparse.Summary // after stripCorpusArtifacts
+	trainFeatures []uint64          // features of summary
+	features      []uint64          // features of the unmodified message
+	nonEnglish    bool
 }
 
 func (m *message) isSpam() bool { return m.folder == "spam" }
 
-// loadCorpus reads our own letters, and all messages of some archives.
+// loadCorpus returns the built-in business messages and all messages in the archives.
 func loadCorpus(archives []string) ([]*message, error) {
 	msgs, err := parseBusinessHam(businessHam)
 	for _, name := range archives {
@@ -43,7 +43,7 @@ func loadCorpus(archives []string) ([]*message, error) {
 	return msgs, err
 }
 
-// readArchive reads all messages of an archive, in its order.
+// readArchive returns all messages in a tar.gz archive, in order.
 func readArchive(name string) ([]*message, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -90,12 +90,12 @@ func newMessage(name, folder string, text []byte) (*message, error) {
 	return m, nil
 }
 
-// businessHam are ordinary ones, as companies and their customers write them, each behind a line "= SUBJECT".
+// businessHam holds examples of ordinary business mail. Each starts with a line "= SUBJECT".
 //
 //go:embed business_mail.txt
 var businessHam string
 
-// parseBusinessHam makes messages of them, each of another company.
+// parseBusinessHam builds a ham message from each example, each with a different sender domain.
 func parseBusinessHam(text string) (msgs []*message, err error) {
 	for i, entry := range strings.Split("\n"+text, "\n= ")[1:] {
 		subject, body, _ := strings.Cut(entry, "\n")
@@ -109,7 +109,7 @@ func parseBusinessHam(text string) (msgs []*message, err error) {
 	return msgs, nil
 }
 
-// featureIDs returns the different features of a message in order, shapes first.
+// featureIDs returns the sorted, distinct feature IDs of a message. Traits sort first.
 func featureIDs(summary *mimeparse.Summary) []uint64 {
 	features := classifier.Features(summary)
 	ids := make([]uint64, len(features))
@@ -120,7 +120,8 @@ func featureIDs(summary *mimeparse.Summary) []uint64 {
 	return slices.Clip(slices.Compact(ids))
 }
 
-// messageOrigin is what several messages have in common that says nothing about others.
+// messageOrigin returns a message's mailing list or sender domain. Messages of one origin share features that do
+// not generalize to other mail.
 func messageOrigin(h mimeparse.Header) string {
 	for _, name := range []string{"List-Id", "X-Beenthere", "Mailing-List"} {
 		if list := h.Get(name); list != "" {
@@ -133,18 +134,18 @@ func messageOrigin(h mimeparse.Header) string {
 	return ""
 }
 
-// What only tells whose collection it is, and when it was gathered. The header needs no cleaning:
-// words looks at no address, relay, date or field of a mailing list there.
+// Patterns for text that only reveals who collected the corpus and when. Headers need no cleaning, because the
+// classifier takes no words from addresses, relays, dates or mailing list headers.
 var (
 	collectorPattern = regexp.MustCompile(`(?i)spamassassin|sightings|netnoteinc|jmason|taint\.org|sourceforge|freshrpms|exmh|` +
 		`zzzz|yyyy|ilug|\bfork\b|\brazor\b|linux\.ie|deathtospam`)
 	datePattern = regexp.MustCompile(`(?i)\b(jan(uary)?|feb(ruary)?|mar(ch)?|apr(il)?|june?|july?|aug(ust)?|sept?(ember)?|oct(ober)?|` +
 		`nov(ember)?|dec(ember)?|(mon|tues?|wed(nes)?|thu(rs)?|fri|satur|sun)(day)?|(199|200)[0-9])\b`)
-	// feedPattern are lines that a program of the collectors puts under news.
+	// feedPattern matches the lines that the collectors' software added to news feed items.
 	feedPattern = regexp.MustCompile(`(?m)^(URL|Date|Supplied by):.*$`)
 )
 
-// stripCorpusArtifacts takes that out of a message.
+// stripCorpusArtifacts removes text and links that identify the corpus from a message.
 func stripCorpusArtifacts(summary *mimeparse.Summary) {
 	for i := range summary.Texts {
 		t := &summary.Texts[i]
@@ -165,7 +166,7 @@ var (
 	stopWordPattern = regexp.MustCompile(`(?i)^(the|and|to|of|you|your|is|this|for|it|that|with|be|are|we|or|on|not|have|our|will|from|at|as|if|by|i|a)$`)
 )
 
-// isNonEnglish says whether a text is in another language than English.
+// isNonEnglish guesses from the share of English stop words whether a message is in another language.
 func isNonEnglish(summary *mimeparse.Summary) bool {
 	total, stopWords := 0, 0
 	for i := range summary.Texts {

@@ -9,8 +9,8 @@ import (
 	"bsmtpd/filter/classifier"
 )
 
-// crossValidate prints how many messages of each folder are above some limits, when each is
-// judged by a model that does not know it.
+// crossValidate scores each message with a model trained on the other folds. It prints how many messages per folder
+// are marked as spam at several thresholds.
 func crossValidate(msgs []*message, folds int, byOrigin bool) {
 	foldOf := func(m *message) int {
 		h := fnv.New32a()
@@ -53,7 +53,7 @@ func crossValidate(msgs []*message, folds int, byOrigin bool) {
 	}
 }
 
-// score is what classifier.Classify says, without the rounding of a written model.
+// score computes the same score as classifier.Classify, but from unrounded weights.
 func score(weights []classifier.Weight, features []uint64) float64 {
 	traitSum, sum, known := 0.0, 0.0, 0
 	for _, f := range features {
@@ -70,7 +70,7 @@ func score(weights []classifier.Weight, features []uint64) float64 {
 	return traitSum + sum*classifier.Scale(known)
 }
 
-// printTopFeatures prints what speaks most for each side.
+// printTopFeatures prints the n strongest ham features and spam features.
 func printTopFeatures(msgs []*message, n int) {
 	weights := train(msgs)
 	slices.SortStableFunc(weights, func(a, b classifier.Weight) int { return cmp.Compare(a.Value, b.Value) })
@@ -86,7 +86,7 @@ func printTopFeatures(msgs []*message, n int) {
 	print("unwanted", weights[:n])
 }
 
-// featureName finds a text of a feature.
+// featureName returns a text from the corpus that produces the feature.
 func featureName(msgs []*message, feature uint64) string {
 	for _, m := range msgs {
 		if _, ok := slices.BinarySearch(m.trainFeatures, feature); !ok {

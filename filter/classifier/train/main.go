@@ -1,10 +1,10 @@
-// Command train makes the base model of filter/classifier of messages that people have judged:
+// Command train builds the base model of filter/classifier from labeled messages:
 //
 //	go run ./filter/classifier/train ../shared/corpus/judged/teach.tar.gz
 //
-// Each FILE is a tar.gz with a message in each file; those in a folder spam are unwanted. To these come
-// the letters in business_mail.txt: those people wrote on mailing lists, and not to companies. The
-// same files give the same bytes, on every machine.
+// Each argument is a tar.gz archive with one message per file. Messages in a folder named spam are spam, and the
+// rest are ham. The examples in business_mail.txt are added, because the corpus's ham comes from mailing lists
+// rather than business correspondence. The same input yields an identical model on every machine.
 package main
 
 import (

@@ -8,36 +8,36 @@ import (
 	"bsmtpd/filter/classifier"
 )
 
-// What was chosen with -try, among values around them. The limit is 0.1 above the score of any
-// wanted message there, newsletters apart: to lose one is worse than to let some others pass.
+// Hyperparameters, chosen by cross-validation (-try) against neighboring values. The threshold is 0.1 above the
+// highest score of any ham other than newsletters, because a false positive is worse than some missed spam.
 const (
-	scoreThreshold        = 0.2   // what a score must exceed; the model has it taken off
-	minOrigins            = 3     // mailing lists or senders that must have a feature; with less, it tells who wrote
-	errorCost             = 0.15  // of a message on the wrong side, against large weights
-	maxFullWeightMessages = 20    // messages of one origin that count in full; of more only the square root does
-	hardHamWeight         = 25    // of a wanted message in the folder hard, of which there are few
-	traitScale            = 0.6   // of a shape against a word: less trusts shapes less
-	naiveBayesWeight      = 0.025 // of how much more often a word stands in unwanted mail; see frequencies
+	scoreThreshold        = 0.2   // spam threshold, subtracted from the model's bias
+	minOrigins            = 3     // origins that must share a feature; a rarer one only identifies the author
+	errorCost             = 0.15  // the SVM's C: the cost of a misclassification relative to large weights
+	maxFullWeightMessages = 20    // beyond this many messages, an origin's weight grows with the square root
+	hardHamWeight         = 25    // weight of the few ham messages in the folder "hard"
+	traitScale            = 0.6   // value of a trait relative to a word; lower gives traits less influence
+	naiveBayesWeight      = 0.025 // weight of a word's spam log-likelihood ratio; see addNaiveBayes
 	maxEpochs             = 60
 	tolerance             = 0.005
 )
 
-// example is a message as the learner sees it.
+// example is a message as a sparse feature vector, with its SVM training state.
 type example struct {
-	indexes     []int32 // of its features in the vocabulary
+	indexes     []int32 // positions of its features in the vocabulary
 	values      []float64
-	label       float64 // 1 for unwanted
+	label       float64 // 1 for spam, -1 for ham
 	regularizer float64
 	squaredNorm float64
 	alpha       float64
 }
 
-// train finds the weights with which the fewest messages are on the wrong side: a linear support
-// vector machine with squared loss, by coordinate descent in its dual (Hsieh and others, 2008).
-// Products are rounded by float64(…), or machines that fuse them with sums would differ.
+// train fits a linear support vector machine with squared loss by dual coordinate descent (Hsieh et al., 2008).
+// Products are rounded with explicit float64 conversions, so that fused multiply-add does not make the result
+// machine-dependent.
 //
-// Messages in other languages are left out: all those that people have judged so far are
-// unwanted, and German would be a sign of that.
+// Non-English messages are excluded. All of them in the corpus are spam, so German, for example, would be learned
+// as a sign of spam.
 func train(msgs []*message) []classifier.Weight {
 	msgs = slices.DeleteFunc(slices.Clone(msgs), func(m *message) bool { return m.nonEnglish })
 	vocab := buildVocabulary(msgs)
@@ -75,9 +75,9 @@ func train(msgs []*message) []classifier.Weight {
 	return result
 }
 
-// addNaiveBayes adds to each word how much more often it stands in unwanted mail, as a logarithm.
-// What was learned gives much to a few words that were enough to tell the examples apart; this
-// gives all the others a voice, and half as many newsletters are marked.
+// addNaiveBayes adds each word's scaled log-likelihood ratio of spam to ham to its weight. The SVM concentrates on
+// the few words that suffice to separate the examples. Giving the other words some weight halves the false
+// positives on newsletters.
 func addNaiveBayes(examples []example, vocab []uint64, weights []float64) {
 	type classCounts struct{ spam, ham float64 }
 	uses := make([]classCounts, len(vocab))
@@ -105,8 +105,7 @@ func addNaiveBayes(examples []example, vocab []uint64, weights []float64) {
 	}
 }
 
-// update moves the weights to where one example is on the right side, and says how far it was
-// from that.
+// update performs one coordinate descent step for e and returns the magnitude of the gradient.
 func (e *example) update(weights []float64) float64 {
 	sum := 0.0
 	for i, idx := range e.indexes {
@@ -125,7 +124,8 @@ func (e *example) update(weights []float64) float64 {
 	return math.Abs(gradient)
 }
 
-// buildVocabulary returns the features that several origins have, in order, and all shapes.
+// buildVocabulary returns the sorted features to train on: all traits, and the words that occur in at least
+// minOrigins origins.
 func buildVocabulary(msgs []*message) []uint64 {
 	type use struct {
 		feature uint64
@@ -171,7 +171,7 @@ func buildExamples(msgs []*message, vocab []uint64) []example {
 			if idx, ok := slices.BinarySearch(vocab, f); ok {
 				e.indexes = append(e.indexes, int32(idx))
 				if f < classifier.NumTraits {
-					traits++ // they stand first
+					traits++ // traits sort first
 				}
 			}
 		}

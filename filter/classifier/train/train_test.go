@@ -9,8 +9,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// TestBaseModelIsUpToDate fails when somebody changes what is looked at in a message,
-// and does not teach again.
+// TestBaseModelIsUpToDate fails if feature extraction has changed and the model has not been retrained.
 func TestBaseModelIsUpToDate(t *testing.T) {
 	tier.NoRace(t)
 	msgs, err := loadCorpus([]string{external.Path(t, "corpus/judged/teach.tar.gz")})

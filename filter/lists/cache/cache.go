@@ -1,4 +1,4 @@
-// Package cache keeps lists in memory, for whoever asks them for each message.
+// Package cache provides Cache, which keeps blocklists and allowlists in memory for per-message lookups.
 package cache
 
 import (
@@ -10,25 +10,25 @@ import (
 	"bsmtpd/mail"
 )
 
-// maxSize bounds the customers' lists and their entries in memory: some 50 MB. The provider's are
-// beside them.
+// maxSize limits the number of cached customer lists plus their entries, to about 50 MB. The provider's list is not
+// counted.
 const maxSize = 100_000
 
-// Cache answers from memory, and reads a list again when it has changed. No row is read while
-// nobody changes any list.
+// Cache answers list queries from memory and reloads a list when it changes. As long as no list changes, a cached
+// list needs no reads from the state store.
 type Cache struct {
 	reader   lists.Reader
 	version  func() uint64
-	loadLock chan struct{} // 1 deep: holds a token while a list is read
+	loadLock chan struct{} // capacity 1; held while a list is loaded
 
-	mu      sync.Mutex // guards the rest; no row is read under it
+	mu      sync.Mutex // guards the fields below; never held while reading the state store
 	entries map[mail.Login]entry
-	size    int // of all in of, the provider's excepted
+	size    int // total size of entries, excluding the provider's
 }
 
-// entry is a list that was current at a version of all of them.
+// entry is a cached list and the global version at which it was last known to be current.
 type entry struct {
-	list    *lists.List // nil: it is empty, as that of most accounts
+	list    *lists.List // nil if empty, as for most accounts
 	version uint64
 }
 
@@ -39,13 +39,13 @@ func (e entry) size() int {
 	return 1 + e.list.Size
 }
 
-// New makes copies of rows. version is greater after each change that is seen in them.
+// New returns an empty Cache. version must increase after each change that is visible to reader.
 func New(reader lists.Reader, version func() uint64) *Cache {
 	return &Cache{reader: reader, version: version, loadLock: make(chan struct{}, 1), entries: map[mail.Login]entry{}}
 }
 
-// Lookup says what the lists say of a message for an account, or with an empty login the provider's
-// alone. An error beside an answer tells of damaged rows; the others were asked.
+// Lookup matches q against the provider's list and, unless account is empty, the account's list. With a mail.Broken
+// error, the result is still valid for the undamaged entries.
 func (c *Cache) Lookup(ctx context.Context, account mail.Login, q lists.Query) (lists.Result, error) {
 	provider, err := c.list(ctx, "")
 	if account == "" {
@@ -55,9 +55,10 @@ func (c *Cache) Lookup(ctx context.Context, account mail.Login, q lists.Query) (
 	return lists.Lookup(provider, own, q), cmp.Or(err, oerr)
 }
 
-// list gives an account's list. While somebody reads a newer one, the others go on with the old.
+// list returns an account's list, reloading it if necessary. While another goroutine is loading, it returns the
+// stale list if there is one.
 func (c *Cache) list(ctx context.Context, login mail.Login) (*lists.List, error) {
-	globalVersion := c.version() // before the rows: what is read after it is of this version or newer
+	globalVersion := c.version() // read first, so that the list is at least this new
 	cached, current := c.get(login, globalVersion)
 	if current {
 		return cached, nil
@@ -89,7 +90,7 @@ func (c *Cache) list(ctx context.Context, login mail.Login) (*lists.List, error)
 	}
 	defer func() { <-c.loadLock }()
 	if latest, _ := c.get(login, globalVersion); latest != nil && latest != cached && latest.Version >= version {
-		return latest, nil // read while this one waited
+		return latest, nil // loaded by another goroutine during the wait
 	}
 	l, err := c.reader.List(login)
 	if l != nil {
@@ -98,7 +99,7 @@ func (c *Cache) list(ctx context.Context, login mail.Login) (*lists.List, error)
 	return l, err
 }
 
-// get gives the copy that is there; current: it is as new as a version.
+// get returns the cached list and whether it is current at globalVersion.
 func (c *Cache) get(login mail.Login, globalVersion uint64) (l *lists.List, current bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,7 +112,7 @@ func (c *Cache) put(login mail.Login, e entry) {
 	defer c.mu.Unlock()
 	old, exists := c.entries[login]
 	if exists && old.version > e.version {
-		return // somebody has read a newer one meanwhile
+		return // another goroutine has stored a newer list
 	}
 	if login != "" {
 		if exists {

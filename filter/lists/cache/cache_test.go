@@ -15,7 +15,7 @@ import (
 	"bsmtpd/mail"
 )
 
-// newTestCache gives copies of no lists yet, and changes these.
+// newTestCache returns a Cache over empty lists, and a function that modifies the lists.
 func newTestCache(t testing.TB) (*Cache, func(...lists.Item)) {
 	var version atomic.Uint64
 	db, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 16 << 20, MemTableBytes: 16 << 20})
@@ -83,8 +83,7 @@ func TestConcurrentLookupsAndUpdates(t *testing.T) {
 	wg.Wait()
 }
 
-// What each message costs, with the longest lists that there may be; and how long it takes until a
-// change of the provider's is read.
+// BenchmarkLookup measures the cost per message with lists of the maximum size, and the time to load them.
 func BenchmarkLookup(b *testing.B) {
 	c, put := newTestCache(b)
 	for _, login := range []mail.Login{"", "jansen"} {

@@ -1,5 +1,5 @@
-// Package reputation brings what a node sees of customers' servers to all nodes, and does what follows
-// when one of them is trusted less, or again. What follows is decided by package relay.
+// Package reputation tracks abuse by customers' servers. A Collector replicates the evidence that a node observes,
+// and an Enforcer acts when a server's status changes. Package relay decides the status.
 package reputation
 
 import (
@@ -17,34 +17,34 @@ import (
 	"bsmtpd/mail"
 )
 
-// Bounds of what is gathered.
+// Limits of the Collector.
 const (
-	flushInterval  = time.Second      // between two commands
-	maxPending     = 1000             // of evidence, and of refusals, that wait
-	proposeTimeout = 20 * time.Second // with one command
+	flushInterval  = time.Second      // minimum time between flushes
+	maxPending     = 1000             // distinct pending observations, and likewise rejections
+	proposeTimeout = 20 * time.Second // per command
 )
 
-// Collector gathers what the parts of this node see.
+// Collector batches this node's abuse evidence and rejections into RecordAbuse commands.
 type Collector struct {
 	proposer command.Proposer
 	log      *slog.Logger
-	wake     chan struct{} // 1 deep: there is something
+	wake     chan struct{} // capacity 1; signaled when there is something to flush
 
 	evidence *prometheus.CounterVec
 
-	mu           sync.Mutex // guards what follows; nothing is waited for while it is held
+	mu           sync.Mutex // guards the fields below; never held while blocking
 	observations map[relay.Evidence]int
 	rejections   map[rejectionKey]*relay.Rejection
 }
 
-// rejectionKey is what replies have in common that are counted together.
+// rejectionKey groups similar rejections, which are counted together.
 type rejectionKey struct {
 	client  relay.Client
 	code    int
 	pattern string
 }
 
-// NewCollector makes a watch, which gathers before it runs, too.
+// NewCollector returns a Collector. It accepts reports even before Run is called.
 func NewCollector(proposer command.Proposer, log *slog.Logger, r *metric.Registry) *Collector {
 	return &Collector{proposer: proposer, log: log, wake: make(chan struct{}, 1), observations: map[relay.Evidence]int{}, rejections: map[rejectionKey]*relay.Rejection{},
 		evidence: r.CounterVec("relay_evidence_total", "Abuse signals for customer servers, by type: virus, spam, called-spam (rejected as spam by a remote server), "+
@@ -52,19 +52,19 @@ func NewCollector(proposer command.Proposer, log *slog.Logger, r *metric.Registr
 	}
 }
 
-// ReportAbuse takes what speaks against a customer's server. It never waits.
+// ReportAbuse queues evidence against a customer's server. It never blocks.
 func (c *Collector) ReportAbuse(e relay.Evidence) {
 	c.evidence.WithLabelValues(e.Kind.Label()).Inc()
 	c.mu.Lock()
 	if _, known := c.observations[e]; !known && len(c.observations) >= maxPending {
-		e.Detail = "" // the number counts, and not the words
+		e.Detail = "" // drop the detail to bound memory, but still count it
 	}
 	c.observations[e]++
 	c.mu.Unlock()
 	c.signal()
 }
 
-// ReportRejection takes what a customer's server heard instead of "queued". It never waits.
+// ReportRejection queues a negative reply that a customer's server received. It never blocks.
 func (c *Collector) ReportRejection(client relay.Client, r mail.Reply, from, to mail.Address) {
 	k := rejectionKey{client, r.Code, relay.ReplyPattern(r.Text)}
 	c.mu.Lock()
@@ -87,19 +87,19 @@ func (c *Collector) signal() {
 	}
 }
 
-// nextBatch gives what one command brings; more: there is something left.
+// nextBatch moves pending reports into one command. more is true if some remain.
 func (c *Collector) nextBatch() (cmd relay.RecordAbuse, more bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	cmd.Thresholds = relay.Thresholds
-	for e, count := range c.observations { // order does not matter: each server and kind is counted for itself
+	for e, count := range c.observations { // order does not matter: each server and kind is counted separately
 		if len(cmd.Observations) == relay.MaxAbuseBatch {
 			return cmd, true
 		}
 		cmd.Observations = append(cmd.Observations, relay.Observation{Evidence: e, Count: count})
 		delete(c.observations, e)
 	}
-	for k, r := range c.rejections { // nor here
+	for k, r := range c.rejections { // order does not matter
 		if len(cmd.Rejections) == relay.MaxAbuseBatch {
 			return cmd, true
 		}
@@ -109,8 +109,8 @@ func (c *Collector) nextBatch() (cmd relay.RecordAbuse, more bool) {
 	return cmd, false
 }
 
-// Run tells the nodes until ctx ends, and then the rest. What comes first is told at once; what
-// comes while a command is on its way, or soon after it, shares the next.
+// Run proposes the reports until ctx is done, and then flushes the rest. The first report is proposed immediately.
+// Reports that arrive during or shortly after a proposal are batched into the next.
 func (c *Collector) Run(ctx context.Context) error {
 	for {
 		select {
@@ -127,8 +127,8 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 }
 
-// flush brings what there is into the log. What fails may be there all the same, and is not told
-// again: nobody is to be blocked for what was counted twice.
+// flush proposes all pending reports. A failed proposal is not retried, because it may have been committed, and
+// double counting could wrongly block a server.
 func (c *Collector) flush(ctx context.Context) {
 	for more := true; more; {
 		var cmd relay.RecordAbuse

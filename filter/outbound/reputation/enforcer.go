@@ -19,41 +19,41 @@ import (
 )
 
 const (
-	rescanInterval = 5 * time.Minute // for what a hint did not tell, or a busy queue kept
-	maxBatch       = 500             // messages in one command
+	rescanInterval = 5 * time.Minute // catches missed signals and queues that were busy
+	maxBatch       = 500             // messages per command
 )
 
-// EnforcerDeps are the parts that a Warden stands on.
+// EnforcerDeps holds the dependencies of an Enforcer.
 type EnforcerDeps struct {
 	Relay relay.Reader
 	Spool spool.Reader
-	// Act does something to queued messages; cluster.Node does.
+	// Act proposes an action, such as hold or release, on queued messages.
 	Act func(context.Context, spool.Act) (spool.ActResult, error)
-	// CloseSessions ends the SMTP sessions that a server has with this node. It must not wait.
+	// CloseSessions closes a server's SMTP sessions on this node. It must not block.
 	CloseSessions func(relay.Client)
-	// SendNotice writes to people about a server that is trusted less, once.
+	// SendNotice sends the one-time notice that a server's status was lowered.
 	SendNotice func(context.Context, *relay.Reputation)
 	Now        func() mail.Time
 	Log        *slog.Logger
 	Metrics    *metric.Registry
-	Clustered  bool // there are other nodes: only the leader's warden holds mail and writes letters
+	Clustered  bool // if set, holds and notices wait for SetLeader(true)
 }
 
-// Enforcer does what follows when a server's status is another: its sessions are closed on each
-// node, people are told, and what is queued of it is held, or let go. All of that stands in rows,
-// so what one leader leaves undone the next one does.
+// Enforcer acts on changes in a server's status. Each node closes the sessions of unsafe servers. The leader also
+// sends notices, and holds or releases the server's queued mail. That work is derived from replicated state, so a
+// new leader finishes what its predecessor left undone.
 type Enforcer struct {
 	deps     EnforcerDeps
 	isLeader atomic.Bool
-	wake     chan struct{} // 1 deep
+	wake     chan struct{} // capacity 1
 
 	held, changes *prometheus.CounterVec
 
-	mu      sync.Mutex // guards changed; nothing is waited for while it is held
+	mu      sync.Mutex // guards changed; never held while blocking
 	changed map[relay.Client]struct{}
 }
 
-// NewEnforcer makes a Warden.
+// NewEnforcer returns an Enforcer.
 func NewEnforcer(d EnforcerDeps) *Enforcer {
 	e := &Enforcer{deps: d, wake: make(chan struct{}, 1), changed: map[relay.Client]struct{}{},
 		held: d.Metrics.CounterVec("relay_held_total", "Queued messages that were held because the customer's server is unsafe, or later released.", "action"),
@@ -63,13 +63,13 @@ func NewEnforcer(d EnforcerDeps) *Enforcer {
 	return e
 }
 
-// SetLeader says whether this node is the one that holds and writes.
+// SetLeader sets whether this node is the leader, which manages holds and notices.
 func (e *Enforcer) SetLeader(on bool) {
 	e.isLeader.Store(on)
 	e.signal()
 }
 
-// StatusChanged hears of a server whose status is another now. It never waits.
+// StatusChanged notifies the Enforcer that a server's status has changed. It never blocks.
 func (e *Enforcer) StatusChanged(c relay.Client) {
 	e.mu.Lock()
 	e.changed[c] = struct{}{}
@@ -84,7 +84,7 @@ func (e *Enforcer) signal() {
 	}
 }
 
-// Run works until ctx ends.
+// Run enforces status changes until ctx is done.
 func (e *Enforcer) Run(ctx context.Context) error {
 	for {
 		e.closeUnsafeSessions()
@@ -100,7 +100,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	}
 }
 
-// closeUnsafeSessions ends the sessions of servers that may send nothing any more.
+// closeUnsafeSessions closes the sessions of the servers that have become unsafe.
 func (e *Enforcer) closeUnsafeSessions() {
 	e.mu.Lock()
 	changed := e.changed
@@ -109,7 +109,7 @@ func (e *Enforcer) closeUnsafeSessions() {
 	for c := range changed { // order does not matter
 		rep, err := e.deps.Relay.Reputation(c)
 		if err != nil || rep == nil {
-			continue // its account has gone
+			continue // the account was deleted
 		}
 		status := rep.StatusAt(e.deps.Now())
 		if status == relay.Unsafe {
@@ -141,9 +141,9 @@ func (e *Enforcer) reconcile(ctx context.Context) {
 	}
 }
 
-// updateHolds looks at the mail to the world: that of unsafe servers is held, and what was held of others
-// may go. What an operator holds stays so. A server that nothing is known of any more, because its
-// account has gone, keeps its mail held.
+// updateHolds holds the queued outbound mail of unsafe servers, and releases its own holds on other servers' mail.
+// It leaves operators' holds unchanged. Mail stays held if its server has no reputation record, as after the
+// account was deleted.
 func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]relay.Status, anyUnsafe bool) error {
 	hold, release := spool.Act{Action: spool.ActHold, By: relay.Actor, Reason: "the sending server is unsafe"}, spool.Act{Action: spool.ActRelease, By: relay.Actor, Reason: "the sending server is no longer blocked"}
 	var err error
@@ -162,7 +162,7 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 			if known && e.sentByFormerAccount(&m) {
 				continue
 			}
-			if m.Sender.Forwarded { // others have written it, and no server of his has sent it
+			if m.Sender.Forwarded { // written by third parties, not sent by the customer's server
 				status, known = relay.Safe, true
 			}
 			switch it := (spool.Item{Queue: q.Name, ID: m.ID}); {
@@ -184,7 +184,7 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 	}
 	for _, c := range []*spool.Act{&hold, &release} {
 		if len(c.Items) > 0 {
-			err = errors.Join(err, e.applyBatch(ctx, c)) // one damaged row keeps nobody's mail from being held
+			err = errors.Join(err, e.applyBatch(ctx, c)) // even after a scan error, so that a damaged record does not prevent holds
 		}
 	}
 	return err
@@ -193,7 +193,7 @@ func (e *Enforcer) updateHolds(ctx context.Context, statuses map[relay.Client]re
 func (e *Enforcer) applyBatch(ctx context.Context, c *spool.Act) error {
 	res, err := e.deps.Act(ctx, *c)
 	if len(res.Busy) > 0 {
-		err = nil // a session keeps them; the next look finds those that are left
+		err = nil // claimed by a delivery session; the next scan handles any that remain
 	}
 	e.held.WithLabelValues(c.Action.String()).Add(float64(res.Done))
 	if res.Done > 0 {

@@ -15,8 +15,7 @@ import (
 	"bsmtpd/spool"
 )
 
-// The password of jansen's account was stolen. What others have written to him, and he has forwarded,
-// is none of that.
+// The password of jansen's account was stolen. Mail from others that the account merely forwards is unaffected.
 func TestForwardedMailIsNotHeldForUnsafeAccount(t *testing.T) {
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem()})
 	if err != nil {

@@ -19,13 +19,13 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// fixture is a customer with a mail server, and the rows of the relay.
+// fixture is the relay state and Enforcer for one customer's mail server.
 type fixture struct {
 	t        *testing.T
 	db       *kv.Store
 	enforcer *Enforcer
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	notices []string
 	closed  []relay.Client
 }
@@ -34,7 +34,7 @@ var exchange = relay.Client{Login: "jansen", Server: "exchange"}
 
 func (fx *fixture) now() mail.Time { return mail.At(time.Now()) }
 
-// update is what a command does.
+// update runs f in a transaction, as a command would.
 func (fx *fixture) update(f func(tx kv.Tx) error) {
 	fx.t.Helper()
 	tx := fx.db.Begin()
@@ -46,7 +46,7 @@ func (fx *fixture) update(f func(tx kv.Tx) error) {
 	}
 }
 
-// send brings a message, and says whether it was taken.
+// send submits a message and reports whether it was accepted.
 func (fx *fixture) send(to mail.Address) bool {
 	fx.t.Helper()
 	s := relay.Submission{Client: exchange, Recipients: 1, AccountDomain: "jansen.example", BurstPolicy: relay.BurstPolicy{MinRecipients: 250, Multiplier: 5},
@@ -56,7 +56,7 @@ func (fx *fixture) send(to mail.Address) bool {
 		fx.t.Fatal(err)
 	}
 	if rejection, err := s.CheckLimits(fx.db, fx.now(), 4096); err != nil || rejection != nil {
-		return false // and no command is made of it
+		return false // rejected without proposing a command
 	}
 	accepted, becameSuspect := false, false
 	fx.update(func(tx kv.Tx) error {
@@ -64,7 +64,7 @@ func (fx *fixture) send(to mail.Address) bool {
 		accepted, becameSuspect = c.Rejection == nil, c.BecameSuspect
 		return err
 	})
-	if becameSuspect { // effects come when the rows are there
+	if becameSuspect { // effects run after the commit
 		fx.enforcer.StatusChanged(exchange)
 	}
 	return accepted
@@ -90,8 +90,8 @@ func (fx *fixture) counts() (notices, closed int) {
 	return len(fx.notices), len(fx.closed)
 }
 
-// A company has written to its friends for three weeks. On Saturday night somebody who has its
-// password begins to send 50,000 messages.
+// A company has written to its regular correspondents for three weeks. On Saturday night, an attacker with its
+// password starts sending 50,000 messages.
 func TestAStolenPasswordOnSaturdayNight(t *testing.T) {
 	tier.LongUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -133,7 +133,7 @@ func TestAStolenPasswordOnSaturdayNight(t *testing.T) {
 				}
 			}
 		}
-		// 250 before it is a burst, and then 10 in five minutes, for less than an hour and a half.
+		// 250 messages until the burst is detected, then 10 per five minutes for under an hour and a half.
 		if sent > 250+10*20 || sent < 250 {
 			t.Errorf("%d of %d messages of spam have left", sent, spam)
 		}
