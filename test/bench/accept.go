@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// acceptScenario is a scenario in which mail comes in and nothing goes out.
+// acceptScenario is a scenario in which the server accepts mail but does not deliver it.
 type acceptScenario struct {
 	load
-	maxMessages int // messages in a round
+	maxMessages int // maximum number of messages per round
 	target      target
 	setup       serverConfig
 }
@@ -17,7 +17,7 @@ func accept4k(ctx context.Context, b *bench) error {
 	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 64, size: 4096}, maxMessages: 100_000, target: target{TimesPostfix: 5.5}}, "accept 4 KiB, 64 sessions", target{FractionOfPostfix: 1. / 9})
 }
 
-// accept4kFiltered brings mail to a customer who has the filter.
+// accept4kFiltered measures the acceptance of mail for a customer with filtering enabled.
 func accept4kFiltered(ctx context.Context, b *bench) error {
 	a, cleanup, err := b.filteredScenario()
 	if err != nil {
@@ -27,8 +27,8 @@ func accept4kFiltered(ctx context.Context, b *bench) error {
 	return b.measureAccept(ctx, a, "accept and filter 4 KiB, 64 sessions", target{FractionOfPostfix: 1. / 4})
 }
 
-// filteredScenario bring letters that differ. All stages that are part of the program look at them, but
-// for the greylist, which would let all wait for five minutes. done ends the name server.
+// filteredScenario returns a scenario that sends varied messages through the filter. All built-in stages run except
+// greylisting, which would defer every message for five minutes. cleanup stops the scenario's name server.
 func (b *bench) filteredScenario() (a acceptScenario, cleanup func(), err error) {
 	dns, err := newNameServer(nil)
 	if err != nil {
@@ -54,12 +54,13 @@ func accept1m(ctx context.Context, b *bench) error {
 	return b.measureAccept(ctx, acceptScenario{load: load{bench: b, sessions: 16, size: 1 << 20}, maxMessages: 1500, target: target{TimesPostfix: 1.5}}, "accept 1 MiB, 16 sessions", target{})
 }
 
-// roundDuration of a measured round; runs of less than two seconds scatter widely.
+// roundDuration returns the intended length of a measured round. The results of rounds shorter than two seconds
+// vary widely.
 func (b *bench) roundDuration() time.Duration {
 	return fullOrQuick(b, 5*time.Second, 500*time.Millisecond)
 }
 
-// messageCount is how many messages fill a round at a speed.
+// messageCount returns the number of messages that fill one round at the given rate.
 func (a acceptScenario) messageCount(b *bench, perSecond float64) int {
 	return max(2*a.sessions, min(a.maxMessages, int(perSecond*b.roundDuration().Seconds())))
 }
@@ -83,7 +84,7 @@ func (b *bench) measureAccept(ctx context.Context, a acceptScenario, name string
 	return err
 }
 
-// runRound warms a server up and measures it: messages a second, and CPU seconds for 1,000 of them.
+// runRound warms up srv and measures one round. It returns messages per second and CPU seconds per 1,000 messages.
 func (a acceptScenario) runRound(ctx context.Context, srv server, round int) (rate, cpu float64, err error) {
 	b := a.bench
 	perSecond, err := a.warmUp(ctx, srv.addr(), fullOrQuick(b, 700*time.Millisecond, 200*time.Millisecond))
@@ -104,7 +105,7 @@ func (a acceptScenario) runRound(ctx context.Context, srv server, round int) (ra
 	return float64(n) / elapsed.Seconds(), (after - before).Seconds() / float64(n) * 1000, err
 }
 
-// memory256 looks at the memory of all processes while 256 sessions are at work.
+// memory256 measures the peak memory of all server processes while 256 sessions send mail.
 func memory256(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource); err != nil {
 		return err

@@ -12,8 +12,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// populatedServer is a bsmtpd with many customers, each with a domain of his own and a
-// route to one of some servers.
+// populatedServer is a bsmtpd with many accounts. Each account has its own domain and a route to one of a set of
+// customer servers.
 type populatedServer struct {
 	*bsmtpd
 	accounts int
@@ -24,14 +24,15 @@ func accountAddress(i int) string { return "info@" + string(accountDomain(i)) }
 
 func accountDomain(i int) mail.Domain { return mail.Domain(accountLogin(i) + ".example") }
 
-// accountIndex is the customer whose address it is; false: it is nobody's.
+// accountIndex is the inverse of accountAddress. It returns false if address does not belong to a generated
+// account.
 func accountIndex(address string) (int, bool) {
 	_, domain, _ := strings.Cut(address, "@c")
 	n, err := strconv.Atoi(strings.TrimSuffix(domain, ".example"))
 	return n, err == nil
 }
 
-// bring in the customers.
+// importAccounts creates the accounts with a CSV import. route returns the server address of account i.
 func (s *populatedServer) importAccounts(ctx context.Context, route func(i int) string) error {
 	r, w := io.Pipe()
 	go func() {
@@ -54,7 +55,7 @@ func (s *populatedServer) importAccounts(ctx context.Context, route func(i int) 
 	return nil
 }
 
-// wait until every customer's server was tried in vain.
+// waitAllFailing waits until delivery has failed for every account and no delivery session is running.
 func (s *populatedServer) waitAllFailing(ctx context.Context) error {
 	return waitUntil(ctx, time.Second, "every queue has a failed delivery attempt", func() (bool, error) {
 		status, err := s.api.Status(ctx)
@@ -62,8 +63,8 @@ func (s *populatedServer) waitAllFailing(ctx context.Context) error {
 	})
 }
 
-// startWithQueuedMail is a crowd whose servers are down and who have one message of 4 KiB
-// each.
+// startWithQueuedMail starts s, imports its accounts and queues one 4 KiB message for each. The customers' servers
+// must be down.
 func (b *bench) startWithQueuedMail(ctx context.Context, s *populatedServer, settings map[string]any, route func(i int) string) error {
 	if err := s.start(ctx, serverConfig{hold: true, settings: settings}); err != nil {
 		return err
@@ -74,8 +75,8 @@ func (b *bench) startWithQueuedMail(ctx context.Context, s *populatedServer, set
 	return b.queueOnePerAccount(ctx, s, []string{s.smtp})
 }
 
-// queueOnePerAccount brings everybody one message at these doors, and waits until his server was
-// tried in vain.
+// queueOnePerAccount sends one message to each account through the SMTP listeners at addrs, and waits until
+// delivery has failed for every account.
 func (b *bench) queueOnePerAccount(ctx context.Context, s *populatedServer, addrs []string) error {
 	f := bulkSender{addrs: addrs, connections: 64, size: 4096, to: accountAddress}
 	start := time.Now()
@@ -89,8 +90,7 @@ func (b *bench) queueOnePerAccount(ctx context.Context, s *populatedServer, addr
 	return nil
 }
 
-// customerAddrs are the addresses of n customers' servers on one port where nobody
-// listens yet.
+// customerAddrs returns loopback addresses for n customer servers, all with the same unused port.
 func customerAddrs(n int) ([]string, error) {
 	free, err := freeAddr()
 	if err != nil {

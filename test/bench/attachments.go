@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// inspectAttachments finds out what it takes to look for programs and macros in the files of a message.
+// inspectAttachments measures the time spent inspecting attachments for executables and macros.
 func inspectAttachments(ctx context.Context, b *bench) error {
 	a, cleanup, err := b.filteredScenario()
 	if err != nil {
@@ -35,7 +35,7 @@ func inspectAttachments(ctx context.Context, b *bench) error {
 	}
 	cases := []struct {
 		messages []testMessage
-		count    int // in a round
+		count    int // messages per round
 		unit     time.Duration
 		result   measurement
 	}{
@@ -43,7 +43,7 @@ func inspectAttachments(ctx context.Context, b *bench) error {
 		{pictures, fullOrQuick(b, 60, 4), time.Millisecond, measurement{Name: "attachment inspection CPU time, photographs only", Unit: "ms"}},
 		{a.messages, fullOrQuick(b, 5000, 200), time.Microsecond, measurement{Name: "attachment inspection CPU time, 4 KiB messages without attachments", Unit: "µs", Target: target{AtMost: 20}}},
 	}
-	a.sessions, a.setup.hold = 1, true // one at a time: what a stage takes by the clock is its own
+	a.sessions, a.setup.hold = 1, true // one session, so the stage's wall-clock time includes no other work
 	err = b.runRoundsWith(ctx, a.setup, b.bsmtpdOnly, func(ctx context.Context, srv server, round int) error {
 		s := srv.(*bsmtpd)
 		waitProfile := b.profile(srv, round, b.roundDuration())
@@ -51,7 +51,7 @@ func inspectAttachments(ctx context.Context, b *bench) error {
 		for i := range cases {
 			c := &cases[i]
 			a.messages = c.messages
-			if _, err := a.send(ctx, srv.addr(), max(4, c.count/10)); err != nil { // what starts with the first file has started
+			if _, err := a.send(ctx, srv.addr(), max(4, c.count/10)); err != nil { // warm up whatever starts on the first attachment
 				return err
 			}
 			before, err := s.inspectionTime(ctx)
@@ -75,9 +75,9 @@ func inspectAttachments(ctx context.Context, b *bench) error {
 	return err
 }
 
-// inspectionTime is the time that the server has spent on files: what the stage took by the clock, and the
-// processor time of the processes in which files are opened. The stage waits for them now and then, so
-// it is somewhat less in truth.
+// inspectionTime returns the time that the server has spent on attachments: the wall-clock time of the "files"
+// filter stage plus the CPU time of the inspection processes. This is a slight overestimate, because the stage
+// sometimes waits for those processes.
 func (s *bsmtpd) inspectionTime(ctx context.Context) (time.Duration, error) {
 	metrics, err := s.metrics(ctx)
 	if err != nil {
@@ -97,10 +97,10 @@ func (s *bsmtpd) inspectionTime(ctx context.Context) (time.Duration, error) {
 	return sum, nil
 }
 
-// attachedFile is a file in a message.
+// attachedFile is an attachment of a test message.
 type attachedFile struct{ name, mime, content string }
 
-// messageWithAttachments is a letter with attachments, as mail programs write it.
+// messageWithAttachments returns a multipart message with the given attachments, encoded as mail clients do.
 func messageWithAttachments(files ...attachedFile) testMessage {
 	var b strings.Builder
 	b.WriteString("From: Anna Jansen <orders@shop7.example>\r\nTo: <" + recipient + ">\r\nSubject: Invoice 2026-118\r\nDate: Fri, 18 Dec 2026 10:00:00 +0100\r\n" +
@@ -119,7 +119,7 @@ func messageWithAttachments(files ...attachedFile) testMessage {
 	return testMessage{"orders@shop7.example", b.String()}
 }
 
-// randomData is what compressed pictures look like.
+// randomData returns random bytes, which resemble compressed image data.
 func randomData(rng *rand.Rand, length int) string {
 	out := make([]byte, length)
 	for i := range out {
@@ -128,12 +128,12 @@ func randomData(rng *rand.Rand, length int) string {
 	return string(out)
 }
 
-// logo is the picture that makes invoices large.
+// logo returns a fake JPEG image, which accounts for most of an invoice's size.
 func logo(rng *rand.Rand) string {
 	return "\xFF\xD8\xFF\xE0\x00\x10JFIF\x00" + randomData(rng, 180_000)
 }
 
-// zipArchive is a ZIP file of names and contents.
+// zipArchive returns a ZIP archive. The arguments are pairs of file name and content.
 func zipArchive(files ...string) string {
 	var b bytes.Buffer
 	z := zip.NewWriter(&b)
@@ -143,7 +143,7 @@ func zipArchive(files ...string) string {
 			_, err = w.Write([]byte(files[i+1]))
 		}
 		if err != nil {
-			panic(err) // memory takes all
+			panic(err) // writing to memory cannot fail
 		}
 	}
 	if err := z.Close(); err != nil {
@@ -152,7 +152,7 @@ func zipArchive(files ...string) string {
 	return b.String()
 }
 
-// contentTypesXML begins both kinds of document (ECMA-376 part 2).
+// contentTypesXML returns [Content_Types].xml, the first entry of both .docx and .xlsx files (ECMA-376 part 2).
 func contentTypesXML(part, kind string) string {
 	return `<?xml version="1.0"?><Types xmlns="http://schemas.openxmlformats.org/package/2006/content-types"><Default Extension="xml" ContentType="application/xml"/>` +
 		`<Default Extension="jpeg" ContentType="image/jpeg"/><Override PartName="/` + part + `" ContentType="application/vnd.openxmlformats-officedocument.` + kind + `.main+xml"/></Types>`
@@ -175,7 +175,7 @@ func workbook(rng *rand.Rand) string {
 		"xl/worksheets/sheet1.xml", `<worksheet xmlns="http://schemas.openxmlformats.org/spreadsheetml/2006/main"><sheetData>`+rows.String()+"</sheetData></worksheet>")
 }
 
-// invoicePDF has pages of compressed text and a picture.
+// invoicePDF returns a PDF document with compressed text and an image.
 func invoicePDF(rng *rand.Rand) string {
 	var b strings.Builder
 	b.WriteString("%PDF-1.4\n%\xE2\xE3\xCF\xD3\n")

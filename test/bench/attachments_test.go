@@ -8,7 +8,7 @@ import (
 	"bsmtpd/filter/attachment"
 )
 
-// What is measured is what people send: documents that are looked into to their end, and clean.
+// The benchmark's attachments must be like ordinary documents: fully inspected, with no findings.
 func TestTheMeasuredDocumentsAreClean(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for name, content := range map[string]string{"invoice.pdf": invoicePDF(rng), "invoice.docx": invoiceDocx(rng), "hours.xlsx": workbook(rng)} {

@@ -15,21 +15,21 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// bench is one run.
+// bench holds the options and results of one benchmark run.
 type bench struct {
 	out               io.Writer
 	quick             bool
 	skipPostfix       bool
 	profiling         bool
-	customers         int // customers
+	customers         int // number of accounts in the large scenarios (-customers)
 	keepDir           bool
-	binary            string // bsmtpd
-	resultsDir        string // directory
+	binary            string // path of the bsmtpd binary
+	resultsDir        string
 	dir               string // working directory
 	machine           machineInfo
-	scenarioName      string // scenario
-	postfixSkipReason string // why Postfix is not measured; empty: it is
-	dirSeq            int    // of fresh directories
+	scenarioName      string // name of the running scenario
+	postfixSkipReason string // why Postfix is skipped; empty if it is measured
+	dirSeq            int    // number of directories created by newDir
 	measurements      []measurement
 	startedAt         time.Time
 }
@@ -40,12 +40,13 @@ const (
 	rounds     = 3
 )
 
-// skipError is the error of a scenario that cannot be measured here.
+// skipError is returned by a scenario that cannot run on this machine.
 type skipError string
 
 func (s skipError) Error() string { return string(s) }
 
-// open makes the working directory, finds what is there and builds the program.
+// open creates the working directory in parent, checks whether Postfix is available, and builds bsmtpd unless a
+// binary was given.
 func (b *bench) open(ctx context.Context, parent string) error {
 	b.startedAt = time.Now()
 	if err := raiseFileLimit(); err != nil {
@@ -55,7 +56,7 @@ func (b *bench) open(ctx context.Context, parent string) error {
 	if b.dir, err = os.MkdirTemp(parent, "bsmtpd-bench-"); err != nil {
 		return err
 	}
-	// Postfix's processes run as its own user.
+	// Postfix's processes run as the postfix user, which needs access to the directory.
 	if err := os.Chmod(b.dir, 0o755); err != nil {
 		return err
 	}
@@ -73,8 +74,8 @@ func (b *bench) open(ctx context.Context, parent string) error {
 	return nil
 }
 
-// raiseFileLimit raises the limit on open files for this process and its children, as
-// far as that is allowed.
+// raiseFileLimit raises the open file limit of this process and its children to 65536, or as far as the hard limit
+// allows.
 func raiseFileLimit() error {
 	var l syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l); err != nil {
@@ -99,7 +100,7 @@ func checkPostfix(skip bool) string {
 	return ""
 }
 
-// requireFiles skips a scenario without a tool.
+// requireFiles returns a skipError if any of the files is missing.
 func requireFiles(files ...string) error {
 	for _, f := range files {
 		if _, err := os.Stat(f); err != nil {
@@ -109,7 +110,7 @@ func requireFiles(files ...string) error {
 	return nil
 }
 
-// close removes the working directory.
+// close removes the working directory, unless -keep is set.
 func (b *bench) close() {
 	if b.keepDir {
 		b.logf("keeping the working directory: %s", b.dir)
@@ -124,7 +125,7 @@ func (b *bench) logf(format string, args ...any) {
 	fmt.Fprintf(b.out, "%s "+format+"\n", append([]any{time.Now().Format("15:04:05")}, args...)...)
 }
 
-// runScenarios runs scenarios; one that fails does not keep the others from running.
+// runScenarios runs the selected scenarios in order. A failure is recorded and does not stop the remaining ones.
 func (b *bench) runScenarios(ctx context.Context, selected []scenario) {
 	for _, s := range selected {
 		if ctx.Err() != nil {
@@ -155,15 +156,14 @@ func (b *bench) runScenarios(ctx context.Context, selected []scenario) {
 	}
 }
 
-// newDir is a new directory below the working directory.
+// newDir creates a new subdirectory of the working directory and returns its path.
 func (b *bench) newDir(name string) (string, error) {
 	b.dirSeq++
 	dir := filepath.Join(b.dir, fmt.Sprintf("%s-%d", name, b.dirSeq))
 	return dir, os.Mkdir(dir, 0o755)
 }
 
-// fullOrQuick chooses between the count that measures and the one that shows that it
-// works.
+// fullOrQuick returns quick in a smoke test (-quick), and full otherwise.
 func fullOrQuick[T any](b *bench, full, quick T) T {
 	if b.quick {
 		return quick
@@ -171,14 +171,13 @@ func fullOrQuick[T any](b *bench, full, quick T) T {
 	return full
 }
 
-// runRounds runs do for each server by turns, every time with an empty queue:
-// Postfix, bsmtpd, Postfix, … Both meet the same neighbours on a machine whose
-// speed changes.
+// runRounds calls fn for each server in each round, always starting with an empty queue. Postfix and bsmtpd
+// alternate, so that changing background load on the machine affects both alike.
 func (b *bench) runRounds(ctx context.Context, s serverConfig, fn func(ctx context.Context, srv server, round int) error) error {
 	return b.runRoundsWith(ctx, s, b.servers, fn)
 }
 
-// runRoundsWith is turns of the servers that are given anew for each round.
+// runRoundsWith is like runRounds, but calls servers to create the servers of each round.
 func (b *bench) runRoundsWith(ctx context.Context, s serverConfig, servers func() []server, fn func(ctx context.Context, srv server, round int) error) error {
 	for round := range fullOrQuick(b, rounds, 1) {
 		for _, srv := range servers() {
@@ -190,12 +189,12 @@ func (b *bench) runRoundsWith(ctx context.Context, s serverConfig, servers func(
 	return nil
 }
 
-// withServer is the life of one server.
+// withServer starts srv, calls fn and stops srv.
 func (b *bench) withServer(ctx context.Context, srv server, s serverConfig, fn func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	syscall.Sync() // what others left to be written is not this server's
+	syscall.Sync() // keep earlier pending writes out of this server's measurement
 	defer srv.stop()
 	if err := srv.start(ctx, s); err != nil {
 		return err
@@ -203,10 +202,10 @@ func (b *bench) withServer(ctx context.Context, srv server, s serverConfig, fn f
 	return fn()
 }
 
-// servers are those to compare; the first goes first.
+// servers returns the servers to compare, in the order in which they run.
 func (b *bench) servers() []server { return b.withPostfix(newBsmtpd(b)) }
 
-// clusterServers are servers with a cluster in the place of a node.
+// clusterServers is like servers, with a bsmtpd cluster instead of a single node.
 func (b *bench) clusterServers() []server { return b.withPostfix(newLocalCluster(b)) }
 
 func (b *bench) withPostfix(srv server) []server {
@@ -216,7 +215,7 @@ func (b *bench) withPostfix(srv server) []server {
 	return []server{srv}
 }
 
-// median of values; 0 if there are none.
+// median returns the median of values, or 0 if there are none.
 func median(values []float64) float64 {
 	if len(values) == 0 {
 		return 0
@@ -225,7 +224,8 @@ func median(values []float64) float64 {
 	return (s[(len(s)-1)/2] + s[len(s)/2]) / 2
 }
 
-// waitUntil asks every step until the answer is yes.
+// waitUntil calls check at the given interval until it returns true without an error, or ctx is done. what
+// describes the expected state in the error message.
 func waitUntil(ctx context.Context, interval time.Duration, what string, check func() (bool, error)) error {
 	var lastErr error
 	for {
@@ -244,5 +244,5 @@ func waitUntil(ctx context.Context, interval time.Duration, what string, check f
 	}
 }
 
-// hasWord reports whether a word stands in a list with spaces between its words.
+// hasWord reports whether the space-separated list contains word.
 func hasWord(list, word string) bool { return slices.Contains(strings.Fields(list), word) }

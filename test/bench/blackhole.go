@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// blackHole is a place that answers nothing: a listener that accepts nobody and
-// whose queue is full, so that the system drops what asks for a connection.
+// blackHole is a TCP address at which connection attempts time out. Its listener never accepts and has a full
+// backlog, so the kernel drops new SYN packets.
 type blackHole struct {
 	fd      int
-	backlog []net.Conn // fill the queue
+	backlog []net.Conn // connections that keep the listen backlog full
 }
 
 func openBlackHole(addr string) (*blackHole, error) {

@@ -15,10 +15,10 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// bsmtpd is the finished program as a process of its own.
+// bsmtpd runs the bsmtpd binary as a child process. It implements server.
 type bsmtpd struct {
 	b      *bench
-	dir    string // data, log and configuration are below
+	dir    string // contains the data directory, log file and configuration
 	smtp   string
 	radius string
 	api    *client.Client
@@ -26,12 +26,12 @@ type bsmtpd struct {
 	procs  *processGroup
 	log    *os.File
 
-	// Of a node in a trio.
-	node         string         // empty: it is alone
-	ip           string         // where all its ports are
+	// The remaining fields distinguish the nodes of a localCluster.
+	node         string         // node name; empty for a standalone server
+	ip           string         // IP address of all the node's listeners
 	nodeSettings map[string]any // settings of this node only
-	joinArgs     []string       // further arguments of serve
-	sharedGroup  bool           // all is the trio's
+	joinArgs     []string       // additional arguments of "serve"
+	sharedGroup  bool           // procs belongs to the cluster, not to this node
 }
 
 var _ server = (*bsmtpd)(nil)
@@ -46,7 +46,7 @@ func (s *bsmtpd) dataDir() string      { return filepath.Join(s.dir, "data") }
 // hugeQuota is a quota that no scenario reaches.
 const hugeQuota = 1 << 40
 
-// start runs a new node with the one customer.
+// start starts a new node and creates the default customer.
 func (s *bsmtpd) start(ctx context.Context, cfg serverConfig) error {
 	if err := s.configure(cfg); err != nil {
 		return err
@@ -57,7 +57,7 @@ func (s *bsmtpd) start(ctx context.Context, cfg serverConfig) error {
 	return s.addCustomer(ctx, cfg)
 }
 
-// addCustomer makes the one customer.
+// addCustomer creates the default customer's account and domain, configured according to cfg.
 func (s *bsmtpd) addCustomer(ctx context.Context, cfg serverConfig) error {
 	route := cfg.route
 	if route == "" {
@@ -80,7 +80,7 @@ func (s *bsmtpd) addCustomer(ctx context.Context, cfg serverConfig) error {
 	return nil
 }
 
-// configure makes the directory of a new node.
+// configure creates the directory of a new node, chooses its ports and writes its configuration.
 func (s *bsmtpd) configure(cfg serverConfig) error {
 	var err error
 	if s.dir, err = s.b.newDir("bsmtpd" + s.node); err != nil {
@@ -95,8 +95,8 @@ func (s *bsmtpd) configure(cfg serverConfig) error {
 	return s.writeConfig(cfg)
 }
 
-// writeConfig writes the configuration: JSON, which is YAML too. Beside the places
-// it lifts limits that are meant for strangers, as Postfix's are lifted.
+// writeConfig writes the configuration file as JSON, which is valid YAML. Besides setting paths and addresses, it
+// lifts the limits meant for untrusted clients, as the Postfix configuration does.
 func (s *bsmtpd) writeConfig(cfg serverConfig) error {
 	settings := map[string]any{
 		"node.data_dir": s.dataDir(), "node.hostname": "mx.provider.example",
@@ -118,20 +118,21 @@ func (s *bsmtpd) writeConfig(cfg serverConfig) error {
 	return harness.Settings(settings).Write(s.configPath())
 }
 
-// configPath has a folder of its own: the node watches that, and would wake for each line of its log.
+// configPath returns the path of the configuration file. The file has its own directory because the node watches
+// that directory, and would otherwise wake up for every line written to its log.
 func (s *bsmtpd) configPath() string { return filepath.Join(s.dir, "etc", "bsmtpd.yaml") }
 
-// startupTimeout is how long after its start a node may take no mail: one that joins copies
-// first all that the others hold.
+// startupTimeout limits the wait for a started node to accept mail. It is long because a joining node first copies
+// all of the cluster's data.
 const startupTimeout = 4 * time.Minute
 
-// launch starts the program on the data that is there.
+// launch starts bsmtpd on the existing data directory and waits for its SMTP greeting.
 func (s *bsmtpd) launch(ctx context.Context) error {
 	var err error
 	if s.log, err = os.OpenFile(filepath.Join(s.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644); err != nil {
 		return err
 	}
-	defer s.log.Close() // the child has its own
+	defer s.log.Close() // the child has its own descriptor
 	if !s.sharedGroup {
 		s.procs = newProcessGroup("bsmtpd")
 	}
@@ -147,7 +148,7 @@ func (s *bsmtpd) launch(ctx context.Context) error {
 	defer cancel()
 	go func() {
 		select {
-		case <-s.proc.exited: // it will not take any
+		case <-s.proc.exited: // the node will never accept mail
 			cancel()
 		case <-ctx.Done():
 		}
@@ -158,7 +159,7 @@ func (s *bsmtpd) launch(ctx context.Context) error {
 	return nil
 }
 
-// logTail is the end of the log.
+// logTail returns the last 2,000 bytes of the node's log file.
 func (s *bsmtpd) logTail() string {
 	b, _ := os.ReadFile(filepath.Join(s.dir, "log"))
 	return string(b[max(0, len(b)-2000):])
@@ -175,7 +176,7 @@ func (s *bsmtpd) stop() {
 	s.proc = nil
 }
 
-// queue is the customer's; the zero value: it never had mail.
+// queue returns the default customer's queue, or the zero value if the account never had mail.
 func (s *bsmtpd) queue(ctx context.Context) (wire.QueueSummary, error) {
 	q, err := s.api.Queue(ctx, "account/"+customer)
 	if mail.KindOf(err) == mail.NotFound {
@@ -194,7 +195,7 @@ func (s *bsmtpd) isIdle(ctx context.Context) (bool, error) {
 	return q.Active == "", err
 }
 
-// flush is what "bsmtpd queue retry" does.
+// flush retries the default customer's queue, as "bsmtpd queue retry" does.
 func (s *bsmtpd) flush(ctx context.Context) error {
 	_, err := s.api.RetryQueue(ctx, "account/"+customer)
 	return err

@@ -13,19 +13,19 @@ import (
 	"time"
 )
 
-// bulkSender brings mail for many recipients, which smtp-source cannot: each message
-// has one, and a connection has one message on its way.
+// bulkSender is an SMTP load generator that, unlike smtp-source, can send to many arbitrary recipients. Each
+// message has one recipient, and each connection has one message in flight.
 type bulkSender struct {
-	addrs       []string // connections take turns
+	addrs       []string // server addresses, assigned to connections round-robin
 	connections int
-	size        int                // of a message with its header, in bytes
+	size        int                // message size in bytes, including the header
 	to          func(i int) string // the recipient of message i
-	messages    []testMessage      // in turn; nil: messages of chance
+	messages    []testMessage      // sent in rotation; nil means random messages
 	accepted    atomic.Int64
 }
 
-// send sends messages from up to below end; it stops early, with no error, when
-// stopped is closed, and at the first message that is not taken.
+// send sends the messages with numbers in [from, end). It returns nil early if stop is closed, and returns an error
+// at the first message that is not accepted.
 func (s *bulkSender) send(ctx context.Context, from, end int, stop <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -44,7 +44,7 @@ func (s *bulkSender) send(ctx context.Context, from, end int, stop <-chan struct
 	return errors.Join(errs...)
 }
 
-// runWorker is one connection.
+// runWorker sends messages over one connection, taking their numbers from next.
 func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int64, end int, stop <-chan struct{}) error {
 	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", s.addrs[worker%len(s.addrs)])
 	if err != nil {
@@ -61,7 +61,7 @@ func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int
 		return err
 	}
 	var lastData string
-	var terminated []byte // it, with its dot
+	var terminated []byte // lastData followed by the end-of-data marker
 	for {
 		select {
 		case <-stop:
@@ -84,7 +84,7 @@ func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int
 		if err := exchange(c, r, envelope, "250", "250", "354"); err != nil {
 			return err
 		}
-		if m.data != lastData { // one letter that is sent again and again is copied once
+		if m.data != lastData { // copy a repeated message only once
 			lastData, terminated = m.data, append(append(terminated[:0], m.data...), ".\r\n"...)
 		}
 		if _, err := c.Write(terminated); err != nil {
@@ -97,7 +97,8 @@ func (s *bulkSender) runWorker(ctx context.Context, worker int, next *atomic.Int
 	}
 }
 
-// exchange says something and wants replies that begin so.
+// exchange sends request, unless it is empty, and reads one reply for each prefix in want. It returns an error if a
+// reply lacks its prefix.
 func exchange(c net.Conn, r *bufio.Reader, request string, want ...string) error {
 	c.SetDeadline(time.Now().Add(time.Minute))
 	if request != "" {

@@ -14,13 +14,13 @@ import (
 	"bsmtpd/mail"
 )
 
-// localCluster is a cluster of nodes on this machine: they share its processors and its
-// disk, which nodes that are to survive a machine do not.
+// localCluster is a bsmtpd cluster on this machine. Unlike the nodes of a fault-tolerant deployment, its nodes
+// share CPUs and a disk.
 type localCluster struct {
 	b            *bench
 	nodes        []*bsmtpd
 	procs        *processGroup
-	initialNodes int // of nodes at the start
+	initialNodes int // number of nodes that start creates
 }
 
 var _ server = (*localCluster)(nil)
@@ -33,7 +33,7 @@ func (c *localCluster) name() string         { return "bsmtpd" }
 func (c *localCluster) addr() string         { return c.nodes[0].smtp }
 func (c *localCluster) group() *processGroup { return c.procs }
 
-// start forms a cluster with the one customer, which the first node leads.
+// start forms a cluster with the first node as leader, and creates the default customer.
 func (c *localCluster) start(ctx context.Context, cfg serverConfig) error {
 	c.procs = newProcessGroup("trio")
 	for range c.initialNodes {
@@ -52,8 +52,8 @@ func (c *localCluster) start(ctx context.Context, cfg serverConfig) error {
 	return nil
 }
 
-// waitForDomain waits until a customer's domain is known here: a follower hears of it a moment
-// after the leader has answered, and until then refuses his mail for good.
+// waitForDomain waits until domain has been replicated to this node. A follower applies the change shortly after
+// the leader has replied, and until then permanently rejects mail for the domain.
 func (s *bsmtpd) waitForDomain(ctx context.Context, domain mail.Domain) error {
 	return waitUntil(ctx, 20*time.Millisecond, s.node+" has replicated the account", func() (bool, error) {
 		_, err := s.api.Domain(ctx, domain)
@@ -61,7 +61,7 @@ func (s *bsmtpd) waitForDomain(ctx context.Context, domain mail.Domain) error {
 	})
 }
 
-// addNode starts one more node, and returns when it is ready and has a vote.
+// addNode starts another node and waits until it is a ready voter.
 func (c *localCluster) addNode(ctx context.Context, cfg serverConfig) error {
 	s, err := c.prepareNode(ctx, cfg)
 	if err != nil {
@@ -70,7 +70,8 @@ func (c *localCluster) addNode(ctx context.Context, cfg serverConfig) error {
 	return c.startNode(ctx, s)
 }
 
-// prepareNode makes the directory of one more node, with a token where it is to join.
+// prepareNode configures the next node without starting it. The first node initializes the cluster, and the others
+// get a join token.
 func (c *localCluster) prepareNode(ctx context.Context, cfg serverConfig) (*bsmtpd, error) {
 	number := len(c.nodes) + 1
 	s := &bsmtpd{b: c.b, procs: c.procs, sharedGroup: true, node: "n" + strconv.Itoa(number), ip: "127.0.0." + strconv.Itoa(number+1)}
@@ -80,7 +81,7 @@ func (c *localCluster) prepareNode(ctx context.Context, cfg serverConfig) (*bsmt
 	}
 	s.nodeSettings = map[string]any{
 		"node.name": s.node, "node.cluster.listen": port,
-		"delivery.source_addresses": []string{s.ip}} // customers' servers know the node by it
+		"delivery.source_addresses": []string{s.ip}} // identifies the node to the customer servers
 	if number > 1 {
 		token, err := c.nodes[0].api.MakeClusterToken(ctx, wire.ClusterTokenOrder{})
 		if err != nil {
@@ -110,7 +111,7 @@ func (c *localCluster) startNode(ctx context.Context, s *bsmtpd) error {
 	})
 }
 
-// role of a member, as this node knows.
+// role returns the role of the named cluster member, as reported by s.
 func (s *bsmtpd) role(ctx context.Context, node string) (string, error) {
 	status, err := s.api.Cluster(ctx)
 	for _, m := range status.Members {
@@ -130,7 +131,7 @@ func (s *bsmtpd) isReady(ctx context.Context) bool {
 	return resp.StatusCode == http.StatusOK
 }
 
-// leader is the place in nodes of the one that leads.
+// leader returns the index of the leader in c.nodes.
 func (c *localCluster) leader(ctx context.Context) (int, error) {
 	status, err := c.nodes[0].api.Cluster(ctx)
 	if err != nil {
@@ -152,7 +153,7 @@ func (c *localCluster) addrs() []string {
 	return out
 }
 
-// stop takes all nodes away: what they hold is not needed any more.
+// stop kills all nodes. Their data is no longer needed, so there is no graceful shutdown.
 func (c *localCluster) stop() {
 	for _, s := range c.nodes {
 		if s.proc != nil {
@@ -167,8 +168,8 @@ func (c *localCluster) queued(ctx context.Context) (int, error)  { return c.node
 func (c *localCluster) isIdle(ctx context.Context) (bool, error) { return c.nodes[0].isIdle(ctx) }
 func (c *localCluster) flush(ctx context.Context) error          { return c.nodes[0].flush(ctx) }
 
-// queuedSenders names the messages that a node has queued by their senders; each of
-// couriers' has one of its own. It counts those that are there twice.
+// queuedSenders returns the local parts of the senders of the node's queued messages, and the number of duplicates
+// among them. Each message from a senderPool has a unique sender, which therefore identifies it.
 func (s *bsmtpd) queuedSenders(ctx context.Context) (names map[string]bool, duplicates int, err error) {
 	names = map[string]bool{}
 	for msg, err := range s.api.Messages(ctx, wire.Filter{}, client.Page{}) {

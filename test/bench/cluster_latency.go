@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// clusterReport collects the figures of one scenario about a cluster.
+// clusterReport records the measurements of a cluster scenario.
 type clusterReport struct{ *bench }
 
 func (r clusterReport) add(name, unit string, value float64, want target, note string) {
 	r.measurements = append(r.measurements, measurement{Name: name, Unit: unit, Bsmtpd: []float64{value}, Target: want, Note: note})
 }
 
-// addLatencies of messages that were done in a time, from the end of the text to its 250.
+// addLatencies records the p50 and p99 latency from the end of data to the 250 reply, for the messages acknowledged
+// between from and to.
 func (r clusterReport) addLatencies(phase string, accepted []acceptedMessage, from, to time.Time) {
 	ms := ackLatencies(accepted, from, to)
 	note := fmt.Sprintf("%s/s; max: %s", formatNumber(float64(len(ms))/to.Sub(from).Seconds()), formatNumber(quantile(ms, 1)))
@@ -21,10 +22,10 @@ func (r clusterReport) addLatencies(phase string, accepted []acceptedMessage, fr
 	r.add("acceptance latency "+phase+", p99", "ms", quantile(ms, 0.99), target{}, "")
 }
 
-// targetZero is the target of what must not happen: less than one.
+// targetZero is the target for a count that must be zero. It uses 0.5 because an AtMost of 0 means no target.
 var targetZero = target{AtMost: 0.5}
 
-// leader3 takes the leader away under load.
+// leader3 kills the leader of three nodes under load and measures the failover.
 func leader3(ctx context.Context, b *bench) error {
 	c, r := newLocalCluster(b), clusterReport{b}
 	defer c.stop()
@@ -33,7 +34,7 @@ func leader3(ctx context.Context, b *bench) error {
 	}
 	pool := newSenderPool(c.addrs(), 8, 0)
 	pool.start(ctx)
-	time.Sleep(fullOrQuick(b, 2*time.Second, 500*time.Millisecond)) // until it is in its stride
+	time.Sleep(fullOrQuick(b, 2*time.Second, 500*time.Millisecond)) // warm up
 	phaseDuration := fullOrQuick(b, 5*time.Second, time.Second)
 	before := time.Now()
 	time.Sleep(phaseDuration)
@@ -79,7 +80,7 @@ func leader3(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// checkStored compares what was acknowledged with what a node has queued.
+// checkStored records how many acknowledged messages are missing from the queues of node s.
 func (r clusterReport) checkStored(ctx context.Context, prefix string, s *bsmtpd, accepted []acceptedMessage) error {
 	stored, duplicates, err := s.queuedSenders(ctx)
 	if err != nil {
@@ -96,12 +97,12 @@ func (r clusterReport) checkStored(ctx context.Context, prefix string, s *bsmtpd
 	return nil
 }
 
-// timeToFirstAccept is the time from a moment to the end of the first message at a server that
-// began after it; 0: there is none.
+// timeToFirstAccept returns how long after since the given server first acknowledged a message that was sent after
+// since. It returns 0 if there is no such message.
 func timeToFirstAccept(accepted []acceptedMessage, serverIndex int, since time.Time) time.Duration {
 	var first time.Duration
 	for _, m := range accepted {
-		// A message that was tried elsewhere before has its own dot at this server.
+		// If the message was tried at another server first, sentAt is the time of the attempt at this server.
 		if d := m.ackedAt.Sub(since); m.serverIndex == serverIndex && m.sentAt.After(since) && (first == 0 || d < first) {
 			first = d
 		}
@@ -109,7 +110,7 @@ func timeToFirstAccept(accepted []acceptedMessage, serverIndex int, since time.T
 	return first
 }
 
-// join3 lets a node join two that hold much.
+// join3 measures a third node joining two nodes that have a large queue.
 func join3(ctx context.Context, b *bench) error {
 	c, r := newLocalCluster(b), clusterReport{b}
 	c.initialNodes = 2
@@ -147,7 +148,8 @@ func join3(ctx context.Context, b *bench) error {
 	r.addLatencies("before the join", accepted, before, joinStart)
 	r.addLatencies("during the join", accepted, joinStart, joinEnd)
 	var missing int
-	err = waitUntil(ctx, 20*time.Millisecond, "the new node has all messages", func() (bool, error) { // the last may be on their way
+	// The latest messages may still be replicating.
+	err = waitUntil(ctx, 20*time.Millisecond, "the new node has all messages", func() (bool, error) {
 		q, err := s.queued(ctx)
 		missing = n + len(accepted) - q
 		return missing == 0, err
@@ -156,7 +158,7 @@ func join3(ctx context.Context, b *bench) error {
 	return err
 }
 
-// rolling3 restarts one node after the other.
+// rolling3 measures a rolling restart of three nodes under load.
 func rolling3(ctx context.Context, b *bench) error {
 	c, r := newLocalCluster(b), clusterReport{b}
 	defer c.stop()
@@ -200,7 +202,7 @@ func rolling3(ctx context.Context, b *bench) error {
 	return r.checkStored(ctx, "rolling restart: ", c.nodes[0], accepted)
 }
 
-// roundtrip looks at one message at a time, and at what doing nothing costs.
+// roundtrip measures the latency of single messages, and the CPU use of an idle cluster.
 func roundtrip(ctx context.Context, b *bench) error {
 	r, n := clusterReport{b}, fullOrQuick(b, 200, 20)
 	standalone := newBsmtpd(b)
@@ -233,7 +235,7 @@ func roundtrip(ctx context.Context, b *bench) error {
 	})
 }
 
-// measureLatency brings one message after the other, with pauses.
+// measureLatency sends n messages one at a time, with pauses, and records their acceptance latency.
 func (r clusterReport) measureLatency(ctx context.Context, label, addr string, n int) error {
 	pool := newSenderPool([]string{addr}, 1, 20*time.Millisecond)
 	pool.maxMessages = n

@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// sendAcross brings mail with as many smtp-sources at once as there are addresses, with
-// the sessions and messages shared among them. It gives the time to the end of the
-// last.
+// sendAcross runs one smtp-source per address concurrently, dividing the sessions and messages among them. It
+// returns the time until the last one finishes.
 func (l load) sendAcross(ctx context.Context, addrs []string, count int) (time.Duration, error) {
 	errs := make(chan error, len(addrs))
 	start := time.Now()
@@ -27,11 +26,11 @@ func (l load) sendAcross(ctx context.Context, addrs []string, count int) (time.D
 	return time.Since(start), err
 }
 
-// share is the part of one of n.
+// share returns the size of part i when total is divided into n nearly equal parts.
 func share(total, n, i int) int { return (total + n - 1 - i) / n }
 
-// smtpAddrs are three addresses of a server at which mail comes in: of a cluster each
-// node's, of another server its one.
+// smtpAddrs returns three SMTP addresses of srv: one per node for a cluster, and otherwise the same address three
+// times.
 func smtpAddrs(srv server) []string {
 	if c, ok := srv.(*localCluster); ok {
 		return c.addrs()
@@ -52,7 +51,7 @@ func (l load) warmUpAcross(ctx context.Context, addrs []string, minDuration time
 	}
 }
 
-// accept3 is accept4k of a cluster.
+// accept3 is accept4k for a three-node cluster.
 func accept3(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource); err != nil {
 		return err
@@ -62,7 +61,7 @@ func accept3(ctx context.Context, b *bench) error {
 	rate := measurement{Name: "three nodes accept 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 2.8}}
 	cpu := measurement{Name: "CPU time per 1,000 messages, all nodes", Unit: "s"}
 	err := b.runRoundsWith(ctx, serverConfig{hold: true}, b.clusterServers, func(ctx context.Context, srv server, round int) error {
-		if err := messageFile(); err != nil { // before several want it
+		if err := messageFile(); err != nil { // create the file before concurrent senders race to do so
 			return err
 		}
 		perSecond, err := a.warmUpAcross(ctx, smtpAddrs(srv), fullOrQuick(b, 700*time.Millisecond, 200*time.Millisecond))
@@ -89,7 +88,7 @@ func accept3(ctx context.Context, b *bench) error {
 	return err
 }
 
-// deliver3 is through of a cluster.
+// deliver3 is deliver4k for a three-node cluster.
 func deliver3(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource, smtpSink); err != nil {
 		return err
@@ -98,7 +97,7 @@ func deliver3(ctx context.Context, b *bench) error {
 	if _, err := b.messageFile(l.size); err != nil {
 		return err
 	}
-	counts := map[string]int{"postfix": fullOrQuick(b, 5_000, 300), "bsmtpd": fullOrQuick(b, 15_000, 2000)} // some seconds each
+	counts := map[string]int{"postfix": fullOrQuick(b, 5_000, 300), "bsmtpd": fullOrQuick(b, 15_000, 2000)} // a few seconds per server
 	rate := measurement{Name: "three nodes accept and deliver 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 2}}
 	cpu := measurement{Name: "CPU time per 1,000 messages, all nodes", Unit: "s"}
 	sinkAddr, err := freeAddr()

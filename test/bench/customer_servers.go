@@ -9,29 +9,29 @@ import (
 	"time"
 )
 
-// arrival is a message at a customer's server.
+// arrival describes a message received by a customer server.
 type arrival struct {
-	to                 string    // its first recipient
-	serverIP, clientIP string    // addresses, without ports: of the server and of who brought it
-	connectedAt        time.Time // its connection
-	firstByteAt        time.Time // the first command, the first octets that the server sends
-	doneAt             time.Time // its end
+	to                 string    // first recipient
+	serverIP, clientIP string    // IP addresses, without ports
+	connectedAt        time.Time // when the connection was accepted
+	firstByteAt        time.Time // when the connection's first command arrived
+	doneAt             time.Time // when the end of the message arrived
 }
 
-// customerServers are many customers' servers, which offer the same extensions. They
-// throw the mail away.
+// customerServers simulates the mail servers of many customers. All advertise the same SMTP extensions and discard
+// the mail that they receive.
 type customerServers struct {
 	extensions []string
-	onMessage  func(arrival) // called for every message before it is answered
+	onMessage  func(arrival) // called for each message before the reply is sent
 	listeners  []net.Listener
 	wg         sync.WaitGroup
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	conns  map[net.Conn]bool
 	closed bool
 }
 
-// startCustomerServers listens on all the addresses.
+// startCustomerServers starts a customer server on each address.
 func startCustomerServers(addrs []string, onMessage func(arrival), extensions ...string) (*customerServers, error) {
 	cs := &customerServers{extensions: append(extensions, "8BITMIME"), onMessage: onMessage, conns: map[net.Conn]bool{}}
 	for _, addr := range addrs {
@@ -76,7 +76,7 @@ func (cs *customerServers) stop() {
 	cs.wg.Wait()
 }
 
-// customerSession is one connection.
+// customerSession is one SMTP session of a customer server.
 type customerSession struct {
 	servers *customerServers
 	r       *bufio.Reader
@@ -111,14 +111,13 @@ func hostOf(a net.Addr) string {
 	return host
 }
 
-// reply gives a reply; replies to commands that came together leave together.
+// reply buffers a reply, so that the replies to pipelined commands are sent together.
 func (s *customerSession) reply(text string) { s.w.WriteString(text + "\r\n") }
 
-// flushingReader reads from a connection when nothing that was read before is left. Replies
-// leave first, for a server "MUST send all pending responses immediately whenever the
-// local TCP input buffer is emptied" (RFC 2920 section 3.2). One that waited for the
-// rest of a body instead would answer a whole window at once, and leave the line idle
-// for a round trip after each.
+// flushingReader flushes pending replies before each read from the connection, that is, whenever the buffered input
+// is used up. A server "MUST send all pending responses immediately whenever the local TCP input buffer is emptied"
+// (RFC 2920 section 3.2). A server that waited for the rest of a message body instead would reply to a whole window
+// at once, and leave the link idle for a round trip after each window.
 type flushingReader struct {
 	c net.Conn
 	w *bufio.Writer
@@ -131,7 +130,7 @@ func (r flushingReader) Read(b []byte) (int, error) {
 	return r.c.Read(b)
 }
 
-// handleCommand answers one; false: the conversation is over.
+// handleCommand handles one SMTP command and reports whether the session continues.
 func (s *customerSession) handleCommand(line string) bool {
 	verb, arg, _ := strings.Cut(line, " ")
 	switch strings.ToUpper(verb) {
@@ -180,9 +179,9 @@ func (s *customerSession) acceptMessage() {
 	s.reply("250 2.0.0 kept")
 }
 
-// skipData reads a message to its final dot.
+// skipData discards message data through the end-of-data marker. It returns false on a read error.
 func (s *customerSession) skipData() bool {
-	atLineStart := true // what was read last ended with its line
+	atLineStart := true // the previous read ended with a newline
 	for {
 		b, err := s.r.ReadSlice('\n')
 		if err != nil && err != bufio.ErrBufferFull {
@@ -195,7 +194,7 @@ func (s *customerSession) skipData() bool {
 	}
 }
 
-// between is what stands between two characters, or nothing.
+// between returns the part of s between the delimiters left and right, or "" if either is missing.
 func between(s string, left, right byte) string {
 	i := strings.IndexByte(s, left)
 	j := strings.IndexByte(s, right)

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 )
 
-// TestACustomersServerAnswersAMessageBeforeItHasTheNext: the beginning of the next one
-// comes in the same segment, as it does on a line that is full.
+// A customer server must acknowledge a message even if the start of the next one arrives in the same segment, as
+// happens on a saturated link.
 func TestACustomersServerAnswersAMessageBeforeItHasTheNext(t *testing.T) {
 	for _, tc := range []struct{ name, complete, partial string }{
 		{"in a body", "MAIL FROM:<>\r\nRCPT TO:<a@b>\r\nBDAT 3 LAST\r\nx\r\n", "MAIL FROM:<>\r\nRCPT TO:<a@b>\r\nBDAT 1000 LAST\r\nx"},
@@ -35,7 +35,8 @@ func TestACustomersServerAnswersAMessageBeforeItHasTheNext(t *testing.T) {
 				for range 2 {
 					readLine()
 				}
-				// Nothing more is ever sent: a server that waits for it hangs here.
+				// The client sends nothing more, so this read hangs if the server waits for the rest before
+				// replying.
 				if got := readLine(); !strings.Contains(got, "kept") {
 					t.Errorf("unexpected reply to the message: %q", got)
 				}

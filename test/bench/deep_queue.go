@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// deepQueue looks at a queue that is far deeper than any that should be.
+// deepQueue measures bsmtpd and Postfix with far more queued mail than normal operation should produce.
 func deepQueue(ctx context.Context, b *bench) error {
 	if err := deepBsmtpd(ctx, b); err != nil {
 		return fmt.Errorf("bsmtpd: %w", err)
@@ -26,7 +26,7 @@ func deepQueue(ctx context.Context, b *bench) error {
 
 const deepMessageSize = 4096
 
-// queueReport collects figures of a deep queue.
+// queueReport records the measurements of one server with a deep queue.
 type queueReport struct {
 	b      *bench
 	server string
@@ -83,7 +83,7 @@ func deepBsmtpd(ctx context.Context, b *bench) error {
 	return r.measureRestarts(ctx, srv, prefix, n)
 }
 
-// measureDisk waits until the server has tidied up, and says what it takes.
+// measureDisk gives the server time for background cleanup, then records the disk space used per byte of mail.
 func (r queueReport) measureDisk(ctx context.Context, prefix, dir string, n int) error {
 	select {
 	case <-time.After(fullOrQuick(r.b, 20*time.Second, time.Second)):
@@ -95,7 +95,8 @@ func (r queueReport) measureDisk(ctx context.Context, prefix, dir string, n int)
 	return err
 }
 
-// measureRestarts of a deep bsmtpd, and its commands after them.
+// measureRestarts measures the startup time of bsmtpd with a deep queue, and then the time and memory that queue
+// and history commands need.
 func (r queueReport) measureRestarts(ctx context.Context, srv *populatedServer, prefix string, n int) error {
 	var afterStop, afterKill []float64
 	for range fullOrQuick(r.b, rounds, 1) {
@@ -114,7 +115,7 @@ func (r queueReport) measureRestarts(ctx context.Context, srv *populatedServer, 
 	afterKill = append(afterKill, elapsed.Seconds())
 	r.add(prefix+"startup to first accepted message, after a stop", "s", target{AtMost: 3}, afterStop...)
 	r.add(prefix+"startup to first accepted message, after a kill", "s", target{AtMost: 3}, afterKill...)
-	n += len(afterStop) + len(afterKill) // the accepted ones
+	n += len(afterStop) + len(afterKill) // each restart queued one probe message
 	peak := watchMemory(srv.group(), 200*time.Millisecond)
 	defer peak()
 	queues := srv.accounts
@@ -122,14 +123,15 @@ func (r queueReport) measureRestarts(ctx context.Context, srv *populatedServer, 
 		r.measureCommand(ctx, prefix+"queue summary", target{AtMost: 1}, queues, srv.cli("queue", "summary")),
 		r.measureCommand(ctx, prefix+"queue list", target{AtMost: 5}, n, srv.cli("queue", "list")),
 		r.measureCommand(ctx, prefix+"queue list -o json", target{}, n, srv.cli("queue", "list", "-o", "json")),
-		r.measureCommand(ctx, prefix+"full history search", target{AtMost: 1}, len(afterStop)+len(afterKill), srv.cli("history", "search", "--to", "user@*"))) // the accepted ones
+		r.measureCommand(ctx, prefix+"full history search", target{AtMost: 1}, len(afterStop)+len(afterKill), srv.cli("history", "search", "--to", "user@*"))) // matches the probe messages
 	r.add(prefix+"peak memory while listing after a restart, RSS", "MiB", target{AtMost: 512}, mib(peak().rss))
 	return err
 }
 
-// restart starts the program on what is there and takes one message.
+// restart launches the stopped server on its existing data and returns the time until it has accepted a probe
+// message.
 func (s *populatedServer) restart(ctx context.Context) (time.Duration, error) {
-	s.procs.terminate() // nobody is left in it
+	s.procs.terminate() // the group has no processes left; this removes its cgroup
 	start := time.Now()
 	if err := s.launch(ctx); err != nil {
 		return 0, err
@@ -138,12 +140,12 @@ func (s *populatedServer) restart(ctx context.Context) (time.Duration, error) {
 	return time.Since(start), err
 }
 
-// cli is one of the program's commands.
+// cli returns the command line that runs a bsmtpd command against this node.
 func (s *bsmtpd) cli(args ...string) []string {
 	return append([]string{s.b.binary, "--data", s.dataDir()}, args...)
 }
 
-// measureCommand takes the time of a command whose output has at least so many lines.
+// measureCommand records the running time of a command, which must print at least minLines lines.
 func (r queueReport) measureCommand(ctx context.Context, name string, want target, minLines int, args []string) error {
 	var elapsed []float64
 	for range fullOrQuick(r.b, rounds, 1) {

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// deliver4k measures from the first connection of the load to the last message at
-// the customer's server.
+// deliver4k measures end-to-end throughput, from the first inbound connection until the last message reaches the
+// customer's server.
 func deliver4k(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource, smtpSink); err != nil {
 		return err
 	}
 	l := load{bench: b, sessions: 64, size: 4096}
-	counts := map[string]int{"postfix": fullOrQuick(b, 5_000, 300), "bsmtpd": fullOrQuick(b, 40_000, 2000)} // some seconds each
+	counts := map[string]int{"postfix": fullOrQuick(b, 5_000, 300), "bsmtpd": fullOrQuick(b, 40_000, 2000)} // a few seconds per server
 	rate := measurement{Name: "accept and deliver 4 KiB, 64 sessions", Unit: "messages/s", Target: target{TimesPostfix: 5}}
 	cpu := measurement{Name: "CPU time per 1,000 messages", Unit: "s"}
 	sinkAddr, err := freeAddr()
@@ -68,8 +68,8 @@ func waitEmpty(ctx context.Context, srv server) error {
 	})
 }
 
-// drain measures how fast one customer gets what has gathered, once his server is
-// there and delivery is asked for: "postqueue -f" of Postfix, the API of bsmtpd.
+// drain measures how fast one customer's backlog is delivered once their server is up. Delivery is triggered with
+// "postqueue -f" for Postfix, and through the API for bsmtpd.
 func drain(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource, smtpSink); err != nil {
 		return err

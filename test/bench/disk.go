@@ -11,8 +11,9 @@ import (
 	"bsmtpd/host"
 )
 
-// diskThroughput brings large messages as fast as they are taken, and then writes as much with as many fsyncs, and does
-// nothing else. The bench sends them itself: smtp-source takes more processor time for one than bsmtpd does.
+// diskThroughput compares the rate at which bsmtpd accepts large messages with that of plain file writes with the
+// same number of bytes and fsyncs. It uses bulkSender, because smtp-source needs more CPU time per large message
+// than bsmtpd does.
 func diskThroughput(ctx context.Context, b *bench) error {
 	const length = 1 << 20
 	msg := testMessage{from: sender, data: randomMessage(rand.New(rand.NewPCG(1, length)), length)}
@@ -53,11 +54,11 @@ func diskThroughput(ctx context.Context, b *bench) error {
 	return err
 }
 
-// bsmtpdOnly are the servers of a scenario that Postfix has no part in.
+// bsmtpdOnly returns the servers for a scenario that does not involve Postfix.
 func (b *bench) bsmtpdOnly() []server { return []server{newBsmtpd(b)} }
 
-// timeDirectWrites writes so many pieces into a new file whose room is set aside, each with an fsync and past the kernel's
-// cache, and then over them. It gives the time of both.
+// timeDirectWrites writes chunks to a new, preallocated file, bypassing the page cache and syncing after each
+// chunk. It then overwrites them in the same way, and returns the duration of each pass.
 func timeDirectWrites(name string, chunkSize, chunks int) (newFile, reusedFile time.Duration, err error) {
 	fsys := host.System().FS
 	f, ferr := fsys.OpenReadWrite(name, "")

@@ -1,19 +1,18 @@
-// Command bench measures bsmtpd and Postfix side by side: in one run, by turns,
-// on one file system, with the same load. "make bench" runs all of it;
+// Command bench compares the performance of bsmtpd and Postfix. The two alternate within one run, on the same file
+// system and with the same load. "make bench" runs all scenarios, and
 //
 //	go run ./test/bench -only accept4k,drain -quick
 //
-// runs some scenarios with small counts, to see that they work. The table says
-// what was seen, in medians of three rounds, and what is to be reached; the same
-// stands in .cache/bench as results.json and as results.md.
+// runs selected ones with small counts, as a smoke test. The output is a table of results, as medians of three
+// rounds, and their targets. It is also written to results.json and results.md in .cache/bench.
 //
-// Postfix needs root and Debian's package postfix (test/scripts/peers.sh installs it);
-// without it bsmtpd is measured alone. smtp-source and smtp-sink of that package
-// make the load and take the mail where the figure is a comparison; where they
-// cannot do what is asked (many accounts, a slow line, times of single messages)
-// the bench has its own.
+// The main types are bench (one run), scenario, server (implemented by bsmtpd, localCluster and postfix) and
+// measurement (one row of the table).
 //
-// Everything happens on loopback, below one working directory, in processes that
-// end with this one. Nothing is removed before the end: ext4 is slow in making
-// files for minutes after many were removed.
+// Measuring Postfix requires root and Debian's postfix package, which test/scripts/peers.sh installs. Otherwise
+// only bsmtpd is measured. Comparisons use smtp-source and smtp-sink from that package to send and receive mail.
+// Built-in clients and servers cover what those tools cannot: many accounts, a slow link and per-message timing.
+//
+// Everything runs on loopback, under one working directory, in processes that exit with this one. No directory is
+// removed until the end of the run, because ext4 creates files slowly for minutes after many have been deleted.
 package main

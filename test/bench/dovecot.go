@@ -19,7 +19,8 @@ const (
 	dovecotPOP3    = "/usr/lib/dovecot/pop3"
 )
 
-// dovecotConf has settings that favour it: it sets no flags, and its login process stays.
+// dovecotConf is a configuration that favors Dovecot: it does not update message flags, and it reuses its login
+// process.
 const dovecotConf = `base_dir = DIR/run
 state_dir = DIR/state
 log_path = DIR/log
@@ -45,13 +46,13 @@ service pop3-login {
 }
 `
 
-// dovecot is one with a Maildir for the one customer.
+// dovecot is a running Dovecot POP3 server with a Maildir for the default customer.
 type dovecot struct {
 	addr string
 	proc *process
 }
 
-// startDovecot starts one that holds so many messages of a length.
+// startDovecot starts Dovecot with a Maildir that holds count messages of length bytes each.
 func (b *bench) startDovecot(ctx context.Context, count, length int) (*dovecot, error) {
 	dir, err := b.newDir("dovecot")
 	if err != nil {
@@ -86,7 +87,8 @@ func (b *bench) startDovecot(ctx context.Context, count, length int) (*dovecot, 
 
 func (d *dovecot) stop() { d.proc.stop(20 * time.Second) }
 
-// fillMaildir writes messages as Dovecot's own delivery does: with LF, and both sizes in the name.
+// fillMaildir writes messages as Dovecot's delivery agent does: with LF line endings, and with the file size (S)
+// and the size with CRLF (W) in the file name.
 func fillMaildir(dir string, count, length int) error {
 	for _, sub := range []string{"cur", "new", "tmp"} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o700); err != nil {

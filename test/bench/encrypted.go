@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// acceptEncrypted is accept4k by turns of a node that writes in clear and one that has a key.
+// acceptEncrypted runs the accept4k load alternately against nodes with and without encryption at rest.
 func acceptEncrypted(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource); err != nil {
 		return err
@@ -16,7 +16,7 @@ func acceptEncrypted(ctx context.Context, b *bench) error {
 	if err := os.WriteFile(key, []byte(strings.Repeat("5a", 32)+"\n"), 0o600); err != nil {
 		return err
 	}
-	encryptedFirst := false // they take turns in that, too
+	encryptedFirst := false // the order changes with each round
 	servers := func() []server {
 		enc := newBsmtpd(b)
 		enc.nodeSettings = map[string]any{"node.encryption.key_file": key}

@@ -15,29 +15,29 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// The limits of the three nodes in this test.
+// The delivery limits of the three nodes in this test.
 const (
 	slotsPerNode    = 5
 	slotsPerNetwork = 6
-	bytesPerSecond  = 32 << 10 // of each node
-	burstBytes      = 16 << 10 // likewise; delivery.limitBurst
+	bytesPerSecond  = 32 << 10 // per node
+	burstBytes      = 16 << 10 // per node; equals BandwidthBurst in delivery/session
 )
 
-// sessionTracker is what customers' servers see of a storm. They let every sender wait for the
-// answer to his message, until their gate is open.
+// sessionTracker counts the concurrent delivery sessions at the customer servers during a login storm. It delays
+// the reply to each message until the gate channel of the server's network is closed.
 type sessionTracker struct {
-	gates map[string]chan struct{} // by network; "" is that of all others
+	gates map[string]chan struct{} // by network; the key "" covers all other networks
 
-	mu     sync.Mutex     // guards the rest
-	active map[string]int // senders that wait, by network, and by node
+	mu     sync.Mutex     // guards the fields below
+	active map[string]int // blocked sessions by network, by node IP, and under "all"
 	peak   map[string]int
-	served map[string]int // by gate
+	served map[string]int // messages received, by gate
 }
 
 func networkOf(addr string) string { return addr[:strings.LastIndexByte(addr, '.')] }
 
-// onMessage keeps a sender waiting. He is counted out before he is answered: only then is
-// his place free for another one.
+// onMessage blocks a session until its gate is released. It decrements the counts before the reply is sent, so that
+// the session is no longer counted when bsmtpd reuses its slot.
 func (s *sessionTracker) onMessage(a arrival) {
 	network := networkOf(a.serverIP)
 	s.count(1, network, a.clientIP, "all")
@@ -61,7 +61,7 @@ func (s *sessionTracker) count(n int, names ...string) {
 	}
 }
 
-// waitForCount waits until a count has a value.
+// waitForCount waits until counts[name] reaches want. It fails the test if the count is then higher.
 func (s *sessionTracker) waitForCount(t *testing.T, ctx context.Context, counts map[string]int, name string, want int) {
 	t.Helper()
 	var got int
@@ -75,10 +75,9 @@ func (s *sessionTracker) waitForCount(t *testing.T, ctx context.Context, counts 
 	}
 }
 
-// Everybody logs in at three real nodes. More than half of the customers live in one
-// network, come first, and their servers hang. They get the places of their network and
-// no more; all others are served beside them, through places that every node has the
-// same number of, and no faster than the line may be used.
+// All customers log in at three real nodes. More than half are in one network, log in first, and have servers that
+// hang. They must occupy only the delivery slots allowed for one network. Meanwhile the other customers must
+// receive their mail, within each node's slot and bandwidth limits.
 func TestAStormKeepsItsLimitsOverThreeNodesAndNobodyStarves(t *testing.T) {
 	tier.Integration(t)
 	const sameNetwork, others = 40, 30
@@ -144,7 +143,8 @@ func TestAStormKeepsItsLimitsOverThreeNodesAndNobodyStarves(t *testing.T) {
 	}
 }
 
-// serverAddrsByNetwork are addresses of servers: some in one network, the others each in its own.
+// serverAddrsByNetwork returns customer server addresses. The first sameNetwork share a /24 network, and each of
+// the others has its own.
 func serverAddrsByNetwork(t *testing.T, sameNetwork, others int) []string {
 	free, err := freeAddr()
 	if err != nil {
@@ -164,7 +164,7 @@ func serverAddrsByNetwork(t *testing.T, sameNetwork, others int) []string {
 	return out
 }
 
-// logIn lets customers log in, through all nodes in turn.
+// logIn reports logins for the accounts in [from, end), distributed round-robin over the nodes.
 func logIn(t *testing.T, ctx context.Context, cluster *localCluster, from, end int) {
 	t.Helper()
 	var clients []*accessServer

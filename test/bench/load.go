@@ -12,16 +12,16 @@ import (
 	"time"
 )
 
-// load is how smtp-source brings mail.
+// load describes the inbound mail that a scenario sends.
 type load struct {
 	bench    *bench
 	sessions int
-	size     int           // of a message with its header, in bytes
-	messages []testMessage // nil: one and the same message
+	size     int           // message size in bytes, including the header
+	messages []testMessage // if nil, smtp-source sends one message repeatedly
 }
 
-// send sends count messages to the customer, with smtp-source where all are alike, over
-// connections that stay. It gives the time from its start to its end.
+// send sends count messages to the default customer over reused connections and returns the elapsed time. It uses
+// smtp-source if all messages are identical, and bulkSender otherwise.
 func (l load) send(ctx context.Context, addr string, count int) (time.Duration, error) {
 	if l.messages != nil {
 		f := bulkSender{addrs: []string{addr}, connections: min(l.sessions, count), messages: l.messages, to: func(int) string { return recipient }}
@@ -46,7 +46,7 @@ func (l load) send(ctx context.Context, addr string, count int) (time.Duration, 
 	return time.Since(start), nil
 }
 
-// warmUp brings mail until the server is in its stride, and gives its speed in
+// warmUp sends batches of doubling size until one takes at least minDuration. It returns the rate of that batch in
 // messages per second.
 func (l load) warmUp(ctx context.Context, addr string, minDuration time.Duration) (float64, error) {
 	for count := 2 * l.sessions; ; count *= 2 {
@@ -60,7 +60,8 @@ func (l load) warmUp(ctx context.Context, addr string, minDuration time.Duration
 	}
 }
 
-// waitAccepting waits until a server greets, and takes one message if to is an address.
+// waitAccepting waits until the server at addr sends a 220 greeting and, unless to is empty, accepts a message for
+// that recipient.
 func waitAccepting(ctx context.Context, addr, to string) error {
 	return waitUntil(ctx, 5*time.Millisecond, addr+" accepts mail", func() (bool, error) {
 		err := probeSMTP(addr, to)
@@ -101,7 +102,7 @@ func probeSMTP(addr, to string) error {
 	return nil
 }
 
-// readReply reads one reply and gives its last line.
+// readReply reads one SMTP reply and returns its last line.
 func readReply(r *bufio.Reader) (string, error) {
 	for {
 		line, err := r.ReadString('\n')

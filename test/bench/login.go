@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// loginLatency takes the time from an access server's packet to the first octets at the
-// customer's server, one login at a time.
+// loginLatency measures the time from a RADIUS accounting request to the first byte at the customer's server, one
+// login at a time.
 func loginLatency(ctx context.Context, b *bench) error {
 	srv := &populatedServer{newBsmtpd(b), fullOrQuick(b, b.customers, 1000)}
 	defer srv.stop()
@@ -35,7 +35,7 @@ func loginLatency(ctx context.Context, b *bench) error {
 	defer waitProfile()
 	latencies := make([]float64, 0, n)
 	for i := range n {
-		index := (i * 7919) % srv.accounts // no neighbours
+		index := (i * 7919) % srv.accounts // avoid consecutive accounts
 		sent, err := a.login(ctx, accountLogin(index))
 		if err != nil {
 			return err
@@ -54,8 +54,8 @@ func loginLatency(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// waitFirstByte waits for the mail of one customer and gives the time of the first
-// octets of its connection.
+// waitFirstByte waits for a message to the given recipient and returns when the first byte arrived on that
+// message's connection.
 func waitFirstByte(ctx context.Context, arrivals <-chan arrival, to string) (time.Time, error) {
 	timeout := time.After(30 * time.Second)
 	for {
@@ -72,7 +72,7 @@ func waitFirstByte(ctx context.Context, arrivals <-chan arrival, to string) (tim
 	}
 }
 
-// quantile of sorted values.
+// quantile returns the q-quantile of the sorted values, or 0 if there are none.
 func quantile(sorted []float64, q float64) float64 {
 	if len(sorted) == 0 {
 		return 0

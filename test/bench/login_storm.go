@@ -10,21 +10,21 @@ import (
 	"time"
 )
 
-// stormRun is the state of one storm.
+// stormRun is the state of one login storm.
 type stormRun struct {
 	*bench
 	populated *populatedServer
-	srv       server    // one node or several
-	nodes     []*bsmtpd // all of them
-	smtpAddrs []string  // where mail comes in
-	prefix    string    // for the figures
+	srv       server    // a single node or a cluster
+	nodes     []*bsmtpd // all nodes of srv
+	smtpAddrs []string  // the nodes' SMTP listeners
+	prefix    string    // prefix of the measurement names
 	duration  time.Duration
-	loginAt   []time.Time // by customer: of the login
+	loginAt   []time.Time // login time, by account index
 
-	mu           sync.Mutex     // guards what follows
-	firstByteAt  []time.Time    // by customer: octets at his server
-	lastDelivery time.Time      // end of a message
-	servedByNode map[string]int // customers served, by the node's address
+	mu           sync.Mutex     // guards the fields below
+	firstByteAt  []time.Time    // time of the first byte at the customer's server, by account index
+	lastDelivery time.Time      // when the latest message finished arriving
+	servedByNode map[string]int // customers served, by node IP address
 
 	served atomic.Int64
 }
@@ -42,8 +42,8 @@ func newStormRun(b *bench, c *populatedServer, srv server, nodes ...*bsmtpd) *st
 	return r
 }
 
-// loginStorm is what follows a power cut: everybody logs in within a minute, and new
-// mail keeps coming.
+// loginStorm simulates the end of a power outage: all customers log in within a minute, while new mail keeps
+// arriving.
 func loginStorm(ctx context.Context, b *bench) error {
 	c := &populatedServer{newBsmtpd(b), fullOrQuick(b, b.customers, 3000)}
 	defer c.stop()
@@ -57,8 +57,8 @@ func loginStorm(ctx context.Context, b *bench) error {
 	return newStormRun(b, c, c.bsmtpd, c.bsmtpd).run(ctx, serverAddrs)
 }
 
-// loginStorm3 is a storm over a cluster. Its nodes share the processors that storm has for
-// one, and each applies every login and message: a fifth of the customers is as much.
+// loginStorm3 is loginStorm for a three-node cluster. The nodes share the CPUs that a single node has in
+// loginStorm, and each applies every login and message, so a fifth of the customers is a comparable load.
 func loginStorm3(ctx context.Context, b *bench) error {
 	cluster := newLocalCluster(b)
 	defer cluster.stop()
@@ -84,7 +84,7 @@ func loginStorm3(ctx context.Context, b *bench) error {
 	return newStormRun(b, c, cluster, cluster.nodes...).run(ctx, serverAddrs)
 }
 
-// run lets the customers' servers come up, and everybody log in.
+// run starts the customer servers, logs all customers in and records the results.
 func (r *stormRun) run(ctx context.Context, serverAddrs []string) error {
 	customers, err := startCustomerServers(serverAddrs, r.recordArrival, "PIPELINING", "CHUNKING")
 	if err != nil {
@@ -115,7 +115,7 @@ func (r *stormRun) run(ctx context.Context, serverAddrs []string) error {
 	return errors.Join(err, inbound.stop())
 }
 
-// recordArrival notes a message at a customer's server.
+// recordArrival records that a customer server received a message.
 func (r *stormRun) recordArrival(a arrival) {
 	i, ok := accountIndex(a.to)
 	if !ok || i >= len(r.firstByteAt) {
@@ -131,7 +131,7 @@ func (r *stormRun) recordArrival(a arrival) {
 	r.mu.Unlock()
 }
 
-// inboundLoad is mail that comes in without end, to the customer whose queue is held.
+// inboundLoad sends a continuous stream of mail to the default customer, whose queue is on hold.
 type inboundLoad struct {
 	sender *bulkSender
 	stopCh chan struct{}
@@ -144,7 +144,7 @@ func (r *stormRun) startInbound(ctx context.Context) (*inboundLoad, error) {
 	return s, waitUntil(ctx, 10*time.Millisecond, "mail is being accepted", func() (bool, error) { return s.sender.accepted.Load() > 1000, nil })
 }
 
-// measureRate in messages per second over a time.
+// measureRate returns the acceptance rate over the given duration, in messages per second.
 func (s *inboundLoad) measureRate(ctx context.Context, duration time.Duration) (float64, error) {
 	before, start := s.sender.accepted.Load(), time.Now()
 	select {
@@ -163,10 +163,10 @@ func (s *inboundLoad) stop() error {
 	return <-s.done
 }
 
-// accessServers tell of logins side by side.
+// accessServers is the number of simulated access servers that report logins concurrently.
 const accessServers = 256
 
-// sendLogins lets everybody log in, spread evenly over the time.
+// sendLogins reports one login per account, spread evenly over r.duration.
 func (r *stormRun) sendLogins(ctx context.Context) error {
 	start := time.Now()
 	var next atomic.Int64
@@ -197,7 +197,7 @@ func (r *stormRun) sendLogins(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// stormTimeout is how long after the last login all must be served.
+// stormTimeout limits the time from the last login until all customers have received their mail.
 const stormTimeout = 3 * time.Minute
 
 func (r *stormRun) waitAllServed(ctx context.Context) error {

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// machineInfo is where figures were seen; without it they say nothing.
+// machineInfo describes the hardware and software of a run. The results cannot be interpreted without it.
 type machineInfo struct {
 	Time    string `json:"time"`
 	CPU     string `json:"cpu"`
@@ -61,7 +61,8 @@ func describeMachine(ctx context.Context, dir, binary string) machineInfo {
 
 func trimOutput(b []byte, _ error) string { return string(bytes.TrimSpace(b)) }
 
-// version of bsmtpd: the commit, if the sources are in a checkout.
+// version returns the Git commit if the working directory is in a checkout, and otherwise the version that the
+// binary reports.
 func version(ctx context.Context, binary string) string {
 	if out, err := exec.CommandContext(ctx, "git", "describe", "--always", "--dirty").Output(); err == nil {
 		return trimOutput(out, nil)
@@ -70,7 +71,7 @@ func version(ctx context.Context, binary string) string {
 	return strings.TrimPrefix(trimOutput(out, err), "bsmtpd version ")
 }
 
-// describeFileSystem names the kind of a directory's file system.
+// describeFileSystem returns the type and free space of the file system that contains dir.
 func describeFileSystem(dir string) string {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(dir, &s); err != nil {

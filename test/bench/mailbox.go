@@ -22,13 +22,14 @@ const (
 	providerDomain  = "provider.example"
 )
 
-// mailboxServer is a bsmtpd at which customers collect.
+// mailboxServer is a bsmtpd with POP3 and IMAP listeners.
 type mailboxServer struct {
 	*bsmtpd
 	pop3, imap string
 }
 
-// withMailboxServer runs one whose customer has so many messages for an address.
+// withMailboxServer starts a mailboxServer, sends count messages to the default customer at the address to, and
+// calls fn.
 func (b *bench) withMailboxServer(ctx context.Context, to string, count int, fn func(mailboxServer) error) (err error) {
 	srv := mailboxServer{bsmtpd: newBsmtpd(b)}
 	if srv.pop3, err = freeAddr(); err != nil {
@@ -51,14 +52,14 @@ func (b *bench) withMailboxServer(ctx context.Context, to string, count int, fn 
 	})
 }
 
-// fetchMode is a way in which programs collect.
+// fetchMode describes how a POP3 client fetches mail.
 type fetchMode struct {
 	name          string
-	pipelineDepth int // commands that are sent before an answer is read
+	pipelineDepth int // number of commands sent before reading a response
 	deletes       bool
 }
 
-// rate is messages a second, from the connection to the answer to QUIT.
+// rate fetches all count messages and returns messages per second, timed from connecting to the response to QUIT.
 func (f fetchMode) rate(addr string, count int) (float64, error) {
 	start := time.Now()
 	c := harness.DialPOP3(addr, customer, mailboxPassword, 5*time.Minute)
@@ -85,7 +86,8 @@ func (f fetchMode) rate(addr string, count int) (float64, error) {
 	return float64(count) / time.Since(start).Seconds(), c.Err
 }
 
-// fetchPOP3 takes turns with Dovecot. Both have been logged in to before, and have their mail in the system's cache.
+// fetchPOP3 measures the POP3 throughput of Dovecot and bsmtpd alternately. An unmeasured session comes first, so
+// both servers have handled a login and have the mail in the page cache.
 func fetchPOP3(ctx context.Context, b *bench) error {
 	if err := requireFiles(dovecotProgram, dovecotPOP3); err != nil || os.Geteuid() != 0 {
 		return skipError("requires root and Dovecot: apt install dovecot-pop3d")
@@ -103,7 +105,7 @@ func fetchPOP3(ctx context.Context, b *bench) error {
 		return err
 	}
 	for range fullOrQuick(b, rounds, 1) {
-		d, err := b.startDovecot(ctx, count, 4096+300) // what bsmtpd puts in front
+		d, err := b.startDovecot(ctx, count, 4096+300) // 300 for the headers that bsmtpd prepends
 		if err != nil {
 			return err
 		}
@@ -123,7 +125,8 @@ func fetchPOP3(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// selectInbox logs in by IMAP and opens the inbox, which has so many messages.
+// selectInbox logs in by IMAP, selects INBOX, checks that it has count messages, and returns the connection in
+// IDLE.
 func selectInbox(addr, login string, count int) (net.Conn, error) {
 	c, err := net.DialTimeout("tcp", addr, time.Minute)
 	if err != nil {
@@ -181,7 +184,8 @@ func largeMailbox(ctx context.Context, b *bench) error {
 	return err
 }
 
-// mailboxSessions lets customers log in, each with a password of the usual kind and ten messages, and stay.
+// mailboxSessions measures memory use with many open POP3 or IMAP sessions. Each session has its own account, with
+// an ordinary password and ten messages.
 func mailboxSessions(ctx context.Context, b *bench) error {
 	count := fullOrQuick(b, 1000, 10)
 	login := func(i int) string { return fmt.Sprint("customer", i) }
@@ -208,7 +212,7 @@ func mailboxSessions(ctx context.Context, b *bench) error {
 	})
 }
 
-// measureSessionMemory notes the most memory until so many sessions are there, and ends them.
+// measureSessionMemory opens count sessions, records the server's peak memory up to then, and closes them.
 func (b *bench) measureSessionMemory(srv mailboxServer, name string, count int, connect func(int) (io.Closer, error)) error {
 	peak := watchMemory(srv.group(), 200*time.Millisecond)
 	defer peak()

@@ -13,15 +13,15 @@ import (
 	"time"
 )
 
-// scenario measures some figures.
+// scenario is a named benchmark that records one or more measurements.
 type scenario struct {
 	name        string
 	description string
-	timeout     time.Duration // it is broken off after this
+	timeout     time.Duration // the scenario is canceled after this time
 	run         func(ctx context.Context, b *bench) error
 }
 
-// scenarios in the order in which they run.
+// scenarios returns all scenarios in the order in which they run.
 func scenarios() []scenario {
 	return []scenario{
 		{"accept4k", "accept 4 KiB, 64 sessions, connections reused, no delivery; rate and CPU time", 5 * time.Minute, accept4k},
@@ -111,7 +111,7 @@ func run(args []string) error {
 	return errors.Join(ctx.Err(), b.report())
 }
 
-// selectScenarios gives the scenarios that are named; all, if none is.
+// selectScenarios returns the scenarios named in the comma-separated list only, or all of them if it is empty.
 func selectScenarios(only string) ([]scenario, error) {
 	all := scenarios()
 	if only == "" {

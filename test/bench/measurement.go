@@ -6,28 +6,28 @@ import (
 	"strings"
 )
 
-// maxFailureLen bounds the text of a failure in a table; the log above it has all.
+// maxFailureLen limits the length of an error message in the results table. The log output has the full text.
 const maxFailureLen = 200
 
-// measurement is one row of the table.
+// measurement is one row of the results table.
 type measurement struct {
 	Scenario string    `json:"scenario"`
 	Name     string    `json:"figure"`
 	Unit     string    `json:"unit"`
-	Bsmtpd   []float64 `json:"bsmtpd,omitempty"` // one per round
+	Bsmtpd   []float64 `json:"bsmtpd,omitempty"` // one value per round
 	Postfix  []float64 `json:"postfix,omitempty"`
 	Target   target    `json:"target,omitzero"`
 	Note     string    `json:"note,omitempty"`
-	Skipped  string    `json:"skipped,omitempty"` // why
+	Skipped  string    `json:"skipped,omitempty"` // why the scenario was skipped
 	Failed   string    `json:"failed,omitempty"`
 }
 
-// target is what is to be reached. Values of zero ask nothing.
+// target is the performance goal of a measurement. Zero fields are ignored.
 type target struct {
 	AtLeast           float64 `json:"at_least,omitempty"`
 	AtMost            float64 `json:"at_most,omitempty"`
-	TimesPostfix      float64 `json:"times_postfix,omitempty"` // at least so many times Postfix's
-	FractionOfPostfix float64 `json:"part_postfix,omitempty"`  // at most this part of Postfix's
+	TimesPostfix      float64 `json:"times_postfix,omitempty"` // minimum ratio of bsmtpd to Postfix
+	FractionOfPostfix float64 `json:"part_postfix,omitempty"`  // maximum ratio of bsmtpd to Postfix
 }
 
 func (t target) String() string {
@@ -44,7 +44,7 @@ func (t target) String() string {
 	return ""
 }
 
-// targetMet is "yes", "no" or, where nothing can be said, empty.
+// targetMet returns "yes" or "no", or "" if there is no target or no data to compare with it.
 func (m measurement) targetMet() string {
 	t, value, ratio := m.Target, median(m.Bsmtpd), m.ratio()
 	var ok bool
@@ -70,7 +70,7 @@ func (m measurement) targetMet() string {
 	return "no"
 }
 
-// ratio is bsmtpd's value in Postfix's; 0 if it is not known.
+// ratio returns bsmtpd's median divided by Postfix's, or 0 if either is missing.
 func (m measurement) ratio() float64 {
 	p := median(m.Postfix)
 	if p == 0 || len(m.Bsmtpd) == 0 {
@@ -79,7 +79,7 @@ func (m measurement) ratio() float64 {
 	return median(m.Bsmtpd) / p
 }
 
-// add a round's value of a server.
+// add appends the named server's value for one round.
 func (m *measurement) add(server string, value float64) {
 	if server == "postfix" {
 		m.Postfix = append(m.Postfix, value)
@@ -112,7 +112,7 @@ func (m measurement) String() string {
 	return s
 }
 
-// cells of a row: scenario, figure, bsmtpd, Postfix, ratio, target, reached.
+// cells returns the measurement's table row, in the column order of tableHeader.
 func (m measurement) cells() [7]string {
 	name := m.Name
 	if m.Unit != "" {
@@ -132,7 +132,7 @@ func (m measurement) cells() [7]string {
 	return c
 }
 
-// formatValues are the median, and the least and the most if there are several.
+// formatValues formats the median of v, followed by the range if there are several values.
 func formatValues(v []float64) string {
 	switch len(v) {
 	case 0:
@@ -147,7 +147,7 @@ func formatValues(v []float64) string {
 	return fmt.Sprintf("%s (%s–%s)", formatNumber(median(v)), formatNumber(lo), formatNumber(hi))
 }
 
-// formatNumber writes three digits that count, thousands with commas.
+// formatNumber formats v with three significant digits and commas as thousands separators.
 func formatNumber(v float64) string {
 	if v == 0 {
 		return "0"

@@ -12,8 +12,8 @@ import (
 const messageHeader = "From: <" + sender + ">\r\nTo: <" + recipient + ">\r\nSubject: bench\r\nDate: Mon, 02 Jan 2006 15:04:05 +0000\r\n" +
 	"Message-Id: <bench@src.example>\r\nContent-Type: application/octet-stream\r\nContent-Transfer-Encoding: base64\r\n\r\n"
 
-// randomMessage has length bytes and ends with a line. It is an attachment of chance in
-// base64, for nobody shall gain by compressing it.
+// randomMessage returns a message of length bytes that ends in CRLF. The body is random data in base64, so that no
+// server gains an advantage from compression.
 func randomMessage(rng *rand.Rand, length int) string {
 	const lineLen = 76
 	var b strings.Builder
@@ -38,7 +38,8 @@ func randomMessage(rng *rand.Rand, length int) string {
 	return b.String() + "\r\n"
 }
 
-// messageFile is a message for smtp-source, which ends the lines itself.
+// messageFile returns the path of a message file for smtp-source, creating it on first use. The file has LF line
+// endings, because smtp-source adds CRLF itself.
 func (b *bench) messageFile(length int) (string, error) {
 	file := filepath.Join(b.dir, "message-"+strconv.Itoa(length))
 	if _, err := os.Stat(file); err == nil {

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// adminGet calls the admin socket for what the API's client has no call for.
+// adminGet sends a GET request to the admin socket, for endpoints that the API client does not cover.
 func (s *bsmtpd) adminGet(ctx context.Context, path string) (*http.Response, error) {
 	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(s.dataDir(), "admin.sock"))
@@ -28,7 +28,8 @@ func (s *bsmtpd) adminGet(ctx context.Context, path string) (*http.Response, err
 	return resp, err
 }
 
-// metrics are the values of metrics, each with its labels, and without them their sum.
+// metrics returns the node's metrics, keyed by name and labels without the "bsmtpd_" prefix. The bare name of a
+// labeled metric maps to the sum of its series.
 func (s *bsmtpd) metrics(ctx context.Context) (map[string]float64, error) {
 	resp, err := s.adminGet(ctx, "/metrics")
 	if err != nil {

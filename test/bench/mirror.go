@@ -8,7 +8,8 @@ import (
 	"bsmtpd/api/wire"
 )
 
-// mirrorThroughput brings the same mail to a customer without a mirror and with one, and has it sent again.
+// mirrorThroughput measures delivery of the same load without and with a mirror, and then the time to resend the
+// mirrored copies.
 func mirrorThroughput(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource, smtpSink); err != nil {
 		return err
@@ -28,7 +29,7 @@ func mirrorThroughput(ctx context.Context, b *bench) error {
 		}
 		defer s.stop()
 		api, expected := srv.(*bsmtpd).api, 0
-		timeDelivery := func(send func() error) (float64, error) { // seconds
+		timeDelivery := func(send func() error) (float64, error) { // returns seconds
 			start := time.Now()
 			if err := send(); err != nil {
 				return 0, err

@@ -11,15 +11,15 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// nameServer answers on loopback for all domains of letters, so that nobody waits for the
-// world's. Each may send from loopback (SPF), signs with the bench's key (DKIM), and wants
-// what is not his to be refused (DMARC).
+// nameServer is a loopback DNS server for the sender domains of the test messages, so that no lookup waits for
+// public DNS. Each domain has an SPF record that permits loopback, the benchmark's DKIM key, and a DMARC policy of
+// reject.
 type nameServer struct {
 	conn       net.PacketConn
-	dkimKey    *rsa.PrivateKey // that signs for all domains
-	dkimRecord []string        // its TXT record, in pieces of 255 bytes
+	dkimKey    *rsa.PrivateKey // signing key of all domains
+	dkimRecord []string        // TXT record of dkimKey, in strings of at most 255 bytes
 
-	lookupExtra func(dnsmessage.Question) dnsmessage.ResourceBody // what a scenario's domains have beside that; nil: nothing
+	lookupExtra func(dnsmessage.Question) dnsmessage.ResourceBody // additional records; may be nil
 }
 
 func newNameServer(lookupExtra func(dnsmessage.Question) dnsmessage.ResourceBody) (*nameServer, error) {
@@ -36,7 +36,7 @@ func newNameServer(lookupExtra func(dnsmessage.Question) dnsmessage.ResourceBody
 	if s.conn, err = net.ListenPacket("udp", "127.0.0.1:0"); err != nil {
 		return nil, err
 	}
-	s.conn.(*net.UDPConn).SetReadBuffer(4 << 20) // as name servers for many have it
+	s.conn.(*net.UDPConn).SetReadBuffer(4 << 20) // as on a high-volume name server
 	go s.serve()
 	return s, nil
 }
@@ -57,7 +57,7 @@ func (s *nameServer) serve() {
 	}
 }
 
-// answer is one to a question, or nil.
+// answer returns the response to a DNS query, or nil if the query is malformed.
 func (s *nameServer) answer(query []byte) []byte {
 	var p dnsmessage.Parser
 	h, err := p.Start(query)
@@ -84,7 +84,7 @@ func (s *nameServer) answer(query []byte) []byte {
 	return out
 }
 
-// txtRecords are the texts of a name; nil: it has none.
+// txtRecords returns the strings of the TXT record of name, or nil if there is none.
 func (s *nameServer) txtRecords(name string) []string {
 	switch domain, inZone := strings.CutSuffix(name, ".example."); {
 	case !inZone:

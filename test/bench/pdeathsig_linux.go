@@ -5,5 +5,7 @@ import (
 	"syscall"
 )
 
-// killOnParentExit makes a child end with this process, even if that is killed.
-func killOnParentExit(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
+// killOnParentExit makes the kernel kill cmd when this process exits, even if this process is killed.
+func killOnParentExit(cmd *exec.Cmd) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+}

@@ -7,5 +7,5 @@ import (
 	"syscall"
 )
 
-// killOnParentExit cannot be had here: after a kill of the bench some children may stay.
+// killOnParentExit is supported only on Linux. Elsewhere, child processes may survive if the benchmark is killed.
 func killOnParentExit(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{} }

@@ -14,7 +14,8 @@ import (
 	"bsmtpd/mail"
 )
 
-// portalLatency looks at the pages as operators and customers do, with 100,000 accounts and 1,000,000 messages.
+// portalLatency measures the response times of operator and customer portal pages with 100,000 accounts and
+// 1,000,000 messages.
 func portalLatency(ctx context.Context, b *bench) error {
 	srv := &populatedServer{newBsmtpd(b), fullOrQuick(b, 100_000, 1000)}
 	n := fullOrQuick(b, 1_000_000, 10_000)
@@ -69,13 +70,14 @@ func portalLatency(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// portalClient is somebody with a browser.
+// portalClient is an HTTP client with a portal session.
 type portalClient struct {
 	baseURL string
 	http    *http.Client
 }
 
-// portalLogin logs an operator or a customer in.
+// portalLogin generates a password for name and logs in to the portal. Unless name is a generated account's login,
+// it is created as an operator.
 func (s *populatedServer) portalLogin(ctx context.Context, addr, name string) (*portalClient, error) {
 	password := ""
 	if strings.HasPrefix(name, "c0") {
@@ -107,7 +109,7 @@ func (s *populatedServer) portalLogin(ctx context.Context, addr, name string) (*
 	return c, nil
 }
 
-// timePage takes the time of a page from the click to its last byte, in milliseconds.
+// timePage requests a page 11 times and returns the time to the last byte of each response, in milliseconds.
 func (c *portalClient) timePage(ctx context.Context, path string) (latencies []float64, err error) {
 	for range 11 {
 		start := time.Now()

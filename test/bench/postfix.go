@@ -17,12 +17,11 @@ const (
 	postfixMaster  = "/usr/lib/postfix/sbin/master"
 )
 
-// postfix is an instance of its own, with settings that favour it: no chroot, no
-// look-ups, no delay of input, many processes, its log written by postlogd as on
-// a real server.
+// postfix is a private Postfix instance. Its settings favor it: no chroot, no DNS lookups, no in_flow_delay and a
+// high process limit. It logs through postlogd, as a production server would.
 type postfix struct {
 	b     *bench
-	dir   string // etc, queue and data are below
+	dir   string // contains etc, queue and data
 	smtp  string
 	proc  *process
 	procs *processGroup
@@ -70,14 +69,14 @@ func (p *postfix) configure(s serverConfig) error {
 	if err := os.WriteFile(p.path("etc/master.cf"), []byte(p.smtp+postfixServices), 0o644); err != nil {
 		return err
 	}
-	// It makes the directories of the queue, too.
+	// "postfix check" also creates the queue directories.
 	if out, err := exec.Command(postfixCommand, "-c", p.path("etc"), "check").CombinedOutput(); err != nil {
 		return fmt.Errorf("postfix check: %w: %s", err, out)
 	}
 	return nil
 }
 
-// launch starts Postfix on the queue that is there.
+// launch starts Postfix on the existing queue and waits for its SMTP greeting.
 func (p *postfix) launch(ctx context.Context) error {
 	p.procs = newProcessGroup("postfix")
 	cmd := p.procs.command(postfixMaster, "-c", p.path("etc"), "-s")

@@ -12,14 +12,14 @@ import (
 	"time"
 )
 
-// clockTick is the unit of CPU time in /proc on Linux, on all machines with Go.
+// clockTick is the unit of CPU time in /proc. It is the same on all Linux architectures that Go supports.
 const clockTick = time.Second / 100
 
-// procStat is what /proc/PID/stat says of a process.
+// procStat holds fields of /proc/PID/stat.
 type procStat struct {
 	parent   int
-	cpu      time.Duration // its own
-	childCPU time.Duration // of its children that have ended
+	cpu      time.Duration // CPU time of the process itself
+	childCPU time.Duration // CPU time of its children that have exited
 }
 
 func readStat(pid int) (procStat, error) {
@@ -27,7 +27,7 @@ func readStat(pid int) (procStat, error) {
 	if err != nil {
 		return procStat{}, err
 	}
-	// The name stands in parentheses and may hold anything.
+	// Skip the command name, which is in parentheses and may contain any character.
 	text := string(b)
 	f := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
 	if len(f) < 15 {
@@ -41,7 +41,7 @@ func readStat(pid int) (procStat, error) {
 	}, nil
 }
 
-// processTree is a process and all that come from it.
+// processTree returns the PIDs of root and all its descendants.
 func processTree(root int) []int {
 	if _, err := readStat(root); root == 0 || err != nil {
 		return nil
@@ -76,9 +76,9 @@ func (g *processGroup) treeCPU() (time.Duration, error) {
 	return sum, nil
 }
 
-// memoryUsage is what processes hold, in bytes.
+// memoryUsage is the memory use of a set of processes, in bytes.
 type memoryUsage struct {
-	pss       int64 // their own pages, and their share of those that several use
+	pss       int64 // proportional set size: private pages plus a share of shared pages
 	rss       int64
 	processes int
 }
@@ -96,7 +96,7 @@ func (g *processGroup) memory() memoryUsage {
 	return m
 }
 
-// readProcSize is a size in a file of lines "Name: N kB", in bytes.
+// readProcSize returns the named size, in bytes, from a file with lines of the form "Name: N kB".
 func readProcSize(file, name string) (int64, bool) {
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -111,8 +111,8 @@ func readProcSize(file, name string) (int64, bool) {
 	return 0, false
 }
 
-// watchMemory looks at a group every step until stop is called, which gives the
-// most that was seen of each. stop may be called again.
+// watchMemory samples the memory use of g at the given interval until stop is called. stop returns the maximum of
+// each field, and may be called more than once.
 func watchMemory(g *processGroup, interval time.Duration) (stop func() memoryUsage) {
 	quit, done := make(chan struct{}), make(chan memoryUsage)
 	go func() {
@@ -133,12 +133,12 @@ func watchMemory(g *processGroup, interval time.Duration) (stop func() memoryUsa
 	return sync.OnceValue(func() memoryUsage { close(quit); return <-done })
 }
 
-// diskUsage is what a directory takes on the disk, in bytes.
+// diskUsage returns the disk space allocated to a directory tree, in bytes.
 func diskUsage(dir string) (int64, error) {
 	var sum int64
 	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil {
-			return nil // files come and go while we look
+			return nil // files may be deleted during the walk
 		}
 		if i, err := d.Info(); err == nil {
 			if s, ok := i.Sys().(*syscall.Stat_t); ok {
@@ -150,7 +150,7 @@ func diskUsage(dir string) (int64, error) {
 	return sum, err
 }
 
-// countFiles counts the regular files below directories.
+// countFiles counts the regular files in the given directory trees.
 func countFiles(dirs ...string) int {
 	n := 0
 	for _, dir := range dirs {

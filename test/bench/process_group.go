@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// processGroup is a server's processes with all their children, also those that have
-// ended. Control groups count them well; where they cannot be made the process
-// tree is read from /proc, and children whose parent is gone are lost from sight.
+// processGroup tracks a server's processes and their descendants, including the CPU time of exited ones. It uses a
+// cgroup, which is accurate. If no cgroup can be created, it reads the process tree from /proc, which misses
+// orphaned processes.
 type processGroup struct {
-	dir     string // of the control group; empty: there is none
+	dir     string // cgroup directory; empty if there is no cgroup
 	v2      bool
-	rootPID int // the first process
+	rootPID int // the server's main process
 }
 
-// newProcessGroup makes a control group below our own, for CPU accounting: version 2, or
-// cpuacct of version 1.
+// newProcessGroup tries to create a child of this process's cgroup for CPU accounting, using the cpuacct controller
+// of cgroup v1, or else cgroup v2.
 func newProcessGroup(name string) *processGroup {
 	cgroups, _ := os.ReadFile("/proc/self/cgroup")
 	for line := range strings.Lines(string(cgroups)) {
@@ -61,7 +61,7 @@ func createCgroup(mount, parent, name, file string) *processGroup {
 	return g
 }
 
-// command is a process that will be the group's first.
+// command returns a command that runs the program inside the group.
 func (g *processGroup) command(path string, args ...string) *exec.Cmd {
 	if g.dir == "" {
 		return exec.Command(path, args...)
@@ -70,7 +70,7 @@ func (g *processGroup) command(path string, args ...string) *exec.Cmd {
 	return exec.Command("/bin/sh", join...)
 }
 
-// cpu is the time that all processes used so far, user and system.
+// cpu returns the total user and system CPU time that the group has used.
 func (g *processGroup) cpu() (time.Duration, error) {
 	switch {
 	case g.dir == "":
@@ -96,7 +96,7 @@ func (g *processGroup) cpu() (time.Duration, error) {
 	return 0, fmt.Errorf("%s/cpu.stat has no usage_usec", g.dir)
 }
 
-// pids are the processes that live.
+// pids returns the PIDs of the group's running processes.
 func (g *processGroup) pids() []int {
 	if g.dir == "" {
 		return processTree(g.rootPID)
@@ -111,7 +111,7 @@ func (g *processGroup) pids() []int {
 	return out
 }
 
-// terminate makes what is left of the group end, and removes the control group.
+// terminate stops the group's remaining processes with SIGTERM, then SIGKILL, and removes the cgroup.
 func (g *processGroup) terminate() {
 	if g.dir == "" && g.rootPID == 0 {
 		return
@@ -132,8 +132,8 @@ func (g *processGroup) terminate() {
 	g.remove()
 }
 
-// remove the control group; right after the end of its processes the kernel may
-// still call it busy.
+// remove removes the cgroup. It retries, because the kernel may report the cgroup as busy just after its processes
+// have exited.
 func (g *processGroup) remove() {
 	for range 50 {
 		if g.dir == "" || os.Remove(g.dir) == nil {

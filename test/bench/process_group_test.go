@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Without control groups a server and its children are found by their parents.
+// Without cgroups, a server's descendants are found through their parent PIDs.
 func TestATreeOfProcessesIsCountedAndEnded(t *testing.T) {
 	if _, err := readStat(1); err != nil {
 		t.Skipf("no /proc here: %v", err)

@@ -10,9 +10,8 @@ import (
 	"time"
 )
 
-// profile takes a CPU profile of bsmtpd in the first round, if profiles are
-// wanted; of each node, where there are several. The caller calls wait before the
-// server stops.
+// profile starts a CPU profile of each bsmtpd node of srv, if -profile is set and this is the first round. The
+// caller must call wait before stopping the server.
 func (b *bench) profile(srv server, round int, duration time.Duration) (wait func()) {
 	if !b.profiling || round > 0 {
 		return func() {}
@@ -38,7 +37,7 @@ func (b *bench) profile(srv server, round int, duration time.Duration) (wait fun
 	return wg.Wait
 }
 
-// cpuProfile asks the admin socket for a profile.
+// cpuProfile fetches a CPU profile from the admin socket and writes it to file.
 func (s *bsmtpd) cpuProfile(file string, duration time.Duration) error {
 	seconds := max(1, int(duration.Seconds()))
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(seconds+30)*time.Second)

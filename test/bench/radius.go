@@ -12,7 +12,7 @@ import (
 	"layeh.com/radius/rfc2866"
 )
 
-// accessServer is an access server that tells of logins, one at a time.
+// accessServer simulates a network access server that reports logins by RADIUS accounting, one at a time.
 type accessServer struct {
 	conn net.Conn
 	id   byte
@@ -24,12 +24,12 @@ func newAccessServer(addr string) (*accessServer, error) {
 }
 
 const (
-	radiusRetryInterval = time.Second // an access server asks again
+	radiusRetryInterval = time.Second // time until an unanswered request is retransmitted
 	maxRADIUSAttempts   = 10
 )
 
-// login sends an accounting Start and waits for the answer. It gives the time when
-// it was sent first.
+// login sends an accounting Start request and waits for the response. It returns the time of the first
+// transmission.
 func (a *accessServer) login(ctx context.Context, name string) (sent time.Time, err error) {
 	p := radius.New(radius.CodeAccountingRequest, []byte("testing123"))
 	a.id++

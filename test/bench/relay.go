@@ -12,17 +12,17 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// remoteDomains is destinations to which a customer sends: domains d0.world.example and so on, each with a
-// mail server of its own on loopback.
+// remoteDomains simulates the destinations of outbound mail: d0.world.example, d1.world.example and so on. Each
+// live domain has its own mail server on loopback.
 type remoteDomains struct {
-	live, dead int // the dead ones come last
+	live, dead int // numbers of reachable and unresponsive domains; the latter are numbered last
 	port       string
 	servers    *remoteServers
 	dns        *nameServer
 	blackHole  *blackHole
 }
 
-// deadAddress answers nothing.
+// deadAddress is the IP address of the unresponsive domains. Connections to it time out.
 const deadAddress = "127.2.0.1"
 
 func startRemoteDomains(live, dead int) (_ *remoteDomains, err error) {
@@ -61,7 +61,7 @@ func (r *remoteDomains) close() {
 	}
 }
 
-// lookup is what the name server says of the destinations: the servers of dN are mx.dN.
+// lookup returns the MX or A record for a query about a remote domain, or nil. The MX host of dN is mx.dN.
 func (r *remoteDomains) lookup(q dnsmessage.Question) dnsmessage.ResourceBody {
 	name := strings.ToLower(q.Name.String())
 	domain, isMX := strings.CutPrefix(name, "mx.")
@@ -79,7 +79,7 @@ func (r *remoteDomains) lookup(q dnsmessage.Question) dnsmessage.ResourceBody {
 	return nil
 }
 
-// recipient of message i. Live and dead destinations take turns.
+// recipient returns the recipient of message i. Live and dead domains alternate.
 func (r *remoteDomains) recipient(i int) string {
 	if i %= r.live + r.dead; r.dead > 0 {
 		i = i/2 + i%2*r.live
@@ -87,10 +87,12 @@ func (r *remoteDomains) recipient(i int) string {
 	return fmt.Sprintf("user@d%d.world.example", i)
 }
 
-// maxCountedLimit is the greatest limit that is counted; 0: none is.
+// maxCountedLimit is the highest sending limit that can be configured. Unlike 0 (unlimited), it makes bsmtpd count
+// the messages.
 const maxCountedLimit = 50_000
 
-// setup is a server whose customer sends there, so many messages in 5 minutes.
+// setup returns a server configuration in which the default customer relays to the remote domains. limit is the
+// sending limit in messages per 5 minutes, or 0 for none.
 func (r *remoteDomains) setup(limit int) serverConfig {
 	var table strings.Builder
 	for i := range r.live {
@@ -101,8 +103,7 @@ func (r *remoteDomains) setup(limit int) serverConfig {
 			"relay.plans.free.messages": limit, "relay.plans.free.messages_unknown": limit, "relay.trust.burst_least": 1_000_000}}
 }
 
-// send brings messages, and gives the time from the beginning until all for live destinations have
-// come.
+// send relays n messages through srv and returns the time until all messages for live domains have arrived.
 func (r *remoteDomains) send(ctx context.Context, srv server, n int) (time.Duration, error) {
 	before, _ := r.servers.received()
 	want := before + n*r.live/(r.live+r.dead)
@@ -119,7 +120,8 @@ func (r *remoteDomains) send(ctx context.Context, srv server, n int) (time.Durat
 	return last.Sub(start), err
 }
 
-// relayTo measures from the first connection of the load to the last message at its server.
+// relayTo returns a scenario that relays mail to the given number of domains. It measures from the first inbound
+// connection until the last message reaches its destination.
 func relayTo(destinations int) func(context.Context, *bench) error {
 	return func(ctx context.Context, b *bench) error {
 		r, err := startRemoteDomains(destinations, 0)
@@ -127,11 +129,11 @@ func relayTo(destinations int) func(context.Context, *bench) error {
 			return err
 		}
 		defer r.close()
-		counts := map[string]int{"postfix": fullOrQuick(b, 5_000, 300), "bsmtpd": fullOrQuick(b, 30_000, 2000)} // some seconds each
+		counts := map[string]int{"postfix": fullOrQuick(b, 5_000, 300), "bsmtpd": fullOrQuick(b, 30_000, 2000)} // a few seconds per server
 		rate := measurement{Name: fmt.Sprintf("relay 4 KiB, 64 sessions, destinations: %d", destinations), Unit: "messages/s", Target: target{TimesPostfix: 4}}
 		cpu := measurement{Name: "CPU time per 1,000 messages", Unit: "s"}
 		err = b.runRounds(ctx, r.setup(maxCountedLimit), func(ctx context.Context, srv server, round int) error {
-			if _, err := r.send(ctx, srv, 500); err != nil { // to warm up
+			if _, err := r.send(ctx, srv, 500); err != nil { // warm up
 				return err
 			}
 			n := counts[srv.name()]
@@ -155,7 +157,8 @@ func relayTo(destinations int) func(context.Context, *bench) error {
 	}
 }
 
-// relayHalfDead compares a world in which half of the destinations never answer with one without them.
+// relayHalfDead compares the delivery time to reachable domains with and without an equal number of unresponsive
+// domains.
 func relayHalfDead(ctx context.Context, b *bench) error {
 	live := fullOrQuick(b, 5_000, 200)
 	name := formatNumber(float64(live))

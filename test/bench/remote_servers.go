@@ -13,16 +13,16 @@ import (
 	"time"
 )
 
-// remoteServers are mail servers in the world, each at an address of its own on loopback. They take
-// all that they are sent and keep nothing: smtp-sink has one address for each process.
+// remoteServers simulates the mail servers of remote domains, each on its own loopback address. They accept and
+// discard all mail. smtp-sink is not used because it needs a process per address.
 type remoteServers struct {
 	listeners []net.Listener
 	count     atomic.Int64
-	last      atomic.Int64 // nanoseconds since 1970
+	last      atomic.Int64 // arrival time of the latest message, in Unix nanoseconds
 	wg        sync.WaitGroup
 }
 
-// remoteServerIP is that of the i-th; there are 60,000.
+// remoteServerIP returns the IP address of server i. There are enough addresses for 60,000 servers.
 func remoteServerIP(i int) string { return fmt.Sprintf("127.0.%d.%d", 1+i/250, i%250) }
 
 func startRemoteServers(n int, port string) (*remoteServers, error) {
@@ -46,7 +46,7 @@ func (r *remoteServers) close() {
 	r.wg.Wait()
 }
 
-// received is how many messages came, and when the last did.
+// received returns the number of messages received and the arrival time of the latest.
 func (r *remoteServers) received() (int, time.Time) {
 	return int(r.count.Load()), time.Unix(0, r.last.Load())
 }
@@ -63,7 +63,7 @@ func (r *remoteServers) accept(l net.Listener) {
 	}
 }
 
-// serve answers one connection. Answers go out together when nothing more has come.
+// serve handles one SMTP session. Replies are buffered until no more input is pending.
 func (r *remoteServers) serve(c net.Conn) {
 	defer c.Close()
 	in, out := bufio.NewReaderSize(c, 16<<10), bufio.NewWriterSize(c, 1<<10)
@@ -97,7 +97,7 @@ func (r *remoteServers) serve(c net.Conn) {
 	}
 }
 
-// skipData reads to the dot that stands alone.
+// skipData discards message data through the end-of-data marker.
 func skipData(in *bufio.Reader) error {
 	for {
 		line, err := in.ReadSlice('\n')

@@ -49,7 +49,7 @@ func (b *bench) footnote() string {
 	return s
 }
 
-// table is for a terminal.
+// table formats the results as aligned columns for a terminal.
 func (b *bench) table() string {
 	rows := [][7]string{tableHeader}
 	for _, f := range b.measurements {
@@ -74,7 +74,7 @@ func (b *bench) table() string {
 	return out.String()
 }
 
-// markdown is for doc/reference/benchmarks.md.
+// markdown formats the results as a Markdown table for doc/reference/benchmarks.md.
 func (b *bench) markdown() string {
 	var out strings.Builder
 	row := func(c [7]string) { out.WriteString("| " + strings.Join(c[:], " | ") + " |\n") }

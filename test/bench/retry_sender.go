@@ -14,51 +14,51 @@ import (
 	"time"
 )
 
-// senderPool bring mail as real senders do: where one server does not take a message,
-// because it refuses the connection, closes it, or answers 4xx, it is tried at the
-// next one at once. smtp-source ends at the first refusal, and takes no times.
+// senderPool is a load generator that fails over as real mail servers do. If a server refuses the connection,
+// closes it or replies 4xx, the message is immediately retried at the next server. smtp-source is unsuitable
+// because it exits at the first failure and does not time messages.
 type senderPool struct {
 	addrs       []string
-	sessions    int           // at each address
-	size        int           // of a message
-	pause       time.Duration // of a session after each message
-	maxMessages int           // messages of a session over all; 0: any number
-	stopCh      chan struct{} // closed: no more
+	sessions    int           // number of sessions per address
+	size        int           // message size in bytes
+	pause       time.Duration // pause between a session's messages
+	maxMessages int           // total messages per session; 0 means unlimited
+	stopCh      chan struct{} // closed to stop sending
 
 	wg sync.WaitGroup
-	mu sync.Mutex // guards the rest
+	mu sync.Mutex // guards the fields below
 	failureCounts
 	accepted []acceptedMessage
 }
 
-// failureCounts counts what does not go well.
+// failureCounts records the failures of a senderPool.
 type failureCounts struct {
-	failedRounds int // messages that no server took when all were tried once
-	connErrors   int // connections that were refused or closed before the end of a message
-	unknown      int // of them those where the message may have been taken
+	failedRounds int // times that a message was tried at every server without success
+	connErrors   int // connections refused, or lost before a message was acknowledged
+	unknown      int // connErrors in which the message may have been accepted
 	deferrals    map[string]int
-	fatal        error // what no sender tries again
+	fatal        error // permanent errors, which are not retried
 }
 
-// acceptedMessage is a message that was taken.
+// acceptedMessage describes a message that a server acknowledged.
 type acceptedMessage struct {
-	name        string // of its sender, unlike all others
-	serverIndex int    // the place of the server in addrs
+	name        string // local part of the sender, unique to this message
+	serverIndex int    // index of the accepting server in senderPool.addrs
 	startedAt   time.Time
-	sentAt      time.Time // all of it was sent
-	ackedAt     time.Time // the 250 to it came
+	sentAt      time.Time // when the data and end-of-data marker were sent
+	ackedAt     time.Time // when the 250 reply arrived
 	attempts    int
 }
 
-// maxMessagesPerConn messages go over a connection; then a sender asks the first server
-// of its list again.
+// maxMessagesPerConn is the number of messages after which a sender disconnects and returns to its preferred
+// server.
 const maxMessagesPerConn = 100
 
 func newSenderPool(addrs []string, sessions int, pause time.Duration) *senderPool {
 	return &senderPool{addrs: addrs, sessions: sessions, size: 4096, pause: pause, stopCh: make(chan struct{}), failureCounts: failureCounts{deferrals: map[string]int{}}}
 }
 
-// start lets all sessions begin.
+// start starts all sessions in the background.
 func (p *senderPool) start(ctx context.Context) {
 	for i := range p.sessions * len(p.addrs) {
 		p.wg.Go(func() {
@@ -69,7 +69,7 @@ func (p *senderPool) start(ctx context.Context) {
 	}
 }
 
-// stop lets messages on their way come to their end.
+// stop waits for the messages in flight, ends the sessions and returns any permanent errors.
 func (p *senderPool) stop() error {
 	close(p.stopCh)
 	p.wg.Wait()
@@ -78,24 +78,24 @@ func (p *senderPool) stop() error {
 	return p.fatal
 }
 
-// acceptedMessages gives what was taken so far.
+// acceptedMessages returns the messages acknowledged so far.
 func (p *senderPool) acceptedMessages() []acceptedMessage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.accepted)
 }
 
-// retrySender is one session: one message at a time.
+// retrySender is one session of a senderPool. It sends one message at a time.
 type retrySender struct {
 	*senderPool
 	id        int
-	preferred int // the server that it asks first
+	preferred int // index of the server to try first
 	rng       *rand.Rand
 
-	conn    net.Conn // nil: none
+	conn    net.Conn // nil if not connected
 	r       *bufio.Reader
-	current int // the server that it is connected with
-	sent    int // messages over conn
+	current int // index of the connected server
+	sent    int // number of messages sent over conn
 }
 
 func (s *retrySender) run(ctx context.Context) {
@@ -122,10 +122,10 @@ func (s *retrySender) run(ctx context.Context) {
 	}
 }
 
-// retryDelay is the pause of a sender whom no server has helped.
+// retryDelay is the pause after a message has failed at every server.
 const retryDelay = 100 * time.Millisecond
 
-// send brings one message to some server.
+// send tries the servers in order until one accepts the message, a permanent error occurs or ctx is done.
 func (s *retrySender) send(ctx context.Context, m *acceptedMessage) error {
 	data := randomMessage(s.rng, s.size) + ".\r\n"
 	for ctx.Err() == nil {
@@ -158,12 +158,12 @@ func (s *retrySender) send(ctx context.Context, m *acceptedMessage) error {
 	return nil
 }
 
-// tempError is a reply of 4xx.
+// tempError is a 4xx reply.
 type tempError string
 
 func (e tempError) Error() string { return "temporary failure: " + string(e) }
 
-// recordFailure counts a failure; false: it is for good.
+// recordFailure counts a temporary failure and returns true. It returns false if err is permanent.
 func (s *retrySender) recordFailure(err error) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -188,7 +188,7 @@ var (
 	errOutcomeUnknown = errors.New("the server may have accepted the message")
 )
 
-// attempt brings a message to the server at hand.
+// attempt sends a message to the current server, connecting first if necessary.
 func (s *retrySender) attempt(ctx context.Context, m *acceptedMessage, data string) error {
 	if s.conn == nil {
 		conn, err := (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, "tcp", s.addrs[s.current])
@@ -217,7 +217,7 @@ func (s *retrySender) attempt(ctx context.Context, m *acceptedMessage, data stri
 	return nil
 }
 
-// exchange is exchange with errors by which a sender knows what to do.
+// exchange is like the function exchange, but returns errors that recordFailure can classify.
 func (s *retrySender) exchange(request string, want ...string) error {
 	s.conn.SetDeadline(time.Now().Add(time.Minute))
 	if request != "" {
@@ -239,7 +239,7 @@ func (s *retrySender) exchange(request string, want ...string) error {
 	return nil
 }
 
-// quit ends a connection in good order.
+// quit sends QUIT and closes the connection, if there is one.
 func (s *retrySender) quit() {
 	if s.conn != nil {
 		s.conn.Write([]byte("QUIT\r\n"))
@@ -254,8 +254,8 @@ func (s *retrySender) closeConn() {
 	s.conn = nil
 }
 
-// ackLatencies gives the milliseconds from the dot to the 250 of those that were done in a
-// time, sorted.
+// ackLatencies returns the sorted latencies from the end of data to the 250 reply, in milliseconds, of the messages
+// acknowledged in [from, to).
 func ackLatencies(accepted []acceptedMessage, from, to time.Time) []float64 {
 	var out []float64
 	for _, m := range accepted {
@@ -267,7 +267,7 @@ func ackLatencies(accepted []acceptedMessage, from, to time.Time) []float64 {
 	return out
 }
 
-// formatDeferrals tells of replies by their codes.
+// formatDeferrals formats the number of 4xx replies by reply code.
 func (f failureCounts) formatDeferrals() string {
 	var out []string
 	for _, code := range slices.Sorted(maps.Keys(f.deferrals)) {

@@ -15,16 +15,16 @@ const (
 	rspamdConfig  = "/etc/rspamd/rspamd.conf"
 )
 
-// scanners are Rspamd and clamd, in networks of their own, which have not even loopback: they ask
-// the world for lists and names. bsmtpd reaches them through sockets in the file system.
+// scanners runs Rspamd and clamd. Each has its own network namespace without even loopback, because they would
+// otherwise fetch lists and resolve names over the Internet. bsmtpd connects to them through Unix domain sockets.
 type scanners struct {
-	rspamd, clamd string // sockets
+	rspamd, clamd string // socket paths
 	procs         *processGroup
 	daemons       []*process
 }
 
-// startScanners starts them in a directory. Rspamd's patterns, which take it a minute to compile,
-// stay in patterns.
+// startScanners starts Rspamd and clamd with their files in dir. Rspamd's patterns take a minute to compile, so
+// they are kept in cacheDir between runs.
 func startScanners(ctx context.Context, dir, cacheDir string) (*scanners, error) {
 	s := &scanners{rspamd: dir + "/run/scan.sock", clamd: dir + "/run/clamd.sock", procs: newProcessGroup("engines")}
 	for _, d := range []string{cacheDir, dir + "/db", dir + "/run", dir + "/log", dir + "/conf/local.d", dir + "/conf/override.d", dir + "/signatures", dir + "/tmp"} {
@@ -80,8 +80,9 @@ func (s *scanners) stop() {
 	s.procs.terminate()
 }
 
-// acceptWithScanners finds out what bsmtpd's own stages add when Rspamd and clamd look at each
-// message. Both have less to do than elsewhere: clamd knows one virus, and Rspamd can ask nobody.
+// acceptWithScanners measures the overhead of bsmtpd's built-in filter stages when Rspamd and clamd scan every
+// message. Both scanners do less work than in production: clamd has one signature, and Rspamd has no network
+// access.
 func acceptWithScanners(ctx context.Context, b *bench) error {
 	if os.Geteuid() != 0 {
 		return skipError("requires root")

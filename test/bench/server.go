@@ -15,7 +15,7 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// The one customer of scenarios that need no more: all mail is for him.
+// The default customer, which receives all mail in scenarios that need only one account, and the default envelope.
 const (
 	customer       = "bench"
 	customerDomain = "dest.example"
@@ -23,39 +23,39 @@ const (
 	sender         = "sender@src.example"
 )
 
-// serverConfig is what a scenario wants of a server.
+// serverConfig is the server configuration that a scenario needs.
 type serverConfig struct {
-	hold        bool           // what comes in stays
+	hold        bool           // hold accepted mail instead of delivering it
 	route       string         // host:port of the customer's server
-	filtered    bool           // the customer has the filter
-	connections int            // to the customer's server at the same time; 0: the server's default
-	settings    map[string]any // more of bsmtpd's, by key
-	outbound    bool           // the one customer sends to the world
-	transports  string         // then Postfix's table of where it is; it asks no name server
+	filtered    bool           // enable filtering for the customer
+	connections int            // concurrent connections to the customer's server; 0 means the default
+	settings    map[string]any // additional bsmtpd settings, by key
+	outbound    bool           // the customer relays mail to remote domains
+	transports  string         // Postfix transport table for outbound mail, used instead of DNS
 }
 
-// server is what is measured.
+// server is a mail server being measured.
 type server interface {
 	name() string
-	start(ctx context.Context, s serverConfig) error // with an empty queue; returns when it takes mail
-	stop()                                           // also of one that did not start
+	start(ctx context.Context, s serverConfig) error // starts with an empty queue and waits until ready
+	stop()                                           // may be called even if start failed
 	addr() string
-	queued(ctx context.Context) (int, error)  // messages
-	isIdle(ctx context.Context) (bool, error) // nothing is being delivered
-	flush(ctx context.Context) error          // try to deliver all mail now
+	queued(ctx context.Context) (int, error)  // returns the number of queued messages
+	isIdle(ctx context.Context) (bool, error) // reports whether no delivery is in progress
+	flush(ctx context.Context) error          // triggers delivery of all queued mail
 	group() *processGroup
 }
 
-// process is a process of ours.
+// process is a child process of the benchmark.
 type process struct {
 	cmd    *exec.Cmd
-	exited chan struct{} // closed when it has ended
+	exited chan struct{} // closed when the process has exited
 }
 
-// startProcess starts a process that ends with this one.
+// startProcess starts cmd as a child process that is killed when this process exits.
 func startProcess(cmd *exec.Cmd) (*process, error) {
 	killOnParentExit(cmd)
-	if cmd.Path == smtpSink && os.Geteuid() == 0 { // it refuses to be root
+	if cmd.Path == smtpSink && os.Geteuid() == 0 { // smtp-sink refuses to run as root
 		u, err := user.Lookup("nobody")
 		if err != nil {
 			return nil, err
@@ -74,7 +74,7 @@ func startProcess(cmd *exec.Cmd) (*process, error) {
 	return p, nil
 }
 
-// stop asks the process to end, and makes it after patience.
+// stop sends SIGTERM and waits for the process to exit. It kills the process after timeout.
 func (p *process) stop(timeout time.Duration) {
 	if p == nil {
 		return
@@ -88,7 +88,7 @@ func (p *process) stop(timeout time.Duration) {
 	}
 }
 
-// kill takes the process away without a word.
+// kill sends SIGKILL and waits for the process to exit.
 func (p *process) kill() {
 	p.cmd.Process.Kill()
 	<-p.exited
@@ -103,8 +103,8 @@ func (p *process) alive() bool {
 	}
 }
 
-// freeAddr is a port of loopback where nobody listens, below those that the system gives to
-// clients, and those of other tests: a server on it can go down and come up again.
+// freeAddr returns a loopback address with an unused port. The port is below the ephemeral range and the range of
+// other tests, so it stays free while a server restarts.
 func freeAddr() (string, error) { return freeAddrOn("127.0.0.1") }
 
 func freeAddrOn(ip string) (string, error) {

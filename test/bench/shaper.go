@@ -8,41 +8,39 @@ import (
 	"time"
 )
 
-// link is a customer's line: what leaves arrives after delay, and not more than
-// rate bytes per second, over all connections together. Only the octets of the
-// connections count, not the headers of their packets.
+// link describes a customer's network link. Data arrives after the one-way delay, and all connections share the
+// rate. Only TCP payload counts toward the rate, not packet headers.
 type link struct {
-	rate  float64 // bytes per second, each way
+	rate  float64 // bytes per second in each direction
 	delay time.Duration
 }
 
 const (
-	segmentSize   = 1448                  // bytes that travel together
-	maxQueueDelay = 50 * time.Millisecond // of the line's rate, that wait at its beginning
+	segmentSize   = 1448                  // maximum payload of a packet, in bytes
+	maxQueueDelay = 50 * time.Millisecond // size of the link's send queue, as transmission time
 )
 
-// shaper is a line with a listener at its beginning and the customer's server at
-// its end.
+// shaper is a TCP proxy that simulates a slow link in front of a customer's server.
 type shaper struct {
 	link     link
 	listener net.Listener
 	server   string
-	out, in  direction // to the server, and back
+	out, in  direction // to and from the customer's server
 	wg       sync.WaitGroup
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	conns  map[net.Conn]bool
 	closed bool
 }
 
-// direction is one way of the line; all connections take turns on it.
+// direction is one direction of the link, shared by all connections.
 type direction struct {
-	mu        sync.Mutex // guards free
-	idleAt    time.Time  // when all that was sent has left
+	mu        sync.Mutex // guards idleAt
+	idleAt    time.Time  // when all queued data will have been transmitted
 	bytesSent atomic.Int64
 }
 
-// startShaper listens on an address and passes connections on to the server.
+// startShaper listens on addr and proxies connections to server over the link l.
 func startShaper(addr, server string, l link) (*shaper, error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -61,7 +59,7 @@ func startShaper(addr, server string, l link) (*shaper, error) {
 	return s, nil
 }
 
-// stop cuts the line.
+// stop closes the listener and all connections.
 func (s *shaper) stop() {
 	s.listener.Close()
 	s.mu.Lock()
@@ -73,7 +71,7 @@ func (s *shaper) stop() {
 	s.wg.Wait()
 }
 
-// track notes a connection for stop; false: the line is cut already.
+// track registers c to be closed by stop. If the shaper has already stopped, it closes c and returns false.
 func (s *shaper) track(c net.Conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,7 +95,7 @@ func (s *shaper) proxy(client net.Conn) {
 		return
 	}
 	defer s.closeConn(client)
-	// The system has answered at once; over the line that takes a round trip.
+	// The kernel completed the TCP handshake immediately. Over the link it would take a round trip.
 	time.Sleep(2 * s.link.delay)
 	upstream, err := net.Dial("tcp", s.server)
 	if err != nil || !s.track(upstream) {
@@ -113,13 +111,13 @@ func (s *shaper) proxy(client net.Conn) {
 	<-done
 }
 
-// packet is on its way; one without data is the end of the stream.
+// packet is data in transit on the link.
 type packet struct {
 	data      []byte
-	arrivesAt time.Time // of its arrival
+	arrivesAt time.Time
 }
 
-// forward carries octets one way until the stream ends.
+// forward copies data from src to dst at the link's rate and delay, until the stream ends.
 func (s *shaper) forward(dst, src net.Conn, d *direction) {
 	inFlight := make(chan packet, 4096)
 	done := make(chan struct{})
@@ -151,7 +149,7 @@ func (s *shaper) forward(dst, src net.Conn, d *direction) {
 	<-done
 }
 
-// wait until there is room at the line's beginning.
+// wait blocks until the send queue has drained to maxQueueDelay.
 func (d *direction) wait() {
 	for {
 		d.mu.Lock()
@@ -164,7 +162,7 @@ func (d *direction) wait() {
 	}
 }
 
-// send puts n bytes on the line and says when they arrive.
+// send queues n bytes for transmission and returns their arrival time.
 func (d *direction) send(n int, l link) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -175,7 +173,8 @@ func (d *direction) send(n int, l link) time.Time {
 	return d.idleAt.Add(l.delay)
 }
 
-// utilization is the part of the line's way to the server that was used in a time.
+// utilization measures, over the given duration, the fraction of the link's capacity used toward the customer's
+// server.
 func (s *shaper) utilization(ctx context.Context, duration time.Duration) (float64, error) {
 	before, start := s.out.bytesSent.Load(), time.Now()
 	select {

@@ -12,16 +12,16 @@ import (
 	"time"
 )
 
-// sink is smtp-sink as the customer's server, with its counter watched.
+// sink runs smtp-sink as the customer's server and tracks its message counter.
 type sink struct {
 	proc *process
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	count       int
-	first, last time.Time // arrival of messages
+	first, last time.Time // arrival times of the first and the latest message
 }
 
-// startSink listens on an address; it returns when connections are taken.
+// startSink starts smtp-sink on addr and waits until it accepts connections.
 func startSink(ctx context.Context, addr string) (*sink, error) {
 	s := &sink{}
 	cmd := exec.Command(smtpSink, "-4", "-c", "-m", "2000", addr, "1024")
@@ -48,14 +48,14 @@ func startSink(ctx context.Context, addr string) (*sink, error) {
 
 func (s *sink) stop() { s.proc.stop(5 * time.Second) }
 
-// received is how many messages came, and when.
+// received returns the number of messages received and the arrival times of the first and the latest.
 func (s *sink) received() (count int, first, last time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.count, s.first, s.last
 }
 
-// wait until count messages have come.
+// wait waits until the sink has received a total of count messages.
 func (s *sink) wait(ctx context.Context, count int) error {
 	return waitUntil(ctx, 10*time.Millisecond, fmt.Sprintf("%d messages have arrived", count), func() (bool, error) {
 		n, _, _ := s.received()
@@ -63,10 +63,11 @@ func (s *sink) wait(ctx context.Context, count int) error {
 	})
 }
 
-// counterParser reads smtp-sink's display: "sess=3 quit=2 mesg=17", again and again.
+// counterParser updates a sink from the status line that smtp-sink prints repeatedly, such as "sess=3 quit=2
+// mesg=17".
 type counterParser struct {
 	s    *sink
-	tail []byte // what may be the beginning of a number
+	tail []byte // end of the output so far, which may hold an incomplete count
 }
 
 var messageCountRE = regexp.MustCompile(`mesg=(\d+)[^\d]`)

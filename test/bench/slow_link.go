@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// drainSlowLink is a drain over a customer's slow line: 1 Mbit/s, and a round
-// trip of 200 ms. The figure is the part of the line that is in use once the
-// drain has got going.
+// drainSlowLink drains a queue over a 1 Mbit/s link with a 200 ms round trip. It measures the link utilization in
+// steady state.
 func drainSlowLink(ctx context.Context, b *bench) error {
 	if err := requireFiles(smtpSource); err != nil {
 		return err
@@ -18,7 +17,7 @@ func drainSlowLink(ctx context.Context, b *bench) error {
 	for _, v := range []struct {
 		extensions  []string
 		connections int
-		servers     string // those that have something to show
+		servers     string // space-separated names of the servers worth measuring
 		target      target
 	}{
 		{chunking, 1, "postfix bsmtpd", target{AtLeast: 90}},
@@ -46,7 +45,7 @@ func drainSlowLink(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// linkUtilization gives the part of the line that a server uses.
+// linkUtilization returns the fraction of the slow link's capacity that srv uses while draining a queue.
 func (b *bench) linkUtilization(ctx context.Context, srv server, connections int, extensions []string) (utilization float64, err error) {
 	shaperAddr, err := freeAddr()
 	if err != nil {
@@ -59,7 +58,7 @@ func (b *bench) linkUtilization(ctx context.Context, srv server, connections int
 	warmUp, duration := fullOrQuick(b, 5*time.Second, 2*time.Second), fullOrQuick(b, 20*time.Second, 3*time.Second)
 	l := link{rate: 1e6 / 8, delay: 100 * time.Millisecond}
 	err = b.withServer(ctx, srv, serverConfig{route: shaperAddr, connections: connections}, func() error {
-		// More than the line can carry.
+		// Queue more mail than the link can carry during the measurement.
 		n := int(l.rate * (warmUp + duration).Seconds() / 4096)
 		if err := queueMessages(ctx, srv, load{bench: b, sessions: 16, size: 4096}, n); err != nil {
 			return err

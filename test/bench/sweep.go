@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// sweep looks at what the four-hourly sweep costs when every customer's server is
-// down: first all refuse connections, as a host does whose mail server has ended;
-// then a part swallows them, as a line does that is not there.
+// sweep measures the cost of the four-hourly queue sweep when all customer servers are down. In the first run, all
+// connections are refused, as by a host whose mail server has stopped. In the second, some time out, as when the
+// customer's link is down.
 func sweep(ctx context.Context, b *bench) error {
 	srv := &populatedServer{newBsmtpd(b), fullOrQuick(b, b.customers, 1000)}
 	unresponsive := fullOrQuick(b, 20_000, 100)
@@ -36,14 +36,14 @@ func sweep(ctx context.Context, b *bench) error {
 		return err
 	}
 	defer h.close()
-	// What a provider of this size sets: each of these waits for the whole
-	// delivery.connect_timeout.
+	// A provider of this size would raise delivery.sessions, because each attempt to reach an unresponsive server
+	// occupies a session for the whole delivery.connect_timeout.
 	const sessions = 2000
 	timeoutLabel := fmt.Sprintf("sweep of %s queues, %s with connection timeouts, delivery.sessions %d", formatNumber(float64(srv.accounts)), formatNumber(float64(unresponsive)), sessions)
 	return b.measureSweep(ctx, srv, timeoutLabel, map[string]any{"delivery.sessions": sessions}, target{AtMost: (10 * time.Minute).Seconds()})
 }
 
-// measureSweep restarts the server such that a sweep is due, and follows it.
+// measureSweep restarts the server with a short sweep interval and measures the sweep that follows.
 func (b *bench) measureSweep(ctx context.Context, srv *populatedServer, name string, extra map[string]any, want target) error {
 	srv.stop()
 	settings := map[string]any{"spool.sweep": "1m"}
@@ -62,7 +62,7 @@ func (b *bench) measureSweep(ctx context.Context, srv *populatedServer, name str
 	}); err != nil {
 		return err
 	}
-	// The next one comes after the usual time.
+	// Restore the default interval, so that no second sweep starts during the measurement.
 	settings["spool.sweep"] = "4h"
 	if err := srv.writeConfig(serverConfig{settings: settings}); err != nil {
 		return err
@@ -101,7 +101,7 @@ func (b *bench) measureSweep(ctx context.Context, srv *populatedServer, name str
 	return err
 }
 
-// pid of the program itself.
+// pid returns the PID of the main bsmtpd process.
 func (s *bsmtpd) pid() int { return s.proc.cmd.Process.Pid }
 
 func countOpenFiles(pid int) int {

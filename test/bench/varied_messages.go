@@ -10,14 +10,14 @@ import (
 	"strings"
 )
 
-// testMessage is a message with its sender.
+// testMessage is a message and its envelope sender.
 type testMessage struct {
 	from string
-	data string // up to its last line, without the dot
+	data string // ends in CRLF, without the end-of-data marker
 }
 
-// variedMessages differ, as people and shops write them: from 200 domains, half of them with HTML beside
-// the text, and each third with a signature (DKIM) of its domain.
+// variedMessages returns n different messages that resemble personal and business mail from 200 domains. Half have
+// an HTML alternative, and a third have a DKIM signature of the sender's domain.
 func variedMessages(key *rsa.PrivateKey, n, length int) ([]testMessage, error) {
 	rng := rand.New(rand.NewPCG(5, uint64(length)))
 	out := make([]testMessage, n)
@@ -51,7 +51,7 @@ func variedMessages(key *rsa.PrivateKey, n, length int) ([]testMessage, error) {
 
 func pick(rng *rand.Rand, choices ...string) string { return choices[rng.IntN(len(choices))] }
 
-// randomProse is paragraphs of some length together.
+// randomProse returns random paragraphs that total at least length bytes, each enclosed in prefix and suffix.
 func randomProse(rng *rand.Rand, length int, prefix, suffix string) string {
 	var b strings.Builder
 	for b.Len() < length {
@@ -68,7 +68,7 @@ func randomProse(rng *rand.Rand, length int, prefix, suffix string) string {
 	return b.String()
 }
 
-// signDKIM writes a signature field of the simplest kind (RFC 6376 section 3.4).
+// signDKIM returns a DKIM-Signature header field that uses simple canonicalization (RFC 6376 section 3.4).
 func signDKIM(key *rsa.PrivateKey, domain, header, body string) (string, error) {
 	sum := sha256.Sum256([]byte(strings.TrimRight(body, "\r\n") + "\r\n"))
 	field := "DKIM-Signature: v=1; a=rsa-sha256; c=simple/simple; d=" + domain + "; s=bench;\r\n\th=From:To:Subject:Date:Message-ID;\r\n\tbh=" +

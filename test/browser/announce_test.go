@@ -10,8 +10,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// The provider gets another line. An operator reads how many letters will leave before any does, and the
-// customer finds the address on his page.
+// The provider adds a source IP. The operator sees the number of notifications before any is sent, and the customer
+// sees the new address in the portal.
 func TestOperatorAnnouncesSourceIP(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {

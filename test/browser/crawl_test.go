@@ -15,22 +15,22 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// demoUsers are those who log in to the town, with the first page of their pages.
+// demoUsers lists one demo user per role: operator, help desk, partner and customer.
 var demoUsers = []string{"marloes", "anna", "netwerkhulp", "jansen"}
 
-// maxPagesPerKind is how many pages of a kind are looked at: one message is made as the other.
+// maxPagesPerKind limits the pages visited per pageKind, because pages of the same kind are rendered alike.
 const maxPagesPerKind = 2
 
 var (
 	idRE          = regexp.MustCompile(`/[0-9A-V]{13}`)
 	uidRE         = regexp.MustCompile(`(/mail/\d+)/\d+`)
 	nameRE        = regexp.MustCompile(`^(/customers|/as|/queues/[a-z]+|/people|/domains)/[^/?]+`)
-	ignoredParams = []string{"after", "q", "back", "next", "domain", "account", "sender", "older", "younger", "sort", "why", "whom", "all", "folder", "uid"} // do not make another kind of page
+	ignoredParams = []string{"after", "q", "back", "next", "domain", "account", "sender", "older", "younger", "sort", "why", "whom", "all", "folder", "uid"} // query parameters that pageKind ignores
 )
 
-// pageKind is what pages have in common that come from one template.
+// pageKind reduces a URL to a pattern without IDs and names. URLs with the same pattern use the same template.
 func pageKind(link *url.URL) string {
-	if base := path.Base(link.Path); base == "new" || base == "add" { // no name of anything
+	if base := path.Base(link.Path); base == "new" || base == "add" { // a creation form, not the name of an object
 		return link.Path
 	}
 	pattern := nameRE.ReplaceAllString(idRE.ReplaceAllString(uidRE.ReplaceAllString(link.Path, "$1/UID"), "/ID"), "$1/NAME")
@@ -41,7 +41,7 @@ func pageKind(link *url.URL) string {
 	return pattern + "?" + q.Encode()
 }
 
-// crawl goes to every page to which links lead, so many of each kind, and calls f there.
+// crawl follows links from the home page and calls f on each page. It visits at most maxPerKind pages of each kind.
 func (b *browserTab) crawl(maxPerKind int, f func(path string)) {
 	b.t.Helper()
 	todo, seen, countByKind := []string{"/"}, map[string]bool{"/": true}, map[string]int{}
@@ -69,7 +69,7 @@ func (b *browserTab) crawl(maxPerKind int, f func(path string)) {
 	}
 }
 
-// violation is what axe-core finds.
+// violation is an accessibility violation reported by axe-core.
 type violation struct {
 	ID, Impact, Help string
 	Nodes            []struct {
@@ -78,7 +78,7 @@ type violation struct {
 	}
 }
 
-// overflowScript gives what makes a page wider than the screen.
+// overflowScript returns the excess width and the offending elements if the page is wider than the viewport.
 const overflowScript = `(() => {
 	const page = document.documentElement, room = page.clientWidth
 	if (page.scrollWidth <= room) return []
@@ -86,7 +86,7 @@ const overflowScript = `(() => {
 	return ["by " + (page.scrollWidth - room) + " pixels"].concat(wide.slice(-3).map(e => e.outerHTML.slice(0, 200)))
 })()`
 
-// Whoever cannot see well, or uses no mouse, reads and does everything too.
+// Every page must be usable with impaired vision and without a mouse.
 func TestEveryPageIsAccessible(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
@@ -97,19 +97,20 @@ func TestEveryPageIsAccessible(t *testing.T) {
 		t.Fatal(err)
 	}
 	fx := demo(t)
-	customer := []string{"jansen"} // axe needs about a CPU second for each page, and the staff have many
+	customer := []string{"jansen"} // axe needs about a CPU second per page, and staff users have many pages
 	for _, user := range tier.Pick(customer, customer, demoUsers) {
 		if user == "anna" {
-			continue // she sees what an operator sees
+			continue // the help desk sees the same pages as an operator
 		}
 		for _, mode := range []displayMode{{}, {narrow: true, dark: true, language: "nl"}} {
 			if user == "netwerkhulp" && mode == (displayMode{}) {
-				continue // and he, but for the widest menu of all, what customers see
+				continue // a partner sees the customer pages, but with the widest menu
 			}
 			t.Run(user+", "+mode.String(), func(t *testing.T) {
 				b := newTab(t, fx, mode).logIn(user)
 				b.crawl(1, func(path string) {
-					// Through the debugger: the page itself may run no script of strangers.
+					// Inject axe through the DevTools protocol, because the page does not allow third-party
+					// scripts.
 					mustRun(b, chromedp.Evaluate[chromedp.Void](string(axe)+";void 0"))
 					for _, v := range mustRun(b, chromedp.Evaluate[[]violation](`axe.run({resultTypes:["violations"]}).then(r => r.violations)`, chromedp.EvalAwaitPromise)) {
 						if slices.Contains([]string{"serious", "critical"}, v.Impact) {

@@ -1,6 +1,8 @@
-// Package browser looks at the pages as people do: the finished program with a day of mail in it
-// ("bsmtpd demo --keep"), and Debian's Chromium, with scripts and without, wide and as a telephone.
-// What it does not find on the machine, it says and skips.
+// Package browser tests the portal in a real browser. It runs the built program with a day of sample mail ("bsmtpd
+// demo --keep") and drives Debian's Chromium, with and without JavaScript, at desktop and phone widths. If a
+// required tool is missing, the test is skipped with a message that names it.
 //
-//	make screens    writes a picture of every page to .cache/screens
+// A fixture is the server under test. A browserTab or an httpSession is a user of its portal.
+//
+//	make screens    writes a screenshot of every page to .cache/screens
 package browser

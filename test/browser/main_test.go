@@ -28,10 +28,10 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// cleanups end what was started for all tests.
+// cleanups holds functions that stop the processes shared by all tests.
 var cleanups []func()
 
-// fixture is a server with customers and their mail.
+// fixture is a running server with customers and their mail. Doors lists the credentials of its portal users.
 type fixture struct {
 	URL   string `json:"url"`
 	SMTP  string `json:"smtp"`
@@ -39,14 +39,14 @@ type fixture struct {
 	Doors []struct{ Role, Name, Password string }
 }
 
-// shared is the town that all tests look at. What one does must not disturb the others.
+// shared holds the demo server that all tests use. A test must not change it in ways that affect other tests.
 var shared struct {
 	once    sync.Once
 	fixture fixture
 	err     error
 }
 
-// demo returns the shared town, which it starts on first use.
+// demo returns the shared demo server, starting it on first use.
 func demo(t *testing.T) *fixture {
 	t.Helper()
 	bin := harness.Program(t)
@@ -57,7 +57,7 @@ func demo(t *testing.T) *fixture {
 	return &shared.fixture
 }
 
-// startDemo starts "bsmtpd demo" and reads its addresses and users into w.
+// startDemo starts "bsmtpd demo" and reads its addresses and users into fx.
 func (fx *fixture) startDemo(bin string) error {
 	proc, err := harness.Start([]string{bin, "demo", "--keep", "-o", "json", "--portal", "127.0.0.1:0"})
 	if err != nil {
@@ -83,7 +83,7 @@ func (fx *fixture) password(name string) string {
 	return ""
 }
 
-// cli runs one of the program's commands on the town.
+// cli runs a bsmtpd command against the server and returns its standard output. The command must succeed.
 func (fx *fixture) cli(t *testing.T, args ...string) string {
 	t.Helper()
 	return harness.MustRun(t, append([]string{harness.Program(t), "--data", fx.Data}, args...)...)
@@ -95,7 +95,7 @@ const disabledFeatures = "Translate,BlinkGenPropertyTrees," +
 	"InitialWebUI,WebUIReloadButton,WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,PreloadTopChromeWebUI," +
 	"SpareRendererForSitePerProcess,RenderDocument,BackForwardCache"
 
-// chromium is one browser for the whole run: a start takes seconds.
+// chromium returns the context of the browser. All tests share one browser, because starting it takes seconds.
 var chromium = sync.OnceValues(func() (context.Context, error) {
 	path := ""
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {

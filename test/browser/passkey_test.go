@@ -15,8 +15,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// localhostFixture is a server whose pages have a name, for browsers keep no passkeys for an address. marloes may
-// log in there.
+// localhostFixture starts a server with the operator marloes. Its portal URL uses the name localhost, because
+// browsers do not allow passkeys for IP addresses.
 func localhostFixture(t *testing.T) *fixture {
 	t.Helper()
 	port := harness.FreePort(t)
@@ -33,7 +33,7 @@ func localhostFixture(t *testing.T) *fixture {
 	return fx
 }
 
-// authenticator is one that has passkeys, and knows whose finger it is.
+// authenticator is a virtual WebAuthn authenticator that stores passkeys and supports user verification.
 type authenticator struct {
 	tab *browserTab
 	id  webauthn.AuthenticatorID
@@ -59,7 +59,7 @@ func (a *authenticator) call(f func(context.Context, *chromedp.Target) error) {
 	a.tab.do(chromedp.Func(f))
 }
 
-// setUserVerified says whose it is from now on.
+// setUserVerified sets whether user verification succeeds from now on.
 func (a *authenticator) setUserVerified(verified bool) {
 	a.tab.t.Helper()
 	a.call(func(ctx context.Context, tab *chromedp.Target) error {
@@ -108,13 +108,14 @@ func TestPasskeyInsteadOfAPassword(t *testing.T) {
 	b.waitForText("Login with this passkey failed.")
 }
 
-// clickButton presses a button behind which a script stands: it may lead to another page, or not.
+// clickButton clicks a button that is handled by a script. Unlike click, it does not wait for navigation, because
+// there may be none.
 func (b *browserTab) clickButton(label string) {
 	b.t.Helper()
 	b.do(chromedp.Click(chromedp.Search(`//button[normalize-space()="` + label + `"]`)))
 }
 
-// waitForText until a page says something.
+// waitForText waits until the page contains want.
 func (b *browserTab) waitForText(want string) {
 	b.t.Helper()
 	harness.Retry(b.t, "the page contains "+want, func() error {
@@ -126,7 +127,7 @@ func (b *browserTab) waitForText(want string) {
 	})
 }
 
-// Where a browser cannot, nobody is offered what does not work.
+// Passkeys are not offered if scripts are disabled or the portal is opened at another origin.
 func TestPasskeyIsOfferedOnlyWhereItWorks(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {

@@ -13,8 +13,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// httpSession is somebody who asks for pages without a browser: whatever address he types, and whatever form
-// he has copied from somebody else's page.
+// httpSession is a logged-in portal user without a browser. It can request any URL and submit any form, including
+// forms copied from another user's pages.
 type httpSession struct {
 	t    *testing.T
 	fx   *fixture
@@ -65,20 +65,21 @@ var (
 	fieldRE  = regexp.MustCompile(`name="([^"]+)"(?:[^>]*value="([^"]*)")?`)
 )
 
-// maxPages ends a walk that finds ever new ones.
+// maxPages limits a crawl that keeps finding new pages.
 const maxPages = 300
 
-// form is one that stands on a page.
+// form is a POST form found on a page.
 type form struct {
 	path   string
 	fields url.Values
 }
 
-// crawl gives the pages that somebody can reach, and the forms on them. It fails where a link leads to none.
+// crawl returns the pages that the user can reach from the given path, and the forms on them. A broken link fails
+// the test.
 func (s *httpSession) crawl(from string) (pages []string, forms []form) {
 	s.t.Helper()
 	todo, seen, countByKind := []string{from}, map[string]bool{from: true}, map[string]int{}
-	referrer := map[string]string{} // where there is a link to it; a form's address need be no page
+	referrer := map[string]string{} // The page that links to each path. Form actions are omitted, because they need not be pages.
 	for len(todo) > 0 && len(pages) < maxPages {
 		path := todo[0]
 		todo = todo[1:]
@@ -149,11 +150,11 @@ func pageKindOf(t *testing.T, path string) string {
 	return pageKind(u)
 }
 
-// matchNothing matches no address.
+// matchNothing matches no URL path.
 var matchNothing = regexp.MustCompile(`^$`)
 
-// Whoever types the address of a page that is not his, or sends a form that he has copied, gets nothing
-// and does nothing.
+// Users can neither read nor change data beyond their permissions by entering another user's URL or submitting a
+// copied form.
 func TestNobodySeesPagesOfOthers(t *testing.T) {
 	tier.Integration(t)
 	if *screenshotDir != "" {
@@ -171,11 +172,12 @@ func TestNobodySeesPagesOfOthers(t *testing.T) {
 	before := fx.cli(t, "account", "show", "bakker", "-o", "json")
 	for name, allowed := range map[string]struct {
 		get, post *regexp.Regexp
-		all       bool // of a kind of page that he reaches he sees each, whatever page of a list his links led to
+		all       bool // reaching one page of a kind permits all of that kind, even if the crawl missed them
 	}{
 		"jansen":      {matchNothing, matchNothing, false},
 		"netwerkhulp": {matchNothing, matchNothing, false},
-		// The help desk sees what an operator does, but for texts, and tries queues again. These pages ask, and say that she may not.
+		// The help desk sees everything that an operator sees except message contents, and may retry queues. The
+		// pages matched by get are confirmation pages that state that the action is not permitted.
 		"anna": {regexp.MustCompile(`^/queues/hold|/text$`), regexp.MustCompile(`^/retry$|^/customers/[^/]+/(try|visit)$`), true},
 	} {
 		s := newHTTPSession(t, fx, name)
@@ -202,7 +204,7 @@ func TestNobodySeesPagesOfOthers(t *testing.T) {
 			}
 		}
 	}
-	// A customer's pages under another one's name.
+	// A customer must not reach another customer's pages through /as/LOGIN.
 	s := newHTTPSession(t, fx, "jansen")
 	for _, path := range customerPages {
 		if rest, ok := strings.CutPrefix(path, "/my"); ok {

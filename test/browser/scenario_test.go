@@ -14,11 +14,11 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// displayModes are those in which every story is played. Below the long tier, only
+// displayModes lists the modes in which scenarios run. Below the long tier, scenarios use only the first, and
 // TestOperatorAnnouncesSourceIP covers a narrow screen and a browser without scripts.
 var displayModes = []displayMode{{}, {narrow: true, noScripts: true}}
 
-// runScenario plays a story in every look, with somebody new in front of the browser.
+// runScenario runs scenario once per display mode of the test tier, each time in a new browser session.
 func runScenario(t *testing.T, scenario func(t *testing.T, fx *fixture, b *browserTab)) {
 	if *screenshotDir != "" {
 		t.Skip("only pictures")
@@ -29,8 +29,8 @@ func runScenario(t *testing.T, scenario func(t *testing.T, fx *fixture, b *brows
 	}
 }
 
-// A customer phones: "we have had no mail since yesterday". His server stands behind a new router, at
-// another port.
+// A customer reports having received no mail since yesterday. Their server is behind a new router, on a different
+// port.
 func TestNoMailSinceYesterday(t *testing.T) {
 	tier.Integration(t)
 	wantTexts := []string{"check that the mail server is running on that port", "de server staat uit"}
@@ -46,10 +46,10 @@ func TestNoMailSinceYesterday(t *testing.T) {
 		b.click("jansen")
 		b.expectText(old+" is unreachable: connection refused", "safely queued", "Explanation for the customer")
 		b.expectText(wantTexts...)
-		wantTexts = []string{"changed the route from", "revert it"} // that is what this story leaves behind for the next reader
+		wantTexts = []string{"changed the route from", "revert it"} // the next run sees this run's route changes
 
 		b.click("Change route…")
-		b.fill("route", startCustomerServer(t, "550 5.7.1 no such customer here").addr) // what he has heard is another one's
+		b.fill("route", startCustomerServer(t, "550 5.7.1 no such customer here").addr) // a wrong server
 		b.click("Test and save")
 		b.expectText("Route not changed: this server does not accept the customer’s mail.", "no such customer here")
 		if route := fx.route(t, "jansen"); route != old {
@@ -71,7 +71,7 @@ func TestNoMailSinceYesterday(t *testing.T) {
 	})
 }
 
-// The filter has kept a file from a customer who waits for it.
+// The filter has quarantined an attachment that the customer is expecting.
 func TestACustomerReleasesAMessage(t *testing.T) {
 	tier.Integration(t)
 	runScenario(t, func(t *testing.T, fx *fixture, b *browserTab) {
@@ -99,8 +99,8 @@ func TestACustomerReleasesAMessage(t *testing.T) {
 	})
 }
 
-// Somebody writes to all customers, and the filter has let him in. He is removed; then a customer says
-// that he waits for that mail.
+// A mass mailing passes the filter and an operator removes it. It is then restored, because a customer was
+// expecting it.
 func TestSpamIsRemovedAndRestored(t *testing.T) {
 	tier.Integration(t)
 	runScenario(t, func(t *testing.T, fx *fixture, b *browserTab) {
@@ -137,17 +137,17 @@ func TestSpamIsRemovedAndRestored(t *testing.T) {
 	})
 }
 
-// countQueued counts the waiting messages of a sender.
+// countQueued returns the number of queued messages from sender.
 func (fx *fixture) countQueued(t *testing.T, sender string) int {
 	t.Helper()
 	r := harness.Run(t, "", harness.Program(t), "queue", "search", "--sender", sender, "-q", "--data", fx.Data)
-	if r.Code != 0 && r.Code != 3 { // 3: none
+	if r.Code != 0 && r.Code != 3 { // exit code 3 means no matches
 		t.Fatalf("exit code %d: %s", r.Code, r.Stderr)
 	}
 	return len(strings.Fields(r.Stdout))
 }
 
-// He has forgotten his password, and tries those that he has had.
+// A customer who tries five old passwords can still log in with the right one.
 func TestAWrongPasswordFiveTimes(t *testing.T) {
 	tier.Integration(t)
 	runScenario(t, func(t *testing.T, fx *fixture, b *browserTab) {
@@ -164,11 +164,12 @@ func TestAWrongPasswordFiveTimes(t *testing.T) {
 		}
 		b.fill("password", fx.password("bakker"))
 		b.click("Log in")
-		b.expectText("Log out") // he is in
+		b.expectText("Log out") // the login succeeded
 	})
 }
 
-// A session ends while somebody looks at a page, and while he fills in a form.
+// A session is revoked while the user views a page or fills in a form. After logging in again, the user continues
+// on the intended page.
 func TestASessionThatHasEnded(t *testing.T) {
 	tier.Integration(t)
 	runScenario(t, func(t *testing.T, fx *fixture, b *browserTab) {
@@ -198,17 +199,17 @@ func TestASessionThatHasEnded(t *testing.T) {
 		fx.cli(t, "user", "sessions", "--user", "account/bakker", "--revoke")
 		b.click("Add")
 		logInAgain("/my/senders")
-		if !b.mode.noScripts { // what he typed is still there
+		if !b.mode.noScripts { // the form input was preserved
 			b.click("Add")
 			b.expectText("Mail from folders@reclame.example is now blocked.", "a folder a day")
 		}
 	})
 }
 
-// sampleBody is long enough for the filter to see that somebody has written it.
+// sampleBody is long enough for the filter to recognize it as human-written text.
 const sampleBody = "Beste Kees, hierbij wat we donderdag hebben besproken. Kun je voor vrijdag laten weten of de maten kloppen?\r\nDan bestel ik het hout. Groeten, Anna"
 
-// route is where a customer's mail goes.
+// route returns the route of an account.
 func (fx *fixture) route(t *testing.T, login string) string {
 	t.Helper()
 	var a struct{ Route string }
@@ -218,11 +219,11 @@ func (fx *fixture) route(t *testing.T, login string) string {
 	return a.Route
 }
 
-// sendMail sends a letter into the town, as the world does.
+// sendMail sends a message to the server's MX listener, as an external sender.
 func (fx *fixture) sendMail(t *testing.T, from, subject, body string, to ...string) {
 	t.Helper()
 	headers := ""
-	if strings.HasPrefix(body, "MZ") { // it is a file
+	if strings.HasPrefix(body, "MZ") { // send the body as an executable attachment
 		headers = "Content-Type: application/octet-stream\r\nContent-Disposition: attachment; filename=setup.exe\r\n"
 	}
 	c, reply := harness.DialSMTP(fx.SMTP, harness.Timeout)
@@ -250,7 +251,8 @@ type customerServer struct {
 	messages chan string
 }
 
-// startCustomerServer starts one, which runs until the test ends. It refuses all recipients with these words, if there are any.
+// startCustomerServer starts a customerServer that runs until the test ends. If rejectReply is not empty, the
+// server rejects every recipient with that reply.
 func startCustomerServer(t *testing.T, rejectReply string) *customerServer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -272,7 +274,7 @@ func startCustomerServer(t *testing.T, rejectReply string) *customerServer {
 	return s
 }
 
-// expectMessage waits for a letter.
+// expectMessage waits for a message with the given subject.
 func (s *customerServer) expectMessage(t *testing.T, subject string) {
 	t.Helper()
 	timeout := time.After(harness.Timeout)
@@ -288,7 +290,8 @@ func (s *customerServer) expectMessage(t *testing.T, subject string) {
 	}
 }
 
-// Many people press buttons twice, as they open files. Two new passwords would be made, and the page would show one of them.
+// Many users double-click buttons. The form must be submitted only once, or two passwords would be generated and
+// only one of them shown.
 func TestAButtonThatIsPressedTwice(t *testing.T) {
 	tier.Integration(t)
 	fx, b := demo(t), newTab(t, demo(t), displayMode{})

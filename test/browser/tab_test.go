@@ -19,7 +19,7 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// browserTab is somebody in front of a browser, with cookies of his own.
+// browserTab is one user's browser tab, with its own cookies.
 type browserTab struct {
 	t    *testing.T
 	fx   *fixture
@@ -27,10 +27,10 @@ type browserTab struct {
 	mode displayMode
 }
 
-// displayMode is how somebody looks at pages.
+// displayMode holds the browser settings with which pages are viewed.
 type displayMode struct {
 	narrow, dark, noScripts bool
-	language                string // nl; empty: en
+	language                string // "en" or "nl"; empty means English
 }
 
 func (m displayMode) String() string {
@@ -49,7 +49,7 @@ func (m displayMode) String() string {
 	return strings.Join(names, ", ")
 }
 
-// newTab puts somebody in front of a browser.
+// newTab opens a tab in a new browser context. It skips the test if Chromium is not installed.
 func newTab(t *testing.T, fx *fixture, m displayMode) *browserTab {
 	t.Helper()
 	browser, err := chromium()
@@ -61,7 +61,7 @@ func newTab(t *testing.T, fx *fixture, m displayMode) *browserTab {
 	}
 	ctx, cancel := chromedp.NewContext(browser, chromedp.WithNewBrowserContext())
 	t.Cleanup(cancel)
-	if err := chromedp.Do(ctx); err != nil { // the tab lives as long as the context of its first step
+	if err := chromedp.Do(ctx); err != nil { // the tab lives as long as the context of its first action
 		t.Fatal(err)
 	}
 	b := &browserTab{t, fx, ctx, m}
@@ -86,14 +86,15 @@ func newTab(t *testing.T, fx *fixture, m displayMode) *browserTab {
 	return b
 }
 
-// run takes one step. Each has its own time, so that a slow machine does not fail in a long story.
+// run runs one browser action. Each action has its own timeout, so that a long scenario does not fail on a slow
+// machine.
 func run[T any](b *browserTab, step chromedp.Action[T]) (T, error) {
 	ctx, cancel := context.WithTimeout(b.ctx, harness.Timeout)
 	defer cancel()
 	return chromedp.Run(ctx, step)
 }
 
-// mustRun is run for what cannot fail.
+// mustRun is like run, but fails the test on an error.
 func mustRun[T any](b *browserTab, step chromedp.Action[T]) T {
 	b.t.Helper()
 	v, err := run(b, step)
@@ -108,9 +109,9 @@ func (b *browserTab) do(steps ...chromedp.Action[chromedp.Void]) {
 	mustRun(b, chromedp.Steps(steps...))
 }
 
-// navigate takes a step that leads to another page, and waits until that page stays. Some pages show what is
-// known and lead on by themselves to what has to be asked first (Refresh): whoever leaves in between has
-// his own way cut off by theirs, and a picture of a page that goes never comes.
+// navigate runs an action that loads another page, and waits for the final page. Some pages show the data at hand
+// and then use a Refresh header to load results that need a lookup. navigate waits for that second load too,
+// because it would abort the test's next navigation or make a screenshot hang.
 func (b *browserTab) navigate(step chromedp.Action[chromedp.Void]) (*network.Response, error) {
 	ctx, cancel := context.WithTimeout(b.ctx, harness.Timeout)
 	defer cancel()
@@ -128,7 +129,7 @@ func (b *browserTab) navigate(step chromedp.Action[chromedp.Void]) (*network.Res
 	return r, ctx.Err()
 }
 
-// open goes to a page and gives its status.
+// open navigates to path and returns the HTTP status.
 func (b *browserTab) open(path string) int {
 	b.t.Helper()
 	r, err := b.navigate(chromedp.Navigate(b.fx.URL + path))
@@ -138,7 +139,7 @@ func (b *browserTab) open(path string) int {
 	return int(r.Status)
 }
 
-// setClientIP gives him an address of his own, as the web server before the pages would tell it.
+// setClientIP sets the tab's client IP address in X-Forwarded-For, as a reverse proxy would.
 func (b *browserTab) setClientIP(address string) {
 	b.t.Helper()
 	b.do(chromedp.Func(func(ctx context.Context, tab *chromedp.Target) error {
@@ -147,7 +148,7 @@ func (b *browserTab) setClientIP(address string) {
 	}))
 }
 
-// logIn gives a name and its password.
+// logIn logs in as the named user of the fixture and returns b.
 func (b *browserTab) logIn(name string) *browserTab {
 	b.t.Helper()
 	b.open("/login")
@@ -160,20 +161,20 @@ func (b *browserTab) logIn(name string) *browserTab {
 	return b
 }
 
-// fill types into a field, by its name.
+// fill replaces the contents of the named form field by typing value.
 func (b *browserTab) fill(name, value string) {
 	b.t.Helper()
 	field := chromedp.CSS(`main [name="` + name + `"]`)
 	b.do(chromedp.Clear(field), chromedp.SendKeys(field, value))
 }
 
-// checkBox ticks a box, by its name.
+// checkBox clicks the named checkbox.
 func (b *browserTab) checkBox(name string) {
 	b.t.Helper()
 	b.do(chromedp.Click(chromedp.CSS(`main input[type=checkbox][name="` + name + `"]`)))
 }
 
-// click presses a button, or follows a link, that says one of these words, and waits for the next page.
+// click clicks a button or link that has one of the labels, and waits for the next page.
 func (b *browserTab) click(labels ...string) {
 	b.t.Helper()
 	var paths []string
@@ -185,11 +186,11 @@ func (b *browserTab) click(labels ...string) {
 	b.clickXPath(fmt.Sprintf("%q", labels), strings.Join(paths, " | "))
 }
 
-// clickXPath presses what an XPath finds.
+// clickXPath clicks the element that an XPath expression selects, and waits for the next page.
 func (b *browserTab) clickXPath(description, path string) {
 	b.t.Helper()
 	before := b.path()
-	// The page has come as a whole, so what is not there now will not come.
+	// The page is fully loaded, so fail immediately instead of waiting for a missing element.
 	if !mustRun(b, chromedp.Evaluate[bool](fmt.Sprintf("document.evaluate(%q, document, null, XPathResult.BOOLEAN_TYPE).booleanValue", path))) {
 		b.t.Fatalf("on %s there is no %s to press:\n%s", before, description, b.text())
 	}
@@ -198,20 +199,20 @@ func (b *browserTab) clickXPath(description, path string) {
 	}
 }
 
-// path is the path of the page.
+// path returns the URL path of the current page.
 func (b *browserTab) path() string {
 	b.t.Helper()
 	path, _, _ := strings.Cut(strings.TrimPrefix(mustRun(b, chromedp.Location()), b.fx.URL), "?")
 	return path
 }
 
-// text is what he reads.
+// text returns the visible text of the current page.
 func (b *browserTab) text() string {
 	b.t.Helper()
 	return mustRun(b, chromedp.Evaluate[string]("document.body.innerText"))
 }
 
-// expectText fails if one of these words is not on the page.
+// expectText fails the test unless the page contains all of wants.
 func (b *browserTab) expectText(wants ...string) {
 	b.t.Helper()
 	text := b.text()
@@ -222,7 +223,7 @@ func (b *browserTab) expectText(wants ...string) {
 	}
 }
 
-// reloadUntilText looks at the page again until these words are on it.
+// reloadUntilText reloads the page until it contains all of wants.
 func (b *browserTab) reloadUntilText(wants ...string) {
 	b.t.Helper()
 	for deadline := time.Now().Add(harness.Timeout); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {

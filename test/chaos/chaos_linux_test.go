@@ -8,8 +8,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// TestNoMailIsLostUnderFaults is the whole of it: load, faults, healing,
-// and the comparison of what was promised with what came.
+// TestNoMailIsLostUnderFaults injects faults under load, lets the cluster recover, and compares the acknowledged
+// messages with the delivered ones.
 func TestNoMailIsLostUnderFaults(t *testing.T) {
 	tier.Integration(t)
 	fx := newFixture(t, *clusterSize, 6)
@@ -26,10 +26,12 @@ func TestNoMailIsLostUnderFaults(t *testing.T) {
 	fx.audit()
 }
 
-// checkReplicasEqual stops the nodes and compares their rows. Those that end at the same entry must
-// be the same. So that all do, none hears of the others any more once all have applied
-// the same: a node that stops gives away what it leads, and that makes entries. An entry
-// that was made just before is why there is more than one try.
+// checkReplicasEqual stops the nodes and compares their state stores. Nodes with the same applied index must have
+// the same hash.
+//
+// To make all nodes stop at the same index, they are partitioned once they have caught up. Otherwise a stopping
+// leader would transfer leadership, which appends entries. An entry can still be appended just before the
+// partition, so there are several attempts.
 func (fx *fixture) checkReplicasEqual() {
 	fx.t.Helper()
 	const tries = 5
@@ -63,7 +65,7 @@ func (fx *fixture) checkReplicasEqual() {
 	}
 }
 
-// waitApplied waits until all nodes have applied the same entries, and know that these are committed.
+// waitApplied waits until all nodes have committed and applied the same Raft log entries.
 func (fx *fixture) waitApplied() {
 	fx.t.Helper()
 	harness.Until(fx.t, "all nodes have applied the same entries", func() bool {
@@ -80,7 +82,7 @@ func (fx *fixture) waitApplied() {
 	})
 }
 
-// partitionAll cuts every line between two nodes.
+// partitionAll cuts the link between every pair of nodes.
 func (fx *fixture) partitionAll() {
 	for _, a := range fx.nodes {
 		for _, b := range fx.nodes[:a.id-1] {

@@ -1,6 +1,7 @@
-// Package chaos runs the finished program as nodes in network namespaces, each with
-// its address and disk, and lets a nemesis kill, stop, cut off, slow down and fill
-// them, while senders and customers outside keep a ledger. At the end nothing that
-// was acknowledged is lost, every copy too many is explained, and all replicas have
-// the same rows. It runs where such namespaces can be made, on Linux.
+// Package chaos tests a cluster of the built program under injected faults. Each node has its own network
+// namespace, IP address and disk. Nodes are killed, stopped, partitioned and slowed down, and their disks are
+// filled, while simulated senders and customers record all mail in a harness.Ledger. At the end, no acknowledged
+// message may be lost, every duplicate must be explained by a fault, and all replicas must have identical state.
+//
+// The main types are fixture, node and faultType. The tests require Linux and permission to create namespaces.
 package chaos

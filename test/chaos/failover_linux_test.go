@@ -10,14 +10,14 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// TestMailIsAcceptedAfterLeaderFailure kills the leader under load and tells what
-// senders see of it. The others must take mail again, and hold all that was acknowledged.
+// TestMailIsAcceptedAfterLeaderFailure kills the leader under load and logs the effect on senders. The other nodes
+// must accept mail again and keep every acknowledged message.
 func TestMailIsAcceptedAfterLeaderFailure(t *testing.T) {
 	tier.Integration(t)
 	if *clusterSize < 3 {
 		t.Skip("one node has no other to go on")
 	}
-	fx := newFixture(t, *clusterSize, 1) // a customer who is off: all stays queued
+	fx := newFixture(t, *clusterSize, 1) // the only customer is offline, so all mail stays queued
 	leader := fx.leader()
 	if leader == nil {
 		t.Fatal("there is no leader")
@@ -35,7 +35,7 @@ func TestMailIsAcceptedAfterLeaderFailure(t *testing.T) {
 	fx.logf("the leader %s is lost: %s", leader.Name(), f)
 	fx.waitHealthy("the loss of the leader")
 	for _, n := range fx.nodes {
-		// What a survivor holds includes what was on its way when the connection was lost.
+		// The queue may also contain messages that were in flight when their connection was lost.
 		if got := n.Queued(); got < int64(f.Accepted) || got > int64(f.Accepted+f.Unknown) {
 			t.Errorf("%s holds %d messages; %d were acknowledged, and %d have an unknown outcome", n.Name(), got, f.Accepted, f.Unknown)
 		}

@@ -22,26 +22,26 @@ const (
 	hookToken    = "a-token-of-the-hook"
 )
 
-// fixture is the nodes and all around them.
+// fixture is a cluster with its network, senders and customers.
 type fixture struct {
 	t         testing.TB
 	net       *netns.Network
-	nodes     []*node // nodes[i].n is i+1
+	nodes     []*node // nodes[i].id is i+1
 	ledger    *harness.Ledger
 	customers []*harness.Customer
 	load      *harness.Load
 
-	faulty []*node    // what the nemesis has in hand, which alone looks at it
+	faulty []*node    // nodes with an active fault; used only by the injectFaults goroutine
 	mu     sync.Mutex // guards faults
 	faults []fault
 
-	logins, failedLogins atomic.Int64 // events that were answered, and that were not
+	logins, failedLogins atomic.Int64 // login events that were and were not acknowledged
 	startedAt            time.Time
 	stop                 chan struct{}
 	wg                   sync.WaitGroup
 }
 
-// newFixture makes nodes that serve, with accounts for customers who are off.
+// newFixture starts a cluster and creates accounts for the customers, whose servers are initially offline.
 func newFixture(t testing.TB, nodes, customers int) *fixture {
 	t.Helper()
 	if netnsErr != nil {
@@ -59,7 +59,7 @@ func newFixture(t testing.TB, nodes, customers int) *fixture {
 	}
 	for n := 1; n <= nodes; n++ {
 		extra := harness.Settings{}
-		if (uint64(n)+harness.Seed())%2 == 0 { // others meet the end of the disk themselves
+		if (uint64(n)+harness.Seed())%2 == 0 { // the other nodes have no low-space limits, so their writes fail
 			extra["node.low_space.soft_bytes"], extra["node.low_space.hard_bytes"] = "192MiB", "128MiB"
 		}
 		if nodes > 1 {
@@ -76,7 +76,8 @@ func newFixture(t testing.TB, nodes, customers int) *fixture {
 	return fx
 }
 
-// randomMessageSize are those of mail, smaller than in test/stress: it is on three disks.
+// randomMessageSize returns a realistic message size. The sizes are smaller than in test/stress, because each
+// message is stored on three disks.
 func randomMessageSize(r *rand.Rand) int {
 	switch k := r.IntN(100); {
 	case k < 90:
@@ -88,7 +89,7 @@ func randomMessageSize(r *rand.Rand) int {
 	}
 }
 
-// startLoad lets senders, customers and access servers work until rest is called.
+// startLoad starts the senders, customers and access servers, which run until stopLoad is called.
 func (fx *fixture) startLoad(senders int) {
 	var addrs []string
 	for _, n := range fx.nodes {
@@ -108,7 +109,7 @@ func (fx *fixture) startLoad(senders int) {
 	fx.wg.Go(fx.reportProgress)
 }
 
-// runAccessServer is an access server that tells of logins at any node.
+// runAccessServer simulates an access server that reports random login events to random nodes, by RADIUS or HTTP.
 func (fx *fixture) runAccessServer(i int) {
 	r := harness.Rand(uint64(20 + i))
 	a := &harness.AccessServer{NAS: fmt.Sprintf("nas%d", i), Secret: radiusSecret, Token: hookToken, RetryInterval: time.Second, MaxAttempts: 3}
@@ -134,7 +135,7 @@ func (fx *fixture) runAccessServer(i int) {
 	}
 }
 
-// stopLoad ends what live began, and lets every customer be on.
+// stopLoad stops everything that startLoad started, and brings all customer servers online.
 func (fx *fixture) stopLoad() {
 	fx.t.Helper()
 	close(fx.stop)
@@ -147,7 +148,7 @@ func (fx *fixture) stopLoad() {
 	}
 }
 
-// reportProgress prints how things are, now and then.
+// reportProgress periodically logs the message and login counts until the load stops.
 func (fx *fixture) reportProgress() {
 	const interval = 5 * time.Second
 	prev := 0
@@ -163,13 +164,13 @@ func (fx *fixture) reportProgress() {
 	}
 }
 
-// logf prints a line of progress at once, which t.Log does not.
+// logf prints a progress line immediately, unlike t.Log.
 func (fx *fixture) logf(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "chaos %6.1fs  %s\n", time.Since(fx.startedAt).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// drain has every queue tried until nothing waits in any, as every node sees it. It may take
-// as long as it will, as long as mail leaves.
+// drain retries all queues until every node reports them empty. There is no time limit as long as delivery makes
+// progress.
 func (fx *fixture) drain() {
 	fx.t.Helper()
 	var servers []*harness.Server
@@ -180,13 +181,14 @@ func (fx *fixture) drain() {
 	harness.Drain(fx.t, func() { servers[r.IntN(len(servers))].RetryQueues() }, servers...)
 }
 
-// cleanup takes everything away, and keeps what a failure needs. The harness has already killed the nodes.
+// cleanup removes the network, disks and customer servers. It saves the data directories and logs if the test
+// failed or -keep is set. The harness has already killed the nodes.
 func (fx *fixture) cleanup() {
 	for _, n := range fx.nodes {
 		os.WriteFile(n.disk+".log", []byte(n.FullLog()), 0o600)
 		n.Settings.Write(n.disk + ".yaml")
 		defer netns.Unmount(n.disk)
-		os.Remove(filepath.Join(n.Data, "admin.sock")) // cannot be copied
+		os.Remove(filepath.Join(n.Data, "admin.sock")) // a socket cannot be copied
 	}
 	for _, c := range fx.customers {
 		c.Close()

@@ -17,7 +17,7 @@ var (
 	keepData    = flag.Bool("keep", false, "keep data directories and logs where the test passes, too")
 )
 
-var netnsErr error // why there can be no networks here
+var netnsErr error // why network namespaces are unavailable; nil if they work
 
 func TestMain(m *testing.M) {
 	if tier.Pick(false, true, true) { // in the unit tier every test skips

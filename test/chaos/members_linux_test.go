@@ -11,10 +11,10 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// peerPort is where the nodes reach each other.
+// peerPort is the port for traffic between nodes.
 const peerPort = 2600
 
-// formCluster starts the first node, which makes the cluster, and lets the others join.
+// formCluster initializes the cluster on the first node and joins the other nodes to it.
 func (fx *fixture) formCluster() {
 	fx.t.Helper()
 	first, others := fx.nodes[0], fx.nodes[1:]
@@ -30,14 +30,14 @@ func (fx *fixture) formCluster() {
 	fx.waitHealthy("the start")
 }
 
-// withTimeout gives a call to the node a limit of time.
+// withTimeout runs an API call with a 15-second timeout.
 func (s *node) withTimeout(call func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
 	return call(ctx)
 }
 
-// leader is the node that leads; nil: nobody knows.
+// leader returns the cluster's leader, or nil if no node reports one.
 func (fx *fixture) leader() *node {
 	for _, n := range fx.nodes {
 		if c, err := n.Cluster(); err == nil && c.Leader != "" {
@@ -51,13 +51,13 @@ func (fx *fixture) leader() *node {
 	return nil
 }
 
-// healthyNode is a node that no fault has befallen, so that it can be asked.
+// healthyNode returns a node without an active fault, which can serve API requests.
 func (fx *fixture) healthyNode() *node {
 	return fx.nodes[slices.IndexFunc(fx.nodes, func(n *node) bool { return !slices.Contains(fx.faulty, n) })]
 }
 
-// replaceNode takes a node out of the cluster for good and brings in a new one of its
-// name with an empty disk.
+// replaceNode kills target, deletes its data and removes it from the cluster. At its next launch, target joins as a
+// new node with the same name.
 func (fx *fixture) replaceNode(target *node) {
 	target.Kill()
 	if err := os.RemoveAll(target.Data); err != nil {
@@ -76,18 +76,18 @@ func (fx *fixture) replaceNode(target *node) {
 					return false
 				}
 			}
-			return true // an earlier try has done it
+			return true // an earlier attempt removed the member
 		}
 		return lastErr == nil
 	})
 	target.JoinVia(o.Server)
 }
 
-// waitHealthy brings every node up that is down and waits until each takes mail and has
-// its vote.
+// waitHealthy starts any nodes that are down, and waits until every node accepts mail and is a voter. after names
+// the preceding event in failure messages.
 func (fx *fixture) waitHealthy(after string) {
 	fx.t.Helper()
-	for _, n := range fx.nodes { // all, for one alone takes no mail
+	for _, n := range fx.nodes { // launch all first, because a node accepts no mail without a quorum
 		n.Launch()
 	}
 	for _, n := range fx.nodes {

@@ -16,28 +16,29 @@ import (
 	"bsmtpd/test/netns"
 )
 
-// fault is one that was in effect.
+// fault records an injected fault and the period in which it was active.
 type fault struct {
 	kind     string
 	node     string
 	from, to time.Time
 }
 
-// faultType is a kind of fault: begin brings it on, end takes it away. Nodes that are
-// down after it are started by whoever waits for them.
+// faultType is a kind of fault. inject causes the fault and heal ends it. heal need not restart nodes: injectFaults
+// and waitHealthy do that.
 type faultType struct {
 	kind          string
-	minNodes      int           // nodes that it needs
-	maxDuration   time.Duration // that it lasts
+	minNodes      int           // minimum cluster size
+	maxDuration   time.Duration // bounds the fault's random duration
 	inject        func(fx *fixture, target *node, r *rand.Rand)
 	heal          func(fx *fixture, target *node)
-	targetsLeader bool // it befalls the node that leads
+	targetsLeader bool // inject the fault into the leader
 }
 
-// maxFaultyNodes is how many nodes may be away at a time: a minority, or the only one.
+// maxFaultyNodes returns how many nodes may have faults at once: a minority, or the only node.
 func (fx *fixture) maxFaultyNodes() int { return max(1, (len(fx.nodes)-1)/2) }
 
-// peersOf are all numbers but the node's; 0 is the world.
+// peersOf returns the IDs of all network endpoints except target. The first is 0, the network of the senders and
+// customers.
 func (fx *fixture) peersOf(target *node) (out []int) {
 	for n := range len(fx.nodes) + 1 {
 		if n != target.id {
@@ -47,7 +48,8 @@ func (fx *fixture) peersOf(target *node) (out []int) {
 	return out
 }
 
-// setLinks sets what becomes of packets to v, from, and in the other direction, to.
+// setLinks configures the links between target and peers. in applies to packets to target, and out to packets from
+// it.
 func (fx *fixture) setLinks(target *node, peers []int, in, out netns.Link) {
 	for _, p := range peers {
 		fx.net.SetLink(p, target.id, in)
@@ -59,7 +61,7 @@ var cutLink = netns.Link{Cut: true}
 
 const ballastFile = "ballast"
 
-// faultTypes is what the nemesis knows.
+// faultTypes returns all kinds of fault that can be injected.
 func faultTypes() []faultType {
 	noop := func(*fixture, *node) {}
 	heal := func(fx *fixture, target *node) { fx.setLinks(target, fx.peersOf(target), netns.Link{}, netns.Link{}) }
@@ -111,7 +113,7 @@ func faultTypes() []faultType {
 		}, func(_ *fixture, target *node) { os.Remove(filepath.Join(target.disk, ballastFile)) }, false},
 		{"replaced", 3, time.Second, func(fx *fixture, target *node, _ *rand.Rand) { fx.replaceNode(target) }, noop, false},
 		{"transfer", 3, time.Second, func(_ *fixture, target *node, _ *rand.Rand) {
-			target.withTimeout(func(ctx context.Context) error { // no node may be there to lead
+			target.withTimeout(func(ctx context.Context) error { // may fail if no other node can take over
 				_, err := target.API.Transfer(ctx, "")
 				return err
 			})
@@ -121,7 +123,7 @@ func faultTypes() []faultType {
 		faultType{"all killed", 3, time.Second, func(fx *fixture, _ *node, _ *rand.Rand) { fx.forAllNodes((*node).Kill) }, noop, false},
 		faultType{"all stopped", 3, time.Second, func(fx *fixture, _ *node, _ *rand.Rand) { fx.forAllNodes((*node).stop) }, noop, false},
 	)
-	// What befalls the leader is the worst: each kind is there for it again.
+	// Faults on the leader are the most disruptive, so each single-node fault also has a leader variant.
 	for _, ft := range slices.Clone(all) {
 		if strings.HasPrefix(ft.kind, "all ") {
 			continue
@@ -132,7 +134,7 @@ func faultTypes() []faultType {
 	return all
 }
 
-// enabledFaultTypes is the kinds that may be chosen with so many nodes.
+// enabledFaultTypes returns the fault types that the cluster size and the -faults flag allow.
 func enabledFaultTypes(nodes int) []faultType {
 	names := strings.Split(*onlyFaults, ",")
 	return slices.DeleteFunc(faultTypes(), func(ft faultType) bool {
@@ -140,7 +142,7 @@ func enabledFaultTypes(nodes int) []faultType {
 	})
 }
 
-// forAllNodes does the same to all nodes at once, as a power failure does.
+// forAllNodes calls fn on all nodes concurrently, to simulate events such as a power failure.
 func (fx *fixture) forAllNodes(fn func(*node)) {
 	var wg sync.WaitGroup
 	for _, n := range fx.nodes {
@@ -202,7 +204,8 @@ func (fx *fixture) injectFaults(duration time.Duration) {
 	}
 }
 
-// recordFaults enters faults that end now: until all nodes work again each may explain a copy too many.
+// recordFaults records the active faults as ending now. It is called after all nodes have recovered, because a
+// fault can cause duplicates until then.
 func (fx *fixture) recordFaults(active []fault) {
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
@@ -212,20 +215,22 @@ func (fx *fixture) recordFaults(active []fault) {
 	}
 }
 
-// checkUnexpectedExit looks at a node that has ended by itself: on a full disk it may.
+// checkUnexpectedExit fails the test if target exited without being stopped or killed. Exiting on a full disk is
+// allowed.
 func (fx *fixture) checkUnexpectedExit(target *node, kind string) {
 	if err := target.Process().UnexpectedExit(); err != nil && !strings.Contains(kind, "full disk") {
 		fx.t.Errorf("%s exited unexpectedly (%v) with the fault %q; its log ends with\n%s", target.Name(), err, kind, target.Log().Tail(30))
 	}
 }
 
-// explainDuplicate explains a copy too many: a fault of any node, for each may have been the one
-// that led, between the copy's arrival and the time when its result is recorded.
+// explainDuplicate returns the kind of fault that explains why delivery c was repeated as next, or "" if there is
+// none. The fault must overlap the period from the arrival of c until its result was recorded. A fault on any node
+// counts, because any node may have been the leader.
 func (fx *fixture) explainDuplicate(c, next harness.Delivery) string {
 	fx.mu.Lock()
 	defer fx.mu.Unlock()
 	from, to := c.At.Add(-time.Second), c.RecordedAt
-	if next.At.Before(c.At) { // it was sent first and read last: nobody knows when it came
+	if next.At.Before(c.At) { // c was sent first but read last, so its real arrival time is unknown
 		from = c.Conn.OpenedAt
 	}
 	if next.At.Before(to) {

@@ -12,15 +12,15 @@ import (
 	"bsmtpd/test/netns"
 )
 
-// diskSize is the file system of each node; what is queued must fit three times.
+// diskSize is the size of each node's file system. It must be at least three times the size of the queued mail.
 const diskSize = 640 << 20
 
 // node is a harness.Server with its own network namespace and disk.
 type node struct {
 	*harness.Server
-	id   int // 1 and on
+	id   int // starts at 1
 	ns   *netns.Namespace
-	disk string // where its file system is mounted
+	disk string // mount point of the node's file system
 }
 
 func newNode(t testing.TB, n int, ns *netns.Namespace, extra harness.Settings) *node {
@@ -42,17 +42,18 @@ func newNode(t testing.TB, n int, ns *netns.Namespace, extra harness.Settings) *
 	return s
 }
 
-// addr is host:port of the node.
+// addr returns the node's address with the given port, as host:port.
 func (s *node) addr(port int) string { return fmt.Sprintf("%s:%d", s.ns.Addr, port) }
 
-// stop is Stop for any goroutine: it does not end the test if the exit is not clean.
+// stop is like Stop, but may be called from any goroutine: it reports an unclean exit with Errorf instead of
+// Fatalf.
 func (s *node) stop() {
 	if err := s.Process().Stop(harness.Timeout); err != nil {
 		s.T.Errorf("%s: %v", s.Name(), err)
 	}
 }
 
-// acceptsMail reports whether the node takes mail from the world.
+// acceptsMail reports whether the node's MX listener accepts a MAIL command.
 func (s *node) acceptsMail() bool {
 	c, _ := harness.DialSMTP(s.addr(2525), 2*time.Second)
 	if c == nil {
@@ -63,8 +64,8 @@ func (s *node) acceptsMail() bool {
 	return strings.HasPrefix(c.ReadReply(), "250")
 }
 
-// verify looks at every byte of the stopped node's directory and gives what it
-// knows up to which entry, and its digest.
+// verify checks the whole data directory of the stopped node with "bsmtpd spool verify". It returns the applied
+// Raft index and the hash of the state.
 func (s *node) verify() (applied uint64, hash string) {
 	s.T.Helper()
 	out := s.Try("spool", "verify", "--config", s.Config, "-o", "json")

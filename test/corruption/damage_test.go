@@ -20,26 +20,29 @@ import (
 
 var logins = []string{"jansen", "devries"}
 
-// fixture is a data directory after a kill: of its letters, all acknowledged, some
-// are in the files of the state database, some in files that were kept of the log, of
-// some only the rows are in the database, and the rest is only in the log.
+// fixture is the data directory of a killed server. Its messages were all acknowledged, and are stored in four
+// ways:
+//   - entirely in the state store
+//   - with the body in a retained Raft log segment
+//   - with the records in the state store and the body in the Raft log
+//   - only in the Raft log
 type fixture struct {
 	dir        string
 	messages   []message
-	flushedLen int64 // length of the log when everything in it was in the database
+	flushedLen int64 // length of the newest segment when the state store was last flushed
 }
 
 var fixtureOnce sync.Once
 var sharedFixture fixture
 
-// loadFixture makes the directory, once for all tests.
+// loadFixture returns the fixture that all tests share, creating it on first use.
 func loadFixture(t *testing.T) *fixture {
 	t.Helper()
 	fixtureOnce.Do(func() {
 		sharedFixture.dir = filepath.Join(harness.Scratch(), "full")
 		s := newServer(t, sharedFixture.dir)
-		// So little of the log is kept that a part of it is cut when the server stops.
-		// Where letters are most of it their file is kept; others come home to the database.
+		// Keep so little of the Raft log that it is truncated when the server stops. A segment that consists mostly
+		// of queued mail is retained. The bodies in other segments are copied into the state store.
 		s.Set(harness.Settings{"node.raft.keep_bytes": "256KiB"})
 		s.Start()
 		onlineAddr, stop := startCustomer(t)
@@ -54,9 +57,9 @@ func loadFixture(t *testing.T) *fixture {
 				size := []int{300, 4_000, 20_000, 500_000}[k%4]
 				switch {
 				case k >= 140:
-					size /= 5 // all of them fit into the segment that is written to
+					size /= 5 // these messages must all fit into the active segment
 				case k >= 40:
-					size = 300 // raft keeps the last entries of the log
+					size = 300 // filler, because Raft keeps the last entries of its log
 				}
 				batch = append(batch, message{logins[k%2], k, size})
 			}
@@ -68,9 +71,9 @@ func loadFixture(t *testing.T) *fixture {
 				s.send(message{"present", k, 400_000})
 			}
 		}
-		sendDelivered(7) // is most of the first file
+		sendDelivered(7) // fills most of the first segment
 		sendQueued(40)
-		sendDelivered(3) // ends the second
+		sendDelivered(3) // completes the second segment
 		s.WaitEmpty("present")
 		sendQueued(100)
 		s.Stop()
@@ -78,7 +81,7 @@ func loadFixture(t *testing.T) *fixture {
 		s.Start()
 		sendQueued(50)
 		s.Kill()
-		removeFile(t, filepath.Join(sharedFixture.dir, "admin.sock")) // cannot be copied
+		removeFile(t, filepath.Join(sharedFixture.dir, "admin.sock")) // a socket cannot be copied
 	})
 	if len(sharedFixture.messages) != 190 {
 		t.Fatal("the directory could not be filled")
@@ -86,7 +89,7 @@ func loadFixture(t *testing.T) *fixture {
 	return &sharedFixture
 }
 
-// newestSegment is the segment of the log that is written to.
+// newestSegment returns the path of the active Raft log segment.
 func newestSegment(t testing.TB, dir string) string {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "log", "*.wal"))
@@ -96,7 +99,7 @@ func newestSegment(t testing.TB, dir string) string {
 	return names[len(names)-1]
 }
 
-// readNewestSegment is the content of that segment up to the last byte that is not zero.
+// readNewestSegment returns the contents of the active segment without trailing zero bytes.
 func readNewestSegment(t testing.TB, dir string) []byte {
 	t.Helper()
 	b, err := os.ReadFile(newestSegment(t, dir))
@@ -106,8 +109,8 @@ func readNewestSegment(t testing.TB, dir string) []byte {
 	return bytes.TrimRight(b, "\x00")
 }
 
-// largestFile is the largest file in a folder whose name contains a word; of the lists of
-// files that the database has had, the one in use.
+// largestFile returns the path of the largest file in dir whose name contains substr. For "MANIFEST-", it returns
+// the state store's current manifest instead.
 func largestFile(t testing.TB, dir, substr string) string {
 	t.Helper()
 	names, _ := filepath.Glob(filepath.Join(dir, "*"+substr+"*"))
@@ -149,7 +152,7 @@ func removeFile(t testing.TB, name string) {
 	}
 }
 
-// corruptRecord writes garbage over the first row of a prefix.
+// corruptRecord overwrites the value of the first record that has the key prefix with garbage.
 func corruptRecord(t testing.TB, dir, prefix string) {
 	t.Helper()
 	db, err := kv.Open(filepath.Join(dir, "state"), kv.Options{FS: vfs.Default, MustExist: true})
@@ -175,7 +178,7 @@ func corruptRecord(t testing.TB, dir, prefix string) {
 	}
 }
 
-// What a server does on a damaged directory.
+// The expected outcomes of starting a server on a damaged directory.
 const (
 	startsIntact   = "starts with everything"
 	startsDamaged  = "starts, and verify says what cannot be read"
@@ -292,7 +295,8 @@ func damageCases() []damageCase {
 	return out
 }
 
-// TestADamagedDirectoryNeverSilentlyLacksMail goes through all of them.
+// TestADamagedDirectoryNeverSilentlyLacksMail checks the results of "spool verify" and of startup for every
+// damageCase.
 func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
 	tier.Integration(t)
 	f := loadFixture(t)
@@ -325,7 +329,8 @@ func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
 				return
 			}
 			missing, changed := s.checkMessages(f.messages)
-			// A change that needs a row in the bad block ends the server, in clear words.
+			// The damage must be reported in the status or the log. If a command needs a record in the damaged
+			// block, the server exits with a clear error.
 			if warnings := s.warnings(); strings.Contains(c.name, "flipped byte in a block of rows") && len(warnings) == 0 && !strings.Contains(s.Log().String(), "is damaged") {
 				t.Errorf("the damaged file is not reported:\n%s", s.Log())
 			}
@@ -340,7 +345,7 @@ func TestADamagedDirectoryNeverSilentlyLacksMail(t *testing.T) {
 	}
 }
 
-// dirSnapshot are the files of a directory that hold mail or say where it is.
+// dirSnapshot holds the contents of a data directory's mail and metadata files, by relative path.
 type dirSnapshot map[string]string
 
 func snapshotDir(t testing.TB, dir string) dirSnapshot {
@@ -364,7 +369,7 @@ func snapshotDir(t testing.TB, dir string) dirSnapshot {
 	return out
 }
 
-// changedFile names a file that is not as it was.
+// changedFile returns the name of a file of s that is modified or missing in after, or "" if there is none.
 func (s dirSnapshot) changedFile(after dirSnapshot) string {
 	for name, old := range s {
 		if current, ok := after[name]; !ok {

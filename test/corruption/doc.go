@@ -1,6 +1,5 @@
-// Package corruption tests what the finished program does on a damaged disk: its data
-// directory is filled with mail, the process is killed, and the directory is
-// damaged in many ways. It may start with everything that it has acknowledged, or
-// refuse and say why; it must never start and silently lack mail, and "bsmtpd spool
-// verify" must have said beforehand which it will be.
+// Package corruption tests the built program on damaged data directories. The fixture is a data directory that was
+// filled with mail before the server was killed, and each damageCase damages a copy of it. The server may start
+// with all acknowledged mail, or report the damage and, if necessary, refuse to start. It must never start with
+// mail silently missing, and "bsmtpd spool verify" must predict the outcome.
 package corruption

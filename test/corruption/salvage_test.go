@@ -14,7 +14,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// corruptBlock flips a bit in a table, so that the middle one of the records with a prefix cannot be read.
+// corruptBlock returns a damage function that flips a bit in an SSTable, so that the middle record of those with
+// the key prefix becomes unreadable.
 func corruptBlock(prefix string) func(testing.TB, *fixture, string) {
 	return func(t testing.TB, _ *fixture, dir string) {
 		t.Helper()
@@ -45,7 +46,7 @@ func corruptBlock(prefix string) func(testing.TB, *fixture, string) {
 	}
 }
 
-// damagedCopy returns a damaged copy of the filled directory.
+// damagedCopy copies the fixture's data directory, damages the copy and returns its path.
 func damagedCopy(t *testing.T, f *fixture, damage func(testing.TB, *fixture, string)) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")

@@ -25,7 +25,7 @@ func newServer(t testing.TB, data string) server {
 	return server{s}
 }
 
-// startCustomer is a customer's server that takes all mail.
+// startCustomer starts a customer server that accepts all mail.
 func startCustomer(t testing.TB) (addr string, stop func()) {
 	t.Helper()
 	addr = harness.FreeAddr(t, "127.0.0.1")
@@ -36,8 +36,7 @@ func startCustomer(t testing.TB) (addr string, stop func()) {
 	return addr, c.Close
 }
 
-// send hands over messages on one connection, and returns when the last is
-// acknowledged.
+// send sends messages over one SMTP connection and returns when the last is acknowledged.
 func (s server) send(messages ...message) {
 	s.T.Helper()
 	c, err := textproto.Dial("tcp", s.SMTP())
@@ -73,7 +72,7 @@ func (s server) send(messages ...message) {
 	}
 }
 
-// message is a message that can be told from all others.
+// message describes a test message with a unique subject and body.
 type message struct {
 	to   string
 	n    int
@@ -91,15 +90,15 @@ func (m message) data() string {
 	return b.String()
 }
 
-// checkMessages gives the letters that the server does not have, and those whose text is
-// not what was sent. A row that cannot be read at all counts as lacking.
+// checkMessages returns the subjects of the messages that are missing from the server, and of those whose data
+// differs from what was sent. An unreadable message counts as missing.
 func (s server) checkMessages(messages []message) (missing, changed []string) {
 	s.T.Helper()
 	stored := map[string]string{}
 	for _, login := range logins {
 		for r, err := range s.API.Messages(s.T.Context(), wire.Filter{Queue: "account/" + login}, client.Page{}) {
 			if err != nil {
-				break // what is not had is missed below
+				break // the remaining messages are reported as missing below
 			}
 			var b strings.Builder
 			if err := s.API.Body(s.T.Context(), &b, r.QueueID, false); err == nil {
@@ -120,7 +119,7 @@ func (s server) checkMessages(messages []message) (missing, changed []string) {
 	return missing, changed
 }
 
-// warnings is what the server's status warns of.
+// warnings returns the warnings in the server's status.
 func (s server) warnings() []string {
 	s.T.Helper()
 	st, err := s.API.Status(s.T.Context())
@@ -130,10 +129,10 @@ func (s server) warnings() []string {
 	return st.Warnings
 }
 
-// verifyResult is what "spool verify" says.
+// verifyResult holds the exit code and output of "bsmtpd spool verify".
 type verifyResult struct {
 	code   int
-	stderr string // on standard error
+	stderr string
 	Checks []struct {
 		Check  string
 		Sound  bool

@@ -16,22 +16,23 @@ import (
 	"layeh.com/radius/rfc2866"
 )
 
-// AccessServer is an access server that tells of logins, one at a time.
+// AccessServer simulates a network access server (NAS) that reports login events, one at a time.
 type AccessServer struct {
 	NAS           string
-	Secret        string        // of RADIUS
-	Token         string        // of the HTTP hook
-	RetryInterval time.Duration // after this it asks again
-	MaxAttempts   int           // how often it asks
+	Secret        string        // RADIUS shared secret
+	Token         string        // bearer token for the HTTP hook
+	RetryInterval time.Duration // time until an unanswered request is retransmitted
+	MaxAttempts   int           // maximum transmissions per request
 
 	id         byte
 	httpClient http.Client
 }
 
-// maxResponseBytes bounds what is read of an answer.
+// maxResponseBytes limits how much of an HTTP response body is read.
 const maxResponseBytes = 64 << 10
 
-// SendRADIUS sends an accounting Start or Stop to addr, and again until it is answered.
+// SendRADIUS sends an accounting request to addr until it is answered, at most MaxAttempts times. event is "start"
+// or "stop".
 func (a *AccessServer) SendRADIUS(ctx context.Context, addr, event, login, session string) error {
 	kind := rfc2866.AcctStatusType_Value_Start
 	if event == "stop" {
@@ -63,7 +64,7 @@ func (a *AccessServer) SendRADIUS(ctx context.Context, addr, event, login, sessi
 	resp := make([]byte, 4096)
 	for range a.MaxAttempts {
 		if _, err := c.Write(b); err != nil {
-			return err // nobody listens
+			return err // nothing is listening at addr
 		}
 		c.SetReadDeadline(time.Now().Add(a.RetryInterval))
 		for {
@@ -82,7 +83,7 @@ func (a *AccessServer) SendRADIUS(ctx context.Context, addr, event, login, sessi
 	return errors.Join(fmt.Errorf("%s of %s was not answered by %s", event, login, addr), ctx.Err())
 }
 
-// CallHook tells the HTTP hook at addr once.
+// CallHook posts a login event to the HTTP hook at addr. It does not retry.
 func (a *AccessServer) CallHook(ctx context.Context, addr, event, login, session string) error {
 	ctx, cancel := context.WithTimeout(ctx, a.RetryInterval*time.Duration(a.MaxAttempts))
 	defer cancel()

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// WriteSelfSignedCert writes cert.pem and key.pem for hosts into a directory.
+// WriteSelfSignedCert writes a self-signed certificate for hosts and its key to cert.pem and key.pem in dir, and
+// returns their paths.
 func WriteSelfSignedCert(dir string, hosts ...string) (cert, key string, err error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

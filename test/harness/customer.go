@@ -12,18 +12,19 @@ import (
 	"bsmtpd/mail"
 )
 
-// Customer is a customer with a server that goes on and off.
+// Customer simulates a customer's mail server, which can go online and offline. It records the messages that it
+// receives in a Ledger.
 type Customer struct {
 	Login      mail.Login
-	Addr       string // where it listens
+	Addr       string // listening address
 	extensions []string
 	ledger     *Ledger
 
-	mu       sync.Mutex // guards all below
+	mu       sync.Mutex // guards the fields below
 	listener net.Listener
 	conns    map[*CustomerConn]bool
 	wg       sync.WaitGroup
-	draining atomic.Bool // says 421 at the next MAIL
+	draining atomic.Bool // reply 421 to the next MAIL command
 }
 
 // CustomerConn is one connection to a customer's server.
@@ -31,34 +32,34 @@ type CustomerConn struct {
 	net.Conn
 	OpenedAt time.Time
 
-	mu        sync.Mutex // guards cut
-	abortedAt time.Time  // when the customer hung up without a word
+	mu        sync.Mutex // guards abortedAt
+	abortedAt time.Time
 }
 
-// AbortedAt is when the customer hung up without a word; zero: he did not.
+// AbortedAt returns when the customer's server closed the connection abruptly, or the zero time if it did not.
 func (cc *CustomerConn) AbortedAt() time.Time {
 	cc.mu.Lock()
 	defer cc.mu.Unlock()
 	return cc.abortedAt
 }
 
-// NewCustomer makes number i, who is off: login c0 and on.
+// NewCustomer returns customer number i, initially offline. The logins are c0, c1 and so on.
 func NewCustomer(l *Ledger, i int, addr string) *Customer {
 	return &Customer{Login: mail.Login(fmt.Sprintf("c%d", i)), Addr: addr, ledger: l, conns: map[*CustomerConn]bool{},
 		extensions: [][]string{{"PIPELINING", "CHUNKING"}, {"PIPELINING"}, {"8BITMIME"}}[i%3]}
 }
 
-// Close takes the server away and waits until nothing of it runs.
+// Close stops the server, aborts its connections and waits for its goroutines to exit.
 func (c *Customer) Close() { c.Stop(true); c.wg.Wait() }
 
-// ConnCount counts the connections to the server.
+// ConnCount returns the number of open connections to the server.
 func (c *Customer) ConnCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.conns)
 }
 
-// Start lets the server listen; nothing happens if it does.
+// Start starts listening. It does nothing if the server is already listening.
 func (c *Customer) Start() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -93,7 +94,8 @@ func (c *Customer) Start() error {
 	return nil
 }
 
-// Stop takes the server away; abruptly: in the middle of what it does.
+// Stop closes the listener. If abort is true, it also closes all connections immediately. Otherwise each session
+// gets a 421 reply to its next MAIL command.
 func (c *Customer) Stop(abort bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -115,7 +117,7 @@ func (c *Customer) Stop(abort bool) {
 	}
 }
 
-// ToggleCustomers lets customers go on and off until stop is closed, or one cannot go on.
+// ToggleCustomers starts and stops random customers until stop is closed or a customer fails to start.
 func ToggleCustomers(customers []*Customer, r *rand.Rand, stop chan struct{}) error {
 	for {
 		c := customers[r.IntN(len(customers))]
@@ -134,7 +136,7 @@ func ToggleCustomers(customers []*Customer, r *rand.Rand, stop chan struct{}) er
 	}
 }
 
-// serve enters in the ledger what comes.
+// serve handles one SMTP session and records its messages in the ledger.
 func (c *Customer) serve(cc *CustomerConn) {
 	sink := SMTPSink{Extensions: c.extensions, ShuttingDown: c.draining.Load, OnMessage: func(m ReceivedMessage) {
 		var to []string

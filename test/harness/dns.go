@@ -9,13 +9,14 @@ import (
 	"github.com/miekg/dns"
 )
 
-// DNSServer is a name server. There is no other name in its world.
+// DNSServer is a DNS server for tests. It serves only the records added to it, and returns NXDOMAIN for unknown
+// names.
 type DNSServer struct {
-	mu      sync.Mutex // guards rows
+	mu      sync.Mutex // guards records
 	records map[string][]dns.RR
 }
 
-// Add adds a record; name and value are written as in a zone file, with a dot behind full names.
+// Add adds a record. name and value use zone file syntax, with a trailing dot on fully qualified names.
 func (s *DNSServer) Add(name, rrType, value string) error {
 	r, err := dns.NewRR(fmt.Sprintf("%s 300 IN %s %s", name, rrType, value))
 	if err != nil {
@@ -33,21 +34,21 @@ func (s *DNSServer) Add(name, rrType, value string) error {
 
 // AddTXT adds a TXT record of any length.
 func (s *DNSServer) AddTXT(name, text string) error {
-	var chunks []string // of at most 255 octets
+	var chunks []string // at most 255 bytes each
 	for ; len(text) > 255; text = text[255:] {
 		chunks = append(chunks, text[:255])
 	}
 	return s.Add(name, "TXT", `"`+strings.Join(append(chunks, text), `" "`)+`"`)
 }
 
-// Has reports whether a name has a record of this kind.
+// Has reports whether name has a record of the given type.
 func (s *DNSServer) Has(name, rrType string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.lookup(strings.ToLower(name), dns.StringToType[rrType])) > 0
 }
 
-// lookup gives the records of a kind. The lock is held.
+// lookup returns the records with the given name and type. The caller must hold s.mu.
 func (s *DNSServer) lookup(name string, rrType uint16) (found []dns.RR) {
 	for _, r := range s.records[name] {
 		if r.Header().Rrtype == rrType {
@@ -71,7 +72,8 @@ func (s *DNSServer) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 	w.WriteMsg(m)
 }
 
-// exists knows that a name with others below it is there, too (RFC 8020). The lock is held.
+// exists reports whether name or any name below it has records; an empty non-terminal exists too (RFC 8020). The
+// caller must hold s.mu.
 func (s *DNSServer) exists(name string) bool {
 	for owner := range s.records {
 		if owner == name || strings.HasSuffix(owner, "."+name) {
@@ -81,7 +83,7 @@ func (s *DNSServer) exists(name string) bool {
 	return false
 }
 
-// Serve answers on a socket until stop is called.
+// Serve answers queries on c in the background until stop is called.
 func (s *DNSServer) Serve(c net.PacketConn) (stop func()) {
 	srv := &dns.Server{PacketConn: c, Handler: s}
 	done := make(chan struct{})

@@ -9,19 +9,19 @@ import (
 	"time"
 )
 
-// Failover is what to measure: senders at every node, one of which is lost.
+// Failover configures a measurement in which one node is killed while all nodes are receiving mail.
 type Failover struct {
-	Addrs      []string      // of the nodes' SMTP ports
-	KilledAddr string        // the one of them that kill takes away
-	Senders    int           // at each
+	Addrs      []string      // SMTP addresses of all nodes
+	KilledAddr string        // the address in Addrs of the node that is killed
+	Senders    int           // number of senders per node
 	To         string        // recipient
 	Body       []byte        // ends with CRLF
-	Before     time.Duration // of load until the loss
-	After      time.Duration // of load when all the others take mail again
-	Timeout    time.Duration // until they must
+	Before     time.Duration // duration of the load before the kill
+	After      time.Duration // duration of the load after all surviving nodes have recovered
+	Timeout    time.Duration // time limit for the recovery and for each SMTP reply
 }
 
-// Latencies is how long senders waited for the 250 after the end of data.
+// Latencies summarizes how long senders waited for the 250 reply after the end of data.
 type Latencies struct {
 	Messages int           `json:"messages"`
 	P50      time.Duration `json:"p50_ns"`
@@ -29,18 +29,20 @@ type Latencies struct {
 	Max      time.Duration `json:"most_ns"`
 }
 
-// FailoverResult is what was measured.
+// FailoverResult is the result of Failover.Measure.
 type FailoverResult struct {
-	Recovery    map[string]time.Duration `json:"again_ns"` // by address: from the loss to the first 250 for a message sent after it
+	// Recovery is the time from the kill to the first 250 reply for a message sent after it, by node address.
+	Recovery    map[string]time.Duration `json:"again_ns"`
 	MaxRecovery time.Duration            `json:"slowest_ns"`
 	Before      Latencies                `json:"before"`
-	During      Latencies                `json:"during"` // that waited at some time between the loss and Slowest
+	During      Latencies                `json:"during"` // messages in flight between the kill and full recovery
 	After       Latencies                `json:"after"`
-	Accepted    int                      `json:"accepted"` // messages with a 250
-	Unknown     int                      `json:"unknown"`  // without an answer, or with 451: they may be queued
+	Accepted    int                      `json:"accepted"` // messages with a 250 reply
+	Unknown     int                      `json:"unknown"`  // messages with no reply or 451, which may be queued
 	Rejected    map[string]int           `json:"refused,omitempty"`
 }
 
+// String returns a multiline summary of the result.
 func (f *FailoverResult) String() string {
 	w := func(w Latencies) string {
 		return fmt.Sprintf("%d messages, p50 %s, p99 %s, at most %s", w.Messages, w.P50.Round(10*time.Microsecond), w.P99.Round(10*time.Microsecond), w.Max.Round(time.Millisecond))
@@ -49,16 +51,16 @@ func (f *FailoverResult) String() string {
 		f.MaxRecovery.Round(time.Millisecond), f.Recovery, w(f.Before), w(f.During), w(f.After), f.Accepted, f.Unknown, f.Rejected)
 }
 
-// sample is one message that was sent to its end.
+// sample records the timing of one accepted message.
 type sample struct {
 	addr       string
 	sent, done time.Time
 }
 
-// failoverRun is the state of a measurement.
+// failoverRun is the state of one call of Failover.Measure.
 type failoverRun struct {
 	Failover
-	mu       sync.Mutex // guards all below
+	mu       sync.Mutex // guards the fields below
 	samples  []sample
 	killedAt time.Time
 	recovery map[string]time.Duration
@@ -66,8 +68,8 @@ type failoverRun struct {
 	rejected map[string]int
 }
 
-// Measure lets senders work, has kill take the node away, and waits until all others
-// take mail again.
+// Measure starts the senders, calls kill to kill the node at KilledAddr, and waits until all other nodes accept
+// mail again.
 func (o Failover) Measure(ctx context.Context, kill func() error) (*FailoverResult, error) {
 	f := &failoverRun{Failover: o, recovery: map[string]time.Duration{}, rejected: map[string]int{}}
 	ctx, cancel := context.WithCancel(ctx)
@@ -86,7 +88,8 @@ func (o Failover) Measure(ctx context.Context, kill func() error) (*FailoverResu
 	return f.result(), nil
 }
 
-// killAndWait is what happens meanwhile.
+// killAndWait runs the phases of the measurement while the senders are active: Before, the kill, the recovery and
+// After.
 func (f *failoverRun) killAndWait(ctx context.Context, kill func() error) error {
 	if err := sleep(ctx, f.Before); err != nil {
 		return err
@@ -128,8 +131,7 @@ func (f *failoverRun) unrecoveredNodes() (n int) {
 	return n
 }
 
-// sendLoop sends one message after the other until ctx ends, over as many connections
-// as it takes.
+// sendLoop sends messages one at a time until ctx is done, reconnecting as needed.
 func (f *failoverRun) sendLoop(ctx context.Context, addr string) {
 	envelope := "MAIL FROM:<anna@pietersen.example>\r\nRCPT TO:<" + f.To + ">\r\nDATA\r\n"
 	data := string(DotStuff(f.Body)) + ".\r\n"
@@ -143,7 +145,7 @@ func (f *failoverRun) sendLoop(ctx context.Context, addr string) {
 	}
 }
 
-// sendOne sends a message and reports whether the connection is still good.
+// sendOne sends a message and reports whether the connection can be reused.
 func (f *failoverRun) sendOne(c *SMTPClient, addr, envelope, data string) bool {
 	c.Send(envelope)
 	for _, want := range []string{"250", "250", "354"} {
@@ -166,7 +168,7 @@ func (f *failoverRun) sendOne(c *SMTPClient, addr, envelope, data string) bool {
 		if _, ok := f.recovery[addr]; !ok && !f.killedAt.IsZero() && s.sent.After(f.killedAt) {
 			f.recovery[addr] = s.done.Sub(f.killedAt)
 		}
-	case got == "", strings.HasPrefix(got, "451"): // 451: the change may be committed later
+	case got == "", strings.HasPrefix(got, "451"): // after 451, the message may still be committed
 		f.unknown++
 	default:
 		f.recordRejection(got)
@@ -176,7 +178,7 @@ func (f *failoverRun) sendOne(c *SMTPClient, addr, envelope, data string) bool {
 
 func (f *failoverRun) recordRejection(reply string) {
 	if reply == "" {
-		return // nothing was asked for yet, so nothing is unknown
+		return // the connection was lost before the data was sent, so the outcome is known
 	}
 	fields := strings.SplitN(reply, " ", 3)
 	f.rejected[strings.Join(fields[:min(2, len(fields))], " ")]++

@@ -12,20 +12,21 @@ import (
 	"testing"
 )
 
-// FreeRADIUS is a configuration: Debian's own, with files of deploy/freeradius added in the
-// manner of its README.
+// FreeRADIUS describes a FreeRADIUS configuration: Debian's default, with files from deploy/freeradius installed as
+// the README there describes.
 type FreeRADIUS struct {
-	SourceDir string            // that folder
-	Files     []string          // of it
-	Edits     map[string]string // replacements in them
+	SourceDir string            // path of deploy/freeradius
+	Files     []string          // files to install, relative to SourceDir
+	Edits     map[string]string // text replacements applied to Files
 	Policy    string            // the line for the accounting section
-	AuthAddr  string            // IP:PORT at which everybody may dial in, with the filter of bsmtpd_filter; empty: nobody does
-	Listen    string            // IP:PORT for the access servers
-	Clients   string            // network whose access servers may talk to it, too; empty: this machine's alone
-	Secret    string            // of Clients
+	AuthAddr  string            // IP:PORT of a listener that accepts all users and applies bsmtpd_filter; empty for none
+	Listen    string            // IP:PORT of the accounting listener
+	Clients   string            // network of additional RADIUS clients; empty allows only localhost
+	Secret    string            // shared secret of Clients
 }
 
-// Write writes it into dir, which has the logs, too, and gives the folder for "freeradius -d".
+// Write writes the configuration under dir, which also receives the logs. It returns the directory to pass to
+// "freeradius -d".
 func (f FreeRADIUS) Write(dir string) (etc string, err error) {
 	etc = filepath.Join(dir, "etc")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -59,7 +60,8 @@ func (f FreeRADIUS) Write(dir string) (etc string, err error) {
 	return etc, os.MkdirAll(filepath.Join(dir, "radacct/bsmtpd"), 0o750)
 }
 
-// installFile brings one of our files to its place, and a link to where it is enabled.
+// installFile copies a file from SourceDir to etc and applies Edits. A file in a *-available directory is also
+// linked into *-enabled.
 func (f FreeRADIUS) installFile(etc, name string) error {
 	data, err := os.ReadFile(filepath.Join(f.SourceDir, name))
 	if err != nil {
@@ -79,7 +81,7 @@ func (f FreeRADIUS) installFile(etc, name string) error {
 	return os.Symlink(filepath.Join("..", name), filepath.Join(etc, kind+"-enabled", filepath.Base(name)))
 }
 
-// siteConfig hears the access servers.
+// siteConfig returns the configuration of the virtual servers that handle requests from access servers.
 func (f FreeRADIUS) siteConfig() string {
 	host, port, _ := net.SplitHostPort(f.Listen)
 	clients := ""

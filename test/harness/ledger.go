@@ -12,55 +12,56 @@ import (
 	"time"
 )
 
-// numberHeader begins the first header field of each message; its number stands behind it.
+// numberHeader starts the first header field of each test message. The field's value is the message number.
 const numberHeader = "X-Ordeal: "
 
-// Entry is what the outside world knows of one message.
+// Entry is the ledger's record of one message, as observed from outside the server.
 type Entry struct {
-	To        []string // recipients that were not refused
+	To        []string // recipients that were not rejected or deferred
 	sum       [sha256.Size]byte
-	createdAt time.Time // before anything of it was sent
+	createdAt time.Time // when the message was composed, before sending began
 
-	ID      string    // from the 250; empty: the sender was not told that it is queued
-	AckedAt time.Time // when
-	Reply   string    // the last reply where it is not a 250
+	ID      string    // queue ID from the 250 reply; empty if not acknowledged
+	AckedAt time.Time // when the 250 reply arrived
+	Reply   string    // final SMTP reply; empty if there was none
 
-	HeldAt       time.Time // when the operator was told that it is held; zero: it is not
-	RemovedAt    time.Time // when he was told that it is gone
-	MaybeRemoved bool      // he wanted it removed and does not know whether it is
+	HeldAt       time.Time // when a hold was acknowledged; zero if the message is not held
+	RemovedAt    time.Time // when a removal was acknowledged
+	MaybeRemoved bool      // a removal was requested, but its outcome is unknown
 }
 
-// Delivery is one copy of a message at a customer's server.
+// Delivery is one copy of a message received by a customer's server.
 type Delivery struct {
 	N    int
-	At   time.Time // when the end of the message came
+	At   time.Time // when the end of the message arrived
 	Conn *CustomerConn
 
-	// RecordedAt is when the server surely had recorded that it was sent, if it worked so
-	// long; known in an audit alone.
+	// RecordedAt is the time by which bsmtpd must have recorded the delivery, provided that it kept running. It is
+	// set only during Audit.
 	RecordedAt time.Time
 }
 
-// Ledger is kept outside the server: what was promised and what came.
+// Ledger records, independently of the server, which messages were acknowledged and which were delivered.
 type Ledger struct {
-	mu         sync.Mutex // guards all below
+	mu         sync.Mutex // guards the fields below
 	entries    map[int]*Entry
-	replies    map[string]int // how often each kind of reply came
+	replies    map[string]int // reply counts, by reply code and enhanced status code
 	deliveries map[string][]Delivery
 	violations []string
 }
 
-// NewLedger makes an empty one.
+// NewLedger returns an empty ledger.
 func NewLedger() *Ledger {
 	return &Ledger{entries: map[int]*Entry{}, replies: map[string]int{}, deliveries: map[string][]Delivery{}}
 }
 
-// RecordViolation enters a promise that was broken. The lock is held.
+// RecordViolation records a violation of a delivery guarantee. The caller must hold the ledger's lock; see
+// WithLock.
 func (l *Ledger) RecordViolation(format string, args ...any) {
 	l.violations = append(l.violations, fmt.Sprintf(format, args...))
 }
 
-// Compose makes message n and enters it.
+// Compose generates message number n with at least size bytes, adds it to the ledger and returns its data.
 func (l *Ledger) Compose(r *rand.Rand, n, size int, to []string) []byte {
 	var b bytes.Buffer
 	b.Grow(size + 8<<10)
@@ -75,7 +76,7 @@ func (l *Ledger) Compose(r *rand.Rand, n, size int, to []string) []byte {
 	for i := 0; b.Len() < size; i++ {
 		fmt.Fprintf(&b, "%d of %d\r\n", i, n)
 		b.Write(block)
-		for j, c := range block { // or the rows would compress it to nothing, and no disk would get full
+		for j, c := range block { // vary the block, or the state store would compress it and no disk would fill up
 			if c >= 'a' {
 				block[j] = 'a' + (c-'a'+1)%26
 			}
@@ -86,7 +87,7 @@ func (l *Ledger) Compose(r *rand.Rand, n, size int, to []string) []byte {
 	return b.Bytes()
 }
 
-// RecordReply enters the last reply to message n; empty: there was none.
+// RecordReply records the final reply to message n. An empty reply means that none was received.
 func (l *Ledger) RecordReply(n int, reply string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,7 +103,8 @@ func (l *Ledger) RecordReply(n int, reply string) {
 	}
 }
 
-// RecordDelivery enters a copy that a customer's server has got to its end.
+// RecordDelivery records a complete message received by a customer's server, and checks it against the message that
+// was sent.
 func (l *Ledger) RecordDelivery(to []string, body []byte, conn *CustomerConn) {
 	at := time.Now()
 	i := bytes.Index(body, []byte("\r\n"+numberHeader))
@@ -124,8 +126,8 @@ func (l *Ledger) RecordDelivery(to []string, body []byte, conn *CustomerConn) {
 	case sum != e.sum:
 		l.RecordViolation("message %d was changed on its way: it came with %d octets", n, len(body))
 	}
-	// Not on a connection to a server that was killed meanwhile: what it had sent
-	// before can be read late.
+	// Only connections opened after the removal or hold count. On an older connection, data that a killed server
+	// sent earlier may be read late.
 	if !e.RemovedAt.IsZero() && conn.OpenedAt.After(e.RemovedAt) {
 		l.RecordViolation("message %d came %s after its removal was acknowledged", n, at.Sub(e.RemovedAt))
 	}
@@ -153,24 +155,24 @@ func (l *Ledger) Acked() (n int) {
 	return n
 }
 
-// ReplyCount is how often replies of this kind came, "452 4.3.1".
+// ReplyCount returns the number of replies with the given codes, such as "452 4.3.1".
 func (l *Ledger) ReplyCount(kind string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.replies[kind]
 }
 
-// SettleWindow is how long before a kill a message may have arrived whose sending was
-// not yet recorded. Results are collected for 50 ms (delivery.report_every) and then
-// wait for the disk and the processor: on a machine with much else to do, for seconds.
+// SettleWindow is how long a delivery may remain unrecorded, so that killing the server causes a duplicate. Results
+// are batched for 50 ms (delivery.report_every) and then wait for the disk and CPU, which can take seconds on a
+// busy machine.
 const SettleWindow = 15 * time.Second
 
-// settleAcks is how many messages a server takes, from their first octet to the 250, before it
-// must have recorded what became of an older one: both wait for the same disk and processor.
-// So a slow machine has more than a Moment.
+// settleAcks is the number of newer messages that a server may receive and acknowledge before it must have recorded
+// a delivery. Both operations wait for the same disk and CPU, so this gives a slow machine more time than
+// SettleWindow.
 const settleAcks = 30
 
-// settleDeadline is Copy.Recorded for a copy that came at a time. The lock is held.
+// settleDeadline returns Delivery.RecordedAt for a copy that arrived at the given time. The caller must hold l.mu.
 func (l *Ledger) settleDeadline(at time.Time) time.Time {
 	var acks []time.Time
 	for _, e := range l.entries {
@@ -179,7 +181,7 @@ func (l *Ledger) settleDeadline(at time.Time) time.Time {
 		}
 	}
 	if len(acks) < settleAcks {
-		return time.Now() // nobody can tell
+		return time.Now() // too few later messages to derive a deadline
 	}
 	slices.SortFunc(acks, time.Time.Compare)
 	if windowEnd := at.Add(SettleWindow); acks[settleAcks-1].Before(windowEnd) {
@@ -188,25 +190,27 @@ func (l *Ledger) settleDeadline(at time.Time) time.Time {
 	return acks[settleAcks-1]
 }
 
-// AuditResult is what a ledger says at the end.
+// AuditResult is the result of Ledger.Audit.
 type AuditResult struct {
-	Acked      int            // messages
-	Missing    int            // recipients of them whom nothing reached
-	Removed    int            // recipients of messages that an operator removed, or may have
-	Unacked    int            // recipients who got mail of which the sender was not told that it is queued
-	Duplicates map[string]int // copies too many, and why
+	Acked      int            // acknowledged messages
+	Missing    int            // recipients of acknowledged messages that received no copy
+	Removed    int            // recipients of messages that an operator removed or may have removed
+	Unacked    int            // recipients that received an unacknowledged message
+	Duplicates map[string]int // duplicate deliveries, by reason
 	Violations []string
 }
 
+// String returns a one-line summary of the counts.
 func (a *AuditResult) String() string {
 	return fmt.Sprintf("%d messages acknowledged, %d recipients missed theirs; %d were removed by an operator; %d came without an acknowledgement; copies too many: %v",
 		a.Acked, a.Missing, a.Removed, a.Unacked, a.Duplicates)
 }
 
-// Audit compares what was promised with what came, when all queues are empty. A
-// copy too many is explained by the customer's server going away before the copy that came
-// over that very connection was surely recorded, or by explain, which
-// gives a word for the reason; empty: there is none.
+// Audit compares the acknowledged messages with the delivered ones. Call it when all queues are empty.
+//
+// For each duplicate, Audit calls explain with the earlier and the later copy. explain returns a short reason, or
+// "" if it has none. A duplicate without a reason is a violation, unless the customer's server aborted the earlier
+// copy's connection before that copy's RecordedAt.
 func (l *Ledger) Audit(explain func(copy, next Delivery) (reason string)) *AuditResult {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -215,8 +219,8 @@ func (l *Ledger) Audit(explain func(copy, next Delivery) (reason string)) *Audit
 		l.auditEntry(a, n, l.entries[n])
 	}
 	for key, copies := range l.deliveries {
-		// In the order in which they were sent: what a server sent before its end may be read
-		// after the copy that the next one sent.
+		// Sort the copies in the order in which they were sent. A copy sent just before a server died may be read
+		// after the copy that its successor sent.
 		slices.SortStableFunc(copies, func(a, b Delivery) int { return a.Conn.OpenedAt.Compare(b.Conn.OpenedAt) })
 		for i, c := range copies[:len(copies)-1] {
 			next := copies[i+1]
@@ -242,7 +246,7 @@ func (l *Ledger) auditEntry(a *AuditResult, n int, e *Entry) {
 		switch {
 		case e.ID == "" && delivered:
 			a.Unacked++
-			// 451 leaves it open: the change may have been committed later.
+			// After 451 the outcome is unknown: the message may have been committed later.
 			if e.Reply != "" && !strings.HasPrefix(e.Reply, "451") {
 				l.RecordViolation("message %d came though it was refused with %q", n, e.Reply)
 			}
@@ -259,15 +263,15 @@ func (l *Ledger) auditEntry(a *AuditResult, n int, e *Entry) {
 	}
 }
 
-// WithLock lets do look at entries, or change them, alone.
+// WithLock calls fn with the ledger's lock held, so that fn can read or modify entries.
 func (l *Ledger) WithLock(fn func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	fn()
 }
 
-// PickRecent gives one of the newest messages that were acknowledged; it may have been
-// delivered already. Now and then it is one that is held. Nil: there is none.
+// PickRecent returns a random recent message that was acknowledged and not removed, or nil if it finds none. The
+// message may already have been delivered. Held messages are picked only occasionally.
 func (l *Ledger) PickRecent(r *rand.Rand) *Entry {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -280,7 +284,7 @@ func (l *Ledger) PickRecent(r *rand.Rand) *Entry {
 	return nil
 }
 
-// ReleaseAll forgets every hold.
+// ReleaseAll marks all messages in the ledger as not held.
 func (l *Ledger) ReleaseAll() {
 	l.WithLock(func() {
 		for e := range maps.Values(l.entries) {
@@ -289,14 +293,14 @@ func (l *Ledger) ReleaseAll() {
 	})
 }
 
-// Replies is how often each kind of reply came.
+// Replies returns the reply counts, by reply code and enhanced status code.
 func (l *Ledger) Replies() map[string]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return maps.Clone(l.replies)
 }
 
-// Delivered counts the copies that came, one for each recipient.
+// Delivered returns the number of delivered copies, counting each recipient separately.
 func (l *Ledger) Delivered() (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// What a server must have recorded by now is measured by what it has done since.
+// The deadline for recording a delivery depends on how fast the server acknowledged later messages.
 func TestASlowMachineRecordsLater(t *testing.T) {
 	at := time.Now().Add(-time.Hour)
 	for name, c := range map[string]struct {
-		interval time.Duration // between two messages
-		want     time.Duration // zero: nobody can tell
+		interval time.Duration // time between messages
+		want     time.Duration // 0 if no deadline can be derived
 	}{
 		"a fast machine": {10 * time.Millisecond, SettleWindow},
 		"a slow one":     {time.Second, settleAcks * time.Second},
@@ -28,8 +28,8 @@ func TestASlowMachineRecordsLater(t *testing.T) {
 	}
 }
 
-// A server sends a message and is killed; the next one sends it again, and the customer reads
-// that copy first.
+// A server delivers a message and is killed. Its successor delivers the message again, and the customer reads the
+// second copy first.
 func TestCopiesCountInTheOrderInWhichTheyWereSent(t *testing.T) {
 	l, start := NewLedger(), time.Now()
 	old, next := &CustomerConn{OpenedAt: start}, &CustomerConn{OpenedAt: start.Add(2 * time.Second)}

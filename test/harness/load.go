@@ -13,26 +13,26 @@ import (
 	"time"
 )
 
-// DefaultReplyTimeout is how long a sender waits for a reply, if nothing else is said.
+// DefaultReplyTimeout is the default for Load.ReplyTimeout.
 const DefaultReplyTimeout = 3 * time.Minute
 
-// Load is senders at work, from Send until End.
+// Load is a set of SMTP senders that run from Start until Stop and record their messages in a Ledger.
 type Load struct {
 	Ledger             *Ledger
-	Addrs              []string                       // of servers; each connection goes to one of them
-	Accounts           int                            // of customers, c0 and on
-	Size               func(r *rand.Rand) int         // of the next message
-	Pause              func(r *rand.Rand) int         // milliseconds after a batch; nil: none
-	MaxMessagesPerConn int                            // messages on one connection; 0: no limit
-	NewRand            func(stream uint64) *rand.Rand // a stream of its own for each sender
-	ReplyTimeout       time.Duration                  // the longest wait for a reply; 0: Patience
+	Addrs              []string                       // server addresses; each connection picks one at random
+	Accounts           int                            // number of recipient accounts: c0, c1 and so on
+	Size               func(r *rand.Rand) int         // returns the size of the next message
+	Pause              func(r *rand.Rand) int         // returns the milliseconds to pause after a batch; may be nil
+	MaxMessagesPerConn int                            // 0 means unlimited; a BDAT batch counts as one
+	NewRand            func(stream uint64) *rand.Rand // returns a separate generator for each sender
+	ReplyTimeout       time.Duration                  // 0 means DefaultReplyTimeout
 
-	next atomic.Int64 // message numbers
+	next atomic.Int64 // latest message number
 	stop chan struct{}
 	wg   sync.WaitGroup
 }
 
-// RandomMessageSize are those of a customer's mail, 1 KiB to 2 MiB.
+// RandomMessageSize returns a size typical of customer mail, from 1 KiB to 2 MiB.
 func RandomMessageSize(r *rand.Rand) int {
 	switch k := r.IntN(100); {
 	case k < 80:
@@ -44,9 +44,8 @@ func RandomMessageSize(r *rand.Rand) int {
 	}
 }
 
-// Start begins n senders. One that loses its connection connects again and goes on
-// with the next message: of the one before it does not know, as a real sender
-// would not.
+// Start starts n senders. A sender that loses its connection reconnects and continues with a new message. The
+// outcome of the interrupted message stays unknown, as it would for a real sender.
 func (l *Load) Start(n int) {
 	l.stop = make(chan struct{})
 	for i := range n {
@@ -69,26 +68,27 @@ func (l *Load) isStopped() bool {
 	}
 }
 
-// Stop lets each sender finish the message that it is at.
+// Stop stops the senders and waits for each to finish its current message.
 func (l *Load) Stop() {
 	close(l.stop)
 	l.wg.Wait()
 }
 
-// SMTPClient is a connection to the server.
+// SMTPClient is a low-level SMTP client connection.
 type SMTPClient struct {
 	net.Conn
 	r       *bufio.Reader
 	timeout time.Duration
 }
 
-// ReadReply reads one reply and gives its last line; empty: the server hung up.
+// ReadReply reads one reply and returns its last line. It returns "" if the connection is lost or the read times
+// out.
 func (c *SMTPClient) ReadReply() string {
 	for {
 		c.SetReadDeadline(time.Now().Add(c.timeout))
 		line, err := c.r.ReadString('\n')
 		if err != nil {
-			c.Close() // a reply that comes later would be taken for one to another command
+			c.Close() // a late reply would be mistaken for the reply to another command
 			return ""
 		}
 		if len(line) < 4 || line[3] != '-' {
@@ -97,18 +97,19 @@ func (c *SMTPClient) ReadReply() string {
 	}
 }
 
-// Send sends text as it is.
+// Send sends text verbatim.
 func (c *SMTPClient) Send(text string) { c.SendBytes([]byte(text)) }
 
-// SendBytes sends bytes as they are. Whole messages go this way: to copy them costs most of what
-// a sender does under the race detector.
+// SendBytes sends parts verbatim, without copying them. Use it for message data, because copying dominates a
+// sender's CPU time under the race detector.
 func (c *SMTPClient) SendBytes(parts ...[]byte) {
 	c.SetWriteDeadline(time.Now().Add(c.timeout))
 	bufs := net.Buffers(parts)
-	bufs.WriteTo(c.Conn) // an error is met at the next reply
+	bufs.WriteTo(c.Conn) // the next ReadReply detects any error
 }
 
-// DialSMTP connects and says EHLO; nil: it was not possible, and reply says why.
+// DialSMTP connects to addr and sends EHLO. On failure, c is nil and reply is the server's rejection, if there was
+// one.
 func DialSMTP(addr string, timeout time.Duration) (c *SMTPClient, reply string) {
 	conn, err := net.DialTimeout("tcp", addr, timeout)
 	if err != nil {
@@ -125,9 +126,9 @@ func DialSMTP(addr string, timeout time.Duration) (c *SMTPClient, reply string) 
 	return nil, reply
 }
 
-// runSession sends messages over one connection until it breaks or the load ends:
-// kind 0 waits for each reply, 1 sends envelopes in one piece, 2 sends up to three
-// whole messages in chunks before it reads the first reply.
+// runSession sends messages over one connection until it fails, MaxMessagesPerConn is reached or the load stops.
+// Mode 0 waits for each reply, mode 1 pipelines the envelope, and mode 2 pipelines up to three whole messages with
+// BDAT.
 func (l *Load) runSession(r *rand.Rand, mode int) {
 	timeout := l.ReplyTimeout
 	if timeout == 0 {
@@ -170,14 +171,14 @@ func (l *Load) runSession(r *rand.Rand, mode int) {
 	c.ReadReply()
 }
 
-// Message is one message on its way in.
+// Message is a numbered test message to be sent.
 type Message struct {
 	N    int
 	To   []string
 	Body []byte
 }
 
-// NextNumber is the number of a new message.
+// NextNumber allocates a new message number.
 func (l *Load) NextNumber() int { return int(l.next.Add(1)) }
 
 func (l *Load) newMessage(r *rand.Rand) *Message {
@@ -193,7 +194,7 @@ func (l *Load) newMessage(r *rand.Rand) *Message {
 	return m
 }
 
-// RecordGreeting enters what was said instead of a greeting.
+// RecordGreeting counts an error reply received in place of the greeting or the EHLO response.
 func (l *Ledger) RecordGreeting(reply string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -201,8 +202,8 @@ func (l *Ledger) RecordGreeting(reply string) {
 	l.replies["greeting "+strings.Join(fields[:min(2, len(fields))], " ")]++
 }
 
-// sendLockstep says one command at a time. A sender that is refused waits a little. It
-// reports whether the connection can go on.
+// sendLockstep sends m one command at a time, pausing briefly if the envelope is rejected. It reports whether the
+// connection can be reused.
 func (l *Load) sendLockstep(c *SMTPClient, m *Message) bool {
 	commands := []string{"MAIL FROM:<anna@pietersen.example>\r\n"}
 	for _, to := range m.To {
@@ -220,7 +221,8 @@ func (l *Load) sendLockstep(c *SMTPClient, m *Message) bool {
 	return got != "" && !strings.HasPrefix(got, "421")
 }
 
-// handleRejection enters a refusal before the message was sent.
+// handleRejection records a rejection that came before the message data, and resets the transaction. A 5xx reply is
+// a violation. It reports whether the connection can be reused.
 func (l *Load) handleRejection(c *SMTPClient, m *Message, got string) bool {
 	l.Ledger.RecordReply(m.N, got)
 	if strings.HasPrefix(got, "5") {
@@ -236,7 +238,7 @@ func (l *Load) handleRejection(c *SMTPClient, m *Message, got string) bool {
 	return c.ReadReply() != ""
 }
 
-// sendPipelined sends the envelope and DATA in one piece.
+// sendPipelined is like sendLockstep, but pipelines MAIL, RCPT and DATA.
 func (l *Load) sendPipelined(c *SMTPClient, m *Message) bool {
 	var b strings.Builder
 	b.WriteString("MAIL FROM:<anna@pietersen.example>\r\n")
@@ -252,7 +254,7 @@ func (l *Load) sendPipelined(c *SMTPClient, m *Message) bool {
 		}
 		return l.handleRejection(c, m, got)
 	}
-	if got != "" { // a 354 all the same: RFC 2920 section 3.1 wants an empty message
+	if got != "" { // 354 despite a rejection: RFC 2920 section 3.1 requires an empty message
 		c.Send(".\r\n")
 		c.ReadReply()
 		return l.handleRejection(c, m, got)
@@ -263,8 +265,9 @@ func (l *Load) sendPipelined(c *SMTPClient, m *Message) bool {
 	return last != "" && !strings.HasPrefix(last, "421")
 }
 
-// readEnvelopeReplies reads the replies to MAIL and RCPT and gives the first refusal. Where some recipients are put off and
-// others taken, that is none: the message is for these.
+// readEnvelopeReplies reads the replies to MAIL and RCPT and returns the first rejection, or "" if there is none.
+// If some recipients are deferred and the others accepted, it returns "" and limits the ledger entry to the
+// accepted ones.
 func (l *Load) readEnvelopeReplies(c *SMTPClient, m *Message) (rejection string) {
 	if got := c.ReadReply(); !strings.HasPrefix(got, "250") {
 		rejection = got
@@ -290,7 +293,8 @@ func (l *Load) readEnvelopeReplies(c *SMTPClient, m *Message) (rejection string)
 	return ""
 }
 
-// sendBDAT sends whole messages with BDAT, all before the first reply.
+// sendBDAT pipelines whole messages with BDAT, without waiting for replies in between. It reports whether the
+// connection can be reused.
 func (l *Load) sendBDAT(c *SMTPClient, r *rand.Rand, messages []*Message) bool {
 	var b bytes.Buffer
 	chunkCounts := make([]int, len(messages))
@@ -309,10 +313,10 @@ func (l *Load) sendBDAT(c *SMTPClient, r *rand.Rand, messages []*Message) bool {
 			b.Write(rest[:n])
 			rest = rest[n:]
 		}
-		b.WriteString("RSET\r\n") // ends what was refused
+		b.WriteString("RSET\r\n") // ends the transaction if it was rejected
 	}
 	sent := make(chan struct{})
-	go func() { c.SendBytes(b.Bytes()); close(sent) }() // the replies may fill the line meanwhile
+	go func() { c.SendBytes(b.Bytes()); close(sent) }() // concurrently, or unread replies could block the server
 	ok := true
 	for i, m := range messages {
 		got := l.readEnvelopeReplies(c, m)
@@ -336,7 +340,7 @@ func (l *Load) sendBDAT(c *SMTPClient, r *rand.Rand, messages []*Message) bool {
 	return ok
 }
 
-// DotStuff doubles the dots at the starts of lines.
+// DotStuff doubles each dot at the start of a line.
 func DotStuff(b []byte) []byte {
 	b = bytes.ReplaceAll(b, []byte("\r\n."), []byte("\r\n.."))
 	if bytes.HasPrefix(b, []byte(".")) {

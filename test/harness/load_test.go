@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// A server puts one of three recipients off. The others get the message, and the ledger expects no more than that.
+// The server defers one of three recipients. The message is sent to the other two, and the ledger expects delivery
+// only to them.
 func TestMessageIsSentToRecipientsNotDeferred(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for name, send := range map[string]func(*Load, *SMTPClient, *Message) bool{

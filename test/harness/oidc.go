@@ -18,27 +18,27 @@ import (
 	"github.com/coreos/go-oidc/v3/oidc/oidctest"
 )
 
-// OIDCIssuer is a server that vouches for people (OpenID Connect). Whoever is sent to it is at once sent back
-// as the person that Claims tell of.
+// OIDCIssuer is a fake OpenID Connect provider. It approves every authorization request immediately, for the user
+// that SetClaims describes.
 type OIDCIssuer struct {
 	URL, ClientID, Secret string
 
 	mu          sync.Mutex
 	claims      map[string]any
 	userInfo    map[string]any
-	codes       map[string]url.Values // the questions, by code
-	lastRequest url.Values            // the last one
+	codes       map[string]url.Values // authorization requests, by authorization code
+	lastRequest url.Values            // latest authorization request
 
 	key    *ecdsa.PrivateKey
 	server *httptest.Server
 	keys   oidctest.Server
 }
 
-// NewOIDCIssuer starts one on loopback.
+// NewOIDCIssuer starts an OIDCIssuer on loopback.
 func NewOIDCIssuer() *OIDCIssuer {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		panic(err) // there is no chance in this machine
+		panic(err) // the system's random source failed
 	}
 	i := &OIDCIssuer{ClientID: "bsmtpd", Secret: "client secret & more", codes: map[string]url.Values{}, key: key}
 	i.keys.PublicKeys = []oidctest.PublicKey{{PublicKey: key.Public(), KeyID: "one", Algorithm: "ES256"}}
@@ -57,17 +57,17 @@ func NewOIDCIssuer() *OIDCIssuer {
 	return i
 }
 
-// Close ends it.
+// Close stops the issuer's HTTP server.
 func (i *OIDCIssuer) Close() { i.server.Close() }
 
-// SetClaims sets what it tells of whoever comes next: in the token, and where it is asked for more.
+// SetClaims sets the claims for subsequent logins: token for the ID token, and info for the UserInfo endpoint.
 func (i *OIDCIssuer) SetClaims(token, info map[string]any) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.claims, i.userInfo = token, info
 }
 
-// LastRequest is the last question.
+// LastRequest returns the parameters of the latest authorization request.
 func (i *OIDCIssuer) LastRequest() url.Values {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -115,7 +115,7 @@ func (i *OIDCIssuer) serveToken(w http.ResponseWriter, r *http.Request) {
 	maps.Copy(claims, i.claims)
 	payload, err := json.Marshal(claims)
 	if err != nil {
-		panic(err) // a test's own claims
+		panic(err) // the test supplied invalid claims
 	}
 	writeJSON(w, http.StatusOK, map[string]any{"access_token": "access", "token_type": "Bearer", "expires_in": 60,
 		"id_token": oidctest.SignIDToken(i.key, "one", "ES256", string(payload))})

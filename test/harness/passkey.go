@@ -11,18 +11,18 @@ import (
 	"encoding/json"
 )
 
-// Passkey is one on somebody's device, with the browser that asks it.
+// Passkey simulates a WebAuthn credential, together with its authenticator and the browser.
 type Passkey struct {
 	ID        []byte
-	Origin    string // of the page that it is used on
-	Host      string // that it was made for
-	Flags     byte   // NewPasskey: somebody is there, and the device has asked who he is
+	Origin    string // origin of the page that uses the passkey
+	Host      string // relying party ID
+	Flags     byte   // authenticator flags; NewPasskey sets user present and user verified
 	SignCount uint32
 
 	key *ecdsa.PrivateKey
 }
 
-// NewPasskey makes one.
+// NewPasskey returns a passkey with a random ID and a new P-256 key.
 func NewPasskey(origin, host string) *Passkey {
 	p := &Passkey{ID: make([]byte, 16), Origin: origin, Host: host, Flags: 1 | 4}
 	rand.Read(p.ID)
@@ -30,18 +30,18 @@ func NewPasskey(origin, host string) *Passkey {
 	return p
 }
 
-// Register answers the question for a new passkey.
+// Register returns the response to a registration challenge, with the public key in PKIX form.
 func (p *Passkey) Register(challenge []byte) (clientData, authData, key []byte) {
 	key, err := x509.MarshalPKIXPublicKey(&p.key.PublicKey)
 	if err != nil {
-		panic(err) // of a curve that it knows
+		panic(err) // cannot happen for P-256
 	}
 	authData = append(p.authData(p.Flags|64), make([]byte, 16)...)
 	authData = binary.BigEndian.AppendUint16(authData, uint16(len(p.ID)))
 	return p.clientData("webauthn.create", challenge), append(authData, p.ID...), key
 }
 
-// Authenticate answers the one of a log-in.
+// Authenticate returns the signed response to a login challenge.
 func (p *Passkey) Authenticate(challenge []byte) (clientData, authData, signature []byte) {
 	clientData, authData = p.clientData("webauthn.get", challenge), p.authData(p.Flags)
 	sum := sha256.Sum256(clientData)

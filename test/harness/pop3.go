@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// POP3Client is a client of POP3. After an error, which it keeps, it does nothing.
+// POP3Client is a POP3 client. It stores the first error in Err, after which commands do nothing.
 type POP3Client struct {
 	net.Conn
 	Err error
@@ -17,7 +17,7 @@ type POP3Client struct {
 	r *bufio.Reader
 }
 
-// DialPOP3 logs in. The connection is to be closed, and ends by itself after patience.
+// DialPOP3 connects to addr and logs in. timeout applies to the whole session. The caller must close the client.
 func DialPOP3(addr, name, password string, timeout time.Duration) *POP3Client {
 	c := &POP3Client{}
 	if c.Conn, c.Err = net.DialTimeout("tcp", addr, timeout); c.Err != nil {
@@ -31,7 +31,7 @@ func DialPOP3(addr, name, password string, timeout time.Duration) *POP3Client {
 	return c
 }
 
-// Close hangs up without a word.
+// Close closes the connection without sending QUIT.
 func (c *POP3Client) Close() error {
 	if c.Conn == nil {
 		return nil
@@ -39,14 +39,14 @@ func (c *POP3Client) Close() error {
 	return c.Conn.Close()
 }
 
-// Send sends commands, and waits for no answer.
+// Send sends commands without waiting for responses.
 func (c *POP3Client) Send(lines ...string) {
 	if c.Err == nil {
 		_, c.Err = c.Write([]byte(strings.Join(lines, "\r\n") + "\r\n"))
 	}
 }
 
-// ReadReply gives what stands behind +OK. Another answer is an error.
+// ReadReply reads a status line and returns the text after +OK. Any other response sets Err.
 func (c *POP3Client) ReadReply() string {
 	if c.Err != nil {
 		return ""
@@ -59,13 +59,13 @@ func (c *POP3Client) ReadReply() string {
 	return strings.TrimSpace(rest)
 }
 
-// Command is Put and Hear.
+// Command sends one command and returns the result of ReadReply.
 func (c *POP3Client) Command(line string) string {
 	c.Send(line)
 	return c.ReadReply()
 }
 
-// ReadMultiline reads an answer of many lines, up to its dot.
+// ReadMultiline reads a multiline response and returns its data with dot-stuffing removed.
 func (c *POP3Client) ReadMultiline() (data []byte) {
 	for c.ReadReply(); c.Err == nil; {
 		var line []byte
@@ -77,7 +77,7 @@ func (c *POP3Client) ReadMultiline() (data []byte) {
 	return nil
 }
 
-// UIDs are those of all messages, in order.
+// UIDs returns the unique IDs of all messages, in order.
 func (c *POP3Client) UIDs() (uids []string) {
 	c.Send("UIDL")
 	for line := range strings.Lines(string(c.ReadMultiline())) {
@@ -87,7 +87,7 @@ func (c *POP3Client) UIDs() (uids []string) {
 	return uids
 }
 
-// Retrieve gives message n.
+// Retrieve returns message n.
 func (c *POP3Client) Retrieve(n int) []byte {
 	c.Send(fmt.Sprint("RETR ", n))
 	return c.ReadMultiline()

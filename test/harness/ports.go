@@ -32,24 +32,24 @@ func FreePort(t testing.TB) string {
 	return port
 }
 
-// portPool gives each port away once, and none that another process of tests gives away:
-// each has parts of the range to itself for as long as it listens on the first port there.
+// portPool allocates each port at most once, without conflicts between test processes. A process reserves a block
+// of ports by listening on the block's first port.
 type portPool struct {
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	blocks []net.Listener
-	next   int // in the newest part
+	next   int // next port to try in the newest block
 	end    int
 }
 
-// The range is below the ports that the system gives to clients (ip_local_port_range), so
-// that no connection takes one while the server that has it is down.
+// The range is below the ephemeral ports (ip_local_port_range), so that no outgoing connection takes a server's
+// port while the server is down.
 const (
 	firstPort     = 20_000
 	lastPort      = 32_000
 	portsPerBlock = 400
 )
 
-// allocate is an address with this IP, one of loopback, and a port on which nobody listens now.
+// allocate returns an address with the given loopback IP and a currently unused port.
 func (p *portPool) allocate(ip string) (string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,7 +66,7 @@ func (p *portPool) allocate(ip string) (string, error) {
 	}
 }
 
-// reserveBlock takes a part of the range. The lock is held.
+// reserveBlock reserves a new block of ports. The caller must hold p.mu.
 func (p *portPool) reserveBlock() error {
 	var err error
 	for range 1000 {
@@ -83,8 +83,8 @@ func (p *portPool) reserveBlock() error {
 
 func hostPort(ip string, port int) string { return net.JoinHostPort(ip, strconv.Itoa(port)) }
 
-// CanListen reports whether one can listen there. No program begins meanwhile: until it is
-// executed it would have the listener, too, and who is to have the address could not.
+// CanListen reports whether it is possible to listen on the TCP address addr. It blocks forks during the check,
+// because a child would inherit the probe's listener until exec and keep the address in use.
 func CanListen(addr string) bool {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
@@ -104,12 +104,11 @@ func CheckListening(addr string) error {
 	return c.Close()
 }
 
-// listenWithRetry listens where this process has listened before. Each program that it started
-// meanwhile has that listener until it is executed, on a busy machine for a while.
+// listenWithRetry listens on an address that this process has used before, retrying on EADDRINUSE. A child forked
+// in the meantime holds the old listener until exec, which can take a while on a busy machine.
 //
-// The buffer for what arrives holds several segments of loopback, each of 64 KiB. In the usual
-// one there is room for one, and a server that reads slowly gets the next only when a timer of
-// the system fires, after a second, two, four and so on.
+// The receive buffer is enlarged to hold several 64 KiB loopback segments. The default buffer holds only one, so a
+// slow reader would get the next only when a TCP timer fires, after one second, then two, four and so on.
 func listenWithRetry(addr string) (net.Listener, error) {
 	c := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return c.Control(growReceiveBuffer) }}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {

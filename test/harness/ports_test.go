@@ -9,7 +9,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// While a program is started, it has all listeners of this process for a moment.
+// Between fork and exec, a child process holds all listeners of this process. Customer.Start must succeed
+// nevertheless.
 func TestACustomerComesBackWhileProgramsAreStarted(t *testing.T) {
 	t.Parallel()
 	c := NewCustomer(NewLedger(), 0, FreeAddr(t, "127.0.0.1"))

@@ -11,20 +11,20 @@ import (
 	"time"
 )
 
-// Process is a program that runs, or has run. It ends with this process, even if that
-// is killed.
+// Process is a running or exited child process. On Linux it is killed when the test process exits, even if the test
+// process is killed.
 type Process struct {
-	Log Log // what it says
+	Log Log // standard output and standard error
 	cmd *exec.Cmd
 
 	stopped atomic.Bool // Kill or Stop was called
 
-	exited   chan struct{} // closed when it has ended
-	err      error         // how, after that
-	exitedAt time.Time     // and when
+	exited   chan struct{} // closed when the process has exited
+	err      error         // result of cmd.Wait; valid once exited is closed
+	exitedAt time.Time     // valid once exited is closed
 }
 
-// Start starts a program with its arguments; env is added to ours.
+// Start starts the command argv, with env added to the current environment.
 func Start(argv []string, env ...string) (*Process, error) {
 	return StartWith((*exec.Cmd).Start, argv, env...)
 }
@@ -34,7 +34,7 @@ func StartWith(spawn func(*exec.Cmd) error, argv []string, env ...string) (*Proc
 	p := &Process{cmd: exec.Command(argv[0], argv[1:]...), exited: make(chan struct{})}
 	p.cmd.Env = append(os.Environ(), env...)
 	p.cmd.Stdout, p.cmd.Stderr = &p.Log, &p.Log
-	p.cmd.WaitDelay = 10 * time.Second // its own children may outlive it, and hold the log
+	p.cmd.WaitDelay = 10 * time.Second // its children may outlive it and keep the output pipe open
 	killOnParentExit(p.cmd)
 	if err := spawn(p.cmd); err != nil {
 		return nil, err
@@ -47,10 +47,10 @@ func StartWith(spawn func(*exec.Cmd) error, argv []string, env ...string) (*Proc
 	return p, nil
 }
 
-// PID is its number.
+// PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Alive reports whether it runs.
+// Alive reports whether the process is running.
 func (p *Process) Alive() bool {
 	select {
 	case <-p.exited:
@@ -60,10 +60,11 @@ func (p *Process) Alive() bool {
 	}
 }
 
-// Signal sends it one; nothing happens if it has ended.
+// Signal sends s to the process. It does nothing if the process has exited.
 func (p *Process) Signal(s syscall.Signal) { p.cmd.Process.Signal(s) }
 
-// Wait waits for its end, at most so long, and gives its exit code; -1: a signal ended it.
+// Wait waits up to timeout for the process to exit. It returns the exit code, which is -1 if a signal terminated
+// the process.
 func (p *Process) Wait(timeout time.Duration) (code int, exited bool) {
 	select {
 	case <-p.exited:
@@ -73,8 +74,8 @@ func (p *Process) Wait(timeout time.Duration) (code int, exited bool) {
 	}
 }
 
-// FailedAt is when it ended without having been asked to, or as if something were wrong;
-// zero: it runs, or ended well.
+// FailedAt returns when the process exited with an error or was terminated by a signal. It returns the zero time if
+// the process is running or exited cleanly.
 func (p *Process) FailedAt() time.Time {
 	if p.Alive() || p.err == nil {
 		return time.Time{}
@@ -82,15 +83,15 @@ func (p *Process) FailedAt() time.Time {
 	return p.exitedAt
 }
 
-// Kill takes it away without a word, as the power does.
+// Kill sends SIGKILL, to simulate a crash, and waits for the exit.
 func (p *Process) Kill() {
 	p.stopped.Store(true)
 	p.cmd.Process.Kill()
 	<-p.exited
 }
 
-// Stop asks it to end, as a service manager does. The error says what was wrong with that,
-// with the end of the log.
+// Stop sends SIGTERM, as a service manager does, and waits for the exit. Unless the process exits cleanly within
+// timeout, Stop returns an error that includes the end of the log.
 func (p *Process) Stop(timeout time.Duration) error {
 	p.stopped.Store(true)
 	p.Signal(syscall.SIGTERM)
@@ -102,7 +103,7 @@ func (p *Process) Stop(timeout time.Duration) error {
 		return nil
 	case <-time.After(timeout):
 	}
-	p.Signal(syscall.SIGQUIT) // it tells what its goroutines do
+	p.Signal(syscall.SIGQUIT) // makes a Go program dump its goroutines
 	select {
 	case <-p.exited:
 	case <-time.After(timeout):

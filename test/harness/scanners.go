@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// Rspamd is a configuration for Debian's Rspamd that asks nobody in the world.
+// Rspamd describes a configuration of Debian's Rspamd that uses no external services.
 type Rspamd struct {
-	CacheDir   string // folder that keeps its compiled patterns: the first start takes the better part of a minute
+	CacheDir   string // directory for compiled patterns, which take almost a minute to build at first start
 	Nameserver string // IP:PORT
-	ScanAddr   string // where its normal worker listens, as Rspamd writes it: "/run/scan.sock mode=0666" or "IP:PORT"
-	MilterAddr string // likewise for its milter; empty: there is none
-	Redis      string // socket or IP:PORT; empty: it has no memory
+	ScanAddr   string // bind_socket of the normal worker: "/run/scan.sock mode=0666" or "IP:PORT"
+	MilterAddr string // bind_socket of the milter; empty disables it
+	Redis      string // socket path or IP:PORT; empty to run without Redis
 }
 
-// Write writes it into dir and gives the command that starts it.
+// Write writes the configuration under dir and returns the command line that starts Rspamd.
 func (r Rspamd) Write(dir, binary string) (argv []string, err error) {
 	for _, d := range []string{r.CacheDir, dir + "/db", dir + "/run", dir + "/log", dir + "/conf/local.d", dir + "/conf/override.d"} {
 		if err := os.MkdirAll(d, 0o755); err != nil {
@@ -48,15 +48,15 @@ func (r Rspamd) Write(dir, binary string) (argv []string, err error) {
 		"--var", "DBDIR=" + dir + "/db", "--var", "RUNDIR=" + dir + "/run", "--var", "LOGDIR=" + dir + "/log", "--var", "LOCAL_CONFDIR=" + dir + "/conf"}, nil
 }
 
-// WriteClamdConfig writes a configuration of clamd into dir that knows no virus but the test file of EICAR, and
-// gives its name. listen and more are lines of it.
+// WriteClamdConfig writes a clamd configuration under dir and returns the path of its file. The only virus
+// signature is that of the EICAR test file. listen and extra are configuration lines.
 func WriteClamdConfig(dir, listen string, extra ...string) (config string, err error) {
 	for _, d := range []string{dir + "/signatures", dir + "/tmp"} {
 		if err := os.MkdirAll(d, 0o755); err != nil {
 			return "", err
 		}
 	}
-	// By its digest, size and name; without a signature clamd does not know it.
+	// The format is MD5:size:name. clamd does not detect EICAR without a signature.
 	if err := os.WriteFile(dir+"/signatures/own.hdb", []byte("44d88612fea8a8f36de82e1278abb02f:68:Test.Eicar\n"), 0o644); err != nil {
 		return "", err
 	}
@@ -66,8 +66,8 @@ func WriteClamdConfig(dir, listen string, extra ...string) (config string, err e
 	return config, os.WriteFile(config, []byte(strings.Join(lines, "\n")+"\n"), 0o644)
 }
 
-// EICAR is the file that every virus scanner finds. In one piece it would be found here, too.
+// EICAR is the standard antivirus test file. It is split in two so that scanners do not flag this source file.
 const EICAR = `X5O!P%@AP[4\PZX54(P^)7CC)7}$` + `EICAR-STANDARD-ANTIVIRUS-TEST-FILE!$H+H*`
 
-// GTUBE is the text that every spam filter takes for spam.
+// GTUBE is the standard test string that spam filters classify as spam.
 const GTUBE = "XJS*C4JDBQADN1.NSBN3*2IDNEN*" + "GTUBE-STANDARD-ANTI-UBE-TEST-EMAIL*C.34X"

@@ -68,7 +68,7 @@ func (s *Server) Set(extra Settings) {
 	s.WriteConfig(nil)
 }
 
-// WriteConfig writes Settings and more to the configuration file. Unlike Set, it does not change Settings.
+// WriteConfig writes Settings and extra to the configuration file. Unlike Set, it does not change Settings.
 func (s *Server) WriteConfig(extra Settings) {
 	s.T.Helper()
 	if err := s.Settings.With(extra).Write(s.Config); err != nil {

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Settings are keys of the configuration, "smtpd.listen", and their values.
+// Settings maps configuration keys, such as "smtpd.listen", to their values.
 type Settings map[string]any
 
-// With returns a copy of s with more added. A nil value removes the key.
+// With returns a copy of s with extra added. A nil value removes the key.
 func (s Settings) With(extra Settings) Settings {
 	merged := Settings{}
 	for _, src := range []Settings{s, extra} {
@@ -22,7 +22,7 @@ func (s Settings) With(extra Settings) Settings {
 	return merged
 }
 
-// Write writes the file that "bsmtpd --config" reads: JSON, which is YAML too.
+// Write writes the settings to a file for "bsmtpd --config". The format is JSON, which is valid YAML.
 func (s Settings) Write(file string) error {
 	root := map[string]any{}
 	for key, value := range s {

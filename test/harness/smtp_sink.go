@@ -8,36 +8,36 @@ import (
 	"strings"
 )
 
-// SMTPSink is SMTP as a customer's server speaks it, as far as a good client goes.
+// SMTPSink is a minimal SMTP server that acts as a customer's mail server. It assumes a well-behaved client.
 type SMTPSink struct {
-	Extensions    []string                     // offered, beside ENHANCEDSTATUSCODES
-	ShuttingDown  func() bool                  // asked at each MAIL: it is answered with 421; nil: never
-	HELOOnly      bool                         // it knows HELO alone
-	RejectRcpt    func(to string) string       // the answer to a RCPT that is refused, whose argument it gets; nil, or empty: it is not
-	RejectMessage func(ReceivedMessage) string // the answer to a whole message that is refused; nil, or empty: it is not
-	OnMessage     func(ReceivedMessage)        // is given each message before it is answered
+	Extensions    []string                     // advertised in addition to ENHANCEDSTATUSCODES
+	ShuttingDown  func() bool                  // optional; MAIL gets a 421 reply if it returns true
+	HELOOnly      bool                         // reject EHLO
+	RejectRcpt    func(to string) string       // optional; returns a rejection for the RCPT argument, or "" to accept
+	RejectMessage func(ReceivedMessage) string // optional; returns a rejection for the message, or "" to accept
+	OnMessage     func(ReceivedMessage)        // called for each accepted message before the reply is sent
 }
 
-// ReceivedMessage is a message as the server got it, octet for octet.
+// ReceivedMessage is a message exactly as an SMTPSink received it.
 type ReceivedMessage struct {
 	From string   // the argument of MAIL: "FROM:<anna@example.net>"
-	To   []string // those of RCPT
+	To   []string // the arguments of the accepted RCPT commands
 	Body []byte
 }
 
-// flushingConn sends the answers that wait before it waits for the client, who may wait for them
-// in the middle of a message.
+// flushingConn flushes pending replies before each read, because the client may wait for them in the middle of a
+// message.
 type flushingConn struct {
 	net.Conn
 	w *bufio.Writer
 }
 
 func (c flushingConn) Read(b []byte) (int, error) {
-	c.w.Flush() // an error is met by who reads
+	c.w.Flush() // the read below detects a broken connection
 	return c.Conn.Read(b)
 }
 
-// Serve holds the dialogue until the client ends it.
+// Serve handles an SMTP session on c until the client quits or disconnects.
 func (s *SMTPSink) Serve(c net.Conn) {
 	w := bufio.NewWriter(c)
 	r := bufio.NewReaderSize(flushingConn{c, w}, 64<<10)
@@ -52,7 +52,7 @@ func (s *SMTPSink) Serve(c net.Conn) {
 		}
 		s.OnMessage(m)
 		reply("250 2.0.0 kept")
-		w.Flush() // the client may go away before it has sent what follows
+		w.Flush() // the client may disconnect before completing its next message
 	}
 	reply("220 customer.example ESMTP")
 	for {
@@ -72,7 +72,7 @@ func (s *SMTPSink) Serve(c net.Conn) {
 			if s.ShuttingDown != nil && s.ShuttingDown() {
 				reply("421 4.3.2 going off")
 				w.Flush()
-				io.Copy(io.Discard, c) // a close now would take the reply back
+				io.Copy(io.Discard, c) // closing now could reset the connection and discard the reply
 				return
 			}
 			m = ReceivedMessage{From: arg}
@@ -119,7 +119,7 @@ func (s *SMTPSink) Serve(c net.Conn) {
 	}
 }
 
-// ReadData reads until CRLF "." CRLF and takes the stuffed dots away.
+// ReadData reads message data up to CRLF "." CRLF and removes dot-stuffing.
 func ReadData(r *bufio.Reader) ([]byte, error) {
 	var body []byte
 	for {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A client whose next message stops in the middle still hears what became of the one before
-// it, for it may wait for that.
+// The sink must reply to a complete message even if the next one is incomplete, because the client may be waiting
+// for that reply.
 func TestAnAnswerDoesNotWaitForTheNextMessage(t *testing.T) {
 	client, server := net.Pipe()
 	defer client.Close()

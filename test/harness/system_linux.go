@@ -5,10 +5,12 @@ import (
 	"syscall"
 )
 
-// killOnParentExit makes a child end with this process, even if that is killed.
-func killOnParentExit(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
+// killOnParentExit makes the kernel kill cmd when this process exits, even if this process is killed.
+func killOnParentExit(cmd *exec.Cmd) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+}
 
-// growReceiveBuffer makes the buffer of a socket larger for what arrives.
+// growReceiveBuffer requests a 1 MiB receive buffer for a socket.
 func growReceiveBuffer(fd uintptr) {
 	syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 1<<20)
 }

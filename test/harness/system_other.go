@@ -4,7 +4,8 @@ package harness
 
 import "os/exec"
 
-// killOnParentExit cannot be had here: after a kill of the tests some children may stay.
+// killOnParentExit is supported only on Linux. Elsewhere, child processes may survive if the test process is
+// killed.
 func killOnParentExit(*exec.Cmd) {}
 
 func growReceiveBuffer(uintptr) {}

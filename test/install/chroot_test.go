@@ -14,20 +14,21 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// maxBaseImageAge is how old a Debian may get before it is fetched anew.
+// maxBaseImageAge is the age at which the cached Debian base image is rebuilt.
 const maxBaseImageAge = 30 * 24 * time.Hour
 
-// chroot is a small Debian in a folder. What runs there shares our network, and sees no other files.
+// chroot is a minimal Debian system in a directory. Its processes share the host's network but not its files.
 type chroot struct {
 	t    *testing.T
 	root string
 }
 
-// chrootScript starts a program in the folder that is its first argument. /proc is there for that program
-// alone, in a mount namespace that ends with it: nothing is ever mounted where the folder is removed.
+// chrootScript runs a program in the root directory given as the first argument. It must run in a private mount
+// namespace that ends with the program, so that /proc is never still mounted when the directory is removed.
 const chrootScript = `mount -t proc proc "$1/proc" && exec chroot "$@"`
 
-// newChroot unpacks one. The first in a month is made by debootstrap, from where apt gets its packages.
+// newChroot unpacks the base image into a temporary directory. It skips the test if it lacks root privileges or the
+// required tools.
 func newChroot(t *testing.T) *chroot {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -49,9 +50,10 @@ func newChroot(t *testing.T) *chroot {
 	return c
 }
 
-var baseImageMu sync.Mutex // of the archive: several tests may want the first
+var baseImageMu sync.Mutex // serializes the creation of the base image by parallel tests
 
-// baseImage gives the archive of a Debian with nothing in it, of the release that this machine runs.
+// baseImage returns the path of a tar archive of a minimal Debian system, of the same release as the host. If the
+// cached archive is missing or too old, debootstrap builds it from apt's mirror.
 func baseImage(t *testing.T) string {
 	t.Helper()
 	baseImageMu.Lock()
@@ -76,7 +78,7 @@ func baseImage(t *testing.T) string {
 		t.Skipf("apt does not say where it gets the packages of %q", release)
 	}
 	dir := filepath.Join(t.TempDir(), "new")
-	// debootstrap mounts /proc while it works; in a namespace of its own that goes with it.
+	// debootstrap mounts /proc. A private mount namespace ensures that the mount disappears when it exits.
 	start := time.Now()
 	if out, err := exec.Command("unshare", "--mount", "debootstrap", "--variant=minbase", "--include=adduser", release, dir, mirror).CombinedOutput(); err != nil {
 		t.Skipf("debootstrap could not make a Debian: %v: %s", err, harness.Tail(string(out), 3))
@@ -92,7 +94,7 @@ func baseImage(t *testing.T) string {
 	return file
 }
 
-// mustRun runs a program here and gives what it says.
+// mustRun runs a program on the host and returns its standard output. The program must succeed.
 func mustRun(t *testing.T, dir, program string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(program, args...)
@@ -106,7 +108,7 @@ func mustRun(t *testing.T, dir, program string, args ...string) string {
 	return string(out)
 }
 
-// try runs a command line in the machine as root, in its folder /tmp, and gives what it says and its error.
+// try runs a shell command as root in the chroot's /tmp, and returns its combined output and error.
 func (c *chroot) try(line string) (string, error) {
 	cmd := exec.Command("unshare", "--mount", "sh", "-c", chrootScript, "-", c.root, "/bin/sh", "-c", "cd /tmp && "+line)
 	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive", "LC_ALL=C", "TZ=UTC"}
@@ -123,7 +125,7 @@ func (c *chroot) run(line string) string {
 	return out
 }
 
-// expectOutput runs a command line that must say something.
+// expectOutput runs a shell command in the chroot and checks that its output contains want.
 func (c *chroot) expectOutput(want, line string) {
 	c.t.Helper()
 	if out := c.run(line); !strings.Contains(out, want) {
@@ -136,7 +138,7 @@ func (c *chroot) exists(path string) bool {
 	return err == nil
 }
 
-// expectExists looks which paths are there.
+// expectExists checks that all paths exist in the chroot or, if want is false, that none does.
 func (c *chroot) expectExists(want bool, paths ...string) {
 	c.t.Helper()
 	for _, path := range paths {
@@ -155,7 +157,8 @@ func (c *chroot) read(path string) string {
 	return string(text)
 }
 
-// buildDeb makes the package of a version, from a program that is built already.
+// buildDeb packages an already built binary with the given version, and returns the package's path inside the
+// chroot.
 func (c *chroot) buildDeb(program, version string) string {
 	c.t.Helper()
 	cmd := exec.Command("make", "-s", "deb", "PROGRAM="+program, "VERSION="+version, "OUT="+filepath.Join(c.root, "tmp"))
@@ -168,13 +171,14 @@ func (c *chroot) buildDeb(program, version string) string {
 	return "/tmp/" + filepath.Base(strings.TrimSpace(string(out)))
 }
 
-// install gives a package to dpkg, which need not wait for this machine's disk.
+// install installs a package with dpkg, skipping fsync to save time.
 func (c *chroot) install(deb string) string {
 	c.t.Helper()
 	return c.run("dpkg --force-unsafe-io -i " + deb)
 }
 
-// serve starts the service as its unit says, with further settings, until the test ends or it is stopped.
+// serve starts bsmtpd as its systemd unit specifies, with additional settings. The server runs until it is stopped
+// or the test ends.
 func (c *chroot) serve(settings ...string) (p *harness.Process, smtp string) {
 	c.t.Helper()
 	unit := map[string]string{}

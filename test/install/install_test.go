@@ -1,5 +1,5 @@
-// Package install tests what is installed: the Debian package from the first installation to the end, in a
-// Debian of its own, and "make install".
+// Package install tests "make install" and the Debian package. The package is tested from first installation to
+// purge in a Debian chroot.
 package install
 
 import (
@@ -18,7 +18,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// startCustomer is a mail server that takes all.
+// startCustomer starts a customer server that accepts all mail.
 func startCustomer(t *testing.T) (address string, received chan harness.ReceivedMessage) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -61,8 +61,8 @@ func send(t *testing.T, server, to, text string) {
 	}
 }
 
-// TestPackageLifecycle: an operator installs it, customers get mail, a new version comes,
-// and in the end the package goes; mail that waits does not go with it.
+// TestPackageLifecycle installs the package, delivers mail, upgrades the package and finally purges it. Purging
+// must not delete queued mail.
 func TestPackageLifecycle(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
@@ -83,7 +83,7 @@ func TestPackageLifecycle(t *testing.T) {
 
 	c.expectOutput("data_dir: /var/lib/bsmtpd/data", "bsmtpd check-config --config /etc/bsmtpd/bsmtpd.yaml --dump")
 
-	// Its main job, as the unit starts it. Commands find it from any folder.
+	// The server delivers mail when started as in its unit. Commands find the server from any working directory.
 	server, mx := c.serve()
 	route, received := startCustomer(t)
 	c.run("bsmtpd account add jansen --route " + route + " && bsmtpd domain add jansen.example --account jansen")
@@ -93,9 +93,9 @@ func TestPackageLifecycle(t *testing.T) {
 	send(t, mx, "info@away.example", "patience")
 	c.expectOutput("account/away", "mailq -v; bsmtpd queue list")
 
-	// The new version keeps what is the operator's, and what customers wait for.
+	// An upgrade preserves the operator's configuration and the queued mail.
 	c.run("echo '# mine' >> /etc/bsmtpd/bsmtpd.yaml")
-	// There is no systemd in the machine; this one only writes down what it is told.
+	// The chroot has no systemd, so install a fake systemctl that logs its arguments.
 	c.run(`mkdir -p /run/systemd/system && printf '#!/bin/sh\necho "$@" >> /tmp/told\n[ "$2" != is-enabled ] || echo enabled\n' > /usr/bin/systemctl && chmod 755 /usr/bin/systemctl`)
 	c.install(second)
 	c.expectOutput("restart bsmtpd.service", "cat told; rm told")
@@ -107,7 +107,7 @@ func TestPackageLifecycle(t *testing.T) {
 
 	c.expectOutput("/var/lib/bsmtpd/data is intact", "bsmtpd spool verify --config /etc/bsmtpd/bsmtpd.yaml")
 
-	// Mail waits: that survives the package.
+	// Queued mail survives removing and purging the package.
 	c.run("dpkg -r bsmtpd")
 	c.expectOutput("stop bsmtpd.service", "cat told; rm told")
 	c.expectExists(false, "/usr/bin/bsmtpd", "/usr/sbin/sendmail", "/usr/bin/mailq", "/etc/alternatives/sendmail")
@@ -117,7 +117,7 @@ func TestPackageLifecycle(t *testing.T) {
 	c.expectExists(true, "/var/lib/bsmtpd/data/identity.json")
 	c.run("getent passwd bsmtpd")
 
-	// So it can be delivered, and then nothing holds the package any more.
+	// After reinstallation the mail is delivered, so nothing prevents a complete purge.
 	c.install(second)
 	server, _ = c.serve()
 	c.run("bsmtpd account set away --route " + route)
@@ -127,13 +127,14 @@ func TestPackageLifecycle(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// It goes, another build takes mail in there, and months later somebody tidies up.
+	// The data directory is kept if it changed between removal and purge, because another build may have accepted
+	// mail into it.
 	c.run("dpkg -r bsmtpd && sleep 0.1 && touch /var/lib/bsmtpd/data/later")
 	c.expectOutput("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
 	c.run("rm /var/lib/bsmtpd/data/later")
 	c.install(second)
 
-	// Beside the empty data lies that of an older server, which nobody can read.
+	// The data is also kept if an older server's unreadable data directory lies next to the empty one.
 	c.run("mkdir /var/lib/bsmtpd/old && echo '{}' > /var/lib/bsmtpd/old/identity.json && dpkg -r bsmtpd")
 	c.expectOutput("keeping /var/lib/bsmtpd because it may contain mail", "dpkg -P bsmtpd")
 	c.run("rm -r /var/lib/bsmtpd/old")
@@ -146,7 +147,8 @@ func TestPackageLifecycle(t *testing.T) {
 	}
 }
 
-// verifyUnit lets systemd read the unit. The machine has no systemd, so it is this one's that looks.
+// verifyUnit checks the installed systemd unit. It uses the host's systemd-analyze, because the chroot has no
+// systemd.
 func verifyUnit(t *testing.T, c *chroot) {
 	t.Helper()
 	unit := strings.ReplaceAll(c.read("/usr/lib/systemd/system/bsmtpd.service"), "=/usr/bin/bsmtpd", "="+c.root+"/usr/bin/bsmtpd")
@@ -154,7 +156,7 @@ func verifyUnit(t *testing.T, c *chroot) {
 	if err := os.WriteFile(file, []byte(unit), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	// It complains about other units of this machine, too.
+	// systemd-analyze also reports problems in the host's other units, which are ignored.
 	out := mustRun(t, "", "sh", "-c", `command -v systemd-analyze >/dev/null || exit 0; systemd-analyze verify --man=no "$1" 2>&1`, "-", file)
 	for line := range strings.Lines(out) {
 		if strings.Contains(line, "bsmtpd") {
@@ -163,8 +165,8 @@ func verifyUnit(t *testing.T, c *chroot) {
 	}
 }
 
-// TestOtherMailServersKeepTheirNames: Postfix has a file sendmail, Exim a link. Whoever comes first, and
-// whoever goes, theirs stays as it was.
+// TestOtherMailServersKeepTheirNames checks that another package's /usr/sbin/sendmail is preserved, in either
+// installation order and after bsmtpd is removed. Postfix installs it as a file, and Exim as a symbolic link.
 func TestOtherMailServersKeepTheirNames(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
@@ -182,7 +184,7 @@ func TestOtherMailServersKeepTheirNames(t *testing.T) {
 				c.install(deb)
 			}
 			c.expectOutput("theirs", "cat /usr/sbin/sendmail")
-			c.expectOutput("/usr/bin/bsmtpd", "readlink -f /usr/bin/mailq") // nobody else has that name
+			c.expectOutput("/usr/bin/bsmtpd", "readlink -f /usr/bin/mailq") // no other package provides mailq
 			c.install(ourDeb)
 			c.expectOutput("theirs", "cat /usr/sbin/sendmail")
 			c.run("dpkg -r bsmtpd")
@@ -223,7 +225,8 @@ func TestMakeDeb(t *testing.T) {
 	}
 }
 
-// TestMakeInstall: the same files for any other system, and what an operator wrote stays.
+// TestMakeInstall checks that "make install" installs the package's files on any system, and that reinstalling and
+// uninstalling preserve the operator's configuration.
 func TestMakeInstall(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
