@@ -1,5 +1,5 @@
-// Package deploy tests what is handed to systemd's neighbours: the files for
-// containers parse, and the fields that mail depends on are there.
+// Package deploy tests the deployment files for systemd, Docker and Kubernetes. They must parse, and must contain
+// the settings on which reliable mail service depends.
 package deploy
 
 import (
@@ -21,10 +21,10 @@ import (
 	"bsmtpd/node/config"
 )
 
-// yamlDoc is a document of YAML.
+// yamlDoc is a parsed YAML document.
 type yamlDoc map[string]any
 
-// readDocuments reads every document of a file; merges and anchors are resolved.
+// readDocuments parses all YAML documents in a file, resolving anchors and merge keys.
 func readDocuments(t *testing.T, file string) (docs []yamlDoc) {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -44,8 +44,7 @@ func readDocuments(t *testing.T, file string) (docs []yamlDoc) {
 	}
 }
 
-// lookup is what stands at a path such as "spec.template.spec.containers.0.name"; nil:
-// nothing does.
+// lookup returns the value at a path such as "spec.template.spec.containers.0.name", or nil if there is none.
 func (d yamlDoc) lookup(path string) any {
 	var node any = map[string]any(d)
 	for key := range strings.SplitSeq(path, ".") {
@@ -74,7 +73,7 @@ func (d yamlDoc) expect(t *testing.T, path string, value any) {
 	}
 }
 
-// kubernetesObjects gives the objects by "Kind name".
+// kubernetesObjects returns the objects in the Kubernetes manifests, keyed by "Kind name".
 func kubernetesObjects(t *testing.T) map[string]yamlDoc {
 	t.Helper()
 	files, err := filepath.Glob("kubernetes/*.yaml")
@@ -137,8 +136,7 @@ func TestThePodsKeepMailThroughTheLossOfAMachine(t *testing.T) {
 	checkPorts(t, objects, s.lookup(container+"ports").([]any))
 }
 
-// TestClusterIsInitializedOnlyOnce runs the pods' script with a program that only
-// says how it is called.
+// The test runs the pods' startup script with a stub bsmtpd that only prints its arguments.
 func TestClusterIsInitializedOnlyOnce(t *testing.T) {
 	script := fmt.Sprint(kubernetesObjects(t)["StatefulSet bsmtpd"].lookup("spec.template.spec.containers.0.args.0"))
 	for _, c := range []struct {
@@ -175,7 +173,7 @@ func TestClusterIsInitializedOnlyOnce(t *testing.T) {
 	}
 }
 
-// checkPorts wants each service's target to be a port that the pods name.
+// checkPorts checks that every service's targetPort is one of the pods' named ports.
 func checkPorts(t *testing.T, objects map[string]yamlDoc, ports []any) {
 	t.Helper()
 	var portNames []string
@@ -195,13 +193,13 @@ func checkPorts(t *testing.T, objects map[string]yamlDoc, ports []any) {
 	}
 }
 
-// envVars gives a pod's or a container's variables as KEY=VALUE; what is known
-// in the cluster only stands in for itself.
+// envVars returns the bsmtpd settings in a pod's or container's environment as KEY=VALUE. Values that only a
+// running Kubernetes cluster can supply are replaced by a placeholder.
 func envVars(t *testing.T, spec any) (out []string) {
 	t.Helper()
 	put := func(name, value string) {
 		if strings.HasPrefix(name, "BSMTPD_") && name != "BSMTPD_TOKEN" && name != "BSMTPD_CONFIG" {
-			value = regexp.MustCompile(`\$\{\w+:\+[^}]*\}`).ReplaceAllString(value, "") // as compose does
+			value = regexp.MustCompile(`\$\{\w+:\+[^}]*\}`).ReplaceAllString(value, "") // expand as Compose does for unset variables
 			value = regexp.MustCompile(`\$\{\w+:-([^}]*)\}`).ReplaceAllString(value, "$1")
 			out = append(out, name+"="+regexp.MustCompile(`\$\(\w+\)`).ReplaceAllString(value, "x"))
 		}
@@ -245,7 +243,7 @@ func checkExampleConfig(t *testing.T) {
 	}
 }
 
-// TestTheSettingsAreOnesThatTheProgramKnows loads them as the program would.
+// The settings in all deployment files load as they would in the program.
 func TestTheSettingsAreOnesThatTheProgramKnows(t *testing.T) {
 	checkExampleConfig(t)
 	objects := kubernetesObjects(t)
@@ -255,7 +253,7 @@ func TestTheSettingsAreOnesThatTheProgramKnows(t *testing.T) {
 		t.Fatal(err)
 	}
 	env := envVars(t, objects["StatefulSet bsmtpd"].lookup("spec.template.spec.containers.0.env"))
-	// In a pod of one's own making the services' variables are there as well.
+	// A pod with a custom spec may also get Kubernetes service link variables.
 	env = append(env, "BSMTPD_MEMBERS_SERVICE_HOST=10.96.0.7", "BSMTPD_MEMBERS_SERVICE_PORT=2600", "BSMTPD_MEMBERS_PORT=tcp://10.96.0.7:2600")
 	c, err := config.Load(config.Options{FS: host.System().FS, File: file, Environ: env})
 	if err != nil {
@@ -294,8 +292,7 @@ func TestEachNodeOfTheComposeFileHasItsVolume(t *testing.T) {
 	}
 }
 
-// TestServiceUnitAllowsAttachmentWorkers reads the unit as systemd does: later lines add to
-// earlier ones.
+// Each required line is checked separately, because systemd adds later SystemCallFilter lines to earlier ones.
 func TestServiceUnitAllowsAttachmentWorkers(t *testing.T) {
 	unit, err := os.ReadFile("bsmtpd.service")
 	if err != nil {
@@ -309,8 +306,7 @@ func TestServiceUnitAllowsAttachmentWorkers(t *testing.T) {
 	}
 }
 
-// TestTheImageIsBuiltAsTheModuleWantsAndKeepsItsDataInAVolume compares the Dockerfile
-// with go.mod.
+// The Dockerfile uses the Go version from go.mod and keeps the data directory in a volume.
 func TestTheImageIsBuiltAsTheModuleWantsAndKeepsItsDataInAVolume(t *testing.T) {
 	docker, err := os.ReadFile("Dockerfile")
 	if err != nil {

@@ -1,5 +1,4 @@
-// Package prometheus tests that what is handed to Prometheus and Grafana names
-// metrics that exist.
+// Package prometheus tests that the Prometheus alerts and the Grafana dashboard refer only to metrics that exist.
 package prometheus
 
 import (
@@ -21,7 +20,7 @@ var (
 	histogramSuffixRE = regexp.MustCompile(`_(bucket|sum|count)$`)
 )
 
-// declaredMetrics finds the metrics that the code declares, and by which method.
+// declaredMetrics maps the name of each metric in the source code to the method that declares it.
 func declaredMetrics(t *testing.T) map[string]string {
 	names := map[string]string{}
 	err := filepath.WalkDir("../..", func(path string, d os.DirEntry, err error) error {
@@ -57,8 +56,8 @@ func declaredMetrics(t *testing.T) map[string]string {
 	return names
 }
 
-// A series that begins with its first event, at 1, has no increase: nobody would hear of the first
-// customer whose server sends spam. So what an alert waits for is counted from 0 (CounterVecWithValues).
+// A series that first appears with the value 1 shows no increase, so an alert would miss the first event, such as
+// the first customer to send spam. Counters that alerts watch must therefore start at 0 (CounterVecWithValues).
 func TestAlertsFireOnFirstEvent(t *testing.T) {
 	text, err := os.ReadFile("alerts.yml")
 	if err != nil {
@@ -76,7 +75,7 @@ func TestAlertsFireOnFirstEvent(t *testing.T) {
 	}
 }
 
-// checkExpr reports names in a query that the code does not declare.
+// checkExpr fails the test for each metric in a query that the code does not declare.
 func checkExpr(t *testing.T, names map[string]string, source, expr string) {
 	for _, name := range metricNameRE.FindAllString(expr, -1) {
 		if names[name] == "" {

@@ -15,8 +15,9 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// archivers are commands that pack the folder "letters" in a file of this name, and what is found
-// there: the program, a password, or a way of packing that is rare and not known here.
+// archivers lists commands that pack the test directory into the named archive, with the Debian package they need
+// and the expected finding: the disguised executable, encryption, or a rare compression method that is not
+// supported.
 var archivers = []struct {
 	pkg, name, command string
 	want               attachment.Class
@@ -34,7 +35,7 @@ var archivers = []struct {
 	{"7zip", "lzma.zip", "7zz a -bd -tzip -mm=LZMA lzma.zip letters", attachment.WindowsRenamed},
 	{"7zip", "ppmd.zip", "7zz a -bd -tzip -mm=PPMd ppmd.zip letters", attachment.Unreadable},
 	{"zip", "zip.zip", "zip -qr zip.zip letters", attachment.WindowsRenamed},
-	{"zip", "piped.zip", "zip -qr - letters >piped.zip", attachment.WindowsRenamed}, // sizes stand behind the files
+	{"zip", "piped.zip", "zip -qr - letters >piped.zip", attachment.WindowsRenamed}, // the sizes follow the file data
 	{"zip", "joined.exe.zip", "zip -qr inner.zip letters && cat letters/readme.txt inner.zip >joined.exe.zip && zip -qA joined.exe.zip", attachment.WindowsRenamed},
 	{"tar", "plain.tar", "tar -cf plain.tar letters", attachment.WindowsRenamed},
 	{"tar", "old.tar", "tar --format=v7 -cf old.tar letters", attachment.WindowsRenamed},
@@ -54,8 +55,8 @@ var archivers = []struct {
 	{"zip", "locked-zip.zip", "zip -qr -P secret locked-zip.zip letters", attachment.Encrypted},
 }
 
-// A program that calls itself a picture is found in whatever people pack it with, and nobody takes
-// what he cannot look into for clean.
+// An executable disguised as a picture is detected in every common archive format. An archive that cannot be
+// inspected is never reported as clean.
 func TestAProgramIsFoundInWhatArchiversMake(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -83,15 +84,15 @@ func TestAProgramIsFoundInWhatArchiversMake(t *testing.T) {
 				t.Fatalf("found %+v, and not %s", findings, a.want)
 			}
 			last := strings.ToLower(findings[0].Path[len(findings[0].Path)-1])
-			if a.want == attachment.WindowsRenamed && !strings.HasPrefix(last[strings.LastIndexAny(last, `/\`)+1:], "holiday.jpg") { // genisoimage adds a version
+			if a.want == attachment.WindowsRenamed && !strings.HasPrefix(last[strings.LastIndexAny(last, `/\`)+1:], "holiday.jpg") { // genisoimage appends a version number
 				t.Errorf("the program is called %q", last)
 			}
 		})
 	}
 }
 
-// windowsProgram is what one looks like to who packs it: a header, and code with calls, for which
-// some archivers have a filter of their own.
+// windowsProgram returns data that archivers treat as a Windows executable. It has a PE header and x86 code with
+// call instructions, to which some archivers apply a special compression filter.
 func windowsProgram() string {
 	head := make([]byte, 1024)
 	copy(head, "MZ\x90\x00")

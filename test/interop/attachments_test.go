@@ -12,8 +12,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// Somebody sends a program in a ZIP file. It does not arrive; the customer sees why, and lets it in
-// with his own token.
+// A message with an executable in a ZIP file is quarantined. The customer sees the reason and releases it with
+// their own API token.
 func TestCustomerReleasesQuarantinedProgram(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

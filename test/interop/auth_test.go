@@ -12,7 +12,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// startAuthServer starts a server where customers jansen, who sends, and devries, who gets, log in.
+// startAuthServer starts a server whose relay offers TLS and AUTH, with the customers jansen (the sender) and
+// devries (the recipient). The returned sink is the server of devries.
 func startAuthServer(t *testing.T, extra harness.Settings) (*server, *sink) {
 	t.Helper()
 	cert, key := writeSelfSignedCert(t, t.TempDir(), "mx.provider.example")
@@ -31,7 +32,7 @@ func (s *server) relayAddr() string {
 	return s.Addr("relay.listen")
 }
 
-// swaksAs hands a message for devries to the relay, under TLS, as somebody.
+// swaksAs uses swaks to submit a message for devries to the relay, over TLS and with the given credentials.
 func (s *server) swaksAs(mechanism, name, password string) harness.Result {
 	s.t.Helper()
 	host, port, _ := net.SplitHostPort(s.relayAddr())
@@ -79,8 +80,8 @@ func TestSwaksLogsIn(t *testing.T) {
 	}
 }
 
-// "Nobody in our office can send": an old telephone there guesses, and all others have to wait. What strangers guess
-// elsewhere causes no alarm.
+// One device with an old password locks out a customer's whole office, and "relay explain" reports that. Failed
+// logins from addresses other than the customer's are not reported.
 func TestCustomerAuthFailuresAreExplained(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -103,7 +104,7 @@ func TestCustomerAuthFailuresAreExplained(t *testing.T) {
 	waitForExplanation("454 4.7.0 too many wrong passwords, from <127.0.0.1>", "keeps trying to log in with a wrong password")
 }
 
-// Customers of another system come with their passwords.
+// Password hashes can be imported from another mail system.
 func TestPasswordImport(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -129,7 +130,7 @@ pietersen:{PLAIN}geheim
 	}
 }
 
-// A customer's Postfix sends all its mail by us. Where SCRAM is offered it takes that, and never PLAIN.
+// A customer's Postfix uses bsmtpd as its relayhost. If SCRAM is offered, Postfix always chooses it over PLAIN.
 func TestPostfixSendsThroughTheRelay(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -143,7 +144,8 @@ func TestPostfixSendsThroughTheRelay(t *testing.T) {
 				t.Fatal(err)
 			}
 			host, port, _ := net.SplitHostPort(s.relayAddr())
-			// Nothing stands there twice: each program would warn of it, and postlogd can wait for itself with that for ever.
+			// Replace the parameter instead of setting it twice. Every Postfix program would warn about the
+			// duplicate, and postlogd can deadlock while logging its own warning.
 			config := strings.Replace(string(main), "virtual_mailbox_domains = static:all", "virtual_mailbox_domains =", 1)
 			writeFile(t, p.dir+"/etc/main.cf", config+fmt.Sprintf(`relayhost = [%s]:%s
 smtp_sasl_auth_enable = yes
@@ -227,8 +229,8 @@ server default {
 }
 `
 
-// The provider's RADIUS knows the passwords of those who have none here. When it is silent nobody
-// hears that his password is wrong.
+// Accounts without a local password are authenticated by the provider's RADIUS server. If that server does not
+// respond, the client gets a temporary failure and not "wrong password".
 func TestFreeRADIUSKnowsThePassword(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -241,7 +243,8 @@ func TestFreeRADIUSKnowsThePassword(t *testing.T) {
 		"signin.radius.servers": []map[string]any{{"address": "127.0.0.1:" + port, "secret": "s3cret"}}})
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"), "<~* 454 4.7.0 temporary authentication failure")
 	harness.StartFreeRADIUS(t, dir)
-	if r := s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"); strings.Contains(r.Stdout, "<~* 454 4.7.0 ") { // as Debian 12 has it: its answers bear no Message-Authenticator
+	// FreeRADIUS in Debian 12 sends no Message-Authenticator in its responses
+	if r := s.swaksAs("PLAIN", "jansen", "een goed wachtwoord"); strings.Contains(r.Stdout, "<~* 454 4.7.0 ") {
 		s.Reload(harness.Settings{"signin.radius.authenticator": false, "signin.radius.timeout": "30s"})
 	}
 	expectSwaksReply(t, s.swaksAs("PLAIN", "jansen", "fout"), "<~* 535 5.7.8 username or password is wrong")

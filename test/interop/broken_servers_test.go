@@ -13,16 +13,21 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// shortTimeouts are timeouts with which a server that hangs is given up soon. On a busy machine others
-// are, too.
+// shortTimeouts makes delivery to a hanging server time out quickly. On a busy machine, delivery to a healthy
+// server may time out too.
 var shortTimeouts = harness.Settings{
 	"delivery.greeting_timeout": "1s", "delivery.command_timeout": "1s", "delivery.data_timeout": "1s",
 	"delivery.stop_timeout": "1s",
 }
 
-// scriptedServer plays a customer's server: each word is the reply to the next line of the
-// client; "hang" says nothing more, "close" hangs up, "data" reads a message to its
-// end, to which the next word is the reply. A client's BDAT and its octets are not understood: it is not offered.
+// scriptedServer returns a connection handler for a customer's server. The first step is the greeting, and each
+// later step is the reply to the client's next line. These steps are special:
+//   - "hang" stops replying.
+//   - "close" closes the connection.
+//   - "data" replies 354 and reads a message, to which the next step is the reply.
+//   - "-" sends no reply.
+//
+// The server neither offers nor understands BDAT.
 func scriptedServer(steps ...string) func(net.Conn) {
 	return func(c net.Conn) {
 		r := bufio.NewReader(c)
@@ -52,13 +57,13 @@ func scriptedServer(steps ...string) func(net.Conn) {
 	}
 }
 
-// brokenServer is a customer's server, and what is told of it.
+// brokenServer is a faulty customer server and the deferral reason that it should cause.
 type brokenServer struct {
 	serve      func(net.Conn)
-	wantReason string // in the queue's last words, or the message's
+	wantReason string // substring of the queue's or the message's deferral reason
 }
 
-// timeoutReason is what is told of a server that hangs.
+// timeoutReason is the deferral reason for a server that hangs.
 const timeoutReason = "the server stopped responding"
 
 func brokenServers() map[string]brokenServer {
@@ -94,8 +99,8 @@ func brokenServers() map[string]brokenServer {
 	}
 }
 
-// Customers' servers that are broken in all kinds of ways: the mail stays, the
-// reason is told, and once the server is well everything is pushed.
+// However a customer's server fails, the mail stays queued and the reason is reported. All mail is pushed once the
+// server works again.
 func TestABrokenServerOfACustomerLosesNothing(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -124,7 +129,7 @@ func TestABrokenServerOfACustomerLosesNothing(t *testing.T) {
 	s.Reload(nil)
 	dest := newSink(t)
 	for _, login := range logins {
-		s.CLI("account", "set", login, "--route", dest.addr) // it is tried at once
+		s.CLI("account", "set", login, "--route", dest.addr) // triggers an immediate attempt
 	}
 	got := map[string]bool{}
 	for range servers {
@@ -140,7 +145,7 @@ func TestABrokenServerOfACustomerLosesNothing(t *testing.T) {
 	s.checkHealthy()
 }
 
-// checkDeferred checks what is told of a broken server after the first attempt.
+// checkDeferred waits for the first attempt to a broken server, and checks the reported reason and the retry time.
 func (s *server) checkDeferred(name, login string, broken brokenServer) {
 	s.t.Helper()
 	harness.Until(s.t, "an attempt to the server that "+name+" has ended", func() bool {
@@ -161,7 +166,7 @@ func (s *server) checkDeferred(name, login string, broken brokenServer) {
 	s.t.Logf("%-22s %s", name, reason)
 }
 
-// What a customer's server refuses for good goes back to its sender in its words.
+// A permanent rejection by a customer's server causes a bounce that quotes the server's reply.
 func TestRejectionByCustomerServerBounces(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -175,13 +180,13 @@ func TestRejectionByCustomerServerBounces(t *testing.T) {
 	s.checkHealthy()
 }
 
-// A route that leads back to this server would make a loop without end.
+// A route that points back to this server would cause an endless mail loop.
 func TestARouteToTheServerItselfIsNoticed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := startServer(t, harness.Settings{"node.hostname": "mx.provider.example", "delivery.connect_timeout": "2s"})
 	_, port, _ := strings.Cut(s.SMTP(), ":")
-	// A forwarder in between hides the address, not the name in the greeting.
+	// A TCP proxy hides the server's address, but not the hostname in its greeting.
 	forwarder := listen(t, "127.0.0.1:0", func(c net.Conn) {
 		to, err := net.Dial("tcp", s.SMTP())
 		if err != nil {

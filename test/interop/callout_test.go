@@ -18,7 +18,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// fixedRouteDirectory is a directory in which all mail goes to one server.
+// fixedRouteDirectory is a fake account directory that routes all mail to one server.
 type fixedRouteDirectory string
 
 func (d fixedRouteDirectory) Account(login mail.Login) (*directory.Account, error) {
@@ -34,7 +34,7 @@ func (fixedRouteDirectory) RecordRecipient(mail.Login, mail.Address, probe.Resul
 func (fixedRouteDirectory) RecordServer(mail.Login, mail.Domain, probe.Result)     {}
 func (fixedRouteDirectory) KnownRecipient(mail.Login, mail.Domain) mail.Address    { return "" }
 
-// checkCallouts asks a server about recipients, as the filter does.
+// checkCallouts verifies recipients at a server by callout, as the filter does, and checks the outcomes.
 func checkCallouts(t *testing.T, route string, want map[string]probe.Outcome) {
 	t.Helper()
 	verifier := probe.NewVerifier(probe.CalloutConfig{Wait: harness.Timeout, PerMinute: 100}, probe.VerifierDeps{
@@ -54,7 +54,7 @@ func checkCallouts(t *testing.T, route string, want map[string]probe.Outcome) {
 	<-done
 }
 
-// A gateway that has a list of the users behind it refuses the others at RCPT.
+// A gateway with a recipient list rejects unlisted users at RCPT.
 func TestCalloutToPostfix(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

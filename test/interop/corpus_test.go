@@ -15,7 +15,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// sample is a message of the corpus as a client sends it: lines end in CRLF.
+// sample is a corpus message as a client sends it, with CRLF line endings.
 type sample struct {
 	name string
 	body []byte
@@ -42,8 +42,7 @@ func loadCorpus(t *testing.T) []sample {
 	return out
 }
 
-// toCRLF ends every line in CRLF, the last one too, as a client does that
-// reads its messages from Unix files.
+// toCRLF ends every line with CRLF, including the last, as a client does when it sends a Unix file.
 func toCRLF(b []byte) []byte {
 	b = bytes.ReplaceAll(b, []byte("\r\n"), []byte("\n"))
 	if !bytes.HasSuffix(b, []byte("\n")) {
@@ -52,26 +51,27 @@ func toCRLF(b []byte) []byte {
 	return bytes.ReplaceAll(b, []byte("\n"), []byte("\r\n"))
 }
 
-// rejectedSamples are messages of the corpus that must not be taken, and the reply. The
-// corpus of today has none: no NUL, no bare CR, no line of 10 KB.
+// rejectedSamples maps the corpus messages that must be rejected to the expected reply. The current corpus has
+// none, because no message has a NUL, a bare CR or a 10 KB line.
 var rejectedSamples = map[string]string{}
 
-// expectedChanges are messages that come out otherwise than they went in, and how. All of them
-// lack what RFC 5322 wants.
+// expectedChanges maps the samples that are modified in transit to a function that makes the expected change. All
+// such samples violate RFC 5322.
 type expectedChanges map[string]func([]byte) []byte
 
-// refoldedSamples have a header line that is too long for SMTP. It is broken where white space does
-// not count.
+// refoldedSamples lists the samples with a header line that is too long for SMTP. The line is folded where white
+// space is not significant.
 var refoldedSamples = []string{"mime-rspamd/dkim_large_hlist.eml"}
 
-// mboxSamples begin with the "From " line of a Unix mailbox.
+// mboxSamples lists the samples that begin with an mbox "From " line.
 var mboxSamples = []string{"ham/016", "ham/cjk/gb2312.2", "ham/cjk/iso-2022-jp.1", "ham/dkim/MultipleReceived_08", "ham/mailman_message.txt",
 	"ham/mime2", "ham/mime4", "ham/mime8", "spam/002", "spam/005", "spam/007", "spam/009", "spam/016", "spam/dnsbl_domsonly.eml", "spam/unicode1"}
 
-// withCommonChanges makes the list of a server: what we mend for all of them, and more.
+// withCommonChanges returns the changes that bsmtpd makes for every destination, plus the extra ones of a
+// particular server.
 func withCommonChanges(extra expectedChanges) expectedChanges {
 	all := expectedChanges{
-		"spam/bsmtp": func(b []byte) []byte { return append([]byte("\r\n"), b...) }, // SMTP commands in front
+		"spam/bsmtp": func(b []byte) []byte { return append([]byte("\r\n"), b...) }, // begins with SMTP commands
 		"mime-enmime/qp-utf8-header-no-break.raw": insertBefore("This is a multi-part message"),
 	}
 	for _, name := range mboxSamples {
@@ -94,7 +94,7 @@ var (
 		// "From : <admin@legitimate.com>"
 		"mime-rspamd/phish_sender3.eml": func(b []byte) []byte { return bytes.Replace(b, []byte("\nFrom :"), []byte("\nFrom:"), 1) },
 	})
-	eximChanges = withCommonChanges(expectedChanges{"ham/no_body": appendEmptyLine, "mime-rspamd/rcvd7.eml": appendEmptyLine}) // a header without a body
+	eximChanges = withCommonChanges(expectedChanges{"ham/no_body": appendEmptyLine, "mime-rspamd/rcvd7.eml": appendEmptyLine}) // these have a header but no body
 )
 
 func appendEmptyLine(b []byte) []byte { return append(bytes.Clone(b), "\r\n"...) }
@@ -132,9 +132,9 @@ func TestEveryMessageArrivesAtASinkAsItWasSent(t *testing.T) {
 	relayCorpus(t, map[string]string{"bdat": bdat.addr, "data": data.addr, "slow": slow.addr}, messagesFor, withCommonChanges(nil))
 }
 
-// relayCorpus sends the corpus by DATA and by BDAT to a customer for each
-// route and looks into the boxes of the server behind the routes. The local part
-// of a recipient says which message, how it went in, and to whom: "12.data.bdat".
+// relayCorpus sends the corpus by both DATA and BDAT to one customer per route, and checks the mailboxes on the
+// destination server. A recipient's local part encodes the sample's index, the inbound method and the route, as in
+// "12.data.bdat".
 func relayCorpus(t *testing.T, routes map[string]string, delivered func(local string) []string, changes expectedChanges) {
 	t.Helper()
 	samples := loadCorpus(t)
@@ -184,8 +184,8 @@ func relayCorpus(t *testing.T, routes map[string]string, delivered func(local st
 	t.Logf("%d messages, in by DATA and BDAT, out to %d customers", len(samples), len(routes))
 }
 
-// checkDelivered checks that one message is in a box, and that it is the one that was
-// sent but for header fields in front.
+// checkDelivered checks that a mailbox has exactly one message, and that it equals want apart from prepended header
+// fields.
 func checkDelivered(t *testing.T, label, local string, delivered func(string) []string, want []byte) {
 	t.Helper()
 	var got []string
@@ -215,10 +215,10 @@ func checkDelivered(t *testing.T, label, local string, delivered func(string) []
 	}
 }
 
-// addedHeaders may stand in front of a message that has passed two servers.
+// addedHeaders lists the header fields that bsmtpd and the destination server may prepend.
 var addedHeaders = []string{"received", "return-path", "delivered-to", "x-original-to", "envelope-to", "delivery-date"}
 
-// describeDiff shows where a message that should end in want differs first.
+// describeDiff describes the first difference between want and the message got, which should end with want.
 func describeDiff(got, want string) string {
 	first, _, _ := strings.Cut(want, "\r\n")
 	offset := strings.Index(got, first)

@@ -27,7 +27,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// signWithDKIM is messages of example.net as they leave, and the records of its keys by name.
+// signWithDKIM passes messages from example.net through the outbound checker. It returns the signed messages and
+// the domain's DKIM TXT records, by DNS name.
 func signWithDKIM(t *testing.T, messages []string) (out []string, keys map[string]string) {
 	t.Helper()
 	db, err := kv.Open("state", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
@@ -85,7 +86,7 @@ func signWithDKIM(t *testing.T, messages []string) (out []string, keys map[strin
 	return out, keys
 }
 
-// dkimMessages are letters in which something is odd for whoever signs.
+// dkimMessages returns messages with edge cases for a DKIM signer.
 func dkimMessages() []string {
 	return []string{
 		plainMessage,
@@ -96,7 +97,7 @@ func dkimMessages() []string {
 	}
 }
 
-// dkimpyScript checks every signature of a message.
+// dkimpyScript is a Python program that verifies every DKIM signature of a message.
 const dkimpyScript = `
 import dkim, json, sys
 keys = json.loads(sys.argv[1])
@@ -115,7 +116,7 @@ print(*[good(i) for i in range(n)])
 func TestDkimpyAcceptsOurSignatures(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	const python = "/usr/bin/python3" // of the system, which has the package
+	const python = "/usr/bin/python3" // the system Python, which has Debian's dkim package
 	if err := exec.Command(python, "-c", "import dkim, nacl").Run(); err != nil {
 		t.Skipf("dkimpy is not installed: apt-get install python3-dkim python3-nacl (%v)", err)
 	}
@@ -162,7 +163,7 @@ func TestOpenDKIMAcceptsOurSignatures(t *testing.T) {
 	startIsolated(t, socket, dir+"/none", binary, "-f", "-x", config)
 	sc := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("opendkim", scannerConfig(socket))}})
 	for _, text := range signed {
-		text = strings.TrimSuffix(text, "\r\n") + "\r\n" // as DATA ends it: what has no line end there is not looked at
+		text = strings.TrimSuffix(text, "\r\n") + "\r\n" // end with CRLF as DATA does; OpenDKIM ignores an unterminated line
 		if r := scan(t, sc, text); len(r.Headers) != 1 || strings.Count(r.Headers[0].Value, "dkim=pass") != 2 {
 			t.Errorf("by RSA and Ed25519: %+v, for\n%.2000s", r.Headers, text)
 		}

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// zoneServer is Knot with the zone example., and two Unbounds that ask it.
+// zoneServer is a Knot server for the zone "example." and two Unbound resolvers that query it.
 type zoneServer struct {
 	t         *testing.T
 	dir, conf string
@@ -75,7 +75,7 @@ func (z *zoneServer) write(records string) {
 		"mx1.provider A 203.0.113.1\nmx2.provider A 203.0.113.2\noffice MX 10 ns\n"+records)
 }
 
-// update replaces the customers' records.
+// update replaces the customers' DNS records and reloads the zone.
 func (z *zoneServer) update(records string) {
 	z.t.Helper()
 	z.write(records)
@@ -88,7 +88,8 @@ func providerMX(name string) string {
 	return name + " MX 10 MX1.provider\n" + name + " MX 20 mx2.provider\n"
 }
 
-// expectNotice takes the next letter, which must be for somebody and have these words, however its lines are broken.
+// expectNotice checks that the next message is for the given recipient and contains all of wants, ignoring line
+// breaks.
 func (s *sink) expectNotice(to string, wants ...string) {
 	s.t.Helper()
 	got := s.next()
@@ -112,7 +113,8 @@ func (s *sink) expectNotice(to string, wants ...string) {
 	}
 }
 
-// Jansen's contact reads his mail elsewhere. Müller has none, so his postmaster hears it, on his own server.
+// Jansen's notifications go to an external contact address. Müller has no contact, so they go to postmaster on that
+// customer's own server.
 func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -130,7 +132,8 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 
 	wrong := providerMX("jansen") + "jansen MX 20 old.other\nmail.jansen CNAME server.jansen\nserver.jansen A 192.0.2.10\n" + others
 	z.update(wrong + providerMX(mueller))
-	harness.Until(t, "both faults are reported", func() bool { // a look may fall between two zones, but not two alike
+	// one check may see a mix of the old and new zones, but two matching checks cannot
+	harness.Until(t, "both faults are reported", func() bool {
 		return strings.Contains(s.CLI("dns", "list", "--state", "wrong"), " sent ")
 	})
 	remote.expectNotice("it@office.example", "Please update the DNS records for jansen.example", "Current value: 10 mx1.provider.example 20 mx2.provider.example 20 old.other.example Required value: 10 mx1.provider.example 20 mx2.provider.example",
@@ -139,13 +142,13 @@ func TestCustomersAreNotifiedOfZoneChanges(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 
-	harness.Until(t, "the world's answer is on record", func() bool { // or the letter would leave again after the kill
+	harness.Until(t, "the world's answer is on record", func() bool { // otherwise the notification would be resent after the kill
 		for range s.API.Messages(t.Context(), wire.Filter{Queue: "out/office.example"}, client.Page{}) {
 			return false
 		}
 		return true
 	})
-	s.Kill() // whoever comes next knows who was told
+	s.Kill() // the record of sent notifications must survive a restart
 	s.Start()
 	s.Reload(harness.Settings{"dnswatch.remind": "1s"})
 	remote.expectNotice("it@office.example", "Reminder: ")

@@ -1,7 +1,7 @@
-// Package interop tests the finished program from outside: "bsmtpd serve" with a
-// configuration file, real mail servers and clients from Debian on both sides of
-// it, operators' commands, kills, and input that nobody should send. Everything
-// runs on loopback; what a test needs and does not find, it says and skips. Spam and virus
-// engines are asked by filter/scanner itself, each in a network of its own, and filter/attachment looks
-// into what LibreOffice and archivers write.
+// Package interop contains black-box tests of the built program. They run "bsmtpd serve" with a configuration file
+// between real mail servers and clients from Debian, and subject it to operator commands, kills and malformed
+// input. Everything runs on loopback. A test that lacks a prerequisite names it and is skipped.
+//
+// Some tests call packages directly. They run filter/scanner against real spam and virus scanners, each in its own
+// network namespace, and filter/attachment against files written by LibreOffice and archivers.
 package interop

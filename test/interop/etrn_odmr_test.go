@@ -12,7 +12,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// fetchmail runs it once with a control file, as a customer's scheduler does.
+// fetchmail runs fetchmail once with the given rc file contents, as a customer's cron job would.
 func (s *server) fetchmail(rc string) harness.Result {
 	s.t.Helper()
 	dir := s.t.TempDir()
@@ -23,7 +23,7 @@ func (s *server) fetchmail(rc string) harness.Result {
 	return harness.Run(s.t, "", harness.Need(s.t, "fetchmail", "fetchmail"), "-v", "--nosyslog", "-f", file, "--pidfile", filepath.Join(dir, "pid"))
 }
 
-// portOf is the port of one of the server's addresses.
+// portOf returns the port of a HOST:PORT address.
 func portOf(t *testing.T, addr string) string {
 	t.Helper()
 	_, port, err := net.SplitHostPort(addr)
@@ -33,7 +33,8 @@ func portOf(t *testing.T, addr string) string {
 	return port
 }
 
-// B19: the customer's server was down when his mail was tried, and he does not wait for the timer.
+// The customer's server was down at the last attempt. ETRN triggers delivery before the next scheduled retry
+// (guarantee B19).
 func TestFetchmailAsksForMailByETRN(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -64,7 +65,7 @@ func TestFetchmailAsksForMailByETRN(t *testing.T) {
 	etrn("relay.listen", "piet.example jansen.example", 3, "459 piet.example not allowed")
 }
 
-// B7: a message to himself does the same.
+// A customer triggers delivery by mailing their own domain (guarantee B7).
 func TestWakeupMessageTriggersDelivery(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -86,7 +87,7 @@ func TestWakeupMessageTriggersDelivery(t *testing.T) {
 	}
 }
 
-// B20: fetchmail in front of a server that nobody can reach.
+// fetchmail uses ATRN to fetch the mail for a server that bsmtpd cannot reach (guarantee B20).
 func TestFetchmailCollectsMailByATRN(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -132,7 +133,7 @@ func TestFetchmailCollectsMailByATRN(t *testing.T) {
 	}
 }
 
-// fetchmail passes on one line of each TLS record.
+// ATRN must work over TLS although fetchmail relays only one line of each TLS record.
 func TestFetchmailCollectsMailInsideTLS(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

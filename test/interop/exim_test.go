@@ -11,14 +11,14 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// exim is another customer's mail server, unpacked and not installed. It delivers
-// all mail into one maildir, with the recipient in the field Envelope-to.
+// exim is an Exim instance that acts as a customer's mail server. It runs from an unpacked package that is not
+// installed. It delivers all mail to one maildir, with the recipient in the Envelope-to header.
 type exim struct {
 	t     *testing.T
 	dir   string
 	ports map[string]string // "bdat", "data"
 
-	seen     map[string]bool     // files of the box
+	seen     map[string]bool     // maildir files already read
 	messages map[string][]string // by local part
 }
 
@@ -83,7 +83,7 @@ file:
   escape_string =
 `
 
-// newExim starts one. change replaces parts of its configuration.
+// newExim starts an Exim instance. The replacements are old, new string pairs to apply to eximConfig.
 func newExim(t *testing.T, replacements ...string) *exim {
 	t.Helper()
 	binary := external.Path(t, "exim")
@@ -109,7 +109,7 @@ func newExim(t *testing.T, replacements ...string) *exim {
 	return e
 }
 
-// run starts the daemon and ends it with the test.
+// run starts the daemon, which is stopped when the test ends.
 func (e *exim) run(binary, config string) {
 	e.t.Helper()
 	daemon, err := harness.Start([]string{binary, "-C", config, "-bdf"})
@@ -131,7 +131,7 @@ func (e *exim) run(binary, config string) {
 
 func (e *exim) route(kind string) string { return "127.0.0.1:" + e.ports[kind] }
 
-// delivered gives the messages that came for LOCAL.
+// delivered returns the messages delivered to the given local part.
 func (e *exim) delivered(local string) []string {
 	e.t.Helper()
 	names, err := filepath.Glob(filepath.Join(e.dir, "box", "new", "*"))

@@ -10,8 +10,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// What the customer's Postfix offers decides how mail is pushed to it, and what
-// cannot be pushed.
+// The extensions that the customer's Postfix offers determine how mail is pushed to it, and which mail cannot be.
 func TestPushesUseWhatPostfixOffers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -52,7 +51,7 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 		t.Errorf("jansen's server knows SMTPUTF8 and got\n%s", got)
 	}
 
-	// devries' server does not know SMTPUTF8: the sender is told.
+	// The server of devries lacks SMTPUTF8, so the message bounces.
 	s.WaitDeferred("pietersen", 1)
 	dsn := s.body(s.queuedMessages("pietersen")[0].QueueID)
 	for _, want := range []string{"5.6.7", "Action: failed", "Content-Type: message/global-delivery-status", "Final-Recipient: utf-8;jörg@devries.example"} {
@@ -61,7 +60,7 @@ func TestPushesUseWhatPostfixOffers(t *testing.T) {
 		}
 	}
 
-	// smit's route asks for TLS, and the server there has none: the mail waits.
+	// The route of smit requires TLS, which that server does not offer, so the message is deferred.
 	s.WaitDeferred("smit", 1)
 	if q := s.Queue("smit"); !strings.Contains(q.LastWords, "TLS") {
 		t.Errorf("smit's queue waits because of %q", q.LastWords)
@@ -89,8 +88,8 @@ func TestEightBitMailIsConvertedForAServerThatTakesSevenBits(t *testing.T) {
 	dest.expectNone()
 }
 
-// With BDAT a message can end within a line. That is kept as it is where it can
-// be; DATA cannot say it, so the line is ended.
+// A message sent by BDAT can end in the middle of a line. Delivery by BDAT preserves that. DATA cannot represent
+// it, so a CRLF is appended.
 func TestALastLineWithoutAnEnd(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -111,8 +110,8 @@ func TestALastLineWithoutAnEnd(t *testing.T) {
 	}
 }
 
-// smtp-sink plays a server behind a PIX firewall, which hides its banner and
-// understands no ESMTP (B18).
+// smtp-sink emulates a server behind a PIX firewall, which masks the banner and does not support ESMTP (guarantee
+// B18).
 func TestAServerBehindAPIXGetsItsMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -148,7 +147,7 @@ func TestAServerBehindAPIXGetsItsMail(t *testing.T) {
 	}
 	got := strings.ReplaceAll(string(b), "\n", "\r\n")
 	expectContains(t, got, "X-Client-Proto: SMTP\r\n", "X-Helo-Args: mx.provider.example\r\n")
-	if !strings.HasSuffix(got, "\r\n"+string(m.body)+"\r\n") { // the dump ends in an empty line
+	if !strings.HasSuffix(got, "\r\n"+string(m.body)+"\r\n") { // smtp-sink appends an empty line to the file
 		t.Errorf("it came as %q", got)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// startForwarder is a provider with one customer, who has all his mail forwarded. All that leaves goes to
-// a server that stands for the world.
+// startForwarder starts a provider with one customer, all of whose mail is forwarded. All outbound mail goes to
+// smarthost, which represents the remote domains.
 func startForwarder(t *testing.T, domain, customer, to, smarthost, dns string) *server {
 	t.Helper()
 	s := startServer(t, harness.Settings{"node.hostname": "mx." + domain, "node.provider_domains": []string{domain}, "delivery.smarthost": smarthost,
@@ -21,7 +21,8 @@ func startForwarder(t *testing.T, domain, customer, to, smarthost, dns string) *
 	return s
 }
 
-// addDKIMKey gives a provider's domain a key that signs, and its record.
+// addDKIMKey creates and activates a DKIM key for a provider domain, and returns its DNS record as a line for
+// readZone.
 func (s *server) addDKIMKey(domain string) (record string) {
 	s.t.Helper()
 	s.CLI("dkim", "add", domain)
@@ -34,8 +35,8 @@ func (s *server) addDKIMKey(domain string) (record string) {
 	return key.Records[0].Name + " TXT " + key.Records[0].Text + "\n"
 }
 
-// A letter goes to a customer of one provider, from there to a customer of another one, and on to
-// somebody who is not there. Who has written it must hear of that.
+// A message is forwarded by a customer of one provider to a customer of another, and from there to a nonexistent
+// address. The bounce must reach the original sender.
 func TestABounceComesBackThroughTwoForwarders(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// beginTransaction says everything up to the message itself, which may follow.
+// beginTransaction sends EHLO, MAIL and RCPT, so that DATA or BDAT can follow.
 func (c *smtpClient) beginTransaction(to string) *smtpClient {
 	c.t.Helper()
 	c.hello()
@@ -32,8 +32,8 @@ func TestMalformedSMTPIsAnsweredAndNothingIsKept(t *testing.T) {
 	s.addCustomer("jansen", "127.0.0.1:1")
 	for _, c := range []struct {
 		name   string
-		steps  []string // "=REPLY" checks the reply to what was said before it
-		closed bool     // the server hangs up
+		steps  []string // lines to send; "=PREFIX" checks the next reply instead
+		closed bool     // the server must close the connection
 	}{
 		{name: "not a command", steps: []string{"HALLO", "=500 5.5.2", "EHLO", "=250-", "EHLO -_-!", "=250-"}},
 		{name: "out of order", steps: []string{"MAIL FROM:<a@b.example>", "=503 5.5.1", "EHLO x", "=250-", "RCPT TO:<info@jansen.example>", "=503 5.5.1",
@@ -73,8 +73,8 @@ func TestMalformedSMTPIsAnsweredAndNothingIsKept(t *testing.T) {
 	s.checkHealthy()
 }
 
-// Octets that two servers could read differently are how mail is smuggled past a filter.
-// They are text, and what is kept of them has one meaning.
+// SMTP smuggling bypasses filters with byte sequences that two servers could parse differently. bsmtpd treats them
+// as message data and stores them in an unambiguous form.
 func TestNothingIsSmuggledInMessageData(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -103,7 +103,7 @@ func TestNothingIsSmuggledInMessageData(t *testing.T) {
 	s.checkHealthy()
 }
 
-// The same is refused whole where the operator wants it so.
+// With smtpd.bare_newline set to "reject", such malformed data causes the whole message to be rejected.
 func TestSmuggledMailIsRefusedWhole(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -134,7 +134,7 @@ func TestSmuggledMailIsRefusedWhole(t *testing.T) {
 			if got := conn.readReply(); !strings.HasPrefix(got, c.want) {
 				t.Errorf("answered %q, want %s", got, c.want)
 			}
-			conn.expect("250", "NOOP") // and nothing stands between
+			conn.expect("250", "NOOP") // there must be no replies to smuggled commands
 		})
 	}
 	if q := s.Queue("jansen"); q.Messages != 0 {
@@ -159,13 +159,13 @@ func TestEarlyTalkerIsRejected(t *testing.T) {
 	s.checkHealthy()
 }
 
-// A client that goes away in the middle of a message leaves nothing behind.
+// A client that disconnects in the middle of a message leaves no message or temporary file behind.
 func TestAClientThatVanishesLeavesNothing(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := startServer(t, nil)
 	s.addCustomer("jansen", "127.0.0.1:1")
-	large := strings.Repeat(strings.Repeat("x", 70)+"\r\n", 20_000) // larger than what stays in memory
+	large := strings.Repeat(strings.Repeat("x", 70)+"\r\n", 20_000) // large enough to spill to disk
 	for name, body := range map[string]string{
 		"in a small message": "DATA\r\nSubject: one\r\n\r\nhalf a li",
 		"in a large one":     "DATA\r\nSubject: one\r\n\r\n" + large,
@@ -195,8 +195,7 @@ func TestAClientThatVanishesLeavesNothing(t *testing.T) {
 	s.checkHealthy()
 }
 
-// peakMemoryMiB is the most memory that the server has had, in MiB; 0: the system does
-// not tell.
+// peakMemoryMiB returns the server's peak memory use in MiB, or 0 on systems other than Linux.
 func (s *server) peakMemoryMiB() int {
 	s.t.Helper()
 	if runtime.GOOS != "linux" {
@@ -229,7 +228,7 @@ func TestAMessageOf50MBIsTakenAndOneOctetMoreIsNot(t *testing.T) {
 		t.Errorf("%d octets came, not the %d that were sent", len(got), limit)
 	}
 	m.params = ""
-	m.body = append(body[:limit-2:limit-2], "x\r\n"...) // a client that does not tell
+	m.body = append(body[:limit-2:limit-2], "x\r\n"...) // one octet too many, with no SIZE parameter
 	if got := c.sendData(m); !strings.HasPrefix(got, "552 5.3.4") {
 		t.Errorf("50 MB and an octet by DATA: %q", got)
 	}
@@ -255,8 +254,8 @@ func TestAMessageOf50MBIsTakenAndOneOctetMoreIsNot(t *testing.T) {
 	s.checkHealthy()
 }
 
-// 10,000 recipients: a thousand at a time are taken, for the others the client
-// comes again, and each gets the message once.
+// Of 10,000 recipients, 1,000 are accepted per transaction and the client retries the rest. Each recipient gets the
+// message once.
 func TestTenThousandRecipientsGetTheMessageOnce(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -272,7 +271,7 @@ func TestTenThousandRecipientsGetTheMessageOnce(t *testing.T) {
 		for i := next; i < total; i++ {
 			fmt.Fprintf(&wire, "RCPT TO:<r%d@jansen.example>\r\n", i)
 		}
-		go c.write(wire.Bytes()) // replies must be read meanwhile
+		go c.write(wire.Bytes()) // the replies must be read concurrently
 		if got := c.readReply(); !strings.HasPrefix(got, "250 2.1.0") {
 			t.Fatalf("MAIL: %q", got)
 		}
@@ -319,8 +318,8 @@ func TestTenThousandRecipientsGetTheMessageOnce(t *testing.T) {
 	s.checkHealthy()
 }
 
-// Clients that send an octet now and then hold connections, and no more than that:
-// others are served meanwhile, and each of them is sent away in the end.
+// Clients that trickle data tie up only their own connections. Other clients are served meanwhile, and each slow
+// client is eventually disconnected.
 func TestSlowLorisIsDisconnected(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -340,13 +339,13 @@ func TestSlowLorisIsDisconnected(t *testing.T) {
 		go func() { closed <- conn.readReply() }()
 	}
 	for range 10 {
-		sendSlowly(connect(t, s.SMTP()), "NOOP ") // one command line, for ever
+		sendSlowly(connect(t, s.SMTP()), "NOOP ") // an endless command line
 		conn := connect(t, s.SMTP()).beginTransaction("info@jansen.example")
 		conn.expect("354", "DATA")
-		sendSlowly(conn, "slowly\r\n")                                                 // a message of whole lines, for ever
-		go func(conn *smtpClient) { closed <- conn.readReply() }(connect(t, s.SMTP())) // silence
+		sendSlowly(conn, "slowly\r\n")                                                 // an endless message of complete lines
+		go func(conn *smtpClient) { closed <- conn.readReply() }(connect(t, s.SMTP())) // a client that sends nothing
 	}
-	s.Reload(harness.Settings{"smtpd.idle_timeout": "1m", "smtpd.data_grace": "1m", "smtpd.session_timeout": "10m"}) // for who comes now
+	s.Reload(harness.Settings{"smtpd.idle_timeout": "1m", "smtpd.data_grace": "1m", "smtpd.session_timeout": "10m"}) // applies to new connections only
 	s.checkHealthy()
 	for range 30 {
 		select {

@@ -21,8 +21,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// exportFormats are the formats in which LibreOffice writes each kind of document: the extension, and
-// what the filter for it is called.
+// exportFormats lists the output formats of each LibreOffice application, each as a file extension followed by the
+// name of the export filter.
 var exportFormats = map[string][]string{
 	"swriter": {"odt writer8", "ott writer8_template", "fodt OpenDocument Text Flat XML", "docx MS Word 2007 XML", "docm MS Word 2007 XML VBA",
 		"dotx MS Word 2007 XML Template", "doc MS Word 97", "dot MS Word 97 Vorlage", "rtf Rich Text Format", "xml MS Word 2003 XML"},
@@ -32,8 +32,8 @@ var exportFormats = map[string][]string{
 		"potm Impress MS PowerPoint 2007 XML Template", "ppt MS PowerPoint 97", "pot MS PowerPoint 97 Vorlage", "pps MS PowerPoint 97 AutoPlay"},
 }
 
-// Macros that LibreOffice writes are found in each format, and what it writes without them is
-// clean. It drops those of some documents on the way; the files tell.
+// Macros are detected in every format that LibreOffice writes, and files without macros are clean. Some conversions
+// drop the macros, so the expected result is derived from each output file.
 func TestMacrosThatLibreOfficeWrites(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -49,7 +49,7 @@ func TestMacrosThatLibreOfficeWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	macroFormats := map[string]bool{} // formats in which there was a macro
+	macroFormats := map[string]bool{} // extensions for which a file had a macro
 	for _, file := range files {
 		content, err := os.ReadFile(filepath.Join(dir, file.Name()))
 		if err != nil {
@@ -65,7 +65,7 @@ func TestMacrosThatLibreOfficeWrites(t *testing.T) {
 		}
 		found := inspectAttachment(file.Name(), content)
 		classes := classesOf(found)
-		if want != nil { // one of the documents starts programs
+		if want != nil { // one document's macro launches programs
 			classes = slices.DeleteFunc(classes, func(c attachment.Class) bool { return c == attachment.SuspiciousMacros })
 		}
 		if !slices.Equal(classes, want) {
@@ -80,15 +80,15 @@ func TestMacrosThatLibreOfficeWrites(t *testing.T) {
 	t.Logf("%d files, with macros in %d formats", len(files), len(macroFormats))
 }
 
-// document is one that LibreOffice writes in all formats of its kind.
+// document describes a document that LibreOffice exports in all formats of its kind.
 type document struct {
 	kind   string
-	source string // a file; empty: a new one
-	macro  bool   // it gets one
+	source string // file to open; empty for a new document
+	macro  bool   // add a macro before exporting
 }
 
-// exportDocuments lets LibreOffice write documents in all their formats, in one run, for its start takes
-// most of the time. Its own Basic does that.
+// exportDocuments makes LibreOffice export the documents in all their formats, and returns the output directory. A
+// LibreOffice Basic script does it all in one run, because startup takes most of the time.
 func exportDocuments(t *testing.T, docs []document) (dir string) {
 	t.Helper()
 	home := t.TempDir()
@@ -105,7 +105,8 @@ func exportDocuments(t *testing.T, docs []document) (dir string) {
 	for i, d := range docs {
 		name, from := fmt.Sprint(i, "-new"), "private:factory/"+d.kind
 		if d.source != "" {
-			// A copy, for LibreOffice writes a file beside each that it opens, and others read the folder.
+			// Open a copy, because LibreOffice creates a lock file next to each document and other tests read the
+			// source directory.
 			content, err := os.ReadFile(d.source)
 			if err != nil {
 				t.Fatal(err)
@@ -126,14 +127,14 @@ func exportDocuments(t *testing.T, docs []document) (dir string) {
 		t.Fatal(err)
 	}
 	const libraries = `<library:%s xmlns:library="http://openoffice.org/2000/library" %s</library:%[1]s>`
-	writeFile(t, filepath.Join(profile, "user/registrymodifications.xcu"), // else it makes the profile anew
+	writeFile(t, filepath.Join(profile, "user/registrymodifications.xcu"), // otherwise LibreOffice recreates the profile
 		`<oor:items xmlns:oor="http://openoffice.org/2001/registry" xmlns:xs="http://www.w3.org/2001/XMLSchema" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance">`+
 			`<item oor:path="/org.openoffice.Setup/Office"><prop oor:name="ooSetupInstCompleted" oor:op="fuse"><value>true</value></prop></item></oor:items>`)
 	writeFile(t, filepath.Join(basic, "../script.xlc"), fmt.Sprintf(libraries, "libraries", `><library:library library:name="Standard" library:link="false"/>`))
 	writeFile(t, filepath.Join(basic, "script.xlb"), fmt.Sprintf(libraries, "library", `library:name="Standard" library:readonly="false" library:passwordprotected="false"><library:element library:name="Saving"/>`))
 	writeFile(t, filepath.Join(basic, "Saving.xba"), `<script:module xmlns:script="http://openoffice.org/2000/script" script:name="Saving" script:language="StarBasic">`+module.String()+`</script:module>`)
 
-	// soffice starts others; timeout ends them with it.
+	// soffice starts child processes, which timeout(1) kills along with it.
 	out, err := exec.CommandContext(t.Context(), "timeout", fmt.Sprint(int(harness.Timeout.Seconds())), harness.Need(t, "soffice", "libreoffice-writer-nogui"), "-env:UserInstallation=file://"+profile, "--headless", "--norestore", "--nologo",
 		"vnd.sun.star.script:Standard.Saving.Main?language=Basic&location=application").CombinedOutput()
 	if err != nil {
@@ -145,7 +146,8 @@ func exportDocuments(t *testing.T, docs []document) (dir string) {
 	return dir
 }
 
-// exportScript is the program in LibreOffice: what it does, and where it writes what went wrong.
+// exportScript is the format string of the LibreOffice Basic script. Its arguments are the statements of Main and
+// the file to which errors are written.
 const exportScript = `Dim doc As Object
 
 Sub Main
@@ -187,7 +189,7 @@ End Sub
 
 func isCompound(content []byte) bool { return bytes.HasPrefix(content, []byte("\xD0\xCF\x11\xE0")) }
 
-// hasMacro says by the simplest signs whether LibreOffice has written a macro into a file.
+// hasMacro reports whether a file written by LibreOffice contains a macro, judging by simple markers.
 func hasMacro(t *testing.T, content []byte) bool {
 	t.Helper()
 	switch {
@@ -200,7 +202,7 @@ func hasMacro(t *testing.T, content []byte) bool {
 		}
 		return slices.ContainsFunc(r.File, func(f *zip.File) bool {
 			base := filepath.Base(f.Name)
-			if base == "vbaProject.bin" { // there may be nothing of VBA in it
+			if base == "vbaProject.bin" { // this part may contain no VBA project
 				part, err := fs.ReadFile(r, f.Name)
 				return err == nil && hasVBAProject(part)
 			}
@@ -210,8 +212,8 @@ func hasMacro(t *testing.T, content []byte) bool {
 	return bytes.Contains(content, []byte("\nSub ")) || bytes.Contains(content, []byte(">Sub "))
 }
 
-// hasVBAProject looks for the name of a stream that each VBA project has. In PowerPoint it is
-// compressed, in a record of type 0x1011.
+// hasVBAProject reports whether content contains the name of a stream that every VBA project has. PowerPoint stores
+// the project compressed, in a record of type 0x1011.
 func hasVBAProject(content []byte) bool {
 	var name []byte
 	for _, c := range utf16.Encode([]rune("_VBA_PROJECT")) {
@@ -226,7 +228,7 @@ func hasVBAProject(content []byte) bool {
 			return false
 		}
 		if r, err := zlib.NewReader(bytes.NewReader(rest[8:])); err == nil {
-			if plain, _ := io.ReadAll(r); bytes.Contains(plain, name) { // other things follow it
+			if plain, _ := io.ReadAll(r); bytes.Contains(plain, name) { // ignore errors, since other data follows the stream
 				return true
 			}
 		}
@@ -234,7 +236,7 @@ func hasVBAProject(content []byte) bool {
 	}
 }
 
-// inspectAttachment is all that is found in one attachment.
+// inspectAttachment returns all findings for one attachment.
 func inspectAttachment(name string, content []byte) []attachment.Finding {
 	a := attachment.Attachment{Names: []string{name}}
 	findings, needsInspection := attachment.Classify(a, content[:min(len(content), attachment.HeadSize)])
@@ -246,7 +248,7 @@ func inspectAttachment(name string, content []byte) []attachment.Finding {
 	return append(findings, inspector.Findings()...)
 }
 
-// classesOf findings, in order, without doubles.
+// classesOf returns the distinct classes of the findings, sorted.
 func classesOf(findings []attachment.Finding) (out []attachment.Class) {
 	for _, f := range findings {
 		out = append(out, f.Class)

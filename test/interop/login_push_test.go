@@ -10,8 +10,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// The story of the service: the customer is offline, mail is kept, the customer
-// comes online and has it all at once, in order.
+// This is the core use case. Mail is queued while the customer is offline, and is all delivered immediately and in
+// order when the customer logs in.
 func TestALoginPushesEverythingThatWaited(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -64,8 +64,8 @@ func TestALoginPushesEverythingThatWaited(t *testing.T) {
 	checkDebouncedLogin(t, s, p)
 }
 
-// checkDebouncedLogin comes within 20 minutes of one that led to a push: it is recorded,
-// reported and starts nothing.
+// checkDebouncedLogin checks that a login within 20 minutes of a login that triggered a push is recorded and
+// reported, but starts no delivery.
 func checkDebouncedLogin(t *testing.T, s *server, p *postfix) {
 	t.Helper()
 	p.stop()

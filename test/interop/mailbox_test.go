@@ -20,7 +20,7 @@ import (
 
 const mailboxPassword = "correct-horse-battery"
 
-// mailboxServer is a server at which jansen collects, whose own server is down.
+// mailboxServer is a server from which the customer jansen fetches mail by POP3 or IMAP.
 type mailboxServer struct {
 	*server
 	cert string
@@ -40,7 +40,7 @@ func newMailboxServer(t *testing.T, route string) mailboxServer {
 
 func (s mailboxServer) port(key string) string { return portOf(s.t, s.Addr("mailbox."+key)) }
 
-// configFromManual gives the settings that customers are handed for a file, with this server in them.
+// configFromManual returns the named client configuration file from doc/howto/customers.md, adapted to this server.
 func (s mailboxServer) configFromManual(file string) string {
 	manual, err := os.ReadFile("../../doc/howto/customers.md")
 	_, text, ok := strings.Cut(string(manual), "```\n# "+file)
@@ -51,7 +51,9 @@ func (s mailboxServer) configFromManual(file string) string {
 	return "#" + strings.NewReplacer("mail.provider.example", "localhost", "995", s.port("pop3.listen_tls"), "SECRET", mailboxPassword).Replace(text)
 }
 
-// sendMultidropMail is mail that trips who sorts by To: for two, for one in Bcc, and with a field that says otherwise.
+// sendMultidropMail sends messages that would mislead a client that sorts by header fields: one for two recipients,
+// and others with a Bcc recipient and a forged Delivered-To field. It returns the expected deliveries as "user
+// subject".
 func (s mailboxServer) sendMultidropMail() (want []string) {
 	expectQueued(s.t, s.send(newMessage("both", "anna@jansen.example", "bob@jansen.example")))
 	list := newMessage("list", "readers@lists.example")
@@ -81,7 +83,7 @@ func (s mailboxServer) checkDistributed(got, want []string) {
 	}
 }
 
-// B10: one box for a whole domain, with the settings of the manual.
+// One POP3 mailbox serves a whole domain, with the fetchmail settings from the manual (guarantee B10).
 func TestFetchmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -102,7 +104,7 @@ func TestFetchmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 		}
 	}
 	s.checkDistributed(got, want)
-	if r := s.fetchmail(rc); r.Code != 1 { // no mail
+	if r := s.fetchmail(rc); r.Code != 1 { // exit code 1 means no mail
 		t.Errorf("the second time fetchmail ends with %d:\n%s%s", r.Code, r.Stdout, r.Stderr)
 	}
 	dest.expectNone()
@@ -135,7 +137,7 @@ func TestGetmailSortsADomainsMailIntoItsUsers(t *testing.T) {
 	s.checkDistributed(got, want)
 }
 
-// mpop sends its commands ahead, and goes by identifiers.
+// mpop pipelines its commands and tracks messages by UIDL.
 func TestMpopLeavesMailOnTheServerAndGetsNothingTwice(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -185,7 +187,7 @@ func TestCurlReadsByBothProtocols(t *testing.T) {
 	}
 }
 
-// His server is up, so each message is pushed as it comes, and he collects at that moment.
+// The customer's server is up, so each message is pushed on arrival while a POP3 client races to fetch it.
 func TestAMessageThatIsPushedAndCollectedAtOneMomentArrivesOnce(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -227,7 +229,7 @@ func TestAMessageThatIsPushedAndCollectedAtOneMomentArrivesOnce(t *testing.T) {
 	t.Logf("%d were collected, %d pushed", collected, rounds-collected)
 }
 
-// Likewise with a program that files whatever it finds in Waiting.
+// Each message is pushed on arrival while an IMAP client races to move it out of the Waiting folder.
 func TestAMessageThatIsPushedAndFiledAtOneMomentArrivesOnce(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -283,7 +285,7 @@ func TestAMessageThatIsPushedAndFiledAtOneMomentArrivesOnce(t *testing.T) {
 	t.Logf("%d were filed, %d pushed", len(moved), rounds-len(moved))
 }
 
-// The text is large enough to go through the log in pieces.
+// The message is large enough to be stored in the Raft log in several chunks.
 func TestOutboundMailIsFetchedAfterDomainBecomesMailboxDomain(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

@@ -10,8 +10,8 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m.Run) }
 
-// publicTempDir is a directory that other users may enter: mail servers do not deliver
-// as root.
+// publicTempDir returns a temporary directory that other users can access, because mail servers do not deliver as
+// root.
 func publicTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(harness.Scratch(), "peer-")
@@ -27,8 +27,8 @@ func writeFile(t *testing.T, name, text string) string {
 	return name
 }
 
-// runAtExit runs a program when the test ends, even if it ends by a panic or a kill:
-// daemons that have left their parent must not stay behind.
+// runAtExit runs a command when the test ends, even if the test process panics or is killed. It is for stopping
+// daemons that have detached from their parent.
 func runAtExit(t *testing.T, argv ...string) {
 	t.Helper()
 	cmd := exec.Command("/bin/sh", append([]string{"-c", `cat >/dev/null; exec "$@"`, "sh"}, argv...)...)
@@ -45,7 +45,7 @@ func runAtExit(t *testing.T, argv ...string) {
 	})
 }
 
-// waitListening waits until something listens.
+// waitListening waits until addr accepts TCP connections.
 func waitListening(t *testing.T, addr string) {
 	t.Helper()
 	harness.Retry(t, "a server listens on "+addr, func() error { return harness.CheckListening(addr) })

@@ -12,12 +12,12 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// A customer's domain moves here, and his Postfix is one that nobody has ever told anything: what it
-// knows it has from the letter, whose settings come step by step.
+// A customer moves their domain to bsmtpd. Their Postfix starts with default restrictions and is configured step by
+// step, using only the setup instructions from "account advice".
 func TestDomainMigratesWithRecommendedSettings(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
-	const sourceIP, externalIP = "127.0.0.5", "127.0.0.1" // who has the old MX records comes from the other
+	const sourceIP, externalIP = "127.0.0.5", "127.0.0.1" // senders that use the old MX records connect from externalIP
 	s := startServer(t, harness.Settings{"delivery.source_addresses": []string{sourceIP}})
 	p := newPostfix(t)
 	s.addCustomer("jansen", p.route("bdat"))
@@ -50,7 +50,8 @@ func TestDomainMigratesWithRecommendedSettings(t *testing.T) {
 		writeFile(t, p.dir+"/etc/bsmtp_clients.cidr", clients)
 	}
 	applyAdvice("postfix")
-	// What he has of his own would keep our mail out: a block list that has our address, and a limit.
+	// Add customer settings that would block pushes without the advice: a rate limit, and a blocklist that includes
+	// bsmtpd's source IP.
 	main += "smtpd_client_message_rate_limit = 1\n"
 	main = strings.ReplaceAll(main, "reject_unauth_destination, check_client_access cidr:"+p.dir+"/etc/bsmtp_clients.cidr\n",
 		"reject_unauth_destination, check_client_access cidr:"+p.dir+"/etc/bsmtp_clients.cidr, check_client_access inline:{"+sourceIP+"=REJECT}\n")
@@ -77,7 +78,8 @@ func TestDomainMigratesWithRecommendedSettings(t *testing.T) {
 	}
 	expectQueued(t, sendDirect())
 
-	// Two days later nobody else gets in, and who is that late comes again, by the new records.
+	// The settings for two days later admit only bsmtpd. A late direct sender is deferred and retries through the
+	// new MX records.
 	p.stop()
 	applyAdvice("postfix, later")
 	p.start()

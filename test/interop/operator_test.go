@@ -15,7 +15,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// expectCLI checks how a command ends and that it prints a text, to either stream.
+// expectCLI runs a bsmtpd command and checks its exit code, and that want appears on standard output or standard
+// error.
 func (s *server) expectCLI(code int, want string, args ...string) string {
 	s.t.Helper()
 	return s.expectCLIWithInput("", code, want, args...)
@@ -30,7 +31,7 @@ func (s *server) expectCLIWithInput(stdin string, code int, want string, args ..
 	return r.Stdout
 }
 
-// countByState counts the messages of an account by state, with all that were removed.
+// countByState counts an account's messages by state, including those in the trash.
 func (s *server) countByState(login string) map[string]int {
 	s.t.Helper()
 	n := map[string]int{}
@@ -86,7 +87,7 @@ func TestOperatorManagesQueue(t *testing.T) {
 	s.expectCLI(3, "no matching messages", "queue", "search", "--older", "3d")
 	s.expectCLI(0, "info2@jansen.example", "queue", "show", ids[2])
 
-	// Held mail is not tried; it is found, and let go.
+	// Hold messages, find them by state, and release them.
 	s.expectCLI(0, "2 messages held", "queue", "hold", ids[0], ids[1], "--reason", "a question")
 	s.waitForStates("jansen", "deferred:4 hold:2")
 	s.expectCLI(0, "a question", "queue", "show", ids[0])
@@ -96,14 +97,14 @@ func TestOperatorManagesQueue(t *testing.T) {
 	s.expectCLIWithInput(found, 0, "2 messages released", "queue", "release", "-")
 	s.waitForStates("jansen", "deferred:6")
 
-	// What was removed can be brought back.
+	// A removed message can be requeued.
 	s.expectCLI(0, "1 message removed", "queue", "remove", ids[2])
 	s.expectCLI(3, "0 messages removed; 1 not found", "queue", "remove", ids[2])
 	s.waitForStates("jansen", "deferred:5 trash:1")
 	s.expectCLI(0, "1 message restored", "queue", "requeue", ids[2])
 	s.waitForStates("jansen", "deferred:6")
 
-	// What is given up goes back to its sender.
+	// A message that the operator bounces produces a DSN to its sender.
 	s.expectCLI(0, "1 message bounced", "queue", "bounce", "--recipient", "info4@jansen.example")
 	if got := string(dest.next().Body); !strings.Contains(got, "info4@jansen.example") || !strings.Contains(got, "Action: failed") {
 		t.Errorf("pietersen was not told: %s", got)
@@ -111,7 +112,7 @@ func TestOperatorManagesQueue(t *testing.T) {
 
 	s.WaitEmpty("pietersen")
 
-	// Everything at once needs the word.
+	// Acting on all messages requires the keyword ALL.
 	s.expectCLI(2, "ALL for all messages", "queue", "remove")
 	s.expectCLI(0, "5 messages would be removed", "queue", "remove", "ALL", "--dry-run")
 
@@ -119,8 +120,8 @@ func TestOperatorManagesQueue(t *testing.T) {
 	s.checkAuditLog()
 }
 
-// checkSuspendResume delivery: mail is taken and kept, whatever is asked for, and pushed in
-// order of arrival when it is resumed.
+// checkSuspendResume checks that mail is accepted but not pushed while delivery is suspended, even on an explicit
+// retry. When delivery resumes, it must be pushed in order of arrival.
 func (s *server) checkSuspendResume(dest *sink, c *smtpClient) {
 	s.t.Helper()
 	s.expectCLI(0, "delivery suspended for account/jansen", "delivery", "suspend", "--account", "jansen", "--reason", "moving house")
@@ -128,7 +129,7 @@ func (s *server) checkSuspendResume(dest *sink, c *smtpClient) {
 	s.expectCLI(0, "account jansen changed", "account", "set", "jansen", "--route", dest.addr)
 	expectQueued(s.t, c.sendData(newMessage("letter 6", "info6@jansen.example")))
 	s.expectCLI(0, "", "queue", "retry", "--account", "jansen")
-	s.waitForStates("jansen", "hold:6 trash:1") // what was bounced can be brought back
+	s.waitForStates("jansen", "hold:6 trash:1") // the bounced message is in the trash
 	dest.expectNone()
 	s.expectCLI(0, "delivery resumed for account/jansen", "delivery", "resume", "account/jansen")
 	s.CLI("queue", "retry", "account/jansen")
@@ -145,7 +146,7 @@ func (s *server) checkSuspendResume(dest *sink, c *smtpClient) {
 	s.expectCLI(0, "no queued messages", "queue", "list")
 }
 
-// checkAuditLog checks that what an operator did can be read.
+// checkAuditLog checks that the operator's actions appear in the audit log.
 func (s *server) checkAuditLog() {
 	s.t.Helper()
 	auditLog := s.CLI("audit", "list", "--limit", "0", "--values")
@@ -162,12 +163,12 @@ func (s *server) checkAuditLog() {
 	}
 }
 
-// Old habits: the program called by other names.
+// Invoked as mailq or sendmail, the program behaves like those traditional commands.
 func TestMailqAndSendmailCommands(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := startServer(t, nil)
-	const offlineAddr = "127.0.7.1:2525" // nobody listens there yet, and no other test does
+	const offlineAddr = "127.0.7.1:2525" // no listener yet, and unused by other tests
 	s.addCustomer("jansen", offlineAddr)
 	s.addCustomer("devries", offlineAddr)
 	bin := t.TempDir()
@@ -218,7 +219,7 @@ func TestMailqAndSendmailCommands(t *testing.T) {
 	}
 }
 
-// checkPostqueueJSON checks that a row has what "postqueue -j" has, by name and type.
+// checkPostqueueJSON checks that the JSON line for a message has the field names and types of "postqueue -j".
 func checkPostqueueJSON(t *testing.T, lines, id string) {
 	t.Helper()
 	line := ""
@@ -271,10 +272,10 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 		args string
 	}{
 		{0, "account devries added", "account add devries --route mail.devries.example:2525"},
-		{1, "devries", "account add devries"}, // it exists
+		{1, "devries", "account add devries"}, // the account already exists
 		{3, "there is no account nobody", "account show nobody"},
 		{3, "nobody", "account remove nobody"},
-		{1, "domain", "account remove jansen"}, // it has a domain
+		{1, "domain", "account remove jansen"}, // the account still has a domain
 		{1, "jansen", "domain add jansen.example --account devries"},
 		{3, "nobody", "domain add new.example --account nobody"},
 		{2, "is not an IP address", "account add smit --address 192.0.2.300"},

@@ -15,7 +15,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// slowConn answers after a while.
+// slowConn is a connection that delays each write.
 type slowConn struct{ net.Conn }
 
 func (c slowConn) Write(b []byte) (int, error) {
@@ -23,7 +23,8 @@ func (c slowConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// flakyServers are mail servers in the world, by their domain. Each takes every message in the end.
+// flakyServers returns handlers for unreliable remote mail servers, by domain. Each eventually accepts every
+// message.
 func flakyServers(onMessage func(domain string, m harness.ReceivedMessage)) map[string]func(net.Conn) {
 	servers := map[string]func(net.Conn){}
 	add := func(domain string, d harness.SMTPSink, handle func(d *harness.SMTPSink, c net.Conn)) {
@@ -33,7 +34,7 @@ func flakyServers(onMessage func(domain string, m harness.ReceivedMessage)) map[
 	serveNormally := func(d *harness.SMTPSink, c net.Conn) { d.Serve(c) }
 	var mu sync.Mutex
 	rcpts, conns := 0, 0
-	add("breaks-tls", harness.SMTPSink{Extensions: []string{"STARTTLS"}}, serveNormally) // which it cannot speak
+	add("breaks-tls", harness.SMTPSink{Extensions: []string{"STARTTLS"}}, serveNormally) // offers STARTTLS but does not implement it
 	add("defers-half", harness.SMTPSink{RejectRcpt: func(string) string {
 		mu.Lock()
 		defer mu.Unlock()
@@ -57,8 +58,8 @@ func flakyServers(onMessage func(domain string, m harness.ReceivedMessage)) map[
 	return servers
 }
 
-// A customer's mail meets servers that promise TLS and cannot speak it, put off every second message,
-// hang up after MAIL, and take their time. All of it arrives, each message once.
+// Outbound mail goes to servers that offer broken STARTTLS, defer every second message, disconnect after MAIL, or
+// respond slowly. Each message arrives exactly once.
 func TestMailArrivesAtFlakyRemoteServers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -100,10 +101,11 @@ func TestMailArrivesAtFlakyRemoteServers(t *testing.T) {
 			t.Errorf("%s came %d times", message, count)
 		}
 	}
-	s.WaitEmpty("jansen") // nothing came back to him
+	s.WaitEmpty("jansen") // nothing bounced
 }
 
-// startMXResolver is a name server that knows where the mail of some domains goes.
+// startMXResolver starts a DNS server that gives each domain in addrs an MX host with that IP address. It returns
+// the server's address.
 func startMXResolver(t *testing.T, addrs map[string]string) string {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")

@@ -12,7 +12,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// runUnprivileged calls the program as sendmail, by a user who may do nothing.
+// runUnprivileged runs a command as an unprivileged user, with the server's pickup directory in its environment.
 func (s *server) runUnprivileged(stdin string, command ...string) {
 	s.t.Helper()
 	c := exec.Command("setpriv", append([]string{"--reuid=65534", "--regid=65534", "--clear-groups"}, command...)...)
@@ -23,7 +23,8 @@ func (s *server) runUnprivileged(stdin string, command ...string) {
 	}
 }
 
-// newPickupServer makes a server that takes mail of local programs, and the name by which they call it.
+// newPickupServer returns an unstarted server that picks up mail from local programs, and the path of its sendmail
+// command.
 func newPickupServer(t *testing.T) (s *server, sendmail string) {
 	t.Helper()
 	harness.NeedRoot(t, "mail comes from other users")

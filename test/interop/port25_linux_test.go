@@ -15,9 +15,9 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// isolateNetwork gives the test's goroutine a network of its own, with nothing but loopback, for its sockets and the programs
-// that it starts. The thread goes home after the test: were it to end, so would each program that other tests have
-// started from it.
+// isolateNetwork moves the test's goroutine into a new network namespace that has only loopback. That applies to
+// the sockets it opens and the programs it starts. After the test, the thread returns to its original namespace. It
+// must not exit, because that would kill every program that other tests have started from it.
 func isolateNetwork(t *testing.T) {
 	t.Helper()
 	runtime.LockOSThread()
@@ -33,7 +33,7 @@ func isolateNetwork(t *testing.T) {
 	t.Cleanup(func() {
 		if err := unix.Setns(int(origNS.Fd()), unix.CLONE_NEWNET); err != nil {
 			t.Errorf("the thread does not get home: %v", err)
-			return // still locked: nobody else may run on it
+			return // stay locked, so that no other goroutine uses this thread
 		}
 		runtime.UnlockOSThread()
 	})
@@ -53,7 +53,7 @@ func TestIsolatedThreadReturnsToItsNamespace(t *testing.T) {
 	tier.Integration(t)
 	var nsPath, before string
 	t.Run("apart", func(t *testing.T) {
-		runtime.LockOSThread() // to stay on it for the look afterwards
+		runtime.LockOSThread() // stay on the thread that is checked afterward
 		nsPath = fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid())
 		before, _ = os.Readlink(nsPath)
 		t.Cleanup(runtime.UnlockOSThread)
@@ -64,8 +64,8 @@ func TestIsolatedThreadReturnsToItsNamespace(t *testing.T) {
 	}
 }
 
-// The rules of deploy/nftables and the export, in a real firewall: port 25 is closed but for exceptions and for the
-// provider, and closes again after abuse.
+// The rules in deploy/nftables and the exported address list work in a real firewall. Port 25 is closed except for
+// granted exceptions and the provider, and closes again after an abuse complaint.
 func TestTheFirewallFollowsTheExport(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -80,7 +80,7 @@ func TestTheFirewallFollowsTheExport(t *testing.T) {
 		s.CLI("access", "request", "jansen", a, "--ground", "colocation", "--reason", "rack 12")
 		s.CLI("access", "decide", "jansen", a, "grant", "--reason", "well kept")
 	}
-	isolateNetwork(t) // commands reach the server by its socket in the file system
+	isolateNetwork(t) // commands still reach the server through its Unix socket
 	if r := harness.Run(t, "add table inet tried", nft, "-f", "-"); r.Code != 0 {
 		t.Skipf("this kernel has no nftables: %s", r.Stderr)
 	}

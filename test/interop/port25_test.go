@@ -27,7 +27,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// waitForNotice waits for a message in a mailbox that has some words, and gives it.
+// waitForNotice waits until an account's mailbox has a message that contains substr, and returns that message.
 func (s *server) waitForNotice(login, substr string) (msg string) {
 	s.t.Helper()
 	harness.Until(s.t, login+" has a notice with "+substr, func() bool {
@@ -44,7 +44,7 @@ func (s *server) waitForNotice(login, substr string) (msg string) {
 	return msg
 }
 
-// noDNS keeps a server from the system's resolver.
+// noDNS returns settings that keep a server from querying the system's resolver.
 func noDNS() harness.Settings {
 	return harness.Settings{"delivery.resolver": []string{"127.0.0.1:1"}, "filter.ask.resolver": []string{"127.0.0.1:1"}}
 }
@@ -58,8 +58,8 @@ func checkContains(t *testing.T, text string, wants ...string) {
 	}
 }
 
-// A customer's Postfix trusts too many, and hands all to our relay. It is found out and loses the relay, still gets
-// its mail, is mended, and is let off.
+// A customer's Postfix is an open relay that uses bsmtpd as its relayhost. The relay test detects that and blocks
+// its outbound mail, while inbound mail is still pushed. The block is lifted once the server is fixed.
 func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -92,7 +92,7 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	expectQueued(t, s.send(newMessage("for him", "info@jansen.example")))
 	harness.Until(t, "the customer's mail is pushed all the same", func() bool { return len(p.delivered("info")) == 1 })
 
-	// The proof gets past the block: a server that is as open as before is not taken for closed.
+	// Relay test messages bypass the block, so that a server that is still open is not mistaken for fixed.
 	s.CLI("access", "test", "jansen", "127.0.0.1", "--queue-emptied", "--no-wait")
 	harness.Until(t, "it is found open again", func() bool { return strings.Count(s.CLI("access", "show", "jansen", "1"), "\ntest result, ") == 2 })
 
@@ -107,11 +107,12 @@ func TestAPostfixThatRelaysIsBlockedUntilItIsClosed(t *testing.T) {
 	}
 }
 
-// accessServer takes requests that are signed as they should be, and knows the sessions that begin with "s".
+// accessServer is a fake NAS that answers correctly signed RADIUS CoA and Disconnect requests. Only sessions whose
+// ID begins with "s" exist.
 type accessServer struct {
 	addr string
 
-	mu       sync.Mutex // guards heard
+	mu       sync.Mutex // guards requests
 	requests []string
 }
 
@@ -170,7 +171,8 @@ func (nas *accessServer) waitForRequest(t *testing.T, want string) {
 	})
 }
 
-// startAuthRADIUS starts a FreeRADIUS that lets everybody in, and gives what it answers for a name.
+// startAuthRADIUS starts a FreeRADIUS server that accepts every user. The returned function authenticates a user
+// and returns the text of the Access-Accept.
 func startAuthRADIUS(t *testing.T, s *server) func(name string) string {
 	token, err := os.ReadFile(filepath.Join(s.Data, "api-token"))
 	if err != nil {
@@ -195,7 +197,8 @@ func startAuthRADIUS(t *testing.T, s *server) func(name string) string {
 	}
 }
 
-// After a complaint the session of a dial-up line gets its filter by CoA, and the next one with its Access-Accept.
+// After a complaint, a dial-up customer's current session gets a packet filter by CoA, and later sessions get it in
+// the Access-Accept.
 func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -227,5 +230,5 @@ func TestADialUpLineHasItsFilterUntilTheCaseIsClosed(t *testing.T) {
 		t.Error("the case is closed, and the customer gets the filter")
 	}
 	s.Stop()
-	authenticate("jansen") // nobody is kept out because bsmtpd is away
+	authenticate("jansen") // customers can still dial in while bsmtpd is down
 }

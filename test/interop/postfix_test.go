@@ -13,17 +13,16 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// postfix is a customer's mail server: an instance of its own in a directory of
-// its own, with one port for each set of extensions. It delivers the mail to
-// LOCAL@anything into files box/LOCAL.ID.
+// postfix is a private Postfix instance that acts as a customer's mail server. It has its own directory and one
+// port for each set of extensions. It delivers mail for LOCAL at any domain to the file box/LOCAL.ID.
 type postfix struct {
 	t     *testing.T
 	dir   string
 	ports map[string]string // by kind of service: "bdat", "data", "ascii", "tls"
 }
 
-// postfixMain takes everything as it comes: no header is added, dropped, completed
-// or rewritten, and MIME is not looked at.
+// postfixMain is a main.cf that leaves messages unchanged. Postfix does not add, drop, complete or rewrite headers,
+// and does not parse MIME.
 const postfixMain = `compatibility_level = 3.6
 queue_directory = DIR/queue
 data_directory = DIR/data
@@ -85,8 +84,7 @@ anvil     unix  - - n - 1 anvil
 postlog   unix-dgram n - n - 1 postlogd
 `
 
-// newPostfix makes the instance; it is not started. The ports stay its own over
-// every stop and start.
+// newPostfix creates an instance without starting it. Its ports stay the same across restarts.
 func newPostfix(t *testing.T) *postfix {
 	t.Helper()
 	harness.Need(t, "postfix", "postfix")
@@ -141,7 +139,7 @@ func (p *postfix) stop() {
 
 func (p *postfix) route(kind string) string { return "127.0.0.1:" + p.ports[kind] }
 
-// delivered gives the messages that came for LOCAL.
+// delivered returns the messages delivered to the given local part.
 func (p *postfix) delivered(local string) []string {
 	p.t.Helper()
 	names, err := filepath.Glob(filepath.Join(p.dir, "box", local+".*"))
@@ -159,8 +157,8 @@ func (p *postfix) delivered(local string) []string {
 	return out
 }
 
-// deliveredInOrder are the messages for LOCAL in the order in which Postfix took them: its
-// long queue IDs grow with time.
+// deliveredInOrder is like delivered, but sorts the messages in order of acceptance. Postfix's long queue IDs
+// increase with time.
 func (p *postfix) deliveredInOrder(local string) []string {
 	p.t.Helper()
 	got := p.delivered(local)
@@ -177,8 +175,7 @@ func (p *postfix) deliveredInOrder(local string) []string {
 	return got
 }
 
-// TestSmtpSourceIsServed takes load from another program than ours, over
-// connections of its own, and loses nothing of it.
+// No mail is lost under load from a third-party client, Postfix's smtp-source, over parallel connections.
 func TestSmtpSourceIsServed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

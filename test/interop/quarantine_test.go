@@ -8,8 +8,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// A newsletter is kept from a customer who wants it. His provider lets it through and says so,
-// and the next one arrives by itself.
+// A wanted newsletter is quarantined. After the operator releases it as ham, the next issue is delivered normally.
 func TestMailReleasedAsHamIsNotQuarantinedAgain(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -40,7 +39,7 @@ func TestMailReleasedAsHamIsNotQuarantinedAgain(t *testing.T) {
 	}
 }
 
-// sendNewsletter is a newsletter that looks like spam.
+// sendNewsletter sends jansen a newsletter that resembles spam.
 func (s *server) sendNewsletter(number string) {
 	s.t.Helper()
 	m := newMessage("You have WON number "+number, "info@jansen.example")
@@ -49,8 +48,8 @@ func (s *server) sendNewsletter(number string) {
 	expectQueued(s.t, connect(s.t, s.SMTP()).hello().sendData(m))
 }
 
-// A customer reads his mail elsewhere, and has no server that knows his addresses. What the filter has
-// kept from him goes there, too, once it is released.
+// A customer forwards their mail and has no server for their own addresses. Mail released from quarantine is
+// forwarded too.
 func TestReleasedMailGoesWhereItIsForwarded(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

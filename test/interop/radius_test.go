@@ -17,7 +17,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// accountingStart is a Start as an access server sends it.
+// accountingStart returns an encoded RADIUS Accounting-Request with the status Start.
 func accountingStart(login, session, secret string) []byte {
 	p := radius.New(radius.CodeAccountingRequest, []byte(secret))
 	rfc2866.AcctStatusType_Set(p, rfc2866.AcctStatusType_Value_Start)
@@ -32,7 +32,7 @@ func accountingStart(login, session, secret string) []byte {
 	return b
 }
 
-// sendPackets sends datagrams to the RADIUS port and gives what comes back.
+// sendPackets sends datagrams to the RADIUS port and returns the number of responses.
 func (s *server) sendPackets(packets [][]byte) (responses int) {
 	s.t.Helper()
 	c, err := net.Dial("udp", s.RADIUS())
@@ -102,8 +102,8 @@ func TestRADIUSGarbageIsNotAnswered(t *testing.T) {
 	s.checkHealthy()
 }
 
-// A flood of logins, right ones and unknown ones, costs what has its place in the
-// queue and no more; mail is taken meanwhile, and the queue is pushed once.
+// A flood of logins for known and unknown users consumes no more than the bounded RADIUS queue. Mail is still
+// accepted, and each queued message is pushed once.
 func TestARADIUSFloodIsSurvived(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

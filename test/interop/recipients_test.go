@@ -9,7 +9,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// setUsers has those whom a customer's server knows, at jansen.example.
+// setUsers configures which users exist at jansen.example.
 func (p *postfix) setUsers(names ...string) {
 	p.t.Helper()
 	text, err := os.ReadFile(p.dir + "/etc/main.cf")
@@ -24,7 +24,7 @@ func (p *postfix) setUsers(names ...string) {
 	writeFile(p.t, p.dir+"/etc/main.cf", main+"# users\nvirtual_mailbox_maps = inline:{"+strings.TrimSuffix(list, ", ")+"}\n")
 }
 
-// expectReply sends a letter, and checks how it is answered.
+// expectReply sends a message to one recipient and checks that the last reply starts with want.
 func (s *server) expectReply(to, want string) {
 	s.t.Helper()
 	if got := s.send(newMessage("a question", to)); !strings.HasPrefix(got, want) {
@@ -32,8 +32,8 @@ func (s *server) expectReply(to, want string) {
 	}
 }
 
-// A customer with the filter and a server that knows its users: strangers are told at once who
-// does not exist, in that server's words, as long as it can be asked.
+// A filtered customer's server rejects unknown users. While it is reachable for callouts, bsmtpd rejects those
+// users during SMTP and quotes that server's reply.
 func TestUnknownUsersAreRejectedWithPostfixReplyText(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -43,8 +43,8 @@ func TestUnknownUsersAreRejectedWithPostfixReplyText(t *testing.T) {
 	s := startServer(t, harness.Settings{"filter.ask.callouts.wait": "1m", "filter.ask.callouts.per_minute": 600})
 	s.addCustomer("jansen", p.route("bdat"), "--address", "127.0.0.1", "--filtered")
 
-	// Offline: nobody is asked, and the server itself says what it thinks when mail is pushed. It has users, for it
-	// has taken mail.
+	// While the customer is offline there are no callouts, so bsmtpd learns from the replies to pushes. It trusts
+	// the rejection because the server has already accepted another user.
 	s.expectReply("anna@jansen.example", "250 ")
 	s.WaitEmpty("jansen")
 	s.expectReply("early@jansen.example", "250 ")
@@ -60,7 +60,7 @@ func TestUnknownUsersAreRejectedWithPostfixReplyText(t *testing.T) {
 	s.WaitEmpty("jansen")
 	t.Log(s.CLI("recipients", "list", "jansen.example"))
 
-	// Piet is hired. What was said of him counts until somebody asks again.
+	// The user piet is added. The cached rejection applies until it is reset.
 	p.setUsers("anna", "postmaster", "piet")
 	p.stop()
 	p.start()
@@ -69,7 +69,7 @@ func TestUnknownUsersAreRejectedWithPostfixReplyText(t *testing.T) {
 	s.expectReply("piet@jansen.example", "250 ")
 	s.WaitEmpty("jansen")
 
-	// A server that is down keeps nobody's mail away, unless its owner wants that.
+	// While the server is down, unverified recipients are accepted, unless the setting is recipients=required.
 	p.stop()
 	s.expectReply("klaas@jansen.example", "250 ")
 	s.expectReply("early@jansen.example", "550 5.1.1 ")

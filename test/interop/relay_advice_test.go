@@ -10,7 +10,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// relayAdvice gives the settings for one program of those that a customer is told, with his secret in them.
+// relayAdvice returns the outbound mail settings that "account advice" recommends for a program, with the secret
+// filled in.
 func (s *server) relayAdvice(login, program, secret string) string {
 	s.t.Helper()
 	var adv wire.Advice
@@ -28,8 +29,8 @@ func (s *server) relayAdvice(login, program, secret string) string {
 	return ""
 }
 
-// forEachRelayAuth runs a test with a customer's server that is known by its address, and with one that
-// logs in. He writes to another customer, whose server is k: no test asks a real DNS server.
+// forEachRelayAuth runs test twice: with a customer's server that is authorized by IP address, and with a server
+// that uses AUTH. The mail goes to another customer, whose server is dest, so that no real DNS server is queried.
 func forEachRelayAuth(t *testing.T, test func(t *testing.T, s *server, dest *sink, secret string)) {
 	for _, method := range []string{"known", "logs in"} {
 		t.Run(method, func(t *testing.T) {
@@ -90,7 +91,7 @@ func TestEximSendsWithRecommendedSettings(t *testing.T) {
 			name = strings.TrimSuffix(name, " section")
 			sections[name[strings.LastIndex(name, " ")+1:]] = content
 		}
-		router := strings.Replace(sections["router"], "  no_more\n", "  no_more\n  self = send\n", 1) // both are on this machine
+		router := strings.Replace(sections["router"], "  no_more\n", "  no_more\n  self = send\n", 1) // Exim and the relay run on the same host
 		e := newExim(t, "begin acl\n", "domainlist local_domains = jansen.example\n\nbegin acl\n", "begin routers\n", "begin routers\n"+router+"\n",
 			"begin transports\n", "begin transports\n"+sections["transports"]+"\n", "escape_string =\n", "escape_string =\n\nbegin authenticators\n"+sections["authenticators"])
 		if got := connect(t, e.route("data")).hello().sendData(newMessage("out", "anna@piet.example")); !strings.HasPrefix(got, "250 ") {

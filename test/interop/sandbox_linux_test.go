@@ -31,7 +31,8 @@ func (s *server) status() wire.Status {
 	return st
 }
 
-// requireSandboxed skips where the kernel cannot, and looks whether the kernel agrees with what the server says.
+// requireSandboxed checks that both the server and the kernel report the sandbox as active. It skips the test if
+// the system does not support the sandbox.
 func (s *server) requireSandboxed() *wire.Confinement {
 	s.t.Helper()
 	c := s.status().Confinement
@@ -63,13 +64,13 @@ func (s *server) waitForWarning(parts ...string) {
 	expectContains(s.t, strings.Join(s.status().Warnings, "\n"), parts...)
 }
 
-// replaceSymlink lets a link lead elsewhere, in one step.
+// replaceSymlink atomically creates or replaces a symbolic link.
 func replaceSymlink(t *testing.T, link, to string) {
 	t.Helper()
 	requireNoError(t, os.MkdirAll(filepath.Dir(link), 0o755), os.Symlink(to, link+".new"), os.Rename(link+".new", link))
 }
 
-// checkAttachmentInspection looks whether a cell finds a program in an archive.
+// checkAttachmentInspection checks that a sandboxed attachment worker finds an executable in an archive.
 func (s *server) checkAttachmentInspection(login string) {
 	s.t.Helper()
 	var archive bytes.Buffer
@@ -91,7 +92,7 @@ func (s *server) checkAttachmentInspection(login string) {
 	}
 }
 
-// killWorkers kills the server's children: the next one must be started anew.
+// killWorkers kills the server's child processes, so that it must start a new worker.
 func (s *server) killWorkers() {
 	statusFiles, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, name := range statusFiles {
@@ -112,7 +113,7 @@ func TestSandboxedServerSurvivesFileReplacement(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	certDir, volume, bin := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "bsmtpd")
-	renew := func(name string) { // as certbot
+	renew := func(name string) { // replace the files as certbot does
 		cert, key := writeSelfSignedCert(t, t.TempDir(), name)
 		for link, file := range map[string]string{"cert": cert, "key": key} {
 			requireNoError(t, os.MkdirAll(certDir+"/archive/mx", 0o700), os.Rename(file, certDir+"/archive/mx/"+link+"-"+name))
@@ -121,7 +122,7 @@ func TestSandboxedServerSurvivesFileReplacement(t *testing.T) {
 	}
 	renew("old.example")
 	s := newServer(t, filterSettings().With(harness.Settings{"api.tls_cert": certDir + "/live/mx/cert", "api.tls_key": certDir + "/live/mx/key"}))
-	swap := func(version string, extra harness.Settings) { // as Kubernetes
+	swap := func(version string, extra harness.Settings) { // replace the file as Kubernetes does
 		requireNoError(t, os.Mkdir(volume+"/"+version, 0o755), s.Settings.With(extra).Write(volume+"/"+version+"/bsmtpd.yaml"))
 		replaceSymlink(t, volume+"/..data", version)
 	}
@@ -191,7 +192,8 @@ func TestFileOutsideSandboxNeedsRestart(t *testing.T) {
 	expectContains(t, s.CLI("cluster", "status"), "sandbox (node1): partly")
 }
 
-// privilegedAddr is one of this test run's own.
+// privilegedAddr returns the port on a loopback address derived from the process ID, so that concurrent test runs
+// do not collide.
 func privilegedAddr(port int) string {
 	return fmt.Sprintf("127.95.%d.%d:%d", os.Getpid()>>7&255, os.Getpid()&127+1, port)
 }

@@ -24,8 +24,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// startIsolated starts an engine in a network of its own, which has not even loopback: engines ask the
-// world for lists and names. They are reached through a socket in the file system.
+// startIsolated starts a scanner in its own network namespace, without even loopback, because scanners query DNS
+// and blocklists on the internet. It waits until the scanner listens on the given Unix socket.
 func startIsolated(t *testing.T, socket, log string, argv ...string) (pid int) {
 	t.Helper()
 	if r := harness.Run(t, "", "unshare", "--net", "true"); r.Code != 0 {
@@ -58,7 +58,7 @@ func startIsolated(t *testing.T, socket, log string, argv ...string) (pid int) {
 	return p.PID()
 }
 
-// scannerConfig are the settings of the engines here.
+// scannerConfig returns the settings for a test scanner that listens on socket.
 func scannerConfig(socket string) scanner.RspamdConfig {
 	return scanner.RspamdConfig{Address: socket, Timeout: harness.Timeout, MaxMessage: 100 << 20,
 		WhenDown: "defer", WhenTooLarge: "pass", Connections: 4, MaxWaiting: 4}
@@ -74,7 +74,7 @@ func newScanner(t *testing.T, c scanner.Config) *scanner.Scanner {
 	return manager.Scanners()[0]
 }
 
-// scan shows a message to an engine.
+// scan scans a message, and logs and returns the result.
 func scan(t *testing.T, sc *scanner.Scanner, msg string) scanner.Result {
 	t.Helper()
 	r := sc.Scan(t.Context(), scanEnvelope(), scanMessage(msg))
@@ -82,7 +82,7 @@ func scan(t *testing.T, sc *scanner.Scanner, msg string) scanner.Result {
 	return r
 }
 
-// scanCorpus shows it what people have sent: broken mail, too, must get an answer.
+// scanCorpus checks that a scanner returns a result for every corpus message, including malformed ones.
 func scanCorpus(t *testing.T, sc *scanner.Scanner) {
 	t.Helper()
 	t.Run("corpus", func(t *testing.T) { // a missing corpus skips only this part
@@ -111,10 +111,10 @@ const sampleHeaders = "From: Anna <anna@example.net>\r\nTo: info@jansen.example\
 
 const plainMessage = sampleHeaders + "\r\nHello,\r\nplease send ten boxes of the blue ones.\r\nAnna\r\n"
 
-// rspamd is one that runs.
+// rspamd is a running Rspamd instance.
 type rspamd struct {
-	scan, milter string // the sockets of its normal worker and of its milter
-	pid          int    // its network has loopback, on whose port 53 it asks for names
+	scan, milter string // sockets of the normal worker and the milter
+	pid          int    // its network namespace has loopback, where it sends DNS queries to port 53
 }
 
 func newRspamd(t *testing.T, dns *harness.DNSServer) (r rspamd) {
@@ -122,20 +122,20 @@ func newRspamd(t *testing.T, dns *harness.DNSServer) (r rspamd) {
 	binary, redis := harness.Need(t, "rspamd", "rspamd"), harness.Need(t, "redis-server", "redis-server")
 	harness.NeedRoot(t, "Rspamd in a network of its own")
 	dir := publicTempDir(t)
-	// The first start compiles Rspamd's patterns, for the better part of a minute.
+	// Keep a cache, because the first start spends most of a minute compiling Rspamd's patterns.
 	cacheDir, err := filepath.Abs("../../.cache/rspamd")
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.scan, r.milter = dir+"/run/scan.sock", dir+"/run/milter.sock"
-	redisSocket := dir + "/run/redis.sock" // with a Redis it greylists by itself
+	redisSocket := dir + "/run/redis.sock" // with Redis, Rspamd greylists by default
 	argv, err := harness.Rspamd{CacheDir: cacheDir, Nameserver: "127.0.0.1:53", ScanAddr: r.scan + " mode=0666", MilterAddr: r.milter + " mode=0666", Redis: redisSocket}.Write(dir, binary)
 	if err != nil {
 		t.Fatal(err)
 	}
 	startIsolated(t, redisSocket, dir+"/log/redis.log", redis, "--port", "0", "--unixsocket", redisSocket, "--dir", dir+"/db", "--save", "", "--logfile", dir+"/log/redis.log")
 	r.pid = startIsolated(t, r.scan, dir+"/log/rspamd.log", append([]string{"sh", "-c", `ip link set lo up; exec "$0" "$@"`}, argv...)...)
-	// Without answers it waits for eight seconds at each message.
+	// Without a DNS server, Rspamd waits eight seconds for each message.
 	dnsConn, err := listenInNetns(r.pid, "127.0.0.1:53")
 	if err != nil {
 		t.Fatal(err)
@@ -163,20 +163,20 @@ func TestRspamdScansMail(t *testing.T) {
 		t.Errorf("after that: %+v", r)
 	}
 	scanCorpus(t, sc)
-	// This one it would greylist, had we not asked it not to.
+	// Rspamd would greylist this message if the request did not disable greylisting.
 	borderline := "From: anna@example.net\r\nSubject: hi\r\n\r\nHello there.\r\n"
 	if r := scan(t, sc, borderline); r.Failure != "" || r.Score < 4 || r.Action == scanner.Defer {
 		t.Errorf("a doubtful message: %+v", r)
 	}
 	milter := newScanner(t, scanner.Config{Milters: []scanner.MilterConfig{milterConfig("rspamd-milter", scannerConfig(filter.milter))}})
-	if r := scan(t, milter, plainMessage); r.Failure != "" || r.Action != scanner.Defer { // of a sender who is not in DNS
+	if r := scan(t, milter, plainMessage); r.Failure != "" || r.Action != scanner.Defer { // the sender is not in DNS
 		t.Errorf("a plain message, by its milter: %+v", r)
 	}
 	if r := scan(t, milter, sampleHeaders+"\r\n"+harness.GTUBE+"\r\n"); r.Action != scanner.Reject || r.Reply.Code != 554 {
 		t.Errorf("what every filter refuses, by its milter: %+v", r)
 	}
 	scanCorpus(t, milter)
-	// A milter cannot be asked.
+	// The milter protocol has no way to disable greylisting.
 	if r := scan(t, milter, borderline); r.Action != scanner.Defer || r.Reply.Text != "Try again later" {
 		t.Errorf("a doubtful message, by its milter: %+v", r)
 	}
@@ -187,13 +187,13 @@ func milterConfig(name string, c scanner.RspamdConfig) scanner.MilterConfig {
 		WhenDown: c.WhenDown, WhenTooLarge: c.WhenTooLarge, Connections: c.Connections, MaxWaiting: c.MaxWaiting}
 }
 
-// clamdMaxStream is what clamd takes as a stream here, and what it looks at.
+// The largest stream that clamd accepts in these tests, and the largest file that it scans, in bytes.
 const (
 	clamdMaxStream   = 3 << 20
 	clamdMaxFileSize = 2 << 20
 )
 
-// newClamd gives the socket of clamd and the folder of its signatures.
+// newClamd configures clamd. It returns its socket, its signature directory and a function that starts it.
 func newClamd(t *testing.T) (socket, signatures string, start func()) {
 	t.Helper()
 	binary := harness.Need(t, "clamd", "clamav-daemon")
@@ -207,7 +207,7 @@ func newClamd(t *testing.T) (socket, signatures string, start func()) {
 	return socket, signatures, func() { startIsolated(t, socket, dir+"/log", binary, "-c", config) }
 }
 
-// withAttachment is a letter with a file.
+// withAttachment returns a message with the file attached.
 func withAttachment(name string, file []byte) string {
 	return sampleHeaders + "MIME-Version: 1.0\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\n\r\nSee the file.\r\n" +
 		"--b\r\nContent-Type: application/octet-stream; name=" + name + "\r\nContent-Transfer-Encoding: base64\r\n\r\n" +
@@ -237,7 +237,7 @@ func TestClamdScansMail(t *testing.T) {
 		}
 	}
 
-	// It reads its signatures again while it looks at mail.
+	// Scans keep working while clamd reloads its signatures.
 	writeFile(t, signatures+"/own.ndb", "Test.Marker:0:*:"+hex.EncodeToString([]byte("ten boxes of the blue ones"))+"\n"+
 		"PUA.Test.Offer:0:*:"+hex.EncodeToString([]byte("a very special offer"))+"\n")
 	c, err := host.System().Net.Dial(t.Context(), "unix", netip.Addr{}, socket)
@@ -279,7 +279,7 @@ func TestOpenDKIMSignsAndVerifies(t *testing.T) {
 	writeFile(t, dir+"/dns", "s1._domainkey.example.net v=DKIM1; k=rsa; p="+base64.StdEncoding.EncodeToString(public)+"\n")
 	writeFile(t, dir+"/inside", "198.51.100.7\n")
 	socket := dir + "/opendkim.sock"
-	// "simple" forgives nothing: one blank more or less, and the signature is void.
+	// With "simple" canonicalization, a single added or removed space invalidates the signature.
 	config := writeFile(t, dir+"/opendkim.conf", fmt.Sprintf("Socket local:%s\nMode sv\nDomain example.net\nSelector s1\nKeyFile %s/key\n"+
 		"InternalHosts file:%s/inside\nTestDNSData file:%s/dns\nCanonicalization simple/simple\nAlwaysAddARHeader yes\nSyslog no\nRequireSafeKeys no\n", socket, dir, dir, dir))
 	startIsolated(t, socket, dir+"/none", binary, "-f", "-x", config)

@@ -16,14 +16,13 @@ type server struct {
 	t *testing.T
 }
 
-// newServer writes the configuration; the server is not started.
+// newServer writes a server's configuration, but does not start it.
 func newServer(t *testing.T, extra harness.Settings) *server {
 	t.Helper()
 	settings := harness.Isolated().With(harness.Settings{"node.provider_domains": []string{"provider.example"}}).With(extra)
 	return &server{harness.NewServer(t, settings), t}
 }
 
-// startServer starts a server.
 func startServer(t *testing.T, extra harness.Settings) *server {
 	t.Helper()
 	s := newServer(t, extra)
@@ -31,7 +30,7 @@ func startServer(t *testing.T, extra harness.Settings) *server {
 	return s
 }
 
-// expectStartFailure starts a server that must not start, and gives what it says.
+// expectStartFailure checks that the server fails to start with exit code 1, and returns its output.
 func (s *server) expectStartFailure(args ...string) string {
 	s.t.Helper()
 	if s.TryStart(args...) {
@@ -43,15 +42,15 @@ func (s *server) expectStartFailure(args ...string) string {
 	return s.Log().String()
 }
 
-// addCustomer adds an account with the domain LOGIN.example, pushed to route. More
-// are further flags of "account add".
+// addCustomer adds an account with the domain LOGIN.example, whose mail is pushed to route. The flags are passed to
+// "account add".
 func (s *server) addCustomer(login, route string, flags ...string) {
 	s.t.Helper()
 	s.CLI(append([]string{"account", "add", login, "--route", route}, flags...)...)
 	s.CLI("domain", "add", login+".example", "--account", login)
 }
 
-// queuedMessages are the messages of an account's queue.
+// queuedMessages returns the messages in an account's queue.
 func (s *server) queuedMessages(login string) []wire.QueueRow {
 	s.t.Helper()
 	var out []wire.QueueRow
@@ -64,7 +63,7 @@ func (s *server) queuedMessages(login string) []wire.QueueRow {
 	return out
 }
 
-// body is a queued message with its header.
+// body returns a queued message, including its header.
 func (s *server) body(id string) string {
 	s.t.Helper()
 	var b strings.Builder
@@ -74,8 +73,7 @@ func (s *server) body(id string) string {
 	return b.String()
 }
 
-// checkHealthy checks that the server still takes mail and pushes it, whatever happened
-// before.
+// checkHealthy checks that the server still accepts and pushes mail.
 func (s *server) checkHealthy() {
 	s.t.Helper()
 	if !s.Alive() {
@@ -94,7 +92,7 @@ func (s *server) checkHealthy() {
 	})
 }
 
-// send hands over one letter on a connection of its own and gives the reply.
+// send sends one message on a new connection and returns the last reply.
 func (s *server) send(m message) string {
 	s.t.Helper()
 	c := connect(s.t, s.SMTP()).hello()
@@ -102,14 +100,14 @@ func (s *server) send(m message) string {
 	return c.sendData(m)
 }
 
-// radclient sends one accounting request, every 2 seconds so often, and reports whether it
-// was answered.
+// radclient sends an accounting request up to attempts times, two seconds apart, and reports whether it got a
+// response.
 func (s *server) radclient(attempts int, secret, request string) bool {
 	s.t.Helper()
 	return harness.Radclient(s.t, attempts, s.RADIUS(), secret, request)
 }
 
-// sendRADIUSStart tells a login by RADIUS as an access server does.
+// sendRADIUSStart reports a login by RADIUS, as an access server would.
 func (s *server) sendRADIUSStart(login, session string) {
 	s.t.Helper()
 	if !s.radclient(30, "testing123", "Acct-Status-Type=Start,NAS-Identifier=nas1,Framed-IP-Address=127.0.0.1,User-Name="+login+",Acct-Session-Id="+session) {

@@ -10,15 +10,14 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// sink is a customer's server that keeps what it gets and changes nothing.
+// sink is a destination SMTP server that stores the messages it receives, unchanged.
 type sink struct {
 	t        *testing.T
 	addr     string
 	received chan harness.ReceivedMessage
 }
 
-// newSink starts a sink; without extensions it offers PIPELINING, CHUNKING,
-// 8BITMIME and SMTPUTF8.
+// newSink starts a sink. If no extensions are given, it offers PIPELINING, CHUNKING, 8BITMIME and SMTPUTF8.
 func newSink(t *testing.T, extensions ...string) *sink {
 	t.Helper()
 	return newSinkAt(t, "127.0.0.1:0", extensions...)
@@ -35,8 +34,7 @@ func newSinkAt(t *testing.T, addr string, extensions ...string) *sink {
 	return s
 }
 
-// listen serves connections until the test ends, each by handle; it gives the
-// address.
+// listen calls handle for each connection to addr until the test ends. It returns the bound address.
 func listen(t *testing.T, addr string, handle func(net.Conn)) string {
 	t.Helper()
 	l, err := net.Listen("tcp", addr)
@@ -73,7 +71,7 @@ func listen(t *testing.T, addr string, handle func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// next is the next message that comes.
+// next waits for the next message and returns it.
 func (s *sink) next() harness.ReceivedMessage {
 	s.t.Helper()
 	select {
@@ -85,7 +83,7 @@ func (s *sink) next() harness.ReceivedMessage {
 	}
 }
 
-// expectNone checks that no message is there.
+// expectNone checks that no further message has been received so far.
 func (s *sink) expectNone() {
 	s.t.Helper()
 	select {

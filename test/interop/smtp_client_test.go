@@ -12,14 +12,14 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// smtpClient is a client that says SMTP word by word, rightly or wrongly.
+// smtpClient is a low-level SMTP client that can also send invalid input.
 type smtpClient struct {
 	t    testing.TB
 	conn net.Conn
 	r    *bufio.Reader
 }
 
-// connect connects and reads the greeting.
+// connect opens a connection and checks the greeting.
 func connect(t testing.TB, addr string) *smtpClient {
 	t.Helper()
 	c := dial(t, addr)
@@ -29,7 +29,7 @@ func connect(t testing.TB, addr string) *smtpClient {
 	return c
 }
 
-// dial only connects.
+// dial opens a connection without reading the greeting.
 func dial(t testing.TB, addr string) *smtpClient {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
@@ -40,8 +40,7 @@ func dial(t testing.TB, addr string) *smtpClient {
 	return &smtpClient{t: t, conn: conn, r: bufio.NewReader(conn)}
 }
 
-// send puts octets on the wire. A server that does not take them any more is met
-// at the next reply.
+// send writes raw data. It ignores write errors, because the next readReply detects a closed connection.
 func (c *smtpClient) send(s string) { c.write([]byte(s)) }
 
 func (c *smtpClient) write(b []byte) error {
@@ -50,8 +49,8 @@ func (c *smtpClient) write(b []byte) error {
 	return err
 }
 
-// readReply reads one reply, its lines separated by "\n". Empty: the server has hung
-// up.
+// readReply returns the next reply, with its lines joined by "\n". It returns "" if the server has closed the
+// connection.
 func (c *smtpClient) readReply() string {
 	c.t.Helper()
 	var lines []string
@@ -72,14 +71,14 @@ func (c *smtpClient) readReply() string {
 	}
 }
 
-// command sends a line and gives the reply.
+// command sends a line and returns the reply.
 func (c *smtpClient) command(line string) string {
 	c.t.Helper()
 	c.send(line + "\r\n")
 	return c.readReply()
 }
 
-// expect says a line whose reply must begin with want.
+// expect sends a line and checks that the reply starts with want.
 func (c *smtpClient) expect(want, line string) {
 	c.t.Helper()
 	if got := c.command(line); !strings.HasPrefix(got, want) {
@@ -97,17 +96,17 @@ func (c *smtpClient) hello() *smtpClient {
 type message struct {
 	from   string
 	to     []string
-	params string // of MAIL, with a blank in front
+	params string // MAIL parameters, with a leading space
 	body   []byte // lines end in CRLF
 }
 
-// newMessage is a letter of a few lines. The subject says which it is.
+// newMessage returns a short message, which tests identify by its subject.
 func newMessage(subject string, to ...string) message {
 	return message{from: "anna@pietersen.example", to: to,
 		body: fmt.Appendf(nil, "From: anna@pietersen.example\r\nTo: %s\r\nSubject: %s\r\n\r\nDear all,\r\n.\r\n..two dots\r\n", strings.Join(to, ", "), subject)}
 }
 
-// sendEnvelope says MAIL and RCPT; the first refusal is the result.
+// sendEnvelope sends MAIL and RCPT. It returns the first rejection, or "" if there is none.
 func (c *smtpClient) sendEnvelope(m *message) string {
 	c.t.Helper()
 	if got := c.command("MAIL FROM:<" + m.from + ">" + m.params); !strings.HasPrefix(got, "250 ") {
@@ -121,7 +120,7 @@ func (c *smtpClient) sendEnvelope(m *message) string {
 	return ""
 }
 
-// sendData hands a letter over with DATA and gives the last reply.
+// sendData sends a message with DATA and returns the last reply.
 func (c *smtpClient) sendData(m message) string {
 	c.t.Helper()
 	if got := c.sendEnvelope(&m); got != "" {
@@ -144,8 +143,8 @@ func dotStuff(b []byte) []byte {
 	return b
 }
 
-// sendBDAT hands a letter over in chunks that are cut without regard to its lines,
-// all on the way before the first is answered.
+// sendBDAT sends a message as pipelined BDAT chunks that ignore line boundaries. It returns the first rejection or
+// the last reply.
 func (c *smtpClient) sendBDAT(m message) string {
 	c.t.Helper()
 	if got := c.sendEnvelope(&m); got != "" {
@@ -169,7 +168,7 @@ func (c *smtpClient) sendBDAT(m message) string {
 	return c.readReply()
 }
 
-// expectQueued checks that a message was queued, and gives its ID.
+// expectQueued checks that reply confirms a queued message, and returns its queue ID.
 func expectQueued(t testing.TB, reply string) string {
 	t.Helper()
 	_, id, ok := strings.Cut(reply, " queued as ")

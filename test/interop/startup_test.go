@@ -11,7 +11,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// expectContains checks that a message has all these parts.
+// expectContains checks that message contains all the parts.
 func expectContains(t *testing.T, message string, parts ...string) {
 	t.Helper()
 	for _, p := range parts {
@@ -21,7 +21,7 @@ func expectContains(t *testing.T, message string, parts ...string) {
 	}
 }
 
-// A directory that is not this node's own is never written to (C14).
+// A node never writes to a data directory that is not its own (guarantee C14).
 func TestAForeignDataDirectoryIsRefused(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -92,7 +92,7 @@ func TestAPortInUseIsNamed(t *testing.T) {
 	expectContains(t, s.expectStartFailure("--set", "smtpd.listen="+tcp), tcp, "in use", "smtpd.listen")
 	expectContains(t, s.expectStartFailure("--set", "api.address="+tcp), tcp, "in use", "api.address")
 	expectContains(t, s.expectStartFailure("--set", "login.radius.listen="+udp), udp, "in use", "login.radius.listen")
-	// All that is wrong is said at once, and nothing is left behind.
+	// All errors are reported together, and a failed start leaves nothing behind.
 	expectContains(t, s.expectStartFailure("--set", "smtpd.listen="+tcp, "--set", "login.radius.listen="+udp), "smtpd.listen", "login.radius.listen")
 	expectContains(t, s.expectStartFailure("--set", "smtpd.listen=192.0.2.1:25"), "192.0.2.1:25", "smtpd.listen")
 	s.Start()
@@ -120,7 +120,7 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 		writeFile(t, s.Config, c.file)
 		expectContains(t, s.expectStartFailure("--data", s.Data), c.want...)
 		if strings.Contains(c.file, "/does/not/exist") {
-			continue // it is read at the start only
+			continue // the missing certificate is tested only at startup
 		}
 		r := s.Try("check-config", "--config", s.Config)
 		if r.Code != 1 {
@@ -140,7 +140,7 @@ func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
 	}
 }
 
-// A mistake that is made while the server runs changes nothing.
+// An invalid change to the configuration file does not affect a running server.
 func TestAMistakeWhileRunningIsLogged(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

@@ -11,7 +11,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// swaks sends one message with the program of that name and gives its dialogue.
+// swaks sends one message with the swaks program. The result contains the SMTP transcript.
 func (s *server) swaks(args ...string) harness.Result {
 	s.t.Helper()
 	host, port, _ := strings.Cut(s.SMTP(), ":")
@@ -19,8 +19,8 @@ func (s *server) swaks(args ...string) harness.Result {
 		"--ehlo", "sender.pietersen.example", "--from", "anna@pietersen.example"}, args...)...)
 }
 
-// expectSwaksReply checks that swaks was told something by the server: "<** " stands before
-// refusals, "<- " and "<~ " before other replies, the latter within TLS.
+// expectSwaksReply checks that a swaks transcript contains want. swaks prefixes rejections with "<** " and other
+// replies with "<- ", or with "<~ " under TLS.
 func expectSwaksReply(t *testing.T, r harness.Result, want string) {
 	t.Helper()
 	if !strings.Contains(r.Stdout, want) {
@@ -86,9 +86,9 @@ func TestSwaksGetsRejectionReasons(t *testing.T) {
 		}
 	}
 	expectSwaksReply(t, s.swaks("--to", "info@jansen.example", "--data", "@"+large), "<-  250 2.0.0 queued as ")
-	// It has room for one, not for two.
+	// The quota fits one such message, but not two.
 	expectSwaksReply(t, s.swaks("--to", "info@jansen.example", "--data", "@"+large), "<** 552 5.2.2 mailbox full")
-	// Full to the last byte: refused at RCPT.
+	// With no quota left, mail is rejected at RCPT.
 	s.CLI("account", "set", "jansen", "--quota", "20KiB")
 	r := s.swaks("--to", "info@jansen.example", "--data", "@"+large)
 	expectSwaksReply(t, r, "<** 552 5.2.2 <info@jansen.example>: mailbox full")
@@ -98,8 +98,7 @@ func TestSwaksGetsRejectionReasons(t *testing.T) {
 	s.checkHealthy()
 }
 
-// Two recipients, one of whom is full: the message is taken, and its sender, who
-// is a customer too, gets a notification.
+// One of two recipients is over quota. The message is accepted, and its sender, who is also a customer, gets a DSN.
 func TestSenderGetsDSNForOverQuotaRecipient(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -130,7 +129,7 @@ func TestSenderGetsDSNForOverQuotaRecipient(t *testing.T) {
 	if q := s.Queue("devries"); q.Messages != 0 {
 		t.Errorf("devries holds %d messages", q.Messages)
 	}
-	s.CLI("account", "set", "pietersen", "--route", anna.addr) // and the new route is tried at once
+	s.CLI("account", "set", "pietersen", "--route", anna.addr) // triggers an immediate attempt
 	if got := anna.next(); got.From != "FROM:<>" && !strings.HasPrefix(got.From, "FROM:<> ") {
 		t.Errorf("the notification came from %s", got.From)
 	}

@@ -36,7 +36,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// testCA is one that only the test trusts.
+// testCA is a certificate authority that only the test trusts.
 type testCA struct {
 	t    *testing.T
 	cert *x509.Certificate
@@ -76,7 +76,8 @@ func (ca *testCA) sign(c *x509.Certificate, lifetime time.Duration) tls.Certific
 	return out
 }
 
-// tlsPostfix is a Postfix with a certificate for some names. It gives its port that speaks TLS.
+// startPostfix starts a Postfix instance with a certificate from ca for the given names. It returns the TLS port
+// and the certificate.
 func (ca *testCA) startPostfix(lifetime time.Duration, names ...string) (port string, leaf *x509.Certificate) {
 	ca.t.Helper()
 	p := newPostfix(ca.t)
@@ -97,8 +98,8 @@ func (ca *testCA) startPostfix(lifetime time.Duration, names ...string) (port st
 
 func sha256Hex(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
 
-// startDNSSEC lets Knot sign the zone "example" and serve "plain" as it is, and Unbound check that.
-// Neither asks anybody else: all of the world's names are Knot's.
+// startDNSSEC starts Knot with the signed zone "example" and the unsigned zone "plain", and returns a resolver
+// backed by a validating Unbound. No query leaves the host, because Unbound sends all of them to Knot.
 func startDNSSEC(t *testing.T, signed, plain string) host.DNS {
 	t.Helper()
 	knotd, keymgr, unbound := harness.Need(t, "knotd", "knot"), harness.Need(t, "keymgr", "knot"), harness.Need(t, "unbound", "unbound")
@@ -192,7 +193,7 @@ func startDaemon(t *testing.T, argv ...string) {
 	})
 }
 
-// httpsRedirectNet has a web server of the test's own at port 443 of every address.
+// httpsRedirectNet is a host.Net that redirects all connections to port 443 to the test's web server.
 type httpsRedirectNet struct {
 	host.Net
 	httpsAddr string
@@ -205,7 +206,8 @@ func (n httpsRedirectNet) Dial(ctx context.Context, network string, local netip.
 	return n.Net.Dial(ctx, network, local, address)
 }
 
-// serveMTASTS answers with one text, for some names.
+// serveMTASTS starts an HTTPS server that serves text as the MTA-STS policy for the given host names, and returns
+// its address.
 func (ca *testCA) serveMTASTS(text string, names ...string) string {
 	ca.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -225,7 +227,7 @@ func (ca *testCA) serveMTASTS(text string, names ...string) string {
 	return l.Addr().String()
 }
 
-// Mail meets name servers, mail servers and a web server that are not ours.
+// DANE and MTA-STS work with independent implementations of DNS, SMTP and HTTPS servers.
 func TestDeliveryEnforcesDANEAndMTASTS(t *testing.T) {
 	tier.Integration(t)
 	harness.NeedRoot(t, "Postfix")
@@ -242,7 +244,7 @@ func TestDeliveryEnforcesDANEAndMTASTS(t *testing.T) {
 	}
 	domain(&signed, "good", port, "3 1 1 "+key)
 	domain(&signed, "renewed", port, "3 1 1 "+sha256Hex(nil))
-	domain(&signed, "authority", port, "2 0 1 "+sha256Hex(ca.cert.Raw)) // and a certificate for another name
+	domain(&signed, "authority", port, "2 0 1 "+sha256Hex(ca.cert.Raw)) // the certificate is for another name
 	domain(&signed, "old", oldPort, "3 1 1 "+sha256Hex(old.RawSubjectPublicKeyInfo))
 	domain(&signed, "without", port, "")
 	signed.WriteString("alias MX 10 mail.alias\nmail.alias CNAME mx.good\n")
@@ -267,10 +269,10 @@ func TestDeliveryEnforcesDANEAndMTASTS(t *testing.T) {
 		ConnectTimeout: harness.Timeout, GreetingTimeout: harness.Timeout, ConnContext: t.Context()}
 	for _, m := range []struct{ domain, port, policy, problem string }{
 		{"good.example", port, "tlsa", ""},
-		{"alias.example", port, "tlsa", ""}, // the keys are those of the name behind it
+		{"alias.example", port, "tlsa", ""}, // uses the TLSA records of the CNAME target
 		{"renewed.example", port, "tlsa", "matches none of the 1 TLSA records of mx.renewed.example"},
 		{"authority.example", port, "tlsa", "the certificate is valid for mx.good.example, mx.sts.plain"},
-		{"old.example", oldPort, "tlsa", ""}, // it has expired, and that does not matter
+		{"old.example", oldPort, "tlsa", ""}, // DANE-EE ignores that the certificate has expired
 		{"without.example", port, "no-policy-found", ""},
 		{"unsigned.plain", port, "no-policy-found", ""},
 		{"sts.plain", port, "sts", ""},

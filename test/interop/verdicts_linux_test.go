@@ -34,14 +34,14 @@ const (
 `
 )
 
-// taggedHam is ham that default settings mark, and why. The classifier is in doubt, which counts
-// against a message: it has next to nothing to go by.
+// taggedHam lists the ham samples that the default settings tag as spam, with the reason. They give the classifier
+// almost no evidence, and an uncertain result counts against a message.
 var taggedHam = map[string]string{
 	"ham/016":               "a notification of a few words that shout",
 	"ham/cjk/big5-base64.1": "an advertisement in Chinese, HTML alone",
 }
 
-// verdicts are the verdicts on one message.
+// verdicts holds one message's verdicts with the built-in checks alone and with Rspamd.
 type verdicts struct{ builtin, rspamd string }
 
 func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
@@ -56,7 +56,7 @@ func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The proxy's word lets each message come from where it once came from: loopback is trusted.
+	// Use the PROXY protocol to give each message its original client address, because the filter trusts loopback.
 	settings := harness.Settings{"smtpd.proxies": []string{"127.0.0.1"}, "filter.ask.resolver": []string{serveDNS(t, z, c)}, "filter.defaults": []string{"greylist=off"}, "smtpd.greet_wait": 0}
 	want := readVerdicts(t)
 	got := map[string]verdicts{}
@@ -88,10 +88,10 @@ func TestTheVerdictOnEachMessageIsKnown(t *testing.T) {
 	}
 }
 
-// concurrentSenders bring mail at the same time: Rspamd waits for much.
+// concurrentSenders is the number of messages sent in parallel, since Rspamd spends much of its time waiting.
 const concurrentSenders = 16
 
-// collectVerdicts sends all messages to a server and gives what its history tells of each.
+// collectVerdicts sends all samples to a new server and returns their history records, by sample name.
 func collectVerdicts(t *testing.T, settings harness.Settings, samples []sample) map[string]wire.HistoryRow {
 	t.Helper()
 	s := startServer(t, settings)
@@ -115,7 +115,7 @@ func collectVerdicts(t *testing.T, settings harness.Settings, samples []sample) 
 	return out
 }
 
-// verdict brings a message and gives what became of it; without a verdict Reason says why.
+// verdict sends a message and returns its history record. If the result has no Verdict, its Reason holds the error.
 func (s *server) verdict(to string, body []byte) (out wire.HistoryRow) {
 	o := originOf(body)
 	conn, err := net.Dial("tcp", s.SMTP())
@@ -156,7 +156,7 @@ func (s *server) verdict(to string, body []byte) (out wire.HistoryRow) {
 	return out
 }
 
-// origin is how a message came to the server that first kept it, as far as it tells.
+// origin is the client and envelope sender of a corpus message's original delivery, as far as its header shows.
 type origin struct {
 	client     netip.Addr
 	helo, from string

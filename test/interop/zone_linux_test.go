@@ -14,7 +14,7 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// readZone reads lines NAME TYPE VALUE.
+// readZone returns a DNS server with the records in a file of "NAME TYPE VALUE" lines.
 func readZone(t *testing.T, file string) *harness.DNSServer {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -44,7 +44,8 @@ func readZone(t *testing.T, file string) *harness.DNSServer {
 	return z
 }
 
-// addSenderRecords adds what is true of every sender's server, where the zone does not say it otherwise.
+// addSenderRecords adds the address, PTR and MX records that every legitimate sender has, unless the zone already
+// defines them.
 func addSenderRecords(z *harness.DNSServer, o origin) {
 	_, domain, _ := strings.Cut(strings.ToLower(o.from), "@")
 	reverse, _ := dns.ReverseAddr(o.client.String())
@@ -54,18 +55,18 @@ func addSenderRecords(z *harness.DNSServer, o origin) {
 	}
 	for _, r := range [][3]string{{helo, kind, o.client.String()}, {reverse, "PTR", helo}, {domain + ".", "MX", "10 " + helo}} {
 		if !z.Has(r[0], r[1]) {
-			z.Add(r[0], r[1], r[2]) // what is no name is not in DNS
+			z.Add(r[0], r[1], r[2]) // ignore errors: an invalid name is simply not in DNS
 		}
 	}
 }
 
-// serveDNS lets a name server answer on a socket until the test ends.
+// serveDNS serves z on c until the test ends, and returns the address.
 func serveDNS(t *testing.T, z *harness.DNSServer, c net.PacketConn) string {
 	t.Cleanup(z.Serve(c))
 	return c.LocalAddr().String()
 }
 
-// listenInNetns opens a UDP socket in the network of a process.
+// listenInNetns opens a UDP socket in the network namespace of a process.
 func listenInNetns(pid int, addr string) (c net.PacketConn, err error) {
 	origNS, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {
@@ -77,7 +78,7 @@ func listenInNetns(pid int, addr string) (c net.PacketConn, err error) {
 		return nil, err
 	}
 	defer targetNS.Close()
-	// The thread goes home again: were it to end, so would each program that it has started.
+	// Restore the thread's namespace afterward. Letting the thread exit would kill every program started from it.
 	runtime.LockOSThread()
 	if err := unix.Setns(int(targetNS.Fd()), unix.CLONE_NEWNET); err != nil {
 		runtime.UnlockOSThread()
@@ -85,7 +86,7 @@ func listenInNetns(pid int, addr string) (c net.PacketConn, err error) {
 	}
 	c, err = net.ListenPacket("udp", addr)
 	if restoreErr := unix.Setns(int(origNS.Fd()), unix.CLONE_NEWNET); restoreErr != nil {
-		return c, restoreErr // still locked: nobody else may run on this thread
+		return c, restoreErr // stay locked, so that no other goroutine uses this thread
 	}
 	runtime.UnlockOSThread()
 	return c, err

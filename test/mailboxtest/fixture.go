@@ -1,4 +1,5 @@
-// Package mailboxtest gives the tests of POP3 and IMAP a desk with a real node behind it, whose disk is memory.
+// Package mailboxtest supports the POP3 and IMAP tests. Its Fixture is a mailbox.Service backed by a real node with
+// an in-memory disk.
 package mailboxtest
 
 import (
@@ -35,30 +36,30 @@ import (
 	"bsmtpd/spool"
 )
 
-// Password is that of every account.
+// Password is the initial password of every account.
 const Password = "correct horse"
 
-// Hostname is the server's, and in its certificate.
+// Hostname is the server's hostname, and the name in its certificate.
 const Hostname = "mail.example.net"
 
-// Options say what is another than usual.
+// Options customizes a Fixture. All fields are optional.
 type Options struct {
-	Net    host.Net              // nil: loopback. With a simulated one all of it runs in a bubble of synctest
-	Config func(*mailbox.Config) // nil: both doors, with TLS first and without
+	Net    host.Net              // nil for loopback; with a simulated network, the fixture runs in a synctest bubble
+	Config func(*mailbox.Config) // by default, POP3 and IMAP each listen with and without implicit TLS
 	Deps   func(*mailbox.Deps)
 }
 
-// Fixture is a node with its desk. It has the account jansen.
+// Fixture is a node and its mailbox service. It starts with the account jansen.
 type Fixture struct {
 	Node    *cluster.Node
 	Service *mailbox.Service
-	TLS     *tls.Config // for clients
+	TLS     *tls.Config // client configuration that trusts the server
 
 	t    testing.TB
 	host host.Host
 }
 
-// New opens one, until the test ends.
+// New returns a Fixture that is closed when the test ends.
 func New(t testing.TB, opts Options) *Fixture {
 	t.Helper()
 	f := &Fixture{t: t, host: host.System()}
@@ -106,6 +107,7 @@ func New(t testing.TB, opts Options) *Fixture {
 	return f
 }
 
+// authAdapter adapts auth.Authenticator to the interface that the mailbox service uses.
 type authAdapter struct{ *auth.Authenticator }
 
 func (a authAdapter) Begin(ctx context.Context, mechanism string, from netip.Addr) (mailbox.SASLExchange, error) {
@@ -134,7 +136,7 @@ func (f *Fixture) writeCert(certFile, keyFile string) {
 	f.TLS.RootCAs.AppendCertsFromPEM(chain)
 }
 
-// Serve speaks a protocol at a door until the test ends, or stop is called.
+// Serve serves protocol p on a listener until the test ends or stop is called.
 func (f *Fixture) Serve(listener *mailbox.Listener, p mailbox.Protocol) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -144,7 +146,7 @@ func (f *Fixture) Serve(listener *mailbox.Listener, p mailbox.Protocol) (stop fu
 	return stop
 }
 
-// Dial connects to a door: secure where TLS comes first, which is the caller's to begin.
+// Dial opens a TCP connection to a listener's plaintext or implicit TLS port. The caller must start TLS itself.
 func (f *Fixture) Dial(listener *mailbox.Listener, implicitTLS bool) net.Conn {
 	f.t.Helper()
 	c, err := f.host.Net.Dial(f.t.Context(), "tcp", netip.Addr{}, listener.Addrs(implicitTLS)[0].String())
@@ -153,7 +155,7 @@ func (f *Fixture) Dial(listener *mailbox.Listener, implicitTLS bool) net.Conn {
 	return c
 }
 
-// PutAccount adds or replaces one. A new one gets Password.
+// PutAccount adds or replaces an account. A new account gets the password Password.
 func (f *Fixture) PutAccount(a directory.Account) {
 	f.t.Helper()
 	results, err := command.Propose(f.t.Context(), f.Node, directory.PutAccounts{Items: []directory.PutAccount{{Account: a, IfVersion: directory.AnyVersion}}, By: "test"})
@@ -163,7 +165,7 @@ func (f *Fixture) PutAccount(a directory.Account) {
 	}
 }
 
-// SetPassword sets an account's, in the form that is the cheapest to check.
+// SetPassword sets an account's password, using the hash format that is cheapest to verify.
 func (f *Fixture) SetPassword(login mail.Login, password string) {
 	f.t.Helper()
 	hash, err := pwhash.NewScram(password, make([]byte, pwhash.SaltBytes), true)
@@ -173,7 +175,7 @@ func (f *Fixture) SetPassword(login mail.Login, password string) {
 	f.must(results[0].Err())
 }
 
-// Enqueue lets a message of sender@example.com arrive in a queue, as it is.
+// Enqueue stores data unchanged in a queue, as a message from sender@example.com, and returns its ID.
 func (f *Fixture) Enqueue(queue spool.QueueName, data string, to ...mail.Address) mail.ID {
 	f.t.Helper()
 	target := spool.Target{Queue: queue}

@@ -12,12 +12,12 @@ import (
 	"testing"
 )
 
-// reply is a reply that refuses something, as it stands in the code: its code, and the longest
-// piece of its words that is always the same.
+// reply is a negative SMTP reply found in the source code: its code, the longest constant part of its text, and its
+// source position.
 type reply struct{ code, text, pos string }
 
-// repliesInSource gives those that a sender's server can get. Mistakes in the protocol itself (50x) are
-// for who writes such a server, and left out.
+// repliesInSource returns the negative replies that a sending server can receive. It omits protocol errors (50x),
+// which concern only the authors of SMTP clients.
 func repliesInSource(t *testing.T) []reply {
 	t.Helper()
 	var all []reply
@@ -47,7 +47,7 @@ func repliesInSource(t *testing.T) []reply {
 	return all
 }
 
-// parseReply reads reject(reason, 450, status, text) and its like, and mail.Reply{Code: 450, …}.
+// parseReply extracts a reply from a call such as reject(reason, 450, status, text), or from a mail.Reply literal.
 func parseReply(n ast.Node) (r reply, ok bool) {
 	var parts []ast.Expr
 	switch n := n.(type) {
@@ -86,7 +86,7 @@ func parseReply(n ast.Node) (r reply, ok bool) {
 	return r, r.code != "" && r.text != ""
 }
 
-// TestEachReplyIsExplained holds the tables of replies in the documents to the code, both ways.
+// Every reply in the code is listed in doc/reference/smtp-replies.md, and every listed reply exists in the code.
 func TestEachReplyIsExplained(t *testing.T) {
 	text := readFile(t, "doc/reference/smtp-replies.md")
 	all := repliesInSource(t)

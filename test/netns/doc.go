@@ -1,8 +1,8 @@
-// Package netns makes networks and disks of its own for tests with real processes:
-// one network namespace for each node, one for all the rest of the world, and a
-// switch between them that this process is itself. So packets between any two are
-// lost, late or cut in one direction alone without any help of the system but
-// namespaces and /dev/net/tun. Nothing of it has a name in the system, and nothing
-// outlives the process: namespaces, network devices, mounts and the processes in
-// them end with it, however it ends.
+// Package netns provides private networks and disks for tests with real processes. A Network has one Namespace for
+// each node, and the test process's own namespace represents all other hosts. The test process acts as the switch
+// between them. A Link can therefore drop, delay or block packets in one direction, with no system support beyond
+// namespaces and /dev/net/tun.
+//
+// Nothing has a system-wide name, and nothing outlives the test process. However it exits, the namespaces, network
+// devices and mounts disappear with it, as do the processes in them.
 package netns

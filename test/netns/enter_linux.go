@@ -15,27 +15,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// insideEnv says in the environment that this process is in namespaces of its own.
+// insideEnv is the environment variable that marks the process that Enter started in the new namespaces.
 const insideEnv = "TEST_LAB_INSIDE"
 
-// firstListenerFD is the file descriptor of the first door; the others follow it.
+// firstListenerFD is the file descriptor of the first host listener that Enter passes on. The others follow it.
 const firstListenerFD = 3
 
-// Enter brings this program into new namespaces for network and mounts, by running
-// it once more with the same arguments: in the process that called it, it returns
-// the exit code of the other and run is false; in the other, run is true. A
-// non-nil error says why there can be no laboratory here; the program then goes on
-// as it is.
+// Enter reruns this program with the same arguments in new network and mount namespaces. In the parent, it waits
+// for the child and returns its exit code, with run set to false. In the child, run is true. A non-nil error
+// explains why namespaces are unavailable; the program can then continue without them.
 //
-// Each door is HOST:PORT of the machine outside, of which Door gives the listener: so people can
-// reach with their browser what runs in there.
+// Enter listens on each of hostAddrs (HOST:PORT) in the original namespace. The child gets these listeners from
+// HostListener, so that a browser on the host can reach servers inside.
 //
-// It belongs at the start of TestMain.
+// Call Enter at the start of TestMain.
 func Enter(hostAddrs ...string) (code int, run bool, err error) {
 	if os.Getenv(insideEnv) != "" {
 		return 0, true, setUpNamespace()
 	}
-	// The child ends with the thread that made it.
+	// Pdeathsig kills the child when the thread that started it exits.
 	runtime.LockOSThread()
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 	cmd.Args[0] = os.Args[0]
@@ -58,7 +56,7 @@ func Enter(hostAddrs ...string) (code int, run bool, err error) {
 	if err := cmd.Start(); err != nil {
 		return 0, true, fmt.Errorf("no namespaces can be made here: %w", err)
 	}
-	// What ends the other is for it to say: it tidies up, and reports.
+	// Forward signals to the child, so that it can clean up and report before it exits.
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, unix.SIGTERM, unix.SIGQUIT)
 	go func() {
@@ -77,7 +75,8 @@ func Enter(hostAddrs ...string) (code int, run bool, err error) {
 	return 0, false, nil
 }
 
-// listenOnHost listens outside. A socket stays in the network in which it was made, whoever has it.
+// listenOnHost opens a listener in the host's network namespace. A socket stays in the namespace in which it was
+// created, even if another process inherits it.
 func listenOnHost(addr string) (*os.File, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -87,7 +86,7 @@ func listenOnHost(addr string) (*os.File, error) {
 	return l.(*net.TCPListener).File()
 }
 
-// HostListener is the listener of a door that was named to Enter, by its place there.
+// HostListener returns the listener for the address at index i of the arguments to Enter.
 func HostListener(i int) (net.Listener, error) {
 	fd, err := unix.Dup(firstListenerFD + i)
 	if err != nil {
@@ -98,10 +97,10 @@ func HostListener(i int) (net.Listener, error) {
 	return net.FileListener(f)
 }
 
-// KillOthers ends all other processes in this network: servers leave children behind, and these would keep it.
-// It does nothing outside of Enter's.
+// KillOthers kills all other processes in this network namespace. Servers can leave child processes behind, which
+// would keep the namespace alive. KillOthers does nothing outside the namespaces of Enter.
 func KillOthers() {
-	ownNS, err := os.Readlink("/proc/thread-self/ns/net") // the first thread may have become a room
+	ownNS, err := os.Readlink("/proc/thread-self/ns/net") // the main thread may have entered a node's namespace
 	if os.Getenv(insideEnv) == "" || err != nil {
 		return
 	}
@@ -114,8 +113,7 @@ func KillOthers() {
 	}
 }
 
-// setUpNamespace keeps what is mounted from now on to these namespaces, and finds out
-// whether there can be network devices.
+// setUpNamespace makes future mounts private to this mount namespace, and checks that TUN devices are available.
 func setUpNamespace() error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("no mounts of its own: %w", err)
@@ -127,8 +125,7 @@ func setUpNamespace() error {
 	return unix.Close(fd)
 }
 
-// MountDisk mounts a file system in memory of so many bytes at dir, which only this
-// process and its children see.
+// MountDisk mounts a tmpfs of the given size at dir. Only this process and its children can see it.
 func MountDisk(dir string, bytes int64) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -139,18 +136,17 @@ func MountDisk(dir string, bytes int64) error {
 	return nil
 }
 
-// Unmount takes away what Disk has mounted.
+// Unmount undoes MountDisk.
 func Unmount(dir string) error { return unix.Unmount(dir, unix.MNT_DETACH) }
 
-// FreeSpace is the room that is left on the file system of dir, in bytes.
+// FreeSpace returns the available space on the file system of dir, in bytes.
 func FreeSpace(dir string) (int64, error) {
 	var st unix.Statfs_t
 	err := unix.Statfs(dir, &st)
 	return int64(st.Bavail) * st.Bsize, err
 }
 
-// FillDisk takes all room on the file system of dir but so many bytes, with one file
-// of that name in it.
+// FillDisk creates or extends the named file in dir until only leave bytes of its file system are free.
 func FillDisk(dir, name string, leave int64) error {
 	f, err := os.OpenFile(dir+"/"+name, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

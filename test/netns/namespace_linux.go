@@ -10,28 +10,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mtu is large so that a message is few packets: each costs two system calls.
+// mtu is large so that a message needs few packets, each of which costs two system calls.
 const mtu = 9000
 
-// deviceName is the same in each room, for none sees another's.
+// deviceName is the name of the TUN device. All namespaces can use the same name.
 const deviceName = "lan0"
 
-// Namespace is a network namespace with one device, lan0, that leads to the switch.
+// Namespace is a node's network namespace. Its device lan0 connects it to the Network's switch.
 type Namespace struct {
 	Addr  netip.Addr
 	dev   *os.File
-	calls chan func() // done on a thread that is in the namespace
+	calls chan func() // functions to run on the namespace's thread
 }
 
-// newNamespace makes one. The namespace and its device are gone when close was called and
-// no process is in it.
+// newNamespace creates a namespace with the given address. The namespace and its device disappear once close has
+// been called and no process remains in it.
 func newNamespace(addr netip.Prefix) (*Namespace, error) {
 	ns := &Namespace{Addr: addr.Addr(), calls: make(chan func())}
 	ready := make(chan error)
 	go func() {
-		// The thread is in another namespace than the rest: it serves nobody else,
-		// and ends with this goroutine, for it is never unlocked. It lives as long as
-		// the room: the processes that it starts die with it.
+		// This thread enters another namespace, so no other goroutine may use it. It is never unlocked, so it exits
+		// with this goroutine. It must live as long as the Namespace, because the processes that it starts die with
+		// it.
 		runtime.LockOSThread()
 		err := unix.Unshare(unix.CLONE_NEWNET)
 		if err == nil {
@@ -49,8 +49,8 @@ func newNamespace(addr netip.Prefix) (*Namespace, error) {
 	return ns, nil
 }
 
-// Do calls f on a thread in the namespace: processes that it starts and sockets that
-// it makes are there. They end with the room, too.
+// Do calls f on a thread in the namespace. The processes and sockets that f creates belong to the namespace and end
+// with it.
 func (ns *Namespace) Do(f func()) {
 	done := make(chan struct{})
 	ns.calls <- func() { defer close(done); f() }
@@ -68,7 +68,7 @@ func (ns *Namespace) close() {
 	close(ns.calls)
 }
 
-// openTUN makes lan0 in the namespace of this thread.
+// openTUN creates and configures lan0, and brings up loopback, in the current thread's namespace.
 func openTUN(addr netip.Prefix) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -92,8 +92,8 @@ func openTUN(addr netip.Prefix) (*os.File, error) {
 	return os.NewFile(uintptr(fd), deviceName), nil
 }
 
-// configureDevice gives a device of this thread's namespace an address and brings it up;
-// mtu 0 leaves its own.
+// configureDevice assigns an address to a device in the current thread's namespace and brings it up. If mtu is 0,
+// the MTU is left unchanged.
 func configureDevice(name string, addr netip.Prefix, mtu uint32) error {
 	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

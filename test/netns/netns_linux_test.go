@@ -19,7 +19,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-var netnsErr error // why there is no laboratory here
+var netnsErr error // why namespaces are unavailable; nil if they work
 
 func TestMain(m *testing.M) {
 	if tier.Pick(true, false, false) {
@@ -46,7 +46,7 @@ func newTestNetwork(t *testing.T, nodes int) *Network {
 	return nw
 }
 
-// startEcho answers each octet in the room of a node.
+// startEcho starts a TCP echo server in the namespace of node n and returns its address.
 func startEcho(t *testing.T, nw *Network, n int) string {
 	t.Helper()
 	addr := fmt.Sprintf("%s:7", Addr(n))
@@ -70,7 +70,7 @@ func startEcho(t *testing.T, nw *Network, n int) string {
 	return addr
 }
 
-// ping sends an octet and waits for its echo.
+// ping sends one byte and waits for its echo.
 func ping(c net.Conn, timeout time.Duration) error {
 	c.SetDeadline(time.Now().Add(timeout))
 	if _, err := c.Write([]byte("x")); err != nil {
@@ -80,8 +80,7 @@ func ping(c net.Conn, timeout time.Duration) error {
 	return err
 }
 
-// A line that is cut in one direction lets nothing through there, and a connection
-// over it goes on when it is good again.
+// Cutting a link in either direction stalls a connection, which resumes when the link is healed.
 func TestLinkIsCutInOneDirectionAndHealed(t *testing.T) {
 	tier.Integration(t)
 	nw := newTestNetwork(t, 2)
@@ -103,7 +102,7 @@ func TestLinkIsCutInOneDirectionAndHealed(t *testing.T) {
 			t.Error("an octet and its echo went over a line that is cut")
 		}
 		nw.Heal()
-		c.SetDeadline(time.Now().Add(time.Minute)) // the echo that was missed comes
+		c.SetDeadline(time.Now().Add(time.Minute)) // the missed echo now arrives
 		if _, err := io.ReadFull(c, make([]byte, 1)); err != nil {
 			t.Errorf("after the line is good again: %v", err)
 		}
@@ -125,7 +124,7 @@ func TestLinkDelay(t *testing.T) {
 	}
 }
 
-// Nodes see each other, and customers at many addresses see them.
+// A node can reach other nodes and the customer addresses, which see its own source address.
 func TestNodesSeeEachOtherAndManyCustomers(t *testing.T) {
 	tier.Integration(t)
 	nw := newTestNetwork(t, 2)
@@ -181,7 +180,7 @@ func TestADiskIsFilledAndEmptied(t *testing.T) {
 	}
 }
 
-// A customer whose line is down answers nobody, and nobody hears him; his neighbour is not touched.
+// An offline address does not respond at all. It is reachable again once it is back online, as is its neighbor.
 func TestOfflineAddressDropsPackets(t *testing.T) {
 	tier.Integration(t)
 	nw := newTestNetwork(t, 1)
@@ -218,7 +217,7 @@ func TestOfflineAddressDropsPackets(t *testing.T) {
 	}
 }
 
-// Through a door somebody outside reaches what is in here.
+// A client in the host's namespace can reach this process through a host listener.
 func TestHostListenerAcceptsOutsideConnections(t *testing.T) {
 	tier.Integration(t)
 	if netnsErr != nil {
@@ -240,7 +239,7 @@ func TestHostListenerAcceptsOutsideConnections(t *testing.T) {
 	defer hostNS.Close()
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // it ends with this goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with this goroutine
 		err := unix.Setns(int(hostNS.Fd()), unix.CLONE_NEWNET)
 		if err == nil {
 			var c net.Conn
@@ -264,7 +263,7 @@ func TestHostListenerAcceptsOutsideConnections(t *testing.T) {
 	}
 }
 
-// A server that ends may leave children behind. Nothing in the laboratory outlives it.
+// A server may leave child processes behind when it exits. They must not outlive the test's namespace.
 func TestKillOthersEndsOrphanedProcesses(t *testing.T) {
 	tier.Integration(t)
 	if netnsErr != nil {

@@ -11,45 +11,45 @@ import (
 	"time"
 )
 
-// externalHost is number 0 of a network: all that is not a node. Its addresses are
+// externalHost is the host number of the test process, which represents everything but the nodes. Its addresses are
 // 10.77.0.1 and all of 10.77.1.0/24.
 const externalHost = 0
 
-// maxDelayedPackets is how many packets may be under way in one direction; more are dropped, as
-// a router does.
+// maxDelayedPackets limits the delayed packets in one direction. Further packets are dropped, as by a router.
 const maxDelayedPackets = 4096
 
-// Link says what becomes of packets from one to another.
+// Link describes the faults that apply to packets from one host to another.
 type Link struct {
-	Cut   bool          // none arrives
-	Loss  float64       // share that does not arrive, 0 to 1
-	Delay time.Duration // of each
+	Cut   bool          // drop all packets
+	Loss  float64       // fraction of packets to drop, from 0 to 1
+	Delay time.Duration // added to each packet
 }
 
-// Network connects this process, which is number 0, and nodes 1 to n.
+// Network is a user-space switch that connects this process, as host 0, with nodes 1 to n.
 type Network struct {
-	namespaces        []*Namespace // [0] is nil
+	namespaces        []*Namespace // by host number; nil for externalHost
 	devs              []*os.File
 	paths             [][]*path // [from][to]
 	readers, delayers sync.WaitGroup
-	offline           [256]atomic.Bool // addresses of 10.77.1.0/24 whose line is down
+	offline           [256]atomic.Bool // by last octet, for addresses in 10.77.1.0/24
 
 	Packets, Dropped atomic.Int64
 }
 
-// path is one direction between two.
+// path carries the packets from one host to another.
 type path struct {
 	link    atomic.Pointer[Link]
-	queue   chan delayedPacket // packets that are late
+	queue   chan delayedPacket
 	pending atomic.Int64
 }
 
+// delayedPacket is a packet that is held until its due time.
 type delayedPacket struct {
 	due  time.Time
 	data []byte
 }
 
-// Addr is the address of a number.
+// Addr returns the IP address of host number n.
 func Addr(n int) netip.Addr {
 	if n == externalHost {
 		return netip.AddrFrom4([4]byte{10, 77, 0, 1})
@@ -57,7 +57,7 @@ func Addr(n int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 77, 0, byte(10 + n)})
 }
 
-// hostIndex is Addr's inverse, from a packet's destination; -1: nobody's.
+// hostIndex returns the number of the host with the IPv4 address b in a network of n nodes, or -1 if there is none.
 func hostIndex(b []byte, n int) int {
 	switch index := int(b[3]) - 10; {
 	case b[0] != 10 || b[1] != 77:
@@ -69,7 +69,8 @@ func hostIndex(b []byte, n int) int {
 	return -1
 }
 
-// NewNetwork makes it, after Enter. seed is for losses.
+// NewNetwork creates a network with the given number of nodes. It must be called after Enter. The seed determines
+// the random packet loss.
 func NewNetwork(nodes int, seed uint64) (*Network, error) {
 	nw := &Network{namespaces: make([]*Namespace, nodes+1), devs: make([]*os.File, nodes+1)}
 	for from := range nodes + 1 {
@@ -83,7 +84,7 @@ func NewNetwork(nodes int, seed uint64) (*Network, error) {
 	dev, err := openTUN(netip.PrefixFrom(Addr(externalHost), 16))
 	if err == nil {
 		nw.devs[externalHost] = dev
-		// A second network of this process's own; all its addresses are here.
+		// Configuring the subnet on loopback makes all its addresses local to this process.
 		err = configureDevice("lo:1", netip.MustParsePrefix("10.77.1.1/24"), 0)
 	}
 	for n := 1; n <= nodes && err == nil; n++ {
@@ -105,16 +106,16 @@ func NewNetwork(nodes int, seed uint64) (*Network, error) {
 	return nw, nil
 }
 
-// Namespace is the namespace of a node.
+// Namespace returns the namespace of node n.
 func (nw *Network) Namespace(n int) *Namespace { return nw.namespaces[n] }
 
-// SetLink says what becomes of packets from one number to another from now on.
+// SetLink sets the faults for future packets from one host to another.
 func (nw *Network) SetLink(from, to int, link Link) { nw.paths[from][to].link.Store(&link) }
 
-// SetBoth sets both directions.
+// SetBoth calls SetLink for both directions between a and b.
 func (nw *Network) SetBoth(a, b int, link Link) { nw.SetLink(a, b, link); nw.SetLink(b, a, link) }
 
-// Partition cuts every line between a member of one side and one of the other.
+// Partition cuts every link between a host in sideA and a host in sideB.
 func (nw *Network) Partition(sideA, sideB []int) {
 	for _, a := range sideA {
 		for _, b := range sideB {
@@ -123,31 +124,31 @@ func (nw *Network) Partition(sideA, sideB []int) {
 	}
 }
 
-// SetOffline takes the line of one of the world's addresses, 10.77.1.N, away, or gives it back. Towards a
-// dark address nobody answers at all, as it is when a customer has hung up.
+// SetOffline sets whether an external address, 10.77.1.N, is offline. All packets to and from an offline address
+// are dropped, as when a dial-up customer has disconnected.
 func (nw *Network) SetOffline(addr netip.Addr, offline bool) {
 	nw.offline[addr.As4()[3]].Store(offline)
 }
 
-// isOffline reports whether an address of a packet is a dark one.
+// isOffline reports whether the IPv4 address b is offline.
 func (nw *Network) isOffline(b []byte) bool {
 	return b[0] == 10 && b[1] == 77 && b[2] == 1 && nw.offline[b[3]].Load()
 }
 
-// Heal makes every line good, but for dark addresses.
+// Heal clears the faults of all links. Offline addresses stay offline.
 func (nw *Network) Heal() {
 	for _, p := range slices.Concat(nw.paths...) {
 		p.link.Store(&Link{})
 	}
 }
 
-// forward reads what comes from one device and brings it where it belongs.
+// forward reads packets from one host's device and forwards, delays or drops each, until the device is closed.
 func (nw *Network) forward(from int, r *rand.Rand) {
 	b := make([]byte, 1<<16)
 	for {
 		n, err := nw.devs[from].Read(b)
 		if err != nil {
-			return // closed
+			return // the device was closed
 		}
 		nw.Packets.Add(1)
 		to := -1
@@ -155,7 +156,7 @@ func (nw *Network) forward(from int, r *rand.Rand) {
 			to = hostIndex(b[16:20], len(nw.devs)-1)
 		}
 		if to < 0 || to == from {
-			continue // IPv6's neighbours, and broadcasts
+			continue // IPv6 neighbor discovery or a broadcast
 		}
 		p := nw.paths[from][to]
 		link := p.link.Load()
@@ -164,7 +165,7 @@ func (nw *Network) forward(from int, r *rand.Rand) {
 			continue
 		}
 		if link.Delay == 0 && p.pending.Load() == 0 {
-			nw.devs[to].Write(b[:n]) // what a device does not take is lost, as on any wire
+			nw.devs[to].Write(b[:n]) // a failed write is ordinary packet loss
 			continue
 		}
 		p.pending.Add(1)
@@ -177,7 +178,7 @@ func (nw *Network) forward(from int, r *rand.Rand) {
 	}
 }
 
-// forwardDelayed brings late packets, in order.
+// forwardDelayed delivers a path's delayed packets in order, as they become due.
 func (nw *Network) forwardDelayed(p *path, to int) {
 	for pkt := range p.queue {
 		time.Sleep(time.Until(pkt.due))
@@ -188,7 +189,7 @@ func (nw *Network) forwardDelayed(p *path, to int) {
 	}
 }
 
-// Close ends the network. The processes in its rooms are killed.
+// Close shuts the network down, which kills the processes in the nodes' namespaces.
 func (nw *Network) Close() {
 	for n, d := range nw.devs {
 		switch {
@@ -206,6 +207,7 @@ func (nw *Network) Close() {
 	nw.delayers.Wait()
 }
 
+// String returns the numbers of packets seen and dropped.
 func (nw *Network) String() string {
 	return fmt.Sprintf("%d packets, %d dropped", nw.Packets.Load(), nw.Dropped.Load())
 }

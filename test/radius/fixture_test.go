@@ -22,21 +22,20 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// maxAttempts is how often radclient asks where an answer is expected: for longer than a busy
-// machine takes, and less long than FreeRADIUS waits for a server that it hands packets to.
+// maxAttempts is how many times radclient sends a request that should get a response. The total time is long enough
+// for a busy machine, but shorter than the time FreeRADIUS waits for a server to which it proxies.
 const maxAttempts = 7
 
-// fixture is the directory of a provider with the customer jansen, and the RADIUS
-// server before it.
+// fixture is bsmtpd's RADIUS accounting server, backed by an account directory with the customer jansen.
 type fixture struct {
 	t       *testing.T
 	address string // host:port
 	port    string
 
-	mu          sync.Mutex // guards the rows and what is below
+	mu          sync.Mutex // guards the fields below, including writes to store
 	store       *kv.Store
 	events      []string // "start jansen", with " again" for a duplicate
-	unavailable bool     // nothing is committed
+	unavailable bool     // makes every commit fail
 }
 
 func (fx *fixture) Login(_ context.Context, e directory.Event) (directory.EventResult, error) {
@@ -75,7 +74,7 @@ func (fx *fixture) presence() directory.Presence {
 	return p
 }
 
-// newFixture starts the office on a port of its own.
+// newFixture starts a fixture on a free port.
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	store, err := kv.Open("db", kv.Options{FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
@@ -113,7 +112,7 @@ func newFixture(t *testing.T) *fixture {
 	return fx
 }
 
-// accountingRequest is one accounting packet of session s1 at nas1.
+// accountingRequest returns the radclient input for an accounting request about session s1 on nas1.
 func accountingRequest(status, extra string) string {
 	s := "Acct-Status-Type=" + status + ",NAS-Identifier=nas1"
 	if !strings.HasPrefix(status, "Accounting") {
@@ -122,8 +121,8 @@ func accountingRequest(status, extra string) string {
 	return s + extra
 }
 
-// waitForEvents waits for the events that were told to be these, in any order where the
-// way over the disk may repeat what came directly.
+// waitForEvents waits until exactly the given events have been recorded, in that order. An event that arrived
+// directly may be repeated when FreeRADIUS replays its detail file.
 func (fx *fixture) waitForEvents(want ...string) {
 	fx.t.Helper()
 	fx.waitUntil(func(events []string) bool { return strings.Join(events, ",") == strings.Join(want, ",") },
@@ -142,12 +141,12 @@ func (fx *fixture) waitUntil(cond func(events []string) bool, what string) {
 	})
 }
 
-// freeRADIUS is a running server for the access servers.
+// freeRADIUS is a running FreeRADIUS server, to which access servers send accounting requests.
 type freeRADIUS struct{ address string }
 
-// startFreeRADIUS makes a FreeRADIUS of Debian's configuration with the files of
-// deploy/freeradius, in the manner of its README, and starts it. policy is the
-// line for the accounting section; edits are replacements in the files of deploy/freeradius.
+// startFreeRADIUS starts FreeRADIUS with Debian's configuration plus the given files from deploy/freeradius, set up
+// as its README describes. policy is the line for the accounting section, and edits are text replacements for those
+// files.
 func startFreeRADIUS(t *testing.T, policy string, files []string, edits map[string]string) *freeRADIUS {
 	t.Helper()
 	harness.Need(t, "freeradius", "freeradius")

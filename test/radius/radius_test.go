@@ -79,9 +79,9 @@ func TestFreeRADIUSStreamsAtOnceAndLosesNothing(t *testing.T) {
 	if !harness.Radclient(t, maxAttempts, f.address, secret, accountingRequest("Start", "")) {
 		t.Fatal("FreeRADIUS does not answer")
 	}
-	fx.waitForEvents("start jansen", "start jansen again") // the second is the copy from the disk
+	fx.waitForEvents("start jansen", "start jansen again") // the second is replayed from the detail file
 
-	// What is sent while nothing can be committed arrives from the disk.
+	// Events sent while commits fail are replayed later from the detail file.
 	fx.setUnavailable(true)
 	for _, r := range []string{accountingRequest("Stop", ""), accountingRequest("Accounting-Off", "")} {
 		if !harness.Radclient(t, maxAttempts, f.address, secret, r) {
@@ -117,7 +117,8 @@ func TestFreeRADIUSCallsHook(t *testing.T) {
 	hook.waitForEvents(t, append(sessionEvents, `start jan"sen  nas1 `)...)
 }
 
-// FreeRADIUS sends what was not taken again and again, and all others wait behind it.
+// FreeRADIUS retries a failed event indefinitely and holds up all later ones, so an invalid login must not count as
+// failed.
 func TestInvalidLoginDoesNotBlockOthers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -129,8 +130,8 @@ func TestInvalidLoginDoesNotBlockOthers(t *testing.T) {
 		}
 	}
 	sendStart("jan jansen")
-	hook.waitForEvents(t, "impossible jan jansen") // at once, and not from the disk as well
-	hook.setStatus(http.StatusUnauthorized)        // somebody will mend the token
+	hook.waitForEvents(t, "impossible jan jansen") // sent directly, and not replayed from the detail file
+	hook.setStatus(http.StatusUnauthorized)        // retried, because the operator can fix the token
 	for _, name := range []string{"jan jansen", `EXAMPLE\\pietersen`, "klaas@example.net"} {
 		sendStart(name)
 	}
@@ -138,7 +139,7 @@ func TestInvalidLoginDoesNotBlockOthers(t *testing.T) {
 	hook.waitForEvents(t, "impossible jan jansen", "impossible jan jansen", "start pietersen  nas1 ", "start klaas  nas1 ")
 }
 
-// startHook starts FreeRADIUS with the files for the HTTP hook, and the hook.
+// startHook starts a fakeHook and a FreeRADIUS server that is configured to call it.
 func startHook(t *testing.T) (*fakeHook, *freeRADIUS) {
 	t.Helper()
 	if _, err := os.Stat("/usr/lib/freeradius/rlm_rest.so"); err != nil {
@@ -152,11 +153,11 @@ func startHook(t *testing.T) (*fakeHook, *freeRADIUS) {
 		map[string]string{"http://127.0.0.1:8025": s.URL, "CHANGE-ME": "token-of-the-test", "retry_interval = 5": "retry_interval = 1"})
 }
 
-// fakeHook is the HTTP side of bsmtpd as far as FreeRADIUS sees it.
+// fakeHook imitates the login endpoint of bsmtpd's HTTP API.
 type fakeHook struct {
 	mu     sync.Mutex
 	events []string
-	status int // of the answers; 200: as bsmtpd answers
+	status int // HTTP status to return; with 200, respond as bsmtpd would
 }
 
 func (h *fakeHook) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -200,7 +201,7 @@ func (h *fakeHook) waitForEvents(t *testing.T, want ...string) {
 	})
 }
 
-// A packet that says nothing must not stay on the disk before all others either.
+// A packet without Acct-Status-Type must not block later packets in the detail file.
 func TestAPacketWithoutAStatusHoldsUpNobody(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

@@ -10,7 +10,7 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// addCustomers lets the customers move in: their accounts and domains, what DNS says of them, and their servers.
+// addCustomers creates the customers' accounts, domains and DNS records, and starts their servers.
 func (pr *provider) addCustomers() error {
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
@@ -28,7 +28,7 @@ func (pr *provider) addCustomers() error {
 	return nil
 }
 
-// addDKIMKey makes a key for a domain and publishes its record.
+// addDKIMKey creates a DKIM key for a domain and publishes it in DNS.
 func (pr *provider) addDKIMKey(ctx context.Context, domain string) error {
 	result, err := pr.nodes[0].API.AddDKIM(ctx, domain, wire.AddDKIM{})
 	if err != nil {
@@ -44,7 +44,7 @@ func (pr *provider) addDKIMKey(ctx context.Context, domain string) error {
 	return nil
 }
 
-// addAccount makes the customer's account.
+// addAccount creates a customer's account, domain, DNS records and relay credentials.
 func (pr *provider) addAccount(ctx context.Context, c *customer) error {
 	api, login := pr.nodes[0].API, mail.Login(c.login)
 	access := c.access
@@ -80,7 +80,6 @@ func (pr *provider) addAccount(ctx context.Context, c *customer) error {
 	return nil
 }
 
-// startCustomerServer starts the customer's server.
 func (pr *provider) startCustomerServer(c *customer) error {
 	switch c.serverKind {
 	case "postfix":
@@ -93,8 +92,8 @@ func (pr *provider) startCustomerServer(c *customer) error {
 	return pr.serve(c.addr.String()+":25", s.handle)
 }
 
-// setLink brings a customer's line up, and tells RADIUS, or takes it down. A line that fails says nothing
-// before its session is found dead.
+// setLink brings a customer's link up or down, and then reports the change by RADIUS. A link goes silent before its
+// session is reported as stopped.
 func (pr *provider) setLink(c *customer, up bool) {
 	pr.net.SetOffline(c.addr, !up)
 	if c.online.Swap(up) == up {
@@ -107,6 +106,6 @@ func (pr *provider) setLink(c *customer, up bool) {
 	}
 	nas := &harness.AccessServer{NAS: "bras1", Secret: radiusSecret, RetryInterval: time.Second, MaxAttempts: 5}
 	if err := nas.SendRADIUS(context.Background(), radiusAddr, event, c.login, fmt.Sprintf("%s-%d", c.login, c.sessions)); err != nil {
-		pr.ledger.logEvent(pr.clock.now(), "FreeRADIUS did not answer: %v", err) // his mail waits for the next attempt
+		pr.ledger.logEvent(pr.clock.now(), "FreeRADIUS did not answer: %v", err) // the mail waits for the next retry
 	}
 }

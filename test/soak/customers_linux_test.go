@@ -8,24 +8,24 @@ import (
 	"time"
 )
 
-// Lines of customers. Behind fixed ones a server is reached at all times.
+// Customers' access types. A server on a fixed line is always reachable.
 const (
 	accessFixed  = "fixed"
-	accessADSL   = "adsl"   // a new session each night
-	accessISDN   = "isdn"   // dials every few hours
-	accessDialup = "dialup" // twice a day
+	accessADSL   = "adsl"   // reconnects every night
+	accessISDN   = "isdn"   // dials in every few hours
+	accessDialup = "dialup" // dials in twice a day
 )
 
-// customer is one of thirty, with a server at an address of his own.
+// customer is a simulated customer, with a mail server at their own IP address.
 type customer struct {
 	login      string
 	addr       netip.Addr
-	serverKind string // its kind: a key of servers
+	serverKind string // "postfix", "exim" or a kind of newCustomerServer
 	access     string
-	relayAuth  string // how he sends to the world: "", "address" or "password"
-	unfiltered bool   // without the filter
-	password   string // his password
-	submitAddr string // HOST:PORT to which his mail program hands what goes to the world; empty: to one of our nodes
+	relayAuth  string // "address", "server" or "password"; empty if the customer sends no mail
+	unfiltered bool   // the filter is disabled
+	password   string // for SMTP AUTH
+	submitAddr string // HOST:PORT of the customer's own server for outbound mail; empty to submit to a node
 
 	online   atomic.Bool
 	sessions int
@@ -33,7 +33,7 @@ type customer struct {
 
 func (c *customer) domain() string { return c.login + ".example" }
 
-// newCustomers are all thirty. What differs between two neighbours is what matters between them.
+// newCustomers returns the thirty customers. Adjacent entries differ only in properties worth comparing.
 func newCustomers() (all []*customer) {
 	for i, row := range [][4]string{
 		{"jansen", "postfix", accessFixed, "server"}, {"devries", "postfix", accessADSL, "server"},
@@ -55,7 +55,7 @@ func newCustomers() (all []*customer) {
 	return all
 }
 
-// cycleLink lets the customer's line come and go until stop is closed.
+// cycleLink takes the customer's link up and down according to its access type, until stop is closed.
 func (c *customer) cycleLink(clock scaledClock, r *rand.Rand, stop <-chan struct{}, setLink func(c *customer, up bool)) {
 	setLink(c, true)
 	up, down := map[string][2]time.Duration{
@@ -71,7 +71,7 @@ func (c *customer) cycleLink(clock scaledClock, r *rand.Rand, stop <-chan struct
 		if down {
 			d = up[1]
 		}
-		// In a short week no line is up for less than it takes to say something.
+		// However short the week, each phase lasts at least one real second, so that a delivery is possible.
 		at += max(time.Duration(float64(d)*(0.8+0.4*r.Float64())), clock.toSimulated(time.Second))
 		if clock.sleepUntil(at, stop) {
 			return

@@ -16,7 +16,8 @@ import (
 	"bsmtpd/test/netns"
 )
 
-// runInteractive lets the next weeks pass until Ctrl-C, with doors through which people reach the provider.
+// runInteractive keeps generating traffic until Ctrl-C, and forwards ports from the host so that a user can explore
+// the provider.
 func (pr *provider) runInteractive() error {
 	for i, fwd := range portForwards() {
 		l, err := netns.HostListener(i)
@@ -38,7 +39,7 @@ func (pr *provider) runInteractive() error {
 	return nil
 }
 
-// portForward leads from the machine outside to a port of the first node.
+// portForward maps an address on the host to a port of the first node.
 type portForward struct {
 	addr        string
 	port        int
@@ -51,7 +52,7 @@ func portForwards() []portForward {
 	return []portForward{{next(0), 8025, "pages and API"}, {next(1), 25, "SMTP for mail to customers"}, {next(2), 587, "SMTP for mail of customers"}}
 }
 
-// proxy copies octets between whoever comes through a door and an address in here.
+// proxy forwards each connection from a host listener to an address inside the namespace.
 func proxy(listener net.Listener, to string) {
 	for {
 		c, err := listener.Accept()
@@ -71,7 +72,7 @@ func proxy(listener net.Listener, to string) {
 	}
 }
 
-// createUsers makes those who may log in, and tells who they are.
+// createUsers creates portal users and prints their credentials and the addresses to connect to.
 func (pr *provider) createUsers() error {
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()

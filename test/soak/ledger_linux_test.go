@@ -10,51 +10,52 @@ import (
 	"time"
 )
 
-// numberHeader is a header field that each message keeps on all its ways: its number in the book.
+// numberHeader starts the header field that holds a message's ledger number, which identifies it wherever it ends
+// up.
 const numberHeader = "X-Week: "
 
-// entry is one message to one recipient: what it was meant to be, and what became of it.
+// entry records one message to one recipient: its kind and what became of it.
 type entry struct {
 	n        int
 	kind     *messageKind
 	from, to string
-	customer *customer // who gets it, or sends it
+	customer *customer // the customer who receives or sends it
 	sum      [sha256.Size]byte
 
 	createdAt  time.Time
 	attempts   int
-	id         string // our name for it
+	id         string // queue ID
 	acceptedAt time.Time
-	rejection  string      // the last answer that was no 250
-	abandoned  bool        // its sender has given up
-	arrivals   []time.Time // at the server that it was for
-	changed    bool        // it did not come as it was sent
-	dsnStatus  string      // what its sender was told by a notification
+	rejection  string      // the last negative reply
+	abandoned  bool        // the sender has stopped retrying
+	arrivals   []time.Time // times of arrival at the destination server
+	changed    bool        // the body was modified in transit
+	dsnStatus  string      // from the last DSN to the sender; see dsnStatus
 }
 
-// ledger has all of them.
+// ledger records all messages, violations and events of a run.
 type ledger struct {
-	mu         sync.Mutex // guards all below, and the items
+	mu         sync.Mutex // guards the fields below and the entries' contents
 	entries    []*entry
-	violations []string // promises that were broken, as soon as somebody sees it
-	events     []string // what befell the provider
+	violations []string // guarantee violations detected during the run
+	events     []string // timeline for the report
 }
 
-// withLock lets do look at items, or change them, alone.
+// withLock calls fn with l.mu held, so that it can read or modify entries.
 func (l *ledger) withLock(fn func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	fn()
 }
 
-// logEvent enters what happened at a time of the story, and says it.
+// logEvent records and prints an event at the given simulated time.
 func (l *ledger) logEvent(at time.Duration, format string, args ...any) {
 	line := formatWeekTime(at) + "  " + fmt.Sprintf(format, args...)
 	l.withLock(func() { l.events = append(l.events, line) })
 	logf("%s", line)
 }
 
-// add gives a new message its number.
+// add appends an entry and assigns its number.
 func (l *ledger) add(e *entry) {
 	l.withLock(func() {
 		l.entries = append(l.entries, e)
@@ -62,13 +63,13 @@ func (l *ledger) add(e *entry) {
 	})
 }
 
-// bodyOf is what stands behind the header: the part that nobody may change.
+// bodyOf returns the message body, which no server may modify.
 func bodyOf(message []byte) []byte {
 	_, t, _ := bytes.Cut(message, []byte("\r\n\r\n"))
 	return t
 }
 
-// messageNumber finds the mark in a message, or in the notification about one.
+// messageNumber returns the ledger number in a message or in a DSN about it, or 0 if there is none.
 func messageNumber(message []byte) int {
 	_, rest, found := bytes.Cut(message, []byte(numberHeader))
 	if !found {
@@ -79,13 +80,13 @@ func messageNumber(message []byte) int {
 	return n
 }
 
-// recordDelivery enters what a server has taken for a recipient.
+// recordDelivery records that a destination server accepted a message or DSN for a recipient.
 func (l *ledger) recordDelivery(to string, message []byte) {
 	n := messageNumber(message)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if n < 1 || n > len(l.entries) {
-		return // a letter of ours: a digest, a warning
+		return // a notification from bsmtpd, such as a digest or warning
 	}
 	e := l.entries[n-1]
 	if strings.HasPrefix(string(message), "Return-Path: <>") || isDSN(message) {
@@ -102,13 +103,13 @@ func (l *ledger) recordDelivery(to string, message []byte) {
 	}
 }
 
-// isDSN reports whether a message is one about the delivery of another (RFC 3464).
+// isDSN reports whether a message is a delivery status notification (RFC 3464).
 func isDSN(message []byte) bool {
 	head, _, _ := bytes.Cut(message, []byte("\r\n\r\n"))
 	return bytes.Contains(head, []byte("multipart/report"))
 }
 
-// dsnStatus is what a notification says of its recipient: "failed 550 5.1.1 no such user".
+// dsnStatus returns a DSN's action and diagnostic code, as in "failed 550 5.1.1 no such user".
 func dsnStatus(message []byte) string {
 	field := func(name string) string {
 		_, v, _ := bytes.Cut(message, []byte("\r\n"+name+": "))

@@ -20,7 +20,7 @@ var (
 	reportFile  = flag.String("report", "", "file that gets the page about the week")
 )
 
-var netnsErr error // why there can be no networks here
+var netnsErr error // why namespaces are unavailable; nil if they work
 
 func TestMain(m *testing.M) {
 	harness.Main(func() int {
@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// logf prints a line of progress at once, which t.Log does not.
+// logf prints a progress line immediately, unlike t.Log.
 func logf(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "provider: "+format+"\n", args...)
 }

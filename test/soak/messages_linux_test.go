@@ -12,16 +12,16 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// messageKind is what a message was meant to be, and so what may become of it.
+// messageKind is a category of test mail, which determines the acceptable outcomes.
 type messageKind struct {
 	name        string
-	weight      int  // how much of the mail is like this
-	mustDeliver bool // by its recipient: it must come, as it was sent
-	mustBlock   bool // it must never come, unmarked, to a customer with the filter
+	weight      int  // relative frequency
+	mustDeliver bool // wanted mail, which must arrive unchanged
+	mustBlock   bool // must never be delivered to a customer with the filter
 	generate    func(r *rand.Rand) (header, body string)
 }
 
-// inboundKinds are the kinds of mail that customers get.
+// inboundKinds lists the kinds of mail that customers receive.
 var inboundKinds = []*messageKind{
 	{name: "letter", weight: 50, mustDeliver: true, generate: plainMessage},
 	{name: "invoice", weight: 12, mustDeliver: true, generate: invoiceMessage},
@@ -37,13 +37,13 @@ var inboundKinds = []*messageKind{
 	{name: "forged", weight: 3, generate: forgedMessage},
 }
 
-// outboundKinds are the kinds that they send to the world.
+// outboundKinds lists the kinds of mail that customers send.
 var outboundKinds = []*messageKind{
 	{name: "answer", weight: 8, mustDeliver: true, generate: plainMessage},
 	{name: "offer", weight: 2, mustDeliver: true, generate: invoiceMessage},
 }
 
-// outbreakKind is what a customer's server sends when somebody else has taken it over.
+// outbreakKind is the spam that a customer's compromised server sends.
 var outbreakKind = &messageKind{name: "spam of a customer", generate: spamMessage}
 
 func pickKind(r *rand.Rand, kinds []*messageKind) *messageKind {
@@ -60,7 +60,7 @@ func pickKind(r *rand.Rand, kinds []*messageKind) *messageKind {
 	return nil
 }
 
-// compose writes the message of an item that has its number.
+// compose generates the message for e, which must already have its number, and stores the body's checksum in e.
 func compose(r *rand.Rand, e *entry) []byte {
 	header, body := e.kind.generate(r)
 	author := e.from
@@ -93,7 +93,7 @@ func plainMessage(r *rand.Rand) (header, body string) {
 	return "Subject: about the " + product + "\r\nMIME-Version: 1.0\r\nContent-Type: text/plain; charset=us-ascii\r\n", b.String()
 }
 
-// withAttachment puts a file behind some words.
+// withAttachment returns a multipart message with the text intro and an attached file.
 func withAttachment(intro, contentType, name string, file []byte) (header, body string) {
 	encoded := base64.StdEncoding.EncodeToString(file)
 	var b strings.Builder
@@ -105,7 +105,7 @@ func withAttachment(intro, contentType, name string, file []byte) (header, body 
 	return "MIME-Version: 1.0\r\nContent-Type: multipart/mixed; boundary=part\r\n", b.String()
 }
 
-// fakePDF is enough of one for whoever looks at how files begin.
+// fakePDF returns about size bytes that pass as a PDF file with a check of the file's header.
 func fakePDF(r *rand.Rand, size int) []byte {
 	page := []byte("%PDF-1.4\n1 0 obj<</Type/Catalog/Pages 2 0 R>>endobj\n2 0 obj<</Type/Pages/Kids[]/Count 0>>endobj\n% ")
 	for len(page) < size {
@@ -147,7 +147,7 @@ func virusMessage(r *rand.Rand) (header, body string) {
 	return "Subject: your document\r\n" + header, body
 }
 
-// forgedMessage names the recipient's own director as its author.
+// forgedMessage returns a CEO fraud message. compose gives it a From address in the recipient's own domain.
 func forgedMessage(r *rand.Rand) (header, body string) {
 	return "Subject: urgent payment\r\n", fmt.Sprintf("Are you at your desk? I need you to pay an invoice of %d euros today. I am in a meeting, do not call.\r\n", 9_000+r.IntN(9_000))
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Fates of a message.
+// Outcomes of a message.
 const (
 	outcomeDelivered    = "arrived"
 	outcomeQuarantined  = "kept in quarantine"
@@ -18,8 +18,8 @@ const (
 	outcomeMissing      = "missing"
 )
 
-// outcomeOf is what became of a message, by what the world outside has seen. state is what the provider's own
-// history says of a message that was taken.
+// outcomeOf returns a message's outcome, based on what the senders and destination servers observed. For an
+// accepted message, state is its state in the provider's history.
 func outcomeOf(e *entry, state string) string {
 	switch {
 	case len(e.arrivals) > 0:
@@ -29,7 +29,7 @@ func outcomeOf(e *entry, state string) string {
 	case e.acceptedAt.IsZero():
 		return outcomeRejected
 	case e.customer.submitAddr != "" && e.to != "" && !isDeliverable(e):
-		return outcomeNotSubmitted // which was refused for now, and tries for days
+		return outcomeNotSubmitted // the relay deferred it, and the customer's server retries for days
 	case state == "quarantined":
 		return outcomeQuarantined
 	case state == "waiting":
@@ -39,7 +39,7 @@ func outcomeOf(e *entry, state string) string {
 	}
 }
 
-// checkOutcome says which promise was broken to a message; empty: none.
+// checkOutcome describes how a message's outcome violates the expectations, or returns "" if it is acceptable.
 func checkOutcome(e *entry, outcome, state string) string {
 	label := fmt.Sprintf("message %d (%s, %s) from %s to %s", e.n, e.kind.name, e.id, e.from, e.to)
 	switch {
@@ -52,7 +52,7 @@ func checkOutcome(e *entry, outcome, state string) string {
 	case !e.kind.mustDeliver || outcome == outcomeDelivered:
 		return ""
 	case !isDeliverable(e):
-		return "" // refused or returned: it could not arrive
+		return "" // an undeliverable message may be rejected or bounced
 	case outcome == outcomeRejected:
 		return fmt.Sprintf("%s was wanted, and was refused after %d tries: %s", label, e.attempts, e.rejection)
 	default:
@@ -60,7 +60,8 @@ func checkOutcome(e *entry, outcome, state string) string {
 	}
 }
 
-// isDeliverable reports whether there is anybody who could get the message.
+// isDeliverable reports whether the message can be delivered at all. It is false for the nonexistent user "weg" and
+// for remote domains without a server.
 func isDeliverable(e *entry) bool {
 	if strings.HasPrefix(e.to, "weg@") {
 		return false
@@ -73,7 +74,7 @@ func isDeliverable(e *entry) bool {
 	return true
 }
 
-// median of times; 0: there are none.
+// median sorts times and returns the median, or 0 if times is empty.
 func median(times []time.Duration) time.Duration {
 	if len(times) == 0 {
 		return 0

@@ -11,8 +11,8 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// The servers of some customers are real programs. What Postfix or Exim has taken for its users goes on
-// to the sink, which enters it in the book; what its users write to the world goes to our relay.
+// sinkAddr is where the customers that run a real Postfix or Exim deliver their inbound mail, so that it is
+// recorded in the ledger. Those servers send their outbound mail through bsmtpd's relay.
 
 const sinkAddr = "10.77.1.5:24"
 
@@ -63,7 +63,7 @@ anvil     unix  - - n - 1 anvil
 postlog   unix-dgram n - n - 1 postlogd
 `
 
-// startPostfix starts a customer's own Postfix at his address.
+// startPostfix starts a Postfix instance at the customer's address.
 func (pr *provider) startPostfix(c *customer) error {
 	dir := filepath.Join(harness.Scratch(), c.login)
 	for _, d := range []string{"etc", "queue", "data"} {
@@ -146,7 +146,7 @@ begin retry
 * * F,1h,1s
 `
 
-// startExim starts a customer's own Exim at his address.
+// startExim starts an Exim instance at the customer's address.
 func (pr *provider) startExim(c *customer) error {
 	binary := external.Path(pr.t, "exim")
 	dir := filepath.Join(harness.Scratch(), c.login)
@@ -166,7 +166,7 @@ func (pr *provider) startExim(c *customer) error {
 	return pr.startProgram(c.login+"'s Exim", c.submitAddr, []string{binary, "-C", dir + "/exim.conf", "-bdf", "-q2s"})
 }
 
-// startScanners starts Rspamd and clamd, which all nodes ask.
+// startScanners starts Rspamd and clamd, which all nodes share.
 func (pr *provider) startScanners() error {
 	cacheDir, err := filepath.Abs("../../.cache/rspamd")
 	if err != nil {
@@ -187,7 +187,7 @@ func (pr *provider) startScanners() error {
 	return pr.startProgram("clamd", clamdAddr, []string{"clamd", "-c", config})
 }
 
-// startRadius starts FreeRADIUS, which hears of logins and tells them to the nodes.
+// startRadius starts FreeRADIUS, which receives accounting requests and forwards them to the nodes.
 func (pr *provider) startRadius() error {
 	servers, poolMembers := "", ""
 	for i := range pr.nodes {

@@ -16,7 +16,7 @@ import (
 	"bsmtpd/test/netns"
 )
 
-// Where the provider's other servers are.
+// Addresses of the provider's auxiliary servers, and the RADIUS shared secret.
 const (
 	nameserver   = "10.77.1.2:53"
 	rspamdAddr   = "10.77.1.3:11333"
@@ -25,7 +25,7 @@ const (
 	radiusSecret = "a-secret-of-radius"
 )
 
-// provider is the provider: its nodes and the servers beside them.
+// provider is the whole simulation: the nodes, auxiliary servers, customers and remote domains.
 type provider struct {
 	t      testing.TB
 	clock  scaledClock
@@ -37,10 +37,10 @@ type provider struct {
 	customers     []*customer
 	remoteDomains []*remoteDomain
 
-	mu       sync.Mutex // guards what is below
+	mu       sync.Mutex // guards the fields below
 	programs map[string]*harness.Process
 	argv     map[string][]string
-	cleanups []func() // in the order in which they were begun
+	cleanups []func() // run by close in reverse order
 }
 
 // node is a harness.Server with its own network namespace.
@@ -54,14 +54,14 @@ func (n *node) addr(port int) string { return fmt.Sprintf("%s:%d", n.ns.Addr, po
 
 func (n *node) name() string { return fmt.Sprintf("mx%d", n.id) }
 
-// addCleanup remembers what is to be done when the box ends.
+// addCleanup registers fn to be called by close.
 func (pr *provider) addCleanup(fn func()) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	pr.cleanups = append(pr.cleanups, fn)
 }
 
-// startProgram starts one of the servers beside the nodes and waits until it listens.
+// startProgram starts an auxiliary server and, unless addr is empty, waits until it listens there.
 func (pr *provider) startProgram(name, addr string, argv []string) error {
 	p, err := harness.Start(argv)
 	if err != nil {
@@ -79,14 +79,14 @@ func (pr *provider) startProgram(name, addr string, argv []string) error {
 	return nil
 }
 
-// close ends everything but the nodes, which the harness has already killed.
+// close saves the logs and stops everything but the nodes, which the harness has already killed.
 func (pr *provider) close() {
 	for _, n := range pr.nodes {
 		os.WriteFile(filepath.Join(harness.Scratch(), n.name()+".log"), []byte(n.FullLog()), 0o600)
 	}
 	pr.mu.Lock()
 	for name, p := range pr.programs {
-		p.Stop(10 * time.Second) // killed, Rspamd would leave its workers behind
+		p.Stop(10 * time.Second) // SIGKILL would leave Rspamd's workers running
 		os.WriteFile(filepath.Join(harness.Scratch(), name+".log"), []byte(p.Log.String()), 0o600)
 	}
 	cleanups := pr.cleanups
@@ -97,7 +97,7 @@ func (pr *provider) close() {
 	pr.net.Close()
 }
 
-// newProvider makes the whole house with its customers.
+// newProvider starts the provider's servers, the customers and the remote domains.
 func newProvider(t testing.TB, clock scaledClock) (*provider, error) {
 	pr := &provider{t: t, clock: clock, dns: &harness.DNSServer{}, ledger: &ledger{}, customers: newCustomers(), remoteDomains: newRemoteDomains(),
 		programs: map[string]*harness.Process{}, argv: map[string][]string{}}
@@ -122,7 +122,7 @@ func newProvider(t testing.TB, clock scaledClock) (*provider, error) {
 	return pr, nil
 }
 
-// startDNS lets all programs in the box ask its own name server.
+// startDNS starts a DNS server and makes it the resolver for all programs in the test's namespaces.
 func (pr *provider) startDNS() error {
 	c, err := net.ListenPacket("udp", nameserver)
 	if err != nil {
@@ -146,7 +146,7 @@ func (pr *provider) startDNS() error {
 	return addRecords(pr.dns, records)
 }
 
-// settings are those of a provider, with times that fit into a short week.
+// settings returns a node's configuration, with intervals scaled to the compressed week.
 func (pr *provider) settings(n *node, cert, key string) harness.Settings {
 	scaled := func(d time.Duration, floor time.Duration) string { return max(pr.clock.toReal(d), floor).String() }
 	return harness.Settings{
@@ -155,20 +155,20 @@ func (pr *provider) settings(n *node, cert, key string) harness.Settings {
 		"smtpd.listen": []string{n.addr(25)}, "smtpd.greet_skip": []string{"10.77.0.0/24"}, "smtpd.tls_cert": cert, "smtpd.tls_key": key,
 		"relay.listen": []string{n.addr(587)}, "relay.public": []string{"relay.lijnwerk.example:587"}, "relay.spf.include": "_spf.lijnwerk.example", "relay.sign.domain": "lijnwerk.example",
 		"filter.trusted": []string{"10.77.0.0/24"}, "filter.rspamd.address": rspamdAddr, "filter.clamd.address": clamdAddr, "filter.ask.resolver": []string{nameserver},
-		// Greylisting asks senders to come again in five minutes: that is half a day here.
+		// Greylisting is off, because its five-minute delay would be half a simulated day.
 		"filter.defaults":     []string{"spam=quarantine", "greylist=off"},
 		"login.radius.listen": n.addr(1813), "login.radius.clients": []map[string]string{{"network": "10.77.0.0/16", "secret": radiusSecret}},
 		"delivery.resolver": []string{nameserver}, "delivery.own_networks": []string{"10.77.0.0/16"}, "delivery.source_addresses": []string{fmt.Sprint(n.ns.Addr)}, "delivery.connect_timeout": "2s", "delivery.claim_life": "1m",
 		"spool.retry": scaled(20*time.Minute, time.Second), "spool.sweep": scaled(4*time.Hour, time.Minute), "spool.login_window": scaled(20*time.Minute, time.Second),
 		"spool.out_retry_first": scaled(5*time.Minute, time.Second), "spool.out_retry_max": scaled(4*time.Hour, 5*time.Second), "spool.out_life": scaled(24*time.Hour, time.Minute),
 		"bounce.delay_after": scaled(4*time.Hour, time.Minute), "bounce.per_sender": 10_000,
-		"dnswatch.enabled": false, // its letters would be in nobody's ledger
+		"dnswatch.enabled": false, // the ledger does not track its notifications
 		"api.address":      n.addr(8025), "api.mx_hosts": []string{"mx1.lijnwerk.example", "mx2.lijnwerk.example", "mx3.lijnwerk.example"},
 		"portal.name": "Lijnwerk mail", "portal.url": "http://" + *portalAddr, "portal.help": "Questions? Call 020 555 01 40.", "portal.help_nl": "Vragen? Bel 020 555 01 40.",
 	}
 }
 
-// startCluster starts the nodes.
+// startCluster starts three nodes and joins them into a cluster.
 func (pr *provider) startCluster() error {
 	cert, key, err := harness.WriteSelfSignedCert(harness.Scratch(), "relay.lijnwerk.example", "mx1.lijnwerk.example", "mx2.lijnwerk.example", "mx3.lijnwerk.example")
 	if err != nil {
@@ -189,7 +189,7 @@ func (pr *provider) startCluster() error {
 	return nil
 }
 
-// startRemoteServers starts the servers of all places.
+// startRemoteServers starts the servers of the remote domains and the sink at sinkAddr.
 func (pr *provider) startRemoteServers() error {
 	for _, d := range pr.remoteDomains {
 		if err := d.publish(pr.dns); err != nil {

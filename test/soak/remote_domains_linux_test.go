@@ -11,18 +11,18 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// remoteDomain is a domain in the world, with a server that sends and takes mail.
+// remoteDomain is an external domain that exchanges mail with the customers.
 type remoteDomain struct {
 	domain   string
 	addr     netip.Addr
-	behavior string // how it takes mail; see receiver
+	behavior string // how it handles incoming mail; see newServer and hasServer
 }
 
-// remoteUsers have mailboxes at each place.
+// remoteUsers lists the users that exist in every remote domain.
 var remoteUsers = []string{"anna", "bert", "carla"}
 
-// newRemoteDomains are the domains that write to customers and that customers write to. The last ones take no
-// mail at all, each in its way.
+// newRemoteDomains returns the remote domains. The last three accept no mail: one is unreachable, one has a null MX
+// and one is not in DNS.
 func newRemoteDomains() (all []*remoteDomain) {
 	for i, row := range [][2]string{
 		{"winkel", ""}, {"museum", "greylists"}, {"fabriek", "slow"}, {"school", ""}, {"krant", "busy"}, {"notaris", ""},
@@ -33,14 +33,14 @@ func newRemoteDomains() (all []*remoteDomain) {
 	return all
 }
 
-// hasServer reports whether the place has a server of its own.
+// hasServer reports whether the domain has a working mail server.
 func (d *remoteDomain) hasServer() bool {
 	return d.behavior != "dead" && d.behavior != "null" && d.behavior != "nowhere"
 }
 
 func (d *remoteDomain) host() string { return "mail." + d.domain }
 
-// publish tells the name server about the place.
+// publish adds the domain's records to the DNS server.
 func (d *remoteDomain) publish(dns *harness.DNSServer) error {
 	if d.behavior == "nowhere" {
 		return nil
@@ -55,7 +55,7 @@ func (d *remoteDomain) publish(dns *harness.DNSServer) error {
 	})
 }
 
-// reverseName is the name under which an address has its PTR record.
+// reverseName returns the DNS name of an IPv4 address's PTR record.
 func reverseName(a netip.Addr) string {
 	b := a.As4()
 	return fmt.Sprintf("%d.%d.%d.%d.in-addr.arpa", b[3], b[2], b[1], b[0])
@@ -70,7 +70,7 @@ func addRecords(dns *harness.DNSServer, records [][3]string) error {
 	return nil
 }
 
-// newServer is the place's server: it enters what it takes in the book.
+// newServer returns the domain's mail server, which records accepted messages in l.
 func (d *remoteDomain) newServer(l *ledger) *fakeServer {
 	s := &fakeServer{}
 	s.Extensions = []string{"PIPELINING", "8BITMIME", "CHUNKING"}
@@ -109,7 +109,7 @@ func (d *remoteDomain) newServer(l *ledger) *fakeServer {
 	return s
 }
 
-// recordMessage tells the book what a server has taken.
+// recordMessage records a delivery in the ledger for each recipient of m.
 func recordMessage(l *ledger, m harness.ReceivedMessage) {
 	for _, arg := range m.To {
 		_, to, _ := strings.Cut(arg, "<")
@@ -118,8 +118,7 @@ func recordMessage(l *ledger, m harness.ReceivedMessage) {
 	}
 }
 
-// spamBot is a computer somewhere in the world that sends what nobody wants: without a name in DNS, and in
-// the names of others.
+// spamBot returns a random external client for unwanted mail with forged senders. It has no reverse DNS.
 func spamBot(r *rand.Rand) mailer {
 	addr := netip.AddrFrom4([4]byte{10, 77, 1, byte(200 + r.IntN(40))})
 	return mailer{addr: addr, helo: []string{"localhost", "user-pc", "[192.168.1.5]"}[r.IntN(3)]}

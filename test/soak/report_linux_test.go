@@ -19,7 +19,7 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// requirePrograms skips where a program that lives in the box is not installed.
+// requirePrograms skips the test unless it runs as root and all required programs are installed.
 func requirePrograms(t *testing.T) {
 	for _, program := range []string{"postfix", "freeradius", "rspamd", "clamd"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -34,38 +34,38 @@ func requirePrograms(t *testing.T) {
 	}
 }
 
-// summary is what the page tells about the week.
+// summary holds the data for the HTML report.
 type summary struct {
 	Seed      uint64
 	Took      time.Duration
 	Messages  int
 	Fates     []string
-	Kinds     []summaryRow // what each kind of mail became
+	Kinds     []summaryRow // outcomes by message kind
 	Customers []summaryRow
 	Refusals  []rejectionCount
 	Events    []string
 	Faults    []string
 }
 
-// summaryRow counts what became of some messages.
+// summaryRow counts the outcomes of a group of messages.
 type summaryRow struct {
 	Name   string
 	All    int
 	Fates  map[string]int
-	Wait   time.Duration // median, from the answer to the sender to the arrival
+	Wait   time.Duration // median time from acceptance to arrival
 	Twice  int
 	Server string
 	Line   string
 }
 
-// rejectionCount is one answer that senders got, and how often.
+// rejectionCount is a negative reply and the number of messages that received it.
 type rejectionCount struct {
 	Reply string
 	Kinds string
 	Times int
 }
 
-// report compares the book with what the provider knows.
+// report compares the ledger with the provider's history and returns the summary.
 func (pr *provider) report() (*summary, error) {
 	states, err := pr.historyByID()
 	if err != nil {
@@ -106,7 +106,7 @@ func (pr *provider) report() (*summary, error) {
 	return s, nil
 }
 
-// tally collects what becomes a row.
+// tally accumulates the data for a summaryRow.
 type tally struct {
 	total, duplicates int
 	outcomes          map[string]int
@@ -135,7 +135,8 @@ func (t *tally) row(name string) summaryRow {
 
 var variablePartRE = regexp.MustCompile(`[0-9a-z]{12,}|\b\d+\.\d+\.\d+\.\d+(:\d+)?\b`)
 
-// normalizeRejection is a refusal without what differs between two messages.
+// normalizeRejection returns e.rejection with addresses and IDs replaced by placeholders, so that replies can be
+// grouped.
 func normalizeRejection(e *entry) string {
 	return variablePartRE.ReplaceAllString(strings.NewReplacer(e.to, "TO", e.from, "FROM", e.customer.domain(), "DOMAIN").Replace(e.rejection), "…")
 }
@@ -154,7 +155,7 @@ func sortRejections(rejections map[string]map[string]int) (out []rejectionCount)
 	return out
 }
 
-// String is the summary for a terminal.
+// String formats the summary as plain text.
 func (s *summary) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d messages, %d promises broken\n", s.Messages, len(s.Faults))
@@ -170,7 +171,7 @@ func (s *summary) String() string {
 //go:embed week.html
 var reportTemplate string
 
-// write writes the page; an empty name: nobody wants it.
+// write writes the HTML report to file. It does nothing if file is empty.
 func (s *summary) write(file string) error {
 	if file == "" {
 		return nil
@@ -183,7 +184,7 @@ func (s *summary) write(file string) error {
 	return os.WriteFile(file, b.Bytes(), 0o644)
 }
 
-// Waited is the wait for people.
+// Waited formats Wait for the report.
 func (r summaryRow) Waited() string {
 	switch {
 	case r.Wait == 0:

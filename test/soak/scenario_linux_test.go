@@ -8,14 +8,14 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// event is something that befalls the provider at a time of the week.
+// event is an incident that occurs at a given simulated time.
 type event struct {
 	at          time.Duration
 	description string
 	run         func(pr *provider, t *traffic) error
 }
 
-// weekEvents is the week. In a short one the events follow each other as fast as they can.
+// weekEvents is the week's schedule of incidents. If the week is too short for them, they run back to back.
 var weekEvents = []event{
 	{26 * time.Hour, "mx2 is restarted for maintenance", func(pr *provider, _ *traffic) error {
 		pr.nodes[1].Restart()
@@ -38,7 +38,7 @@ var weekEvents = []event{
 	}},
 }
 
-// simulateOutage lets one of the servers beside the nodes be gone for a time.
+// simulateOutage stops an auxiliary server and restarts it after the simulated duration d.
 func (pr *provider) simulateOutage(name, addr string, d time.Duration) error {
 	pr.mu.Lock()
 	p, argv := pr.programs[name], pr.argv[name]
@@ -48,7 +48,7 @@ func (pr *provider) simulateOutage(name, addr string, d time.Duration) error {
 	return pr.startProgram(name, addr, argv)
 }
 
-// leader is the node that leads, or the first one while nobody knows.
+// leader returns the leader, or the first node if the leader is unknown.
 func (pr *provider) leader() *node {
 	c, _ := pr.nodes[0].Cluster()
 	for _, n := range pr.nodes {
@@ -59,7 +59,7 @@ func (pr *provider) leader() *node {
 	return pr.nodes[0]
 }
 
-// sendSpamOutbreak sends spam in the name of a customer until Sunday 9:00, to people to whom he never wrote.
+// sendSpamOutbreak sends spam from the server of the customer dewit to random remote users, until Sunday 9:00.
 func (t *traffic) sendSpamOutbreak() {
 	r := harness.Rand(9)
 	var c *customer
@@ -76,7 +76,8 @@ func (t *traffic) sendSpamOutbreak() {
 	}
 }
 
-// startTraffic lets lines come and go and people write, until stop is closed. over waits for the end of all that.
+// startTraffic generates mail and cycles the customers' links until stop is closed. The returned function waits
+// until both have stopped.
 func (pr *provider) startTraffic(stop chan struct{}) (t *traffic, wait func()) {
 	t = &traffic{provider: pr, stop: stop}
 	var links sync.WaitGroup
@@ -87,7 +88,7 @@ func (pr *provider) startTraffic(stop chan struct{}) (t *traffic, wait func()) {
 	return t, func() { t.generators.Wait(); links.Wait() }
 }
 
-// runWeek lets the week pass.
+// runWeek runs a week of traffic and incidents, and then waits until every message has an outcome.
 func (pr *provider) runWeek() error {
 	stop := make(chan struct{})
 	t, wait := pr.startTraffic(stop)
@@ -117,7 +118,7 @@ func (pr *provider) runWeek() error {
 	return pr.waitForOutcomes()
 }
 
-// waitForOutcomes waits until it is known of each message what became of it: what cannot be delivered goes back.
+// waitForOutcomes waits until the outcome of every message is known, which includes waiting for bounces.
 func (pr *provider) waitForOutcomes() error {
 	return harness.Poll(func() error {
 		states, err := pr.historyByID()

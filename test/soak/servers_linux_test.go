@@ -9,17 +9,17 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// times says when in the week something is the matter with some servers.
+// Simulated times at which the faults of some customers' servers begin or end.
 var (
-	misconfigFixedAt = 38 * time.Hour // Tuesday 14:00: the misconfigured servers are set right
-	diskFullAt       = 60 * time.Hour // Wednesday 12:00: disks of customers are full
-	diskFreedAt      = 84 * time.Hour // Thursday 12:00: no longer
+	misconfigFixedAt = 38 * time.Hour // Tuesday 14:00
+	diskFullAt       = 60 * time.Hour // Wednesday 12:00
+	diskFreedAt      = 84 * time.Hour // Thursday 12:00
 )
 
-// mailboxes are the recipients that customers have.
+// mailboxes lists the local parts that exist in every customer's domain.
 var mailboxes = []string{"info", "verkoop", "jan"}
 
-// slowConn lets each answer take a while.
+// slowConn is a connection that delays each write.
 type slowConn struct{ net.Conn }
 
 func (c slowConn) Write(b []byte) (int, error) {
@@ -27,7 +27,7 @@ func (c slowConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// fakeServer is the behaviour of one server that is not a real program.
+// fakeServer is an in-process SMTP server with configurable faults.
 type fakeServer struct {
 	harness.SMTPSink
 	wrap func(net.Conn) net.Conn
@@ -40,7 +40,7 @@ func (s *fakeServer) handle(c net.Conn) {
 	s.Serve(c)
 }
 
-// newCustomerServer gives the server of a customer; now is the time of the story.
+// newCustomerServer returns a customer's server of the given kind. now returns the simulated time.
 func newCustomerServer(kind string, now func() time.Duration) *fakeServer {
 	s := &fakeServer{}
 	s.Extensions = []string{"PIPELINING", "8BITMIME", "SIZE 104857600"}
@@ -82,7 +82,7 @@ func newCustomerServer(kind string, now func() time.Duration) *fakeServer {
 	return s
 }
 
-// greylist asks each recipient's first client to come again.
+// greylist returns a RCPT check that defers the first two attempts for each recipient.
 func greylist() func(to string) string {
 	var mu sync.Mutex
 	attempts := map[string]int{}
@@ -96,7 +96,7 @@ func greylist() func(to string) string {
 	}
 }
 
-// mailboxExists reports whether the argument of a RCPT names one of the mailboxes.
+// mailboxExists reports whether a RCPT argument names one of mailboxes.
 func mailboxExists(to string) bool {
 	for _, m := range mailboxes {
 		if strings.HasPrefix(strings.ToLower(to), "to:<"+m+"@") {
@@ -106,7 +106,7 @@ func mailboxExists(to string) bool {
 	return false
 }
 
-// listen takes connections at an address until it is closed.
+// listen calls handle for each connection to addr, until the returned listener is closed.
 func listen(addr string, handle func(net.Conn)) (net.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {

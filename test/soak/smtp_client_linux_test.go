@@ -11,16 +11,16 @@ import (
 	"time"
 )
 
-// mailer is a mail server or program that hands mail to another server.
+// mailer is an SMTP client that represents a sending server or mail program.
 type mailer struct {
-	addr     netip.Addr // it calls from there
+	addr     netip.Addr // source address
 	helo     string
-	username string // to log in; empty: it does not
+	username string // for SMTP AUTH; empty for no authentication
 	password string
 	timeout  time.Duration
 }
 
-// reply is a reply with its code, "250 2.0.0 queued as 1a2b".
+// reply is an SMTP reply including its code, such as "250 2.0.0 queued as 1a2b".
 type reply string
 
 func (r reply) ok() bool {
@@ -29,7 +29,7 @@ func (r reply) ok() bool {
 func (r reply) isPermanent() bool   { return strings.HasPrefix(string(r), "5") }
 func (r reply) queueID() (s string) { _, s, _ = strings.Cut(string(r), "queued as "); return s }
 
-// smtpConn is one connection.
+// smtpConn is a mailer's connection to a server.
 type smtpConn struct {
 	conn net.Conn
 	text *textproto.Conn
@@ -45,7 +45,7 @@ func (c *smtpConn) command(format string, args ...any) reply {
 	return c.readReply()
 }
 
-// connLostReply is a connection that was.
+// connLostReply represents a connection error as a 421 reply.
 func connLostReply(err error) reply { return reply("421 " + err.Error()) }
 
 func (c *smtpConn) readReply() reply {
@@ -56,7 +56,8 @@ func (c *smtpConn) readReply() reply {
 	return reply(fmt.Sprintf("%d %s", code, strings.ReplaceAll(text, "\n", " ")))
 }
 
-// send gives a message to a server at HOST:PORT, and the reply that decided about it.
+// send sends a message to the server at HOST:PORT. It returns the first negative reply or the reply to the end of
+// data.
 func (m mailer) send(server, from, to string, message []byte) (r reply) {
 	d := net.Dialer{Timeout: m.timeout, LocalAddr: &net.TCPAddr{IP: m.addr.AsSlice()}}
 	conn, err := d.Dial("tcp", server)
@@ -93,12 +94,12 @@ func (m mailer) send(server, from, to string, message []byte) (r reply) {
 	return r
 }
 
-// authenticate begins TLS and gives name and password.
+// authenticate runs STARTTLS and AUTH PLAIN. It returns the connection to use from then on and the last reply.
 func (m mailer) authenticate(c *smtpConn) (*smtpConn, reply) {
 	if r := c.command("STARTTLS"); !r.ok() {
 		return c, r
 	}
-	c = newSMTPConn(tls.Client(c.conn, &tls.Config{InsecureSkipVerify: true})) // nobody has signed the box's certificate
+	c = newSMTPConn(tls.Client(c.conn, &tls.Config{InsecureSkipVerify: true})) // the test certificate is self-signed
 	if r := c.command("EHLO %s", m.helo); !r.ok() {
 		return c, r
 	}

@@ -9,22 +9,22 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// traffic is the world that writes to customers, and customers who write to the world, until stop is
-// closed. Each message is handed over by a sender who comes again as real ones do.
+// traffic generates inbound and outbound mail until stop is closed. Each message has its own sender, which retries
+// as a real one would.
 type traffic struct {
 	*provider
 	stop       <-chan struct{}
-	generators sync.WaitGroup // who begin new messages
-	senders    sync.WaitGroup // who try to get rid of one
+	generators sync.WaitGroup // goroutines that create messages
+	senders    sync.WaitGroup // goroutines that each send one message
 }
 
-// retryDelays is when a sender who was asked to come again does so.
+// retryDelays lists the simulated delays between attempts after a deferral. The last one repeats.
 var retryDelays = []time.Duration{5 * time.Minute, 15 * time.Minute, 30 * time.Minute, time.Hour, 2 * time.Hour}
 
-// maxSenders is how many senders wait for an answer at a time; others begin when one of them is done.
+// maxSenders limits the number of concurrent senders. Further messages wait until one finishes.
 const maxSenders = 200
 
-// start lets everybody write.
+// start starts the generators of inbound and outbound mail.
 func (t *traffic) start() {
 	slots := make(chan struct{}, maxSenders)
 	generate := func(stream uint64, share float64, next func(*rand.Rand) (*entry, mailer, []string)) {
@@ -43,7 +43,8 @@ func (t *traffic) start() {
 	generate(2, 0.3, t.nextOutbound)
 }
 
-// waitForNext waits until somebody writes the next message.
+// waitForNext sleeps until a generator with the given share of the traffic should create its next message. It
+// reports whether t.stop was closed first.
 func (t *traffic) waitForNext(r *rand.Rand, share float64) (stopped bool) {
 	for {
 		select {
@@ -57,7 +58,7 @@ func (t *traffic) waitForNext(r *rand.Rand, share float64) (stopped bool) {
 	}
 }
 
-// nextInbound is a message from the world.
+// nextInbound returns a random inbound message, its sending client and the servers to try.
 func (t *traffic) nextInbound(r *rand.Rand) (*entry, mailer, []string) {
 	e := &entry{kind: pickKind(r, inboundKinds), customer: t.customers[r.IntN(len(t.customers))]}
 	e.to = mailboxes[r.IntN(len(mailboxes))] + "@" + e.customer.domain()
@@ -73,7 +74,7 @@ func (t *traffic) nextInbound(r *rand.Rand) (*entry, mailer, []string) {
 	return e, from, t.shuffledNodeAddrs(r, 25)
 }
 
-// pickSenderDomain is a place that has a server.
+// pickSenderDomain returns a random remote domain that has a server.
 func (t *traffic) pickSenderDomain(r *rand.Rand) *remoteDomain {
 	for {
 		if d := t.remoteDomains[r.IntN(len(t.remoteDomains))]; d.hasServer() {
@@ -82,7 +83,7 @@ func (t *traffic) pickSenderDomain(r *rand.Rand) *remoteDomain {
 	}
 }
 
-// shuffledNodeAddrs are the provider's servers, in the order in which this sender tries them.
+// shuffledNodeAddrs returns the nodes' addresses in the random order in which a sender tries them.
 func (t *traffic) shuffledNodeAddrs(r *rand.Rand, port int) (addrs []string) {
 	for _, n := range r.Perm(len(t.nodes)) {
 		addrs = append(addrs, t.nodes[n].addr(port))
@@ -90,7 +91,7 @@ func (t *traffic) shuffledNodeAddrs(r *rand.Rand, port int) (addrs []string) {
 	return addrs
 }
 
-// nextOutbound is a message from a customer who may send.
+// nextOutbound is like nextInbound, for outbound mail from a customer who may relay.
 func (t *traffic) nextOutbound(r *rand.Rand) (*entry, mailer, []string) {
 	var c *customer
 	for c == nil || c.relayAuth == "" {
@@ -99,12 +100,12 @@ func (t *traffic) nextOutbound(r *rand.Rand) (*entry, mailer, []string) {
 	d := t.remoteDomains[r.IntN(len(t.remoteDomains))]
 	e := &entry{kind: pickKind(r, outboundKinds), customer: c, from: "jan@" + c.domain(), to: remoteUsers[r.IntN(len(remoteUsers))] + "@" + d.domain}
 	if r.IntN(15) == 0 {
-		e.to = "weg@" + d.domain // nobody has this name any more
+		e.to = "weg@" + d.domain // a user that no longer exists
 	}
 	return e, t.customerMailer(c), t.submissionAddrs(r, c)
 }
 
-// customerMailer is whoever sends for a customer.
+// customerMailer returns the client that sends a customer's mail.
 func (t *traffic) customerMailer(c *customer) mailer {
 	m := mailer{addr: c.addr, helo: "mail." + c.domain()}
 	if c.relayAuth == "password" {
@@ -113,7 +114,7 @@ func (t *traffic) customerMailer(c *customer) mailer {
 	return m
 }
 
-// submissionAddrs is where a customer's mail program hands over what goes to the world.
+// submissionAddrs returns the servers to which a customer's mail program submits outbound mail.
 func (t *traffic) submissionAddrs(r *rand.Rand, c *customer) []string {
 	if c.submitAddr != "" {
 		return []string{c.submitAddr}
@@ -121,13 +122,13 @@ func (t *traffic) submissionAddrs(r *rand.Rand, c *customer) []string {
 	return t.shuffledNodeAddrs(r, 587)
 }
 
-// send hands over a message, and comes again until it is taken or refused for good.
+// send sends a message, and retries until it is accepted, permanently rejected or abandoned.
 func (t *traffic) send(e *entry, from mailer, servers []string, message []byte) {
 	from.timeout = harness.Timeout
 	for attempt := 0; ; attempt++ {
 		var resp reply
 		for _, server := range servers {
-			// Whoever cannot reach one server tries the next at once (RFC 5321 section 5.1).
+			// If a server is unreachable, try the next one immediately (RFC 5321 section 5.1).
 			if resp = from.send(server, e.from, e.to, message); !strings.HasPrefix(string(resp), "421") {
 				break
 			}
@@ -141,7 +142,7 @@ func (t *traffic) send(e *entry, from mailer, servers []string, message []byte) 
 			e.rejection, e.abandoned = string(resp), resp.isPermanent()
 		})
 		if resp.ok() || resp.isPermanent() || attempt == 2 && !(e.kind.mustDeliver && isDeliverable(e)) {
-			return // a robot does not come again, and who has mistyped a domain sees that
+			return // spam bots give up early, as do users who mistyped a domain
 		}
 		time.Sleep(max(t.clock.toReal(retryDelays[min(attempt, len(retryDelays)-1)]), 300*time.Millisecond))
 		if time.Since(e.createdAt) > harness.Timeout+t.clock.weekDuration {

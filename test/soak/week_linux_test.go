@@ -11,8 +11,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// A week of mail passes, with all that befalls a provider. Nothing that was taken is missing, nothing
-// that was wanted was refused or returned, and what nobody wants stayed outside.
+// After a week of mail and incidents, no accepted message is missing, no wanted message was rejected or bounced,
+// and no virus or certain spam has passed the filter.
 func TestAWeekAtASmallProvider(t *testing.T) {
 	tier.Long(t)
 	if netnsErr != nil {
@@ -47,7 +47,7 @@ func TestAWeekAtASmallProvider(t *testing.T) {
 	}
 }
 
-// historyByID is what the provider's history says became of each message, by its ID.
+// historyByID returns the provider's history records, by message ID.
 func (pr *provider) historyByID() (map[string]wire.HistoryRow, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()

@@ -1,6 +1,4 @@
-// Package stress takes the finished program to its limits: killed again and again
-// in the middle of its work, on a disk without room, without file descriptors and
-// without memory, while a ledger of every acknowledged message is kept outside. At
-// the end each of them has arrived, octet for octet, and every copy too many is
-// explained. Everything runs on loopback.
+// Package stress tests the built program under extreme conditions: repeated kills under load, a full disk, and a
+// lack of file descriptors or memory. An independent ledger records every acknowledged message. In the end, each
+// must have arrived byte for byte, and every duplicate must be explained. Everything runs on loopback.
 package stress

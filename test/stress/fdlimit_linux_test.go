@@ -15,9 +15,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// TestWithFewFileDescriptorsItTakesFewConnections begins with a low limit: the node
-// takes no more connections than it can serve, and its own files are not among
-// those that go short.
+// With a low file descriptor limit, the node accepts only as many connections as it can serve, and keeps enough
+// descriptors for its own files.
 func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -41,12 +40,12 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 			conns = append(conns, c)
 		}
 	}
-	harness.Until(t, "one connection more is refused", func() bool { // each time a sender leaves there is a place
+	harness.Until(t, "one connection more is refused", func() bool { // a slot is freed whenever a sender disconnects
 		c, got := harness.DialSMTP(s.SMTP(), harness.Timeout)
 		if c != nil {
 			conns = append(conns, c)
 		}
-		return strings.HasPrefix(got, "421 4.7.0") || got == "" // or closed without a word
+		return strings.HasPrefix(got, "421 4.7.0") || got == "" // "" if closed without a greeting
 	})
 	cpu, start := s.cpuTime(), time.Now()
 	time.Sleep(time.Second)
@@ -64,8 +63,8 @@ func TestWithFewFileDescriptorsItTakesFewConnections(t *testing.T) {
 	audit(t, ledger, s)
 }
 
-// TestWithoutAnyFileDescriptorItWaits takes all descriptors away while the server
-// works, as a leak elsewhere in the system would, and gives them back.
+// The server survives temporarily losing all file descriptors under load, as a leak elsewhere in the system could
+// cause.
 func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -98,7 +97,7 @@ func TestWithoutAnyFileDescriptorItWaits(t *testing.T) {
 	audit(t, ledger, s)
 }
 
-// limitFiles changes the limit of the process that runs and gives the one before.
+// limitFiles sets the running server's open file limit and returns the previous one.
 func (s *server) limitFiles(t testing.TB, n uint64) uint64 {
 	t.Helper()
 	var before unix.Rlimit
@@ -111,7 +110,7 @@ func (s *server) limitFiles(t testing.TB, n uint64) uint64 {
 	return before.Cur
 }
 
-// cpuTime is the processor time that the server has used.
+// cpuTime returns the CPU time that the server has used.
 func (s *server) cpuTime() time.Duration {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.Process().PID()))
 	_, rest, _ := strings.Cut(string(b), ") ")

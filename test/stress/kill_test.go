@@ -12,8 +12,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// simulateOperator does what operators do to queued messages, until stop is closed. What
-// he is told goes into the ledger.
+// simulateOperator randomly removes, holds and releases queued messages until stop is closed. It records the
+// results in the ledger.
 func simulateOperator(s *server, l *harness.Ledger, r *rand.Rand, stop chan struct{}) {
 	act := func(action, id string) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
@@ -51,7 +51,7 @@ func simulateOperator(s *server, l *harness.Ledger, r *rand.Rand, stop chan stru
 	}
 }
 
-// simulateLogins tells logins until stop is closed.
+// simulateLogins reports random logins and logouts until stop is closed.
 func simulateLogins(s *server, customers []*harness.Customer, r *rand.Rand, stop chan struct{}) {
 	for n := 0; ; n++ {
 		select {
@@ -66,7 +66,7 @@ func simulateLogins(s *server, customers []*harness.Customer, r *rand.Rand, stop
 	}
 }
 
-// releaseAll lifts every hold that the operator has made or may have made.
+// releaseAll releases all held messages, including those whose hold was never acknowledged.
 func releaseAll(t testing.TB, s *server, l *harness.Ledger) {
 	t.Helper()
 	l.ReleaseAll()
@@ -75,14 +75,13 @@ func releaseAll(t testing.TB, s *server, l *harness.Ledger) {
 	}
 }
 
-// TestKilledRepeatedlyLosesNoMail takes the server away at moments of
-// chance, mostly with kill -9, now and then with SIGTERM, now and then while it
-// starts.
+// The server is stopped at random times, usually with SIGKILL and sometimes with SIGTERM. Some kills hit it during
+// startup.
 func TestKilledRepeatedlyLosesNoMail(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	s := newServer(t, harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.store.memtable_size": "4MiB"})
-	s.Expected = append(s.Expected, "cannot store message") // when it stops
+	s.Expected = append(s.Expected, "cannot store message") // logged during shutdown
 	s.Start()
 	ledger, r := harness.NewLedger(), harness.Rand(1)
 	customers := newCustomers(t, s, ledger, 6)

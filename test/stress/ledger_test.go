@@ -11,7 +11,7 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// newCustomers makes n customers, all off, and their accounts.
+// newCustomers creates n customers and their accounts. Their servers are not started.
 func newCustomers(t testing.TB, s *server, l *harness.Ledger, n int) []*harness.Customer {
 	t.Helper()
 	var out []*harness.Customer
@@ -37,27 +37,27 @@ func toggleCustomers(t testing.TB, customers []*harness.Customer, r *rand.Rand, 
 	}
 }
 
-// waitForMoreAcks waits until n messages more are acknowledged.
+// waitForMoreAcks waits until n more messages have been acknowledged.
 func waitForMoreAcks(t testing.TB, l *harness.Ledger, n int, phase string) {
 	t.Helper()
 	n += l.Acked()
 	harness.Until(t, "mail is taken in "+phase, func() bool { return l.Acked() >= n })
 }
 
-// reportTimeout is how long a session tries to have its results recorded
-// (delivery/session/reporter.go, reportPatience).
+// reportTimeout is how long a delivery session retries recording its results. It matches reportRetryBudget in
+// delivery/session/reporter.go.
 const reportTimeout = time.Minute
 
-// explainDuplicate explains a copy too many: the server ended before it had recorded that the first
-// one was sent. That takes a moment; on a full disk the result waits for room, until the
-// server ends or gives it up.
+// explainDuplicate returns why the delivery c may legitimately have been repeated as next, or "" if there is no
+// reason. A duplicate is legitimate if the server exited before it recorded c. Recording normally takes only a
+// moment. On a full disk it waits for space, until the server exits or the report times out.
 func (s *server) explainDuplicate(c, next harness.Delivery) string {
 	last := next.At
 	if !s.diskFull && c.RecordedAt.Before(last) {
 		last = c.RecordedAt
 	}
 	for _, exitedAt := range s.exitTimes {
-		// Not before the connection began: what was sent before an end may be read after it.
+		// Compare with the start of the connection, because data sent before the exit may be read after it.
 		if !exitedAt.Before(c.Conn.OpenedAt) && !exitedAt.After(last) {
 			return "the server ended"
 		}
@@ -71,7 +71,7 @@ func (s *server) explainDuplicate(c, next harness.Delivery) string {
 func TestDuplicateNeedsAReason(t *testing.T) {
 	for name, c := range map[string]struct {
 		diskFull     bool
-		exited, next time.Duration // after the first copy
+		exited, next time.Duration // relative to the first delivery
 		reason       string
 	}{
 		"killed at once":                     {false, time.Second, 2 * time.Second, "the server ended"},
@@ -91,7 +91,7 @@ func TestDuplicateNeedsAReason(t *testing.T) {
 	}
 }
 
-// logLinesFor is what the server said of the messages whose IDs a fault names in brackets.
+// logLinesFor returns the server's log lines about the message IDs that appear in parentheses in a violation.
 func (s *server) logLinesFor(violation string) string {
 	var b strings.Builder
 	for _, id := range regexp.MustCompile(`\(([0-9A-Z]{13})\)`).FindAllStringSubmatch(violation, -1) {
@@ -104,7 +104,7 @@ func (s *server) logLinesFor(violation string) string {
 	return b.String()
 }
 
-// audit compares what was promised with what came, when all queues are empty.
+// audit compares the acknowledged messages with the delivered ones. All queues must be empty.
 func audit(t testing.TB, l *harness.Ledger, s *server) {
 	t.Helper()
 	for _, p := range s.Processes() {

@@ -14,8 +14,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// TestServerSurvivesClosedLogPipe closes the other end of the pipe that a server writes its log to, as a journal
-// does that is restarted.
+// The test closes the reading end of the server's log pipe, as a restart of journald does.
 func TestServerSurvivesClosedLogPipe(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -38,7 +37,7 @@ func TestServerSurvivesClosedLogPipe(t *testing.T) {
 		if err := s.Process().UnexpectedExit(); err != nil {
 			t.Fatalf("it went with its log: %v", err)
 		}
-		s.Process().Signal(syscall.SIGHUP) // it writes that there was nothing new
+		s.Process().Signal(syscall.SIGHUP) // makes it log that the configuration is unchanged
 		status, err := s.API.Status(context.Background())
 		return err == nil && slices.ContainsFunc(status.Warnings, func(w string) bool { return strings.Contains(w, "this node is dropping log messages") })
 	}

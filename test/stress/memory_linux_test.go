@@ -14,7 +14,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// newMemoryCgroup is a control group with little memory; the test skips where none can be made.
+// newMemoryCgroup creates a cgroup with a memory limit and returns the path of its cgroup.procs file. It skips the
+// test if that is not possible.
 func newMemoryCgroup(t testing.TB, bytes int64) (procs string) {
 	t.Helper()
 	name := fmt.Sprintf("bsmtpd-ordeal-%d", os.Getpid())
@@ -36,7 +37,7 @@ func newMemoryCgroup(t testing.TB, bytes int64) (procs string) {
 			continue
 		}
 		t.Cleanup(func() {
-			for range 50 { // it is empty a moment after its processes have ended
+			for range 50 { // a cgroup becomes empty shortly after its processes exit
 				if os.Remove(dir) == nil {
 					return
 				}
@@ -51,17 +52,17 @@ func newMemoryCgroup(t testing.TB, bytes int64) (procs string) {
 	return ""
 }
 
-// TestLowMemoryDefersMailAndRecovers has many large messages come in at once, with
-// mail queued, and less memory than the settings would use.
+// Many large messages arrive at once while mail is queued, and the server has less memory than its settings would
+// use.
 func TestLowMemoryDefersMailAndRecovers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	const large = 5 << 20
-	queued, senders := tier.Pick(300, 300, 1000), tier.Pick(60, 60, 100) // the crowd's messages exceed the memory limit
+	queued, senders := tier.Pick(300, 300, 1000), tier.Pick(60, 60, 100) // together, the senders' messages exceed the memory limit
 	procs := newMemoryCgroup(t, 256<<20)
 	s := newServer(t, harness.Settings{"smtpd.max_body_memory": "24MiB", "node.store.cache_size": "16MiB",
 		"node.store.memtable_size": "8MiB", "node.raft.snapshot_bytes": "64MiB", "node.log.level": "warn",
-		"smtpd.idle_timeout": "1h", "smtpd.data_grace": "1h"}) // a crowd is slow on a busy machine
+		"smtpd.idle_timeout": "1h", "smtpd.data_grace": "1h"}) // so many senders are slow on a busy machine
 	s.Wrap = []string{"sh", "-c", `echo $$ >"$0"; exec "$@"`, procs}
 	s.Env = []string{"GOMEMLIMIT=96MiB"}
 	s.Expected = append(s.Expected, "cannot store message")
@@ -75,7 +76,7 @@ func TestLowMemoryDefersMailAndRecovers(t *testing.T) {
 	current, peak, _ := s.Process().Memory()
 	t.Logf("%d queued; memory %d MiB, at most %d", ledger.Acked(), current>>20, peak>>20)
 
-	// All at once, each in slow pieces, so that all are under way together.
+	// Send all messages concurrently and slowly, so that all are in progress at the same time.
 	var wg sync.WaitGroup
 	for i := range senders {
 		r := harness.Rand(uint64(2000 + i))
@@ -115,7 +116,7 @@ func TestLowMemoryDefersMailAndRecovers(t *testing.T) {
 	audit(t, ledger, s)
 }
 
-// sendSlowly sends one message in pieces with pauses.
+// sendSlowly sends one message with a pause after each write, and records the reply in the ledger.
 func sendSlowly(c *harness.SMTPClient, ledger *harness.Ledger, m *harness.Message) {
 	for _, line := range []string{"MAIL FROM:<anna@pietersen.example>\r\n", "RCPT TO:<" + m.To[0] + ">\r\n", "DATA\r\n"} {
 		c.Send(line)
@@ -125,7 +126,7 @@ func sendSlowly(c *harness.SMTPClient, ledger *harness.Ledger, m *harness.Messag
 		}
 	}
 	wire := harness.DotStuff(m.Body)
-	m.Body = nil // the crowd's letters are large
+	m.Body = nil // free the memory, since these messages are large
 	for len(wire) > 0 {
 		n := min(len(wire), 200<<10)
 		c.SendBytes(wire[:n])

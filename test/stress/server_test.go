@@ -11,15 +11,15 @@ import (
 // server is a harness.Server whose SMTP port stays the same across restarts, so that senders find it again.
 type server struct {
 	*harness.Server
-	diskFull  bool        // the disk may have no room at all: results wait for it, for longer than a moment
-	exitTimes []time.Time // when it was killed or gave up; set by audit
+	diskFull  bool        // the disk may be completely full, which delays recording results
+	exitTimes []time.Time // times at which the server was killed or failed; set by audit
 }
 
-// commitTimeoutText is in errors of a server whose disk or processor others had for many seconds. What
-// becomes of the mail then is in the ledger.
+// commitTimeoutText appears in the errors of a server that was starved of disk I/O or CPU for many seconds. Such
+// errors are tolerated, because the ledger verifies what became of the mail.
 const commitTimeoutText = "not committed within"
 
-// newServer writes the configuration; the server is not started.
+// newServer writes a server's configuration, but does not start it.
 func newServer(t testing.TB, extra harness.Settings) *server {
 	t.Helper()
 	s := harness.NewServer(t, harness.Isolated().With(harness.Settings{
@@ -32,8 +32,8 @@ func newServer(t testing.TB, extra harness.Settings) *server {
 	return &server{Server: s}
 }
 
-// supervise starts the server again whenever it has ended, as a service manager
-// does, until stop is called; it counts how often.
+// supervise restarts the server whenever it exits, as a service manager would, until stop is called. stop returns
+// the number of restarts.
 func (s *server) supervise() (stop func() (starts int)) {
 	quit, done := make(chan struct{}), make(chan struct{})
 	before := len(s.Processes())
@@ -53,7 +53,7 @@ func (s *server) supervise() (stop func() (starts int)) {
 	return func() int { halt(); return len(s.Processes()) - before }
 }
 
-// drain has every queue tried until nothing waits in any.
+// drain retries all queues until they are empty.
 func (s *server) drain() {
 	s.T.Helper()
 	harness.Drain(s.T, s.RetryQueues, s.Server)

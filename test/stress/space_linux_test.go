@@ -17,13 +17,13 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// smallDisk is a file system in memory that only the server and this test see: it
-// is mounted in a mount namespace of its own and goes away with it.
+// smallDisk is an in-memory file system that only the server and this test use. It is mounted in a private mount
+// namespace and disappears with it.
 type smallDisk struct {
 	t       testing.TB
-	dir     string   // as the server sees it
-	hostDir string   // as this process sees it
-	nsenter []string // a program in front that brings another to it
+	dir     string   // path inside the namespace, for the server
+	hostDir string   // path from this process
+	nsenter []string // command prefix that runs a program in the namespace
 }
 
 func newSmallDisk(t testing.TB, options string) *smallDisk {
@@ -31,7 +31,7 @@ func newSmallDisk(t testing.TB, options string) *smallDisk {
 	return mountDisk(t, "tmpfs", options)
 }
 
-// mountDisk makes a disk of a kind of file system that lives in memory.
+// mountDisk mounts an in-memory file system of the given type.
 func mountDisk(t testing.TB, fsType, options string) *smallDisk {
 	t.Helper()
 	harness.NeedRoot(t, "it mounts a file system")
@@ -43,7 +43,7 @@ func mountDisk(t testing.TB, fsType, options string) *smallDisk {
 		t.Fatal(err)
 	}
 	holder := exec.Command("unshare", "-m", "sh", "-c", `mount -t "$1" -o "$2" "$1" "$3" && echo mounted && exec cat`, "sh", fsType, options, dir)
-	stdin, _ := holder.StdinPipe() // it ends with this process
+	stdin, _ := holder.StdinPipe() // the holder exits when this process does
 	out, _ := holder.StdoutPipe()
 	if err := holder.Start(); err != nil {
 		t.Skipf("no mount namespace: %v", err)
@@ -56,8 +56,8 @@ func mountDisk(t testing.TB, fsType, options string) *smallDisk {
 	return &smallDisk{t: t, dir: dir, hostDir: "/proc/" + pid + "/root" + dir, nsenter: []string{"nsenter", "-t", pid, "-m"}}
 }
 
-// newServer makes one that keeps its data there, with a log in files of 4 MiB: little mail
-// must do to fill the disk, for a machine that is busy takes in little.
+// newServer returns a server that keeps its data on d, with Raft log segments of 4 MiB. A small amount of mail must
+// be enough to fill the disk, because throughput is low on a busy machine.
 func (d *smallDisk) newServer(extra harness.Settings) *server {
 	d.t.Helper()
 	settings := harness.Settings{"node.raft.snapshot_bytes": "8MiB", "node.raft.keep_bytes": "32MiB", "node.store.memtable_size": "4MiB", "node.low_space.check_every": "100ms", "node.raft.apply_timeout": "3s", "node.log.level": "warn"}
@@ -77,7 +77,7 @@ func (d *smallDisk) free() (bytes, inodes int64) {
 	return int64(st.Bavail) * st.Bsize, int64(st.Ffree)
 }
 
-// fillBytes takes all room but so many bytes.
+// fillBytes fills the disk until only leave bytes are free.
 func (d *smallDisk) fillBytes(leave int64) {
 	d.t.Helper()
 	f, err := os.OpenFile(filepath.Join(d.hostDir, "ballast"), os.O_CREATE|os.O_RDWR, 0o600)
@@ -94,7 +94,7 @@ func (d *smallDisk) fillBytes(leave int64) {
 	}
 }
 
-// fillInodes takes all inodes but so many.
+// fillInodes creates files until only about leave inodes are free.
 func (d *smallDisk) fillInodes(leave int64) {
 	d.t.Helper()
 	os.MkdirAll(filepath.Join(d.hostDir, "clutter"), 0o700)
@@ -106,7 +106,7 @@ func (d *smallDisk) fillInodes(leave int64) {
 	}
 }
 
-// grow makes the disk larger, as an operator does where mail itself fills it.
+// grow enlarges the disk, as an operator would if mail had filled it.
 func (d *smallDisk) grow(size string) {
 	d.t.Helper()
 	argv := append(d.nsenter[1:len(d.nsenter):len(d.nsenter)], "mount", "-o", "remount,size="+size, d.dir)
@@ -115,14 +115,14 @@ func (d *smallDisk) grow(size string) {
 	}
 }
 
-// clear gives back what ballast and clutter took.
+// clear undoes fillBytes and fillInodes.
 func (d *smallDisk) clear() {
 	os.Remove(filepath.Join(d.hostDir, "ballast"))
 	os.RemoveAll(filepath.Join(d.hostDir, "clutter"))
 }
 
-// waitWhileAccepting is until for what mail does to the disk: however slowly it is taken in,
-// only when none is any more something is wrong.
+// waitWhileAccepting waits for a condition that depends on mail filling the disk. Unlike harness.Until, it
+// tolerates slow progress, and times out only if no more mail is accepted.
 func waitWhileAccepting(t testing.TB, ledger *harness.Ledger, what string, cond func() bool) {
 	t.Helper()
 	for lastProgress, acked := time.Now(), ledger.Acked(); !cond(); time.Sleep(20 * time.Millisecond) {
@@ -135,8 +135,7 @@ func waitWhileAccepting(t testing.TB, ledger *harness.Ledger, what string, cond 
 	}
 }
 
-// TestAFullDiskRefusesMailAndRecovers lets mail fill the disk up to the marks,
-// twice: by itself, and by what others keep there.
+// The disk fills up to the low-space limits, first with mail and then with unrelated files.
 func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -154,16 +153,16 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	for _, c := range customers {
 		startCustomer(t, c)
 	}
-	waitForMoreAcks(t, ledger, 100, "after the queues have drained") // without any help
+	waitForMoreAcks(t, ledger, 100, "after the queues have drained") // without operator action
 	before := ledger.ReplyCount("452 4.3.1")
 	harness.Until(t, "mail is refused again", func() bool {
-		d.fillBytes(160 << 20) // again where the log gives room back
+		d.fillBytes(160 << 20) // repeated, because log compaction frees space
 		return ledger.ReplyCount("452 4.3.1") > before+20
 	})
 	s.Kill()
 	s.Start()
 	load.Stop()
-	harness.Drain(t, func() {}, s.Server) // by itself; what goes out makes room, and new mail would come in for ever
+	harness.Drain(t, func() {}, s.Server) // no explicit retries; the load is stopped because each delivery frees space for more mail
 	d.clear()
 	load.Start(6)
 	waitForMoreAcks(t, ledger, 100, "when there is room again")
@@ -171,7 +170,7 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	d.fillBytes(8 << 20)
 	before = ledger.ReplyCount("421 4.3.2")
 	harness.Until(t, "the node does nothing below the hard mark", func() bool {
-		d.fillBytes(100 << 20) // again where the log gives room back
+		d.fillBytes(100 << 20) // repeated, because log compaction frees space
 		return ledger.ReplyCount("421 4.3.2") > before+5
 	})
 	s.Kill()
@@ -184,15 +183,15 @@ func TestAFullDiskRefusesMailAndRecovers(t *testing.T) {
 	audit(t, ledger, s)
 }
 
-// TestCompletelyFullDiskLosesNothing has no marks: the log and the database meet
-// the end of the disk themselves, and wait. A start may fail there and is tried again.
+// Without low-space limits, the Raft log and the state store run into a full disk and wait for space. A start on
+// the full disk may fail, and is retried.
 func TestCompletelyFullDiskLosesNothing(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	d := newSmallDisk(t, "size=200m")
 	s := d.newServer(nil)
 	s.diskFull = true
-	s.Expected = append(s.Expected, "") // whatever it says about its disk
+	s.Expected = append(s.Expected, "") // tolerate all logged errors
 	s.Start()
 	ledger, r := harness.NewLedger(), harness.Rand(5)
 	customers := newCustomers(t, s, ledger, 4)
@@ -202,14 +201,14 @@ func TestCompletelyFullDiskLosesNothing(t *testing.T) {
 	short := []int{0, 1, 4} // one round of each kind
 	for _, round := range tier.Pick(short, short, []int{0, 1, 2, 3, 4, 5}) {
 		waitForMoreAcks(t, ledger, 50, "with room")
-		leave := int64(0) // the last block: what the log has begun it may not be able to end
+		leave := int64(0) // no free blocks, so the Raft log may be unable to finish a write
 		if round%2 == 1 {
-			leave = int64(r.IntN(10 << 20)) // some more files of the log, which mail fills
+			leave = int64(r.IntN(10 << 20)) // space for a few more log segments, which mail fills
 		}
 		d.fillBytes(leave)
 		before, proc := ledger.ReplyCount("421 4.3.2"), s.Process()
 		waitWhileAccepting(t, ledger, "the disk is full", func() bool {
-			d.fillBytes(leave) // again where the log gives room back
+			d.fillBytes(leave) // repeated, because log compaction frees space
 			return ledger.ReplyCount("421 4.3.2") > before+20 || !proc.Alive()
 		})
 		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
@@ -222,7 +221,7 @@ func TestCompletelyFullDiskLosesNothing(t *testing.T) {
 		}
 		t.Logf("round %d: %d acknowledged, %v", round, ledger.Acked(), ledger.Replies())
 		d.clear()
-		d.grow(fmt.Sprintf("%dm", 300+100*round)) // most of the room is mail's own
+		d.grow(fmt.Sprintf("%dm", 300+100*round)) // most of the space is used by mail
 		waitForMoreAcks(t, ledger, 20, "when there is room again")
 		if round <= 3 && !proc.Alive() {
 			t.Errorf("round %d: the server has ended instead of waiting for room:\n%s", round, proc.Log.Tail(20))
@@ -245,7 +244,7 @@ func TestCompletelyFullDiskLosesNothing(t *testing.T) {
 	audit(t, ledger, s)
 }
 
-// TestADiskWithoutInodesRefusesMailAndRecovers is about small files of others.
+// Unrelated small files use up the file system's inodes.
 func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -287,8 +286,8 @@ func TestADiskWithoutInodesRefusesMailAndRecovers(t *testing.T) {
 	audit(t, ledger, s)
 }
 
-// TestFileSystemWithoutFallocateWorks is about ramfs, which also says that it has
-// no room at all; NFS answers fallocate in the same way.
+// ramfs does not support fallocate, and also reports that it has no space. NFS responds to fallocate in the same
+// way.
 func TestFileSystemWithoutFallocateWorks(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

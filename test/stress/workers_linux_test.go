@@ -13,7 +13,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// workerPIDs are the processes that look into files for a server.
+// workerPIDs returns the process IDs of a server's attachment workers.
 func workerPIDs(server int) (pids []int) {
 	statFiles, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, name := range statFiles {
@@ -38,7 +38,7 @@ func runningWorkers(pids []int) (out []int) {
 	return out
 }
 
-// TestAttachmentWorkersExitWithServer sends a document, asks the server to end, and kills it.
+// The attachment workers exit both when the server shuts down and when it is killed.
 func TestAttachmentWorkersExitWithServer(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -61,7 +61,7 @@ func TestAttachmentWorkersExitWithServer(t *testing.T) {
 		}
 		c.Close()
 		workers := workerPIDs(s.Process().PID())
-		if len(workers) == 0 { // the first one may still be starting when the message comes, which then gets another
+		if len(workers) == 0 { // there may be two, if the first was still starting when the message arrived
 			t.Fatalf("no process looks into files:\n%s", s.Log().Tail(20))
 		}
 		stop()

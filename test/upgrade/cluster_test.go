@@ -34,16 +34,15 @@ func (s *server) useBuild(build string) {
 	s.Program = binaryFor(s.T, build)
 	var resolver any = []string{"127.0.0.1:1"} // no DNS queries about senders
 	if build == buildPreFilter {
-		resolver = nil // it has no filter
+		resolver = nil // this build has no filter settings
 	}
 	s.Set(harness.Settings{"filter.ask.resolver": resolver})
 }
 
-// skewClock sets the error of the clock from the next start on. Only the next build supports it.
+// skewClock sets the server's clock offset, effective at the next start. Only buildNext supports it.
 func (s *server) skewClock(skew string) { s.Env = []string{"NEXT_CLOCK=" + skew} }
 
-// expectStartFailure starts the process, which must end by itself with an error, and gives what
-// it said last.
+// expectStartFailure starts the server, checks that it exits with an error, and returns its last error message.
 func (s *server) expectStartFailure(args ...string) string {
 	s.T.Helper()
 	s.Launch(args...)
@@ -53,7 +52,7 @@ func (s *server) expectStartFailure(args ...string) string {
 	return lastErrorLine(s.Log().String())
 }
 
-// lastErrorLine are the program's own, without the log.
+// lastErrorLine returns the last line of output that is the program's error message and not a log line.
 func lastErrorLine(output string) (message string) {
 	for line := range strings.SplitSeq(output, "\n") {
 		if strings.HasPrefix(line, "bsmtpd: ") {
@@ -63,7 +62,7 @@ func lastErrorLine(output string) (message string) {
 	return message
 }
 
-// testCluster is a cluster.
+// testCluster is the list of a cluster's nodes.
 type testCluster []*server
 
 func newTestCluster(t testing.TB, count int, build string) testCluster {
@@ -84,7 +83,7 @@ func newTestCluster(t testing.TB, count int, build string) testCluster {
 	return tc
 }
 
-// waitHealthy waits until all have a vote, all that there is, and are ready.
+// waitHealthy waits until every node reports that all members are voters, caught up and ready.
 func (tc testCluster) waitHealthy(t testing.TB) {
 	t.Helper()
 	for _, s := range tc {
@@ -106,7 +105,7 @@ func (tc testCluster) waitHealthy(t testing.TB) {
 	}
 }
 
-// leader is the one that leads.
+// leader waits until a running node is the leader, and returns it.
 func (tc testCluster) leader(t testing.TB) *server {
 	t.Helper()
 	var l *server

@@ -1,4 +1,3 @@
-// Package upgrade runs clusters of the finished program on loopback addresses, and does
-// to them what operators do: restarts one node after the other under load, mixes builds,
-// and brings what does not belong there (tokens, directories and backups of others).
+// Package upgrade tests operator procedures on clusters of the built program, on loopback addresses. It covers
+// rolling restarts under load, mixed builds, and mistakes such as using the wrong token, data directory or backup.
 package upgrade

@@ -21,8 +21,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// The way forward from the release before and back, as doc/howto/upgrade.md tells
-// it, with mail that comes, is removed and fails on the way. In the end all of it arrives.
+// A standalone server is upgraded from protocol version 1 and downgraded again, as doc/howto/upgrade.md describes.
+// Mail is accepted and removed along the way, and all of it is delivered in the end.
 
 func TestServerDowngrade(t *testing.T) {
 	tier.Integration(t)
@@ -40,10 +40,10 @@ func TestServerDowngrade(t *testing.T) {
 	s.Start()
 	snd.sendN(1)
 
-	s.Kill() // what was not flushed stands in the log alone
+	s.Kill() // unflushed changes now exist only in the Raft log
 	s.useBuild(buildPreFilter)
 	expectContains(t, s.expectStartFailure(), "has format 7 and this build reads format 3", `see "Upgrade"`)
-	for range 2 { // a second time does no harm
+	for range 2 { // the downgrade is idempotent
 		tc.downgrade(t, s)
 	}
 	s.verifyDataDir(t, buildPreFilter, buildCurrent)
@@ -51,7 +51,7 @@ func TestServerDowngrade(t *testing.T) {
 	snd.sendN(10)
 	tc.deliverAll(t, snd)
 
-	// And forward again.
+	// Upgrade again.
 	s.Stop()
 	s.useBuild(buildCurrent)
 	s.Start()
@@ -71,7 +71,7 @@ func TestClusterDowngrade(t *testing.T) {
 	tc.rollOut(t, buildCurrent, func(*server) {})
 	tc.useNewFeatures(t, snd)
 
-	// Who forgets the first step hears of it.
+	// Skipping "cluster downgrade" produces an error that explains what to do.
 	tc[2].Stop()
 	r := tc[2].Try("spool", "downgrade", "--config", tc[2].Config)
 	if r.Code == 0 {
@@ -98,7 +98,8 @@ func TestClusterDowngrade(t *testing.T) {
 	}
 }
 
-// newSuspendedCustomer is a customer whose mail waits until arrives is called.
+// newSuspendedCustomer adds a customer whose mail stays queued until deliverAll is called, and returns a sender for
+// it.
 func (tc testCluster) newSuspendedCustomer(t *testing.T) *sender {
 	l := newLedger()
 	tc.addCustomer(t, l.startCustomer(t))
@@ -121,8 +122,8 @@ func (s *sender) sendN(count int) {
 	s.quit()
 }
 
-// useNewFeatures does what the release before does not know: mail goes into the trash as only
-// this one has it, logins come with their time, and somebody is blocked.
+// useNewFeatures creates data that protocol version 1 does not support: trash entries in the newer format, a login
+// with a timestamp, and a blocklist entry.
 func (tc testCluster) useNewFeatures(t *testing.T, snd *sender) {
 	t.Helper()
 	s := tc[len(tc)-1]
@@ -147,8 +148,8 @@ func (tc testCluster) useNewFeatures(t *testing.T, snd *sender) {
 	snd.sendN(10)
 }
 
-// storeFilteredMail brings mail into the directory of a stopped server as the filter does: with header
-// fields for its customer, and into his quarantine.
+// storeFilteredMail writes mail into a stopped server's data directory as the filter would. The messages have
+// per-customer header fields, and some go to the quarantine.
 func (s *server) storeFilteredMail(t *testing.T, l *ledger) {
 	t.Helper()
 	n, err := cluster.Open(host.System(), cluster.Options{Dir: s.Data, Node: s.Name(), Settings: machine.DefaultSettings(),
@@ -179,7 +180,8 @@ func (s *server) storeFilteredMail(t *testing.T, l *ledger) {
 	}
 }
 
-// deliverAll brings back what was removed, and waits for all.
+// deliverAll requeues removed mail, resumes delivery, waits until everything has arrived, and suspends delivery
+// again.
 func (tc testCluster) deliverAll(t *testing.T, snd *sender) {
 	t.Helper()
 	trash := &wire.Filter{Account: "jansen", State: "trash"}
@@ -193,7 +195,7 @@ func (tc testCluster) deliverAll(t *testing.T, snd *sender) {
 	tc.suspend(t)
 }
 
-// rollOut changes the build of one node after the other, the leader last.
+// rollOut restarts the nodes one at a time with the given build, the leader last.
 func (tc testCluster) rollOut(t *testing.T, build string, whileStopped func(*server)) {
 	t.Helper()
 	last := tc.leader(t)
@@ -207,13 +209,13 @@ func (tc testCluster) rollOut(t *testing.T, build string, whileStopped func(*ser
 	}
 }
 
-// downgrade is said to this build, whatever the node runs.
+// downgrade runs "spool downgrade" with the current build, whichever build the node uses.
 func (tc testCluster) downgrade(t *testing.T, s *server) {
 	t.Helper()
 	harness.MustRun(t, binaryFor(t, buildCurrent), "spool", "downgrade", "--config", s.Config)
 }
 
-// verifyDataDir lets builds verify the directory.
+// verifyDataDir runs "spool verify" on the data directory with each of the builds.
 func (s *server) verifyDataDir(t *testing.T, builds ...string) {
 	t.Helper()
 	for _, build := range builds {

@@ -14,14 +14,14 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// ledger knows what became of each message.
+// ledger records the outcome of each message.
 type ledger struct {
-	mu         sync.Mutex // guards the rest
+	mu         sync.Mutex // guards the fields below
 	next       int
-	stored     map[int]int // by number: how often it was answered with 250
-	arrived    map[int]int // and how often the customer got it
-	violations []string    // what must not happen
-	failovers  int         // how often a sender went to another node
+	stored     map[int]int // number of 250 replies, by message number
+	arrived    map[int]int // number of deliveries, by message number
+	violations []string    // errors that audit reports
+	failovers  int         // number of times a sender switched to another node
 	maxLatency time.Duration
 }
 
@@ -40,7 +40,7 @@ func (l *ledger) nextNumber() int {
 	return l.next
 }
 
-// startCustomer is the server of one customer, which takes all.
+// startCustomer starts a customer's server that accepts all mail and records it in the ledger.
 func (l *ledger) startCustomer(t testing.TB) (address string) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -107,8 +107,8 @@ func (l *ledger) receive(c net.Conn) {
 	}
 }
 
-// startSenders send to a fleet until stop is closed, as servers of the world do: who is
-// refused a connection, or hears 421, takes the same message to the next node.
+// startSenders starts count senders that send mail to the cluster until stop is closed. Like a real mail server, a
+// sender tries the next node after a refused connection or a 421 reply.
 func (l *ledger) startSenders(tc testCluster, count int, stop <-chan struct{}) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for i := range count {
@@ -128,7 +128,7 @@ func (l *ledger) startSenders(tc testCluster, count int, stop <-chan struct{}) *
 	return &wg
 }
 
-// sender is one connection, and the node to which it goes.
+// sender is an SMTP client with at most one connection, to the node selected by nodeIndex.
 type sender struct {
 	ledger    *ledger
 	nodes     testCluster
@@ -136,7 +136,7 @@ type sender struct {
 	rnd       *rand.Rand
 	conn      net.Conn
 	r         *bufio.Reader
-	remaining int // messages until it hangs up
+	remaining int // messages left before it disconnects
 }
 
 func (s *sender) quit() {
@@ -147,12 +147,12 @@ func (s *sender) quit() {
 	}
 }
 
-// send brings one message to any node.
+// send sends one message, failing over between the nodes, and records the outcome.
 func (s *sender) send() {
 	number := s.ledger.nextNumber()
 	body := fmt.Sprintf("From: a@sender.example\r\nX-Number: %d\r\n\r\n%s\r\n", number, strings.Repeat("All work and no play.\r\n", 1+s.rnd.IntN(500)))
 	start := time.Now()
-	for range 3 * len(s.nodes) { // each is away for a moment only
+	for range 3 * len(s.nodes) { // a node is down only briefly
 		accepted, reason := s.attempt(body)
 		if accepted {
 			s.ledger.mu.Lock()
@@ -178,7 +178,8 @@ func (s *sender) send() {
 	s.ledger.recordViolation("message %d: no node takes it", number)
 }
 
-// attempt sends the message to the node at hand. Not done and no reason: to the next.
+// attempt sends a message to the current node. If it is not accepted and reason is empty, the caller should try the
+// next node.
 func (s *sender) attempt(body string) (accepted bool, reason string) {
 	return s.sendTo("info@jansen.example", body)
 }
@@ -215,8 +216,8 @@ func (s *sender) sendTo(recipient, body string) (accepted bool, reason string) {
 	return true, ""
 }
 
-// failureReason is what is wrong with a reply, or with none, before the message was sent:
-// nothing, if a server of the world goes to the next.
+// failureReason describes an unexpected reply received before the message data was sent. It returns "" for a 421
+// reply or a closed connection, after which a real sender would try the next node.
 func failureReason(code, step string) string {
 	if code == "421" || code == "" {
 		return ""
@@ -226,11 +227,11 @@ func failureReason(code, step string) string {
 
 func (s *sender) command(text string) (code string) {
 	s.conn.SetDeadline(time.Now().Add(harness.Timeout))
-	fmt.Fprintf(s.conn, "%s\r\n", text) // an error is met at the reply
+	fmt.Fprintf(s.conn, "%s\r\n", text) // readReply detects a failed connection
 	return s.readReply()
 }
 
-// readReply is the code of the next reply; empty: there is none.
+// readReply returns the code of the next reply, or "" if the connection failed.
 func (s *sender) readReply() string {
 	s.conn.SetDeadline(time.Now().Add(harness.Timeout))
 	for {
@@ -244,18 +245,18 @@ func (s *sender) readReply() string {
 	}
 }
 
-// addCustomer is the customer of all tests.
+// addCustomer adds the account jansen, which all tests use.
 func (tc testCluster) addCustomer(t testing.TB, route string) {
 	t.Helper()
 	tc[0].AddAccount(wire.Account{Login: "jansen", Route: route, Quota: 1 << 40})
-	for _, s := range tc { // a node may hear of it a moment later, and who reads it there waits for that
+	for _, s := range tc { // a read waits until that node has applied the change
 		if _, err := s.API.Domain(t.Context(), "jansen.example"); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// audit waits for all that was stored, and says what else happened.
+// audit waits until all accepted messages have arrived, and reports violations and duplicates.
 func (l *ledger) audit(t testing.TB) {
 	t.Helper()
 	harness.Retry(t, "all that was stored arrives", func() error {
@@ -268,7 +269,7 @@ func (l *ledger) audit(t testing.TB) {
 		}
 		return nil
 	})
-	time.Sleep(2 * time.Second) // in which a second copy may come
+	time.Sleep(2 * time.Second) // allow time for duplicates to arrive
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i, v := range l.violations {

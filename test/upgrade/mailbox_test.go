@@ -18,20 +18,21 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// mailboxNode is where jansen collects at a node.
+// mailboxNode is a node with its POP3 and IMAP addresses and jansen's password.
 type mailboxNode struct {
 	*server
 	pop3, imap, password string
 }
 
-// enableMailbox lets a node of this build listen for him from its next start on.
+// enableMailbox enables the POP3 and IMAP listeners, effective at the next start. That start must use the current
+// build.
 func (s *server) enableMailbox(password string) mailboxNode {
 	node := mailboxNode{s, harness.FreeAddr(s.T, s.ip), harness.FreeAddr(s.T, s.ip), password}
 	s.Args = []string{"--set", "mailbox.pop3.listen=" + node.pop3, "--set", "mailbox.imap.listen=" + node.imap}
 	return node
 }
 
-// loginPOP3 logs in by POP3, as soon as he is let.
+// loginPOP3 logs in to POP3 as jansen, retrying until it succeeds.
 func (node mailboxNode) loginPOP3() (pop *harness.POP3Client) {
 	node.T.Helper()
 	harness.Retry(node.T, "jansen collects at "+node.Name(), func() error {
@@ -54,7 +55,7 @@ func (node mailboxNode) pop3UIDs() []string {
 	return uids
 }
 
-// imapUIDs is what IMAP says of his queue: UIDVALIDITY, and the UID of each message.
+// imapUIDs returns the UIDVALIDITY of jansen's Waiting folder, followed by the UID of each message.
 func (node mailboxNode) imapUIDs() (numbers []int) {
 	node.T.Helper()
 	conn, err := net.Dial("tcp", node.imap)
@@ -84,8 +85,8 @@ func (s *server) sendMail(count int) {
 	}
 }
 
-// Mail that an older release has taken is collected once all nodes know how. What a program remembers of it holds
-// on every node, when one dies amid a QUIT, and in a cluster that is made of a backup.
+// Mail accepted by an older build can be fetched once all nodes are upgraded. Its UIDs are the same on every node,
+// after a node dies during QUIT, and in a cluster restored from a backup.
 func TestUIDsSurviveNodeLossAndRestore(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -114,7 +115,8 @@ func TestUIDsSurviveNodeLossAndRestore(t *testing.T) {
 		t.Errorf("one node has the numbers %v, another %v", numbers, got)
 	}
 
-	// He is told that the first has gone, not the second; of the third he hears nothing.
+	// Delete three messages. The first deletion is confirmed by QUIT, the second is abandoned without QUIT, and the
+	// node dies during the QUIT for the third.
 	pop := nodes[1].loginPOP3()
 	pop.Command("DELE 1")
 	if pop.Command("QUIT"); pop.Err != nil {

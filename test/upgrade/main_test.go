@@ -14,8 +14,8 @@ func TestMain(m *testing.M) { harness.Main(m.Run) }
 // noDebugInfo is a build flag that makes linking faster.
 const noDebugInfo = "-ldflags=-w"
 
-// The builds: the one of these sources, the one after it, which knows one more kind of
-// command (cluster/next.go), and five releases before.
+// builds has a function that compiles each build other than the current one. buildNext simulates a future release
+// with one more command type (cluster/next.go). The others are five earlier releases.
 var builds = map[string]func() (string, error){
 	buildNext: sync.OnceValues(func() (string, error) {
 		return harness.Build("", filepath.Join(harness.Scratch(), buildNext), "-tags", "bsmtpd_next", noDebugInfo)

@@ -18,8 +18,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// A rolling upgrade to a build that knows one more kind of command, and a node that goes
-// back too far.
+// The cluster gets a rolling upgrade to a build with one more command type. Once that command has been used, a node
+// that is rolled back refuses to start.
 func TestBuildsAreMixed(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -28,12 +28,12 @@ func TestBuildsAreMixed(t *testing.T) {
 	tc.addCustomer(t, l.startCustomer(t))
 
 	tc.upgrade(t, tc[1], buildNext)
-	for _, leader := range []*server{tc[0], tc[1]} { // an old one, then a new one
+	for _, leader := range []*server{tc[0], tc[1]} { // the old build, then the new one
 		tc.transferLeadership(t, leader)
 		for _, s := range tc {
 			tc.runAllCommands(t, s)
 		}
-		// Every node delivers what every other has taken in.
+		// Any node can deliver mail that any other node has accepted.
 		stop := make(chan struct{})
 		wg := l.startSenders(tc, 6, stop)
 		time.Sleep(time.Second)
@@ -51,7 +51,7 @@ func TestBuildsAreMixed(t *testing.T) {
 	expectProblem(t, tc[2].proposeNext("second"), "")
 	l.audit(t)
 
-	// n3 has the command in its log, or gets it from the others, and goes back.
+	// Roll back n3, which has the new command in its log or receives it from the other nodes.
 	refusal := fmt.Sprintf("protocol version %d is in use, and this build supports version %d: this build is older", machine.ProtocolVersion+1, machine.ProtocolVersion)
 	for i, stopNode := range []func(){tc[2].Stop, tc[2].Kill} {
 		tc[2].retryProposeNext(t, fmt.Sprint("before ", i))
@@ -77,7 +77,7 @@ func TestBuildsAreMixed(t *testing.T) {
 	}
 }
 
-// upgrade replaces the build of a node as an operator does.
+// upgrade restarts a node with another build and waits until the cluster is healthy.
 func (tc testCluster) upgrade(t *testing.T, s *server, build string) {
 	t.Helper()
 	s.Stop()
@@ -95,7 +95,8 @@ func (tc testCluster) transferLeadership(t *testing.T, to *server) {
 	tc.waitHealthy(t)
 }
 
-// retryProposeNext is next once all nodes have told the cluster of their builds.
+// retryProposeNext retries proposeNext until it succeeds, which requires that all nodes have announced their
+// protocol version.
 func (s *server) retryProposeNext(t *testing.T, text string) {
 	t.Helper()
 	harness.Retry(t, "all speak of the new command", func() error {
@@ -106,7 +107,7 @@ func (s *server) retryProposeNext(t *testing.T, text string) {
 	})
 }
 
-// proposeNext proposes what only the next build knows; empty: it is done.
+// proposeNext proposes the command that only buildNext supports. It returns the error response, or "" on success.
 func (s *server) proposeNext(text string) (problem string) {
 	s.T.Helper()
 	token, err := os.ReadFile(filepath.Join(s.Data, "api-token"))
@@ -137,7 +138,7 @@ func expectProblem(t *testing.T, got, want string) {
 	}
 }
 
-// nextAuditObjects are the objects of the new kind of command, the latest first.
+// nextAuditObjects returns the objects in the audit records of the new command, newest first.
 func (s *server) nextAuditObjects(t *testing.T) string {
 	t.Helper()
 	var objects []string
@@ -150,8 +151,8 @@ func (s *server) nextAuditObjects(t *testing.T) string {
 	return strings.Join(objects, ", ")
 }
 
-// runAllCommands does on one node what an operator and an access server can: each old kind
-// of command comes from there.
+// runAllCommands performs operator and access server actions on s, so that this node proposes each of the existing
+// command types.
 func (tc testCluster) runAllCommands(t *testing.T, s *server) {
 	t.Helper()
 	ctx := t.Context()
@@ -168,7 +169,7 @@ func (tc testCluster) runAllCommands(t *testing.T, s *server) {
 	step("add a domain", err)
 	step("hold a queue", s.API.HoldQueue(ctx, "account/pietersen", wire.QueueHold{Reason: name}))
 	snd := &sender{ledger: newLedger(), nodes: testCluster{s}}
-	for range 3 { // in pieces, and whole
+	for range 3 { // large messages need both chunk and enqueue commands
 		snd.nodeIndex = 0
 		if accepted, reason := snd.sendTo("info@pietersen.example", strings.Repeat("All work and no play.\r\n", 20_000)); !accepted {
 			t.Fatalf("mail to %s: %s", s.Name(), reason)

@@ -14,13 +14,13 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// What does not belong into a cluster is told so in words to act on, and harms nobody:
-// the cluster has the same mail before and after, and the directories stay as they were.
+// Each operator mistake is rejected with an actionable message and does no harm. The cluster has the same mail
+// afterward, and the data directories are unchanged.
 func TestOperatorErrorsAreRejectedClearly(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	tc := newTestCluster(t, 3, buildCurrent)
-	tc.addCustomer(t, "127.0.0.1:1") // so his mail stays
+	tc.addCustomer(t, "127.0.0.1:1") // unreachable, so the mail stays queued
 	snd := &sender{ledger: newLedger(), nodes: tc, rnd: rand.New(rand.NewPCG(1, 2))}
 	for range 20 {
 		snd.send()
@@ -46,16 +46,16 @@ func TestOperatorErrorsAreRejectedClearly(t *testing.T) {
 	if after := tc.agreedStatus(t); after.Messages != before.Messages || after.Bytes != before.Bytes {
 		t.Errorf("the cluster held %+v and holds %+v", before, after)
 	}
-	t.Run("a directory of a node that was removed", tc.testRemovedNode) // the last: there are two then
+	t.Run("a directory of a node that was removed", tc.testRemovedNode) // last, because it removes the third node
 	if after := tc[:2].agreedStatus(t); after.Messages != before.Messages || after.Bytes != before.Bytes {
 		t.Errorf("the cluster held %+v and holds %+v", before, after)
 	}
 }
 
-// agreedStatus is what all nodes say that they hold.
+// agreedStatus waits until all nodes report the same message count and size, and returns that status.
 func (tc testCluster) agreedStatus(t *testing.T) (s wire.Status) {
 	t.Helper()
-	harness.Retry(t, "all hold the same", func() error { // one that is busy answers with older rows
+	harness.Retry(t, "all hold the same", func() error { // a busy node may answer from stale state
 		for i, node := range tc {
 			got, err := node.API.Status(t.Context())
 			if err != nil {
@@ -91,7 +91,8 @@ func (tc testCluster) testUsedToken(t *testing.T) {
 	s.Start("--join", tc[0].PeerAddr(), "--token", token)
 	s.Stop()
 	tc[0].CLI("cluster", "remove", "n4")
-	// The removal withdrew the token; another one that is used up says by whom.
+	// Removing the node revoked its token. For a token that is merely used up, the error names the node that used
+	// it.
 	expectContains(t, newServer(t, 5).expectStartFailure("--join", tc[0].PeerAddr(), "--token", token), "does not recognize token", `"bsmtpd cluster token"`)
 	token = tc[0].JoinToken()
 	s = newServer(t, 4)
@@ -111,7 +112,7 @@ func (tc testCluster) testRevokedToken(t *testing.T) {
 	}
 	s := newServer(t, 5)
 	expectContains(t, s.expectStartFailure("--join", tc[2].PeerAddr(), "--token", tok.Token), "does not recognize token "+tok.ID)
-	// What it has made is no node, and goes on with a good one.
+	// The failed join leaves a directory that cannot serve, but can finish joining with a valid token.
 	expectContains(t, s.expectStartFailure(), "node n5 has not finished joining cluster", `run "bsmtpd cluster join`)
 }
 
@@ -121,7 +122,7 @@ func (tc testCluster) testDuplicateName(t *testing.T) {
 	expectContains(t, s.expectStartFailure("--join", tc[0].PeerAddr(), "--token", tc[0].JoinToken()), "already has a member named n2")
 }
 
-// testEmptyDisk: whatever its service says, a node without its data does not begin anew.
+// testEmptyDisk checks that a node that has lost its data does not start a new cluster, even with --init.
 func (tc testCluster) testEmptyDisk(t *testing.T) {
 	s := tc[2]
 	s.Stop()
@@ -133,7 +134,7 @@ func (tc testCluster) testEmptyDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	expectContains(t, s.expectStartFailure("--init"), "is missing or empty", "Check that its disk is mounted")
-	if err := os.Remove(s.Data); err != nil { // nothing was put into it
+	if err := os.Remove(s.Data); err != nil { // succeeds only if the directory is still empty
 		t.Fatal(err)
 	}
 	if err := os.Rename(s.Data+".old", s.Data); err != nil {
@@ -143,7 +144,8 @@ func (tc testCluster) testEmptyDisk(t *testing.T) {
 	tc.waitHealthy(t)
 }
 
-// testChangedAddress: a node that was off is looked for where it was, and says where it is.
+// testChangedAddress checks that a node that restarts on a new address announces it to its peers, which still have
+// the old one.
 func (tc testCluster) testChangedAddress(t *testing.T) {
 	s := tc[1]
 	s.Stop()
@@ -165,7 +167,7 @@ func (tc testCluster) testForeignNode(t *testing.T) {
 	other := newServer(t, 3)
 	other.InitCluster()
 	other.Start()
-	// It stands where n3 of this cluster is looked for.
+	// Move the foreign node to the address of this cluster's n3.
 	tc[2].Stop()
 	other.Stop()
 	other.Set(harness.Settings{"node.cluster.listen": tc[2].PeerAddr()})
@@ -182,7 +184,7 @@ func (tc testCluster) testForeignNode(t *testing.T) {
 		}
 		return fmt.Errorf("%+v", c.Members)
 	})
-	// And with a token of its own cluster a member's directory stays what it is.
+	// A join token from the foreign cluster does not change a member's data directory.
 	token, err := other.API.MakeClusterToken(t.Context(), wire.ClusterTokenOrder{})
 	if err != nil {
 		t.Fatal(err)
@@ -223,7 +225,7 @@ func (tc testCluster) testDamagedBackup(t *testing.T) {
 		if names, err := os.ReadDir(s.Data); err == nil && len(names) > 0 {
 			t.Errorf("%s leaves %v", name, names)
 		}
-		// The same directory takes the whole one.
+		// The intact backup can then be restored to the same directory.
 		if err := s.Try("cluster", "restore", file, "--config", s.Config).Err(); err != nil {
 			t.Errorf("after %s: %v", name, err)
 		}
@@ -292,7 +294,7 @@ func (tc testCluster) testRemovedNode(t *testing.T) {
 	})
 	s.Stop()
 	tc[:2].waitHealthy(t)
-	// With an empty directory and a token it comes back.
+	// The node can rejoin with an empty directory and a new token.
 	if err := os.RemoveAll(s.Data); err != nil {
 		t.Fatal(err)
 	}

@@ -12,11 +12,11 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// nobodyUID is a user without a name here, perhaps, and without rights.
+// nobodyUID is an unprivileged user ID, which need not have a name on this system.
 const nobodyUID = 65534
 
-// What root restores is served by the service's user, and where a file is root's all the
-// same, the refusal says whose it is and what to type.
+// The service user can start from a directory that root has restored. If a file is nevertheless owned by root, the
+// error names the owner and the command that fixes it.
 func TestWhatRootRestoresAnotherUserServes(t *testing.T) {
 	tier.Integration(t)
 	harness.NeedRoot(t, "it runs the server as another user")
@@ -55,7 +55,7 @@ func TestWhatRootRestoresAnotherUserServes(t *testing.T) {
 	}
 }
 
-// publicTempDir is a folder that all users reach.
+// publicTempDir returns a temporary directory that all users can access.
 func publicTempDir(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "bsmtpd-owner")
 	if err != nil {
@@ -68,7 +68,7 @@ func publicTempDir(t *testing.T) string {
 	return dir
 }
 
-// runAsNobody runs a server until it is ready, or ends, and gives what it said.
+// runAsNobody runs a server as nobodyUID until it is ready or exits, and returns its output.
 func runAsNobody(t *testing.T, args []string) string {
 	t.Helper()
 	p, err := harness.StartWith(func(cmd *exec.Cmd) error {

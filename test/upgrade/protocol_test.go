@@ -48,7 +48,8 @@ func TestRollbackEndsWhenAllNodesAreUpgraded(t *testing.T) {
 	tc.waitHealthy(t)
 }
 
-// Directories of formats 5 and 6 and their backups open with all mail. The older build refuses what this one makes of them.
+// The current build opens data directories of formats 5 and 6, and their backups, with all mail. The older build
+// refuses the upgraded directories and their new backups.
 func TestDataOfProtocolVersion13IsUpgraded(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -92,7 +93,7 @@ func TestDataOfProtocolVersion13IsUpgraded(t *testing.T) {
 	}
 }
 
-// checkRestoreRejected returns an error unless the build of protocol version 13 refuses a backup for its format.
+// checkRestoreRejected returns an error unless buildProtocol13 refuses to restore a backup because of its format.
 func checkRestoreRejected(t *testing.T, s *server, backup string) error {
 	r := harness.Run(t, "", binaryFor(t, buildProtocol13), "cluster", "restore", backup, "--config", s.Config, "--data", filepath.Join(t.TempDir(), "data"))
 	if r.Code == 0 {

@@ -21,16 +21,16 @@ import (
 
 var dkimKey = regexp.MustCompile(`p=[A-Za-z0-9+/=]{44,}`)
 
-// What customers send, and may send, is the same after an upgrade from the first release with the
-// relay: their servers, secrets, keys and forwards, what was counted, and the mail that waits.
+// An upgrade from the first release with the relay preserves all relay data: customers' servers, secrets, DKIM
+// keys, forwards, usage counters and queued outbound mail.
 func TestARelayIsUpgraded(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	binaryFor(t, buildFirstRelay)
 	s := newServer(t, 9)
 	relay := harness.FreeAddr(t, "127.0.1.9")
-	// That release would ask the machine's name servers about the senders of forwarded mail, were their
-	// domain not a customer's.
+	// Use a customer's domain for SRS. Otherwise that release would query the host's DNS servers about the senders
+	// of forwarded mail.
 	s.useBuild(buildFirstRelay)
 	s.Set(harness.Settings{"relay.listen": []string{relay}, "delivery.resolver": []string{"127.0.0.1:1"}, "relay.srs_domain": "jansen.example"})
 	s.InitCluster()
@@ -38,7 +38,7 @@ func TestARelayIsUpgraded(t *testing.T) {
 	cli := func(args ...string) string {
 		t.Helper()
 		r := s.Try(args...)
-		if r.Code != 0 && args[0] != "dkim" { // whose record is nowhere in DNS
+		if r.Code != 0 && args[0] != "dkim" { // the dkim commands fail because the record is not in DNS
 			t.Fatalf("%v: exit code %d\n%s", args, r.Code, r.Output())
 		}
 		return r.Output()
@@ -79,7 +79,7 @@ func TestARelayIsUpgraded(t *testing.T) {
 	if after := dumpState(); after != before {
 		t.Errorf("before the upgrade:\n%s\nand after it:\n%s", before, after)
 	}
-	if key == "" { // that release would ask the machine's name servers about it
+	if key == "" { // checked only now, because the old build would query the host's DNS servers
 		t.Error("no key was made")
 	}
 	expectContains(t, cli("dkim", "show", "jansen.example"), key)
@@ -88,8 +88,8 @@ func TestARelayIsUpgraded(t *testing.T) {
 	s.verifyDataDir(t, buildCurrent)
 }
 
-// Who leaves gets a last bill, once all nodes know how to keep his usage. Before that it goes with him
-// on all of them: the older node must not stop, nor have other rows than the rest.
+// A removed account's usage is retained for a final bill, but only once all nodes support that. Until then every
+// node deletes it with the account, so that a node at the older protocol version neither stops nor diverges.
 func TestUsageRetentionRequiresAllNodesUpgraded(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -122,13 +122,13 @@ func TestUsageRetentionRequiresAllNodesUpgraded(t *testing.T) {
 		return logins
 	}
 	sendAndRemove("early")
-	tc.transferLeadership(t, tc[0]) // the older one
+	tc.transferLeadership(t, tc[0]) // the node with the older build
 	tc.transferLeadership(t, tc[1])
 	if got := usageReport(tc[1]); got != "" {
 		t.Errorf("while a node did not know that usage stays, it stayed: %s", got)
 	}
 	tc.upgrade(t, tc[0], buildCurrent)
-	harness.Retry(t, "all know it", func() error { // the last to come may not have said yet what it knows
+	harness.Retry(t, "all know it", func() error { // the last node may not have announced its protocol version yet
 		sendAndRemove("late")
 		if usageReport(tc[1]) == "" {
 			return errors.New("usage goes with its account")
@@ -146,7 +146,7 @@ func TestUsageRetentionRequiresAllNodesUpgraded(t *testing.T) {
 	}
 }
 
-// sendFrom hands a message to a server from an address of this machine.
+// sendFrom sends a message to a server from the given local IP address.
 func sendFrom(t *testing.T, server, localIP, sender, to string) {
 	t.Helper()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(localIP)}}

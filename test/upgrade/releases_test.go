@@ -10,19 +10,19 @@ import (
 	"bsmtpd/test/harness"
 )
 
-// Releases that operators come from, by their commits.
+// Commits of the earlier releases from which operators upgrade.
 const (
-	commitPreFilter  = "6bf927d" // where "downgrade" leads back to
-	commitPreRelay   = "e8d5255" // has the filter, and no way for customers' mail to the world
+	commitPreFilter  = "6bf927d" // protocol version 1, the target of "downgrade"
+	commitPreRelay   = "e8d5255" // has the filter, but no outbound relay
 	commitFirstRelay = "8cf72f2"
-	commitPrePortal  = "f81c6fb" // nobody logs in there but mail servers
+	commitPrePortal  = "f81c6fb" // has no user logins, only SMTP AUTH
 	commitProtocol13 = "b6beae4" // protocol version 13, formats 5 and 6; log entries carry no protocol version
 )
 
-// errNoHistory: these sources came without their history.
+// errNoHistory means that this checkout lacks the Git history needed to build earlier releases.
 var errNoHistory = errors.New("the sources of older releases are not here")
 
-// buildRelease builds the program of a release from the history of these sources.
+// buildRelease builds bsmtpd at the given Git commit and returns the path of the binary.
 func buildRelease(dir, name, commit string) (string, error) {
 	archive, bin := filepath.Join(dir, name+".tar"), filepath.Join(dir, name)
 	root, err := exec.Command("git", "rev-parse", "--show-toplevel").Output()

@@ -11,7 +11,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// One node after the other is stopped and started, the leader first each time.
+// The nodes are restarted one at a time under load. The current leader goes next whenever it has not been restarted
+// yet.
 func TestARollingRestartRefusesLosesAndDoublesNothing(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -22,7 +23,7 @@ func TestARollingRestartRefusesLosesAndDoublesNothing(t *testing.T) {
 	wg := l.startSenders(tc, 8, stop)
 	remaining := slices.Clone(tc)
 	for len(remaining) > 0 {
-		time.Sleep(time.Second) // of load, so that every node has some
+		time.Sleep(time.Second) // let the load reach every node
 		s := tc.leader(t)
 		i := slices.Index(remaining, s)
 		if i < 0 {
@@ -38,7 +39,8 @@ func TestARollingRestartRefusesLosesAndDoublesNothing(t *testing.T) {
 	l.audit(t)
 }
 
-// stopGracefully stops a node and watches in which order that goes.
+// stopGracefully sends SIGTERM and checks the order of the shutdown. The node must report that it is not ready, and
+// give up leadership, before it refuses connections.
 func (tc testCluster) stopGracefully(t *testing.T, s *server) {
 	t.Helper()
 	start := time.Now()

@@ -13,13 +13,13 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// spamMessage is mail that nobody wants, and that the filter knows as such.
+// spamMessage is a message that the filter classifies as spam.
 const spamMessage = "From: Winner <a@sender.example>\r\nSubject: You have WON\r\n\r\n" +
 	"Dear winner! Casino bonus, free spins, money, a million dollars: click\r\n" +
 	"http://casino.example/win now! Cheap pills, credit, loan guaranteed!!!\r\n"
 
-// One node after the other comes from the last release while mail passes. What customers have by
-// then is the same afterwards, and what they can want since is refused until all nodes know it.
+// The nodes are upgraded from buildPreRelay one at a time under load. Customers' existing data is unchanged
+// afterward, and newer features are refused until all nodes support them.
 func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
@@ -41,7 +41,7 @@ func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
 	wg := l.startSenders(tc, 4, stop)
 
 	tc.upgrade(t, tc[2], buildCurrent)
-	for _, leader := range []*server{tc[0], tc[2]} { // one of before, and one of now
+	for _, leader := range []*server{tc[0], tc[2]} { // the old build, then the new one
 		tc.transferLeadership(t, leader)
 		err := tc[2].addRelayServer("192.0.2.77")
 		if err == nil {
@@ -56,13 +56,13 @@ func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
 
 	tc.upgrade(t, tc[0], buildCurrent)
 	tc.upgrade(t, tc[1], buildCurrent)
-	harness.Retry(t, "a customer's server may send", func() error { // the last to come may not have said yet what it knows
+	harness.Retry(t, "a customer's server may send", func() error { // the last node may not have announced its protocol version yet
 		return tc[1].addRelayServer("192.0.2.77")
 	})
 	close(stop)
 	wg.Wait()
 
-	// A node that goes back refuses the data directory.
+	// A node that is rolled back refuses the data directory.
 	tc[1].Stop()
 	if err := tc[2].addRelayServer("192.0.2.78"); err != nil {
 		t.Fatal(err)
@@ -86,7 +86,7 @@ func TestARollingUpgradeFromTheLastRelease(t *testing.T) {
 	}
 }
 
-// addPopulatedCustomer is a customer with something of everything that the last release keeps.
+// addPopulatedCustomer adds the customer devries, with every kind of data that buildPreRelay stores.
 func (tc testCluster) addPopulatedCustomer(t *testing.T) {
 	t.Helper()
 	ctx, s := t.Context(), tc[0]
@@ -124,12 +124,12 @@ func (tc testCluster) addPopulatedCustomer(t *testing.T) {
 	}
 }
 
-// trainingMessage is one that a filter does not mind until it is taught.
+// trainingMessage is a message that the classifier does not consider spam until it is trained on it.
 const trainingMessage = "From: a@sender.example\r\nTo: info@devries.example\r\nSubject: harbour trip\r\n\r\nThe ferry leaves on Friday; bring a thermos and wellingtons.\r\n" +
 	"I think the others know, but please ask them.\r\n"
 
-// classify is what the classifier says of the letter because of what it was taught. What it knows by itself is
-// another thing in each release.
+// classify returns the classifier's findings about trainingMessage that result from training. It omits the built-in
+// model's details, which differ between releases.
 func (s *server) classify(t *testing.T) string {
 	t.Helper()
 	for result, err := range s.API.TryFilter(t.Context(), strings.NewReader(trainingMessage), client.FilterTry{To: "info@devries.example"}) {
@@ -148,8 +148,8 @@ func (s *server) classify(t *testing.T) string {
 	return ""
 }
 
-// dumpCustomerData are what devries has: mail in his queue and quarantine, with its texts, his history
-// and lists, and what the filter was taught.
+// dumpCustomerData describes the data of devries: queued and quarantined messages with their bodies, history, list
+// entries and classifier training.
 func (s *server) dumpCustomerData(t *testing.T) string {
 	t.Helper()
 	var out []string
@@ -187,16 +187,16 @@ func (s *server) dumpCustomerData(t *testing.T) string {
 	return strings.Join(out, "\n")
 }
 
-// addRelayServer registers a server of a customer for his mail to the world.
+// addRelayServer allows a server of devries to send outbound mail.
 func (s *server) addRelayServer(addr string) error {
 	s.T.Helper()
 	return s.Try("relay", "server", "add", "devries", addr).Err()
 }
 
-// setAndCheckFilter sets it on one node, and sees it on all that know it.
+// setAndCheckFilter changes a filter setting through s and checks that all nodes report the new value.
 func (tc testCluster) setAndCheckFilter(t *testing.T, s *server, key, value string) {
 	t.Helper()
-	harness.Retry(t, key+" is "+value, func() error { // the last to come may not have said yet what it knows
+	harness.Retry(t, key+" is "+value, func() error { // the last node may not have announced its protocol version yet
 		return s.Try("domain", "set", "devries.example", "--"+key, value).Err()
 	})
 	for _, other := range tc {
@@ -210,7 +210,8 @@ func (tc testCluster) setAndCheckFilter(t *testing.T, s *server, key, value stri
 	}
 }
 
-// checkExecutableQuarantined sends jansen one, which a node that looks for them keeps; the others see why.
+// checkExecutableQuarantined sends jansen an executable through s, whose build inspects attachments. All nodes must
+// list it in the quarantine with the reason.
 func (tc testCluster) checkExecutableQuarantined(t *testing.T, s *server) {
 	t.Helper()
 	snd := &sender{ledger: newLedger(), nodes: testCluster{s}}

@@ -11,13 +11,13 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// Nodes that come back with a disk of before, or with a clock that is wrong: they are told
-// so, or it does no harm, and the cluster has the same mail before and after.
+// A node that restarts with stale data or a wrong clock either reports the problem or is unaffected. The cluster
+// keeps all its mail.
 func TestNodesWithStaleDataOrWrongClock(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()
 	tc := newTestCluster(t, 3, buildCurrent)
-	tc.addCustomer(t, "127.0.0.1:1") // so his mail stays
+	tc.addCustomer(t, "127.0.0.1:1") // unreachable, so the mail stays queued
 	tc.transferLeadership(t, tc[0])
 	snd := &sender{ledger: newLedger(), nodes: tc, rnd: rand.New(rand.NewPCG(3, 4))}
 	defer snd.quit()
@@ -42,7 +42,7 @@ func TestNodesWithStaleDataOrWrongClock(t *testing.T) {
 	}
 }
 
-// testStaleData restores the disk of a node from before some mail came.
+// testStaleData restarts a node from a copy of its data directory that predates some accepted mail.
 func (tc testCluster) testStaleData(t *testing.T, snd *sender) {
 	s, snapshot := tc[2], tc[2].Data+".before"
 	s.Stop()
@@ -67,8 +67,7 @@ func (tc testCluster) testStaleData(t *testing.T, snd *sender) {
 	expectContains(t, out, "WARNING: this node restarted with old data", "it has since recovered the missing entries from its peers")
 }
 
-// testWrongClock starts a node whose clock is so far behind that its own certificate is of
-// the future.
+// testWrongClock starts a node whose clock is so far behind that its own certificate is not valid yet.
 func (tc testCluster) testWrongClock(t *testing.T) {
 	s := tc[2]
 	s.skewClock("-3h")

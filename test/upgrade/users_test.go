@@ -12,7 +12,7 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// apiClient is a client of somebody at a node; without a token he has not logged in yet.
+// apiClient returns an HTTP API client for the node. An empty token means that the user has not logged in.
 func (s *server) apiClient(token string) *client.Client {
 	s.T.Helper()
 	c, err := client.URL(host.System().Net, "http://"+s.Addr("api.address"), token)
@@ -23,8 +23,8 @@ func (s *server) apiClient(token string) *client.Client {
 	return c
 }
 
-// People log in once all nodes know how. From then on it does not matter where: a log-in outlives the
-// node that it was made at, and one that is ended is over everywhere.
+// Users can log in only once all nodes support it. Sessions are then cluster-wide: a session survives the node that
+// created it, and a logout applies on all nodes.
 func TestUserLoginRequiresAllNodesUpgraded(t *testing.T) {
 	tier.Integration(t)
 	t.Parallel()

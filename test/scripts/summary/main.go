@@ -1,7 +1,7 @@
-// Command summary counts what test/scripts/test.sh ran.
+// Command summary summarizes the tests and steps that test/scripts/test.sh ran.
 //
-//	go test -json ./... | summary read TESTS   show results as they come, keep them in TESTS
-//	summary total TESTS STEPS                  print the last lines; exit 1 if anything failed
+//	go test -json ./... | summary read TESTS   print results as they arrive and save them in the file TESTS
+//	summary total TESTS STEPS                  print the totals; exit with 1 if anything failed
 package main
 
 import (
@@ -36,11 +36,11 @@ func main() {
 	}
 }
 
-// results is what became of the tests. Subtests count too.
+// results holds the outcomes of the tests, including subtests.
 type results struct {
 	Passed    int
 	Failed    []string
-	Why       map[string][]string `json:",omitempty"` // what a failed test said first
+	Why       map[string][]string `json:",omitempty"` // the first log lines of each failed test
 	Skipped   []string            // "package.Test: reason"
 	OtherTier int                 `json:",omitempty"` // tests that were skipped because of their tier; not in Skipped
 	Packages  int
@@ -58,15 +58,16 @@ type event struct {
 	FailedBuild string
 }
 
-// reader is the state of read.
+// reader holds the state of readEvents.
 type reader struct {
 	results
 	out     io.Writer
-	output  map[string][]string // of tests that have not ended
+	output  map[string][]string // output of the tests that are still running
 	failing map[string]bool     // packages with a failed test
 }
 
-// readEvents follows go test: one line for each package, the output of what fails.
+// readEvents reads the output of "go test -json". It prints one line per package and the output of failed tests,
+// and saves the results in file.
 func readEvents(in io.Reader, out io.Writer, file string) error {
 	r := &reader{results: results{Why: map[string][]string{}}, out: out, output: map[string][]string{}, failing: map[string]bool{}}
 	scanner := bufio.NewScanner(in)
@@ -74,7 +75,7 @@ func readEvents(in io.Reader, out io.Writer, file string) error {
 	for scanner.Scan() {
 		var e event
 		if json.Unmarshal(scanner.Bytes(), &e) != nil {
-			fmt.Fprintln(out, scanner.Text()) // not from a test: go's own words
+			fmt.Fprintln(out, scanner.Text()) // plain output from the go command
 			continue
 		}
 		r.handleEvent(e)
@@ -129,13 +130,13 @@ func (r *reader) packageEnd(e event, name string) {
 	r.Seconds += e.Elapsed
 	switch {
 	case e.Action == "fail":
-		// A package can fail with no test to blame: it does not build, it ran
-		// out of time, or it crashed. The output says which.
+		// A package can fail without a failed test if it does not build, times out or crashes. Its output shows the
+		// cause.
 		if !r.failing[e.Package] {
 			r.Failed = append(r.Failed, name)
 		}
 		fmt.Fprint(r.out, strings.Join(r.output[name], ""))
-		for test, lines := range r.output { // tests that were running when it died
+		for test, lines := range r.output { // tests that were still running when the process died
 			if strings.HasPrefix(test, e.Package+".") {
 				fmt.Fprint(r.out, strings.Join(lines, ""))
 			}
@@ -146,11 +147,11 @@ func (r *reader) packageEnd(e event, name string) {
 	}
 }
 
-// logLineRE is the first line of what a test itself said: "    file_test.go:12: text".
+// logLineRE matches the first line of a test's log message, such as "file_test.go:12: text".
 var logLineRE = regexp.MustCompile(`^\s+[\w.]+\.go:\d+: `)
 
-// firstLogLines is the first that a failed test said, without the logs that may follow: it stands
-// again below everything, where it is found.
+// firstLogLines returns the first line of each of a failed test's first ten log messages, omitting any log dumps
+// that follow. printTotals repeats these lines at the end, where they are easy to find.
 func firstLogLines(output []string) []string {
 	var out []string
 	for _, line := range output {
@@ -161,7 +162,7 @@ func firstLogLines(output []string) []string {
 	return out
 }
 
-// skipReason is what a skipped test said last.
+// skipReason returns the last message that a skipped test logged.
 func skipReason(output []string) string {
 	for _, line := range slices.Backward(output) {
 		line = strings.TrimSpace(line)
@@ -178,8 +179,8 @@ func skipReason(output []string) string {
 	return "no reason given"
 }
 
-// printTotals prints what ran, what was left out, and the count. A step counts like a
-// test. It reports whether anything failed.
+// printTotals prints what ran, what was skipped and the totals, counting each step as a test. It reports whether
+// anything failed.
 func printTotals(out io.Writer, testsFile, stepsFile string) (bool, error) {
 	var r results
 	text, err := os.ReadFile(testsFile)

@@ -10,8 +10,8 @@ import (
 	"bsmtpd/test/tier"
 )
 
-// sampleRun is what go test -json says of a good, a bad and a skipped test, and of two
-// packages that fail without a test to blame.
+// sampleRun is the output of "go test -json" for a passed, a failed and a skipped test, and for two packages that
+// fail without a failed test.
 const sampleRun = `{"Action":"start","Package":"m/a"}
 {"Action":"run","Package":"m/a","Test":"TestGood"}
 {"Action":"output","Package":"m/a","Test":"TestGood","Output":"quiet\n"}
